@@ -8,7 +8,7 @@
 mod contract;
 mod target;
 
-use std::{collections::BTreeMap, fmt::Write as _};
+use std::{collections::BTreeMap, fmt::Write as _, thread, time::Duration};
 
 use anyhow::{Context, Result};
 
@@ -46,6 +46,9 @@ const PAIRS: [(u64, u32, Copies); 5] = [
     (4 << 20, 16, Copies::Three),
 ];
 
+/// After the last load: by then nothing is kept for operations in flight, nor waits to be written.
+const REST: Duration = Duration::from_secs(15);
+
 impl Load {
     fn name(&self) -> String {
         let size = if self.bytes >= 1 << 20 {
@@ -70,12 +73,17 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let started = if options.compare { Some(cluster.write_devices_once()?) } else { None };
     let measured = Target::own(&cluster).and_then(|own| {
         let targets: Vec<Target<'_>> = std::iter::once(own).chain(peer).collect();
-        Ok((measure(&targets, options)?, targets.iter().map(|target| target.name.clone()).collect::<Vec<_>>()))
+        let found = measure(&targets, options)?;
+        let at_rest = memory_at_rest(&targets)?;
+        Ok((found, targets.into_iter().map(|target| target.name).collect::<Vec<_>>(), at_rest))
     });
     cluster.end()?;
-    let (found, names) = measured?;
+    let (found, names, at_rest) = measured?;
     if let Some(started) = started {
         println!("From the start of the daemons until the cluster was healthy: {:.1} s.", started.as_secs_f64());
+    }
+    for (name, bytes) in names.iter().zip(at_rest) {
+        println!("Memory of {name}'s largest OSD {} s after the last load: {} MiB.", REST.as_secs(), bytes >> 20);
     }
     print!("{}", tables(&names, &found));
     match contract {
@@ -107,6 +115,13 @@ fn measure(targets: &[Target<'_>], options: &Options) -> Result<Found> {
         }
     }
     Ok(found)
+}
+
+/// Bytes that the largest OSD of each has in memory when it has had nothing to do for a while.
+#[expect(clippy::disallowed_methods, reason = "it is the time without work that is measured")]
+fn memory_at_rest(targets: &[Target<'_>]) -> Result<Vec<u64>> {
+    thread::sleep(REST);
+    targets.iter().map(Target::memory_bytes).collect()
 }
 
 /// Ours divided by the peer's, of each round, for every load that both did.

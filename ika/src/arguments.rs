@@ -7,7 +7,7 @@ use std::{
     path::PathBuf,
 };
 
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{Args, Parser, Subcommand, ValueEnum, builder::FalseyValueParser};
 use cli::parse_size;
 use types::Uuid;
 
@@ -360,6 +360,9 @@ pub struct RunOsd {
     /// Memory for the store's caches and for data on its way to its place; operations in flight need some more
     #[arg(long, value_name = "SIZE", value_parser = parse_size, default_value = "1G")]
     pub memory: u64,
+    /// Take peers and clients on the same host over the network too, instead of by a local socket
+    #[arg(long, env = "IKA_NO_LOCAL_SOCKET", value_parser = FalseyValueParser::new())]
+    pub no_local_socket: bool,
     /// Tell the device which space is free, for flash and thin devices
     #[arg(long)]
     pub discard: bool,

@@ -151,6 +151,7 @@ fn run_osd(arguments: &RunOsd) -> Result<()> {
         nonce: osd::draw_nonce()?,
         host,
         listen: daemon.listen,
+        local_socket: !arguments.no_local_socket,
         admin: admin.desk.clone(),
     };
     let memory_bytes = usize::try_from(arguments.memory).context("--memory is more than this machine can address")?;

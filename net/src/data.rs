@@ -1,4 +1,5 @@
-//! The data plane: sessions of messages between clients and OSDs and among OSDs, over TCP.
+//! The data plane: sessions of messages between clients and OSDs and among OSDs, over TCP or,
+//! within one host, a local socket.
 //!
 //! A session is one connection after its handshake. It delivers messages in order and whole, or it is closed; there
 //! is no reconnection inside: whoever wants one connects again and knows that what was not answered may be lost.
@@ -10,6 +11,7 @@ mod encryption;
 mod frame;
 mod handshake;
 mod listener;
+mod local;
 mod payload;
 mod receiver;
 mod sender;

@@ -124,14 +124,17 @@ pub struct Peer {
     pub entity: EntityName,
     /// Its process.
     pub nonce: BootNonce,
-    /// Where its end of the connection is; for an accepted one a port that the kernel chose.
-    pub address: SocketAddr,
+    /// Where its end of the connection is; for an accepted one a port that the kernel chose. `None`: on this host, by a local socket.
+    pub address: Option<SocketAddr>,
     /// What a client may do, by its ticket; `None` for whoever proved the cluster key.
     pub rights: Option<Rights>,
 }
 
 impl fmt::Display for Peer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} at {}", self.entity, self.address)
+        match self.address {
+            Some(address) => write!(f, "{} at {address}", self.entity),
+            None => write!(f, "{} on this host", self.entity),
+        }
     }
 }

@@ -27,6 +27,8 @@ pub struct OsdSettings {
     pub host: String,
     /// The address to listen on; the port is the kernel's choice.
     pub listen: IpAddr,
+    /// Whether peers and clients on the same host may come by a local socket.
+    pub local_socket: bool,
     /// Where the OSD declares what it answers its operator.
     pub admin: AdminDesk,
 }

@@ -88,7 +88,12 @@ async fn serve(
     };
     let tickets = ServiceTickets::new(Service::Osd);
     let access = ClientAccess::Tickets(tickets.clone());
-    let listener = Listener::bind(SocketAddr::new(settings.listen, 0), identity.clone(), access)?;
+    let mut listener = Listener::bind(SocketAddr::new(settings.listen, 0), identity.clone(), access)?;
+    if settings.local_socket
+        && let Err(error) = listener.listen_beside()
+    {
+        tracing::warn!(%error, "whoever is on this host has to come over the network");
+    }
     let (address, visitors) = (listener.local_address(), listener.visitors());
     let door = Door { visitors: visitors.clone(), encryption: listener.encryption() };
     let total_bytes = store.usage()?.total_bytes;

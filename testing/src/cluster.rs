@@ -214,6 +214,8 @@ async fn start_daemon(config: &Config, id: u32, osd: &Osd) -> Result<(Daemon, So
         nonce: BootNonce(u64::from_le_bytes(random_bytes()?)),
         host: format!("host{id}"),
         listen: LOOPBACK,
+        // As between hosts.
+        local_socket: false,
     };
     let (store, uuid) = (Arc::clone(&osd.store), osd.uuid);
     Daemon::start(&format!("osd.{id}"), move |serving| osd::run_over(settings, store, uuid, serving, pending())).await

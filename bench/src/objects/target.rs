@@ -85,20 +85,25 @@ impl<'a> Target<'a> {
         }
         let osds = processor_time::of_processes(&self.osds)?.saturating_sub(osds_before);
         let per_operation = |time: Duration| time.as_secs_f64() * 1e3 / report.operations;
-        let mut memory = 0;
-        for id in &self.osds {
-            memory = memory.max(ProcessStatistics::of_process(*id)?.resident_bytes);
-        }
         let mut figures = report
             .figures
             .with(Figure::OsdTime, per_operation(osds))
             .with(Figure::ClientTime, per_operation(client))
-            .with(Figure::Memory, number(memory >> 20));
+            .with(Figure::Memory, number(self.memory_bytes()? >> 20));
         if load.way == Way::Write {
             let written = number(written_bytes(&self.osds)?.saturating_sub(written_before));
             figures = figures.with(Figure::Written, written / (report.operations * number(load.bytes)));
         }
         Ok(figures)
+    }
+
+    /// What the OSD with most has in memory.
+    pub fn memory_bytes(&self) -> Result<u64> {
+        let mut most = 0;
+        for id in &self.osds {
+            most = most.max(ProcessStatistics::of_process(*id)?.resident_bytes);
+        }
+        Ok(most)
     }
 
     /// Removes what the last write has left in the pool.

@@ -1,6 +1,11 @@
 //! Connecting to a peer.
 
-use std::{fmt, io::ErrorKind, time::Duration};
+use std::{
+    fmt,
+    io::{self, ErrorKind},
+    net::SocketAddr,
+    time::Duration,
+};
 
 use tokio::{net::TcpStream, time::timeout};
 use types::Error;
@@ -8,7 +13,9 @@ use types::Error;
 use super::{
     admission::{Admission, AdmissionLimits},
     handshake::{self, HandshakeError, Proved},
+    local,
     session::Session,
+    stream::Connection,
 };
 use crate::{Identity, PeerAddress, Refusal, Visitors, identity::check_entity};
 
@@ -51,14 +58,25 @@ impl From<ConnectError> for Error {
     }
 }
 
-impl From<std::io::Error> for ConnectError {
-    fn from(error: std::io::Error) -> Self {
+impl From<io::Error> for ConnectError {
+    fn from(error: io::Error) -> Self {
         match error.kind() {
             ErrorKind::ConnectionRefused => Self::Refused,
             ErrorKind::TimedOut => Self::Timeout,
             _ => Self::Other(Error::retry(error.to_string())),
         }
     }
+}
+
+/// A connection to whoever listens at the address, by the shortest way.
+async fn reach(address: SocketAddr) -> io::Result<Box<dyn Connection>> {
+    // Whatever keeps us from the local socket, the network is there.
+    if let Ok(stream) = local::connect_beside(address).await {
+        return Ok(Box::new(stream));
+    }
+    let stream = TcpStream::connect(address).await?;
+    stream.set_nodelay(true)?;
+    Ok(Box::new(stream))
 }
 
 /// A session with the expected peer at the address.
@@ -68,9 +86,7 @@ pub async fn connect(identity: &Identity, peer: &PeerAddress) -> Result<Session,
         check_entity(entity).map_err(ConnectError::Other)?;
     }
     let attempt = async {
-        let stream = TcpStream::connect(peer.address).await?;
-        stream.set_nodelay(true)?;
-        match handshake::connect(stream, identity, peer).await {
+        match handshake::connect(reach(peer.address).await?, identity, peer).await {
             Ok((Proved { peer, key, .. }, stream)) => {
                 let admission = Admission::new(AdmissionLimits::default());
                 // Whom this side called is nobody's visitor.

@@ -6,7 +6,7 @@
 
 use std::{
     io,
-    net::Shutdown,
+    net::{IpAddr, Ipv4Addr},
     pin::Pin,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
@@ -27,17 +27,13 @@ use rustls::{
     server::AlwaysResolvesServerRawPublicKeys,
     sign::CertifiedKey,
 };
-use socket2::SockRef;
-use tokio::{
-    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf},
-    net::TcpStream,
-};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use types::{EntityKind, Error, Result};
 
 use super::{
     handshake::HandshakeError,
-    stream::{ReadStream, Stream, WriteStream},
+    stream::{Connection, ReadStream, Stream, WriteStream},
 };
 use crate::{
     Refusal, RefusalReason,
@@ -155,7 +151,7 @@ impl ServerCertVerifier for AnyKey {
 }
 
 /// What only the two ends of this tunnel know.
-fn binding(stream: &TlsStream<TcpStream>) -> Result<[u8; 32]> {
+fn binding(stream: &TlsStream<Box<dyn Connection>>) -> Result<[u8; 32]> {
     let exported = match stream {
         TlsStream::Client(stream) => stream.get_ref().1.export_keying_material([0; 32], BINDING_LABEL, None),
         TlsStream::Server(stream) => stream.get_ref().1.export_keying_material([0; 32], BINDING_LABEL, None),
@@ -163,13 +159,21 @@ fn binding(stream: &TlsStream<TcpStream>) -> Result<[u8; 32]> {
     exported.map_err(|error| internal("bind a tunnel to its session", error))
 }
 
-async fn prove(stream: &mut TlsStream<TcpStream>, key: &SessionKey, label: &[u8]) -> Result<(), HandshakeError> {
+async fn prove(
+    stream: &mut TlsStream<Box<dyn Connection>>,
+    key: &SessionKey,
+    label: &[u8],
+) -> Result<(), HandshakeError> {
     let proof = key.seal(&[label, &binding(stream)?]);
     stream.write_all(&proof).await?;
     Ok(stream.flush().await?)
 }
 
-async fn check(stream: &mut TlsStream<TcpStream>, key: &SessionKey, label: &[u8]) -> Result<(), HandshakeError> {
+async fn check(
+    stream: &mut TlsStream<Box<dyn Connection>>,
+    key: &SessionKey,
+    label: &[u8],
+) -> Result<(), HandshakeError> {
     let mut proof = [0; PROOF_BYTES];
     stream.read_exact(&mut proof).await?;
     if key.is_seal(&[label, &binding(stream)?], &proof) {
@@ -180,9 +184,9 @@ async fn check(stream: &mut TlsStream<TcpStream>, key: &SessionKey, label: &[u8]
 }
 
 /// The connector's side of a tunnel over a connection whose peer proved itself.
-pub(super) async fn connect(stream: TcpStream, key: &SessionKey) -> Result<Stream, HandshakeError> {
+pub(super) async fn connect(stream: Box<dyn Connection>, key: &SessionKey) -> Result<Stream, HandshakeError> {
     // A name is asked for and not sent.
-    let name = ServerName::from(stream.peer_addr()?.ip());
+    let name = ServerName::from(IpAddr::from(Ipv4Addr::UNSPECIFIED));
     let mut stream = TlsStream::from(connector()?.connect(name, stream).await?);
     prove(&mut stream, key, CONNECTOR).await?;
     check(&mut stream, key, ACCEPTOR).await?;
@@ -191,7 +195,7 @@ pub(super) async fn connect(stream: TcpStream, key: &SessionKey) -> Result<Strea
 
 /// The acceptor's side.
 pub(super) async fn accept(
-    stream: TcpStream,
+    stream: Box<dyn Connection>,
     key: &SessionKey,
     acceptor: &TlsAcceptor,
 ) -> Result<Stream, HandshakeError> {
@@ -204,15 +208,15 @@ pub(super) async fn accept(
 /// One of the two ways to use a tunnel. What is read never makes anything be written, so each direction wakes only its
 /// own task.
 #[derive(Debug)]
-struct Tunnel(Arc<Mutex<TlsStream<TcpStream>>>);
+struct Tunnel(Arc<Mutex<TlsStream<Box<dyn Connection>>>>);
 
 impl Tunnel {
-    fn over(stream: TlsStream<TcpStream>) -> Stream {
+    fn over(stream: TlsStream<Box<dyn Connection>>) -> Stream {
         let shared = Arc::new(Mutex::new(stream));
         Stream { incoming: Box::new(Self(shared.clone())), outgoing: Box::new(Self(shared)), is_encrypted: true }
     }
 
-    fn stream(&self) -> MutexGuard<'_, TlsStream<TcpStream>> {
+    fn stream(&self) -> MutexGuard<'_, TlsStream<Box<dyn Connection>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -253,14 +257,17 @@ impl ReadStream for Tunnel {}
 
 impl WriteStream for Tunnel {
     fn end(&self) -> io::Result<()> {
-        SockRef::from(self.stream().get_ref().0).shutdown(Shutdown::Both)
+        self.stream().get_ref().0.end()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use auth::EntityKey;
-    use tokio::{io::copy_bidirectional, net::TcpListener};
+    use tokio::{
+        io::copy_bidirectional,
+        net::{TcpListener, TcpStream},
+    };
 
     use super::*;
     use crate::{greeting::BLOCK_BYTES, proof::Transcript};
@@ -281,10 +288,11 @@ mod tests {
     #[tokio::test]
     async fn a_tunnel_that_ends_in_the_middle_is_found() {
         let ((acceptors, acceptor_address), (middle, middle_address)) = (socket().await, socket().await);
-        let connecting = async { connect(TcpStream::connect(middle_address).await.expect("connected"), &key()).await };
+        let connecting =
+            async { connect(Box::new(TcpStream::connect(middle_address).await.expect("connected")), &key()).await };
         let accepting = async {
             let (stream, _) = acceptors.accept().await.expect("accepted");
-            accept(stream, &key(), &acceptor().expect("set up")).await
+            accept(Box::new(stream), &key(), &acceptor().expect("set up")).await
         };
         let between = async {
             let (stream, _) = middle.accept().await.expect("accepted");

@@ -3,18 +3,15 @@
 //! The connector proves first, so that a stranger who connects learns nothing but a greeting. What follows is encrypted when
 //! one of the greetings requires it.
 
-use std::fmt;
+use std::{fmt, net::SocketAddr};
 
-use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    net::TcpStream,
-};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_rustls::TlsAcceptor;
 use types::{Error, Result};
 
 use super::{
     encryption::{self, EncryptionRules},
-    stream::Stream,
+    stream::{Connection, Stream},
 };
 use crate::{
     ClientAccess, Identity, Peer, PeerAddress, Refusal, RefusalReason,
@@ -53,7 +50,7 @@ impl From<Error> for HandshakeError {
 }
 
 /// Reads one step; a refusal by the peer is an error.
-async fn read_step(stream: &mut TcpStream) -> Result<(Step, Block), HandshakeError> {
+async fn read_step(stream: &mut dyn Connection) -> Result<(Step, Block), HandshakeError> {
     let mut block = [0; BLOCK_BYTES];
     stream.read_exact(&mut block).await?;
     match decode_step(&block) {
@@ -63,14 +60,14 @@ async fn read_step(stream: &mut TcpStream) -> Result<(Step, Block), HandshakeErr
     }
 }
 
-async fn read_greeting(stream: &mut TcpStream) -> Result<(Greeting, Block), HandshakeError> {
+async fn read_greeting(stream: &mut dyn Connection) -> Result<(Greeting, Block), HandshakeError> {
     match read_step(stream).await? {
         (Step::Greeting(greeting), block) => Ok((*greeting, block)),
         _ => Err(out_of_order()),
     }
 }
 
-async fn read_proof(stream: &mut TcpStream) -> Result<[u8; 32], HandshakeError> {
+async fn read_proof(stream: &mut dyn Connection) -> Result<[u8; 32], HandshakeError> {
     match read_step(stream).await? {
         (Step::Proof(proof), _) => Ok(proof),
         _ => Err(out_of_order()),
@@ -91,7 +88,7 @@ fn wrong_key(prover: &Greeting, own: &Identity) -> HandshakeError {
 }
 
 /// Tells the peer why, when it is this side that refuses, and lets that arrive.
-async fn tell(stream: &mut TcpStream, error: &HandshakeError) {
+async fn tell(stream: &mut dyn Connection, error: &HandshakeError) {
     let HandshakeError::Refused { refusal, by_peer: false } = error else { return };
     let telling = async {
         stream.write_all(&encode_refusal(refusal)).await?;
@@ -112,24 +109,28 @@ pub(super) struct Proved {
 
 /// The connector's side. `wanted` says whom it expects.
 pub(super) async fn connect(
-    mut stream: TcpStream,
+    mut stream: Box<dyn Connection>,
     own: &Identity,
     wanted: &PeerAddress,
 ) -> Result<(Proved, Stream), HandshakeError> {
-    match connect_steps(&mut stream, own, wanted).await {
+    match connect_steps(&mut *stream, own, wanted).await {
         Ok(proved) if proved.wants_encryption => {
             let stream = encryption::connect(stream, &proved.key).await?;
             Ok((proved, stream))
         }
-        Ok(proved) => Ok((proved, Stream::in_clear(stream))),
+        Ok(proved) => Ok((proved, Stream::in_clear(stream)?)),
         Err(error) => {
-            tell(&mut stream, &error).await;
+            tell(&mut *stream, &error).await;
             Err(error)
         }
     }
 }
 
-async fn connect_steps(stream: &mut TcpStream, own: &Identity, wanted: &PeerAddress) -> Result<Proved, HandshakeError> {
+async fn connect_steps(
+    stream: &mut dyn Connection,
+    own: &Identity,
+    wanted: &PeerAddress,
+) -> Result<Proved, HandshakeError> {
     let expected = (wanted.entity.clone(), wanted.nonce);
     let connector = Greeting::of_connector(own, expected, random_bytes()?).encode();
     let (secret, attachment) = (own.credential.secret(), own.credential.attachment());
@@ -143,7 +144,7 @@ async fn connect_steps(stream: &mut TcpStream, own: &Identity, wanted: &PeerAddr
     if !transcript.is_proof(&secret, Prover::Acceptor, &proof) {
         return Err(wrong_key(&greeting, own));
     }
-    let peer = Peer { entity: greeting.entity, nonce: greeting.nonce, address: stream.peer_addr()?, rights: None };
+    let peer = Peer { entity: greeting.entity, nonce: greeting.nonce, address: Some(wanted.address), rights: None };
     Ok(Proved { peer, key: transcript.session_key(&secret), wants_encryption: transcript.wants_encryption() })
 }
 
@@ -164,22 +165,30 @@ impl fmt::Debug for Reception {
     }
 }
 
-/// The acceptor's side.
-pub(super) async fn accept(mut stream: TcpStream, reception: &Reception) -> Result<(Proved, Stream), HandshakeError> {
-    match accept_steps(&mut stream, reception).await {
+/// The acceptor's side, with the address that the connector has on the network.
+pub(super) async fn accept(
+    mut stream: Box<dyn Connection>,
+    from: Option<SocketAddr>,
+    reception: &Reception,
+) -> Result<(Proved, Stream), HandshakeError> {
+    match accept_steps(&mut *stream, from, reception).await {
         Ok(proved) if proved.wants_encryption => {
             let stream = encryption::accept(stream, &proved.key, &reception.tunnels).await?;
             Ok((proved, stream))
         }
-        Ok(proved) => Ok((proved, Stream::in_clear(stream))),
+        Ok(proved) => Ok((proved, Stream::in_clear(stream)?)),
         Err(error) => {
-            tell(&mut stream, &error).await;
+            tell(&mut *stream, &error).await;
             Err(error)
         }
     }
 }
 
-async fn accept_steps(stream: &mut TcpStream, reception: &Reception) -> Result<Proved, HandshakeError> {
+async fn accept_steps(
+    stream: &mut dyn Connection,
+    from: Option<SocketAddr>,
+    reception: &Reception,
+) -> Result<Proved, HandshakeError> {
     let Reception { own, access, encryption, .. } = reception;
     let (greeting, connector) = read_greeting(stream).await?;
     greeting.check(own, Role::Connector).map_err(refused)?;
@@ -198,6 +207,6 @@ async fn accept_steps(stream: &mut TcpStream, reception: &Reception) -> Result<P
         return Err(wrong_key(&greeting, own));
     }
     stream.write_all(&encode_proof(&transcript.prove(&secret, Prover::Acceptor))).await?;
-    let peer = Peer { entity: greeting.entity, nonce: greeting.nonce, address: stream.peer_addr()?, rights };
+    let peer = Peer { entity: greeting.entity, nonce: greeting.nonce, address: from, rights };
     Ok(Proved { peer, key: transcript.session_key(&secret), wants_encryption: transcript.wants_encryption() })
 }

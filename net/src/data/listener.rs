@@ -1,9 +1,9 @@
 //! Accepting peers: handshakes run beside each other, each with a deadline; bad peers are refused and counted.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{future, io, net::SocketAddr, sync::Arc, time::Duration};
 
 use tokio::{
-    net::{TcpListener, TcpStream},
+    net::{TcpListener, UnixListener},
     task::JoinSet,
     time::{Instant, sleep_until, timeout},
 };
@@ -13,7 +13,9 @@ use super::{
     admission::{Admission, AdmissionLimits},
     encryption::{self, EncryptionRules},
     handshake::{self, HandshakeError, Proved, Reception},
+    local,
     session::Session,
+    stream::Connection,
 };
 use crate::{ClientAccess, Identity, Visitors, socket::listen};
 
@@ -28,6 +30,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub struct Listener {
     socket: TcpListener,
+    /// Beside the address, for whoever is on the same host.
+    local_socket: Option<UnixListener>,
     local_address: SocketAddr,
     reception: Arc<Reception>,
     admission: Arc<Admission>,
@@ -54,12 +58,22 @@ impl Listener {
         let reception = Reception { own: identity, access, encryption, tunnels };
         Ok(Self {
             socket,
+            local_socket: None,
             local_address,
             reception: Arc::new(reception),
             admission: Admission::new(limits),
             visitors: Visitors::default(),
             handshakes: JoinSet::new(),
         })
+    }
+
+    /// Lets whoever is on the same host come by a local socket, which costs both less. Must be called within the runtime.
+    ///
+    /// # Errors
+    /// `Exists` when another process listens there.
+    pub fn listen_beside(&mut self) -> Result<()> {
+        self.local_socket = Some(local::listen_beside(self.local_address)?);
+        Ok(())
     }
 
     /// Where it listens.
@@ -89,10 +103,10 @@ impl Listener {
                     Ok(None) => {}
                     Err(error) => return Err(Error::internal(format!("a handshake stopped: {error}"))),
                 },
-                accepted = self.socket.accept(), if may_accept => match accepted {
-                    Ok((stream, address)) => {
+                accepted = accept_one(&self.socket, self.local_socket.as_ref()), if may_accept => match accepted {
+                    Ok((connection, address)) => {
                         let (admission, visitors) = (self.admission.clone(), self.visitors.clone());
-                        self.handshakes.spawn(shake_hands(stream, address, self.reception.clone(), admission, visitors));
+                        self.handshakes.spawn(shake_hands(connection, address, self.reception.clone(), admission, visitors));
                     }
                     Err(error) => {
                         tracing::warn!(%error, "accept a connection");
@@ -107,19 +121,39 @@ impl Listener {
     }
 }
 
+/// Whoever comes next, and the address that he has if it was over the network. Dropping the future loses nobody.
+async fn accept_one(
+    socket: &TcpListener,
+    local_socket: Option<&UnixListener>,
+) -> io::Result<(Box<dyn Connection>, Option<SocketAddr>)> {
+    let accept_beside = async {
+        match local_socket {
+            Some(local_socket) => local_socket.accept().await,
+            None => future::pending().await,
+        }
+    };
+    tokio::select! {
+        accepted = socket.accept() => {
+            let (stream, address) = accepted?;
+            if let Err(error) = stream.set_nodelay(true) {
+                // The handshake will find the same.
+                tracing::debug!(%address, %error, "a peer left before its handshake");
+            }
+            Ok((Box::new(stream), Some(address)))
+        }
+        accepted = accept_beside => Ok((Box::new(accepted?.0), None)),
+    }
+}
+
 async fn shake_hands(
-    stream: TcpStream,
-    address: SocketAddr,
+    connection: Box<dyn Connection>,
+    address: Option<SocketAddr>,
     reception: Arc<Reception>,
     admission: Arc<Admission>,
     visitors: Visitors,
 ) -> Option<Session> {
-    if let Err(error) = stream.set_nodelay(true) {
-        visitors.note_broken();
-        tracing::debug!(%address, %error, "a peer left before its handshake");
-        return None;
-    }
-    match timeout(HANDSHAKE_TIMEOUT, handshake::accept(stream, &reception)).await {
+    let from = address.map_or_else(|| "this host".to_owned(), |address| address.to_string());
+    match timeout(HANDSHAKE_TIMEOUT, handshake::accept(connection, address, &reception)).await {
         Ok(Ok((Proved { peer, key, .. }, stream))) => {
             visitors.note_accepted(stream.is_encrypted);
             return Some(Session::over(stream, peer, &key, admission, visitors));
@@ -127,19 +161,19 @@ async fn shake_hands(
         Ok(Err(HandshakeError::Refused { refusal, by_peer })) => {
             visitors.note_refused(refusal.reason);
             let who = if by_peer { "a peer refuses" } else { "this side refuses" };
-            tracing::warn!(%address, reason = %refusal, "{who} a connection");
+            tracing::warn!(address = from, reason = %refusal, "{who} a connection");
         }
         Ok(Err(HandshakeError::Io(error))) => {
             visitors.note_broken();
-            tracing::debug!(%address, %error, "a peer broke off its handshake");
+            tracing::debug!(address = from, %error, "a peer broke off its handshake");
         }
         Ok(Err(HandshakeError::Own(error))) => {
             visitors.note_broken();
-            tracing::error!(%address, %error, "a handshake failed on this side");
+            tracing::error!(address = from, %error, "a handshake failed on this side");
         }
         Err(_) => {
             visitors.note_timed_out();
-            tracing::debug!(%address, "a peer took too long for its handshake");
+            tracing::debug!(address = from, "a peer took too long for its handshake");
         }
     }
     None

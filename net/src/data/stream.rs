@@ -1,4 +1,5 @@
-//! A connection as its session uses it: one task reads, another writes, and neither knows whether it is encrypted.
+//! A connection as its session uses it: one task reads, another writes, and neither knows which way the bytes go or whether they are
+//! encrypted.
 
 use std::{fmt, io, net::Shutdown};
 
@@ -6,10 +7,12 @@ use socket2::SockRef;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{
-        TcpStream,
+        TcpStream, UnixStream,
         tcp::{OwnedReadHalf, OwnedWriteHalf},
     },
 };
+
+use super::local;
 
 /// Where bytes come from.
 pub(super) trait ReadStream: AsyncRead + fmt::Debug + Send + Unpin {}
@@ -20,11 +23,42 @@ pub(super) trait WriteStream: AsyncWrite + fmt::Debug + Send + Unpin {
     fn end(&self) -> io::Result<()>;
 }
 
+/// Both directions of a connection together, as its handshake uses it.
+pub(super) trait Connection: AsyncRead + AsyncWrite + fmt::Debug + Send + Unpin {
+    /// Ends both directions at once.
+    fn end(&self) -> io::Result<()>;
+
+    /// The two directions.
+    fn split(self: Box<Self>) -> io::Result<(Box<dyn ReadStream>, Box<dyn WriteStream>)>;
+}
+
 impl ReadStream for OwnedReadHalf {}
 
 impl WriteStream for OwnedWriteHalf {
     fn end(&self) -> io::Result<()> {
-        SockRef::from(self.as_ref()).shutdown(Shutdown::Both)
+        Connection::end(self.as_ref())
+    }
+}
+
+impl Connection for TcpStream {
+    fn end(&self) -> io::Result<()> {
+        SockRef::from(self).shutdown(Shutdown::Both)
+    }
+
+    fn split(self: Box<Self>) -> io::Result<(Box<dyn ReadStream>, Box<dyn WriteStream>)> {
+        let (incoming, outgoing) = self.into_split();
+        Ok((Box::new(incoming), Box::new(outgoing)))
+    }
+}
+
+impl Connection for UnixStream {
+    fn end(&self) -> io::Result<()> {
+        SockRef::from(self).shutdown(Shutdown::Both)
+    }
+
+    fn split(self: Box<Self>) -> io::Result<(Box<dyn ReadStream>, Box<dyn WriteStream>)> {
+        let (incoming, outgoing) = local::split(*self)?;
+        Ok((Box::new(incoming), Box::new(outgoing)))
     }
 }
 
@@ -37,8 +71,8 @@ pub(super) struct Stream {
 }
 
 impl Stream {
-    pub(super) fn in_clear(stream: TcpStream) -> Self {
-        let (incoming, outgoing) = stream.into_split();
-        Self { incoming: Box::new(incoming), outgoing: Box::new(outgoing), is_encrypted: false }
+    pub(super) fn in_clear(connection: Box<dyn Connection>) -> io::Result<Self> {
+        let (incoming, outgoing) = connection.split()?;
+        Ok(Self { incoming, outgoing, is_encrypted: false })
     }
 }

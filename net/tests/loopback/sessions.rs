@@ -1,5 +1,7 @@
 //! Messages over sessions: whole, in order, bounded.
 
+use std::{io, process::Stdio};
+
 use bytes::Bytes;
 use net::{
     ClientAccess, RefusalReason,
@@ -8,6 +10,7 @@ use net::{
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
+    process::Command,
 };
 use types::{
     ClientId, Epoch, ErrorKind, Extent, LogVersion, ObjectName, PgId, PoolId, RequestId, Seed, SeededRandom, SnapshotId,
@@ -60,10 +63,61 @@ async fn listener() -> Listener {
     Listener::bind(anywhere(), identity("osd.3"), ClientAccess::ClusterKey).expect("bound")
 }
 
-#[test]
-fn payloads_of_all_sizes_travel_unchanged() {
+/// Runs the test over the network, and then by the local socket beside the address.
+fn by_both_ways<F: Future<Output = ()>>(test: impl Fn(Listener) -> F) {
+    run(async { test(listener().await).await });
     run(async {
         let mut listener = listener().await;
+        listener.listen_beside().expect("nobody else is there");
+        test(listener).await;
+    });
+}
+
+#[test]
+fn whoever_is_on_the_same_host_comes_by_the_local_socket_if_there_is_one() {
+    run(async {
+        let mut listener = listener().await;
+        let (by_network, accepted) = pair(&mut listener, "client.admin").await;
+        assert!(accepted.peer.address.is_some());
+        listener.listen_beside().expect("nobody else is there");
+        assert_eq!(listener.listen_beside().expect_err("somebody is there now").kind, ErrorKind::Exists);
+        let (by_local_socket, accepted) = pair(&mut listener, "client.admin").await;
+        assert_eq!(accepted.peer.address, None);
+        assert_eq!(accepted.peer.to_string(), "client.admin on this host");
+        assert_eq!(by_local_socket.peer, by_network.peer, "whoever connects need not know");
+    });
+}
+
+#[test]
+fn another_user_cannot_take_the_place_of_whoever_listens() {
+    run(async {
+        let mut listener = listener().await;
+        let script = r#"$| = 1; socket(S, 1, 1, 0) && bind(S, pack("S a*", 1, "\0ika/$ARGV[0]")) && listen(S, 9) or die $!; print "there\n"; <STDIN>"#;
+        let address = listener.local_address().to_string();
+        let nobody = Command::new("perl")
+            .args(["-e", script, &address])
+            .uid(65534)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .kill_on_drop(true)
+            .spawn();
+        let mut nobody = match nobody {
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                return println!("only root can start a process of another user: {error}");
+            }
+            nobody => nobody.expect("started"),
+        };
+        let mut said = [0; 6];
+        nobody.stdout.as_mut().expect("a pipe").read_exact(&mut said).await.expect("it listens");
+        assert_eq!(listener.listen_beside().expect_err("somebody is there").kind, ErrorKind::Exists);
+        let (_client, accepted) = pair(&mut listener, "client.admin").await;
+        assert!(accepted.peer.address.is_some(), "they met over the network");
+    });
+}
+
+#[test]
+fn payloads_of_all_sizes_travel_unchanged() {
+    by_both_ways(|mut listener| async move {
         travel_unchanged(pair(&mut listener, "client.admin").await).await;
         listener.encryption().require(true, true);
         let encrypted = pair(&mut listener, "client.admin").await;
@@ -121,8 +175,7 @@ async fn travel_unchanged((client, mut server): (Session, Session)) {
 
 #[test]
 fn order_is_kept_under_load_and_nothing_is_lost() {
-    run(async {
-        let mut listener = listener().await;
+    by_both_ways(|mut listener| async move {
         let (client, mut server) = pair(&mut listener, "client.admin").await;
         const COUNT: u32 = 20_000;
         let send = async {
@@ -141,8 +194,7 @@ fn order_is_kept_under_load_and_nothing_is_lost() {
 
 #[test]
 fn a_closed_session_says_why_and_takes_nothing_more() {
-    run(async {
-        let mut listener = listener().await;
+    by_both_ways(|mut listener| async move {
         let (mut client, mut server) = pair(&mut listener, "client.admin").await;
         client.sender.try_send(&ping(1)).expect("room");
         client.sender.close("the client goes home");
@@ -186,8 +238,7 @@ fn a_peer_that_connects_again_has_a_new_session() {
 
 #[test]
 fn a_peer_that_does_not_read_stops_its_senders_and_no_one_else() {
-    run(async {
-        let mut listener = listener().await;
+    by_both_ways(|mut listener| async move {
         let (client, mut server) = pair(&mut listener, "client.admin").await;
         let chunk = 4 << 20;
         // Nobody reads at the server: each class fills up to its own bound.
@@ -410,8 +461,7 @@ fn an_idle_session_stays_and_a_silent_one_ends() {
 
 #[test]
 fn pings_go_before_everything_else() {
-    run(async {
-        let mut listener = listener().await;
+    by_both_ways(|mut listener| async move {
         let (client, mut server) = pair(&mut listener, "osd.4").await;
         // The writer gets its turn only when this task waits, so all of this is queued when it begins.
         for _ in 0..3 {
@@ -427,8 +477,7 @@ fn pings_go_before_everything_else() {
 
 #[test]
 fn a_closing_session_does_not_wait_for_ever_for_a_peer_that_does_not_read() {
-    run(async {
-        let mut listener = listener().await;
+    by_both_ways(|mut listener| async move {
         let (mut client, server) = pair(&mut listener, "osd.4").await;
         while client.sender.try_send(&share(4 << 20)).is_ok() {}
         client.sender.close("enough");
