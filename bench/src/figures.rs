@@ -2,55 +2,96 @@
 
 use std::fmt;
 
+use anyhow::{Context, Result};
+use serde_json::Value;
+
 /// What is looked at.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Figure {
     /// Operations per second.
     Rate,
+    /// Millions of bytes per second.
+    Throughput,
     /// Milliseconds of an operation, as the client sees it.
     Mean,
+    /// What half of the operations stay below.
+    P50,
     /// What 99 of 100 operations stay below.
     P99,
     /// What 999 of 1,000 stay below.
     P999,
-    /// Milliseconds of processor time that all OSDs together spend on an operation.
+    /// Microseconds of processor time that all OSDs together spend on an operation, or whatever stands in their place.
     OsdTime,
     /// The same of the client.
     ClientTime,
+    /// The same of all other daemons.
+    OthersTime,
     /// Bytes that all OSDs together write to devices for a client's byte.
     Written,
+    /// Of an operation, between all who take part.
+    RoundTrips,
+    /// Of all OSDs together, for an operation.
+    SystemCalls,
     /// MiB in memory of the OSD that has most.
     Memory,
 }
 
 impl Figure {
-    pub const ALL: [Self; 8] =
-        [Self::Rate, Self::Mean, Self::P99, Self::P999, Self::OsdTime, Self::ClientTime, Self::Written, Self::Memory];
+    pub const ALL: [Self; 13] = [
+        Self::Rate,
+        Self::Throughput,
+        Self::Mean,
+        Self::P50,
+        Self::P99,
+        Self::P999,
+        Self::OsdTime,
+        Self::ClientTime,
+        Self::OthersTime,
+        Self::Written,
+        Self::RoundTrips,
+        Self::SystemCalls,
+        Self::Memory,
+    ];
+
+    /// Over the rounds that have found it.
+    pub fn spread(self, rounds: &[Figures]) -> Option<Spread> {
+        Spread::of(rounds.iter().map(|round| round.of(self)))
+    }
 
     /// The column's head.
     pub fn title(self) -> &'static str {
         match self {
             Self::Rate => "ops/s",
+            Self::Throughput => "MB/s",
             Self::Mean => "mean ms",
+            Self::P50 => "p50 ms",
             Self::P99 => "p99 ms",
             Self::P999 => "p99.9 ms",
-            Self::OsdTime => "OSD CPU ms/op",
-            Self::ClientTime => "client CPU ms/op",
+            Self::OsdTime => "OSD CPU µs",
+            Self::ClientTime => "client CPU µs",
+            Self::OthersTime => "other CPU µs",
             Self::Written => "device bytes/byte",
+            Self::RoundTrips => "round trips",
+            Self::SystemCalls => "OSD system calls",
             Self::Memory => "OSD memory MiB",
         }
     }
 
-    /// How the contract names it.
+    /// How the contract and JSON name it.
     pub fn name(self) -> &'static str {
         match self {
             Self::Rate => "rate",
+            Self::Throughput => "throughput",
             Self::Mean => "mean",
+            Self::P50 => "p50",
             Self::P99 => "p99",
             Self::P999 => "p99.9",
             Self::OsdTime => "osd_time",
             Self::ClientTime => "client_time",
+            Self::OthersTime => "others_time",
             Self::Written => "written",
+            Self::RoundTrips => "round_trips",
+            Self::SystemCalls => "system_calls",
             Self::Memory => "memory",
         }
     }
@@ -77,6 +118,29 @@ impl Figures {
     pub fn of(&self, figure: Figure) -> f64 {
         self.values[figure as usize]
     }
+
+    /// With the latencies of one of ika's reports, whose unit has so many milliseconds.
+    pub fn with_latencies(self, latencies: &Value, unit_ms: f64) -> Result<Self> {
+        let all = [(Figure::Mean, "/mean"), (Figure::P50, "/p50"), (Figure::P99, "/p99"), (Figure::P999, "/p99_9")];
+        all.into_iter()
+            .try_fold(self, |so_far, (figure, path)| Ok(so_far.with(figure, number_at(latencies, path)? * unit_ms)))
+    }
+
+    /// Each by its like; nothing where that is zero.
+    pub fn divided_by(&self, others: &Self) -> Self {
+        let quotients: [f64; _] = std::array::from_fn(|at| self.values[at] / others.values[at]);
+        Self { values: quotients.map(|quotient| if quotient.is_finite() { quotient } else { f64::NAN }) }
+    }
+}
+
+#[expect(clippy::cast_precision_loss, reason = "figures for humans; 53 bits are more than they read")]
+pub(crate) fn number(value: u64) -> f64 {
+    value as f64
+}
+
+/// The number at a JSON pointer.
+pub(crate) fn number_at(report: &Value, path: &str) -> Result<f64> {
+    report.pointer(path).and_then(Value::as_f64).with_context(|| format!("there is no number at {path} in {report}"))
 }
 
 /// Median, least and most.

@@ -3,17 +3,19 @@
 //! Owns: the words. A plain harness instead of a benchmark library, because the yardstick is another process: both sides run in
 //! turn, A B A B, and what counts is processor time, so that a busy machine slows both or neither.
 
+mod ceph_cluster;
 mod crushtool;
 mod device_writes;
 mod figures;
 mod following;
+mod ladder;
 mod object_bench;
-mod objects;
 mod options;
 mod own_cluster;
 mod placement;
 mod plot;
 mod processor_time;
+mod program;
 mod quality;
 mod s3;
 mod sample_cluster;
@@ -28,9 +30,12 @@ use options::Options;
 
 const USAGE: &str = "\
 usage: ika-bench WORD
-  objects [OPTIONS]   whole objects written and read at a fresh cluster of three OSDs; with --compare in turns with
-              Debian's Ceph: PEER_CEPH_CONF is its configuration, PEER_PROCESSES the ids of its OSDs' processes. --contract
-              fails when a ratio of bench/contract.toml is missed
+  ladder [OPTIONS]   the same writes and reads at every layer of a fresh cluster of three OSDs; needs 21 GiB of disk
+              --compare        brings up Debian's Ceph on the same disk, with 18 GiB more, and loads both in turns
+              --contract       compares, and fails when a ratio of bench/contract.toml is missed
+              --rungs A,B      only these of device, store, one-copy, floor, three-copies, s3
+              --local-sockets  as within one host, instead of TCP
+              --json FILE      writes the figures of every round there
   s3 [OPTIONS]   PUT, GET and LIST at the gateway of a fresh cluster; with --compare in turns with the S3 service that
               PEER_ENDPOINT_URL, PEER_ACCESS_KEY_ID, PEER_SECRET_ACCESS_KEY, PEER_NAME and PEER_PROCESSES describe
   scaling depth|osds|growth [OPTIONS]   4 KiB writes and reads with 1 to 128 in flight, on 1 to 8 OSDs, or in pools that hold
@@ -39,7 +44,7 @@ usage: ika-bench WORD
               removed
   placement   mappings per second beside Ceph's crushtool, and what one OSD more or less costs
   quality     how evenly placement spreads and how much it moves; with a file's name, a plot goes there
-options: --seconds N, --rounds N, --quick; of objects and s3 also --compare, --contract, --only TEXT";
+options: --seconds N, --rounds N, --quick; of ladder and s3 also --compare, --only TEXT";
 
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
@@ -66,7 +71,7 @@ fn run(words: &[String]) -> Result<()> {
         }
         ["quality"] => quality::run(None),
         ["quality", plot] => quality::run(Some(plot)),
-        ["objects", ref options @ ..] => objects::run(&Options::parse(options)?),
+        ["ladder", ref options @ ..] => ladder::run(&ladder::Options::parse(options)?),
         ["s3", ref options @ ..] => s3::run(Options::parse(options)?),
         ["scaling", ref options @ ..] => scaling::run(&scaling::Options::parse(options)?),
         _ => bail!("{USAGE}"),

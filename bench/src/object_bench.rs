@@ -1,12 +1,14 @@
 //! What `ika object bench` finds: whole objects of one size written under new names, or read at random.
 
-use anyhow::{Context, Result};
-use serde_json::Value;
+use anyhow::Result;
 
 use crate::{
-    figures::{Figure, Figures},
-    own_cluster::OwnCluster,
+    figures::{Figure, Figures, number_at},
+    own_cluster::{DEVICES_DEFAULT, OwnCluster},
 };
+
+/// Bytes after which a write ends before its time: half a device, however fast it is.
+pub(crate) const WRITTEN_BYTES_MAX: u64 = (DEVICES_DEFAULT.gib as u64) << 29;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Way {
@@ -16,12 +18,19 @@ pub(crate) enum Way {
 }
 
 /// What is kept in flight at a pool.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Blocks {
-    pub way: Way,
     /// Of each object.
     pub bytes: u64,
     pub in_flight: u32,
+    pub way: Way,
+}
+
+impl Blocks {
+    /// Objects that one measurement makes at most.
+    pub fn objects_max(self) -> u64 {
+        WRITTEN_BYTES_MAX / self.bytes
+    }
 }
 
 /// What the client's program says.
@@ -33,17 +42,12 @@ pub(crate) struct Report {
 /// Keeps the load up for so many seconds. Objects stay until `ika object cleanup`.
 pub(crate) fn object_bench(cluster: &OwnCluster, pool: &str, blocks: Blocks, seconds: u32) -> Result<Report> {
     let (seconds, in_flight, bytes) = (seconds.to_string(), blocks.in_flight.to_string(), blocks.bytes.to_string());
-    let mode: &[&str] = if blocks.way == Way::Write { &["write", "--no-cleanup"] } else { &["rand"] };
+    let most = blocks.objects_max().to_string();
+    let mode: &[&str] =
+        if blocks.way == Way::Write { &["write", "--no-cleanup", "--max-objects", &most] } else { &["rand"] };
     let words = ["object", "-p", pool, "bench", &seconds, "-t", &in_flight, "-b", &bytes];
     let report = cluster.ika_json(&[&words[..], mode].concat())?;
-    let find = |path: &str| {
-        let value = report.pointer(path).and_then(Value::as_f64);
-        value.with_context(|| format!("the report of `ika object bench` has no number at {path}"))
-    };
-    let figures = Figures::default()
-        .with(Figure::Rate, find("/ops_per_second")?)
-        .with(Figure::Mean, find("/latency_ms/mean")?)
-        .with(Figure::P99, find("/latency_ms/p99")?)
-        .with(Figure::P999, find("/latency_ms/p99_9")?);
-    Ok(Report { operations: find("/ops")?.max(1.0), figures })
+    let figures = Figures::default().with(Figure::Rate, number_at(&report, "/ops_per_second")?);
+    let figures = figures.with_latencies(&report["latency_ms"], 1.0)?;
+    Ok(Report { operations: number_at(&report, "/ops")?.max(1.0), figures })
 }

@@ -44,39 +44,41 @@ pub(crate) struct Options {
     pub seconds: u32,
     /// How often everything is measured.
     pub rounds: u32,
-    /// Whether the service of the variables `PEER_…` is measured too.
+    /// Whether the peer is measured too.
     pub compare: bool,
-    /// Whether a missed ratio of `bench/contract.toml` is a failure.
-    pub contract: bool,
     /// Only loads whose name has this in it: `4 KiB`, `4 MiB`, `LIST`.
     pub only: String,
 }
 
-impl Options {
-    /// `--seconds N`, `--rounds N`, `--quick`, `--compare`, `--contract`, `--only TEXT`.
-    pub fn parse(words: &[&str]) -> Result<Self> {
-        let mut options = Self { seconds: 10, rounds: 3, compare: false, contract: false, only: String::new() };
-        let mut words = Words::new(words);
-        while let Some(word) = words.next() {
-            match word {
-                "--seconds" => options.seconds = words.number()?,
-                "--rounds" => options.rounds = words.number()?,
-                "--quick" => (options.seconds, options.rounds) = (2, 1),
-                "--compare" => options.compare = true,
-                "--contract" => (options.compare, options.contract) = (true, true),
-                "--only" => words.value()?.clone_into(&mut options.only),
-                other => {
-                    bail!("`{other}` is none of --seconds N, --rounds N, --quick, --compare, --contract, --only TEXT")
-                }
-            }
-        }
-        Ok(options)
+impl Default for Options {
+    fn default() -> Self {
+        Self { seconds: 5, rounds: 5, compare: false, only: String::new() }
     }
 }
 
-/// One of the variables that describe the peer.
-pub(crate) fn peer_variable(name: &str) -> Result<String> {
-    env::var(name).with_context(|| format!("{name} is not set; see docs/performance.md"))
+impl Options {
+    /// `--seconds N`, `--rounds N`, `--quick`, `--compare`, `--only TEXT`.
+    pub fn parse(words: &[&str]) -> Result<Self> {
+        let mut options = Self::default();
+        let mut words = Words::new(words);
+        while let Some(word) = words.next() {
+            options.take(word, &mut words)?;
+        }
+        Ok(options)
+    }
+
+    /// One of them, with its value.
+    pub fn take(&mut self, word: &str, words: &mut Words<'_>) -> Result<()> {
+        match word {
+            "--seconds" => self.seconds = words.number()?,
+            "--rounds" => self.rounds = words.number()?,
+            "--quick" => (self.seconds, self.rounds) = (2, 1),
+            "--compare" => self.compare = true,
+            "--only" => words.value()?.clone_into(&mut self.only),
+            other => bail!("`{other}` is no option of this measurement; --help lists them"),
+        }
+        Ok(())
+    }
 }
 
 /// The peer's processes, whose processor time is its cost.
@@ -92,10 +94,9 @@ mod tests {
     #[test]
     fn options_are_read() {
         let options = Options::parse(&["--compare", "--seconds", "3"]).unwrap();
-        assert_eq!((options.seconds, options.rounds, options.compare, options.contract), (3, 3, true, false));
-        let options = Options::parse(&["--quick", "--contract", "--only", "4 KiB"]).unwrap();
+        assert_eq!((options.seconds, options.rounds, options.compare), (3, 5, true));
+        let options = Options::parse(&["--quick", "--only", "4 KiB"]).unwrap();
         assert_eq!((options.seconds, options.rounds, options.only.as_str()), (2, 1, "4 KiB"));
-        assert!(options.compare && options.contract);
         for wrong in [&["--seconds", "0"][..], &["--rounds"], &["--what"]] {
             assert!(Options::parse(wrong).is_err(), "{wrong:?}");
         }

@@ -18,6 +18,17 @@ use serde_json::Value;
 use telemetry::clock::boot_clock_now;
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::program::output_of;
+
+/// How its processes reach the OSDs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Transport {
+    /// As between hosts, and as Ceph does.
+    Tcp,
+    /// As they do within one host when nobody says otherwise (decision 0136).
+    LocalSockets,
+}
+
 /// The files that its OSDs live in. They take their space at once.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Devices {
@@ -27,8 +38,8 @@ pub(crate) struct Devices {
     pub gib: u32,
 }
 
-/// What a round of the largest objects writes, several times over.
-const DEVICES_DEFAULT: Devices = Devices { count: 3, gib: 8 };
+/// Room for some seconds of the largest objects.
+pub(crate) const DEVICES_DEFAULT: Devices = Devices { count: 3, gib: 6 };
 
 /// Bytes of a device file that are read and written at once.
 const PIECE_BYTES: usize = 4 << 20;
@@ -36,6 +47,7 @@ const PIECE_BYTES: usize = 4 << 20;
 /// A cluster that runs. Dropping it ends it too.
 pub(crate) struct OwnCluster {
     daemons: Arc<Daemons>,
+    transport: Transport,
 }
 
 /// What whoever comes first has to end.
@@ -55,12 +67,12 @@ enum Fate {
 
 impl OwnCluster {
     /// Starts three OSDs with the program that lies beside this one; `./dev bench` has built that.
-    pub fn start() -> Result<Self> {
-        Self::start_with(DEVICES_DEFAULT, None)
+    pub fn start(transport: Transport) -> Result<Self> {
+        Self::start_with(DEVICES_DEFAULT, None, transport)
     }
 
     /// The same with other devices. In a folder that is named it stays when it is stopped, and is started again.
-    pub fn start_with(devices: Devices, kept: Option<&Path>) -> Result<Self> {
+    pub fn start_with(devices: Devices, kept: Option<&Path>, transport: Transport) -> Result<Self> {
         let own = env::current_exe().context("find the target folder")?;
         let folder = own.parent().context("a program lies in a folder")?;
         let (data, fate) = match kept {
@@ -68,7 +80,7 @@ impl OwnCluster {
             None => (folder.join(format!("bench-{}", process::id())), Fate::Removed),
         };
         let daemons = Daemons { program: folder.join("ika"), data, fate, is_over: Mutex::new(false) };
-        let cluster = Self { daemons: Arc::new(daemons) };
+        let cluster = Self { daemons: Arc::new(daemons), transport };
         end_when_interrupted(Arc::clone(&cluster.daemons))?;
         let (osds, size) = (devices.count.to_string(), format!("{}G", devices.gib));
         let data = cluster.daemons.data.to_string_lossy();
@@ -92,6 +104,11 @@ impl OwnCluster {
         let begun = boot_clock_now();
         self.ika(&["up", "--detach", "--data", &data])?;
         Ok(boot_clock_now().since(begun))
+    }
+
+    /// Where it lives. What else is put there goes with it.
+    pub fn folder(&self) -> &Path {
+        &self.daemons.data
     }
 
     /// What its clients read.
@@ -125,7 +142,7 @@ impl OwnCluster {
     pub fn ika(&self, arguments: &[&str]) -> Result<String> {
         let mut command = Command::new(&self.daemons.program);
         command.args(arguments).env("IKA_CONFIG", self.config_path());
-        run(command, arguments)
+        output_of(command.env("IKA_NO_LOCAL_SOCKET", (self.transport == Transport::Tcp).to_string()))
     }
 
     /// The same for a command that prints JSON.
@@ -154,7 +171,7 @@ impl Daemons {
         let mut command = Command::new(&self.program);
         // In a process group of its own, so that a second Ctrl-C does not leave half a cluster.
         command.args(arguments).process_group(0);
-        run(command, &arguments)?;
+        output_of(&mut command)?;
         match self.fate {
             Fate::Removed => fs::remove_dir_all(&self.data).with_context(|| format!("remove {}", self.data.display())),
             Fate::Kept => Ok(()),
@@ -162,7 +179,8 @@ impl Daemons {
     }
 }
 
-fn write_once(path: &Path) -> std::io::Result<()> {
+/// Writes a file over with what it holds.
+pub(crate) fn write_once(path: &Path) -> std::io::Result<()> {
     let file = fs::File::options().read(true).write(true).open(path)?;
     let mut piece = vec![0; PIECE_BYTES];
     let mut offset = 0;
@@ -174,13 +192,6 @@ fn write_once(path: &Path) -> std::io::Result<()> {
         file.write_all_at(&piece[..length], offset)?;
         offset += length as u64;
     }
-}
-
-fn run(mut command: Command, arguments: &[&str]) -> Result<String> {
-    let shown = format!("ika {}", arguments.join(" "));
-    let output = command.output().with_context(|| format!("start {shown}"))?;
-    ensure!(output.status.success(), "`{shown}` failed: {}", String::from_utf8_lossy(&output.stderr).trim());
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 /// Without this an interrupted measurement would leave its daemons running.

@@ -4,7 +4,7 @@
 //! are new ones in every round: nobody has anything to throw away while the clock runs. What was written is deleted
 //! after each round, outside of the figures.
 
-mod load;
+pub(crate) mod load;
 mod service;
 
 use std::{collections::BTreeMap, time::Duration};
@@ -17,9 +17,12 @@ use telemetry::{
 };
 
 use load::{End, Figures, Load, Order};
-use service::Service;
+pub(crate) use service::Service;
 
-use crate::{options::Options, own_cluster::OwnCluster};
+use crate::{
+    options::Options,
+    own_cluster::{OwnCluster, Transport},
+};
 
 /// Requests in flight, except for listings.
 const IN_FLIGHT: usize = 16;
@@ -40,12 +43,11 @@ const BUCKET_LISTED: &str = "ika-bench-listed";
 type Found = BTreeMap<(usize, String, usize), Vec<Figures>>;
 
 pub(crate) fn run(options: Options) -> Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("start the runtime")?;
     let peer = if options.compare { Some(Service::peer()?) } else { None };
-    let cluster = OwnCluster::start()?;
+    let cluster = OwnCluster::start(Transport::Tcp)?;
     let measured = Service::of(&cluster).and_then(|own| {
         let services: Vec<Service> = std::iter::once(own).chain(peer).collect();
-        let found = tokio::task::LocalSet::new().block_on(&runtime, measure(&cluster, &services, &options))?;
+        let found = load::block_on(measure(&cluster, &services, &options))?;
         Ok((services, found))
     });
     let memory = gateway_memory_peak(&cluster);
@@ -208,7 +210,15 @@ mod tests {
     #[test]
     fn a_row_has_medians_and_their_ratio() {
         let service = |name: &str| Service::new(name, "http://127.0.0.1:1", "r", "a", "s").unwrap();
-        let figures = |rate: f64| Figures { count: 1, per_second: rate, p50_ms: 1.0, p99_ms: 2.0, service_cpu_ms: 0.5 };
+        let figures = |rate: f64| Figures {
+            count: 1,
+            per_second: rate,
+            mean_ms: 1.5,
+            p50_ms: 1.0,
+            p99_ms: 2.0,
+            p999_ms: 3.0,
+            service_cpu_ms: 0.5,
+        };
         let mut found = Found::new();
         found.insert((0, "PUT".to_owned(), 0), [300.0, 900.0, 600.0].map(figures).to_vec());
         found.insert((0, "PUT".to_owned(), 1), [20.0, 30.0, 10.0].map(figures).to_vec());

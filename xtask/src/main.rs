@@ -53,7 +53,7 @@ enum Word {
     Replay(simulator::Replay),
     /// Builds `ika` as it is shipped, laid out by what it was seen to do: half an hour on two cores.
     Release,
-    /// Measures on this machine, for the figures of docs/: whole objects at a cluster of three OSDs, its gateway (`s3`), how
+    /// Measures on this machine, for the figures of docs/: every layer of a cluster of three OSDs, its gateway (`s3`), how
     /// it scales (`scaling`), `placement` or its `quality`; `--help` lists all words and options.
     #[command(disable_help_flag = true)]
     Bench {
@@ -105,12 +105,12 @@ fn run(word: Word, root: &Path) -> Result<()> {
     }
 }
 
-/// Without a word, whole objects are measured. Programs are built as they are shipped, and that is what is measured; the first time
+/// Without a word, the ladder is measured. Programs are built as they are shipped, and that is what is measured; the first time
 /// it takes half an hour, for which nobody waits who asks for help.
 fn bench(root: &Path, words: &[String]) -> Result<()> {
     let mut words: Vec<&str> = words.iter().map(String::as_str).collect();
     if words.first().is_none_or(|word| word.starts_with("--") && *word != "--help") {
-        words.insert(0, "objects");
+        words.insert(0, "ladder");
     }
     if words.contains(&"--help") {
         return steps::cargo(root, &["run", "--locked", "--quiet", "--bin", "ika-bench", "--", "--help"]);

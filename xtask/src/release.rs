@@ -15,10 +15,13 @@ use anyhow::{Context, Result, ensure};
 
 use crate::steps;
 
-/// What the programs are seen at, and whether over the network alone: whole objects of both common sizes, written and read, as on one
-/// host and as between hosts, and the same over S3.
-const WORK: [(&[&str], bool); 3] =
-    [(&["objects", "--quick"], false), (&["objects", "--quick"], true), (&["s3", "--quick"], false)];
+/// What the programs are seen at: whole objects of both common sizes, written and read, as between hosts and as on one, and the same
+/// over S3.
+const WORK: [&[&str]; 3] = [
+    &["ladder", "--quick", "--rungs", "store,three-copies"],
+    &["ladder", "--quick", "--rungs", "three-copies", "--local-sockets"],
+    &["s3", "--quick"],
+];
 /// How the file of a profile ends.
 const PROFILE_EXTENSION: &str = "profdata";
 
@@ -98,13 +101,11 @@ fn watch(root: &Path, toolchain: &Toolchain, programs: &Path, profiles: &Path) -
         fs::remove_dir_all(&counts).with_context(|| format!("remove {}", counts.display()))?;
     }
     compile(root, toolchain, &[&format!("-Cprofile-generate={}", counts.display())])?;
-    for (words, is_network_only) in WORK {
+    for words in WORK {
         let shown = format!("ika-bench {}", words.join(" "));
         eprintln!("dev: {shown}, to see what runs");
         // Its figures are those of programs that count.
-        let mut command = Command::new(programs.join("ika-bench"));
-        command.args(words).env("IKA_NO_LOCAL_SOCKET", is_network_only.to_string()).stdout(Stdio::null());
-        let status = command.status();
+        let status = Command::new(programs.join("ika-bench")).args(words).stdout(Stdio::null()).status();
         ensure!(status.with_context(|| format!("start {shown}"))?.success(), "`{shown}` failed");
     }
     let mut files = Vec::new();

@@ -27,8 +27,10 @@ pub(crate) struct Figures {
     /// Requests, or whole listings.
     pub count: usize,
     pub per_second: f64,
+    pub mean_ms: f64,
     pub p50_ms: f64,
     pub p99_ms: f64,
+    pub p999_ms: f64,
     /// Processor time of all processes of the service, for one.
     pub service_cpu_ms: f64,
 }
@@ -82,7 +84,13 @@ pub(crate) struct Load {
     pub end: End,
 }
 
-/// Runs a load. The caller's runtime must be single-threaded: the service shall have the other processors.
+/// Waits for work with loads, which runs on this thread alone: the service shall have the other processors.
+pub(crate) fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("start the runtime")?;
+    tokio::task::LocalSet::new().block_on(&runtime, work)
+}
+
+/// Runs a load, within [`block_on`].
 pub(crate) async fn run(service: &Service, load: Load) -> Result<Figures> {
     let body = match load.method {
         Method::PUT => Bytes::from((0..load.bytes).map(|at| (at * 31 % 251).to_le_bytes()[0]).collect::<Vec<u8>>()),
@@ -169,12 +177,15 @@ pub(crate) async fn make_bucket(service: &Service, bucket: &str) -> Result<()> {
 #[expect(clippy::cast_precision_loss, reason = "figures for a human; exact up to 2^53")]
 fn figures(mut latencies: Vec<Duration>, elapsed: Duration, spent: Duration) -> Figures {
     latencies.sort_unstable();
-    let at = |percent: usize| latencies.get(latencies.len() * percent / 100).map_or(0.0, Duration::as_secs_f64) * 1e3;
+    let at =
+        |permille: usize| latencies.get(latencies.len() * permille / 1000).map_or(0.0, Duration::as_secs_f64) * 1e3;
     Figures {
         count: latencies.len(),
         per_second: latencies.len() as f64 / elapsed.as_secs_f64(),
-        p50_ms: at(50),
-        p99_ms: at(99),
+        mean_ms: latencies.iter().sum::<Duration>().as_secs_f64() * 1e3 / latencies.len().max(1) as f64,
+        p50_ms: at(500),
+        p99_ms: at(990),
+        p999_ms: at(999),
         service_cpu_ms: spent.as_secs_f64() * 1e3 / latencies.len().max(1) as f64,
     }
 }

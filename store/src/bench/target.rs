@@ -22,7 +22,7 @@ use crate::{
     device::{AlignedBuffer, BlockDevice, FileDevice, MemoryDevice},
     disk::{DiskStore, Identity},
     key_value::{KeyValue, MemoryKeyValue},
-    object_store::ObjectStore,
+    object_store::{ObjectStore, UNIT_BYTES},
 };
 
 /// Bytes of the attribute written with each block: what an OSD keeps of an object.
@@ -55,8 +55,7 @@ pub(super) struct Target<'a> {
 impl<'a> Target<'a> {
     /// Makes the store and writes every object once.
     pub fn new(settings: &'a BenchSettings) -> Result<Self> {
-        let spare = (settings.data_bytes / 2).max(SPARE_BYTES_MIN);
-        let device_bytes = settings.data_bytes + spare;
+        let device_bytes = settings.data_bytes + (settings.data_bytes / 2).max(SPARE_BYTES_MIN);
         let (halves, fio) = match &settings.medium {
             BenchMedium::Memory => {
                 let length = usize::try_from(device_bytes)
@@ -165,8 +164,12 @@ impl<'a> Target<'a> {
         let mut made = self.made;
         let store = self.store()?;
         let time = Duration::from_millis(self.settings.milliseconds);
+        // New objects end before their time where they would fill the store: it keeps a part of what is free to itself.
+        let usage = store.usage()?;
+        let made_max = (usage.total_bytes - usage.used_bytes) / 4 * 3 / load.block_bytes.next_multiple_of(UNIT_BYTES);
         let driven = drive::write(&**store, load.depth, time, || {
             Some(match load.work {
+                BenchWork::New if made >= made_max => return None,
                 BenchWork::New => {
                     made += 1;
                     write(&new_object(made), 0, data.clone())

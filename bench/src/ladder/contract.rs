@@ -1,10 +1,11 @@
 //! The ratios that are promised, in `bench/contract.toml`, and whether a run kept them.
 
-use std::{collections::BTreeMap, fs, path::Path};
+use std::{fs, path::Path};
 
 use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 
+use super::report::Row;
 use crate::figures::{Figure, Spread};
 
 /// What is promised.
@@ -42,7 +43,7 @@ impl Contract {
     }
 
     /// Prints each promise with what was measured; fails when one is missed or was not measured.
-    pub fn check(&self, ratios: &BTreeMap<(String, Figure), Spread>) -> Result<()> {
+    pub fn check(&self, ratios: &[Row]) -> Result<()> {
         println!();
         let missed = self.promise.iter().filter(|promise| !promise.is_kept(ratios)).count();
         ensure!(missed == 0, "{missed} of {} promises are not kept", self.promise.len());
@@ -55,8 +56,12 @@ impl Promise {
         Figure::ALL.into_iter().find(|figure| figure.name() == self.figure)
     }
 
-    fn is_kept(&self, ratios: &BTreeMap<(String, Figure), Spread>) -> bool {
-        let ratio = self.find().and_then(|figure| ratios.get(&(self.load.clone(), figure)));
+    fn measured(&self, ratios: &[Row]) -> Option<Spread> {
+        self.find()?.spread(&ratios.iter().find(|(load, _)| *load == self.load)?.1)
+    }
+
+    fn is_kept(&self, ratios: &[Row]) -> bool {
+        let ratio = self.measured(ratios);
         let (is_kept, bound) = match (self.at_least, self.at_most) {
             (Some(least), _) => (ratio.is_some_and(|ratio| ratio.median >= least), format!("at least {least}")),
             (_, most) => {
@@ -64,7 +69,7 @@ impl Promise {
                 (ratio.is_some_and(|ratio| ratio.median <= most), format!("at most {most}"))
             }
         };
-        let measured = ratio.map_or_else(|| "not measured".to_owned(), Spread::to_string);
+        let measured = ratio.map_or_else(|| "not measured".to_owned(), |ratio| ratio.to_string());
         println!("{} {}: {}: {measured}, {bound}", if is_kept { "kept  " } else { "MISSED" }, self.load, self.figure);
         is_kept
     }
@@ -73,6 +78,15 @@ impl Promise {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{figures::Figures, ladder::report};
+
+    #[test]
+    fn every_promise_is_of_something_that_is_measured() {
+        let ratios = report::tests::whole().ratios();
+        for promise in Contract::read().unwrap().promise {
+            assert!(promise.measured(&ratios).is_some(), "{promise:?}");
+        }
+    }
 
     #[test]
     fn the_contract_can_be_read_and_both_sides_of_a_bound_count() {
@@ -80,11 +94,9 @@ mod tests {
         assert!(!contract.promise.is_empty());
         let text = "[[promise]]\nload = \"write\"\nfigure = \"rate\"\nat_least = 6\n";
         let contract = Contract::parse(text).unwrap();
-        let ratio = |median: f64| {
-            BTreeMap::from([(("write".to_owned(), Figure::Rate), Spread::of([median].into_iter()).unwrap())])
-        };
+        let ratio = |median: f64| [("write".to_owned(), vec![Figures::default().with(Figure::Rate, median)])];
         assert!(contract.check(&ratio(6.0)).is_ok() && contract.check(&ratio(5.99)).is_err());
-        assert!(contract.check(&BTreeMap::new()).is_err(), "what was not measured is not kept");
+        assert!(contract.check(&[]).is_err(), "what was not measured is not kept");
         assert!(Contract::parse(&text.replace("rate", "colour")).is_err());
         assert!(Contract::parse(&text.replace("at_least = 6", "")).is_err());
     }

@@ -1,0 +1,181 @@
+//! A cluster of Debian's Ceph to measure beside: a monitor, a manager, three OSDs with BlueStore on files, and a gateway.
+//!
+//! Owns: its processes, which end when it is dropped or this program is killed. Does not own: its folder.
+
+use std::{
+    fs::{self, File},
+    net::{Ipv4Addr, TcpListener, TcpStream},
+    os::unix::process::CommandExt,
+    path::{Path, PathBuf},
+    process::{Child, Command, Stdio},
+    thread,
+    time::Duration,
+};
+
+use anyhow::{Context, Result, bail, ensure};
+use nix::sys::{prctl::set_pdeathsig, signal::Signal};
+use serde_json::Value;
+use telemetry::clock::boot_clock_now;
+
+use crate::{
+    own_cluster::{DEVICES_DEFAULT, write_once},
+    program::{Packaged, output_of},
+    s3::Service,
+};
+
+/// What a cluster needs.
+pub(crate) const PROGRAMS: [Packaged; 3] = [
+    Packaged { program: "ceph-mon", package: "ceph" },
+    Packaged { program: "ceph-mgr", package: "ceph" },
+    Packaged { program: "ceph-osd", package: "ceph" },
+];
+/// What [`CephCluster::start_gateway`] needs.
+pub(crate) const GATEWAY: Packaged = Packaged { program: "radosgw", package: "radosgw" };
+
+const DEVICE_BYTES: u64 = (DEVICES_DEFAULT.gib as u64) << 30;
+/// Several times what a start takes on two cores.
+const WAIT_MAX: Duration = Duration::from_secs(120);
+/// Between two looks; each costs Ceph's command line about as much.
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+
+pub(crate) struct CephCluster {
+    folder: PathBuf,
+    daemons: Vec<Daemon>,
+}
+
+struct Daemon {
+    name: String,
+    process: Child,
+}
+
+impl Drop for Daemon {
+    fn drop(&mut self) {
+        if let Err(error) = self.process.kill().and_then(|()| self.process.wait()) {
+            eprintln!("bench: end Ceph's {}: {error}", self.name);
+        }
+    }
+}
+
+impl CephCluster {
+    /// Makes one in a new folder, with device files that were written once. Nothing of it runs afterwards.
+    pub fn create(folder: &Path) -> Result<Self> {
+        fs::create_dir_all(folder.join("mgr.a")).with_context(|| format!("make {}", folder.display()))?;
+        let (id, monitor) = (new_uuid()?, format!("v2:{}:{}", Ipv4Addr::LOCALHOST, free_port()?));
+        let settings = include_str!("ceph.conf")
+            .replace("@FSID@", &id)
+            .replace("@MONITOR@", &monitor)
+            .replace("@DEVICE_BYTES@", &DEVICE_BYTES.to_string())
+            .replace("@FOLDER@", &folder.to_string_lossy());
+        fs::write(folder.join("ceph.conf"), settings).context("write Ceph's configuration")?;
+        let mut cluster = Self { folder: folder.to_owned(), daemons: Vec::new() };
+        cluster.run("ceph-authtool --create-keyring keyring")?;
+        let osds = (0..DEVICES_DEFAULT.count).map(|id| format!("osd.{id}"));
+        for name in ["mon.", "mgr.a", "client.admin", "client.rgw"].map(str::to_owned).into_iter().chain(osds) {
+            let rights = ["mon", "mgr", "osd"].into_iter().flat_map(|service| ["--cap", service, "allow *"]);
+            output_of(cluster.command(&format!("ceph-authtool keyring --gen-key --name {name}")).args(rights))?;
+        }
+        cluster.run(&format!("monmaptool --create --fsid {id} --addv a {monitor} monmap"))?;
+        cluster.run("ceph-mon --mkfs --id a --monmap monmap")?;
+        cluster.launch("ceph-mon", "mon.a", &[])?;
+        (0..DEVICES_DEFAULT.count).try_for_each(|id| cluster.create_osd(id))?;
+        cluster.daemons.clear();
+        Ok(cluster)
+    }
+
+    fn create_osd(&self, id: u32) -> Result<()> {
+        let data = self.folder.join(format!("osd.{id}"));
+        let device = data.join("block");
+        let made = fs::create_dir(&data).and_then(|()| File::create(&device)?.set_len(DEVICE_BYTES));
+        made.and_then(|()| write_once(&device)).with_context(|| format!("make {}", device.display()))?;
+        let uuid = new_uuid()?;
+        self.run(&format!("ceph osd new {uuid} {id}"))?;
+        self.run(&format!("ceph-osd --mkfs --id {id} --osd-uuid {uuid}")).map(drop)
+    }
+
+    /// Says how long it took from the start of the daemons until the cluster was healthy.
+    pub fn start(&mut self) -> Result<Duration> {
+        let begun = boot_clock_now();
+        self.launch("ceph-mon", "mon.a", &[])?;
+        self.launch("ceph-mgr", "mgr.a", &[])?;
+        (0..DEVICES_DEFAULT.count).try_for_each(|id| self.launch("ceph-osd", &format!("osd.{id}"), &[]))?;
+        self.wait_healthy(1)?;
+        Ok(boot_clock_now().since(begun))
+    }
+
+    /// Until it has at least so many placement groups, and all are clean.
+    pub fn wait_healthy(&self, pgs_min: u64) -> Result<()> {
+        wait_until("Ceph is healthy", || {
+            let status: Value = serde_json::from_str(&self.run("ceph status --format json")?)?;
+            let (pgs, commonest) = (&status["pgmap"]["num_pgs"], &status["pgmap"]["pgs_by_state"][0]);
+            let is_clean = commonest["state_name"] == "active+clean" && commonest["count"] == *pgs;
+            let is_healthy = status["health"]["status"] == "HEALTH_OK";
+            ensure!(is_healthy && is_clean && pgs.as_u64() >= Some(pgs_min), "its status is {status}");
+            Ok(())
+        })
+    }
+
+    /// Starts radosgw, with a user.
+    pub fn start_gateway(&mut self) -> Result<Service> {
+        let (host, secret) = (format!("{}:{}", Ipv4Addr::LOCALHOST, free_port()?), new_uuid()?);
+        // Without `tcp_nodelay` each small GET waits for a delayed acknowledgement.
+        self.launch("radosgw", "client.rgw", &["--rgw-frontends", &format!("beast endpoint={host} tcp_nodelay=1")])?;
+        wait_until("radosgw listens", || Ok(TcpStream::connect(&host).map(drop)?))?;
+        self.run(&format!("radosgw-admin user create --uid b --display-name b --access-key b --secret-key {secret}"))?;
+        // Else the first PUT waits until this pool is made.
+        self.run("ceph osd pool create default.rgw.buckets.data")?;
+        self.run("ceph osd pool application enable default.rgw.buckets.data rgw")?;
+        let mut service = Service::new("radosgw", &format!("http://{host}"), "us-east-1", "b", &secret)?;
+        service.processes = self.processes("");
+        Ok(service)
+    }
+
+    /// The ids of the processes of daemons whose names begin like this.
+    pub fn processes(&self, beginning: &str) -> Vec<u32> {
+        let named = self.daemons.iter().filter(|daemon| daemon.name.starts_with(beginning));
+        named.map(|daemon| daemon.process.id()).collect()
+    }
+
+    /// Runs one of Ceph's programs on it, given as words with spaces between them, and gives back what it printed.
+    pub fn run(&self, line: &str) -> Result<String> {
+        output_of(&mut self.command(line))
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let (program, arguments) = line.split_once(' ').unwrap_or((line, ""));
+        let mut command = Command::new(program);
+        command.args(arguments.split_whitespace()).current_dir(&self.folder);
+        // Nothing of the caller's may lead to another cluster.
+        command.env("CEPH_CONF", self.folder.join("ceph.conf")).env_remove("CEPH_ARGS").env_remove("CEPH_KEYRING");
+        command
+    }
+
+    fn launch(&mut self, program: &str, name: &str, arguments: &[&str]) -> Result<()> {
+        let mut command = self.command(&format!("{program} -f --name {name}"));
+        command.args(arguments).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        // SAFETY: one system call, which neither allocates nor takes a lock.
+        unsafe { command.pre_exec(|| Ok(set_pdeathsig(Signal::SIGKILL)?)) };
+        let process = command.spawn().with_context(|| format!("start {program}"))?;
+        self.daemons.push(Daemon { name: name.to_owned(), process });
+        Ok(())
+    }
+}
+
+#[expect(clippy::disallowed_methods, reason = "Ceph's daemons tell nobody when they are ready")]
+fn wait_until(what: &str, look: impl Fn() -> Result<()>) -> Result<()> {
+    let deadline = boot_clock_now() + WAIT_MAX;
+    while let Err(error) = look() {
+        if boot_clock_now() > deadline {
+            bail!("waited {} s in vain until {what}: {error:#}", WAIT_MAX.as_secs());
+        }
+        thread::sleep(LOOK_EVERY);
+    }
+    Ok(())
+}
+
+fn free_port() -> Result<u16> {
+    Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("find a free port")?.local_addr()?.port())
+}
+
+fn new_uuid() -> Result<String> {
+    Ok(fs::read_to_string("/proc/sys/kernel/random/uuid").context("draw a UUID")?.trim().to_owned())
+}
