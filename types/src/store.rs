@@ -122,6 +122,27 @@ pub enum StoreOp {
     },
 }
 
+impl StoreOp {
+    /// The one object that it changes.
+    pub fn object(&self) -> &ObjectId {
+        match self {
+            Self::Clone { target: object, .. }
+            | Self::Touch { object }
+            | Self::Write { object, .. }
+            | Self::Zero { object, .. }
+            | Self::Truncate { object, .. }
+            | Self::Remove { object }
+            | Self::SetXattrs { object, .. }
+            | Self::RemoveXattr { object, .. }
+            | Self::OmapSet { object, .. }
+            | Self::OmapRemove { object, .. }
+            | Self::OmapRemoveRange { object, .. }
+            | Self::OmapClear { object }
+            | Self::OmapSetHeader { object, .. } => object,
+        }
+    }
+}
+
 /// How data is made smaller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum CompressionAlgorithm {
@@ -238,6 +259,21 @@ pub enum StoreRead {
         /// Most objects in the page.
         objects_max: usize,
     },
+}
+
+impl StoreRead {
+    /// The one object that it looks at; `None` for a listing.
+    pub fn object(&self) -> Option<&ObjectId> {
+        match self {
+            Self::Meta { object }
+            | Self::Data { object, .. }
+            | Self::Stored { object, .. }
+            | Self::Extents { object, .. }
+            | Self::Omap { object, .. }
+            | Self::OmapKeys { object, .. } => Some(object),
+            Self::List { .. } => None,
+        }
+    }
 }
 
 /// What an object is, apart from its content.

@@ -470,22 +470,10 @@ impl Staging {
 
     /// Carries out one operation on the staged objects.
     pub fn apply(&mut self, op: &StoreOp, sources: &mut Sources<'_>) -> Result<(), Stop> {
-        let id = match op {
-            StoreOp::Clone { source, target } => return self.clone_object(source, target, sources),
-            StoreOp::Touch { object }
-            | StoreOp::Write { object, .. }
-            | StoreOp::Zero { object, .. }
-            | StoreOp::Truncate { object, .. }
-            | StoreOp::Remove { object }
-            | StoreOp::SetXattrs { object, .. }
-            | StoreOp::RemoveXattr { object, .. }
-            | StoreOp::OmapSet { object, .. }
-            | StoreOp::OmapRemove { object, .. }
-            | StoreOp::OmapRemoveRange { object, .. }
-            | StoreOp::OmapClear { object }
-            | StoreOp::OmapSetHeader { object, .. } => object,
-        };
-        let index = self.index_of(id, sources)?;
+        if let StoreOp::Clone { source, target } = op {
+            return self.clone_object(source, target, sources);
+        }
+        let index = self.index_of(op.object(), sources)?;
         let object = &mut self.objects[index];
         let effects = &mut self.effects;
         match op {

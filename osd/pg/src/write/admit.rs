@@ -506,15 +506,7 @@ fn damaged_object(
 ) -> Option<ObjectId> {
     let mut pairs = asked.iter().zip(results);
     let (_, read) = pairs.find(|(_, result)| is_damaged(std::slice::from_ref(result)))?.0;
-    match read {
-        StoreRead::Meta { object }
-        | StoreRead::Data { object, .. }
-        | StoreRead::Stored { object, .. }
-        | StoreRead::Extents { object, .. }
-        | StoreRead::Omap { object, .. }
-        | StoreRead::OmapKeys { object, .. } => Some(object.clone()),
-        StoreRead::List { .. } => None,
-    }
+    read.object().cloned()
 }
 
 /// Whether the operation may need more space than it frees.
