@@ -44,7 +44,8 @@ usage: ika-bench WORD
               removed
   placement   mappings per second beside Ceph's crushtool, and what one OSD more or less costs
   quality     how evenly placement spreads and how much it moves; with a file's name, a plot goes there
-options: --seconds N, --rounds N, --quick; of ladder and s3 also --compare, --only TEXT";
+options: --seconds N, --rounds N, --quick; of ladder and s3 also --compare, --only TEXT
+./dev bench measures a release, which it builds first; with --plain the programs that the tests use";
 
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();

@@ -106,16 +106,23 @@ fn run(word: Word, root: &Path) -> Result<()> {
 }
 
 /// Without a word, the ladder is measured. Programs are built as they are shipped, and that is what is measured; the first time
-/// it takes half an hour, for which nobody waits who asks for help.
+/// it takes half an hour, for which nobody waits who asks for help, or for the `--plain` programs that tests use.
 fn bench(root: &Path, words: &[String]) -> Result<()> {
     let mut words: Vec<&str> = words.iter().map(String::as_str).collect();
+    let is_plain = words.extract_if(.., |word| *word == "--plain").count() > 0;
     if words.first().is_none_or(|word| word.starts_with("--") && *word != "--help") {
         words.insert(0, "ladder");
     }
     if words.contains(&"--help") {
         return steps::cargo(root, &["run", "--locked", "--quiet", "--bin", "ika-bench", "--", "--help"]);
     }
-    let programs = release::build(root, release::Profile::Kept)?;
+    let programs = if is_plain {
+        // With the tests, or dependencies would be compiled once more, with fewer features.
+        steps::cargo(root, &["build", "--locked", "--workspace", "--bins", "--tests"])?;
+        steps::target_folder()?.join("debug")
+    } else {
+        release::build(root, release::Profile::Kept)?
+    };
     let status = Command::new(programs.join("ika-bench")).args(&words).status().context("start ika-bench")?;
     ensure!(status.success(), "`ika-bench {}` failed", words.join(" "));
     Ok(())

@@ -31,7 +31,7 @@ pub(super) fn measure(gateways: &[(Side, Service, Vec<u32>)], options: &Options,
             for load in write.and_read() {
                 for ((side, service, osds), keys) in gateways.iter().zip(&mut keys) {
                     let work = || keep_up(service, load, round, keys, options.common.seconds);
-                    let figures = with_costs(load, osds, &service.processes, work);
+                    let figures = with_costs(load, *side, osds, &service.processes, work);
                     report.add(load, *side, figures.with_context(|| format!("{load} at {side}"))?);
                 }
             }

@@ -9,7 +9,7 @@ use telemetry::ProcessStatistics;
 use super::{Load, Rung, Side};
 use crate::{
     ceph_cluster::CephCluster,
-    device_writes::{SETTLING_MAX, settle, written_bytes},
+    device_writes::{SETTLING_MAX, settle, wait_for_write_back, written_bytes},
     figures::{Figure, Figures, number},
     object_bench::{Blocks, Report, Way, object_bench},
     own_cluster::OwnCluster,
@@ -18,6 +18,8 @@ use crate::{
 
 /// Placement groups of each pool.
 const PG_NUM: u64 = 32;
+/// Smaller objects may ride in the journal of ika's store.
+const JOURNALED_BYTES_END: u64 = 32 << 10;
 /// Pools, and their sizes.
 const POOLS: [(Rung, &str); 2] = [(Rung::OneCopy, "1"), (Rung::ThreeCopies, "3")];
 
@@ -59,7 +61,7 @@ impl<'a> Target<'a> {
 
     /// What the client sees of a load, and what it costs.
     pub fn measure(&self, load: Load, seconds: u32) -> Result<Figures> {
-        with_costs(load, &self.osds, &self.daemons, || self.keep_up(load, seconds))
+        with_costs(load, self.side, &self.osds, &self.daemons, || self.keep_up(load, seconds))
     }
 
     /// What the client sees.
@@ -84,6 +86,7 @@ impl<'a> Target<'a> {
 /// OSDs have stopped writing.
 pub(super) fn with_costs(
     load: Load,
+    side: Side,
     osds: &[u32],
     daemons: &[u32],
     work: impl FnOnce() -> Result<Report>,
@@ -99,6 +102,10 @@ pub(super) fn with_costs(
     let (written_before, spent_before) = (written_bytes(osds)?, spent()?);
     let Report { operations, mut figures } = work()?;
     if load.blocks.way == Way::Write {
+        // Or their second write would be in no figure, and reads would find them in memory where Ceph's go to the device.
+        if side == Side::Ika && load.blocks.bytes < JOURNALED_BYTES_END {
+            wait_for_write_back();
+        }
         settle(osds, SETTLING_MAX)?;
         let written = number(written_bytes(osds)?.saturating_sub(written_before));
         figures = figures.with(Figure::Written, written / (operations * number(load.blocks.bytes)));
