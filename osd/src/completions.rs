@@ -49,8 +49,13 @@ struct Shared {
 impl Completions {
     /// Adds one. Called by the store, also while it holds up others: no waiting here.
     pub fn push(&self, completion: Completion) {
-        self.shared.ended.lock().unwrap_or_else(PoisonError::into_inner).push_back(completion);
+        self.push_quietly(completion);
         self.shared.arrived.notify_one();
+    }
+
+    /// The same without waking the shard: for one that another is sure to follow.
+    pub fn push_quietly(&self, completion: Completion) {
+        self.shared.ended.lock().unwrap_or_else(PoisonError::into_inner).push_back(completion);
     }
 
     /// Takes all that ended, in order.

@@ -12,6 +12,7 @@ mod create;
 mod monitors;
 mod network_stack;
 mod peers;
+mod postponed;
 mod reads;
 mod sessions;
 mod settings;

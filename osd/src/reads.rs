@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use osd_pg::Ticket;
 use osd_state::{Event, Owner};
-use store::{ReadCallback, TryRead};
+use store::TryRead;
 use types::{Result, StoreRead, StoreReadResult};
 
 use crate::{
@@ -34,7 +34,7 @@ impl Gathering {
 
 impl Shard {
     /// Answers at once where memory has all parts. Else the missing ones are waited for without holding up the shard: where
-    /// only the device's bytes are missing without any thread that waits, else on one for each.
+    /// only the device's bytes are missing without any thread that waits, else on one for each object.
     pub(crate) fn read(&mut self, owner: Owner, ticket: Ticket, reads: Vec<StoreRead>) {
         let mut found = Vec::with_capacity(reads.len());
         let mut missing = Vec::new();
@@ -53,15 +53,21 @@ impl Shard {
         }
         let completions = self.completions.clone();
         let gathering = Arc::new(Gathering { owner, ticket, found: Mutex::new(found), completions });
+        let mut waiting = Vec::new();
         for (index, read, way) in missing {
-            let gathering = Arc::clone(&gathering);
-            let done: ReadCallback = Box::new(move |result| gathering.add(index, result));
             if let TryRead::OnDevice(begin) = way {
-                begin(done);
+                let gathering = Arc::clone(&gathering);
+                begin(Box::new(move |result| gathering.add(index, result)));
             } else {
-                let store = Arc::clone(&self.store);
-                tokio::task::spawn_blocking(move || done(store.read(&read)));
+                waiting.push((index, read));
             }
+        }
+        // The first part of an object fetches its header for the others.
+        for parts in waiting.chunk_by(|(_, one), (_, next)| one.object() == next.object()) {
+            let (parts, gathering, store) = (parts.to_vec(), Arc::clone(&gathering), Arc::clone(&self.store));
+            tokio::task::spawn_blocking(move || {
+                parts.iter().for_each(|(index, read)| gathering.add(*index, store.read(read)));
+            });
         }
     }
 }

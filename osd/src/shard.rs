@@ -12,17 +12,18 @@ use net::{
     Visitors,
     data::{ConnectError, EncryptionRules, Session, SessionSender},
 };
-use osd_pg::{SessionId, Ticket};
-use osd_state::{Action, Event, Osd, Owner, Peer};
-use store::{ConfigChanges, ObjectStore};
+use osd_pg::SessionId;
+use osd_state::{Action, Event, Osd, Peer};
+use store::ObjectStore;
 use telemetry::clock::{boot_clock_now, instant_of};
 use tokio::sync::mpsc;
-use types::{Error, OsdId, Time, Transaction};
+use types::{Error, OsdId, Time};
 
 use crate::{
     completions::{Completion, Completions, Look},
     monitors::Monitors,
     peers::{Attempt, Peers},
+    postponed::{Postponed, Then},
 };
 
 /// Events between the sessions' tasks and the shard. Senders wait when it is full: that is the back-pressure which
@@ -79,22 +80,7 @@ pub(crate) struct Shard {
     /// Answers that were there at once, heard before anything else.
     pub ready: VecDeque<Event>,
     pub actions: Vec<Action>,
-    /// What the store is given when the messages of the same turn are on their way, in order.
-    postponed: Vec<Postponed>,
-}
-
-/// Something for the store.
-enum Postponed {
-    Transaction { owner: Owner, ticket: Ticket, transaction: Transaction },
-    Config(ConfigChanges),
-}
-
-/// What the shard does when it has given the store what waits for it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Then {
-    GoOn,
-    /// Nothing, until something ends or comes.
-    Wait,
+    postponed: Postponed,
 }
 
 impl Shard {
@@ -211,12 +197,17 @@ impl Shard {
                     self.ready.extend(self.peers.send(now, to, address, nonce, *message));
                 }
                 Action::Disconnect(osd) => self.peers.disconnect(osd),
-                Action::Commit { owner, ticket, transaction } => {
-                    self.postponed.push(Postponed::Transaction { owner, ticket, transaction });
-                }
-                Action::StoreConfig(changes) => self.postponed.push(Postponed::Config(changes)),
-                Action::Read { owner, ticket, reads } => {
+                Action::Commit { owner, ticket, transaction } => self.postponed.push(owner, ticket, transaction),
+                Action::StoreConfig(changes) => {
                     self.submit_postponed(Then::GoOn);
+                    let completions = self.completions.clone();
+                    let done = move |result| completions.push(Completion::Commit { whose: None, result });
+                    self.store.submit_config(changes, Box::new(done));
+                }
+                Action::Read { owner, ticket, reads } => {
+                    if reads.iter().any(|read| self.postponed.concerns(read)) {
+                        self.submit_postponed(Then::GoOn);
+                    }
                     self.read(owner, ticket, reads);
                 }
                 Action::Call { pg, ticket, reads, calls } => {
@@ -230,6 +221,7 @@ impl Shard {
                     self.monitors.report(manager, *report);
                 }
                 Action::MeasureUsage => {
+                    self.submit_postponed(Then::GoOn);
                     let usage = self.store.usage().map_err(|error| anyhow!("measure the store: {error}"))?;
                     self.ready.push_back(Event::Usage(usage));
                 }
@@ -252,27 +244,8 @@ impl Shard {
 }
 
 impl Shard {
-    /// Gives the store what waits for it. Before every read: answers reflect all that was decided before.
     fn submit_postponed(&mut self, then: Then) {
-        let mut waiting = self.postponed.drain(..);
-        while let Some(postponed) = waiting.next() {
-            let completions = self.completions.clone();
-            match postponed {
-                Postponed::Transaction { owner, ticket, transaction } => {
-                    let whose = Some((owner, ticket));
-                    let done = move |result| completions.push(Completion::Commit { whose, result });
-                    if then == Then::Wait && waiting.len() == 0 {
-                        self.store.submit_last(transaction, Box::new(done));
-                    } else {
-                        self.store.submit(transaction, Box::new(done));
-                    }
-                }
-                Postponed::Config(changes) => {
-                    let done = move |result| completions.push(Completion::Commit { whose: None, result });
-                    self.store.submit_config(changes, Box::new(done));
-                }
-            }
-        }
+        self.postponed.submit(&*self.store, &self.completions, then);
     }
 
     /// The means of a shard around its machine.
@@ -296,7 +269,7 @@ impl Shard {
             door,
             ready: VecDeque::new(),
             actions,
-            postponed: Vec::new(),
+            postponed: Postponed::default(),
         }
     }
 }

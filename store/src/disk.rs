@@ -33,6 +33,7 @@ mod straight;
 mod superblock;
 mod units;
 mod unwritten;
+mod xattrs;
 
 pub use fsck::{
     FoundBytes, FsckDepth, FsckProgress, FsckReport, FsckStage, HearProgress, Problem, RepairMode, SegmentPlace,

@@ -58,6 +58,12 @@ pub trait ObjectStore: Send + Sync {
         self.submit(transaction, done);
     }
 
+    /// As [`Self::submit`] for each in turn; an idle store waits for the last, so that they share a flush. Each is still atomic,
+    /// and may be refused, on its own.
+    fn submit_together(&self, transactions: Vec<(Transaction, CommitCallback)>) {
+        transactions.into_iter().for_each(|(transaction, done)| self.submit(transaction, done));
+    }
+
     /// Answers from everything submitted before. May wait for the disk: shells ask [`Self::try_read`] first.
     fn read(&self, read: &StoreRead) -> Result<StoreReadResult>;
 

@@ -15,7 +15,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use types::{Error, Result, StoreCounts, StoreUsage};
+use types::{Error, Result, StoreCounts, StoreUsage, Transaction};
 
 use super::{
     allocation::Allocation,
@@ -98,6 +98,14 @@ impl Engine {
         self.take(change, done, Self::commit_or_queue);
     }
 
+    /// Takes several, and only then wakes the journal's thread.
+    pub fn submit_together(&self, transactions: Vec<(Transaction, CommitCallback)>) {
+        for (transaction, done) in transactions {
+            self.take(Change::Objects(transaction), done, |_, mut state, record| state.journal_queue.push_back(record));
+        }
+        self.wake_journal(self.state());
+    }
+
     fn take(&self, change: Change, done: CommitCallback, go_on: fn(&Self, MutexGuard<'_, State>, Record)) {
         if let Change::Objects(transaction) = &change
             && let Err(error) = check_transaction(transaction)
@@ -148,6 +156,10 @@ impl Engine {
     /// Gives a prepared record to the journal's thread.
     pub fn queue_record(&self, mut state: MutexGuard<'_, State>, record: Record) {
         state.journal_queue.push_back(record);
+        self.wake_journal(state);
+    }
+
+    fn wake_journal(&self, mut state: MutexGuard<'_, State>) {
         if state.journal_wakes_at > 0 && state.journal_queue.len() >= state.journal_wakes_at {
             state.journal_wakes_at = 0;
             drop(state);

@@ -15,13 +15,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use types::{CompressionAlgorithm, Error, Result, XattrMap};
+use types::{CompressionAlgorithm, Error, Result};
 
 use super::{
     codec::{Decoder, encode_counted, encode_varint},
     pack::{PACK_UNITS_MAX, Pack, StoredUnit},
     staging::UNIT_LENGTH,
     units::{PLACES_END, Unit, Units},
+    xattrs::Xattrs,
 };
 
 /// Units in a segment: 256 KiB of data.
@@ -50,7 +51,7 @@ pub(crate) struct Header {
     /// The omap's header.
     pub omap_header: Bytes,
     /// Its attributes.
-    pub xattrs: XattrMap,
+    pub xattrs: Xattrs,
     /// What a newer version wrote behind.
     pub unknown: Bytes,
 }
@@ -64,8 +65,8 @@ impl Header {
         encode_varint(out, self.size);
         encode_counted(out, &self.segments.bits);
         encode_counted(out, &self.omap_header);
-        encode_varint(out, self.xattrs.len() as u64);
-        for (name, value) in &self.xattrs {
+        encode_varint(out, self.xattrs.iter().len() as u64);
+        for (name, value) in self.xattrs.iter() {
             encode_counted(out, name);
             encode_counted(out, value);
         }
@@ -80,10 +81,10 @@ impl Header {
         let size = decoder.take_varint()?;
         let segments = SegmentSet { bits: decoder.take_counted()?.to_vec() };
         let omap_header = decoder.take_counted()?;
-        let mut xattrs = XattrMap::new();
+        let mut xattrs = Xattrs::default();
         for _ in 0..decoder.take_count()? {
-            let name = decoder.take_counted()?.to_vec();
-            xattrs.insert(name, decoder.take_counted()?);
+            let name = decoder.take_counted()?;
+            xattrs.set(&name, decoder.take_counted()?);
         }
         let has_omap = flags & FLAG_OMAP != 0;
         Ok(Self { number, size, segments, has_omap, omap_header, xattrs, unknown: decoder.rest() })
@@ -392,7 +393,7 @@ mod tests {
         let mut header = Header { number: 7, size: 1 << 33, has_omap: true, ..Header::default() };
         header.segments.insert(0);
         header.segments.insert(511);
-        header.xattrs.insert(b"_".to_vec(), Bytes::from_static(b"info"));
+        header.xattrs.set(b"_", Bytes::from_static(b"info"));
         header.omap_header = Bytes::from_static(b"header");
         header.unknown = Bytes::from_static(b"from the future");
         assert_eq!(Header::decode(encoded(|out| header.encode(out))), Ok(header.clone()));

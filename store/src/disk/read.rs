@@ -238,7 +238,7 @@ impl Engine {
         self.look_up(object, tier, |sources| {
             Ok(sources.header(object)?.map(|header| ObjectMeta {
                 size: header.size,
-                xattrs: header.xattrs.clone(),
+                xattrs: header.xattrs.iter().cloned().collect(),
                 omap_header: header.omap_header.clone(),
             }))
         })

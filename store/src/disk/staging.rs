@@ -489,14 +489,10 @@ impl Staging {
                 let kept = &mut object.change_header(effects)?.xattrs;
                 for (name, value) in xattrs {
                     // Copied, because it stays in the cache: a slice would keep the whole network frame alive.
-                    let copy = Bytes::copy_from_slice(value);
-                    match kept.get_mut(name) {
-                        Some(value) => *value = copy,
-                        None => _ = kept.insert(name.clone(), copy),
-                    }
+                    kept.set(name, Bytes::copy_from_slice(value));
                 }
             }
-            StoreOp::RemoveXattr { name, .. } if object.header(effects)?.xattrs.contains_key(name) => {
+            StoreOp::RemoveXattr { name, .. } if object.header(effects)?.xattrs.contains(name) => {
                 object.change_header(effects)?.xattrs.remove(name);
             }
             StoreOp::OmapSet { entries, .. } => {

@@ -295,6 +295,10 @@ impl ObjectStore for DiskStore {
         self.engine.submit_last(Change::Objects(transaction), done);
     }
 
+    fn submit_together(&self, transactions: Vec<(Transaction, CommitCallback)>) {
+        self.engine.submit_together(transactions);
+    }
+
     fn read(&self, read: &StoreRead) -> Result<StoreReadResult> {
         self.engine.read(read)
     }

@@ -176,6 +176,25 @@ fn looked_up<V: AsRef<[u8]>>(found: std::result::Result<Option<V>, rocksdb::Erro
     }
 }
 
+/// The changes in an order that has the same effect, and in which each finds its place in a write buffer along the way of the one
+/// before, which the processor still has in its cache.
+fn in_key_order<'a>(changes: &[&'a [KeyChange]]) -> impl Iterator<Item = &'a KeyChange> + use<'a> {
+    let with_key = |change: &'a KeyChange| {
+        let (KeyChange::Put { key, .. } | KeyChange::Delete { key } | KeyChange::DeleteRange { begin: key, .. }) =
+            change;
+        // Most comparisons end with this number, without a look at the key's own memory.
+        let mut first = [0; size_of::<u128>()];
+        first.iter_mut().zip(key).for_each(|(to, byte)| *to = *byte);
+        ((u128::from_be_bytes(first), &key[..]), change)
+    };
+    let mut all: Vec<_> = changes.iter().copied().flatten().map(with_key).collect();
+    // Nothing passes the removal of a range, and the sort is stable: changes of one key stay in their order.
+    for between in all.split_mut(|(_, change)| matches!(change, KeyChange::DeleteRange { .. })) {
+        between.sort_by_key(|(key, _)| *key);
+    }
+    all.into_iter().map(|(_, change)| change)
+}
+
 fn failed(doing: &str, error: &rocksdb::Error) -> Error {
     let message = format!("{doing} in the store's database: {error}");
     if error.kind() == rocksdb::ErrorKind::Corruption { Error::damaged(message) } else { Error::closed(message) }
@@ -196,7 +215,7 @@ impl KeyValue for RocksKeyValue {
 
     fn write(&self, changes: &[&[KeyChange]]) -> Result<()> {
         let mut batch = WriteBatch::default();
-        for change in changes.iter().flat_map(|part| part.iter()) {
+        for change in in_key_order(changes) {
             match change {
                 KeyChange::Put { key, value } => batch.put(key, value),
                 KeyChange::Delete { key } => batch.delete(key),
@@ -247,5 +266,35 @@ impl KeyValueView for SnapshotWithThreadMode<'_, DB> {
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<ScanEnd> {
         RocksKeyValue::scan_with(self, begin, end, tier, visit)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::{Seed, SeededRandom};
+
+    use super::*;
+    use crate::key_value::MemoryKeyValue;
+
+    #[test]
+    fn a_batch_in_key_order_has_the_same_effect() {
+        let key = |number: u64| Bytes::from(format!("{}{:16}{number}", number / 4, ""));
+        let effect = |changes: &[KeyChange]| {
+            let model = MemoryKeyValue::new();
+            model.apply(changes);
+            model.content()
+        };
+        for seed in 0..200 {
+            let mut random = SeededRandom::new(Seed(seed));
+            let change = |count: u32| match (random.below(40), random.below(8)) {
+                (0, number) => KeyChange::DeleteRange { begin: key(number), end: key(number + 2) },
+                (1..10, number) => KeyChange::Delete { key: key(number) },
+                (_, number) => KeyChange::Put { key: key(number), value: count.to_string().into() },
+            };
+            let changes: Vec<KeyChange> = (0..100).map(change).collect();
+            let sorted: Vec<KeyChange> = in_key_order(&[&changes[..30], &changes[30..]]).cloned().collect();
+            assert_ne!(sorted, changes);
+            assert_eq!(effect(&sorted), effect(&changes), "seed {seed}");
+        }
     }
 }

@@ -95,3 +95,18 @@ fn the_end_of_the_journal_becomes_certain_whoever_wrote_it() {
         thread::yield_now();
     }
 }
+
+#[test]
+fn what_is_submitted_together_ends_although_the_last_is_refused() {
+    let (device, keys) = formatted(24 << 20);
+    let (store, _) = DiskStore::open_parts(Arc::new(device), Arc::new(keys), &StoreOptions::default()).expect("open");
+    let too_long = Transaction::of(vec![StoreOp::Truncate { object: object(1), size: u64::MAX }]);
+    let (sender, ended) = mpsc::sync_channel(3);
+    let numbered = (0..).zip([write(), write(), too_long]).map(move |(number, transaction)| {
+        let sender = sender.clone();
+        let done: CommitCallback = Box::new(move |result| sender.send(result.map(|()| number)).expect("room"));
+        (transaction, done)
+    });
+    store.submit_together(numbered.collect());
+    assert_eq!(ended.iter().flatten().collect::<Vec<_>>(), [0, 1]);
+}
