@@ -18,7 +18,12 @@ pub(crate) use options::Options;
 
 use anyhow::{Context, Result};
 
-use crate::{ceph_cluster::CephCluster, own_cluster::OwnCluster, s3::Service};
+use crate::{
+    ceph_cluster::CephCluster,
+    figures::Figure,
+    own_cluster::{OwnCluster, Transport},
+    s3::Service,
+};
 use contract::Contract;
 use load::{Load, Rung};
 use report::{Report, Side};
@@ -93,7 +98,11 @@ fn count_traffic(targets: &[Target<'_>], options: &Options, report: &mut Report)
     for write in options.writes_at(&Rung::OF_POOLS) {
         for target in targets {
             for load in write.and_read() {
-                let figures = traffic::count(&target.osds, load, || target.keep_up(load, COUNTED_SECONDS))?;
+                let mut figures = traffic::count(&target.osds, load, || target.keep_up(load, COUNTED_SECONDS))?;
+                // The kernel counts only what goes over TCP.
+                if target.side == Side::Ika && options.transport == Transport::LocalSockets {
+                    figures = figures.with(Figure::RoundTrips, f64::NAN);
+                }
                 report.add(load, target.side, figures);
             }
             target.clean(write)?;
