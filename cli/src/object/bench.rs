@@ -228,7 +228,8 @@ async fn measure(
 ) -> Result<(Measured, u64)> {
     let begun = boot_clock_now();
     let end = begun + Duration::from_secs(arguments.seconds);
-    let mut random = SeededRandom::new(Seed(run.seed));
+    // Another order each time, or a second run would find all that it reads in the caches.
+    let mut random = SeededRandom::new(Seed(begun.as_nanoseconds()));
     let mut next = 0;
     let blocks_max = match arguments.mode {
         BenchMode::Write => arguments.max_objects.map_or(u64::MAX, |most| most.saturating_mul(run.blocks_per_object)),
