@@ -4,6 +4,7 @@
 //! After a crash the content is that of a prefix of the batches, which contains at least all that were written
 //! before the last `flush` that returned. There is no log: what is lost comes again from the store's journal.
 
+mod credit;
 mod memory;
 mod rocks;
 
@@ -40,7 +41,7 @@ pub enum KeyChange {
 /// How far a read may go for its answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadTier {
-    /// Only what memory has; for threads that must not wait.
+    /// Only what memory has, or the kernel's cache very likely has (`credit.rs`); for threads that must not wait.
     Memory,
     /// To the disk where needed.
     Disk,

@@ -7,13 +7,13 @@ use std::{ops::ControlFlow, path::Path};
 
 use bytes::Bytes;
 use rocksdb::{
-    BlockBasedOptions, Cache, DB, DBCompressionType, FlushOptions, LogLevel, Options, ReadOptions,
-    SnapshotWithThreadMode, WriteBatch, WriteOptions,
+    BlockBasedIndexType, BlockBasedOptions, Cache, DB, DBCompressionType, FlushOptions, LogLevel, LruCacheOptions,
+    Options, ReadOptions, SnapshotWithThreadMode, WriteBatch, WriteOptions,
     statistics::{StatsLevel, Ticker},
 };
 use types::{CacheCounts, Error, KeyValueCounts, Result};
 
-use super::{KeyChange, KeyValue, KeyValueUsage, KeyValueView, Lookup, ReadTier, ScanEnd};
+use super::{KeyChange, KeyValue, KeyValueUsage, KeyValueView, Lookup, ReadTier, ScanEnd, credit::Credit};
 
 /// A share of the memory budget: cached blocks get three quarters, write buffers one.
 const WRITE_BUFFER_SHARE: usize = 4;
@@ -28,6 +28,7 @@ pub struct RocksKeyValue {
     /// For single keys; made once, since each new object means a lookup.
     get_in_memory: ReadOptions,
     get_from_disk: ReadOptions,
+    credit: Credit,
     /// Holds the statistics.
     options: Options,
 }
@@ -73,6 +74,7 @@ impl RocksKeyValue {
             write_options,
             get_in_memory: read_options(ReadTier::Memory),
             get_from_disk: read_options(ReadTier::Disk),
+            credit: Credit::default(),
             options,
         }
     }
@@ -80,7 +82,11 @@ impl RocksKeyValue {
     fn options(memory_bytes: usize, existing: Existing) -> Options {
         let write_buffers = memory_bytes / WRITE_BUFFER_SHARE;
         let mut table = BlockBasedOptions::default();
-        table.set_block_cache(&Cache::new_lru_cache(memory_bytes - write_buffers));
+        let mut cache = LruCacheOptions::default();
+        cache.set_capacity(memory_bytes - write_buffers);
+        // Four shards instead of 64: few threads read, and older files have whole filters of megabytes, which must fit one shard.
+        cache.set_num_shard_bits(2);
+        table.set_block_cache(&Cache::new_lru_cache_opts(&cache));
         // Headers and segments have 100 to 500 bytes: 8 KiB blocks hold some twenty, half the index of 4 KiB ones.
         table.set_block_size(8 << 10);
         // New objects look up names that do not exist; ten bits per key answer 99 % of that without the disk.
@@ -88,6 +94,11 @@ impl RocksKeyValue {
         // Index and filters are charged to the cache, so that the budget holds with 10 million objects too.
         table.set_cache_index_and_filter_blocks(true);
         table.set_pin_l0_filter_and_index_blocks_in_cache(true);
+        // In partitions, or a lookup that misses its file's filter reads 3 MB (decision 0138).
+        table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+        table.set_partition_filters(true);
+        table.set_metadata_block_size(16 << 10);
+        table.set_pin_top_level_index_and_filter(true);
         table.set_format_version(5);
 
         let mut options = Options::default();
@@ -202,11 +213,13 @@ fn failed(doing: &str, error: &rocksdb::Error) -> Error {
 
 impl KeyValue for RocksKeyValue {
     fn get(&self, key: &[u8], tier: ReadTier) -> Result<Lookup> {
-        let options = match tier {
-            ReadTier::Memory => &self.get_in_memory,
-            ReadTier::Disk => &self.get_from_disk,
-        };
-        looked_up(self.db.get_pinned_opt(key, options))
+        if tier == ReadTier::Memory {
+            let cached = looked_up(self.db.get_pinned_opt(key, &self.get_in_memory))?;
+            if cached != Lookup::NotInMemory || !self.credit.is_left() {
+                return Ok(cached);
+            }
+        }
+        self.credit.meter(|| looked_up(self.db.get_pinned_opt(key, &self.get_from_disk)))
     }
 
     fn view(&self) -> Box<dyn KeyValueView + '_> {
@@ -296,5 +309,23 @@ mod tests {
             assert_ne!(sorted, changes);
             assert_eq!(effect(&sorted), effect(&changes), "seed {seed}");
         }
+    }
+
+    /// Whole filters drove each other out of their shard of the cache: at 9.7 million objects an OSD fell to an eighth of its rate.
+    #[test]
+    fn a_file_whose_filter_is_larger_than_the_cache_is_not_read_again_and_again() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let keys = RocksKeyValue::create(folder.path(), 1 << 30).expect("create");
+        let put = |number: u32| KeyChange::Put { key: number.to_be_bytes().to_vec().into(), value: Bytes::new() };
+        keys.write(&[&(0..500_000).map(put).collect::<Vec<_>>()]).expect("write");
+        // Out of level 0, whose filters are pinned.
+        keys.db.compact_range::<&[u8], &[u8]>(None, None);
+        drop(keys);
+        let keys = RocksKeyValue::open(folder.path(), 512 << 10).expect("open");
+        let misses = [(); 2].map(|()| {
+            assert_eq!(keys.get(&1234u32.to_be_bytes(), ReadTier::Disk), Ok(Lookup::Found(Bytes::new())));
+            keys.counts().cache.misses
+        });
+        assert_eq!(misses[0], misses[1]);
     }
 }
