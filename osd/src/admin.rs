@@ -87,6 +87,14 @@ pub(crate) fn declare(
         help: "which OSD this is, and whether the map shows it up",
     };
     desk.declare(question, move |_| through.look(move |osd| status(osd, cluster, uuid)));
+    let question = Question {
+        words: "flush journal",
+        also: &["flush_journal"],
+        argument: "",
+        help: "write what the journal holds to its places now; for measurements, since it is durable either way",
+    };
+    let flushed = Arc::clone(&store);
+    desk.declare(question, move |_| flushed.settle().map(|()| json!({ "flushed": true })));
     let through = window.clone();
     let question = Question {
         words: "perf dump",

@@ -4,13 +4,48 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use osd_pg::Ticket;
 use osd_state::{Event, Owner};
-use store::TryRead;
+use store::{ReadQueue, TryRead};
+use tokio::io::{Interest, unix::AsyncFd};
 use types::{Result, StoreRead, StoreReadResult};
 
 use crate::{
     completions::{Completion, Completions},
     shard::Shard,
 };
+
+/// Small reads that the shard gives the device itself, those of a turn together (decision 0139).
+pub(crate) struct OwnReads(Option<AsyncFd<ReadQueue>>);
+
+impl OwnReads {
+    pub fn new() -> Self {
+        // SAFETY: a queue owns its descriptor for all its life, and nobody puts another queue in its place.
+        let register = |queue| Ok(unsafe { AsyncFd::register_with_interest(queue, Interest::READABLE) }?);
+        let queue = ReadQueue::new().and_then(register);
+        Self(queue.inspect_err(|error| tracing::info!(%error, "no io_uring for the shard; other threads read")).ok())
+    }
+
+    fn queue(&mut self) -> Option<&mut ReadQueue> {
+        self.0.as_mut().map(AsyncFd::get_mut)
+    }
+
+    /// Gives the device what was begun.
+    pub fn submit(&mut self) {
+        if let Some(queue) = self.queue() {
+            queue.submit();
+        }
+    }
+
+    /// Waits until reads may have ended, and adds those that have to their gatherings.
+    pub async fn ended(&mut self) -> std::io::Result<()> {
+        let Some(queue) = self.0.as_mut().filter(|queue| !queue.get_ref().is_idle()) else {
+            return std::future::pending().await;
+        };
+        let mut readable = queue.readable_mut().await?;
+        readable.clear_ready();
+        readable.get_inner_mut().end_completed();
+        Ok(())
+    }
+}
 
 /// The parts of one read, as far as they are there.
 struct Gathering {
@@ -37,9 +72,12 @@ impl Shard {
     /// only the device's bytes are missing without any thread that waits, else on one for each object.
     pub(crate) fn read(&mut self, owner: Owner, ticket: Ticket, reads: Vec<StoreRead>) {
         let mut found = Vec::with_capacity(reads.len());
-        let mut missing = Vec::new();
+        let mut missing: Vec<(usize, StoreRead, TryRead)> = Vec::new();
         for (index, read) in reads.into_iter().enumerate() {
-            match self.store.try_read(&read) {
+            // It would look in vain for the same header.
+            let follows = matches!(missing.last(), Some((_, last, TryRead::Waits)) if last.object() == read.object());
+            let way = if follows { TryRead::Waits } else { self.store.try_read(&read) };
+            match way {
                 TryRead::Answer(result) => found.push(Some(result)),
                 way => {
                     found.push(None);
@@ -57,7 +95,7 @@ impl Shard {
         for (index, read, way) in missing {
             if let TryRead::OnDevice(begin) = way {
                 let gathering = Arc::clone(&gathering);
-                begin(Box::new(move |result| gathering.add(index, result)));
+                begin(self.own_reads.queue(), Box::new(move |result| gathering.add(index, result)));
             } else {
                 waiting.push((index, read));
             }

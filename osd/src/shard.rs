@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use map::ConfigOption;
 use net::{
     Visitors,
@@ -24,6 +24,7 @@ use crate::{
     monitors::Monitors,
     peers::{Attempt, Peers},
     postponed::{Postponed, Then},
+    reads::OwnReads,
 };
 
 /// Events between the sessions' tasks and the shard. Senders wait when it is full: that is the back-pressure which
@@ -80,6 +81,7 @@ pub(crate) struct Shard {
     /// Answers that were there at once, heard before anything else.
     pub ready: VecDeque<Event>,
     pub actions: Vec<Action>,
+    pub own_reads: OwnReads,
     postponed: Postponed,
 }
 
@@ -97,6 +99,7 @@ impl Shard {
         let mut alarm = std::pin::pin!(tokio::time::sleep_until(instant_of(boot_clock_now()).into()));
         let mut alarm_at = None;
         loop {
+            self.own_reads.submit();
             if !self.postponed.is_empty() {
                 // The other members begin with their copies while this one prepares its own.
                 tokio::task::yield_now().await;
@@ -111,6 +114,7 @@ impl Shard {
             tokio::select! {
                 () = &mut shutdown => return Ok(()),
                 () = completions.arrived() => {}
+                ended = self.own_reads.ended() => ended.context("wait for the device")?,
                 event = inbox.recv() => {
                     let event = event.ok_or_else(|| anyhow!("the shard's queue closed"))?;
                     self.hear(event)?;
@@ -269,6 +273,7 @@ impl Shard {
             door,
             ready: VecDeque::new(),
             actions,
+            own_reads: OwnReads::new(),
             postponed: Postponed::default(),
         }
     }

@@ -6,6 +6,7 @@
 
 mod file;
 mod memory;
+mod read_queue;
 mod read_ring;
 mod ring;
 mod tally;
@@ -14,6 +15,7 @@ pub use buffers::AlignedBuffer;
 pub(crate) use buffers::{SlabPiece, Slabs};
 pub use file::FileDevice;
 pub use memory::MemoryDevice;
+pub use read_queue::ReadQueue;
 
 use types::{DeviceCounts, Result};
 
@@ -47,9 +49,9 @@ pub trait BlockDevice: Send + Sync {
         false
     }
 
-    /// Begins to fill the buffer from this offset; `done` gets it back, from a thread of the device. A device that does not
-    /// read alone does it at once, on the caller's thread.
-    fn begin_read(&self, offset: u64, buffer: AlignedBuffer, done: ReadDone) {
+    /// Begins to fill the buffer from this offset; `done` gets it back, from the caller's queue where that has room, else from a
+    /// thread of the device. A device that does not read alone does it at once, on the caller's thread.
+    fn begin_read(&self, offset: u64, buffer: AlignedBuffer, _queue: Option<&mut ReadQueue>, done: ReadDone) {
         read_at_once(self, offset, buffer, done);
     }
 

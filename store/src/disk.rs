@@ -1,6 +1,6 @@
 //! The store on a device: the engine with its threads.
 //!
-//! Owns: four threads that run the engine's steps. Does not know: how any step works.
+//! Owns: the threads that run the engine's steps. Does not know: how any step works.
 //!
 //! A crash at any point leaves what `disk/replay.rs` opens again: a prefix of the submitted transactions that
 //! contains every one whose `done` was called with `Ok`. See docs/internals/store-format.md.
@@ -22,6 +22,7 @@ mod overlay;
 mod pace;
 mod pack;
 mod placement;
+mod prefetch;
 mod read;
 mod replay;
 mod sources;

@@ -18,6 +18,8 @@
 use bytes::Bytes;
 use types::{Error, Result, StoreCounts, StoreOp, StoreRead, StoreReadResult, StoreUsage, Transaction, limits};
 
+use crate::device::ReadQueue;
+
 /// Bytes in the smallest piece of object data with a place and a checksum of its own. 4 KiB is what file systems
 /// and databases write, and the smallest write that all devices take.
 pub const UNIT_BYTES: u64 = 4096;
@@ -38,8 +40,9 @@ pub enum TryRead {
     Waits,
 }
 
-/// Begins a read of the device. What it is given hears the answer on a thread of the store.
-pub type DeviceRead = Box<dyn FnOnce(ReadCallback) + Send>;
+/// Begins a read of the device. A small one goes into the caller's queue, if there is one with room, and is answered from there
+/// when all goes well. Any other answer comes on a thread of the store.
+pub type DeviceRead = Box<dyn FnOnce(Option<&mut ReadQueue>, ReadCallback) + Send>;
 
 /// Changes to the OSD's own small values: a key, and its value or that it goes.
 pub type ConfigChanges = Vec<(Vec<u8>, Option<Bytes>)>;
@@ -86,6 +89,11 @@ pub trait ObjectStore: Send + Sync {
 
     /// The OSD's own small values whose keys begin with `prefix`, in key order.
     fn list_config(&self, prefix: &[u8]) -> Result<Vec<(Vec<u8>, Bytes)>>;
+
+    /// Waits until everything submitted so far has left the journal for its place; the twins have no journal.
+    fn settle(&self) -> Result<()> {
+        Ok(())
+    }
 
     /// Ends in order: everything submitted is durable, and later calls are refused with kind `Closed`.
     fn close(&self) -> Result<()>;

@@ -184,7 +184,7 @@ impl Reading {
                 reader.go_on();
             });
             if let TryRead::OnDevice(begin) = way {
-                return begin(done);
+                return begin(None, done);
             }
             let sent = self.waiting.send((Arc::clone(&self.store), read, done));
             return sent.expect("the threads listen until the last reader is gone");

@@ -25,7 +25,11 @@ use nix::{
 use types::{DeviceCounts, Error, Result};
 
 use super::{
-    AlignedBuffer, BlockDevice, DEVICE_ALIGNMENT, ReadDone, read_at_once, read_ring::ReadRing, ring, tally::Tally,
+    AlignedBuffer, BlockDevice, DEVICE_ALIGNMENT, ReadDone, read_at_once,
+    read_queue::{ReadQueue, Request},
+    read_ring::ReadRing,
+    ring,
+    tally::Tally,
 };
 
 // BLKDISCARD of linux/fs.h: `_IO(0x12, 119)`, with the address of {offset, length}.
@@ -63,7 +67,7 @@ impl FileDevice {
         let size = file.seek(SeekFrom::End(0)).map_err(|error| failed("measure", &error))?;
         let size_bytes = size - size % DEVICE_ALIGNMENT as u64;
         let file = Arc::new(file);
-        let reads = ReadRing::new(Arc::clone(&file));
+        let reads = ReadRing::new();
         let reads =
             reads.inspect_err(|error| tracing::info!(%error, "no io_uring; reads and writes go one by one")).ok();
         let syncs_writes = syncs_writes(&file).map_err(|error| failed("look at", &error))?;
@@ -131,12 +135,16 @@ impl BlockDevice for FileDevice {
         self.reads.is_some()
     }
 
-    fn begin_read(&self, offset: u64, buffer: AlignedBuffer, done: ReadDone) {
+    fn begin_read(&self, offset: u64, buffer: AlignedBuffer, queue: Option<&mut ReadQueue>, done: ReadDone) {
         let Some(ring) = &self.reads else { return read_at_once(self, offset, buffer, done) };
         self.tally.read(buffer.len());
         let path = Arc::clone(&self.path);
         let filled = move |filled: std::io::Result<_>| done(filled.map_err(|error| failed_read(&path, offset, &error)));
-        ring.begin(offset, buffer, Box::new(filled));
+        let request = Request { file: Arc::clone(&self.file), offset, buffer, done: Box::new(filled) };
+        match queue {
+            Some(queue) if queue.has_room() => queue.begin(request),
+            _ => ring.begin(request),
+        }
     }
 
     fn write(&self, offset: u64, buffer: &[u8]) -> Result<()> {

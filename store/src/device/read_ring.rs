@@ -1,11 +1,10 @@
 //! Reads side by side through io_uring, and one thread for all of them: whoever asks does not wait, and the device sees many
 //! at once without as many threads that the kernel would have to change between.
 //!
-//! Owns: the thread, and the buffers of reads under way. Does not know: what is read.
+//! Owns: the thread, and the reads that wait for room in its queue. Does not know: what is read.
 
 use std::{
     collections::VecDeque,
-    fs::File,
     io::{PipeReader, PipeWriter, Result, Write, pipe},
     os::{
         fd::{AsRawFd, RawFd},
@@ -17,23 +16,15 @@ use std::{
 
 use io_uring::{IoUring, opcode, types::Fd};
 
-use super::{AlignedBuffer, ring::new_ring};
+use super::{
+    read_queue::{IN_FLIGHT_MAX, ReadQueue, Request},
+    ring::new_ring,
+};
 
-/// Reads that the device sees at once; more wait in a queue. NVMe disks are busy with fewer.
-const IN_FLIGHT_MAX: u32 = 128;
 /// Completions handled before what they led to is given to the device, so that it works meanwhile.
 const ENDED_AT_ONCE_MAX: usize = 4;
 /// Marks the completion of the bell; all others carry the place of their read.
 const BELL: u64 = u64::MAX;
-
-/// Hears how a read ended, on the ring's thread: with the filled buffer, or why it could not be filled.
-pub(super) type Filled = Box<dyn FnOnce(Result<AlignedBuffer>) + Send>;
-
-struct Request {
-    offset: u64,
-    buffer: AlignedBuffer,
-    done: Filled,
-}
 
 #[derive(Default)]
 struct Queue {
@@ -44,7 +35,6 @@ struct Queue {
 }
 
 struct Shared {
-    file: Arc<File>,
     queue: Mutex<Queue>,
     bell: PipeWriter,
 }
@@ -70,9 +60,9 @@ pub(super) struct ReadRing {
 
 impl ReadRing {
     /// Fails where the kernel has no io_uring, or forbids it.
-    pub fn new(file: Arc<File>) -> Result<Self> {
+    pub fn new() -> Result<Self> {
         let (listener, bell) = pipe()?;
-        let shared = Arc::new(Shared { file, queue: Mutex::default(), bell });
+        let shared = Arc::new(Shared { queue: Mutex::default(), bell });
         // The ring is made by its thread, since the kernel lets only one thread use one of this kind.
         let (made, is_made) = std::sync::mpsc::sync_channel(1);
         let theirs = Arc::clone(&shared);
@@ -88,10 +78,10 @@ impl ReadRing {
         Ok(Self { shared, thread: Some(thread) })
     }
 
-    /// Begins to fill a buffer from this offset of the file.
-    pub fn begin(&self, offset: u64, buffer: AlignedBuffer, done: Filled) {
+    /// Begins a read, or lets it wait for room.
+    pub fn begin(&self, request: Request) {
         let mut queue = self.shared.queue();
-        queue.waiting.push_back(Request { offset, buffer, done });
+        queue.waiting.push_back(request);
         let asleep = std::mem::take(&mut queue.asleep);
         drop(queue);
         self.shared.ring_if(asleep);
@@ -118,32 +108,23 @@ impl Drop for ReadRing {
 
 /// What the thread works with.
 struct Reader<'a> {
-    ring: IoUring,
+    reads: ReadQueue,
     shared: &'a Shared,
     listener: PipeReader,
     /// The bell's byte; boxed, since the kernel writes to it while the reader may move.
     rung: Box<[u8; 1]>,
     listens: bool,
-    reads: Vec<Option<Request>>,
-    free: Vec<usize>,
 }
 
 impl<'a> Reader<'a> {
     fn new(ring: IoUring, shared: &'a Shared, listener: PipeReader) -> Self {
-        let places = IN_FLIGHT_MAX as usize;
-        let reads = std::iter::repeat_with(|| None).take(places).collect();
-        Self { ring, shared, listener, rung: Box::new([0]), listens: false, reads, free: (0..places).collect() }
+        Self { reads: ReadQueue::on(ring), shared, listener, rung: Box::new([0]), listens: false }
     }
 
     fn run(mut self) {
         while self.begin_waiting() {
-            let wanted = usize::from(self.ring.completion().is_empty());
-            if let Err(error) = self.ring.submit_and_wait(wanted)
-                && !matches!(error.raw_os_error(), Some(nix::libc::EINTR | nix::libc::EAGAIN | nix::libc::EBUSY))
-            {
-                // The kernel may still write to the buffers: there is no way on from here.
-                panic!("wait for io_uring: {error}");
-            }
+            let wanted = usize::from(self.reads.ring.completion().is_empty());
+            self.reads.enter(wanted);
             self.shared.queue().asleep = false;
             self.end_completed();
         }
@@ -151,45 +132,33 @@ impl<'a> Reader<'a> {
 
     /// Gives the kernel what waits, as far as there are places. `false` when the ring has closed and nothing is left.
     fn begin_waiting(&mut self) -> bool {
-        let file = Fd(self.shared.file.as_raw_fd());
         let mut queue = self.shared.queue();
-        let mut submission = self.ring.submission();
-        while !self.free.is_empty()
-            && let Some(mut request) = queue.waiting.pop_front()
+        while self.reads.has_room()
+            && let Some(request) = queue.waiting.pop_front()
         {
-            let place = self.free.pop().expect("looked at just before");
-            let length =
-                u32::try_from(request.buffer.len()).expect("objects, and so reads, are far smaller than 4 GiB");
-            let read = opcode::Read::new(file, request.buffer.as_mut_ptr(), length).offset(request.offset);
-            // SAFETY: the buffer's memory stays where it is and belongs to `reads` until the completion was seen.
-            unsafe { submission.push(&read.build().user_data(place as u64)) }
-                .expect("a place in the ring for each read");
-            self.reads[place] = Some(request);
+            self.reads.push(request);
         }
         if !self.listens {
             let listener: RawFd = self.listener.as_raw_fd();
             let read = opcode::Read::new(Fd(listener), self.rung.as_mut_ptr(), 1);
             // SAFETY: the byte is boxed and lives until the ring, which is dropped first, is gone.
-            unsafe { submission.push(&read.build().user_data(BELL)) }.expect("a place in the ring for the bell");
+            unsafe { self.reads.ring.submission().push(&read.build().user_data(BELL)) }
+                .expect("a place in the ring for the bell");
             self.listens = true;
         }
         queue.asleep = queue.waiting.is_empty();
-        !queue.closing || !queue.waiting.is_empty() || self.free.len() < self.reads.len()
+        !queue.closing || !queue.waiting.is_empty() || !self.reads.is_idle()
     }
 
     fn end_completed(&mut self) {
         for _ in 0..ENDED_AT_ONCE_MAX {
-            let Some(completion) = self.ring.completion().next() else { return };
-            if completion.user_data() == BELL {
+            let Some(completion) = self.reads.ring.completion().next() else { return };
+            let Some((Request { file, offset, mut buffer, done }, filled)) = self.reads.take(&completion) else {
                 self.listens = false;
                 continue;
-            }
-            let place = usize::try_from(completion.user_data()).expect("it is an index into the reads");
-            let Request { offset, mut buffer, done } = self.reads[place].take().expect("each read ends once");
-            self.free.push(place);
-            let whole = usize::try_from(completion.result()).is_ok_and(|read| read == buffer.len());
+            };
             // The kernel may read less than asked, or fail for the moment; the plain way says what is wrong.
-            let filled = if whole { Ok(()) } else { self.shared.file.read_exact_at(&mut buffer, offset) };
+            let filled = filled.or_else(|_| file.read_exact_at(&mut buffer, offset));
             done(filled.map(|()| buffer));
         }
     }
@@ -197,21 +166,26 @@ impl<'a> Reader<'a> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::mpsc::sync_channel;
+    use std::{fs::File, sync::mpsc::sync_channel};
 
     use super::*;
+    use crate::device::{AlignedBuffer, read_queue::Filled};
 
-    fn ring_on(units: u64) -> Option<ReadRing> {
+    fn request(file: &Arc<File>, unit: u64, done: Filled) -> Request {
+        Request { file: Arc::clone(file), offset: unit * 4096, buffer: AlignedBuffer::recycled(4096), done }
+    }
+
+    fn ring_on(units: u64) -> Option<(ReadRing, Arc<File>)> {
         let file = tempfile::tempfile().expect("a file");
         for unit in 0..units {
             file.write_all_at(&[unit.to_le_bytes()[0]; 4096], unit * 4096).expect("write");
         }
-        ReadRing::new(Arc::new(file)).ok()
+        Some((ReadRing::new().ok()?, Arc::new(file)))
     }
 
     #[test]
     fn more_reads_than_places_all_end_with_their_bytes() {
-        let Some(ring) = ring_on(200) else { return };
+        let Some((ring, file)) = ring_on(200) else { return };
         let (ended, ends) = sync_channel(200);
         for round in 0..5 {
             for unit in 0..200u64 {
@@ -222,7 +196,7 @@ mod tests {
                         .send((unit, buffer.iter().all(|byte| *byte == unit.to_le_bytes()[0])))
                         .expect("somebody hears");
                 };
-                ring.begin(unit * 4096, AlignedBuffer::recycled(4096), Box::new(done));
+                ring.begin(request(&file, unit, Box::new(done)));
             }
             let mut seen: Vec<(u64, bool)> = ends.iter().take(200).collect();
             seen.sort_unstable();
@@ -232,12 +206,12 @@ mod tests {
 
     #[test]
     fn what_cannot_be_read_is_told_and_what_is_under_way_ends_before_the_ring() {
-        let Some(ring) = ring_on(2) else { return };
+        let Some((ring, file)) = ring_on(2) else { return };
         let (ended, ends) = sync_channel(200);
         for unit in [1, 2] {
             let ended = ended.clone();
             let done = move |filled: Result<AlignedBuffer>| ended.send((unit, filled.is_ok())).expect("somebody hears");
-            ring.begin(unit * 4096, AlignedBuffer::recycled(4096), Box::new(done));
+            ring.begin(request(&file, unit, Box::new(done)));
         }
         drop((ring, ended));
         let mut seen: Vec<_> = ends.iter().collect();

@@ -1,100 +1,92 @@
-//! A bounded map of things that can be read again, in two generations.
+//! A bounded map of things that can be read again. What goes is chosen by CLOCK (Corbató, "A Paging Experiment with the Multics
+//! System", 1968): a hand goes round, and takes what nobody has used since it came by last.
 //!
-//! What is used lives in the young generation; when that is full it becomes the old one and the old one is dropped.
-//! So what was used recently stays, at the cost of one move per generation and without lists to maintain.
+//! Each new entry drives out only as much as it weighs. Caches lie under the state's lock, where nobody has the time to free
+//! thousands at once.
 
-use std::{
-    collections::HashMap,
-    hash::{BuildHasher, Hash, RandomState},
-};
+use std::hash::{BuildHasher, Hash, RandomState};
 
+use indexmap::IndexMap;
 use types::CacheCounts;
+
+#[derive(Debug)]
+struct Entry<V> {
+    value: V,
+    weight: usize,
+    is_used: bool,
+}
 
 /// A cache bounded in bytes. Keys that users choose need a hasher that they cannot foresee.
 #[derive(Debug)]
 pub(crate) struct Cache<K, V, S = RandomState> {
-    young: HashMap<K, (V, usize), S>,
-    old: HashMap<K, (V, usize), S>,
-    young_bytes: usize,
-    generation_bytes_max: usize,
+    entries: IndexMap<K, Entry<V>, S>,
+    hand: usize,
+    bytes: usize,
+    bytes_max: usize,
     counts: CacheCounts,
 }
 
-impl<K: Eq + Hash + Clone, V: Clone, S: BuildHasher + Default> Cache<K, V, S> {
+impl<K: Eq + Hash, V: Clone, S: BuildHasher + Default> Cache<K, V, S> {
     /// A cache of at most so many bytes, as its users weigh their entries.
     pub fn new(bytes_max: usize) -> Self {
-        Self {
-            young: HashMap::default(),
-            old: HashMap::default(),
-            young_bytes: 0,
-            generation_bytes_max: bytes_max / 2,
-            counts: CacheCounts::default(),
-        }
+        Self { entries: IndexMap::default(), hand: 0, bytes: 0, bytes_max, counts: CacheCounts::default() }
+    }
+
+    fn hit(&mut self, key: &K) -> Option<&mut V> {
+        let entry = self.entries.get_mut(key)?;
+        self.counts.hits += 1;
+        entry.is_used = true;
+        Some(&mut entry.value)
     }
 
     pub fn get(&mut self, key: &K) -> Option<V> {
-        if let Some((value, _)) = self.young.get(key) {
-            self.counts.hits += 1;
-            return Some(value.clone());
-        }
-        let Some((value, weight)) = self.old.remove(key) else {
-            self.counts.misses += 1;
-            return None;
-        };
-        self.counts.hits += 1;
-        self.insert(key.clone(), value.clone(), weight);
-        Some(value)
+        let found = self.hit(key).cloned();
+        self.counts.misses += u64::from(found.is_none());
+        found
     }
 
-    /// Takes a value out to be changed, so that no copy must be made of it. Until it is put back with `replace`, or given up with
-    /// `remove`, another one stands in its place. Only what was used lately is lent; `get` looks for the rest, and counts it.
+    /// Takes a value out to be changed, so that no copy must be made of it. Until it is put back with `insert`, or given up with
+    /// `remove`, another one stands in its place. A miss is counted by the `get` that follows it.
     pub fn lend(&mut self, key: &K, instead: V) -> Option<V> {
-        let (value, _) = self.young.get_mut(key)?;
-        self.counts.hits += 1;
-        Some(std::mem::replace(value, instead))
+        self.hit(key).map(|value| std::mem::replace(value, instead))
     }
 
-    /// As `insert`, without a copy of the key where it is there already.
-    pub fn replace(&mut self, key: &K, value: V, weight: usize) {
-        match self.young.get_mut(key) {
-            Some(entry) => {
-                self.young_bytes = self.young_bytes - entry.1 + weight;
-                *entry = (value, weight);
-                self.turn_over();
-            }
-            None => self.insert(key.clone(), value, weight),
+    pub fn insert(&mut self, key: K, value: V, weight: usize) {
+        if let (index, Some(replaced)) = self.entries.insert_full(key, Entry { value, weight, is_used: false }) {
+            self.bytes -= replaced.weight;
+            self.entries[index].is_used = true;
         }
+        self.bytes += weight;
+        while self.bytes > self.bytes_max {
+            self.move_hand();
+        }
+    }
+
+    fn move_hand(&mut self) {
+        // The last one is the newest as a rule. It takes the place of what goes, just behind the hand.
+        if self.hand + 1 >= self.entries.len() {
+            self.hand = 0;
+        }
+        let entry = &mut self.entries[self.hand];
+        if !std::mem::take(&mut entry.is_used) {
+            self.bytes -= entry.weight;
+            self.entries.swap_remove_index(self.hand);
+        }
+        self.hand += 1;
     }
 
     pub fn remove(&mut self, key: &K) {
-        if let Some((_, weight)) = self.young.remove(key) {
-            self.young_bytes -= weight;
+        if let Some(entry) = self.entries.swap_remove(key) {
+            self.bytes -= entry.weight;
         }
-        self.old.remove(key);
     }
 
     pub fn is_empty(&self) -> bool {
-        self.young.is_empty() && self.old.is_empty()
+        self.entries.is_empty()
     }
 
     pub fn counts(&self) -> CacheCounts {
         self.counts
-    }
-
-    pub fn insert(&mut self, key: K, value: V, weight: usize) {
-        self.old.remove(&key);
-        if let Some((_, replaced)) = self.young.insert(key, (value, weight)) {
-            self.young_bytes -= replaced;
-        }
-        self.young_bytes += weight;
-        self.turn_over();
-    }
-
-    fn turn_over(&mut self) {
-        if self.young_bytes > self.generation_bytes_max {
-            self.old = std::mem::take(&mut self.young);
-            self.young_bytes = 0;
-        }
     }
 }
 
@@ -103,14 +95,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keeps_what_is_used_and_stays_within_its_bound() {
+    fn keeps_what_is_used_and_drops_one_for_each_that_comes() {
         let mut cache = Cache::<_, _>::new(200);
         for number in 0..1000 {
             cache.insert(number, number, 10);
             assert_eq!(cache.get(&0), Some(0), "used every time, never dropped");
-            assert!(cache.young.len() + cache.old.len() <= 22);
+            assert!(cache.entries.contains_key(&number));
+            assert_eq!(cache.entries.len(), (number + 1).min(20));
         }
         assert_eq!(cache.get(&500), None);
+    }
+
+    #[test]
+    fn weights_follow_what_is_replaced_removed_or_too_heavy() {
+        let mut cache = Cache::<_, _>::new(200);
+        for (key, weight) in [(1, 10), (2, 20), (1, 50)] {
+            cache.insert(key, (), weight);
+        }
+        cache.remove(&2);
+        assert_eq!(cache.bytes, 50);
+        cache.insert(1, (), 201);
+        assert_eq!((cache.bytes, cache.get(&1)), (0, None));
     }
 
     #[test]

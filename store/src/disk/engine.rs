@@ -7,7 +7,7 @@
 //! `submit_last` to the device on the caller's thread.
 //!
 //! Locks: the gates of the steps, taken in the order prepare, journal, apply, checkpoint; then the state's lock, held
-//! for lookups and bookkeeping only, never across I/O; callbacks run outside of all locks but gates.
+//! for lookups in memory and bookkeeping only; callbacks run outside of all locks but gates.
 
 use std::{
     collections::VecDeque,
@@ -15,7 +15,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use types::{Error, Result, StoreCounts, StoreUsage, Transaction};
+use types::{Error, ObjectId, Result, StoreCounts, StoreUsage, Transaction};
 
 use super::{
     allocation::Allocation,
@@ -43,6 +43,7 @@ const LAST_UNITS: u64 = 16;
 #[derive(Default)]
 pub(crate) struct Signals {
     pub prepare: Condvar,
+    pub prefetch: Condvar,
     pub journal: Condvar,
     pub apply: Condvar,
     pub checkpoint: Condvar,
@@ -132,8 +133,10 @@ impl Engine {
                 }
                 Err(Stop::Missing(_) | Stop::Space) => {}
             }
+        } else if let Change::Objects(transaction) = &change {
+            self.queue_prefetches(&mut state, transaction);
         }
-        state.unprepared.push_back(Submission { change, done });
+        state.queue_unprepared(Submission { change, done });
         self.signals.prepare.notify_one();
     }
 
@@ -177,7 +180,7 @@ impl Engine {
         let mut staging = Staging::new(state.next_sequence, writes == 0, compression);
         // Compression is done between two attempts.
         let lending = if compression.is_some() { Lending::Refused } else { Lending::Allowed };
-        let mut sources = Sources { state: &mut *state, keys: &*self.keys, loaded, lending };
+        let mut sources = Sources { state: &mut *state, keys: Some(&*self.keys), loaded, lending };
         let applied = match change {
             Change::Objects(transaction) => transaction.ops.iter().try_for_each(|op| staging.apply(op, &mut sources)),
             Change::Config(changes) => {
@@ -235,32 +238,42 @@ impl Engine {
                 }
             }
         };
-        state.preparing = false;
-        state.prepared_count += 1;
         match outcome {
-            Ok(mut record) => {
-                record.done = Some(done);
-                self.queue_record(state, record);
-            }
+            Ok(record) => state.journal_queue.push_back(Record { done: Some(done), ..record }),
             Err(error) => {
+                // Before anybody may prepare the next one, which may build on this.
                 drop(state);
                 self.refuse(error, done);
+                state = self.state();
             }
         }
+        state.preparing = false;
+        state.prepared_count += 1;
+        if !state.unprepared.is_empty() {
+            // This may be a reader's thread, which goes no further than it needs.
+            self.signals.prepare.notify_one();
+        }
+        self.wake_journal(state);
         self.signals.prepared.notify_all();
         true
     }
 
     /// Brings everything submitted so far to its end, so that what it freed is free.
     fn make_space(&self) {
-        while self.step_journal() {}
+        let last = self.state().next_sequence - 1;
+        while self.state().durable_through < last && self.step_journal() {}
         self.step_checkpoint(super::checkpoint::Scope::Trim);
     }
 
     /// Waits until everything submitted before is prepared, helping where nobody else does it.
     pub fn wait_prepared(&self) -> MutexGuard<'_, State> {
+        self.wait_prepared_for(None)
+    }
+
+    /// The same for what may change this object, if one is named.
+    pub fn wait_prepared_for(&self, object: Option<&ObjectId>) -> MutexGuard<'_, State> {
         let mut state = self.state();
-        let target = state.submitted_count;
+        let target = state.prepared_count_for(object);
         while state.prepared_count < target && state.refusal.is_none() {
             if state.preparing {
                 state = self
@@ -365,8 +378,8 @@ impl Engine {
     }
 
     pub fn notify_all(&self) {
-        let signals = &self.signals;
-        for signal in [&signals.prepare, &signals.journal, &signals.apply, &signals.checkpoint, &signals.prepared] {
+        let Signals { prepare, prefetch, journal, apply, checkpoint, prepared } = &self.signals;
+        for signal in [prepare, prefetch, journal, apply, checkpoint, prepared] {
             signal.notify_all();
         }
     }
@@ -492,6 +505,8 @@ impl Beginning {
             preparing: false,
             submitted_count: 0,
             prepared_count: 0,
+            queued_at: Box::new([0; CHANGE_COUNTERS]),
+            prefetches: VecDeque::new(),
             next_sequence: self.last_sequence + 1,
             durable_through: self.last_sequence,
             applied_through: self.last_sequence,

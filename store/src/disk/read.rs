@@ -26,7 +26,7 @@ use super::{
     units::Unit,
 };
 use crate::{
-    device::AlignedBuffer,
+    device::{AlignedBuffer, ReadQueue},
     key_value::{Lookup, ReadTier, ScanEnd},
     memory::{damaged_error, push_extent},
     object_store::{ReadCallback, TryRead, UNIT_BYTES},
@@ -35,6 +35,8 @@ use crate::{
 /// Units of a read of which all are remembered: larger ones are for the device, which has them at full speed, and would
 /// drive out many small ones. Nor do they ask what is remembered: that would cost as much for each of their units.
 const REMEMBERED_UNITS_MAX: usize = 16;
+/// Units of a read that goes into the caller's queue: the checksums of more take longer than waking another thread for them.
+const QUEUED_UNITS_MAX: usize = 16;
 /// Units from which on a read's checksums are passed on with its bytes: the frame that takes them away needs one of them all.
 const CHECKSUMMED_UNITS_MIN: usize = 32;
 
@@ -163,22 +165,22 @@ impl Engine {
             Err(error) => TryRead::Answer(Err(error)),
             Ok(Answer::OnDevice(found, units)) => {
                 let (engine, read) = (Arc::clone(self), read.clone());
-                TryRead::OnDevice(Box::new(move |done| engine.begin_read(read, &found, units, done)))
+                TryRead::OnDevice(Box::new(move |queue, done| engine.begin_read(read, found, units, queue, done)))
             }
             Ok(Answer::Waits) => TryRead::Waits,
         }
     }
 
-    /// The state with everything submitted so far in it; `None` when that is to be waited for and must not be.
-    fn prepared_state(&self, tier: ReadTier) -> Result<Option<MutexGuard<'_, State>>> {
+    /// The state with everything submitted so far for this object, or for any; `None` when that is to be waited for and must not be.
+    fn prepared_state(&self, object: Option<&ObjectId>, tier: ReadTier) -> Result<Option<MutexGuard<'_, State>>> {
         let state = match tier {
-            ReadTier::Disk => self.wait_prepared(),
+            ReadTier::Disk => self.wait_prepared_for(object),
             ReadTier::Memory => self.state(),
         };
         if let Some(refusal) = &state.refusal {
             return Err(refusal.clone());
         }
-        Ok((tier == ReadTier::Disk || state.is_prepared()).then_some(state))
+        Ok((tier == ReadTier::Disk || state.prepared_count >= state.prepared_count_for(object)).then_some(state))
     }
 
     fn answer(&self, read: &StoreRead, tier: ReadTier) -> Result<Answer> {
@@ -203,33 +205,45 @@ impl Engine {
         &self,
         object: &ObjectId,
         tier: ReadTier,
+        work: impl FnMut(&mut Sources<'_>) -> Result<T, Stop>,
+    ) -> Result<Option<T>> {
+        let Some(state) = self.prepared_state(Some(object), tier)? else { return Ok(None) };
+        self.look_up_in(state, object, tier, work)
+    }
+
+    /// The same in the state as it is, whatever waits to be prepared.
+    pub fn look_up_in<'a, T>(
+        &'a self,
+        mut state: MutexGuard<'a, State>,
+        object: &ObjectId,
+        tier: ReadTier,
         mut work: impl FnMut(&mut Sources<'_>) -> Result<T, Stop>,
     ) -> Result<Option<T>> {
-        let Some(mut state) = self.prepared_state(tier)? else { return Ok(None) };
         let mut loaded = Loaded::default();
-        let mut loaded_at = state.changes_of(object);
+        let mut keys = (tier == ReadTier::Memory).then_some(&*self.keys);
         loop {
-            if loaded_at != state.changes_of(object) {
-                loaded = Loaded::default();
-                loaded_at = state.changes_of(object);
-            }
-            let needs = match work(&mut Sources {
-                state: &mut state,
-                keys: &*self.keys,
-                loaded: &loaded,
-                lending: Lending::Refused,
-            }) {
+            let needs = match work(&mut Sources { state: &mut state, keys, loaded: &loaded, lending: Lending::Refused })
+            {
                 Ok(found) => return Ok(Some(found)),
                 Err(Stop::Refused(error)) => return Err(error),
                 Err(Stop::Missing(_)) if tier == ReadTier::Memory => return Ok(None),
                 Err(Stop::Missing(needs)) => needs,
                 Err(Stop::Space) => return Err(Error::internal("a read asked for space")),
             };
+            let changes = state.changes_of(object);
             drop(state);
-            self.load(needs, &mut loaded)?;
+            let outcome = self.load(needs, &mut loaded);
             state = self.state();
             if let Some(refusal) = &state.refusal {
                 return Err(refusal.clone());
+            }
+            if changes == state.changes_of(object) {
+                outcome?;
+            } else {
+                // What was found may be old, and what was not may have been removed.
+                loaded = Loaded::default();
+                // The database has it in memory now, and under the lock no busy object can overtake this again.
+                keys = Some(&*self.keys);
             }
         }
     }
@@ -274,30 +288,40 @@ impl Engine {
     }
 
     /// Begins a read whose bytes lie in a row of units on the device.
-    fn begin_read(self: Arc<Self>, read: StoreRead, found: &FoundData, units: Vec<Unit>, done: ReadCallback) {
-        let wanted = found.wanted();
+    fn begin_read(
+        self: Arc<Self>,
+        read: StoreRead,
+        found: FoundData,
+        units: Vec<Unit>,
+        queue: Option<&mut ReadQueue>,
+        done: ReadCallback,
+    ) {
+        let queue = queue.filter(|_| units.len() <= QUEUED_UNITS_MAX);
+        let is_queued = queue.is_some();
         let place = units[0].place * UNIT_BYTES;
         let buffer = AlignedBuffer::recycled(units.len() * UNIT_LENGTH);
         let engine = Arc::clone(&self);
-        let changes = found.changes;
         let finish = move |filled: Result<AlignedBuffer>| {
             let is_right = |(bytes, unit): (&[u8], &Unit)| !unit.damaged && crc32fast::hash(bytes) == unit.crc;
             let whole = filled.ok().filter(|buffer| buffer.chunks_exact(UNIT_LENGTH).zip(&units).all(is_right));
-            done(match whole {
+            let answer = match whole {
                 Some(buffer) => {
                     let bytes = freeze_checked(buffer, units.iter().map(|unit| unit.crc));
                     if let StoreRead::Data { object, .. } = &read
                         && units.len() <= REMEMBERED_UNITS_MAX
                     {
-                        engine.state().remember(object, changes, units[0].place, &bytes);
+                        engine.state().remember(object, found.changes, units[0].place, &bytes);
                     }
-                    Ok(StoreReadResult::Data(bytes.slice(wanted)))
+                    Ok(StoreReadResult::Data(bytes.slice(found.wanted())))
                 }
+                // A bad sector may take seconds, which the queue's thread does not have.
+                None if is_queued => return engine.begin_read(read, found, units, None, done),
                 // Changed meanwhile, or damaged: rare, and the other way tells one from the other.
                 None => engine.read(&read),
-            });
+            };
+            done(answer);
         };
-        self.device.begin_read(place, buffer, Box::new(finish));
+        self.device.begin_read(place, buffer, queue, Box::new(finish));
     }
 
     fn read_data(&self, object: &ObjectId, extent: Extent, tier: ReadTier, memory: Memory) -> Result<Answer> {
@@ -469,7 +493,7 @@ impl Engine {
     ) -> Result<Option<StoreReadResult>> {
         let (first, last) = (cursor_key(begin), cursor_key(end));
         let (part, view) = {
-            let Some(mut state) = self.prepared_state(tier)? else { return Ok(None) };
+            let Some(mut state) = self.prepared_state(None, tier)? else { return Ok(None) };
             if state.overlay.is_crowded(&first, &last) {
                 if tier == ReadTier::Memory {
                     return Ok(None);

@@ -88,7 +88,8 @@ pub(crate) struct Loaded {
 /// The places where metadata is looked for, in order.
 pub(crate) struct Sources<'a> {
     pub state: &'a mut State,
-    pub keys: &'a dyn KeyValue,
+    /// `None` for whoever would rather load what the database has, without the lock.
+    pub keys: Option<&'a dyn KeyValue>,
     pub loaded: &'a Loaded,
     pub lending: Lending,
 }
@@ -183,11 +184,13 @@ impl Sources<'_> {
             // Copied, because what is made of it stays: a slice would keep all changes of its record.
             Pending::Value(value) => Some(Some(Bytes::copy_from_slice(&value))),
             Pending::Absent => Some(None),
-            Pending::Unknown => match self.keys.get(key, ReadTier::Memory)? {
-                Lookup::Found(value) => Some(Some(value)),
-                Lookup::Absent => Some(None),
-                Lookup::NotInMemory => None,
-            },
+            Pending::Unknown => {
+                match self.keys.map_or(Ok(Lookup::NotInMemory), |keys| keys.get(key, ReadTier::Memory))? {
+                    Lookup::Found(value) => Some(Some(value)),
+                    Lookup::Absent => Some(None),
+                    Lookup::NotInMemory => None,
+                }
+            }
         })
     }
 }
@@ -200,11 +203,11 @@ pub(crate) fn missing_segment(number: u64, index: u32) -> Error {
 /// Remembers a header as the newest.
 pub(crate) fn keep_header(state: &mut State, object: &ObjectId, header: Option<Arc<Header>>) {
     let weight = 128 + object.name.name.len() + header.as_ref().map_or(0, |header| header.weight());
-    state.headers.replace(object, header, weight);
+    state.headers.insert(object.clone(), header, weight);
 }
 
 /// Remembers a segment as the newest.
 pub(crate) fn keep_segment(state: &mut State, number: u64, index: u32, segment: Arc<Segment>) {
     let weight = segment.weight();
-    state.segments.replace(&(number, index), segment, weight);
+    state.segments.insert((number, index), segment, weight);
 }

@@ -1,4 +1,5 @@
-//! What an open store knows in memory, behind one lock that is never held across device or database I/O.
+//! What an open store knows in memory, behind one lock. Its holder does no device I/O, and asks the database only for what is
+//! in memory ([`crate::ReadTier::Memory`]).
 //!
 //! Invariants
 //! 1. `applied_through <= durable_through < next_sequence`. Records between `applied_through` and `durable_through`
@@ -26,6 +27,7 @@ use super::{
     overlay::Overlay,
     pace::Pace,
     pack::Pack,
+    prefetch::Prefetch,
     staging::UNIT_LENGTH,
     unwritten::Unwritten,
 };
@@ -111,6 +113,9 @@ pub(crate) struct State {
     /// Changes submitted and prepared (or refused) so far.
     pub submitted_count: u64,
     pub prepared_count: u64,
+    /// For the objects that share a number: `submitted_count` at the last change of one of them that had to wait.
+    pub queued_at: Box<[u64; CHANGE_COUNTERS]>,
+    pub prefetches: VecDeque<Prefetch>,
 
     pub next_sequence: u64,
     pub durable_through: u64,
@@ -179,6 +184,21 @@ impl State {
     /// An object has changed.
     pub fn note_change(&mut self, object: &ObjectId) {
         self.changes[counter_of(object)] += 1;
+    }
+
+    /// The change that was submitted last has to wait until it is prepared.
+    pub fn queue_unprepared(&mut self, submission: Submission) {
+        if let Change::Objects(transaction) = &submission.change {
+            for op in &transaction.ops {
+                self.queued_at[counter_of(op.object())] = self.submitted_count;
+            }
+        }
+        self.unprepared.push_back(submission);
+    }
+
+    /// The `prepared_count` from which on a read of this object, or of any, sees all that was submitted.
+    pub fn prepared_count_for(&self, object: Option<&ObjectId>) -> u64 {
+        object.map_or(self.submitted_count, |object| self.queued_at[counter_of(object)])
     }
 
     /// The newest bytes of a unit, where memory has them.

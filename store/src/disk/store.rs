@@ -39,6 +39,9 @@ const IDLE_BEFORE_REST: Duration = Duration::from_secs(10);
 /// the database less than as many batches, and of the changes to one key only the last one counts.
 const BEFORE_APPLY: Duration = Duration::from_secs(1);
 
+/// Lookups that the disk gets at once for transactions that wait. RocksDB needs a thread for each.
+const PREFETCH_THREADS: usize = 8;
+
 /// Memory of one OSD's store unless told otherwise.
 const MEMORY_BYTES_DEFAULT: usize = 1 << 30;
 /// The least that works at all.
@@ -187,7 +190,8 @@ impl DiskStore {
             ("store-apply", run_apply),
             ("store-trim", run_checkpoint),
         ];
-        for (name, body) in bodies {
+        let prefetchers = [("store-prefetch", run_prefetch as ThreadBody); PREFETCH_THREADS];
+        for (name, body) in bodies.into_iter().chain(prefetchers) {
             let engine = Arc::clone(&engine);
             let thread = std::thread::Builder::new()
                 .name(name.to_owned())
@@ -249,11 +253,6 @@ impl DiskStore {
             report.problem_count -= 1;
         }
         Ok(report)
-    }
-
-    /// Waits until everything submitted so far is at its place on the device and the journal is empty.
-    pub fn settle(&self) -> Result<()> {
-        self.engine.settle()
     }
 
     fn threads(&self) -> MutexGuard<'_, Vec<JoinHandle<()>>> {
@@ -328,6 +327,10 @@ impl ObjectStore for DiskStore {
         self.engine.list_config(prefix)
     }
 
+    fn settle(&self) -> Result<()> {
+        self.engine.settle()
+    }
+
     fn close(&self) -> Result<()> {
         let engine = &self.engine;
         {
@@ -369,6 +372,13 @@ fn run_prepare(engine: &Engine) {
     let has_work = |state: &mut State| !state.unprepared.is_empty() && !state.preparing;
     run(engine, &engine.signals.prepare, has_work, || {
         engine.step_prepare();
+    });
+}
+
+fn run_prefetch(engine: &Engine) {
+    let has_work = |state: &mut State| !state.prefetches.is_empty();
+    run(engine, &engine.signals.prefetch, has_work, || {
+        engine.step_prefetch();
     });
 }
 

@@ -6,6 +6,7 @@
 #![expect(clippy::cast_possible_truncation, reason = "random draws are bounded far below every type's limit")]
 
 mod alone;
+mod cold;
 mod compressed;
 mod corruption;
 mod crash;
@@ -60,7 +61,7 @@ pub(super) fn formatted(device_bytes: usize) -> (MemoryDevice, MemoryKeyValue) {
     (device, keys)
 }
 
-pub(super) fn open(device: &Arc<MemoryDevice>, keys: &Arc<MemoryKeyValue>) -> types::Result<Engine> {
+pub(super) fn open(device: &Arc<MemoryDevice>, keys: &Arc<impl KeyValue + 'static>) -> types::Result<Engine> {
     let device: Arc<dyn BlockDevice> = Arc::clone(device) as _;
     let keys: Arc<dyn KeyValue> = Arc::clone(keys) as _;
     replay::open(device, keys, small_memory())

@@ -11,6 +11,7 @@ use types::{Result, Seed, SeededRandom};
 use super::{
     super::engine::Engine,
     super::{fsck::FsckDepth, state::Change},
+    cold::ColdKeys,
     formatted, open, runs,
     workload::{compare, random_step, read, settle, transaction},
 };
@@ -31,7 +32,7 @@ fn answers_as_the_model_does() {
 fn run(seed: Seed) {
     let mut random = SeededRandom::new(seed);
     let (device, keys) = formatted(24 << 20);
-    let (device, keys) = (Arc::new(device), Arc::new(keys));
+    let (device, keys) = (Arc::new(device), Arc::new(ColdKeys::new(keys)));
     let mut engine = Arc::new(open(&device, &keys).expect("open"));
     engine.state().discards = true;
     let model = MemoryStore::new();
@@ -83,6 +84,7 @@ fn run(seed: Seed) {
                 engine.state().discards = random.chance(1, 2);
                 compare(&|read| engine.read(read), &model, &context);
             }
+            21 => keys.is_cold.store(random.chance(1, 2), Ordering::Relaxed),
             _ => random_step(&engine, &mut random),
         }
     }

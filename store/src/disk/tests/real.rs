@@ -111,11 +111,19 @@ fn answers_as_the_model_does_with_threads_files_and_rocksdb() {
 }
 
 /// The answer without a thread that waits in the store; `None` when that is no way to it.
+/// It is asked for more often than a queue has room, so that both the queue and the store's thread give it.
 fn begun(store: &DiskStore, read: &StoreRead) -> Option<Result<StoreReadResult>> {
-    let TryRead::OnDevice(begin) = store.try_read(read) else { return None };
-    let (sender, answers) = mpsc::sync_channel(1);
-    begin(Box::new(move |answer| sender.send(answer).expect("room")));
-    Some(answers.recv().expect("each read that was begun ends"))
+    const READS: usize = 130;
+    let mut queue = crate::ReadQueue::new().ok()?;
+    let (sender, answers) = mpsc::sync_channel(READS);
+    for way in [read; READS].map(|read| store.try_read(read)) {
+        let (TryRead::OnDevice(begin), sender) = (way, sender.clone()) else { return None };
+        begin(Some(&mut queue), Box::new(move |answer| sender.send(answer).expect("room")));
+    }
+    drop((queue, sender));
+    let mut answers: Vec<_> = answers.iter().collect();
+    assert!(answers.len() == READS && answers.iter().all(|answer| *answer == answers[0]), "each ends, and alike");
+    answers.pop()
 }
 
 #[test]

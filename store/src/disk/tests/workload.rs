@@ -129,6 +129,7 @@ pub fn random_step(engine: &Engine, random: &mut SeededRandom) {
         8 => _ = engine.step_certain(),
         9 => engine.step_checkpoint(Scope::WriteBack),
         10 if random.chance(1, 3) => engine.step_checkpoint(Scope::Trim),
+        11 => _ = engine.step_prefetch(),
         _ => {}
     }
 }

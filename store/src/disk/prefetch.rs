@@ -1,0 +1,72 @@
+//! Metadata for transactions that wait to be prepared, fetched side by side (decision 0138).
+//!
+//! Transactions are prepared one at a time, so on their own they would give the disk one lookup at a time. A prefetch only fills the
+//! caches, the way a read does; the transaction does not rely on it.
+
+use std::ops::Range;
+
+use types::{ObjectId, StoreOp, Transaction, limits::OBJECT_BYTES_MAX};
+
+use super::{
+    engine::Engine,
+    sources::{Lending, Loaded, Sources, Stop},
+    staging::locate,
+    state::State,
+};
+use crate::key_value::ReadTier;
+
+/// Prefetches that wait at most; what comes beyond them is fetched when its transaction is prepared.
+const WAITING_MAX: usize = 1024;
+
+/// The header of an object, and its segments over these bytes.
+#[derive(Debug)]
+pub(crate) struct Prefetch {
+    object: ObjectId,
+    bytes: Option<Range<u64>>,
+}
+
+impl Prefetch {
+    /// For operations on one object. A clone's source is changed by the same transaction as a rule, and gets a prefetch by that.
+    fn of(ops: &[StoreOp]) -> Self {
+        let ranges = ops.iter().filter_map(|op| match op {
+            StoreOp::Write { offset, data, .. } => Some(*offset..offset + data.len() as u64),
+            StoreOp::Zero { extent, .. } => Some(extent.offset..extent.end()),
+            StoreOp::Truncate { size, .. } => Some(*size..OBJECT_BYTES_MAX),
+            StoreOp::Remove { .. } | StoreOp::Clone { .. } => Some(0..OBJECT_BYTES_MAX),
+            _ => None,
+        });
+        let bytes = ranges.reduce(|all, one| all.start.min(one.start)..all.end.max(one.end));
+        Self { object: ops[0].object().clone(), bytes: bytes.filter(|bytes| !bytes.is_empty()) }
+    }
+
+    fn find(&self, sources: &mut Sources<'_>) -> Result<(), Stop> {
+        let (Some(header), Some(bytes)) = (sources.header(&self.object)?, &self.bytes) else { return Ok(()) };
+        let wanted = locate(bytes.start).0..=locate(bytes.end - 1).0;
+        let mut stored = header.segments.iter().filter(|index| wanted.contains(index));
+        stored.try_for_each(|index| sources.segment(header.number, index).map(drop))
+    }
+}
+
+impl Engine {
+    /// Asks for what memory lacks of a transaction that has to wait behind others.
+    pub fn queue_prefetches(&self, state: &mut State, transaction: &Transaction) {
+        let loaded = Loaded::default();
+        for prefetch in transaction.ops.chunk_by(|one, next| one.object() == next.object()).map(Prefetch::of) {
+            let mut sources = Sources { state, keys: Some(&*self.keys), loaded: &loaded, lending: Lending::Refused };
+            if matches!(prefetch.find(&mut sources), Err(Stop::Missing(_))) && state.prefetches.len() < WAITING_MAX {
+                state.prefetches.push_back(prefetch);
+                self.signals.prefetch.notify_one();
+            }
+        }
+    }
+
+    /// Carries out the oldest prefetch; many threads may do so at once. `false` when none waits.
+    pub fn step_prefetch(&self) -> bool {
+        let mut state = self.state();
+        let Some(prefetch) = state.prefetches.pop_front() else { return false };
+        if let Err(error) = self.look_up_in(state, &prefetch.object, ReadTier::Disk, |sources| prefetch.find(sources)) {
+            tracing::debug!(%error, object = %prefetch.object, "a prefetch failed; its transaction asks again");
+        }
+        true
+    }
+}

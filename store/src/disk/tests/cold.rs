@@ -1,0 +1,212 @@
+//! Metadata that only the disk has: who waits for it, and what may happen meanwhile.
+
+use std::{
+    collections::VecDeque,
+    sync::{
+        Arc, Barrier, Mutex,
+        atomic::{AtomicBool, Ordering},
+        mpsc::sync_channel,
+    },
+    time::Duration,
+};
+
+use bytes::Bytes;
+use types::{Cursor, Extent, KeyValueCounts, ObjectId, Result, StoreOp, StoreRead, StoreReadResult, Transaction};
+
+use super::{
+    super::{DiskStore, StoreOptions, engine::Engine, state::Change},
+    formatted, open,
+    workload::{self, settle},
+};
+use crate::{
+    device::MemoryDevice,
+    key_value::{KeyChange, KeyValue, KeyValueUsage, KeyValueView, Lookup, MemoryKeyValue, ReadTier},
+    object_store::{ObjectStore, TryRead},
+};
+
+/// Gets the lookup, to do something before or after it.
+type Around = Box<dyn FnOnce(&dyn Fn() -> Result<Lookup>) -> Result<Lookup> + Send>;
+
+/// A key-value half that may have no single key in memory.
+pub(super) struct ColdKeys {
+    keys: MemoryKeyValue,
+    pub is_cold: AtomicBool,
+    /// For the next lookups on the disk.
+    around: Mutex<VecDeque<Around>>,
+}
+
+impl ColdKeys {
+    pub fn new(keys: MemoryKeyValue) -> Self {
+        Self { keys, is_cold: AtomicBool::new(true), around: Mutex::default() }
+    }
+
+    fn around_next(&self, around: Around) {
+        self.around.lock().expect("no panic").push_back(around);
+    }
+}
+
+impl KeyValue for ColdKeys {
+    fn get(&self, key: &[u8], tier: ReadTier) -> Result<Lookup> {
+        let get = || self.keys.get(key, tier);
+        if tier == ReadTier::Memory {
+            return if self.is_cold.load(Ordering::Relaxed) { Ok(Lookup::NotInMemory) } else { get() };
+        }
+        let around = self.around.lock().expect("no panic").pop_front();
+        around.map_or_else(get, |around| around(&get))
+    }
+
+    fn view(&self) -> Box<dyn KeyValueView + '_> {
+        self.keys.view()
+    }
+
+    fn write(&self, changes: &[&[KeyChange]]) -> Result<()> {
+        self.keys.write(changes)
+    }
+
+    fn flush(&self) -> Result<()> {
+        self.keys.flush()
+    }
+
+    fn usage(&self) -> Result<KeyValueUsage> {
+        self.keys.usage()
+    }
+
+    fn counts(&self) -> KeyValueCounts {
+        self.keys.counts()
+    }
+}
+
+const OBJECTS: u32 = 4;
+
+/// Each with a counter of its own.
+fn object(number: u32) -> ObjectId {
+    ObjectId { hash: number << 16, ..workload::object(0) }
+}
+
+fn write(number: u32) -> StoreOp {
+    StoreOp::Write { object: object(number), offset: 0, data: Bytes::from_static(&[7; 4096]) }
+}
+
+fn meta(number: u32) -> StoreRead {
+    StoreRead::Meta { object: object(number) }
+}
+
+fn submit(engine: &Engine, op: StoreOp) {
+    engine.submit(Change::Objects(Transaction::of(vec![op])), Box::new(|result| assert_eq!(result, Ok(()))));
+}
+
+fn remove(engine: &Engine, number: u32) {
+    submit(engine, StoreOp::Remove { object: object(number) });
+    settle(engine);
+}
+
+fn filled() -> (Arc<MemoryDevice>, Arc<ColdKeys>) {
+    let (device, keys) = formatted(8 << 20);
+    let (device, keys) = (Arc::new(device), Arc::new(ColdKeys::new(keys)));
+    let engine = open(&device, &keys).expect("open");
+    (0..OBJECTS).for_each(|number| submit(&engine, write(number)));
+    settle(&engine);
+    (device, keys)
+}
+
+fn opened() -> (Arc<Engine>, Arc<ColdKeys>) {
+    let (device, keys) = filled();
+    (Arc::new(open(&device, &keys).expect("open")), keys)
+}
+
+#[test]
+fn a_transaction_that_waits_holds_up_only_reads_that_it_concerns() {
+    let (engine, _) = opened();
+    for number in [1, 2] {
+        engine.read(&meta(number)).expect("read");
+    }
+    submit(&engine, write(0));
+    submit(&engine, StoreOp::Remove { object: object(1) });
+    let list = StoreRead::List { begin: Cursor::Start, end: Cursor::End, objects_max: 10 };
+    assert!(matches!(engine.try_read(&list), TryRead::Waits));
+    assert!(matches!(engine.try_read(&meta(1)), TryRead::Waits));
+    assert!(matches!(engine.try_read(&meta(2)), TryRead::Answer(Ok(StoreReadResult::Meta(Some(_))))));
+    engine.read(&meta(3)).expect("read");
+    assert_eq!(engine.state().unprepared.len(), 2);
+    assert_eq!(engine.read(&meta(1)), Ok(StoreReadResult::Meta(None)));
+}
+
+#[test]
+fn a_prefetch_leaves_its_transaction_nothing_to_fetch() {
+    let (engine, keys) = opened();
+    (0..OBJECTS).for_each(|number| submit(&engine, write(number)));
+    while engine.step_prefetch() {}
+    assert!(engine.step_prepare(), "the first fetches for itself");
+    keys.around_next(Box::new(|_| panic!("the disk is asked")));
+    settle(&engine);
+}
+
+#[test]
+fn the_disk_gets_the_lookups_of_several_transactions_at_once() {
+    let (device, keys) = filled();
+    let (store, _) = DiskStore::open_parts(device, Arc::clone(&keys) as _, &StoreOptions::default()).expect("open");
+    let all = Arc::new(Barrier::new(OBJECTS as usize));
+    let (sender, committed) = sync_channel(OBJECTS as usize);
+    for number in 0..OBJECTS {
+        let (all, sender) = (Arc::clone(&all), sender.clone());
+        keys.around_next(Box::new(move |get| {
+            all.wait();
+            get()
+        }));
+        store.submit(Transaction::of(vec![write(number)]), Box::new(move |result| sender.send(result).expect("room")));
+    }
+    // A failure shall not wait for the threads at the barrier.
+    let store = std::mem::ManuallyDrop::new(store);
+    (0..OBJECTS).for_each(|_| assert_eq!(committed.recv_timeout(Duration::from_secs(60)), Ok(Ok(()))));
+    store.close().expect("close");
+}
+
+#[test]
+fn a_prefetch_that_is_overtaken_does_not_bring_an_object_back() {
+    let (engine, keys) = opened();
+    (0..2).for_each(|number| submit(&engine, write(number)));
+    let other = Arc::clone(&engine);
+    keys.around_next(Box::new(move |get| get().inspect(|_| remove(&other, 1))));
+    assert!(engine.step_prefetch());
+    assert_eq!(engine.read(&meta(1)), Ok(StoreReadResult::Meta(None)));
+}
+
+/// The read had its header and found no segment, which was told as damage.
+#[test]
+fn an_object_that_is_removed_under_a_read_is_not_damaged() {
+    let (engine, keys) = opened();
+    engine.read(&meta(0)).expect("read");
+    let other = Arc::clone(&engine);
+    keys.around_next(Box::new(move |get| {
+        remove(&other, 0);
+        get()
+    }));
+    let read = StoreRead::Data { object: object(0), extent: Extent { offset: 0, length: 4096 } };
+    assert_eq!(engine.read(&read), Ok(StoreReadResult::Data(Bytes::new())));
+}
+
+/// The thread that prepares was woken for the second while a reader prepared the first, and slept on until more was submitted.
+#[test]
+fn what_a_reader_leaves_unprepared_wakes_the_thread_for_it() {
+    let (engine, _) = opened();
+    (0..2).for_each(|number| submit(&engine, write(number)));
+    let state = engine.state();
+    std::thread::scope(|scope| {
+        scope.spawn(|| assert!(engine.step_prepare()));
+        let waited = engine.signals.prepare.wait_timeout(state, Duration::from_secs(10)).expect("no panic").1;
+        assert!(!waited.timed_out());
+    });
+}
+
+/// Between the end of its turn and its refusal, another thread could get one into the journal that builds on it.
+#[test]
+fn nothing_is_prepared_until_the_one_before_has_been_refused() {
+    let (engine, keys) = opened();
+    let (other, (sender, refused)) = (Arc::clone(&engine), sync_channel(1));
+    let done = move |result: Result<()>| sender.send((result.is_err(), other.step_prepare())).expect("room");
+    engine.submit(Change::Objects(Transaction::of(vec![write(0)])), Box::new(done));
+    submit(&engine, write(1));
+    keys.around_next(Box::new(|_| Err(types::Error::damaged("a rotten block"))));
+    assert!(engine.step_prepare());
+    assert_eq!(refused.try_recv(), Ok((true, false)));
+}
