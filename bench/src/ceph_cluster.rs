@@ -43,7 +43,8 @@ pub(crate) struct CephCluster {
     daemons: Vec<Daemon>,
 }
 
-struct Daemon {
+/// Ends when it is dropped.
+pub(crate) struct Daemon {
     name: String,
     process: Child,
 }
@@ -67,7 +68,7 @@ impl CephCluster {
             .replace("@DEVICE_BYTES@", &DEVICE_BYTES.to_string())
             .replace("@FOLDER@", &folder.to_string_lossy());
         fs::write(folder.join("ceph.conf"), settings).context("write Ceph's configuration")?;
-        let mut cluster = Self { folder: folder.to_owned(), daemons: Vec::new() };
+        let cluster = Self { folder: folder.to_owned(), daemons: Vec::new() };
         cluster.run("ceph-authtool --create-keyring keyring")?;
         let osds = (0..DEVICES_DEFAULT.count).map(|id| format!("osd.{id}"));
         for name in ["mon.", "mgr.a", "client.admin", "client.rgw"].map(str::to_owned).into_iter().chain(osds) {
@@ -76,9 +77,8 @@ impl CephCluster {
         }
         cluster.run(&format!("monmaptool --create --fsid {id} --addv a {monitor} monmap"))?;
         cluster.run("ceph-mon --mkfs --id a --monmap monmap")?;
-        cluster.launch("ceph-mon", "mon.a", &[])?;
+        let _monitor = cluster.launch("ceph-mon", "mon.a", &[])?;
         (0..DEVICES_DEFAULT.count).try_for_each(|id| cluster.create_osd(id))?;
-        cluster.daemons.clear();
         Ok(cluster)
     }
 
@@ -95,9 +95,10 @@ impl CephCluster {
     /// Says how long it took from the start of the daemons until the cluster was healthy.
     pub fn start(&mut self) -> Result<Duration> {
         let begun = boot_clock_now();
-        self.launch("ceph-mon", "mon.a", &[])?;
-        self.launch("ceph-mgr", "mgr.a", &[])?;
-        (0..DEVICES_DEFAULT.count).try_for_each(|id| self.launch("ceph-osd", &format!("osd.{id}"), &[]))?;
+        self.daemons = vec![self.launch("ceph-mon", "mon.a", &[])?, self.launch("ceph-mgr", "mgr.a", &[])?];
+        for id in 0..DEVICES_DEFAULT.count {
+            self.daemons.push(self.launch("ceph-osd", &format!("osd.{id}"), &[])?);
+        }
         self.wait_healthy(1)?;
         Ok(boot_clock_now().since(begun))
     }
@@ -115,10 +116,14 @@ impl CephCluster {
     }
 
     /// Starts radosgw, with a user.
-    pub fn start_gateway(&mut self) -> Result<Service> {
+    pub fn start_gateway(&self) -> Result<(Daemon, Service)> {
         let (host, secret) = (format!("{}:{}", Ipv4Addr::LOCALHOST, free_port()?), new_uuid()?);
         // Without `tcp_nodelay` each small GET waits for a delayed acknowledgement.
-        self.launch("radosgw", "client.rgw", &["--rgw-frontends", &format!("beast endpoint={host} tcp_nodelay=1")])?;
+        let gateway = self.launch(
+            "radosgw",
+            "client.rgw",
+            &["--rgw-frontends", &format!("beast endpoint={host} tcp_nodelay=1")],
+        )?;
         wait_until("radosgw listens", || Ok(TcpStream::connect(&host).map(drop)?))?;
         self.run(&format!("radosgw-admin user create --uid b --display-name b --access-key b --secret-key {secret}"))?;
         // Else the first PUT waits until this pool is made.
@@ -126,7 +131,8 @@ impl CephCluster {
         self.run("ceph osd pool application enable default.rgw.buckets.data rgw")?;
         let mut service = Service::new("radosgw", &format!("http://{host}"), "us-east-1", "b", &secret)?;
         service.processes = self.processes("");
-        Ok(service)
+        service.processes.push(gateway.process.id());
+        Ok((gateway, service))
     }
 
     /// The ids of the processes of daemons whose names begin like this.
@@ -149,14 +155,13 @@ impl CephCluster {
         command
     }
 
-    fn launch(&mut self, program: &str, name: &str, arguments: &[&str]) -> Result<()> {
+    fn launch(&self, program: &str, name: &str, arguments: &[&str]) -> Result<Daemon> {
         let mut command = self.command(&format!("{program} -f --name {name}"));
         command.args(arguments).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         // SAFETY: one system call, which neither allocates nor takes a lock.
         unsafe { command.pre_exec(|| Ok(set_pdeathsig(Signal::SIGKILL)?)) };
         let process = command.spawn().with_context(|| format!("start {program}"))?;
-        self.daemons.push(Daemon { name: name.to_owned(), process });
-        Ok(())
+        Ok(Daemon { name: name.to_owned(), process })
     }
 }
 

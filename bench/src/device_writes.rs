@@ -8,9 +8,6 @@ use anyhow::{Context, Result, ensure};
 /// a second, at most so long.
 pub(crate) const SETTLING_MAX: Duration = Duration::from_secs(15);
 
-/// The store's `IDLE_BEFORE_REST`.
-const WRITE_BACK_AFTER: Duration = Duration::from_secs(10);
-
 /// Bytes that an idle OSD may write in a second: heartbeats of its database and journal.
 const SETTLED_BYTES: u64 = 256 << 10;
 
@@ -41,10 +38,4 @@ pub(crate) fn settle(processes: &[u32], most: Duration) -> Result<()> {
         last = now;
     }
     Ok(())
-}
-
-/// Waits until ika's stores, which nobody writes to any more, begin to bring small blocks from their journals to their places.
-#[expect(clippy::disallowed_methods, reason = "what is waited for is a timer in other processes")]
-pub(crate) fn wait_for_write_back() {
-    thread::sleep(WRITE_BACK_AFTER);
 }

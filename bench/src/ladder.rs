@@ -63,10 +63,8 @@ fn measure(cluster: &OwnCluster, options: &Options) -> Result<Report> {
     count_traffic(&targets, options, &mut report)?;
     // Last, so that what gateways do in the background is in no other figure.
     if !options.writes_at(&[Rung::Gateway]).is_empty() {
-        let mut gateways = vec![(Side::Ika, Service::of(cluster)?, cluster.processes("osd.")?)];
-        if let Some(ceph) = &mut ceph {
-            gateways.push((Side::Ceph, ceph.start_gateway()?, ceph.processes("osd.")));
-        }
+        let (_radosgw, theirs) = ceph.as_ref().map(CephCluster::start_gateway).transpose()?.unzip();
+        let gateways: Vec<_> = targets.iter().zip([Service::of(cluster)?].into_iter().chain(theirs)).collect();
         gateway::measure(&gateways, options, &mut report)?;
     }
     Ok(report)

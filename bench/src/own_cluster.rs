@@ -106,6 +106,12 @@ impl OwnCluster {
         Ok(boot_clock_now().since(begun))
     }
 
+    /// Has every OSD bring what its journal holds to its place.
+    pub fn flush_journals(&self) -> Result<()> {
+        let mut osds = 0..self.processes("osd.")?.len();
+        osds.try_for_each(|osd| self.ika(&["daemon", &format!("osd.{osd}"), "flush", "journal"]).map(drop))
+    }
+
     /// Where it lives. What else is put there goes with it.
     pub fn folder(&self) -> &Path {
         &self.daemons.data

@@ -109,13 +109,12 @@ fn measure_growth(cluster: &OwnCluster, options: &Options) -> Result<Vec<Point>>
         }
         in_pool(&config, &name, async |pool| fill(pool, *objects).await)?;
     }
-    let osds = cluster.processes("osd.")?;
-    settle(&osds, FILLED_SETTLING_MAX)?;
+    settle(&cluster.processes("osd.")?, FILLED_SETTLING_MAX)?;
     in_rounds(options, &options.objects, |objects| {
         let name = name(objects);
         let mut round = write_and_read(cluster, &name, IN_FLIGHT, options.seconds)?;
         for (load, way) in [("writes to any", Way::Write), ("reads of any", Way::Read)] {
-            settle(&osds, SETTLING_MAX)?;
+            rest(cluster)?;
             let time = Duration::from_secs(options.seconds.into());
             let figures = in_pool(&config, &name, async |pool| keep_busy(pool, way, objects, time).await)?;
             round.push((load, figures));
@@ -157,13 +156,18 @@ fn in_rounds(options: &Options, values: &[u32], mut measure: impl FnMut(u32) -> 
     Ok(points)
 }
 
+/// Waits until nothing of the last load is left to do, or waits in memory where reads would find it.
+fn rest(cluster: &OwnCluster) -> Result<()> {
+    cluster.flush_journals()?;
+    settle(&cluster.processes("osd.")?, SETTLING_MAX)
+}
+
 /// New objects written, read at random, and removed.
 fn write_and_read(cluster: &OwnCluster, pool: &str, in_flight: u32, seconds: u32) -> Result<Round> {
-    let osds = cluster.processes("osd.")?;
     let measure = |way| object_bench(cluster, pool, Blocks { way, bytes: OBJECT_BYTES, in_flight }, seconds);
-    settle(&osds, SETTLING_MAX)?;
+    rest(cluster)?;
     let write = measure(Way::Write)?.figures;
-    settle(&osds, SETTLING_MAX)?;
+    rest(cluster)?;
     let read = measure(Way::Read)?.figures;
     cluster.ika(&["object", "-p", pool, "cleanup"])?;
     Ok(vec![("writes", write), ("reads", read)])

@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use hyper::Method;
 use telemetry::clock::boot_clock_now;
 
-use super::{Load, Options, Report, Rung, Side, target::with_costs};
+use super::{Load, Options, Report, Rung, Target};
 use crate::{
     figures::{Figure, Figures, number},
     object_bench::{self, WRITTEN_BYTES_MAX, Way},
@@ -18,9 +18,9 @@ use crate::{
 
 const BUCKET: &str = "ika-ladder";
 
-/// All rounds, at each side's gateway with the processes of its OSDs.
-pub(super) fn measure(gateways: &[(Side, Service, Vec<u32>)], options: &Options, report: &mut Report) -> Result<()> {
-    for (_, service, _) in gateways {
+/// All rounds, at each side's gateway with the cluster behind it.
+pub(super) fn measure(gateways: &[(&Target<'_>, Service)], options: &Options, report: &mut Report) -> Result<()> {
+    for (_, service) in gateways {
         load::block_on(load::make_bucket(service, BUCKET))?;
     }
     // Gateways give the space of deleted objects back minutes or hours later, so all rounds together must fit.
@@ -29,10 +29,10 @@ pub(super) fn measure(gateways: &[(Side, Service, Vec<u32>)], options: &Options,
         for write in options.writes_at(&[Rung::Gateway]) {
             let mut keys = vec![usize::try_from(bytes_max.div_ceil(write.blocks.bytes))?; gateways.len()];
             for load in write.and_read() {
-                for ((side, service, osds), keys) in gateways.iter().zip(&mut keys) {
+                for ((target, service), keys) in gateways.iter().zip(&mut keys) {
                     let work = || keep_up(service, load, round, keys, options.common.seconds);
-                    let figures = with_costs(load, *side, osds, &service.processes, work);
-                    report.add(load, *side, figures.with_context(|| format!("{load} at {side}"))?);
+                    let figures = target.with_costs(load, &service.processes, work);
+                    report.add(load, target.side, figures.with_context(|| format!("{load} at {}", target.side))?);
                 }
             }
         }

@@ -9,7 +9,7 @@ use telemetry::ProcessStatistics;
 use super::{Load, Rung, Side};
 use crate::{
     ceph_cluster::CephCluster,
-    device_writes::{SETTLING_MAX, settle, wait_for_write_back, written_bytes},
+    device_writes::{SETTLING_MAX, settle, written_bytes},
     figures::{Figure, Figures, number},
     object_bench::{Blocks, Report, Way, object_bench},
     own_cluster::OwnCluster,
@@ -18,8 +18,6 @@ use crate::{
 
 /// Placement groups of each pool.
 const PG_NUM: u64 = 32;
-/// Smaller objects may ride in the journal of ika's store.
-const JOURNALED_BYTES_END: u64 = 32 << 10;
 /// Pools, and their sizes.
 const POOLS: [(Rung, &str); 2] = [(Rung::OneCopy, "1"), (Rung::ThreeCopies, "3")];
 
@@ -61,7 +59,7 @@ impl<'a> Target<'a> {
 
     /// What the client sees of a load, and what it costs.
     pub fn measure(&self, load: Load, seconds: u32) -> Result<Figures> {
-        with_costs(load, self.side, &self.osds, &self.daemons, || self.keep_up(load, seconds))
+        self.with_costs(load, &self.daemons, || self.keep_up(load, seconds))
     }
 
     /// What the client sees.
@@ -78,46 +76,45 @@ impl<'a> Target<'a> {
             Cluster::Own(cluster) => cluster.ika(&["object", "-p", write.rung.name(), "cleanup"]),
             Cluster::Ceph(cluster) => cluster.run(&format!("rados -p {} cleanup", write.rung.name())),
         }?;
+        self.settle()
+    }
+
+    /// Waits until the OSDs have written what they had put off.
+    fn settle(&self) -> Result<()> {
+        // Or the second write of small blocks would be in no figure, and reads would find them in memory where Ceph's go to the device.
+        if let Cluster::Own(cluster) = self.cluster {
+            cluster.flush_journals()?;
+        }
         settle(&self.osds, SETTLING_MAX)
     }
-}
 
-/// The figures of some work, with what it cost this process and its children (the client), the OSDs and the other daemons, until the
-/// OSDs have stopped writing.
-pub(super) fn with_costs(
-    load: Load,
-    side: Side,
-    osds: &[u32],
-    daemons: &[u32],
-    work: impl FnOnce() -> Result<Report>,
-) -> Result<Figures> {
-    let others: Vec<u32> = daemons.iter().copied().filter(|id| !osds.contains(id)).collect();
-    let spent = || -> Result<[(Figure, Duration); 3]> {
-        Ok([
-            (Figure::OsdTime, processor_time::of_processes(osds)?),
-            (Figure::OthersTime, processor_time::of_processes(&others)?),
-            (Figure::ClientTime, processor_time::of_children()? + ProcessStatistics::own()?.cpu_time()),
-        ])
-    };
-    let (written_before, spent_before) = (written_bytes(osds)?, spent()?);
-    let Report { operations, mut figures } = work()?;
-    if load.blocks.way == Way::Write {
-        // Or their second write would be in no figure, and reads would find them in memory where Ceph's go to the device.
-        if side == Side::Ika && load.blocks.bytes < JOURNALED_BYTES_END {
-            wait_for_write_back();
+    /// The figures of some work, with what it cost this process and its children (the client), and the OSDs and the others of these
+    /// daemons until the OSDs have stopped writing.
+    pub fn with_costs(&self, load: Load, daemons: &[u32], work: impl FnOnce() -> Result<Report>) -> Result<Figures> {
+        let osds = &self.osds;
+        let others: Vec<u32> = daemons.iter().copied().filter(|id| !osds.contains(id)).collect();
+        let of_client =
+            || -> Result<Duration> { Ok(processor_time::of_children()? + ProcessStatistics::own()?.cpu_time()) };
+        let (osds_before, others_before) =
+            (processor_time::of_processes(osds)?, processor_time::of_processes(&others)?);
+        let (written_before, client_before) = (written_bytes(osds)?, of_client()?);
+        let Report { operations, mut figures } = work()?;
+        let each = |after: Duration, before| after.saturating_sub(before).as_secs_f64() * 1e6 / operations;
+        figures = figures.with(Figure::ClientTime, each(of_client()?, client_before));
+        if load.blocks.way == Way::Write {
+            self.settle()?;
+            let written = number(written_bytes(osds)?.saturating_sub(written_before));
+            figures = figures.with(Figure::Written, written / (operations * number(load.blocks.bytes)));
         }
-        settle(osds, SETTLING_MAX)?;
-        let written = number(written_bytes(osds)?.saturating_sub(written_before));
-        figures = figures.with(Figure::Written, written / (operations * number(load.blocks.bytes)));
+        let mut memory = 0;
+        for id in osds {
+            memory = memory.max(ProcessStatistics::of_process(*id)?.resident_bytes);
+        }
+        Ok(figures
+            .with(Figure::OsdTime, each(processor_time::of_processes(osds)?, osds_before))
+            .with(Figure::OthersTime, each(processor_time::of_processes(&others)?, others_before))
+            .with(Figure::Memory, number(memory >> 20)))
     }
-    for ((figure, after), (_, before)) in spent()?.into_iter().zip(spent_before) {
-        figures = figures.with(figure, after.saturating_sub(before).as_secs_f64() * 1e6 / operations);
-    }
-    let mut memory = 0;
-    for id in osds {
-        memory = memory.max(ProcessStatistics::of_process(*id)?.resident_bytes);
-    }
-    Ok(figures.with(Figure::Memory, number(memory >> 20)))
 }
 
 fn rados_bench(cluster: &CephCluster, pool: &str, blocks: Blocks, seconds: u32) -> Result<Report> {
