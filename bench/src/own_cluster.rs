@@ -18,7 +18,10 @@ use serde_json::Value;
 use telemetry::clock::boot_clock_now;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::program::output_of;
+use crate::{
+    device_writes::{SETTLING_MAX, settle},
+    program::output_of,
+};
 
 /// How its processes reach the OSDs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -106,10 +109,14 @@ impl OwnCluster {
         Ok(boot_clock_now().since(begun))
     }
 
-    /// Has every OSD bring what its journal holds to its place.
-    pub fn flush_journals(&self) -> Result<()> {
-        let mut osds = 0..self.processes("osd.")?.len();
-        osds.try_for_each(|osd| self.ika(&["daemon", &format!("osd.{osd}"), "flush", "journal"]).map(drop))
+    /// Has the OSDs write all that they had put off, and waits for it. Or the second write of small blocks would be in no figure,
+    /// and reads would find them in memory.
+    pub fn settle(&self) -> Result<()> {
+        let osds = self.processes("osd.")?;
+        for osd in 0..osds.len() {
+            self.ika(&["daemon", &format!("osd.{osd}"), "flush", "journal"])?;
+        }
+        settle(&osds, SETTLING_MAX)
     }
 
     /// Where it lives. What else is put there goes with it.

@@ -15,7 +15,7 @@ use anyhow::{Context, Result};
 use client::Config;
 
 use crate::{
-    device_writes::{SETTLING_MAX, settle},
+    device_writes::settle,
     figures::{Figure, Figures},
     object_bench::{Blocks, Way, object_bench},
     own_cluster::{Devices, OwnCluster, Transport},
@@ -114,7 +114,7 @@ fn measure_growth(cluster: &OwnCluster, options: &Options) -> Result<Vec<Point>>
         let name = name(objects);
         let mut round = write_and_read(cluster, &name, IN_FLIGHT, options.seconds)?;
         for (load, way) in [("writes to any", Way::Write), ("reads of any", Way::Read)] {
-            rest(cluster)?;
+            cluster.settle()?;
             let time = Duration::from_secs(options.seconds.into());
             let figures = in_pool(&config, &name, async |pool| keep_busy(pool, way, objects, time).await)?;
             round.push((load, figures));
@@ -156,18 +156,12 @@ fn in_rounds(options: &Options, values: &[u32], mut measure: impl FnMut(u32) -> 
     Ok(points)
 }
 
-/// Waits until nothing of the last load is left to do, or waits in memory where reads would find it.
-fn rest(cluster: &OwnCluster) -> Result<()> {
-    cluster.flush_journals()?;
-    settle(&cluster.processes("osd.")?, SETTLING_MAX)
-}
-
 /// New objects written, read at random, and removed.
 fn write_and_read(cluster: &OwnCluster, pool: &str, in_flight: u32, seconds: u32) -> Result<Round> {
     let measure = |way| object_bench(cluster, pool, Blocks { way, bytes: OBJECT_BYTES, in_flight }, seconds);
-    rest(cluster)?;
+    cluster.settle()?;
     let write = measure(Way::Write)?.figures;
-    rest(cluster)?;
+    cluster.settle()?;
     let read = measure(Way::Read)?.figures;
     cluster.ika(&["object", "-p", pool, "cleanup"])?;
     Ok(vec![("writes", write), ("reads", read)])

@@ -81,11 +81,10 @@ impl<'a> Target<'a> {
 
     /// Waits until the OSDs have written what they had put off.
     fn settle(&self) -> Result<()> {
-        // Or the second write of small blocks would be in no figure, and reads would find them in memory where Ceph's go to the device.
-        if let Cluster::Own(cluster) = self.cluster {
-            cluster.flush_journals()?;
+        match self.cluster {
+            Cluster::Own(cluster) => cluster.settle(),
+            Cluster::Ceph(_) => settle(&self.osds, SETTLING_MAX),
         }
-        settle(&self.osds, SETTLING_MAX)
     }
 
     /// The figures of some work, with what it cost this process and its children (the client), and the OSDs and the others of these
