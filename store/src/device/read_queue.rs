@@ -11,7 +11,7 @@ use std::{
 
 use io_uring::{IoUring, opcode, types::Fd};
 
-use super::AlignedBuffer;
+use super::{AlignedBuffer, ring::enter};
 
 /// Reads that the device sees at once from one queue. NVMe disks are busy with fewer.
 pub(super) const IN_FLIGHT_MAX: u32 = 128;
@@ -82,17 +82,7 @@ impl ReadQueue {
     /// Gives the kernel all reads that were begun since the last call. Until then the last ones do not move.
     pub fn submit(&mut self) {
         while !self.ring.submission().is_empty() {
-            self.enter(0);
-        }
-    }
-
-    /// Submits, and waits for so many completions; may return before.
-    pub(super) fn enter(&mut self, wanted: usize) {
-        if let Err(error) = self.ring.submit_and_wait(wanted)
-            && !matches!(error.raw_os_error(), Some(nix::libc::EINTR | nix::libc::EAGAIN | nix::libc::EBUSY))
-        {
-            // The kernel may still write to the buffers: there is no way on from here.
-            panic!("wait for io_uring: {error}");
+            enter(&self.ring, 0);
         }
     }
 
@@ -133,7 +123,7 @@ impl Drop for ReadQueue {
             return std::mem::forget(std::mem::take(&mut self.reads));
         }
         while !self.is_idle() {
-            self.enter(1);
+            enter(&self.ring, 1);
             self.end_completed();
         }
     }

@@ -18,7 +18,7 @@ use io_uring::{IoUring, opcode, types::Fd};
 
 use super::{
     read_queue::{IN_FLIGHT_MAX, ReadQueue, Request},
-    ring::new_ring,
+    ring::{enter, new_ring},
 };
 
 /// Completions handled before what they led to is given to the device, so that it works meanwhile.
@@ -124,7 +124,7 @@ impl<'a> Reader<'a> {
     fn run(mut self) {
         while self.begin_waiting() {
             let wanted = usize::from(self.reads.ring.completion().is_empty());
-            self.reads.enter(wanted);
+            enter(&self.reads.ring, wanted);
             self.shared.queue().asleep = false;
             self.end_completed();
         }

@@ -55,6 +55,16 @@ pub(super) fn new_ring(entries: u32) -> Result<IoUring> {
     IoUring::builder().setup_single_issuer().setup_defer_taskrun().build(entries).or_else(|_| IoUring::new(entries))
 }
 
+/// Submits, and waits for so many completions; may return before.
+pub(super) fn enter(ring: &IoUring, wanted: usize) {
+    if let Err(error) = ring.submit_and_wait(wanted)
+        && !matches!(error.kind(), ErrorKind::Interrupted | ErrorKind::WouldBlock | ErrorKind::ResourceBusy)
+    {
+        // The kernel may still use memory that the caller is about to free: there is no way on from here.
+        panic!("wait for io_uring: {error}");
+    }
+}
+
 /// Joins writes that follow each other on the device, and pieces that follow each other in memory.
 fn join(writes: &[(u64, &[u8])]) -> (Vec<Span>, Vec<iovec>) {
     let mut spans: Vec<Span> = Vec::with_capacity(writes.len());
@@ -122,12 +132,7 @@ fn write_spans(
         }
         // The last ones are waited for together; before that the ring is filled again when half of it is free.
         let wanted = if next == spans.len() { in_flight } else { in_flight / 2 };
-        if let Err(error) = ring.submit_and_wait(wanted)
-            && !matches!(error.kind(), ErrorKind::Interrupted | ErrorKind::WouldBlock | ErrorKind::ResourceBusy)
-        {
-            // Entries may be in flight on memory that the caller is about to free: there is no way on from here.
-            panic!("wait for io_uring: {error}");
-        }
+        enter(ring, wanted);
         while let Some(completion) = ring.completion().next() {
             in_flight -= 1;
             let span = &spans[usize::try_from(completion.user_data()).expect("it is an index into the spans")];
