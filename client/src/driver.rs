@@ -231,7 +231,7 @@ impl State {
         request.sequence = self.next_verify;
         self.next_verify += 1;
         self.verifiers.insert(request.sequence, (osd, answer));
-        if self.sessions.send(osd, || place, Message::VerifyRequest(request)).is_err() {
+        if self.sessions.send(osd, || place, Message::VerifyRequest(Box::new(request))).is_err() {
             self.handle_reset(osd, "the OSD does not read");
         }
     }
@@ -267,7 +267,7 @@ impl State {
             Message::VerifyPage(page) => {
                 if let Some((_, answer)) = self.verifiers.remove(&page.sequence) {
                     // A caller that went away needs no answer.
-                    let _ = answer.send(page.refusal.clone().map_or(Ok(page), Err));
+                    let _ = answer.send(page.refusal.clone().map_or(Ok(*page), Err));
                 }
             }
             other => tracing::warn!(%osd, message = ?other, "an OSD says what is not for clients"),

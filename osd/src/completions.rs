@@ -60,7 +60,8 @@ impl Completions {
 
     /// Takes all that ended, in order.
     pub fn take(&self) -> VecDeque<Completion> {
-        std::mem::take(&mut *self.shared.ended.lock().unwrap_or_else(PoisonError::into_inner))
+        // The queue keeps its memory, or it would grow step by step again on the store's threads.
+        self.shared.ended.lock().unwrap_or_else(PoisonError::into_inner).drain(..).collect()
     }
 
     /// Whether nothing ended since the last `take`.

@@ -86,7 +86,8 @@ impl Shard {
             }
         }
         if missing.is_empty() {
-            let results = found.into_iter().flatten().collect();
+            // Unlike `flatten` this keeps the list's memory.
+            let results = found.into_iter().map_while(|result| result).collect();
             return self.ready.push_back(Event::ReadDone { owner, ticket, results });
         }
         let completions = self.completions.clone();

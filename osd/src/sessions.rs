@@ -63,7 +63,7 @@ async fn serve(
         }
         match message {
             Ok(message) => {
-                let event = Event::Message { session: id, message: Box::new(message) };
+                let event = Event::Message { session: id, message };
                 if events.send(ShardEvent::Machine(event)).await.is_err() {
                     return;
                 }

@@ -198,7 +198,7 @@ impl Shard {
                     }
                 }
                 Action::Send { to, address, nonce, message } => {
-                    self.ready.extend(self.peers.send(now, to, address, nonce, *message));
+                    self.ready.extend(self.peers.send(now, to, address, nonce, message));
                 }
                 Action::Disconnect(osd) => self.peers.disconnect(osd),
                 Action::Commit { owner, ticket, transaction } => self.postponed.push(owner, ticket, transaction),

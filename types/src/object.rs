@@ -4,7 +4,7 @@ use std::{
     cmp::Ordering,
     fmt,
     hash::{Hash, Hasher},
-    sync::Arc,
+    sync::{Arc, LazyLock},
 };
 
 use crate::{Error, PoolId, Result, SnapshotId, limits};
@@ -118,7 +118,8 @@ impl ObjectId {
     /// It lies inside the PG's range, has an empty name (which users cannot choose) and sorts before every user
     /// object of its hash; listings for users skip empty names.
     pub fn pg_meta(pg: crate::PgId) -> Self {
-        Self::head(pg.pool, pg.seed, ObjectName::default())
+        static NO_NAME: LazyLock<Arc<ObjectName>> = LazyLock::new(Arc::default);
+        Self::head(pg.pool, pg.seed, Arc::clone(&NO_NAME))
     }
 
     /// The object whose omap says which clones preserve which snapshot, so that trimming one need not look at all objects.

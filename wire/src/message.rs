@@ -25,9 +25,9 @@ pub enum Message {
         have: Epoch,
     },
     /// Digests, please.
-    VerifyRequest(VerifyRequest),
+    VerifyRequest(Box<VerifyRequest>),
     /// Digests.
-    VerifyPage(VerifyPage),
+    VerifyPage(Box<VerifyPage>),
     /// From an OSD that copies an object: what it wants to know of the source. It has places of its own, so it never waits
     /// behind clients' operations.
     CopyRequest(Box<ClientOp>),

@@ -53,10 +53,7 @@ fn inconsistent_key(index: usize) -> Vec<u8> {
 }
 
 fn version_key(prefix: &[u8], version: LogVersion) -> Vec<u8> {
-    let mut key = prefix.to_vec();
-    key.extend(version.epoch.0.to_be_bytes());
-    key.extend(version.number.to_be_bytes());
-    key
+    [prefix, &version.epoch.0.to_be_bytes(), &version.number.to_be_bytes()].concat()
 }
 
 fn version_of_key(key: &[u8]) -> Option<LogVersion> {
@@ -72,10 +69,7 @@ fn object_key(prefix: &[u8], version: LogVersion, object: &ObjectId) -> Vec<u8> 
 }
 
 fn request_key(request: RequestId) -> Vec<u8> {
-    let mut key = REQUEST.to_vec();
-    key.extend(request.client.0.to_be_bytes());
-    key.extend(request.sequence.to_be_bytes());
-    key
+    [REQUEST, &request.client.0.to_be_bytes(), &request.sequence.to_be_bytes()].concat()
 }
 
 /// An object id in the bytes of a log entry: the one encoding of ids that is fixed for the disk.
@@ -86,110 +80,113 @@ pub(crate) fn encode_object(object: &ObjectId, version: LogVersion) -> Bytes {
 /// Keys to set and to remove with the next commit.
 #[derive(Debug, Clone, Default)]
 pub struct Changes {
-    keys: BTreeMap<Vec<u8>, Option<Bytes>>,
+    entries: BTreeMap<Vec<u8>, Bytes>,
+    /// Removed before the entries are set, so a key that was set again may stay here.
+    removed: Vec<Vec<u8>>,
 }
 
 impl Changes {
     /// Whether there is nothing to write.
     pub fn is_empty(&self) -> bool {
-        self.keys.is_empty()
+        self.entries.is_empty() && self.removed.is_empty()
+    }
+
+    fn put(&mut self, key: Vec<u8>, value: Bytes) {
+        self.entries.insert(key, value);
+    }
+
+    fn remove(&mut self, key: Vec<u8>) {
+        self.entries.remove(&key);
+        self.removed.push(key);
     }
 
     /// The account.
     pub fn put_info(&mut self, info: &PgInfo) {
-        self.keys.insert(INFO.to_vec(), Some(encode_pg_info(info)));
+        self.put(INFO.to_vec(), encode_pg_info(info));
     }
 
     /// The past.
     pub fn put_past(&mut self, past: &[PastInterval]) {
-        self.keys.insert(PAST.to_vec(), Some(encode_past_intervals(past)));
+        self.put(PAST.to_vec(), encode_past_intervals(past));
     }
 
     /// The newest map seen.
     pub fn put_epoch(&mut self, epoch: Epoch) {
-        self.keys.insert(EPOCH.to_vec(), Some(Bytes::copy_from_slice(&epoch.0.to_be_bytes())));
+        self.put(EPOCH.to_vec(), Bytes::copy_from_slice(&epoch.0.to_be_bytes()));
     }
 
     /// The copy is being removed since this map.
     pub fn put_gone(&mut self, epoch: Epoch) {
         self.put_epoch(epoch);
-        self.keys.insert(GONE.to_vec(), Some(Bytes::new()));
+        self.put(GONE.to_vec(), Bytes::new());
     }
 
     /// A log entry.
     pub fn put_log_entry(&mut self, entry: &LogEntry) {
-        self.keys.insert(version_key(LOG, entry.version), Some(encode_log_entry(entry)));
+        self.put(version_key(LOG, entry.version), encode_log_entry(entry));
     }
 
     /// A log entry goes.
     pub fn remove_log_entry(&mut self, version: LogVersion) {
-        self.keys.insert(version_key(LOG, version), None);
+        self.remove(version_key(LOG, version));
     }
 
     /// A remembered answer.
     pub fn put_request(&mut self, outcome: &RequestOutcome) {
-        self.keys.insert(request_key(outcome.request), Some(encode_request_outcome(outcome)));
+        self.put(request_key(outcome.request), encode_request_outcome(outcome));
     }
 
     /// A remembered answer goes.
     pub fn remove_request(&mut self, request: RequestId) {
-        self.keys.insert(request_key(request), None);
+        self.remove(request_key(request));
     }
 
     /// A missing object.
     pub fn put_missing(&mut self, object: &ObjectId, missing: &MissingObject) {
-        self.keys.insert(object_key(MISSING, missing.need, object), Some(encode_missing_object(missing)));
-        self.keys.insert(object_key(MISSING_NAME, missing.need, object), Some(encode_object(object, missing.need)));
+        self.put(object_key(MISSING, missing.need, object), encode_missing_object(missing));
+        self.put(object_key(MISSING_NAME, missing.need, object), encode_object(object, missing.need));
     }
 
     /// An object is no longer missing at this version.
     pub fn remove_missing(&mut self, object: &ObjectId, need: LogVersion) {
-        self.keys.insert(object_key(MISSING, need, object), None);
-        self.keys.insert(object_key(MISSING_NAME, need, object), None);
+        self.remove(object_key(MISSING, need, object));
+        self.remove(object_key(MISSING_NAME, need, object));
     }
 
     /// An object is being received beside its place.
     pub fn put_temporary(&mut self, object: &ObjectId, version: LogVersion) {
-        self.keys.insert(object_key(TEMPORARY, version, object), Some(encode_object(object, version)));
+        self.put(object_key(TEMPORARY, version, object), encode_object(object, version));
     }
 
     /// It is no longer.
     pub fn remove_temporary(&mut self, object: &ObjectId, version: LogVersion) {
-        self.keys.insert(object_key(TEMPORARY, version, object), None);
+        self.remove(object_key(TEMPORARY, version, object));
     }
 
     /// The copy must be surveyed before this member relies on its counts and its index of snapshots, or no longer.
     pub fn put_survey(&mut self, is_due: bool) {
-        self.keys.insert(SURVEY.to_vec(), is_due.then(Bytes::new));
+        if is_due { self.put(SURVEY.to_vec(), Bytes::new()) } else { self.remove(SURVEY.to_vec()) }
     }
 
     /// The record of scrubs.
     pub fn put_scrub_record(&mut self, record: &ScrubRecord) {
-        self.keys.insert(SCRUB.to_vec(), Some(encode_scrub_record(record)));
+        self.put(SCRUB.to_vec(), encode_scrub_record(record));
     }
 
     /// The list of inconsistent objects, in place of one of so many.
     pub fn put_inconsistent_objects(&mut self, old_count: usize, found: &[InconsistentObject]) {
         for (index, object) in found.iter().enumerate() {
-            self.keys.insert(inconsistent_key(index), Some(encode_inconsistent_object(object)));
+            self.put(inconsistent_key(index), encode_inconsistent_object(object));
         }
         for index in found.len()..old_count {
-            self.keys.insert(inconsistent_key(index), None);
+            self.remove(inconsistent_key(index));
         }
     }
 
     /// Moves the changes into a transaction.
     pub fn write_into(&mut self, pg: PgId, transaction: &mut Transaction) {
         let meta = ObjectId::pg_meta(pg);
-        let (mut entries, mut keys) = (BTreeMap::new(), Vec::new());
-        for (key, value) in std::mem::take(&mut self.keys) {
-            match value {
-                Some(value) => {
-                    entries.insert(key, value);
-                }
-                None => keys.push(key),
-            }
-        }
+        let Self { entries, removed: keys } = std::mem::take(self);
         if !keys.is_empty() {
             transaction.push(StoreOp::OmapRemove { object: meta.clone(), keys });
         }

@@ -31,13 +31,13 @@ impl Session {
 
 impl Osd {
     /// A message from a session. Waits for its map, or goes where it belongs.
-    pub(crate) fn receive(&mut self, now: Time, session: SessionId, message: Box<Message>, actions: &mut Vec<Action>) {
+    pub(crate) fn receive(&mut self, now: Time, session: SessionId, message: Message, actions: &mut Vec<Action>) {
         let Some(state) = self.sessions.get(&session) else { return };
         let (from, nonce) = (state.peer.entity.osd_id(), state.peer.nonce);
         let epoch = epoch_of(&message);
         if let Some(epoch) = epoch {
             self.note_peer_epoch(session, from, epoch, actions);
-            let waits = !matches!(*message, Message::Ping(_) | Message::Pong(_)) && !planted(Bug::NewerEpochNotAwaited);
+            let waits = !matches!(message, Message::Ping(_) | Message::Pong(_)) && !planted(Bug::NewerEpochNotAwaited);
             if epoch > self.gate.epoch() && waits {
                 if !self.gate.wait(epoch, session, message) {
                     self.refused_waiting += 1;
@@ -45,7 +45,7 @@ impl Osd {
                 return;
             }
         }
-        match (*message, from) {
+        match (message, from) {
             (Message::ClientOp(op), _) => self.admit_client_op(now, session, op, actions),
             (Message::CopyRequest(op), Some(_)) if !op.is_write() => self.admit_client_op(now, session, op, actions),
             (Message::CopyReply(reply), Some(_)) => self.hear_copy_reply(now, *reply, actions),
@@ -115,7 +115,7 @@ impl Osd {
         let message = Message::MapShare(self.gate.share_since(known));
         match to {
             Some(osd) => self.send(osd, message, actions),
-            None => actions.push(Action::Reply { session, message: Box::new(message) }),
+            None => actions.push(Action::Reply { session, message }),
         }
     }
 
@@ -192,13 +192,13 @@ impl Osd {
             && let Err(refusal) = rights.check_look(map, request.pg.pool)
         {
             let page = VerifyPage { refusal: Some(refusal.of(&peer.entity)), ..VerifyPage::absent(request.sequence) };
-            return actions.push(Action::Reply { session, message: Box::new(Message::VerifyPage(page)) });
+            return actions.push(Action::Reply { session, message: Message::VerifyPage(Box::new(page)) });
         }
         let group = self.groups.get(&request.pg);
         let pool = self.gate.newest().and_then(|map| map.pools.get(&request.pg.pool).cloned());
         let (Some(group), Some(pool)) = (group, pool.filter(|pool| request.pg.seed < pool.pg_num)) else {
             let page = VerifyPage::absent(request.sequence);
-            actions.push(Action::Reply { session, message: Box::new(Message::VerifyPage(page)) });
+            actions.push(Action::Reply { session, message: Message::VerifyPage(Box::new(page)) });
             return;
         };
         let range = PgRange::of(request.pg, pool.pg_num);

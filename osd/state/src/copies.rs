@@ -359,7 +359,7 @@ impl Osd {
         }
         match self.sessions.get(&session).and_then(|session| session.peer.entity.osd_id()) {
             Some(osd) => self.send(osd, Message::CopyReply(reply), actions),
-            None => actions.push(Action::Reply { session, message: Box::new(Message::ClientReply(reply)) }),
+            None => actions.push(Action::Reply { session, message: Message::ClientReply(reply) }),
         }
     }
 }

@@ -48,7 +48,7 @@ pub enum Event {
         /// Which session.
         session: SessionId,
         /// What.
-        message: Box<Message>,
+        message: Message,
     },
     /// The session that this OSD opened to another broke: what was sent on it may be lost.
     PeerReset(OsdId),
@@ -105,7 +105,7 @@ pub enum Action {
         /// Which.
         session: SessionId,
         /// What.
-        message: Box<Message>,
+        message: Message,
     },
     /// To another OSD, on the session that this OSD keeps to it.
     Send {
@@ -116,7 +116,7 @@ pub enum Action {
         /// Which life of its process is expected there.
         nonce: BootNonce,
         /// What.
-        message: Box<Message>,
+        message: Message,
     },
     /// The other OSD is down or has moved: close the session to it and forget what is queued.
     Disconnect(OsdId),

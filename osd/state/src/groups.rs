@@ -57,7 +57,7 @@ impl Osd {
                     self.answer(session, reply, actions);
                 }
                 PgAction::Notify { session, notification } => {
-                    let message = Box::new(Message::Notification(notification));
+                    let message = Message::Notification(notification);
                     actions.push(Action::Reply { session, message });
                 }
                 PgAction::ShareMap { session, have } => self.share_map(session, have, actions),

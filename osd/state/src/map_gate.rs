@@ -35,7 +35,7 @@ pub(crate) struct MapGate {
     increments: BTreeMap<Epoch, Bytes>,
     stored_increments: BTreeSet<Epoch>,
     stored_full_maps: BTreeSet<Epoch>,
-    waiting: BTreeMap<Epoch, VecDeque<(SessionId, Box<Message>)>>,
+    waiting: BTreeMap<Epoch, VecDeque<(SessionId, Message)>>,
     waiting_count: usize,
 }
 
@@ -143,7 +143,7 @@ impl MapGate {
     }
 
     /// Keeps a message until the map of its epoch is here. Says whether there was room.
-    pub fn wait(&mut self, epoch: Epoch, session: SessionId, message: Box<Message>) -> bool {
+    pub fn wait(&mut self, epoch: Epoch, session: SessionId, message: Message) -> bool {
         if self.waiting_count >= WAITING_MESSAGES_MAX {
             return false;
         }
@@ -153,7 +153,7 @@ impl MapGate {
     }
 
     /// Messages that no longer have to wait, oldest epoch first, each session's in the order they came.
-    pub fn release(&mut self) -> Vec<(SessionId, Box<Message>)> {
+    pub fn release(&mut self) -> Vec<(SessionId, Message)> {
         let still = self.waiting.split_off(&self.epoch().next());
         let released: Vec<_> = std::mem::replace(&mut self.waiting, still).into_values().flatten().collect();
         self.waiting_count -= released.len();

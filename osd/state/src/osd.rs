@@ -204,7 +204,7 @@ impl Osd {
             Event::ReadDone { owner: Owner::Osd, ticket, results } => match self.verifies.answered(ticket, results) {
                 Some(Step::Read(reads)) => actions.push(Action::Read { owner: Owner::Osd, ticket, reads }),
                 Some(Step::Finished(session, page)) => {
-                    actions.push(Action::Reply { session, message: Box::new(Message::VerifyPage(page)) });
+                    actions.push(Action::Reply { session, message: Message::VerifyPage(Box::new(page)) });
                 }
                 None => {}
             },
@@ -296,7 +296,7 @@ impl Osd {
     pub(crate) fn send(&mut self, to: OsdId, message: Message, actions: &mut Vec<Action>) {
         // To an OSD that is down nothing is sent: the map that says so has told every group, or will.
         let Some((address, nonce)) = self.peer_address(to) else { return };
-        actions.push(Action::Send { to, address, nonce, message: Box::new(message) });
+        actions.push(Action::Send { to, address, nonce, message });
     }
 
     /// How long the device has been busy without finishing anything. The thread that answers pings is the shard

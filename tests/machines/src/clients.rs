@@ -294,7 +294,7 @@ impl Clients {
             Letter::Data { message, .. } => {
                 let Node::Osd(osd) = from else { return Ok(()) };
                 stage.note_message(from, Node::Client(number), &message);
-                match *message {
+                match message {
                     Message::ClientReply(reply) => self.tell(stage, number, Event::Reply { from: osd, reply }),
                     Message::MapShare(share) => self.take_maps(stage, number, &share),
                     Message::Notification(notification) => self.hear(stage, number, &notification),
@@ -386,7 +386,7 @@ impl Clients {
             match action {
                 Action::Send { to, op } => {
                     let nonce = self.clients[number as usize].nonces.get(&to).copied();
-                    let message = Box::new(Message::ClientOp(op));
+                    let message = Message::ClientOp(op);
                     stage.send(Node::Client(number), Node::Osd(to), Letter::Data { nonce, message });
                 }
                 Action::Complete { handle, outcome } => self.complete(stage, number, handle, outcome)?,

@@ -474,7 +474,7 @@ impl Osds {
                 }
                 let session = self.nodes[&osd].sessions[&from];
                 stage.note_message(from, Node::Osd(osd), &message);
-                if let Message::ClientOp(op) = &*message {
+                if let Message::ClientOp(op) = &message {
                     let asked = match &op.target {
                         OpTarget::Object { name, hash } if op.is_write() => {
                             Asked::Write(ObjectId::head(op.pg.pool, *hash, name.clone()))
@@ -591,7 +591,7 @@ impl OsdNode {
         match action {
             Action::Reply { session, message } => {
                 let to = self.sessions.iter().find(|(_, known)| **known == session).map(|(node, _)| *node);
-                let success = match &*message {
+                let success = match &message {
                     Message::ClientReply(reply) => reply.outcome.as_ref().ok().map(|success| (reply.request, success)),
                     _ => None,
                 };
@@ -617,7 +617,7 @@ impl OsdNode {
             }
             Action::Send { to, nonce, message, .. } => {
                 done.sent_to.push((to, nonce));
-                if let Message::Pg(message) = &*message {
+                if let Message::Pg(message) = &message {
                     done.promises.extend(promises::of_message(message));
                 }
                 stage.send(me, Node::Osd(to), Letter::Data { nonce: Some(nonce), message });

@@ -69,7 +69,7 @@ impl fmt::Display for Node {
 #[derive(Debug, Clone)]
 pub(crate) enum Letter {
     /// On the data plane, with the life of the process that is expected to receive it.
-    Data { nonce: Option<BootNonce>, message: Box<Message> },
+    Data { nonce: Option<BootNonce>, message: Message },
     /// To a monitor; passed on to the leader with who first asked.
     Ask { asker: Node, request: Box<ControlRequest> },
     /// To who asked; of a command with its number, as a call has its answer.

@@ -107,7 +107,10 @@ impl Encoder {
 
     fn long_varint(&mut self, value: u64) {
         let (bytes, length) = varint_bytes(value);
-        self.body.extend_from_slice(&bytes[..length]);
+        // A copy of a fixed length needs no call.
+        let end = self.body.len() + length;
+        self.body.extend_from_slice(&bytes);
+        self.body.truncate(end);
     }
 
     #[inline]

@@ -286,23 +286,26 @@ fn both_sides_of_every_bound_between_members() {
     });
     let samples = samples::messages();
     let verify_request = samples.iter().find_map(|(_, message)| match message {
-        Message::VerifyRequest(request) => Some(request.clone()),
+        Message::VerifyRequest(request) => Some((**request).clone()),
         _ => None,
     });
     let verify_request = verify_request.expect("there is one");
     check_message("objects of a verify request", limits::SCAN_PAGE_OBJECTS, |n| {
-        Message::VerifyRequest(VerifyRequest {
+        Message::VerifyRequest(Box::new(VerifyRequest {
             objects_max: u32::try_from(n).expect("small"),
             ..verify_request.clone()
-        })
+        }))
     });
     let verify_page = samples.iter().find_map(|(_, message)| match message {
-        Message::VerifyPage(page) => Some(page.clone()),
+        Message::VerifyPage(page) => Some((**page).clone()),
         _ => None,
     });
     let verify_page = verify_page.expect("there is one");
     check_message("objects of a verify page", limits::SCAN_PAGE_OBJECTS, |n| {
-        Message::VerifyPage(VerifyPage { objects: vec![verify_page.objects[0].clone(); n], ..verify_page.clone() })
+        Message::VerifyPage(Box::new(VerifyPage {
+            objects: vec![verify_page.objects[0].clone(); n],
+            ..verify_page.clone()
+        }))
     });
     check_message("increments", limits::MAP_INCREMENTS_PER_MESSAGE_MAX, |n| {
         Message::MapShare(MapShare { increments: vec![(types::Epoch(1), Bytes::new()); n], ..MapShare::default() })

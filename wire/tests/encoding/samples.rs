@@ -610,24 +610,24 @@ pub fn messages() -> Vec<(String, Message)> {
         ("map_request".into(), Message::MapRequest { have: Epoch(12) }),
         (
             "verify_request".into(),
-            Message::VerifyRequest(VerifyRequest {
+            Message::VerifyRequest(Box::new(VerifyRequest {
                 sequence: 3,
                 epoch: Epoch(17),
                 pg: pg(),
                 begin: Cursor::Start,
                 objects_max: 256,
-            }),
+            })),
         ),
         (
             "verify_page".into(),
-            Message::VerifyPage(VerifyPage {
+            Message::VerifyPage(Box::new(VerifyPage {
                 sequence: 3,
                 last_update: version(10),
                 present: true,
                 objects: vec![digest()],
                 next: Some(Cursor::Before(shard_id())),
                 refusal: None,
-            }),
+            })),
         ),
     ]);
     all

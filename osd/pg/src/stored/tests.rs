@@ -56,8 +56,7 @@ fn objects_of_merged_groups_are_told_apart_although_they_have_one_version() {
     }
     changes.remove_missing(&object(2), version);
     changes.remove_temporary(&object(2), version);
-    let written = changes.keys.into_iter().filter_map(|(key, value)| Some((key, value?)));
-    let stored = StoredPg::decode(written).expect("decode");
+    let stored = StoredPg::decode(changes.entries).expect("decode");
     assert_eq!(stored.missing, MissingSet::from([(object(1), missing), (object(3), missing)]));
     assert_eq!(stored.temporary, [(version, object(1)), (version, object(3))]);
 }

@@ -46,12 +46,13 @@ pub fn reads_of(
         {
             reads.push((Some(index), StoreRead::Meta { object: candidate.clone() }));
         }
-        reads.extend(reads_of_step(object, op).into_iter().map(|read| (Some(index), read)));
+        reads.extend(reads_of_step(object, op).into_iter().flatten().map(|read| (Some(index), read)));
     }
     reads
 }
 
-fn reads_of_step(object: &ObjectId, op: &SubOp) -> Vec<StoreRead> {
+fn reads_of_step(object: &ObjectId, op: &SubOp) -> [Option<StoreRead>; 2] {
+    let one = |read| [Some(read), None];
     let object = || object.clone();
     let page = |after: &[u8], prefix: &[u8], keys_max: u32| StoreRead::Omap {
         object: object(),
@@ -60,22 +61,22 @@ fn reads_of_step(object: &ObjectId, op: &SubOp) -> Vec<StoreRead> {
         keys_max: usize::try_from(keys_max).unwrap_or(usize::MAX).min(limits::PAGE_KEYS_MAX),
     };
     match op {
-        SubOp::Read(extent) => vec![StoreRead::Data { object: object(), extent: *extent }],
-        SubOp::SparseRead(extent) => vec![
-            StoreRead::Extents { object: object(), extent: *extent },
-            StoreRead::Data { object: object(), extent: *extent },
+        SubOp::Read(extent) => one(StoreRead::Data { object: object(), extent: *extent }),
+        SubOp::SparseRead(extent) => [
+            Some(StoreRead::Extents { object: object(), extent: *extent }),
+            Some(StoreRead::Data { object: object(), extent: *extent }),
         ],
-        SubOp::MapExtents(extent) => vec![StoreRead::Extents { object: object(), extent: *extent }],
+        SubOp::MapExtents(extent) => one(StoreRead::Extents { object: object(), extent: *extent }),
         SubOp::Checksum { extent, .. } => {
             let length = if extent.length == 0 { limits::OBJECT_BYTES_MAX } else { extent.length };
-            vec![StoreRead::Data { object: object(), extent: Extent { offset: extent.offset, length } }]
+            one(StoreRead::Data { object: object(), extent: Extent { offset: extent.offset, length } })
         }
         SubOp::CompareExtent { offset, data } => {
             let extent = Extent { offset: *offset, length: data.len() as u64 };
-            vec![StoreRead::Data { object: object(), extent }]
+            one(StoreRead::Data { object: object(), extent })
         }
         SubOp::OmapGet { after, prefix, keys_max } | SubOp::OmapGetNames { after, prefix, keys_max } => {
-            vec![page(after, prefix, *keys_max)]
+            one(page(after, prefix, *keys_max))
         }
         // One key more tells whether the range goes on behind the page. A page begins behind a key; the first one is asked for
         // by its name.
@@ -83,12 +84,12 @@ fn reads_of_step(object: &ObjectId, op: &SubOp) -> Vec<StoreRead> {
             let keys_max = usize::try_from(*keys_max).unwrap_or(usize::MAX).min(limits::PAGE_KEYS_MAX) + 1;
             let first = StoreRead::OmapKeys { object: object(), keys: vec![begin.clone()] };
             let page = StoreRead::Omap { object: object(), after: begin.clone(), prefix: Vec::new(), keys_max };
-            if begin.is_empty() { vec![page] } else { vec![first, page] }
+            [(!begin.is_empty()).then_some(first), Some(page)]
         }
-        SubOp::TrimClone { clone, .. } => vec![StoreRead::Meta { object: object().at_snapshot(*clone) }],
-        SubOp::OmapGetKeys(keys) => vec![StoreRead::OmapKeys { object: object(), keys: keys.clone() }],
-        SubOp::CompareOmap { key, .. } => vec![StoreRead::OmapKeys { object: object(), keys: vec![key.clone()] }],
-        _ => Vec::new(),
+        SubOp::TrimClone { clone, .. } => one(StoreRead::Meta { object: object().at_snapshot(*clone) }),
+        SubOp::OmapGetKeys(keys) => one(StoreRead::OmapKeys { object: object(), keys: keys.clone() }),
+        SubOp::CompareOmap { key, .. } => one(StoreRead::OmapKeys { object: object(), keys: vec![key.clone()] }),
+        _ => [None, None],
     }
 }
 

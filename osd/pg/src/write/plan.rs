@@ -189,10 +189,9 @@ impl<'a> Planner<'a> {
         self.now.as_ref().ok_or_else(|| Error::not_found(format!("object {} does not exist", self.object.name)))
     }
 
-    /// The object, made when it does not exist.
+    /// The object, made when it does not exist. The store makes it with its first change: its info at the latest.
     fn made(&mut self) -> &mut ObjectMeta {
         if self.now.is_none() {
-            self.transaction.push(StoreOp::Touch { object: self.object.clone() });
             self.changed = None;
         }
         self.now.get_or_insert_default()
