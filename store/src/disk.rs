@@ -12,6 +12,7 @@ mod changes;
 mod checkpoint;
 pub(crate) mod codec;
 mod engine;
+mod few;
 mod fsck;
 mod group;
 mod journal;

@@ -8,7 +8,7 @@ const TRANSACTIONS: u64 = 8000;
 /// Mode of the example `steps`, and instructions per transaction as recorded on x86_64 with AVX2.
 ///
 /// `memory`: the engine over maps in memory. `rocks`: over the real database, its own threads left out.
-const RECORDED: [(&str, u64); 2] = [("memory", 27_588), ("rocks", 33_564)];
+const RECORDED: [(&str, u64); 2] = [("memory", 27_182), ("rocks", 33_499)];
 
 #[test]
 fn a_small_overwrite_costs_no_more_instructions_than_recorded() {

@@ -10,6 +10,8 @@
 
 use std::collections::BTreeMap;
 
+use super::few::Few;
+
 /// Consecutive units on the device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Run {
@@ -70,11 +72,11 @@ impl Allocator {
     }
 
     /// Takes exactly `count` units, in as few runs as a short search finds; `None` when there are not as many.
-    pub fn allocate(&mut self, count: u64) -> Option<Vec<Run>> {
+    pub fn allocate(&mut self, count: u64) -> Option<Few<Run>> {
         if count > self.free_units {
             return None;
         }
-        let mut runs = Vec::new();
+        let mut runs = Few::new();
         let mut missing = count;
         let mut searched_words = 0;
         let mut at = self.cursor;
@@ -307,8 +309,8 @@ mod tests {
     #[test]
     fn an_empty_area_gives_one_run() {
         let mut allocator = Allocator::new(100, 10_000);
-        assert_eq!(allocator.allocate(1024), Some(vec![Run { first: 100, count: 1024 }]));
-        assert_eq!(allocator.allocate(3), Some(vec![Run { first: 1124, count: 3 }]));
+        assert_eq!(allocator.allocate(1024), Some([Run { first: 100, count: 1024 }].into()));
+        assert_eq!(allocator.allocate(3), Some([Run { first: 1124, count: 3 }].into()));
     }
 
     #[test]

@@ -32,23 +32,24 @@ impl<K: Eq + Hash, V: Clone, S: BuildHasher + Default> Cache<K, V, S> {
         Self { entries: IndexMap::default(), hand: 0, bytes: 0, bytes_max, counts: CacheCounts::default() }
     }
 
-    fn hit(&mut self, key: &K) -> Option<&mut V> {
-        let entry = self.entries.get_mut(key)?;
+    fn find(&mut self, key: &K) -> Option<&mut V> {
+        let Some(entry) = self.entries.get_mut(key) else {
+            self.counts.misses += 1;
+            return None;
+        };
         self.counts.hits += 1;
         entry.is_used = true;
         Some(&mut entry.value)
     }
 
     pub fn get(&mut self, key: &K) -> Option<V> {
-        let found = self.hit(key).cloned();
-        self.counts.misses += u64::from(found.is_none());
-        found
+        self.find(key).cloned()
     }
 
     /// Takes a value out to be changed, so that no copy must be made of it. Until it is put back with `insert`, or given up with
-    /// `remove`, another one stands in its place. A miss is counted by the `get` that follows it.
+    /// `remove`, another one stands in its place.
     pub fn lend(&mut self, key: &K, instead: V) -> Option<V> {
-        self.hit(key).map(|value| std::mem::replace(value, instead))
+        self.find(key).map(|value| std::mem::replace(value, instead))
     }
 
     pub fn insert(&mut self, key: K, value: V, weight: usize) {
@@ -123,7 +124,7 @@ mod tests {
         let mut cache = Cache::<_, _>::new(200);
         cache.insert(1, 10, 10);
         assert_eq!((cache.lend(&1, 0), cache.get(&1)), (Some(10), Some(0)));
-        assert_eq!(cache.lend(&2, 0).or_else(|| cache.get(&2)), None);
+        assert_eq!(cache.lend(&2, 0), None);
         assert_eq!((cache.counts().hits, cache.counts().misses), (2, 1));
     }
 }

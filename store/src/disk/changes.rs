@@ -7,7 +7,7 @@
 //! What is carried out is read from what was written, just as when the journal is replayed. And thousands of records that wait
 //! to be carried out are thousands of pieces of memory, not tens of thousands.
 
-use std::ops::Deref;
+use std::{collections::HashSet, ops::Deref, slice};
 
 use bytes::Bytes;
 use types::Result;
@@ -36,7 +36,7 @@ impl Changes {
     pub fn of(list: &[KeyChange]) -> Self {
         let mut writer = ChangeWriter::default();
         list.iter().for_each(|change| writer.add(change));
-        writer.finish()
+        writer.to_changes()
     }
 
     /// Takes so many off the front.
@@ -71,6 +71,20 @@ impl Deref for Changes {
     fn deref(&self) -> &[KeyChange] {
         &self.list
     }
+}
+
+/// A batch with the effect of these changes, without those whose key is set or removed again.
+pub(crate) fn last_of_each_key<'a>(
+    changes: impl DoubleEndedIterator<Item = &'a KeyChange> + Clone,
+) -> Vec<&'a [KeyChange]> {
+    let mut later = HashSet::with_capacity(changes.clone().count());
+    let kept = changes.rev().filter(|change| match *change {
+        KeyChange::Put { key, .. } | KeyChange::Delete { key } => later.insert(&key[..]),
+        KeyChange::DeleteRange { .. } => true,
+    });
+    let mut batch: Vec<_> = kept.map(slice::from_ref).collect();
+    batch.reverse();
+    batch
 }
 
 /// Changes in the making.
@@ -115,7 +129,8 @@ impl ChangeWriter {
         self.count += 1;
     }
 
-    pub fn finish(self) -> Changes {
+    /// All so far.
+    pub fn to_changes(&self) -> Changes {
         // Copied, because thousands of them wait: with no more memory than they need.
         let mut decoder = Decoder::new(Bytes::copy_from_slice(&self.out), "changes of a new record");
         Changes::take(&mut decoder, self.count).expect("they were written just above")
@@ -125,6 +140,14 @@ impl ChangeWriter {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_last_change_of_a_key_is_in_a_batch() {
+        let put = |key: &'static str| KeyChange::Put { key: key.into(), value: Bytes::new() };
+        let range = KeyChange::DeleteRange { begin: "a".into(), end: "d".into() };
+        let all = [put("a"), put("b"), put("c"), range, put("a"), KeyChange::Delete { key: "b".into() }];
+        assert_eq!(last_of_each_key(all.iter()).concat(), all[2..]);
+    }
 
     #[test]
     fn they_lie_in_one_piece_of_memory() {

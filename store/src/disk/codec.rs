@@ -30,12 +30,15 @@ pub(crate) fn encoded(write: impl FnOnce(&mut Vec<u8>)) -> Bytes {
 
 /// Appends the length of what `write` appends, and that.
 pub(crate) fn encode_counted_with(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
+    // Room for a length of one byte, which most have.
+    out.push(0);
     let start = out.len();
     write(out);
     let end = out.len();
     encode_varint(out, (end - start) as u64);
-    let count_bytes = out.len() - end;
-    out[start..].rotate_right(count_bytes);
+    out[start - 1] = out.remove(end);
+    let further = out.len() - end;
+    out[start..].rotate_right(further);
 }
 
 /// Takes values off the front of some bytes.

@@ -32,7 +32,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use types::{Result, StoreUuid, Uuid};
 
-use super::{changes::Changes, codec::Decoder};
+use super::{changes::Changes, codec::Decoder, few::Few};
 use crate::{
     device::{DEVICE_ALIGNMENT, SlabPiece, Slabs},
     object_store::CommitCallback,
@@ -66,9 +66,9 @@ pub(crate) struct JournaledUnit {
 #[derive(Debug, Clone)]
 pub(crate) struct DirectRun {
     pub place: u64,
-    pub crcs: Vec<u32>,
+    pub crcs: Few<u32>,
     /// One piece per unit; empty in records read from the journal.
-    pub data: Vec<Bytes>,
+    pub data: Few<Bytes>,
 }
 
 /// Where changes lie that are too many for the ring.
@@ -87,8 +87,8 @@ pub(crate) struct Record {
     /// None in records read from the journal whose changes are outside, until they are fetched.
     pub changes: Changes,
     pub outside: Option<Outside>,
-    pub units: Vec<JournaledUnit>,
-    pub runs: Vec<Arc<DirectRun>>,
+    pub units: Few<JournaledUnit>,
+    pub runs: Few<Arc<DirectRun>>,
     /// Units that nothing refers to any more once this record is carried out. Not written: metadata tells it.
     pub freed: Vec<u64>,
     /// Who waits for it.
@@ -176,11 +176,11 @@ impl Record {
         }
         for _ in 0..run_count {
             let place = decoder.take_u64()?;
-            let mut crcs = Vec::new();
+            let mut crcs = Few::new();
             for _ in 0..decoder.take_u32()? {
                 crcs.push(decoder.take_u32()?);
             }
-            record.runs.push(Arc::new(DirectRun { place, crcs, data: Vec::new() }));
+            record.runs.push(Arc::new(DirectRun { place, crcs, data: Few::new() }));
         }
         if record.outside.is_some_and(|outside| outside.run_count > run_count) {
             return Err(decoder.refuse("its changes are in more runs than it has"));
@@ -330,6 +330,8 @@ pub(crate) fn decode_group(header: &GroupHeader, meta: &Bytes) -> Option<Vec<Rec
 
 #[cfg(test)]
 mod tests {
+    use smallvec::smallvec;
+
     use super::*;
     use crate::key_value::KeyChange;
 
@@ -342,14 +344,14 @@ mod tests {
                 KeyChange::Delete { key: key("b") },
                 KeyChange::DeleteRange { begin: key("c"), end: key("d") },
             ]),
-            units: vec![JournaledUnit {
+            units: smallvec![JournaledUnit {
                 place: 77,
                 crc: 9,
                 data: Bytes::from(vec![1; DEVICE_ALIGNMENT]),
                 is_new: false,
                 replaces: false,
             }],
-            runs: vec![Arc::new(DirectRun { place: 100, crcs: vec![1, 2, 3], data: Vec::new() })],
+            runs: smallvec![Arc::new(DirectRun { place: 100, crcs: smallvec![1, 2, 3], data: smallvec![] })],
             ..Record::default()
         };
         vec![first, Record { sequence: 6, ..Record::default() }]

@@ -11,8 +11,10 @@ use types::Result;
 
 use super::{
     allocator::runs_of,
+    changes::last_of_each_key,
     checkpoint::Scope,
     engine::{Engine, JournalScratch},
+    few::Few,
     group::{EncodedGroup, GROUP_HEADER_BYTES, GroupHeader, Record, encode_group},
     keys::APPLIED_THROUGH,
     pace::Pace,
@@ -229,7 +231,7 @@ impl Engine {
 
     fn group_committed(&self, mut records: Vec<Record>, group: EncodedGroup, device_time: Duration) {
         let EncodedGroup { header, buffer } = group;
-        let callbacks: Vec<CommitCallback> = records.iter_mut().filter_map(|record| record.done.take()).collect();
+        let callbacks: Few<CommitCallback, 32> = records.iter_mut().filter_map(|record| record.done.take()).collect();
         let end_position = header.position + buffer.len() as u64;
         let buffer = (header.payload_units > 0).then(|| buffer.freeze());
         let mut state = self.state();
@@ -267,10 +269,10 @@ impl Engine {
         state.pace = Pace::after(&records, state.journal_queue.len(), device_time);
         state.commits_here = state.pace.records == 1 && device_time <= COMMIT_HERE_MAX;
         let lagging = state.apply_bytes;
-        let mut written = Vec::new();
+        let mut written = Vec::with_capacity(records.iter().map(|record| record.runs.len()).sum());
         for mut record in records {
             // Its data is at its places; kept until the record is carried out, it would be all that came within a second.
-            written.append(&mut record.runs);
+            written.extend(std::mem::take(&mut record.runs));
             state.apply_bytes += record.changes.encoded().len();
             state.apply_queue.push_back(record);
         }
@@ -310,24 +312,25 @@ impl Engine {
         for some in records.chunks_mut(RECORDS_PER_LOCK) {
             let state = self.state();
             for record in some {
-                let is_replaced =
-                    |change: &KeyChange| state.overlay.is_replaced(record.sequence, applied_through, change);
-                record.changes.retain(|change| !is_replaced(change));
+                record
+                    .changes
+                    .retain(|change| !state.overlay.is_removed_later(record.sequence, applied_through, change));
             }
         }
-        let mut batch: Vec<&[KeyChange]> = records.iter().map(|record| &record.changes[..]).collect();
+        let mut batch = last_of_each_key(records.iter().flat_map(|record| record.changes.iter()));
         batch.push(&through);
         if let Err(error) = self.keys.write(&batch) {
             self.fail(&error, Vec::new());
             return false;
         }
         let places = records.iter().flat_map(|record| &record.units).map(|unit| unit.place).collect();
-        let mut records = records.into_iter().peekable();
-        while records.peek().is_some() {
+        for some in records.chunks_mut(RECORDS_PER_LOCK) {
             let mut state = self.state();
-            for record in records.by_ref().take(RECORDS_PER_LOCK) {
-                self.applied(&mut state, record);
-            }
+            some.iter_mut().for_each(|record| self.applied(&mut state, record));
+        }
+        let mut next = Some(Bytes::new());
+        while let Some(from) = next {
+            next = self.state().overlay.retire_entries(applied_through, &from);
         }
         let mut state = self.state();
         state.applied_through = applied_through;
@@ -336,8 +339,8 @@ impl Engine {
         true
     }
 
-    fn applied(&self, state: &mut State, mut record: Record) {
-        state.overlay.retire(record.sequence, &record.changes);
+    fn applied(&self, state: &mut State, record: &mut Record) {
+        state.overlay.retire_tombstones(record.sequence, &record.changes);
         for unit in record.units.iter().filter(|unit| unit.replaces) {
             state.unwritten.forget_through(unit.place, record.sequence - 1);
         }

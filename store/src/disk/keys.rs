@@ -82,9 +82,9 @@ pub(crate) fn encode_header_key(object: &ObjectId, bytes: &mut Vec<u8>) {
     bytes.extend_from_slice(&object.pool.0.to_be_bytes());
     bytes.extend_from_slice(&object.hash.reverse_bits().to_be_bytes());
     for text in [&name.namespace, &name.key, &name.name] {
-        for byte in text {
-            bytes.push(*byte);
-            if *byte == 0 {
+        for piece in text.split_inclusive(|byte| *byte == 0) {
+            bytes.extend_from_slice(piece);
+            if piece.last() == Some(&0) {
                 bytes.push(u8::MAX);
             }
         }
@@ -202,11 +202,15 @@ pub(crate) fn decode_segment_key(key: &[u8]) -> Result<(u64, u32)> {
 
 /// The key of an omap entry.
 pub(crate) fn omap_key(number: u64, key: &[u8]) -> Bytes {
-    let mut bytes = Vec::with_capacity(9 + key.len());
-    bytes.push(OMAP);
-    bytes.extend_from_slice(&number.to_be_bytes());
-    bytes.extend_from_slice(key);
-    bytes.into()
+    encoded(|out| encode_omap_key(number, key, out))
+}
+
+/// Appends the same.
+pub(crate) fn encode_omap_key(number: u64, key: &[u8], out: &mut Vec<u8>) {
+    out.reserve(OMAP_PREFIX_BYTES + key.len());
+    out.push(OMAP);
+    out.extend_from_slice(&number.to_be_bytes());
+    out.extend_from_slice(key);
 }
 
 /// Bytes in front of the user's key in an omap entry's key.

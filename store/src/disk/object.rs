@@ -19,6 +19,7 @@ use types::{CompressionAlgorithm, Error, Result};
 
 use super::{
     codec::{Decoder, encode_counted, encode_varint},
+    few::Few,
     pack::{PACK_UNITS_MAX, Pack, StoredUnit},
     staging::UNIT_LENGTH,
     units::{PLACES_END, Unit, Units},
@@ -79,7 +80,7 @@ impl Header {
         let flags = decoder.take_varint()?;
         let number = decoder.take_u64()?;
         let size = decoder.take_varint()?;
-        let segments = SegmentSet { bits: decoder.take_counted()?.to_vec() };
+        let segments = SegmentSet { bits: Few::from_slice(&decoder.take_counted()?) };
         let omap_header = decoder.take_counted()?;
         let mut xattrs = Xattrs::default();
         for _ in 0..decoder.take_count()? {
@@ -113,7 +114,7 @@ fn check_version(decoder: &mut Decoder, known: u8) -> Result<u8> {
 /// Which segments of an object are stored.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct SegmentSet {
-    bits: Vec<u8>,
+    bits: Few<u8, 8>,
 }
 
 impl SegmentSet {

@@ -8,7 +8,7 @@
 
 use std::{
     cmp::Ordering,
-    collections::{BTreeMap, btree_map::Entry::Occupied},
+    collections::BTreeMap,
     ops::Bound::{Excluded, Included, Unbounded},
 };
 
@@ -20,6 +20,8 @@ use crate::key_value::{KeyChange, KeyValueView, ReadTier, ScanEnd};
 /// Entries of a range that are copied for a scan at most; some ten microseconds under the state's lock. Where more wait, they
 /// are carried out first.
 const PART_ENTRIES_MAX: usize = 1024;
+/// Entries looked at under one hold of that lock when records have been carried out.
+const RETIRED_AT_ONCE: usize = 128;
 
 /// What the overlay knows of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -140,39 +142,37 @@ impl Overlay {
         }
     }
 
-    /// Forgets a record's changes: the key-value half has them.
-    pub fn retire(&mut self, sequence: u64, changes: &[KeyChange]) {
+    /// Forgets the ranges that a record has removed: the key-value half has its changes.
+    pub fn retire_tombstones(&mut self, sequence: u64, changes: &[KeyChange]) {
         for change in changes {
-            match change {
-                KeyChange::Put { key, .. } | KeyChange::Delete { key } => {
-                    if let Occupied(entry) = self.entries.entry(NearKey::of(key))
-                        && entry.get().sequence == sequence
-                    {
-                        entry.remove();
-                    }
-                }
-                KeyChange::DeleteRange { begin, end } if begin < end => {
-                    let is_own = |_: &Bytes, tombstone: &mut Tombstone| tombstone.sequence == sequence;
-                    self.tombstones.extract_if(begin.clone()..end.clone(), is_own).for_each(drop);
-                }
-                KeyChange::DeleteRange { .. } => {}
+            if let KeyChange::DeleteRange { begin, end } = change
+                && begin < end
+            {
+                let is_own = |_: &Bytes, tombstone: &mut Tombstone| tombstone.sequence == sequence;
+                self.tombstones.extract_if(begin.clone()..end.clone(), is_own).for_each(drop);
             }
         }
     }
 
-    /// Whether a change by this record need not be carried out, since a later one up to `through` undoes all of it. Then
-    /// there is nothing to retire, either.
-    pub fn is_replaced(&self, sequence: u64, through: u64, change: &KeyChange) -> bool {
-        let is_later = |other: u64| other > sequence && other <= through;
-        match change {
-            KeyChange::Put { key, .. } | KeyChange::Delete { key } => match self.entries.get(&NearKey::of(key)) {
-                Some(entry) => is_later(entry.sequence),
-                None => self.tombstone_over(key).is_some_and(|tombstone| is_later(tombstone.sequence)),
-            },
-            KeyChange::DeleteRange { begin, end } => self
-                .tombstone_over(begin)
-                .is_some_and(|tombstone| *end <= tombstone.end && is_later(tombstone.sequence)),
-        }
+    /// Forgets some entries of the records up to `through`, and says from which key to go on, if any is left. That is nearly all
+    /// entries, so none is searched for. The tombstones of these records go first, or they would hide what was put behind them.
+    pub fn retire_entries(&mut self, through: u64, from: &Bytes) -> Option<Bytes> {
+        let from = NearKey::of(from);
+        let next = self.entries.range(&from..).nth(RETIRED_AT_ONCE).map(|(next, _)| next.clone());
+        let range = (Included(from), next.clone().map_or(Unbounded, Excluded));
+        self.entries.extract_if(range, |_, entry| entry.sequence <= through).for_each(drop);
+        next.map(|next| next.key)
+    }
+
+    /// Whether a change by this record need not be carried out, since a later one up to `through` removes a range with all of it.
+    pub fn is_removed_later(&self, sequence: u64, through: u64, change: &KeyChange) -> bool {
+        let tombstone = match change {
+            KeyChange::Put { key, .. } | KeyChange::Delete { key } => self.tombstone_over(key),
+            KeyChange::DeleteRange { begin, end } => {
+                self.tombstone_over(begin).filter(|tombstone| *end <= tombstone.end)
+            }
+        };
+        tombstone.is_some_and(|tombstone| tombstone.sequence > sequence && tombstone.sequence <= through)
     }
 
     /// Whether a range has more entries than should be copied.
@@ -296,9 +296,22 @@ mod tests {
         assert_eq!(overlay.get(&key("f")), Pending::Absent);
         assert_eq!(overlay.get(&key("h")), Pending::Unknown);
         stored.write(&[&changes]).expect("write");
-        overlay.retire(1, &changes);
+        overlay.retire_tombstones(1, &changes);
+        assert_eq!(overlay.retire_entries(1, &key("")), None);
         assert_eq!(overlay.get(&key("c")), Pending::Unknown);
         assert_eq!(scan(&overlay, &stored, 9), text(&[("a", "new"), ("c", "new"), ("g", "new")]));
+    }
+
+    #[test]
+    fn entries_are_retired_some_at_a_time_and_none_is_passed_over() {
+        let mut overlay = Overlay::default();
+        for (sequence, first) in [(1, 0), (2, 1)] {
+            let numbers = (first..3 * RETIRED_AT_ONCE).step_by(2);
+            let changes = numbers.map(|number| KeyChange::Delete { key: number.to_be_bytes().to_vec().into() });
+            overlay.add(sequence, &changes.collect::<Vec<_>>());
+        }
+        assert_eq!(std::iter::successors(Some(key("")), |from| overlay.retire_entries(1, from)).count(), 3);
+        assert!(overlay.entries.values().map(|entry| entry.sequence).eq([2; 3 * RETIRED_AT_ONCE / 2]));
     }
 
     #[test]
@@ -316,9 +329,9 @@ mod tests {
         let mut overlay = Overlay::default();
         overlay.add(1, &[put("a", "1")]);
         overlay.add(2, &[put("a", "2")]);
-        overlay.retire(1, &[put("a", "1")]);
+        overlay.retire_entries(1, &key(""));
         assert_eq!(overlay.get(&key("a")), Pending::Value(key("2")));
-        overlay.retire(2, &[put("a", "2")]);
+        overlay.retire_entries(2, &key(""));
         assert!(overlay.entries.is_empty());
     }
 }

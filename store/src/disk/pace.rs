@@ -55,7 +55,7 @@ mod tests {
 
     fn records(count: usize, units: usize) -> Vec<Record> {
         let unit = JournaledUnit { place: 1, crc: 0, data: Bytes::new(), is_new: false, replaces: false };
-        let record = || Record { units: vec![unit.clone(); units], ..Record::default() };
+        let record = || Record { units: vec![unit.clone(); units].into(), ..Record::default() };
         std::iter::repeat_with(record).take(count).collect()
     }
 

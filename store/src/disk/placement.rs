@@ -12,7 +12,7 @@ use types::{Compression, Error, Result};
 
 use super::{
     allocator::Run,
-    changes::ChangeWriter,
+    few::Few,
     group::{DirectRun, JournaledUnit, Outside, Record},
     keys::{encode_header_key, encode_segment_key},
     object::SEGMENT_UNITS,
@@ -32,7 +32,7 @@ pub(crate) const DIRECT_UNITS_MIN: usize = 8;
 const MOVING_UNITS_MIN: u64 = 1024;
 
 /// Takes units. Data stops before the reserve; upkeep (a part of a shared unit zeroed) may use it.
-fn allocate(sources: &mut Sources<'_>, effects: &mut Effects, count: usize) -> Result<Vec<Run>, Stop> {
+fn allocate(sources: &mut Sources<'_>, effects: &mut Effects, count: usize) -> Result<Few<Run>, Stop> {
     let count = count as u64;
     let state = &mut *sources.state;
     let reserve = if effects.may_use_reserve { 0 } else { state.reserve_units };
@@ -40,7 +40,7 @@ fn allocate(sources: &mut Sources<'_>, effects: &mut Effects, count: usize) -> R
         return Err(Stop::Space);
     }
     let runs = state.allocator.allocate(count).ok_or(Stop::Space)?;
-    effects.allocated.extend(&runs);
+    effects.allocated.extend_from_slice(&runs);
     Ok(runs)
 }
 
@@ -50,7 +50,7 @@ impl Staging {
         let journal_bytes_max = sources.state.record_bytes_max / 2;
         let object = &mut self.objects[object];
         let staged = object.segments.values().map(|staged| staged.data.len()).sum();
-        let mut pending: Vec<(u64, Bytes)> = Vec::with_capacity(staged);
+        let mut pending: Few<(u64, Bytes)> = Few::with_capacity(staged);
         // What moves out of a pack needs space before the pack gives some back.
         let may_move = !self.effects.may_use_reserve
             && sources.state.allocator.free_units() > 2 * sources.state.reserve_units + MOVING_UNITS_MIN;
@@ -86,8 +86,7 @@ impl Staging {
         for index in 0..self.objects.len() {
             self.place(index, sources)?;
         }
-        let mut changes = ChangeWriter::default();
-        self.effects.changes.drain(..).for_each(|change| changes.add(&change));
+        let mut changes = std::mem::take(&mut self.effects.changes);
         for object in &mut self.objects {
             let Some(header) = &mut object.header else {
                 if object.existed {
@@ -120,7 +119,7 @@ impl Staging {
         let effects = &mut self.effects;
         let mut record = Record {
             sequence: effects.sequence,
-            changes: changes.finish(),
+            changes: changes.to_changes(),
             outside: None,
             units: std::mem::take(&mut effects.units),
             runs: std::mem::take(&mut effects.runs),
@@ -222,7 +221,7 @@ fn put_outside(record: &mut Record, sources: &mut Sources<'_>, effects: &mut Eff
     let mut rest = buffer.freeze();
     let run_count = u32::try_from(runs.len()).expect("a device has fewer runs than units");
     for run in runs {
-        let data: Vec<Bytes> = (0..run.count).map(|_| rest.split_to(UNIT_LENGTH)).collect();
+        let data: Few<Bytes> = (0..run.count).map(|_| rest.split_to(UNIT_LENGTH)).collect();
         let crcs = data.iter().map(|unit| crc32fast::hash(unit)).collect();
         record.runs.push(Arc::new(DirectRun { place: run.first, crcs, data }));
     }
@@ -258,12 +257,12 @@ fn place_directly(
         rest = after;
         // Known as a rule, since the session that received the data had to look at it.
         let crcs = buffers::checksum_of_each(part.iter().map(|(_, bytes)| &bytes[..]));
-        let mut data = Vec::with_capacity(count);
+        let mut data = Few::with_capacity(count);
         for ((place, crc), (unit, bytes)) in (run.first..).zip(&crcs).zip(part) {
             data.push(std::mem::take(bytes));
             map_unit(object, *unit, Unit::plain(place, *crc), effects);
         }
-        effects.runs.push(Arc::new(DirectRun { place: run.first, crcs, data }));
+        effects.runs.push(Arc::new(DirectRun { place: run.first, crcs: crcs.into(), data }));
     }
     Ok(())
 }
@@ -310,7 +309,7 @@ fn place_pack(
         let units = from..stored.len();
         effects.runs.push(Arc::new(DirectRun {
             place: run.first,
-            crcs: packed.crcs[units.clone()].to_vec(),
+            crcs: packed.crcs[units.clone()].into(),
             data: units.map(|unit| packed.bytes.slice(unit * UNIT_LENGTH..(unit + 1) * UNIT_LENGTH)).collect(),
         }));
     }
@@ -336,7 +335,7 @@ fn place_in_journal(
         !old.is_hole() && !old.damaged && !old.packed && i64::from(state.shared.further(old.place)) + change == 0
     };
     let moving = data.iter().filter(|(unit, _)| !keeps_place(mapped(object, *unit), sources.state, effects)).count();
-    let runs = if moving == 0 { Vec::new() } else { allocate(sources, effects, moving)? };
+    let runs = if moving == 0 { Few::new() } else { allocate(sources, effects, moving)? };
     let mut places = runs.iter().flat_map(|run| run.first..run.end());
     for (unit, bytes) in data {
         let old = mapped(object, *unit);

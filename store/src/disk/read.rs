@@ -16,6 +16,7 @@ use types::{Cursor, Error, Extent, ObjectId, ObjectMeta, OmapPage, Result, Store
 
 use super::{
     engine::Engine,
+    few::Few,
     keys::{OMAP_PREFIX_BYTES, cursor_key, decode_header_key, omap_key, prefix_range},
     object::SEGMENT_UNITS,
     overlay::Pending,
@@ -66,14 +67,14 @@ struct FoundPack {
 /// A range as it was found, and the number of changes of its object at that moment.
 struct FoundData {
     range: Range<u64>,
-    pieces: Vec<Piece>,
+    pieces: Few<Piece>,
     changes: u64,
 }
 
 impl FoundData {
     /// The units, if all are on the device and follow each other there.
-    fn row(&self) -> Option<Vec<Unit>> {
-        let mut row: Vec<Unit> = Vec::with_capacity(self.pieces.len());
+    fn row(&self) -> Option<Few<Unit>> {
+        let mut row: Few<Unit> = Few::with_capacity(self.pieces.len());
         for piece in &self.pieces {
             match piece {
                 Piece::Device(unit) if row.last().is_none_or(|last| last.place + 1 == unit.place) => row.push(*unit),
@@ -92,7 +93,7 @@ impl FoundData {
 enum Answer {
     Found(StoreReadResult),
     /// The bytes lie in these units, one row on a device that reads alone.
-    OnDevice(FoundData, Vec<Unit>),
+    OnDevice(FoundData, Few<Unit>),
     /// Finding it would wait.
     Waits,
 }
@@ -107,13 +108,13 @@ fn wanted_of(range: &Range<u64>) -> Range<usize> {
 #[derive(Default)]
 struct FoundUnits {
     range: Range<u64>,
-    units: Vec<Unit>,
+    units: Few<Unit>,
     packs: Vec<(u64, Arc<Pack>)>,
 }
 
 impl FoundUnits {
     /// Where each unit's bytes are now.
-    fn pieces(&self, state: &mut State, memory: Memory) -> Vec<Piece> {
+    fn pieces(&self, state: &mut State, memory: Memory) -> Few<Piece> {
         let memory = if self.units.len() > REMEMBERED_UNITS_MAX { Memory::Passed } else { memory };
         let mut without_runs = 0..0;
         let mut last: Option<Arc<FoundPack>> = None;
@@ -252,7 +253,7 @@ impl Engine {
         self.look_up(object, tier, |sources| {
             Ok(sources.header(object)?.map(|header| ObjectMeta {
                 size: header.size,
-                xattrs: header.xattrs.iter().cloned().collect(),
+                xattrs: header.xattrs.to_map(),
                 omap_header: header.omap_header.clone(),
             }))
         })
@@ -292,7 +293,7 @@ impl Engine {
         self: Arc<Self>,
         read: StoreRead,
         found: FoundData,
-        units: Vec<Unit>,
+        units: Few<Unit>,
         queue: Option<&mut ReadQueue>,
         done: ReadCallback,
     ) {
@@ -527,7 +528,7 @@ fn units_of(object: &ObjectId, extent: Extent, sources: &mut Sources<'_>) -> Res
         return Ok(FoundUnits::default());
     }
     let mut packs = Vec::new();
-    let mut units = Vec::with_capacity(length_of(range.end.div_ceil(UNIT_BYTES) - range.start / UNIT_BYTES));
+    let mut units = Few::with_capacity(length_of(range.end.div_ceil(UNIT_BYTES) - range.start / UNIT_BYTES));
     let mut missing = Vec::new();
     let mut unit = range.start / UNIT_BYTES;
     let end = range.end.div_ceil(UNIT_BYTES);

@@ -104,22 +104,21 @@ pub(crate) enum Lending {
 }
 
 impl Sources<'_> {
-    /// As `header`, for a transaction that may change it.
+    /// As `header`, for a transaction that may change it, and that gives it to the cache when it ends.
     pub fn lend_header(&mut self, object: &ObjectId) -> Result<Option<Arc<Header>>, Stop> {
-        let lent = match self.lending {
-            Lending::Allowed => self.state.headers.lend(object, None),
-            Lending::Refused => None,
-        };
-        lent.map_or_else(|| self.header(object), Ok)
+        if self.lending == Lending::Refused {
+            return self.header(object);
+        }
+        self.state.headers.lend(object, None).map_or_else(|| self.uncached_header(object), Ok)
     }
 
     /// As `segment`, likewise.
     pub fn lend_segment(&mut self, number: u64, index: u32) -> Result<Arc<Segment>, Stop> {
-        let lent = match self.lending {
-            Lending::Allowed => self.state.segments.lend(&(number, index), Arc::clone(&self.state.lent_segment)),
-            Lending::Refused => None,
-        };
-        lent.map_or_else(|| self.segment(number, index), Ok)
+        if self.lending == Lending::Refused {
+            return self.segment(number, index);
+        }
+        let lent = self.state.segments.lend(&(number, index), Arc::clone(&self.state.lent_segment));
+        lent.map_or_else(|| self.uncached_segment(number, index), Ok)
     }
 
     /// The newest header of an object; `None` when it does not exist.
@@ -127,16 +126,7 @@ impl Sources<'_> {
         if let Some(header) = self.state.headers.get(object) {
             return Ok(header);
         }
-        if let Some(header) = self.loaded.headers.get(object) {
-            keep_header(self.state, object, header.clone());
-            return Ok(header.clone());
-        }
-        let Some(encoded) = self.value(&header_key(object))? else {
-            return Err(Need::Header(object.clone()).into());
-        };
-        let header = encoded.map(Header::decode).transpose()?.map(Arc::new);
-        keep_header(self.state, object, header.clone());
-        Ok(header)
+        self.uncached_header(object).inspect(|header| keep_header(self.state, object, header.clone()))
     }
 
     /// The newest state of a stored segment.
@@ -144,16 +134,24 @@ impl Sources<'_> {
         if let Some(segment) = self.state.segments.get(&(number, index)) {
             return Ok(segment);
         }
+        self.uncached_segment(number, index)
+            .inspect(|segment| keep_segment(self.state, number, index, Arc::clone(segment)))
+    }
+
+    fn uncached_header(&self, object: &ObjectId) -> Result<Option<Arc<Header>>, Stop> {
+        if let Some(header) = self.loaded.headers.get(object) {
+            return Ok(header.clone());
+        }
+        let encoded = self.value(&header_key(object))?.ok_or_else(|| Need::Header(object.clone()))?;
+        Ok(encoded.map(Header::decode).transpose()?.map(Arc::new))
+    }
+
+    fn uncached_segment(&self, number: u64, index: u32) -> Result<Arc<Segment>, Stop> {
         if let Some(segment) = self.loaded.segments.get(&(number, index)) {
-            keep_segment(self.state, number, index, Arc::clone(segment));
             return Ok(Arc::clone(segment));
         }
-        let Some(encoded) = self.value(&segment_key(number, index))? else {
-            return Err(Need::Segment { number, index }.into());
-        };
-        let segment = Arc::new(Segment::decode(encoded.ok_or_else(|| missing_segment(number, index))?)?);
-        keep_segment(self.state, number, index, Arc::clone(&segment));
-        Ok(segment)
+        let encoded = self.value(&segment_key(number, index))?.ok_or(Need::Segment { number, index })?;
+        Ok(Arc::new(Segment::decode(encoded.ok_or_else(|| missing_segment(number, index))?)?))
     }
 
     /// The bytes of a unit; `None` when they are damaged.

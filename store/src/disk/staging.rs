@@ -16,8 +16,10 @@ use types::{Compression, Error, Extent, ObjectId, StoreOp};
 
 use super::{
     allocator::Run,
+    changes::ChangeWriter,
+    few::Few,
     group::{DirectRun, JournaledUnit},
-    keys::{config_key, omap_key, omap_range, segment_key},
+    keys::{config_key, encode_omap_key, encode_segment_key, omap_key, omap_range},
     object::{Header, Left, SEGMENT_UNITS, Segment},
     pack::Pack,
     sources::{Need, Sources, Stop},
@@ -37,15 +39,15 @@ const UNITS_PER_SEGMENT: u64 = SEGMENT_UNITS as u64;
 #[derive(Default)]
 pub(crate) struct Effects {
     pub sequence: u64,
-    pub changes: Vec<KeyChange>,
-    pub units: Vec<JournaledUnit>,
-    pub runs: Vec<Arc<DirectRun>>,
+    pub changes: ChangeWriter,
+    pub units: Few<JournaledUnit>,
+    pub runs: Few<Arc<DirectRun>>,
     /// Changes of the number of references to units.
     pub references: HashMap<u64, i64>,
     /// Whether it may take units of the reserve: it writes no data, so it must not fail for lack of space.
     pub may_use_reserve: bool,
     /// Units taken from the allocator, given back if the transaction does not come about.
-    pub allocated: Vec<Run>,
+    pub allocated: Few<Run>,
     /// How large pieces of data are compressed, if they are.
     pub compression: Option<Compression>,
     /// Pieces that were to be compressed so far: they are told apart by their number.
@@ -95,6 +97,10 @@ impl Effects {
         self.runs.iter().find_map(|run| run.data.get(usize::try_from(place.checked_sub(run.place)?).ok()?))
     }
 
+    fn put_omap(&mut self, number: u64, key: &[u8], value: &[u8]) {
+        self.changes.put(|out| encode_omap_key(number, key, out), |out| out.extend_from_slice(value));
+    }
+
     /// A number for a new object: the record's sequence makes it unique for ever.
     fn new_number(&mut self) -> Result<u64, Stop> {
         const OBJECTS_BITS: u32 = 16;
@@ -111,7 +117,7 @@ impl Effects {
 pub(crate) struct StagedSegment {
     pub mapping: Arc<Segment>,
     /// New bytes that have no place yet, by unit, ascending.
-    pub data: Vec<(usize, Bytes)>,
+    pub data: Few<(usize, Bytes)>,
     pub changed: bool,
 }
 
@@ -242,7 +248,7 @@ impl StagedObject {
                     Some(header) if header.segments.contains(index) => sources.lend_segment(header.number, index)?,
                     _ => Arc::new(Segment::EMPTY),
                 };
-                Ok(entry.insert(StagedSegment { mapping, data: Vec::new(), changed: false }))
+                Ok(entry.insert(StagedSegment { mapping, data: Few::new(), changed: false }))
             }
         }
     }
@@ -356,12 +362,12 @@ impl StagedObject {
             // Whoever needs it again, because this does not come about, finds it in the database.
             sources.state.segments.remove(&(header.number, index));
             if header.segments.contains(index) {
-                effects.changes.push(KeyChange::Delete { key: segment_key(header.number, index) });
+                effects.changes.delete(|out| encode_segment_key(header.number, index, out));
             }
         }
         if header.has_omap {
             let (begin, end) = omap_range(header.number);
-            effects.changes.push(KeyChange::DeleteRange { begin, end });
+            effects.changes.add(&KeyChange::DeleteRange { begin, end });
         }
         self.changed = true;
         Ok(())
@@ -385,11 +391,11 @@ impl StagedObject {
         for (index, staged) in &source.segments {
             effects.refer_all(&staged.mapping, 1);
             let mapping = Arc::clone(&staged.mapping);
-            self.segments.insert(*index, StagedSegment { mapping, data: Vec::new(), changed: true });
+            self.segments.insert(*index, StagedSegment { mapping, data: Few::new(), changed: true });
         }
         let prefix = omap_key(header.number, &[]).len();
         for (key, value) in &omap {
-            effects.changes.push(KeyChange::Put { key: omap_key(number, &key[prefix..]), value: value.clone() });
+            effects.put_omap(number, &key[prefix..], value);
         }
         let segments = super::object::SegmentSet::default();
         self.header = Some(Arc::new(Header { number, segments, ..Header::clone(header) }));
@@ -411,7 +417,7 @@ fn omap_of(
         None => BTreeMap::new(),
     };
     let (first, last) = omap_range(number);
-    for change in &effects.changes {
+    for change in effects.changes.to_changes().iter() {
         match change {
             KeyChange::Put { key, value } if first <= *key && *key < last => {
                 omap.insert(key.clone(), value.clone());
@@ -441,14 +447,14 @@ pub(crate) fn length_of(bytes: u64) -> usize {
 /// All objects that a transaction has touched so far, and what it will do besides.
 #[derive(Default)]
 pub(crate) struct Staging {
-    pub objects: Vec<StagedObject>,
+    pub objects: Few<StagedObject, 2>,
     pub effects: Effects,
 }
 
 impl Staging {
     pub fn new(sequence: u64, may_use_reserve: bool, compression: Option<Compression>) -> Self {
         let effects = Effects { sequence, may_use_reserve, compression, ..Effects::default() };
-        Self { objects: Vec::new(), effects }
+        Self { objects: Few::new(), effects }
     }
 
     /// The staged object's index; a transaction touches few objects, so they are searched in line.
@@ -462,10 +468,12 @@ impl Staging {
 
     /// Carries out changes of the OSD's own small values.
     pub fn set_config(&mut self, changes: &ConfigChanges) {
-        self.effects.changes.extend(changes.iter().map(|(key, value)| match value {
-            Some(value) => KeyChange::Put { key: config_key(key), value: value.clone() },
-            None => KeyChange::Delete { key: config_key(key) },
-        }));
+        for (key, value) in changes {
+            self.effects.changes.add(&match value {
+                Some(value) => KeyChange::Put { key: config_key(key), value: value.clone() },
+                None => KeyChange::Delete { key: config_key(key) },
+            });
+        }
     }
 
     /// Carries out one operation on the staged objects.
@@ -499,22 +507,19 @@ impl Staging {
                 if !has_omap && !entries.is_empty() {
                     object.change_header(effects)?.has_omap = true;
                 }
-                let puts = entries
-                    .iter()
-                    .map(|(key, value)| KeyChange::Put { key: omap_key(number, key), value: value.clone() });
-                effects.changes.extend(puts);
+                entries.iter().for_each(|(key, value)| effects.put_omap(number, key, value));
             }
             StoreOp::OmapRemove { keys, .. } if has_omap => {
-                effects.changes.extend(keys.iter().map(|key| KeyChange::Delete { key: omap_key(number, key) }));
+                keys.iter().for_each(|key| effects.changes.delete(|out| encode_omap_key(number, key, out)));
             }
             StoreOp::OmapRemoveRange { begin, end, .. } if has_omap && begin < end => {
                 let (begin, end) = (omap_key(number, begin), omap_key(number, end));
-                effects.changes.push(KeyChange::DeleteRange { begin, end });
+                effects.changes.add(&KeyChange::DeleteRange { begin, end });
             }
             StoreOp::OmapClear { .. } => {
                 if has_omap {
                     let (begin, end) = omap_range(number);
-                    effects.changes.push(KeyChange::DeleteRange { begin, end });
+                    effects.changes.add(&KeyChange::DeleteRange { begin, end });
                 }
                 let header = object.change_header(effects)?;
                 header.omap_header = Bytes::new();

@@ -7,6 +7,7 @@
 use std::{ops::Range, sync::Arc};
 
 use super::{
+    few::Few,
     group::{DirectRun, JournaledUnit, Record},
     placement::DIRECT_UNITS_MIN,
 };
@@ -14,15 +15,12 @@ use super::{
 /// Turns the new units of a group that lie in long rows into runs beside the journal.
 pub(crate) fn send_straight(records: &mut [Record]) {
     // The last runs of a record whose changes are outside are those changes.
-    let mut records: Vec<&mut Record> = records
-        .iter_mut()
-        .filter(|record| record.outside.is_none() && record.units.iter().any(|unit| unit.is_new))
-        .collect();
-    let new_units = records.iter().flat_map(|record| &record.units).filter(|unit| unit.is_new);
-    let mut places: Vec<u64> = new_units.map(|unit| unit.place).collect();
+    let may_go = |record: &Record| record.outside.is_none();
+    let units = records.iter().filter(|record| may_go(record)).flat_map(|record| &record.units);
+    let mut places: Few<u64, 32> = units.filter(|unit| unit.is_new).map(|unit| unit.place).collect();
     places.sort_unstable();
     let rows = places.chunk_by(|one, next| one + 1 == *next).filter(|row| row.len() >= DIRECT_UNITS_MIN);
-    let rows: Vec<Range<u64>> = rows.map(|row| row[0]..row[0] + row.len() as u64).collect();
+    let rows: Few<Range<u64>> = rows.map(|row| row[0]..row[0] + row.len() as u64).collect();
     if rows.is_empty() {
         return;
     }
@@ -30,9 +28,9 @@ pub(crate) fn send_straight(records: &mut [Record]) {
         let next = rows.partition_point(|row| row.end <= place);
         rows.get(next).is_some_and(|row| row.contains(&place))
     };
-    for record in &mut records {
+    for record in records.iter_mut().filter(|record| may_go(record)) {
         let units = std::mem::take(&mut record.units);
-        let (mut straight, journaled): (Vec<_>, Vec<_>) =
+        let (mut straight, journaled): (Few<_>, Few<_>) =
             units.into_iter().partition(|unit| unit.is_new && is_in_row(unit.place));
         record.units = journaled;
         record.runs.extend(straight.chunk_by_mut(|one, next| one.place + 1 == next.place).map(run_of));
@@ -54,6 +52,7 @@ mod tests {
 
     use super::{
         super::{
+            checkpoint::Scope,
             staging::UNIT_LENGTH,
             state::Change,
             tests::{formatted, open},
@@ -134,6 +133,28 @@ mod tests {
         let read =
             engine.read(&StoreRead::Data { object: object(2), extent: Extent { offset: 0, length: 2 * UNIT_BYTES } });
         assert_eq!(read, Ok(StoreReadResult::Data([[3; UNIT_LENGTH], [2; UNIT_LENGTH]].concat().into())));
+    }
+
+    /// Its last bytes stayed in the caller's memory when a later record had the unit too, and direct I/O does not take that.
+    #[test]
+    fn what_a_transaction_writes_twice_is_written_back_from_its_group() {
+        let (device, keys) = formatted(8 << 20);
+        let device = Arc::new(device);
+        let engine = Arc::new(open(&device, &Arc::new(keys)).expect("open"));
+        let object = |number: u8| ObjectId::head(PoolId(1), 0, ObjectName::new([number]));
+        let data = |byte: u8| Bytes::from(vec![byte; 1 + UNIT_LENGTH]).slice(1..);
+        let write = move |byte: u8| StoreOp::Write { object: object(1), offset: 0, data: data(byte) };
+        let change = |ops| Change::Objects(Transaction::of(ops));
+        let clone = StoreOp::Clone { source: object(1), target: object(2) };
+        engine.submit(change(vec![write(1), clone, StoreOp::Remove { object: object(2) }, write(2)]), Box::new(drop));
+        let meanwhile = Arc::clone(&engine);
+        device.set_hook(move || meanwhile.submit(change(vec![write(3)]), Box::new(drop)));
+        assert!(engine.step_journal());
+        device.set_hook(|| {});
+        engine.step_checkpoint(Scope::WriteBack);
+        engine.settle().expect("settle");
+        let read = StoreRead::Stored { object: object(1), extent: Extent { offset: 0, length: UNIT_BYTES } };
+        assert_eq!(engine.read(&read), Ok(StoreReadResult::Data(data(3))));
     }
 
     #[test]

@@ -1,6 +1,8 @@
 //! Where the units of a segment are and what they must be, in little memory: these lists are most of what a store keeps of
 //! its objects, and each write and read looks at one of them.
 
+use super::few::Few;
+
 /// Where one unit of data is and what it must be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Unit {
@@ -44,12 +46,12 @@ enum Places {
 /// Units up to the last that is no hole.
 #[derive(Debug, Clone)]
 pub(crate) struct Units {
-    crcs: Vec<u32>,
+    crcs: Few<u32, 2>,
     places: Places,
 }
 
 impl Units {
-    pub const EMPTY: Self = Self { crcs: Vec::new(), places: Places::Row(0) };
+    pub const EMPTY: Self = Self { crcs: Few::new_const(), places: Places::Row(0) };
 
     pub fn len(&self) -> usize {
         self.crcs.len()

@@ -2,10 +2,13 @@
 //! all else that the cache holds of them.
 
 use bytes::Bytes;
+use types::XattrMap;
+
+use super::few::Few;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Xattrs {
-    sorted: Vec<(Vec<u8>, Bytes)>,
+    sorted: Few<(Few<u8, 8>, Bytes)>,
 }
 
 impl Xattrs {
@@ -20,9 +23,7 @@ impl Xattrs {
     pub fn set(&mut self, name: &[u8], value: Bytes) {
         match self.find(name) {
             Ok(at) => self.sorted[at].1 = value,
-            // A list that grows by itself begins with room for four.
-            Err(_) if self.sorted.is_empty() => self.sorted = vec![(name.to_vec(), value)],
-            Err(at) => self.sorted.insert(at, (name.to_vec(), value)),
+            Err(at) => self.sorted.insert(at, (Few::from_slice(name), value)),
         }
     }
 
@@ -32,8 +33,16 @@ impl Xattrs {
         }
     }
 
+    /// As readers get them.
+    pub fn to_map(&self) -> XattrMap {
+        // `collect` would make a list first, to sort it.
+        let mut map = XattrMap::new();
+        map.extend(self.iter().map(|(name, value)| (name.to_vec(), value.clone())));
+        map
+    }
+
     /// Names with their values, ascending.
-    pub fn iter(&self) -> impl ExactSizeIterator<Item = &(Vec<u8>, Bytes)> {
-        self.sorted.iter()
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = (&[u8], &Bytes)> {
+        self.sorted.iter().map(|(name, value)| (&name[..], value))
     }
 }

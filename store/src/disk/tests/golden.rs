@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use smallvec::smallvec;
 use types::{CompressionAlgorithm, ObjectId, ObjectName, PoolId, ShardId, SnapshotId};
 
 use super::{
@@ -97,14 +98,14 @@ fn superblock_and_journal_group() {
             KeyChange::Delete { key: Bytes::from_static(b"b") },
             KeyChange::DeleteRange { begin: Bytes::from_static(b"c"), end: Bytes::from_static(b"d") },
         ]),
-        units: vec![JournaledUnit {
+        units: smallvec![JournaledUnit {
             place: 77,
             crc: 3,
             data: Bytes::from(vec![5; 4096]),
             is_new: false,
             replaces: false,
         }],
-        runs: vec![Arc::new(DirectRun { place: 100, crcs: vec![1, 2], data: Vec::new() })],
+        runs: smallvec![Arc::new(DirectRun { place: 100, crcs: smallvec![1, 2], data: smallvec![] })],
         ..Record::default()
     };
     let records = [record];

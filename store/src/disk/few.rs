@@ -1,0 +1,4 @@
+//! Lists that take no memory of their own while they are as short as those of a small object (decision 0140).
+
+/// A list whose first `N` elements lie in itself; a longer one is a `Vec`.
+pub(crate) type Few<T, const N: usize = 1> = smallvec::SmallVec<[T; N]>;
