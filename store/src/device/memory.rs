@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use bytes::Bytes;
 use types::{DeviceCounts, Error, Result};
 
-use super::BlockDevice;
+use super::{AlignedBuffer, BlockDevice, DEVICE_ALIGNMENT};
 use crate::tape::{Tape, TapeEvent};
 
 /// What every byte of a discarded range reads as.
@@ -95,6 +95,7 @@ impl BlockDevice for MemoryDevice {
     }
 
     fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<()> {
+        assert_aligned(offset, buffer);
         let first = position(offset);
         let mut state = self.state();
         buffer.copy_from_slice(&state.content[first..first + buffer.len()]);
@@ -104,6 +105,7 @@ impl BlockDevice for MemoryDevice {
     }
 
     fn write(&self, offset: u64, buffer: &[u8]) -> Result<()> {
+        assert_aligned(offset, buffer);
         let mut state = self.begin_change("write to")?;
         let first = position(offset);
         state.content[first..first + buffer.len()].copy_from_slice(buffer);
@@ -117,7 +119,9 @@ impl BlockDevice for MemoryDevice {
 
     /// Spoils the range: whoever needs it still will notice.
     fn discard(&self, offset: u64, length: u64) -> Result<()> {
-        self.write(offset, &vec![DISCARDED; position(length)])
+        let mut spoiled = AlignedBuffer::zeroed(position(length));
+        spoiled.fill(DISCARDED);
+        self.write(offset, &spoiled)
     }
 
     fn flush(&self) -> Result<()> {
@@ -132,6 +136,13 @@ impl BlockDevice for MemoryDevice {
     fn counts(&self) -> DeviceCounts {
         self.state().counts
     }
+}
+
+/// Direct I/O refuses anything else.
+fn assert_aligned(offset: u64, buffer: &[u8]) {
+    let numbers = [position(offset), buffer.len(), buffer.as_ptr().addr()];
+    let is_aligned = numbers.iter().all(|number| number.is_multiple_of(DEVICE_ALIGNMENT));
+    assert!(is_aligned, "offset, length and address are aligned: {numbers:x?}");
 }
 
 /// An offset on the device, as a position in memory.

@@ -70,10 +70,10 @@ impl Unwritten {
         newest_first.find(|version| version.sequence <= sequence)
     }
 
-    /// The same bytes lie elsewhere from now on.
+    /// What a record wrote to a unit lies elsewhere from now on; its last bytes, if it wrote there twice.
     pub fn move_to(&mut self, place: u64, sequence: u64, bytes: Bytes) {
         if let Some(versions) = self.units.get_mut(&place) {
-            let mut all = std::iter::once(&mut versions.newest).chain(&mut versions.older);
+            let mut all = std::iter::once(&mut versions.newest).chain(versions.older.iter_mut().rev());
             if let Some(version) = all.find(|version| version.sequence == sequence) {
                 version.bytes = bytes;
             }
