@@ -443,7 +443,7 @@ pub struct Bench {
     /// What is done, several by comma [default: the five loads that figures are promised for]
     #[arg(long, value_enum, value_delimiter = ',', requires_all = ["block", "depth"])]
     pub work: Vec<Work>,
-    /// Bytes of one operation, several by comma: 4K to the size of an object
+    /// Bytes of one operation, several by comma: 512 to the size of an object
     #[arg(long, value_name = "SIZE", value_delimiter = ',', value_parser = parse_size, requires = "work")]
     pub block: Vec<u64>,
     /// Operations in flight, several by comma

@@ -99,7 +99,8 @@ fn name_of(load: &BenchLoad) -> String {
     };
     let block = match load.block_bytes {
         bytes if bytes.is_multiple_of(1 << 20) => format!("{} MiB", bytes >> 20),
-        bytes => format!("{} KiB", bytes >> 10),
+        bytes if bytes.is_multiple_of(1 << 10) => format!("{} KiB", bytes >> 10),
+        bytes => format!("{bytes} B"),
     };
     format!("{work} {order} {block}, depth {}", load.depth)
 }

@@ -204,9 +204,9 @@ fn check(settings: &BenchSettings) -> Result<()> {
     }
     for load in &settings.loads {
         let divides = load.block_bytes > 0 && settings.object_bytes.is_multiple_of(load.block_bytes);
-        if !divides || !load.block_bytes.is_multiple_of(4096) {
+        if !divides || !load.block_bytes.is_multiple_of(512) {
             return refuse(format!(
-                "blocks of {} bytes: they must be multiples of 4 KiB that divide an object of {} bytes",
+                "blocks of {} bytes: they must be multiples of 512 that divide an object of {} bytes",
                 load.block_bytes, settings.object_bytes
             ));
         }
@@ -268,7 +268,7 @@ mod tests {
     #[test]
     fn what_cannot_be_measured_is_refused_with_the_reason() {
         let odd = settings(vec![load(BenchWork::Read, BenchOrder::Random, 5000, 1)]);
-        assert!(bench(&odd, |_| {}).expect_err("odd").message.contains("multiples of 4 KiB"));
+        assert!(bench(&odd, |_| {}).expect_err("odd").message.contains("multiples of 512"));
         let none = BenchSettings { rounds: 0, ..settings(Vec::new()) };
         assert!(bench(&none, |_| {}).is_err());
     }

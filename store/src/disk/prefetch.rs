@@ -1,4 +1,4 @@
-//! Metadata for transactions that wait to be prepared, fetched side by side (decision 0138).
+//! What transactions need that wait to be prepared, fetched side by side (decision 0138).
 //!
 //! Transactions are prepared one at a time, so on their own they would give the disk one lookup at a time. A prefetch only fills the
 //! caches, the way a read does; the transaction does not rely on it.
@@ -9,25 +9,30 @@ use types::{ObjectId, StoreOp, Transaction, limits::OBJECT_BYTES_MAX};
 
 use super::{
     engine::Engine,
+    few::Few,
     sources::{Lending, Loaded, Sources, Stop},
     staging::locate,
     state::State,
 };
-use crate::key_value::ReadTier;
+use crate::{key_value::ReadTier, object_store::UNIT_BYTES};
 
 /// Prefetches that wait at most; what comes beyond them is fetched when its transaction is prepared.
 const WAITING_MAX: usize = 1024;
 
-/// The header of an object, and its segments over these bytes.
+/// The header of an object, its segments over these bytes, and the units of which a part is kept.
 #[derive(Debug)]
 pub(crate) struct Prefetch {
     object: ObjectId,
     bytes: Option<Range<u64>>,
+    /// Offsets inside of units at which a change begins or ends.
+    edges: Few<u64, 2>,
+    /// `submitted_count` with its transaction.
+    submitted_count: u64,
 }
 
 impl Prefetch {
     /// For operations on one object. A clone's source is changed by the same transaction as a rule, and gets a prefetch by that.
-    fn of(ops: &[StoreOp]) -> Self {
+    fn of(ops: &[StoreOp], submitted_count: u64) -> Self {
         let ranges = ops.iter().filter_map(|op| match op {
             StoreOp::Write { offset, data, .. } => Some(*offset..offset + data.len() as u64),
             StoreOp::Zero { extent, .. } => Some(extent.offset..extent.end()),
@@ -35,15 +40,37 @@ impl Prefetch {
             StoreOp::Remove { .. } | StoreOp::Clone { .. } => Some(0..OBJECT_BYTES_MAX),
             _ => None,
         });
+        let ranges = ranges.filter(|range| !range.is_empty());
+        let ends = ranges.clone().flat_map(|range| [range.start, range.end]);
+        let edges = ends.filter(|end| !end.is_multiple_of(UNIT_BYTES)).collect();
         let bytes = ranges.reduce(|all, one| all.start.min(one.start)..all.end.max(one.end));
-        Self { object: ops[0].object().clone(), bytes: bytes.filter(|bytes| !bytes.is_empty()) }
+        Self { object: ops[0].object().clone(), bytes, edges, submitted_count }
     }
 
     fn find(&self, sources: &mut Sources<'_>) -> Result<(), Stop> {
+        if sources.state.prepared_count >= self.submitted_count {
+            return Ok(());
+        }
         let (Some(header), Some(bytes)) = (sources.header(&self.object)?, &self.bytes) else { return Ok(()) };
         let wanted = locate(bytes.start).0..=locate(bytes.end - 1).0;
         let mut stored = header.segments.iter().filter(|index| wanted.contains(index));
-        stored.try_for_each(|index| sources.segment(header.number, index).map(drop))
+        stored.try_for_each(|index| sources.segment(header.number, index).map(drop))?;
+        for (index, at, _) in
+            self.edges.iter().copied().map(locate).filter(|(index, ..)| header.segments.contains(*index))
+        {
+            let segment = sources.segment(header.number, index)?;
+            let unit = segment.unit(at);
+            // No cache holds what was compressed.
+            if unit.is_hole() || unit.packed {
+                continue;
+            }
+            if let Some(bytes) = sources.unit(&segment, at)?
+                && sources.loaded.units.contains_key(&unit.place)
+            {
+                sources.state.remember(&self.object, sources.state.changes_of(&self.object), unit.place, &bytes);
+            }
+        }
+        Ok(())
     }
 }
 
@@ -51,7 +78,8 @@ impl Engine {
     /// Asks for what memory lacks of a transaction that has to wait behind others.
     pub fn queue_prefetches(&self, state: &mut State, transaction: &Transaction) {
         let loaded = Loaded::default();
-        for prefetch in transaction.ops.chunk_by(|one, next| one.object() == next.object()).map(Prefetch::of) {
+        for ops in transaction.ops.chunk_by(|one, next| one.object() == next.object()) {
+            let prefetch = Prefetch::of(ops, state.submitted_count);
             let mut sources = Sources { state, keys: Some(&*self.keys), loaded: &loaded, lending: Lending::Refused };
             if matches!(prefetch.find(&mut sources), Err(Stop::Missing(_))) && state.prefetches.len() < WAITING_MAX {
                 state.prefetches.push_back(prefetch);

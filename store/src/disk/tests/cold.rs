@@ -142,6 +142,25 @@ fn a_prefetch_leaves_its_transaction_nothing_to_fetch() {
 }
 
 #[test]
+fn a_prefetch_reads_the_units_of_which_a_part_changes() {
+    let (engine, _) = opened();
+    let part = |offset| StoreOp::Write { object: object(1), offset, data: Bytes::from_static(&[1; 2]) };
+    let zero = StoreOp::Zero { object: object(2), extent: Extent { offset: 0, length: 2 } };
+    for op in [write(0), part(1), part(4), zero, StoreOp::Truncate { object: object(3), size: 3 }] {
+        submit(&engine, op);
+    }
+    let before = engine.counts().device.reads;
+    while engine.step_prefetch() {}
+    assert_eq!(engine.counts().device.reads - before, 3);
+    settle(&engine);
+    assert_eq!(engine.counts().device.reads - before, 3);
+    for (number, bytes) in [(1, &[7, 1, 1, 7, 1, 1][..]), (2, &[0, 0, 7, 7, 7, 7]), (3, &[7; 3])] {
+        let read = StoreRead::Data { object: object(number), extent: Extent { offset: 0, length: 6 } };
+        assert_eq!(engine.read(&read), Ok(StoreReadResult::Data(Bytes::from_static(bytes))));
+    }
+}
+
+#[test]
 fn the_disk_gets_the_lookups_of_several_transactions_at_once() {
     let (device, keys) = filled();
     let (store, _) = DiskStore::open_parts(device, Arc::clone(&keys) as _, &StoreOptions::default()).expect("open");
