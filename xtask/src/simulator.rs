@@ -121,7 +121,7 @@ enum Build {
 }
 
 fn run(root: &Path, build: Build, word: &str, words: &[String]) -> Result<()> {
-    let mut command = Command::new(steps::cargo_program());
+    let mut command = steps::cargo_command();
     command.args(["run", "--locked", "--quiet", "--package", "ika-tests-machines", "--bin", "ika-simulate"]);
     if build == Build::Telling {
         command.args(["--features", "simulation"]);

@@ -2,7 +2,6 @@
 
 use std::{
     env,
-    ffi::OsString,
     path::{Path, PathBuf},
     process::{Command, Stdio},
     time::{Duration, Instant},
@@ -20,7 +19,7 @@ pub(crate) fn cargo_with(root: &Path, arguments: &[&str], variables: &[(&str, &s
     let shown = format!("cargo {}", arguments.join(" "));
     let begun = now();
     eprintln!("dev: {shown}");
-    let status = Command::new(cargo_program())
+    let status = cargo_command()
         .args(arguments)
         .envs(variables.iter().copied())
         .current_dir(root)
@@ -48,8 +47,16 @@ pub(crate) fn target_folder() -> Result<PathBuf> {
 }
 
 /// The cargo that runs this tool, or the one on the path.
-pub(crate) fn cargo_program() -> OsString {
-    env::var_os("CARGO").unwrap_or_else(|| "cargo".into())
+pub(crate) fn cargo_command() -> Command {
+    let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    // `cargo run` describes this tool's package in variables. Build scripts that watch them (ring's) would run again, and all
+    // above them be compiled again, whenever plain cargo or another checkout came in between.
+    for (name, _) in env::vars_os() {
+        if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
+            command.env_remove(name);
+        }
+    }
+    command
 }
 
 #[expect(clippy::disallowed_methods, reason = "a tool that tells its user how long a step took")]

@@ -4,7 +4,6 @@ use std::{
     fs::File,
     io::{BufRead, BufReader, PipeReader, Write, pipe},
     path::Path,
-    process::Command,
     sync::mpsc::{Receiver, RecvTimeoutError, sync_channel},
     time::{Duration, Instant},
 };
@@ -50,7 +49,7 @@ pub(crate) fn run(root: &Path, extent: Extent, arguments: &[String]) -> Result<(
     } else if arguments.iter().any(has_processes) {
         steps::cargo(root, &["build", "--locked", "--package", "ika", "--package", "ika-tests-machines", "--bins"])?;
     }
-    let mut command = Command::new(steps::cargo_program());
+    let mut command = steps::cargo_command();
     command.args(["test", "--locked", "--no-fail-fast"]).current_dir(root);
     if !is_chosen {
         command.arg("--workspace");
