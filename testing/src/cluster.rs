@@ -7,7 +7,7 @@ use std::{
 };
 
 use client::{ClusterKey, CommandArguments, Config, Error, Result};
-use futures::future::{pending, try_join_all};
+use futures::future::{FutureExt, pending, try_join_all};
 use osd::OsdSettings;
 use store::MemoryStore;
 use tokio::{runtime, sync::Mutex, time::timeout};
@@ -81,7 +81,13 @@ pub struct Cluster {
 
 impl Cluster {
     /// Starts a monitor and the OSDs, and waits until the cluster map has all of them up.
-    pub async fn start(settings: Settings) -> Result<Self> {
+    // Boxed, so that the daemons are compiled here: the body of an `async fn` is compiled in every crate that awaits it.
+    #[inline(never)]
+    pub fn start(settings: Settings) -> impl Future<Output = Result<Self>> + Send {
+        Self::start_daemons(settings).boxed()
+    }
+
+    async fn start_daemons(settings: Settings) -> Result<Self> {
         if !(1..=OSDS_MAX).contains(&settings.osds) {
             return Err(Error::invalid(format!("{} OSDs are asked for; it would be 1 to {OSDS_MAX}", settings.osds)));
         }
@@ -158,7 +164,13 @@ impl Cluster {
     }
 
     /// Starts an OSD that was killed, and waits until the cluster map has it up again.
-    pub async fn start_osd(&self, id: u32) -> Result<()> {
+    // Boxed like `start`.
+    #[inline(never)]
+    pub fn start_osd(&self, id: u32) -> impl Future<Output = Result<()>> + Send {
+        self.start_again(id).boxed()
+    }
+
+    async fn start_again(&self, id: u32) -> Result<()> {
         let mut osds = self.osds.lock().await;
         let osd = osd_of(&mut osds, id)?;
         if osd.daemon.is_some() {
