@@ -41,8 +41,16 @@ impl Prefetch {
             _ => None,
         });
         let ranges = ranges.filter(|range| !range.is_empty());
-        let ends = ranges.clone().flat_map(|range| [range.start, range.end]);
-        let edges = ends.filter(|end| !end.is_multiple_of(UNIT_BYTES)).collect();
+        let (mut edges, mut kept) = (Few::new(), OBJECT_BYTES_MAX);
+        for range in ranges.clone() {
+            edges.extend(
+                [range.start, range.end].into_iter().filter(|edge| *edge < kept && !edge.is_multiple_of(UNIT_BYTES)),
+            );
+            // What follows does not need the bytes that are cut off here.
+            if range.end == OBJECT_BYTES_MAX {
+                kept = kept.min(range.start);
+            }
+        }
         let bytes = ranges.reduce(|all, one| all.start.min(one.start)..all.end.max(one.end));
         Self { object: ops[0].object().clone(), bytes, edges, submitted_count }
     }

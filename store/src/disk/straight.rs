@@ -61,6 +61,10 @@ mod tests {
     };
     use crate::object_store::UNIT_BYTES;
 
+    fn committed(result: types::Result<()>) {
+        result.expect("committed");
+    }
+
     fn record(places: impl IntoIterator<Item = u64>, is_new: bool) -> Record {
         let unit = |place| JournaledUnit { place, crc: 1, data: Bytes::from_static(b"unit"), is_new, replaces: false };
         Record { units: places.into_iter().map(unit).collect(), ..Record::default() }
@@ -96,7 +100,7 @@ mod tests {
         let object = |number: u8| ObjectId::head(PoolId(1), 0, ObjectName::new([number]));
         for number in 0..32 {
             let write = StoreOp::Write { object: object(number), offset: 0, data: content(number) };
-            engine.submit(Change::Objects(Transaction::of(vec![write])), Box::new(|result| result.expect("committed")));
+            engine.submit(Change::Objects(Transaction::of(vec![write])), Box::new(committed));
         }
         assert!(engine.step_journal());
         engine.settle().expect("settle");
@@ -126,7 +130,7 @@ mod tests {
         let clone = StoreOp::Clone { source: object(2), target: object(3) };
         let twice = vec![write(2, short, 2), clone, StoreOp::Remove { object: object(3) }, write(2, 1, 3)];
         for ops in [vec![write(1, short, 1)], twice] {
-            engine.submit(Change::Objects(Transaction::of(ops)), Box::new(|result| result.expect("committed")));
+            engine.submit(Change::Objects(Transaction::of(ops)), Box::new(committed));
         }
         assert!(engine.step_journal());
         engine.settle().expect("settle");
@@ -146,9 +150,12 @@ mod tests {
         let write = move |byte: u8| StoreOp::Write { object: object(1), offset: 0, data: data(byte) };
         let change = |ops| Change::Objects(Transaction::of(ops));
         let clone = StoreOp::Clone { source: object(1), target: object(2) };
-        engine.submit(change(vec![write(1), clone, StoreOp::Remove { object: object(2) }, write(2)]), Box::new(drop));
+        engine.submit(
+            change(vec![write(1), clone, StoreOp::Remove { object: object(2) }, write(2)]),
+            Box::new(committed),
+        );
         let meanwhile = Arc::clone(&engine);
-        device.set_hook(move || meanwhile.submit(change(vec![write(3)]), Box::new(drop)));
+        device.set_hook(move || meanwhile.submit(change(vec![write(3)]), Box::new(committed)));
         assert!(engine.step_journal());
         device.set_hook(|| {});
         engine.step_checkpoint(Scope::WriteBack);

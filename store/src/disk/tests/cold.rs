@@ -161,6 +161,21 @@ fn a_prefetch_reads_the_units_of_which_a_part_changes() {
 }
 
 #[test]
+fn a_prefetch_does_not_read_what_is_replaced_as_a_whole() {
+    let (engine, _) = opened();
+    submit(&engine, write(0));
+    for cut in [StoreOp::Truncate { object: object(1), size: 0 }, StoreOp::Remove { object: object(2) }] {
+        let write = StoreOp::Write { object: cut.object().clone(), offset: 0, data: Bytes::from_static(b"new") };
+        engine
+            .submit(Change::Objects(Transaction::of(vec![cut, write])), Box::new(|result| assert_eq!(result, Ok(()))));
+    }
+    let before = engine.counts().device.reads;
+    while engine.step_prefetch() {}
+    settle(&engine);
+    assert_eq!(engine.counts().device.reads, before);
+}
+
+#[test]
 fn the_disk_gets_the_lookups_of_several_transactions_at_once() {
     let (device, keys) = filled();
     let (store, _) = DiskStore::open_parts(device, Arc::clone(&keys) as _, &StoreOptions::default()).expect("open");
