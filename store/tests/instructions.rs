@@ -1,22 +1,39 @@
 //! Instructions that one 4 KiB overwrite costs, from submit to write-back, on one thread.
 
-use tests_kit::{can_count_instructions, count_instructions, expect_instructions};
+use std::sync::Arc;
+
+use store::{KeyValue, MemoryKeyValue, RocksKeyValue, bench_steps};
+use tests_kit::{case_to_count, count_instructions, counted, expect_instructions};
 
 /// Transactions of one run: beyond the first checkpoint, so that write-back is in it.
 const TRANSACTIONS: u64 = 8000;
+/// Transactions in each journal group.
+const DEPTH: u64 = 32;
+/// Memory of the database.
+const DATABASE_BYTES: usize = 128 << 20;
 
-/// Mode of the example `steps`, and instructions per transaction as recorded on x86_64 with AVX2.
+/// Instructions per transaction as recorded on x86_64 with AVX2.
 ///
 /// `memory`: the engine over maps in memory. `rocks`: over the real database, its own threads left out.
 const RECORDED: [(&str, u64); 2] = [("memory", 27_182), ("rocks", 33_499)];
 
 #[test]
 fn a_small_overwrite_costs_no_more_instructions_than_recorded() {
-    if !can_count_instructions() {
-        return;
+    if let Some(mode) = case_to_count() {
+        return run(&mode);
     }
     for (mode, recorded) in RECORDED {
-        let all = count_instructions("steps", &[mode, &TRANSACTIONS.to_string()], Some("*bench::steps::overwrite*"));
+        let Some(all) = count_instructions(mode) else { return };
         expect_instructions(mode, all / TRANSACTIONS, recorded);
     }
+}
+
+fn run(mode: &str) {
+    let folder = tempfile::tempdir().expect("a folder");
+    let keys: Arc<dyn KeyValue> = match mode {
+        "memory" => Arc::new(MemoryKeyValue::new()),
+        _ => Arc::new(RocksKeyValue::create(&folder.path().join("db"), DATABASE_BYTES).expect("a database")),
+    };
+    let overwrite = bench_steps(keys, TRANSACTIONS, DEPTH).expect("a store with objects");
+    counted(&mut || overwrite().expect("all are committed"));
 }

@@ -245,14 +245,27 @@ fn numbers_are_bounded_on_both_sides() {
     assert!(pg_id(1, limits::POOL_PG_NUM_MAX).is_err());
 }
 
+/// From text, since each edit of a hierarchy copies all of it.
+fn large_hierarchy() -> crush::CrushMap {
+    let bucket = |title: String, items: &str, numbers: std::ops::Range<u32>| {
+        let items: Vec<String> = numbers.map(|number| format!("item {items}{number}")).collect();
+        format!("{title} {{ alg straw2 {} }}", items.join(" "))
+    };
+    let mut lines = vec!["type 0 osd type 1 host type 3 rack type 11 root".to_owned()];
+    lines.extend((0..10_000).map(|osd| format!("device {osd} osd.{osd} class hdd")));
+    lines.extend((0..500).map(|host| bucket(format!("host host{host}"), "osd.", 20 * host..20 * (host + 1))));
+    lines.extend((0..25).map(|rack| bucket(format!("rack rack{rack}"), "host", 20 * rack..20 * (rack + 1))));
+    lines.push(bucket("root default".to_owned(), "rack", 0..25));
+    lines.push("rule hosts { id 0 type replicated".to_owned());
+    lines.push("step take default step chooseleaf firstn 0 type host step emit }".to_owned());
+    crush::text::compile(&lines.join("\n")).unwrap()
+}
+
 fn large_map() -> ClusterMap {
     let mut map = sample::empty();
     map.epoch = types::Epoch(2);
-    let mut hierarchy = crush::CrushMap::clone(&map.crush);
     for osd in 0..10_000u32 {
-        let (host, rack) = (format!("host{}", osd / 20), format!("rack{}", osd / 400));
-        let place = [("host", host.as_str()), ("rack", rack.as_str()), ("root", "default")];
-        hierarchy.add_osd(i32::try_from(osd).unwrap(), crush::WEIGHT_ONE, &place).unwrap();
+        let host = format!("host{}", osd / 20);
         let osd = types::OsdId(osd);
         let address = sample::address(6800);
         let (uuid, nonce) = (sample::uuid_of(osd, 0), types::BootNonce(u64::from(osd.0) << 32 | 77));
@@ -261,14 +274,7 @@ fn large_map() -> ClusterMap {
         let weight = crate::Weight::ONE;
         map.apply_change(&Change::OsdWeight { osd, weight, weight_before_out: None }).unwrap();
     }
-    // As text, since every class that is set by itself builds the hierarchy of that class anew.
-    let text = crush::text::decompile(&hierarchy);
-    let text = text.lines().map(|line| {
-        let class = if line.starts_with("device ") { " class hdd" } else { "" };
-        format!("{line}{class}\n")
-    });
-    let hierarchy = crush::text::compile(&text.collect::<String>()).unwrap();
-    map.apply_change(&Change::Crush(std::sync::Arc::new(hierarchy))).unwrap();
+    map.apply_change(&Change::Crush(std::sync::Arc::new(large_hierarchy()))).unwrap();
     for pool in 1..=1000 {
         map.apply_change(&Change::PoolSet(std::sync::Arc::new(sample::replicated_pool(pool, 256)))).unwrap();
     }
@@ -302,8 +308,11 @@ fn hierarchy_edits() -> [(&'static str, HierarchyEdit); 8] {
 
 /// What a large cluster costs its daemons at each change: 10,000 OSDs on 500 hosts in 25 racks, 1,000 pools.
 #[test]
-#[expect(clippy::disallowed_methods, reason = "the test is about how long it takes")]
 fn a_map_of_ten_thousand_osds_is_read_quickly_and_changes_in_few_bytes() {
+    if let Some(file) = tests_kit::case_to_count() {
+        let bytes = fs::read(file).unwrap();
+        return tests_kit::counted(&mut || read_large_map(&bytes));
+    }
     let map = large_map();
     let bytes = encode_map(&map);
     let host = (0..20).map(types::OsdId);
@@ -338,13 +347,26 @@ fn a_map_of_ten_thousand_osds_is_read_quickly_and_changes_in_few_bytes() {
         println!("{what}: {length} bytes");
         assert!(length < 10 << 10, "{what}: {length} bytes");
     }
-    // The best of some: other tests run beside this one.
-    let best = (0..10).map(|_| {
+    expect_to_be_read_quickly(&bytes);
+}
+
+fn read_large_map(bytes: &[u8]) {
+    assert_eq!(decode_map(bytes).unwrap().osds.len(), 10_000);
+}
+
+/// The time is the machine's as much as the code's, so it is shown, and the instructions are held (decision 0141).
+#[expect(clippy::disallowed_methods, reason = "it shows how long it takes")]
+fn expect_to_be_read_quickly(bytes: &[u8]) {
+    const RECORDED: u64 = 92_880_000;
+    let times = (0..10).map(|_| {
         let begun = std::time::Instant::now();
-        assert_eq!(decode_map(&bytes).unwrap().osds.len(), 10_000);
+        read_large_map(bytes);
         begun.elapsed()
     });
-    let best = best.min().unwrap();
-    println!("{} bytes are read in {best:?}", bytes.len());
-    assert!(best < std::time::Duration::from_millis(50), "{best:?}");
+    println!("{} bytes are read in {:?}", bytes.len(), times.min().unwrap());
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, bytes).unwrap();
+    if let Some(found) = tests_kit::count_instructions(file.path().to_str().unwrap()) {
+        tests_kit::expect_instructions("reading them", found, RECORDED);
+    }
 }

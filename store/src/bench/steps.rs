@@ -20,10 +20,10 @@ const OBJECTS: u64 = 16;
 const OBJECT_BYTES: u64 = 4 << 20;
 const BLOCK_BYTES: u64 = 4096;
 
-/// Overwrites so many random blocks of 4 KiB, `depth` of them with each journal group, on a device in memory and this
-/// key-value half, which must be empty. All work happens on the caller's thread, but for what the key-value half
-/// itself does on others.
-pub fn bench_steps(keys: Arc<dyn KeyValue>, transactions: u64, depth: u64) -> Result<()> {
+/// Fills a store on a device in memory and this key-value half, which must be empty. What is returned overwrites so many
+/// random blocks of 4 KiB, `depth` of them with each journal group. All work happens on the caller's thread, but for what
+/// the key-value half itself does on others.
+pub fn bench_steps(keys: Arc<dyn KeyValue>, transactions: u64, depth: u64) -> Result<impl Fn() -> Result<()>> {
     let device = Arc::new(MemoryDevice::new(DEVICE_BYTES));
     let options = StoreOptions::default();
     DiskStore::format_parts(&*device, &*keys, identity(), &options)?;
@@ -34,11 +34,9 @@ pub fn bench_steps(keys: Arc<dyn KeyValue>, transactions: u64, depth: u64) -> Re
         store.step();
     }
     store.settle()?;
-    overwrite(&store, transactions, depth)
+    Ok(move || overwrite(&store, transactions, depth))
 }
 
-/// The part whose instructions count; a function of its own, so that tools find it by name.
-#[inline(never)]
 fn overwrite(store: &SteppedStore, transactions: u64, depth: u64) -> Result<()> {
     let block = pattern(BLOCK_BYTES)?;
     let mut random = SeededRandom::new(Seed(1));

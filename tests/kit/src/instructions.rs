@@ -1,41 +1,52 @@
-//! What a program costs, in instructions: unlike time they are nearly the same on a busy machine, so a change that makes a
-//! path longer is seen.
+//! What code costs, in instructions: unlike time they are the same on a slow or busy machine, so a change that makes a path
+//! longer is seen (decision 0141).
+//!
+//! A test calls [`count_instructions`], which runs that same test again under callgrind. There it gets a [`case_to_count`],
+//! prepares it, and hands the part that counts to [`counted`].
 
-use std::process::Command;
+use std::{env, hint::black_box, io::ErrorKind, process::Command};
 
 /// By how much a recorded figure may be exceeded. It is changed only with a reason, in the commit that changes the path.
 const TOLERANCE_PERCENT: u64 = 3;
 
-/// Whether instructions can be counted here; says how if not.
-pub fn can_count_instructions() -> bool {
-    let can = Command::new("valgrind").arg("--version").output().is_ok();
-    if !can {
-        eprintln!("skipped: there is no valgrind here (Debian's package valgrind)");
-    }
-    can
+/// Tells the test under callgrind its case.
+const CASE_VARIABLE: &str = "IKA_COUNTED_CASE";
+
+/// What was given to [`count_instructions`], in the process that it started.
+pub fn case_to_count() -> Option<String> {
+    env::var(CASE_VARIABLE).ok()
 }
 
-/// Instructions of an example of the crate under test, on all its threads; with `within` only those of functions whose names
-/// match it, and of what they call.
+/// Does the work whose instructions count. Those of other threads and of the kernel do not.
+#[inline(never)]
+pub fn counted(work: &mut dyn FnMut()) {
+    work();
+    // Callgrind knows this function by its name, so it must not end in a jump.
+    black_box(());
+}
+
+/// Instructions that the calling test spends in [`counted`] for this case. `None`, with a word on it, where there is no valgrind.
 ///
 /// # Panics
-/// When the example fails or was not built.
-pub fn count_instructions(example: &str, arguments: &[&str], within: Option<&str>) -> u64 {
-    let own = std::env::current_exe().expect("a test knows its own file");
-    let folder = own.parent().and_then(|deps| deps.parent()).expect("tests lie in deps of the target folder");
+/// When the test fails under callgrind, or counts nothing.
+pub fn count_instructions(case: &str) -> Option<u64> {
+    let thread = std::thread::current();
     let output = Command::new("valgrind")
         .args(["--tool=callgrind", "--callgrind-out-file=/dev/null"])
-        .args(within.map(|function| format!("--toggle-collect={function}")))
-        .arg(folder.join("examples").join(example))
-        .args(arguments)
-        .output()
-        .expect("valgrind runs");
-    let told = String::from_utf8_lossy(&output.stderr);
-    let collected = told.lines().find_map(|line| line.split_once("Collected :")).map(|(_, number)| number.trim());
-    match collected.and_then(|number| number.parse().ok()) {
-        Some(count) if output.status.success() && count > 0 => count,
-        _ => panic!("{example} {arguments:?}: {told}"),
+        .arg(concat!("--toggle-collect=", module_path!(), "::counted*"))
+        .arg(env::current_exe().expect("a test knows its own file"))
+        .args(["--exact", "--nocapture", thread.name().expect("a test's thread has its name")])
+        .env(CASE_VARIABLE, case)
+        .output();
+    if output.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
+        eprintln!("skipped: there is no valgrind here (Debian's package valgrind)");
+        return None;
     }
+    let output = output.expect("valgrind runs");
+    let told = String::from_utf8_lossy(&output.stderr);
+    let collected = told.lines().find_map(|line| line.split_once("Collected :")?.1.trim().parse().ok());
+    assert!(output.status.success() && collected > Some(0), "{case}: {told}");
+    collected
 }
 
 /// Fails when something costs more than was recorded.

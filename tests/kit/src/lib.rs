@@ -72,7 +72,7 @@ pub use clock::HostClock;
 pub use event_log::{EventLog, LogDigest};
 pub use event_queue::{EventKey, EventQueue};
 pub use history::{OperationKey, RegisterHistory, Violation};
-pub use instructions::{can_count_instructions, count_instructions, expect_instructions};
+pub use instructions::{case_to_count, count_instructions, counted, expect_instructions};
 pub use network::{Arrival, Chance, Content, Link, Network, NetworkCounts, Ordering, Packet};
 pub use seeds::{count, for_each_seed, for_each_seed_in_parallel};
 pub use text_test::{Argument, Command, run_text_tests};
