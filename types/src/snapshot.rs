@@ -25,9 +25,11 @@ impl SnapshotRange {
 
 /// A set of snapshots as ranges: ascending, none empty, none touching the next.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(transparent)]
+#[serde(try_from = "Vec<SnapshotRange>", into = "Vec<SnapshotRange>")]
 pub struct SnapshotRanges {
     ranges: Vec<SnapshotRange>,
+    /// Snapshots in all of them. Kept, since a primary asks for it after each event.
+    count: u64,
 }
 
 impl SnapshotRanges {
@@ -59,6 +61,7 @@ impl SnapshotRanges {
             (None, true) => self.ranges[at] = SnapshotRange { first: snapshot, count: self.ranges[at].count + 1 },
             (None, false) => self.ranges.insert(at, SnapshotRange { first: snapshot, count: 1 }),
         }
+        self.count = self.count.saturating_add(1);
         true
     }
 
@@ -79,7 +82,7 @@ impl SnapshotRanges {
 
     /// How many snapshots are in it.
     pub fn count(&self) -> u64 {
-        self.ranges.iter().fold(0, |sum, range| sum.saturating_add(range.count))
+        self.count
     }
 
     /// The highest snapshot in it.
@@ -91,7 +94,22 @@ impl SnapshotRanges {
     pub fn from_ranges(ranges: Vec<SnapshotRange>) -> Option<Self> {
         let is_whole = |range: &SnapshotRange| range.count > 0 && range.first.0.checked_add(range.count).is_some();
         let apart = |first: &SnapshotRange, second: &SnapshotRange| first.last().0.saturating_add(1) < second.first.0;
-        (ranges.iter().all(is_whole) && ranges.is_sorted_by(apart)).then_some(Self { ranges })
+        let count = ranges.iter().map(|range| range.count).fold(0, u64::saturating_add);
+        (ranges.iter().all(is_whole) && ranges.is_sorted_by(apart)).then_some(Self { ranges, count })
+    }
+}
+
+impl TryFrom<Vec<SnapshotRange>> for SnapshotRanges {
+    type Error = &'static str;
+
+    fn try_from(ranges: Vec<SnapshotRange>) -> Result<Self, Self::Error> {
+        Self::from_ranges(ranges).ok_or("snapshots are not ascending ranges apart from each other")
+    }
+}
+
+impl From<SnapshotRanges> for Vec<SnapshotRange> {
+    fn from(set: SnapshotRanges) -> Self {
+        set.ranges
     }
 }
 

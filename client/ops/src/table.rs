@@ -15,6 +15,7 @@
 //! 3. When an operation leaves, everything before it in its lane has left; and whatever behind it had left before leaves again.
 //! 4. Sequences only grow; an id below `lowest_open` is never sent again.
 //! 5. `deadline()` is not after the time at which any operation is to be looked at again.
+//! 6. A lane is among the `blocked` ones exactly when an operation of it is `Waiting`.
 //!
 //! A write that its caller gives up after it was sent is never sent again, but its id stays open until its answer
 //! came, its interval ended (the next primary refuses its epoch), its pool is gone, or `abandoned_keep` has passed:
@@ -53,6 +54,8 @@ pub struct Table {
     operations: BTreeMap<u64, Operation>,
     /// Lanes with their sequences in the order submitted, those given up excluded.
     lanes: BTreeSet<(Lane, u64)>,
+    /// Lanes in which something has yet to leave. In all others an operation comes and goes without a look at its neighbours.
+    blocked: BTreeSet<Lane>,
     /// OSDs whose sessions broke lately; bounded by the map's OSDs.
     peers: BTreeMap<OsdId, Peer>,
     /// The earliest time at which an operation was to be looked at when the table last looked at all, or since. Most are over
@@ -98,6 +101,7 @@ impl Table {
             placements: Placements::default(),
             operations: BTreeMap::new(),
             lanes: BTreeSet::new(),
+            blocked: BTreeSet::new(),
             peers: BTreeMap::new(),
             next_look: None,
             bytes: 0,
@@ -170,7 +174,8 @@ impl Table {
         self.bytes += bytes;
         self.operations.insert(sequence, operation);
         self.lanes.insert((lane, sequence));
-        self.pump_lane(now, lane, actions);
+        let first = if self.blocked.contains(&lane) { self.behind(lane, 0) } else { Some(sequence) };
+        self.pump_from(now, lane, first, actions);
     }
 
     fn check_submission(&self, submission: &Submission) -> types::Result<usize> {
@@ -219,6 +224,7 @@ impl Table {
             let submission = &operation.submission;
             if !self.placements.has_pool(submission.pool) {
                 let error = no_pool(submission);
+                lanes.insert(operation.lane);
                 self.finish(sequence, Err(OpFailure { error, step: None }), actions);
                 continue;
             }
@@ -272,7 +278,7 @@ impl Table {
             // Also from a former primary: what it answered was true before its interval ended.
             let lane = operation.lane;
             self.finish(sequence, reply.outcome, actions);
-            return self.pump_lane(now, lane, actions);
+            return self.pump_if_blocked(now, lane, actions);
         };
         // A refusal speaks of one sending only; of a former target's it is old news.
         let Stage::Sent { to, epoch, .. } = operation.stage else { return };
@@ -369,9 +375,20 @@ impl Table {
 
     /// Sends what may leave of the lane, in order, and sets when each operation in it is looked at again.
     fn pump_lane(&mut self, now: Time, lane: Lane, actions: &mut Vec<Action>) {
+        self.pump_from(now, lane, self.behind(lane, 0), actions);
+    }
+
+    /// An operation has gone from the lane, which may have held others back.
+    fn pump_if_blocked(&mut self, now: Time, lane: Lane, actions: &mut Vec<Action>) {
+        if self.blocked.contains(&lane) {
+            self.pump_lane(now, lane, actions);
+        }
+    }
+
+    /// As `pump_lane`, from its first operation on, or from a new one before which all have left.
+    fn pump_from(&mut self, now: Time, lane: Lane, mut next: Option<u64>, actions: &mut Vec<Action>) {
         let mut blocked = false;
         let mut newest = 0;
-        let mut next = self.behind(lane, 0);
         while let Some(sequence) = next {
             next = self.behind(lane, sequence);
             let operation = self.operations.get_mut(&sequence).expect("lanes hold open operations");
@@ -399,6 +416,11 @@ impl Table {
                 }
             }
             newest = self.set_wake(sequence, ready_at).unwrap_or(newest);
+        }
+        if blocked {
+            self.blocked.insert(lane);
+        } else {
+            self.blocked.remove(&lane);
         }
     }
 
@@ -459,7 +481,7 @@ impl Table {
         if !(operation.is_write && operation.was_sent()) {
             // Nobody remembers reads, and what never left needs no remembering.
             self.forget(sequence);
-            return self.pump_lane(now, lane, actions);
+            return self.pump_if_blocked(now, lane, actions);
         }
         let until = now + self.settings.abandoned_keep;
         operation.stage = Stage::Abandoned { until };
@@ -473,21 +495,23 @@ impl Table {
             let oldest = self.operations.iter().find(|(_, operation)| operation.is_abandoned()).map(|(id, _)| *id);
             self.forget(oldest.expect("there are more than the bound"));
         }
-        self.pump_lane(now, lane, actions);
+        self.pump_if_blocked(now, lane, actions);
     }
 
     /// The operation is over: tells its caller, if it still has one.
     fn finish(&mut self, sequence: u64, outcome: Result<OpSuccess, OpFailure>, actions: &mut Vec<Action>) {
-        let operation = self.operations.get(&sequence).expect("only open operations finish");
-        let handle = operation.submission.handle;
+        let operation = self.take(sequence);
         if !operation.is_abandoned() {
-            actions.push(Action::Complete { handle, outcome });
+            actions.push(Action::Complete { handle: operation.submission.handle, outcome });
         }
-        self.forget(sequence);
+    }
+
+    fn forget(&mut self, sequence: u64) {
+        self.take(sequence);
     }
 
     /// Removes every trace of an operation.
-    fn forget(&mut self, sequence: u64) {
+    fn take(&mut self, sequence: u64) -> Operation {
         let operation = self.operations.remove(&sequence).expect("only open operations are forgotten");
         if !operation.is_abandoned() {
             self.bytes -= operation.bytes;
@@ -496,6 +520,7 @@ impl Table {
         if self.operations.is_empty() {
             self.next_look = None;
         }
+        operation
     }
 
     /// Notes the earliest time at which something is to be done about the operation. Answers which sending its last one was,
@@ -538,6 +563,12 @@ impl Table {
             let sendings: Vec<u64> = sequences.map_while(|sequence| self.operations[sequence].sending()).collect();
             assert!(sendings.is_sorted(), "whatever was sent behind a repeated operation is repeated behind it");
         }
+        let waiting = self.operations.values().filter(|operation| matches!(operation.stage, Stage::Waiting { .. }));
+        assert_eq!(
+            self.blocked,
+            waiting.map(|operation| operation.lane).collect(),
+            "a lane is blocked by what waits in it"
+        );
         let mut bytes = 0;
         let mut handles = BTreeSet::new();
         for (sequence, operation) in &self.operations {

@@ -63,7 +63,7 @@ impl Placements {
 
     /// The interval and the wire's form of the target. The caller has made sure that there is a map with the pool.
     pub fn locate(&mut self, pool: PoolId, target: &Target) -> Result<(Arc<Interval>, OpTarget)> {
-        let map = self.map.clone().expect("operations are located only when there is a map");
+        let map = self.map.as_ref().expect("operations are located only when there is a map");
         let (pg, target) = match target {
             Target::Object(name) => {
                 let (pg, hash) = map.object_pg(pool, name)?;
@@ -77,7 +77,7 @@ impl Placements {
                 (*pg, OpTarget::Pg)
             }
         };
-        let interval = self.intervals.entry(pg).or_insert_with(|| Arc::new(interval_of(&map, pg)));
+        let interval = self.intervals.entry(pg).or_insert_with(|| Arc::new(interval_of(map, pg)));
         Ok((Arc::clone(interval), target))
     }
 }

@@ -26,6 +26,8 @@ pub struct Interval {
     pub up: Vec<Option<OsdId>>,
     /// Who serves it.
     pub acting: Vec<Option<OsdId>>,
+    /// The acting set without holes, then the rest of the up set. Kept, since every write goes through it many times.
+    pub members: Vec<OsdId>,
     /// Who leads it.
     pub primary: Option<OsdId>,
     /// Who should lead it.
@@ -47,9 +49,11 @@ impl Interval {
     pub fn of(map: &PublishedMap, pg: PgId) -> Option<Self> {
         let pool = map.pools.get(&pg.pool).filter(|pool| pg.seed < pool.pg_num)?;
         let placement = map.place(pg);
-        let members = placement.up_osds().chain(placement.acting_osds());
-        let lives = members.filter_map(|osd| Some((osd, map.osds.get(&osd)?.up_from))).collect();
+        let not_acting = placement.up_osds().filter(|osd| !placement.acting.contains(&Some(*osd)));
+        let members: Vec<OsdId> = placement.acting_osds().chain(not_acting).collect();
+        let lives = members.iter().filter_map(|osd| Some((*osd, map.osds.get(osd)?.up_from))).collect();
         Some(Self {
+            members,
             lives,
             since: map.epoch(),
             up: placement.up,
@@ -95,7 +99,7 @@ impl Interval {
 
     /// Whether the OSD serves or should.
     pub fn is_member(&self, osd: OsdId) -> bool {
-        self.is_acting(osd) || self.up.contains(&Some(osd))
+        self.members.contains(&osd)
     }
 
     /// The past interval that this one becomes when `last_map` was its last map.

@@ -268,6 +268,7 @@ impl Pg {
             since: first_epoch,
             up: Vec::new(),
             acting: Vec::new(),
+            members: Vec::new(),
             primary: None,
             up_primary: None,
             size: 0,
@@ -878,7 +879,7 @@ impl Pg {
 
     /// Everyone who must commit a write besides the primary.
     pub(crate) fn members(&self) -> impl Iterator<Item = OsdId> + '_ {
-        self.others_acting().chain(self.backfill_targets())
+        self.interval.members.iter().copied().filter(|osd| *osd != self.config.whoami)
     }
 
     /// The same as a list of its own.

@@ -320,6 +320,9 @@ fn question(client: ClientId, copy: &Copy, map: &PublishedMap, pg: PgId, hash: u
 impl Osd {
     /// Asks for what is due and gives placement groups what has come. Says whether something happened.
     pub(crate) fn settle_copies(&mut self, now: Time, actions: &mut Vec<Action>) -> bool {
+        if self.copies.open.is_empty() && self.copies.own_answers.is_empty() {
+            return false;
+        }
         let answers = std::mem::take(&mut self.copies.own_answers);
         let mut finished: Vec<Finished> =
             answers.into_iter().filter_map(|reply| self.copies.hear(now, reply)).collect();

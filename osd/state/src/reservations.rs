@@ -75,10 +75,14 @@ impl Reservations {
 
 impl Side {
     fn grant(&mut self, places_max: usize) -> Option<PgId> {
-        let told_again = self.waiting.keys().find(|pg| self.held.contains(pg)).copied();
+        // This is asked after every event of the OSD, while most groups may wait: they are looked at only for a free place.
+        let told_again = self.held.iter().find(|pg| self.waiting.contains_key(pg)).copied();
         let next = || {
+            if self.held.len() >= places_max {
+                return None;
+            }
             let most_urgent = self.waiting.iter().max_by_key(|(_, (urgency, asked))| (*urgency, u64::MAX - asked));
-            most_urgent.map(|(pg, _)| *pg).filter(|_| self.held.len() < places_max)
+            most_urgent.map(|(pg, _)| *pg)
         };
         let pg = told_again.or_else(next)?;
         self.waiting.remove(&pg);

@@ -105,12 +105,13 @@ impl Encoder {
         }
     }
 
-    fn long_varint(&mut self, value: u64) {
-        let (bytes, length) = varint_bytes(value);
-        // A copy of a fixed length needs no call.
-        let end = self.body.len() + length;
-        self.body.extend_from_slice(&bytes);
-        self.body.truncate(end);
+    #[inline(never)]
+    fn long_varint(&mut self, mut value: u64) {
+        while value >= 0x80 {
+            self.body.push(value.to_le_bytes()[0] | 0x80);
+            value >>= 7;
+        }
+        self.body.push(value.to_le_bytes()[0]);
     }
 
     #[inline]
@@ -199,10 +200,15 @@ impl<'a> Decoder<'a> {
 
     fn take(&mut self, length: usize) -> Result<&'a [u8]> {
         let Some((taken, rest)) = self.input.split_at_checked(length) else {
-            return Err(Error::invalid(format!("{length} bytes are announced where {} are left", self.input.len())));
+            return Err(self.too_short(length));
         };
         self.input = rest;
         Ok(taken)
+    }
+
+    #[cold]
+    fn too_short(&self, length: usize) -> Error {
+        Error::invalid(format!("{length} bytes are announced where {} are left", self.input.len()))
     }
 
     /// One byte outside of any field.

@@ -21,6 +21,7 @@ fn past(first: u32, last: u32, acting: &[u32], maybe_wrote: bool) -> PastInterva
 
 fn present(since: u32, acting: &[u32]) -> Interval {
     Interval {
+        members: acting.iter().copied().map(OsdId).collect(),
         since: Epoch(since),
         up: osds(acting),
         acting: osds(acting),

@@ -402,7 +402,7 @@ impl Pg {
         let pool = self.map.pools.get(&self.pg.pool);
         let is_member_full = |osd: OsdId| self.peers.get(&osd).is_some_and(|peer| peer.fullness == Fullness::Full);
         self.fullness == Fullness::Full
-            || self.others_acting().chain(self.backfill_targets()).any(is_member_full)
+            || self.members().any(is_member_full)
             || pool.is_some_and(|pool| pool.flags.contains(map::PoolFlags::FULL_QUOTA))
     }
 

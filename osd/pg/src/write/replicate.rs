@@ -262,8 +262,8 @@ impl Pg {
     pub(crate) fn note_own_commit(&mut self, version: LogVersion, turn: &mut Turn<'_>) {
         let before = self.writes.own_committed;
         self.writes.own_committed = before.max(version);
-        let is_new = |write: &&mut InFlight| write.replicate.version > before && write.replicate.version <= version;
-        for write in self.writes.in_flight.iter_mut().filter(is_new) {
+        let first = self.writes.in_flight.partition_point(|write| write.replicate.version <= before);
+        for write in self.writes.in_flight.range_mut(first..).take_while(|write| write.replicate.version <= version) {
             write.open.stamps.stored = turn.now;
         }
         self.answer_committed(turn);
