@@ -18,6 +18,7 @@ use std::{
 
 use client_ops::{Action, Event, Settings, Submission, Table};
 use map::{ClusterMap, PublishedMap};
+use rustc_hash::FxHashMap;
 use telemetry::clock::{boot_clock_now, instant_of};
 use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot, watch};
 use types::{ClientId, Error, OsdId, Result, Time};
@@ -65,7 +66,7 @@ struct State {
     table: Table,
     sessions: Sessions,
     channels: Channels,
-    callers: HashMap<u64, Caller>,
+    callers: FxHashMap<u64, Caller>,
     verifiers: HashMap<u64, (OsdId, oneshot::Sender<Result<VerifyPage>>)>,
     next_verify: u64,
     listeners: HashMap<u64, mpsc::Sender<WatchSignal>>,
@@ -89,7 +90,7 @@ impl Driver {
                 table: Table::new(client, settings),
                 sessions: Sessions::new(tickets, driver.clone()),
                 channels,
-                callers: HashMap::new(),
+                callers: FxHashMap::default(),
                 verifiers: HashMap::new(),
                 next_verify: 1,
                 listeners: HashMap::new(),

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc};
 use bytes::{Bytes, BytesMut};
 use client_ops::Target;
 use types::{Error, ErrorKind, ObjectName, OmapPage, Result, SnapshotId, XattrMap, limits};
-use wire::{OpFailure, OpSuccess, SubOp, SubOpResult};
+use wire::{OpFailure, OpSuccess, SnapshotContext, SubOp, SubOpResult};
 
 use crate::{OpBuilder, Pool, operation::extent, submit::Terms};
 
@@ -86,7 +86,7 @@ impl Object {
         let read = pool.snapshot();
         // What only looks preserves nothing, and says nothing of contexts.
         let own = operation.snapshot_context.as_ref().unwrap_or(pool.snapshot_context());
-        let preserved = if is_write { Arc::clone(own) } else { Arc::default() };
+        let preserved = if is_write { SnapshotContext::clone(own) } else { SnapshotContext::default() };
         let named = operation.ops.iter().find_map(|op| match op {
             SubOp::Rollback(snapshot) | SubOp::CopyFrom { snapshot, .. } => Some(*snapshot),
             _ => None,

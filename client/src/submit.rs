@@ -45,7 +45,7 @@ pub(crate) struct Terms {
     /// Which snapshot is read; `HEAD` is the live object.
     pub read: SnapshotId,
     /// Which snapshots a write preserves.
-    pub preserved: Arc<SnapshotContext>,
+    pub preserved: SnapshotContext,
     /// In place of the connection's.
     pub timeout: Option<Duration>,
     /// Steps that may fail.
@@ -59,7 +59,7 @@ impl Default for Terms {
         Self {
             flags: OpFlags::default(),
             read: SnapshotId::HEAD,
-            preserved: Arc::default(),
+            preserved: SnapshotContext::default(),
             timeout: None,
             may_fail: StepSet::default(),
             modified_ms: None,
@@ -113,7 +113,7 @@ impl Submitter {
             may_fail: terms.may_fail,
             flags: terms.flags,
             snapshot: terms.read,
-            snapshot_context: Arc::unwrap_or_clone(terms.preserved),
+            snapshot_context: terms.preserved,
             modified_ms: terms.modified_ms.unwrap_or_else(telemetry::clock::wall_clock_milliseconds),
             deadline: terms.timeout.or(self.timeout).map(|timeout| telemetry::clock::boot_clock_now() + timeout),
         });
