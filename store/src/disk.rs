@@ -26,6 +26,7 @@ mod placement;
 mod prefetch;
 mod read;
 mod replay;
+mod sharing;
 mod sources;
 mod staging;
 mod state;

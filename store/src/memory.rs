@@ -96,6 +96,18 @@ impl Object {
         self.size = size;
     }
 
+    fn clone_range(&mut self, source: &Self, extent: Extent) {
+        let range = extent.offset / UNIT_BYTES..extent.end() / UNIT_BYTES;
+        self.units.retain(|unit, _| !range.contains(unit));
+        self.damaged.retain(|unit| !range.contains(unit));
+        self.units.extend(source.units.range(range.clone()).map(|(unit, bytes)| (*unit, bytes.clone())));
+        self.damaged.extend(source.damaged.range(range));
+        let end = extent.end().min(source.size);
+        if extent.offset < end {
+            self.size = self.size.max(end);
+        }
+    }
+
     fn change_unit(&mut self, unit: u64, change: impl FnOnce(&mut [u8])) {
         let mut bytes = match self.units.get(&unit) {
             Some(old) => BytesMut::from(&old[..]),
@@ -207,6 +219,10 @@ impl State {
                     let content = self.objects.get(source).cloned();
                     self.replace(target, content);
                 }
+            }
+            StoreOp::CloneRange { source, target, extent } => {
+                let source = self.objects.get(source).cloned().unwrap_or_default();
+                self.change(target, |content| content.clone_range(&source, *extent));
             }
             StoreOp::SetXattrs { object, xattrs } => self.change(object, |content| {
                 content.xattrs.extend(xattrs.iter().map(|(name, value)| (name.clone(), value.clone())));

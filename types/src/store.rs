@@ -71,6 +71,16 @@ pub enum StoreOp {
         /// What becomes its equal.
         target: ObjectId,
     },
+    /// Makes a range of `target` read as the same range of `source` does, sharing space; holes stay holes, and what lies past the
+    /// end of `source` becomes one. `target` grows to hold what `source` has of the range.
+    CloneRange {
+        /// What is copied from. One that does not exist counts as empty.
+        source: ObjectId,
+        /// What is changed.
+        target: ObjectId,
+        /// Which bytes: whole units of 4 KiB, since only those can be shared (as with Linux's `FICLONERANGE`).
+        extent: Extent,
+    },
     /// Sets attributes.
     SetXattrs {
         /// Which object.
@@ -127,6 +137,7 @@ impl StoreOp {
     pub fn object(&self) -> &ObjectId {
         match self {
             Self::Clone { target: object, .. }
+            | Self::CloneRange { target: object, .. }
             | Self::Touch { object }
             | Self::Write { object, .. }
             | Self::Zero { object, .. }
@@ -184,6 +195,14 @@ impl Transaction {
     /// Adds a change behind the others.
     pub fn push(&mut self, op: StoreOp) {
         self.ops.push(op);
+    }
+
+    /// Gives an object another name, in place of whatever had that one. It is a clone and the removal of its source, right behind
+    /// each other; stores know the pair, and move the object without a look at its data or its omap.
+    pub fn rename(&mut self, source: ObjectId, target: ObjectId) {
+        if source != target {
+            self.ops.extend([StoreOp::Clone { source: source.clone(), target }, StoreOp::Remove { object: source }]);
+        }
     }
 
     /// Adds another transaction's changes behind these.

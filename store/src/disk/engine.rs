@@ -182,7 +182,7 @@ impl Engine {
         let lending = if compression.is_some() { Lending::Refused } else { Lending::Allowed };
         let mut sources = Sources { state: &mut *state, keys: Some(&*self.keys), loaded, lending };
         let applied = match change {
-            Change::Objects(transaction) => transaction.ops.iter().try_for_each(|op| staging.apply(op, &mut sources)),
+            Change::Objects(transaction) => staging.apply_all(&transaction.ops, &mut sources),
             Change::Config(changes) => {
                 staging.set_config(changes);
                 Ok(())

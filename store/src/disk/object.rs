@@ -219,6 +219,20 @@ impl Segment {
         self.packs.push(pack);
     }
 
+    /// Lets a hole refer to the data of the same unit of another segment. Calls `refer` with each place that is new to this one.
+    pub fn share(&mut self, index: usize, source: &Self, mut refer: impl FnMut(u64)) {
+        let unit = source.unit(index);
+        assert!(self.put(index, unit).is_hole(), "what unit {index} referred to was left before");
+        match source.pack_of(index) {
+            None => refer(unit.place),
+            Some(_) if self.pack_of(index).is_some() => {}
+            Some(pack) => {
+                pack.stored.iter().for_each(|stored| refer(stored.place));
+                self.packs.push(Arc::clone(pack));
+            }
+        }
+    }
+
     /// The packs that its units refer to.
     pub fn packs(&self) -> &[Arc<Pack>] {
         &self.packs

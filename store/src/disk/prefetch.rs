@@ -35,7 +35,7 @@ impl Prefetch {
     fn of(ops: &[StoreOp], submitted_count: u64) -> Self {
         let ranges = ops.iter().filter_map(|op| match op {
             StoreOp::Write { offset, data, .. } => Some(*offset..offset + data.len() as u64),
-            StoreOp::Zero { extent, .. } => Some(extent.offset..extent.end()),
+            StoreOp::Zero { extent, .. } | StoreOp::CloneRange { extent, .. } => Some(extent.offset..extent.end()),
             StoreOp::Truncate { size, .. } => Some(*size..OBJECT_BYTES_MAX),
             StoreOp::Remove { .. } | StoreOp::Clone { .. } => Some(0..OBJECT_BYTES_MAX),
             _ => None,

@@ -22,7 +22,7 @@ use super::{
     keys::{config_key, encode_omap_key, encode_segment_key, omap_key, omap_range},
     object::{Header, Left, SEGMENT_UNITS, Segment},
     pack::Pack,
-    sources::{Need, Sources, Stop},
+    sources::{Sources, Stop},
     units::Unit,
 };
 use crate::{
@@ -34,6 +34,8 @@ use crate::{
 pub(crate) const UNIT_LENGTH: usize = 4096;
 const _: () = assert!(UNIT_LENGTH as u64 == UNIT_BYTES);
 const UNITS_PER_SEGMENT: u64 = SEGMENT_UNITS as u64;
+/// Bits of an object's number that tell it from the others which the same record made.
+const OBJECTS_BITS: u32 = 16;
 
 /// What a transaction will do besides changing headers and segments.
 #[derive(Default)]
@@ -61,7 +63,7 @@ pub(crate) struct Effects {
 
 impl Effects {
     /// Counts references to all units of a segment.
-    fn refer_all(&mut self, segment: &Segment, change: i64) {
+    pub fn refer_all(&mut self, segment: &Segment, change: i64) {
         for unit in segment.stored() {
             *self.references.entry(unit.place).or_default() += change;
         }
@@ -97,19 +99,23 @@ impl Effects {
         self.runs.iter().find_map(|run| run.data.get(usize::try_from(place.checked_sub(run.place)?).ok()?))
     }
 
-    fn put_omap(&mut self, number: u64, key: &[u8], value: &[u8]) {
+    pub fn put_omap(&mut self, number: u64, key: &[u8], value: &[u8]) {
         self.changes.put(|out| encode_omap_key(number, key, out), |out| out.extend_from_slice(value));
     }
 
     /// A number for a new object: the record's sequence makes it unique for ever.
-    fn new_number(&mut self) -> Result<u64, Stop> {
-        const OBJECTS_BITS: u32 = 16;
+    pub fn new_number(&mut self) -> Result<u64, Stop> {
         let index = self.created;
         self.created += 1;
         if index >> OBJECTS_BITS != 0 {
             return Err(Error::invalid("one transaction creates more than 65,536 objects; divide it").into());
         }
         Ok(self.sequence << OBJECTS_BITS | index)
+    }
+
+    /// Whether the object of this number was made by this transaction, so that nothing of it is stored.
+    pub fn has_made(&self, number: u64) -> bool {
+        number >> OBJECTS_BITS == self.sequence
     }
 }
 
@@ -134,7 +140,7 @@ impl StagedSegment {
         self.changed = true;
     }
 
-    fn drop_unit(&mut self, index: usize, effects: &mut Effects) {
+    pub fn drop_unit(&mut self, index: usize, effects: &mut Effects) {
         self.data.retain(|(unit, _)| *unit != index);
         if !self.mapping.unit(index).is_hole() {
             effects.leave(Arc::make_mut(&mut self.mapping).set(index, Unit::HOLE));
@@ -225,7 +231,7 @@ impl StagedObject {
     }
 
     /// Its header, made if there is none.
-    fn header(&mut self, effects: &mut Effects) -> Result<&mut Arc<Header>, Stop> {
+    pub fn header(&mut self, effects: &mut Effects) -> Result<&mut Arc<Header>, Stop> {
         if self.header.is_none() {
             self.header = Some(Arc::new(Header { number: effects.new_number()?, ..Header::default() }));
             self.changed = true;
@@ -234,12 +240,12 @@ impl StagedObject {
     }
 
     /// The same, to be changed.
-    fn change_header(&mut self, effects: &mut Effects) -> Result<&mut Header, Stop> {
+    pub fn change_header(&mut self, effects: &mut Effects) -> Result<&mut Header, Stop> {
         self.changed = true;
         self.header(effects).map(Arc::make_mut)
     }
 
-    fn segment(&mut self, index: u32, sources: &mut Sources<'_>) -> Result<&mut StagedSegment, Stop> {
+    pub fn segment(&mut self, index: u32, sources: &mut Sources<'_>) -> Result<&mut StagedSegment, Stop> {
         use std::collections::btree_map::Entry;
         match self.segments.entry(index) {
             Entry::Occupied(entry) => Ok(entry.into_mut()),
@@ -254,11 +260,23 @@ impl StagedObject {
     }
 
     /// Stages every stored segment, or names all that must be loaded for it.
-    fn stage_segments(&mut self, from: u32, sources: &mut Sources<'_>) -> Result<(), Stop> {
+    pub fn stage_segments(&mut self, from: u32, sources: &mut Sources<'_>) -> Result<(), Stop> {
         let Some(header) = &self.header else { return Ok(()) };
         let stored: Vec<u32> = header.segments.iter().filter(|index| *index >= from).collect();
+        self.stage_segments_among(stored, sources)
+    }
+
+    /// The same for those among these.
+    pub fn stage_segments_among(
+        &mut self,
+        indices: impl IntoIterator<Item = u32>,
+        sources: &mut Sources<'_>,
+    ) -> Result<(), Stop> {
         let mut missing = Vec::new();
-        for index in stored {
+        for index in indices {
+            if !self.may_hold(index) {
+                continue;
+            }
             match self.segment(index, sources) {
                 Ok(_) => {}
                 Err(Stop::Missing(needs)) => missing.extend(needs),
@@ -350,11 +368,11 @@ impl StagedObject {
         Ok(())
     }
 
-    fn may_hold(&self, index: u32) -> bool {
+    pub fn may_hold(&self, index: u32) -> bool {
         self.segments.contains_key(&index) || self.header.as_ref().is_some_and(|header| header.segments.contains(index))
     }
 
-    fn remove(&mut self, sources: &mut Sources<'_>, effects: &mut Effects) -> Result<(), Stop> {
+    pub fn remove(&mut self, sources: &mut Sources<'_>, effects: &mut Effects) -> Result<(), Stop> {
         self.stage_segments(0, sources)?;
         let Some(header) = self.header.take() else { return Ok(()) };
         for (index, staged) in std::mem::take(&mut self.segments) {
@@ -372,64 +390,6 @@ impl StagedObject {
         self.changed = true;
         Ok(())
     }
-
-    /// Becomes an equal of `source`, whose staged data has its places already.
-    fn become_clone(
-        &mut self,
-        source: &mut Self,
-        sources: &mut Sources<'_>,
-        effects: &mut Effects,
-    ) -> Result<(), Stop> {
-        source.stage_segments(0, sources)?;
-        let omap = match &source.header {
-            Some(header) if header.has_omap => omap_of(header.number, source.existed, sources, effects)?,
-            _ => BTreeMap::new(),
-        };
-        self.remove(sources, effects)?;
-        let Some(header) = &source.header else { return Ok(()) };
-        let number = effects.new_number()?;
-        for (index, staged) in &source.segments {
-            effects.refer_all(&staged.mapping, 1);
-            let mapping = Arc::clone(&staged.mapping);
-            self.segments.insert(*index, StagedSegment { mapping, data: Few::new(), changed: true });
-        }
-        let prefix = omap_key(header.number, &[]).len();
-        for (key, value) in &omap {
-            effects.put_omap(number, &key[prefix..], value);
-        }
-        let segments = super::object::SegmentSet::default();
-        self.header = Some(Arc::new(Header { number, segments, ..Header::clone(header) }));
-        self.changed = true;
-        Ok(())
-    }
-}
-
-/// The omap of an object as the transaction has left it so far, by stored key.
-fn omap_of(
-    number: u64,
-    existed: bool,
-    sources: &Sources<'_>,
-    effects: &Effects,
-) -> Result<BTreeMap<Bytes, Bytes>, Stop> {
-    let mut omap = match sources.loaded.omaps.get(&number) {
-        Some(omap) => omap.clone(),
-        None if existed => return Err(Need::Omap { number }.into()),
-        None => BTreeMap::new(),
-    };
-    let (first, last) = omap_range(number);
-    for change in effects.changes.to_changes().iter() {
-        match change {
-            KeyChange::Put { key, value } if first <= *key && *key < last => {
-                omap.insert(key.clone(), value.clone());
-            }
-            KeyChange::Delete { key } => {
-                omap.remove(key);
-            }
-            KeyChange::DeleteRange { begin, end } => omap.retain(|key, _| key < begin || key >= end),
-            KeyChange::Put { .. } => {}
-        }
-    }
-    Ok(omap)
 }
 
 /// Segment, unit within the segment, and byte within the unit of an offset within an object.
@@ -458,7 +418,7 @@ impl Staging {
     }
 
     /// The staged object's index; a transaction touches few objects, so they are searched in line.
-    fn index_of(&mut self, id: &ObjectId, sources: &mut Sources<'_>) -> Result<usize, Stop> {
+    pub fn index_of(&mut self, id: &ObjectId, sources: &mut Sources<'_>) -> Result<usize, Stop> {
         if let Some(index) = self.objects.iter().position(|object| object.id == *id) {
             return Ok(index);
         }
@@ -476,10 +436,32 @@ impl Staging {
         }
     }
 
-    /// Carries out one operation on the staged objects.
-    pub fn apply(&mut self, op: &StoreOp, sources: &mut Sources<'_>) -> Result<(), Stop> {
-        if let StoreOp::Clone { source, target } = op {
-            return self.clone_object(source, target, sources);
+    /// Carries out the operations on the staged objects.
+    pub fn apply_all(&mut self, mut ops: &[StoreOp], sources: &mut Sources<'_>) -> Result<(), Stop> {
+        loop {
+            ops = match ops {
+                [] => return Ok(()),
+                [StoreOp::Clone { source, target }, StoreOp::Remove { object }, rest @ ..]
+                    if object == source && source != target =>
+                {
+                    self.rename(source, target, sources)?;
+                    rest
+                }
+                [op, rest @ ..] => {
+                    self.apply(op, sources)?;
+                    rest
+                }
+            };
+        }
+    }
+
+    fn apply(&mut self, op: &StoreOp, sources: &mut Sources<'_>) -> Result<(), Stop> {
+        match op {
+            StoreOp::Clone { source, target } => return self.clone_object(source, target, sources),
+            StoreOp::CloneRange { source, target, extent } => {
+                return self.clone_range(source, target, *extent, sources);
+            }
+            _ => {}
         }
         let index = self.index_of(op.object(), sources)?;
         let object = &mut self.objects[index];
@@ -531,17 +513,5 @@ impl Staging {
             _ => {}
         }
         Ok(())
-    }
-
-    fn clone_object(&mut self, source: &ObjectId, target: &ObjectId, sources: &mut Sources<'_>) -> Result<(), Stop> {
-        if source == target {
-            return Ok(());
-        }
-        let source = self.index_of(source, sources)?;
-        let target = self.index_of(target, sources)?;
-        self.place(source, sources)?;
-        let [source, target] =
-            self.objects.get_disjoint_mut([source, target]).expect("two different objects have two indices");
-        target.become_clone(source, sources, &mut self.effects)
     }
 }

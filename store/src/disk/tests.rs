@@ -16,6 +16,7 @@ mod halves;
 mod held;
 mod model;
 mod real;
+mod sharing;
 pub(super) mod workload;
 
 use std::sync::Arc;

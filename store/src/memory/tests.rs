@@ -77,6 +77,26 @@ fn clone_is_an_equal_and_goes_its_own_way() {
 }
 
 #[test]
+fn a_cloned_range_brings_its_holes_and_ends_where_its_source_does() {
+    let store = MemoryStore::new();
+    write(&store, 0, &[1; 10_000]);
+    apply(&store, StoreOp::Write { object: object(2), offset: 8192, data: vec![2; 5000].into() });
+    let clone = |offset, length| StoreOp::CloneRange {
+        source: object(2),
+        target: object(1),
+        extent: Extent { offset, length },
+    };
+    apply(&store, clone(1 << 20, 4096));
+    assert_eq!(extents(&store), [(0, 10_000)]);
+    apply(&store, clone(4096, 1 << 20));
+    assert_eq!(data(&store, 0, 1 << 20), [&[1; 4096][..], &[0; 4096], &[2; 5000]].concat());
+    assert_eq!(extents(&store), [(0, 4096), (8192, 5000)]);
+    for wrong in [clone(1, 4096), clone(0, 4095), clone(types::limits::OBJECT_BYTES_MAX, 4096)] {
+        assert_eq!(store.apply(&Transaction::of(vec![wrong])).map_err(|error| error.kind), Err(ErrorKind::Invalid));
+    }
+}
+
+#[test]
 fn omap_pages_follow_key_order_within_the_prefix() {
     let store = MemoryStore::new();
     let keys = ["a", "b1", "b2", "b3", "c"];

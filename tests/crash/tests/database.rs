@@ -70,7 +70,7 @@ fn transaction(number: u64, random: &mut SeededRandom) -> Transaction {
         let offset = random.below(40) * [1, 4096, 4096][usize::try_from(random.below(3)).expect("small")];
         let length = [100, 4096, 9000, 60_000][usize::try_from(random.below(4)).expect("small")];
         let key = random.below(20).to_be_bytes().to_vec();
-        ops.push(match random.below(10) {
+        ops.push(match random.below(11) {
             0..=4 => {
                 let byte = u8::try_from(number % 251).expect("below 251");
                 StoreOp::Write { object, offset, data: Bytes::from(vec![byte; length]) }
@@ -79,6 +79,10 @@ fn transaction(number: u64, random: &mut SeededRandom) -> Transaction {
             6 => StoreOp::Zero { object, extent: Extent { offset, length: length as u64 } },
             7 => StoreOp::Remove { object },
             8 => StoreOp::Clone { source: crate::object(random.below(OBJECTS)), target: object },
+            9 => {
+                let extent = Extent { offset: offset / 4096 * 4096, length: length.next_multiple_of(4096) as u64 };
+                StoreOp::CloneRange { source: crate::object(random.below(OBJECTS)), target: object, extent }
+            }
             _ => StoreOp::OmapSet { object, entries: [(key, Bytes::from(vec![7; 200]))].into() },
         });
     }

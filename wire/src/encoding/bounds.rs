@@ -3,7 +3,7 @@
 //! A stored or replicated object is held to the same bounds as a client's: whoever stored it was held to them too.
 
 use bytes::Bytes;
-use types::{Error, Extent, ObjectId, ObjectName, OmapPage, Result, StoreOp, XattrMap, limits};
+use types::{Error, ObjectId, ObjectName, OmapPage, Result, StoreOp, XattrMap, limits};
 
 use crate::{
     BackfillPage, ChangedPart, ClientOp, ClientReply, CommandRequest, ControlRequest, MapShare, Notification, OpTarget,
@@ -97,7 +97,9 @@ pub(super) fn check_omap_page(page: &OmapPage) -> Result<()> {
 pub(super) fn check_store_op(op: &StoreOp) -> Result<()> {
     match op {
         StoreOp::Write { offset, data, .. } => check_object_end(*offset, data.len() as u64),
-        StoreOp::Zero { extent: Extent { offset, length }, .. } => check_object_end(*offset, *length),
+        StoreOp::Zero { extent, .. } | StoreOp::CloneRange { extent, .. } => {
+            check_object_end(extent.offset, extent.length)
+        }
         StoreOp::Truncate { size, .. } => check_object_end(*size, 0),
         StoreOp::SetXattrs { xattrs, .. } => check_xattrs(xattrs),
         StoreOp::RemoveXattr { name, .. } => check_xattr(name, &Bytes::new()),

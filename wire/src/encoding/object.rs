@@ -53,6 +53,7 @@ choice!(StoreOp {
     11 OmapRemoveRange { 1 object, 2 begin, 3 end },
     12 OmapClear { 1 object },
     13 OmapSetHeader { 1 object, 2 header },
+    14 CloneRange { 1 source, 2 target, 3 extent },
 } check check_store_op);
 
 /// Written by hand because nearly every object is a live, whole one: what is left out means that.

@@ -230,6 +230,10 @@ fn both_sides_of_every_bound_between_members() {
     check_message("zeroed end", object_bytes, |n| {
         replicate(StoreOp::Zero { object: object(), extent: Extent { offset: n as u64 - 4, length: 4 } })
     });
+    check_message("cloned end", object_bytes, |n| {
+        let extent = Extent { offset: n as u64 - 4096, length: 4096 };
+        replicate(StoreOp::CloneRange { source: object(), target: object(), extent })
+    });
     check_message("size", object_bytes, |n| replicate(StoreOp::Truncate { object: object(), size: n as u64 }));
     check_message("attribute value", limits::XATTR_VALUE_BYTES_MAX, |n| {
         replicate(StoreOp::SetXattrs { object: object(), xattrs: BTreeMap::from([(b"x".to_vec(), zeroes(n))]) })

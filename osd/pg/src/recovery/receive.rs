@@ -240,9 +240,7 @@ impl Pg {
     fn finish_part(&mut self, chunk: &PushChunk, transaction: &mut Transaction) {
         let object = &chunk.object;
         if let Some(receiving) = self.recovery.receiving.remove(object) {
-            let temporary = temporary_of(object);
-            transaction.push(StoreOp::Clone { source: temporary.clone(), target: object.clone() });
-            transaction.push(StoreOp::Remove { object: temporary });
+            transaction.rename(temporary_of(object), object.clone());
             self.changes.remove_temporary(object, receiving.version);
         }
         if let Some(info) = &chunk.info {

@@ -300,7 +300,7 @@ fn metadata_beyond_a_record_of_the_ring_is_taken_and_its_units_come_back() {
     for (transaction, is_outside) in [
         (set_omap(1, 60), false),
         (set_omap(1, 70), true),
-        (Transaction::of(vec![clone, StoreOp::Remove { object: object(1) }]), true),
+        (Transaction::of(vec![clone]), true),
         (set_omap(3, 1000), true),
     ] {
         let free = engine.state().allocator.free_units();

@@ -81,7 +81,7 @@ fn key(random: &mut SeededRandom) -> Vec<u8> {
 
 fn op(random: &mut SeededRandom) -> StoreOp {
     let object = any_object(random);
-    match random.below(24) {
+    match random.below(26) {
         0 => StoreOp::Touch { object },
         1..=8 => {
             let (offset, length) = (offset(random), length(random));
@@ -105,6 +105,11 @@ fn op(random: &mut SeededRandom) -> StoreOp {
         20 => StoreOp::OmapRemove { object, keys: (0..random.below(5)).map(|_| key(random)).collect() },
         21 => StoreOp::OmapRemoveRange { object, begin: key(random), end: key(random) },
         22 => StoreOp::OmapSetHeader { object, header: bytes(random, 10) },
+        23 | 24 => {
+            let length = if random.chance(1, 4) { random.below(OBJECT_BYTES) } else { length(random) };
+            let extent = Extent { offset: offset(random) / 4096 * 4096, length: length.next_multiple_of(4096) };
+            StoreOp::CloneRange { source: any_object(random), target: object, extent }
+        }
         _ if random.chance(1, 4) => StoreOp::OmapClear { object },
         _ => StoreOp::Touch { object },
     }
@@ -117,7 +122,15 @@ pub fn transaction(random: &mut SeededRandom) -> Transaction {
         1 => Some(Compression { algorithm: CompressionAlgorithm::Zstd, required_permille: 500 }),
         _ => None,
     };
-    Transaction { ops: (0..1 + random.below(5)).map(|_| op(random)).collect(), compression }
+    let mut transaction = Transaction { ops: Vec::new(), compression };
+    for _ in 0..=random.below(5) {
+        if random.chance(1, 20) {
+            transaction.rename(any_object(random), any_object(random));
+        } else {
+            transaction.push(op(random));
+        }
+    }
+    transaction
 }
 
 /// Moves the engine on by a random piece.
