@@ -9,6 +9,7 @@ mod device_writes;
 mod figures;
 mod following;
 mod ladder;
+mod library;
 mod object_bench;
 mod options;
 mod own_cluster;
@@ -36,6 +37,7 @@ usage: ika-bench WORD
               --rungs A,B      only these of device, store, one-copy, floor, three-copies, s3
               --local-sockets  as within one host, instead of TCP
               --json FILE      writes the figures of every round there
+  client [OPTIONS]   what the library costs a program for small writes and reads, a listing and a notification, at fresh clusters
   s3 [OPTIONS]   PUT, GET and LIST at the gateway of a fresh cluster; with --compare in turns with the S3 service that
               PEER_ENDPOINT_URL, PEER_ACCESS_KEY_ID, PEER_SECRET_ACCESS_KEY, PEER_NAME and PEER_PROCESSES describe
   scaling depth|osds|growth [OPTIONS]   4 KiB writes and reads with 1 to 128 in flight, on 1 to 8 OSDs, or in pools that hold
@@ -73,6 +75,7 @@ fn run(words: &[String]) -> Result<()> {
         ["quality"] => quality::run(None),
         ["quality", plot] => quality::run(Some(plot)),
         ["ladder", ref options @ ..] => ladder::run(&ladder::Options::parse(options)?),
+        ["client", ref options @ ..] => library::run(&Options::parse(options)?),
         ["s3", ref options @ ..] => s3::run(Options::parse(options)?),
         ["scaling", ref options @ ..] => scaling::run(&scaling::Options::parse(options)?),
         _ => bail!("{USAGE}"),

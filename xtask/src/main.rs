@@ -53,7 +53,7 @@ enum Word {
     Replay(simulator::Replay),
     /// Builds `ika` as it is shipped, laid out by what it was seen to do: half an hour on two cores.
     Release,
-    /// Measures on this machine, for the figures of docs/: every layer of a cluster of three OSDs, its gateway (`s3`), how
+    /// Measures on this machine, for the figures of docs/: every layer of a cluster of three OSDs, its `client`, its gateway (`s3`), how
     /// it scales (`scaling`), `placement` or its `quality`; `--help` lists all words and options.
     #[command(disable_help_flag = true)]
     Bench {

@@ -15,12 +15,13 @@ use anyhow::{Context, Result, ensure};
 
 use crate::steps;
 
-/// What the programs are seen at: whole objects of both common sizes, written and read, as between hosts and as on one, and the same
-/// over S3.
-const WORK: [&[&str]; 3] = [
+/// What the programs are seen at: whole objects of both common sizes, written and read, as between hosts and as on one, the same
+/// over S3, and listings and notifications.
+const WORK: [&[&str]; 4] = [
     &["ladder", "--quick", "--rungs", "store,three-copies"],
     &["ladder", "--quick", "--rungs", "three-copies", "--local-sockets"],
     &["s3", "--quick"],
+    &["client", "--quick"],
 ];
 /// How the file of a profile ends.
 const PROFILE_EXTENSION: &str = "profdata";

@@ -248,6 +248,8 @@ async fn measure(
     let mut lines = Lines::new(begun, console);
     let mut in_flight = FuturesUnordered::new();
     let threads = usize::try_from(arguments.threads).expect("at most 1,024");
+    // One timer for all operations: setting it anew for each would count as their cost.
+    let mut next_line = std::pin::pin!(tokio::time::sleep_until(instant_of(lines.next_at).into()));
     loop {
         while in_flight.len() < threads && boot_clock_now() < end {
             let Some(index) = choose() else { break };
@@ -258,8 +260,9 @@ async fn measure(
                 None => break,
                 Some(latency) => latencies.add(latency?),
             },
-            () = tokio::time::sleep_until(instant_of(lines.next_at).into()) => {
+            () = &mut next_line => {
                 lines.add(&latencies, in_flight.len(), data.len() as u64);
+                next_line.as_mut().reset(instant_of(lines.next_at).into());
                 // A cluster that is full or lacks copies lets writes wait for as long as it takes.
                 if boot_clock_now() > end + STILL_IN_FLIGHT_MAX {
                     return Err(Error::retry(format!(
