@@ -149,7 +149,8 @@ fn info(paths: &StorePaths, console: Console) -> Result<ExitCode> {
         let identity = found.identity;
         let plain = || {
             let mut text = format!(
-                "osd.{} of cluster {}\nosd uuid    {}\nstore uuid  {}\nopened      {} times\ndevice      {} bytes\n\
+                "osd.{} of cluster {}\nosd uuid    {}\nstore uuid  {}\nopened      {} times\ndevice      {} bytes in blocks of {}\n\
+                 write cache {}\n\
                  journal     {} bytes\ndata area   {} bytes, {} used\nmetadata    {} bytes\nnewest map  {}\n",
                 identity.osd,
                 identity.cluster,
@@ -157,6 +158,8 @@ fn info(paths: &StorePaths, console: Console) -> Result<ExitCode> {
                 identity.store_uuid,
                 found.generation,
                 found.device_bytes,
+                found.profile.block_bytes,
+                found.profile.write_cache,
                 found.journal_bytes,
                 found.data_bytes,
                 usage.used_bytes,
@@ -189,6 +192,8 @@ fn info(paths: &StorePaths, console: Console) -> Result<ExitCode> {
                 "store_uuid": identity.store_uuid.to_string(),
                 "generation": found.generation,
                 "size": found.device_bytes,
+                "block_bytes": found.profile.block_bytes,
+                "write_cache": found.profile.write_cache.to_string(),
                 "journal_bytes": found.journal_bytes,
                 "data_bytes": found.data_bytes,
                 "used_bytes": usage.used_bytes,

@@ -5,7 +5,9 @@
 //! bytes whole or not), and may be there without writes that came before it. Nothing else ever changes.
 
 mod file;
+mod large_blocks;
 mod memory;
+mod profile;
 mod read_queue;
 mod read_ring;
 mod ring;
@@ -15,15 +17,29 @@ pub use buffers::AlignedBuffer;
 pub(crate) use buffers::{SlabPiece, Slabs};
 pub use file::FileDevice;
 pub use memory::MemoryDevice;
+pub(crate) use profile::BLOCK_BYTES_MAX;
+pub use profile::{DeviceProfile, WriteCache};
 pub use read_queue::ReadQueue;
+
+use std::{path::Path, sync::Arc};
 
 use types::{DeviceCounts, Result};
 
-/// Alignment of every offset, length and memory address given to a device. All known disks take 4 KiB.
+/// Alignment of every offset, length and memory address given to a device. Those with larger blocks are made to take it.
 pub const DEVICE_ALIGNMENT: usize = buffers::ALIGNMENT;
 
 /// Called exactly once, with the filled buffer or why it could not be filled. Holds up other reads while it runs.
 pub type ReadDone = Box<dyn FnOnce(Result<AlignedBuffer>) + Send>;
+
+/// Opens and locks a device of the operating system, whatever the size of its blocks.
+pub(crate) fn open_device(path: &Path) -> Result<(Arc<dyn BlockDevice>, DeviceProfile)> {
+    let device = FileDevice::open(path)?;
+    let profile = device.profile()?;
+    if profile.block_bytes == DEVICE_ALIGNMENT {
+        return Ok((Arc::new(device), profile));
+    }
+    Ok((Arc::new(large_blocks::LargeBlocks::new(device, profile.block_bytes)), profile))
+}
 
 fn read_at_once(device: &(impl BlockDevice + ?Sized), offset: u64, mut buffer: AlignedBuffer, done: ReadDone) {
     let read = device.read(offset, &mut buffer);

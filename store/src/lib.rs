@@ -28,7 +28,10 @@ pub use bench::{
     BenchLimit, BenchLoad, BenchMedium, BenchOrder, BenchRound, BenchRow, BenchSettings, BenchWork, LimitKind,
     ManyObjects, bench, bench_many_objects, bench_steps,
 };
-pub use device::{AlignedBuffer, BlockDevice, DEVICE_ALIGNMENT, FileDevice, MemoryDevice, ReadDone, ReadQueue};
+pub use device::{
+    AlignedBuffer, BlockDevice, DEVICE_ALIGNMENT, DeviceProfile, FileDevice, MemoryDevice, ReadDone, ReadQueue,
+    WriteCache,
+};
 pub use disk::{
     DiskStore, FoundBytes, FsckDepth, FsckProgress, FsckReport, FsckStage, HearProgress, Identity, Problem, RepairMode,
     SegmentPlace, StoreInfo, StoreOptions, UnitPlace,

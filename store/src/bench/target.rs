@@ -19,7 +19,7 @@ use super::{
     process::{processor, written_bytes},
 };
 use crate::{
-    device::{AlignedBuffer, BlockDevice, FileDevice, MemoryDevice},
+    device::{AlignedBuffer, BlockDevice, FileDevice, MemoryDevice, open_device},
     disk::{DiskStore, Identity},
     key_value::{KeyValue, MemoryKeyValue},
     object_store::{ObjectStore, UNIT_BYTES},
@@ -338,7 +338,7 @@ pub(super) fn pattern(length: u64) -> Result<Bytes> {
 
 /// Writes all of a file, so that the file system's first allocation is not measured.
 fn write_once(device: &Path) -> Result<()> {
-    let device = FileDevice::open(device)?;
+    let (device, _) = open_device(device)?;
     let zeroes = AlignedBuffer::zeroed(4 << 20);
     let mut at = 0;
     while at < device.size_bytes() {

@@ -25,7 +25,7 @@ use nix::{
 use types::{DeviceCounts, Error, Result};
 
 use super::{
-    AlignedBuffer, BlockDevice, DEVICE_ALIGNMENT, ReadDone, read_at_once,
+    AlignedBuffer, BlockDevice, DEVICE_ALIGNMENT, DeviceProfile, ReadDone, read_at_once,
     read_queue::{ReadQueue, Request},
     read_ring::ReadRing,
     ring,
@@ -53,7 +53,7 @@ pub struct FileDevice {
 
 impl FileDevice {
     /// Opens and locks what is there.
-    pub fn open(path: &Path) -> Result<Self> {
+    pub(super) fn open(path: &Path) -> Result<Self> {
         let failed = |doing: &str, error: &dyn std::fmt::Display| {
             Error::closed(format!("{doing} device {}: {error}", path.display()))
         };
@@ -84,6 +84,11 @@ impl FileDevice {
         let length = i64::try_from(size_bytes).map_err(|error| failed(&error))?;
         nix::fcntl::posix_fallocate(&file, 0, length).map_err(|error| failed(&error))?;
         file.sync_all().map_err(|error| failed(&error))
+    }
+
+    /// What the system says of it.
+    pub(super) fn profile(&self) -> Result<DeviceProfile> {
+        DeviceProfile::of(&self.file).map_err(|error| self.failed("look at", &error))
     }
 
     fn failed(&self, doing: &str, error: &std::io::Error) -> Error {

@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     clock::now,
-    device::{AlignedBuffer, BlockDevice, DEVICE_ALIGNMENT, FileDevice},
+    device::{AlignedBuffer, BlockDevice, DEVICE_ALIGNMENT, DeviceProfile, open_device},
     key_value::{KeyValue, RocksKeyValue},
     object_store::{CommitCallback, ConfigChanges, ObjectStore, TryRead},
 };
@@ -97,6 +97,8 @@ pub struct StoreInfo {
     pub generation: u64,
     /// Bytes of the device when it was formatted.
     pub device_bytes: u64,
+    /// What the system says of the device now.
+    pub profile: DeviceProfile,
     /// Bytes of the journal ring.
     pub journal_bytes: u64,
     /// Bytes of the data area.
@@ -115,8 +117,8 @@ impl DiskStore {
     /// Makes an empty store. Refuses a device that holds one, and a folder that holds a database.
     pub fn format(device: &Path, db: &Path, identity: Identity, options: &StoreOptions) -> Result<()> {
         let options = options.checked()?;
-        let device = FileDevice::open(device)?;
-        match Superblock::read(&device) {
+        let (device, _) = open_device(device)?;
+        match Superblock::read(&*device) {
             Err(error) if error.kind == types::ErrorKind::NotFound => {}
             Ok(found) => {
                 return Err(Error::exists(format!(
@@ -129,7 +131,7 @@ impl DiskStore {
             Err(error) => return Err(error),
         }
         let keys = RocksKeyValue::create(db, options.database_memory_bytes())?;
-        replay::format(&device, &keys, identity, options.journal_bytes)
+        replay::format(&*device, &keys, identity, options.journal_bytes)
     }
 
     /// Makes an empty store on these halves, whatever they hold.
@@ -144,7 +146,7 @@ impl DiskStore {
 
     /// Makes a device hold no store any more. Its data is as lost as the store's.
     pub fn wipe(device: &Path) -> Result<()> {
-        let device = FileDevice::open(device)?;
+        let (device, _) = open_device(device)?;
         let zeroes = AlignedBuffer::zeroed(DEVICE_ALIGNMENT);
         for offset in SUPERBLOCK_OFFSETS {
             device.write(offset, &zeroes)?;
@@ -154,8 +156,10 @@ impl DiskStore {
 
     /// What the device says of the store on it. Locks the device: the store must not be open.
     pub fn info(device: &Path) -> Result<StoreInfo> {
-        let superblock = Superblock::read(&FileDevice::open(device)?)?;
+        let (device, profile) = open_device(device)?;
+        let superblock = Superblock::read(&*device)?;
         Ok(StoreInfo {
+            profile,
             identity: superblock.identity,
             generation: superblock.generation,
             device_bytes: superblock.layout.device_bytes,
@@ -168,11 +172,12 @@ impl DiskStore {
     /// Opens a store, replaying its journal.
     pub fn open(device: &Path, db: &Path, options: &StoreOptions) -> Result<(Self, Identity)> {
         let options = options.checked()?;
-        let device = FileDevice::open(device)?;
+        let (device, DeviceProfile { block_bytes, write_cache }) = open_device(device)?;
+        tracing::info!(device = device.name(), block_bytes, %write_cache, "the store's device");
         // The device first: it says in words what is wrong when the two do not belong together.
-        Superblock::read(&device)?;
+        Superblock::read(&*device)?;
         let keys = RocksKeyValue::open(db, options.database_memory_bytes())?;
-        Self::open_parts(Arc::new(device), Arc::new(keys), &options)
+        Self::open_parts(device, Arc::new(keys), &options)
     }
 
     /// Opens a store on these halves.
@@ -231,15 +236,15 @@ impl DiskStore {
     ) -> Result<FsckReport> {
         let options = options.checked()?;
         let device_path = device;
-        let device = FileDevice::open(device)?;
-        Superblock::read(&device)?;
+        let (device, _) = open_device(device)?;
+        Superblock::read(&*device)?;
         let keys = match mode {
             RepairMode::Apply => RocksKeyValue::open(db, options.database_memory_bytes())?,
             RepairMode::Never | RepairMode::DryRun => {
                 RocksKeyValue::open_read_only(db, options.database_memory_bytes())?
             }
         };
-        let mut report = fsck::repair(&device, &keys, depth, mode, hear)?;
+        let mut report = fsck::repair(&*device, &keys, depth, mode, hear)?;
         drop((device, keys));
         let spoiled = |problem: &Problem| matches!(problem, Problem::Superblock { .. });
         if mode == RepairMode::Apply

@@ -29,7 +29,7 @@ use types::{ClusterId, Error, OsdId, OsdUuid, Result, StoreUuid, Uuid};
 
 use super::codec::Decoder;
 use crate::{
-    device::{AlignedBuffer, BlockDevice},
+    device::{AlignedBuffer, BLOCK_BYTES_MAX, BlockDevice},
     object_store::UNIT_BYTES,
 };
 
@@ -55,7 +55,8 @@ const CRC_END: usize = 12;
 
 const _: () = assert!(ENCODED_BYTES <= SUPERBLOCK_BYTES);
 const _: () = assert!(SUPERBLOCK_OFFSETS[1] + SUPERBLOCK_BYTES as u64 <= RING_START);
-const _: () = assert!(RING_START.is_multiple_of(UNIT_BYTES));
+const _: () = assert!(SUPERBLOCK_OFFSETS[1].is_multiple_of(BLOCK_BYTES_MAX as u64));
+const _: () = assert!(RING_START.is_multiple_of(BLOCK_BYTES_MAX as u64));
 
 /// Number of this partition, and how many there are besides it. A partition is a part of the device with superblocks,
 /// ring and data area of its own, told by the offsets in its superblock; the database is shared, with one

@@ -2,7 +2,8 @@
 
 use std::{
     os::unix::fs::{FileExt, MetadataExt},
-    path::PathBuf,
+    path::{Path, PathBuf},
+    process::Command,
     sync::{Arc, mpsc},
 };
 
@@ -15,7 +16,7 @@ use super::{
     workload::{compare, object, read, transaction},
 };
 use crate::{
-    device::FileDevice,
+    device::{DeviceProfile, FileDevice, WriteCache},
     memory::MemoryStore,
     object_store::{ObjectStore, TryRead},
 };
@@ -52,62 +53,102 @@ fn open(place: &Place) -> DiskStore {
 #[test]
 fn answers_as_the_model_does_with_threads_files_and_rocksdb() {
     for seed in 0..runs(3, 30) {
-        let mut random = SeededRandom::new(Seed(seed));
-        let place = formatted(96 << 20);
-        let mut store = open(&place);
-        let model = MemoryStore::new();
-        let (sender, committed) = mpsc::sync_channel(10_000);
-        let mut submitted = 0;
-        for step in 0..600 {
-            let context = format!("seed {seed} step {step}");
-            match random.below(60) {
-                0..=29 => {
-                    let transaction = transaction(&mut random);
-                    model.apply(&transaction).expect("the model is large enough");
-                    let sender = sender.clone();
-                    store.submit(transaction, Box::new(move |result| sender.send(result).expect("room")));
-                    submitted += 1;
-                }
-                30 if random.chance(1, 3) => {
-                    // Every other time without an orderly end.
-                    if random.chance(1, 2) {
-                        store.close().expect("close");
-                        assert_eq!(store.close().expect_err("closed").kind, ErrorKind::Closed);
-                    } else {
-                        for _ in 0..std::mem::take(&mut submitted) {
-                            assert_eq!(committed.recv().expect("a result"), Ok(()), "{context}");
-                        }
+        compare_with_the_model(&formatted(96 << 20), seed);
+    }
+}
+
+#[test]
+fn answers_alike_on_block_devices_with_blocks_up_to_64_kib() {
+    for block_bytes in [512, 4096, 16 << 10, 64 << 10] {
+        let file = place(96 << 20);
+        let Some(device) = LoopDevice::over(&file.device, block_bytes) else {
+            eprintln!(
+                "skipped: no loop device with blocks of {block_bytes} bytes; that needs root, and Linux 6.15 beyond 4096"
+            );
+            continue;
+        };
+        let place = Place { device: device.0.clone(), ..file };
+        DiskStore::format(&place.device, &place.db, identity(), &options()).expect("format");
+        let profile = DeviceProfile { block_bytes: block_bytes.max(4096), write_cache: WriteCache::Volatile };
+        assert_eq!(DiskStore::info(&place.device).expect("info").profile, profile);
+        compare_with_the_model(&place, block_bytes as u64);
+    }
+}
+
+/// A file as a block device, for as long as this lives.
+struct LoopDevice(PathBuf);
+
+impl LoopDevice {
+    fn over(file: &Path, block_bytes: usize) -> Option<Self> {
+        let words = ["--find", "--show", "--sector-size", &block_bytes.to_string()];
+        let made = Command::new("losetup").args(words).arg(file).output().ok()?;
+        made.status.success().then(|| Self(String::from_utf8_lossy(&made.stdout).trim().into()))
+    }
+}
+
+impl Drop for LoopDevice {
+    fn drop(&mut self) {
+        if !Command::new("losetup").arg("--detach").arg(&self.0).status().is_ok_and(|status| status.success()) {
+            eprintln!("{} stays behind", self.0.display());
+        }
+    }
+}
+
+fn compare_with_the_model(place: &Place, seed: u64) {
+    let mut random = SeededRandom::new(Seed(seed));
+    let mut store = open(place);
+    let model = MemoryStore::new();
+    let (sender, committed) = mpsc::sync_channel(10_000);
+    let mut submitted = 0;
+    for step in 0..600 {
+        let context = format!("seed {seed} step {step}");
+        match random.below(60) {
+            0..=29 => {
+                let transaction = transaction(&mut random);
+                model.apply(&transaction).expect("the model is large enough");
+                let sender = sender.clone();
+                store.submit(transaction, Box::new(move |result| sender.send(result).expect("room")));
+                submitted += 1;
+            }
+            30 if random.chance(1, 3) => {
+                // Every other time without an orderly end.
+                if random.chance(1, 2) {
+                    store.close().expect("close");
+                    assert_eq!(store.close().expect_err("closed").kind, ErrorKind::Closed);
+                } else {
+                    for _ in 0..std::mem::take(&mut submitted) {
+                        assert_eq!(committed.recv().expect("a result"), Ok(()), "{context}");
                     }
-                    drop(store);
-                    store = open(&place);
-                    compare(&|read| store.read(read), &model, &context);
                 }
-                31..=50 => {
-                    let read = read(&mut random);
-                    let found = begun(&store, &read).unwrap_or_else(|| store.read(&read));
-                    assert!(found == model.read(&read), "{context}: {read:?}");
-                }
-                _ => {
-                    let changes = vec![(vec![random.below(9) as u8], Some(Bytes::from_static(b"value")))];
-                    model.apply_config(&changes);
-                    let sender = sender.clone();
-                    store.submit_config(changes, Box::new(move |result| sender.send(result).expect("room")));
-                    submitted += 1;
-                    assert_eq!(store.list_config(&[]), model.list_config(&[]), "{context}");
-                }
+                drop(store);
+                store = open(place);
+                compare(&|read| store.read(read), &model, &context);
+            }
+            31..=50 => {
+                let read = read(&mut random);
+                let found = begun(&store, &read).unwrap_or_else(|| store.read(&read));
+                assert!(found == model.read(&read), "{context}: {read:?}");
+            }
+            _ => {
+                let changes = vec![(vec![random.below(9) as u8], Some(Bytes::from_static(b"value")))];
+                model.apply_config(&changes);
+                let sender = sender.clone();
+                store.submit_config(changes, Box::new(move |result| sender.send(result).expect("room")));
+                submitted += 1;
+                assert_eq!(store.list_config(&[]), model.list_config(&[]), "{context}");
             }
         }
-        for _ in 0..submitted {
-            assert_eq!(committed.recv().expect("a result"), Ok(()));
-        }
-        compare(&|read| store.read(read), &model, "at the end");
-        assert_eq!(store.fsck(FsckDepth::Data).expect("fsck").problems, []);
-        store.close().expect("close");
-        drop(store);
-        let what = (FsckDepth::Data, RepairMode::Never);
-        let report = DiskStore::fsck_offline(&place.device, &place.db, &options(), what, &mut |_| {}).expect("fsck");
-        assert_eq!(report.problem_count, 0);
     }
+    for _ in 0..submitted {
+        assert_eq!(committed.recv().expect("a result"), Ok(()));
+    }
+    compare(&|read| store.read(read), &model, "at the end");
+    assert_eq!(store.fsck(FsckDepth::Data).expect("fsck").problems, []);
+    store.close().expect("close");
+    drop(store);
+    let what = (FsckDepth::Data, RepairMode::Never);
+    let report = DiskStore::fsck_offline(&place.device, &place.db, &options(), what, &mut |_| {}).expect("fsck");
+    assert_eq!(report.problem_count, 0);
 }
 
 /// The answer without a thread that waits in the store; `None` when that is no way to it.

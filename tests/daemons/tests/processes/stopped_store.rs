@@ -38,6 +38,7 @@ async fn a_stopped_osds_store_is_checked_and_its_placement_groups_go_out_and_in(
     let report = expect(&cluster, 0, &["store", "fsck", store, "--deep"])?;
     ensure!(report["problem_count"] == 0 && report["units_read"] != 0 && report["journal_records"] != 0, "{report}");
     let info = expect(&cluster, 0, &["store", "info", store])?;
+    ensure!(info["block_bytes"].as_u64() >= Some(4096) && info["write_cache"].is_string(), "{info}");
     let groups = info["pgs"].as_array().context("placement groups")?;
     let fullest = groups.iter().max_by_key(|pg| pg["num_objects"].as_u64()).context("one of them")?;
     let (pg, objects) = (fullest["pgid"].as_str().context("a name")?, fullest["num_objects"].as_u64());
