@@ -103,9 +103,15 @@ fn join(writes: &[(u64, &[u8])]) -> (Vec<Span>, Vec<iovec>) {
 }
 
 fn entry(file: &File, span: &Span, vectors: &[iovec]) -> squeue::Entry {
-    let pieces = &vectors[span.vectors.clone()];
+    let (file, pieces) = (Fd(file.as_raw_fd()), &vectors[span.vectors.clone()]);
+    if let [piece] = pieces
+        && let Ok(length) = u32::try_from(piece.iov_len)
+    {
+        // Spares the kernel a list to fetch.
+        return opcode::Write::new(file, piece.iov_base.cast(), length).offset(span.offset).build();
+    }
     let count = u32::try_from(pieces.len()).expect("at most PIECES_MAX");
-    opcode::Writev::new(Fd(file.as_raw_fd()), pieces.as_ptr(), count).offset(span.offset).build()
+    opcode::Writev::new(file, pieces.as_ptr(), count).offset(span.offset).build()
 }
 
 /// Keeps the ring full until every span is written. It is empty before and after.

@@ -4,8 +4,9 @@
 //! Each new entry drives out only as much as it weighs. Caches lie under the state's lock, where nobody has the time to free
 //! thousands at once.
 
-use std::hash::{BuildHasher, Hash, RandomState};
+use std::hash::{BuildHasher, Hash};
 
+use foldhash::fast::RandomState;
 use indexmap::IndexMap;
 use types::CacheCounts;
 

@@ -10,6 +10,7 @@
 use std::{collections::HashSet, ops::Deref, slice};
 
 use bytes::Bytes;
+use foldhash::fast::RandomState;
 use types::Result;
 
 use super::codec::{Decoder, encode_counted_with};
@@ -77,7 +78,7 @@ impl Deref for Changes {
 pub(crate) fn last_of_each_key<'a>(
     changes: impl DoubleEndedIterator<Item = &'a KeyChange> + Clone,
 ) -> Vec<&'a [KeyChange]> {
-    let mut later = HashSet::with_capacity(changes.clone().count());
+    let mut later = HashSet::with_capacity_and_hasher(changes.clone().count(), RandomState::default());
     let kept = changes.rev().filter(|change| match *change {
         KeyChange::Put { key, .. } | KeyChange::Delete { key } => later.insert(&key[..]),
         KeyChange::DeleteRange { .. } => true,
