@@ -1,29 +1,13 @@
 //! The transactions of one turn of the shard. The store gets them together, when the turn's messages are on their way.
 //!
-//! Handed over one by one, the first would wake the journal's thread for a group of its own, and the first to end would wake the
-//! shard for one answer (decision 0137).
-//!
-//! Invariants
-//! 1. The store gets them in the order in which they were decided, and before any read that they could change the answer of.
-//! 2. The last of a turn wakes the shard when it ends, and so does any that fails. They end in order, so none stays unheard.
+//! Invariant: the store gets them in the order in which they were decided, and before any read that they could change the answer of.
 
 use osd_pg::Ticket;
 use osd_state::Owner;
-use store::{CommitCallback, ObjectStore};
+use store::{ObjectStore, Then, Wake, submit_turn};
 use types::{StoreRead, Transaction};
 
 use crate::completions::{Completion, Completions};
-
-/// Bytes of data up to which transactions go together. More keep the device busy for so long that the first shall not wait for the last.
-const TOGETHER_BYTES_MAX: usize = 512 << 10;
-
-/// What the shard does when it has given the store what waits for it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Then {
-    GoOn,
-    /// Nothing, until something ends or comes.
-    Wait,
-}
 
 /// Bounded by the events of a turn.
 #[derive(Default)]
@@ -48,25 +32,14 @@ impl Postponed {
 
     /// Gives the store all of them.
     pub fn submit(&mut self, store: &dyn ObjectStore, completions: &Completions, then: Then) {
-        let count = self.waiting.len();
-        let bytes: usize = self.waiting.iter().map(|(_, transaction)| transaction.data_bytes()).sum();
-        let go_together = count > 1 && bytes <= TOGETHER_BYTES_MAX;
-        let all = (1..).zip(self.waiting.drain(..)).map(|(number, (whose, transaction))| {
-            let completions = completions.clone();
-            let done: CommitCallback = Box::new(move |result| {
-                let is_quiet = go_together && number < count && result.is_ok();
-                let completion = Completion::Commit { whose: Some(whose), result };
-                if is_quiet { completions.push_quietly(completion) } else { completions.push(completion) }
-            });
-            (transaction, done)
+        let completions = completions.clone();
+        submit_turn(store, &mut self.waiting, then, move |whose, result, wake| {
+            let completion = Completion::Commit { whose: Some(whose), result };
+            match wake {
+                Wake::Now => completions.push(completion),
+                Wake::WithTheLast => completions.push_quietly(completion),
+            }
         });
-        if go_together {
-            store.submit_together(all.collect());
-        } else if count == 1 && then == Then::Wait {
-            all.for_each(|(transaction, done)| store.submit_last(transaction, done));
-        } else {
-            all.for_each(|(transaction, done)| store.submit(transaction, done));
-        }
     }
 }
 
@@ -100,7 +73,7 @@ mod tests {
 
     #[test]
     fn the_shard_is_woken_and_hears_of_all_in_order() {
-        for (count, bytes) in [(1, 1), (3, 1), (3, TOGETHER_BYTES_MAX)] {
+        for (count, bytes) in [(1, 1), (3, 1), (3, 1 << 20)] {
             let (mut postponed, completions) = (Postponed::default(), Completions::default());
             let tickets: Vec<Ticket> = (0..count).map(Ticket).collect();
             for ticket in &tickets {

@@ -14,7 +14,7 @@ use net::{
 };
 use osd_pg::SessionId;
 use osd_state::{Action, Event, Osd, Peer};
-use store::ObjectStore;
+use store::{ObjectStore, Then};
 use telemetry::clock::{boot_clock_now, instant_of};
 use tokio::sync::mpsc;
 use types::{Error, OsdId, Time};
@@ -23,7 +23,7 @@ use crate::{
     completions::{Completion, Completions, Look},
     monitors::Monitors,
     peers::{Attempt, Peers},
-    postponed::{Postponed, Then},
+    postponed::Postponed,
     reads::OwnReads,
 };
 

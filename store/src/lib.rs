@@ -17,6 +17,7 @@ mod key_value;
 mod memory;
 mod object_store;
 mod tape;
+mod turn;
 #[doc(hidden)]
 pub mod untrusted;
 
@@ -45,3 +46,4 @@ pub use object_store::{
     CommitCallback, ConfigChanges, DeviceRead, ObjectStore, ReadCallback, TryRead, UNIT_BYTES, check_transaction,
 };
 pub use tape::{CrashStyle, Tape, TapeEvent};
+pub use turn::{Then, Wake, submit_turn};

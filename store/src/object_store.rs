@@ -11,14 +11,14 @@
 //! 4. A `Write` of no bytes and a `Zero` of no bytes only make the object exist.
 //! 5. A unit whose stored bytes fail their checksum is *damaged*: reads that touch it answer kind `Damaged`, with
 //!    object, offset, expected and found; all else goes on. A write of a part of the unit leaves it damaged; what
-//!    replaces all of it (`Write`, or `Zero` and `Truncate` that drop it) heals it. A clone is damaged alike.
+//!    replaces all of it (`Write`, or `Zero` and `Truncate` that drop it) heals it. A clone of it is damaged alike.
 //! 6. After the first failed write or flush of the device everything is refused with kind `Closed` until the
 //!    store is opened again; the message names device and error.
 
 use bytes::Bytes;
-use types::{Error, Result, StoreCounts, StoreOp, StoreRead, StoreReadResult, StoreUsage, Transaction, limits};
+use types::{Error, Extent, Result, StoreCounts, StoreOp, StoreRead, StoreReadResult, StoreUsage, Transaction, limits};
 
-use crate::device::ReadQueue;
+use crate::{device::ReadQueue, turn::Then};
 
 /// Bytes in the smallest piece of object data with a place and a checksum of its own. 4 KiB is what file systems
 /// and databases write, and the smallest write that all devices take.
@@ -52,18 +52,15 @@ pub trait ObjectStore: Send + Sync {
     /// Queues a transaction. The order of the calls is the order of effect.
     ///
     /// `done` comes from a thread of the store (from the caller itself, when the transaction is refused at once,
-    /// in [`Self::submit_last`], and in the memory twins); it must not block and must not call the store's waiting methods.
+    /// in [`Self::submit_together`], and in the memory twins); it must not block and must not call the store's waiting methods.
     fn submit(&self, transaction: Transaction, done: CommitCallback);
-
-    /// The same from a caller that has nothing else to do until something of what it submitted is durable. Where that is quicker
-    /// than giving it to another thread, this one is made durable on the caller's, and `done` is called before this returns.
-    fn submit_last(&self, transaction: Transaction, done: CommitCallback) {
-        self.submit(transaction, done);
-    }
 
     /// As [`Self::submit`] for each in turn; an idle store waits for the last, so that they share a flush. Each is still atomic,
     /// and may be refused, on its own.
-    fn submit_together(&self, transactions: Vec<(Transaction, CommitCallback)>) {
+    ///
+    /// For a caller that then waits they are made durable on its own thread, where that is quicker than giving them to another;
+    /// then each `done` is called before this returns.
+    fn submit_together(&self, transactions: Vec<(Transaction, CommitCallback)>, _then: Then) {
         transactions.into_iter().for_each(|(transaction, done)| self.submit(transaction, done));
     }
 
@@ -112,6 +109,11 @@ fn check_op(op: &StoreOp) -> Result<()> {
         StoreOp::Write { object, offset, data } => check_range(object, *offset, data.len() as u64),
         StoreOp::Zero { object, extent } => check_range(object, extent.offset, extent.length),
         StoreOp::Truncate { object, size } => check_range(object, *size, 0),
+        StoreOp::CloneRange { target, extent, .. } => {
+            check_length(target, "name", target.name.name.len(), limits::OBJECT_NAME_BYTES_MAX)?;
+            check_range(target, extent.offset, extent.length)?;
+            check_whole_units(target, *extent)
+        }
         StoreOp::SetXattrs { object, xattrs } => xattrs.iter().try_for_each(|(name, value)| {
             check_length(object, "attribute's name", name.len(), limits::XATTR_NAME_BYTES_MAX)?;
             check_length(object, "attribute", value.len(), limits::XATTR_VALUE_BYTES_MAX)
@@ -142,6 +144,15 @@ fn check_range(object: &types::ObjectId, offset: u64, length: u64) -> Result<()>
             limits::OBJECT_BYTES_MAX
         ))),
     }
+}
+
+fn check_whole_units(object: &types::ObjectId, Extent { offset, length }: Extent) -> Result<()> {
+    if offset.is_multiple_of(UNIT_BYTES) && length.is_multiple_of(UNIT_BYTES) {
+        return Ok(());
+    }
+    Err(Error::invalid(format!(
+        "{length} bytes at offset {offset} of object {object} cannot be shared: both must be multiples of {UNIT_BYTES}"
+    )))
 }
 
 fn check_length(object: &types::ObjectId, what: &str, length: usize, limit: usize) -> Result<()> {

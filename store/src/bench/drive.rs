@@ -15,6 +15,7 @@ use crate::{
     clock::now,
     disk::DiskStore,
     object_store::{ObjectStore, ReadCallback, TryRead},
+    turn::{Then, Wake, submit_turn},
 };
 
 /// What a drive found.
@@ -56,14 +57,10 @@ impl Ended {
     }
 
     /// The operation ends now; until its driver wakes up is not the store's time.
-    fn push(&self, begun: Duration, result: Result<()>) {
+    fn push(&self, begun: Duration, result: Result<()>, wake: Wake) {
         let took = result.map(|()| now() - begun);
-        let mut queue = self.queue();
-        queue.push_back(took);
-        let is_first = queue.len() == 1;
-        // Woken while it is locked, the other thread would have to sleep once more.
-        drop(queue);
-        if is_first {
+        self.queue().push_back(took);
+        if wake == Wake::Now {
             self.arrived.notify_one();
         }
     }
@@ -74,24 +71,34 @@ impl Ended {
     }
 }
 
-/// Submits transactions from this thread, `depth` in flight, for so long or as long as there are any.
+/// Submits transactions from this thread, `depth` in flight, for so long or as long as there are any. The way an OSD does: in turns,
+/// each with as many as have ended.
 pub(super) fn write(
     store: &dyn ObjectStore,
     depth: usize,
     time: Duration,
     mut next: impl FnMut() -> Option<Transaction>,
 ) -> Result<Driven> {
-    keep_in_flight(depth, time, |begun, is_last, ended| {
-        let Some(transaction) = next() else { return false };
-        let ended = Arc::clone(ended);
-        let done = Box::new(move |result| ended.push(begun, result));
-        if is_last {
-            store.submit_last(transaction, done)
-        } else {
-            store.submit(transaction, done)
+    let ended = Arc::new(Ended::default());
+    let start = now();
+    let (mut latencies, mut turn) = (Vec::new(), Vec::new());
+    let (mut in_flight, mut last) = (0, start);
+    loop {
+        let room = if last - start < time { depth - in_flight } else { 0 };
+        let (begun, hears) = (now(), Arc::clone(&ended));
+        turn.extend(std::iter::from_fn(&mut next).take(room).map(|transaction| (begun, transaction)));
+        in_flight += turn.len();
+        submit_turn(store, &mut turn, Then::Wait, move |begun, result, wake| hears.push(begun, result, wake));
+        if in_flight == 0 {
+            return Ok(Driven::new(last - start, latencies));
         }
-        true
-    })
+        let done = ended.take();
+        last = now();
+        for took in done {
+            latencies.push(nanoseconds(took?));
+            in_flight -= 1;
+        }
+    }
 }
 
 /// Reads, `depth` in flight, for so long, the way an OSD does: what is in memory at once, what only the device has without a
@@ -196,34 +203,6 @@ impl Reading {
         found.latencies.push(nanoseconds(now() - begun));
         if result.is_err() {
             found.result = result;
-        }
-    }
-}
-
-/// Calls `begin` until `depth` operations are in flight, and again as they end. It gets the moment, whether this is the last one
-/// for now, and where to tell the end, and says whether there was anything to begin.
-fn keep_in_flight(
-    depth: usize,
-    time: Duration,
-    mut begin: impl FnMut(Duration, bool, &Arc<Ended>) -> bool,
-) -> Result<Driven> {
-    let ended = Arc::new(Ended::default());
-    let start = now();
-    let mut latencies = Vec::new();
-    let mut in_flight = 0;
-    let mut last = start;
-    loop {
-        while in_flight < depth && last - start < time && begin(now(), in_flight + 1 == depth, &ended) {
-            in_flight += 1;
-        }
-        if in_flight == 0 {
-            return Ok(Driven::new(last - start, latencies));
-        }
-        let done = ended.take();
-        last = now();
-        for took in done {
-            latencies.push(nanoseconds(took?));
-            in_flight -= 1;
         }
     }
 }

@@ -3,8 +3,8 @@
 //! Way of a change: `submit` prepares it (or queues it for `step_prepare`, when that needs the disk) -> `step_journal`
 //! makes a group durable and answers -> `step_apply` carries it out in the key-value half -> `step_checkpoint` writes
 //! units back, flushes, and trims the journal. Threads run the steps in `disk.rs`; tests run them in any order they
-//! like; and a step that needs another one first (no space in the ring: checkpoint) runs it itself. A single small change goes from
-//! `submit_last` to the device on the caller's thread.
+//! like; and a step that needs another one first (no space in the ring: checkpoint) runs it itself. A small turn that is all
+//! there is to do goes from `submit_together` to the device on the caller's thread.
 //!
 //! Locks: the gates of the steps, taken in the order prepare, journal, apply, checkpoint; then the state's lock, held
 //! for lookups in memory and bookkeeping only; callbacks run outside of all locks but gates.
@@ -33,6 +33,7 @@ use crate::{
     device::{AlignedBuffer, BlockDevice, Slabs},
     key_value::{KeyValue, Lookup, ReadTier, ScanEnd},
     object_store::{CommitCallback, ConfigChanges, UNIT_BYTES, check_transaction},
+    turn::Then,
 };
 
 /// Units kept from data that others build on: such data was let in while there was room, so it may use what else is
@@ -91,23 +92,28 @@ impl Engine {
 
     /// Takes a change. When memory has all it needs, reads see it as soon as this returns.
     pub fn submit(&self, change: Change, done: CommitCallback) {
-        self.take(change, done, Self::queue_record);
-    }
-
-    /// The same from a caller that then waits: it may make the change durable itself.
-    pub fn submit_last(&self, change: Change, done: CommitCallback) {
-        self.take(change, done, Self::commit_or_queue);
-    }
-
-    /// Takes several, and only then wakes the journal's thread.
-    pub fn submit_together(&self, transactions: Vec<(Transaction, CommitCallback)>) {
-        for (transaction, done) in transactions {
-            self.take(Change::Objects(transaction), done, |_, mut state, record| state.journal_queue.push_back(record));
-        }
+        self.take(change, done);
         self.wake_journal(self.state());
     }
 
-    fn take(&self, change: Change, done: CommitCallback, go_on: fn(&Self, MutexGuard<'_, State>, Record)) {
+    /// Takes several, and only then lets the journal have them. A caller that then waits may make them durable itself.
+    pub fn submit_together(&self, transactions: impl IntoIterator<Item = (Transaction, CommitCallback)>, then: Then) {
+        let mut state = self.state();
+        let first = state.next_sequence;
+        state.turn_began_at = Some(first);
+        drop(state);
+        for (transaction, done) in transactions {
+            self.take(Change::Objects(transaction), done);
+        }
+        let mut state = self.state();
+        state.turn_began_at = None;
+        match then {
+            Then::GoOn => self.wake_journal(state),
+            Then::Wait => self.commit_or_wake(state, first),
+        }
+    }
+
+    fn take(&self, change: Change, done: CommitCallback) {
         if let Change::Objects(transaction) = &change
             && let Err(error) = check_transaction(transaction)
         {
@@ -124,7 +130,7 @@ impl Engine {
                 Ok(mut record) => {
                     record.done = Some(done);
                     state.prepared_count += 1;
-                    return go_on(self, state, record);
+                    return state.journal_queue.push_back(record);
                 }
                 Err(Stop::Refused(error)) => {
                     state.prepared_count += 1;
@@ -156,14 +162,9 @@ impl Engine {
         state.reserve_units = state.reserve_units.min(LAST_UNITS);
     }
 
-    /// Gives a prepared record to the journal's thread.
-    pub fn queue_record(&self, mut state: MutexGuard<'_, State>, record: Record) {
-        state.journal_queue.push_back(record);
-        self.wake_journal(state);
-    }
-
-    fn wake_journal(&self, mut state: MutexGuard<'_, State>) {
-        if state.journal_wakes_at > 0 && state.journal_queue.len() >= state.journal_wakes_at {
+    /// Wakes the journal's thread if it waits for no more than is queued.
+    pub fn wake_journal(&self, mut state: MutexGuard<'_, State>) {
+        if state.journal_wakes_at > 0 && state.records_for_journal() >= state.journal_wakes_at {
             state.journal_wakes_at = 0;
             drop(state);
             self.signals.journal.notify_one();
@@ -515,7 +516,8 @@ impl Beginning {
             pace: super::pace::Pace::AT_ONCE,
             journal_wakes_at: 0,
             journal_rests: false,
-            commits_here: false,
+            commits_here_from: None,
+            turn_began_at: None,
             written_at: crate::clock::now(),
             is_idle: false,
             checkpoint_woken: false,

@@ -43,8 +43,8 @@ const APPLY_BYTES_MAX: usize = 32 << 20;
 /// The device's time for a group up to which a caller that waits writes it itself. Giving it to the journal's thread and hearing of
 /// its end wakes a thread twice, which takes 10 to 40 microseconds; and the caller does nothing else meanwhile.
 const COMMIT_HERE_MAX: Duration = Duration::from_micros(500);
-/// Bytes in the ring of a record that a caller writes itself.
-const COMMIT_HERE_BYTES_MAX: usize = 64 << 10;
+/// Bytes in the ring of a group that a caller writes itself: what a fast device takes in half of that time.
+const COMMIT_HERE_BYTES_MAX: usize = 256 << 10;
 
 /// Where the next group goes. Nobody but who holds the journal's gate changes it.
 struct Head {
@@ -52,6 +52,12 @@ struct Head {
     durable_through: u64,
     /// Bytes of the ring that are free at least.
     free_bytes: u64,
+}
+
+impl State {
+    fn group_bytes_max(&self) -> usize {
+        GROUP_BYTES_MAX.min(self.record_bytes_max * 2)
+    }
 }
 
 impl Engine {
@@ -63,20 +69,29 @@ impl Engine {
         true
     }
 
-    /// Makes a record durable on the thread that submitted it, where that is quicker than giving it to the journal's.
-    pub fn commit_or_queue(&self, state: MutexGuard<'_, State>, record: Record) {
-        let is_alone = state.commits_here && state.journal_queue.is_empty() && record.runs.is_empty();
-        let needs_nothing = record.ring_bytes() <= COMMIT_HERE_BYTES_MAX
-            && state.ring_used() + 2 * COMMIT_HERE_BYTES_MAX as u64 <= self.layout.ring_bytes
-            && state.apply_bytes <= APPLY_BYTES_MAX;
-        if !(is_alone && needs_nothing) {
-            return self.queue_record(state, record);
-        }
+    /// Makes the turn that began with this sequence durable on the thread that submitted it, where that is quicker than giving it
+    /// to the journal's.
+    pub fn commit_or_wake(&self, mut state: MutexGuard<'_, State>, first: u64) {
         // Gates are taken before the state's lock, so here this one can only be tried.
-        let Ok(mut scratch) = self.journal_gate.try_lock() else { return self.queue_record(state, record) };
-        let head = self.head(&state);
+        let gate = self.is_for_its_caller(&state, first).then(|| self.journal_gate.try_lock());
+        let Some(Ok(mut scratch)) = gate else { return self.wake_journal(state) };
+        let (records, head) = (state.journal_queue.drain(..).collect(), self.head(&state));
         drop(state);
-        self.commit_group(vec![record], head, &mut scratch);
+        self.commit_group(records, head, &mut scratch);
+    }
+
+    /// Whether the queue has this turn alone, nothing else is likely to come, and writing it means no wait but for the device.
+    fn is_for_its_caller(&self, state: &State, first: u64) -> bool {
+        let queue = &state.journal_queue;
+        let is_all = state.commits_here_from.is_some_and(|count| queue.len() >= count)
+            && queue.front().is_some_and(|record| record.sequence == first);
+        if !is_all || queue.iter().any(|record| !record.runs.is_empty()) {
+            return false;
+        }
+        let bytes = GROUP_HEADER_BYTES + queue.iter().map(Record::ring_bytes).sum::<usize>();
+        bytes <= COMMIT_HERE_BYTES_MAX.min(state.group_bytes_max())
+            && state.ring_used() + bytes.next_multiple_of(DEVICE_ALIGNMENT) as u64 <= self.layout.ring_bytes
+            && state.apply_bytes <= APPLY_BYTES_MAX
     }
 
     /// Writes and flushes an empty group when the last one is not yet known to be flushed, so that a torn tail and a
@@ -129,7 +144,7 @@ impl Engine {
         if state.refusal.is_some() || state.journal_queue.is_empty() {
             return None;
         }
-        let group_bytes_max = GROUP_BYTES_MAX.min(state.record_bytes_max * 2);
+        let group_bytes_max = state.group_bytes_max();
         let (mut ring_bytes, mut direct_bytes, mut count) = (GROUP_HEADER_BYTES, 0, 0);
         for record in &state.journal_queue {
             ring_bytes += record.ring_bytes();
@@ -267,7 +282,7 @@ impl Engine {
         state.certain_through = header.flushed_through;
         state.groups.push_back(GroupMark { sequence_last: header.sequence_last(), end_position });
         state.pace = Pace::after(&records, state.journal_queue.len(), device_time);
-        state.commits_here = state.pace.records == 1 && device_time <= COMMIT_HERE_MAX;
+        state.commits_here_from = (device_time <= COMMIT_HERE_MAX).then_some(state.pace.records);
         let lagging = state.apply_bytes;
         let mut written = Vec::with_capacity(records.iter().map(|record| record.runs.len()).sum());
         for mut record in records {

@@ -129,8 +129,11 @@ pub(crate) struct State {
     pub journal_wakes_at: usize,
     /// Whether the journal's thread sleeps because the end is certain: whoever writes a group then wakes it.
     pub journal_rests: bool,
-    /// Whether the last group was so small and quick that the next one is better written by whoever submits it.
-    pub commits_here: bool,
+    /// With how many records a turn has all that are likely to come, so that it is better written by whoever submits it. `None`
+    /// when the last group kept the device busy for too long for that.
+    pub commits_here_from: Option<usize>,
+    /// The first sequence of a turn that is being submitted.
+    pub turn_began_at: Option<u64>,
     /// When object data was made durable last.
     pub written_at: Duration,
     /// Whether that is long ago, so that what waits in memory goes to its places.
@@ -246,6 +249,12 @@ impl State {
     /// What a pack has stored, while it is on its way to the device: then none of it is there for certain.
     pub fn pack_bytes(&self, pack: &Pack) -> Option<Vec<Bytes>> {
         pack.stored.iter().map(|unit| self.unit_bytes(unit.place)).collect()
+    }
+
+    /// Records that are a reason for the journal's thread to write a group: the beginning of a turn is none, its rest follows at once.
+    pub fn records_for_journal(&self) -> usize {
+        let oldest = self.journal_queue.front().map(|record| record.sequence);
+        if self.turn_began_at.is_some_and(|first| oldest >= Some(first)) { 0 } else { self.journal_queue.len() }
     }
 
     /// Bytes between the ring's tail and its head.

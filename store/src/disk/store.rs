@@ -24,6 +24,7 @@ use crate::{
     device::{AlignedBuffer, BlockDevice, DEVICE_ALIGNMENT, DeviceProfile, open_device},
     key_value::{KeyValue, RocksKeyValue},
     object_store::{CommitCallback, ConfigChanges, ObjectStore, TryRead},
+    turn::Then,
 };
 
 /// How long an idle store waits before it makes its journal's end certain. Long enough that a client's next write
@@ -295,12 +296,8 @@ impl ObjectStore for DiskStore {
         self.engine.submit(Change::Objects(transaction), done);
     }
 
-    fn submit_last(&self, transaction: Transaction, done: CommitCallback) {
-        self.engine.submit_last(Change::Objects(transaction), done);
-    }
-
-    fn submit_together(&self, transactions: Vec<(Transaction, CommitCallback)>) {
-        self.engine.submit_together(transactions);
+    fn submit_together(&self, transactions: Vec<(Transaction, CommitCallback)>, then: Then) {
+        self.engine.submit_together(transactions, then);
     }
 
     fn read(&self, read: &StoreRead) -> Result<StoreReadResult> {
@@ -459,7 +456,7 @@ fn next_journal_work(engine: &Engine, is_at_rest: bool) -> Option<JournalWork> {
         if state.refusal.is_some() {
             return None;
         }
-        if !state.journal_queue.is_empty() {
+        if state.records_for_journal() > 0 {
             return Some(JournalWork::Group);
         }
         let groups = state.group_count;
@@ -494,7 +491,7 @@ fn sleep_until_queued<'a>(
     state.journal_wakes_at = records;
     let rests = state.journal_rests;
     let too_few = |state: &mut State| {
-        state.refusal.is_none() && state.journal_queue.len() < records && state.journal_rests == rests
+        state.refusal.is_none() && state.records_for_journal() < records && state.journal_rests == rests
     };
     let (mut state, _) = engine
         .signals

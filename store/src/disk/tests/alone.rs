@@ -1,11 +1,7 @@
-//! Few writes: whoever submits a single one makes it durable, and what waits does not wait for ever.
+//! Few writes: whoever submits all there are makes them durable, and what waits does not wait for ever.
 
 use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-        mpsc,
-    },
+    sync::{Arc, mpsc},
     thread::{self, ThreadId},
 };
 
@@ -22,45 +18,65 @@ use super::{
     formatted, open,
     workload::object,
 };
-use crate::object_store::{CommitCallback, ObjectStore};
+use crate::{
+    object_store::{CommitCallback, ObjectStore},
+    turn::Then,
+};
 
 fn write() -> Transaction {
     let data = Bytes::from_static(&[7; 4096]);
     Transaction::of(vec![StoreOp::Write { object: object(1), offset: 0, data }])
 }
 
-/// Whether the next write is durable when it has been submitted.
-fn is_committed_here(engine: &Engine) -> bool {
+fn committed() -> CommitCallback {
+    Box::new(|result| assert_eq!(result, Ok(())))
+}
+
+/// Whether a turn of so many writes is durable when it has been submitted, where so many were in flight last.
+fn is_committed_here(engine: &Engine, count: usize, in_flight: usize) -> bool {
     // On a busy machine the last group may have taken longer than a caller waits for.
-    engine.state().commits_here = true;
-    let committed = Arc::new(AtomicBool::new(false));
-    let done = {
-        let committed = Arc::clone(&committed);
-        Box::new(move |result| {
-            assert_eq!(result, Ok(()));
-            committed.store(true, Ordering::Relaxed);
-        })
-    };
-    engine.submit_last(Change::Objects(write()), done);
-    committed.load(Ordering::Relaxed)
+    engine.state().commits_here_from = Some(in_flight);
+    engine.submit_together((0..count).map(|_| (write(), committed())), Then::Wait);
+    let is_committed = engine.state().journal_queue.is_empty();
+    while engine.step_journal() {}
+    is_committed
 }
 
 #[test]
-fn a_caller_commits_only_what_nothing_waits_before() {
+fn a_caller_commits_only_a_small_turn_that_is_all_there_is() {
     let (device, keys) = formatted(24 << 20);
     let engine = open(&Arc::new(device), &Arc::new(keys)).expect("open");
-    assert!(is_committed_here(&engine));
-    engine.submit(Change::Objects(write()), Box::new(|result| assert_eq!(result, Ok(()))));
-    assert!(!is_committed_here(&engine), "another one waits already, and comes first");
-    assert!(engine.step_journal());
-    assert!(is_committed_here(&engine));
+    assert!(is_committed_here(&engine, 1, 1));
+    engine.submit(Change::Objects(write()), committed());
+    assert!(!is_committed_here(&engine, 1, 1), "another one waits already, and comes first");
+    assert!(is_committed_here(&engine, 8, 8));
+    assert!(!is_committed_here(&engine, 7, 8), "one more is likely to come");
+    assert!(!is_committed_here(&engine, 32, 8), "more than a group of this ring holds");
+}
+
+/// The journal's patience ran out while a turn of 32 was prepared, so each turn took two groups and two flushes.
+#[test]
+fn the_beginning_of_a_turn_is_no_reason_for_a_group() {
+    let (device, keys) = formatted(24 << 20);
+    let engine = open(&Arc::new(device), &Arc::new(keys)).expect("open");
+    let seen_during_a_turn = || {
+        let mut seen = Vec::new();
+        let turn = (0..3).map(|_| {
+            seen.push(engine.state().records_for_journal());
+            (write(), committed())
+        });
+        engine.submit_together(turn, Then::GoOn);
+        seen
+    };
+    assert_eq!(seen_during_a_turn(), [0, 0, 0]);
+    assert_eq!(seen_during_a_turn(), [3, 4, 5], "those of an earlier turn do not wait for this one");
 }
 
 #[test]
 fn what_waits_goes_to_its_place_when_nobody_writes() {
     let (device, keys) = formatted(24 << 20);
     let engine = open(&Arc::new(device), &Arc::new(keys)).expect("open");
-    assert!(is_committed_here(&engine));
+    assert!(is_committed_here(&engine, 1, 1));
     assert_eq!(engine.checkpoint_scope(&engine.state()), None);
     assert!(!engine.step_rest(), "a unit waits in memory");
     assert_eq!(engine.checkpoint_scope(&engine.state()), Some(Scope::WriteBack));
@@ -76,7 +92,7 @@ fn committer(store: &DiskStore) -> ThreadId {
         assert_eq!(result, Ok(()));
         sender.send(thread::current().id()).expect("room");
     });
-    store.submit_last(write(), done);
+    store.submit_together(vec![(write(), done)], Then::Wait);
     committed.recv().expect("each transaction ends")
 }
 
@@ -107,6 +123,6 @@ fn what_is_submitted_together_ends_although_the_last_is_refused() {
         let done: CommitCallback = Box::new(move |result| sender.send(result.map(|()| number)).expect("room"));
         (transaction, done)
     });
-    store.submit_together(numbered.collect());
+    store.submit_together(numbered.collect(), Then::GoOn);
     assert_eq!(ended.iter().flatten().collect::<Vec<_>>(), [0, 1]);
 }

@@ -26,7 +26,9 @@ use crate::{
     device::MemoryDevice,
     key_value::MemoryKeyValue,
     memory::MemoryStore,
+    object_store::CommitCallback,
     tape::{CrashStyle, Tape, TapeEvent},
+    turn::Then,
 };
 
 const DEVICE_BYTES: usize = 8 << 20;
@@ -91,7 +93,18 @@ impl Driver {
         self.random.lock().expect("not poisoned").below(bound)
     }
 
+    /// One transaction, or a turn of some whose caller may write them itself.
     fn submit(&self, engine: &Engine) {
+        if self.draw(3) == 0 {
+            let turn: Vec<_> = (0..=self.draw(2)).map(|_| self.next_transaction()).collect();
+            engine.submit_together(turn, Then::Wait);
+        } else {
+            let (transaction, done) = self.next_transaction();
+            engine.submit(Change::Objects(transaction), done);
+        }
+    }
+
+    fn next_transaction(&self) -> (Transaction, CommitCallback) {
         let mut recorded = self.recorded.lock().expect("not poisoned");
         let number = recorded.models.len() as u64;
         let transaction = numbered(transaction(&mut self.random.lock().expect("not poisoned")), number);
@@ -106,8 +119,7 @@ impl Driver {
             result.unwrap_or_else(|error| panic!("seed {seed}: transaction {number}: {error}"));
             tape.record(TapeEvent::Mark(number));
         });
-        let submit = if self.draw(3) == 0 { Engine::submit_last } else { Engine::submit };
-        submit(engine, Change::Objects(transaction), done);
+        (transaction, done)
     }
 
     /// One random piece of work, outside of everything or in the middle of what runs.

@@ -17,7 +17,8 @@ use super::{
 };
 use crate::{
     memory::MemoryStore,
-    object_store::{ObjectStore, TryRead},
+    object_store::{CommitCallback, ObjectStore, TryRead},
+    turn::Then,
 };
 
 const STEPS: u64 = 500;
@@ -50,8 +51,11 @@ fn run(seed: Seed) {
                     result.unwrap_or_else(|error| panic!("{context}: {error}"));
                     committed.fetch_add(1, Ordering::Relaxed);
                 });
-                let submit = if random.chance(1, 3) { Engine::submit_last } else { Engine::submit };
-                submit(&engine, Change::Objects(transaction), done);
+                if random.chance(1, 3) {
+                    engine.submit_together([(transaction, done as CommitCallback)], Then::Wait);
+                } else {
+                    engine.submit(Change::Objects(transaction), done);
+                }
             }
             12 => {
                 let key = vec![b'k', random.below(4) as u8];
