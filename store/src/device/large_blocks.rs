@@ -158,8 +158,8 @@ mod tests {
             }
             assert!(device.device.content() == model, "seed {seed}");
             let is_wrong = |event: &TapeEvent| {
-                matches!(event, TapeEvent::DeviceWrite { offset, data }
-                    if position(*offset) % block_bytes != 0 || data.len() % block_bytes != 0 || data.len() > ROW_BYTES_MAX)
+                let TapeEvent::DeviceWrite { offset, data } = event else { return false };
+                !(position(*offset) | data.len()).is_multiple_of(block_bytes) || data.len() > ROW_BYTES_MAX
             };
             assert_eq!(tape.positions(is_wrong), [0; 0], "seed {seed}");
         }

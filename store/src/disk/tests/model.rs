@@ -9,7 +9,6 @@ use bytes::Bytes;
 use types::{Result, Seed, SeededRandom};
 
 use super::{
-    super::engine::Engine,
     super::{fsck::FsckDepth, state::Change},
     cold::ColdKeys,
     formatted, open, runs,
