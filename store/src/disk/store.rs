@@ -484,13 +484,14 @@ fn next_journal_work(engine: &Engine, is_at_rest: bool) -> Option<JournalWork> {
 /// Sleeps until so many records are queued, at most for so long, or until a group ends its rest.
 fn sleep_until_queued<'a>(
     engine: &'a Engine,
-    mut state: MutexGuard<'a, State>,
+    state: MutexGuard<'a, State>,
     records: usize,
     wait: Duration,
 ) -> MutexGuard<'a, State> {
-    state.journal_wakes_at = records;
     let rests = state.journal_rests;
     let too_few = |state: &mut State| {
+        // Anew after each wake-up: another thread may have written the records that it was for.
+        state.journal_wakes_at = records;
         state.refusal.is_none() && state.records_for_journal() < records && state.journal_rests == rests
     };
     let (mut state, _) = engine
@@ -501,4 +502,34 @@ fn sleep_until_queued<'a>(
     state.journal_wakes_at = 0;
     state.journal_rests = false;
     state
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        super::tests::{formatted, open},
+        *,
+    };
+
+    /// The thread went back to sleep without asking to be woken, so the next commit waited until its timer rang.
+    #[test]
+    fn the_journal_is_woken_again_when_another_thread_has_written_its_group() {
+        let (device, keys) = formatted(8 << 20);
+        let engine = open(&Arc::new(device), &Arc::new(keys)).expect("open");
+        let end = now() + Duration::from_secs(10);
+        let falls_asleep = || {
+            while engine.state().journal_wakes_at == 0 && now() < end {
+                std::thread::yield_now();
+            }
+            now() < end
+        };
+        std::thread::scope(|scope| {
+            scope.spawn(|| drop(sleep_until_queued(&engine, engine.state(), 1, Duration::from_secs(10))));
+            assert!(falls_asleep());
+            engine.state().journal_wakes_at = 0;
+            engine.signals.journal.notify_one();
+            assert!(falls_asleep(), "it asks to be woken");
+            engine.submit_config(Vec::new(), Box::new(drop));
+        });
+    }
 }
