@@ -306,6 +306,33 @@ mod tests {
         }
     }
 
+    /// Of 4 GiB, 80 % stay used while twenty times as much is written; what goes is drawn by chance. Small objects between the large
+    /// ones are what breaks free space up.
+    #[test]
+    fn an_aged_area_still_gives_large_objects_long_runs() {
+        const UNITS: u64 = 1 << 20;
+        const LARGE: u64 = 1024;
+        let mut random = SeededRandom::new(Seed(5));
+        let (mut allocator, mut objects) = (Allocator::new(1, UNITS), Vec::<Few<Run>>::new());
+        let (mut written, mut pieces) = (0, Vec::new());
+        while written < 20 * UNITS {
+            while allocator.free_units() < UNITS / 5 {
+                let index = usize::try_from(random.below(objects.len() as u64)).expect("below a length");
+                objects.swap_remove(index).into_iter().for_each(|run| allocator.free(run));
+            }
+            let count = if random.chance(1, 100) { LARGE } else { 1 + random.below(4) };
+            let runs = allocator.allocate(count).expect("a fifth is free");
+            written += count;
+            if count == LARGE && written > 19 * UNITS {
+                pieces.push(runs.len());
+            }
+            objects.push(runs);
+        }
+        let mean = pieces.iter().sum::<usize>() / pieces.len();
+        println!("an object of 4 MiB lies in {mean} pieces");
+        assert!(mean <= 32, "{mean} pieces have less than 128 KiB each");
+    }
+
     #[test]
     fn an_empty_area_gives_one_run() {
         let mut allocator = Allocator::new(100, 10_000);
