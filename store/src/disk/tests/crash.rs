@@ -93,15 +93,16 @@ impl Driver {
         self.random.lock().expect("not poisoned").below(bound)
     }
 
-    /// One transaction, or a turn of some whose caller may write them itself.
     fn submit(&self, engine: &Engine) {
-        if self.draw(3) == 0 {
-            let turn: Vec<_> = (0..=self.draw(2)).map(|_| self.next_transaction()).collect();
-            engine.submit_together(turn, Then::Wait);
-        } else {
-            let (transaction, done) = self.next_transaction();
-            engine.submit(Change::Objects(transaction), done);
-        }
+        let (transaction, done) = self.next_transaction();
+        engine.submit(Change::Objects(transaction), done);
+    }
+
+    /// A turn that its caller writes himself where nothing waits before it, however long this machine took for the last group.
+    fn submit_turn(&self, engine: &Engine) {
+        let turn: Vec<_> = (0..=self.draw(2)).map(|_| self.next_transaction()).collect();
+        engine.state().commits_here_from = Some(1);
+        engine.submit_together(turn, Then::Wait);
     }
 
     fn next_transaction(&self) -> (Transaction, CommitCallback) {
@@ -130,7 +131,8 @@ impl Driver {
             engine.state().allocator.rewind();
         }
         let step = match self.draw(10) {
-            0..=2 => return self.submit(engine),
+            0 | 1 => return self.submit(engine),
+            2 => Step::Journal,
             3 if running.is_empty() => {
                 engine.step_prepare();
                 return;
@@ -148,6 +150,7 @@ impl Driver {
         self.running.lock().expect("not poisoned").push(step);
         match step {
             Step::Journal if self.draw(6) == 0 => _ = engine.step_certain(),
+            Step::Journal if self.draw(4) == 0 => self.submit_turn(engine),
             Step::Journal => _ = engine.step_journal(),
             Step::Apply => _ = engine.step_apply(),
             Step::Checkpoint if self.draw(2) == 0 => engine.step_checkpoint(Scope::WriteBack),
