@@ -14,28 +14,54 @@ pub use rocks::RocksKeyValue;
 use bytes::Bytes;
 use types::{KeyValueCounts, Result};
 
-/// One change. There is no merge operator: replaying a change twice must change nothing (FOUNDATIONS 3).
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum KeyChange {
+/// One change, with its own bytes or with borrowed ones. There is no merge operator: replaying a change twice must change nothing
+/// (FOUNDATIONS 3).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeyChange<B = Bytes> {
     /// Sets a value.
     Put {
         /// The key.
-        key: Bytes,
+        key: B,
         /// The value.
-        value: Bytes,
+        value: B,
     },
     /// Removes a key, if it is there.
     Delete {
         /// The key.
-        key: Bytes,
+        key: B,
     },
     /// Removes the keys from `begin` (inclusive) to `end` (exclusive).
     DeleteRange {
         /// First key removed.
-        begin: Bytes,
+        begin: B,
         /// First key kept.
-        end: Bytes,
+        end: B,
     },
+}
+
+impl<B: AsRef<[u8]>> KeyChange<B> {
+    /// The same change, as a batch has it.
+    pub fn borrowed(&self) -> KeyChange<&[u8]> {
+        self.map(AsRef::as_ref)
+    }
+
+    /// The same change, with a copy of its bytes.
+    pub fn copied(&self) -> KeyChange {
+        self.map(|bytes| Bytes::copy_from_slice(bytes.as_ref()))
+    }
+
+    fn map<'a, C>(&'a self, with: impl Fn(&'a B) -> C) -> KeyChange<C> {
+        match self {
+            Self::Put { key, value } => KeyChange::Put { key: with(key), value: with(value) },
+            Self::Delete { key } => KeyChange::Delete { key: with(key) },
+            Self::DeleteRange { begin, end } => KeyChange::DeleteRange { begin: with(begin), end: with(end) },
+        }
+    }
+}
+
+/// A batch of these changes.
+pub(crate) fn batch_of(changes: &[KeyChange]) -> Vec<KeyChange<&[u8]>> {
+    changes.iter().map(KeyChange::borrowed).collect()
 }
 
 /// How far a read may go for its answer.
@@ -85,7 +111,7 @@ pub trait KeyValue: Send + Sync {
     fn view(&self) -> Box<dyn KeyValueView + '_>;
 
     /// Carries out these changes as one batch, in order.
-    fn write(&self, changes: &[&[KeyChange]]) -> Result<()>;
+    fn write(&self, changes: &[KeyChange<&[u8]>]) -> Result<()>;
 
     /// Makes every batch written before this call durable.
     fn flush(&self) -> Result<()>;

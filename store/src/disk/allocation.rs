@@ -24,7 +24,7 @@ use super::{
     state::PackTotals,
     superblock::Layout,
 };
-use crate::key_value::{KeyChange, KeyValue, Lookup, ReadTier};
+use crate::key_value::{KeyChange, KeyValue, Lookup, ReadTier, batch_of};
 
 const VERSION: u8 = 1;
 /// Words of the bitmap in one value.
@@ -121,8 +121,8 @@ fn encode_header(layout: &Layout, moment: Moment, packs: PackTotals, crc: u32) -
 }
 
 /// The change after which nobody believes what was written down.
-pub(crate) fn forget_allocation() -> KeyChange {
-    KeyChange::Delete { key: Bytes::from_static(BITMAP) }
+pub(crate) fn forget_allocation() -> KeyChange<&'static [u8]> {
+    KeyChange::Delete { key: BITMAP }
 }
 
 impl Engine {
@@ -149,7 +149,7 @@ impl Engine {
             bytes += value.len();
             batch.push(KeyChange::Put { key, value: value.into() });
             if bytes >= BATCH_BYTES {
-                self.keys.write(&[&std::mem::take(&mut batch)])?;
+                self.keys.write(&batch_of(&std::mem::take(&mut batch)))?;
                 bytes = 0;
             }
             Ok(())
@@ -166,7 +166,7 @@ impl Engine {
         }
         let header = encode_header(&self.layout, moment, packs, crc.finalize());
         batch.push(KeyChange::Put { key: Bytes::from_static(BITMAP), value: header.into() });
-        self.keys.write(&[&batch])?;
+        self.keys.write(&batch_of(&batch))?;
         self.keys.flush()
     }
 }

@@ -1,35 +1,35 @@
-//! A record's metadata changes, in one piece of memory: as the journal has them, with a list that points into it.
+//! A record's metadata changes, as the journal has them.
 //!
 //! ```text
 //! change   1 key:counted value:counted | 2 key:counted | 3 begin:counted end:counted
 //! ```
 //!
 //! What is carried out is read from what was written, just as when the journal is replayed. And thousands of records that wait
-//! to be carried out are thousands of pieces of memory, not tens of thousands.
+//! to be carried out lie one behind the other, as they are written and read.
 
-use std::{collections::HashSet, ops::Deref, slice};
+use std::collections::HashSet;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use foldhash::fast::RandomState;
 use types::Result;
 
-use super::codec::{Decoder, encode_counted_with};
+use super::codec::{Decoder, encode_counted_with, split_counted};
 use crate::key_value::KeyChange;
 
 const PUT: u8 = 1;
 const DELETE: u8 = 2;
 const DELETE_RANGE: u8 = 3;
 
-/// Room made at once for a list, whatever damaged bytes say of its length.
-const USUAL_COUNT_MAX: usize = 16;
 /// Room made at once for the bytes of a new record.
 const USUAL_BYTES_MAX: usize = 1024;
+/// Bytes of a piece of memory that records share: some tens of them.
+const SHARED_BYTES: usize = 32 << 10;
 
-/// The changes of one record.
+/// The changes of one record. Clones share their bytes, of which every change is known to be whole.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Changes {
-    list: Vec<KeyChange>,
     encoded: Bytes,
+    count: usize,
 }
 
 impl Changes {
@@ -37,55 +37,69 @@ impl Changes {
     pub fn of(list: &[KeyChange]) -> Self {
         let mut writer = ChangeWriter::default();
         list.iter().for_each(|change| writer.add(change));
-        writer.to_changes()
+        writer.finish(&mut BytesMut::new())
     }
 
     /// Takes so many off the front.
     pub fn take(decoder: &mut Decoder, count: usize) -> Result<Self> {
-        let encoded = decoder.remaining().clone();
-        let mut list = Vec::with_capacity(count.min(USUAL_COUNT_MAX));
+        let mut rest = &decoder.remaining()[..];
         for _ in 0..count {
-            list.push(match decoder.take_u8()? {
-                PUT => KeyChange::Put { key: decoder.take_counted()?, value: decoder.take_counted()? },
-                DELETE => KeyChange::Delete { key: decoder.take_counted()? },
-                DELETE_RANGE => KeyChange::DeleteRange { begin: decoder.take_counted()?, end: decoder.take_counted()? },
-                _ => return Err(decoder.refuse("a change is of no known kind")),
-            });
+            split_change(&mut rest).ok_or_else(|| decoder.refuse("a change is of no known kind, or ends too early"))?;
         }
-        let length = encoded.len() - decoder.remaining().len();
-        Ok(Self { list, encoded: encoded.slice(..length) })
+        let length = decoder.remaining().len() - rest.len();
+        Ok(Self { encoded: decoder.take_bytes(length)?, count })
+    }
+
+    /// How many they are.
+    pub fn count(&self) -> usize {
+        self.count
     }
 
     /// Their form in the journal.
-    pub fn encoded(&self) -> &[u8] {
+    pub fn encoded(&self) -> &Bytes {
         &self.encoded
     }
 
-    /// Those that are still to be carried out.
-    pub fn retain(&mut self, is_kept: impl FnMut(&KeyChange) -> bool) {
-        self.list.retain(is_kept);
+    /// All of them, in order.
+    pub fn iter(&self) -> impl Iterator<Item = KeyChange<&[u8]>> {
+        self.with_offsets().map(|(_, change)| change)
+    }
+
+    /// The same, each with what [`Self::at`] finds it by.
+    pub fn with_offsets(&self) -> impl Iterator<Item = (usize, KeyChange<&[u8]>)> {
+        changes_in(&self.encoded)
+    }
+
+    /// The one that begins here.
+    pub fn at(&self, offset: usize) -> KeyChange<&[u8]> {
+        split_change(&mut &self.encoded[offset..]).expect("offsets are those of whole changes")
     }
 }
 
-impl Deref for Changes {
-    type Target = [KeyChange];
-    fn deref(&self) -> &[KeyChange] {
-        &self.list
-    }
+fn changes_in(encoded: &[u8]) -> impl Iterator<Item = (usize, KeyChange<&[u8]>)> {
+    let mut rest = encoded;
+    std::iter::from_fn(move || Some((encoded.len() - rest.len(), split_change(&mut rest)?)))
 }
 
-/// A batch with the effect of these changes, without those whose key is set or removed again.
-pub(crate) fn last_of_each_key<'a>(
-    changes: impl DoubleEndedIterator<Item = &'a KeyChange> + Clone,
-) -> Vec<&'a [KeyChange]> {
-    let mut later = HashSet::with_capacity_and_hasher(changes.clone().count(), RandomState::default());
-    let kept = changes.rev().filter(|change| match *change {
-        KeyChange::Put { key, .. } | KeyChange::Delete { key } => later.insert(&key[..]),
+/// Takes a change off the front, if a whole one is there.
+fn split_change<'a>(rest: &mut &'a [u8]) -> Option<KeyChange<&'a [u8]>> {
+    Some(match *rest.split_off_first()? {
+        PUT => KeyChange::Put { key: split_counted(rest)?, value: split_counted(rest)? },
+        DELETE => KeyChange::Delete { key: split_counted(rest)? },
+        DELETE_RANGE => KeyChange::DeleteRange { begin: split_counted(rest)?, end: split_counted(rest)? },
+        _ => return None,
+    })
+}
+
+/// Leaves a batch its effect, but no change of a key that is set or removed again.
+pub(crate) fn keep_last_of_each_key(batch: &mut Vec<KeyChange<&[u8]>>) {
+    let mut later = HashSet::with_capacity_and_hasher(batch.len(), RandomState::default());
+    batch.reverse();
+    batch.retain(|change| match *change {
+        KeyChange::Put { key, .. } | KeyChange::Delete { key } => later.insert(key),
         KeyChange::DeleteRange { .. } => true,
     });
-    let mut batch: Vec<_> = kept.map(slice::from_ref).collect();
     batch.reverse();
-    batch
 }
 
 /// Changes in the making.
@@ -131,40 +145,69 @@ impl ChangeWriter {
     }
 
     /// All so far.
-    pub fn to_changes(&self) -> Changes {
-        // Copied, because thousands of them wait: with no more memory than they need.
-        let mut decoder = Decoder::new(Bytes::copy_from_slice(&self.out), "changes of a new record");
-        Changes::take(&mut decoder, self.count).expect("they were written just above")
+    pub fn iter(&self) -> impl Iterator<Item = KeyChange<&[u8]>> {
+        changes_in(&self.out).map(|(_, change)| change)
+    }
+
+    /// Copies them behind those of the record before, where there is room.
+    pub fn finish(self, memory: &mut BytesMut) -> Changes {
+        if self.out.len() > SHARED_BYTES / 4 {
+            return Changes { encoded: self.out.into_boxed_slice().into(), count: self.count };
+        }
+        if memory.capacity() < self.out.len() {
+            *memory = BytesMut::with_capacity(SHARED_BYTES);
+        }
+        memory.extend_from_slice(&self.out);
+        Changes { encoded: memory.split().freeze(), count: self.count }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::key_value::batch_of;
+
+    fn all_kinds(value_bytes: usize) -> [KeyChange; 3] {
+        [
+            KeyChange::Put { key: "a".into(), value: vec![7; value_bytes].into() },
+            KeyChange::Delete { key: "".into() },
+            KeyChange::DeleteRange { begin: "c".into(), end: "d".into() },
+        ]
+    }
 
     #[test]
     fn only_the_last_change_of_a_key_is_in_a_batch() {
         let put = |key: &'static str| KeyChange::Put { key: key.into(), value: Bytes::new() };
         let range = KeyChange::DeleteRange { begin: "a".into(), end: "d".into() };
         let all = [put("a"), put("b"), put("c"), range, put("a"), KeyChange::Delete { key: "b".into() }];
-        assert_eq!(last_of_each_key(all.iter()).concat(), all[2..]);
+        let mut batch = batch_of(&all);
+        keep_last_of_each_key(&mut batch);
+        assert_eq!(batch, batch_of(&all[2..]));
     }
 
     #[test]
-    fn they_lie_in_one_piece_of_memory() {
-        let key = |text: &'static str| Bytes::from_static(text.as_bytes());
-        let list = [
-            KeyChange::Put { key: key("a"), value: Bytes::from(vec![7; 1000]) },
-            KeyChange::Delete { key: key("") },
-            KeyChange::DeleteRange { begin: key("c"), end: key("d") },
-        ];
+    fn they_are_found_again_in_order_and_by_offset_but_not_when_cut() {
+        let list = all_kinds(1000);
         let changes = Changes::of(&list);
-        assert_eq!(changes[..], list);
-        let inside = changes.encoded().as_ptr_range();
-        let KeyChange::Put { key, value } = &changes[0] else { panic!("the first is a put") };
-        assert!(inside.contains(&key.as_ptr()) && inside.contains(&value.as_ptr()));
-        let mut decoder = Decoder::new([changes.encoded(), b"more"].concat().into(), "test");
+        assert!(changes.iter().eq(batch_of(&list)));
+        assert!(changes.with_offsets().all(|(offset, change)| changes.at(offset) == change));
+        for length in 0..changes.encoded().len() {
+            assert!(Changes::take(&mut Decoder::new(changes.encoded().slice(..length), "test"), 3).is_err());
+        }
+        let mut decoder = Decoder::new([changes.encoded(), &b"more"[..]].concat().into(), "test");
         assert_eq!(Changes::take(&mut decoder, 3), Ok(changes));
         assert_eq!(decoder.remaining(), &b"more"[..]);
+    }
+
+    #[test]
+    fn small_records_lie_one_behind_the_other() {
+        let mut memory = BytesMut::new();
+        let [first, large, second] = [100, SHARED_BYTES, 100].map(|bytes| {
+            let mut writer = ChangeWriter::default();
+            all_kinds(bytes).iter().for_each(|change| writer.add(change));
+            writer.finish(&mut memory)
+        });
+        assert_eq!(first.encoded().as_ptr_range().end, second.encoded().as_ptr());
+        assert!(large.iter().eq(batch_of(&all_kinds(SHARED_BYTES))));
     }
 }

@@ -7,9 +7,7 @@
 
 use types::Result;
 
-use super::{
-    allocator::Run, engine::Engine, staging::UNIT_LENGTH, state::State, superblock::Superblock, unwritten::Version,
-};
+use super::{allocator::Run, engine::Engine, staging::UNIT_LENGTH, state::State, superblock::Superblock};
 use crate::object_store::UNIT_BYTES;
 
 /// Bytes that must be free on the database's file system for data to be taken. Compactions need space before they
@@ -76,15 +74,15 @@ impl Engine {
     }
 
     fn checkpoint(&self, scope: Scope) -> Result<()> {
-        let (target, places) = {
+        let target = {
             let mut state = self.state();
             if let Some(refusal) = &state.refusal {
                 return Err(refusal.clone());
             }
             state.is_idle = false;
-            (state.applied_through, state.unwritten.take_ready())
+            state.applied_through
         };
-        self.write_back(places, target)?;
+        self.write_back(target)?;
         if scope == Scope::WriteBack {
             return Ok(());
         }
@@ -96,26 +94,21 @@ impl Engine {
         Ok(())
     }
 
-    /// Writes what the records up to the target put into the journal to these places, some at a time and in their order: so the
-    /// device joins neighbours, and nobody who submits waits long for the state.
-    fn write_back(&self, mut places: Vec<u64>, target: u64) -> Result<()> {
-        places.sort_unstable();
-        places.dedup();
-        for some in places.chunks(UNITS_MAX) {
-            let units: Vec<(u64, Version)> = {
-                let state = self.state();
-                let newest = |place: &u64| Some((*place, state.unwritten.newest_through(*place, target)?.clone()));
-                some.iter().filter_map(newest).collect()
-            };
-            // They lie in the buffers of their groups, so they are aligned.
-            let writes: Vec<(u64, &[u8])> =
-                units.iter().map(|(place, version)| (place * UNIT_BYTES, &version.bytes[..])).collect();
-            self.device.write_many(&writes)?;
-            let mut state = self.state();
-            for (place, version) in &units {
-                state.unwritten.forget_through(*place, version.sequence);
-            }
+    /// Writes what the records up to the target put into the journal to its places, in their order, so that the device joins
+    /// neighbours. The state is held for some of them at a time.
+    fn write_back(&self, target: u64) -> Result<()> {
+        let mut units = Vec::new();
+        let mut next = Some(0);
+        while let Some(from) = next {
+            next = self.state().unwritten.gather(from, target, &mut units);
         }
+        // They lie in the buffers of their groups, so they are aligned.
+        let mut writes: Vec<(u64, &[u8])> =
+            units.iter().map(|(place, bytes)| (place * UNIT_BYTES, &bytes[..])).collect();
+        writes.sort_unstable_by_key(|(offset, _)| *offset);
+        assert!(writes.is_sorted_by(|one, next| one.0 < next.0), "what is carried out has one version of a unit");
+        writes.chunks(UNITS_MAX).try_for_each(|some| self.device.write_many(some))?;
+        while self.state().unwritten.forget_some(target) {}
         Ok(())
     }
 

@@ -41,6 +41,24 @@ pub(crate) fn encode_counted_with(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec
     out[start..].rotate_right(further);
 }
 
+/// Takes a length and so many bytes off the front, if they are there.
+pub(crate) fn split_counted<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = usize::try_from(split_varint(rest)?).ok()?;
+    rest.split_off(..length)
+}
+
+fn split_varint(rest: &mut &[u8]) -> Option<u64> {
+    let mut value = 0u64;
+    for shift in (0..64).step_by(7) {
+        let byte = rest.split_off_first()?;
+        value |= u64::from(byte & 0x7f) << shift;
+        if byte & 0x80 == 0 {
+            return Some(value);
+        }
+    }
+    None
+}
+
 /// Takes values off the front of some bytes.
 pub(crate) struct Decoder {
     bytes: Bytes,
@@ -83,15 +101,10 @@ impl Decoder {
     }
 
     pub fn take_varint(&mut self) -> Result<u64> {
-        let mut value = 0u64;
-        for shift in (0..64).step_by(7) {
-            let byte = self.take_u8()?;
-            value |= u64::from(byte & 0x7f) << shift;
-            if byte & 0x80 == 0 {
-                return Ok(value);
-            }
-        }
-        Err(self.refuse("an integer has more than ten bytes"))
+        let mut rest = &self.bytes[..];
+        let value = split_varint(&mut rest).ok_or_else(|| self.refuse("an integer ends too early, or never"))?;
+        self.bytes.advance(self.bytes.len() - rest.len());
+        Ok(value)
     }
 
     /// A count or length; never more than the bytes that are left could hold at one byte each.
@@ -105,6 +118,11 @@ impl Decoder {
 
     pub fn take_counted(&mut self) -> Result<Bytes> {
         let length = self.take_count()?;
+        self.take_bytes(length)
+    }
+
+    pub fn take_bytes(&mut self, length: usize) -> Result<Bytes> {
+        self.check(length)?;
         Ok(self.bytes.split_to(length))
     }
 

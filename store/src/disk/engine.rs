@@ -14,7 +14,7 @@ use std::{
     sync::{Arc, Condvar, Mutex, MutexGuard},
 };
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use types::{Error, ObjectId, Result, StoreCounts, StoreUsage, Transaction};
 
 use super::{
@@ -523,7 +523,8 @@ impl Beginning {
             checkpoint_woken: false,
             apply_queue: VecDeque::new(),
             apply_bytes: 0,
-            overlay: super::overlay::Overlay::default(),
+            changes_memory: BytesMut::new(),
+            overlay: super::overlay::Overlay::without_scans_of_segments(),
             headers: Cache::new(self.cache_bytes / 2),
             segments: Cache::new(self.cache_bytes / 2),
             lent_segment: Arc::new(Segment::EMPTY),

@@ -58,8 +58,8 @@ pub(crate) struct JournaledUnit {
     pub data: Bytes,
     /// Whether the place was free before, so that the bytes may as well go straight to it. Not written.
     pub is_new: bool,
-    /// Whether an older version of it waited to be written back, which this one replaces. Not written.
-    pub replaces: bool,
+    /// Its number among those that wait to be written back, once it is published. Not written.
+    pub version: u64,
 }
 
 /// Freshly allocated units whose bytes go straight to their place.
@@ -111,7 +111,7 @@ impl Record {
 
     /// The form of changes outside of the ring.
     pub fn encode_outside(&self) -> Vec<u8> {
-        [&length_word(self.changes.len()), self.changes.encoded()].concat()
+        [&length_word(self.changes.count())[..], self.changes.encoded()].concat()
     }
 
     /// Takes the changes that were outside.
@@ -131,7 +131,7 @@ impl Record {
         let start = out.len();
         out.extend_from_slice(&[0; 4]);
         out.extend_from_slice(&self.sequence.to_le_bytes());
-        let change_count = if self.outside.is_some() { 1 } else { self.changes.len() };
+        let change_count = if self.outside.is_some() { 1 } else { self.changes.count() };
         for count in [change_count, self.units.len(), self.runs.len()] {
             out.extend_from_slice(&length_word(count));
         }
@@ -172,7 +172,7 @@ impl Record {
         }
         for _ in 0..unit_count {
             let (place, crc) = (decoder.take_u64()?, decoder.take_u32()?);
-            record.units.push(JournaledUnit { place, crc, data: Bytes::new(), is_new: false, replaces: false });
+            record.units.push(JournaledUnit { place, crc, data: Bytes::new(), is_new: false, version: 0 });
         }
         for _ in 0..run_count {
             let place = decoder.take_u64()?;
@@ -349,7 +349,7 @@ mod tests {
                 crc: 9,
                 data: Bytes::from(vec![1; DEVICE_ALIGNMENT]),
                 is_new: false,
-                replaces: false,
+                version: 0,
             }],
             runs: smallvec![Arc::new(DirectRun { place: 100, crcs: smallvec![1, 2, 3], data: smallvec![] })],
             ..Record::default()
@@ -389,7 +389,7 @@ mod tests {
         let group = encode_group(header, &records, &mut Slabs::default());
         assert!(records[0].meta_bytes() + GROUP_HEADER_BYTES >= group.header.meta_bytes);
         let mut found = decode_group(&group.header, &Bytes::copy_from_slice(&group.buffer)).expect("records");
-        assert_eq!((found[0].changes.len(), found[0].outside), (0, records[0].outside));
+        assert_eq!((found[0].changes.count(), found[0].outside), (0, records[0].outside));
         assert_eq!(found[0].outside_runs()[0].place, 100);
         found[0].decode_outside(outside.into()).expect("the changes");
         assert_eq!(found[0].changes, records[0].changes);

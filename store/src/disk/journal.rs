@@ -11,12 +11,13 @@ use types::Result;
 
 use super::{
     allocator::runs_of,
-    changes::last_of_each_key,
+    changes::keep_last_of_each_key,
     checkpoint::Scope,
     engine::{Engine, JournalScratch},
     few::Few,
     group::{EncodedGroup, GROUP_HEADER_BYTES, GroupHeader, Record, encode_group},
     keys::APPLIED_THROUGH,
+    overlay::Retiring,
     pace::Pace,
     staging::UNIT_LENGTH,
     state::{GroupMark, PendingFree, State},
@@ -257,7 +258,7 @@ impl Engine {
             for unit in &mut record.units {
                 let buffer = buffer.as_ref().expect("there are payload units");
                 unit.data = Bytes::new();
-                state.unwritten.move_to(unit.place, record.sequence, buffer.slice(at..at + UNIT_LENGTH));
+                state.unwritten.move_to(unit.version, buffer.slice(at..at + UNIT_LENGTH));
                 at += UNIT_LENGTH;
             }
             for run in &record.runs {
@@ -320,44 +321,44 @@ impl Engine {
         };
         let Some(last) = records.last() else { return false };
         let applied_through = last.sequence;
-        let through = [KeyChange::Put {
-            key: Bytes::from_static(APPLIED_THROUGH),
-            value: Bytes::copy_from_slice(&applied_through.to_le_bytes()),
-        }];
-        for some in records.chunks_mut(RECORDS_PER_LOCK) {
-            let state = self.state();
-            for record in some {
-                record
-                    .changes
-                    .retain(|change| !state.overlay.is_removed_later(record.sequence, applied_through, change));
-            }
-        }
-        let mut batch = last_of_each_key(records.iter().flat_map(|record| record.changes.iter()));
-        batch.push(&through);
-        if let Err(error) = self.keys.write(&batch) {
+        if let Err(error) = self.write_batch(&records, applied_through) {
             self.fail(&error, Vec::new());
             return false;
         }
-        let places = records.iter().flat_map(|record| &record.units).map(|unit| unit.place).collect();
         for some in records.chunks_mut(RECORDS_PER_LOCK) {
             let mut state = self.state();
             some.iter_mut().for_each(|record| self.applied(&mut state, record));
         }
-        let mut next = Some(Bytes::new());
-        while let Some(from) = next {
-            next = self.state().overlay.retire_entries(applied_through, &from);
+        let mut retiring = Some(Retiring::through(applied_through));
+        while let Some(rest) = retiring {
+            retiring = self.state().overlay.retire(rest);
         }
         let mut state = self.state();
         state.applied_through = applied_through;
-        state.unwritten.make_ready(places);
         self.wake_checkpoint(&mut state);
         true
     }
 
+    /// Gives the key-value half what is left of these records when the last of them has had its effect.
+    fn write_batch(&self, records: &[Record], through: u64) -> Result<()> {
+        let mut batch = Vec::with_capacity(records.iter().map(|record| record.changes.count()).sum::<usize>() + 1);
+        for some in records.chunks(RECORDS_PER_LOCK) {
+            let state = self.state();
+            for record in some {
+                let is_left = |change: &_| !state.overlay.is_removed_later(record.sequence, through, *change);
+                batch.extend(record.changes.iter().filter(is_left));
+            }
+        }
+        let through = through.to_le_bytes();
+        batch.push(KeyChange::Put { key: APPLIED_THROUGH, value: &through });
+        keep_last_of_each_key(&mut batch);
+        self.keys.write(&batch)
+    }
+
     fn applied(&self, state: &mut State, record: &mut Record) {
         state.overlay.retire_tombstones(record.sequence, &record.changes);
-        for unit in record.units.iter().filter(|unit| unit.replaces) {
-            state.unwritten.forget_through(unit.place, record.sequence - 1);
+        for unit in &record.units {
+            state.unwritten.forget_before(unit.version);
         }
         for place in &record.freed {
             state.unwritten.forget_through(*place, record.sequence);

@@ -194,10 +194,14 @@ pub(crate) fn encode_segment_key(number: u64, index: u32, out: &mut Vec<u8>) {
 /// The object number and index of the segment with this key.
 pub(crate) fn decode_segment_key(key: &[u8]) -> Result<(u64, u32)> {
     let refuse = || Error::damaged(format!("the database has a segment key of no known form: {}", key.escape_ascii()));
-    let mut rest = key.strip_prefix(&[SEGMENT]).ok_or_else(refuse)?;
-    let number = u64::from_be_bytes(take_array(&mut rest).ok_or_else(refuse)?);
-    let index = u32::from_be_bytes(take_array(&mut rest).ok_or_else(refuse)?);
-    if rest.is_empty() { Ok((number, index)) } else { Err(refuse()) }
+    segment_of_key(key).ok_or_else(refuse)
+}
+
+/// The same for a key that may be of something else.
+pub(crate) fn segment_of_key(key: &[u8]) -> Option<(u64, u32)> {
+    let mut rest = key.strip_prefix(&[SEGMENT])?;
+    let (number, index) = (u64::from_be_bytes(take_array(&mut rest)?), u32::from_be_bytes(take_array(&mut rest)?));
+    rest.is_empty().then_some((number, index))
 }
 
 /// The key of an omap entry.

@@ -54,7 +54,7 @@ mod tests {
     use crate::disk::group::JournaledUnit;
 
     fn records(count: usize, units: usize) -> Vec<Record> {
-        let unit = JournaledUnit { place: 1, crc: 0, data: Bytes::new(), is_new: false, replaces: false };
+        let unit = JournaledUnit { place: 1, crc: 0, data: Bytes::new(), is_new: false, version: 0 };
         let record = || Record { units: vec![unit.clone(); units].into(), ..Record::default() };
         std::iter::repeat_with(record).take(count).collect()
     }

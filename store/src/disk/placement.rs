@@ -21,7 +21,6 @@ use super::{
     staging::{Effects, Staging, UNIT_LENGTH, length_of},
     state::State,
     units::Unit,
-    unwritten::Version,
 };
 use crate::device::AlignedBuffer;
 
@@ -119,7 +118,7 @@ impl Staging {
         let effects = &mut self.effects;
         let mut record = Record {
             sequence: effects.sequence,
-            changes: changes.to_changes(),
+            changes: changes.finish(&mut sources.state.changes_memory),
             outside: None,
             units: std::mem::take(&mut effects.units),
             runs: std::mem::take(&mut effects.runs),
@@ -164,7 +163,7 @@ impl Staging {
         state.forget(record.units.iter().map(|unit| unit.place).chain(record.freed.iter().copied()));
         state.forget(record.runs.iter().flat_map(|run| (run.place..).take(run.data.len())));
         for unit in &mut record.units {
-            unit.replaces = state.unwritten.add(unit.place, Version { sequence, bytes: unit.data.clone() });
+            unit.version = state.unwritten.add(unit.place, sequence, unit.data.clone());
         }
         for run in &record.runs {
             state.pending_runs.insert(run.place, Arc::clone(run));
@@ -346,7 +345,7 @@ fn place_in_journal(
             old.place
         };
         let crc = crc32fast::hash(bytes);
-        effects.units.push(JournaledUnit { place, crc, data: std::mem::take(bytes), is_new, replaces: false });
+        effects.units.push(JournaledUnit { place, crc, data: std::mem::take(bytes), is_new, version: 0 });
         map_unit(object, *unit, Unit::plain(place, crc), effects);
     }
     Ok(())

@@ -97,9 +97,10 @@ pub(crate) fn format(
         at += length;
     }
     device.flush()?;
-    let put = |key: &'static [u8], value: Bytes| KeyChange::Put { key: Bytes::from_static(key), value };
-    let applied = put(APPLIED_THROUGH, Bytes::copy_from_slice(&0u64.to_le_bytes()));
-    keys.write(&[&[put(IDENTITY, encode_identity(&identity, 1)), applied]])?;
+    keys.write(&[
+        KeyChange::Put { key: IDENTITY, value: &encode_identity(&identity, 1) },
+        KeyChange::Put { key: APPLIED_THROUGH, value: &0u64.to_le_bytes() },
+    ])?;
     keys.flush()?;
     let superblock = Superblock {
         identity,
@@ -172,10 +173,7 @@ pub(crate) fn open(device: Arc<dyn BlockDevice>, keys: Arc<dyn KeyValue>, memory
     let (identity, layout, generation) = (renewed.identity, renewed.layout, renewed.generation);
     let superblock_writes = renewed.writes + 2;
     write_both(&*device, renewed)?;
-    keys.write(&[&[KeyChange::Put {
-        key: Bytes::from_static(IDENTITY),
-        value: encode_identity(&identity, generation),
-    }]])?;
+    keys.write(&[KeyChange::Put { key: IDENTITY, value: &encode_identity(&identity, generation) }])?;
     keys.flush()?;
 
     let header = GroupHeader::of(&[], identity.store_uuid, generation, end_position, last_sequence + 1, last_sequence);
@@ -268,19 +266,13 @@ pub(crate) fn applied_through(keys: &dyn KeyValue, superblock: &Superblock, last
 /// Carries out the metadata changes that a database which has come to `applied` lacks.
 pub(crate) fn redo_metadata(keys: &dyn KeyValue, groups: &[FoundGroup], applied: u64) -> Result<()> {
     for group in groups {
-        let mut changes: Vec<&[KeyChange]> = Vec::new();
-        for record in group.records.iter().filter(|record| record.sequence > applied) {
-            changes.push(&record.changes);
-        }
-        if changes.is_empty() {
+        let mut lacking = group.records.iter().filter(|record| record.sequence > applied).peekable();
+        if lacking.peek().is_none() {
             continue;
         }
-        let through = [KeyChange::Put {
-            key: Bytes::from_static(APPLIED_THROUGH),
-            value: Bytes::copy_from_slice(&group.header.sequence_last().to_le_bytes()),
-        }];
-        changes.push(&through);
-        keys.write(&changes)?;
+        let through = group.header.sequence_last().to_le_bytes();
+        let changes = lacking.flat_map(|record| record.changes.iter());
+        keys.write(&changes.chain([KeyChange::Put { key: APPLIED_THROUGH, value: &through[..] }]).collect::<Vec<_>>())?;
     }
     Ok(())
 }

@@ -167,15 +167,15 @@ fn omap_of(number: u64, sources: &Sources<'_>, effects: &Effects) -> Result<BTre
         None => return Err(Need::Omap { number }.into()),
     };
     let (first, last) = omap_range(number);
-    for change in effects.changes.to_changes().iter() {
+    for change in effects.changes.iter() {
         match change {
-            KeyChange::Put { key, value } if first <= *key && *key < last => {
-                omap.insert(key.clone(), value.clone());
+            KeyChange::Put { key, value } if first <= key && key < last => {
+                omap.insert(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
             }
             KeyChange::Delete { key } => {
                 omap.remove(key);
             }
-            KeyChange::DeleteRange { begin, end } => omap.retain(|key, _| key < begin || key >= end),
+            KeyChange::DeleteRange { begin, end } => omap.retain(|key, _| *key < begin || *key >= end),
             KeyChange::Put { .. } => {}
         }
     }

@@ -179,7 +179,7 @@ impl Sources<'_> {
     /// A value: known and there, known and absent, or (`None`) on the disk.
     fn value(&self, key: &Bytes) -> Result<Option<Option<Bytes>>> {
         Ok(match self.state.overlay.get(key) {
-            // Copied, because what is made of it stays: a slice would keep all changes of its record.
+            // Copied, because what is made of it stays: a slice would keep the changes of many records.
             Pending::Value(value) => Some(Some(Bytes::copy_from_slice(&value))),
             Pending::Absent => Some(None),
             Pending::Unknown => {

@@ -15,7 +15,7 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use rustc_hash::FxBuildHasher;
 use types::{Error, ObjectId, Transaction};
 
@@ -143,6 +143,8 @@ pub(crate) struct State {
     pub apply_queue: VecDeque<Record>,
     pub apply_bytes: usize,
 
+    /// Where the changes of the next record go.
+    pub changes_memory: BytesMut,
     pub overlay: Overlay,
     pub headers: Cache<ObjectId, Option<Arc<Header>>>,
     pub segments: Cache<(u64, u32), Arc<Segment>, FxBuildHasher>,

@@ -66,7 +66,7 @@ mod tests {
     }
 
     fn record(places: impl IntoIterator<Item = u64>, is_new: bool) -> Record {
-        let unit = |place| JournaledUnit { place, crc: 1, data: Bytes::from_static(b"unit"), is_new, replaces: false };
+        let unit = |place| JournaledUnit { place, crc: 1, data: Bytes::from_static(b"unit"), is_new, version: 0 };
         Record { units: places.into_iter().map(unit).collect(), ..Record::default() }
     }
 

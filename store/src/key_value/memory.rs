@@ -94,9 +94,9 @@ impl KeyValue for MemoryKeyValue {
         Box::new(Arc::clone(&self.lock()))
     }
 
-    fn write(&self, changes: &[&[KeyChange]]) -> Result<()> {
+    fn write(&self, changes: &[KeyChange<&[u8]>]) -> Result<()> {
         self.check_working()?;
-        let changes: Vec<KeyChange> = changes.iter().flat_map(|part| part.iter().cloned()).collect();
+        let changes: Vec<KeyChange> = changes.iter().map(KeyChange::copied).collect();
         self.apply(&changes);
         if let Some(tape) = &self.tape {
             tape.record(TapeEvent::KeyWrite(Arc::new(changes)));

@@ -189,16 +189,16 @@ fn looked_up<V: AsRef<[u8]>>(found: std::result::Result<Option<V>, rocksdb::Erro
 
 /// The changes in an order that has the same effect, and in which each finds its place in a write buffer along the way of the one
 /// before, which the processor still has in its cache.
-fn in_key_order<'a>(changes: &[&'a [KeyChange]]) -> impl Iterator<Item = &'a KeyChange> + use<'a> {
-    let with_key = |change: &'a KeyChange| {
+fn in_key_order<'a>(changes: &'a [KeyChange<&'a [u8]>]) -> impl Iterator<Item = &'a KeyChange<&'a [u8]>> {
+    let with_key = |change: &'a KeyChange<&'a [u8]>| {
         let (KeyChange::Put { key, .. } | KeyChange::Delete { key } | KeyChange::DeleteRange { begin: key, .. }) =
-            change;
+            *change;
         // Most comparisons end with this number, without a look at the key's own memory.
         let mut first = [0; size_of::<u128>()];
         first.iter_mut().zip(key).for_each(|(to, byte)| *to = *byte);
-        ((u128::from_be_bytes(first), &key[..]), change)
+        ((u128::from_be_bytes(first), key), change)
     };
-    let mut all: Vec<_> = changes.iter().copied().flatten().map(with_key).collect();
+    let mut all: Vec<_> = changes.iter().map(with_key).collect();
     // Nothing passes the removal of a range, and the sort is stable: changes of one key stay in their order.
     for between in all.split_mut(|(_, change)| matches!(change, KeyChange::DeleteRange { .. })) {
         between.sort_by_key(|(key, _)| *key);
@@ -226,7 +226,7 @@ impl KeyValue for RocksKeyValue {
         Box::new(self.db.snapshot())
     }
 
-    fn write(&self, changes: &[&[KeyChange]]) -> Result<()> {
+    fn write(&self, changes: &[KeyChange<&[u8]>]) -> Result<()> {
         let mut batch = WriteBatch::default();
         for change in in_key_order(changes) {
             match change {
@@ -287,7 +287,7 @@ mod tests {
     use types::{Seed, SeededRandom};
 
     use super::*;
-    use crate::key_value::MemoryKeyValue;
+    use crate::key_value::{MemoryKeyValue, batch_of};
 
     #[test]
     fn a_batch_in_key_order_has_the_same_effect() {
@@ -305,7 +305,7 @@ mod tests {
                 (_, number) => KeyChange::Put { key: key(number), value: count.to_string().into() },
             };
             let changes: Vec<KeyChange> = (0..100).map(change).collect();
-            let sorted: Vec<KeyChange> = in_key_order(&[&changes[..30], &changes[30..]]).cloned().collect();
+            let sorted: Vec<KeyChange> = in_key_order(&batch_of(&changes)).map(KeyChange::copied).collect();
             assert_ne!(sorted, changes);
             assert_eq!(effect(&sorted), effect(&changes), "seed {seed}");
         }
@@ -317,7 +317,7 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let keys = RocksKeyValue::create(folder.path(), 1 << 30).expect("create");
         let put = |number: u32| KeyChange::Put { key: number.to_be_bytes().to_vec().into(), value: Bytes::new() };
-        keys.write(&[&(0..500_000).map(put).collect::<Vec<_>>()]).expect("write");
+        keys.write(&batch_of(&(0..500_000).map(put).collect::<Vec<_>>())).expect("write");
         // Out of level 0, whose filters are pinned.
         keys.db.compact_range::<&[u8], &[u8]>(None, None);
         drop(keys);

@@ -59,7 +59,8 @@ pub(crate) fn repair(
             && round <= ROUNDS_MAX
         {
             redo_metadata(keys, &found.groups, found.applied)?;
-            keys.write(&[&plan.changes, &[forget_allocation()]])?;
+            let changes = plan.changes.iter().map(KeyChange::borrowed).chain([forget_allocation()]);
+            keys.write(&changes.collect::<Vec<_>>())?;
             keys.flush()?;
             continue;
         }

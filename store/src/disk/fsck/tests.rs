@@ -71,7 +71,7 @@ fn header_of(keys: &MemoryKeyValue, number: u64) -> (Bytes, Header) {
 }
 
 fn put(keys: &MemoryKeyValue, key: Bytes, value: Bytes) {
-    keys.write(&[&[KeyChange::Put { key, value }]]).expect("write");
+    keys.write(&[KeyChange::Put { key: &key, value: &value }]).expect("write");
 }
 
 fn read(engine: &Engine, number: u64) -> types::Result<StoreReadResult> {
@@ -183,7 +183,7 @@ fn lost_bytes_are_marked_as_damaged_and_heal_by_a_whole_write() {
         let (key, mut segment) = segment_of(&keys, header.number, 1);
         match lost {
             "flipped" => device.flip_bit((segment.unit(3).place * 4096) as usize + 17, 2),
-            "missing" => keys.write(&[&[KeyChange::Delete { key }]]).expect("write"),
+            "missing" => keys.write(&[KeyChange::Delete { key: &key }]).expect("write"),
             "nonsense" => put(&keys, key, Bytes::from_static(&[1, 1, 0, 0, 0, 0])),
             _ => {
                 segment.set(3, Unit { place: 1 << 40, ..segment.unit(3) });

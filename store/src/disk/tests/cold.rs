@@ -59,7 +59,7 @@ impl KeyValue for ColdKeys {
         self.keys.view()
     }
 
-    fn write(&self, changes: &[&[KeyChange]]) -> Result<()> {
+    fn write(&self, changes: &[KeyChange<&[u8]>]) -> Result<()> {
         self.keys.write(changes)
     }
 

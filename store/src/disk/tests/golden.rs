@@ -103,7 +103,7 @@ fn superblock_and_journal_group() {
             crc: 3,
             data: Bytes::from(vec![5; 4096]),
             is_new: false,
-            replaces: false,
+            version: 0,
         }],
         runs: smallvec![Arc::new(DirectRun { place: 100, crcs: smallvec![1, 2], data: smallvec![] })],
         ..Record::default()

@@ -157,7 +157,7 @@ fn the_opening_after_an_orderly_end_need_not_walk_the_metadata() {
     engine.save_allocation().expect("an orderly end");
     // A segment that makes no sense: whoever walks stumbles over it.
     let nonsense = KeyChange::Put { key: segment_key(1 << 40, 0), value: Bytes::from_static(b"nonsense") };
-    keys.write(&[&[nonsense]]).expect("write");
+    keys.write(&[KeyChange::<Bytes>::borrowed(&nonsense)]).expect("write");
     drop(engine);
     drop(open(&device, &keys).expect("nobody walked"));
     assert!(open(&device, &keys).is_err(), "what was saved counts once");
