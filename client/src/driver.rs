@@ -6,7 +6,8 @@
 //! cost as much as doing it. A task of its own have only time and maps.
 //!
 //! Invariants
-//! 1. Every caller in `callers` has its operation in the table, and the other way round.
+//! 1. Every caller in `callers` has its operation in the table or in the backlog, and the other way round. The table has no room for the
+//!    first of the backlog.
 //! 2. Maps reach the table in epoch order, every one that came.
 //! 3. Whoever holds the state waits for nothing.
 
@@ -20,11 +21,12 @@ use client_ops::{Action, Event, Settings, Submission, Table};
 use map::{ClusterMap, PublishedMap};
 use rustc_hash::FxHashMap;
 use telemetry::clock::{boot_clock_now, instant_of};
-use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot, watch};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 use types::{ClientId, Error, OsdId, Result, Time};
-use wire::{MapShare, Message, VerifyPage, VerifyRequest};
+use wire::{MapShare, Message, OpFailure, VerifyPage, VerifyRequest};
 
 use crate::{
+    backlog::Backlog,
     monitors::MapWanted,
     sessions::{Listener, Place, Sessions},
     submit::Outcome,
@@ -37,12 +39,8 @@ pub(crate) fn closed() -> Error {
     Error::closed("the connection to the cluster was closed")
 }
 
-/// Who waits for an operation.
-pub(crate) struct Caller {
-    pub answer: oneshot::Sender<Outcome>,
-    /// Given back when the operation is over.
-    pub permits: [OwnedSemaphorePermit; 2],
-}
+/// Who waits for which handle.
+type Callers = FxHashMap<u64, oneshot::Sender<Outcome>>;
 
 /// How the driver speaks to the rest of the client.
 pub(crate) struct Channels {
@@ -66,7 +64,9 @@ struct State {
     table: Table,
     sessions: Sessions,
     channels: Channels,
-    callers: FxHashMap<u64, Caller>,
+    callers: Callers,
+    backlog: Backlog,
+    next_handle: u64,
     verifiers: HashMap<u64, (OsdId, oneshot::Sender<Result<VerifyPage>>)>,
     next_verify: u64,
     listeners: HashMap<u64, mpsc::Sender<WatchSignal>>,
@@ -91,6 +91,8 @@ impl Driver {
                 sessions: Sessions::new(tickets, driver.clone()),
                 channels,
                 callers: FxHashMap::default(),
+                backlog: Backlog::default(),
+                next_handle: 1,
                 verifiers: HashMap::new(),
                 next_verify: 1,
                 listeners: HashMap::new(),
@@ -106,18 +108,32 @@ impl Driver {
         driver
     }
 
-    /// Begins an operation. Its caller hears how it ended, or that the connection was closed when the answer's sender is dropped.
-    pub fn submit(&self, submission: Box<Submission>, caller: Caller) {
+    /// Begins an operation with so many payload bytes, as soon as there is room for it and those before it. Gives it its handle;
+    /// `None` when the connection is closed. If that happens later, `answer` is dropped.
+    pub fn submit(
+        &self,
+        mut submission: Box<Submission>,
+        bytes: usize,
+        answer: oneshot::Sender<Outcome>,
+    ) -> Option<u64> {
         self.enter(|state| {
-            state.callers.insert(submission.handle, caller);
-            state.handle(Event::Submit(submission));
-        });
+            let handle = state.next_handle;
+            state.next_handle += 1;
+            submission.handle = handle;
+            state.callers.insert(handle, answer);
+            if state.backlog.is_empty() && state.table.has_room(bytes) {
+                state.handle(Event::Submit(submission));
+            } else {
+                state.backlog.push(submission, bytes);
+            }
+            handle
+        })
     }
 
     /// The caller of this operation no longer waits.
     pub fn cancel(&self, handle: u64) {
         self.enter(|state| {
-            if state.callers.remove(&handle).is_some() {
+            if state.callers.remove(&handle).is_some() && state.backlog.remove(handle).is_none() {
                 state.handle(Event::Cancel { handle });
             }
         });
@@ -162,10 +178,7 @@ impl Driver {
             tokio::select! {
                 () = self.earlier.notified() => {}
                 () = &mut alarm, if alarm_at.is_some() => {
-                    self.enter(|state| {
-                        state.alarm_at = None;
-                        state.handle(Event::Tick);
-                    });
+                    self.enter(State::handle_alarm);
                 }
             }
         }
@@ -185,7 +198,8 @@ impl Driver {
         let mut guard = self.lock();
         let state = guard.as_mut()?;
         let answer = act(state);
-        let deadline = state.table.deadline();
+        state.submit_backlog();
+        let deadline = state.table.deadline().into_iter().chain(state.backlog.deadline()).min();
         if deadline.is_some_and(|deadline| state.alarm_at.is_none_or(|at| deadline < at)) {
             state.alarm_at = deadline;
             drop(guard);
@@ -221,6 +235,21 @@ impl Listener for Driver {
 impl State {
     fn map(&self) -> Arc<PublishedMap> {
         Arc::clone(&self.channels.maps.borrow())
+    }
+
+    fn submit_backlog(&mut self) {
+        while let Some(submission) = self.backlog.pop_if(|bytes| self.table.has_room(bytes)) {
+            self.handle(Event::Submit(submission));
+        }
+    }
+
+    fn handle_alarm(&mut self) {
+        self.alarm_at = None;
+        while let Some(late) = self.backlog.pop_late(boot_clock_now()) {
+            let error = Error::retry("the operations before it left no room in time; it was never sent");
+            complete(&mut self.callers, late.handle, Err(OpFailure { error, step: None }));
+        }
+        self.handle(Event::Tick);
     }
 
     fn verify(&mut self, osd: OsdId, mut request: VerifyRequest, answer: oneshot::Sender<Result<VerifyPage>>) {
@@ -322,13 +351,7 @@ impl State {
                         broken.push(to);
                     }
                 }
-                Action::Complete { handle, outcome } => {
-                    if let Some(Caller { answer, permits }) = self.callers.remove(&handle) {
-                        drop(permits);
-                        // A caller that just went away needs no answer.
-                        let _ = answer.send(outcome);
-                    }
-                }
+                Action::Complete { handle, outcome } => complete(&mut self.callers, handle, outcome),
                 Action::WantMap { have } => {
                     tracing::debug!(%have, "a newer map is needed");
                     self.channels.map_wanted.changed.notify_one();
@@ -341,6 +364,13 @@ impl State {
         for osd in broken {
             self.handle_reset(osd, "the OSD does not read");
         }
+    }
+}
+
+fn complete(callers: &mut Callers, handle: u64, outcome: Outcome) {
+    if let Some(answer) = callers.remove(&handle) {
+        // A caller that just went away needs no answer.
+        let _ = answer.send(outcome);
     }
 }
 

@@ -24,6 +24,7 @@
 //! Owns: settings, the driver around `client_ops::Table`, sessions, the subscription to maps. Does not know:
 //! how daemons do what they promise.
 
+mod backlog;
 pub mod blocking;
 mod cluster;
 mod commands;

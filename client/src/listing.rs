@@ -131,7 +131,8 @@ impl Pool {
         }
         let list = SubOp::ListObjects { begin, namespace, objects_max: PAGE_NAMES };
         let terms = Terms { read, ..Terms::default() };
-        let outcome = self.submitter().submit(self.id(), Target::Pg(pg), vec![list], terms).await;
+        let submitter = self.submitter();
+        let outcome = submitter.submit(submitter.describe(self.id(), Target::Pg(pg), vec![list], terms)).await;
         let failed = |failure| Error::from(failure).context(format_args!("list {}", self.name()));
         match outcome.map_err(failed)?.results.pop() {
             Some(SubOpResult::List { names, next }) => Ok((names, next)),

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use bytes::{Bytes, BytesMut};
-use client_ops::Target;
+use client_ops::{Submission, Target};
 use types::{Error, ErrorKind, ObjectName, OmapPage, Result, SnapshotId, XattrMap, limits};
 use wire::{OpFailure, OpSuccess, SnapshotContext, SubOp, SubOpResult};
 
@@ -81,27 +81,38 @@ impl Object {
 
     /// Carries out an operation that was built beforehand.
     pub async fn operate(&self, operation: OpBuilder) -> Result<OpSuccess, OpFailure> {
-        let pool = &self.pool;
-        let is_write = operation.ops.iter().any(SubOp::is_write);
-        let read = pool.snapshot();
-        // What only looks preserves nothing, and says nothing of contexts.
-        let own = operation.snapshot_context.as_ref().unwrap_or(pool.snapshot_context());
-        let preserved = if is_write { SnapshotContext::clone(own) } else { SnapshotContext::default() };
-        let named = operation.ops.iter().find_map(|op| match op {
-            SubOp::Rollback(snapshot) | SubOp::CopyFrom { snapshot, .. } => Some(*snapshot),
-            _ => None,
-        });
-        for snapshot in named.into_iter().chain([read]).filter(|snapshot| *snapshot != SnapshotId::HEAD) {
-            pool.know_snapshot(snapshot).await.map_err(|error| OpFailure { error, step: None })?;
-        }
-        pool.know_context(&preserved).await.map_err(|error| OpFailure { error, step: None })?;
-        let OpBuilder { ops, flags, timeout, may_fail, modified_ms, .. } = operation;
-        let terms = Terms { flags, read, preserved, timeout, may_fail, modified_ms };
-        pool.submitter().submit(pool.id(), Target::Object(Arc::clone(&self.name)), ops, terms).await
+        self.submit(self.describe(operation)).await
     }
 
-    async fn run(&self, operation: OpBuilder) -> Result<OpSuccess> {
-        self.operate(operation).await.map_err(|failure| about(Error::from(failure), &self.name))
+    fn describe(&self, operation: OpBuilder) -> Box<Submission> {
+        let OpBuilder { ops, flags, timeout, may_fail, modified_ms, snapshot_context, .. } = operation;
+        let pool = &self.pool;
+        // What only looks preserves nothing, and says nothing of contexts.
+        let own = snapshot_context.as_ref().unwrap_or(pool.snapshot_context());
+        let preserved =
+            if ops.iter().any(SubOp::is_write) { SnapshotContext::clone(own) } else { SnapshotContext::default() };
+        let terms = Terms { flags, read: pool.snapshot(), preserved, timeout, may_fail, modified_ms };
+        pool.submitter().describe(pool.id(), Target::Object(Arc::clone(&self.name)), ops, terms)
+    }
+
+    async fn submit(&self, submission: Box<Submission>) -> Result<OpSuccess, OpFailure> {
+        if submission.snapshot_context.sequence > 0 || snapshots_of(&submission).next().is_some() {
+            // In a box: every operation's future would have room for it, and futures are moved.
+            Box::pin(self.know_snapshots(&submission)).await.map_err(|error| OpFailure { error, step: None })?;
+        }
+        self.pool.submitter().submit(submission).await
+    }
+
+    async fn know_snapshots(&self, submission: &Submission) -> Result<()> {
+        for snapshot in snapshots_of(submission) {
+            self.pool.know_snapshot(snapshot).await?;
+        }
+        self.pool.know_context(&submission.snapshot_context).await
+    }
+
+    fn run(&self, operation: OpBuilder) -> impl Future<Output = Result<OpSuccess>> + Send + use<'_> {
+        let submission = self.describe(operation);
+        async move { self.submit(submission).await.map_err(|failure| about(Error::from(failure), &self.name)) }
     }
 
     pub(crate) async fn run_one(&self, op: SubOp) -> Result<SubOpResult> {
@@ -329,6 +340,15 @@ impl Object {
         let (class, method, input) = (class.into(), method.into(), input.into());
         self.data(SubOp::Call { class, method, input }).await
     }
+}
+
+/// The snapshots that an operation reads or names.
+fn snapshots_of(submission: &Submission) -> impl Iterator<Item = SnapshotId> + use<> {
+    let named = submission.ops.iter().find_map(|op| match op {
+        SubOp::Rollback(snapshot) | SubOp::CopyFrom { snapshot, .. } => Some(*snapshot),
+        _ => None,
+    });
+    named.into_iter().chain([submission.snapshot]).filter(|snapshot| *snapshot != SnapshotId::HEAD)
 }
 
 /// Says which object the error is about, unless its sentence does already.

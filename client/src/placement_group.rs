@@ -35,7 +35,8 @@ impl Cluster {
         if map.map().pools.get(&pg.pool).is_none_or(|pool| pg.seed >= pool.pg_num) {
             return Err(Error::not_found(format!("there is no placement group {pg}")));
         }
-        let outcome = self.submitter().submit(pg.pool, Target::Pg(pg), vec![step], Terms::default()).await;
+        let submitter = self.submitter();
+        let outcome = submitter.submit(submitter.describe(pg.pool, Target::Pg(pg), vec![step], Terms::default())).await;
         let mut success = outcome.map_err(|failure| Error::from(failure).context(format_args!("ask {pg}")))?;
         success.results.pop().ok_or_else(|| unexpected(pg))
     }

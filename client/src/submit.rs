@@ -1,29 +1,18 @@
 //! From a caller's future to the driver and back.
 //!
-//! Owns: the permits that bound what is in flight, and the numbers that name operations to the table. Does not know: maps, OSDs.
+//! Owns: the time that operations get. Does not know: maps, OSDs.
 //!
-//! Invariants
-//! 1. A permit is held from before the driver hears of an operation until the table has forgotten its caller.
-//! 2. A future that is dropped gives up its operation.
+//! Invariant: a future that is dropped gives up its operation.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use client_ops::{Submission, Target, check_operation};
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::oneshot;
 use tracing::Instrument;
 use types::{PoolId, SnapshotId};
 use wire::{OpFailure, OpFlags, OpSuccess, SnapshotContext, StepSet, SubOp};
 
-use crate::driver::{Caller, Driver, closed};
-
-/// The unit in which bytes in flight are counted, so that a semaphore's 32 bits count them.
-const PERMIT_BYTES: usize = 4096;
+use crate::driver::{Driver, closed};
 
 pub(crate) type Outcome = Result<OpSuccess, OpFailure>;
 
@@ -31,11 +20,7 @@ pub(crate) type Outcome = Result<OpSuccess, OpFailure>;
 #[derive(Debug)]
 pub(crate) struct Submitter {
     pub driver: Arc<Driver>,
-    operations: Arc<Semaphore>,
-    bytes: Arc<Semaphore>,
-    bytes_permits: usize,
-    next_handle: AtomicU64,
-    timeout: Option<Duration>,
+    pub timeout: Option<Duration>,
 }
 
 /// How an operation is to be carried out.
@@ -83,30 +68,11 @@ impl Drop for Waiting<'_> {
 }
 
 impl Submitter {
-    pub fn new(driver: Arc<Driver>, operations_max: usize, bytes_max: usize, timeout: Option<Duration>) -> Self {
-        let bytes_permits = bytes_max.div_ceil(PERMIT_BYTES);
-        Self {
-            driver,
-            operations: Arc::new(Semaphore::new(operations_max)),
-            bytes: Arc::new(Semaphore::new(bytes_permits)),
-            bytes_permits,
-            next_handle: AtomicU64::new(1),
-            timeout,
-        }
-    }
-
-    /// Carries out one operation. What it is lies in one place from the beginning: futures are moved, and so are all that wait
-    /// for them.
-    pub fn submit(
-        &self,
-        pool: PoolId,
-        target: Target,
-        ops: Vec<SubOp>,
-        terms: Terms,
-    ) -> impl Future<Output = Outcome> + Send + use<'_> {
-        let span = tracing::debug_span!("operation", %pool, %target, steps = ops.len());
-        let submission = Box::new(Submission {
-            handle: self.next_handle.fetch_add(1, Ordering::Relaxed),
+    /// What an operation is, in one place from the beginning: futures are moved, and so are all that wait for them.
+    pub fn describe(&self, pool: PoolId, target: Target, ops: Vec<SubOp>, terms: Terms) -> Box<Submission> {
+        Box::new(Submission {
+            // The driver gives it one.
+            handle: 0,
             pool,
             target,
             ops,
@@ -116,24 +82,24 @@ impl Submitter {
             snapshot_context: terms.preserved,
             modified_ms: terms.modified_ms.unwrap_or_else(telemetry::clock::wall_clock_milliseconds),
             deadline: terms.timeout.or(self.timeout).map(|timeout| telemetry::clock::boot_clock_now() + timeout),
-        });
+        })
+    }
+
+    /// Carries out one operation.
+    pub fn submit(&self, submission: Box<Submission>) -> impl Future<Output = Outcome> + Send + use<'_> {
+        let Submission { pool, target, ops, .. } = &*submission;
+        let span = tracing::debug_span!("operation", %pool, %target, steps = ops.len());
         self.carry_out(submission).instrument(span)
     }
 
     async fn carry_out(&self, submission: Box<Submission>) -> Outcome {
         let failed = |error| OpFailure { error, step: None };
         let bytes = check_operation(&submission.target, &submission.ops).map_err(failed)?;
-        // More than all permits would wait for ever; the table counts the same way.
-        let permits = u32::try_from(bytes.div_ceil(PERMIT_BYTES).min(self.bytes_permits)).unwrap_or(u32::MAX);
-        let gone = || failed(closed());
-        let bytes = Arc::clone(&self.bytes).acquire_many_owned(permits).await.map_err(|_| gone())?;
-        let operation = Arc::clone(&self.operations).acquire_owned().await.map_err(|_| gone())?;
-
         let (answer, outcome) = oneshot::channel();
-        let mut waiting = Waiting { handle: submission.handle, driver: Some(&self.driver) };
-        self.driver.submit(submission, Caller { answer, permits: [bytes, operation] });
+        let handle = self.driver.submit(submission, bytes, answer).ok_or_else(|| failed(closed()))?;
+        let mut waiting = Waiting { handle, driver: Some(&self.driver) };
         let outcome = outcome.await;
         waiting.driver = None;
-        outcome.unwrap_or_else(|_| Err(gone()))
+        outcome.unwrap_or_else(|_| Err(failed(closed())))
     }
 }

@@ -40,7 +40,7 @@ fn check_step(op: &SubOp) -> Result<usize> {
         SubOp::Read(extent) => {
             let length = usize::try_from(extent.length).unwrap_or(usize::MAX);
             bound("range to read", length, limits::OPERATION_PAYLOAD_BYTES_MAX)?;
-            // What comes back counts against the same permits as what goes out.
+            // What comes back counts against the same bound as what goes out.
             Ok(length)
         }
         SubOp::ListInconsistent { objects_max, .. } => {

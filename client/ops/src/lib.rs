@@ -8,6 +8,7 @@
 
 mod check;
 mod event;
+mod open;
 mod operation;
 mod settings;
 mod table;

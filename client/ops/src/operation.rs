@@ -11,7 +11,7 @@ use crate::{Settings, Submission, Target, settings::doubled, target::Interval};
 ///
 /// A lane is a fingerprint, which is quick to compare and to copy. Two objects that happen to have the same one wait for each
 /// other where one would do, which harms neither.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Lane(u64);
 
 impl Lane {

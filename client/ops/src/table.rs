@@ -36,6 +36,7 @@ use wire::{ClientOp, ClientReply, OpFailure, OpSuccess, OpTarget};
 
 use crate::{
     Action, Checks, Event, Settings, Submission, Target, check_operation,
+    open::OpenOperations,
     operation::{Lane, Operation, Stage},
     settings::doubled,
     target::{Interval, Placements},
@@ -50,10 +51,8 @@ pub struct Table {
     client: ClientId,
     settings: Settings,
     placements: Placements,
-    /// Open operations by sequence, those given up included.
-    operations: BTreeMap<u64, Operation>,
-    /// Lanes with their sequences in the order submitted, those given up excluded.
-    lanes: BTreeSet<(Lane, u64)>,
+    /// Those given up included; these stand in no lane.
+    operations: OpenOperations,
     /// Lanes in which something has yet to leave. In all others an operation comes and goes without a look at its neighbours.
     blocked: BTreeSet<Lane>,
     /// OSDs whose sessions broke lately; bounded by the map's OSDs.
@@ -63,7 +62,6 @@ pub struct Table {
     next_look: Option<Time>,
     /// Payload bytes of the operations not given up.
     bytes: usize,
-    next_sequence: u64,
     /// How often something was sent.
     sendings: u64,
     /// The epoch for which `WantMap` was asked already.
@@ -99,13 +97,11 @@ impl Table {
             client,
             settings,
             placements: Placements::default(),
-            operations: BTreeMap::new(),
-            lanes: BTreeSet::new(),
+            operations: OpenOperations::new(),
             blocked: BTreeSet::new(),
             peers: BTreeMap::new(),
             next_look: None,
             bytes: 0,
-            next_sequence: 1,
             sendings: 0,
             map_asked: None,
         }
@@ -133,12 +129,18 @@ impl Table {
 
     /// How many callers wait.
     pub fn len(&self) -> usize {
-        self.lanes.len()
+        self.operations.count_in_lanes()
     }
 
     /// Whether no caller waits.
     pub fn is_empty(&self) -> bool {
-        self.lanes.is_empty()
+        self.len() == 0
+    }
+
+    /// Whether an operation with so many payload bytes would be taken now. One alone always is.
+    pub fn has_room(&self, bytes: usize) -> bool {
+        self.len() < self.settings.operations_max
+            && (self.is_empty() || self.bytes.saturating_add(bytes) <= self.settings.bytes_max)
     }
 
     /// The epoch of the newest map heard of.
@@ -153,8 +155,7 @@ impl Table {
             Ok(bytes) => bytes,
             Err(error) => return actions.push(refuse(error)),
         };
-        let sequence = self.next_sequence;
-        self.next_sequence += 1;
+        let sequence = self.operations.next_sequence();
         let lane = Lane::of(submission.pool, &submission.target, sequence);
         let warn_at = now + self.settings.warn_after;
         let operation = Operation {
@@ -172,9 +173,8 @@ impl Table {
             wake: warn_at,
         };
         self.bytes += bytes;
-        self.operations.insert(sequence, operation);
-        self.lanes.insert((lane, sequence));
-        let first = if self.blocked.contains(&lane) { self.behind(lane, 0) } else { Some(sequence) };
+        self.operations.insert(operation);
+        let first = if self.blocked.contains(&lane) { self.operations.first_of(lane) } else { Some(sequence) };
         self.pump_from(now, lane, first, actions);
     }
 
@@ -188,9 +188,7 @@ impl Table {
         if self.placements.map().is_some() && !self.placements.has_pool(submission.pool) {
             return Err(no_pool(submission));
         }
-        let full = self.len() >= self.settings.operations_max
-            || !self.is_empty() && self.bytes.saturating_add(bytes) > self.settings.bytes_max;
-        if full {
+        if !self.has_room(bytes) {
             return Err(Error::retry("too many operations or bytes are in flight; wait for some to complete"));
         }
         Ok(bytes)
@@ -200,7 +198,7 @@ impl Table {
         let is_meant = |operation: &Operation| operation.submission.handle == handle && !operation.is_abandoned();
         let found = self.operations.iter().find(|(_, operation)| is_meant(operation));
         // It may have completed while the caller made up its mind.
-        if let Some((&sequence, _)) = found {
+        if let Some((sequence, _)) = found {
             self.give_up(now, sequence, actions);
         }
     }
@@ -217,10 +215,9 @@ impl Table {
         let placements = &self.placements;
         self.peers.retain(|osd, peer| placements.nonce(*osd) == Some(peer.nonce));
 
-        let sequences: Vec<u64> = self.operations.keys().copied().collect();
         let mut lanes = BTreeSet::new();
-        for sequence in sequences {
-            let operation = self.operations.get_mut(&sequence).expect("collected above, removed only here");
+        for sequence in self.operations.sequences(|_| true) {
+            let operation = self.operations.get_mut(sequence).expect("collected above, removed only here");
             let submission = &operation.submission;
             if !self.placements.has_pool(submission.pool) {
                 let error = no_pool(submission);
@@ -266,7 +263,7 @@ impl Table {
             return;
         }
         // The answer to a repeat, or to what was given up long ago.
-        let Some(operation) = self.operations.get_mut(&sequence) else { return };
+        let Some(operation) = self.operations.get_mut(sequence) else { return };
         let refusal = match &reply.outcome {
             Err(failure) => refusal_of(failure.error.kind),
             Ok(_) => None,
@@ -313,12 +310,12 @@ impl Table {
         peer.ready_at = now + doubled(self.settings.pause_min, peer.failures, self.settings.pause_max);
         peer.failures = peer.failures.saturating_add(1);
         let mut lanes = BTreeSet::new();
-        for operation in self.operations.values_mut() {
-            if matches!(operation.stage, Stage::Sent { to, .. } if to == osd) {
-                operation.stage = Stage::Waiting { not_before: now, wants: Epoch::ZERO };
-                operation.silences = 0;
-                lanes.insert(operation.lane);
-            }
+        let went_there = |operation: &Operation| matches!(operation.stage, Stage::Sent { to, .. } if to == osd);
+        for sequence in self.operations.sequences(went_there) {
+            let operation = self.operations.get_mut(sequence).expect("found above, and none is removed here");
+            operation.stage = Stage::Waiting { not_before: now, wants: Epoch::ZERO };
+            operation.silences = 0;
+            lanes.insert(operation.lane);
         }
         for lane in lanes {
             self.pump_lane(now, lane, actions);
@@ -326,16 +323,15 @@ impl Table {
     }
 
     fn handle_tick(&mut self, now: Time, actions: &mut Vec<Action>) {
-        let due = self.operations.iter().filter(|(_, operation)| operation.wake <= now);
-        for sequence in due.map(|(sequence, _)| *sequence).collect::<Vec<u64>>() {
+        for sequence in self.operations.sequences(|operation| operation.wake <= now) {
             self.look_at(now, sequence, actions);
         }
-        self.next_look = self.operations.values().map(|operation| operation.wake).min();
+        self.next_look = self.operations.iter().map(|(_, operation)| operation.wake).min();
     }
 
     /// Does what is due about an operation, if it still is.
     fn look_at(&mut self, now: Time, sequence: u64, actions: &mut Vec<Action>) {
-        let Some(operation) = self.operations.get_mut(&sequence).filter(|operation| operation.wake <= now) else {
+        let Some(operation) = self.operations.get_mut(sequence).filter(|operation| operation.wake <= now) else {
             return;
         };
         if operation.is_abandoned() {
@@ -375,7 +371,7 @@ impl Table {
 
     /// Sends what may leave of the lane, in order, and sets when each operation in it is looked at again.
     fn pump_lane(&mut self, now: Time, lane: Lane, actions: &mut Vec<Action>) {
-        self.pump_from(now, lane, self.behind(lane, 0), actions);
+        self.pump_from(now, lane, self.operations.first_of(lane), actions);
     }
 
     /// An operation has gone from the lane, which may have held others back.
@@ -390,8 +386,8 @@ impl Table {
         let mut blocked = false;
         let mut newest = 0;
         while let Some(sequence) = next {
-            next = self.behind(lane, sequence);
-            let operation = self.operations.get_mut(&sequence).expect("lanes hold open operations");
+            next = self.operations.behind(sequence);
+            let operation = self.operations.get_mut(sequence).expect("lanes hold open operations");
             // What left before the last sending in front of it leaves again behind that one, as soon as everything in front
             // has left.
             let was_overtaken = operation.sending().is_some_and(|sending| sending < newest);
@@ -424,12 +420,6 @@ impl Table {
         }
     }
 
-    /// The first operation of the lane behind this one.
-    fn behind(&self, lane: Lane, sequence: u64) -> Option<u64> {
-        let (of, next) = self.lanes.range((lane, sequence + 1)..).next()?;
-        (*of == lane).then_some(*next)
-    }
-
     fn transmit(
         &mut self,
         now: Time,
@@ -441,7 +431,7 @@ impl Table {
     ) {
         let lowest_open = self.lowest_open();
         let epoch = self.placements.epoch();
-        let operation = self.operations.get_mut(&sequence).expect("lanes hold open operations");
+        let operation = self.operations.get_mut(sequence).expect("lanes hold open operations");
         let submission = &operation.submission;
         let op = ClientOp {
             request: RequestId {
@@ -470,13 +460,12 @@ impl Table {
 
     /// Every id below this was answered or can have no copy under way.
     fn lowest_open(&self) -> u64 {
-        let open = self.operations.keys().next().filter(|_| !planted(Bug::RequestsGivenUpTooEarly));
-        open.copied().unwrap_or(self.next_sequence)
+        if planted(Bug::RequestsGivenUpTooEarly) { self.operations.next_sequence() } else { self.operations.lowest() }
     }
 
     /// Takes an operation from its caller. What may be under way keeps its id open.
     fn give_up(&mut self, now: Time, sequence: u64, actions: &mut Vec<Action>) {
-        let operation = self.operations.get_mut(&sequence).expect("only open operations are given up");
+        let operation = self.operations.get_mut(sequence).expect("only open operations are given up");
         let lane = operation.lane;
         if !(operation.is_write && operation.was_sent()) {
             // Nobody remembers reads, and what never left needs no remembering.
@@ -487,12 +476,13 @@ impl Table {
         operation.stage = Stage::Abandoned { until };
         operation.submission.ops = Vec::new();
         self.bytes -= std::mem::take(&mut operation.bytes);
-        self.lanes.remove(&(lane, sequence));
+        self.operations.leave_lane(sequence);
         self.set_wake(sequence, None);
-        let abandoned = self.operations.len() - self.lanes.len();
+        let abandoned = self.operations.count() - self.len();
         if abandoned > self.settings.operations_max {
             // The bound wins over an id that is a minute old at worst; the oldest has the least chance of a copy.
-            let oldest = self.operations.iter().find(|(_, operation)| operation.is_abandoned()).map(|(id, _)| *id);
+            let oldest =
+                self.operations.iter().filter(|(_, operation)| operation.is_abandoned()).map(|(id, _)| id).min();
             self.forget(oldest.expect("there are more than the bound"));
         }
         self.pump_if_blocked(now, lane, actions);
@@ -512,12 +502,9 @@ impl Table {
 
     /// Removes every trace of an operation.
     fn take(&mut self, sequence: u64) -> Operation {
-        let operation = self.operations.remove(&sequence).expect("only open operations are forgotten");
-        if !operation.is_abandoned() {
-            self.bytes -= operation.bytes;
-            self.lanes.remove(&(operation.lane, sequence));
-        }
-        if self.operations.is_empty() {
+        let operation = self.operations.remove(sequence).expect("only open operations are forgotten");
+        self.bytes -= operation.bytes;
+        if self.operations.count() == 0 {
             self.next_look = None;
         }
         operation
@@ -526,7 +513,7 @@ impl Table {
     /// Notes the earliest time at which something is to be done about the operation. Answers which sending its last one was,
     /// while it is on its way.
     fn set_wake(&mut self, sequence: u64, ready_at: Option<Time>) -> Option<u64> {
-        let operation = self.operations.get_mut(&sequence).expect("only open operations wake");
+        let operation = self.operations.get_mut(sequence).expect("only open operations wake");
         operation.wake = match operation.stage {
             Stage::Abandoned { until } => until,
             _ => {
@@ -548,22 +535,21 @@ impl Table {
     }
 
     fn assert_left_in_order(&self, sequence: u64) {
-        let lane = self.operations[&sequence].lane;
-        for (_, earlier) in self.lanes.range((lane, 0)..(lane, sequence)) {
-            let stage = self.operations[earlier].stage;
+        let lane = self.operations.get(sequence).expect("it has just left").lane;
+        for (earlier, &Operation { stage, .. }) in self.operations.lane(lane).take_while(|(one, _)| *one < sequence) {
             assert!(matches!(stage, Stage::Sent { .. }), "{sequence} left before {earlier}, which is {stage:?}");
         }
     }
 
     /// Panics when the table contradicts itself.
     pub fn assert_invariants(&self) {
-        let lanes: BTreeSet<Lane> = self.lanes.iter().map(|(lane, _)| *lane).collect();
-        for lane in lanes {
-            let sequences = self.lanes.range((lane, 0)..=(lane, u64::MAX)).map(|(_, sequence)| sequence);
-            let sendings: Vec<u64> = sequences.map_while(|sequence| self.operations[sequence].sending()).collect();
+        self.operations.assert_invariants();
+        let all = || self.operations.iter().map(|(_, operation)| operation);
+        for lane in all().map(|operation| operation.lane).collect::<BTreeSet<Lane>>() {
+            let sendings = self.operations.lane(lane).map_while(|(_, operation)| operation.sending());
             assert!(sendings.is_sorted(), "whatever was sent behind a repeated operation is repeated behind it");
         }
-        let waiting = self.operations.values().filter(|operation| matches!(operation.stage, Stage::Waiting { .. }));
+        let waiting = all().filter(|operation| matches!(operation.stage, Stage::Waiting { .. }));
         assert_eq!(
             self.blocked,
             waiting.map(|operation| operation.lane).collect(),
@@ -571,8 +557,7 @@ impl Table {
         );
         let mut bytes = 0;
         let mut handles = BTreeSet::new();
-        for (sequence, operation) in &self.operations {
-            assert!(*sequence < self.next_sequence, "sequences are given once");
+        for operation in all() {
             assert!(self.next_look.is_some_and(|next| next <= operation.wake), "none is looked at too late");
             if operation.is_abandoned() {
                 assert!(operation.is_write && operation.was_sent(), "only writes under way stay open");
@@ -580,7 +565,6 @@ impl Table {
             }
             bytes += operation.bytes;
             assert!(handles.insert(operation.submission.handle), "a handle names one operation at a time");
-            assert!(self.lanes.contains(&(operation.lane, *sequence)), "an operation stands in its lane");
             if let Stage::Sent { to, epoch, .. } = operation.stage {
                 assert!(epoch <= self.placements.epoch(), "sent by a map that exists");
                 let interval = operation.interval.as_ref().expect("what was sent has an interval");
@@ -588,7 +572,6 @@ impl Table {
                 assert_eq!(self.placements.nonce(to), interval.primary.map(|(_, nonce)| nonce), "of the newest map");
             }
         }
-        assert_eq!(self.lanes.len(), handles.len(), "each operation stands in one lane");
         assert_eq!(self.bytes, bytes, "bytes are counted once");
         assert!(handles.len() <= self.settings.operations_max, "the bound on operations holds");
     }

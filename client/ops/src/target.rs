@@ -1,8 +1,9 @@
 //! From a pool and an object to the OSD that serves it, by one map.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use map::{ClusterFlags, PublishedMap};
+use rustc_hash::FxHashMap;
 use types::{BootNonce, Epoch, Error, OsdId, PgId, PgRange, PoolId, Result};
 use wire::OpTarget;
 
@@ -30,7 +31,7 @@ pub(crate) struct Interval {
 pub(crate) struct Placements {
     map: Option<Arc<PublishedMap>>,
     /// Bounded by the PGs of the map; thrown away with it.
-    intervals: BTreeMap<PgId, Arc<Interval>>,
+    intervals: FxHashMap<PgId, Arc<Interval>>,
 }
 
 impl Placements {

@@ -17,7 +17,7 @@ use crate::{Object, OpBuilder, Pool};
 /// Bytes that are cut at once: a piece of the default layout.
 const CUT_BYTES: u64 = 4 << 20;
 
-/// Most bytes of one operation: a fraction of its limit, so that one operation does not hold all permits.
+/// Most bytes of one operation: a fraction of its limit, so that one operation does not take all the room.
 const OPERATION_BYTES: u64 = limits::OPERATION_PAYLOAD_BYTES_MAX as u64 / 4;
 
 /// Pieces that a new upload names at first: 1 GiB by the default layout; doubled when they are used up.

@@ -67,6 +67,34 @@ async fn callers_who_leave_give_back_their_place_and_deadlines_say_what_is_unkno
     assert!(given_up.len() <= 3 * ", given up".len() && given_up.replace(", given up", "").is_empty(), "{text}");
 }
 
+/// Whoever found no room waited beyond his time-out, for as long as the operations before him took.
+#[tokio::test]
+async fn callers_who_find_no_room_keep_their_order_and_their_deadlines() {
+    let memory = testing::Cluster::start(Settings::default()).await.unwrap();
+    memory.create_pool("demo").await.unwrap();
+    let options = Options { operations_max: 4, bytes_max: 4, ..Options::default() };
+    let cluster = Cluster::connect_with(memory.config(), options).await.unwrap();
+    let object = cluster.pool("demo").await.unwrap().object("x");
+    for osd in [0, 1] {
+        memory.kill_osd(osd).await.unwrap();
+        cluster.wait_for(|map| !map.osds[&OsdId(osd)].up).await.unwrap();
+    }
+    let short = Duration::from_millis(50);
+    let others = async {
+        let failure = object.update().append("late").timeout(short).run().await.unwrap_err();
+        assert_eq!(failure.error.kind, ErrorKind::Retry);
+        assert!(failure.error.message.contains("never sent"), "{}", failure.error);
+        assert!(tokio::time::timeout(short, object.append("given up")).await.is_err());
+        for osd in [0, 1] {
+            memory.start_osd(osd).await.unwrap();
+        }
+        Ok(())
+    };
+    // The third would fit beside the first; the second only alone.
+    futures::try_join!(object.append("a"), object.append(" large "), object.append("b"), others).unwrap();
+    assert_eq!(object.read_all().await.unwrap(), "a large b");
+}
+
 #[tokio::test]
 async fn a_wrong_key_is_refused_with_the_reason() {
     let memory = testing::Cluster::start(Settings { osds: 1, ..Settings::default() }).await.unwrap();

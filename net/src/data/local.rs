@@ -10,7 +10,7 @@
 //! 3. Whoever reads is not woken because there is room to write again: the kernel says so after each message that the peer takes.
 
 use std::{
-    io::{self, IoSlice, Write},
+    io::{self, IoSlice},
     net::{Shutdown, SocketAddr},
     os::unix::net::UnixStream,
     pin::Pin,
@@ -26,7 +26,7 @@ use tokio::{
 };
 use types::{Error, Result};
 
-use super::stream::{ReadStream, WriteStream};
+use super::stream::{ReadStream, WriteStream, send};
 
 /// Bytes under way in one direction; the kernel may allow less. Less than a few reads would make the two ends wait for each other.
 const BUFFER_BYTES: usize = 1 << 20;
@@ -113,36 +113,9 @@ pub(super) struct LocalWriter {
     room: Option<AsyncFd<Arc<UnixStream>>>,
 }
 
-impl LocalWriter {
-    fn poll_with(
-        &mut self,
-        context: &mut Context<'_>,
-        write: impl Fn(&UnixStream) -> io::Result<usize>,
-    ) -> Poll<io::Result<usize>> {
-        loop {
-            match write(&self.stream) {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                outcome => {
-                    self.room = None;
-                    return Poll::Ready(outcome);
-                }
-            }
-            let room = match &mut self.room {
-                Some(room) => room,
-                none => none.insert(watch(Arc::new(self.stream.try_clone()?), Interest::WRITABLE)?),
-            };
-            let mut ready = ready!(room.poll_write_ready(context))?;
-            match write(&self.stream) {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => ready.clear_ready(),
-                outcome => return Poll::Ready(outcome),
-            }
-        }
-    }
-}
-
 impl AsyncWrite for LocalWriter {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.get_mut().poll_with(context, |mut stream| stream.write(bytes))
+        self.poll_write_vectored(context, &[IoSlice::new(bytes)])
     }
 
     fn poll_write_vectored(
@@ -150,7 +123,25 @@ impl AsyncWrite for LocalWriter {
         context: &mut Context<'_>,
         pieces: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.get_mut().poll_with(context, |mut stream| stream.write_vectored(pieces))
+        let Self { stream, room } = self.get_mut();
+        loop {
+            match send(stream, pieces) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                outcome => {
+                    *room = None;
+                    return Poll::Ready(outcome);
+                }
+            }
+            let watched = match &mut *room {
+                Some(watched) => watched,
+                none => none.insert(watch(Arc::new(stream.try_clone()?), Interest::WRITABLE)?),
+            };
+            let mut ready = ready!(watched.poll_write_ready(context))?;
+            match send(stream, pieces) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => ready.clear_ready(),
+                outcome => return Poll::Ready(outcome),
+            }
+        }
     }
 
     fn is_write_vectored(&self) -> bool {

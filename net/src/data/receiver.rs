@@ -182,6 +182,10 @@ impl SessionReceiver {
                 }
                 outcome
             } else {
+                if self.buffer.is_empty() {
+                    // Back to its beginning, which the processor still has, unless payloads lie there.
+                    _ = self.buffer.try_reclaim(READ_BYTES);
+                }
                 if self.buffer.capacity() - self.buffer.len() < missing.max(READ_BYTES_MIN) {
                     self.buffer.reserve(missing.max(READ_BYTES));
                 }

@@ -15,6 +15,7 @@ use std::{
 };
 
 use bytes::{Buf, Bytes};
+use smallvec::SmallVec;
 use tokio::{
     io::AsyncWriteExt,
     sync::Notify,
@@ -48,6 +49,8 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 const BATCH_PIECES_MAX: usize = 1024;
 /// Pieces that one system call writes: a frame as a rule has a head and at most one payload.
 const PIECES_PER_WRITE: usize = 2 * BATCH_FRAMES_MAX;
+/// Pieces of a write whose list takes no memory of its own.
+const PIECES_USUAL: usize = 32;
 /// Bytes of a batch's headers and bodies for which memory is kept between two batches.
 const HEADS_KEPT_BYTES_MAX: usize = 64 << 10;
 /// Bytes of a reason to close.
@@ -418,13 +421,11 @@ impl Writer {
 
     async fn write(&mut self) -> std::io::Result<()> {
         while !self.batch.is_written() {
-            let mut slices = [IoSlice::new(&[]); PIECES_PER_WRITE];
-            let mut count = 0;
-            for (slice, piece) in slices.iter_mut().zip(self.batch.pieces()) {
-                *slice = IoSlice::new(piece);
-                count += 1;
-            }
-            let written = self.stream.write_vectored(&slices[..count]).await?;
+            let written = {
+                let pieces = self.batch.pieces().take(PIECES_PER_WRITE);
+                let slices: SmallVec<[IoSlice<'_>; PIECES_USUAL]> = pieces.map(IoSlice::new).collect();
+                self.stream.write_vectored(&slices).await?
+            };
             if written == 0 {
                 return Err(std::io::ErrorKind::WriteZero.into());
             }

@@ -1,11 +1,19 @@
 //! A connection as its session uses it: one task reads, another writes, and neither knows which way the bytes go or whether they are
 //! encrypted.
 
-use std::{fmt, io, net::Shutdown};
+use std::{
+    fmt,
+    io::{self, IoSlice},
+    net::Shutdown,
+    os::fd::AsFd,
+    pin::Pin,
+    task::{Context, Poll, ready},
+};
 
+use nix::libc::MSG_NOSIGNAL;
 use socket2::SockRef;
 use tokio::{
-    io::{AsyncRead, AsyncWrite},
+    io::{AsyncRead, AsyncWrite, Interest},
     net::{
         TcpStream, UnixStream,
         tcp::{OwnedReadHalf, OwnedWriteHalf},
@@ -34,9 +42,51 @@ pub(super) trait Connection: AsyncRead + AsyncWrite + fmt::Debug + Send + Unpin 
 
 impl ReadStream for OwnedReadHalf {}
 
-impl WriteStream for OwnedWriteHalf {
+/// Sends what there is room for. Not by `writev`, which takes the kernel's way for files first, and kills a program that has not
+/// turned SIGPIPE off when the peer is gone.
+pub(super) fn send(socket: &impl AsFd, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
+    SockRef::from(socket).send_vectored_with_flags(pieces, MSG_NOSIGNAL)
+}
+
+#[derive(Debug)]
+struct NetworkWriter(OwnedWriteHalf);
+
+impl AsyncWrite for NetworkWriter {
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(context, &[IoSlice::new(bytes)])
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        pieces: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let stream: &TcpStream = self.0.as_ref();
+        loop {
+            ready!(stream.poll_write_ready(context))?;
+            match stream.try_io(Interest::WRITABLE, || send(stream, pieces)) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                outcome => return Poll::Ready(outcome),
+            }
+        }
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_shutdown(context)
+    }
+}
+
+impl WriteStream for NetworkWriter {
     fn end(&self) -> io::Result<()> {
-        Connection::end(self.as_ref())
+        Connection::end(self.0.as_ref())
     }
 }
 
@@ -47,7 +97,7 @@ impl Connection for TcpStream {
 
     fn split(self: Box<Self>) -> io::Result<(Box<dyn ReadStream>, Box<dyn WriteStream>)> {
         let (incoming, outgoing) = self.into_split();
-        Ok((Box::new(incoming), Box::new(outgoing)))
+        Ok((Box::new(incoming), Box::new(NetworkWriter(outgoing))))
     }
 }
 
