@@ -95,3 +95,8 @@ pub trait BlockDevice: Send + Sync {
     /// What was done with it since it was opened.
     fn counts(&self) -> DeviceCounts;
 }
+
+/// An offset on a device, as a position in the memory that holds this part of it.
+fn position(offset: u64) -> usize {
+    usize::try_from(offset).expect("what lies in memory is smaller than memory")
+}

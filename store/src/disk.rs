@@ -36,6 +36,7 @@ mod straight;
 mod superblock;
 mod units;
 mod unwritten;
+mod warm;
 mod xattrs;
 
 pub use fsck::{

@@ -9,7 +9,7 @@ use std::sync::{Mutex, PoisonError};
 
 use types::{DeviceCounts, Result};
 
-use super::{AlignedBuffer, BlockDevice, DEVICE_ALIGNMENT, memory::position};
+use super::{AlignedBuffer, BlockDevice, DEVICE_ALIGNMENT, position};
 
 /// Bytes of one write to the device at most: a commit waits for no more than that of a write-back.
 const ROW_BYTES_MAX: usize = 1 << 20;

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use bytes::Bytes;
 use types::{DeviceCounts, Error, Result};
 
-use super::{AlignedBuffer, BlockDevice, DEVICE_ALIGNMENT};
+use super::{AlignedBuffer, BlockDevice, DEVICE_ALIGNMENT, position};
 use crate::tape::{Tape, TapeEvent};
 
 /// What every byte of a discarded range reads as.
@@ -143,9 +143,4 @@ fn assert_aligned(offset: u64, buffer: &[u8]) {
     let numbers = [position(offset), buffer.len(), buffer.as_ptr().addr()];
     let is_aligned = numbers.iter().all(|number| number.is_multiple_of(DEVICE_ALIGNMENT));
     assert!(is_aligned, "offset, length and address are aligned: {numbers:x?}");
-}
-
-/// An offset on the device, as a position in memory.
-pub(crate) fn position(offset: u64) -> usize {
-    usize::try_from(offset).expect("a device in memory is smaller than memory")
 }

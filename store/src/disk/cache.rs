@@ -47,6 +47,11 @@ impl<K: Eq + Hash, V: Clone, S: BuildHasher + Default> Cache<K, V, S> {
         self.find(key).cloned()
     }
 
+    /// Looks at a value without that counting as a use.
+    pub fn peek(&self, key: &K) -> Option<&V> {
+        self.entries.get(key).map(|entry| &entry.value)
+    }
+
     /// Takes a value out to be changed, so that no copy must be made of it. Until it is put back with `insert`, or given up with
     /// `remove`, another one stands in its place.
     pub fn lend(&mut self, key: &K, instead: V) -> Option<V> {

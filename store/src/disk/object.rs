@@ -181,6 +181,12 @@ impl Segment {
         self.units.iter()
     }
 
+    /// Brings its memory into the processor's cache.
+    pub fn warm(&self) {
+        std::hint::black_box(self.packs.len());
+        self.units.warm();
+    }
+
     fn put(&mut self, index: usize, to: Unit) -> Unit {
         assert!(index < SEGMENT_UNITS, "a segment has {SEGMENT_UNITS} units, and none of number {index}");
         self.units.replace(index, to)

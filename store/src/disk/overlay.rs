@@ -119,6 +119,11 @@ impl Overlay {
         }
     }
 
+    /// Whether this segment is among those that need no order.
+    pub fn has_segment(&self, segment: (u64, u32)) -> bool {
+        self.segments.as_ref().is_some_and(|segments| segments.contains_key(&segment))
+    }
+
     fn key_and_value(&self, entry: Entry) -> (Bytes, Option<Bytes>) {
         let found = self.records.binary_search_by_key(&entry.sequence, |(sequence, _)| *sequence);
         let (_, changes) = &self.records[found.expect("a record goes after its entries")];

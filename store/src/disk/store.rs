@@ -18,6 +18,7 @@ use super::{
     replay::{self, EngineMemory},
     state::{Change, State},
     superblock::{Identity, SUPERBLOCK_OFFSETS, Superblock},
+    warm::warm,
 };
 use crate::{
     clock::now,
@@ -297,6 +298,7 @@ impl ObjectStore for DiskStore {
     }
 
     fn submit_together(&self, transactions: Vec<(Transaction, CommitCallback)>, then: Then) {
+        warm(&self.engine.state(), transactions.iter().map(|(transaction, _)| transaction));
         self.engine.submit_together(transactions, then);
     }
 

@@ -72,6 +72,14 @@ impl Units {
         (0..self.len()).map(|index| self.get(index))
     }
 
+    /// Looks at each line of the processor's cache that they lie in.
+    pub fn warm(&self) {
+        const LINE_BYTES: usize = 64;
+        let places = if let Places::Each(places) = &self.places { &places[..] } else { &[] };
+        let crcs = self.crcs.iter().step_by(LINE_BYTES / size_of::<u32>()).map(|crc| u64::from(*crc));
+        std::hint::black_box(crcs.chain(places.iter().step_by(LINE_BYTES / size_of::<u64>()).copied()).max());
+    }
+
     /// The checksums of the units from this one on that follow each other on the device and have the same flags.
     pub fn crcs_in_row(&self, index: usize) -> &[u32] {
         let length = match &self.places {

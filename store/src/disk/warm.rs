@@ -1,0 +1,40 @@
+//! What the writes of a turn will look at, brought into the processor's cache side by side (decision 0143).
+//!
+//! A write finds its header, by that its segment, by that its unit's place: each step waits for memory, and the next write begins
+//! too much later for the processor to wait for both at once. Taking one step for all of them, it does. Nothing is changed, and nothing
+//! relies on it.
+
+use std::hint::black_box;
+
+use types::{StoreOp, Transaction};
+
+use super::{few::Few, staging::locate, state::State};
+
+/// Writes looked at together: about as many as the processor waits for at once.
+const TOGETHER: usize = 32;
+
+/// Looks at what the first writes of these transactions begin with.
+pub(crate) fn warm<'a>(state: &State, transactions: impl Iterator<Item = &'a Transaction>) {
+    let writes = transactions.flat_map(|transaction| &transaction.ops).filter_map(|op| match op {
+        StoreOp::Write { object, offset, .. } => Some((object, locate(*offset))),
+        _ => None,
+    });
+    let headers = step(writes.take(TOGETHER), |(object, place)| {
+        black_box(state.changes_of(object));
+        Some((state.headers.peek(object)?.as_deref()?, place))
+    });
+    let keys = step(headers, |(header, (index, unit, _))| {
+        black_box((header.size, header.xattrs.iter().len()));
+        Some(((header.number, index), unit))
+    });
+    let segments = step(keys.iter(), |(key, unit)| Some((state.segments.peek(key)?, *unit)));
+    keys.iter().for_each(|(key, _)| _ = black_box(state.overlay.has_segment(*key)));
+    let places = step(segments.iter(), |(segment, unit)| Some(segment.unit(*unit).place));
+    segments.iter().for_each(|(segment, _)| segment.warm());
+    places.iter().for_each(|place| _ = black_box(state.unwritten.newest(*place)));
+}
+
+/// Takes a step for all, before the next is taken for any.
+fn step<T, U>(all: impl IntoIterator<Item = T>, take: impl FnMut(T) -> Option<U>) -> Few<U, TOGETHER> {
+    all.into_iter().filter_map(take).collect()
+}
