@@ -142,7 +142,7 @@ impl Cluster {
         let tickets = Arc::new(Tickets::new(identity, Arc::clone(&monitors)));
         let driver = Driver::new(client, settings, tickets, channels);
         let runner = tokio::spawn(Arc::clone(&driver).run(shares_heard)).abort_handle();
-        let submitter = Submitter { driver, timeout: options.timeout };
+        let submitter = Submitter::new(driver, options.timeout);
         let follower = follow_maps(Arc::clone(&monitors), maps_seen.clone(), shares.clone(), map_wanted);
         let follower = tokio::spawn(follower).abort_handle();
         let shared = Shared {

@@ -66,7 +66,6 @@ struct State {
     channels: Channels,
     callers: Callers,
     backlog: Backlog,
-    next_handle: u64,
     verifiers: HashMap<u64, (OsdId, oneshot::Sender<Result<VerifyPage>>)>,
     next_verify: u64,
     listeners: HashMap<u64, mpsc::Sender<WatchSignal>>,
@@ -92,7 +91,6 @@ impl Driver {
                 channels,
                 callers: FxHashMap::default(),
                 backlog: Backlog::default(),
-                next_handle: 1,
                 verifiers: HashMap::new(),
                 next_verify: 1,
                 listeners: HashMap::new(),
@@ -108,26 +106,17 @@ impl Driver {
         driver
     }
 
-    /// Begins an operation with so many payload bytes, as soon as there is room for it and those before it. Gives it its handle;
-    /// `None` when the connection is closed. If that happens later, `answer` is dropped.
-    pub fn submit(
-        &self,
-        mut submission: Box<Submission>,
-        bytes: usize,
-        answer: oneshot::Sender<Outcome>,
-    ) -> Option<u64> {
+    /// Begins an operation with so many payload bytes, as soon as there is room for it and those before it. Its caller hears how it
+    /// ended, or that the connection was closed when `answer` is dropped.
+    pub fn submit(&self, submission: Box<Submission>, bytes: usize, answer: oneshot::Sender<Outcome>) {
         self.enter(|state| {
-            let handle = state.next_handle;
-            state.next_handle += 1;
-            submission.handle = handle;
-            state.callers.insert(handle, answer);
+            state.callers.insert(submission.handle, answer);
             if state.backlog.is_empty() && state.table.has_room(bytes) {
                 state.handle(Event::Submit(submission));
             } else {
                 state.backlog.push(submission, bytes);
             }
-            handle
-        })
+        });
     }
 
     /// The caller of this operation no longer waits.

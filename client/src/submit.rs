@@ -1,10 +1,16 @@
 //! From a caller's future to the driver and back.
 //!
-//! Owns: the time that operations get. Does not know: maps, OSDs.
+//! Owns: the numbers that name operations to the table, in the order in which they come. Does not know: maps, OSDs.
 //!
 //! Invariant: a future that is dropped gives up its operation.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 
 use client_ops::{Submission, Target, check_operation};
 use tokio::sync::oneshot;
@@ -20,7 +26,8 @@ pub(crate) type Outcome = Result<OpSuccess, OpFailure>;
 #[derive(Debug)]
 pub(crate) struct Submitter {
     pub driver: Arc<Driver>,
-    pub timeout: Option<Duration>,
+    next_handle: AtomicU64,
+    timeout: Option<Duration>,
 }
 
 /// How an operation is to be carried out.
@@ -68,11 +75,14 @@ impl Drop for Waiting<'_> {
 }
 
 impl Submitter {
+    pub fn new(driver: Arc<Driver>, timeout: Option<Duration>) -> Self {
+        Self { driver, next_handle: AtomicU64::new(1), timeout }
+    }
+
     /// What an operation is, in one place from the beginning: futures are moved, and so are all that wait for them.
     pub fn describe(&self, pool: PoolId, target: Target, ops: Vec<SubOp>, terms: Terms) -> Box<Submission> {
         Box::new(Submission {
-            // The driver gives it one.
-            handle: 0,
+            handle: self.next_handle.fetch_add(1, Ordering::Relaxed),
             pool,
             target,
             ops,
@@ -96,8 +106,8 @@ impl Submitter {
         let failed = |error| OpFailure { error, step: None };
         let bytes = check_operation(&submission.target, &submission.ops).map_err(failed)?;
         let (answer, outcome) = oneshot::channel();
-        let handle = self.driver.submit(submission, bytes, answer).ok_or_else(|| failed(closed()))?;
-        let mut waiting = Waiting { handle, driver: Some(&self.driver) };
+        let mut waiting = Waiting { handle: submission.handle, driver: Some(&self.driver) };
+        self.driver.submit(submission, bytes, answer);
         let outcome = outcome.await;
         waiting.driver = None;
         outcome.unwrap_or_else(|_| Err(failed(closed())))
