@@ -1,6 +1,7 @@
 //! The measured store: made, filled, measured, removed.
 
 use std::{
+    ops::Range,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -48,8 +49,8 @@ pub(super) struct Target<'a> {
     fio: Option<Fio>,
     /// Those that are filled, named once: naming them is not the store's work.
     objects: Vec<ObjectId>,
-    /// Objects of one block made so far.
-    made: u64,
+    /// Numbers of the objects of one block that are there. None comes twice: a new object has a new name.
+    made: Range<u64>,
 }
 
 impl<'a> Target<'a> {
@@ -76,7 +77,7 @@ impl<'a> Target<'a> {
             }
         };
         let objects = (0..settings.data_bytes / settings.object_bytes).map(object).collect();
-        let mut target = Self { settings, halves, store: None, fio, objects, made: 0 };
+        let mut target = Self { settings, halves, store: None, fio, objects, made: 0..0 };
         target.fill()?;
         Ok(target)
     }
@@ -136,7 +137,7 @@ impl<'a> Target<'a> {
         let store = self.store()?;
         store.settle()?;
         let after = Moment::of(store)?;
-        if self.made > 0 {
+        if !self.made.is_empty() {
             self.remove_made()?;
         }
         let operations = driven.latencies.len().max(1) as f64;
@@ -161,7 +162,7 @@ impl<'a> Target<'a> {
     fn write(&mut self, load: BenchLoad, round: u64) -> Result<Driven> {
         let data = pattern(load.block_bytes)?;
         let mut blocks = Blocks::new(self.settings, load, round);
-        let mut made = self.made;
+        let mut made = self.made.clone();
         let store = self.store()?;
         let time = Duration::from_millis(self.settings.milliseconds);
         // New objects end before their time where they would fill the store: it keeps a part of what is free to itself.
@@ -169,10 +170,10 @@ impl<'a> Target<'a> {
         let made_max = (usage.total_bytes - usage.used_bytes) / 4 * 3 / load.block_bytes.next_multiple_of(UNIT_BYTES);
         let driven = drive::write(&**store, load.depth, time, || {
             Some(match load.work {
-                BenchWork::New if made >= made_max => return None,
+                BenchWork::New if made.end - made.start >= made_max => return None,
                 BenchWork::New => {
-                    made += 1;
-                    write(&new_object(made), 0, data.clone())
+                    made.end += 1;
+                    write(&new_object(made.end - 1), 0, data.clone())
                 }
                 BenchWork::Overwrite | BenchWork::Read => {
                     let (number, offset) = blocks.next();
@@ -186,7 +187,7 @@ impl<'a> Target<'a> {
 
     /// Objects that a measurement has made go again, so that the next one finds the same space.
     fn remove_made(&mut self) -> Result<()> {
-        let numbers: Vec<u64> = (1..=std::mem::take(&mut self.made)).collect();
+        let numbers: Vec<u64> = self.made.by_ref().collect();
         let store = self.store()?;
         let mut chunks = numbers.chunks(64);
         let remove = |number: &u64| StoreOp::Remove { object: new_object(*number) };
