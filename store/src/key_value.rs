@@ -4,10 +4,13 @@
 //! After a crash the content is that of a prefix of the batches, which contains at least all that were written
 //! before the last `flush` that returned. There is no log: what is lost comes again from the store's journal.
 
+mod bloom;
 mod credit;
+mod filtered;
 mod memory;
 mod rocks;
 
+pub(crate) use filtered::FilteredKeyValue;
 pub use memory::MemoryKeyValue;
 pub use rocks::RocksKeyValue;
 

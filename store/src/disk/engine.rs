@@ -28,6 +28,7 @@ use super::{
     staging::{Staging, UNIT_LENGTH},
     state::{CHANGE_COUNTERS, Change, State, Submission},
     superblock::{Identity, Layout},
+    warm::warm,
 };
 use crate::{
     device::{AlignedBuffer, BlockDevice, Slabs},
@@ -39,6 +40,10 @@ use crate::{
 /// Units kept from data that others build on: such data was let in while there was room, so it may use what else is
 /// kept back. These are for removals that must write a part of a unit; 16 are as many as one transaction has objects.
 const LAST_UNITS: u64 = 16;
+
+/// Transactions of a turn taken under one hold of the state's lock. A thread that waits for the lock is woken whenever it is let go, and
+/// comes too late nearly always: after each transaction, that costs more than it is worth.
+const TRANSACTIONS_PER_LOCK: usize = 32;
 
 /// What the threads wait for.
 #[derive(Default)]
@@ -92,20 +97,24 @@ impl Engine {
 
     /// Takes a change. When memory has all it needs, reads see it as soon as this returns.
     pub fn submit(&self, change: Change, done: CommitCallback) {
-        self.take(change, done);
-        self.wake_journal(self.state());
+        self.wake_journal(self.take(self.state(), change, done));
     }
 
     /// Takes several, and only then lets the journal have them. A caller that then waits may make them durable itself.
-    pub fn submit_together(&self, transactions: impl IntoIterator<Item = (Transaction, CommitCallback)>, then: Then) {
+    pub fn submit_together(&self, transactions: Vec<(Transaction, CommitCallback)>, then: Then) {
         let mut state = self.state();
         let first = state.next_sequence;
         state.turn_began_at = Some(first);
-        drop(state);
-        for (transaction, done) in transactions {
-            self.take(Change::Objects(transaction), done);
+        if transactions.len() > 1 {
+            warm(&state, transactions.iter().map(|(transaction, _)| transaction));
         }
-        let mut state = self.state();
+        for (number, (transaction, done)) in (1usize..).zip(transactions) {
+            state = self.take(state, Change::Objects(transaction), done);
+            if number.is_multiple_of(TRANSACTIONS_PER_LOCK) {
+                drop(state);
+                state = self.state();
+            }
+        }
         state.turn_began_at = None;
         match then {
             Then::GoOn => self.wake_journal(state),
@@ -113,16 +122,24 @@ impl Engine {
         }
     }
 
-    fn take(&self, change: Change, done: CommitCallback) {
+    /// Lets go of the state only to tell of a refusal.
+    fn take<'a>(
+        &'a self,
+        mut state: MutexGuard<'a, State>,
+        change: Change,
+        done: CommitCallback,
+    ) -> MutexGuard<'a, State> {
         if let Change::Objects(transaction) = &change
             && let Err(error) = check_transaction(transaction)
         {
-            return self.refuse(error, done);
+            drop(state);
+            self.refuse(error, done);
+            return self.state();
         }
-        let mut state = self.state();
         if let Some(refusal) = refusal_of(&state) {
             drop(state);
-            return done(Err(refusal));
+            done(Err(refusal));
+            return self.state();
         }
         state.submitted_count += 1;
         if state.is_prepared() {
@@ -130,12 +147,14 @@ impl Engine {
                 Ok(mut record) => {
                     record.done = Some(done);
                     state.prepared_count += 1;
-                    return state.journal_queue.push_back(record);
+                    state.journal_queue.push_back(record);
+                    return state;
                 }
                 Err(Stop::Refused(error)) => {
                     state.prepared_count += 1;
                     drop(state);
-                    return self.refuse(error, done);
+                    self.refuse(error, done);
+                    return self.state();
                 }
                 Err(Stop::Missing(_) | Stop::Space) => {}
             }
@@ -144,6 +163,7 @@ impl Engine {
         }
         state.queue_unprepared(Submission { change, done });
         self.signals.prepare.notify_one();
+        state
     }
 
     /// Tells that a transaction cannot be carried out; the others go on, unless they build on it.
@@ -521,10 +541,10 @@ impl Beginning {
             written_at: crate::clock::now(),
             is_idle: false,
             checkpoint_woken: false,
-            apply_queue: VecDeque::new(),
+            apply_queue: Vec::new(),
             apply_bytes: 0,
             changes_memory: BytesMut::new(),
-            overlay: super::overlay::Overlay::without_scans_of_segments(),
+            overlay: super::overlay::Overlay::default(),
             headers: Cache::new(self.cache_bytes / 2),
             segments: Cache::new(self.cache_bytes / 2),
             lent_segment: Arc::new(Segment::EMPTY),

@@ -17,10 +17,9 @@ use super::{
     few::Few,
     group::{EncodedGroup, GROUP_HEADER_BYTES, GroupHeader, Record, encode_group},
     keys::APPLIED_THROUGH,
-    overlay::Retiring,
     pace::Pace,
     staging::UNIT_LENGTH,
-    state::{GroupMark, PendingFree, State},
+    state::{Durable, GroupMark, PendingFree, State},
     straight::send_straight,
 };
 use crate::{
@@ -285,12 +284,14 @@ impl Engine {
         state.pace = Pace::after(&records, state.journal_queue.len(), device_time);
         state.commits_here_from = (device_time <= COMMIT_HERE_MAX).then_some(state.pace.records);
         let lagging = state.apply_bytes;
-        let mut written = Vec::with_capacity(records.iter().map(|record| record.runs.len()).sum());
-        for mut record in records {
-            // Its data is at its places; kept until the record is carried out, it would be all that came within a second.
-            written.extend(std::mem::take(&mut record.runs));
+        for record in &mut records {
             state.apply_bytes += record.changes.encoded().len();
-            state.apply_queue.push_back(record);
+            state.apply_queue.push(Durable {
+                sequence: record.sequence,
+                changes: std::mem::take(&mut record.changes),
+                versions: record.units.iter().map(|unit| unit.version).collect(),
+                freed: std::mem::take(&mut record.freed),
+            });
         }
         // Woken when there is something at all, to look at the time, and when there is enough.
         let crosses = lagging < self.apply_batch_bytes && state.apply_bytes >= self.apply_batch_bytes;
@@ -305,19 +306,20 @@ impl Engine {
         for done in callbacks {
             done(Ok(()));
         }
-        drop(written);
     }
 
     /// Carries out in the key-value half what is durable. `false` when there is nothing.
     pub fn step_apply(&self) -> bool {
         let _gate = self.apply_gate.lock().expect("a panic in a step is a broken invariant");
-        let mut records: Vec<Record> = {
+        let mut records = {
             let mut state = self.state();
             if state.refusal.is_some() {
                 return false;
             }
             state.apply_bytes = 0;
-            state.apply_queue.drain(..).collect()
+            // As many are likely to come again.
+            let room = Vec::with_capacity(state.apply_queue.len());
+            std::mem::replace(&mut state.apply_queue, room)
         };
         let Some(last) = records.last() else { return false };
         let applied_through = last.sequence;
@@ -329,7 +331,7 @@ impl Engine {
             let mut state = self.state();
             some.iter_mut().for_each(|record| self.applied(&mut state, record));
         }
-        let mut retiring = Some(Retiring::through(applied_through));
+        let mut retiring = Some(self.state().overlay.applied(applied_through));
         while let Some(rest) = retiring {
             retiring = self.state().overlay.retire(rest);
         }
@@ -340,7 +342,7 @@ impl Engine {
     }
 
     /// Gives the key-value half what is left of these records when the last of them has had its effect.
-    fn write_batch(&self, records: &[Record], through: u64) -> Result<()> {
+    fn write_batch(&self, records: &[Durable], through: u64) -> Result<()> {
         let mut batch = Vec::with_capacity(records.iter().map(|record| record.changes.count()).sum::<usize>() + 1);
         for some in records.chunks(RECORDS_PER_LOCK) {
             let state = self.state();
@@ -355,10 +357,10 @@ impl Engine {
         self.keys.write(&batch)
     }
 
-    fn applied(&self, state: &mut State, record: &mut Record) {
+    fn applied(&self, state: &mut State, record: &mut Durable) {
         state.overlay.retire_tombstones(record.sequence, &record.changes);
-        for unit in &record.units {
-            state.unwritten.forget_before(unit.version);
+        for version in &record.versions {
+            state.unwritten.forget_before(*version);
         }
         for place in &record.freed {
             state.unwritten.forget_through(*place, record.sequence);

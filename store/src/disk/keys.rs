@@ -95,6 +95,16 @@ pub(crate) fn encode_header_key(object: &ObjectId, bytes: &mut Vec<u8>) {
     bytes.push(object.shard.0.cast_unsigned() ^ 0x80);
 }
 
+/// Whether a key is a header's.
+pub(crate) fn is_header_key(key: &[u8]) -> bool {
+    key.first() == Some(&HEADER)
+}
+
+/// Whether a range of keys may have those of headers or segments.
+pub(crate) fn meets_headers_or_segments(begin: &[u8], end: &[u8]) -> bool {
+    begin.first() <= Some(&SEGMENT) && end.first() >= Some(&HEADER)
+}
+
 /// The object whose header has this key.
 pub(crate) fn decode_header_key(key: &[u8]) -> Result<ObjectId> {
     let refuse = || Error::damaged(format!("the database has an object key of no known form: {}", key.escape_ascii()));

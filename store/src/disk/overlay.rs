@@ -1,30 +1,39 @@
 //! Metadata that is submitted but not yet in the key-value half: what reads must see first.
 //!
 //! Invariants
-//! 1. An entry holds the newest value of its key, and the sequence of the record that set it. It goes when that
-//!    record is carried out; if a newer one has replaced it meanwhile, it stays.
+//! 1. An entry holds the newest value of its key, and the sequence of the record that set it. It counts until that
+//!    record is carried out, and goes soon after; if a newer one has replaced it meanwhile, it stays.
 //! 2. Tombstones do not overlap: each key is in none or in the newest that removed it.
 //! 3. An entry inside the range of a tombstone is newer than the tombstone.
-//! 4. The record of every entry is in `records`.
+//! 4. The record of every entry that counts is in `records`.
 //!
 //! Entries only say where in which record their change is: replacing or forgetting one touches no other memory (decision 0143).
+//! Headers and segments are many and rarely scanned, so they are found by hash, and put in order only for a scan (decision 0144).
 
 use std::{
-    collections::{BTreeMap, VecDeque},
-    ops::Bound::{Excluded, Included, Unbounded},
+    collections::{BTreeMap, HashMap, VecDeque},
+    ops::{
+        Bound::{Excluded, Included, Unbounded},
+        RangeInclusive,
+    },
 };
 
 use bytes::Bytes;
+use foldhash::fast::RandomState;
 use rustc_hash::FxHashMap;
 use types::Result;
 
-use super::{changes::Changes, few::Few, keys::segment_of_key};
+use super::{
+    changes::Changes,
+    few::Few,
+    keys::{is_header_key, meets_headers_or_segments, segment_of_key},
+};
 use crate::key_value::{KeyChange, KeyValueView, ReadTier, ScanEnd};
 
-/// Entries of a range that are copied for a scan at most; some ten microseconds under the state's lock. Where more wait, they
-/// are carried out first.
+/// Entries that are put in order or copied for a scan at most, which happens under the state's lock. Where more wait, they are carried
+/// out first.
 const PART_ENTRIES_MAX: usize = 1024;
-/// Entries looked at under one hold of that lock when records have been carried out.
+/// Records, or entries in order, looked at under one hold of that lock when they have been carried out. A table is swept in one.
 const RETIRED_AT_ONCE: usize = 128;
 
 /// What the overlay knows of a key.
@@ -42,8 +51,8 @@ const NEAR_BYTES: usize = 32;
 
 /// A key that finds its place in the map without a look at other memory, which nearly always means waiting for it: there are
 /// thousands of keys, and a dozen are compared to find one. Sorts as its bytes do.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
-struct NearKey {
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
+pub(crate) struct NearKey {
     /// The first bytes as numbers, with zeros behind a shorter key.
     near: [u64; NEAR_BYTES / 8],
     near_length: usize,
@@ -69,17 +78,12 @@ struct Entry {
     offset: usize,
 }
 
-/// How far the entries of records that were carried out are forgotten.
-pub(crate) struct Retiring {
-    through: u64,
-    from: NearKey,
-}
-
-impl Retiring {
-    /// None yet of the records up to this one.
-    pub fn through(sequence: u64) -> Self {
-        Self { through: sequence, from: NearKey::default() }
-    }
+/// What is forgotten next of the records that were carried out.
+pub(crate) enum Retiring {
+    Records,
+    Headers,
+    Segments,
+    Ordered { from: NearKey },
 }
 
 /// A range of keys that were removed together, or what newer ones have left of it.
@@ -89,50 +93,65 @@ struct Tombstone {
     end: Bytes,
 }
 
+/// The changes of the records that were not carried out.
+#[derive(Debug, Default)]
+struct Records {
+    /// One record after the other, from the oldest that is not forgotten.
+    changes: VecDeque<Changes>,
+    newest: u64,
+    applied_through: u64,
+}
+
+impl Records {
+    fn changes(&self, sequence: u64) -> &Changes {
+        let behind = usize::try_from(self.newest - sequence).expect("memory holds them all");
+        &self.changes[self.changes.len() - 1 - behind]
+    }
+
+    /// Of an entry that still counts.
+    fn key_and_value(&self, entry: Entry) -> Option<(Bytes, Option<Bytes>)> {
+        let changes = (entry.sequence > self.applied_through).then(|| self.changes(entry.sequence))?;
+        let shared = |part| changes.encoded().slice_ref(part);
+        Some(match changes.at(entry.offset) {
+            KeyChange::Put { key, value } => (shared(key), Some(shared(value))),
+            KeyChange::Delete { key } => (shared(key), None),
+            KeyChange::DeleteRange { .. } => unreachable!("ranges are tombstones"),
+        })
+    }
+}
+
 /// The pending part of the metadata.
 #[derive(Debug, Default)]
 pub(crate) struct Overlay {
-    /// With their sequences, ascending.
-    records: VecDeque<(u64, Changes)>,
-    entries: BTreeMap<NearKey, Entry>,
-    /// The entries of segments, where they need no order. No range of them is ever removed.
-    segments: Option<FxHashMap<(u64, u32), Entry>>,
+    records: Records,
+    headers: HashMap<NearKey, Entry, RandomState>,
+    segments: FxHashMap<(u64, u32), Entry>,
+    /// The entries of all other keys, and those of headers and segments up to `ordered_through` once more.
+    ordered: BTreeMap<NearKey, Entry>,
+    ordered_through: u64,
     /// By the first key of their ranges.
     tombstones: BTreeMap<Bytes, Tombstone>,
 }
 
 impl Overlay {
-    /// One whose parts have no segments; in return it takes theirs with less work.
-    pub fn without_scans_of_segments() -> Self {
-        Self { segments: Some(FxHashMap::default()), ..Self::default() }
-    }
-
     pub fn get(&self, key: &[u8]) -> Pending {
-        let entry = match self.segments.as_ref().zip(segment_of_key(key)) {
-            Some((segments, segment)) => segments.get(&segment),
-            None => self.entries.get(&NearKey::of(key)),
+        let entry = if is_header_key(key) {
+            self.headers.get(&NearKey::of(key))
+        } else if let Some(segment) = segment_of_key(key) {
+            self.segments.get(&segment)
+        } else {
+            self.ordered.get(&NearKey::of(key))
         };
-        match entry {
-            Some(entry) => self.key_and_value(*entry).1.map_or(Pending::Absent, Pending::Value),
+        match entry.and_then(|entry| self.records.key_and_value(*entry)) {
+            Some((_, value)) => value.map_or(Pending::Absent, Pending::Value),
             None if self.tombstone_over(key).is_some() => Pending::Absent,
             None => Pending::Unknown,
         }
     }
 
-    /// Whether this segment is among those that need no order.
+    /// Whether this segment has an entry.
     pub fn has_segment(&self, segment: (u64, u32)) -> bool {
-        self.segments.as_ref().is_some_and(|segments| segments.contains_key(&segment))
-    }
-
-    fn key_and_value(&self, entry: Entry) -> (Bytes, Option<Bytes>) {
-        let found = self.records.binary_search_by_key(&entry.sequence, |(sequence, _)| *sequence);
-        let (_, changes) = &self.records[found.expect("a record goes after its entries")];
-        let shared = |part| changes.encoded().slice_ref(part);
-        match changes.at(entry.offset) {
-            KeyChange::Put { key, value } => (shared(key), Some(shared(value))),
-            KeyChange::Delete { key } => (shared(key), None),
-            KeyChange::DeleteRange { .. } => unreachable!("ranges are tombstones"),
-        }
+        self.segments.contains_key(&segment)
     }
 
     fn tombstone_over(&self, key: &[u8]) -> Option<&Tombstone> {
@@ -142,19 +161,20 @@ impl Overlay {
 
     /// Takes the changes of the next record on top.
     pub fn add(&mut self, sequence: u64, changes: &Changes) {
-        self.records.push_back((sequence, changes.clone()));
+        if self.records.changes.is_empty() {
+            self.records.applied_through = sequence - 1;
+        } else {
+            assert_eq!(sequence, self.records.newest + 1, "records come one after the other");
+        }
+        self.records.newest = sequence;
+        self.records.changes.push_back(changes.clone());
         for (offset, change) in changes.with_offsets() {
             match change {
-                KeyChange::Put { key, .. } | KeyChange::Delete { key } => {
-                    let entry = Entry { sequence, offset };
-                    match self.segments.as_mut().zip(segment_of_key(key)) {
-                        Some((segments, segment)) => segments.insert(segment, entry),
-                        None => self.entries.insert(NearKey::of(key), entry),
-                    };
-                }
+                KeyChange::Put { key, .. } | KeyChange::Delete { key } => self.set(key, Entry { sequence, offset }),
                 KeyChange::DeleteRange { begin, end } if begin < end => {
+                    assert!(!meets_headers_or_segments(begin, end), "only omap is removed by ranges");
                     let [begin, end] = [begin, end].map(|key| changes.encoded().slice_ref(key));
-                    self.entries.extract_if(NearKey::of(&begin)..NearKey::of(&end), |_, _| true).for_each(drop);
+                    self.ordered.extract_if(NearKey::of(&begin)..NearKey::of(&end), |_, _| true).for_each(drop);
                     self.cut_tombstone(&begin);
                     self.cut_tombstone(&end);
                     self.tombstones.extract_if(begin.clone()..end.clone(), |_, _| true).for_each(drop);
@@ -163,6 +183,35 @@ impl Overlay {
                 KeyChange::DeleteRange { .. } => {}
             }
         }
+    }
+
+    fn set(&mut self, key: &[u8], entry: Entry) {
+        if is_header_key(key) {
+            self.headers.insert(NearKey::of(key), entry);
+        } else if let Some(segment) = segment_of_key(key) {
+            self.segments.insert(segment, entry);
+        } else {
+            self.ordered.insert(NearKey::of(key), entry);
+        }
+    }
+
+    /// The records whose headers and segments are not in order.
+    fn unordered(&self) -> RangeInclusive<u64> {
+        self.ordered_through.max(self.records.applied_through) + 1..=self.records.newest
+    }
+
+    /// Lets [`Self::part`] be asked for headers and segments, until the next record comes.
+    pub fn put_in_order(&mut self) {
+        for sequence in self.unordered() {
+            for (offset, change) in self.records.changes(sequence).with_offsets() {
+                if let KeyChange::Put { key, .. } | KeyChange::Delete { key } = change
+                    && (is_header_key(key) || segment_of_key(key).is_some())
+                {
+                    self.ordered.insert(NearKey::of(key), Entry { sequence, offset });
+                }
+            }
+        }
+        self.ordered_through = self.records.newest;
     }
 
     /// Makes two of the tombstone that goes on at this key, if one does.
@@ -190,17 +239,38 @@ impl Overlay {
         }
     }
 
-    /// Forgets some entries of records that were carried out, at last the records, and says what is left to do. That is nearly all
-    /// entries, so none is searched for. The tombstones of these records go first, or they would hide what was put behind them.
-    pub fn retire(&mut self, Retiring { through, from }: Retiring) -> Option<Retiring> {
-        let next = self.entries.range(&from..).nth(RETIRED_AT_ONCE).map(|(next, _)| next.clone());
-        let range = (Included(from), next.clone().map_or(Unbounded, Excluded));
-        self.entries.extract_if(range, |_, entry| entry.sequence <= through).for_each(drop);
-        if next.is_none() {
-            self.segments.iter_mut().for_each(|segments| segments.retain(|_, entry| entry.sequence > through));
-            self.records.drain(..self.records.partition_point(|(sequence, _)| *sequence <= through));
+    /// The key-value half has the changes of the records up to this one, so their entries count no longer. Their tombstones must have
+    /// gone, or they would hide what was put behind them.
+    pub fn applied(&mut self, through: u64) -> Retiring {
+        self.records.applied_through = through;
+        Retiring::Records
+    }
+
+    /// Forgets a part of what counts no longer, and says what is left to do. That is nearly all entries, so none is searched for.
+    pub fn retire(&mut self, what: Retiring) -> Option<Retiring> {
+        let Records { changes, newest, applied_through } = &mut self.records;
+        let counts = |entry: &Entry| entry.sequence > *applied_through;
+        match what {
+            Retiring::Records => {
+                let due = changes.len() - usize::try_from(*newest - *applied_through).expect("memory holds them all");
+                changes.drain(..due.min(RETIRED_AT_ONCE));
+                Some(if due > RETIRED_AT_ONCE { Retiring::Records } else { Retiring::Headers })
+            }
+            Retiring::Headers => {
+                self.headers.retain(|_, entry| counts(entry));
+                Some(Retiring::Segments)
+            }
+            Retiring::Segments => {
+                self.segments.retain(|_, entry| counts(entry));
+                Some(Retiring::Ordered { from: NearKey::default() })
+            }
+            Retiring::Ordered { from } => {
+                let next = self.ordered.range(&from..).nth(RETIRED_AT_ONCE).map(|(next, _)| next.clone());
+                let range = (Included(from), next.clone().map_or(Unbounded, Excluded));
+                self.ordered.extract_if(range, |_, entry| !counts(entry)).for_each(drop);
+                next.map(|from| Retiring::Ordered { from })
+            }
         }
-        next.map(|from| Retiring { through, from })
     }
 
     /// Whether a change by this record need not be carried out, since a later one up to `through` removes a range with all of it.
@@ -214,9 +284,15 @@ impl Overlay {
         tombstone.is_some_and(|tombstone| tombstone.sequence > sequence && tombstone.sequence <= through)
     }
 
-    /// Whether a range has more entries than should be copied.
+    /// Whether a range has more entries than should be copied, or needs more to be put in order.
     pub fn is_crowded(&self, begin: &Bytes, end: &Bytes) -> bool {
-        begin < end && self.entries.range(NearKey::of(begin)..NearKey::of(end)).nth(PART_ENTRIES_MAX).is_some()
+        if begin >= end {
+            return false;
+        }
+        let unordered =
+            self.unordered().take(PART_ENTRIES_MAX + 1).map(|sequence| self.records.changes(sequence).count());
+        (meets_headers_or_segments(begin, end) && unordered.sum::<usize>() > PART_ENTRIES_MAX)
+            || self.ordered.range(NearKey::of(begin)..NearKey::of(end)).nth(PART_ENTRIES_MAX).is_some()
     }
 
     /// A copy of what lies in a range, to be merged with a view taken at the same moment.
@@ -224,12 +300,13 @@ impl Overlay {
         if begin >= end {
             return OverlayPart::default();
         }
-        let entries = self.entries.range(NearKey::of(begin)..NearKey::of(end));
+        assert!(self.unordered().is_empty() || !meets_headers_or_segments(begin, end), "they are put in order first");
+        let entries = self.ordered.range(NearKey::of(begin)..NearKey::of(end));
         let first = self.tombstone_over(begin).map(|tombstone| (begin.clone(), tombstone.end.clone()));
         let others = self.tombstones.range::<Bytes, _>((Excluded(begin), Excluded(end)));
         let others = others.map(|(begin, tombstone)| (begin.clone(), tombstone.end.clone()));
         OverlayPart {
-            entries: entries.map(|(_, entry)| self.key_and_value(*entry)).collect(),
+            entries: entries.filter_map(|(_, entry)| self.records.key_and_value(*entry)).collect(),
             tombstones: first.into_iter().chain(others).collect(),
         }
     }
@@ -295,18 +372,22 @@ impl OverlayPart {
 
 #[cfg(test)]
 mod tests {
+    use types::{Seed, SeededRandom};
+
     use super::*;
     use crate::{
         disk::keys::segment_key,
-        key_value::{KeyValue, MemoryKeyValue, batch_of},
+        key_value::{KeyValue, Lookup, MemoryKeyValue, batch_of},
     };
 
-    /// Says in how many steps.
+    /// Says in how many steps of the entries in order.
     fn retire(overlay: &mut Overlay, through: u64) -> usize {
-        std::iter::successors(Some(NearKey::default()), |from| {
-            overlay.retire(Retiring { through, from: from.clone() }).map(|rest| rest.from)
-        })
-        .count()
+        let (mut next, mut steps) = (Some(overlay.applied(through)), 0);
+        while let Some(what) = next {
+            steps += usize::from(matches!(what, Retiring::Ordered { .. }));
+            next = overlay.retire(what);
+        }
+        steps
     }
 
     fn key(text: &'static str) -> Bytes {
@@ -361,7 +442,61 @@ mod tests {
             overlay.add(sequence, &Changes::of(&changes.collect::<Vec<_>>()));
         }
         assert_eq!(retire(&mut overlay, 1), 3);
-        assert!(overlay.entries.values().map(|entry| entry.sequence).eq([2; 3 * RETIRED_AT_ONCE / 2]));
+        assert!(overlay.ordered.values().map(|entry| entry.sequence).eq([2; 3 * RETIRED_AT_ONCE / 2]));
+    }
+
+    /// The store's own tests never look between two steps of retiring; its threads do.
+    #[test]
+    fn lookups_and_scans_see_the_newest_between_any_two_steps() {
+        let names: Vec<Bytes> = (0..300)
+            .map(|number| [format!("M{number}").into(), format!("O{number}").into(), segment_key(number, 0)])
+            .flat_map(<[Bytes; 3]>::into_iter)
+            .collect();
+        let (begin, end) = (key("A"), key("Z"));
+        for seed in 0..20 {
+            let mut random = SeededRandom::new(Seed(seed));
+            let (mut overlay, stored, model) = (Overlay::default(), MemoryKeyValue::new(), MemoryKeyValue::new());
+            let (mut waiting, mut sequence, mut retiring) = (VecDeque::new(), 70, None);
+            for step in 0..2000 {
+                let name = names[usize::try_from(random.below(900)).expect("an index")].clone();
+                match random.below(if retiring.is_some() { 8 } else { 400 }) {
+                    0 if retiring.is_some() => retiring = retiring.and_then(|what| overlay.retire(what)),
+                    0 => {
+                        waiting.drain(..waiting.len() / 4 * 3).for_each(|change| stored.apply(&[change]));
+                        retiring = (sequence > 70).then(|| overlay.applied(sequence - waiting.len() as u64));
+                    }
+                    1 => {
+                        overlay.put_in_order();
+                        let mut found = Vec::new();
+                        let visit = &mut |key: &[u8], value: &[u8]| {
+                            found.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
+                            Ok(true)
+                        };
+                        let part = overlay.part(&begin, &end);
+                        part.scan(&*stored.view(), &begin, &end, ReadTier::Disk, visit).expect("scan");
+                        assert!(found == model.content(), "seed {seed}, step {step}");
+                    }
+                    _ => {
+                        let found = match overlay.get(&name) {
+                            Pending::Value(value) => Ok(Lookup::Found(value)),
+                            Pending::Absent => Ok(Lookup::Absent),
+                            Pending::Unknown => stored.get(&name, ReadTier::Disk),
+                        };
+                        assert_eq!(found, model.get(&name, ReadTier::Disk), "seed {seed}, step {step}");
+                        let change = [match random.chance(1, 3) {
+                            true => KeyChange::Delete { key: name },
+                            false => KeyChange::Put { key: name, value: step.to_string().into() },
+                        }];
+                        sequence += 1;
+                        overlay.add(sequence, &Changes::of(&change));
+                        model.apply(&change);
+                        waiting.extend(change);
+                    }
+                }
+            }
+            retire(&mut overlay, sequence);
+            assert_eq!([overlay.headers.len(), overlay.segments.len(), overlay.ordered.len()], [0; 3]);
+        }
     }
 
     #[test]
@@ -375,8 +510,8 @@ mod tests {
 
     #[test]
     fn a_value_replaced_before_its_record_was_carried_out_stays() {
-        for name in [key("a"), segment_key(7, 1)] {
-            let mut overlay = Overlay::without_scans_of_segments();
+        for name in [key("a"), key("Object"), segment_key(7, 1)] {
+            let mut overlay = Overlay::default();
             let put = |value| KeyChange::Put { key: name.clone(), value: key(value) };
             overlay.add(1, &Changes::of(&[put("1")]));
             overlay.add(2, &Changes::of(&[put("replaced"), put("2")]));
@@ -386,7 +521,7 @@ mod tests {
             retire(&mut overlay, 2);
             assert_eq!(overlay.get(&name), Pending::Absent);
             retire(&mut overlay, 3);
-            assert_eq!((overlay.get(&name), overlay.records.len()), (Pending::Unknown, 0));
+            assert_eq!((overlay.get(&name), overlay.records.changes.len()), (Pending::Unknown, 0));
         }
     }
 }

@@ -503,6 +503,7 @@ impl Engine {
                 self.step_apply();
                 state = self.state();
             }
+            state.overlay.put_in_order();
             (state.overlay.part(&first, &last), self.keys.view())
         };
         let mut objects = Vec::new();

@@ -24,14 +24,14 @@ use super::{
     allocation::{Allocation, Moment},
     engine::{Beginning, Engine, JournalScratch, Signals},
     group::{GROUP_HEADER_BYTES, GroupHeader, Record, decode_group, encode_group},
-    keys::{APPLIED_THROUGH, IDENTITY, all_segments, decode_segment_key},
+    keys::{APPLIED_THROUGH, IDENTITY, all_headers, all_segments, decode_segment_key},
     object::Segment,
     staging::UNIT_LENGTH,
     superblock::{Identity, Layout, Superblock},
 };
 use crate::{
     device::{AlignedBuffer, BlockDevice, DEVICE_ALIGNMENT, Slabs},
-    key_value::{KeyChange, KeyValue, Lookup, ReadTier},
+    key_value::{FilteredKeyValue, KeyChange, KeyValue, Lookup, ReadTier},
     object_store::UNIT_BYTES,
 };
 
@@ -129,6 +129,8 @@ fn write_both(device: &dyn BlockDevice, mut superblock: Superblock) -> Result<()
 pub(crate) struct EngineMemory {
     /// Of headers and segments.
     pub cache_bytes: usize,
+    /// Of the filter that knows which objects do not exist.
+    pub filter_bytes: usize,
     /// Of data that was read.
     pub data_bytes: usize,
     /// Of units that wait to be written back.
@@ -193,9 +195,10 @@ pub(crate) fn open(device: Arc<dyn BlockDevice>, keys: Arc<dyn KeyValue>, memory
     let mut state = beginning.state(allocation);
     state.head_position = end_position + group.buffer.len() as u64;
     state.groups.push_back(super::state::GroupMark { sequence_last: last_sequence, end_position: state.head_position });
+    let (begin, end) = all_headers();
     Ok(Engine {
         device,
-        keys,
+        keys: Arc::new(FilteredKeyValue::new(keys, begin..end, memory.filter_bytes)),
         identity,
         generation,
         layout,

@@ -22,6 +22,8 @@ use types::{Error, ObjectId, Transaction};
 use super::{
     allocator::{Allocator, Run, SharedUnits},
     cache::Cache,
+    changes::Changes,
+    few::Few,
     group::{DirectRun, Record},
     object::{Header, Segment},
     overlay::Overlay,
@@ -66,6 +68,16 @@ const REMEMBERED_UNIT_BYTES: usize = UNIT_LENGTH + 96;
 pub(crate) struct GroupMark {
     pub sequence_last: u64,
     pub end_position: u64,
+}
+
+/// What is left to do of a record that is durable. Thousands wait, so it has no more than that.
+pub(crate) struct Durable {
+    pub sequence: u64,
+    pub changes: Changes,
+    /// Of the units that it wrote to the journal, as [`Unwritten`] numbers them.
+    pub versions: Few<u64, 2>,
+    /// As in [`Record`].
+    pub freed: Vec<u64>,
 }
 
 /// Units to be free once the record that freed them needs no replay.
@@ -140,7 +152,7 @@ pub(crate) struct State {
     pub is_idle: bool,
     /// Whether the checkpoint's thread was told of work since it last looked for some.
     pub checkpoint_woken: bool,
-    pub apply_queue: VecDeque<Record>,
+    pub apply_queue: Vec<Durable>,
     pub apply_bytes: usize,
 
     /// Where the changes of the next record go.

@@ -18,7 +18,6 @@ use super::{
     replay::{self, EngineMemory},
     state::{Change, State},
     superblock::{Identity, SUPERBLOCK_OFFSETS, Superblock},
-    warm::warm,
 };
 use crate::{
     clock::now,
@@ -81,8 +80,10 @@ impl StoreOptions {
     }
 
     pub(crate) fn engine_memory(&self) -> EngineMemory {
+        let filter_bytes = self.memory_bytes / 32;
         EngineMemory {
-            cache_bytes: self.memory_bytes / 4,
+            cache_bytes: self.memory_bytes / 4 - filter_bytes,
+            filter_bytes,
             data_bytes: self.memory_bytes / 8,
             write_back_bytes: self.memory_bytes / 4,
             apply_batch_bytes: self.memory_bytes / 128,
@@ -298,7 +299,6 @@ impl ObjectStore for DiskStore {
     }
 
     fn submit_together(&self, transactions: Vec<(Transaction, CommitCallback)>, then: Then) {
-        warm(&self.engine.state(), transactions.iter().map(|(transaction, _)| transaction));
         self.engine.submit_together(transactions, then);
     }
 

@@ -49,6 +49,7 @@ fn identity() -> Identity {
 fn small_memory() -> EngineMemory {
     EngineMemory {
         cache_bytes: 16 << 10,
+        filter_bytes: 128,
         data_bytes: 64 << 10,
         write_back_bytes: 128 << 10,
         apply_batch_bytes: 8 << 10,

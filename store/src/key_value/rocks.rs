@@ -206,6 +206,16 @@ fn in_key_order<'a>(changes: &'a [KeyChange<&'a [u8]>]) -> impl Iterator<Item = 
     all.into_iter().map(|(_, change)| change)
 }
 
+/// At most: its kind, and each part with its length.
+fn bytes_in_batch(change: &KeyChange<&[u8]>) -> usize {
+    16 + match change {
+        KeyChange::Put { key: one, value: other } | KeyChange::DeleteRange { begin: one, end: other } => {
+            one.len() + other.len()
+        }
+        KeyChange::Delete { key } => key.len(),
+    }
+}
+
 fn failed(doing: &str, error: &rocksdb::Error) -> Error {
     let message = format!("{doing} in the store's database: {error}");
     if error.kind() == rocksdb::ErrorKind::Corruption { Error::damaged(message) } else { Error::closed(message) }
@@ -227,7 +237,8 @@ impl KeyValue for RocksKeyValue {
     }
 
     fn write(&self, changes: &[KeyChange<&[u8]>]) -> Result<()> {
-        let mut batch = WriteBatch::default();
+        // Growing would copy megabytes several times, each time to memory that the kernel must clear.
+        let mut batch = WriteBatch::with_capacity_bytes(changes.iter().map(bytes_in_batch).sum());
         for change in in_key_order(changes) {
             match change {
                 KeyChange::Put { key, value } => batch.put(key, value),

@@ -28,6 +28,10 @@ fn write() -> Transaction {
     Transaction::of(vec![StoreOp::Write { object: object(1), offset: 0, data }])
 }
 
+fn too_long() -> Transaction {
+    Transaction::of(vec![StoreOp::Truncate { object: object(1), size: u64::MAX }])
+}
+
 fn committed() -> CommitCallback {
     Box::new(|result| assert_eq!(result, Ok(())))
 }
@@ -36,7 +40,7 @@ fn committed() -> CommitCallback {
 fn is_committed_here(engine: &Engine, count: usize, in_flight: usize) -> bool {
     // On a busy machine the last group may have taken longer than a caller waits for.
     engine.state().commits_here_from = Some(in_flight);
-    engine.submit_together((0..count).map(|_| (write(), committed())), Then::Wait);
+    engine.submit_together((0..count).map(|_| (write(), committed())).collect(), Then::Wait);
     let is_committed = engine.state().journal_queue.is_empty();
     while engine.step_journal() {}
     is_committed
@@ -58,15 +62,17 @@ fn a_caller_commits_only_a_small_turn_that_is_all_there_is() {
 #[test]
 fn the_beginning_of_a_turn_is_no_reason_for_a_group() {
     let (device, keys) = formatted(24 << 20);
-    let engine = open(&Arc::new(device), &Arc::new(keys)).expect("open");
+    let engine = Arc::new(open(&Arc::new(device), &Arc::new(keys)).expect("open"));
     let seen_during_a_turn = || {
-        let mut seen = Vec::new();
-        let turn = (0..3).map(|_| {
-            seen.push(engine.state().records_for_journal());
-            (write(), committed())
-        });
-        engine.submit_together(turn, Then::GoOn);
-        seen
+        let (sender, seen) = mpsc::sync_channel(3);
+        // A refusal is told in the middle of its turn, when others can have the state.
+        let look = || -> CommitCallback {
+            let (engine, sender) = (Arc::clone(&engine), sender.clone());
+            Box::new(move |_| sender.send(engine.state().records_for_journal()).expect("room"))
+        };
+        let turn = (0..3).flat_map(|_| [(too_long(), look()), (write(), committed())]);
+        engine.submit_together(turn.collect(), Then::GoOn);
+        seen.try_iter().collect::<Vec<_>>()
     };
     assert_eq!(seen_during_a_turn(), [0, 0, 0]);
     assert_eq!(seen_during_a_turn(), [3, 4, 5], "those of an earlier turn do not wait for this one");
@@ -116,9 +122,8 @@ fn the_end_of_the_journal_becomes_certain_whoever_wrote_it() {
 fn what_is_submitted_together_ends_although_the_last_is_refused() {
     let (device, keys) = formatted(24 << 20);
     let (store, _) = DiskStore::open_parts(Arc::new(device), Arc::new(keys), &StoreOptions::default()).expect("open");
-    let too_long = Transaction::of(vec![StoreOp::Truncate { object: object(1), size: u64::MAX }]);
     let (sender, ended) = mpsc::sync_channel(3);
-    let numbered = (0..).zip([write(), write(), too_long]).map(move |(number, transaction)| {
+    let numbered = (0..).zip([write(), write(), too_long()]).map(move |(number, transaction)| {
         let sender = sender.clone();
         let done: CommitCallback = Box::new(move |result| sender.send(result.map(|()| number)).expect("room"));
         (transaction, done)

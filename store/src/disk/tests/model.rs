@@ -51,7 +51,7 @@ fn run(seed: Seed) {
                     committed.fetch_add(1, Ordering::Relaxed);
                 });
                 if random.chance(1, 3) {
-                    engine.submit_together([(transaction, done as CommitCallback)], Then::Wait);
+                    engine.submit_together(vec![(transaction, done as CommitCallback)], Then::Wait);
                 } else {
                     engine.submit(Change::Objects(transaction), done);
                 }
