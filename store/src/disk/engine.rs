@@ -26,7 +26,7 @@ use super::{
     pack::Packer,
     sources::{Lending, Loaded, Need, Sources, Stop, missing_segment},
     staging::{Staging, UNIT_LENGTH},
-    state::{CHANGE_COUNTERS, Change, State, Submission},
+    state::{CHANGE_COUNTERS, Change, Durable, State, Submission},
     superblock::{Identity, Layout},
     warm::warm,
 };
@@ -78,7 +78,8 @@ pub(crate) struct Engine {
     pub state: Mutex<State>,
     pub signals: Signals,
     pub journal_gate: Mutex<JournalScratch>,
-    pub apply_gate: Mutex<()>,
+    /// With the records that are being carried out; the list and the state's queue take turns.
+    pub apply_gate: Mutex<Vec<Durable>>,
     pub checkpoint_gate: Mutex<()>,
 }
 

@@ -310,17 +310,15 @@ impl Engine {
 
     /// Carries out in the key-value half what is durable. `false` when there is nothing.
     pub fn step_apply(&self) -> bool {
-        let _gate = self.apply_gate.lock().expect("a panic in a step is a broken invariant");
-        let mut records = {
+        let mut records = self.apply_gate.lock().expect("a panic in a step is a broken invariant");
+        {
             let mut state = self.state();
             if state.refusal.is_some() {
                 return false;
             }
             state.apply_bytes = 0;
-            // As many are likely to come again.
-            let room = Vec::with_capacity(state.apply_queue.len());
-            std::mem::replace(&mut state.apply_queue, room)
-        };
+            std::mem::swap(&mut state.apply_queue, &mut records);
+        }
         let Some(last) = records.last() else { return false };
         let applied_through = last.sequence;
         if let Err(error) = self.write_batch(&records, applied_through) {
@@ -335,6 +333,7 @@ impl Engine {
         while let Some(rest) = retiring {
             retiring = self.state().overlay.retire(rest);
         }
+        records.clear();
         let mut state = self.state();
         state.applied_through = applied_through;
         self.wake_checkpoint(&mut state);

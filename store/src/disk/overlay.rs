@@ -35,6 +35,8 @@ use crate::key_value::{KeyChange, KeyValueView, ReadTier, ScanEnd};
 const PART_ENTRIES_MAX: usize = 1024;
 /// Records, or entries in order, looked at under one hold of that lock when they have been carried out. A table is swept in one.
 const RETIRED_AT_ONCE: usize = 128;
+/// Headers for which room is kept however few come, 6 MiB: a batch of new objects. One of removals has several times as many.
+const HEADERS_ROOM: usize = 1 << 15;
 
 /// What the overlay knows of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -257,7 +259,9 @@ impl Overlay {
                 Some(if due > RETIRED_AT_ONCE { Retiring::Records } else { Retiring::Headers })
             }
             Retiring::Headers => {
+                let room = HEADERS_ROOM.max(2 * self.headers.len());
                 self.headers.retain(|_, entry| counts(entry));
+                self.headers.shrink_to(room);
                 Some(Retiring::Segments)
             }
             Retiring::Segments => {

@@ -210,7 +210,7 @@ pub(crate) fn open(device: Arc<dyn BlockDevice>, keys: Arc<dyn KeyValue>, memory
             groups: Slabs::keeping(memory.write_back_bytes),
             ..JournalScratch::default()
         }),
-        apply_gate: Mutex::new(()),
+        apply_gate: Mutex::default(),
         checkpoint_gate: Mutex::new(()),
     })
 }

@@ -51,8 +51,8 @@ const MEMORY_BYTES_MIN: usize = 16 << 20;
 /// How a store is made and run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StoreOptions {
-    /// Bytes of memory for everything: three eighths for the database, a quarter each for headers and segments, and for
-    /// units that wait to be written back, an eighth for data that was read.
+    /// Bytes of memory for everything: three eighths for the database, a quarter each for headers and segments with their filter, and
+    /// for units that wait to be written back, an eighth for data that was read.
     pub memory_bytes: usize,
     /// Bytes of the journal ring, when a store is made; without a number a sixteenth of the device, at most 256 MiB.
     pub journal_bytes: Option<u64>,

@@ -132,6 +132,23 @@ fn a_transaction_that_waits_holds_up_only_reads_that_it_concerns() {
 }
 
 #[test]
+fn new_objects_soon_need_no_disk_and_old_ones_are_not_taken_for_new() {
+    let (engine, _) = opened();
+    submit(&engine, write(OBJECTS));
+    assert!(!engine.state().is_prepared(), "nothing is known of the names yet");
+    // The first filters of this little memory are too small, and each batch tries one.
+    for number in OBJECTS + 1..OBJECTS + 5 {
+        submit(&engine, write(number));
+        engine.settle().expect("settle");
+    }
+    submit(&engine, write(100));
+    assert!(engine.state().is_prepared());
+    for number in 0..OBJECTS {
+        assert!(matches!(engine.read(&meta(number)), Ok(StoreReadResult::Meta(Some(_)))));
+    }
+}
+
+#[test]
 fn a_prefetch_leaves_its_transaction_nothing_to_fetch() {
     let (engine, keys) = opened();
     (0..OBJECTS).for_each(|number| submit(&engine, write(number)));
