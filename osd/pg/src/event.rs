@@ -165,7 +165,7 @@ pub enum Action {
     Read {
         /// Ties the answer to this.
         ticket: Ticket,
-        /// The questions, answered together, after every commit asked for before them has been applied.
+        /// The questions, answered together, after every commit asked for before them has been applied, and perhaps later ones.
         reads: Vec<StoreRead>,
     },
     /// Questions as of [`Action::Read`], and class methods to be run on the same moment's object; the answer is

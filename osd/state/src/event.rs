@@ -131,7 +131,7 @@ pub enum Action {
     },
     /// The OSD's own small values; take their place in the order of commits, nobody waits for them.
     StoreConfig(Vec<ConfigChange>),
-    /// Questions to the store, after every commit asked for before them.
+    /// Questions to the store, after every commit asked for before them; each may see later ones too.
     Read {
         /// Whose.
         owner: Owner,

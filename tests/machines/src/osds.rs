@@ -542,6 +542,16 @@ impl Osds {
         self.follow(stage, osd, done);
     }
 
+    /// The answers to all parts of a read; those that have none yet are asked now.
+    pub fn finish_read(
+        &self,
+        osd: OsdId,
+        parts: Vec<(StoreRead, Option<types::Result<StoreReadResult>>)>,
+    ) -> Vec<types::Result<StoreReadResult>> {
+        let store = &self.nodes[&osd].store;
+        parts.into_iter().map(|(read, early)| early.unwrap_or_else(|| store.read(&read))).collect()
+    }
+
     /// A host whose process is dead refuses connections; a host that is dead itself says nothing.
     fn refuse_if_dead(&self, stage: &mut Stage, osd: OsdId, other: OsdId, nonce: BootNonce) {
         let peer = &self.nodes[&other];
@@ -645,7 +655,11 @@ impl OsdNode {
                 }
                 let delay = if is_slow { stage.delay(10_000, 400_000) } else { stage.delay(50, 3_000) };
                 let (osd, life) = (self.id, self.life);
-                stage.queue.schedule_after(delay, Happening::ReadDone { osd, life, owner, ticket, results });
+                // Each part goes its own way, and may see commits that are asked for after it. The delay's bits are chance enough.
+                let is_early = (0..5).cycle().map(|bit| delay.as_micros() >> bit & 1 == 0);
+                let answers = results.into_iter().zip(is_early).map(|(result, is_early)| is_early.then_some(result));
+                let parts = reads.into_iter().zip(answers).collect();
+                stage.queue.schedule_after(delay, Happening::ReadDone { osd, life, owner, ticket, parts });
             }
             Action::Call { pg, ticket, reads, calls } => {
                 // A class may read several times; a slow disk shows in the answer as a whole.

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt, time::Duration};
 use osd_pg::Ticket;
 use osd_state::{Event as OsdEvent, Owner};
 use tests_kit::{Arrival, Content, EventQueue, HostClock, Network, Packet};
-use types::{BootNonce, Epoch, OsdId, PgId, PoolId, Seed, SeededRandom, StoreReadResult, Time};
+use types::{BootNonce, Epoch, OsdId, PgId, PoolId, Seed, SeededRandom, StoreRead, StoreReadResult, Time};
 use wire::{ControlReply, ControlRequest, MapShare, Message, PgStatistics};
 
 use crate::{
@@ -97,7 +97,8 @@ pub(crate) enum Happening {
         life: u64,
         owner: Owner,
         ticket: Ticket,
-        results: Vec<types::Result<StoreReadResult>>,
+        /// Each question, with its answer unless the store is asked only now.
+        parts: Vec<(StoreRead, Option<types::Result<StoreReadResult>>)>,
     },
     /// The process ends by its own will, and is started again by whoever watches over it.
     Stopped {
@@ -366,8 +367,11 @@ impl World {
                 self.monitors.wake(&mut self.stage, life);
             }
             Happening::Flush { osd, life } => self.osds.flush(&mut self.stage, osd, life),
-            Happening::ReadDone { osd, life, owner, ticket, results } => {
-                self.osds.tell(&mut self.stage, osd, life, OsdEvent::ReadDone { owner, ticket, results });
+            Happening::ReadDone { osd, life, owner, ticket, parts } => {
+                if self.osds.is_life(osd, life) {
+                    let results = self.osds.finish_read(osd, parts);
+                    self.osds.tell(&mut self.stage, osd, life, OsdEvent::ReadDone { owner, ticket, results });
+                }
             }
             Happening::Stopped { osd, life } => {
                 if self.osds.is_life(osd, life) {
