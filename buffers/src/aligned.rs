@@ -59,6 +59,11 @@ impl AlignedBuffer {
         drop(unsafe { ManuallyDrop::take(&mut buffer.memory) });
     }
 
+    /// Somebody else may have its pages.
+    pub(crate) fn note_lent(&mut self) {
+        self.memory.was_lent = true;
+    }
+
     /// Where the memory begins. Unlike a slice's, this address may be written to by whoever has parts of the buffer.
     pub(crate) fn address(&self) -> NonNull<u8> {
         self.memory.address()

@@ -17,7 +17,10 @@ use std::{
     time::Duration,
 };
 
-use nix::time::{ClockId, clock_gettime};
+use nix::{
+    sys::mman::{MmapAdvise, madvise},
+    time::{ClockId, clock_gettime},
+};
 
 use crate::aligned::ALIGNMENT;
 
@@ -49,6 +52,8 @@ fn now() -> Duration {
 pub(crate) struct Memory {
     address: NonNull<u8>,
     length: usize,
+    /// Whether somebody else may have its pages (`loan.rs`).
+    pub was_lent: bool,
 }
 
 impl Memory {
@@ -69,7 +74,7 @@ impl Memory {
         // SAFETY: the layout's size is not zero, because `length` is at least the alignment.
         let address = unsafe { alloc_zeroed(layout) };
         let Some(address) = NonNull::new(address) else { handle_alloc_error(layout) };
-        Self { address, length }
+        Self { address, length, was_lent: false }
     }
 
     /// Memory that somebody has used before, if there is some for so many bytes.
@@ -89,6 +94,11 @@ impl Memory {
 
 impl Drop for Memory {
     fn drop(&mut self) {
+        // SAFETY: only whole pages are lent, so these are all its own; and nobody reads them here any more.
+        if self.was_lent && unsafe { madvise(self.address.cast(), self.length, MmapAdvise::MADV_DONTNEED) }.is_err() {
+            // The pages are locked. Nothing else must ever come to lie in them.
+            return;
+        }
         // SAFETY: the address came from `alloc_zeroed` with this same layout and is freed once.
         unsafe { dealloc(self.address.as_ptr(), Self::layout(self.length)) };
     }

@@ -1,4 +1,4 @@
-//! Checksums that are remembered for as long as the memory of their bytes lives.
+//! What is remembered of a buffer for as long as it lives: the checksums of its bytes, and whether it was lent.
 //!
 //! Whoever fills a buffer and checksums its units while they are in the processor's cache freezes it with what was found. The
 //! bytes are then passed on as `Bytes`, cut and put together by crates that know nothing of this, and whoever needs a checksum
@@ -27,25 +27,58 @@ use bytes::Bytes;
 
 use crate::{aligned::AlignedBuffer, checksum::UNIT_LENGTH};
 
-/// Checksums of the first units of buffers, by the address of the buffer. As many entries as there are such buffers.
-static REMEMBERED: Mutex<BTreeMap<usize, Arc<[u32]>>> = Mutex::new(BTreeMap::new());
+/// How far the pages of a buffer have gone (`loan.rs`).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Lent {
+    Never,
+    Once,
+    /// Nobody will tell when they are read for the last time.
+    ForGood,
+}
 
-fn remembered() -> MutexGuard<'static, BTreeMap<usize, Arc<[u32]>>> {
+struct Entry {
+    length: usize,
+    /// Of its first units.
+    checksums: Arc<[u32]>,
+    lent: Lent,
+}
+
+/// By the address of the buffer. As many entries as there are such buffers.
+static REMEMBERED: Mutex<BTreeMap<usize, Entry>> = Mutex::new(BTreeMap::new());
+
+fn remembered() -> MutexGuard<'static, BTreeMap<usize, Entry>> {
     REMEMBERED.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A frozen buffer with an entry. Its fields are dropped after `drop`, so the entry goes before the memory does.
-struct Checksummed(AlignedBuffer);
+/// Notes it of the buffer in which these bytes lie, which are not empty, and says how long that is; `None` when it has no entry.
+pub(crate) fn note_lent(bytes: &[u8], lent: Lent) -> Option<usize> {
+    let address = bytes.as_ptr().addr();
+    let mut remembered = remembered();
+    let (_, entry) =
+        remembered.range_mut(..=address).next_back().filter(|(begin, entry)| address < **begin + entry.length)?;
+    entry.lent = entry.lent.max(lent);
+    Some(entry.length)
+}
+
+/// A frozen buffer with an entry. The buffer is taken out only when this is dropped.
+struct Checksummed(Option<AlignedBuffer>);
 
 impl AsRef<[u8]> for Checksummed {
     fn as_ref(&self) -> &[u8] {
-        &self.0
+        self.0.as_deref().unwrap_or_default()
     }
 }
 
 impl Drop for Checksummed {
     fn drop(&mut self) {
-        remembered().remove(&self.0.as_ptr().addr());
+        let Some(mut buffer) = self.0.take() else { return };
+        let entry = remembered().remove(&buffer.as_ptr().addr()).expect("it was made with the buffer");
+        if entry.lent != Lent::Never {
+            buffer.note_lent();
+        }
+        if entry.lent == Lent::ForGood {
+            buffer.release();
+        }
     }
 }
 
@@ -54,9 +87,9 @@ impl AlignedBuffer {
     /// bytes relies on them, and whoever reads them then calls the bytes damaged.
     pub fn freeze_with(self, unit_checksums: Vec<u32>) -> Bytes {
         assert!(unit_checksums.len() * UNIT_LENGTH <= self.len(), "there are no more checksums than units");
-        let buffer = Checksummed(self);
-        remembered().insert(buffer.0.as_ptr().addr(), unit_checksums.into());
-        Bytes::from_owner(buffer)
+        let entry = Entry { length: self.len(), checksums: unit_checksums.into(), lent: Lent::Never };
+        remembered().insert(self.as_ptr().addr(), entry);
+        Bytes::from_owner(Checksummed(Some(self)))
     }
 }
 
@@ -91,7 +124,7 @@ impl<'a> Known<'a> {
     fn look_up(&mut self, address: usize) {
         let remembered = remembered();
         let mut free_from = 0;
-        if let Some((begin, checksums)) = remembered.range(..=address).next_back() {
+        if let Some((begin, Entry { checksums, .. })) = remembered.range(..=address).next_back() {
             free_from = begin + checksums.len() * UNIT_LENGTH;
             if address < free_from {
                 self.addresses = *begin..free_from;

@@ -10,6 +10,7 @@ mod connect;
 mod encryption;
 mod frame;
 mod handshake;
+mod lending;
 mod listener;
 mod local;
 mod payload;

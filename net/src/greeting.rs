@@ -64,8 +64,10 @@ const PROTOCOL: (u16, u16) = (1, 1);
 pub(crate) const FEATURE_ENCRYPTED_SEALS: u64 = 1;
 /// Sessions of the data plane are encrypted, when one side requires it.
 pub(crate) const FEATURE_ENCRYPTED_SESSIONS: u64 = 2;
+/// Frames that ask for a receipt get one.
+pub(crate) const FEATURE_RECEIPTS: u64 = 4;
 /// Features, one bit each.
-const FEATURES: u64 = FEATURE_ENCRYPTED_SEALS | FEATURE_ENCRYPTED_SESSIONS;
+const FEATURES: u64 = FEATURE_ENCRYPTED_SEALS | FEATURE_ENCRYPTED_SESSIONS | FEATURE_RECEIPTS;
 
 /// Which side of the connection speaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -510,7 +512,7 @@ mod tests {
         assert_eq!(reason(|greeting| greeting.cluster = ClusterId(Uuid([8; 16]))), Err(RefusalReason::WrongCluster));
         assert_eq!(reason(|greeting| greeting.expected_entity = "osd.4".parse().ok()), Err(RefusalReason::WrongPeer));
         assert_eq!(reason(|greeting| greeting.expected_nonce = Some(BootNonce(1))), Err(RefusalReason::WrongProcess));
-        assert_eq!(reason(|greeting| greeting.features_required = 4), Err(RefusalReason::Feature));
+        assert_eq!(reason(|greeting| greeting.features_required = FEATURES + 1), Err(RefusalReason::Feature));
         let most = u16::try_from(TICKET_BYTES_MAX).expect("small");
         assert_eq!(reason(|greeting| greeting.attachment_bytes = 4608), Ok(()), "just inside");
         assert_eq!(reason(|greeting| greeting.attachment_bytes = 4609), Err(RefusalReason::Malformed), "just outside");

@@ -68,10 +68,13 @@ impl Transcript {
         [&self.connector, &self.acceptor].into_iter().any(|greeting| requires(greeting, FEATURE_ENCRYPTED_SESSIONS))
     }
 
+    pub(crate) fn both_support(&self, feature: u64) -> bool {
+        [&self.connector, &self.acceptor].into_iter().all(|greeting| supports(greeting, feature))
+    }
+
     pub(crate) fn session_key(&self, key: &EntityKey) -> SessionKey {
         let secret: [u8; PROOF_BYTES] = self.under(key, b"ika 1 session").finalize().into_bytes().into();
-        let encrypts =
-            [&self.connector, &self.acceptor].into_iter().all(|greeting| supports(greeting, FEATURE_ENCRYPTED_SEALS));
+        let encrypts = self.both_support(FEATURE_ENCRYPTED_SEALS);
         let cipher = encrypts.then(|| EntityKey::derived(&secret, "control messages"));
         SessionKey { secret: EntityKey::new(secret), cipher }
     }

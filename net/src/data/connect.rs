@@ -12,7 +12,7 @@ use types::Error;
 
 use super::{
     admission::{Admission, AdmissionLimits},
-    handshake::{self, HandshakeError, Proved},
+    handshake::{self, HandshakeError},
     local,
     session::Session,
     stream::Connection,
@@ -87,10 +87,10 @@ pub async fn connect(identity: &Identity, peer: &PeerAddress) -> Result<Session,
     }
     let attempt = async {
         match handshake::connect(reach(peer.address).await?, identity, peer).await {
-            Ok((Proved { peer, key, .. }, stream)) => {
+            Ok((proved, stream)) => {
                 let admission = Admission::new(AdmissionLimits::default());
                 // Whom this side called is nobody's visitor.
-                Ok(Session::over(stream, peer, &key, admission, Visitors::default()))
+                Ok(Session::over(stream, proved, admission, Visitors::default()))
             }
             Err(HandshakeError::Refused { refusal, by_peer }) => {
                 let who = if by_peer { "the peer refuses" } else { "this side refuses" };

@@ -12,13 +12,18 @@ pub(super) const KIND_SESSION_FIRST: u16 = 0xff00;
 pub(super) const KIND_KEEP_ALIVE: u16 = 0xff01;
 /// "I close, because": the body is the reason.
 pub(super) const KIND_GOODBYE: u16 = 0xff02;
+/// "I have read all of the frame": the body is its sequence.
+pub(super) const KIND_RECEIPT: u16 = 0xff03;
+
+/// The sender wants a receipt for this frame.
+pub(super) const FLAG_RECEIPT: u16 = 1;
 
 /// A frame's header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Header {
     /// Which message, or which word of the session.
     pub(crate) kind: u16,
-    /// Zero; bits that a reader does not know refuse.
+    /// Bits that a reader does not know refuse.
     pub(super) flags: u16,
     pub(crate) body_bytes: usize,
     pub(crate) payload_bytes: usize,
@@ -56,7 +61,7 @@ impl Header {
             payload_bytes: length_at(bytes, 16, "payload", limits::FRAME_PAYLOAD_BYTES_MAX)?,
             sequence: u64::from_le_bytes(*bytes[24..].first_chunk().expect("the header ends at 32")),
         };
-        if header.flags != 0 {
+        if header.flags & !FLAG_RECEIPT != 0 {
             return Err(Error::invalid(format!("a frame has flags {:#x} that are not known here", header.flags)));
         }
         Ok(header)
@@ -64,7 +69,14 @@ impl Header {
 }
 
 /// Appends header and body to `out`; the payload's pieces follow on their own.
-pub(super) fn put_frame(out: &mut Vec<u8>, kind: u16, sequence: u64, body: &[u8], payload: &[bytes::Bytes]) {
+pub(super) fn put_frame(
+    out: &mut Vec<u8>,
+    kind: u16,
+    flags: u16,
+    sequence: u64,
+    body: &[u8],
+    payload: &[bytes::Bytes],
+) {
     let payload_bytes: usize = payload.iter().map(bytes::Bytes::len).sum();
     let payload_crc = buffers::checksum_of(payload.iter().map(|piece| &piece[..]));
     let length = |bytes: usize| u32::try_from(bytes).expect("the sender checked the limits");
@@ -73,7 +85,7 @@ pub(super) fn put_frame(out: &mut Vec<u8>, kind: u16, sequence: u64, body: &[u8]
     out.put_u32_le(0);
     out.put_u32_le(payload_crc);
     out.put_u16_le(kind);
-    out.put_u16_le(0);
+    out.put_u16_le(flags);
     out.put_u32_le(length(body.len()));
     out.put_u32_le(length(payload_bytes));
     out.put_u32_le(0);
@@ -97,7 +109,7 @@ mod tests {
     #[test]
     fn the_headers_bytes_never_change() {
         let mut out = Vec::new();
-        put_frame(&mut out, 0x0102, 0x0304, b"body", &[Bytes::from_static(b"pay"), Bytes::from_static(b"load")]);
+        put_frame(&mut out, 0x0102, 0, 0x0304, b"body", &[Bytes::from_static(b"pay"), Bytes::from_static(b"load")]);
         let text: String = out[8..].iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(text, ["02010000", "04000000", "07000000", "00000000", "0403000000000000", "626f6479"].concat());
         let read = header(&out).expect("readable");
@@ -110,7 +122,7 @@ mod tests {
     fn lengths_are_bounded_on_both_sides() {
         let announce = |at: usize, length: usize| {
             let mut out = Vec::new();
-            put_frame(&mut out, 1, 1, b"", &[]);
+            put_frame(&mut out, 1, 0, 1, b"", &[]);
             out[at..at + 4].copy_from_slice(&u32::try_from(length).expect("small").to_le_bytes());
             header(&out)
         };

@@ -5,19 +5,22 @@
 
 use std::{fmt, net::SocketAddr};
 
+use auth::EntityKey;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_rustls::TlsAcceptor;
 use types::{Error, Result};
 
 use super::{
     encryption::{self, EncryptionRules},
+    lending::may_lend,
     stream::{Connection, Stream},
 };
 use crate::{
     ClientAccess, Identity, Peer, PeerAddress, Refusal, RefusalReason,
     access::Candidate,
     greeting::{
-        BLOCK_BYTES, Block, FEATURE_ENCRYPTED_SESSIONS, Greeting, Role, Step, decode_step, encode_proof, encode_refusal,
+        BLOCK_BYTES, Block, FEATURE_ENCRYPTED_SESSIONS, FEATURE_RECEIPTS, Greeting, Role, Step, decode_step,
+        encode_proof, encode_refusal,
     },
     identity::random_bytes,
     proof::{Prover, SessionKey, Transcript},
@@ -104,7 +107,17 @@ async fn tell(stream: &mut dyn Connection, error: &HandshakeError) {
 pub(super) struct Proved {
     pub(super) peer: Peer,
     pub(super) key: SessionKey,
+    /// Whether large payloads may go to him without a copy.
+    pub(super) lends: bool,
     wants_encryption: bool,
+}
+
+impl Proved {
+    fn new(own: &Identity, peer: Peer, transcript: &Transcript, secret: &EntityKey) -> Self {
+        let wants_encryption = transcript.wants_encryption();
+        let lends = !wants_encryption && transcript.both_support(FEATURE_RECEIPTS) && may_lend(own, &peer);
+        Self { peer, key: transcript.session_key(secret), lends, wants_encryption }
+    }
 }
 
 /// The connector's side. `wanted` says whom it expects.
@@ -145,7 +158,7 @@ async fn connect_steps(
         return Err(wrong_key(&greeting, own));
     }
     let peer = Peer { entity: greeting.entity, nonce: greeting.nonce, address: Some(wanted.address), rights: None };
-    Ok(Proved { peer, key: transcript.session_key(&secret), wants_encryption: transcript.wants_encryption() })
+    Ok(Proved::new(own, peer, &transcript, &secret))
 }
 
 /// How whoever connects is received.
@@ -208,5 +221,5 @@ async fn accept_steps(
     }
     stream.write_all(&encode_proof(&transcript.prove(&secret, Prover::Acceptor))).await?;
     let peer = Peer { entity: greeting.entity, nonce: greeting.nonce, address: from, rights };
-    Ok(Proved { peer, key: transcript.session_key(&secret), wants_encryption: transcript.wants_encryption() })
+    Ok(Proved::new(own, peer, &transcript, &secret))
 }

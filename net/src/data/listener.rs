@@ -12,7 +12,7 @@ use types::{Error, Result};
 use super::{
     admission::{Admission, AdmissionLimits},
     encryption::{self, EncryptionRules},
-    handshake::{self, HandshakeError, Proved, Reception},
+    handshake::{self, HandshakeError, Reception},
     local,
     session::Session,
     stream::Connection,
@@ -154,9 +154,9 @@ async fn shake_hands(
 ) -> Option<Session> {
     let from = address.map_or_else(|| "this host".to_owned(), |address| address.to_string());
     match timeout(HANDSHAKE_TIMEOUT, handshake::accept(connection, address, &reception)).await {
-        Ok(Ok((Proved { peer, key, .. }, stream))) => {
+        Ok(Ok((proved, stream))) => {
             visitors.note_accepted(stream.is_encrypted);
-            return Some(Session::over(stream, peer, &key, admission, visitors));
+            return Some(Session::over(stream, proved, admission, visitors));
         }
         Ok(Err(HandshakeError::Refused { refusal, by_peer })) => {
             visitors.note_refused(refusal.reason);

@@ -12,7 +12,7 @@
 use std::{
     io::{self, IoSlice},
     net::{Shutdown, SocketAddr},
-    os::unix::net::UnixStream,
+    os::{fd::AsFd, unix::net::UnixStream},
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
@@ -26,7 +26,7 @@ use tokio::{
 };
 use types::{Error, Result};
 
-use super::stream::{ReadStream, WriteStream, send};
+use super::stream::{ReadStream, SendCall, Socket, WriteStream, send};
 
 /// Bytes under way in one direction; the kernel may allow less. Less than a few reads would make the two ends wait for each other.
 const BUFFER_BYTES: usize = 1 << 20;
@@ -113,19 +113,11 @@ pub(super) struct LocalWriter {
     room: Option<AsyncFd<Arc<UnixStream>>>,
 }
 
-impl AsyncWrite for LocalWriter {
-    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.poll_write_vectored(context, &[IoSlice::new(bytes)])
-    }
-
-    fn poll_write_vectored(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        pieces: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        let Self { stream, room } = self.get_mut();
+impl Socket for LocalWriter {
+    fn poll_send(&mut self, context: &mut Context<'_>, send: &SendCall<'_>) -> Poll<io::Result<usize>> {
+        let Self { stream, room } = self;
         loop {
-            match send(stream, pieces) {
+            match send(stream.as_fd()) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 outcome => {
                     *room = None;
@@ -137,11 +129,25 @@ impl AsyncWrite for LocalWriter {
                 none => none.insert(watch(Arc::new(stream.try_clone()?), Interest::WRITABLE)?),
             };
             let mut ready = ready!(watched.poll_write_ready(context))?;
-            match send(stream, pieces) {
+            match send(stream.as_fd()) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => ready.clear_ready(),
                 outcome => return Poll::Ready(outcome),
             }
         }
+    }
+}
+
+impl AsyncWrite for LocalWriter {
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(context, &[IoSlice::new(bytes)])
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        pieces: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.get_mut().poll_send(context, &|socket| send(socket, pieces))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -160,5 +166,9 @@ impl AsyncWrite for LocalWriter {
 impl WriteStream for LocalWriter {
     fn end(&self) -> io::Result<()> {
         self.stream.shutdown(Shutdown::Both)
+    }
+
+    fn socket(&mut self) -> Option<&mut dyn Socket> {
+        Some(self)
     }
 }

@@ -14,7 +14,7 @@ use types::{Error, ErrorKind, Result};
 use wire::{ClientOp, Message, decode_message};
 
 use super::{
-    frame::{HEADER_BYTES, Header, KIND_GOODBYE, KIND_KEEP_ALIVE, KIND_SESSION_FIRST},
+    frame::{FLAG_RECEIPT, HEADER_BYTES, Header, KIND_GOODBYE, KIND_KEEP_ALIVE, KIND_RECEIPT, KIND_SESSION_FIRST},
     payload::IncomingPayload,
     sender::Outgoing,
     stream::ReadStream,
@@ -42,6 +42,8 @@ struct Pending {
 enum Found {
     Message(Message),
     KeepAlive,
+    /// The peer has read the frames up to this one.
+    Receipt(u64),
     /// The peer closes the session, because.
     Goodbye(String),
     /// Not a whole frame; so many bytes are missing at least.
@@ -52,6 +54,10 @@ enum Found {
 fn read_frame(kind: u16, body: &[u8], payload: Bytes) -> Result<Found> {
     Ok(match kind {
         KIND_KEEP_ALIVE => Found::KeepAlive,
+        KIND_RECEIPT => {
+            let sequence = body.try_into().map_err(|_| Error::invalid("a receipt is no number of eight bytes"))?;
+            Found::Receipt(u64::from_le_bytes(sequence))
+        }
         KIND_GOODBYE => Found::Goodbye(String::from_utf8_lossy(body).into_owned()),
         kind if kind >= KIND_SESSION_FIRST => {
             return Err(Error::invalid(format!("a frame of kind {kind:#x} is not known here")));
@@ -146,6 +152,7 @@ impl SessionReceiver {
                 Found::Message(Message::ClientOp(op)) => self.waiting = Some(op),
                 Found::Message(message) => return Ok(Some(message)),
                 Found::KeepAlive => {}
+                Found::Receipt(sequence) => self.outgoing.hear_receipt(sequence),
                 // The peer's farewell after one's own says nothing new.
                 Found::Goodbye(_) if !self.outgoing.is_open() => return Ok(None),
                 Found::Goodbye(reason) => {
@@ -218,10 +225,18 @@ impl SessionReceiver {
         }
     }
 
+    /// All bytes of the frame have left the socket.
+    fn note_read(&self, header: &Header) {
+        if header.flags & FLAG_RECEIPT != 0 {
+            self.outgoing.owe_receipt(header.sequence);
+        }
+    }
+
     fn find_frame(&mut self) -> Result<Found> {
         if let Some(pending) = self.pending.take_if(|pending| pending.payload.is_whole()) {
             let payload = pending.payload.freeze();
             check_payload(&pending.header, &payload)?;
+            self.note_read(&pending.header);
             return read_frame(pending.header.kind, &pending.body, payload);
         }
         if self.pending.is_some() {
@@ -253,6 +268,7 @@ impl SessionReceiver {
             self.pending = Some(Pending { header, body, payload });
             return self.find_frame();
         }
+        self.note_read(&header);
         if header.payload_bytes == 0 {
             check_payload(&header, &[])?;
             // Whatever the body holds is copied out of it, so the buffer need not be shared.

@@ -14,6 +14,7 @@ use std::{
     time::Duration,
 };
 
+use buffers::Loan;
 use bytes::{Buf, Bytes};
 use smallvec::SmallVec;
 use tokio::{
@@ -26,7 +27,8 @@ use wire::{EncodedMessage, Message, encode_message};
 
 use super::{
     admission::SessionPermits,
-    frame::{HEADER_BYTES, KIND_GOODBYE, KIND_KEEP_ALIVE, put_frame},
+    frame::{FLAG_RECEIPT, HEADER_BYTES, KIND_GOODBYE, KIND_KEEP_ALIVE, KIND_RECEIPT, put_frame},
+    lending::{Loans, lend},
     stream::WriteStream,
 };
 
@@ -149,6 +151,8 @@ struct Queue {
     ordinary: VecDeque<Queued>,
     /// Queued or being written, by class.
     bytes: [usize; Class::COUNT],
+    /// The newest frame of the peer's that waits for its receipt.
+    receipt_owed: Option<u64>,
     state: State,
 }
 
@@ -160,16 +164,32 @@ pub(super) struct Outgoing {
     ready: Notify,
     /// Wakes senders that wait for room.
     room: Notify,
+    loans: Mutex<Loans>,
     pub(super) permits: SessionPermits,
 }
 
 impl Outgoing {
     pub(super) fn new(permits: SessionPermits) -> Self {
-        Self { queue: Mutex::default(), ready: Notify::new(), room: Notify::new(), permits }
+        Self { queue: Mutex::default(), ready: Notify::new(), room: Notify::new(), loans: Mutex::default(), permits }
     }
 
     fn queue(&self) -> MutexGuard<'_, Queue> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn loans(&self) -> MutexGuard<'_, Loans> {
+        self.loans.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// This frame of the peer's wants a receipt, and has been read.
+    pub(super) fn owe_receipt(&self, sequence: u64) {
+        self.queue().receipt_owed = Some(sequence);
+        self.ready.notify_one();
+    }
+
+    /// The peer has read the frames up to this one.
+    pub(super) fn hear_receipt(&self, sequence: u64) {
+        self.loans().settle_through(sequence);
     }
 
     /// Ends the session; what is queued is still written unless the connection is broken.
@@ -191,6 +211,7 @@ impl Outgoing {
         queue.urgent.clear();
         queue.ordinary.clear();
         drop(queue);
+        *self.loans() = Loans::default();
         self.ready.notify_one();
         self.room.notify_waiters();
     }
@@ -301,6 +322,15 @@ impl SessionSender {
     }
 }
 
+/// What is left of a piece of a payload.
+#[derive(Debug)]
+struct Piece {
+    /// The end of the heads that go before it.
+    heads_end: usize,
+    bytes: Bytes,
+    is_to_lend: bool,
+}
+
 /// What is written next: headers and bodies in one memory, payloads where they are.
 #[derive(Debug, Default)]
 struct Batch {
@@ -308,40 +338,49 @@ struct Batch {
     heads: Vec<u8>,
     /// Bytes of `heads` that are written.
     heads_written: usize,
-    /// What is left of payloads, each with the end of the heads that go before it.
-    payloads: VecDeque<(usize, Bytes)>,
+    payloads: VecDeque<Piece>,
     freed: [usize; Class::COUNT],
     answered: Vec<RequestId>,
 }
 
 impl Batch {
-    fn put(&mut self, kind: u16, sequence: u64, body: &[u8], payload: Vec<Bytes>) {
-        put_frame(&mut self.heads, kind, sequence, body, &payload);
-        let end = self.heads.len();
-        self.payloads.extend(payload.into_iter().map(|piece| (end, piece)));
+    /// Adds a frame. `lends` says of each piece of its payload whether there is a loan of it now.
+    fn put(&mut self, kind: u16, sequence: u64, body: &[u8], payload: Vec<Bytes>, lends: impl Fn(&Bytes) -> bool) {
+        let is_to_lend: SmallVec<[bool; PIECES_USUAL]> = payload.iter().map(lends).collect();
+        let flags = if is_to_lend.contains(&true) { FLAG_RECEIPT } else { 0 };
+        put_frame(&mut self.heads, kind, flags, sequence, body, &payload);
+        let heads_end = self.heads.len();
+        let piece = |(bytes, is_to_lend)| Piece { heads_end, bytes, is_to_lend };
+        self.payloads.extend(payload.into_iter().zip(is_to_lend).map(piece));
     }
 
-    /// What is not written, in order.
-    fn pieces(&self) -> impl Iterator<Item = &[u8]> {
+    /// What is not written, in order, up to the first piece that is to be lent.
+    fn to_copy(&self) -> impl Iterator<Item = &[u8]> {
         let mut begin = self.heads_written;
-        let last = self.payloads.back().map_or(begin, |(end, _)| *end);
-        let with_payload = self.payloads.iter().flat_map(move |(end, payload)| {
-            let head = &self.heads[std::mem::replace(&mut begin, *end)..*end];
-            [head, &payload[..]]
+        let last = self.payloads.back().map_or(begin, |piece| piece.heads_end);
+        let with_payload = self.payloads.iter().flat_map(move |Piece { heads_end, bytes, is_to_lend }| {
+            let head = &self.heads[std::mem::replace(&mut begin, *heads_end)..*heads_end];
+            [Some(head), (!is_to_lend).then_some(&bytes[..])]
         });
-        with_payload.chain([&self.heads[last..]]).filter(|piece| !piece.is_empty())
+        with_payload.chain([Some(&self.heads[last..])]).map_while(|piece| piece).filter(|piece| !piece.is_empty())
+    }
+
+    /// The piece that comes next, if it is to be lent. What is left of it afterwards is copied.
+    fn take_to_lend(&mut self) -> Option<&[u8]> {
+        let piece = self.payloads.front_mut().filter(|piece| piece.heads_end == self.heads_written)?;
+        std::mem::take(&mut piece.is_to_lend).then_some(&piece.bytes)
     }
 
     /// So many bytes more are written. A payload is let go as soon as it is.
     fn advance(&mut self, mut written: usize) {
-        while let Some((end, payload)) = self.payloads.front_mut() {
-            let head = written.min(*end - self.heads_written);
+        while let Some(Piece { heads_end, bytes, .. }) = self.payloads.front_mut() {
+            let head = written.min(*heads_end - self.heads_written);
             self.heads_written += head;
             written -= head;
-            if written < payload.len() {
-                return payload.advance(written);
+            if written < bytes.len() {
+                return bytes.advance(written);
             }
-            written -= payload.len();
+            written -= bytes.len();
             self.payloads.pop_front();
         }
         self.heads_written += written;
@@ -364,6 +403,8 @@ impl Batch {
 struct Writer {
     outgoing: Arc<Outgoing>,
     stream: Box<dyn WriteStream>,
+    /// Whether large payloads are lent to the kernel.
+    lends: bool,
     sequence: u64,
     batch: Batch,
     /// Taken from the queue on the way to the batch.
@@ -383,7 +424,11 @@ enum Step {
 impl Writer {
     fn put(&mut self, kind: u16, body: &[u8], payload: Vec<Bytes>) {
         self.sequence += 1;
-        self.batch.put(kind, self.sequence, body, payload);
+        let lends = |piece: &Bytes| {
+            let loan = self.lends.then(|| Loan::of(piece)).flatten();
+            loan.map(|loan| self.outgoing.loans().add(self.sequence, loan)).is_some()
+        };
+        self.batch.put(kind, self.sequence, body, payload, lends);
     }
 
     fn next_step(&mut self) -> Step {
@@ -395,7 +440,8 @@ impl Writer {
             pieces += queued.message.payload.len() + 1;
             self.taken.push(queued);
         }
-        if self.taken.is_empty() {
+        let receipt = queue.receipt_owed.take();
+        if self.taken.is_empty() && receipt.is_none() {
             return match std::mem::take(&mut queue.state) {
                 State::Open => Step::Wait,
                 State::Closing(reason) => {
@@ -409,6 +455,9 @@ impl Writer {
             };
         }
         drop(queue);
+        if let Some(sequence) = receipt {
+            self.put(KIND_RECEIPT, &sequence.to_le_bytes(), Vec::new());
+        }
         let mut taken = std::mem::take(&mut self.taken);
         for Queued { message: EncodedMessage { kind, body, payload }, class, bytes, answers } in taken.drain(..) {
             self.put(kind, &body, payload);
@@ -421,8 +470,14 @@ impl Writer {
 
     async fn write(&mut self) -> std::io::Result<()> {
         while !self.batch.is_written() {
+            if let Some(piece) = self.batch.take_to_lend() {
+                let socket = self.stream.socket().expect("nothing is lent that must be encrypted");
+                let lent = lend(socket, piece).await;
+                self.batch.advance(lent);
+                continue;
+            }
             let written = {
-                let pieces = self.batch.pieces().take(PIECES_PER_WRITE);
+                let pieces = self.batch.to_copy().take(PIECES_PER_WRITE);
                 let slices: SmallVec<[IoSlice<'_>; PIECES_USUAL]> = pieces.map(IoSlice::new).collect();
                 self.stream.write_vectored(&slices).await?
             };
@@ -499,9 +554,9 @@ impl Writer {
 }
 
 /// Writes what is queued until the session ends.
-pub(super) async fn write_frames(outgoing: Arc<Outgoing>, stream: Box<dyn WriteStream>) {
+pub(super) async fn write_frames(outgoing: Arc<Outgoing>, stream: Box<dyn WriteStream>, lends: bool) {
     let (batch, taken) = (Batch::default(), Vec::new());
-    let mut writer = Writer { outgoing, stream, sequence: 0, batch, taken, written_at: Instant::now() };
+    let mut writer = Writer { outgoing, stream, lends, sequence: 0, batch, taken, written_at: Instant::now() };
     if let Err(error) = writer.run().await {
         tracing::debug!(%error, "a session's connection broke while writing");
     }

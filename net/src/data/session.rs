@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use super::{
     admission::{Admission, SessionPermits},
+    handshake::Proved,
     receiver::SessionReceiver,
     sender::{Outgoing, SessionSender, write_frames},
     stream::Stream,
 };
-use crate::{Peer, Visitors, proof::SessionKey};
+use crate::{Peer, Visitors};
 
 /// A proved connection to a peer. Taking it apart is how it is used: the halves go to different places.
 #[derive(Debug)]
@@ -28,16 +29,11 @@ pub struct Session {
 impl Session {
     /// The session over a stream whose handshake is done. One task writes; whoever owns the receiver reads. What the peer forges is
     /// counted with `visitors`.
-    pub(super) fn over(
-        stream: Stream,
-        peer: Peer,
-        key: &SessionKey,
-        admission: Arc<Admission>,
-        visitors: Visitors,
-    ) -> Self {
+    pub(super) fn over(stream: Stream, proved: Proved, admission: Arc<Admission>, visitors: Visitors) -> Self {
         let Stream { incoming, outgoing: writing, is_encrypted } = stream;
+        let Proved { peer, key, lends, .. } = proved;
         let outgoing = Arc::new(Outgoing::new(SessionPermits::new(admission)));
-        tokio::spawn(write_frames(outgoing.clone(), writing));
+        tokio::spawn(write_frames(outgoing.clone(), writing, lends));
         Self {
             peer,
             id: key.session_id(),

@@ -5,7 +5,7 @@ use std::{
     fmt,
     io::{self, IoSlice},
     net::Shutdown,
-    os::fd::AsFd,
+    os::fd::{AsFd, BorrowedFd},
     pin::Pin,
     task::{Context, Poll, ready},
 };
@@ -29,6 +29,20 @@ pub(super) trait ReadStream: AsyncRead + fmt::Debug + Send + Unpin {}
 pub(super) trait WriteStream: AsyncWrite + fmt::Debug + Send + Unpin {
     /// Ends both directions at once, so that whoever reads wakes.
     fn end(&self) -> io::Result<()>;
+
+    /// The socket, if bytes go there as they are.
+    fn socket(&mut self) -> Option<&mut dyn Socket> {
+        None
+    }
+}
+
+/// A system call that sends what there is room for, and says how many bytes that were.
+pub(super) type SendCall<'a> = dyn Fn(BorrowedFd<'_>) -> io::Result<usize> + Sync + 'a;
+
+/// The sending side of a socket.
+pub(super) trait Socket: Send {
+    /// Makes the call when there is room.
+    fn poll_send(&mut self, context: &mut Context<'_>, send: &SendCall<'_>) -> Poll<io::Result<usize>>;
 }
 
 /// Both directions of a connection together, as its handshake uses it.
@@ -44,12 +58,25 @@ impl ReadStream for OwnedReadHalf {}
 
 /// Sends what there is room for. Not by `writev`, which takes the kernel's way for files first, and kills a program that has not
 /// turned SIGPIPE off when the peer is gone.
-pub(super) fn send(socket: &impl AsFd, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
-    SockRef::from(socket).send_vectored_with_flags(pieces, MSG_NOSIGNAL)
+pub(super) fn send(socket: BorrowedFd<'_>, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
+    SockRef::from(&socket).send_vectored_with_flags(pieces, MSG_NOSIGNAL)
 }
 
 #[derive(Debug)]
 struct NetworkWriter(OwnedWriteHalf);
+
+impl Socket for NetworkWriter {
+    fn poll_send(&mut self, context: &mut Context<'_>, send: &SendCall<'_>) -> Poll<io::Result<usize>> {
+        let stream: &TcpStream = self.0.as_ref();
+        loop {
+            ready!(stream.poll_write_ready(context))?;
+            match stream.try_io(Interest::WRITABLE, || send(stream.as_fd())) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                outcome => return Poll::Ready(outcome),
+            }
+        }
+    }
+}
 
 impl AsyncWrite for NetworkWriter {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
@@ -61,14 +88,7 @@ impl AsyncWrite for NetworkWriter {
         context: &mut Context<'_>,
         pieces: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let stream: &TcpStream = self.0.as_ref();
-        loop {
-            ready!(stream.poll_write_ready(context))?;
-            match stream.try_io(Interest::WRITABLE, || send(stream, pieces)) {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                outcome => return Poll::Ready(outcome),
-            }
-        }
+        self.get_mut().poll_send(context, &|socket| send(socket, pieces))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -87,6 +107,10 @@ impl AsyncWrite for NetworkWriter {
 impl WriteStream for NetworkWriter {
     fn end(&self) -> io::Result<()> {
         Connection::end(self.0.as_ref())
+    }
+
+    fn socket(&mut self) -> Option<&mut dyn Socket> {
+        Some(self)
     }
 }
 

@@ -140,15 +140,15 @@ fn what_passes_to_monitors_and_back_cannot_be_read_on_the_way() {
 }
 
 /// An OSD that takes tickets, and the monitors' side of them.
-struct Osd {
-    listener: Listener,
+pub struct Osd {
+    pub listener: Listener,
     tickets: ServiceTickets,
     keys: ServiceKeys,
     secrets: SecretSource,
 }
 
 impl Osd {
-    fn start() -> Self {
+    pub fn start() -> Self {
         let mut secrets = SecretSource::new([5; 32]);
         let (keys, tickets) = (ServiceKeys::first(&mut secrets), ServiceTickets::new(Service::Osd));
         let access = ClientAccess::Tickets(tickets.clone());
@@ -158,8 +158,12 @@ impl Osd {
     }
 
     fn give_ticket(&mut self, entity: &str) -> Identity {
+        self.give_ticket_for(entity, "allow r")
+    }
+
+    pub fn give_ticket_for(&mut self, entity: &str, capabilities: &str) -> Identity {
         let secret = self.secrets.draw_key();
-        let ticket = Ticket { entity: name(entity), capabilities: "allow r".to_owned(), secret: secret.clone() };
+        let ticket = Ticket { entity: name(entity), capabilities: capabilities.to_owned(), secret: secret.clone() };
         let ticket = ticket.seal(Service::Osd, &self.keys, &[7; NONCE_BYTES]).into();
         Identity { credential: Credential::Ticket { ticket, secret }, ..identity(entity) }
     }

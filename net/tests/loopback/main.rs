@@ -4,6 +4,7 @@ mod authentication;
 mod control;
 mod encryption;
 mod handshake;
+mod lending;
 mod sessions;
 
 use std::{net::SocketAddr, time::Duration};
@@ -60,9 +61,13 @@ async fn pass_handshake(proxy: &TcpListener, server: SocketAddr) -> (TcpStream, 
     let (mut client, _) = proxy.accept().await.expect("accepted");
     let mut server = TcpStream::connect(server).await.expect("connected");
     let mut block = [0; 256];
-    for _ in 0..2 {
+    for step in 0..2 {
         client.read_exact(&mut block).await.expect("from the client");
         server.write_all(&block).await.expect("to the server");
+        if step == 0 {
+            let ticket_bytes = u16::from_le_bytes([block[240], block[241]]);
+            tokio::io::copy(&mut (&mut client).take(ticket_bytes.into()), &mut server).await.expect("the ticket");
+        }
         server.read_exact(&mut block).await.expect("from the server");
         client.write_all(&block).await.expect("to the client");
     }

@@ -38,7 +38,7 @@ pub fn op(sequence: u64, step: SubOp) -> Message {
     }))
 }
 
-fn reply(sequence: u64, results: Vec<SubOpResult>) -> Message {
+pub fn reply(sequence: u64, results: Vec<SubOpResult>) -> Message {
     let version = LogVersion::new(Epoch(17), sequence);
     Message::ClientReply(Box::new(ClientReply {
         request: RequestId { client: ClientId(4), sequence },
@@ -47,7 +47,7 @@ fn reply(sequence: u64, results: Vec<SubOpResult>) -> Message {
     }))
 }
 
-fn ping(number: u64) -> Message {
+pub fn ping(number: u64) -> Message {
     Message::Ping(Ping { epoch: Epoch(17), sent_nanoseconds: number })
 }
 
@@ -55,16 +55,16 @@ fn share(bytes: usize) -> Message {
     Message::MapShare(MapShare { full: Some((Epoch(1), Bytes::from(vec![9; bytes]))), ..MapShare::default() })
 }
 
-async fn next(session: &mut Session) -> Message {
+pub async fn next(session: &mut Session) -> Message {
     session.receiver.next().await.expect("a message").expect("a good one")
 }
 
-async fn listener() -> Listener {
+pub async fn listener() -> Listener {
     Listener::bind(anywhere(), identity("osd.3"), ClientAccess::ClusterKey).expect("bound")
 }
 
 /// Runs the test over the network, and then by the local socket beside the address.
-fn by_both_ways<F: Future<Output = ()>>(test: impl Fn(Listener) -> F) {
+pub fn by_both_ways<F: Future<Output = ()>>(test: impl Fn(Listener) -> F) {
     run(async { test(listener().await).await });
     run(async {
         let mut listener = listener().await;
@@ -354,7 +354,7 @@ fn bytes_asked_for_count_too_and_lowest_open_frees_what_was_never_answered() {
 }
 
 /// A session whose bytes from the client pass through the test.
-async fn tapped(listener: &mut Listener) -> (Session, Session, TcpStream, TcpStream) {
+pub async fn tapped(listener: &mut Listener) -> (Session, Session, TcpStream, TcpStream) {
     let proxy = TcpListener::bind(anywhere()).await.expect("bound");
     let proxy_address = proxy.local_addr().expect("an address");
     let address = listener.local_address();
@@ -365,7 +365,7 @@ async fn tapped(listener: &mut Listener) -> (Session, Session, TcpStream, TcpStr
 }
 
 /// The next frame as it is sent.
-async fn next_frame(stream: &mut TcpStream) -> Vec<u8> {
+pub async fn next_frame(stream: &mut TcpStream) -> Vec<u8> {
     let mut frame = vec![0; 32];
     stream.read_exact(&mut frame).await.expect("a header");
     let length = |at: usize| usize::from_le_bytes([frame[at], frame[at + 1], frame[at + 2], 0, 0, 0, 0, 0]);
