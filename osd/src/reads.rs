@@ -1,10 +1,11 @@
-//! Reads that memory cannot answer: every part on its own way to the device, all parts to the shard together.
+//! The reads of a turn, tried together at its end. Of those that memory cannot answer every part goes its own way to the device, and
+//! all parts come to the shard together.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
 use osd_pg::Ticket;
 use osd_state::{Event, Owner};
-use store::{ReadQueue, TryRead};
+use store::{ReadQueue, Then, TryRead};
 use tokio::io::{Interest, unix::AsyncFd};
 use types::{Result, StoreRead, StoreReadResult};
 
@@ -47,6 +48,13 @@ impl OwnReads {
     }
 }
 
+/// What the machine wants to know of the store.
+pub(crate) struct Asked {
+    pub owner: Owner,
+    pub ticket: Ticket,
+    pub reads: Vec<StoreRead>,
+}
+
 /// The parts of one read, as far as they are there.
 struct Gathering {
     owner: Owner,
@@ -68,9 +76,23 @@ impl Gathering {
 }
 
 impl Shard {
+    /// Begins all that was asked, behind the transactions that concern it (decision 0145).
+    pub(crate) fn read_asked(&mut self) {
+        let mut asked = std::mem::take(&mut self.asked);
+        let reads = || asked.iter().flat_map(|asked| &asked.reads);
+        if reads().any(|read| self.postponed.concerns(read)) {
+            self.submit_postponed(Then::GoOn);
+        }
+        if asked.len() > 1 {
+            self.store.expect_reads(&mut reads());
+        }
+        asked.drain(..).for_each(|asked| self.read(asked));
+        self.asked = asked;
+    }
+
     /// Answers at once where memory has all parts. Else the missing ones are waited for without holding up the shard: where
     /// only the device's bytes are missing without any thread that waits, else on one for each object.
-    pub(crate) fn read(&mut self, owner: Owner, ticket: Ticket, reads: Vec<StoreRead>) {
+    fn read(&mut self, Asked { owner, ticket, reads }: Asked) {
         let mut found = Vec::with_capacity(reads.len());
         let mut missing: Vec<(usize, StoreRead, TryRead)> = Vec::new();
         for (index, read) in reads.into_iter().enumerate() {

@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use map::ConfigOption;
 use net::{
     Visitors,
@@ -24,7 +24,7 @@ use crate::{
     monitors::Monitors,
     peers::{Attempt, Peers},
     postponed::Postponed,
-    reads::OwnReads,
+    reads::{Asked, OwnReads},
 };
 
 /// Events between the sessions' tasks and the shard. Senders wait when it is full: that is the back-pressure which
@@ -81,8 +81,10 @@ pub(crate) struct Shard {
     /// Answers that were there at once, heard before anything else.
     pub ready: VecDeque<Event>,
     pub actions: Vec<Action>,
+    /// Reads that wait for the turn's end; bounded by its events.
+    pub asked: Vec<Asked>,
     pub own_reads: OwnReads,
-    postponed: Postponed,
+    pub postponed: Postponed,
 }
 
 impl Shard {
@@ -94,7 +96,9 @@ impl Shard {
     ) -> Result<()> {
         let mut shutdown = std::pin::pin!(shutdown);
         let completions = self.completions.clone();
+        let mut events = Vec::with_capacity(EVENTS_PER_TURN);
         self.carry_out(boot_clock_now())?;
+        self.turn(&mut events)?;
         // Set anew only when it would ring too late: events come much faster than deadlines, and a ring that is early does nothing.
         let mut alarm = std::pin::pin!(tokio::time::sleep_until(instant_of(boot_clock_now()).into()));
         let mut alarm_at = None;
@@ -115,26 +119,34 @@ impl Shard {
                 () = &mut shutdown => return Ok(()),
                 () = completions.arrived() => {}
                 ended = self.own_reads.ended() => ended.context("wait for the device")?,
-                event = inbox.recv() => {
-                    let event = event.ok_or_else(|| anyhow!("the shard's queue closed"))?;
-                    self.hear(event)?;
-                    for _ in 1..EVENTS_PER_TURN {
-                        let Ok(event) = inbox.try_recv() else { break };
-                        self.hear(event)?;
-                    }
-                }
+                count = inbox.recv_many(&mut events, EVENTS_PER_TURN) => ensure!(count > 0, "the shard's queue closed"),
                 () = &mut alarm => alarm_at = None,
             }
-            self.hear_completions()?;
-            let now = boot_clock_now();
-            if self.machine.deadline().is_some_and(|deadline| deadline <= now) {
-                self.give(now, Event::Tick)?;
-            }
+            self.turn(&mut events)?;
         }
     }
 
-    fn hear(&mut self, event: ShardEvent) -> Result<()> {
+    /// Hears these events and what has ended, and answers the reads that follow from them.
+    fn turn(&mut self, events: &mut Vec<ShardEvent>) -> Result<()> {
+        let completions = self.completions.take();
+        // Later than all of them came: a lease that holds at this time held while each read of the turn was open.
         let now = boot_clock_now();
+        events.drain(..).try_for_each(|event| self.hear(now, event))?;
+        completions.into_iter().try_for_each(|completion| self.hear_completion(now, completion))?;
+        if self.machine.deadline().is_some_and(|deadline| deadline <= now) {
+            self.give(now, Event::Tick)?;
+        }
+        while !self.asked.is_empty() {
+            self.read_asked();
+            self.hear_ready(now)?;
+        }
+        if let Some(map) = self.machine.map() {
+            self.monitors.note_map(map);
+        }
+        Ok(())
+    }
+
+    fn hear(&mut self, now: Time, event: ShardEvent) -> Result<()> {
         let event = match event {
             ShardEvent::Machine(event) => {
                 if let Event::SessionClosed(session) = &event {
@@ -153,30 +165,29 @@ impl Shard {
         event.map_or(Ok(()), |event| self.give(now, event))
     }
 
-    fn hear_completions(&mut self) -> Result<()> {
-        for completion in self.completions.take() {
-            let event = match completion {
-                Completion::Read { owner, ticket, results } => Event::ReadDone { owner, ticket, results },
-                Completion::Look(Look(look)) => {
-                    look(&self.machine);
-                    continue;
-                }
-                Completion::Commit { whose, result } => {
-                    // A store that could not write is not to be trusted with anything more: the OSD goes down.
-                    result.map_err(DeviceFailed)?;
-                    let Some((owner, ticket)) = whose else { continue };
-                    Event::Committed { owner, ticket }
-                }
-            };
-            self.give(boot_clock_now(), event)?;
+    fn hear_completion(&mut self, now: Time, completion: Completion) -> Result<()> {
+        match completion {
+            Completion::Read { owner, ticket, results } => self.give(now, Event::ReadDone { owner, ticket, results }),
+            Completion::Look(Look(look)) => {
+                look(&self.machine);
+                Ok(())
+            }
+            Completion::Commit { whose, result } => {
+                // A store that could not write is not to be trusted with anything more: the OSD goes down.
+                result.map_err(DeviceFailed)?;
+                whose.map_or(Ok(()), |(owner, ticket)| self.give(now, Event::Committed { owner, ticket }))
+            }
         }
-        Ok(())
     }
 
     /// Gives the machine an event and carries out what it says, with everything that follows at once.
     fn give(&mut self, now: Time, event: Event) -> Result<()> {
         self.machine.handle(now, event, &mut self.actions);
         self.carry_out(now)?;
+        self.hear_ready(now)
+    }
+
+    fn hear_ready(&mut self, now: Time) -> Result<()> {
         while let Some(event) = self.ready.pop_front() {
             self.machine.handle(now, event, &mut self.actions);
             self.carry_out(now)?;
@@ -208,12 +219,7 @@ impl Shard {
                     let done = move |result| completions.push(Completion::Commit { whose: None, result });
                     self.store.submit_config(changes, Box::new(done));
                 }
-                Action::Read { owner, ticket, reads } => {
-                    if reads.iter().any(|read| self.postponed.concerns(read)) {
-                        self.submit_postponed(Then::GoOn);
-                    }
-                    self.read(owner, ticket, reads);
-                }
+                Action::Read { owner, ticket, reads } => self.asked.push(Asked { owner, ticket, reads }),
                 Action::Call { pg, ticket, reads, calls } => {
                     self.submit_postponed(Then::GoOn);
                     self.call(pg, ticket, reads, calls);
@@ -240,15 +246,12 @@ impl Shard {
             }
         }
         self.actions = actions;
-        if let Some(map) = self.machine.map() {
-            self.monitors.note_map(map);
-        }
         Ok(())
     }
 }
 
 impl Shard {
-    fn submit_postponed(&mut self, then: Then) {
+    pub fn submit_postponed(&mut self, then: Then) {
         self.postponed.submit(&*self.store, &self.completions, then);
     }
 
@@ -273,6 +276,7 @@ impl Shard {
             door,
             ready: VecDeque::new(),
             actions,
+            asked: Vec::new(),
             own_reads: OwnReads::new(),
             postponed: Postponed::default(),
         }

@@ -9,7 +9,7 @@ use osd_pg::{PgConfig, ScrubConfig};
 use osd_state::{Osd, OsdConfig};
 use store::{DiskStore, ObjectStore};
 use telemetry::clock::boot_clock_now;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use types::{BootNonce, EntityName, OsdUuid};
 use wire::ControlRequest;
 
@@ -21,7 +21,7 @@ use crate::{
     peers::Peers,
     sessions::accept,
     settings::{DeviceSettings, FreeSpace, OsdSettings, device_path, metadata_path},
-    shard::{Door, EVENTS_MAX, Shard},
+    shard::{Door, EVENTS_MAX, Shard, ShardEvent},
     stored::read_stored,
 };
 
@@ -118,7 +118,7 @@ async fn serve(
     let monitors = Monitors::new(control, events.clone());
     let peers = Peers::new(Rc::new(identity), events.clone());
     let accepting = tokio::task::spawn_local(accept(listener, tickets.clone(), events.clone()));
-    let mut shard = Shard::new(machine, actions, store.clone(), peers, monitors.clone(), events, door);
+    let shard = Shard::new(machine, actions, store.clone(), peers, monitors.clone(), events, door);
     if let Some(map) = shard.machine.map() {
         monitors.note_map(map);
     }
@@ -132,7 +132,7 @@ async fn serve(
     serving(address);
     let subscribing = tokio::task::spawn_local(monitors.clone().subscribe());
     let renewing = tokio::task::spawn_local(monitors.clone().renew_ticket_keys(tickets));
-    let outcome = shard.run(inbox, shutdown).await;
+    let (shard, outcome) = run_as_task(shard, inbox, shutdown).await;
     accepting.abort();
     if outcome.is_ok() && shard.machine.is_booted() {
         monitors.farewell(ControlRequest::Farewell { osd: settings.id, nonce }).await;
@@ -142,6 +142,29 @@ async fn serve(
     let closed = tokio::task::spawn_blocking(move || store.close()).await.map_err(|error| anyhow!("close: {error}"))?;
     outcome?;
     closed.map_err(|error| anyhow!("close the store: {error}"))
+}
+
+/// Runs the shard beside the tasks of its sessions. Outside of them it would get their messages only after another system call that
+/// looks at all sockets.
+async fn run_as_task(
+    mut shard: Shard,
+    inbox: mpsc::Receiver<ShardEvent>,
+    shutdown: impl Future<Output = ()>,
+) -> (Shard, Result<()>) {
+    let (stop, stopped) = oneshot::channel::<()>();
+    let mut running = tokio::task::spawn_local(async move {
+        let outcome = shard.run(inbox, async { _ = stopped.await }).await;
+        (shard, outcome)
+    });
+    let ended = tokio::select! {
+        ended = &mut running => ended,
+        () = shutdown => {
+            drop(stop);
+            running.await
+        }
+    };
+    // Nobody aborts it.
+    ended.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
 }
 
 /// What the wall clock showed when the machine's clock was at zero.

@@ -15,7 +15,7 @@ pub use memory::MemoryKeyValue;
 pub use rocks::RocksKeyValue;
 
 use bytes::Bytes;
-use types::{KeyValueCounts, Result};
+use types::{Error, KeyValueCounts, Result};
 
 /// One change, with its own bytes or with borrowed ones. There is no merge operator: replaying a change twice must change nothing
 /// (FOUNDATIONS 3).
@@ -85,6 +85,21 @@ pub enum Lookup {
     Absent,
     /// Only the disk knows, and it was not to be asked.
     NotInMemory,
+}
+
+impl Lookup {
+    /// The value, of a lookup that was allowed to use the disk.
+    pub(crate) fn on_disk(self) -> Result<Option<Bytes>> {
+        match self {
+            Self::Found(value) => Ok(Some(value)),
+            Self::Absent => Ok(None),
+            Self::NotInMemory => Err(disk_not_asked()),
+        }
+    }
+}
+
+fn disk_not_asked() -> Error {
+    Error::internal("the database did not look on its disk although it was asked to")
 }
 
 /// How a scan ended.

@@ -70,6 +70,9 @@ pub trait ObjectStore: Send + Sync {
     /// The same answer without waiting for it, or the way to it.
     fn try_read(&self, read: &StoreRead) -> TryRead;
 
+    /// Says what is about to be tried, one after the other. The store may be quicker for it; no answer depends on it.
+    fn expect_reads(&self, _reads: &mut dyn Iterator<Item = &StoreRead>) {}
+
     /// How full the store is.
     fn usage(&self) -> Result<StoreUsage>;
 

@@ -1,25 +1,30 @@
 //! The log of a placement group: what happened to which object, newest last, bounded.
 //!
-//! Owns: the entries above the tail and two indexes over them. Does not know: objects' content, the store.
+//! Owns: the entries above the tail and an index over them. Does not know: objects' content, the store.
 //!
 //! Invariants
 //! 1. Entries are in version order, all above the tail; the head is the last one's version, or the tail.
-//! 2. `objects` names the newest entry that changed each object; `requests` the entry of each request.
+//! 2. `index` has been told of all entries, and has no more than [`INDEXED_PER_ENTRY_MAX`] keys for each.
 //! 3. Every change is noted in [`Changes`], so that the store holds the same log as memory after the next commit.
+
+mod index;
 
 use std::{collections::VecDeque, sync::Arc};
 
-use rustc_hash::FxHashMap;
 use types::{
     LogVersion, ObjectId, PgId, PgRange, RequestId,
     simulation::{Bug, planted},
 };
 use wire::{LogEntry, LogEntryKind, PgLogSlice, RequestOutcome};
 
+use self::index::LogIndex;
 use crate::stored::Changes;
 
 /// Bytes of a log entry besides names: versions, request, times, indexes.
 const ENTRY_BYTES_FIXED: usize = 160;
+
+/// Keys of the index for each entry beyond which it begins anew: it keeps those of trimmed entries.
+const INDEXED_PER_ENTRY_MAX: usize = 2;
 
 /// Versions after which an asserting machine looks at the whole log again.
 const WHOLE_CHECK_EVERY: u64 = 32;
@@ -30,10 +35,7 @@ pub struct PgLog {
     tail: LogVersion,
     /// Shared with messages that carry them. Each lies for itself: what a trimmed entry leaves, the next one takes.
     entries: VecDeque<Arc<LogEntry>>,
-    // Not trees: with thousands of entries in each of many groups, a search is a walk through memory that no cache has. Names
-    // chosen to collide are as few as the entries.
-    objects: FxHashMap<ObjectId, LogVersion>,
-    requests: FxHashMap<RequestId, LogVersion>,
+    index: LogIndex,
     bytes: usize,
 }
 
@@ -76,18 +78,8 @@ impl PgLog {
     }
 
     fn index(&mut self) {
-        self.objects.clear();
-        self.requests.clear();
-        self.bytes = 0;
-        for entry in &self.entries {
-            if entry.kind.changes_object() {
-                self.objects.insert(entry.object.clone(), entry.version);
-            }
-            if let Some(request) = entry.request {
-                self.requests.insert(request, entry.version);
-            }
-            self.bytes += entry_bytes(entry);
-        }
+        self.index = LogIndex::of(&self.entries);
+        self.bytes = self.entries().map(entry_bytes).sum();
     }
 
     /// The version before the first entry.
@@ -123,24 +115,19 @@ impl PgLog {
 
     /// The newest entry that changed the object.
     pub fn newest_of(&self, object: &ObjectId) -> Option<&LogEntry> {
-        self.objects.get(object).and_then(|version| self.entry(*version))
+        self.entry(self.index.object(object, &self.entries)?)
     }
 
     /// The entry that a request became.
     pub fn entry_of_request(&self, request: RequestId) -> Option<&LogEntry> {
-        self.requests.get(&request).and_then(|version| self.entry(*version))
+        self.entry(self.index.request(request, &self.entries)?)
     }
 
     /// Adds an entry behind the others.
     pub fn append(&mut self, entry: Arc<LogEntry>, changes: &mut Changes) {
         assert!(entry.version > self.head(), "an entry is newer than those before it");
         changes.put_log_entry(&entry);
-        if entry.kind.changes_object() {
-            self.objects.insert(entry.object.clone(), entry.version);
-        }
-        if let Some(request) = entry.request {
-            self.requests.insert(request, entry.version);
-        }
+        self.index.add(&entry);
         self.bytes += entry_bytes(&entry);
         self.entries.push_back(entry);
     }
@@ -150,17 +137,12 @@ impl PgLog {
         let mut outcomes = Vec::new();
         while let Some(entry) = self.entries.pop_front_if(|entry| entry.version <= to) {
             changes.remove_log_entry(entry.version);
-            if self.objects.get(&entry.object) == Some(&entry.version) {
-                self.objects.remove(&entry.object);
-            }
-            if let Some(request) = entry.request
-                && self.requests.get(&request) == Some(&entry.version)
-            {
-                self.requests.remove(&request);
-            }
             self.bytes -= entry_bytes(&entry);
             self.tail = entry.version;
             outcomes.extend(outcome_of(&entry));
+        }
+        if self.index.len() > INDEXED_PER_ENTRY_MAX * self.entries.len() {
+            self.index = LogIndex::of(&self.entries);
         }
         outcomes
     }
@@ -270,12 +252,10 @@ impl PgLog {
         if self.head().number.is_multiple_of(WHOLE_CHECK_EVERY) {
             self.assert_whole();
         }
-        assert!(self.objects.len() <= self.entries.len(), "log.objects: more objects than entries");
+        assert!(self.index.len() <= INDEXED_PER_ENTRY_MAX * self.entries.len(), "log.index: it outgrows the log");
         let Some(newest) = self.entries.back() else { return };
         let before = self.entries.len().checked_sub(2).map_or(self.tail, |at| self.entries[at].version);
         assert!(newest.version > before, "log.order: entry {} follows {before}", newest.version);
-        let indexed = self.objects.get(&newest.object) == Some(&newest.version);
-        assert!(indexed || !newest.kind.changes_object(), "log.objects: the newest entry is indexed");
     }
 
     /// The same for the whole log.
@@ -285,9 +265,13 @@ impl PgLog {
             assert!(entry.version > before, "log.order: entry {} follows {before}", entry.version);
             before = entry.version;
         }
-        for (object, version) in &self.objects {
-            let entry = self.entry(*version).expect("log.objects: an indexed entry exists");
-            assert_eq!(&entry.object, object, "log.objects: the index names the object's entry");
+        // Of a copy: asking makes tables, and whoever asserts must go the same ways as whoever does not.
+        let index = self.index.clone();
+        for entry in self.entries() {
+            let object = entry.kind.changes_object().then(|| index.object(&entry.object, &self.entries));
+            let request = entry.request.map(|request| index.request(request, &self.entries));
+            let is_indexed = object.into_iter().chain(request).all(|found| found >= Some(entry.version));
+            assert!(is_indexed, "log.index: entry {} is not found, nor a newer one", entry.version);
         }
     }
 }

@@ -69,7 +69,8 @@ impl Pg {
             read.open.stamps.prepared = turn.now;
         }
         self.tell_watchers(arrival, turn);
-        self.release_reads(turn);
+        // Others that have an answer wait for a lease, and leave when it comes.
+        self.release_among([arrival], turn);
     }
 
     /// A notification that found its object goes to who watches, and is answered when they have heard it.
@@ -99,12 +100,16 @@ impl Pg {
 
     /// Lets out what has an answer, if a lease allows it now.
     pub(crate) fn release_reads(&mut self, turn: &mut Turn<'_>) {
+        let answered = self.writes.reads.iter().filter(|(_, read)| read.outcome.is_some());
+        self.release_among(answered.map(|(arrival, _)| *arrival).collect::<Vec<_>>(), turn);
+    }
+
+    /// The same for these reads, which have their answers or have left; and for notifications and listings.
+    fn release_among(&mut self, arrivals: impl IntoIterator<Item = u64>, turn: &mut Turn<'_>) {
         if !self.may_read(turn.now) {
             return;
         }
-        let ready: Vec<u64> =
-            self.writes.reads.iter().filter(|(_, read)| read.outcome.is_some()).map(|(arrival, _)| *arrival).collect();
-        for arrival in ready {
+        for arrival in arrivals {
             let Some(read) = self.writes.reads.remove(&arrival) else { continue };
             let Some(outcome) = read.outcome else { continue };
             self.counters.note_read(outcome.as_ref().map_or(&[], |success| success.results.as_slice()));

@@ -7,7 +7,7 @@
 use std::hash::{BuildHasher, Hash};
 
 use foldhash::fast::RandomState;
-use indexmap::IndexMap;
+use indexmap::{IndexMap, map::RawEntryApiV1};
 use types::CacheCounts;
 
 #[derive(Debug)]
@@ -47,9 +47,11 @@ impl<K: Eq + Hash, V: Clone, S: BuildHasher + Default> Cache<K, V, S> {
         self.find(key).cloned()
     }
 
-    /// Looks at a value without that counting as a use.
-    pub fn peek(&self, key: &K) -> Option<&V> {
-        self.entries.get(key).map(|entry| &entry.value)
+    /// Where the entry of this key is, or rarely that of another: keys are not compared, so that the entry's memory is not waited
+    /// for. It does not count as a use.
+    pub fn guess(&self, key: &K) -> Option<(&K, &V)> {
+        let (key, entry) = self.entries.raw_entry_v1().from_hash(self.entries.hasher().hash_one(key), |_| true)?;
+        Some((key, &entry.value))
     }
 
     /// Takes a value out to be changed, so that no copy must be made of it. Until it is put back with `insert`, or given up with

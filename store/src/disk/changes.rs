@@ -13,7 +13,10 @@ use bytes::{Bytes, BytesMut};
 use foldhash::fast::RandomState;
 use types::Result;
 
-use super::codec::{Decoder, encode_counted_with, split_counted};
+use super::{
+    codec::{Decoder, encode_counted_with, split_counted},
+    keys::meets_headers_or_segments,
+};
 use crate::key_value::KeyChange;
 
 const PUT: u8 = 1;
@@ -44,7 +47,13 @@ impl Changes {
     pub fn take(decoder: &mut Decoder, count: usize) -> Result<Self> {
         let mut rest = &decoder.remaining()[..];
         for _ in 0..count {
-            split_change(&mut rest).ok_or_else(|| decoder.refuse("a change is of no known kind, or ends too early"))?;
+            match split_change(&mut rest) {
+                None => return Err(decoder.refuse("a change is of no known kind, or ends too early")),
+                Some(KeyChange::DeleteRange { begin, end }) if meets_headers_or_segments(begin, end) => {
+                    return Err(decoder.refuse("a change removes a range with headers or segments"));
+                }
+                Some(_) => {}
+            }
         }
         let length = decoder.remaining().len() - rest.len();
         Ok(Self { encoded: decoder.take_bytes(length)?, count })
@@ -197,6 +206,13 @@ mod tests {
         let mut decoder = Decoder::new([changes.encoded(), &b"more"[..]].concat().into(), "test");
         assert_eq!(Changes::take(&mut decoder, 3), Ok(changes));
         assert_eq!(decoder.remaining(), &b"more"[..]);
+    }
+
+    #[test]
+    fn a_removal_that_no_store_writes_is_damage() {
+        let changes = Changes::of(&[KeyChange::DeleteRange { begin: "A".into(), end: "Z".into() }]);
+        let taken = Changes::take(&mut Decoder::new(changes.encoded().clone(), "test"), 1);
+        assert_eq!(taken.map_err(|error| error.kind), Err(types::ErrorKind::Damaged));
     }
 
     #[test]

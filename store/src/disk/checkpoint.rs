@@ -27,6 +27,10 @@ const UNITS_MAX: usize = 256;
 /// what is said of the others.
 const WAITING_UNIT_BYTES: usize = 2 * UNIT_LENGTH;
 
+/// Units at new places that wait at most before they are written back, in up to 8 MiB. Others may fill the memory that they have, since
+/// they are often written again and lie far apart. These gain nothing by waiting, and their memory is soon used again.
+pub(crate) const NEW_UNITS_MAX: usize = 1024;
+
 /// How far a checkpoint goes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Scope {
@@ -37,8 +41,8 @@ pub(crate) enum Scope {
 }
 
 impl Engine {
-    /// Whether the ring is half used, or units wait to be written back that take too much memory, or that nobody will write
-    /// again soon.
+    /// Whether the ring is half used, or units wait to be written back that take too much memory, or that nobody is likely to
+    /// write again soon.
     pub fn wants_checkpoint(&self, state: &State) -> bool {
         self.checkpoint_scope(state).is_some()
     }
@@ -57,7 +61,10 @@ impl Engine {
             None
         } else if state.ring_used() > self.layout.ring_bytes / 2 {
             Some(Scope::Trim)
-        } else if state.is_idle || state.unwritten.version_count() * WAITING_UNIT_BYTES > self.write_back_bytes {
+        } else if state.is_idle
+            || state.new_units > NEW_UNITS_MAX
+            || state.unwritten.version_count() * WAITING_UNIT_BYTES > self.write_back_bytes
+        {
             Some(Scope::WriteBack)
         } else {
             None
@@ -80,6 +87,7 @@ impl Engine {
                 return Err(refusal.clone());
             }
             state.is_idle = false;
+            state.new_units = 0;
             state.applied_through
         };
         self.write_back(target)?;

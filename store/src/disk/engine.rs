@@ -28,11 +28,11 @@ use super::{
     staging::{Staging, UNIT_LENGTH},
     state::{CHANGE_COUNTERS, Change, Durable, State, Submission},
     superblock::{Identity, Layout},
-    warm::warm,
+    warm::warm_writes,
 };
 use crate::{
     device::{AlignedBuffer, BlockDevice, Slabs},
-    key_value::{KeyValue, Lookup, ReadTier, ScanEnd},
+    key_value::{KeyValue, ReadTier, ScanEnd},
     object_store::{CommitCallback, ConfigChanges, UNIT_BYTES, check_transaction},
     turn::Then,
 };
@@ -107,7 +107,7 @@ impl Engine {
         let first = state.next_sequence;
         state.turn_began_at = Some(first);
         if transactions.len() > 1 {
-            warm(&state, transactions.iter().map(|(transaction, _)| transaction));
+            warm_writes(&state, transactions.iter().map(|(transaction, _)| transaction));
         }
         for (number, (transaction, done)) in (1usize..).zip(transactions) {
             state = self.take(state, Change::Objects(transaction), done);
@@ -356,7 +356,8 @@ impl Engine {
                 let (begin, end) = omap_range(number);
                 let mut omap = std::collections::BTreeMap::new();
                 let (part, view) = {
-                    let state = self.state();
+                    let mut state = self.state();
+                    state.overlay.put_in_order(&begin, &end);
                     (state.overlay.part(&begin, &end), self.keys.view())
                 };
                 part.scan(&*view, &begin, &end, ReadTier::Disk, &mut |key, value| {
@@ -370,13 +371,7 @@ impl Engine {
     }
 
     fn stored(&self, key: &[u8]) -> Result<Option<Bytes>> {
-        match self.keys.get(key, ReadTier::Disk)? {
-            Lookup::Found(value) => Ok(Some(value)),
-            Lookup::Absent => Ok(None),
-            Lookup::NotInMemory => {
-                Err(Error::internal("the database did not look on its disk although it was asked to"))
-            }
-        }
+        self.keys.get(key, ReadTier::Disk)?.on_disk()
     }
 
     /// From now on everything is refused, and all who wait are told so.
@@ -541,10 +536,12 @@ impl Beginning {
             turn_began_at: None,
             written_at: crate::clock::now(),
             is_idle: false,
+            new_units: 0,
             checkpoint_woken: false,
             apply_queue: Vec::new(),
             apply_bytes: 0,
             changes_memory: BytesMut::new(),
+            key_scratch: Vec::new(),
             overlay: super::overlay::Overlay::default(),
             headers: Cache::new(self.cache_bytes / 2),
             segments: Cache::new(self.cache_bytes / 2),

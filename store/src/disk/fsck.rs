@@ -197,7 +197,7 @@ pub(crate) fn pending_changes(groups: &[FoundGroup], applied: u64) -> Overlay {
     for record in groups.iter().flat_map(|group| &group.records).filter(|record| record.sequence > applied) {
         pending.add(record.sequence, &record.changes);
     }
-    pending.put_in_order();
+    pending.put_in_order(&[], &[u8::MAX]);
     pending
 }
 

@@ -258,6 +258,7 @@ impl Engine {
                 let buffer = buffer.as_ref().expect("there are payload units");
                 unit.data = Bytes::new();
                 state.unwritten.move_to(unit.version, buffer.slice(at..at + UNIT_LENGTH));
+                state.new_units += usize::from(unit.is_new);
                 at += UNIT_LENGTH;
             }
             for run in &record.runs {

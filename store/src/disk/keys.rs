@@ -34,7 +34,7 @@ const CONFIG: u8 = b'C';
 /// The first byte of omap entries.
 const OMAP: u8 = b'M';
 /// The first byte of object headers.
-const HEADER: u8 = b'O';
+pub(crate) const HEADER: u8 = b'O';
 /// The first byte of segments.
 const SEGMENT: u8 = b'S';
 
@@ -229,6 +229,14 @@ pub(crate) fn encode_omap_key(number: u64, key: &[u8], out: &mut Vec<u8>) {
 
 /// Bytes in front of the user's key in an omap entry's key.
 pub(crate) const OMAP_PREFIX_BYTES: usize = 9;
+
+/// What the keys of all entries of one omap begin with.
+pub(crate) type OmapPrefix = [u8; OMAP_PREFIX_BYTES];
+
+/// Of which omap a key is, if of any.
+pub(crate) fn omap_of_key(key: &[u8]) -> Option<&OmapPrefix> {
+    key.first_chunk().filter(|prefix: &&OmapPrefix| prefix[0] == OMAP)
+}
 
 /// The object number of the omap entry with this key.
 pub(crate) fn decode_omap_number(key: &[u8]) -> Result<u64> {

@@ -3,10 +3,10 @@
 //! Owns: one view of the database and the journal's changes. Does not know: what any key means.
 
 use bytes::Bytes;
-use types::{Error, Result};
+use types::Result;
 
 use super::overlay::{Overlay, Pending};
-use crate::key_value::{KeyValueView, Lookup, ReadTier};
+use crate::key_value::{KeyValueView, ReadTier};
 
 /// All keys and values at one moment.
 pub(crate) struct Metadata<'a> {
@@ -21,11 +21,7 @@ impl Metadata<'_> {
         match self.pending.get(key) {
             Pending::Value(value) => Ok(Some(value)),
             Pending::Absent => Ok(None),
-            Pending::Unknown => match self.view.get(key, ReadTier::Disk)? {
-                Lookup::Found(value) => Ok(Some(value)),
-                Lookup::Absent => Ok(None),
-                Lookup::NotInMemory => Err(Error::internal("the database did not look on its disk when asked to")),
-            },
+            Pending::Unknown => self.view.get(key, ReadTier::Disk)?.on_disk(),
         }
     }
 

@@ -6,12 +6,15 @@
 //! 2. Tombstones do not overlap: each key is in none or in the newest that removed it.
 //! 3. An entry inside the range of a tombstone is newer than the tombstone.
 //! 4. The record of every entry that counts is in `records`.
+//! 5. What waits in `unordered_omaps` is newer than all else that is known of its key.
 //!
 //! Entries only say where in which record their change is: replacing or forgetting one touches no other memory (decision 0143).
 //! Headers and segments are many and rarely scanned, so they are found by hash, and put in order only for a scan (decision 0144).
+//! Most changes of omaps are logs of placement groups, which nobody reads: they are only listed until somebody does (decision 0145).
 
 use std::{
-    collections::{BTreeMap, HashMap, VecDeque},
+    collections::{BTreeMap, VecDeque},
+    hash::BuildHasher,
     ops::{
         Bound::{Excluded, Included, Unbounded},
         RangeInclusive,
@@ -20,13 +23,14 @@ use std::{
 
 use bytes::Bytes;
 use foldhash::fast::RandomState;
+use hashbrown::HashTable;
 use rustc_hash::FxHashMap;
 use types::Result;
 
 use super::{
     changes::Changes,
     few::Few,
-    keys::{is_header_key, meets_headers_or_segments, segment_of_key},
+    keys::{OMAP_PREFIX_BYTES, OmapPrefix, is_header_key, meets_headers_or_segments, omap_of_key, segment_of_key},
 };
 use crate::key_value::{KeyChange, KeyValueView, ReadTier, ScanEnd};
 
@@ -35,7 +39,7 @@ use crate::key_value::{KeyChange, KeyValueView, ReadTier, ScanEnd};
 const PART_ENTRIES_MAX: usize = 1024;
 /// Records, or entries in order, looked at under one hold of that lock when they have been carried out. A table is swept in one.
 const RETIRED_AT_ONCE: usize = 128;
-/// Headers for which room is kept however few come, 6 MiB: a batch of new objects. One of removals has several times as many.
+/// Headers for which room is kept however few come, 1.6 MiB: a batch of new objects. One of removals has several times as many.
 const HEADERS_ROOM: usize = 1 << 15;
 
 /// What the overlay knows of a key.
@@ -53,7 +57,7 @@ const NEAR_BYTES: usize = 32;
 
 /// A key that finds its place in the map without a look at other memory, which nearly always means waiting for it: there are
 /// thousands of keys, and a dozen are compared to find one. Sorts as its bytes do.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(crate) struct NearKey {
     /// The first bytes as numbers, with zeros behind a shorter key.
     near: [u64; NEAR_BYTES / 8],
@@ -85,6 +89,7 @@ pub(crate) enum Retiring {
     Records,
     Headers,
     Segments,
+    Omaps,
     Ordered { from: NearKey },
 }
 
@@ -110,15 +115,26 @@ impl Records {
         &self.changes[self.changes.len() - 1 - behind]
     }
 
-    /// Of an entry that still counts.
-    fn key_and_value(&self, entry: Entry) -> Option<(Bytes, Option<Bytes>)> {
+    /// Key and value of an entry that still counts.
+    fn change(&self, entry: Entry) -> Option<(&[u8], Option<&[u8]>)> {
         let changes = (entry.sequence > self.applied_through).then(|| self.changes(entry.sequence))?;
-        let shared = |part| changes.encoded().slice_ref(part);
         Some(match changes.at(entry.offset) {
-            KeyChange::Put { key, value } => (shared(key), Some(shared(value))),
-            KeyChange::Delete { key } => (shared(key), None),
+            KeyChange::Put { key, value } => (key, Some(value)),
+            KeyChange::Delete { key } => (key, None),
             KeyChange::DeleteRange { .. } => unreachable!("ranges are tombstones"),
         })
+    }
+
+    /// Tells the entry of a header's key, with this hash, from others. One that counts no longer is of no key.
+    fn is_of(&self, hash: u64, key: &[u8]) -> impl Fn(&(u64, Entry)) -> bool {
+        move |(its_hash, entry)| *its_hash == hash && self.change(*entry).is_some_and(|(its_key, _)| its_key == key)
+    }
+
+    /// Key and value of an entry that still counts, sharing the record's memory.
+    fn key_and_value(&self, entry: Entry) -> Option<(Bytes, Option<Bytes>)> {
+        let (key, value) = self.change(entry)?;
+        let shared = |part| self.changes(entry.sequence).encoded().slice_ref(part);
+        Some((shared(key), value.map(shared)))
     }
 }
 
@@ -126,8 +142,12 @@ impl Records {
 #[derive(Debug, Default)]
 pub(crate) struct Overlay {
     records: Records,
-    headers: HashMap<NearKey, Entry, RandomState>,
+    /// With the hashes of their keys, which only the records have.
+    headers: HashTable<(u64, Entry)>,
+    hasher: RandomState,
     segments: FxHashMap<(u64, u32), Entry>,
+    /// Entries of omaps that are not in `ordered` yet, oldest first; fewer than [`PART_ENTRIES_MAX`] for each.
+    unordered_omaps: BTreeMap<OmapPrefix, Few<Entry, 2>>,
     /// The entries of all other keys, and those of headers and segments up to `ordered_through` once more.
     ordered: BTreeMap<NearKey, Entry>,
     ordered_through: u64,
@@ -136,12 +156,16 @@ pub(crate) struct Overlay {
 }
 
 impl Overlay {
+    /// The key of an omap entry must have been put in order.
     pub fn get(&self, key: &[u8]) -> Pending {
         let entry = if is_header_key(key) {
-            self.headers.get(&NearKey::of(key))
+            let hash = self.hasher.hash_one(key);
+            self.headers.find(hash, self.records.is_of(hash, key)).map(|(_, entry)| entry)
         } else if let Some(segment) = segment_of_key(key) {
             self.segments.get(&segment)
         } else {
+            let is_listed = omap_of_key(key).is_some_and(|omap| self.unordered_omaps.contains_key(omap));
+            assert!(!is_listed, "omaps are put in order first");
             self.ordered.get(&NearKey::of(key))
         };
         match entry.and_then(|entry| self.records.key_and_value(*entry)) {
@@ -175,6 +199,7 @@ impl Overlay {
                 KeyChange::Put { key, .. } | KeyChange::Delete { key } => self.set(key, Entry { sequence, offset }),
                 KeyChange::DeleteRange { begin, end } if begin < end => {
                     assert!(!meets_headers_or_segments(begin, end), "only omap is removed by ranges");
+                    self.put_omaps_in_order(begin, end);
                     let [begin, end] = [begin, end].map(|key| changes.encoded().slice_ref(key));
                     self.ordered.extract_if(NearKey::of(&begin)..NearKey::of(&end), |_, _| true).for_each(drop);
                     self.cut_tombstone(&begin);
@@ -189,9 +214,16 @@ impl Overlay {
 
     fn set(&mut self, key: &[u8], entry: Entry) {
         if is_header_key(key) {
-            self.headers.insert(NearKey::of(key), entry);
+            let hash = self.hasher.hash_one(key);
+            self.headers.entry(hash, self.records.is_of(hash, key), |(hash, _)| *hash).insert((hash, entry));
         } else if let Some(segment) = segment_of_key(key) {
             self.segments.insert(segment, entry);
+        } else if let Some(omap) = omap_of_key(key) {
+            let entries = self.unordered_omaps.entry(*omap).or_default();
+            entries.push(entry);
+            if entries.len() == PART_ENTRIES_MAX {
+                self.put_omap_in_order(*omap);
+            }
         } else {
             self.ordered.insert(NearKey::of(key), entry);
         }
@@ -202,8 +234,36 @@ impl Overlay {
         self.ordered_through.max(self.records.applied_through) + 1..=self.records.newest
     }
 
-    /// Lets [`Self::part`] be asked for headers and segments, until the next record comes.
-    pub fn put_in_order(&mut self) {
+    /// Lets [`Self::part`] and [`Self::get`] be asked within this range, until the next record comes.
+    pub fn put_in_order(&mut self, begin: &[u8], end: &[u8]) {
+        self.put_omaps_in_order(begin, end);
+        if meets_headers_or_segments(begin, end) {
+            self.put_headers_and_segments_in_order();
+        }
+    }
+
+    /// The first omap that may have entries in this range, and has some that are not in order.
+    fn unordered_omap_in(&self, begin: &[u8], end: &[u8]) -> Option<OmapPrefix> {
+        let from = Included(&begin[..begin.len().min(OMAP_PREFIX_BYTES)]);
+        let (omap, _) = self.unordered_omaps.range::<[u8], _>((from, Unbounded)).next()?;
+        (&omap[..] < end).then_some(*omap)
+    }
+
+    fn put_omaps_in_order(&mut self, begin: &[u8], end: &[u8]) {
+        while let Some(omap) = self.unordered_omap_in(begin, end) {
+            self.put_omap_in_order(omap);
+        }
+    }
+
+    fn put_omap_in_order(&mut self, omap: OmapPrefix) {
+        for entry in self.unordered_omaps.remove(&omap).unwrap_or_default() {
+            if let Some((key, _)) = self.records.change(entry) {
+                self.ordered.insert(NearKey::of(key), entry);
+            }
+        }
+    }
+
+    fn put_headers_and_segments_in_order(&mut self) {
         for sequence in self.unordered() {
             for (offset, change) in self.records.changes(sequence).with_offsets() {
                 if let KeyChange::Put { key, .. } | KeyChange::Delete { key } = change
@@ -260,12 +320,19 @@ impl Overlay {
             }
             Retiring::Headers => {
                 let room = HEADERS_ROOM.max(2 * self.headers.len());
-                self.headers.retain(|_, entry| counts(entry));
-                self.headers.shrink_to(room);
+                self.headers.retain(|(_, entry)| counts(entry));
+                self.headers.shrink_to(room, |(hash, _)| *hash);
                 Some(Retiring::Segments)
             }
             Retiring::Segments => {
                 self.segments.retain(|_, entry| counts(entry));
+                Some(Retiring::Omaps)
+            }
+            Retiring::Omaps => {
+                self.unordered_omaps.retain(|_, entries| {
+                    entries.retain(|entry| counts(entry));
+                    !entries.is_empty()
+                });
                 Some(Retiring::Ordered { from: NearKey::default() })
             }
             Retiring::Ordered { from } => {
@@ -304,7 +371,8 @@ impl Overlay {
         if begin >= end {
             return OverlayPart::default();
         }
-        assert!(self.unordered().is_empty() || !meets_headers_or_segments(begin, end), "they are put in order first");
+        let is_in_order = self.unordered().is_empty() || !meets_headers_or_segments(begin, end);
+        assert!(is_in_order && self.unordered_omap_in(begin, end).is_none(), "they are put in order first");
         let entries = self.ordered.range(NearKey::of(begin)..NearKey::of(end));
         let first = self.tombstone_over(begin).map(|tombstone| (begin.clone(), tombstone.end.clone()));
         let others = self.tombstones.range::<Bytes, _>((Excluded(begin), Excluded(end)));
@@ -380,7 +448,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        disk::keys::segment_key,
+        disk::keys::{omap_key, omap_range, prefix_range, segment_key},
         key_value::{KeyValue, Lookup, MemoryKeyValue, batch_of},
     };
 
@@ -453,7 +521,9 @@ mod tests {
     #[test]
     fn lookups_and_scans_see_the_newest_between_any_two_steps() {
         let names: Vec<Bytes> = (0..300)
-            .map(|number| [format!("M{number}").into(), format!("O{number}").into(), segment_key(number, 0)])
+            .map(|number| {
+                [omap_key(number % 7, &number.to_le_bytes()), format!("O{number}").into(), segment_key(number, 0)]
+            })
             .flat_map(<[Bytes; 3]>::into_iter)
             .collect();
         let (begin, end) = (key("A"), key("Z"));
@@ -466,11 +536,15 @@ mod tests {
                 match random.below(if retiring.is_some() { 8 } else { 400 }) {
                     0 if retiring.is_some() => retiring = retiring.and_then(|what| overlay.retire(what)),
                     0 => {
-                        waiting.drain(..waiting.len() / 4 * 3).for_each(|change| stored.apply(&[change]));
+                        for (sequence, change) in waiting.drain(..waiting.len() / 4 * 3) {
+                            let change = [change];
+                            stored.apply(&change);
+                            overlay.retire_tombstones(sequence, &Changes::of(&change));
+                        }
                         retiring = (sequence > 70).then(|| overlay.applied(sequence - waiting.len() as u64));
                     }
                     1 => {
-                        overlay.put_in_order();
+                        overlay.put_in_order(&begin, &end);
                         let mut found = Vec::new();
                         let visit = &mut |key: &[u8], value: &[u8]| {
                             found.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
@@ -481,26 +555,46 @@ mod tests {
                         assert!(found == model.content(), "seed {seed}, step {step}");
                     }
                     _ => {
-                        let found = match overlay.get(&name) {
+                        // So rarely that changes of omaps are listed for long, and some are never put in order.
+                        let looks = omap_of_key(&name).is_none() || random.chance(1, 20);
+                        if looks && omap_of_key(&name).is_some() {
+                            overlay.put_in_order(&name, &prefix_range(&name).1);
+                        }
+                        let found = || match overlay.get(&name) {
                             Pending::Value(value) => Ok(Lookup::Found(value)),
                             Pending::Absent => Ok(Lookup::Absent),
                             Pending::Unknown => stored.get(&name, ReadTier::Disk),
                         };
-                        assert_eq!(found, model.get(&name, ReadTier::Disk), "seed {seed}, step {step}");
-                        let change = [match random.chance(1, 3) {
-                            true => KeyChange::Delete { key: name },
-                            false => KeyChange::Put { key: name, value: step.to_string().into() },
+                        assert!(!looks || found() == model.get(&name, ReadTier::Disk), "seed {seed}, step {step}");
+                        let change = [match (random.below(30), omap_of_key(&name)) {
+                            (0, Some(omap)) => KeyChange::DeleteRange { end: prefix_range(omap).1, begin: name },
+                            (..10, _) => KeyChange::Delete { key: name },
+                            _ => KeyChange::Put { key: name, value: step.to_string().into() },
                         }];
                         sequence += 1;
                         overlay.add(sequence, &Changes::of(&change));
                         model.apply(&change);
-                        waiting.extend(change);
+                        waiting.extend(change.map(|change| (sequence, change)));
                     }
                 }
             }
             retire(&mut overlay, sequence);
             assert_eq!([overlay.headers.len(), overlay.segments.len(), overlay.ordered.len()], [0; 3]);
+            assert!(overlay.unordered_omaps.is_empty());
         }
+    }
+
+    #[test]
+    fn whoever_reads_an_omap_puts_only_that_one_in_order_and_never_much() {
+        let mut overlay = Overlay::default();
+        for sequence in 1..=3000u64 {
+            let delete = |omap| KeyChange::Delete { key: omap_key(omap, &sequence.to_be_bytes()) };
+            overlay.add(sequence, &Changes::of(&[1, 2, 3].map(delete)));
+        }
+        let (begin, end) = omap_range(2);
+        overlay.put_in_order(&begin, &end);
+        assert_eq!(overlay.part(&begin, &end).entries.len(), 3000);
+        assert!(overlay.unordered_omaps.values().map(Few::len).eq([3000 % PART_ENTRIES_MAX; 2]));
     }
 
     #[test]

@@ -17,7 +17,7 @@ use types::{Cursor, Error, Extent, ObjectId, ObjectMeta, OmapPage, Result, Store
 use super::{
     engine::Engine,
     few::Few,
-    keys::{OMAP_PREFIX_BYTES, cursor_key, decode_header_key, omap_key, prefix_range},
+    keys::{OMAP_PREFIX_BYTES, cursor_key, decode_header_key, omap_key, omap_range, prefix_range},
     object::SEGMENT_UNITS,
     overlay::Pending,
     pack::Pack,
@@ -439,6 +439,7 @@ impl Engine {
             if !sources.loaded.is_applied && sources.state.overlay.is_crowded(&begin, &end) {
                 return Err(Need::Applied.into());
             }
+            sources.state.overlay.put_in_order(&begin, &end);
             Ok(Some((sources.state.overlay.part(&begin, &end), self.keys.view(), begin, end)))
         })?;
         let Some(found) = found else { return Ok(None) };
@@ -461,6 +462,8 @@ impl Engine {
         wanted.dedup();
         let found = self.look_up(object, tier, |sources| {
             let Some(header) = sources.header(object)?.filter(|header| header.has_omap) else { return Ok(None) };
+            let (begin, end) = omap_range(header.number);
+            sources.state.overlay.put_in_order(&begin, &end);
             let pending = wanted.iter().map(|key| {
                 let stored = omap_key(header.number, key);
                 (sources.state.overlay.get(&stored), stored)
@@ -503,7 +506,7 @@ impl Engine {
                 self.step_apply();
                 state = self.state();
             }
-            state.overlay.put_in_order();
+            state.overlay.put_in_order(&first, &last);
             (state.overlay.part(&first, &last), self.keys.view())
         };
         let mut objects = Vec::new();

@@ -24,7 +24,7 @@ use super::{
     allocation::{Allocation, Moment},
     engine::{Beginning, Engine, JournalScratch, Signals},
     group::{GROUP_HEADER_BYTES, GroupHeader, Record, decode_group, encode_group},
-    keys::{APPLIED_THROUGH, IDENTITY, all_headers, all_segments, decode_segment_key},
+    keys::{APPLIED_THROUGH, HEADER, IDENTITY, all_segments, decode_segment_key},
     object::Segment,
     staging::UNIT_LENGTH,
     superblock::{Identity, Layout, Superblock},
@@ -195,10 +195,9 @@ pub(crate) fn open(device: Arc<dyn BlockDevice>, keys: Arc<dyn KeyValue>, memory
     let mut state = beginning.state(allocation);
     state.head_position = end_position + group.buffer.len() as u64;
     state.groups.push_back(super::state::GroupMark { sequence_last: last_sequence, end_position: state.head_position });
-    let (begin, end) = all_headers();
     Ok(Engine {
         device,
-        keys: Arc::new(FilteredKeyValue::new(keys, begin..end, memory.filter_bytes)),
+        keys: Arc::new(FilteredKeyValue::new(keys, HEADER, memory.filter_bytes)),
         identity,
         generation,
         layout,

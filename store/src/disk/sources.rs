@@ -12,7 +12,7 @@ use bytes::Bytes;
 use types::{Compression, Error, ObjectId, Result};
 
 use super::{
-    keys::{header_key, segment_key},
+    keys::{encode_header_key, segment_key},
     object::{Header, Segment},
     overlay::Pending,
     pack::{Pack, Packed},
@@ -138,11 +138,13 @@ impl Sources<'_> {
             .inspect(|segment| keep_segment(self.state, number, index, Arc::clone(segment)))
     }
 
-    fn uncached_header(&self, object: &ObjectId) -> Result<Option<Arc<Header>>, Stop> {
+    fn uncached_header(&mut self, object: &ObjectId) -> Result<Option<Arc<Header>>, Stop> {
         if let Some(header) = self.loaded.headers.get(object) {
             return Ok(header.clone());
         }
-        let encoded = self.value(&header_key(object))?.ok_or_else(|| Need::Header(object.clone()))?;
+        self.state.key_scratch.clear();
+        encode_header_key(object, &mut self.state.key_scratch);
+        let encoded = self.value(&self.state.key_scratch)?.ok_or_else(|| Need::Header(object.clone()))?;
         Ok(encoded.map(Header::decode).transpose()?.map(Arc::new))
     }
 
@@ -177,7 +179,7 @@ impl Sources<'_> {
     }
 
     /// A value: known and there, known and absent, or (`None`) on the disk.
-    fn value(&self, key: &Bytes) -> Result<Option<Option<Bytes>>> {
+    fn value(&self, key: &[u8]) -> Result<Option<Option<Bytes>>> {
         Ok(match self.state.overlay.get(key) {
             // Copied, because what is made of it stays: a slice would keep the changes of many records.
             Pending::Value(value) => Some(Some(Bytes::copy_from_slice(&value))),

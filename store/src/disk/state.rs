@@ -150,6 +150,8 @@ pub(crate) struct State {
     pub written_at: Duration,
     /// Whether that is long ago, so that what waits in memory goes to its places.
     pub is_idle: bool,
+    /// Units that rode in the journal to new places since write-back began last.
+    pub new_units: usize,
     /// Whether the checkpoint's thread was told of work since it last looked for some.
     pub checkpoint_woken: bool,
     pub apply_queue: Vec<Durable>,
@@ -157,6 +159,8 @@ pub(crate) struct State {
 
     /// Where the changes of the next record go.
     pub changes_memory: BytesMut,
+    /// Where the key of a header is put together to be looked up.
+    pub key_scratch: Vec<u8>,
     pub overlay: Overlay,
     pub headers: Cache<ObjectId, Option<Arc<Header>>>,
     pub segments: Cache<(u64, u32), Arc<Segment>, FxBuildHasher>,

@@ -18,6 +18,7 @@ use super::{
     replay::{self, EngineMemory},
     state::{Change, State},
     superblock::{Identity, SUPERBLOCK_OFFSETS, Superblock},
+    warm::warm_reads,
 };
 use crate::{
     clock::now,
@@ -308,6 +309,10 @@ impl ObjectStore for DiskStore {
 
     fn try_read(&self, read: &StoreRead) -> TryRead {
         self.engine.try_read(read)
+    }
+
+    fn expect_reads(&self, reads: &mut dyn Iterator<Item = &StoreRead>) {
+        warm_reads(&self.engine.state(), reads);
     }
 
     fn usage(&self) -> Result<StoreUsage> {

@@ -1,38 +1,74 @@
-//! What the writes of a turn will look at, brought into the processor's cache side by side (decision 0143).
+//! What the writes or reads of a turn will look at, brought into the processor's cache side by side (decisions 0143 and 0145).
 //!
-//! A write finds its header, by that its segment, by that its unit's place: each step waits for memory, and the next write begins
+//! Each finds its header, by that its segment, by that its unit's place: each step waits for memory, and the next one begins
 //! too much later for the processor to wait for both at once. Taking one step for all of them, it does. Nothing is changed, and nothing
 //! relies on it.
 
 use std::hint::black_box;
 
-use types::{StoreOp, Transaction, limits::OBJECT_BYTES_MAX};
+use types::{ObjectId, StoreOp, StoreRead, Transaction, limits::OBJECT_BYTES_MAX};
 
-use super::{few::Few, staging::locate, state::State};
+use super::{few::Few, object::Segment, staging::locate, state::State};
 
-/// Writes looked at together: about as many as the processor waits for at once.
+/// Writes or reads looked at together: about as many as the processor waits for at once.
 const TOGETHER: usize = 32;
 
+/// A segment, by its key, and a unit of it.
+type Found<'a> = ((u64, u32), &'a Segment, usize);
+
 /// Looks at what the first writes of these transactions begin with.
-pub(crate) fn warm<'a>(state: &State, transactions: impl Iterator<Item = &'a Transaction>) {
+pub(crate) fn warm_writes<'a>(state: &State, transactions: impl Iterator<Item = &'a Transaction>) {
     let writes = transactions.flat_map(|transaction| &transaction.ops).filter_map(|op| match op {
-        // Nobody has checked them yet.
-        StoreOp::Write { object, offset, .. } if *offset < OBJECT_BYTES_MAX => Some((object, locate(*offset))),
+        StoreOp::Write { object, offset, .. } => Some((object, *offset)),
         _ => None,
     });
-    let headers = step(writes.take(TOGETHER), |(object, place)| {
-        black_box(state.changes_of(object));
-        Some((state.headers.peek(object)?.as_deref()?, place))
+    let segments = find_segments(state, writes);
+    segments.iter().for_each(|(key, ..)| _ = black_box(state.overlay.has_segment(*key)));
+    find_places(state, &segments);
+    segments.iter().for_each(|(_, segment, _)| segment.warm());
+}
+
+/// Looks at what the first reads of data among these begin with.
+pub(crate) fn warm_reads<'a>(state: &State, reads: impl Iterator<Item = &'a StoreRead>) {
+    let reads = reads.filter_map(|read| match read {
+        StoreRead::Data { object, extent } => Some((object, extent.offset)),
+        _ => None,
     });
-    let keys = step(headers, |(header, (index, unit, _))| {
-        black_box((header.size, header.xattrs.iter().len()));
+    let places = find_places(state, &find_segments(state, reads));
+    let units = step(places, |place| state.data.guess(&place));
+    units.iter().for_each(|(_, bytes)| _ = black_box(bytes.first().copied()));
+}
+
+/// The segments with these offsets of objects, where memory has them.
+fn find_segments<'a, 'b>(
+    state: &'a State,
+    wanted: impl Iterator<Item = (&'b ObjectId, u64)>,
+) -> Few<Found<'a>, TOGETHER> {
+    // Nobody has checked them yet.
+    let wanted = wanted.filter(|(_, offset)| *offset < OBJECT_BYTES_MAX).take(TOGETHER);
+    let entries = step(wanted, |(object, offset)| {
+        black_box((state.changes_of(object), state.prepared_count_for(Some(object))));
+        Some((state.headers.guess(object)?, offset))
+    });
+    let headers = step(entries, |((object, header), offset)| Some((&*object.name, header.as_deref()?, offset)));
+    let keys = step(&headers, |(name, header, offset)| {
+        let (index, unit, _) = locate(*offset);
+        black_box((name.name.len(), header.size, header.xattrs.iter().len()));
         Some(((header.number, index), unit))
     });
-    let segments = step(keys.iter(), |(key, unit)| Some((state.segments.peek(key)?, *unit)));
-    keys.iter().for_each(|(key, _)| _ = black_box(state.overlay.has_segment(*key)));
-    let places = step(segments.iter(), |(segment, unit)| Some(segment.unit(*unit).place));
-    segments.iter().for_each(|(segment, _)| segment.warm());
+    for (name, header, _) in headers {
+        let first_xattr = header.xattrs.iter().next().and_then(|(_, value)| value.first().copied());
+        black_box((name.name.first().copied(), first_xattr));
+    }
+    let entries = step(keys, |(key, unit)| Some((key, state.segments.guess(&key)?.1, unit)));
+    step(entries, |(key, segment, unit)| Some((key, &**segment, unit)))
+}
+
+/// Where these units are on the device.
+fn find_places(state: &State, segments: &[Found<'_>]) -> Few<u64, TOGETHER> {
+    let places = step(segments, |(_, segment, unit)| Some(segment.unit(*unit).place));
     places.iter().for_each(|place| _ = black_box(state.unwritten.newest(*place)));
+    places
 }
 
 /// Takes a step for all, before the next is taken for any.
@@ -42,7 +78,7 @@ fn step<T, U>(all: impl IntoIterator<Item = T>, take: impl FnMut(T) -> Option<U>
 
 #[cfg(test)]
 mod tests {
-    use types::{ObjectId, ObjectName, PoolId};
+    use types::{Extent, ObjectName, PoolId};
 
     use super::{
         super::{
@@ -60,7 +96,10 @@ mod tests {
         let write = |offset| Transaction::of(vec![StoreOp::Write { object: object.clone(), offset, data: "a".into() }]);
         engine.submit(Change::Objects(write(0)), Box::new(drop));
         let before = engine.counts();
-        warm(&engine.state(), [0, 5000, OBJECT_BYTES_MAX - 1, u64::MAX].map(write).iter());
-        assert_eq!((engine.counts().headers, engine.counts().segments), (before.headers, before.segments));
+        let read = |offset| StoreRead::Data { object: object.clone(), extent: Extent { offset, length: 1 } };
+        let offsets = [0, 5000, OBJECT_BYTES_MAX - 1, u64::MAX];
+        warm_writes(&engine.state(), offsets.map(write).iter());
+        warm_reads(&engine.state(), offsets.map(read).iter());
+        assert_eq!(engine.counts(), before);
     }
 }

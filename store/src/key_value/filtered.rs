@@ -1,23 +1,22 @@
-//! A key-value half that knows in memory which keys of one range it does not have (decision 0144).
+//! A key-value half that knows in memory which keys of one kind it does not have (decision 0144).
 //!
 //! Whoever makes an object asks first whether it exists, and RocksDB needs a look into each of its levels to say no.
 //!
 //! Invariants
-//! 1. `known` has every key of the range that is stored: a key is added before it is written, and none is ever taken out.
+//! 1. `known` has every key of the kind that is stored: a key is added before it is written, and none is ever taken out.
 //! 2. A census has every stored key before its `next`, and every key that was written since it began.
 //!
-//! Nothing of this is stored. The first filter is made by a census, a scan of the range, and so is the next when one is full. A census
+//! Nothing of this is stored. The first filter is made by a census, a scan of the kind, and so is the next when one is full. A census
 //! goes on only as keys are written, some for each: it costs about as much as writing them, and nothing where nobody writes.
 
-use std::{
-    ops::Range,
-    sync::{Arc, Mutex, RwLock},
-};
+use std::sync::{Arc, Mutex, RwLock};
 
 use bytes::Bytes;
-use types::{Error, KeyValueCounts, Result};
+use types::{KeyValueCounts, Result};
 
-use super::{KeyChange, KeyValue, KeyValueUsage, KeyValueView, Lookup, ReadTier, ScanEnd, bloom::Bloom};
+use super::{
+    KeyChange, KeyValue, KeyValueUsage, KeyValueView, Lookup, ReadTier, ScanEnd, bloom::Bloom, disk_not_asked,
+};
 
 /// Stored keys that a census looks at for each new one that is written.
 const SCANNED_PER_KEY: usize = 16;
@@ -68,7 +67,8 @@ struct Upkeep {
 /// Another key-value half, to which nobody else writes, behind a filter.
 pub(crate) struct FilteredKeyValue {
     inner: Arc<dyn KeyValue>,
-    range: Range<Bytes>,
+    /// The first byte of the keys that are filtered.
+    kind: u8,
     bytes_max: usize,
     known: RwLock<Option<Arc<Bloom>>>,
     /// Held for all of a write, or a census could begin and pass a key between its being added and its being written.
@@ -76,34 +76,32 @@ pub(crate) struct FilteredKeyValue {
 }
 
 impl FilteredKeyValue {
-    /// Filters lookups of keys in this range, with at most so much memory: half for the filter, half for the next.
-    pub fn new(inner: Arc<dyn KeyValue>, range: Range<Bytes>, memory_bytes: usize) -> Self {
+    /// Filters lookups of keys that begin with this byte, with at most so much memory: half for the filter, half for the next.
+    pub fn new(inner: Arc<dyn KeyValue>, kind: u8, memory_bytes: usize) -> Self {
         let bytes_max = memory_bytes / 2;
-        let census = Census { filling: Filling::new(bytes_max.div_ceil(FIRST_SHARE)), next: range.start.clone() };
+        let census = Census { filling: Filling::new(bytes_max.div_ceil(FIRST_SHARE)), next: vec![kind].into() };
         let upkeep = Mutex::new(Upkeep { complete: None, census: Some(census) });
-        Self { inner, range, bytes_max, known: RwLock::new(None), upkeep }
+        Self { inner, kind, bytes_max, known: RwLock::new(None), upkeep }
     }
 
     fn covers(&self, key: &[u8]) -> bool {
-        // Most keys differ from the ends in their first byte, and that needs no call.
-        let begins_within = (self.range.start.first()..=self.range.end.first()).contains(&key.first());
-        begins_within && (&*self.range.start..&*self.range.end).contains(&key)
+        key.first() == Some(&self.kind)
     }
 
     fn is_absent(&self, key: &[u8]) -> bool {
-        let known = self.known.read().expect("no holder of this lock panics");
-        known.as_ref().is_some_and(|bloom| self.covers(key) && !bloom.may_have(key))
+        let known = || self.known.read().expect("no holder of this lock panics");
+        self.covers(key) && known().as_ref().is_some_and(|bloom| !bloom.may_have(key))
     }
 
     fn census_after(&self, full: &Filling) -> Census {
-        Census { filling: Filling::new(self.bytes_max.min(full.bytes * GROWTH)), next: self.range.start.clone() }
+        Census { filling: Filling::new(self.bytes_max.min(full.bytes * GROWTH)), next: vec![self.kind].into() }
     }
 
     /// Takes the census so many keys further, if there is one.
     fn go_on(&self, upkeep: &mut Upkeep, mut keys: usize) -> Result<()> {
         let Some(Census { mut filling, next }) = upkeep.census.take() else { return Ok(()) };
         let mut rest = None;
-        let end = self.inner.view().scan(&next, &self.range.end, ReadTier::Disk, &mut |key, _| {
+        let end = self.inner.view().scan(&next, &[self.kind + 1], ReadTier::Disk, &mut |key, _| {
             if keys == 0 {
                 rest = Some(Bytes::copy_from_slice(key));
                 return false;
@@ -113,7 +111,7 @@ impl FilteredKeyValue {
             true
         })?;
         if end == ScanEnd::NotInMemory {
-            return Err(Error::internal("the database did not look on its disk although it was asked to"));
+            return Err(disk_not_asked());
         }
         if filling.is_full() && filling.bytes < self.bytes_max {
             upkeep.census = Some(self.census_after(&filling));
@@ -186,7 +184,7 @@ impl KeyValue for FilteredKeyValue {
 mod tests {
     use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
-    use types::{Seed, SeededRandom};
+    use types::{Error, Seed, SeededRandom};
 
     use super::*;
     use crate::key_value::{MemoryKeyValue, batch_of};
@@ -259,7 +257,7 @@ mod tests {
     fn with_stored(count: u64, memory_bytes: usize) -> (Arc<Watched>, FilteredKeyValue) {
         let inner = Arc::new(Watched::default());
         inner.keys.apply(&(0..count).map(key).map(put).collect::<Vec<_>>());
-        (Arc::clone(&inner), FilteredKeyValue::new(inner, "b".into().."c".into(), memory_bytes))
+        (Arc::clone(&inner), FilteredKeyValue::new(inner, b'b', memory_bytes))
     }
 
     /// Of a thousand keys that were never written, those for which the inner half is asked.

@@ -1,6 +1,6 @@
 //! The log keeps its indexes, never trims too much, and joins only what fits.
 
-use types::{ClientId, Epoch, ObjectName, PoolId};
+use types::{ClientId, Epoch, ObjectName, PoolId, Seed, SeededRandom};
 
 use super::*;
 
@@ -41,6 +41,44 @@ fn the_indexes_follow_what_is_appended_trimmed_and_cut() {
     log.assert_invariants();
     assert_eq!(log.slice_after(version(2), Vec::new()).entries, [Arc::new(entry(2, 3, "c"))]);
     assert_eq!(log.slice_after(version(9), Vec::new()).entries.len(), 2, "an unknown version gets all");
+}
+
+/// Questions come so rarely that tables are made, kept up and given up at every stage of the log's life.
+#[test]
+fn whenever_the_log_is_asked_it_finds_what_a_search_of_its_entries_finds() {
+    for seed in 0..50 {
+        let mut random = SeededRandom::new(Seed(seed));
+        let (mut log, mut changes) = (PgLog::default(), Changes::default());
+        for number in 1..2000 {
+            // Requests overtake each other a little, and some come twice.
+            let request = RequestId { client: ClientId(number / 3 + random.below(3)), sequence: random.below(8) };
+            let kind = if random.chance(1, 5) { LogEntryKind::Failed } else { LogEntryKind::Modify };
+            let next = LogEntry { request: Some(request), kind, ..entry(1, number, &random.below(99).to_string()) };
+            let newest = |is: &dyn Fn(&LogEntry) -> bool| log.entries().rfind(|entry| is(entry));
+            match random.below(8 + seed) {
+                0 => assert_eq!(log.entry_of_request(request), newest(&|entry| entry.request == Some(request))),
+                1 => assert_eq!(
+                    log.newest_of(&next.object),
+                    newest(&|entry| entry.object == next.object && entry.kind.changes_object())
+                ),
+                2 => drop(log.trim(version(number.saturating_sub(random.below(40))), &mut changes)),
+                3 if random.chance(1, 9) => drop(log.cut(version(number.saturating_sub(3)), &mut changes)),
+                _ => log.append(Arc::new(next), &mut changes),
+            }
+            log.assert_invariants();
+        }
+    }
+}
+
+#[test]
+fn requests_that_come_in_order_are_told_from_repeats_without_a_table() {
+    let (mut log, mut changes) = (PgLog::default(), Changes::default());
+    for number in 1..100 {
+        let next = entry(1, number, "a");
+        assert!(log.entry_of_request(next.request.expect("it has one")).is_none());
+        log.append(Arc::new(next), &mut changes);
+    }
+    assert_eq!(log.index.len(), 1, "the client");
 }
 
 #[test]

@@ -204,7 +204,7 @@ impl Pg {
         queue.state = Some(loaded.state.clone());
         let clone = object.at_snapshot(clone);
         let mut transaction = Transaction::of(vec![index::leave(self.pg, snapshot, cloned_at, &clone)]);
-        let state = match loaded.steps.get(&0).and_then(|results| results.first()) {
+        let state = match loaded.of_step(0).next() {
             Some(StoreReadResult::Meta(meta)) => ObjectState::new(meta.clone()),
             _ => Err(types::Error::internal("the store did not answer what a clone is")),
         };

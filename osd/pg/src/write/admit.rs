@@ -284,7 +284,7 @@ impl Pg {
             let reads = asked.iter().map(|(_, read)| read.clone()).collect();
             if let Some(queue) = self.writes.objects.get_mut(object) {
                 queue.loading = true;
-                queue.asked = asked;
+                queue.asked = asked.into_vec();
                 if let Some(front) = queue.waiting.front_mut() {
                     front.stamps.begun = turn.now;
                 }

@@ -1,7 +1,6 @@
 //! What an operation must look at before it can be carried out, and the answers of the store to that.
 
-use std::collections::BTreeMap;
-
+use smallvec::SmallVec;
 use types::{Error, Extent, ObjectId, Result, SnapshotId, StoreRead, StoreReadResult, limits};
 use wire::{SnapshotContext, SubOp};
 
@@ -22,21 +21,18 @@ pub struct Loaded {
     pub candidates: Candidates,
     /// What is copied.
     pub copy: CopyStage,
-    /// Per step that asked for more: the answers, in the order of its questions.
-    pub steps: BTreeMap<usize, Vec<StoreReadResult>>,
+    /// The answers for steps that asked for more, each with its step, in the order of the questions.
+    pub steps: SmallVec<[(usize, StoreReadResult); 1]>,
     /// Per step that is a call: what it came to.
     pub calls: CallOutcomes,
 }
 
-/// The questions of an operation: first the object itself unless it is known, then those of each step that needs more,
-/// with its index.
-pub fn reads_of(
-    object: &ObjectId,
-    ops: &[SubOp],
-    is_known: bool,
-    candidates: &Candidates,
-) -> Vec<(Option<usize>, StoreRead)> {
-    let mut reads = Vec::new();
+/// Questions to the store, each with the index of the step that asks. A read has two as a rule.
+pub type Questions = SmallVec<[(Option<usize>, StoreRead); 2]>;
+
+/// The questions of an operation: first the object itself unless it is known, then those of each step that needs more.
+pub fn reads_of(object: &ObjectId, ops: &[SubOp], is_known: bool, candidates: &Candidates) -> Questions {
+    let mut reads = Questions::new();
     if !is_known {
         reads.push((None, StoreRead::Meta { object: object.clone() }));
     }
@@ -113,9 +109,14 @@ impl Loaded {
                     loaded.newest_clone = clones.map(|clone| clone.snapshot).max();
                 }
                 (None, _) => return Err(Error::internal("the store answered another question than it was asked")),
-                (Some(step), result) => loaded.steps.entry(*step).or_default().push(result),
+                (Some(step), result) => loaded.steps.push((*step, result)),
             }
         }
         Ok(loaded)
+    }
+
+    /// The answers to the questions of one step.
+    pub fn of_step(&self, step: usize) -> impl Iterator<Item = &StoreReadResult> {
+        self.steps.iter().filter(move |(asker, _)| *asker == step).map(|(_, result)| result)
     }
 }

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use map::PoolCompression;
+use smallvec::SmallVec;
 use types::{
     Compression, LogVersion, ObjectId, OsdId, Time, Transaction,
     simulation::{Bug, planted},
@@ -294,7 +295,7 @@ impl Pg {
         }
         let committed = self.committed_by_all();
         self.writes.committed_to = self.writes.committed_to.max(committed);
-        let mut touched = Vec::new();
+        let mut touched = SmallVec::<[ObjectId; 4]>::new();
         while let Some(write) = self.writes.in_flight.pop_front_if(|write| write.replicate.version <= committed) {
             if write.open.session != SessionId::OWN {
                 self.writes.in_flight_requests.remove(&write.open.op.request);

@@ -1,6 +1,7 @@
 //! Few writes: whoever submits all there are makes them durable, and what waits does not wait for ever.
 
 use std::{
+    ops::Range,
     sync::{Arc, mpsc},
     thread::{self, ThreadId},
 };
@@ -10,15 +11,18 @@ use types::{StoreOp, Transaction};
 
 use super::{
     super::{
-        checkpoint::Scope,
+        checkpoint::{NEW_UNITS_MAX, Scope},
         engine::Engine,
+        replay::{self, EngineMemory},
         state::Change,
         store::{DiskStore, StoreOptions},
     },
-    formatted, open,
+    formatted, identity, open, small_memory,
     workload::object,
 };
 use crate::{
+    device::MemoryDevice,
+    key_value::MemoryKeyValue,
     object_store::{CommitCallback, ObjectStore},
     turn::Then,
 };
@@ -89,6 +93,27 @@ fn what_waits_goes_to_its_place_when_nobody_writes() {
     engine.step_checkpoint(Scope::WriteBack);
     assert!(engine.step_rest());
     assert_eq!(engine.checkpoint_scope(&engine.state()), None);
+}
+
+#[test]
+fn new_units_go_to_their_places_sooner_than_overwritten_ones() {
+    let (device, keys) = (MemoryDevice::new(80 << 20), MemoryKeyValue::new());
+    replay::format(&device, &keys, identity(), Some(32 << 20)).expect("format");
+    let memory = EngineMemory { write_back_bytes: 64 << 20, ..small_memory() };
+    let engine = replay::open(Arc::new(device), Arc::new(keys), memory).expect("open");
+    let scope_after = |units: Range<usize>| {
+        for offset in units.map(|unit| unit as u64 * 4096) {
+            let write = StoreOp::Write { object: object(1), offset, data: Bytes::from_static(&[7; 4096]) };
+            engine.submit(Change::Objects(Transaction::of(vec![write])), committed());
+            assert!(engine.step_journal());
+        }
+        engine.checkpoint_scope(&engine.state())
+    };
+    assert_eq!(scope_after(0..NEW_UNITS_MAX), None);
+    assert_eq!(scope_after(0..NEW_UNITS_MAX), None, "the same once more");
+    assert_eq!(scope_after(NEW_UNITS_MAX..NEW_UNITS_MAX + 1), Some(Scope::WriteBack));
+    engine.step_checkpoint(Scope::WriteBack);
+    assert_eq!(scope_after(0..NEW_UNITS_MAX + 1), None);
 }
 
 /// Writes, and says which thread made it durable.

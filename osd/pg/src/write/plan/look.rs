@@ -149,12 +149,8 @@ impl Planner<'_> {
         ))
     }
 
-    fn loaded(&self, index: usize) -> impl Iterator<Item = &StoreReadResult> {
-        self.loaded.steps.get(&index).into_iter().flatten()
-    }
-
     fn loaded_data(&self, index: usize) -> Result<Bytes, Error> {
-        let mut data = self.loaded(index).filter_map(|result| match result {
+        let mut data = self.loaded.of_step(index).filter_map(|result| match result {
             StoreReadResult::Data(data) => Some(data.clone()),
             _ => None,
         });
@@ -162,7 +158,7 @@ impl Planner<'_> {
     }
 
     fn loaded_extents(&self, index: usize) -> Result<Vec<Extent>, Error> {
-        let mut extents = self.loaded(index).filter_map(|result| match result {
+        let mut extents = self.loaded.of_step(index).filter_map(|result| match result {
             StoreReadResult::Extents(extents) => Some(extents.clone()),
             _ => None,
         });
@@ -172,7 +168,7 @@ impl Planner<'_> {
     /// All pages that the step asked for, one behind the other.
     fn loaded_omap(&self, index: usize) -> Result<OmapPage, Error> {
         let mut all: Option<OmapPage> = None;
-        for result in self.loaded(index) {
+        for result in self.loaded.of_step(index) {
             let StoreReadResult::Omap(page) = result else { continue };
             let all = all.get_or_insert_default();
             all.entries.extend(page.entries.iter().cloned());

@@ -81,7 +81,7 @@ impl Planner<'_> {
         let candidate = self.loaded.candidates.get(&index).and_then(Option::as_ref);
         let there = match candidate {
             Some(clone) if clone.is_clone() => {
-                let results = self.loaded.steps.get(&index).and_then(|results| results.first());
+                let results = self.loaded.of_step(index).next();
                 let Some(StoreReadResult::Meta(meta)) = results else {
                     return Err(Error::internal("the store did not answer what a clone is"));
                 };

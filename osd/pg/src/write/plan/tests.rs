@@ -128,11 +128,11 @@ fn comparisons_are_in_byte_order_and_absent_is_empty() {
     assert!(holds("b", Comparison::LessOrEqual, "0"));
     let mut loaded = there();
     let page = OmapPage { entries: vec![(b"k".to_vec(), data("v"))], more: false };
-    loaded.steps.insert(0, vec![StoreReadResult::Omap(page)]);
+    loaded.steps.push((0, StoreReadResult::Omap(page)));
     let guard = |value| SubOp::CompareOmap { key: b"k".to_vec(), comparison: Comparison::Equal, value: data(value) };
     assert!(planned(vec![guard("v")], &loaded).is_ok());
     assert_eq!(failure(vec![guard("w")], &loaded), (ErrorKind::Exists, Some(0)));
-    loaded.steps.insert(0, vec![StoreReadResult::Data(data("he"))]);
+    loaded.steps[0].1 = StoreReadResult::Data(data("he"));
     let guard = |text| SubOp::CompareExtent { offset: 0, data: data(text) };
     assert!(planned(vec![guard("he")], &loaded).is_ok());
     assert_eq!(failure(vec![guard("hello")], &loaded), (ErrorKind::Exists, Some(0)));
@@ -141,7 +141,7 @@ fn comparisons_are_in_byte_order_and_absent_is_empty() {
 #[test]
 fn reads_answer_what_was_loaded() {
     let mut loaded = there();
-    loaded.steps.insert(1, vec![StoreReadResult::Data(data("ell"))]);
+    loaded.steps.push((1, StoreReadResult::Data(data("ell"))));
     let extent = Extent { offset: 1, length: 3 };
     let ops = vec![SubOp::Stat, SubOp::Read(extent), SubOp::GetXattr(b"a".to_vec()), SubOp::OmapGetHeader];
     let plan = planned(ops, &loaded).expect("plans");
@@ -160,7 +160,7 @@ fn reads_answer_what_was_loaded() {
 #[test]
 fn a_look_behind_a_change_of_the_same_bytes_is_refused() {
     let mut loaded = there();
-    loaded.steps.insert(1, vec![StoreReadResult::Data(data("hello"))]);
+    loaded.steps.push((1, StoreReadResult::Data(data("hello"))));
     let read = SubOp::Read(Extent { offset: 0, length: 5 });
     assert_eq!(failure(vec![SubOp::Append(data("x")), read], &loaded), (ErrorKind::Invalid, Some(1)));
     let set = SubOp::SetXattr { name: b"b".to_vec(), value: data("2") };
@@ -194,7 +194,7 @@ fn both_sides_of_the_limit_on_attributes() {
 
 fn loaded_with(step: usize, results: Vec<StoreReadResult>) -> Loaded {
     let mut loaded = there();
-    loaded.steps.insert(step, results);
+    loaded.steps.extend(results.into_iter().map(|result| (step, result)));
     loaded
 }
 
@@ -299,7 +299,7 @@ fn pages_of_omap_end_at_their_range_and_at_their_bytes() {
 
     let mut loaded = there();
     let full: Vec<_> = (0..8).map(|number| entry(&number.to_string(), large - 1)).collect();
-    (0..5).for_each(|step| drop(loaded.steps.insert(step, vec![page(full.clone(), false)])));
+    loaded.steps.extend((0..5).map(|step| (step, page(full.clone(), false))));
     assert!(planned(vec![whole.clone(); 4], &loaded).is_ok(), "as many bytes as one reply holds");
     assert_eq!(failure(vec![whole; 5], &loaded), (ErrorKind::Invalid, Some(4)));
 }
