@@ -97,8 +97,8 @@ fn what_waits_goes_to_its_place_when_nobody_writes() {
 
 #[test]
 fn new_units_go_to_their_places_sooner_than_overwritten_ones() {
-    let (device, keys) = (MemoryDevice::new(80 << 20), MemoryKeyValue::new());
-    replay::format(&device, &keys, identity(), Some(32 << 20)).expect("format");
+    let (device, keys) = (MemoryDevice::new(144 << 20), MemoryKeyValue::new());
+    replay::format(&device, &keys, identity(), Some(64 << 20)).expect("format");
     let memory = EngineMemory { write_back_bytes: 64 << 20, ..small_memory() };
     let engine = replay::open(Arc::new(device), Arc::new(keys), memory).expect("open");
     let scope_after = |units: Range<usize>| {
