@@ -197,6 +197,11 @@ impl Segment {
         self.put(index, Unit { damaged: true, ..self.unit(index) });
     }
 
+    /// Takes the memory for so many units at once.
+    pub fn make_room(&mut self, units: usize) {
+        self.units.make_room(units);
+    }
+
     /// Gives a unit another place, not one in a pack.
     pub fn set(&mut self, index: usize, to: Unit) -> Left {
         let old = self.put(index, to);

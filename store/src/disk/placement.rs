@@ -240,6 +240,7 @@ fn check_record(record: &Record, state: &State) -> Result<()> {
     )))
 }
 
+/// Units that follow each other in their object, by number, with their bytes.
 type Pending = [(u64, Bytes)];
 
 fn place_directly(
@@ -256,11 +257,9 @@ fn place_directly(
         rest = after;
         // Known as a rule, since the session that received the data had to look at it.
         let crcs = buffers::checksum_of_each(part.iter().map(|(_, bytes)| &bytes[..]));
-        let mut data = Few::with_capacity(count);
-        for ((place, crc), (unit, bytes)) in (run.first..).zip(&crcs).zip(part) {
-            data.push(std::mem::take(bytes));
-            map_unit(object, *unit, Unit::plain(place, *crc), effects);
-        }
+        let units = (run.first..).zip(&crcs).map(|(place, crc)| Unit::plain(place, *crc));
+        map_units(object, part[0].0, count, units, effects);
+        let data = part.iter_mut().map(|(_, bytes)| std::mem::take(bytes)).collect();
         effects.runs.push(Arc::new(DirectRun { place: run.first, crcs: crcs.into(), data }));
     }
     Ok(())
@@ -346,7 +345,7 @@ fn place_in_journal(
         };
         let crc = crc32fast::hash(bytes);
         effects.units.push(JournaledUnit { place, crc, data: std::mem::take(bytes), is_new, version: 0 });
-        map_unit(object, *unit, Unit::plain(place, crc), effects);
+        map_units(object, *unit, 1, std::iter::once(Unit::plain(place, crc)), effects);
     }
     Ok(())
 }
@@ -361,9 +360,23 @@ fn mapped(object: &super::staging::StagedObject, unit: u64) -> Unit {
     object.segments[&segment].mapping.unit(index)
 }
 
-fn map_unit(object: &mut super::staging::StagedObject, unit: u64, to: Unit, effects: &mut Effects) {
-    let (segment, index) = position(unit);
-    let staged = object.segments.get_mut(&segment).expect("its data came from this segment");
-    effects.leave(Arc::make_mut(&mut staged.mapping).set(index, to));
-    staged.changed = true;
+/// Gives so many units of an object, from this one on, their places.
+fn map_units(
+    object: &mut super::staging::StagedObject,
+    first: u64,
+    count: usize,
+    mut units: impl Iterator<Item = Unit>,
+    effects: &mut Effects,
+) {
+    let mut done = 0;
+    while done < count {
+        let (segment, index) = position(first + done as u64);
+        let indices = index..SEGMENT_UNITS.min(index + count - done);
+        done += indices.len();
+        let staged = object.segments.get_mut(&segment).expect("its data came from this segment");
+        staged.changed = true;
+        let mapping = Arc::make_mut(&mut staged.mapping);
+        mapping.make_room(indices.end);
+        indices.zip(&mut units).for_each(|(index, to)| effects.leave(mapping.set(index, to)));
+    }
 }

@@ -92,6 +92,11 @@ impl Units {
         &self.crcs[index..index + length]
     }
 
+    /// Takes the memory for the checksums of so many at once.
+    pub fn make_room(&mut self, count: usize) {
+        self.crcs.reserve(count.saturating_sub(self.len()));
+    }
+
     /// Puts a unit in the place of another, which it returns.
     pub fn replace(&mut self, index: usize, to: Unit) -> Unit {
         let old = self.get(index);
