@@ -107,16 +107,16 @@ async fn tell(stream: &mut dyn Connection, error: &HandshakeError) {
 pub(super) struct Proved {
     pub(super) peer: Peer,
     pub(super) key: SessionKey,
-    /// Whether large payloads may go to him without a copy.
-    pub(super) lends: bool,
+    /// Whether large payloads that need no encryption may go to him without a copy.
+    pub(super) may_lend: bool,
     wants_encryption: bool,
 }
 
 impl Proved {
     fn new(own: &Identity, peer: Peer, transcript: &Transcript, secret: &EntityKey) -> Self {
         let wants_encryption = transcript.wants_encryption();
-        let lends = !wants_encryption && transcript.both_support(FEATURE_RECEIPTS) && may_lend(own, &peer);
-        Self { peer, key: transcript.session_key(secret), lends, wants_encryption }
+        let may_lend = transcript.both_support(FEATURE_RECEIPTS) && may_lend(own, &peer);
+        Self { peer, key: transcript.session_key(secret), may_lend, wants_encryption }
     }
 }
 

@@ -10,7 +10,7 @@
 //! 3. Whoever reads is not woken because there is room to write again: the kernel says so after each message that the peer takes.
 
 use std::{
-    io::{self, IoSlice},
+    io,
     net::{Shutdown, SocketAddr},
     os::{fd::AsFd, unix::net::UnixStream},
     pin::Pin,
@@ -21,12 +21,12 @@ use std::{
 use nix::unistd::Uid;
 use socket2::SockRef;
 use tokio::{
-    io::{AsyncRead, AsyncWrite, Interest, ReadBuf, unix::AsyncFd},
+    io::{AsyncRead, Interest, ReadBuf, unix::AsyncFd},
     net::UnixListener,
 };
 use types::{Error, Result};
 
-use super::stream::{ReadStream, SendCall, Socket, WriteStream, send};
+use super::stream::{ReadStream, SendCall, Socket};
 
 /// Bytes under way in one direction; the kernel may allow less. Less than a few reads would make the two ends wait for each other.
 const BUFFER_BYTES: usize = 1 << 20;
@@ -135,40 +135,8 @@ impl Socket for LocalWriter {
             }
         }
     }
-}
 
-impl AsyncWrite for LocalWriter {
-    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.poll_write_vectored(context, &[IoSlice::new(bytes)])
-    }
-
-    fn poll_write_vectored(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        pieces: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        self.get_mut().poll_send(context, &|socket| send(socket, pieces))
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        true
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(self.stream.shutdown(Shutdown::Write))
-    }
-}
-
-impl WriteStream for LocalWriter {
-    fn end(&self) -> io::Result<()> {
-        self.stream.shutdown(Shutdown::Both)
-    }
-
-    fn socket(&mut self) -> Option<&mut dyn Socket> {
-        Some(self)
+    fn shut_down(&self, how: Shutdown) -> io::Result<()> {
+        self.stream.shutdown(how)
     }
 }

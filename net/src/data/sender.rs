@@ -403,8 +403,8 @@ impl Batch {
 struct Writer {
     outgoing: Arc<Outgoing>,
     stream: Box<dyn WriteStream>,
-    /// Whether large payloads are lent to the kernel.
-    lends: bool,
+    /// Whether the peer may be lent large payloads.
+    may_lend: bool,
     sequence: u64,
     batch: Batch,
     /// Taken from the queue on the way to the batch.
@@ -422,10 +422,16 @@ enum Step {
 }
 
 impl Writer {
+    fn new(outgoing: Arc<Outgoing>, stream: Box<dyn WriteStream>, may_lend: bool) -> Self {
+        let (batch, taken) = (Batch::default(), Vec::new());
+        Self { outgoing, stream, may_lend, sequence: 0, batch, taken, written_at: Instant::now() }
+    }
+
     fn put(&mut self, kind: u16, body: &[u8], payload: Vec<Bytes>) {
         self.sequence += 1;
+        let may_lend = self.may_lend && self.stream.socket().is_some();
         let lends = |piece: &Bytes| {
-            let loan = self.lends.then(|| Loan::of(piece)).flatten();
+            let loan = may_lend.then(|| Loan::of(piece)).flatten();
             loan.map(|loan| self.outgoing.loans().add(self.sequence, loan)).is_some()
         };
         self.batch.put(kind, self.sequence, body, payload, lends);
@@ -470,8 +476,9 @@ impl Writer {
 
     async fn write(&mut self) -> std::io::Result<()> {
         while !self.batch.is_written() {
-            if let Some(piece) = self.batch.take_to_lend() {
-                let socket = self.stream.socket().expect("nothing is lent that must be encrypted");
+            if let Some(piece) = self.batch.take_to_lend()
+                && let Some(socket) = self.stream.socket()
+            {
                 let lent = lend(socket, piece).await;
                 self.batch.advance(lent);
                 continue;
@@ -554,9 +561,8 @@ impl Writer {
 }
 
 /// Writes what is queued until the session ends.
-pub(super) async fn write_frames(outgoing: Arc<Outgoing>, stream: Box<dyn WriteStream>, lends: bool) {
-    let (batch, taken) = (Batch::default(), Vec::new());
-    let mut writer = Writer { outgoing, stream, lends, sequence: 0, batch, taken, written_at: Instant::now() };
+pub(super) async fn write_frames(outgoing: Arc<Outgoing>, stream: Box<dyn WriteStream>, may_lend: bool) {
+    let mut writer = Writer::new(outgoing, stream, may_lend);
     if let Err(error) = writer.run().await {
         tracing::debug!(%error, "a session's connection broke while writing");
     }
@@ -564,5 +570,59 @@ pub(super) async fn write_frames(outgoing: Arc<Outgoing>, stream: Box<dyn WriteS
     // Both directions, so that the receiver wakes too.
     if let Err(error) = writer.stream.end() {
         tracing::debug!(%error, "the connection was closed already");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        io::{self, Read},
+        net::Shutdown,
+        os::{fd::AsFd, unix::net::UnixStream},
+        task::{Context, Poll},
+    };
+
+    use buffers::AlignedBuffer;
+
+    use super::*;
+    use crate::data::{
+        admission::{Admission, AdmissionLimits},
+        stream::{PlainWriter, SendCall, Socket},
+    };
+
+    /// Refuses the call with this number, counted from one.
+    #[derive(Debug)]
+    struct Refusing(UnixStream, i32);
+
+    impl Socket for Refusing {
+        fn poll_send(&mut self, _: &mut Context<'_>, send: &SendCall<'_>) -> Poll<io::Result<usize>> {
+            self.1 -= 1;
+            Poll::Ready(if self.1 == 0 { Err(io::ErrorKind::Unsupported.into()) } else { send(self.0.as_fd()) })
+        }
+
+        fn shut_down(&self, how: Shutdown) -> io::Result<()> {
+            self.0.shutdown(how)
+        }
+    }
+
+    #[tokio::test]
+    async fn what_the_kernel_does_not_take_of_a_loan_is_copied() {
+        let mut buffer = AlignedBuffer::zeroed(5 << 19);
+        buffer.chunks_mut(1000).zip((0..=u8::MAX).cycle()).for_each(|(part, byte)| part.fill(byte));
+        let payload = buffer.freeze_with(Vec::new());
+        // The first call sends the head.
+        for refused in [2, 3] {
+            let (near, mut far) = UnixStream::pair().expect("sockets");
+            let reader = std::thread::spawn(move || {
+                let mut bytes = Vec::new();
+                far.read_to_end(&mut bytes).map(|_| bytes)
+            });
+            let outgoing = Outgoing::new(SessionPermits::new(Admission::new(AdmissionLimits::default())));
+            let mut writer = Writer::new(outgoing.into(), Box::new(PlainWriter(Refusing(near, refused))), true);
+            writer.put(1, b"", vec![payload.clone()]);
+            writer.write().await.expect("written");
+            drop(writer);
+            assert!(reader.join().expect("no panic").expect("read")[HEADER_BYTES..] == payload, "{refused}");
+        }
     }
 }

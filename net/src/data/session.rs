@@ -31,9 +31,9 @@ impl Session {
     /// counted with `visitors`.
     pub(super) fn over(stream: Stream, proved: Proved, admission: Arc<Admission>, visitors: Visitors) -> Self {
         let Stream { incoming, outgoing: writing, is_encrypted } = stream;
-        let Proved { peer, key, lends, .. } = proved;
+        let Proved { peer, key, may_lend, .. } = proved;
         let outgoing = Arc::new(Outgoing::new(SessionPermits::new(admission)));
-        tokio::spawn(write_frames(outgoing.clone(), writing, lends));
+        tokio::spawn(write_frames(outgoing.clone(), writing, may_lend));
         Self {
             peer,
             id: key.session_id(),

@@ -43,6 +43,9 @@ pub(super) type SendCall<'a> = dyn Fn(BorrowedFd<'_>) -> io::Result<usize> + Syn
 pub(super) trait Socket: Send {
     /// Makes the call when there is room.
     fn poll_send(&mut self, context: &mut Context<'_>, send: &SendCall<'_>) -> Poll<io::Result<usize>>;
+
+    /// Ends one direction or both.
+    fn shut_down(&self, how: Shutdown) -> io::Result<()>;
 }
 
 /// Both directions of a connection together, as its handshake uses it.
@@ -58,16 +61,13 @@ impl ReadStream for OwnedReadHalf {}
 
 /// Sends what there is room for. Not by `writev`, which takes the kernel's way for files first, and kills a program that has not
 /// turned SIGPIPE off when the peer is gone.
-pub(super) fn send(socket: BorrowedFd<'_>, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
+fn send(socket: BorrowedFd<'_>, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
     SockRef::from(&socket).send_vectored_with_flags(pieces, MSG_NOSIGNAL)
 }
 
-#[derive(Debug)]
-struct NetworkWriter(OwnedWriteHalf);
-
-impl Socket for NetworkWriter {
+impl Socket for OwnedWriteHalf {
     fn poll_send(&mut self, context: &mut Context<'_>, send: &SendCall<'_>) -> Poll<io::Result<usize>> {
-        let stream: &TcpStream = self.0.as_ref();
+        let stream: &TcpStream = self.as_ref();
         loop {
             ready!(stream.poll_write_ready(context))?;
             match stream.try_io(Interest::WRITABLE, || send(stream.as_fd())) {
@@ -76,9 +76,17 @@ impl Socket for NetworkWriter {
             }
         }
     }
+
+    fn shut_down(&self, how: Shutdown) -> io::Result<()> {
+        SockRef::from(self.as_ref()).shutdown(how)
+    }
 }
 
-impl AsyncWrite for NetworkWriter {
+/// Writes bytes to a socket as they are.
+#[derive(Debug)]
+pub(super) struct PlainWriter<S>(pub(super) S);
+
+impl<S: Socket + Unpin> AsyncWrite for PlainWriter<S> {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.poll_write_vectored(context, &[IoSlice::new(bytes)])
     }
@@ -88,7 +96,7 @@ impl AsyncWrite for NetworkWriter {
         context: &mut Context<'_>,
         pieces: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.get_mut().poll_send(context, &|socket| send(socket, pieces))
+        self.get_mut().0.poll_send(context, &|socket| send(socket, pieces))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -99,18 +107,18 @@ impl AsyncWrite for NetworkWriter {
         Poll::Ready(Ok(()))
     }
 
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(context)
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(self.0.shut_down(Shutdown::Write))
     }
 }
 
-impl WriteStream for NetworkWriter {
+impl<S: Socket + fmt::Debug + Unpin> WriteStream for PlainWriter<S> {
     fn end(&self) -> io::Result<()> {
-        Connection::end(self.0.as_ref())
+        self.0.shut_down(Shutdown::Both)
     }
 
     fn socket(&mut self) -> Option<&mut dyn Socket> {
-        Some(self)
+        Some(&mut self.0)
     }
 }
 
@@ -121,7 +129,7 @@ impl Connection for TcpStream {
 
     fn split(self: Box<Self>) -> io::Result<(Box<dyn ReadStream>, Box<dyn WriteStream>)> {
         let (incoming, outgoing) = self.into_split();
-        Ok((Box::new(incoming), Box::new(NetworkWriter(outgoing))))
+        Ok((Box::new(incoming), Box::new(PlainWriter(outgoing))))
     }
 }
 
@@ -132,7 +140,7 @@ impl Connection for UnixStream {
 
     fn split(self: Box<Self>) -> io::Result<(Box<dyn ReadStream>, Box<dyn WriteStream>)> {
         let (incoming, outgoing) = local::split(*self)?;
-        Ok((Box::new(incoming), Box::new(outgoing)))
+        Ok((Box::new(incoming), Box::new(PlainWriter(outgoing))))
     }
 }
 
