@@ -51,14 +51,22 @@ fn extend(before: u32, bytes: &[u8]) -> u32 {
     hasher.finalize()
 }
 
+fn extend_units(before: u32, unit_checksums: &[u32]) -> u32 {
+    if unit_checksums.is_empty() {
+        return before;
+    }
+    let tables = &*MOVE_ON;
+    unit_checksums.iter().fold(before, |checksum, unit| combine(tables, checksum, *unit))
+}
+
 fn extend_known<'a>(before: u32, known: &mut Known<'a>, piece: &'a [u8]) -> u32 {
     let (head, units, tail) = known.split(piece);
-    let mut checksum = extend(before, head);
-    if !units.is_empty() {
-        let tables = &*MOVE_ON;
-        checksum = units.iter().fold(checksum, |checksum, unit| combine(tables, checksum, *unit));
-    }
-    extend(checksum, tail)
+    extend(extend_units(extend(before, head), units), tail)
+}
+
+/// The CRC-32 of `head`, whole units with these checksums, and `tail` in a row.
+pub fn checksum_around(head: &[u8], unit_checksums: &[u32], tail: &[u8]) -> u32 {
+    extend(extend_units(extend(0, head), unit_checksums), tail)
 }
 
 /// The CRC-32 of all pieces in a row. What is known of them is not computed again.

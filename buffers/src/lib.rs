@@ -16,7 +16,7 @@ mod remembered;
 mod slabs;
 
 pub use aligned::{ALIGNMENT, AlignedBuffer};
-pub use checksum::{UNIT_LENGTH, checksum_of, checksum_of_each};
+pub use checksum::{UNIT_LENGTH, checksum_around, checksum_of, checksum_of_each};
 pub use free::rest;
 pub use loan::Loan;
 pub use slabs::{SlabPiece, Slabs};

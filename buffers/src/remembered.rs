@@ -83,8 +83,8 @@ impl Drop for Checksummed {
 }
 
 impl AlignedBuffer {
-    /// The buffer as shared bytes, of whose first units the CRC-32 is known. They must be right: whoever sends or stores these
-    /// bytes relies on them, and whoever reads them then calls the bytes damaged.
+    /// The buffer as shared bytes, of whose first units the CRC-32 is known. Whoever sends or stores these bytes
+    /// passes the checksums on, and whoever compares the two then calls the bytes damaged if they differ.
     pub fn freeze_with(self, unit_checksums: Vec<u32>) -> Bytes {
         assert!(unit_checksums.len() * UNIT_LENGTH <= self.len(), "there are no more checksums than units");
         let entry = Entry { length: self.len(), checksums: unit_checksums.into(), lent: Lent::Never };

@@ -72,7 +72,7 @@ impl<On> OpBuilder<On> {
 
     /// Fails with `Full` at once instead of waiting for space.
     pub fn full_try(mut self) -> Self {
-        self.flags = OpFlags(self.flags.0 | OpFlags::FULL_TRY.0);
+        self.flags = self.flags.with(OpFlags::FULL_TRY);
         self
     }
 

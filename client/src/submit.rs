@@ -20,6 +20,9 @@ use wire::{OpFailure, OpFlags, OpSuccess, SnapshotContext, StepSet, SubOp};
 
 use crate::driver::{Driver, closed};
 
+/// Bytes of a read from which on the OSD may leave their checksums to the session here, which goes over them anyway (decision 0147).
+const CHECKED_HERE_BYTES_MIN: u64 = 128 << 10;
+
 pub(crate) type Outcome = Result<OpSuccess, OpFailure>;
 
 /// What every pool and object of a cluster sends its operations through.
@@ -81,13 +84,16 @@ impl Submitter {
 
     /// What an operation is, in one place from the beginning: futures are moved, and so are all that wait for them.
     pub fn describe(&self, pool: PoolId, target: Target, ops: Vec<SubOp>, terms: Terms) -> Box<Submission> {
+        let is_large_read =
+            |step: &SubOp| matches!(step, SubOp::Read(extent) if extent.length >= CHECKED_HERE_BYTES_MIN);
+        let flags = if ops.iter().any(is_large_read) { terms.flags.with(OpFlags::READER_CHECKS) } else { terms.flags };
         Box::new(Submission {
             handle: self.next_handle.fetch_add(1, Ordering::Relaxed),
             pool,
             target,
             ops,
             may_fail: terms.may_fail,
-            flags: terms.flags,
+            flags,
             snapshot: terms.read,
             snapshot_context: terms.preserved,
             modified_ms: terms.modified_ms.unwrap_or_else(telemetry::clock::wall_clock_milliseconds),

@@ -18,6 +18,7 @@ mod receiver;
 mod sender;
 mod session;
 mod stream;
+mod unchecked;
 
 pub(crate) use frame::{HEADER_BYTES, Header};
 

@@ -286,12 +286,12 @@ impl State {
                 xattrs: content.xattrs.clone(),
                 omap_header: content.omap_header.clone(),
             })),
-            StoreRead::Data { object, extent } | StoreRead::Stored { object, extent } => {
-                StoreReadResult::Data(match get(object) {
-                    Some(content) => content.read(object, *extent)?,
-                    None => Bytes::new(),
-                })
-            }
+            StoreRead::Data { object, extent }
+            | StoreRead::Stored { object, extent }
+            | StoreRead::Unchecked { object, extent } => StoreReadResult::Data(match get(object) {
+                Some(content) => content.read(object, *extent)?,
+                None => Bytes::new(),
+            }),
             StoreRead::Extents { object, extent } => {
                 StoreReadResult::Extents(get(object).map_or_else(Vec::new, |content| content.extents(*extent)))
             }

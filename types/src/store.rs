@@ -244,6 +244,14 @@ pub enum StoreRead {
         /// Which bytes.
         extent: Extent,
     },
+    /// The same bytes for somebody who compares them with their checksum himself: the store may answer
+    /// [`StoreReadResult::Unchecked`] and not look at them.
+    Unchecked {
+        /// Which object.
+        object: ObjectId,
+        /// Which bytes.
+        extent: Extent,
+    },
     /// The parts of a range that hold data.
     Extents {
         /// Which object.
@@ -287,6 +295,7 @@ impl StoreRead {
             Self::Meta { object }
             | Self::Data { object, .. }
             | Self::Stored { object, .. }
+            | Self::Unchecked { object, .. }
             | Self::Extents { object, .. }
             | Self::Omap { object, .. }
             | Self::OmapKeys { object, .. } => Some(object),
@@ -320,8 +329,15 @@ pub struct OmapPage {
 pub enum StoreReadResult {
     /// Size and attributes, or that it does not exist.
     Meta(Option<ObjectMeta>),
-    /// The bytes; also the answer to [`StoreRead::Stored`].
+    /// The bytes; also the answer to [`StoreRead::Stored`], and one to [`StoreRead::Unchecked`].
     Data(Bytes),
+    /// What the device gave, which may be anything.
+    Unchecked {
+        /// The bytes, if they have the checksum.
+        data: Bytes,
+        /// CRC-32 of what was written.
+        checksum: u32,
+    },
     /// Ranges that hold data.
     Extents(Vec<Extent>),
     /// Omap entries.

@@ -389,9 +389,24 @@ impl OpFlags {
     /// A read waits for the writes of the object that were sent before it, also by others. Always so here.
     pub const ORDER_READS_WRITES: Self = Self(8);
 
+    /// Steps `Read` of an operation that changes nothing may be answered with [`SubOpResult::Unchecked`].
+    pub const READER_CHECKS: Self = Self(16);
+
     /// Whether all bits of `other` are set here.
     pub fn contains(self, other: Self) -> bool {
         self.0 & other.0 == other.0
+    }
+
+    /// These bits and those of `other`.
+    #[must_use]
+    pub fn with(self, other: Self) -> Self {
+        Self(self.0 | other.0)
+    }
+
+    /// These bits but those of `other`.
+    #[must_use]
+    pub fn without(self, other: Self) -> Self {
+        Self(self.0 & !other.0)
     }
 }
 
@@ -484,6 +499,14 @@ pub enum SubOpResult {
     Failed(Error),
     /// Bytes.
     Data(Bytes),
+    /// Bytes as the OSD's device gave them. Only on the wire: the session that receives them makes `Data` of them, or refuses the
+    /// answer (decision 0147).
+    Unchecked {
+        /// The bytes, if they have the checksum.
+        data: Bytes,
+        /// CRC-32 of what was written.
+        checksum: u32,
+    },
     /// Size in bytes, and modification time in milliseconds since 1970.
     Stat {
         /// Bytes from zero to the end.
@@ -538,6 +561,16 @@ pub enum SubOpResult {
         /// This page of them.
         objects: Vec<InconsistentObject>,
     },
+}
+
+impl SubOpResult {
+    /// The bytes that it brings, if it is of a kind that brings many in one piece.
+    pub fn bulk(&self) -> Option<&Bytes> {
+        match self {
+            Self::Data(data) | Self::Unchecked { data, .. } | Self::Sparse { data, .. } => Some(data),
+            _ => None,
+        }
+    }
 }
 
 /// What an object was at some snapshots, or is.

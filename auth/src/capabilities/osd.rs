@@ -252,6 +252,12 @@ pub struct PoolRights {
 }
 
 impl OsdCapabilities {
+    /// Whether they allow to read every object of every pool, also of pools to come: then no bytes of an OSD's are secret.
+    pub fn may_read_everything(&self) -> bool {
+        let reads = |right: &Right| matches!(right, Right::Permissions(held) if held.contains(Permissions::READ));
+        self.grants.iter().any(|grant| grant.place == Place::default() && reads(&grant.right))
+    }
+
     /// What they mean in a pool of this name, with these applications.
     pub fn in_pool(&self, pool: &str, applications: &BTreeMap<String, BTreeMap<String, String>>) -> PoolRights {
         let mut rights = PoolRights { pool: pool.to_owned(), everywhere: Permissions::NONE, grants: Vec::new() };

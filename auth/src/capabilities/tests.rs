@@ -14,6 +14,19 @@ fn applications() -> BTreeMap<String, BTreeMap<String, String>> {
 }
 
 #[test]
+fn everything_may_be_read_only_by_a_grant_without_a_place() {
+    for text in ["allow *", "allow r", "allow w pool=a, allow rwx"] {
+        assert!(osd(text).may_read_everything(), "{text}");
+    }
+    let places =
+        ["pool=a", "namespace=a", "object_prefix a", "tag rbd kind=images"].map(|place| format!("allow * {place}"));
+    for text in places.iter().map(String::as_str).chain(["", "allow wx", "allow class lock", "allow r pool=a, allow w"])
+    {
+        assert!(!osd(text).may_read_everything(), "{text}");
+    }
+}
+
+#[test]
 fn grants_mean_what_ceph_says() {
     const READ: Permissions = Permissions::READ;
     const WRITE: Permissions = Permissions::WRITE;

@@ -32,7 +32,7 @@ use types::{
     BootNonce, ClientId, Epoch, Error, ErrorKind, OsdId, RequestId, Time,
     simulation::{Bug, planted},
 };
-use wire::{ClientOp, ClientReply, OpFailure, OpSuccess, OpTarget};
+use wire::{ClientOp, ClientReply, OpFailure, OpFlags, OpSuccess, OpTarget};
 
 use crate::{
     Action, Checks, Event, Settings, Submission, Target, check_operation,
@@ -444,7 +444,12 @@ impl Table {
             target,
             snapshot: submission.snapshot,
             snapshot_context: submission.snapshot_context.clone(),
-            flags: submission.flags,
+            // The bytes may have been wrong the first time: an OSD that checks them finds that, and fetches a good copy.
+            flags: if operation.was_sent() {
+                submission.flags.without(OpFlags::READER_CHECKS)
+            } else {
+                submission.flags
+            },
             may_fail: submission.may_fail,
             modified_ms: submission.modified_ms,
             ops: submission.ops.clone(),

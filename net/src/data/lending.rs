@@ -13,7 +13,7 @@ use std::{
     os::fd::BorrowedFd,
 };
 
-use auth::{Capabilities, Service};
+use auth::OsdCapabilities;
 use buffers::Loan;
 use nix::fcntl::{FcntlArg, SpliceFFlags, fcntl, splice, vmsplice};
 use types::EntityKind;
@@ -27,9 +27,9 @@ const PIPE_BYTES: i32 = 1 << 20;
 /// Whether this side may lend to the peer. Only OSDs do: the calls raise SIGPIPE when the peer is gone, which ends a program that has
 /// not turned that off.
 pub(super) fn may_lend(own: &Identity, peer: &Peer) -> bool {
-    let may_do_everything = |capabilities: &str| capabilities == Capabilities::everything().text(Service::Osd);
+    let may_read_everything = |text: &str| text.parse().is_ok_and(|held: OsdCapabilities| held.may_read_everything());
     own.entity.kind == EntityKind::Osd
-        && peer.rights.as_ref().is_none_or(|rights| may_do_everything(&rights.capabilities))
+        && peer.rights.as_ref().is_none_or(|rights| may_read_everything(&rights.capabilities))
 }
 
 /// What was lent with the frames that have no receipt yet, by their sequences. `buffers` bounds it.

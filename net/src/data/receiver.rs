@@ -5,7 +5,7 @@
 
 use std::{io, pin::Pin, sync::Arc, time::Duration};
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tokio::{
     io::AsyncReadExt,
     time::{Instant, Sleep, sleep_until},
@@ -18,6 +18,7 @@ use super::{
     payload::IncomingPayload,
     sender::Outgoing,
     stream::ReadStream,
+    unchecked,
 };
 use crate::Visitors;
 
@@ -27,6 +28,9 @@ const DEAD_AFTER: Duration = Duration::from_secs(5);
 const READ_BYTES: usize = 256 << 10;
 /// Room below which the buffer is made larger: less would cost a read for few bytes.
 const READ_BYTES_MIN: usize = 16 << 10;
+/// Frames behind a large payload among which another one is expected. Of that no more than [`READ_BYTES_MIN`] come with its header:
+/// they must be copied once more.
+const FRAMES_BETWEEN_LARGE: u64 = 4;
 /// Payloads from here on get a buffer of their own.
 const OWN_BUFFER_BYTES_MIN: usize = 128 << 10;
 
@@ -50,9 +54,10 @@ enum Found {
     Missing(usize),
 }
 
-/// What a checked frame says.
-fn read_frame(kind: u16, body: &[u8], payload: Bytes) -> Result<Found> {
-    Ok(match kind {
+/// What a frame says whose header and body have been checked.
+fn read_frame(header: &Header, body: &[u8], payload: Bytes) -> Result<Found> {
+    let is_payload_right = buffers::checksum_of([&payload[..]]) == header.payload_crc;
+    let mut found = match header.kind {
         KIND_KEEP_ALIVE => Found::KeepAlive,
         KIND_RECEIPT => {
             let sequence = body.try_into().map_err(|_| Error::invalid("a receipt is no number of eight bytes"))?;
@@ -63,14 +68,15 @@ fn read_frame(kind: u16, body: &[u8], payload: Bytes) -> Result<Found> {
             return Err(Error::invalid(format!("a frame of kind {kind:#x} is not known here")));
         }
         kind => Found::Message(decode_message(kind, body, payload)?),
-    })
-}
-
-fn check_payload(header: &Header, payload: &[u8]) -> Result<()> {
-    if buffers::checksum_of([payload]) != header.payload_crc {
-        return Err(Error::invalid("a frame's payload fails its checksum"));
+    };
+    match &mut found {
+        Found::Message(Message::ClientReply(reply)) if unchecked::has_unchecked(reply) => {
+            unchecked::check(reply, is_payload_right);
+        }
+        _ if is_payload_right => {}
+        _ => return Err(Error::invalid("a frame's payload fails its checksum")),
     }
-    Ok(())
+    Ok(found)
 }
 
 /// The receiving end of a session. Dropping it closes the session.
@@ -83,6 +89,8 @@ pub struct SessionReceiver {
     /// An operation that waits for its permit.
     waiting: Option<Box<ClientOp>>,
     sequence: u64,
+    /// Before this frame large payloads are expected.
+    large_until: u64,
     heard: Instant,
     /// Fires at `DEAD_AFTER` after some time at which something was heard, not always the last.
     alarm: Pin<Box<Sleep>>,
@@ -101,6 +109,7 @@ impl SessionReceiver {
             pending: None,
             waiting: None,
             sequence: 0,
+            large_until: 0,
             heard,
             alarm: Box::pin(sleep_until(heard + DEAD_AFTER)),
             is_finished: false,
@@ -196,9 +205,11 @@ impl SessionReceiver {
                 if self.buffer.capacity() - self.buffer.len() < missing.max(READ_BYTES_MIN) {
                     self.buffer.reserve(missing.max(READ_BYTES));
                 }
+                let bytes_max = if self.sequence < self.large_until { missing.max(READ_BYTES_MIN) } else { usize::MAX };
+                let mut room = (&mut self.buffer).limit(bytes_max);
                 tokio::select! {
                     biased;
-                    outcome = self.incoming.read_buf(&mut self.buffer) => Some(outcome),
+                    outcome = self.incoming.read_buf(&mut room) => Some(outcome),
                     () = &mut self.alarm => None,
                 }
             };
@@ -234,10 +245,8 @@ impl SessionReceiver {
 
     fn find_frame(&mut self) -> Result<Found> {
         if let Some(pending) = self.pending.take_if(|pending| pending.payload.is_whole()) {
-            let payload = pending.payload.freeze();
-            check_payload(&pending.header, &payload)?;
             self.note_read(&pending.header);
-            return read_frame(pending.header.kind, &pending.body, payload);
+            return read_frame(&pending.header, &pending.body, pending.payload.freeze());
         }
         if self.pending.is_some() {
             return Ok(Found::Missing(0));
@@ -261,6 +270,7 @@ impl SessionReceiver {
             return Err(Error::invalid(format!("frame {found} came where {expected} belongs")));
         }
         if has_own_buffer {
+            self.large_until = self.sequence + FRAMES_BETWEEN_LARGE;
             let body = self.buffer.split_to(head_bytes).split_off(HEADER_BYTES);
             let mut payload = IncomingPayload::new(header.payload_bytes);
             let taken = payload.fill_from(&self.buffer);
@@ -270,16 +280,13 @@ impl SessionReceiver {
         }
         self.note_read(&header);
         if header.payload_bytes == 0 {
-            check_payload(&header, &[])?;
             // Whatever the body holds is copied out of it, so the buffer need not be shared.
-            let found = read_frame(header.kind, &self.buffer[HEADER_BYTES..head_bytes], Bytes::new());
+            let found = read_frame(&header, &self.buffer[HEADER_BYTES..head_bytes], Bytes::new());
             self.buffer.advance(head_bytes);
             return found;
         }
         let frame = self.buffer.split_to(needed).freeze();
-        let payload = frame.slice(head_bytes..);
-        check_payload(&header, &payload)?;
-        read_frame(header.kind, &frame[HEADER_BYTES..head_bytes], payload)
+        read_frame(&header, &frame[HEADER_BYTES..head_bytes], frame.slice(head_bytes..))
     }
 }
 

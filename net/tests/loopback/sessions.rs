@@ -404,6 +404,31 @@ fn a_damaged_byte_anywhere_in_a_large_payload_ends_the_session() {
 }
 
 #[test]
+fn unchecked_bytes_come_out_checked_or_as_a_refusal_and_the_session_goes_on() {
+    run(async {
+        let (mut client, server, mut client_side, mut server_side) = tapped(&mut listener().await).await;
+        let (data, other) = (Bytes::from(vec![5; 300_000]), SubOpResult::Data(vec![6; 5000].into()));
+        // On the device; on the way, counted from the frame's end: in those bytes, in the other step's; and nowhere.
+        for (rot, damaged) in [(1, None), (0, Some(100_000)), (0, Some(1)), (0, None)] {
+            let unchecked = SubOpResult::Unchecked { data: data.clone(), checksum: crc32fast::hash(&data) ^ rot };
+            server.sender.try_send(&reply(1, vec![unchecked, other.clone()])).expect("room");
+            let mut frame = next_frame(&mut server_side).await;
+            if let Some(at) = damaged.map(|from_end| frame.len() - from_end) {
+                frame[at] ^= 1;
+            }
+            let (written, received) = tokio::join!(client_side.write_all(&frame), next(&mut client));
+            written.expect("written");
+            if rot == 0 && damaged.is_none() {
+                assert!(received == reply(1, vec![SubOpResult::Data(data.clone()), other.clone()]));
+            } else {
+                let Message::ClientReply(refusal) = received else { panic!("no answer") };
+                assert_eq!(refusal.outcome.err().map(|failure| failure.error.kind), Some(ErrorKind::Retry));
+            }
+        }
+    });
+}
+
+#[test]
 fn damaged_repeated_and_cut_frames_end_the_session() {
     run(async {
         let mut listener = listener().await;

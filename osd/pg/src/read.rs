@@ -37,7 +37,7 @@ impl Pg {
             }
         }
         let Some(read) = self.writes.reads.get(&arrival) else { return };
-        let reads = reads_of(&read.source, &read.open.op.ops, false, &Candidates::new());
+        let reads = reads_of(&read.source, &read.open.op, false, &Candidates::new());
         let snapshot = read.open.op.snapshot;
         let mut watched = None;
         let outcome = Loaded::new(&reads, results, None, outcomes)

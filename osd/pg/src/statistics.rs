@@ -21,11 +21,7 @@ impl Counters {
 
     pub(crate) fn note_read(&mut self, results: &[SubOpResult]) {
         self.io.read_ops += 1;
-        for result in results {
-            if let SubOpResult::Data(data) = result {
-                self.io.read_bytes += data.len() as u64;
-            }
-        }
+        self.io.read_bytes += results.iter().filter_map(SubOpResult::bulk).map(|data| data.len() as u64).sum::<u64>();
     }
 
     pub(crate) fn note_recovered_bytes(&mut self, bytes: usize) {

@@ -123,10 +123,10 @@ impl Osd {
         &mut self,
         now: Time,
         session: SessionId,
-        op: Box<ClientOp>,
+        mut op: Box<ClientOp>,
         actions: &mut Vec<Action>,
     ) {
-        if let Err(error) = self.check_client_op(&op).and_then(|()| self.check_rights(session, &op)) {
+        if let Err(error) = self.check_client_op(&op).and_then(|()| self.check_rights(session, &mut op)) {
             let reply = ClientReply {
                 request: op.request,
                 epoch: self.gate.epoch(),
@@ -161,10 +161,11 @@ impl Osd {
         if self.groups.contains_key(&op.pg) { Ok(()) } else { Err(wrong_target(map, op.pg)) }
     }
 
-    /// Whether the session's client may do this.
-    fn check_rights(&mut self, session: SessionId, op: &ClientOp) -> Result<(), Error> {
+    /// Whether the session's client may do this. Wishes that it has no right to are taken out.
+    fn check_rights(&mut self, session: SessionId, op: &mut ClientOp) -> Result<(), Error> {
         let Some(map) = self.gate.newest() else { return Ok(()) };
         let Some(Session { peer, rights: Some(rights), .. }) = self.sessions.get_mut(&session) else { return Ok(()) };
+        op.flags = rights.granted(op.flags);
         rights.check(map, op).map_err(|refusal| refusal.of(&peer.entity))
     }
 

@@ -88,7 +88,9 @@ impl DeviceWork {
     pub fn begin_read(&mut self, now: Time, pg: PgId, ticket: Ticket, reads: &[StoreRead]) {
         self.pass(now);
         let bytes = |read: &StoreRead| match read {
-            StoreRead::Data { extent, .. } | StoreRead::Stored { extent, .. } => extent.length,
+            StoreRead::Data { extent, .. } | StoreRead::Stored { extent, .. } | StoreRead::Unchecked { extent, .. } => {
+                extent.length
+            }
             _ => 0,
         };
         self.reads.insert((pg, ticket), (now, reads.iter().map(bytes).sum()));

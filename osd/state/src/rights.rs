@@ -13,7 +13,7 @@ use auth::{OsdCapabilities, Permissions, PoolRights, Refusal};
 use map::ClusterMap;
 use osd_classes::{Access, Registry};
 use types::{Epoch, ObjectName, PoolId};
-use wire::{ClientOp, OpTarget, SubOp};
+use wire::{ClientOp, OpFlags, OpTarget, SubOp};
 
 /// A client's rights.
 #[derive(Debug)]
@@ -45,6 +45,12 @@ impl ClientRights {
             OpTarget::Object { name, .. } => op.ops.iter().try_for_each(|step| check_step(rights, name, step)),
             OpTarget::Pg => op.ops.iter().try_for_each(|step| check_pg_step(rights, step)),
         }
+    }
+
+    /// Those of its wishes that it has a right to. What nobody has checked may be another object's: a device that has lost a write
+    /// gives what was at that place before.
+    pub fn granted(&self, wishes: OpFlags) -> OpFlags {
+        if self.capabilities.may_read_everything() { wishes } else { wishes.without(OpFlags::READER_CHECKS) }
     }
 
     /// Whether all objects of the pool may be looked at.
@@ -95,8 +101,7 @@ mod tests {
     use map::{Pool, PoolFlags, PoolKind, PoolOptions, Resizing};
     use types::{Cursor, Extent, LogVersion, PgId, RequestId, SnapshotId};
     use wire::{
-        AllocationHint, ChecksumKind, Comparison, OpFlags, RecoveryOrder, ScrubOrder, SnapshotContext, StepSet,
-        UnfoundFate,
+        AllocationHint, ChecksumKind, Comparison, RecoveryOrder, ScrubOrder, SnapshotContext, StepSet, UnfoundFate,
     };
 
     use super::*;
@@ -270,5 +275,12 @@ mod tests {
         tagged.applications.insert("secret".into(), BTreeMap::from([("a".into(), "b".into())]));
         tagged.changed = tagged.changed.next();
         assert!(rights.check(&map, &read).is_ok());
+    }
+
+    #[test]
+    fn unchecked_bytes_are_only_for_whoever_may_read_everything() {
+        let wishes = OpFlags::FULL_TRY.with(OpFlags::READER_CHECKS);
+        let granted = |text: &str| ClientRights::new(text.parse().expect("capabilities")).granted(wishes);
+        assert_eq!((granted("allow r"), granted("allow * pool=a")), (wishes, OpFlags::FULL_TRY));
     }
 }

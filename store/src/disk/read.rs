@@ -36,9 +36,10 @@ use crate::{
 /// Units of a read of which all are remembered: larger ones are for the device, which has them at full speed, and would
 /// drive out many small ones. Nor do they ask what is remembered: that would cost as much for each of their units.
 const REMEMBERED_UNITS_MAX: usize = 16;
-/// Units of a read that goes into the caller's queue: the checksums of more take longer than waking another thread for them.
+/// Units of a checked read that goes into the caller's queue: the checksums of more take longer than waking another thread for them.
 const QUEUED_UNITS_MAX: usize = 16;
 /// Units from which on a read's checksums are passed on with its bytes: the frame that takes them away needs one of them all.
+/// Nor is a smaller read left unchecked.
 const CHECKSUMMED_UNITS_MIN: usize = 32;
 
 /// Whether what is remembered of earlier reads may answer.
@@ -187,7 +188,9 @@ impl Engine {
     fn answer(&self, read: &StoreRead, tier: ReadTier) -> Result<Answer> {
         let found = match read {
             StoreRead::Meta { object } => self.read_meta(object, tier)?.map(StoreReadResult::Meta),
-            StoreRead::Data { object, extent } => return self.read_data(object, *extent, tier, Memory::Counts),
+            StoreRead::Data { object, extent } | StoreRead::Unchecked { object, extent } => {
+                return self.read_data(object, *extent, tier, Memory::Counts);
+            }
             StoreRead::Stored { object, extent } => return self.read_data(object, *extent, tier, Memory::Passed),
             StoreRead::Extents { object, extent } => {
                 self.read_extents(object, *extent, tier)?.map(StoreReadResult::Extents)
@@ -297,32 +300,49 @@ impl Engine {
         queue: Option<&mut ReadQueue>,
         done: ReadCallback,
     ) {
-        let queue = queue.filter(|_| units.len() <= QUEUED_UNITS_MAX);
+        let is_unchecked = matches!(read, StoreRead::Unchecked { .. }) && units.len() >= CHECKSUMMED_UNITS_MIN;
+        let queue = queue.filter(|_| is_unchecked || units.len() <= QUEUED_UNITS_MAX);
         let is_queued = queue.is_some();
         let place = units[0].place * UNIT_BYTES;
         let buffer = AlignedBuffer::recycled(units.len() * UNIT_LENGTH);
         let engine = Arc::clone(&self);
         let finish = move |filled: Result<AlignedBuffer>| {
-            let is_right = |(bytes, unit): (&[u8], &Unit)| !unit.damaged && crc32fast::hash(bytes) == unit.crc;
-            let whole = filled.ok().filter(|buffer| buffer.chunks_exact(UNIT_LENGTH).zip(&units).all(is_right));
-            let answer = match whole {
-                Some(buffer) => {
-                    let bytes = freeze_checked(buffer, units.iter().map(|unit| unit.crc));
-                    if let StoreRead::Data { object, .. } = &read
-                        && units.len() <= REMEMBERED_UNITS_MAX
-                    {
-                        engine.state().remember(object, found.changes, units[0].place, &bytes);
-                    }
-                    Ok(StoreReadResult::Data(bytes.slice(found.wanted())))
+            let answer = filled.ok().and_then(|buffer| {
+                if is_unchecked {
+                    pass_unchecked(buffer, &units, found.wanted())
+                } else {
+                    engine.pass_checked(&read, &found, &units, buffer)
                 }
+            });
+            match answer {
+                Some(answer) => done(Ok(answer)),
                 // A bad sector may take seconds, which the queue's thread does not have.
-                None if is_queued => return engine.begin_read(read, found, units, None, done),
+                None if is_queued => engine.begin_read(read, found, units, None, done),
                 // Changed meanwhile, or damaged: rare, and the other way tells one from the other.
-                None => engine.read(&read),
-            };
-            done(answer);
+                None => done(engine.read(&read)),
+            }
         };
         self.device.begin_read(place, buffer, queue, Box::new(finish));
+    }
+
+    /// The answer, if each unit in the buffer is right.
+    fn pass_checked(
+        &self,
+        read: &StoreRead,
+        found: &FoundData,
+        units: &[Unit],
+        buffer: AlignedBuffer,
+    ) -> Option<StoreReadResult> {
+        if !buffer.chunks_exact(UNIT_LENGTH).zip(units).all(|(bytes, unit)| is_right(*unit, bytes)) {
+            return None;
+        }
+        let bytes = freeze_checked(buffer, units.iter().map(|unit| unit.crc));
+        if let StoreRead::Data { object, .. } | StoreRead::Unchecked { object, .. } = read
+            && units.len() <= REMEMBERED_UNITS_MAX
+        {
+            self.state().remember(object, found.changes, units[0].place, &bytes);
+        }
+        Some(StoreReadResult::Data(bytes.slice(found.wanted())))
     }
 
     fn read_data(&self, object: &ObjectId, extent: Extent, tier: ReadTier, memory: Memory) -> Result<Answer> {
@@ -560,6 +580,26 @@ fn units_of(object: &ObjectId, extent: Extent, sources: &mut Sources<'_>) -> Res
 /// Shares what was read; a large read with the checksums of its first units, which were compared.
 fn freeze_checked(buffer: AlignedBuffer, checksums: impl ExactSizeIterator<Item = u32>) -> Bytes {
     if checksums.len() < CHECKSUMMED_UNITS_MIN { buffer.freeze() } else { buffer.freeze_with(checksums.collect()) }
+}
+
+/// The wanted bytes of a buffer of several units, with the checksum that they must have (decision 0147). Only units that are wanted in
+/// part are looked at, since what is stored says nothing of parts. `None` when a unit is known to be wrong.
+fn pass_unchecked(buffer: AlignedBuffer, units: &[Unit], wanted: Range<usize>) -> Option<StoreReadResult> {
+    let whole = wanted.start.div_ceil(UNIT_LENGTH)..wanted.end / UNIT_LENGTH;
+    let may_be_right = |(index, (bytes, unit)): (usize, (&[u8], &Unit))| {
+        if whole.contains(&index) { !unit.damaged } else { is_right(*unit, bytes) }
+    };
+    if !buffer.chunks_exact(UNIT_LENGTH).zip(units).enumerate().all(may_be_right) {
+        return None;
+    }
+    let checksums: Vec<u32> = units.iter().map(|unit| unit.crc).collect();
+    let (head, tail) = (&buffer[wanted.start..whole.start * UNIT_LENGTH], &buffer[whole.end * UNIT_LENGTH..wanted.end]);
+    let checksum = buffers::checksum_around(head, &checksums[whole], tail);
+    Some(StoreReadResult::Unchecked { data: buffer.freeze_with(checksums).slice(wanted), checksum })
+}
+
+fn is_right(unit: Unit, bytes: &[u8]) -> bool {
+    !unit.damaged && crc32fast::hash(bytes) == unit.crc
 }
 
 /// Compares what was read with what it must be.

@@ -31,7 +31,7 @@ pub(crate) fn warm_writes<'a>(state: &State, transactions: impl Iterator<Item = 
 /// Looks at what the first reads of data among these begin with.
 pub(crate) fn warm_reads<'a>(state: &State, reads: impl Iterator<Item = &'a StoreRead>) {
     let reads = reads.filter_map(|read| match read {
-        StoreRead::Data { object, extent } => Some((object, extent.offset)),
+        StoreRead::Data { object, extent } | StoreRead::Unchecked { object, extent } => Some((object, extent.offset)),
         _ => None,
     });
     let places = find_places(state, &find_segments(state, reads));

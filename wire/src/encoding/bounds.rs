@@ -253,7 +253,9 @@ pub(super) fn check_notification(notification: &Notification) -> Result<()> {
 
 pub(super) fn check_sub_op_result(result: &SubOpResult) -> Result<()> {
     match result {
-        SubOpResult::Data(data) => bound("result's length", data.len(), limits::OPERATION_PAYLOAD_BYTES_MAX),
+        SubOpResult::Data(data) | SubOpResult::Unchecked { data, .. } => {
+            bound("result's length", data.len(), limits::OPERATION_PAYLOAD_BYTES_MAX)
+        }
         SubOpResult::Xattrs(xattrs) => check_xattrs(xattrs),
         SubOpResult::Inconsistents { objects, .. } => {
             bound("number of inconsistent objects", objects.len(), limits::INCONSISTENT_PAGE_OBJECTS)
@@ -283,11 +285,8 @@ pub(super) fn check_sub_op_result(result: &SubOpResult) -> Result<()> {
 pub(super) fn check_client_reply(reply: &ClientReply) -> Result<()> {
     let Ok(success) = &reply.outcome else { return Ok(()) };
     bound("number of results", success.results.len(), limits::SUB_OPERATIONS_MAX)?;
-    let data = |result: &SubOpResult| match result {
-        SubOpResult::Data(data) | SubOpResult::Sparse { data, .. } => data.len(),
-        _ => 0,
-    };
-    bound("sum of data results", success.results.iter().map(data).sum(), limits::OPERATION_PAYLOAD_BYTES_MAX)
+    let bytes = success.results.iter().filter_map(SubOpResult::bulk).map(Bytes::len).sum();
+    bound("sum of data results", bytes, limits::OPERATION_PAYLOAD_BYTES_MAX)
 }
 
 pub(super) fn check_push_chunk(chunk: &PushChunk) -> Result<()> {

@@ -101,6 +101,7 @@ choice!(SubOpResult {
     103 Notified { 1 answers, 2 missed },
     104 Snapshots { 1 sequence, 2 clones, 3 next },
     105 Failed(1 error),
+    106 Unchecked { 1 data, 2 checksum },
 } check check_sub_op_result);
 record!(OpSuccess { 1 version, 2 user_version, 3 results });
 record!(OpFailure { 1 error, 2 step });

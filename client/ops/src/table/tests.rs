@@ -245,6 +245,20 @@ fn what_follows_a_refused_operation_on_its_object_is_repeated_behind_it() {
     assert_eq!(sends(&actions), [(0, 1, 2, 1), (0, 2, 2, 1), (0, 3, 2, 1)]);
 }
 
+#[test]
+fn a_read_that_is_sent_again_is_checked_by_the_osd() {
+    let flags = |actions: Vec<Action>| match &actions[..] {
+        [Action::Send { op, .. }] => op.flags,
+        _ => panic!("{actions:?}"),
+    };
+    let mut bench = Bench::with_map(map_of(2, |_| vec![0, 1]));
+    let both = OpFlags::BALANCE_READS.with(OpFlags::READER_CHECKS);
+    let ops = vec![SubOp::Read(types::Extent { offset: 0, length: 1 << 20 })];
+    assert_eq!(flags(bench.submit(Submission { flags: both, ops, ..write_of(1, "a") })), both);
+    assert_eq!(bench.answer(0, 1, 2, Err(Error::retry("wrong bytes"))), []);
+    assert_eq!(flags(bench.pass(Duration::from_millis(50))), OpFlags::BALANCE_READS);
+}
+
 /// The operation between them is answered by somebody who got an earlier copy of it: nothing repeats it, and what follows it was
 /// once sent before the repeat in front, perhaps for nothing.
 #[test]

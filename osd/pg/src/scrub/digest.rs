@@ -111,7 +111,7 @@ impl Digesting {
                 self.omap_after = page.entries.last().map(|(key, _)| key.clone()).unwrap_or_default();
                 self.omap_done = !page.more;
             }
-            StoreReadResult::Extents(_) | StoreReadResult::List { .. } => {
+            StoreReadResult::Unchecked { .. } | StoreReadResult::Extents(_) | StoreReadResult::List { .. } => {
                 return Err(Error::internal("the store answered another question than it was asked"));
             }
         }

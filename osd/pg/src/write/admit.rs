@@ -273,8 +273,7 @@ impl Pg {
         let Some(queue) = self.writes.objects.get(object) else { return false };
         let Some(front) = queue.waiting.front() else { return false };
         let none = Candidates::new();
-        let mut asked =
-            reads_of(object, &front.op.ops, queue.state.is_some(), queue.candidates.as_ref().unwrap_or(&none));
+        let mut asked = reads_of(object, &front.op, queue.state.is_some(), queue.candidates.as_ref().unwrap_or(&none));
         let is_absent = queue.state.as_ref().is_none_or(|state| state.existing.is_none());
         if is_absent && self.has_snapshots(&front.op) {
             asked.push((None, newer_clones(object, self.context_of(&front.op, 0).sequence)));
@@ -344,7 +343,7 @@ impl Pg {
     /// Asks for what a read wants of the object that it has found.
     pub(crate) fn load_read(&mut self, arrival: u64, turn: &mut Turn<'_>) {
         let Some(read) = self.writes.reads.get(&arrival) else { return };
-        let reads = reads_of(&read.source, &read.open.op.ops, false, &Candidates::new());
+        let reads = reads_of(&read.source, &read.open.op, false, &Candidates::new());
         let reads = reads.into_iter().map(|(_, read)| read).collect();
         let calls = ClassCalls::of(&read.source, &read.open.op, None);
         self.read_and_call(reads, calls, Pending::ReadLoad(arrival), turn);

@@ -2,11 +2,14 @@
 
 use smallvec::SmallVec;
 use types::{Error, Extent, ObjectId, Result, SnapshotId, StoreRead, StoreReadResult, limits};
-use wire::{SnapshotContext, SubOp};
+use wire::{ClientOp, OpFlags, SnapshotContext, SubOp};
 
 use crate::snapshots::Candidates;
 
-use super::{CopyStage, ObjectState, calls::CallOutcomes};
+use super::{
+    CopyStage, ObjectState,
+    calls::{CallOutcomes, writes},
+};
 
 /// What the store said, and what class methods did.
 #[derive(Debug, Clone, Default)]
@@ -31,23 +34,25 @@ pub struct Loaded {
 pub type Questions = SmallVec<[(Option<usize>, StoreRead); 2]>;
 
 /// The questions of an operation: first the object itself unless it is known, then those of each step that needs more.
-pub fn reads_of(object: &ObjectId, ops: &[SubOp], is_known: bool, candidates: &Candidates) -> Questions {
+pub fn reads_of(object: &ObjectId, op: &ClientOp, is_known: bool, candidates: &Candidates) -> Questions {
+    // A write is answered only once: its client could not ask for the bytes again.
+    let reader_checks = op.flags.contains(OpFlags::READER_CHECKS) && !writes(op);
     let mut reads = Questions::new();
     if !is_known {
         reads.push((None, StoreRead::Meta { object: object.clone() }));
     }
-    for (index, op) in ops.iter().enumerate() {
+    for (index, step) in op.ops.iter().enumerate() {
         if let Some(Some(candidate)) = candidates.get(&index)
             && candidate.is_clone()
         {
             reads.push((Some(index), StoreRead::Meta { object: candidate.clone() }));
         }
-        reads.extend(reads_of_step(object, op).into_iter().flatten().map(|read| (Some(index), read)));
+        reads.extend(reads_of_step(object, step, reader_checks).into_iter().flatten().map(|read| (Some(index), read)));
     }
     reads
 }
 
-fn reads_of_step(object: &ObjectId, op: &SubOp) -> [Option<StoreRead>; 2] {
+fn reads_of_step(object: &ObjectId, op: &SubOp, reader_checks: bool) -> [Option<StoreRead>; 2] {
     let one = |read| [Some(read), None];
     let object = || object.clone();
     let page = |after: &[u8], prefix: &[u8], keys_max: u32| StoreRead::Omap {
@@ -57,6 +62,7 @@ fn reads_of_step(object: &ObjectId, op: &SubOp) -> [Option<StoreRead>; 2] {
         keys_max: usize::try_from(keys_max).unwrap_or(usize::MAX).min(limits::PAGE_KEYS_MAX),
     };
     match op {
+        SubOp::Read(extent) if reader_checks => one(StoreRead::Unchecked { object: object(), extent: *extent }),
         SubOp::Read(extent) => one(StoreRead::Data { object: object(), extent: *extent }),
         SubOp::SparseRead(extent) => [
             Some(StoreRead::Extents { object: object(), extent: *extent }),

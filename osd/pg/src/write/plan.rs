@@ -104,7 +104,7 @@ pub fn plan(object: &ObjectId, op: &ClientOp, loaded: &Loaded, numbers: Numbers)
 /// Bytes that an answer adds to the reply, beyond what its own bounds hold small.
 fn answer_bytes(result: &SubOpResult) -> usize {
     match result {
-        SubOpResult::Data(data) | SubOpResult::Sparse { data, .. } => data.len(),
+        SubOpResult::Data(data) | SubOpResult::Unchecked { data, .. } | SubOpResult::Sparse { data, .. } => data.len(),
         SubOpResult::Xattrs(xattrs) => xattrs.iter().map(|(name, value)| name.len() + value.len()).sum(),
         SubOpResult::Omap(page) => page.entries.iter().map(|(key, value)| key.len() + value.len()).sum(),
         SubOpResult::Done

@@ -191,6 +191,13 @@ fn bytes_on_the_device_are_read_without_waiting_and_rot_is_found() {
     for (offset, length) in [(0, 1 << 20), (4096, 4096), (5000, 10_000), ((1 << 20) - 1, 1)] {
         assert!(begun(&store, &asked(offset, length)) == right(length_of(offset), length_of(length)));
     }
+    let unchecked =
+        |offset, length| begun(&store, &StoreRead::Unchecked { object: object(1), extent: Extent { offset, length } });
+    for (offset, length) in [(0, 1 << 20), (4096, 200_000), (5000, 300_000), (1, (1 << 20) - 1)] {
+        let data = data.slice(length_of(offset)..length_of(offset + length));
+        let checksum = crc32fast::hash(&data);
+        assert!(unchecked(offset, length) == Some(Ok(StoreReadResult::Unchecked { data, checksum })));
+    }
     let device = std::fs::read(&place.device).expect("read the device");
     let unit = &data[8192..12_288];
     let at = device.chunks_exact(4096).position(|found| found == unit).expect("it is there") * 4096;
@@ -202,6 +209,14 @@ fn bytes_on_the_device_are_read_without_waiting_and_rot_is_found() {
     let error = begun(&store, &asked(8000, 1000)).expect("begun").expect_err("rotten");
     assert!(error.kind == ErrorKind::Damaged && error.message.contains("8192"), "{error}");
     assert!(begun(&store, &asked(0, 8192)) == right(0, 8192));
+    let Some(Ok(StoreReadResult::Unchecked { data: rotten, checksum })) = unchecked(0, 1 << 20) else {
+        panic!("looked at")
+    };
+    assert!(rotten != data && checksum == crc32fast::hash(&data), "the checksum is that of what was written");
+    // Of a part of a unit nothing is stored that a reader could compare; and few bytes are not worth it.
+    for (offset, length) in [(8193, 300_000), (0, 12_288)] {
+        assert_eq!(unchecked(offset, length).expect("begun").err().map(|error| error.kind), Some(ErrorKind::Damaged));
+    }
 
     let read = StoreRead::Data { object: object(1), extent: Extent { offset: 4096, length: 4096 } };
     assert!(begun(&store, &read) == right(4096, 4096));

@@ -10,6 +10,7 @@ mod monitors;
 mod operator;
 mod quota;
 mod recovery;
+mod rot;
 mod separation;
 mod simulator;
 mod snapshots;

@@ -119,6 +119,10 @@ fn failed() -> SubOpResult {
     SubOpResult::Failed(Error::not_found("nothing there"))
 }
 
+fn unchecked() -> SubOpResult {
+    SubOpResult::Unchecked { data: small("bytes"), checksum: 0xdead_beef }
+}
+
 fn results() -> Vec<SubOpResult> {
     vec![
         SubOpResult::Sparse { extents: vec![Extent { offset: 0, length: 5 }], data: small("bytes") },
@@ -136,6 +140,7 @@ pub fn messages() -> Vec<(String, Message)> {
         ("client_reply snapshots".into(), Message::ClientReply(Box::new(client_reply(snapshot_results())))),
         ("client_op copy".into(), Message::ClientOp(Box::new(copying()))),
         ("client_reply failed".into(), Message::ClientReply(Box::new(client_reply(vec![failed()])))),
+        ("client_reply unchecked".into(), Message::ClientReply(Box::new(client_reply(vec![unchecked()])))),
         ("copy_request".into(), Message::CopyRequest(Box::new(client_op(vec![SubOp::Stat])))),
         ("copy_reply".into(), Message::CopyReply(Box::new(client_reply(vec![SubOpResult::Done])))),
         ("notification".into(), Message::Notification(Box::new(notification()))),

@@ -17,7 +17,12 @@ impl Planner<'_> {
             SubOp::Read(_) => {
                 existing?;
                 self.bytes_as_before()?;
-                Ok(SubOpResult::Data(self.loaded_data(index)?))
+                match self.loaded.of_step(index).next() {
+                    Some(StoreReadResult::Unchecked { data, checksum }) => {
+                        Ok(SubOpResult::Unchecked { data: data.clone(), checksum: *checksum })
+                    }
+                    _ => self.loaded_data(index).map(SubOpResult::Data),
+                }
             }
             SubOp::SparseRead(extent) => {
                 existing?;
