@@ -3,6 +3,7 @@
 use std::{
     io::ErrorKind,
     net::{IpAddr, SocketAddr, TcpListener},
+    sync::{Mutex, PoisonError},
 };
 
 use anyhow::{Context, Result, bail};
@@ -13,29 +14,42 @@ const PORTS: std::ops::Range<u16> = 20_000..32_000;
 /// Ports that are tried before the machine is said to have none.
 const TRIES_MAX: usize = 1_000;
 
-/// So many different ports of this address that nobody listens on now. Held together until all are known, so that they differ.
+/// The port that this process has tried last.
+static LAST_TRIED: Mutex<Option<u16>> = Mutex::new(None);
+
+/// So many ports of this address that nobody listens on now. They differ from each other and from those of earlier calls, on which
+/// nobody may listen yet.
 pub(crate) fn choose_free(listen: IpAddr, count: usize) -> Result<Vec<SocketAddr>> {
-    let mut listeners = Vec::with_capacity(count);
+    let mut free = Vec::with_capacity(count);
     for _ in 0..TRIES_MAX {
-        if listeners.len() == count {
+        if free.len() == count {
             break;
         }
-        match TcpListener::bind((listen, random_port()?)) {
-            Ok(listener) => listeners.push(listener),
+        let address = SocketAddr::from((listen, next_port()?));
+        match TcpListener::bind(address) {
+            Ok(_) => free.push(address),
             Err(error) if error.kind() == ErrorKind::AddrInUse => {}
             Err(error) => return Err(error).with_context(|| format!("look for a free port on {listen}")),
         }
     }
-    if listeners.len() < count {
+    if free.len() < count {
         bail!("{listen} has no {count} free ports among {} to {}", PORTS.start, PORTS.end - 1);
     }
-    listeners.iter().map(|listener| listener.local_addr().context("ask for the port's number")).collect()
+    Ok(free)
 }
 
-fn random_port() -> Result<u16> {
-    let mut bytes = [0; 2];
-    getrandom::fill(&mut bytes).context("ask the kernel for random bytes")?;
-    Ok(PORTS.start + u16::from_le_bytes(bytes) % (PORTS.end - PORTS.start))
+/// One after the other, from a place at which other processes are unlikely to be.
+fn next_port() -> Result<u16> {
+    let mut last = LAST_TRIED.lock().unwrap_or_else(PoisonError::into_inner);
+    let offset = match *last {
+        Some(port) => port + 1 - PORTS.start,
+        None => {
+            let mut bytes = [0; 2];
+            getrandom::fill(&mut bytes).context("ask the kernel for random bytes")?;
+            u16::from_le_bytes(bytes)
+        }
+    };
+    Ok(*last.insert(PORTS.start + offset % (PORTS.end - PORTS.start)))
 }
 
 /// Refuses when somebody listens there already.
@@ -53,16 +67,14 @@ pub(crate) fn check_free(address: SocketAddr, whose: &str) -> Result<()> {
 mod tests {
     use super::*;
 
+    /// Monitors, gateway and dashboard get theirs by calls of their own. Drawn by chance, two of them could be the same.
     #[test]
     fn chosen_ports_differ_and_are_not_those_of_outgoing_connections() {
-        let mut ports: Vec<u16> = choose_free(std::net::Ipv4Addr::LOCALHOST.into(), 100)
-            .expect("ports")
-            .iter()
-            .map(SocketAddr::port)
-            .collect();
+        let three = |_| choose_free(std::net::Ipv4Addr::LOCALHOST.into(), 3).expect("ports");
+        let mut ports: Vec<u16> = (0..200).flat_map(three).map(|address| address.port()).collect();
         ports.sort_unstable();
         ports.dedup();
-        assert_eq!(ports.len(), 100);
+        assert_eq!(ports.len(), 600);
         assert!(ports.iter().all(|port| PORTS.contains(port)), "{ports:?}");
     }
 }
