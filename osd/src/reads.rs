@@ -14,7 +14,7 @@ use crate::{
     shard::Shard,
 };
 
-/// Small reads that the shard gives the device itself, those of a turn together (decision 0139).
+/// Small or unchecked reads, which the shard gives the device itself, those of a turn together (decisions 0139 and 0147).
 pub(crate) struct OwnReads(Option<AsyncFd<ReadQueue>>);
 
 impl OwnReads {

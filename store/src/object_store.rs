@@ -12,6 +12,7 @@
 //! 5. A unit whose stored bytes fail their checksum is *damaged*: reads that touch it answer kind `Damaged`, with
 //!    object, offset, expected and found; all else goes on. A write of a part of the unit leaves it damaged; what
 //!    replaces all of it (`Write`, or `Zero` and `Truncate` that drop it) heals it. A clone of it is damaged alike.
+//!    Only [`StoreRead::Unchecked`] may give its bytes instead, with the checksum that they fail.
 //! 6. After the first failed write or flush of the device everything is refused with kind `Closed` until the
 //!    store is opened again; the message names device and error.
 

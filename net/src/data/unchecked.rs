@@ -1,6 +1,6 @@
 //! Bytes that an OSD has passed on as its device gave them are compared with their checksum here (decision 0147).
 //!
-//! Invariant: no [`SubOpResult::Unchecked`] leaves a session.
+//! Invariant: no answer to a client leaves its session with a [`SubOpResult::Unchecked`]. OSDs that copy objects never ask for one.
 
 use types::Error;
 use wire::{ClientReply, OpFailure, SubOpResult};

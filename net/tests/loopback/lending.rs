@@ -112,7 +112,7 @@ fn only_osds_lend_and_only_to_whoever_may_read_everything() {
         let mut osd = Osd::start();
         assert!(is_lent(&mut osd.listener, &identity("osd.1")).await);
         for (capabilities, expected) in
-            [("allow *", true), ("allow r", true), ("allow * pool=a", false), ("allow w", false)]
+            [("allow *", true), ("allow r", true), ("allow * pool=a", false), ("allow w", false), ("", false)]
         {
             let client = osd.give_ticket_for("client.a", capabilities);
             assert_eq!(is_lent(&mut osd.listener, &client).await, expected, "{capabilities}");
