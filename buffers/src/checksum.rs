@@ -59,14 +59,18 @@ fn extend_units(before: u32, unit_checksums: &[u32]) -> u32 {
     unit_checksums.iter().fold(before, |checksum, unit| combine(tables, checksum, *unit))
 }
 
+fn extend_around(before: u32, head: &[u8], unit_checksums: &[u32], tail: &[u8]) -> u32 {
+    extend(extend_units(extend(before, head), unit_checksums), tail)
+}
+
 fn extend_known<'a>(before: u32, known: &mut Known<'a>, piece: &'a [u8]) -> u32 {
     let (head, units, tail) = known.split(piece);
-    extend(extend_units(extend(before, head), units), tail)
+    extend_around(before, head, units, tail)
 }
 
 /// The CRC-32 of `head`, whole units with these checksums, and `tail` in a row.
 pub fn checksum_around(head: &[u8], unit_checksums: &[u32], tail: &[u8]) -> u32 {
-    extend(extend_units(extend(0, head), unit_checksums), tail)
+    extend_around(0, head, unit_checksums, tail)
 }
 
 /// The CRC-32 of all pieces in a row. What is known of them is not computed again.

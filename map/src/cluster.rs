@@ -33,6 +33,8 @@ impl Weight {
 #[serde(transparent)]
 pub struct ClusterFlags(pub u64);
 
+types::flag_operations!(ClusterFlags);
+
 impl ClusterFlags {
     /// Client reads and writes wait.
     pub const PAUSE: Self = Self(1);
@@ -69,26 +71,9 @@ impl ClusterFlags {
         ("nodeep-scrub", Self::NODEEP_SCRUB),
     ];
 
-    /// Whether all bits of `other` are set here.
-    pub fn contains(self, other: Self) -> bool {
-        self.0 & other.0 == other.0
-    }
-
     /// The names of the bits that are set.
     pub fn names(self) -> impl Iterator<Item = &'static str> {
         Self::NAMES.into_iter().filter(move |(_, flag)| self.contains(*flag)).map(|(name, _)| name)
-    }
-
-    /// These and the bits of `other`.
-    #[must_use]
-    pub fn with(self, other: Self) -> Self {
-        Self(self.0 | other.0)
-    }
-
-    /// These without the bits of `other`.
-    #[must_use]
-    pub fn without(self, other: Self) -> Self {
-        Self(self.0 & !other.0)
     }
 }
 

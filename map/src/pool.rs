@@ -25,6 +25,8 @@ pub enum PoolKind {
 #[serde(transparent)]
 pub struct PoolFlags(pub u64);
 
+types::flag_operations!(PoolFlags);
+
 impl PoolFlags {
     /// The pool id is mixed into the placement seed, so that pools do not overlap PG by PG. Ceph's bit.
     pub const HASHPSPOOL: Self = Self(1);
@@ -36,23 +38,6 @@ impl PoolFlags {
     pub const POOL_SNAPSHOTS: Self = Self(1 << 14);
     /// The pool must not be removed.
     pub const NO_DELETE: Self = Self(1 << 4);
-
-    /// Whether all bits of `other` are set here.
-    pub fn contains(self, other: Self) -> bool {
-        self.0 & other.0 == other.0
-    }
-
-    /// With the bits of `other` set too.
-    #[must_use]
-    pub fn with(self, other: Self) -> Self {
-        Self(self.0 | other.0)
-    }
-
-    /// With the bits of `other` cleared.
-    #[must_use]
-    pub fn without(self, other: Self) -> Self {
-        Self(self.0 & !other.0)
-    }
 }
 
 /// What an operator may set on a pool, by name; unknown names are refused by the monitors, kept by everyone else.

@@ -12,6 +12,7 @@
 
 mod counts;
 mod error;
+mod flags;
 mod id;
 pub mod limits;
 mod object;

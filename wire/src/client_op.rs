@@ -379,6 +379,8 @@ impl SubOp {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct OpFlags(pub u32);
 
+types::flag_operations!(OpFlags);
+
 impl OpFlags {
     /// Fail with `Full` at once instead of waiting for space.
     pub const FULL_TRY: Self = Self(1);
@@ -391,23 +393,6 @@ impl OpFlags {
 
     /// Steps `Read` of an operation that changes nothing may be answered with [`SubOpResult::Unchecked`].
     pub const READER_CHECKS: Self = Self(16);
-
-    /// Whether all bits of `other` are set here.
-    pub fn contains(self, other: Self) -> bool {
-        self.0 & other.0 == other.0
-    }
-
-    /// These bits and those of `other`.
-    #[must_use]
-    pub fn with(self, other: Self) -> Self {
-        Self(self.0 | other.0)
-    }
-
-    /// These bits but those of `other`.
-    #[must_use]
-    pub fn without(self, other: Self) -> Self {
-        Self(self.0 & !other.0)
-    }
 }
 
 /// Some of an operation's steps, by index.

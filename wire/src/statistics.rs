@@ -25,6 +25,8 @@ pub struct IoCounters {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PgStateFlags(pub u32);
 
+types::flag_operations!(PgStateFlags);
+
 impl PgStateFlags {
     /// Serves.
     pub const ACTIVE: Self = Self(1);
@@ -117,23 +119,6 @@ impl PgStateFlags {
         ("wait", Self::WAIT),
         ("laggy", Self::LAGGY),
     ];
-
-    /// Whether all bits of `other` are set here.
-    pub fn contains(self, other: Self) -> bool {
-        self.0 & other.0 == other.0
-    }
-
-    /// With the bits of `other` set too.
-    #[must_use]
-    pub fn with(self, other: Self) -> Self {
-        Self(self.0 | other.0)
-    }
-
-    /// Without the bits of `other`.
-    #[must_use]
-    pub fn without(self, other: Self) -> Self {
-        Self(self.0 & !other.0)
-    }
 
     /// Whether nothing is wrong or under way but a scrub or the removal of snapshots.
     pub fn is_healthy(self) -> bool {
