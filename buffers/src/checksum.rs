@@ -63,11 +63,6 @@ fn extend_around(before: u32, head: &[u8], unit_checksums: &[u32], tail: &[u8]) 
     extend(extend_units(extend(before, head), unit_checksums), tail)
 }
 
-fn extend_known<'a>(before: u32, known: &mut Known<'a>, piece: &'a [u8]) -> u32 {
-    let (head, units, tail) = known.split(piece);
-    extend_around(before, head, units, tail)
-}
-
 /// The CRC-32 of `head`, whole units with these checksums, and `tail` in a row.
 pub fn checksum_around(head: &[u8], unit_checksums: &[u32], tail: &[u8]) -> u32 {
     extend_around(0, head, unit_checksums, tail)
@@ -80,15 +75,24 @@ pub fn checksum_of<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> u32 {
         if piece.len() < LOOKED_UP_BYTES_MIN {
             extend(checksum, piece)
         } else {
-            extend_known(checksum, &mut known, piece)
+            let (head, units, tail) = known.split(piece);
+            extend_around(checksum, head, units, tail)
         }
     })
 }
 
-/// The CRC-32 of each piece on its own. Meant for the units of large payloads, which are looked up together.
-pub fn checksum_of_each<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Vec<u32> {
-    let mut known = Known::default();
-    pieces.into_iter().map(|piece| extend_known(0, &mut known, piece)).collect()
+/// The CRC-32 of each unit of each piece, counted from the piece's beginning. What is known of them is not computed again.
+pub fn checksums_of_units<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Vec<u32> {
+    let (mut known, mut checksums) = (Known::default(), Vec::new());
+    for piece in pieces {
+        let (units, rest) = match known.split(piece) {
+            ([], units, tail) => (units, tail),
+            _ => (&[][..], piece),
+        };
+        checksums.extend_from_slice(units);
+        checksums.extend(rest.chunks(UNIT_LENGTH).map(crc32fast::hash));
+    }
+    checksums
 }
 
 #[cfg(test)]
@@ -137,8 +141,8 @@ mod tests {
                 .collect();
             let slices = || pieces.iter().map(|piece| &piece[..]);
             assert_eq!(checksum_of(slices()), crc32fast::hash(&pieces.concat()), "seed {seed}");
-            let each: Vec<u32> = slices().map(crc32fast::hash).collect();
-            assert_eq!(checksum_of_each(slices()), each, "seed {seed}");
+            let each: Vec<u32> = slices().flat_map(|piece| piece.chunks(UNIT_LENGTH)).map(crc32fast::hash).collect();
+            assert_eq!(checksums_of_units(slices()), each, "seed {seed}");
         }
     }
 
@@ -150,7 +154,7 @@ mod tests {
         let right = crc32fast::hash(&buffer);
         checksums[7] ^= 1;
         let bytes = buffer.freeze_with(checksums.clone());
-        assert_eq!(checksum_of_each(bytes.chunks_exact(UNIT_LENGTH)), checksums);
+        assert_eq!(checksums_of_units(bytes.chunks(3 * UNIT_LENGTH)), checksums);
         assert_ne!(checksum_of([&bytes[..]]), right, "only what was remembered tells");
         assert_eq!(checksum_of(bytes.chunks(UNIT_LENGTH)), right, "small pieces are not looked up");
     }

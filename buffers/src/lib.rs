@@ -5,7 +5,7 @@
 //!
 //! A payload is read from a socket or a device into an [`AlignedBuffer`], whose units are checksummed there and then. From then
 //! on it is shared as `Bytes`, and whoever needs a checksum of it, for a frame or for the place where it is stored, gets it by
-//! [`checksum_of`] and [`checksum_of_each`] without going over the bytes again (docs/decisions/0132). With a [`Loan`] it is sent
+//! [`checksum_of`] and [`checksums_of_units`] without going over the bytes again (docs/decisions/0132). With a [`Loan`] it is sent
 //! without a copy.
 
 mod aligned;
@@ -16,7 +16,7 @@ mod remembered;
 mod slabs;
 
 pub use aligned::{ALIGNMENT, AlignedBuffer};
-pub use checksum::{UNIT_LENGTH, checksum_around, checksum_of, checksum_of_each};
+pub use checksum::{UNIT_LENGTH, checksum_around, checksum_of, checksums_of_units};
 pub use free::rest;
 pub use loan::Loan;
 pub use slabs::{SlabPiece, Slabs};

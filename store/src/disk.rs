@@ -22,6 +22,7 @@ mod object;
 mod overlay;
 mod pace;
 mod pack;
+mod pieces;
 mod placement;
 mod prefetch;
 mod read;

@@ -32,7 +32,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use types::{Result, StoreUuid, Uuid};
 
-use super::{changes::Changes, codec::Decoder, few::Few};
+use super::{changes::Changes, codec::Decoder, few::Few, pieces::Pieces};
 use crate::{
     device::{DEVICE_ALIGNMENT, SlabPiece, Slabs},
     object_store::CommitCallback,
@@ -67,8 +67,8 @@ pub(crate) struct JournaledUnit {
 pub(crate) struct DirectRun {
     pub place: u64,
     pub crcs: Few<u32>,
-    /// One piece per unit; empty in records read from the journal.
-    pub data: Few<Bytes>,
+    /// By place; empty in records read from the journal.
+    pub data: Pieces,
 }
 
 /// Where changes lie that are too many for the ring.
@@ -180,7 +180,7 @@ impl Record {
             for _ in 0..decoder.take_u32()? {
                 crcs.push(decoder.take_u32()?);
             }
-            record.runs.push(Arc::new(DirectRun { place, crcs, data: Few::new() }));
+            record.runs.push(Arc::new(DirectRun { place, crcs, data: Pieces::default() }));
         }
         if record.outside.is_some_and(|outside| outside.run_count > run_count) {
             return Err(decoder.refuse("its changes are in more runs than it has"));
@@ -351,7 +351,7 @@ mod tests {
                 is_new: false,
                 version: 0,
             }],
-            runs: smallvec![Arc::new(DirectRun { place: 100, crcs: smallvec![1, 2, 3], data: smallvec![] })],
+            runs: smallvec![Arc::new(DirectRun { place: 100, crcs: smallvec![1, 2, 3], data: Pieces::default() })],
             ..Record::default()
         };
         vec![first, Record { sequence: 6, ..Record::default() }]

@@ -17,6 +17,7 @@ use super::{
     few::Few,
     group::{EncodedGroup, GROUP_HEADER_BYTES, GroupHeader, Record, encode_group},
     keys::APPLIED_THROUGH,
+    object::SEGMENT_UNITS,
     pace::Pace,
     staging::UNIT_LENGTH,
     state::{Durable, GroupMark, PendingFree, State},
@@ -35,6 +36,7 @@ const GROUP_BYTES_MAX: usize = 4 << 20;
 const GROUP_DIRECT_BYTES_MAX: usize = 16 << 20;
 /// Bytes copied together before direct runs that are not aligned are written: a whole object of the common size.
 const COPY_BYTES: usize = 4 << 20;
+const _: () = assert!(COPY_BYTES >= SEGMENT_UNITS * UNIT_LENGTH, "no piece of an object is longer than a segment");
 /// Records looked at under one hold of the state's lock: some ten microseconds, so that nobody who submits waits long.
 const RECORDS_PER_LOCK: usize = 32;
 /// Bytes of records that are durable and not carried out at which the journal waits: the database lags.
@@ -214,7 +216,7 @@ impl Engine {
             writes.push((self.layout.ring_start, second));
         }
         let runs = records.iter().flat_map(|record| &record.runs);
-        let mut pieces = runs.flat_map(|run| (run.place..).zip(&run.data)).peekable();
+        let mut pieces = runs.flat_map(|run| run.data.iter()).map(|piece| (piece.first, &piece.bytes)).peekable();
         if let [(offset, group)] = writes[..]
             && pieces.peek().is_none()
         {
@@ -224,12 +226,12 @@ impl Engine {
             // What a session received lies as the device wants it; the rest is copied, a part of it at a time.
             let copy = scratch.copy.get_or_insert_with(|| AlignedBuffer::zeroed(COPY_BYTES));
             let mut free = &mut copy[..];
-            while let Some((place, piece)) = pieces.next_if(|(_, piece)| is_aligned(piece) || free.len() >= UNIT_LENGTH)
+            while let Some((place, piece)) = pieces.next_if(|(_, piece)| is_aligned(piece) || free.len() >= piece.len())
             {
                 if is_aligned(piece) {
                     writes.push((place * UNIT_BYTES, piece));
                 } else {
-                    let (target, rest) = std::mem::take(&mut free).split_at_mut(UNIT_LENGTH);
+                    let (target, rest) = std::mem::take(&mut free).split_at_mut(piece.len());
                     target.copy_from_slice(piece);
                     writes.push((place * UNIT_BYTES, target));
                     free = rest;

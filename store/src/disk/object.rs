@@ -197,9 +197,14 @@ impl Segment {
         self.put(index, Unit { damaged: true, ..self.unit(index) });
     }
 
-    /// Takes the memory for so many units at once.
-    pub fn make_room(&mut self, units: usize) {
-        self.units.make_room(units);
+    /// Gives the units from this one on, one for each checksum, the places from this one on; calls `leave` with what that leaves.
+    pub fn set_row(&mut self, index: usize, place: u64, crcs: &[u32], mut leave: impl FnMut(Left)) {
+        assert!(index + crcs.len() <= SEGMENT_UNITS, "a segment has {SEGMENT_UNITS} units");
+        if !self.units.lengthen_row(index, place, crcs) {
+            for ((index, place), crc) in (index..).zip(place..).zip(crcs) {
+                leave(self.set(index, Unit::plain(place, *crc)));
+            }
+        }
     }
 
     /// Gives a unit another place, not one in a pack.

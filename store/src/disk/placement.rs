@@ -7,7 +7,6 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use types::{Compression, Error, Result};
 
 use super::{
@@ -17,6 +16,7 @@ use super::{
     keys::{encode_header_key, encode_segment_key},
     object::SEGMENT_UNITS,
     pack::{PACK_UNITS_MAX, Pack, Packed, StoredUnit},
+    pieces::{Piece, Pieces},
     sources::{Lending, Need, Sources, Stop, keep_header, keep_segment},
     staging::{Effects, Staging, UNIT_LENGTH, length_of},
     state::State,
@@ -48,8 +48,7 @@ impl Staging {
     pub fn place(&mut self, object: usize, sources: &mut Sources<'_>) -> Result<(), Stop> {
         let journal_bytes_max = sources.state.record_bytes_max / 2;
         let object = &mut self.objects[object];
-        let staged = object.segments.values().map(|staged| staged.data.len()).sum();
-        let mut pending: Few<(u64, Bytes)> = Few::with_capacity(staged);
+        let mut pending: Few<Piece> = Few::new();
         // What moves out of a pack needs space before the pack gives some back.
         let may_move = !self.effects.may_use_reserve
             && sources.state.allocator.free_units() > 2 * sources.state.reserve_units + MOVING_UNITS_MIN;
@@ -58,23 +57,19 @@ impl Staging {
                 staged.leave_thin_packs(sources, &self.effects)?;
             }
             let first = u64::from(*segment) * SEGMENT_UNITS as u64;
-            pending.extend(staged.data.drain(..).map(|(unit, bytes)| (first + unit as u64, bytes)));
+            pending.extend(staged.data.drain().map(|piece| Piece { first: first + piece.first, ..piece }));
         }
-        let mut rest = &mut pending[..];
         let mut missing = Vec::new();
-        while !rest.is_empty() {
-            let first = rest[0].0;
-            let length = (first..).zip(rest.iter()).take_while(|(expected, (unit, _))| expected == unit).count();
-            let (run, after) = rest.split_at_mut(length);
-            rest = after;
-            let direct = run.len() >= DIRECT_UNITS_MIN
-                || self.effects.units.len() * UNIT_LENGTH + run.len() * UNIT_LENGTH > journal_bytes_max;
+        for row in pending.chunk_by_mut(|one, next| one.end() == next.first) {
+            let count = unit_count(row);
+            let direct =
+                count >= DIRECT_UNITS_MIN || (self.effects.units.len() + count) * UNIT_LENGTH > journal_bytes_max;
             match self.effects.compression {
-                Some(how) if run.len() >= DIRECT_UNITS_MIN => {
-                    place_compressed(object, run, how, sources, &mut self.effects, &mut missing)?;
+                Some(how) if count >= DIRECT_UNITS_MIN => {
+                    place_compressed(object, &mut each_unit(row), how, sources, &mut self.effects, &mut missing)?;
                 }
-                _ if direct => place_directly(object, run, sources, &mut self.effects)?,
-                _ => place_in_journal(object, run, sources, &mut self.effects)?,
+                _ if direct => place_directly(object, row, sources, &mut self.effects)?,
+                _ => place_in_journal(object, &mut each_unit(row), sources, &mut self.effects)?,
             }
         }
         if missing.is_empty() { Ok(()) } else { Err(Stop::Missing(missing)) }
@@ -161,7 +156,7 @@ impl Staging {
         record.freed.extend(outside);
         state.overlay.add(sequence, &record.changes);
         state.forget(record.units.iter().map(|unit| unit.place).chain(record.freed.iter().copied()));
-        state.forget(record.runs.iter().flat_map(|run| (run.place..).take(run.data.len())));
+        state.forget(record.runs.iter().flat_map(|run| (run.place..).take(run.crcs.len())));
         for unit in &mut record.units {
             unit.version = state.unwritten.add(unit.place, sequence, unit.data.clone());
         }
@@ -217,13 +212,8 @@ fn put_outside(record: &mut Record, sources: &mut Sources<'_>, effects: &mut Eff
     let runs = allocate(sources, effects, encoded.len().div_ceil(UNIT_LENGTH))?;
     let mut buffer = AlignedBuffer::zeroed(encoded.len());
     buffer[..encoded.len()].copy_from_slice(&encoded);
-    let mut rest = buffer.freeze();
     let run_count = u32::try_from(runs.len()).expect("a device has fewer runs than units");
-    for run in runs {
-        let data: Few<Bytes> = (0..run.count).map(|_| rest.split_to(UNIT_LENGTH)).collect();
-        let crcs = data.iter().map(|unit| crc32fast::hash(unit)).collect();
-        record.runs.push(Arc::new(DirectRun { place: run.first, crcs, data }));
-    }
+    record.runs.extend(spread(&mut [Piece { first: 0, bytes: buffer.freeze() }], &runs));
     record.outside = Some(Outside { length: encoded.len() as u64, run_count });
     Ok(())
 }
@@ -240,27 +230,49 @@ fn check_record(record: &Record, state: &State) -> Result<()> {
     )))
 }
 
-/// Units that follow each other in their object, by number, with their bytes.
-type Pending = [(u64, Bytes)];
+/// Pieces that follow each other in their object.
+type Row = [Piece];
+/// The same where each piece is one unit.
+type SingleUnits = [Piece];
+
+fn unit_count(row: &Row) -> usize {
+    row.iter().map(|piece| piece.bytes.len() / UNIT_LENGTH).sum()
+}
+
+fn each_unit(row: &mut Row) -> Few<Piece> {
+    row.iter_mut().flat_map(Piece::take_each).collect()
+}
+
+/// Gives the bytes of a row to runs that have as many units.
+fn spread(row: &mut Row, runs: &[Run]) -> impl Iterator<Item = Arc<DirectRun>> {
+    let mut rest = row.iter_mut().peekable();
+    runs.iter().map(move |run| {
+        let (mut data, mut first) = (Pieces::default(), run.first);
+        while first < run.end() {
+            let next = rest.peek_mut().expect("the runs have as many units as the row");
+            let piece = Piece { first, ..next.take(run.end() - first) };
+            first = piece.end();
+            data.put(piece);
+            rest.next_if(|next| next.bytes.is_empty());
+        }
+        // Known as a rule, since the session that received the data had to look at it.
+        let crcs = buffers::checksums_of_units(data.iter().map(|piece| &piece.bytes[..])).into();
+        Arc::new(DirectRun { place: run.first, crcs, data })
+    })
+}
 
 fn place_directly(
     object: &mut super::staging::StagedObject,
-    data: &mut Pending,
+    row: &mut Row,
     sources: &mut Sources<'_>,
     effects: &mut Effects,
 ) -> Result<(), Stop> {
-    let runs = allocate(sources, effects, data.len())?;
-    let mut rest = &mut data[..];
-    for run in runs {
-        let count = usize::try_from(run.count).expect("a run is a part of an object's units");
-        let (part, after) = rest.split_at_mut(count);
-        rest = after;
-        // Known as a rule, since the session that received the data had to look at it.
-        let crcs = buffers::checksum_of_each(part.iter().map(|(_, bytes)| &bytes[..]));
-        let units = (run.first..).zip(&crcs).map(|(place, crc)| Unit::plain(place, *crc));
-        map_units(object, part[0].0, count, units, effects);
-        let data = part.iter_mut().map(|(_, bytes)| std::mem::take(bytes)).collect();
-        effects.runs.push(Arc::new(DirectRun { place: run.first, crcs: crcs.into(), data }));
+    let runs = allocate(sources, effects, unit_count(row))?;
+    let mut unit = row[0].first;
+    for run in spread(row, &runs) {
+        map_units(object, unit, run.place, &run.crcs, effects);
+        unit += run.crcs.len() as u64;
+        effects.runs.push(run);
     }
     Ok(())
 }
@@ -269,18 +281,18 @@ fn place_directly(
 /// is not compressed yet is named, since that takes longer than anybody may hold the state.
 fn place_compressed(
     object: &mut super::staging::StagedObject,
-    data: &mut Pending,
+    data: &mut SingleUnits,
     how: Compression,
     sources: &mut Sources<'_>,
     effects: &mut Effects,
     missing: &mut Vec<Need>,
 ) -> Result<(), Stop> {
     let loaded = sources.loaded;
-    let piece_of = |unit: &u64| unit / PACK_UNITS_MAX as u64;
-    for piece in data.chunk_by_mut(|(one, _), (next, _)| piece_of(one) == piece_of(next)) {
+    let piece_of = |unit: &Piece| unit.first / PACK_UNITS_MAX as u64;
+    for piece in data.chunk_by_mut(|one, next| piece_of(one) == piece_of(next)) {
         let index = effects.compressions;
         effects.compressions += 1;
-        let bytes = || piece.iter().map(|(_, bytes)| bytes);
+        let bytes = || piece.iter().map(|unit| &unit.bytes);
         // Compared, because nothing but this order says that the piece of this number is still the same.
         match loaded.packed.get(&index).filter(|(data, _)| bytes().eq(data)) {
             Some((_, Some(packed))) => place_pack(object, piece, (how, packed), sources, effects)?,
@@ -293,7 +305,7 @@ fn place_compressed(
 
 fn place_pack(
     object: &mut super::staging::StagedObject,
-    data: &mut Pending,
+    data: &mut SingleUnits,
     (how, packed): (Compression, &Packed),
     sources: &mut Sources<'_>,
     effects: &mut Effects,
@@ -304,27 +316,27 @@ fn place_pack(
         stored.extend(
             (run.first..run.end()).zip(&packed.crcs[from..]).map(|(place, crc)| StoredUnit { place, crc: *crc }),
         );
-        let units = from..stored.len();
+        let bytes = packed.bytes.slice(from * UNIT_LENGTH..stored.len() * UNIT_LENGTH);
         effects.runs.push(Arc::new(DirectRun {
             place: run.first,
-            crcs: packed.crcs[units.clone()].into(),
-            data: units.map(|unit| packed.bytes.slice(unit * UNIT_LENGTH..(unit + 1) * UNIT_LENGTH)).collect(),
+            crcs: packed.crcs[from..stored.len()].into(),
+            data: Pieces::from_iter([Piece { first: run.first, bytes }]),
         }));
     }
-    let (segment, first) = position(data[0].0);
+    let (segment, first) = position(data[0].first);
     let (algorithm, length) = (how.algorithm, packed.length);
     let pack = Arc::new(Pack { first, count: data.len(), algorithm, length, stored });
     let staged = object.segments.get_mut(&segment).expect("its data came from this segment");
     Arc::make_mut(&mut staged.mapping).set_pack(Arc::clone(&pack), |left| effects.leave(left));
     staged.changed = true;
-    let data = data.iter_mut().map(|(_, bytes)| std::mem::take(bytes)).collect();
+    let data = data.iter_mut().map(|unit| std::mem::take(&mut unit.bytes)).collect();
     effects.packs_made.insert(pack.place(), (pack, data));
     Ok(())
 }
 
 fn place_in_journal(
     object: &mut super::staging::StagedObject,
-    data: &mut Pending,
+    data: &mut SingleUnits,
     sources: &mut Sources<'_>,
     effects: &mut Effects,
 ) -> Result<(), Stop> {
@@ -332,10 +344,10 @@ fn place_in_journal(
         let change = effects.references.get(&old.place).copied().unwrap_or(0);
         !old.is_hole() && !old.damaged && !old.packed && i64::from(state.shared.further(old.place)) + change == 0
     };
-    let moving = data.iter().filter(|(unit, _)| !keeps_place(mapped(object, *unit), sources.state, effects)).count();
+    let moving = data.iter().filter(|unit| !keeps_place(mapped(object, unit.first), sources.state, effects)).count();
     let runs = if moving == 0 { Few::new() } else { allocate(sources, effects, moving)? };
     let mut places = runs.iter().flat_map(|run| run.first..run.end());
-    for (unit, bytes) in data {
+    for Piece { first: unit, bytes } in data {
         let old = mapped(object, *unit);
         let is_new = !keeps_place(old, sources.state, effects);
         let place = if is_new {
@@ -345,7 +357,7 @@ fn place_in_journal(
         };
         let crc = crc32fast::hash(bytes);
         effects.units.push(JournaledUnit { place, crc, data: std::mem::take(bytes), is_new, version: 0 });
-        map_units(object, *unit, 1, std::iter::once(Unit::plain(place, crc)), effects);
+        map_units(object, *unit, place, &[crc], effects);
     }
     Ok(())
 }
@@ -360,23 +372,15 @@ fn mapped(object: &super::staging::StagedObject, unit: u64) -> Unit {
     object.segments[&segment].mapping.unit(index)
 }
 
-/// Gives so many units of an object, from this one on, their places.
-fn map_units(
-    object: &mut super::staging::StagedObject,
-    first: u64,
-    count: usize,
-    mut units: impl Iterator<Item = Unit>,
-    effects: &mut Effects,
-) {
+/// Gives the units of an object from this one on, one for each checksum, the places from this one on.
+fn map_units(object: &mut super::staging::StagedObject, first: u64, place: u64, crcs: &[u32], effects: &mut Effects) {
     let mut done = 0;
-    while done < count {
+    while done < crcs.len() {
         let (segment, index) = position(first + done as u64);
-        let indices = index..SEGMENT_UNITS.min(index + count - done);
-        done += indices.len();
+        let within = &crcs[done..crcs.len().min(done + SEGMENT_UNITS - index)];
         let staged = object.segments.get_mut(&segment).expect("its data came from this segment");
         staged.changed = true;
-        let mapping = Arc::make_mut(&mut staged.mapping);
-        mapping.make_room(indices.end);
-        indices.zip(&mut units).for_each(|(index, to)| effects.leave(mapping.set(index, to)));
+        Arc::make_mut(&mut staged.mapping).set_row(index, place + done as u64, within, |left| effects.leave(left));
+        done += within.len();
     }
 }

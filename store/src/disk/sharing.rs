@@ -10,9 +10,9 @@ use bytes::Bytes;
 use types::{Extent, ObjectId};
 
 use super::{
-    few::Few,
     keys::{omap_key, omap_range},
     object::{Header, SEGMENT_UNITS, Segment, SegmentSet},
+    pieces::Pieces,
     sources::{Need, Sources, Stop},
     staging::{Effects, StagedObject, StagedSegment, Staging, locate},
 };
@@ -101,7 +101,7 @@ impl StagedObject {
         for (index, staged) in &source.segments {
             effects.refer_all(&staged.mapping, 1);
             let mapping = Arc::clone(&staged.mapping);
-            self.segments.insert(*index, StagedSegment { mapping, data: Few::new(), changed: true });
+            self.segments.insert(*index, StagedSegment { mapping, data: Pieces::default(), changed: true });
         }
         let prefix = omap_key(header.number, &[]).len();
         for (key, value) in &omap {

@@ -6,12 +6,10 @@
 //! 3. A header's segment set tells which segment keys are stored *before* this transaction's segment changes; they
 //!    are brought together when the transaction is finished (`placement.rs`).
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::{Bytes, BytesMut};
+use rustc_hash::FxHashMap;
 use types::{Compression, Error, Extent, ObjectId, StoreOp};
 
 use super::{
@@ -22,6 +20,7 @@ use super::{
     keys::{config_key, encode_omap_key, encode_segment_key, omap_key, omap_range},
     object::{Header, Left, SEGMENT_UNITS, Segment},
     pack::Pack,
+    pieces::{Piece, Pieces},
     sources::{Sources, Stop},
     units::Unit,
 };
@@ -45,7 +44,7 @@ pub(crate) struct Effects {
     pub units: Few<JournaledUnit>,
     pub runs: Few<Arc<DirectRun>>,
     /// Changes of the number of references to units.
-    pub references: HashMap<u64, i64>,
+    pub references: FxHashMap<u64, i64>,
     /// Whether it may take units of the reserve: it writes no data, so it must not fail for lack of space.
     pub may_use_reserve: bool,
     /// Units taken from the allocator, given back if the transaction does not come about.
@@ -87,16 +86,16 @@ impl Effects {
     }
 
     /// The bytes of a unit that this transaction itself has given its place, which a clone makes it do early.
-    fn placed(&self, segment: &Segment, index: usize) -> Option<&Bytes> {
+    fn placed(&self, segment: &Segment, index: usize) -> Option<Bytes> {
         let Unit { place, packed, .. } = segment.unit(index);
         if packed {
             let (pack, data) = self.packs_made.get(&place)?;
-            return data.get(index - pack.first);
+            return data.get(index - pack.first).cloned();
         }
         if let Some(unit) = self.units.iter().rev().find(|unit| unit.place == place) {
-            return Some(&unit.data);
+            return Some(unit.data.clone());
         }
-        self.runs.iter().find_map(|run| run.data.get(usize::try_from(place.checked_sub(run.place)?).ok()?))
+        self.runs.iter().find_map(|run| run.data.get(place))
     }
 
     pub fn put_omap(&mut self, number: u64, key: &[u8], value: &[u8]) {
@@ -122,26 +121,24 @@ impl Effects {
 /// 64 units of a staged object.
 pub(crate) struct StagedSegment {
     pub mapping: Arc<Segment>,
-    /// New bytes that have no place yet, by unit, ascending.
-    pub data: Few<(usize, Bytes)>,
+    /// New bytes that have no place yet, by their units in the segment.
+    pub data: Pieces,
     pub changed: bool,
 }
 
 impl StagedSegment {
-    fn staged(&self, index: usize) -> Option<&Bytes> {
-        self.data.binary_search_by_key(&index, |(unit, _)| *unit).ok().map(|found| &self.data[found].1)
+    fn is_staged(&self, index: usize) -> bool {
+        self.data.contains(index as u64)
     }
 
+    /// Stages whole units from this one on.
     fn stage(&mut self, index: usize, bytes: Bytes) {
-        match self.data.binary_search_by_key(&index, |(unit, _)| *unit) {
-            Ok(found) => self.data[found].1 = bytes,
-            Err(place) => self.data.insert(place, (index, bytes)),
-        }
+        self.data.put(Piece { first: index as u64, bytes });
         self.changed = true;
     }
 
     pub fn drop_unit(&mut self, index: usize, effects: &mut Effects) {
-        self.data.retain(|(unit, _)| *unit != index);
+        self.data.remove(index as u64..index as u64 + 1);
         if !self.mapping.unit(index).is_hole() {
             effects.leave(Arc::make_mut(&mut self.mapping).set(index, Unit::HOLE));
             self.changed = true;
@@ -151,7 +148,7 @@ impl StagedSegment {
     /// The stored bytes of a unit; `None` when they are damaged.
     fn stored(&self, index: usize, sources: &mut Sources<'_>, effects: &Effects) -> Result<Option<Bytes>, Stop> {
         match effects.placed(&self.mapping, index) {
-            Some(bytes) => Ok(Some(bytes.clone())),
+            Some(bytes) => Ok(Some(bytes)),
             None => sources.unit(&self.mapping, index),
         }
     }
@@ -163,7 +160,7 @@ impl StagedSegment {
         for pack in self.mapping.packs().to_vec() {
             let is_needed = |index: &usize| {
                 let unit = self.mapping.unit(*index);
-                unit.packed && unit.place == pack.place() && self.staged(*index).is_none()
+                unit.packed && unit.place == pack.place() && !self.is_staged(*index)
             };
             let needed: Vec<usize> = (pack.first..pack.first + pack.count).filter(is_needed).collect();
             if needed.len() * 2 > pack.stored.len() {
@@ -190,7 +187,7 @@ impl StagedSegment {
         effects: &Effects,
         change: impl FnOnce(&mut [u8]),
     ) -> Result<(), Stop> {
-        let mut bytes = match self.staged(index) {
+        let mut bytes = match self.data.get(index as u64) {
             Some(bytes) => BytesMut::from(&bytes[..]),
             None if self.mapping.unit(index).is_hole() => BytesMut::zeroed(UNIT_LENGTH),
             None => match self.stored(index, sources, effects)? {
@@ -210,7 +207,7 @@ impl StagedSegment {
     }
 
     fn holds(&self, index: usize) -> bool {
-        !self.mapping.unit(index).is_hole() || self.staged(index).is_some()
+        !self.mapping.unit(index).is_hole() || self.is_staged(index)
     }
 }
 
@@ -254,7 +251,7 @@ impl StagedObject {
                     Some(header) if header.segments.contains(index) => sources.lend_segment(header.number, index)?,
                     _ => Arc::new(Segment::EMPTY),
                 };
-                Ok(entry.insert(StagedSegment { mapping, data: Few::new(), changed: false }))
+                Ok(entry.insert(StagedSegment { mapping, data: Pieces::default(), changed: false }))
             }
         }
     }
@@ -297,18 +294,17 @@ impl StagedObject {
         let mut position = 0;
         while position < data.len() {
             let (segment, unit, within) = locate(offset + position as u64);
-            let length = (UNIT_LENGTH - within).min(data.len() - position);
             let staged = self.segment(segment, sources)?;
-            if staged.data.is_empty() {
-                staged.data.reserve(((data.len() - position) / UNIT_LENGTH).min(SEGMENT_UNITS));
-            }
-            let part = data.slice(position..position + length);
-            if length == UNIT_LENGTH {
-                staged.stage(unit, part);
+            let rest = &data[position..];
+            if within == 0 && rest.len() >= UNIT_LENGTH {
+                let length = (rest.len() / UNIT_LENGTH).min(SEGMENT_UNITS - unit) * UNIT_LENGTH;
+                staged.stage(unit, data.slice(position..position + length));
+                position += length;
             } else {
-                staged.patch(unit, sources, effects, |bytes| bytes[within..within + length].copy_from_slice(&part))?;
+                let part = &rest[..rest.len().min(UNIT_LENGTH - within)];
+                staged.patch(unit, sources, effects, |bytes| bytes[within..][..part.len()].copy_from_slice(part))?;
+                position += part.len();
             }
-            position += length;
         }
         let end = offset + data.len() as u64;
         if !data.is_empty() && end > size {

@@ -224,12 +224,12 @@ impl State {
 
     /// The newest bytes of a unit, where memory has them.
     pub fn unit_bytes(&self, place: u64) -> Option<Bytes> {
-        self.unwritten.newest(place).or_else(|| self.run_bytes(place)).cloned()
+        self.unwritten.newest(place).cloned().or_else(|| self.run_bytes(place))
     }
 
-    fn run_bytes(&self, place: u64) -> Option<&Bytes> {
-        let (first, run) = self.pending_runs.range(..=place).next_back()?;
-        run.data.get(usize::try_from(place - first).ok()?)
+    fn run_bytes(&self, place: u64) -> Option<Bytes> {
+        let (_, run) = self.pending_runs.range(..=place).next_back()?;
+        run.data.get(place)
     }
 
     /// The same, or what is remembered of the device.

@@ -9,6 +9,7 @@ use std::{ops::Range, sync::Arc};
 use super::{
     few::Few,
     group::{DirectRun, JournaledUnit, Record},
+    pieces::Piece,
     placement::DIRECT_UNITS_MIN,
 };
 
@@ -41,7 +42,7 @@ fn run_of(units: &mut [JournaledUnit]) -> Arc<DirectRun> {
     Arc::new(DirectRun {
         place: units[0].place,
         crcs: units.iter().map(|unit| unit.crc).collect(),
-        data: units.iter_mut().map(|unit| std::mem::take(&mut unit.data)).collect(),
+        data: units.iter_mut().map(|unit| Piece { first: unit.place, bytes: std::mem::take(&mut unit.data) }).collect(),
     })
 }
 
@@ -66,13 +67,14 @@ mod tests {
     }
 
     fn record(places: impl IntoIterator<Item = u64>, is_new: bool) -> Record {
-        let unit = |place| JournaledUnit { place, crc: 1, data: Bytes::from_static(b"unit"), is_new, version: 0 };
+        let data = Bytes::from_static(&[1; UNIT_LENGTH]);
+        let unit = |place| JournaledUnit { place, crc: 1, data: data.clone(), is_new, version: 0 };
         Record { units: places.into_iter().map(unit).collect(), ..Record::default() }
     }
 
     /// The places of its units, and first place and length of its runs.
     fn places(record: &Record) -> (Vec<u64>, Vec<(u64, usize)>) {
-        let runs = record.runs.iter().map(|run| (run.place, run.data.len()));
+        let runs = record.runs.iter().map(|run| (run.place, run.data.iter().count()));
         (record.units.iter().map(|unit| unit.place).collect(), runs.collect())
     }
 

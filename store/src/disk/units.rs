@@ -92,9 +92,15 @@ impl Units {
         &self.crcs[index..index + length]
     }
 
-    /// Takes the memory for the checksums of so many at once.
-    pub fn make_room(&mut self, count: usize) {
-        self.crcs.reserve(count.saturating_sub(self.len()));
+    /// Adds units with these checksums from this one and this place on, if all of them make a row then; else `false`.
+    pub fn lengthen_row(&mut self, index: usize, place: u64, crcs: &[u32]) -> bool {
+        let Places::Row(first) = &mut self.places else { return false };
+        if index != self.crcs.len() || (index > 0 && place != *first + index as u64) {
+            return false;
+        }
+        *first = place - index as u64;
+        self.crcs.extend_from_slice(crcs);
+        true
     }
 
     /// Puts a unit in the place of another, which it returns.
@@ -108,18 +114,15 @@ impl Units {
 
     /// `false` when the units make no row with this one.
     fn replace_in_row(&mut self, index: usize, to: Unit) -> bool {
-        let Places::Row(first) = &mut self.places else { return false };
-        if self.crcs.is_empty() && index == 0 {
-            *first = to.place;
-        }
-        if to != Unit::plain(*first + index as u64, to.crc) || to.is_hole() {
+        if to != Unit::plain(to.place, to.crc) || to.is_hole() {
             return false;
         }
-        if index == self.crcs.len() {
-            self.crcs.push(to.crc);
-            return true;
+        let stays = matches!(self.places, Places::Row(first) if to.place == first + index as u64);
+        match self.crcs.get_mut(index) {
+            Some(crc) if stays => *crc = to.crc,
+            _ => return self.lengthen_row(index, to.place, &[to.crc]),
         }
-        self.crcs.get_mut(index).map(|crc| *crc = to.crc).is_some()
+        true
     }
 
     fn replace_alone(&mut self, index: usize, to: Unit) {

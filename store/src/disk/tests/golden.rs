@@ -11,6 +11,7 @@ use super::{
         changes::Changes,
         codec::encoded,
         group::{DirectRun, GroupHeader, JournaledUnit, Record, encode_group},
+        pieces::Pieces,
         keys::{header_key, omap_key, segment_key},
         object::{Header, Segment},
         pack::{Pack, StoredUnit},
@@ -105,7 +106,7 @@ fn superblock_and_journal_group() {
             is_new: false,
             version: 0,
         }],
-        runs: smallvec![Arc::new(DirectRun { place: 100, crcs: smallvec![1, 2], data: smallvec![] })],
+        runs: smallvec![Arc::new(DirectRun { place: 100, crcs: smallvec![1, 2], data: Pieces::default() })],
         ..Record::default()
     };
     let records = [record];
