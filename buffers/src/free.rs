@@ -3,9 +3,9 @@
 //!
 //! Invariants
 //! 1. At most [`FREE_BYTES_MAX`] lie idle. Beyond that the memory that was unused longest goes back to the allocator.
-//! 2. Whatever was unused for [`UNUSED_TIME_MAX`] goes back with the next [`rest`]. Stores call it when they have been idle for
-//!    some seconds, and every session at most once a second while it has nothing to send; so a process that has either keeps
-//!    nothing for long. One without any keeps what it has until it uses such memory again or ends.
+//! 2. Whatever was unused for [`UNUSED_TIME_DEFAULT`], or for the time given to [`keep_unused_for`], goes back with the next
+//!    [`rest`]. Every session calls it at most once a second while it has nothing to send, and a store once when it has been idle
+//!    for some seconds. A process without a session may keep what it has until it uses such memory again or ends.
 //!
 //! Does not know: what the memory was used for.
 
@@ -29,16 +29,20 @@ use crate::aligned::ALIGNMENT;
 const FREE_BYTES_MAX: usize = 72 << 20;
 /// Larger memory is not kept: one of it would drive out many of the common size.
 const KEPT_LENGTH_MAX: usize = 16 << 20;
-/// Time after which unused memory is given back: pauses of some seconds are common between two runs of large operations, and
-/// stores that rest after ten seconds find everything older than this.
-const UNUSED_TIME_MAX: Duration = Duration::from_secs(8);
+/// Time after which unused memory is given back: pauses of some seconds are common between two runs of large operations.
+const UNUSED_TIME_DEFAULT: Duration = Duration::from_secs(8);
 /// Steps of length between a power of two and the next: few enough that memory finds a next user, and many enough that at most
 /// an eighth of it is left over.
 const STEPS_PER_DOUBLING: usize = 8;
 
 static FREE: Free = Free::new();
 
-/// Gives back the memory that nobody has used for some seconds. Cheap enough to be called often.
+/// Lets the process keep unused memory for so long, and not just for some seconds.
+pub fn keep_unused_for(time: Duration) {
+    FREE.unused().time_max = time;
+}
+
+/// Gives back the memory that nobody has used for a while. Cheap enough to be called often.
 pub fn rest() {
     FREE.rest(now());
 }
@@ -110,10 +114,10 @@ unsafe impl Send for Memory {}
 unsafe impl Sync for Memory {}
 
 /// Memory without a user and the time since when, by length and the longest unused first.
-#[derive(Default)]
 struct Unused {
     by_length: BTreeMap<usize, VecDeque<(Duration, Memory)>>,
     bytes: usize,
+    time_max: Duration,
 }
 
 impl Unused {
@@ -134,7 +138,7 @@ struct Free {
 
 impl Free {
     const fn new() -> Self {
-        Self { unused: Mutex::new(Unused { by_length: BTreeMap::new(), bytes: 0 }) }
+        Self { unused: Mutex::new(Unused { by_length: BTreeMap::new(), bytes: 0, time_max: UNUSED_TIME_DEFAULT }) }
     }
 
     fn unused(&self) -> MutexGuard<'_, Unused> {
@@ -167,9 +171,9 @@ impl Free {
     fn rest(&self, now: Duration) {
         let mut dropped = Vec::new();
         let mut unused = self.unused();
-        let Unused { by_length, bytes } = &mut *unused;
+        let Unused { by_length, bytes, time_max } = &mut *unused;
         for memories in by_length.values_mut() {
-            let is_old = |(since, _): &mut (Duration, Memory)| *since + UNUSED_TIME_MAX <= now;
+            let is_old = |(since, _): &mut (Duration, Memory)| now.saturating_sub(*since) >= *time_max;
             while let Some((_, memory)) = memories.pop_front_if(is_old) {
                 *bytes -= memory.length;
                 dropped.push(memory);
@@ -237,11 +241,17 @@ mod tests {
         free.give(Memory::zeroed(MIB), second(1));
         free.give(Memory::zeroed(MIB), second(5));
         free.give(Memory::zeroed(4096), second(2));
-        free.rest(UNUSED_TIME_MAX);
+        free.rest(UNUSED_TIME_DEFAULT);
         assert_eq!(free.unused().bytes, 2 * MIB + 4096, "just inside the time");
-        free.rest(second(2) + UNUSED_TIME_MAX);
+        free.rest(second(2) + UNUSED_TIME_DEFAULT);
         assert_eq!(free.unused().bytes, MIB);
-        free.rest(second(5) + UNUSED_TIME_MAX);
+        free.rest(second(5) + UNUSED_TIME_DEFAULT);
         assert_eq!(free.unused().bytes, 0);
+        free.unused().time_max = second(600);
+        free.give(Memory::zeroed(MIB), second(20));
+        for (now, bytes) in [(619, MIB), (620, 0)] {
+            free.rest(second(now));
+            assert_eq!(free.unused().bytes, bytes);
+        }
     }
 }

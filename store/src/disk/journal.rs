@@ -113,7 +113,7 @@ impl Engine {
     }
 
     /// Whoever wrote has stopped. Has what waits in memory brought to its place, on the checkpoint's thread; when nothing waits any
-    /// more, gives back the memory of groups and payloads, and says so.
+    /// more, gives back the memory of groups, and of payloads what is due, and says so.
     pub fn step_rest(&self) -> bool {
         let mut state = self.state();
         if state.unwritten.version_count() > 0 {

@@ -36,6 +36,9 @@ const IDLE_BEFORE_CERTAIN: Duration = Duration::from_millis(200);
 /// clears whatever is taken anew, which holds up the next write for milliseconds on some machines, so a pause of a moment is no
 /// reason.
 const IDLE_BEFORE_REST: Duration = Duration::from_secs(10);
+/// Time for which a process with a store keeps the memory of large payloads that nobody uses. Large writes come in bursts, and in a
+/// virtual machine each huge page that is taken anew may cost milliseconds (decision 0148).
+const PAYLOAD_MEMORY_KEPT_FOR: Duration = Duration::from_secs(600);
 
 /// How long a durable record waits for others before it is carried out; until then it is answered from memory. A batch costs
 /// the database less than as many batches, and of the changes to one key only the last one counts.
@@ -173,7 +176,7 @@ impl DiskStore {
         })
     }
 
-    /// Opens a store, replaying its journal.
+    /// Opens a store, replaying its journal. From then on the process keeps the memory of large payloads for minutes.
     pub fn open(device: &Path, db: &Path, options: &StoreOptions) -> Result<(Self, Identity)> {
         let options = options.checked()?;
         let (device, DeviceProfile { block_bytes, write_cache }) = open_device(device)?;
@@ -181,6 +184,7 @@ impl DiskStore {
         // The device first: it says in words what is wrong when the two do not belong together.
         Superblock::read(&*device)?;
         let keys = RocksKeyValue::open(db, options.database_memory_bytes())?;
+        buffers::keep_unused_for(PAYLOAD_MEMORY_KEPT_FOR);
         Self::open_parts(device, Arc::new(keys), &options)
     }
 
