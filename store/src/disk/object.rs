@@ -85,7 +85,7 @@ impl Header {
         let mut xattrs = Xattrs::default();
         for _ in 0..decoder.take_count()? {
             let name = decoder.take_counted()?;
-            xattrs.set(&name, decoder.take_counted()?);
+            xattrs.set(&name, &decoder.take_counted()?);
         }
         let has_omap = flags & FLAG_OMAP != 0;
         Ok(Self { number, size, segments, has_omap, omap_header, xattrs, unknown: decoder.rest() })
@@ -424,7 +424,7 @@ mod tests {
         let mut header = Header { number: 7, size: 1 << 33, has_omap: true, ..Header::default() };
         header.segments.insert(0);
         header.segments.insert(511);
-        header.xattrs.set(b"_", Bytes::from_static(b"info"));
+        header.xattrs.set(b"_", b"info");
         header.omap_header = Bytes::from_static(b"header");
         header.unknown = Bytes::from_static(b"from the future");
         assert_eq!(Header::decode(encoded(|out| header.encode(out))), Ok(header.clone()));

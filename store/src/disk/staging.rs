@@ -473,10 +473,7 @@ impl Staging {
         match op {
             StoreOp::SetXattrs { xattrs, .. } => {
                 let kept = &mut object.change_header(effects)?.xattrs;
-                for (name, value) in xattrs {
-                    // Copied, because it stays in the cache: a slice would keep the whole network frame alive.
-                    kept.set(name, Bytes::copy_from_slice(value));
-                }
+                xattrs.iter().for_each(|(name, value)| kept.set(name, value));
             }
             StoreOp::RemoveXattr { name, .. } if object.header(effects)?.xattrs.contains(name) => {
                 object.change_header(effects)?.xattrs.remove(name);

@@ -11,10 +11,10 @@ use super::{
         changes::Changes,
         codec::encoded,
         group::{DirectRun, GroupHeader, JournaledUnit, Record, encode_group},
-        pieces::Pieces,
         keys::{header_key, omap_key, segment_key},
         object::{Header, Segment},
         pack::{Pack, StoredUnit},
+        pieces::Pieces,
         replay::encode_identity,
         superblock::{Layout, Superblock},
         units::Unit,
@@ -47,7 +47,7 @@ fn keys_and_values_of_the_database() {
     let mut header = Header { number: 0x1_0000, size: 5000, has_omap: true, ..Header::default() };
     header.segments.insert(0);
     header.omap_header = Bytes::from_static(b"h");
-    header.xattrs.set(b"_", Bytes::from_static(b"v"));
+    header.xattrs.set(b"_", b"v");
     assert_eq!(
         hex(&encoded(|out| header.encode(out))),
         "01010100000100000000008827010101680101 5f0176".replace(' ', "")
