@@ -82,7 +82,7 @@ bugs! {
     AnswersForgottenAtStart: "osd/pg/src/pg.rs", "A restarted member remembers no answers beyond its log.";
     LeaseForgottenAtStart: "osd/pg/src/pg.rs", "A restarted member does not reckon with what it had granted.";
     UnbootedTakesPart: "osd/pg/src/pg.rs", "A restarted member takes part before the map shows this life of its process.";
-    OldMessagesHeard: "osd/pg/src/pg.rs", "Messages of an interval that has ended are heard.";
+    OldMessagesHeard: "osd/pg/src/messages.rs", "Messages of an interval that has ended are heard.";
     AccountBeforeCommit: "osd/pg/src/pg.rs", "A member gives its account of an interval before its disk has the interval.";
     MissingNotMerged: "osd/pg/src/missing.rs", "What a merged log has more is not noted as missing.";
     UndoneObjectKept: "osd/pg/src/missing.rs", "The content of an undone write is taken for the version before it.";

@@ -17,6 +17,7 @@ mod lease;
 mod list;
 mod log;
 mod merge;
+mod messages;
 mod missing;
 mod operations;
 mod peer;

@@ -33,6 +33,8 @@ const WHOLE_CHECK_EVERY: u64 = 32;
 #[derive(Debug, Clone, Default)]
 pub struct PgLog {
     tail: LogVersion,
+    /// Kept beside the entries: it is asked for with every event, and the newest entry has left the processor's cache by then.
+    head: LogVersion,
     /// Shared with messages that carry them. Each lies for itself: what a trimmed entry leaves, the next one takes.
     entries: VecDeque<Arc<LogEntry>>,
     index: LogIndex,
@@ -78,6 +80,7 @@ impl PgLog {
     }
 
     fn index(&mut self) {
+        self.head = self.entries.back().map_or(self.tail, |entry| entry.version);
         self.index = LogIndex::of(&self.entries);
         self.bytes = self.entries().map(entry_bytes).sum();
     }
@@ -89,7 +92,7 @@ impl PgLog {
 
     /// The newest version.
     pub fn head(&self) -> LogVersion {
-        self.entries.back().map_or(self.tail, |entry| entry.version)
+        self.head
     }
 
     /// How many entries there are.
@@ -129,13 +132,15 @@ impl PgLog {
         changes.put_log_entry(&entry);
         self.index.add(&entry);
         self.bytes += entry_bytes(&entry);
+        self.head = entry.version;
         self.entries.push_back(entry);
     }
 
     /// Forgets entries up to this version, inclusive; gives back what must be remembered of them.
     pub fn trim(&mut self, to: LogVersion, changes: &mut Changes) -> Vec<RequestOutcome> {
         let mut outcomes = Vec::new();
-        while let Some(entry) = self.entries.pop_front_if(|entry| entry.version <= to) {
+        // Most writes trim nothing, and the tail tells that without a look at the oldest entry.
+        while let Some(entry) = self.entries.pop_front_if(|entry| self.tail < to && entry.version <= to) {
             changes.remove_log_entry(entry.version);
             self.bytes -= entry_bytes(&entry);
             self.tail = entry.version;
@@ -253,6 +258,8 @@ impl PgLog {
             self.assert_whole();
         }
         assert!(self.index.len() <= INDEXED_PER_ENTRY_MAX * self.entries.len(), "log.index: it outgrows the log");
+        let last = self.entries.back().map_or(self.tail, |entry| entry.version);
+        assert_eq!(self.head, last, "log.order: the head is not the newest version");
         let Some(newest) = self.entries.back() else { return };
         let before = self.entries.len().checked_sub(2).map_or(self.tail, |at| self.entries[at].version);
         assert!(newest.version > before, "log.order: entry {} follows {before}", newest.version);

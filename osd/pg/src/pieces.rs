@@ -45,7 +45,7 @@ impl Background {
 }
 
 /// Permission and wishes during one event.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Pieces {
     permitted: Option<WorkClass>,
     wanted: [bool; WorkClass::ALL.len()],

@@ -6,12 +6,10 @@
 //!
 //! The shell bounds how much is asked for by taking no more events than its queue holds.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    time::Duration,
-};
+use std::{collections::VecDeque, time::Duration};
 
 use osd_pg::Ticket;
+use rustc_hash::FxHashMap;
 use types::{PgId, StoreRead, Time};
 
 /// Bytes that count as much as asking at all.
@@ -37,7 +35,7 @@ struct Commit {
 #[derive(Debug)]
 pub(crate) struct DeviceWork {
     commits: VecDeque<Commit>,
-    reads: BTreeMap<(PgId, Ticket), (Time, u64)>,
+    reads: FxHashMap<(PgId, Ticket), (Time, u64)>,
     /// When a commit last became durable, or the first was asked for.
     progress: Time,
     latencies: Duration,
@@ -53,7 +51,7 @@ impl DeviceWork {
     pub fn new(now: Time) -> Self {
         Self {
             commits: VecDeque::new(),
-            reads: BTreeMap::new(),
+            reads: FxHashMap::default(),
             progress: now,
             latencies: Duration::ZERO,
             count: 0,

@@ -88,27 +88,13 @@ impl Osd {
                 PgAction::Removed => self.removed.push(pg),
             }
         }
-        if let Some(group) = self.groups.get(&pg) {
-            self.device_time.note_group(now, pg, group.pg.background());
-            let is_peering = group.pg.is_primary() && group.pg.info().history.last_epoch_started < group.pg.interval();
-            if is_peering {
-                self.peering.insert(pg);
-            } else {
-                self.note_served(now, pg);
-            }
-        }
-        self.note_deadline(now, pg);
+        self.note_group(now, pg);
     }
 
-    /// When the last group that was waited for serves, the manager hears of it at once.
-    fn note_served(&mut self, now: Time, pg: PgId) {
-        if self.peering.remove(&pg) && self.peering.is_empty() {
-            self.statistics_next = now;
-        }
-    }
-
-    fn note_deadline(&mut self, now: Time, pg: PgId) {
+    /// Takes note of what a group does in the background, when it wants to be woken, and whether it is waited for.
+    fn note_group(&mut self, now: Time, pg: PgId) {
         let Some(group) = self.groups.get_mut(&pg) else { return };
+        self.device_time.note_group(now, pg, group.pg.background());
         let deadline = group.pg.deadline().map(|deadline| deadline.max(now));
         if deadline != group.deadline {
             if let Some(old) = group.deadline {
@@ -118,6 +104,18 @@ impl Osd {
                 self.timers.insert((new, pg));
             }
             group.deadline = deadline;
+        }
+        if group.pg.info().history.last_epoch_started < group.pg.interval() && group.pg.is_primary() {
+            self.peering.insert(pg);
+        } else {
+            self.note_served(now, pg);
+        }
+    }
+
+    /// When the last group that was waited for serves, the manager hears of it at once.
+    fn note_served(&mut self, now: Time, pg: PgId) {
+        if self.peering.remove(&pg) && self.peering.is_empty() {
+            self.statistics_next = now;
         }
     }
 

@@ -19,13 +19,14 @@ use wire::{ClientOp, OpFlags, OpTarget, SubOp};
 #[derive(Debug)]
 pub(crate) struct ClientRights {
     capabilities: OsdCapabilities,
+    may_read_everything: bool,
     /// By pool, with the epoch in which the pool was last changed: its name or its applications may be others now.
     pools: BTreeMap<PoolId, (Epoch, PoolRights)>,
 }
 
 impl ClientRights {
     pub fn new(capabilities: OsdCapabilities) -> Self {
-        Self { capabilities, pools: BTreeMap::new() }
+        Self { may_read_everything: capabilities.may_read_everything(), capabilities, pools: BTreeMap::new() }
     }
 
     /// What they mean in a pool; nothing when there is none.
@@ -50,7 +51,7 @@ impl ClientRights {
     /// Those of its wishes that it has a right to. What nobody has checked may be another object's: a device that has lost a write
     /// gives what was at that place before.
     pub fn granted(&self, wishes: OpFlags) -> OpFlags {
-        if self.capabilities.may_read_everything() { wishes } else { wishes.without(OpFlags::READER_CHECKS) }
+        if self.may_read_everything { wishes } else { wishes.without(OpFlags::READER_CHECKS) }
     }
 
     /// Whether all objects of the pool may be looked at.
