@@ -14,8 +14,6 @@ use crate::clock::now;
 
 /// Microseconds that a lookup earns: the least that two wake-ups take.
 const EARNED: i64 = 10;
-/// No thread sleeps and wakes in less.
-const SLEEP_MIN: Duration = Duration::from_micros(10);
 /// Most microseconds saved: a caller waits for so long, and for one more lookup, when the kernel has dropped the files.
 const SAVED_MAX: i64 = 1000;
 /// Most microseconds owed, one seek of a hard disk: a thousand quick lookups in a row make up for any past.
@@ -31,19 +29,13 @@ impl Credit {
         self.0.load(Relaxed) > 0
     }
 
-    /// Whether no lookup has slept for long. Then more earn nothing, so it need not be known which of them the files are needed for.
-    pub fn is_full(&self) -> bool {
-        self.0.load(Relaxed) == SAVED_MAX
-    }
-
     /// Runs a lookup in the files and books it.
     pub fn meter<T>(&self, look_up: impl FnOnce() -> T) -> T {
         let (begun, before) = (now(), sleep_count());
         let found = look_up();
-        let took = now().saturating_sub(begun);
         // Time alone would not tell a quick disk from a busy processor.
-        let was_awake = took < SLEEP_MIN || before.is_some() && before == sleep_count();
-        self.book(if was_awake { Duration::ZERO } else { took });
+        let was_awake = before.is_some() && before == sleep_count();
+        self.book(if was_awake { Duration::ZERO } else { now().saturating_sub(begun) });
         found
     }
 
@@ -85,8 +77,7 @@ mod tests {
     #[expect(clippy::disallowed_methods, reason = "sleep is what is measured")]
     fn a_lookup_that_sleeps_pays() {
         let credit = Credit(AtomicI64::new(SAVED_MAX));
-        assert!(credit.is_full());
         credit.meter(|| std::thread::sleep(Duration::from_millis(20)));
-        assert!(!credit.is_left() && !credit.is_full());
+        assert!(!credit.is_left());
     }
 }

@@ -223,8 +223,7 @@ fn failed(doing: &str, error: &rocksdb::Error) -> Error {
 
 impl KeyValue for RocksKeyValue {
     fn get(&self, key: &[u8], tier: ReadTier) -> Result<Lookup> {
-        // A look into the cache alone goes most of the way, and what it does not find is looked for from the beginning again.
-        if tier == ReadTier::Memory && !self.credit.is_full() {
+        if tier == ReadTier::Memory {
             let cached = looked_up(self.db.get_pinned_opt(key, &self.get_in_memory))?;
             if cached != Lookup::NotInMemory || !self.credit.is_left() {
                 return Ok(cached);
