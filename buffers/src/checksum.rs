@@ -154,7 +154,9 @@ mod tests {
         let right = crc32fast::hash(&buffer);
         checksums[7] ^= 1;
         let bytes = buffer.freeze_with(checksums.clone());
-        assert_eq!(checksums_of_units(bytes.chunks(3 * UNIT_LENGTH)), checksums);
+        for units in [1, 3] {
+            assert_eq!(checksums_of_units(bytes.chunks(units * UNIT_LENGTH)), checksums);
+        }
         assert_ne!(checksum_of([&bytes[..]]), right, "only what was remembered tells");
         assert_eq!(checksum_of(bytes.chunks(UNIT_LENGTH)), right, "small pieces are not looked up");
     }

@@ -51,7 +51,7 @@ enum Memory {
 }
 
 /// Where the bytes of a unit asked for come from.
-enum Piece {
+enum Origin {
     Hole,
     Memory(Bytes),
     Device(Unit),
@@ -68,17 +68,17 @@ struct FoundPack {
 /// A range as it was found, and the number of changes of its object at that moment.
 struct FoundData {
     range: Range<u64>,
-    pieces: Few<Piece>,
+    origins: Few<Origin>,
     changes: u64,
 }
 
 impl FoundData {
     /// The units, if all are on the device and follow each other there.
     fn row(&self) -> Option<Few<Unit>> {
-        let mut row: Few<Unit> = Few::with_capacity(self.pieces.len());
-        for piece in &self.pieces {
-            match piece {
-                Piece::Device(unit) if row.last().is_none_or(|last| last.place + 1 == unit.place) => row.push(*unit),
+        let mut row: Few<Unit> = Few::with_capacity(self.origins.len());
+        for origin in &self.origins {
+            match origin {
+                Origin::Device(unit) if row.last().is_none_or(|last| last.place + 1 == unit.place) => row.push(*unit),
                 _ => return None,
             }
         }
@@ -115,17 +115,17 @@ struct FoundUnits {
 
 impl FoundUnits {
     /// Where each unit's bytes are now.
-    fn pieces(&self, state: &mut State, memory: Memory) -> Few<Piece> {
+    fn origins(&self, state: &mut State, memory: Memory) -> Few<Origin> {
         let memory = if self.units.len() > REMEMBERED_UNITS_MAX { Memory::Passed } else { memory };
         let mut without_runs = 0..0;
         let mut last: Option<Arc<FoundPack>> = None;
         let first = self.range.start / UNIT_BYTES;
-        let piece = |(number, unit): (u64, &Unit)| {
+        let origin = |(number, unit): (u64, &Unit)| {
             if unit.is_hole() {
-                return Piece::Hole;
+                return Origin::Hole;
             }
             if unit.damaged {
-                return Piece::Device(*unit);
+                return Origin::Device(*unit);
             }
             if unit.packed {
                 let place = |(_, pack): &&(u64, Arc<Pack>)| pack.place() == unit.place;
@@ -135,7 +135,7 @@ impl FoundUnits {
                     Arc::new(FoundPack { pack: Arc::clone(pack), in_memory: state.pack_bytes(pack) })
                 });
                 last = Some(Arc::clone(&found));
-                return Piece::Packed(found, length_of(number - base) - pack.first);
+                return Origin::Packed(found, length_of(number - base) - pack.first);
             }
             if memory == Memory::Passed && !without_runs.contains(&unit.place) {
                 without_runs = state.without_runs_from(unit.place);
@@ -145,9 +145,9 @@ impl FoundUnits {
                 Memory::Passed if without_runs.contains(&unit.place) => state.unwritten.newest(unit.place).cloned(),
                 Memory::Passed => state.unit_bytes(unit.place),
             };
-            bytes.map_or(Piece::Device(*unit), Piece::Memory)
+            bytes.map_or(Origin::Device(*unit), Origin::Memory)
         };
-        (first..).zip(&self.units).map(piece).collect()
+        (first..).zip(&self.units).map(origin).collect()
     }
 }
 
@@ -286,8 +286,8 @@ impl Engine {
         self.look_up(object, tier, |sources| {
             let changes = sources.state.changes_of(object);
             let found = units_of(object, extent, sources)?;
-            let pieces = found.pieces(sources.state, memory);
-            Ok(FoundData { range: found.range, pieces, changes })
+            let origins = found.origins(sources.state, memory);
+            Ok(FoundData { range: found.range, origins, changes })
         })
     }
 
@@ -349,7 +349,8 @@ impl Engine {
         loop {
             let Some(found) = self.find_data(object, extent, tier, memory)? else { return Ok(Answer::Waits) };
             // Decompressing is no work for threads that must not wait, either.
-            let takes_time = found.pieces.iter().any(|piece| matches!(piece, Piece::Device(_) | Piece::Packed(..)));
+            let takes_time =
+                found.origins.iter().any(|origin| matches!(origin, Origin::Device(_) | Origin::Packed(..)));
             if takes_time && tier == ReadTier::Memory {
                 let units = found.row().filter(|_| self.device.reads_alone());
                 return Ok(units.map_or(Answer::Waits, |units| Answer::OnDevice(found, units)));
@@ -362,52 +363,51 @@ impl Engine {
         }
     }
 
-    /// Puts the pieces together in one buffer, which becomes the answer without a further copy.
+    /// Puts the units together in one buffer, which becomes the answer without a further copy.
     fn fetch(&self, object: &ObjectId, found: &FoundData, memory: Memory) -> Result<Bytes> {
-        let FoundData { range, pieces, changes } = found;
+        let FoundData { range, origins, changes } = found;
         if range.is_empty() {
             return Ok(Bytes::new());
         }
         let wanted = found.wanted();
-        if let [Piece::Memory(bytes)] = &pieces[..] {
+        if let [Origin::Memory(bytes)] = &origins[..] {
             return Ok(bytes.slice(wanted));
         }
         let object_start = range.start - range.start % UNIT_BYTES;
-        let mut buffer = AlignedBuffer::recycled(pieces.len() * UNIT_LENGTH);
+        let mut buffer = AlignedBuffer::recycled(origins.len() * UNIT_LENGTH);
         // Of the units from the first on, as long as they come from the device and were compared.
         let mut checksums = Vec::new();
         let mut index = 0;
-        while index < pieces.len() {
-            match &pieces[index] {
-                Piece::Hole => {
+        while index < origins.len() {
+            match &origins[index] {
+                Origin::Hole => {
                     buffer[index * UNIT_LENGTH..(index + 1) * UNIT_LENGTH].fill(0);
                     index += 1;
                 }
-                Piece::Memory(bytes) => {
+                Origin::Memory(bytes) => {
                     buffer[index * UNIT_LENGTH..(index + 1) * UNIT_LENGTH].copy_from_slice(bytes);
                     index += 1;
                 }
-                Piece::Packed(found, first) => {
-                    let same = |(number, piece): &(usize, &Piece)| matches!(piece, Piece::Packed(other, unit) if Arc::ptr_eq(other, found) && unit == number);
-                    let count = (*first..).zip(&pieces[index..]).take_while(same).count();
+                Origin::Packed(found, first) => {
+                    let same = |(number, origin): &(usize, &Origin)| matches!(origin, Origin::Packed(other, unit) if Arc::ptr_eq(other, found) && unit == number);
+                    let count = (*first..).zip(&origins[index..]).take_while(same).count();
                     let offset = object_start + (index * UNIT_LENGTH) as u64;
                     let data = self.unpack(object, offset, found)?;
                     buffer[index * UNIT_LENGTH..(index + count) * UNIT_LENGTH]
                         .copy_from_slice(&data[first * UNIT_LENGTH..(first + count) * UNIT_LENGTH]);
                     index += count;
                 }
-                Piece::Device(first) => {
-                    let follows =
-                        |(place, piece): &(u64, &Piece)| matches!(piece, Piece::Device(unit) if unit.place == *place);
-                    let count = (first.place..).zip(&pieces[index..]).take_while(follows).count();
+                Origin::Device(first) => {
+                    let follows = |(place, origin): &(u64, &Origin)| matches!(origin, Origin::Device(unit) if unit.place == *place);
+                    let count = (first.place..).zip(&origins[index..]).take_while(follows).count();
                     let target = &mut buffer[index * UNIT_LENGTH..(index + count) * UNIT_LENGTH];
                     let at = |unit: usize| object_start + (unit * UNIT_LENGTH) as u64;
                     if let Err(error) = self.device.read(first.place * UNIT_BYTES, target) {
                         let message = format!("object {object} at offset {}: {error}", at(index));
                         return Err(Error::damaged(message));
                     }
-                    for (offset, piece) in pieces[index..index + count].iter().enumerate() {
-                        if let Piece::Device(unit) = piece {
+                    for (offset, origin) in origins[index..index + count].iter().enumerate() {
+                        if let Origin::Device(unit) = origin {
                             let bytes = &target[offset * UNIT_LENGTH..(offset + 1) * UNIT_LENGTH];
                             check_unit(object, at(index + offset), *unit, bytes)?;
                             if checksums.len() == index + offset {
@@ -415,7 +415,7 @@ impl Engine {
                             }
                         }
                     }
-                    if memory == Memory::Counts && pieces.len() <= REMEMBERED_UNITS_MAX {
+                    if memory == Memory::Counts && origins.len() <= REMEMBERED_UNITS_MAX {
                         self.state().remember(object, *changes, first.place, target);
                     }
                     index += count;

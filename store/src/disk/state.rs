@@ -228,8 +228,12 @@ impl State {
     }
 
     fn run_bytes(&self, place: u64) -> Option<Bytes> {
-        let (_, run) = self.pending_runs.range(..=place).next_back()?;
-        run.data.get(place)
+        self.run_up_to(place)?.data.get(place)
+    }
+
+    /// The last run on its way to the device that begins here or before.
+    fn run_up_to(&self, place: u64) -> Option<&DirectRun> {
+        self.pending_runs.range(..=place).next_back().map(|(_, run)| &**run)
     }
 
     /// The same, or what is remembered of the device.
@@ -240,11 +244,10 @@ impl State {
     /// The places from this one on that no run on its way to the device has; none if one has this. So a large read asks once and
     /// not for each unit.
     pub fn without_runs_from(&self, place: u64) -> Range<u64> {
-        let next = match self.run_bytes(place) {
-            Some(_) => Some(place),
-            None => self.pending_runs.range(place..).next().map(|(first, _)| *first),
-        };
-        place..next.unwrap_or(u64::MAX)
+        if self.run_up_to(place).is_some_and(|run| run.data.contains(place)) {
+            return place..place;
+        }
+        place..self.pending_runs.range(place..).next().map_or(u64::MAX, |(first, _)| *first)
     }
 
     /// Remembers what was read of an object, whole units in a row from this place, unless it has changed since its number was
