@@ -99,6 +99,7 @@ bugs! {
     CloneOfOthersTrimmed: "osd/pg/src/snapshots/trim.rs", "A clone goes with the first of its snapshots.";
     WatchersForgotten: "osd/pg/src/write/plan.rs", "A write forgets who watches its object.";
     TrimBeyondCommitted: "osd/pg/src/log.rs", "The log is trimmed past what everybody has.";
+    CutEntriesStayStored: "osd/pg/src/log/bundles.rs", "The newest entries of a log stay on the disk when they are undone.";
     MapsJumped: "osd/state/src/admission.rs", "An OSD takes a whole map of a peer and skips the epochs before it.";
     NewerEpochNotAwaited: "osd/state/src/admission.rs", "A message of a newer map is heard before that map.";
     GroupNotRegistered: "osd/state/src/groups.rs", "A new group is not entered into the registry that a restart reads.";

@@ -30,12 +30,12 @@ pub use control::{
     Secret,
 };
 pub use encoding::{
-    EncodedMessage, decode_control_reply, decode_control_request, decode_history, decode_inconsistent_object,
-    decode_log_entry, decode_map_share, decode_message, decode_missing_object, decode_object_info,
-    decode_past_intervals, decode_pg_info, decode_request_outcome, decode_scrub_record, encode_control_reply,
-    encode_control_request, encode_history, encode_inconsistent_object, encode_log_entry, encode_map_share,
-    encode_message, encode_missing_object, encode_object_info, encode_past_intervals, encode_pg_info,
-    encode_request_outcome, encode_scrub_record,
+    EncodedMessage, LogBundle, decode_control_reply, decode_control_request, decode_history,
+    decode_inconsistent_object, decode_log_bundle, decode_log_entry, decode_map_share, decode_message,
+    decode_missing_object, decode_object_info, decode_past_intervals, decode_pg_info, decode_request_outcome,
+    decode_scrub_record, encode_control_reply, encode_control_request, encode_history, encode_inconsistent_object,
+    encode_log_entry, encode_map_share, encode_message, encode_missing_object, encode_object_info,
+    encode_past_intervals, encode_pg_info, encode_request_outcome, encode_scrub_record,
 };
 pub use heartbeat::{NetworkStack, Ping, Pong};
 pub use map_share::MapShare;

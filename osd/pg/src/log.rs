@@ -7,17 +7,19 @@
 //! 2. `index` has been told of all entries, and has no more than [`INDEXED_PER_ENTRY_MAX`] keys for each.
 //! 3. Every change is noted in [`Changes`], so that the store holds the same log as memory after the next commit.
 
+mod bundles;
 mod index;
 
 use std::{collections::VecDeque, sync::Arc};
 
 use types::{
-    LogVersion, ObjectId, PgId, PgRange, RequestId,
+    LogVersion, ObjectId, PgId, PgRange, RequestId, Result,
     simulation::{Bug, planted},
 };
 use wire::{LogEntry, LogEntryKind, PgLogSlice, RequestOutcome};
 
-use self::index::LogIndex;
+pub(crate) use self::bundles::StoredLog;
+use self::{bundles::Bundles, index::LogIndex};
 use crate::stored::Changes;
 
 /// Bytes of a log entry besides names: versions, request, times, indexes.
@@ -38,6 +40,7 @@ pub struct PgLog {
     /// Shared with messages that carry them. Each lies for itself: what a trimmed entry leaves, the next one takes.
     entries: VecDeque<Arc<LogEntry>>,
     index: LogIndex,
+    bundles: Bundles,
     bytes: usize,
 }
 
@@ -72,11 +75,26 @@ fn entry_bytes(entry: &LogEntry) -> usize {
 }
 
 impl PgLog {
-    /// From what was stored.
+    /// From what was stored; `Damaged` when that is no log.
+    pub fn open(tail: LogVersion, stored: StoredLog, changes: &mut Changes) -> Result<Self> {
+        let (entries, bundles) = stored.open(tail)?;
+        let mut log = Self { bundles, ..Self::new(tail, entries) };
+        log.store_anew_above(log.head, changes);
+        Ok(log)
+    }
+
+    /// One of which nothing is stored.
     pub fn new(tail: LogVersion, entries: Vec<LogEntry>) -> Self {
         let mut log = Self { tail, entries: entries.into_iter().map(Arc::new).collect(), ..Self::default() };
         log.index();
         log
+    }
+
+    /// Lets the store follow a change other than appending and trimming, which has left all up to this version as it was.
+    fn store_anew_above(&mut self, above: LogVersion, changes: &mut Changes) {
+        let kept = self.bundles.cut(above, changes);
+        let first = self.entries.partition_point(|entry| entry.version <= kept);
+        self.entries.range(first..).for_each(|entry| self.bundles.append(entry, changes));
     }
 
     fn index(&mut self) {
@@ -129,7 +147,7 @@ impl PgLog {
     /// Adds an entry behind the others.
     pub fn append(&mut self, entry: Arc<LogEntry>, changes: &mut Changes) {
         assert!(entry.version > self.head(), "an entry is newer than those before it");
-        changes.put_log_entry(&entry);
+        self.bundles.append(&entry, changes);
         self.index.add(&entry);
         self.bytes += entry_bytes(&entry);
         self.head = entry.version;
@@ -141,9 +159,9 @@ impl PgLog {
         let mut outcomes = Vec::new();
         // Most writes trim nothing, and the tail tells that without a look at the oldest entry.
         while let Some(entry) = self.entries.pop_front_if(|entry| self.tail < to && entry.version <= to) {
-            changes.remove_log_entry(entry.version);
             self.bytes -= entry_bytes(&entry);
             self.tail = entry.version;
+            self.bundles.trim(self.tail, changes);
             outcomes.extend(outcome_of(&entry));
         }
         if self.index.len() > INDEXED_PER_ENTRY_MAX * self.entries.len() {
@@ -156,10 +174,8 @@ impl PgLog {
     pub fn cut(&mut self, above: LogVersion, changes: &mut Changes) -> Vec<Arc<LogEntry>> {
         let at = self.entries.partition_point(|entry| entry.version <= above);
         let cut: Vec<Arc<LogEntry>> = self.entries.drain(at..).collect();
-        for entry in &cut {
-            changes.remove_log_entry(entry.version);
-        }
         if !cut.is_empty() {
+            self.store_anew_above(above, changes);
             self.index();
         }
         cut
@@ -172,23 +188,18 @@ impl PgLog {
             return;
         }
         for entry in slice.entries.iter().rev().filter(|entry| entry.version <= self.tail) {
-            changes.put_log_entry(entry);
             self.entries.push_front(Arc::clone(entry));
         }
         self.tail = slice.tail;
+        self.put_all(changes);
         self.index();
     }
 
     /// Becomes this slice.
     pub fn replace(&mut self, slice: &PgLogSlice, changes: &mut Changes) {
-        for entry in &self.entries {
-            changes.remove_log_entry(entry.version);
-        }
         self.tail = slice.tail;
         self.entries = slice.entries.iter().cloned().collect();
-        for entry in &self.entries {
-            changes.put_log_entry(entry);
-        }
+        self.put_all(changes);
         self.index();
     }
 
@@ -197,25 +208,22 @@ impl PgLog {
     pub fn narrow(&mut self, pg: PgId, range: &PgRange, changes: &mut Changes) {
         for entry in self.entries.iter_mut().filter(|entry| !range.contains(&entry.object)) {
             *entry = Arc::new(elsewhere(pg, entry.version));
-            changes.put_log_entry(entry);
         }
+        self.put_all(changes);
         self.index();
     }
 
     /// Forgets all entries: the log goes on behind this version.
     pub fn begin_after(&mut self, version: LogVersion, changes: &mut Changes) {
-        for entry in self.entries.drain(..) {
-            changes.remove_log_entry(entry.version);
-        }
+        self.entries.clear();
         self.tail = version;
+        self.put_all(changes);
         self.index();
     }
 
-    /// Notes all of it, for a copy that has nothing on disk yet.
-    pub fn put_all(&self, changes: &mut Changes) {
-        for entry in &self.entries {
-            changes.put_log_entry(entry);
-        }
+    /// Notes all of it, in the place of what was stored, or for a copy that has nothing on disk yet.
+    pub fn put_all(&mut self, changes: &mut Changes) {
+        self.store_anew_above(LogVersion::ZERO, changes);
     }
 
     /// What comes after this version; all when that is not known here.

@@ -6,7 +6,8 @@
 //! info                                     PgInfo
 //! past                                     past intervals
 //! gone                                     empty: the copy is being removed
-//! log/<epoch, 4 bytes><number, 8 bytes>    LogEntry, big-endian so that key order is version order
+//! log/<epoch, 4 bytes><number, 8 bytes>    a bundle of log entries, by the last one; big-endian so that key order is version order
+//! new/<slot, 1 byte>                       LogEntry: one of the newest, or a stale one (`log/bundles.rs`)
 //! req/<client, 8 bytes><sequence, 8 bytes> RequestOutcome
 //! mis/<epoch, 4><number, 8><hash, 4 bytes> MissingObject; the version is the one needed
 //! min/<epoch, 4><number, 8><hash, 4 bytes> which object that is
@@ -28,10 +29,13 @@ use bytes::Bytes;
 use types::{Epoch, Error, LogVersion, ObjectId, PgId, RequestId, Result, StoreOp, Transaction};
 use wire::{
     InconsistentObject, LogEntry, LogEntryKind, MissingObject, MissingSet, PastInterval, PgInfo, RequestOutcome,
-    ScrubRecord, decode_inconsistent_object, decode_log_entry, decode_missing_object, decode_past_intervals,
-    decode_pg_info, decode_request_outcome, decode_scrub_record, encode_inconsistent_object, encode_log_entry,
-    encode_missing_object, encode_past_intervals, encode_pg_info, encode_request_outcome, encode_scrub_record,
+    ScrubRecord, decode_inconsistent_object, decode_log_bundle, decode_log_entry, decode_missing_object,
+    decode_past_intervals, decode_pg_info, decode_request_outcome, decode_scrub_record, encode_inconsistent_object,
+    encode_log_entry, encode_missing_object, encode_past_intervals, encode_pg_info, encode_request_outcome,
+    encode_scrub_record,
 };
+
+use crate::log::StoredLog;
 
 const EPOCH: &[u8] = b"epoch";
 const INFO: &[u8] = b"info";
@@ -39,6 +43,7 @@ const PAST: &[u8] = b"past";
 /// The key that says that the copy is not whole and is to be removed.
 pub const GONE: &[u8] = b"gone";
 const LOG: &[u8] = b"log/";
+const LOG_SLOT: &[u8] = b"new/";
 const REQUEST: &[u8] = b"req/";
 const MISSING: &[u8] = b"mis/";
 const MISSING_NAME: &[u8] = b"min/";
@@ -54,6 +59,10 @@ fn inconsistent_key(index: usize) -> Vec<u8> {
 
 fn version_key(prefix: &[u8], version: LogVersion) -> Vec<u8> {
     [prefix, &version.epoch.0.to_be_bytes(), &version.number.to_be_bytes()].concat()
+}
+
+fn slot_key(slot: u8) -> Vec<u8> {
+    [LOG_SLOT, &[slot]].concat()
 }
 
 fn version_of_key(key: &[u8]) -> Option<LogVersion> {
@@ -121,14 +130,24 @@ impl Changes {
         self.put(GONE.to_vec(), Bytes::new());
     }
 
-    /// A log entry.
-    pub fn put_log_entry(&mut self, entry: &LogEntry) {
-        self.put(version_key(LOG, entry.version), encode_log_entry(entry));
+    /// A bundle of log entries that ends with this version.
+    pub fn put_log_bundle(&mut self, end: LogVersion, bundle: Bytes) {
+        self.put(version_key(LOG, end), bundle);
     }
 
-    /// A log entry goes.
-    pub fn remove_log_entry(&mut self, version: LogVersion) {
-        self.remove(version_key(LOG, version));
+    /// It goes.
+    pub fn remove_log_bundle(&mut self, end: LogVersion) {
+        self.remove(version_key(LOG, end));
+    }
+
+    /// A log entry that is in no bundle yet.
+    pub fn put_log_slot(&mut self, slot: u8, entry: Bytes) {
+        self.put(slot_key(slot), entry);
+    }
+
+    /// A slot is emptied.
+    pub fn remove_log_slot(&mut self, slot: u8) {
+        self.remove(slot_key(slot));
     }
 
     /// A remembered answer.
@@ -203,7 +222,7 @@ pub struct StoredPg {
     pub(crate) info: Option<PgInfo>,
     pub(crate) past: Vec<PastInterval>,
     pub(crate) gone: bool,
-    pub(crate) log: Vec<LogEntry>,
+    pub(crate) log: StoredLog,
     pub(crate) requests: Vec<RequestOutcome>,
     pub(crate) missing: MissingSet,
     pub(crate) temporary: Vec<(LogVersion, ObjectId)>,
@@ -235,8 +254,12 @@ impl StoredPg {
                 stored.past = decode_past_intervals(&value)?;
             } else if key == GONE {
                 stored.gone = true;
-            } else if key.starts_with(LOG) {
-                stored.log.push(decode_log_entry(&value)?);
+            } else if let Some(digits) = key.strip_prefix(LOG) {
+                let bundle = decode_log_bundle(&value)?;
+                let end = version_of_key(digits).filter(|end| bundle.last().is_some_and(|last| last.version == *end));
+                stored.log.bundles.insert(end.ok_or_else(unknown)?, bundle);
+            } else if let Some([slot]) = key.strip_prefix(LOG_SLOT) {
+                stored.log.slots.insert(*slot, decode_log_entry(&value)?);
             } else if key.starts_with(REQUEST) {
                 stored.requests.push(decode_request_outcome(&value)?);
             } else if let Some(digits) = key.strip_prefix(MISSING) {

@@ -3,11 +3,11 @@
 use bytes::{Bytes, BytesMut};
 use types::Result;
 use wire::{
-    EncodedMessage, decode_control_reply, decode_control_request, decode_history, decode_log_entry, decode_map_share,
-    decode_message, decode_missing_object, decode_object_info, decode_past_intervals, decode_pg_info,
-    decode_request_outcome, encode_control_reply, encode_control_request, encode_history, encode_log_entry,
-    encode_map_share, encode_message, encode_missing_object, encode_object_info, encode_past_intervals, encode_pg_info,
-    encode_request_outcome,
+    EncodedMessage, LogBundle, decode_control_reply, decode_control_request, decode_history, decode_log_bundle,
+    decode_log_entry, decode_map_share, decode_message, decode_missing_object, decode_object_info,
+    decode_past_intervals, decode_pg_info, decode_request_outcome, encode_control_reply, encode_control_request,
+    encode_history, encode_log_entry, encode_map_share, encode_message, encode_missing_object, encode_object_info,
+    encode_past_intervals, encode_pg_info, encode_request_outcome,
 };
 
 /// A message of the data plane: kind (2 bytes), length of the body (2 bytes), body, payload.
@@ -59,13 +59,18 @@ pub(crate) fn control_plane(bytes: &[u8]) {
 /// A value of a placement group's omap or attribute; the first byte chooses the kind.
 pub(crate) fn persisted(bytes: &[u8]) {
     let Some((which, bytes)) = bytes.split_first() else { return };
-    match which % 7 {
+    match which % 8 {
         0 => check_round_trip(bytes, decode_object_info, encode_object_info),
         1 => check_round_trip(bytes, decode_log_entry, encode_log_entry),
         2 => check_round_trip(bytes, decode_pg_info, encode_pg_info),
         3 => check_round_trip(bytes, decode_history, encode_history),
         4 => check_round_trip(bytes, decode_request_outcome, encode_request_outcome),
         5 => check_round_trip(bytes, decode_past_intervals, |intervals| encode_past_intervals(intervals)),
-        _ => check_round_trip(bytes, decode_missing_object, encode_missing_object),
+        6 => check_round_trip(bytes, decode_missing_object, encode_missing_object),
+        _ => check_round_trip(bytes, decode_log_bundle, |entries| {
+            let mut bundle = LogBundle::default();
+            entries.iter().for_each(|entry| bundle.push(&encode_log_entry(entry)));
+            bundle.take()
+        }),
     }
 }

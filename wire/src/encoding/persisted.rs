@@ -22,9 +22,17 @@ struct PastIntervals {
 }
 record!(PastIntervals { 1 intervals });
 
+/// Stored log entries as one value.
+struct StoredEntries {
+    entries: Vec<Vec<u8>>,
+}
+record!(StoredEntries { 1 entries });
+
 /// Versions: (written here, oldest reader that understands what is written here).
 const OBJECT_INFO: (u8, u8) = (1, 1);
 const LOG_ENTRY: (u8, u8) = (1, 1);
+/// What a reader of version 1 understands is a single log entry.
+const LOG_BUNDLE: (u8, u8) = (2, 2);
 const PG_INFO: (u8, u8) = (1, 1);
 const HISTORY: (u8, u8) = (1, 1);
 const REQUEST_OUTCOME: (u8, u8) = (1, 1);
@@ -82,4 +90,41 @@ pub fn encode_past_intervals(intervals: &[PastInterval]) -> Bytes {
 /// The past intervals of these bytes; `Damaged` when they are none.
 pub fn decode_past_intervals(bytes: &[u8]) -> Result<Vec<PastInterval>> {
     Ok(decode::<PastIntervals>("list of past intervals", PAST_INTERVALS, bytes)?.intervals)
+}
+
+/// A bundle of log entries in the making. It grows entry by entry, so that none is encoded twice.
+#[derive(Debug, Clone, Default)]
+pub struct LogBundle {
+    /// The fields of [`StoredEntries`].
+    fields: Vec<u8>,
+}
+
+impl LogBundle {
+    /// Adds what [`encode_log_entry`] has given.
+    pub fn push(&mut self, entry: &[u8]) {
+        let mut out = Encoder::behind(std::mem::take(&mut self.fields));
+        out.delimited(1, entry);
+        self.fields = out.finish().0;
+    }
+
+    /// Its length, about.
+    pub fn bytes(&self) -> usize {
+        self.fields.len()
+    }
+
+    /// The bytes of the stored bundle. The next one begins empty.
+    pub fn take(&mut self) -> Bytes {
+        let bytes = [&[LOG_BUNDLE.0, LOG_BUNDLE.1], &self.fields[..]].concat();
+        self.fields.clear();
+        bytes.into()
+    }
+}
+
+/// The entries of a stored bundle; `Damaged` when these bytes are none.
+pub fn decode_log_bundle(bytes: &[u8]) -> Result<Vec<LogEntry>> {
+    if let [_version, 1, ..] = bytes {
+        return Ok(vec![decode_log_entry(bytes)?]);
+    }
+    let StoredEntries { entries } = decode("bundle of log entries", LOG_BUNDLE, bytes)?;
+    entries.iter().map(|entry| decode_log_entry(entry)).collect()
 }

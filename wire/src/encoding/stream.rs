@@ -78,7 +78,12 @@ pub(super) struct Encoder {
 impl Encoder {
     /// A writer that keeps everything in the body: for disk and for the control plane.
     pub(super) fn inline(capacity: usize) -> Self {
-        Self { body: Vec::with_capacity(capacity), payload: None }
+        Self::behind(Vec::with_capacity(capacity))
+    }
+
+    /// The same behind what was written before.
+    pub(super) fn behind(body: Vec<u8>) -> Self {
+        Self { body, payload: None }
     }
 
     /// A writer that puts bulk bytes beside the body.

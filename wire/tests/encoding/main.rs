@@ -12,9 +12,9 @@ use std::{
 use bytes::{Bytes, BytesMut};
 use types::{ErrorKind, LogVersion, ObjectId, ObjectName, Result, Seed, SeededRandom, limits};
 use wire::{
-    EncodedMessage, LogEntry, Message, PgBody, PgLogSlice, PgMessage, SubOp, decode_control_reply,
-    decode_control_request, decode_history, decode_inconsistent_object, decode_log_entry, decode_map_share,
-    decode_message, decode_missing_object, decode_object_info, decode_past_intervals, decode_pg_info,
+    EncodedMessage, LogBundle, LogEntry, Message, PgBody, PgLogSlice, PgMessage, SubOp, decode_control_reply,
+    decode_control_request, decode_history, decode_inconsistent_object, decode_log_bundle, decode_log_entry,
+    decode_map_share, decode_message, decode_missing_object, decode_object_info, decode_past_intervals, decode_pg_info,
     decode_request_outcome, decode_scrub_record, encode_control_reply, encode_control_request, encode_history,
     encode_inconsistent_object, encode_log_entry, encode_map_share, encode_message, encode_missing_object,
     encode_object_info, encode_past_intervals, encode_pg_info, encode_request_outcome, encode_scrub_record,
@@ -145,9 +145,9 @@ fn check_persisted<T: PartialEq + fmt::Debug>(
     let mut newer = bytes.clone();
     newer[0] = 200;
     assert_eq!(read(&newer).as_ref(), Ok(value), "{name}: a newer writer that we can read");
-    newer[1] = 2;
+    newer[1] = bytes[0] + 1;
     let error = read(&newer).expect_err("needs a newer reader");
-    assert!(error.message.contains("needs a reader of at least 2"), "{name}: {error}");
+    assert!(error.message.contains(&format!("needs a reader of at least {}", newer[1])), "{name}: {error}");
     let mut extended = bytes.clone();
     // Tag 1000 as number, bytes and four bytes: fields that this reader does not know.
     extended.extend_from_slice(&[0xc0, 0x3e, 5, 0xc2, 0x3e, 2, 1, 2, 0xc5, 0x3e, 0, 0, 0, 0]);
@@ -157,6 +157,8 @@ fn check_persisted<T: PartialEq + fmt::Debug>(
 #[test]
 fn bytes_of_persisted_values_are_fixed() {
     let hex = |bytes: Bytes| hexadecimal(&bytes);
+    let (bundled, mut bundle) = (vec![samples::log_entry(), samples::failed_entry()], LogBundle::default());
+    bundled.iter().for_each(|entry| bundle.push(&encode_log_entry(entry)));
     let lines: Vec<(String, String)> = [
         ("object_info", hex(encode_object_info(&samples::object_info()))),
         ("log_entry", hex(encode_log_entry(&samples::log_entry()))),
@@ -173,6 +175,7 @@ fn bytes_of_persisted_values_are_fixed() {
         ("request_outcome with outputs", hex(encode_request_outcome(&samples::request_outcome_with_outputs()))),
         ("scrub_record", hex(encode_scrub_record(&samples::scrub_record()))),
         ("inconsistent_object", hex(encode_inconsistent_object(&samples::inconsistent_object()))),
+        ("log_bundle", hex(bundle.take())),
     ]
     .map(|(name, value)| (name.to_owned(), value))
     .to_vec();
@@ -180,6 +183,8 @@ fn bytes_of_persisted_values_are_fixed() {
     check_persisted(&golden, "object_info", &samples::object_info(), decode_object_info);
     check_persisted(&golden, "log_entry", &samples::log_entry(), decode_log_entry);
     check_persisted(&golden, "log_entry failed", &samples::failed_entry(), decode_log_entry);
+    check_persisted(&golden, "log_bundle", &bundled, decode_log_bundle);
+    assert_eq!(decode_log_bundle(&from_hexadecimal(&golden["log_entry"])), Ok(vec![samples::log_entry()]));
     check_persisted(&golden, "pg_info", &samples::info(), decode_pg_info);
     check_persisted(&golden, "history", &samples::history(), decode_history);
     check_persisted(&golden, "request_outcome", &samples::request_outcome(), decode_request_outcome);

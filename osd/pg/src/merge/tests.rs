@@ -77,7 +77,10 @@ fn a_merged_copy_remembers_the_answers_of_both_and_lacks_what_either_lacked() {
     assert!((1..=3).all(|sequence| one.remembered.get(request(sequence)).is_some()));
     assert_eq!(one.missing.get(&object(1)), Some(&lacking));
     let stored = stored(&mut one);
-    assert_eq!((stored.requests.len(), stored.missing.len(), stored.log.len()), (3, 1, 0));
+    assert_eq!(
+        (stored.requests.len(), stored.missing.len(), stored.log.bundles.len() + stored.log.slots.len()),
+        (3, 1, 0)
+    );
 }
 
 #[test]
