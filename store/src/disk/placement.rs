@@ -24,8 +24,8 @@ use super::{
 };
 use crate::device::AlignedBuffer;
 
-/// Fewest consecutive units that go straight to the device: 32 KiB. Below, the second device write of the journal's
-/// way costs less than a separate write before the commit.
+/// Fewest consecutive units that go straight to fresh places, whatever they had: 32 KiB. Objects that shorter ones moved would fall to
+/// pieces (decision 0020).
 pub(crate) const DIRECT_UNITS_MIN: usize = 8;
 /// Free units besides the reserve at which packs are still given up early: 4 MiB.
 const MOVING_UNITS_MIN: u64 = 1024;

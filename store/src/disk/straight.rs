@@ -10,17 +10,20 @@ use super::{
     few::Few,
     group::{DirectRun, JournaledUnit, Record},
     pieces::Piece,
-    placement::DIRECT_UNITS_MIN,
 };
 
-/// Turns the new units of a group that lie in long rows into runs beside the journal.
+/// Fewest new units in a row that go straight (decision 0150). For a single one the second write of the group costs more time than
+/// writing it back.
+const ROW_UNITS_MIN: usize = 3;
+
+/// Turns the new units of a group that lie in rows into runs beside the journal.
 pub(crate) fn send_straight(records: &mut [Record]) {
     // The last runs of a record whose changes are outside are those changes.
     let may_go = |record: &Record| record.outside.is_none();
     let units = records.iter().filter(|record| may_go(record)).flat_map(|record| &record.units);
     let mut places: Few<u64, 32> = units.filter(|unit| unit.is_new).map(|unit| unit.place).collect();
     places.sort_unstable();
-    let rows = places.chunk_by(|one, next| one + 1 == *next).filter(|row| row.len() >= DIRECT_UNITS_MIN);
+    let rows = places.chunk_by(|one, next| one + 1 == *next).filter(|row| row.len() >= ROW_UNITS_MIN);
     let rows: Few<Range<u64>> = rows.map(|row| row[0]..row[0] + row.len() as u64).collect();
     if rows.is_empty() {
         return;
@@ -54,6 +57,7 @@ mod tests {
     use super::{
         super::{
             checkpoint::Scope,
+            placement::DIRECT_UNITS_MIN,
             staging::UNIT_LENGTH,
             state::Change,
             tests::{formatted, open},
@@ -168,8 +172,8 @@ mod tests {
 
     #[test]
     fn short_rows_stay_in_the_journal() {
-        let mut records: Vec<Record> = (0..DIRECT_UNITS_MIN as u64 - 1).map(|place| record([place], true)).collect();
-        records.push(record([DIRECT_UNITS_MIN as u64], true));
+        let mut records: Vec<Record> = (0..ROW_UNITS_MIN as u64 - 1).map(|place| record([place], true)).collect();
+        records.push(record([ROW_UNITS_MIN as u64], true));
         send_straight(&mut records);
         assert!(records.iter().all(|record| record.runs.is_empty() && record.units.len() == 1));
     }
