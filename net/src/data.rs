@@ -18,7 +18,6 @@ mod receiver;
 mod sender;
 mod session;
 mod stream;
-mod unchecked;
 
 pub(crate) use frame::{HEADER_BYTES, Header};
 

@@ -19,6 +19,7 @@ mod pg_message;
 mod pg_state;
 mod scrub;
 mod statistics;
+mod unchecked;
 mod verify;
 
 pub use client_op::{

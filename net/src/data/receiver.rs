@@ -18,7 +18,6 @@ use super::{
     payload::IncomingPayload,
     sender::Outgoing,
     stream::ReadStream,
-    unchecked,
 };
 use crate::Visitors;
 
@@ -70,8 +69,11 @@ fn read_frame(header: &Header, body: &[u8], payload: Bytes) -> Result<Found> {
         kind => Found::Message(decode_message(kind, body, payload)?),
     };
     match &mut found {
-        Found::Message(Message::ClientReply(reply)) if unchecked::has_unchecked(reply) => {
-            unchecked::check(reply, is_payload_right);
+        Found::Message(Message::ClientReply(reply)) if reply.has_unchecked() => {
+            reply.check(|data, checksum| is_payload_right && buffers::checksum_of([data]) == checksum);
+            if reply.outcome.is_err() {
+                tracing::warn!(request = %reply.request, "bytes that an OSD has not checked fail their checksum");
+            }
         }
         _ if is_payload_right => {}
         _ => return Err(Error::invalid("a frame's payload fails its checksum")),

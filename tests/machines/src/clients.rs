@@ -7,12 +7,10 @@ use client_ops::{Action, Checks, Event, Settings, Submission, Table};
 use map::{PublishedMap, decode_increment, decode_map};
 use tests_kit::EventKey;
 use types::{BootNonce, ClientId, Epoch, ErrorKind, OsdId, PoolId, Result as Answered};
-use wire::{
-    CommandAnswer, CommandId, CommandRequest, ControlReply, ControlRequest, MapShare, Message, Notification, OpFlags,
-};
+use wire::{CommandAnswer, CommandId, CommandRequest, ControlReply, ControlRequest, MapShare, Message, Notification};
 
 use crate::{
-    Scenario,
+    Scenario, unchecked,
     workload::{LOOKING_ROUNDS, Moment, Operation, Outcome, Work, Workload},
     world::{Happening, Letter, Node, Stage},
 };
@@ -260,7 +258,7 @@ impl Clients {
             target,
             ops,
             may_fail,
-            flags: OpFlags::default(),
+            flags: unchecked::wishes_of(handle),
             snapshot,
             snapshot_context: context,
             modified_ms: stage.wall_ms(),
@@ -295,7 +293,10 @@ impl Clients {
                 let Node::Osd(osd) = from else { return Ok(()) };
                 stage.note_message(from, Node::Client(number), &message);
                 match message {
-                    Message::ClientReply(reply) => self.tell(stage, number, Event::Reply { from: osd, reply }),
+                    Message::ClientReply(mut reply) => {
+                        unchecked::check(&mut reply);
+                        self.tell(stage, number, Event::Reply { from: osd, reply })
+                    }
                     Message::MapShare(share) => self.take_maps(stage, number, &share),
                     Message::Notification(notification) => self.hear(stage, number, &notification),
                     _ => Ok(()),

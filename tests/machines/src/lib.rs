@@ -33,6 +33,7 @@ mod promises;
 mod recorder;
 mod run;
 mod scenario;
+mod unchecked;
 mod workload;
 mod world;
 

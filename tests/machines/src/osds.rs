@@ -24,7 +24,7 @@ use wire::{
 use crate::{
     Profile, Scenario,
     promises::{self, Promise},
-    workload,
+    unchecked, workload,
     world::{Happening, Letter, Node, Stage},
 };
 
@@ -549,7 +549,7 @@ impl Osds {
         parts: Vec<(StoreRead, Option<types::Result<StoreReadResult>>)>,
     ) -> Vec<types::Result<StoreReadResult>> {
         let store = &self.nodes[&osd].store;
-        parts.into_iter().map(|(read, early)| early.unwrap_or_else(|| store.read(&read))).collect()
+        parts.into_iter().map(|(read, early)| early.unwrap_or_else(|| unchecked::read(store, &read))).collect()
     }
 
     /// A host whose process is dead refuses connections; a host that is dead itself says nothing.
@@ -647,7 +647,7 @@ impl OsdNode {
                 self.schedule_flush(stage);
             }
             Action::Read { owner, ticket, reads } => {
-                let results: Vec<_> = reads.iter().map(|read| self.store.read(read)).collect();
+                let results: Vec<_> = reads.iter().map(|read| unchecked::read(&self.store, read)).collect();
                 let is_slow = stage.now() < self.slow_until;
                 if !is_slow && stage.random.chance(3, 4) {
                     ready.push_back(Event::ReadDone { owner, ticket, results });
@@ -663,7 +663,7 @@ impl OsdNode {
             }
             Action::Call { pg, ticket, reads, calls } => {
                 // A class may read several times; a slow disk shows in the answer as a whole.
-                let ask = |read: &StoreRead| self.store.read(read);
+                let ask = |read: &StoreRead| unchecked::read(&self.store, read);
                 let results: Vec<_> = reads.iter().map(ask).collect();
                 let outcomes = calls.run(stage.wall_ms(), &ask);
                 let event = Event::Called { pg, ticket, results, outcomes };
