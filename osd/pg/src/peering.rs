@@ -85,6 +85,8 @@ pub struct Peering {
     pub created_said: bool,
     /// Whether the interval has been found clean.
     pub clean: bool,
+    /// Primary: whether that is on disk.
+    pub clean_stored: bool,
 }
 
 impl Peering {

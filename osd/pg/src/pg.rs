@@ -57,6 +57,8 @@ pub(crate) enum Pending {
     IntervalStored,
     /// The primary's own activation is durable.
     Activation,
+    /// It is durable that the interval has been found clean.
+    Clean,
     /// The log up to this version is durable.
     Logged(LogVersion),
     /// What a write must look at.
@@ -605,6 +607,7 @@ impl Pg {
         match pending {
             Pending::IntervalStored => self.peering.interval_stored = true,
             Pending::Activation => self.note_own_activation(),
+            Pending::Clean => self.peering.clean_stored = true,
             Pending::Logged(version) => self.note_own_commit(version, turn),
             Pending::PulledPart(object) => self.continue_pull(&object, turn),
             Pending::Pulled(object, version) => {
@@ -664,6 +667,7 @@ impl Pg {
             Pending::Copy(_) => unreachable!("a ticket of a copy is answered by `Copied`"),
             Pending::IntervalStored
             | Pending::Activation
+            | Pending::Clean
             | Pending::Logged(_)
             | Pending::PulledPart(_)
             | Pending::Pulled(..)
