@@ -50,7 +50,6 @@ bugs! {
     CopiedObjectWritten: "osd/pg/src/recovery/schedule.rs", "An object is written while it is being copied.";
     BackfillTargetForgotten: "osd/pg/src/recovery/schedule.rs", "A backfill target gets no writes to objects that its scan has passed.";
     CleanTooEarly: "osd/pg/src/recovery/schedule.rs", "A group calls itself clean although a member lacks objects, and lets strays go.";
-    StraysDismissedBeforeCommit: "osd/pg/src/recovery/schedule.rs", "A primary lets strays go before its disk says that the group is clean.";
     BackfillCursorTooFar: "osd/pg/src/recovery/backfill.rs", "The cursor passes objects that are still on their way to the target.";
     ScanIgnoresWrites: "osd/pg/src/recovery/backfill.rs", "A listed page is not kept true to writes that follow the listing.";
     ScanKeepsRemoved: "osd/pg/src/recovery/backfill.rs", "The scan leaves on the target what the primary does not have.";

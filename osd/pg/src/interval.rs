@@ -219,17 +219,21 @@ impl Prior {
     /// Asks for every interval that matters whether one of its members is there to testify.
     ///
     /// Ceph: an OSD that no longer exists is not waited for, and one declared lost after the interval began counts as heard.
+    ///
+    /// Unlike Ceph: nobody is waited for of an interval that ended before a whole copy that is there was `activated`. That copy's
+    /// log has all that was acknowledged before (decision 0152). Those who are up are still asked, for objects that it lacks.
     pub fn build(
         past: &PastIntervals,
         present: &Interval,
         map: &ClusterMap,
         last_epoch_started: Epoch,
+        activated: Epoch,
         testimony: impl Fn(OsdId, &PastInterval) -> Testimony,
     ) -> Self {
         let mut prior = Self::default();
         prior.probe.extend(present.acting_osds().chain(present.up_osds()));
         for interval in past.that_matter(last_epoch_started) {
-            let (mut heard, mut silent) = (false, BTreeSet::new());
+            let (mut heard, mut silent) = (interval.last < activated, BTreeSet::new());
             for osd in interval.acting.iter().flatten().copied() {
                 let Some(state) = map.osds.get(&osd) else { continue };
                 if state.up {

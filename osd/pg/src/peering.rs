@@ -9,7 +9,7 @@
 //! Invariants
 //! 1. Only the primary leaves `GetInfo`, and only with its own beginning of the interval on disk.
 //! 2. `Activating` is reached only when the map proves `up_thru >= since`, when reads by earlier primaries have ended, and
-//!    when somebody of every past interval that may have written has testified.
+//!    when somebody of every past interval that may have written has testified, or a whole copy that was activated after it.
 //! 3. `Active` is reached only when everyone who must commit writes has the authoritative log on disk.
 
 mod activate;
@@ -85,8 +85,6 @@ pub struct Peering {
     pub created_said: bool,
     /// Whether the interval has been found clean.
     pub clean: bool,
-    /// Primary: whether that is on disk.
-    pub clean_stored: bool,
 }
 
 impl Peering {

@@ -5,7 +5,8 @@
 //!
 //! Invariants, asserted by name in `invariants.rs`
 //! 1. A write is acknowledged only when every member that serves has it durable.
-//! 2. Only the acting primary serves, and only after somebody of every past interval that may have written was heard.
+//! 2. Only the acting primary serves, and only after somebody of every past interval that may have written was heard, or a
+//!    whole copy that was activated after it.
 //! 3. Reads leave only under a lease of the whole acting set.
 //! 4. A request takes effect at most once.
 //! 5. Writes of one object take effect, and are answered, in order.
@@ -57,8 +58,6 @@ pub(crate) enum Pending {
     IntervalStored,
     /// The primary's own activation is durable.
     Activation,
-    /// It is durable that the interval has been found clean.
-    Clean,
     /// The log up to this version is durable.
     Logged(LogVersion),
     /// What a write must look at.
@@ -607,7 +606,6 @@ impl Pg {
         match pending {
             Pending::IntervalStored => self.peering.interval_stored = true,
             Pending::Activation => self.note_own_activation(),
-            Pending::Clean => self.peering.clean_stored = true,
             Pending::Logged(version) => self.note_own_commit(version, turn),
             Pending::PulledPart(object) => self.continue_pull(&object, turn),
             Pending::Pulled(object, version) => {
@@ -667,7 +665,6 @@ impl Pg {
             Pending::Copy(_) => unreachable!("a ticket of a copy is answered by `Copied`"),
             Pending::IntervalStored
             | Pending::Activation
-            | Pending::Clean
             | Pending::Logged(_)
             | Pending::PulledPart(_)
             | Pending::Pulled(..)

@@ -19,7 +19,6 @@
 //! 13. Who calls his copy whole up to a version has every write up to there that was acknowledged, or knows that he lacks it.
 //! 14. What was said before an interval began changes nothing in it.
 //! 15. Who has a map hears of every later one, as long as the monitors can tell.
-//! 16. Who lets a stray go has on disk that no earlier interval needs a witness.
 
 use std::time::Duration;
 
@@ -46,8 +45,6 @@ pub(crate) enum Promise {
     Begun { pg: PgId },
     /// To the members: all copies are whole.
     Clean { pg: PgId },
-    /// To a stray: since this interval has begun, nobody will ask you about earlier ones.
-    Dismissed { pg: PgId, interval: Epoch },
     /// To a primary: this is what I have, as of the interval that began then.
     Account { pg: PgId, since: Epoch },
     /// To a primary: nobody reads for longer than this by what I have granted.
@@ -77,7 +74,6 @@ pub(crate) fn of_message(message: &PgMessage) -> Vec<Promise> {
             vec![Promise::Spoken { pg }, Promise::Joined { pg, interval: message.interval }]
         }
         PgBody::Clean { .. } => vec![Promise::Spoken { pg }, Promise::Clean { pg }],
-        PgBody::RemoveStray => vec![Promise::Spoken { pg }, Promise::Dismissed { pg, interval: message.interval }],
         PgBody::Push(part) => {
             let is = part.info.as_ref().map_or(part.version, |info| info.version);
             assert_eq!(is, part.version, "promise.version: {} is given as another version than it is", part.object);
@@ -94,7 +90,6 @@ pub(crate) fn judge(osds: &Osds, stage: &Stage, primary: OsdId, promise: &Promis
         | Promise::Read { pg }
         | Promise::Begun { pg }
         | Promise::Clean { pg }
-        | Promise::Dismissed { pg, .. }
         | Promise::Account { pg, .. }
         | Promise::Joined { pg, .. }
         | Promise::Spoken { pg } => pg,
@@ -113,13 +108,6 @@ pub(crate) fn judge(osds: &Osds, stage: &Stage, primary: OsdId, promise: &Promis
                     group.interval()
                 );
             }
-        }
-        Promise::Dismissed { interval, .. } => {
-            let started = osds.committed_info(primary, *pg).map(|info| info.history.last_interval_started);
-            assert!(
-                started.is_some_and(|started| started >= *interval),
-                "promise.dismissed: osd.{primary} lets a stray of {pg} go in interval {interval}, and its disk knows of {started:?}"
-            );
         }
         Promise::Account { since, .. } => {
             let stored = osds.committed_info(primary, *pg).map(|info| info.history.same_interval_since);

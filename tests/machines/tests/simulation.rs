@@ -33,7 +33,8 @@ fn who_is_not_heard_by_one_host_stops_nobody_for_long() {
 }
 
 /// A primary let the only member of the interval before remove its copy, and died before its disk knew that the new interval had begun:
-/// the group waited for that witness for ever. Other seeds show it by promise 16, should this one come to tell another story.
+/// the group waited for that witness for ever. `osd/pg/tests/cluster/world/activated.rs` holds the rule, should this seed
+/// come to tell another story.
 #[test]
 fn a_primary_that_dies_as_it_lets_strays_go_needs_them_no_more() {
     must_hold(Seed(754), Profile::named("absences").expect("there is such a profile"));

@@ -56,8 +56,8 @@ fn map(epoch: u32, up: &[u32], up_thru: u32, lost: &[(u32, u32)]) -> ClusterMap 
 }
 
 fn blocked(past: Vec<PastInterval>, map: &ClusterMap, started: u32) -> Vec<u32> {
-    let intervals = PastIntervals::new(past);
-    let prior = Prior::build(&intervals, &present(20, &[3]), map, Epoch(started), |_, _| Testimony::Awaited);
+    let (intervals, started) = (PastIntervals::new(past), Epoch(started));
+    let prior = Prior::build(&intervals, &present(20, &[3]), map, started, started, |_, _| Testimony::Awaited);
     prior.blocked_by.iter().map(|osd| osd.0).collect()
 }
 
@@ -91,6 +91,18 @@ fn somebody_of_each_interval_that_may_have_written_must_be_there() {
     assert_eq!(blocked(two(), &map(20, &[2, 3], 0, &[]), 10), Vec::<u32>::new(), "what ended before the last start");
     let idle = vec![past(5, 9, &[0, 1], false)];
     assert_eq!(blocked(idle, &map(20, &[3], 0, &[]), 5), Vec::<u32>::new());
+}
+
+#[test]
+fn an_activated_copy_speaks_for_the_intervals_before_its_own_and_for_no_other() {
+    let intervals = PastIntervals::new(vec![past(5, 9, &[0, 1], true), past(10, 19, &[2], true)]);
+    let prior = |up: &[u32], activated| {
+        let map = map(20, up, 0, &[]);
+        Prior::build(&intervals, &present(20, &[3]), &map, Epoch(5), Epoch(activated), |_, _| Testimony::Awaited)
+    };
+    assert_eq!(prior(&[3], 9).blocked_by, [0, 1, 2].map(OsdId).into());
+    assert_eq!(prior(&[3], 10).blocked_by, [OsdId(2)].into());
+    assert_eq!(prior(&[1, 3], 10).probe, [1, 3].map(OsdId).into(), "it may have objects that the copy lacks");
 }
 
 #[test]

@@ -18,17 +18,19 @@ pub enum Choice {
     Authority(OsdId),
 }
 
+/// The epoch of the newest activation of which a whole copy tells, or that anybody knows all members to have carried out.
+pub fn newest_activation<'a>(infos: impl IntoIterator<Item = &'a PgInfo>) -> Epoch {
+    let started = |info: &PgInfo| {
+        let own_start = if info.is_whole() { info.last_epoch_started } else { Epoch::ZERO };
+        info.history.last_epoch_started.max(own_start)
+    };
+    infos.into_iter().map(started).max().unwrap_or(Epoch::ZERO)
+}
+
 /// Ceph (`find_best_info`): the newest activation bounds from below what may have been acknowledged; whoever has a whole
 /// copy and took part in it has at least that. Of those: the newest update, then the longer log, then oneself.
 pub fn choose(infos: &[(OsdId, &PgInfo)], own: OsdId) -> Choice {
-    let started = infos
-        .iter()
-        .map(|(_, info)| {
-            let own_start = if info.is_whole() { info.last_epoch_started } else { Epoch::ZERO };
-            info.history.last_epoch_started.max(own_start)
-        })
-        .max()
-        .unwrap_or(Epoch::ZERO);
+    let started = newest_activation(infos.iter().map(|(_, info)| *info));
     let is_any_good = planted(Bug::LongestLogRules) || planted(Bug::OwnLogRules);
     let took_part = |info: &PgInfo| info.last_epoch_started >= started || is_any_good;
     let Some(acceptable) = infos.iter().filter(|(_, info)| took_part(info)).map(|(_, info)| info.last_update).min()

@@ -8,7 +8,7 @@ use types::{
 };
 use wire::{PastInterval, PgBody, PgInfo};
 
-use super::Stage;
+use super::{Stage, authority::newest_activation};
 use crate::{
     interval::{Prior, Testimony, testimony},
     peer::Peer,
@@ -97,7 +97,8 @@ impl Pg {
 
     pub(crate) fn progress_get_info(&mut self, turn: &mut Turn<'_>) {
         let started = self.last_epoch_started();
-        let prior = Prior::build(&self.past, &self.interval, &self.map, started, |osd, interval| {
+        let activated = newest_activation(self.peers.values().map(|peer| &peer.info).chain([&self.info]));
+        let prior = Prior::build(&self.past, &self.interval, &self.map, started, activated, |osd, interval| {
             self.testimony_of(osd, interval)
         });
         let unheard: BTreeSet<OsdId> = prior
@@ -119,8 +120,8 @@ impl Pg {
         }
         if !self.is_creating() {
             // A primary may die between the last member's activation and the news of it: then nobody has heard that the PG
-            // ever was active. Since no account bounds the past from below, every interval in the list is asked about (no
-            // `last_epoch_started` excuses one), and what must be shown is that nothing before the list could matter.
+            // ever was active. Since no account bounds the past from below, every interval in the list is asked about, and
+            // what must be shown is that nothing before the list could matter.
             // By induction over activations: the first one is that of a PG being created, whose order carries a list that
             // begins with its own interval, before which nobody was served; or it reaches to the pool's making. Each later
             // order carries the list of a primary that passed this check, and is on disk together with the activation it

@@ -2,18 +2,13 @@
 //! the scan.
 
 use types::{
-    ObjectId, OsdId, Transaction,
+    ObjectId, OsdId,
     simulation::{Bug, planted},
 };
 use wire::{PgBody, PushSource};
 
 use super::{Backfill, Forced};
-use crate::{
-    Action, WorkClass,
-    peering::Stage,
-    pg::{Pending, Pg},
-    turn::Turn,
-};
+use crate::{Action, WorkClass, peering::Stage, pg::Pg, turn::Turn};
 
 /// How many times the usual number of objects may be in flight for clients that wait: they do not queue behind the rest.
 const WANTED_IN_FLIGHT_FACTOR: usize = 4;
@@ -182,9 +177,7 @@ impl Pg {
         if !self.peering.clean {
             self.mark_clean(turn);
         }
-        if self.peering.clean_stored || planted(Bug::StraysDismissedBeforeCommit) {
-            self.remove_strays(turn);
-        }
+        self.remove_strays(turn);
     }
 
     fn mark_clean(&mut self, turn: &mut Turn<'_>) {
@@ -195,7 +188,6 @@ impl Pg {
         self.info_changed = true;
         self.past.clear();
         self.changes.put_past(self.past.list());
-        self.commit(Transaction::new(), Pending::Clean, Vec::new(), turn);
         for osd in self.write_members() {
             self.say_clean(osd, turn);
         }
@@ -206,8 +198,7 @@ impl Pg {
         self.tell_scrub_record(osd, turn);
     }
 
-    /// Whoever has a copy and is not needed for it may remove it. Not before the disk here says that the past matters no longer: they may
-    /// be its only witnesses, and after a crash the group would wait for them for ever.
+    /// Whoever has a copy and is not needed for it may remove it.
     fn remove_strays(&mut self, turn: &mut Turn<'_>) {
         let strays: Vec<OsdId> = self.peers.keys().copied().filter(|osd| !self.interval.is_member(*osd)).collect();
         for osd in strays {

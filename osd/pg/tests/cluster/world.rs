@@ -1,5 +1,6 @@
 //! Everything that happens, in order of virtual time.
 
+mod activated;
 mod by_hand;
 mod damaged;
 mod faults;

@@ -34,7 +34,9 @@ impl World {
         self.die(holder);
         self.pass(Duration::from_secs(10));
         assert_eq!(self.leader(), other);
-        assert!(!self.state().contains(PgStateFlags::ACTIVE), "who may have the newest is waited for");
+        assert_eq!(self.primary().expect("leads").statistics().unfound_objects, 1);
+        let refusal = self.give_up(4, UnfoundFate::Delete).expect_err("who may have the newest is waited for");
+        assert!(refusal.error.message.contains(&format!("osd.{holder} may still have")), "{refusal:?}");
         holder
     }
 
