@@ -76,15 +76,13 @@ fn entry_bytes(entry: &LogEntry) -> usize {
 
 impl PgLog {
     /// From what was stored; `Damaged` when that is no log.
-    pub fn open(tail: LogVersion, stored: StoredLog, changes: &mut Changes) -> Result<Self> {
+    pub fn open(tail: LogVersion, stored: StoredLog) -> Result<Self> {
         let (entries, bundles) = stored.open(tail)?;
-        let mut log = Self { bundles, ..Self::new(tail, entries) };
-        log.store_anew_above(log.head, changes);
-        Ok(log)
+        Ok(Self { bundles, ..Self::new(tail, entries) })
     }
 
     /// One of which nothing is stored.
-    pub fn new(tail: LogVersion, entries: Vec<LogEntry>) -> Self {
+    pub(crate) fn new(tail: LogVersion, entries: Vec<LogEntry>) -> Self {
         let mut log = Self { tail, entries: entries.into_iter().map(Arc::new).collect(), ..Self::default() };
         log.index();
         log

@@ -205,7 +205,7 @@ impl Pg {
         let grants_end = now + outstanding;
         let mut this = Self::bare(config, pg, map.clone(), info, now, grants_end);
         this.past = PastIntervals::new(if planted(Bug::PastForgottenAtStart) { Vec::new() } else { stored.past });
-        this.log = PgLog::open(this.info.log_tail, stored.log, &mut this.changes)?;
+        this.log = PgLog::open(this.info.log_tail, stored.log)?;
         if !planted(Bug::MissingForgottenAtStart) {
             this.missing = Missing::new(stored.missing);
         }

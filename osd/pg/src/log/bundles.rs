@@ -31,18 +31,24 @@ pub(crate) struct StoredLog {
 }
 
 impl StoredLog {
-    /// The entries above the tail, and which keys there are. Nothing may be appended before [`Bundles::cut`].
+    /// The entries above the tail, and which keys there are.
     pub(super) fn open(self, tail: LogVersion) -> Result<(Vec<LogEntry>, Bundles)> {
         let ends: VecDeque<LogVersion> = self.bundles.keys().copied().collect();
         let bundled_to = ends.back().copied().unwrap_or(LogVersion::ZERO);
         let slots_used = self.slots.keys().next_back().map_or(0, |last| last.saturating_add(1));
-        let newest = self.slots.into_values().filter(|entry| entry.version > bundled_to);
+        let mut bundles = Bundles { ends, slots_used, ..Bundles::default() };
+        let newest = self.slots.into_iter().filter(|(_, entry)| entry.version > bundled_to.max(tail));
+        let newest = newest.map(|(slot, entry)| {
+            bundles.next.push(&encode_log_entry(&entry));
+            bundles.next_slot = slot.saturating_add(1).min(BUNDLE_ENTRIES_MAX - 1);
+            entry
+        });
         let all = self.bundles.into_values().flatten().chain(newest);
         let entries: Vec<LogEntry> = all.filter(|entry| entry.version > tail).collect();
         if let Some([one, next]) = entries.array_windows().find(|[one, next]| one.version >= next.version) {
             return Err(Error::damaged(format!("the stored log has entry {} behind {}", next.version, one.version)));
         }
-        Ok((entries, Bundles { ends, slots_used, ..Bundles::default() }))
+        Ok((entries, bundles))
     }
 }
 

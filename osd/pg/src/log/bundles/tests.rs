@@ -38,8 +38,8 @@ impl Omap {
         }
     }
 
-    fn open(&self, tail: LogVersion, changes: &mut Changes) -> Result<PgLog> {
-        PgLog::open(tail, StoredPg::decode(self.entries.clone())?.log, changes)
+    fn open(&self, tail: LogVersion) -> Result<PgLog> {
+        PgLog::open(tail, StoredPg::decode(self.entries.clone())?.log)
     }
 
     /// As logs were stored before there were bundles.
@@ -91,7 +91,7 @@ fn a_restart_finds_the_log_whatever_has_happened_to_it() {
         let (mut random, mut changes) = (SeededRandom::new(Seed(seed)), Changes::default());
         let first: Vec<LogEntry> = entries_after(LogVersion::ZERO, Epoch(1), seed % 30).collect();
         let mut omap = Omap::with_a_key_for_each(&first);
-        let mut log = omap.open(LogVersion::ZERO, &mut changes).expect("open");
+        let mut log = omap.open(LogVersion::ZERO).expect("open");
         assert!(log.entries().eq(&first));
         let mut history = log.slice_after(LogVersion::ZERO, Vec::new());
         for step in 1..300 {
@@ -104,13 +104,12 @@ fn a_restart_finds_the_log_whatever_has_happened_to_it() {
                 log.put_all(&mut changes);
             }
             omap.commit(&mut changes);
-            let mut at_opening = Changes::default();
-            let found = omap.open(log.tail(), &mut at_opening).expect("open");
+            let found = omap.open(log.tail()).expect("open");
             assert!(found.entries().eq(log.entries()), "seed {seed}, step {step}");
             let keys_max = log.len() + usize::from(BUNDLE_ENTRIES_MAX);
             assert!(omap.entries.len() <= keys_max, "seed {seed}, step {step}: keys are left behind");
             if random.chance(1, 20) {
-                (log, changes) = (found, at_opening);
+                log = found;
             }
         }
     }
@@ -144,7 +143,7 @@ fn entries_out_of_order_and_a_bundle_under_another_version_are_damage() {
     let refused = |changes: &mut Changes| {
         let mut omap = Omap::default();
         omap.commit(changes);
-        omap.open(LogVersion::ZERO, changes).expect_err("must refuse").kind
+        omap.open(LogVersion::ZERO).expect_err("must refuse").kind
     };
     let mut changes = Changes::default();
     changes.put_log_slot(0, encode_log_entry(&two));
