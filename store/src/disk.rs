@@ -8,6 +8,7 @@
 mod allocation;
 mod allocator;
 mod cache;
+mod cached;
 mod changes;
 mod checkpoint;
 pub(crate) mod codec;

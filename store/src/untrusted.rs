@@ -23,7 +23,7 @@ pub fn check_journal_group(bytes: &Bytes) -> Option<usize> {
 ///
 /// # Errors
 /// `Damaged`, as a read of the object would fail.
-pub fn check_object_header(bytes: Bytes) -> Result<()> {
+pub fn check_object_header(bytes: &[u8]) -> Result<()> {
     Header::decode(bytes).map(|_| ())
 }
 
@@ -31,7 +31,7 @@ pub fn check_object_header(bytes: Bytes) -> Result<()> {
 ///
 /// # Errors
 /// As for [`check_object_header`].
-pub fn check_object_segment(bytes: Bytes) -> Result<()> {
+pub fn check_object_segment(bytes: &[u8]) -> Result<()> {
     Segment::decode(bytes).map(|_| ())
 }
 

@@ -3,6 +3,8 @@
 //! Whoever decodes has already compared a checksum, so a decoding error means damage that the checksum did not see
 //! or a format this program does not know; both have kind `Damaged` and name the thing.
 
+use std::ops::Deref;
+
 use bytes::{Buf, Bytes};
 use types::{Error, Result};
 
@@ -59,15 +61,15 @@ fn split_varint(rest: &mut &[u8]) -> Option<u64> {
     None
 }
 
-/// Takes values off the front of some bytes.
-pub(crate) struct Decoder {
-    bytes: Bytes,
+/// Takes values off the front of some bytes, shared or borrowed.
+pub(crate) struct Decoder<B = Bytes> {
+    bytes: B,
     what: &'static str,
 }
 
-impl Decoder {
+impl<B: Buf + Deref<Target = [u8]>> Decoder<B> {
     /// Decodes these bytes; `what` names them in errors.
-    pub fn new(bytes: Bytes, what: &'static str) -> Self {
+    pub fn new(bytes: B, what: &'static str) -> Self {
         Self { bytes, what }
     }
 
@@ -116,6 +118,22 @@ impl Decoder {
         }
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.bytes.is_empty()
+    }
+
+    /// What follows.
+    pub fn remaining(&self) -> &B {
+        &self.bytes
+    }
+
+    /// What is left.
+    pub fn rest(self) -> B {
+        self.bytes
+    }
+}
+
+impl Decoder {
     pub fn take_counted(&mut self) -> Result<Bytes> {
         let length = self.take_count()?;
         self.take_bytes(length)
@@ -125,18 +143,10 @@ impl Decoder {
         self.check(length)?;
         Ok(self.bytes.split_to(length))
     }
+}
 
-    pub fn is_empty(&self) -> bool {
-        self.bytes.is_empty()
-    }
-
-    /// What follows.
-    pub fn remaining(&self) -> &Bytes {
-        &self.bytes
-    }
-
-    /// What is left.
-    pub fn rest(self) -> Bytes {
-        self.bytes
+impl<'a> Decoder<&'a [u8]> {
+    pub fn take_counted(&mut self) -> Result<&'a [u8]> {
+        split_counted(&mut self.bytes).ok_or_else(|| self.refuse("a count exceeds what is there"))
     }
 }

@@ -321,13 +321,13 @@ impl Engine {
     fn load_one(&self, need: Need, packer: &mut Packer, loaded: &mut Loaded) -> Result<()> {
         match need {
             Need::Header(object) => {
-                let header = self.stored(&header_key(&object))?.map(Header::decode).transpose()?.map(Arc::new);
+                let header = self.stored(&header_key(&object))?.as_deref().map(Header::decode).transpose()?;
                 loaded.headers.insert(object, header);
             }
             Need::Segment { number, index } => {
                 let encoded = self.stored(&segment_key(number, index))?;
                 let encoded = encoded.ok_or_else(|| missing_segment(number, index))?;
-                loaded.segments.insert((number, index), Arc::new(Segment::decode(encoded)?));
+                loaded.segments.insert((number, index), Arc::new(Segment::decode(&encoded)?));
             }
             Need::Unit(unit) => {
                 let mut buffer = AlignedBuffer::zeroed(UNIT_LENGTH);
@@ -423,11 +423,12 @@ impl Engine {
     pub fn counts(&self) -> StoreCounts {
         let (device, key_value) = (self.device.counts(), self.keys.counts());
         let state = self.state();
+        let (headers, segments) = state.cached.counts();
         StoreCounts {
             device,
             key_value,
-            headers: state.headers.counts(),
-            segments: state.segments.counts(),
+            headers,
+            segments,
             data: state.data.counts(),
             groups: state.group_count,
             records: state.record_count,
@@ -543,9 +544,7 @@ impl Beginning {
             changes_memory: BytesMut::new(),
             key_scratch: Vec::new(),
             overlay: super::overlay::Overlay::default(),
-            headers: Cache::new(self.cache_bytes / 2),
-            segments: Cache::new(self.cache_bytes / 2),
-            lent_segment: Arc::new(Segment::EMPTY),
+            cached: super::cached::MetadataCache::new(self.cache_bytes),
             data: Cache::new(self.data_bytes),
             changes: Box::new([0; CHANGE_COUNTERS]),
             unwritten: super::unwritten::Unwritten::default(),

@@ -1,13 +1,14 @@
 //! What the key-value half holds of an object: its header, and its segments (places and checksums of units).
 //!
 //! ```text
-//! header   version:1 oldest_reader:1 flags:v number:8 size:v segments:counted omap_header:counted
-//!          xattr_count:v (name:counted value:counted)* unknown…
+//! header   version:1 oldest_reader:1 flags:v number:8 size:v segments:counted [first_segment:counted]
+//!          omap_header:counted xattr_count:v (name:counted value:counted)* unknown…
 //! segment  version:1 oldest_reader:1 [pack_count:v pack*] ( gap:v length:v flags:v place:v crc:4*length )*
 //! pack     first:v count:v members:v damaged:v algorithm:v bytes:v ( length:v place:v crc:4*length )*
 //! ```
 //! (`v` is a variable-length integer.) A header's tail that this version does not know survives a rewrite. Only a
-//! segment with packs (compressed data, `pack.rs`) has the part in brackets, and version 2.
+//! segment with packs (compressed data, `pack.rs`) and a header with a copy of a short first segment have the parts in
+//! brackets, and version 2.
 //!
 //! Why segments: an overwrite of 4 KiB rewrites the metadata of 256 KiB (some 300 bytes), not of the whole object.
 //! Why runs: 64 units in one place cost one place and 64 checksums.
@@ -33,7 +34,12 @@ const VERSION: u8 = 1;
 const OLDEST_READER: u8 = 1;
 /// Version, and oldest reader, of a segment with packs.
 const VERSION_PACKED: u8 = 2;
+/// Version, and oldest reader, of a header with a copy: who does not know of it would change the segment alone.
+const VERSION_WITH_COPY: u8 = 2;
+/// Bytes of a first segment that its header has a copy of: 64 KiB of data in a row.
+const COPY_BYTES_MAX: usize = 80;
 const FLAG_OMAP: u64 = 1;
+const FLAG_COPY: u64 = 2;
 const FLAG_DAMAGED: u64 = 1;
 const PACKED_LZ4: u64 = 1;
 const PACKED_ZSTD: u64 = 2;
@@ -47,6 +53,9 @@ pub(crate) struct Header {
     pub size: u64,
     /// One bit per segment: whether it is stored.
     pub segments: SegmentSet,
+    /// The bytes of the first one where they are few, so that a small object takes one lookup (decision 0151); else empty. Headers
+    /// of older programs have none.
+    pub first_segment: Few<u8, 16>,
     /// Whether it ever had an omap entry.
     pub has_omap: bool,
     /// The omap's header.
@@ -57,14 +66,39 @@ pub(crate) struct Header {
     pub unknown: Bytes,
 }
 
+/// The beginning of a header, which tells where the object's data is.
+pub(crate) struct Outline<'a> {
+    flags: u64,
+    pub number: u64,
+    size: u64,
+    segments: &'a [u8],
+    pub first_segment: &'a [u8],
+}
+
+impl<'a> Outline<'a> {
+    /// Of an encoded header, with a decoder for the rest of that.
+    pub fn decode(bytes: &'a [u8]) -> Result<(Self, Decoder<&'a [u8]>)> {
+        let mut decoder = Decoder::new(bytes, "header of an object");
+        check_version(&mut decoder, VERSION_WITH_COPY)?;
+        let (flags, number, size) = (decoder.take_varint()?, decoder.take_u64()?, decoder.take_varint()?);
+        let segments = decoder.take_counted()?;
+        let first_segment = if flags & FLAG_COPY == 0 { &[] } else { decoder.take_counted()? };
+        Ok((Self { flags, number, size, segments, first_segment }, decoder))
+    }
+}
+
 impl Header {
     /// Appends its form in the database.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&[VERSION, OLDEST_READER]);
-        encode_varint(out, if self.has_omap { FLAG_OMAP } else { 0 });
+        let has_copy = !self.first_segment.is_empty();
+        out.extend_from_slice(&if has_copy { [VERSION_WITH_COPY; 2] } else { [VERSION, OLDEST_READER] });
+        encode_varint(out, if self.has_omap { FLAG_OMAP } else { 0 } | if has_copy { FLAG_COPY } else { 0 });
         out.extend_from_slice(&self.number.to_le_bytes());
         encode_varint(out, self.size);
         encode_counted(out, &self.segments.bits);
+        if has_copy {
+            encode_counted(out, &self.first_segment);
+        }
         encode_counted(out, &self.omap_header);
         encode_varint(out, self.xattrs.iter().len() as u64);
         for (name, value) in self.xattrs.iter() {
@@ -74,32 +108,49 @@ impl Header {
         out.extend_from_slice(&self.unknown);
     }
 
-    pub fn decode(bytes: Bytes) -> Result<Self> {
-        let mut decoder = Decoder::new(bytes, "header of an object");
-        check_version(&mut decoder, VERSION)?;
-        let flags = decoder.take_varint()?;
-        let number = decoder.take_u64()?;
-        let size = decoder.take_varint()?;
-        let segments = SegmentSet { bits: Few::from_slice(&decoder.take_counted()?) };
-        let omap_header = decoder.take_counted()?;
+    pub fn decode(bytes: &[u8]) -> Result<Self> {
+        let (Outline { flags, number, size, segments, first_segment }, mut decoder) = Outline::decode(bytes)?;
+        let omap_header = Bytes::copy_from_slice(decoder.take_counted()?);
         let mut xattrs = Xattrs::default();
         for _ in 0..decoder.take_count()? {
-            let name = decoder.take_counted()?;
-            xattrs.set(&name, &decoder.take_counted()?);
+            xattrs.set(decoder.take_counted()?, decoder.take_counted()?);
         }
-        let has_omap = flags & FLAG_OMAP != 0;
-        Ok(Self { number, size, segments, has_omap, omap_header, xattrs, unknown: decoder.rest() })
+        Ok(Self {
+            number,
+            size,
+            segments: SegmentSet { bits: Few::from_slice(segments) },
+            first_segment: Few::from_slice(first_segment),
+            has_omap: flags & FLAG_OMAP != 0,
+            omap_header,
+            xattrs,
+            unknown: Bytes::copy_from_slice(decoder.rest()),
+        })
     }
 
-    /// Bytes of memory, about.
-    pub fn weight(&self) -> usize {
-        let xattrs: usize = self.xattrs.iter().map(|(name, value)| name.len() + value.len() + 64).sum();
-        128 + xattrs + self.omap_header.len() + self.segments.bits.len()
+    /// The encoded segment of this index, if the header has a copy of it.
+    pub fn copy_of(&self, index: u32) -> Option<&[u8]> {
+        (index == 0 && !self.first_segment.is_empty()).then_some(&self.first_segment)
+    }
+
+    /// A segment is stored as these bytes from now on, or not at all if they are none. Says whether that changes the header.
+    pub fn note_segment(&mut self, index: u32, encoded: &[u8]) -> bool {
+        let mut is_changed = self.segments.contains(index) == encoded.is_empty();
+        if encoded.is_empty() {
+            self.segments.remove(index);
+        } else {
+            self.segments.insert(index);
+        }
+        let copy = if encoded.len() <= COPY_BYTES_MAX { encoded } else { &[] };
+        if index == 0 && self.first_segment[..] != *copy {
+            self.first_segment = Few::from_slice(copy);
+            is_changed = true;
+        }
+        is_changed
     }
 }
 
 /// The version, when a program that knows versions up to `known` can read it.
-fn check_version(decoder: &mut Decoder, known: u8) -> Result<u8> {
+fn check_version(decoder: &mut Decoder<&[u8]>, known: u8) -> Result<u8> {
     let version = decoder.take_u8()?;
     let oldest_reader = decoder.take_u8()?;
     if oldest_reader > known {
@@ -330,7 +381,7 @@ impl Segment {
         }
     }
 
-    fn decode_pack(&mut self, decoder: &mut Decoder) -> Result<()> {
+    fn decode_pack(&mut self, decoder: &mut Decoder<&[u8]>) -> Result<()> {
         let (first, count) = (take_small(decoder)?, take_small(decoder)?);
         let (members, damaged) = (decoder.take_varint()?, decoder.take_varint()?);
         let algorithm = match decoder.take_varint()? {
@@ -373,7 +424,7 @@ impl Segment {
         Ok(())
     }
 
-    pub fn decode(bytes: Bytes) -> Result<Self> {
+    pub fn decode(bytes: &[u8]) -> Result<Self> {
         let mut decoder = Decoder::new(bytes, "segment of an object");
         let mut segment = Self::EMPTY;
         if check_version(&mut decoder, VERSION_PACKED)? >= VERSION_PACKED {
@@ -409,7 +460,7 @@ fn is_sensible(place: u64, length: usize) -> bool {
 }
 
 /// A number that is small where it makes sense, and in no case so large that sums of it overflow.
-fn take_small(decoder: &mut Decoder) -> Result<usize> {
+fn take_small(decoder: &mut Decoder<&[u8]>) -> Result<usize> {
     decoder.take_varint().map(|count| usize::try_from(count).unwrap_or(usize::MAX).min(1 << 20))
 }
 
@@ -427,10 +478,32 @@ mod tests {
         header.xattrs.set(b"_", b"info");
         header.omap_header = Bytes::from_static(b"header");
         header.unknown = Bytes::from_static(b"from the future");
-        assert_eq!(Header::decode(encoded(|out| header.encode(out))), Ok(header.clone()));
+        assert_eq!(Header::decode(&encoded(|out| header.encode(out))), Ok(header.clone()));
         assert_eq!(header.segments.iter().collect::<Vec<_>>(), [0, 511]);
         assert!(header.segments.remove(511) && !header.segments.remove(511));
         assert_eq!(header.segments.bits.len(), 1);
+    }
+
+    #[test]
+    fn a_header_has_a_copy_of_its_first_segment_while_that_is_short() {
+        let mut header = Header::default();
+        let (short, long) = ([1; COPY_BYTES_MAX], [2; COPY_BYTES_MAX + 1]);
+        assert!(header.note_segment(1, &short) && header.copy_of(0).is_none() && header.copy_of(1).is_none());
+        let steps: [(&[u8], bool); 7] = [
+            (&short, true),
+            (&short, false),
+            (&short[1..], true),
+            (&long, true),
+            (&long, false),
+            (&short, true),
+            (&[], true),
+        ];
+        for (segment, changes) in steps {
+            assert_eq!(header.note_segment(0, segment), changes);
+            assert_eq!(header.copy_of(0), segment.starts_with(&[1]).then_some(segment));
+            assert_eq!(header.segments.contains(0), !segment.is_empty());
+            assert_eq!(Header::decode(&encoded(|out| header.encode(out))), Ok(header.clone()));
+        }
     }
 
     #[test]
@@ -438,24 +511,24 @@ mod tests {
         let mut bytes = encoded(|out| Header::default().encode(out)).to_vec();
         bytes[0] = 9;
         bytes[1] = 8;
-        let error = Header::decode(bytes.into()).expect_err("too new");
+        let error = Header::decode(&bytes).expect_err("too new");
         assert!(error.message.contains("needs a reader of version 8"), "{error}");
     }
 
     #[test]
     fn segments_survive_encoding() {
         let mut segment = Segment::EMPTY;
-        assert_eq!(Segment::decode(encoded(|out| segment.encode(out))), Ok(segment.clone()));
+        assert_eq!(Segment::decode(&encoded(|out| segment.encode(out))), Ok(segment.clone()));
         for (index, place) in [(0, 100), (1, 101), (2, 103), (10, 5), (62, 900), (63, 901)] {
             segment.set(index, Unit { damaged: index == 1, ..Unit::plain(place, index as u32 * 77) });
         }
-        assert_eq!(Segment::decode(encoded(|out| segment.encode(out))), Ok(segment.clone()));
+        assert_eq!(Segment::decode(&encoded(|out| segment.encode(out))), Ok(segment.clone()));
         let mut whole = Segment::EMPTY;
         for index in 0..SEGMENT_UNITS {
             whole.set(index, Unit::plain(50 + index as u64, 1));
         }
         assert!(encoded(|out| whole.encode(out)).len() <= 2 + 4 + 4 * SEGMENT_UNITS);
-        assert_eq!(Segment::decode(encoded(|out| whole.encode(out))), Ok(whole));
+        assert_eq!(Segment::decode(&encoded(|out| whole.encode(out))), Ok(whole));
     }
 
     fn pack(first: usize, count: usize, places: &[u64]) -> Arc<Pack> {
@@ -474,12 +547,12 @@ mod tests {
         assert_eq!(segment.set(5, Unit::plain(90, 2)), Left::Nothing);
         segment.set_damaged(6);
         assert_eq!(segment.stored().map(|unit| unit.place).collect::<Vec<_>>(), [90, 20, 21, 40]);
-        assert_eq!(Segment::decode(encoded(|out| segment.encode(out))), Ok(segment.clone()));
+        assert_eq!(Segment::decode(&encoded(|out| segment.encode(out))), Ok(segment.clone()));
         let mut left = Vec::new();
         segment.set_pack(pack(0, 16, &[50]), |one| left.push(one));
         left.retain(|one| *one != Left::Nothing);
         assert_eq!(left, [Left::Place(90), Left::Pack(pack(0, 16, &[20, 21, 40]))]);
-        assert_eq!(Segment::decode(encoded(|out| segment.encode(out))), Ok(segment.clone()));
+        assert_eq!(Segment::decode(&encoded(|out| segment.encode(out))), Ok(segment.clone()));
         for index in 0..15 {
             assert_eq!(segment.set(index, Unit::HOLE), Left::Nothing);
         }
@@ -494,14 +567,14 @@ mod tests {
         segment.set(17, Unit::plain(90, 2));
         let bytes = encoded(|out| segment.encode(out));
         for length in 2..bytes.len() {
-            drop(Segment::decode(bytes.slice(..length)));
+            drop(Segment::decode(&bytes[..length]));
         }
         for bit in 0..bytes.len() * 8 {
             let mut changed = bytes.to_vec();
             changed[bit / 8] ^= 1 << (bit % 8);
-            if let Ok(decoded) = Segment::decode(changed.into()) {
+            if let Ok(decoded) = Segment::decode(&changed) {
                 assert_eq!(
-                    Segment::decode(encoded(|out| decoded.encode(out))),
+                    Segment::decode(&encoded(|out| decoded.encode(out))),
                     Ok(decoded),
                     "what is taken makes sense"
                 );
@@ -515,11 +588,11 @@ mod tests {
         segment.set(63, Unit::plain(9, 1));
         let bytes = encoded(|out| segment.encode(out));
         for length in 2..bytes.len() {
-            let cut = Segment::decode(bytes.slice(..length));
+            let cut = Segment::decode(&bytes[..length]);
             assert!(cut.is_err() || length == 2);
         }
         let mut long = bytes.to_vec();
         long[3] = 2;
-        assert!(Segment::decode(long.into()).is_err());
+        assert!(Segment::decode(&long).is_err());
     }
 }

@@ -17,7 +17,7 @@ use super::{
     object::SEGMENT_UNITS,
     pack::{PACK_UNITS_MAX, Pack, Packed, StoredUnit},
     pieces::{Piece, Pieces},
-    sources::{Lending, Need, Sources, Stop, keep_header, keep_segment},
+    sources::{Lending, Need, Sources, Stop},
     staging::{Effects, Staging, UNIT_LENGTH, length_of},
     state::State,
     units::Unit,
@@ -95,13 +95,12 @@ impl Staging {
                 let number = header.number;
                 let key = |out: &mut Vec<u8>| encode_segment_key(number, *index, out);
                 if !staged.mapping.is_empty() {
-                    if !header.segments.contains(*index) {
-                        Arc::make_mut(header).segments.insert(*index);
-                        object.changed = true;
-                    }
-                    changes.put(key, |out| staged.mapping.encode(out));
-                } else if header.segments.contains(*index) {
-                    Arc::make_mut(header).segments.remove(*index);
+                    changes.put(key, |out| {
+                        let start = out.len();
+                        staged.mapping.encode(out);
+                        object.changed |= header.note_segment(*index, &out[start..]);
+                    });
+                } else if header.note_segment(*index, &[]) {
                     object.changed = true;
                     changes.delete(key);
                 }
@@ -165,16 +164,16 @@ impl Staging {
         }
         for object in self.objects {
             state.note_change(&object.id);
-            if let Some(header) = &object.header {
-                for (index, staged) in object.segments {
-                    keep_segment(state, header.number, index, staged.mapping);
-                }
-            }
-            if object.header.is_none() {
+            let Some(header) = &object.header else {
                 // Few ask for what was removed, and the database says quickly that it is not there.
-                state.headers.remove(&object.id);
-            } else {
-                keep_header(state, &object.id, object.header);
+                state.cached.forget_header(&object.id);
+                continue;
+            };
+            for (index, staged) in object.segments {
+                state.cached.keep_segment(header, index, staged.mapping);
+            }
+            if object.changed {
+                state.cached.keep_header(&object.id, Some(header));
             }
         }
     }
@@ -192,15 +191,10 @@ impl Staging {
             for (index, staged) in object.segments {
                 let Some(header) = &object.header else { break };
                 if staged.changed {
-                    state.segments.remove(&(header.number, index));
+                    state.cached.forget_segment(header.number, index);
                 } else {
-                    keep_segment(state, header.number, index, staged.mapping);
+                    state.cached.keep_segment(header, index, staged.mapping);
                 }
-            }
-            if object.changed {
-                state.headers.remove(&object.id);
-            } else {
-                keep_header(state, &object.id, object.header);
             }
         }
     }

@@ -62,11 +62,11 @@ impl Prefetch {
         let (Some(header), Some(bytes)) = (sources.header(&self.object)?, &self.bytes) else { return Ok(()) };
         let wanted = locate(bytes.start).0..=locate(bytes.end - 1).0;
         let mut stored = header.segments.iter().filter(|index| wanted.contains(index));
-        stored.try_for_each(|index| sources.segment(header.number, index).map(drop))?;
+        stored.try_for_each(|index| sources.segment(&header, index).map(drop))?;
         for (index, at, _) in
             self.edges.iter().copied().map(locate).filter(|(index, ..)| header.segments.contains(*index))
         {
-            let segment = sources.segment(header.number, index)?;
+            let segment = sources.segment(&header, index)?;
             let unit = segment.unit(at);
             // No cache holds what was compressed.
             if unit.is_hole() || unit.packed {
@@ -75,7 +75,7 @@ impl Prefetch {
             if let Some(bytes) = sources.unit(&segment, at)?
                 && sources.loaded.units.contains_key(&unit.place)
             {
-                sources.state.remember(&self.object, sources.state.changes_of(&self.object), unit.place, &bytes);
+                sources.state.remember(&self.object, sources.state.changes_of(&self.object), unit.place, [bytes]);
             }
         }
         Ok(())

@@ -23,7 +23,7 @@ use super::{
     pack::Pack,
     sources::{Lending, Loaded, Need, Sources, Stop},
     staging::{UNIT_LENGTH, length_of},
-    state::State,
+    state::{State, copies_of_units},
     units::Unit,
 };
 use crate::{
@@ -256,8 +256,8 @@ impl Engine {
         self.look_up(object, tier, |sources| {
             Ok(sources.header(object)?.map(|header| ObjectMeta {
                 size: header.size,
-                xattrs: header.xattrs.to_map(),
-                omap_header: header.omap_header.clone(),
+                xattrs: header.xattrs.into_map(),
+                omap_header: header.omap_header,
             }))
         })
     }
@@ -340,7 +340,9 @@ impl Engine {
         if let StoreRead::Data { object, .. } | StoreRead::Unchecked { object, .. } = read
             && units.len() <= REMEMBERED_UNITS_MAX
         {
-            self.state().remember(object, found.changes, units[0].place, &bytes);
+            let apart: Few<Bytes> =
+                if units.len() == 1 { [bytes.clone()].into() } else { copies_of_units(&bytes).collect() };
+            self.state().remember(object, found.changes, units[0].place, apart);
         }
         Some(StoreReadResult::Data(bytes.slice(found.wanted())))
     }
@@ -416,7 +418,7 @@ impl Engine {
                         }
                     }
                     if memory == Memory::Counts && origins.len() <= REMEMBERED_UNITS_MAX {
-                        self.state().remember(object, *changes, first.place, target);
+                        self.state().remember(object, *changes, first.place, copies_of_units(target));
                     }
                     index += count;
                 }
@@ -561,7 +563,7 @@ fn units_of(object: &ObjectId, extent: Extent, sources: &mut Sources<'_>) -> Res
         let first = length_of(unit % SEGMENT_UNITS as u64);
         let count = length_of(end - unit).min(SEGMENT_UNITS - first);
         if header.segments.contains(index) {
-            match sources.segment(header.number, index) {
+            match sources.segment(&header, index) {
                 Ok(segment) => {
                     units.extend((first..first + count).map(|index| segment.unit(index)));
                     packs.extend(segment.packs().iter().map(|pack| (unit - first as u64, Arc::clone(pack))));

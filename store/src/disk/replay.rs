@@ -286,7 +286,7 @@ fn walk_metadata(keys: &dyn KeyValue, layout: &Layout, journaled: &mut HashMap<u
     let (begin, end) = all_segments();
     keys.view().scan(&begin, &end, ReadTier::Disk, &mut |key, value| {
         outcome = decode_segment_key(key).and_then(|(number, index)| {
-            let segment = Segment::decode(Bytes::copy_from_slice(value))?;
+            let segment = Segment::decode(value)?;
             if let Some(unit) = segment.stored().find(|unit| !allocation.allocator.contains(unit.place)) {
                 return Err(Error::damaged(format!(
                     "segment {index} of object number {number} lies at unit {}, outside of the data area",

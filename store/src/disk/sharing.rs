@@ -10,6 +10,7 @@ use bytes::Bytes;
 use types::{Extent, ObjectId};
 
 use super::{
+    few::Few,
     keys::{omap_key, omap_range},
     object::{Header, SEGMENT_UNITS, Segment, SegmentSet},
     pieces::Pieces,
@@ -107,8 +108,8 @@ impl StagedObject {
         for (key, value) in &omap {
             effects.put_omap(number, &key[prefix..], value);
         }
-        let segments = SegmentSet::default();
-        self.header = Some(Arc::new(Header { number, segments, ..Header::clone(header) }));
+        self.header =
+            Some(Header { number, segments: SegmentSet::default(), first_segment: Few::new(), ..header.clone() });
         self.changed = true;
         Ok(())
     }

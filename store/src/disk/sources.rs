@@ -72,7 +72,7 @@ impl From<Need> for Stop {
 /// What was loaded for one piece of work; valid as long as the objects concerned have not changed since.
 #[derive(Debug, Default)]
 pub(crate) struct Loaded {
-    pub headers: HashMap<ObjectId, Option<Arc<Header>>>,
+    pub headers: HashMap<ObjectId, Option<Header>>,
     pub segments: HashMap<(u64, u32), Arc<Segment>>,
     /// `None` for a unit whose checksum is wrong.
     pub units: HashMap<u64, Option<Bytes>>,
@@ -94,7 +94,7 @@ pub(crate) struct Sources<'a> {
     pub lending: Lending,
 }
 
-/// Whether a transaction changes what the caches have, or copies.
+/// Whether a transaction changes the segments that the cache has, or copies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lending {
     /// The transaction must give back what it got; what it has changed when it fails is lost to the caches.
@@ -104,48 +104,48 @@ pub(crate) enum Lending {
 }
 
 impl Sources<'_> {
-    /// As `header`, for a transaction that may change it, and that gives it to the cache when it ends.
-    pub fn lend_header(&mut self, object: &ObjectId) -> Result<Option<Arc<Header>>, Stop> {
-        if self.lending == Lending::Refused {
-            return self.header(object);
-        }
-        self.state.headers.lend(object, None).map_or_else(|| self.uncached_header(object), Ok)
-    }
-
-    /// As `segment`, likewise.
-    pub fn lend_segment(&mut self, number: u64, index: u32) -> Result<Arc<Segment>, Stop> {
-        if self.lending == Lending::Refused {
-            return self.segment(number, index);
-        }
-        let lent = self.state.segments.lend(&(number, index), Arc::clone(&self.state.lent_segment));
-        lent.map_or_else(|| self.uncached_segment(number, index), Ok)
-    }
-
     /// The newest header of an object; `None` when it does not exist.
-    pub fn header(&mut self, object: &ObjectId) -> Result<Option<Arc<Header>>, Stop> {
-        if let Some(header) = self.state.headers.get(object) {
-            return Ok(header);
+    pub fn header(&mut self, object: &ObjectId) -> Result<Option<Header>, Stop> {
+        if let Some(encoded) = self.state.cached.header(object) {
+            return Ok(if encoded.is_empty() { None } else { Some(Header::decode(encoded)?) });
         }
-        self.uncached_header(object).inspect(|header| keep_header(self.state, object, header.clone()))
+        let header = self.uncached_header(object)?;
+        // A transaction is about to make what it does not find.
+        if header.is_some() || self.lending == Lending::Refused {
+            self.state.cached.keep_header(object, header.as_ref());
+        }
+        Ok(header)
     }
 
-    /// The newest state of a stored segment.
-    pub fn segment(&mut self, number: u64, index: u32) -> Result<Arc<Segment>, Stop> {
-        if let Some(segment) = self.state.segments.get(&(number, index)) {
+    /// The newest state of a segment that the header tells of.
+    pub fn segment(&mut self, header: &Header, index: u32) -> Result<Arc<Segment>, Stop> {
+        if let Some(encoded) = header.copy_of(index) {
+            return Ok(Arc::new(Segment::decode(encoded)?));
+        }
+        if let Some(segment) = self.state.cached.segment(header.number, index) {
             return Ok(segment);
         }
-        self.uncached_segment(number, index)
-            .inspect(|segment| keep_segment(self.state, number, index, Arc::clone(segment)))
+        self.uncached_segment(header.number, index)
+            .inspect(|segment| self.state.cached.keep_segment(header, index, Arc::clone(segment)))
     }
 
-    fn uncached_header(&mut self, object: &ObjectId) -> Result<Option<Arc<Header>>, Stop> {
+    /// The same for a transaction that may change it, and that gives it to the cache when it ends.
+    pub fn lend_segment(&mut self, header: &Header, index: u32) -> Result<Arc<Segment>, Stop> {
+        if self.lending == Lending::Refused || header.copy_of(index).is_some() {
+            return self.segment(header, index);
+        }
+        let lent = self.state.cached.lend_segment(header.number, index);
+        lent.map_or_else(|| self.uncached_segment(header.number, index), Ok)
+    }
+
+    fn uncached_header(&mut self, object: &ObjectId) -> Result<Option<Header>, Stop> {
         if let Some(header) = self.loaded.headers.get(object) {
             return Ok(header.clone());
         }
         self.state.key_scratch.clear();
         encode_header_key(object, &mut self.state.key_scratch);
         let encoded = self.value(&self.state.key_scratch)?.ok_or_else(|| Need::Header(object.clone()))?;
-        Ok(encoded.map(Header::decode).transpose()?.map(Arc::new))
+        Ok(encoded.as_deref().map(Header::decode).transpose()?)
     }
 
     fn uncached_segment(&self, number: u64, index: u32) -> Result<Arc<Segment>, Stop> {
@@ -153,7 +153,7 @@ impl Sources<'_> {
             return Ok(Arc::clone(segment));
         }
         let encoded = self.value(&segment_key(number, index))?.ok_or(Need::Segment { number, index })?;
-        Ok(Arc::new(Segment::decode(encoded.ok_or_else(|| missing_segment(number, index))?)?))
+        Ok(Arc::new(Segment::decode(&encoded.ok_or_else(|| missing_segment(number, index))?)?))
     }
 
     /// The bytes of a unit; `None` when they are damaged.
@@ -181,8 +181,7 @@ impl Sources<'_> {
     /// A value: known and there, known and absent, or (`None`) on the disk.
     fn value(&self, key: &[u8]) -> Result<Option<Option<Bytes>>> {
         Ok(match self.state.overlay.get(key) {
-            // Copied, because what is made of it stays: a slice would keep the changes of many records.
-            Pending::Value(value) => Some(Some(Bytes::copy_from_slice(&value))),
+            Pending::Value(value) => Some(Some(value)),
             Pending::Absent => Some(None),
             Pending::Unknown => {
                 match self.keys.map_or(Ok(Lookup::NotInMemory), |keys| keys.get(key, ReadTier::Memory))? {
@@ -198,16 +197,4 @@ impl Sources<'_> {
 /// The error for a segment that its header tells of and that is not there.
 pub(crate) fn missing_segment(number: u64, index: u32) -> Error {
     Error::damaged(format!("the database has no segment {index} of object number {number}, which the header tells of"))
-}
-
-/// Remembers a header as the newest.
-pub(crate) fn keep_header(state: &mut State, object: &ObjectId, header: Option<Arc<Header>>) {
-    let weight = 128 + object.name.name.len() + header.as_ref().map_or(0, |header| header.weight());
-    state.headers.insert(object.clone(), header, weight);
-}
-
-/// Remembers a segment as the newest.
-pub(crate) fn keep_segment(state: &mut State, number: u64, index: u32, segment: Arc<Segment>) {
-    let weight = segment.weight();
-    state.segments.insert((number, index), segment, weight);
 }

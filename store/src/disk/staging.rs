@@ -3,7 +3,7 @@
 //! Invariants
 //! 1. Staged data is whole units: parts are completed with what was there before.
 //! 2. Bytes of a unit past the object's size are zero.
-//! 3. A header's segment set tells which segment keys are stored *before* this transaction's segment changes; they
+//! 3. A header's segment set, and its copy of the first, tell what is stored *before* this transaction's segment changes; they
 //!    are brought together when the transaction is finished (`placement.rs`).
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -215,22 +215,21 @@ impl StagedSegment {
 pub(crate) struct StagedObject {
     pub id: ObjectId,
     pub existed: bool,
-    /// Shared with the cache until it changes.
-    pub header: Option<Arc<Header>>,
+    pub header: Option<Header>,
     pub changed: bool,
     pub segments: BTreeMap<u32, StagedSegment>,
 }
 
 impl StagedObject {
     pub fn load(id: &ObjectId, sources: &mut Sources<'_>) -> Result<Self, Stop> {
-        let header = sources.lend_header(id)?;
+        let header = sources.header(id)?;
         Ok(Self { id: id.clone(), existed: header.is_some(), header, changed: false, segments: BTreeMap::new() })
     }
 
     /// Its header, made if there is none.
-    pub fn header(&mut self, effects: &mut Effects) -> Result<&mut Arc<Header>, Stop> {
+    pub fn header(&mut self, effects: &mut Effects) -> Result<&mut Header, Stop> {
         if self.header.is_none() {
-            self.header = Some(Arc::new(Header { number: effects.new_number()?, ..Header::default() }));
+            self.header = Some(Header { number: effects.new_number()?, ..Header::default() });
             self.changed = true;
         }
         Ok(self.header.as_mut().expect("it was made above if it was not there"))
@@ -239,7 +238,7 @@ impl StagedObject {
     /// The same, to be changed.
     pub fn change_header(&mut self, effects: &mut Effects) -> Result<&mut Header, Stop> {
         self.changed = true;
-        self.header(effects).map(Arc::make_mut)
+        self.header(effects)
     }
 
     pub fn segment(&mut self, index: u32, sources: &mut Sources<'_>) -> Result<&mut StagedSegment, Stop> {
@@ -248,7 +247,7 @@ impl StagedObject {
             Entry::Occupied(entry) => Ok(entry.into_mut()),
             Entry::Vacant(entry) => {
                 let mapping = match &self.header {
-                    Some(header) if header.segments.contains(index) => sources.lend_segment(header.number, index)?,
+                    Some(header) if header.segments.contains(index) => sources.lend_segment(header, index)?,
                     _ => Arc::new(Segment::EMPTY),
                 };
                 Ok(entry.insert(StagedSegment { mapping, data: Pieces::default(), changed: false }))
@@ -374,7 +373,7 @@ impl StagedObject {
         for (index, staged) in std::mem::take(&mut self.segments) {
             effects.refer_all(&staged.mapping, -1);
             // Whoever needs it again, because this does not come about, finds it in the database.
-            sources.state.segments.remove(&(header.number, index));
+            sources.state.cached.forget_segment(header.number, index);
             if header.segments.contains(index) {
                 effects.changes.delete(|out| encode_segment_key(header.number, index, out));
             }
@@ -469,7 +468,7 @@ impl Staging {
             StoreOp::Truncate { size, .. } => return object.truncate(*size, sources, effects),
             _ => {}
         }
-        let Header { number, has_omap, .. } = **object.header(effects)?;
+        let Header { number, has_omap, .. } = *object.header(effects)?;
         match op {
             StoreOp::SetXattrs { xattrs, .. } => {
                 let kept = &mut object.change_header(effects)?.xattrs;

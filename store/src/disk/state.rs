@@ -16,16 +16,15 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
-use rustc_hash::FxBuildHasher;
 use types::{Error, ObjectId, Transaction};
 
 use super::{
     allocator::{Allocator, Run, SharedUnits},
     cache::Cache,
+    cached::MetadataCache,
     changes::Changes,
     few::Few,
     group::{DirectRun, Record},
-    object::{Header, Segment},
     overlay::Overlay,
     pace::Pace,
     pack::Pack,
@@ -33,7 +32,10 @@ use super::{
     staging::UNIT_LENGTH,
     unwritten::Unwritten,
 };
-use crate::object_store::{CommitCallback, ConfigChanges};
+use crate::{
+    device::AlignedBuffer,
+    object_store::{CommitCallback, ConfigChanges},
+};
 
 /// What somebody asked to be done.
 pub(crate) enum Change {
@@ -61,7 +63,7 @@ pub(crate) struct Submission {
 pub(crate) const CHANGE_COUNTERS: usize = 1024;
 
 /// A unit with its place in the cache.
-const REMEMBERED_UNIT_BYTES: usize = UNIT_LENGTH + 96;
+const REMEMBERED_UNIT_BYTES: usize = UNIT_LENGTH + 128;
 
 /// A group in the ring.
 #[derive(Debug, Clone, Copy)]
@@ -162,12 +164,9 @@ pub(crate) struct State {
     /// Where the key of a header is put together to be looked up.
     pub key_scratch: Vec<u8>,
     pub overlay: Overlay,
-    pub headers: Cache<ObjectId, Option<Arc<Header>>>,
-    pub segments: Cache<(u64, u32), Arc<Segment>, FxBuildHasher>,
-    /// Stands in the place of segments that are being changed.
-    pub lent_segment: Arc<Segment>,
+    pub cached: MetadataCache,
     /// Units that were read, by place.
-    pub data: Cache<u64, Bytes, FxBuildHasher>,
+    pub data: Cache<u64, Bytes>,
     /// Published changes of the objects that share a number.
     pub changes: Box<[u64; CHANGE_COUNTERS]>,
 
@@ -238,7 +237,7 @@ impl State {
 
     /// The same, or what is remembered of the device.
     pub fn remembered_bytes(&mut self, place: u64) -> Option<Bytes> {
-        self.unit_bytes(place).or_else(|| self.data.get(&place))
+        self.unit_bytes(place).or_else(|| self.data.find(&place).cloned())
     }
 
     /// The places from this one on that no run on its way to the device has; none if one has this. So a large read asks once and
@@ -250,12 +249,12 @@ impl State {
         place..self.pending_runs.range(place..).next().map_or(u64::MAX, |(first, _)| *first)
     }
 
-    /// Remembers what was read of an object, whole units in a row from this place, unless it has changed since its number was
-    /// `changes`. In copies: a small part that is used must not keep all of a larger one.
-    pub fn remember(&mut self, object: &ObjectId, changes: u64, first: u64, bytes: &[u8]) {
+    /// Remembers what was read of an object, units in a row from this place, unless it has changed since its number was `changes`.
+    /// Each must have memory of its own: a small part that is used must not keep all of a larger one.
+    pub fn remember(&mut self, object: &ObjectId, changes: u64, first: u64, units: impl IntoIterator<Item = Bytes>) {
         if self.changes_of(object) == changes {
-            for (place, unit) in (first..).zip(bytes.chunks_exact(UNIT_LENGTH)) {
-                self.data.insert(place, Bytes::copy_from_slice(unit), REMEMBERED_UNIT_BYTES);
+            for (place, unit) in (first..).zip(units) {
+                self.data.insert(place, unit, REMEMBERED_UNIT_BYTES);
             }
         }
     }
@@ -287,6 +286,15 @@ impl State {
     pub fn is_prepared(&self) -> bool {
         self.unprepared.is_empty() && !self.preparing
     }
+}
+
+/// Copies of whole units, each in memory of its own that a later read can have again.
+pub(crate) fn copies_of_units(bytes: &[u8]) -> impl Iterator<Item = Bytes> {
+    bytes.chunks_exact(UNIT_LENGTH).map(|unit| {
+        let mut copy = AlignedBuffer::recycled(UNIT_LENGTH);
+        copy.copy_from_slice(unit);
+        copy.freeze()
+    })
 }
 
 /// By the upper bits: what a store holds of a pool may have the lower ones in common.

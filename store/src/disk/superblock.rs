@@ -44,12 +44,14 @@ const VERSION: u16 = 1;
 const OLDEST_READER: u16 = 1;
 /// Feature bit: segments may refer to compressed data (`pack.rs`).
 const FEATURE_PACKS: u64 = 1;
+/// Feature bit: headers may have a copy of their first segment (`object.rs`).
+const FEATURE_COPIES: u64 = 2;
 /// Feature bits that this program knows; a store that requires others is refused.
-const KNOWN_FEATURES: u64 = FEATURE_PACKS;
-/// Feature bits of every store that this program has made or opened. Those with packs are required before there are any:
+const KNOWN_FEATURES: u64 = FEATURE_PACKS | FEATURE_COPIES;
+/// Feature bits of every store that this program has made or opened. They are required before anything has them:
 /// a bit that came with the first compressed write would make that write wait for a superblock, and no released program
-/// lacks the feature.
-const REQUIRED_FEATURES: u64 = FEATURE_PACKS;
+/// lacks them.
+const REQUIRED_FEATURES: u64 = FEATURE_PACKS | FEATURE_COPIES;
 const ENCODED_BYTES: usize = 168;
 const CRC_END: usize = 12;
 

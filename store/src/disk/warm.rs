@@ -8,13 +8,23 @@ use std::hint::black_box;
 
 use types::{ObjectId, StoreOp, StoreRead, Transaction, limits::OBJECT_BYTES_MAX};
 
-use super::{few::Few, object::Segment, staging::locate, state::State};
+use super::{
+    few::Few,
+    object::{Outline, Segment},
+    staging::locate,
+    state::State,
+};
 
 /// Writes or reads looked at together: about as many as the processor waits for at once.
 const TOGETHER: usize = 32;
 
-/// A segment, by its key, and a unit of it.
-type Found<'a> = ((u64, u32), &'a Segment, usize);
+/// What the headers of some objects lead to.
+struct Found<'a> {
+    /// Those that lie in the cache by themselves, with their keys.
+    segments: Few<((u64, u32), &'a Segment), TOGETHER>,
+    /// Where the units are on the device.
+    places: Few<u64, TOGETHER>,
+}
 
 /// Looks at what the first writes of these transactions begin with.
 pub(crate) fn warm_writes<'a>(state: &State, transactions: impl Iterator<Item = &'a Transaction>) {
@@ -22,10 +32,9 @@ pub(crate) fn warm_writes<'a>(state: &State, transactions: impl Iterator<Item = 
         StoreOp::Write { object, offset, .. } => Some((object, *offset)),
         _ => None,
     });
-    let segments = find_segments(state, writes);
-    segments.iter().for_each(|(key, ..)| _ = black_box(state.overlay.has_segment(*key)));
-    find_places(state, &segments);
-    segments.iter().for_each(|(_, segment, _)| segment.warm());
+    let Found { segments, .. } = find(state, writes);
+    segments.iter().for_each(|(key, _)| _ = black_box(state.overlay.has_segment(*key)));
+    segments.iter().for_each(|(_, segment)| segment.warm());
 }
 
 /// Looks at what the first reads of data among these begin with.
@@ -34,41 +43,34 @@ pub(crate) fn warm_reads<'a>(state: &State, reads: impl Iterator<Item = &'a Stor
         StoreRead::Data { object, extent } | StoreRead::Unchecked { object, extent } => Some((object, extent.offset)),
         _ => None,
     });
-    let places = find_places(state, &find_segments(state, reads));
-    let units = step(places, |place| state.data.guess(&place));
-    units.iter().for_each(|(_, bytes)| _ = black_box(bytes.first().copied()));
+    let units = step(find(state, reads).places, |place| state.data.guess(&place));
+    units.iter().for_each(|bytes| _ = black_box(bytes.first().copied()));
 }
 
-/// The segments with these offsets of objects, where memory has them.
-fn find_segments<'a, 'b>(
-    state: &'a State,
-    wanted: impl Iterator<Item = (&'b ObjectId, u64)>,
-) -> Few<Found<'a>, TOGETHER> {
+/// The units at these offsets of objects, as far as memory tells of them.
+fn find<'a, 'b>(state: &'a State, wanted: impl Iterator<Item = (&'b ObjectId, u64)>) -> Found<'a> {
     // Nobody has checked them yet.
     let wanted = wanted.filter(|(_, offset)| *offset < OBJECT_BYTES_MAX).take(TOGETHER);
-    let entries = step(wanted, |(object, offset)| {
+    let headers = step(wanted, |(object, offset)| {
         black_box((state.changes_of(object), state.prepared_count_for(Some(object))));
-        Some((state.headers.guess(object)?, offset))
+        Some((state.cached.guess_header(object)?, offset))
     });
-    let headers = step(entries, |((object, header), offset)| Some((&*object.name, header.as_deref()?, offset)));
-    let keys = step(&headers, |(name, header, offset)| {
-        let (index, unit, _) = locate(*offset);
-        black_box((name.name.len(), header.size, header.xattrs.iter().len()));
-        Some(((header.number, index), unit))
+    headers.iter().for_each(|(header, _)| header.warm());
+    let mut places = Few::new();
+    let entries = step(headers, |(header, offset)| {
+        let (_, encoded) = header.parts();
+        let (outline, _) = Outline::decode(Some(encoded).filter(|encoded| !encoded.is_empty())?).ok()?;
+        let (index, unit, _) = locate(offset);
+        if index == 0 && !outline.first_segment.is_empty() {
+            places.push(Segment::decode(outline.first_segment).ok()?.unit(unit).place);
+            return None;
+        }
+        Some(((outline.number, index), state.cached.guess_segment(outline.number, index)?, unit))
     });
-    for (name, header, _) in headers {
-        let first_xattr = header.xattrs.iter().next().and_then(|(_, value)| value.first().copied());
-        black_box((name.name.first().copied(), first_xattr));
-    }
-    let entries = step(keys, |(key, unit)| Some((key, state.segments.guess(&key)?.1, unit)));
-    step(entries, |(key, segment, unit)| Some((key, &**segment, unit)))
-}
-
-/// Where these units are on the device.
-fn find_places(state: &State, segments: &[Found<'_>]) -> Few<u64, TOGETHER> {
-    let places = step(segments, |(_, segment, unit)| Some(segment.unit(*unit).place));
+    let segments = step(&entries, |(key, segment, _)| Some((*key, &***segment)));
+    places.extend(entries.iter().map(|(_, segment, unit)| segment.unit(*unit).place));
     places.iter().for_each(|place| _ = black_box(state.unwritten.newest(*place)));
-    places
+    Found { segments, places }
 }
 
 /// Takes a step for all, before the next is taken for any.

@@ -1,5 +1,4 @@
-//! The attributes of an object in memory: a list sorted by name. Most objects have one, and the smallest tree takes 640 bytes, more than
-//! all else that the cache holds of them.
+//! The attributes of a decoded header: a list sorted by name. Most objects have one short one, which takes no memory of its own.
 
 use bytes::Bytes;
 use types::XattrMap;
@@ -11,16 +10,11 @@ const SHORT_BYTES_MAX: usize = 38;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Value {
-    /// Copied for each reader: sharing it would mean two more visits to memory that no cache has.
-    Short {
-        length: u8,
-        bytes: [u8; SHORT_BYTES_MAX],
-    },
+    Short { length: u8, bytes: [u8; SHORT_BYTES_MAX] },
     Long(Bytes),
 }
 
 impl Value {
-    /// In a copy, because it stays in the cache: a slice would keep a whole frame or record alive.
     fn of(value: &[u8]) -> Self {
         let mut bytes = [0; SHORT_BYTES_MAX];
         match (u8::try_from(value.len()), bytes.get_mut(..value.len())) {
@@ -39,10 +33,10 @@ impl Value {
         }
     }
 
-    fn to_bytes(&self) -> Bytes {
+    fn into_bytes(self) -> Bytes {
         match self {
             Self::Short { .. } => Bytes::copy_from_slice(self.as_slice()),
-            Self::Long(bytes) => bytes.clone(),
+            Self::Long(bytes) => bytes,
         }
     }
 }
@@ -76,10 +70,10 @@ impl Xattrs {
     }
 
     /// As readers get them.
-    pub fn to_map(&self) -> XattrMap {
+    pub fn into_map(self) -> XattrMap {
         // `collect` would make a list first, to sort it.
         let mut map = XattrMap::new();
-        map.extend(self.sorted.iter().map(|(name, value)| (name.to_vec(), value.to_bytes())));
+        map.extend(self.sorted.into_iter().map(|(name, value)| (name.to_vec(), value.into_bytes())));
         map
     }
 
@@ -100,7 +94,7 @@ mod tests {
             let value: Bytes = (1..=u8::MAX).cycle().take(length).collect();
             xattrs.set(b"name", &value);
             assert!(xattrs.iter().eq([(&b"name"[..], &value[..])]));
-            assert_eq!(xattrs.to_map(), XattrMap::from([(b"name".to_vec(), value)]));
+            assert_eq!(xattrs.clone().into_map(), XattrMap::from([(b"name".to_vec(), value)]));
         }
     }
 }

@@ -47,8 +47,8 @@ pub(crate) fn journal_group(bytes: &[u8]) {
 pub(crate) fn value(bytes: &[u8]) {
     let Some((which, rest)) = bytes.split_first() else { return };
     let outcome = match which % 3 {
-        0 => check_object_header(Bytes::copy_from_slice(rest)),
-        1 => check_object_segment(Bytes::copy_from_slice(rest)),
+        0 => check_object_header(rest),
+        1 => check_object_segment(rest),
         _ => check_tree_key(rest),
     };
     if let Err(error) = outcome {

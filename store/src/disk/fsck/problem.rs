@@ -74,6 +74,11 @@ pub enum Problem {
         /// What is wrong.
         error: Error,
     },
+    /// A header's copy of the first segment differs from the segment, which alone says what is used.
+    SegmentCopy {
+        /// The object.
+        object: ObjectId,
+    },
     /// A segment that no read can reach.
     SegmentStray {
         /// The segment.
@@ -149,6 +154,7 @@ impl Problem {
             Self::Header { .. } => "header",
             Self::SharedNumber { .. } => "shared_number",
             Self::SegmentLost { .. } => "segment_lost",
+            Self::SegmentCopy { .. } => "segment_copy",
             Self::SegmentStray { .. } => "segment_stray",
             Self::OmapStray { .. } => "omap_stray",
             Self::UnitPastEnd { .. } => "unit_past_end",
@@ -164,7 +170,7 @@ impl Problem {
     /// The object that it is about.
     pub fn object(&self) -> Option<&ObjectId> {
         match self {
-            Self::SegmentLost { object, .. } => Some(object),
+            Self::SegmentLost { object, .. } | Self::SegmentCopy { object } => Some(object),
             Self::SegmentStray { object, .. } => object.as_ref(),
             Self::UnitPastEnd { unit, .. }
             | Self::UnitOutside { unit, .. }
@@ -191,6 +197,9 @@ impl fmt::Display for Problem {
             Self::SharedNumber { number } => write!(f, "more than one object has the number {number}"),
             Self::SegmentLost { object, segment, error } => {
                 write!(f, "object {object} has lost its segment {}: {error}", segment.index)
+            }
+            Self::SegmentCopy { object } => {
+                write!(f, "the header of object {object} has a wrong copy of its first segment")
             }
             Self::SegmentStray { segment, object: Some(object) } => {
                 write!(f, "object {object} has a segment {} that its header does not tell of", segment.index)

@@ -3,6 +3,7 @@
 //! | problem | what is done |
 //! | --- | --- |
 //! | a segment or omap entries that no read can reach | removed, when every key could be read |
+//! | a header's copy of a segment that is wrong, or would be after the repair | removed |
 //! | data past an object's end | removed |
 //! | bytes that are not those that were written, or are lost | marked as damaged: reads say so until another copy replaces them |
 //! | one of two superblocks | written anew from the other |
@@ -13,9 +14,9 @@
 //! Order: the journal's changes first, so that they cannot come over the repairs later; then the repairs; then a flush.
 //! Each is the same when done twice, so a crash in between only means doing it again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use types::{Error, Result};
+use types::{Error, ObjectId, Result};
 
 use super::{Checked, Found, FsckDepth, FsckReport, HearProgress, Problem, RepairMode, SegmentPlace, UnitPlace, check};
 use crate::{
@@ -93,6 +94,7 @@ impl Plan {
         let mut plan = Self::default();
         let mut units: BTreeMap<SegmentPlace, Vec<(usize, Fate)>> = BTreeMap::new();
         let note = |unit: &UnitPlace, fate| (unit.segment, (unit_index(unit), fate));
+        let mut objects = BTreeSet::new();
         for problem in &report.problems {
             let noted = match problem {
                 Problem::SegmentStray { segment, .. } if found.walk.is_complete => {
@@ -104,6 +106,11 @@ impl Plan {
                     let (begin, end) = omap_range(*number);
                     plan.changes.push(KeyChange::DeleteRange { begin, end });
                     plan.deeds.push(format!("removed what no read can reach ({problem})"));
+                    continue;
+                }
+                Problem::SegmentCopy { object } if found.walk.is_complete => {
+                    objects.insert(object);
+                    plan.deeds.push(format!("removed the copy ({problem})"));
                     continue;
                 }
                 Problem::UnitPastEnd { unit, .. } => {
@@ -120,20 +127,34 @@ impl Plan {
                 }
                 Problem::SegmentLost { object, segment, .. } => {
                     let Some(header) = metadata.get(&header_key(object))? else { continue };
-                    let size = Header::decode(header)?.size;
+                    let size = Header::decode(&header)?.size;
                     plan.deeds.push(format!("marked as damaged ({problem})"));
                     let first = u64::from(segment.index) * SEGMENT_UNITS as u64;
                     let inside = (0..SEGMENT_UNITS).filter(|unit| (first + *unit as u64) * UNIT_BYTES < size);
                     let lost = inside.map(|unit| (unit, Fate::DamagedElsewhere));
                     units.entry(*segment).or_default().extend(lost);
+                    objects.insert(object);
                     continue;
                 }
                 _ => continue,
             };
             units.entry(noted.0).or_default().push(noted.1);
+            objects.extend(problem.object());
         }
         plan.mark_units(units, found, metadata)?;
+        objects.into_iter().try_for_each(|object| plan.remove_copy(object, metadata))?;
         Ok(plan)
+    }
+
+    /// In the batch that changes the segment, so that no crash leaves a copy of what it was.
+    fn remove_copy(&mut self, object: &ObjectId, metadata: &Metadata<'_>) -> Result<()> {
+        let key = header_key(object);
+        let header = metadata.get(&key)?.as_deref().map(Header::decode).transpose()?;
+        if let Some(mut header) = header.filter(|header| !header.first_segment.is_empty()) {
+            header.first_segment.clear();
+            self.changes.push(KeyChange::Put { key, value: encoded(|out| header.encode(out)) });
+        }
+        Ok(())
     }
 
     fn mark_units(
@@ -146,7 +167,7 @@ impl Plan {
         for (place, fates) in units {
             let key = segment_key(place.number, place.index);
             // What is missing or does not decode is lost whole; each of its units has a fate of its own.
-            let stored = metadata.get(&key)?.and_then(|value| Segment::decode(value).ok());
+            let stored = metadata.get(&key)?.and_then(|value| Segment::decode(&value).ok());
             let mut segment = stored.unwrap_or(Segment::EMPTY);
             for (index, fate) in fates {
                 match fate {

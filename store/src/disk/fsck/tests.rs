@@ -67,7 +67,7 @@ fn header_of(keys: &MemoryKeyValue, number: u64) -> (Bytes, Header) {
     let key = header_key(&object(number));
     let content = keys.content();
     let (_, value) = content.iter().find(|(found, _)| *found == key).expect("the object is there");
-    (key, Header::decode(value.clone()).expect("a header"))
+    (key, Header::decode(value).expect("a header"))
 }
 
 fn put(keys: &MemoryKeyValue, key: Bytes, value: Bytes) {
@@ -161,7 +161,7 @@ fn segment_of(keys: &MemoryKeyValue, number: u64, index: u32) -> (Bytes, Segment
     let key = segment_key(number, index);
     let content = keys.content();
     let (_, value) = content.iter().find(|(found, _)| *found == key).expect("the segment is there");
-    (key, Segment::decode(value.clone()).expect("a segment"))
+    (key, Segment::decode(value).expect("a segment"))
 }
 
 #[test]
@@ -208,6 +208,36 @@ fn lost_bytes_are_marked_as_damaged_and_heal_by_a_whole_write() {
         let healed = StoreReadResult::Data([vec![1; 256 << 10], vec![9; 44 << 10]].concat().into());
         assert_eq!(read(&engine, 0), Ok(healed), "{lost}");
         assert_eq!(engine.fsck(FsckDepth::Data).expect("fsck").problems, []);
+    }
+}
+
+#[test]
+fn a_header_keeps_no_copy_of_a_segment_that_is_wrong_or_repaired() {
+    for (wrong, found) in [("copy", "segment_copy"), ("missing", "segment_lost"), ("flipped", "unit_damaged")] {
+        let (device, keys, _) = planted();
+        let engine = open(&device, &keys).expect("open");
+        submit(&engine, Transaction::of(vec![StoreOp::Write { object: object(3), offset: 0, data: "small".into() }]));
+        engine.settle().expect("settle");
+        let (key, mut header) = header_of(&keys, 3);
+        let (segment_key, mut segment) = segment_of(&keys, header.number, 0);
+        assert_eq!(header.copy_of(0), Some(&encoded(|out| segment.encode(out))[..]));
+        match wrong {
+            "copy" => {
+                segment.set(0, Unit::plain(1500, 1));
+                header.note_segment(0, &encoded(|out| segment.encode(out)));
+                put(&keys, key, encoded(|out| header.encode(out)));
+            }
+            "missing" => keys.write(&[KeyChange::Delete { key: &segment_key }]).expect("write"),
+            _ => device.flip_bit((segment.unit(0).place * 4096) as usize, 0),
+        }
+        let dry = run(&device, &keys, RepairMode::DryRun);
+        assert_eq!(names(&dry), [found]);
+        assert_eq!(run(&device, &keys, RepairMode::Apply).repairs, dry.repairs, "{wrong}: one round does it");
+        assert_eq!(header_of(&keys, 3).1.copy_of(0), None, "{wrong}");
+        let read = read(&open(&device, &keys).expect("open"), 3).map_err(|error| error.kind);
+        let expected =
+            if wrong == "copy" { Ok(StoreReadResult::Data("small".into())) } else { Err(ErrorKind::Damaged) };
+        assert_eq!(read, expected, "{wrong}");
     }
 }
 

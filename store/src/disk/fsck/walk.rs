@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use types::{Error, ObjectId, Result};
 
 use super::{
@@ -107,8 +106,7 @@ impl<'a, 'b> Walk<'a, 'b> {
     fn check_objects(&mut self) {
         let metadata = self.metadata;
         let scanned = metadata.scan(&all_headers(), |key, value| {
-            let decoded =
-                decode_header_key(key).and_then(|object| Ok((object, Header::decode(Bytes::copy_from_slice(value))?)));
+            let decoded = decode_header_key(key).and_then(|object| Ok((object, Header::decode(value)?)));
             match decoded {
                 Ok((object, header)) => {
                     self.report.objects += 1;
@@ -137,7 +135,10 @@ impl<'a, 'b> Walk<'a, 'b> {
                 self.report.add(Problem::SegmentStray { segment: place, object: Some(ObjectId::clone(object)) });
                 return Ok(());
             }
-            match Segment::decode(Bytes::copy_from_slice(value)) {
+            if header.copy_of(index).is_some_and(|copy| copy != value) {
+                self.report.add(Problem::SegmentCopy { object: ObjectId::clone(object) });
+            }
+            match Segment::decode(value) {
                 Ok(segment) => self.check_segment(object, header.size, place, &segment),
                 Err(error) => {
                     let object = ObjectId::clone(object);
@@ -229,11 +230,11 @@ impl<'a, 'b> Walk<'a, 'b> {
             .scan(&all_headers(), |key, value| {
                 // What does not decode was told in the walk before.
                 let Ok(object) = decode_header_key(key).map(Arc::new) else { return Ok(()) };
-                let Ok(header) = Header::decode(Bytes::copy_from_slice(value)) else { return Ok(()) };
+                let Ok(header) = Header::decode(value) else { return Ok(()) };
                 let number = header.number;
                 let told = metadata.scan(&segment_range(number), |key, value| {
                     let (_, index) = decode_segment_key(key)?;
-                    let Ok(content) = Segment::decode(Bytes::copy_from_slice(value)) else { return Ok(()) };
+                    let Ok(content) = Segment::decode(value) else { return Ok(()) };
                     if !header.segments.contains(index) {
                         return Ok(());
                     }

@@ -104,7 +104,10 @@ fn filled() -> (Arc<MemoryDevice>, Arc<ColdKeys>) {
     let (device, keys) = formatted(8 << 20);
     let (device, keys) = (Arc::new(device), Arc::new(ColdKeys::new(keys)));
     let engine = open(&device, &keys).expect("open");
-    (0..OBJECTS).for_each(|number| submit(&engine, write(number)));
+    // So large that their headers have no copies of their segments.
+    let large =
+        |number| StoreOp::Write { object: object(number), offset: 0, data: Bytes::from_static(&[7; 128 << 10]) };
+    (0..OBJECTS).for_each(|number| submit(&engine, large(number)));
     settle(&engine);
     (device, keys)
 }
@@ -146,6 +149,19 @@ fn new_objects_soon_need_no_disk_and_old_ones_are_not_taken_for_new() {
     for number in 0..OBJECTS {
         assert!(matches!(engine.read(&meta(number)), Ok(StoreReadResult::Meta(Some(_)))));
     }
+}
+
+#[test]
+fn a_small_object_takes_one_lookup() {
+    let (device, keys) = filled();
+    let engine = open(&device, &keys).expect("open");
+    submit(&engine, write(OBJECTS));
+    engine.settle().expect("settle");
+    let engine = open(&device, &keys).expect("open");
+    keys.around_next(Box::new(|get| get()));
+    keys.around_next(Box::new(|_| panic!("the disk is asked again")));
+    let read = StoreRead::Data { object: object(OBJECTS), extent: Extent { offset: 0, length: 4096 } };
+    assert_eq!(engine.read(&read), Ok(StoreReadResult::Data(Bytes::from_static(&[7; 4096]))));
 }
 
 #[test]

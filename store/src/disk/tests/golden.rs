@@ -53,6 +53,12 @@ fn keys_and_values_of_the_database() {
         "01010100000100000000008827010101680101 5f0176".replace(' ', "")
     );
 
+    header.note_segment(0, b"S");
+    assert_eq!(
+        hex(&encoded(|out| header.encode(out))),
+        "0202 03 0000010000000000 8827 0101 0153 0168 01 015f0176".replace(' ', "")
+    );
+
     let mut segment = Segment::EMPTY;
     segment.set(2, Unit::plain(300, 0x0403_0201));
     segment.set(3, Unit::plain(301, 0x0807_0605));
@@ -117,6 +123,6 @@ fn superblock_and_journal_group() {
 }
 
 /// CRC-32 of the whole block above.
-const GOLDEN_SUPERBLOCK: u32 = 2_242_127_499;
+const GOLDEN_SUPERBLOCK: u32 = 3_902_224_008;
 /// CRC-32 of the whole group above.
 const GOLDEN_GROUP: u32 = 1_871_386_289;
