@@ -163,10 +163,13 @@ fn run_osd(arguments: &RunOsd) -> Result<()> {
     let serving = |address: std::net::SocketAddr| say_serving(&format!("osd.{} serves on {address}", daemon.id));
     let name = format!("osd.{}", daemon.id);
     let witness = Witness::start(arguments, settings.nonce);
-    let ended = current_thread()?.block_on(async {
+    let runtime = tokio::runtime::LocalRuntime::new().context("start the runtime")?;
+    let ended = runtime.block_on(async {
         let running = osd::run(settings, device, serving, shutdown_signal()?);
         crash_reports::beside(running, config, &name, &crash_folder(daemon)).await
     });
+    // Its tasks have the OSD's sockets.
+    drop(runtime);
     match &ended {
         Ok(()) => witness.into_iter().for_each(Witness::dismiss),
         Err(error) if error.is::<osd::DeviceFailed>() => telemetry::crash::report(&error.to_string(), ""),

@@ -3,7 +3,9 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     fmt,
+    future::poll_fn,
     sync::Arc,
+    task::Poll,
 };
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
@@ -87,6 +89,19 @@ pub(crate) struct Shard {
     pub postponed: Postponed,
 }
 
+/// Unlike tokio's `yield_now` without a system call that looks at all sockets.
+async fn let_ready_tasks_run() {
+    let mut have_run = false;
+    poll_fn(|context| {
+        if std::mem::replace(&mut have_run, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}
+
 impl Shard {
     /// Runs until the shutdown future ends, or something makes going on unsafe.
     pub async fn run(
@@ -106,7 +121,7 @@ impl Shard {
             self.own_reads.submit();
             if !self.postponed.is_empty() {
                 // The other members begin with their copies while this one prepares its own.
-                tokio::task::yield_now().await;
+                let_ready_tasks_run().await;
                 let then = if inbox.is_empty() && completions.is_empty() { Then::Wait } else { Then::GoOn };
                 self.submit_postponed(then);
             }

@@ -32,7 +32,7 @@ pub fn draw_nonce() -> Result<BootNonce> {
 
 /// Runs an OSD until `shutdown` ends, then says farewell and closes the store. Returns early, with the reason, when
 /// going on would be unsafe. `serving` is called once, with the address, when sessions are taken. Must run on a
-/// current-thread runtime: the shard owns everything on one thread.
+/// [`tokio::runtime::LocalRuntime`]: the shard owns everything on one thread.
 pub async fn run(
     settings: OsdSettings,
     device: DeviceSettings,
@@ -57,11 +57,11 @@ pub async fn run(
     if device.free_space == FreeSpace::Discarded {
         store.discard_free_space();
     }
-    run_over(settings, Arc::new(store), found.osd_uuid, serving, shutdown).await
+    serve(settings, Arc::new(store), found.osd_uuid, serving, shutdown).await
 }
 
-/// The same over a store that is open already and holds what this OSD, in this life of its number, left in it. A future
-/// that is dropped is a process that was killed.
+/// The same over a store that is open already and holds what this OSD, in this life of its number, left in it, on any
+/// current-thread runtime. A future that is dropped is a process that was killed.
 pub async fn run_over(
     settings: OsdSettings,
     store: Arc<dyn ObjectStore>,

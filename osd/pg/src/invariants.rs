@@ -19,6 +19,7 @@ impl Pg {
         self.assert_recovery();
         self.watches.assert_invariants();
         self.assert_scrub();
+        self.assert_routine();
     }
 
     /// Invariant 6 of `pg.rs`.

@@ -29,6 +29,7 @@ mod read;
 mod recovery;
 mod repeat;
 mod requests;
+mod routine;
 mod scrub;
 mod snapshots;
 mod split;

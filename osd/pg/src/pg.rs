@@ -136,6 +136,8 @@ pub struct Pg {
     pub(crate) damage: Damage,
     pub(crate) removal: Option<Removal>,
     pub(crate) watches: Watches,
+    /// See `routine.rs`.
+    pub(crate) routine_until: Option<Time>,
 
     pub(crate) trim: Trim,
     pub(crate) pieces: Pieces,
@@ -305,6 +307,7 @@ impl Pg {
             merge_ready: None,
             removal: None,
             watches: Watches::default(),
+            routine_until: None,
             fullness: Fullness::default(),
             is_space_told: false,
             counters: Counters::default(),
@@ -320,20 +323,12 @@ impl Pg {
     /// Hears one event and says what shall be done. Never waits, never fails: trouble is an action too.
     pub fn handle(&mut self, now: Time, event: Event, actions: &mut Vec<Action>) {
         visit(|| self.visit_of(&event));
-        let pieces = self.pieces;
+        let is_routine = self.routine_until.is_some() && event.is_routine();
         self.pieces.begin_event(if let Event::MayBegin(class) = event { Some(class) } else { None });
-        let first_action = actions.len();
         let mut turn = Turn { now, actions };
         match event {
             Event::NewMap(map) => self.handle_new_map(map, &mut turn),
-            Event::ClientOp { session, op } => {
-                self.handle_client_op(session, op, &mut turn);
-                // Most operations begin with a question and nothing else. Its answer is an event too, and ends like any other.
-                if matches!(turn.actions[first_action..], [Action::Read { .. }]) && !self.has_changes() {
-                    self.pieces = pieces;
-                    return self.check();
-                }
-            }
+            Event::ClientOp { session, op } => self.handle_client_op(session, op, &mut turn),
             Event::Peer { from, message } => self.handle_peer(from, *message, &mut turn),
             Event::PeerReset(osd) => self.handle_peer_reset(osd, &mut turn),
             Event::SessionClosed(session) => self.handle_session_closed(session),
@@ -357,7 +352,12 @@ impl Pg {
             Event::MayBegin(_) => {}
             Event::Tick => self.handle_tick(&mut turn),
         }
-        self.finish_event(&mut turn);
+        if is_routine {
+            self.commit_changes(&mut turn);
+            self.check();
+        } else {
+            self.finish_event(&mut turn);
+        }
     }
 
     /// When the machine wants [`Event::Tick`], if at all.
@@ -365,19 +365,23 @@ impl Pg {
         if self.removal.is_some() {
             return None;
         }
+        let own = self.routine_until.unwrap_or_else(|| self.own_deadline());
+        let watches = if self.peering.stage == Stage::Active { self.watches.deadline() } else { None };
+        Some(watches.map_or(own, |watches| watches.min(own)))
+    }
+
+    /// The same for all but what clients watch.
+    pub(crate) fn own_deadline(&self) -> Time {
         let mut deadline = self.retry_at.min(self.scrub_deadline());
         if self.is_primary() {
             deadline = deadline.min(self.trim_deadline()).min(self.survey_deadline());
             deadline = deadline.min(self.leases.renew_at.unwrap_or(Time::FAR_FUTURE));
-            if self.peering.stage == Stage::Active {
-                deadline = deadline.min(self.watches.deadline().unwrap_or(Time::FAR_FUTURE));
-            }
             // Without the proof there is nothing to wake for: it comes with a map.
             if self.peering.stage == Stage::WaitProof && self.is_proven() {
                 deadline = deadline.min(self.peering.readable_after.unwrap_or(Time::FAR_FUTURE));
             }
         }
-        Some(deadline)
+        deadline
     }
 
     /// Whether this member leads by the newest map.
@@ -702,16 +706,17 @@ impl Pg {
     pub(crate) fn finish_event(&mut self, turn: &mut Turn<'_>) {
         if self.removal.is_none() {
             self.progress(turn);
-            if self.has_changes() {
-                let version = self.log.head();
-                self.commit(Transaction::new(), Pending::Logged(version), Vec::new(), turn);
-            }
+            self.commit_changes(turn);
         }
+        self.routine_until = self.has_only_routine().then(|| self.own_deadline());
         self.check();
     }
 
-    fn has_changes(&self) -> bool {
-        self.info_changed || !self.changes.is_empty()
+    fn commit_changes(&mut self, turn: &mut Turn<'_>) {
+        if self.info_changed || !self.changes.is_empty() {
+            let version = self.log.head();
+            self.commit(Transaction::new(), Pending::Logged(version), Vec::new(), turn);
+        }
     }
 
     fn check(&self) {

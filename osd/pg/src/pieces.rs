@@ -76,6 +76,10 @@ impl Pieces {
 impl Pg {
     /// What this member does in the background as primary; others work at its word.
     pub fn background(&self) -> Background {
+        if self.routine_until.is_some() || !self.is_primary() { Background::default() } else { self.background_work() }
+    }
+
+    pub(crate) fn background_work(&self) -> Background {
         let mut running = [0; WorkClass::ALL.len()];
         let copies = self.recovery.pulls.len() + self.recovery.pushes.len();
         // While objects are missing here nothing is scanned; afterwards nothing else is copied in a scan.

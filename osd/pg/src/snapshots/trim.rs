@@ -53,6 +53,11 @@ impl Trim {
         self.looking || self.is_removing(committed_to)
     }
 
+    /// Whether the walk through the index has not reached its end.
+    pub fn has_more(&self) -> bool {
+        self.after.is_some()
+    }
+
     /// Whether clones are being trimmed.
     pub fn is_removing(&self, committed_to: LogVersion) -> bool {
         self.open > 0 || self.version > committed_to
