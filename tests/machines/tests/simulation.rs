@@ -40,6 +40,12 @@ fn a_primary_that_dies_as_it_lets_strays_go_needs_them_no_more() {
     must_hold(Seed(754), Profile::named("absences").expect("there is such a profile"));
 }
 
+/// An OSD that stood still was stopped again for longer, and then heard two writes of one session in the wrong order.
+#[test]
+fn a_second_standstill_keeps_the_order_of_sessions() {
+    must_hold(Seed(357), Profile::named("hasty").expect("there is such a profile"));
+}
+
 #[test]
 fn one_seed_run_twice_is_one_story() {
     for_each_seed_in_parallel(0..20, |seed| {
