@@ -66,8 +66,10 @@ pub(crate) const FEATURE_ENCRYPTED_SEALS: u64 = 1;
 pub(crate) const FEATURE_ENCRYPTED_SESSIONS: u64 = 2;
 /// Frames that ask for a receipt get one.
 pub(crate) const FEATURE_RECEIPTS: u64 = 4;
+/// An OSD hears another on a session that it has opened itself.
+pub(crate) const FEATURE_TWO_WAY: u64 = 8;
 /// Features, one bit each.
-const FEATURES: u64 = FEATURE_ENCRYPTED_SEALS | FEATURE_ENCRYPTED_SESSIONS | FEATURE_RECEIPTS;
+const FEATURES: u64 = FEATURE_ENCRYPTED_SEALS | FEATURE_ENCRYPTED_SESSIONS | FEATURE_RECEIPTS | FEATURE_TWO_WAY;
 
 /// Which side of the connection speaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,7 +1,11 @@
-//! Sessions that this OSD keeps to others: opened when there is something to say, one for each.
+//! The sessions on which this OSD speaks: those of its clients, and one for each other OSD, opened when there is something to say.
 //!
-//! Messages that wait for a session to open are kept up to a bound. When a session breaks, everything queued is
-//! dropped and the machine hears of it: it knows what must be said again.
+//! Either of two OSDs may open one, and both use that of the lower number as soon as it is there (decision 0154). Messages that wait for a
+//! session to open are kept up to a bound.
+//!
+//! Invariants
+//! 1. Whenever a session is given up, its messages count as lost and the machine hears of it: it knows what must be said again.
+//! 2. Nothing more is heard on a session once another has taken its place, so no message overtakes another.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -12,14 +16,17 @@ use std::{
 
 use net::{
     Identity, PeerAddress,
-    data::{ConnectError, Session, SessionSender, connect},
+    data::{ConnectError, SendError, Session, SessionSender, connect},
 };
+use osd_pg::SessionId;
 use osd_state::Event;
-use tokio::sync::mpsc;
 use types::{BootNonce, EntityName, OsdId, Time};
 use wire::Message;
 
-use crate::shard::ShardEvent;
+use crate::{
+    sessions::{Opener, SessionEvent, Sessions},
+    shard::ShardEvent,
+};
 
 /// Messages that wait for one session to open. Opening takes a round trip or fails within seconds; members repeat
 /// what is dropped.
@@ -35,10 +42,40 @@ const UNASKED_ATTEMPTS_MAX: u32 = 5;
 /// Tells the events of one attempt from those of the one before.
 pub(crate) type Attempt = u64;
 
+/// What the machine must hear.
+type Heard = VecDeque<Event>;
+
+/// One life of another OSD's process.
+pub(crate) type Life = (OsdId, BootNonce);
+
+/// A session with another OSD, which ends with this.
+#[derive(Debug)]
+struct Link {
+    session: SessionId,
+    sender: SessionSender,
+}
+
+impl Link {
+    fn give_up(self, osd: OsdId, heard: &mut Heard) {
+        heard.extend([Event::SessionClosed(self.session), Event::PeerReset(osd)]);
+    }
+}
+
+impl Drop for Link {
+    fn drop(&mut self) {
+        self.sender.close("the OSD has given this session up");
+    }
+}
+
 #[derive(Debug)]
 enum State {
-    Opening(VecDeque<Message>),
-    Open(SessionSender),
+    Opening {
+        attempt: Attempt,
+        /// Attempts that were made unasked since the last session.
+        unasked: u32,
+        waiting: VecDeque<Message>,
+    },
+    Open(Link),
     FailedAt(Time),
 }
 
@@ -46,68 +83,100 @@ enum State {
 struct Peer {
     address: SocketAddr,
     nonce: BootNonce,
-    attempt: Attempt,
-    /// Attempts that were made unasked since the last session.
-    unasked: u32,
     state: State,
 }
 
-/// The sessions to other OSDs.
+/// A session that another OSD has opened, and on which this one does not speak.
+#[derive(Debug)]
+struct Visit {
+    link: Link,
+    /// Whether it shall, from its next message on.
+    is_to_share: bool,
+}
+
+/// Everybody with whom there is a session.
 pub(crate) struct Peers {
     identity: Rc<Identity>,
-    events: mpsc::Sender<ShardEvent>,
+    sessions: Sessions,
+    senders: BTreeMap<SessionId, SessionSender>,
     peers: BTreeMap<OsdId, Peer>,
+    visits: BTreeMap<Life, Visit>,
     attempts: Attempt,
 }
 
 impl Peers {
-    pub fn new(identity: Rc<Identity>, events: mpsc::Sender<ShardEvent>) -> Self {
-        Self { identity, events, peers: BTreeMap::new(), attempts: 0 }
+    pub fn new(identity: Rc<Identity>, sessions: Sessions) -> Self {
+        let (senders, peers, visits) = Default::default();
+        Self { identity, sessions, senders, peers, visits, attempts: 0 }
     }
 
-    /// Sends, opening a session first where there is none. Says what the machine must hear.
-    pub fn send(
-        &mut self,
-        now: Time,
-        to: OsdId,
-        address: SocketAddr,
-        nonce: BootNonce,
-        message: Message,
-    ) -> Option<Event> {
+    /// Follows what becomes of sessions.
+    pub fn hear(&mut self, now: Time, event: SessionEvent, heard: &mut Heard) {
+        match event {
+            SessionEvent::Opened { session, peer, sender, opener } => {
+                if let (Some(osd), Opener::Other { hears_answers }) = (peer.entity.osd_id(), opener) {
+                    let link = Link { session, sender: sender.clone() };
+                    self.visited(now, (osd, peer.nonce), link, hears_answers, heard);
+                }
+                self.senders.insert(session, sender);
+                heard.push_back(Event::SessionOpened { session, peer });
+            }
+            SessionEvent::Attempted { osd, attempt, result } => self.attempted(now, osd, attempt, *result, heard),
+            SessionEvent::Answered(life) => self.end_visit(life, heard),
+            SessionEvent::Closed(session) => self.closed(session, heard),
+        }
+    }
+
+    /// Answers on a session, if it is still there.
+    pub fn reply(&mut self, session: SessionId, message: &Message, heard: &mut Heard) {
+        if let Some(sender) = self.senders.get(&session)
+            && let Err(error) = sender.try_send(message)
+        {
+            tracing::info!(%error, session = session.0, "a session takes no answer; it is closed");
+            sender.close(&format!("an answer cannot be sent: {error}"));
+            self.closed(session, heard);
+        }
+    }
+
+    /// Sends, opening a session first where there is none.
+    pub fn send(&mut self, now: Time, (to, nonce): Life, address: SocketAddr, message: Message, heard: &mut Heard) {
         if self.peers.get(&to).is_some_and(|peer| (peer.address, peer.nonce) != (address, nonce)) {
             self.peers.remove(&to);
         }
+        self.share_visit(now, (to, nonce), address, heard);
         match self.peers.get_mut(&to).map(|peer| &mut peer.state) {
-            Some(State::Open(sender)) => {
-                if let Err(error) = sender.try_send(&message) {
-                    tracing::info!(%error, osd = %to, "a session takes no more; it is opened anew");
-                    self.fail(now, to);
-                    return Some(Event::PeerReset(to));
-                }
-                None
+            Some(State::Open(_)) => self.send_all(now, to, [message], heard),
+            Some(State::Opening { waiting, .. }) if waiting.len() >= WAITING_MESSAGES_MAX => {
+                waiting.clear();
+                heard.push_back(Event::PeerReset(to));
             }
-            Some(State::Opening(waiting)) => {
-                if waiting.len() >= WAITING_MESSAGES_MAX {
-                    waiting.clear();
-                    return Some(Event::PeerReset(to));
+            Some(State::Opening { waiting, .. }) => waiting.push_back(message),
+            Some(State::FailedAt(at)) if now.since(*at) < TRY_AGAIN_AFTER => {}
+            Some(State::FailedAt(_)) | None => self.open((to, nonce), address, 0, VecDeque::from([message])),
+        }
+    }
+
+    /// Sends on the session that is open.
+    fn send_all(&mut self, now: Time, to: OsdId, messages: impl IntoIterator<Item = Message>, heard: &mut Heard) {
+        let Some(peer) = self.peers.get_mut(&to) else { return };
+        let State::Open(link) = &peer.state else { return };
+        match messages.into_iter().try_for_each(|message| link.sender.try_send(&message)) {
+            // Of a closed one its task is about to tell.
+            Ok(()) | Err(SendError::Closed) => {}
+            Err(error) => {
+                tracing::info!(%error, osd = %to, "a session takes no more; it is opened anew");
+                if let State::Open(link) = std::mem::replace(&mut peer.state, State::FailedAt(now)) {
+                    link.give_up(to, heard);
                 }
-                waiting.push_back(message);
-                None
-            }
-            Some(State::FailedAt(at)) if now.since(*at) < TRY_AGAIN_AFTER => None,
-            Some(State::FailedAt(_)) | None => {
-                self.open(to, address, nonce, 0, VecDeque::from([message]));
-                None
             }
         }
     }
 
-    fn open(&mut self, to: OsdId, address: SocketAddr, nonce: BootNonce, unasked: u32, waiting: VecDeque<Message>) {
+    fn open(&mut self, (to, nonce): Life, address: SocketAddr, unasked: u32, waiting: VecDeque<Message>) {
         self.attempts += 1;
         let attempt = self.attempts;
-        let state = State::Opening(waiting);
-        self.peers.insert(to, Peer { address, nonce, attempt, unasked, state });
-        let (identity, events) = (self.identity.clone(), self.events.clone());
+        self.peers.insert(to, Peer { address, nonce, state: State::Opening { attempt, unasked, waiting } });
+        let (identity, events) = (self.identity.clone(), self.sessions.events());
         tokio::task::spawn_local(async move {
             if unasked > 1 {
                 let again = telemetry::clock::boot_clock_now() + TRY_AGAIN_AFTER;
@@ -115,79 +184,94 @@ impl Peers {
             }
             let expected = PeerAddress { entity: Some(EntityName::osd(to)), address, nonce: Some(nonce) };
             let result = Box::new(connect(&identity, &expected).await);
-            drop(events.send(ShardEvent::PeerAttempted { osd: to, attempt, result }).await);
+            drop(events.send(ShardEvent::Session(SessionEvent::Attempted { osd: to, attempt, result })).await);
         });
     }
 
-    /// An attempt ended. Says what the machine must hear.
-    pub fn attempted(
+    fn attempted(
         &mut self,
         now: Time,
         osd: OsdId,
-        attempt: Attempt,
+        ended: Attempt,
         result: Result<Session, ConnectError>,
-    ) -> Option<Event> {
-        let peer = self.peers.get_mut(&osd).filter(|peer| peer.attempt == attempt)?;
-        let nonce = peer.nonce;
-        let session = match result {
-            Ok(session) => session,
+        heard: &mut Heard,
+    ) {
+        let Some(peer) = self.peers.get_mut(&osd) else { return };
+        let (address, nonce) = (peer.address, peer.nonce);
+        let unasked = match peer.state {
+            State::Opening { attempt, unasked, .. } if attempt == ended => unasked,
+            State::Opening { .. } | State::Open(_) | State::FailedAt(_) => return,
+        };
+        match result.inspect_err(|error| tracing::debug!(%error, %osd, "no session")) {
+            Ok(session) => {
+                let link = Link { sender: session.sender.clone(), session: self.sessions.serve(session, Opener::This) };
+                self.speak_on(now, (osd, nonce), address, link, heard);
+            }
+            Err(ConnectError::Other(_)) if unasked < UNASKED_ATTEMPTS_MAX => {
+                self.open((osd, nonce), address, unasked + 1, VecDeque::new());
+                heard.push_back(Event::PeerReset(osd));
+            }
             Err(error) => {
-                tracing::debug!(%error, %osd, "no session");
-                let dropped = matches!(error, ConnectError::Other(_));
-                if dropped && peer.unasked < UNASKED_ATTEMPTS_MAX {
-                    let (address, unasked) = (peer.address, peer.unasked + 1);
-                    self.open(osd, address, nonce, unasked, VecDeque::new());
-                    return Some(Event::PeerReset(osd));
-                }
-                let refused = matches!(error, ConnectError::Refused);
-                self.fail(now, osd);
-                return Some(if refused { Event::PeerRefused { osd, nonce } } else { Event::PeerReset(osd) });
-            }
-        };
-        let Session { sender, mut receiver, .. } = session;
-        peer.unasked = 0;
-        let waiting = match std::mem::replace(&mut peer.state, State::Open(sender.clone())) {
-            State::Opening(waiting) => waiting,
-            State::Open(_) | State::FailedAt(_) => VecDeque::new(),
-        };
-        let events = self.events.clone();
-        tokio::task::spawn_local(async move {
-            // Peers answer on their own sessions; this one is read to learn that it has ended.
-            while let Some(Ok(message)) = receiver.next().await {
-                tracing::debug!(?message, %osd, "dropped a message on a session that only sends");
-            }
-            drop(events.send(ShardEvent::PeerEnded { osd, attempt }).await);
-        });
-        for message in waiting {
-            if let Err(error) = sender.try_send(&message) {
-                tracing::info!(%error, %osd, "a session takes no more; it is opened anew");
-                self.fail(now, osd);
-                return Some(Event::PeerReset(osd));
+                peer.state = State::FailedAt(now);
+                let is_refused = error == ConnectError::Refused;
+                heard.push_back(if is_refused { Event::PeerRefused { osd, nonce } } else { Event::PeerReset(osd) });
             }
         }
-        None
     }
 
-    /// A session ended. Says what the machine must hear. A new one is begun at once: if the other's process died, its
-    /// host refuses, and everybody knows within milliseconds instead of a ping's time.
-    pub fn ended(&mut self, osd: OsdId, attempt: Attempt) -> Option<Event> {
-        let peer = self.peers.get(&osd).filter(|peer| peer.attempt == attempt)?;
-        let was_open = matches!(peer.state, State::Open(_));
-        let (address, nonce) = (peer.address, peer.nonce);
-        if was_open {
-            self.open(osd, address, nonce, 1, VecDeque::new());
+    /// Uses this session from now on, beginning with what has waited for one.
+    fn speak_on(&mut self, now: Time, (osd, nonce): Life, address: SocketAddr, link: Link, heard: &mut Heard) {
+        match self.peers.insert(osd, Peer { address, nonce, state: State::Open(link) }).map(|before| before.state) {
+            Some(State::Opening { waiting, .. }) => self.send_all(now, osd, waiting, heard),
+            Some(State::Open(link)) => link.give_up(osd, heard),
+            Some(State::FailedAt(_)) | None => {}
         }
-        Some(Event::PeerReset(osd))
+    }
+
+    /// Another OSD has opened a session. It has given up any that it had opened before.
+    fn visited(&mut self, now: Time, life: Life, link: Link, hears_answers: bool, heard: &mut Heard) {
+        let (osd, nonce) = life;
+        self.end_visit(life, heard);
+        let is_to_share = hears_answers && self.identity.entity.osd_id().is_some_and(|own| osd < own);
+        self.visits.insert(life, Visit { link, is_to_share });
+        if let Some(peer) = self.peers.get(&osd).filter(|peer| peer.nonce == nonce) {
+            self.share_visit(now, life, peer.address, heard);
+        }
+    }
+
+    fn share_visit(&mut self, now: Time, life: Life, address: SocketAddr, heard: &mut Heard) {
+        if self.visits.get(&life).is_some_and(|visit| visit.is_to_share)
+            && let Some(Visit { link, .. }) = self.visits.remove(&life)
+        {
+            self.speak_on(now, life, address, link, heard);
+        }
+    }
+
+    /// Another OSD speaks elsewhere than on the session that it had opened, if it had.
+    fn end_visit(&mut self, life: Life, heard: &mut Heard) {
+        if let Some(visit) = self.visits.remove(&life) {
+            visit.link.give_up(life.0, heard);
+        }
+    }
+
+    /// For a session on which an OSD was spoken to a new one is begun at once: if the other's process died, its host refuses, and
+    /// everybody knows within milliseconds instead of a ping's time.
+    fn closed(&mut self, session: SessionId, heard: &mut Heard) {
+        self.senders.remove(&session);
+        heard.push_back(Event::SessionClosed(session));
+        self.visits.retain(|_, visit| visit.link.session != session);
+        let is_its = |peer: &Peer| matches!(&peer.state, State::Open(link) if link.session == session);
+        if let Some((&osd, peer)) = self.peers.iter().find(|(_, peer)| is_its(peer)) {
+            self.open((osd, peer.nonce), peer.address, 1, VecDeque::new());
+            heard.push_back(Event::PeerReset(osd));
+        }
     }
 
     /// Closes the session to an OSD that is down or has moved.
     pub fn disconnect(&mut self, osd: OsdId) {
         self.peers.remove(&osd);
     }
-
-    fn fail(&mut self, now: Time, osd: OsdId) {
-        if let Some(peer) = self.peers.get_mut(&osd) {
-            peer.state = State::FailedAt(now);
-        }
-    }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,78 +1,132 @@
-//! Sessions that others open to this OSD.
+//! Hearing sessions, whoever has opened them: each has a task that gives the shard its messages.
+
+use std::{cell::Cell, rc::Rc};
 
 use net::{
     ServiceTickets,
-    data::{EncryptionRules, Listener, Session},
+    data::{ConnectError, EncryptionRules, Listener, Session, SessionSender},
 };
 use osd_pg::SessionId;
-use osd_state::Event;
+use osd_state::{Event, Peer};
 use tokio::sync::mpsc;
+use types::OsdId;
 
-use crate::shard::ShardEvent;
+use crate::{
+    peers::{Attempt, Life},
+    shard::ShardEvent,
+};
 
-/// Takes sessions for as long as the shard lives.
-pub(crate) async fn accept(mut listener: Listener, tickets: ServiceTickets, events: mpsc::Sender<ShardEvent>) {
-    let encryption = listener.encryption();
-    let mut next = 0;
-    loop {
-        let session = match listener.accept().await {
-            Ok(session) => session,
+/// What becomes of a session.
+#[derive(Debug)]
+pub(crate) enum SessionEvent {
+    /// Opening one to an OSD ended.
+    Attempted { osd: OsdId, attempt: Attempt, result: Box<Result<Session, ConnectError>> },
+    /// Its messages follow.
+    Opened { session: SessionId, peer: Peer, sender: SessionSender, opener: Opener },
+    /// An OSD begins to speak on one that this OSD has opened.
+    Answered(Life),
+    /// No more follow.
+    Closed(SessionId),
+}
+
+/// Who has opened a session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Opener {
+    /// This OSD.
+    This,
+    /// Somebody else, who may be an OSD that hears others on its own sessions.
+    Other { hears_answers: bool },
+}
+
+/// What the tasks of all sessions share.
+#[derive(Clone)]
+pub(crate) struct Sessions {
+    tickets: ServiceTickets,
+    encryption: EncryptionRules,
+    events: mpsc::Sender<ShardEvent>,
+    count: Rc<Cell<u64>>,
+}
+
+impl Sessions {
+    pub fn new(tickets: ServiceTickets, encryption: EncryptionRules, events: mpsc::Sender<ShardEvent>) -> Self {
+        Self { tickets, encryption, events, count: Rc::default() }
+    }
+
+    /// The way to the shard.
+    pub fn events(&self) -> mpsc::Sender<ShardEvent> {
+        self.events.clone()
+    }
+
+    /// Takes sessions for as long as the shard lives.
+    pub async fn accept(self, mut listener: Listener) {
+        loop {
+            match listener.accept().await {
+                Ok(session) => {
+                    let opener = Opener::Other { hears_answers: session.is_two_way };
+                    self.serve(session, opener);
+                }
+                Err(error) => {
+                    tracing::error!(%error, "the listener failed; no new sessions are taken");
+                    return drop(self.events.send(ShardEvent::ListenerFailed(error)).await);
+                }
+            }
+        }
+    }
+
+    /// Begins to hear a session, and says under which number.
+    pub fn serve(&self, session: Session, opener: Opener) -> SessionId {
+        self.count.update(|count| count + 1);
+        let id = SessionId(self.count.get());
+        tokio::task::spawn_local(self.clone().hear(id, session, opener));
+        id
+    }
+
+    async fn hear(self, id: SessionId, session: Session, opener: Opener) {
+        let Self { tickets, encryption, events, .. } = self;
+        let Session { peer, sender, mut receiver, is_encrypted, .. } = session;
+        let name = peer.entity.to_string();
+        let capabilities = match peer.rights.as_ref().map(|rights| rights.capabilities.parse()).transpose() {
+            Ok(capabilities) => capabilities,
             Err(error) => {
-                tracing::error!(%error, "the listener failed; no new sessions are taken");
-                drop(events.send(ShardEvent::ListenerFailed(error)).await);
+                tracing::warn!(%error, peer = %name, "the monitors gave a client capabilities that are not understood here");
                 return;
             }
         };
-        next += 1;
-        let id = SessionId(next);
-        tokio::task::spawn_local(serve(id, session, (tickets.clone(), encryption.clone()), events.clone()));
-    }
-}
-
-async fn serve(
-    id: SessionId,
-    session: Session,
-    (tickets, encryption): (ServiceTickets, EncryptionRules),
-    events: mpsc::Sender<ShardEvent>,
-) {
-    let Session { peer, sender, mut receiver, is_encrypted, .. } = session;
-    let name = peer.entity.to_string();
-    let capabilities = match peer.rights.as_ref().map(|rights| rights.capabilities.parse()).transpose() {
-        Ok(capabilities) => capabilities,
-        Err(error) => {
-            tracing::warn!(%error, peer = %name, "the monitors gave a client capabilities that are not understood here");
+        let ends_with = peer.rights.map(|rights| rights.generation);
+        let kind = peer.entity.kind;
+        let mut called = peer.entity.osd_id().filter(|_| opener == Opener::This).map(|osd| (osd, peer.nonce));
+        let peer = Peer { entity: peer.entity, nonce: peer.nonce, capabilities };
+        // A closed queue is a shard that has ended; the session ends with it.
+        let tell = |event| events.send(ShardEvent::Session(event));
+        if tell(SessionEvent::Opened { session: id, peer, sender, opener }).await.is_err() {
             return;
         }
-    };
-    let ends_with = peer.rights.map(|rights| rights.generation);
-    let kind = peer.entity.kind;
-    let peer = osd_state::Peer { entity: peer.entity, nonce: peer.nonce, capabilities };
-    // A closed queue is a shard that has ended; the session ends with it.
-    if events.send(ShardEvent::Opened { session: id, peer, sender }).await.is_err() {
-        return;
-    }
-    while let Some(message) = receiver.next().await {
-        if ends_with.is_some_and(|generation| !tickets.is_good(generation)) {
-            // Whoever has a new one comes again, and says all again that was not answered.
-            tracing::debug!(peer = %name, "a session ends with its ticket");
-            break;
-        }
-        if !is_encrypted && encryption.is_required_of(kind) {
-            tracing::debug!(peer = %name, "a session in clear ends: it must be encrypted now");
-            break;
-        }
-        match message {
-            Ok(message) => {
-                let event = Event::Message { session: id, message };
-                if events.send(ShardEvent::Machine(event)).await.is_err() {
-                    return;
-                }
-            }
-            Err(error) => {
-                tracing::info!(%error, peer = %name, "a session broke");
+        while let Some(message) = receiver.next().await {
+            if ends_with.is_some_and(|generation| !tickets.is_good(generation)) {
+                // Whoever has a new one comes again, and says all again that was not answered.
+                tracing::debug!(peer = %name, "a session ends with its ticket");
                 break;
             }
+            if !is_encrypted && encryption.is_required_of(kind) {
+                tracing::debug!(peer = %name, "a session in clear ends: it must be encrypted now");
+                break;
+            }
+            let message = match message {
+                Ok(message) => message,
+                Err(error) => {
+                    tracing::info!(%error, peer = %name, "a session broke");
+                    break;
+                }
+            };
+            if let Some(life) = called.take()
+                && tell(SessionEvent::Answered(life)).await.is_err()
+            {
+                return;
+            }
+            if events.send(ShardEvent::Machine(Event::Message { session: id, message })).await.is_err() {
+                return;
+            }
         }
+        drop(tell(SessionEvent::Closed(id)).await);
     }
-    drop(events.send(ShardEvent::Machine(Event::SessionClosed(id))).await);
 }

@@ -1,32 +1,23 @@
 //! The one thread of a shard: hears events, lets the machine decide, carries out what it says.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    fmt,
-    future::poll_fn,
-    sync::Arc,
-    task::Poll,
-};
+use std::{collections::VecDeque, fmt, future::poll_fn, sync::Arc, task::Poll};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use map::ConfigOption;
-use net::{
-    Visitors,
-    data::{ConnectError, EncryptionRules, Session, SessionSender},
-};
-use osd_pg::SessionId;
-use osd_state::{Action, Event, Osd, Peer};
+use net::{Visitors, data::EncryptionRules};
+use osd_state::{Action, Event, Osd};
 use store::{ObjectStore, Then};
 use telemetry::clock::{boot_clock_now, instant_of};
 use tokio::sync::mpsc;
-use types::{Error, OsdId, Time};
+use types::{Error, Time};
 
 use crate::{
     completions::{Completion, Completions, Look},
     monitors::Monitors,
-    peers::{Attempt, Peers},
+    peers::Peers,
     postponed::Postponed,
     reads::{Asked, OwnReads},
+    sessions::SessionEvent,
 };
 
 /// Events between the sessions' tasks and the shard. Senders wait when it is full: that is the back-pressure which
@@ -40,12 +31,8 @@ const EVENTS_PER_TURN: usize = 64;
 pub(crate) enum ShardEvent {
     /// For the machine.
     Machine(Event),
-    /// Somebody opened a session.
-    Opened { session: SessionId, peer: Peer, sender: SessionSender },
-    /// Opening a session to an OSD ended.
-    PeerAttempted { osd: OsdId, attempt: Attempt, result: Box<Result<Session, ConnectError>> },
-    /// A session to an OSD ended.
-    PeerEnded { osd: OsdId, attempt: Attempt },
+    /// For those who keep the sessions.
+    Session(SessionEvent),
     /// No sessions can be taken any more.
     ListenerFailed(Error),
 }
@@ -75,7 +62,6 @@ pub(crate) struct Shard {
     pub machine: Osd,
     pub store: Arc<dyn ObjectStore>,
     pub completions: Completions,
-    pub sessions: BTreeMap<SessionId, SessionSender>,
     pub peers: Peers,
     pub monitors: Monitors,
     pub events: mpsc::Sender<ShardEvent>,
@@ -162,22 +148,14 @@ impl Shard {
     }
 
     fn hear(&mut self, now: Time, event: ShardEvent) -> Result<()> {
-        let event = match event {
-            ShardEvent::Machine(event) => {
-                if let Event::SessionClosed(session) = &event {
-                    self.sessions.remove(session);
-                }
-                Some(event)
+        match event {
+            ShardEvent::Machine(event) => self.give(now, event),
+            ShardEvent::Session(event) => {
+                self.peers.hear(now, event, &mut self.ready);
+                self.hear_ready(now)
             }
-            ShardEvent::Opened { session, peer, sender } => {
-                self.sessions.insert(session, sender);
-                Some(Event::SessionOpened { session, peer })
-            }
-            ShardEvent::PeerAttempted { osd, attempt, result } => self.peers.attempted(now, osd, attempt, *result),
-            ShardEvent::PeerEnded { osd, attempt } => self.peers.ended(osd, attempt),
             ShardEvent::ListenerFailed(error) => bail!("listen for sessions: {error}"),
-        };
-        event.map_or(Ok(()), |event| self.give(now, event))
+        }
     }
 
     fn hear_completion(&mut self, now: Time, completion: Completion) -> Result<()> {
@@ -214,17 +192,9 @@ impl Shard {
         let mut actions = std::mem::take(&mut self.actions);
         for action in actions.drain(..) {
             match action {
-                Action::Reply { session, message } => {
-                    if let Some(sender) = self.sessions.get(&session)
-                        && let Err(error) = sender.try_send(&message)
-                    {
-                        tracing::info!(%error, session = session.0, "a session takes no answer; it is closed");
-                        self.sessions.remove(&session);
-                        self.ready.push_back(Event::SessionClosed(session));
-                    }
-                }
+                Action::Reply { session, message } => self.peers.reply(session, &message, &mut self.ready),
                 Action::Send { to, address, nonce, message } => {
-                    self.ready.extend(self.peers.send(now, to, address, nonce, message));
+                    self.peers.send(now, (to, nonce), address, message, &mut self.ready);
                 }
                 Action::Disconnect(osd) => self.peers.disconnect(osd),
                 Action::Commit { owner, ticket, transaction } => self.postponed.push(owner, ticket, transaction),
@@ -284,7 +254,6 @@ impl Shard {
             machine,
             store,
             completions: Completions::default(),
-            sessions: BTreeMap::new(),
             peers,
             monitors,
             events,

@@ -19,7 +19,7 @@ use crate::{
     monitors::Monitors,
     network_stack,
     peers::Peers,
-    sessions::accept,
+    sessions::Sessions,
     settings::{DeviceSettings, FreeSpace, OsdSettings, device_path, metadata_path},
     shard::{Door, EVENTS_MAX, Shard, ShardEvent},
     stored::read_stored,
@@ -116,8 +116,9 @@ async fn serve(
     let (events, inbox) = mpsc::channel(EVENTS_MAX);
     let control = ControlClient::new(identity.clone(), settings.monitors.clone());
     let monitors = Monitors::new(control, events.clone());
-    let peers = Peers::new(Rc::new(identity), events.clone());
-    let accepting = tokio::task::spawn_local(accept(listener, tickets.clone(), events.clone()));
+    let sessions = Sessions::new(tickets.clone(), listener.encryption(), events.clone());
+    let peers = Peers::new(Rc::new(identity), sessions.clone());
+    let accepting = tokio::task::spawn_local(sessions.accept(listener));
     let shard = Shard::new(machine, actions, store.clone(), peers, monitors.clone(), events, door);
     if let Some(map) = shard.machine.map() {
         monitors.note_map(map);

@@ -19,8 +19,8 @@ use crate::{
     ClientAccess, Identity, Peer, PeerAddress, Refusal, RefusalReason,
     access::Candidate,
     greeting::{
-        BLOCK_BYTES, Block, FEATURE_ENCRYPTED_SESSIONS, FEATURE_RECEIPTS, Greeting, Role, Step, decode_step,
-        encode_proof, encode_refusal,
+        BLOCK_BYTES, Block, FEATURE_ENCRYPTED_SESSIONS, FEATURE_RECEIPTS, FEATURE_TWO_WAY, Greeting, Role, Step,
+        decode_step, encode_proof, encode_refusal,
     },
     identity::random_bytes,
     proof::{Prover, SessionKey, Transcript},
@@ -109,6 +109,7 @@ pub(super) struct Proved {
     pub(super) key: SessionKey,
     /// Whether large payloads that need no encryption may go to him without a copy.
     pub(super) may_lend: bool,
+    pub(super) is_two_way: bool,
     wants_encryption: bool,
 }
 
@@ -116,7 +117,8 @@ impl Proved {
     fn new(own: &Identity, peer: Peer, transcript: &Transcript, secret: &EntityKey) -> Self {
         let wants_encryption = transcript.wants_encryption();
         let may_lend = transcript.both_support(FEATURE_RECEIPTS) && may_lend(own, &peer);
-        Self { peer, key: transcript.session_key(secret), may_lend, wants_encryption }
+        let is_two_way = transcript.both_support(FEATURE_TWO_WAY);
+        Self { peer, key: transcript.session_key(secret), may_lend, is_two_way, wants_encryption }
     }
 }
 
@@ -222,4 +224,31 @@ async fn accept_steps(
     stream.write_all(&encode_proof(&transcript.prove(&secret, Prover::Acceptor))).await?;
     let peer = Peer { entity: greeting.entity, nonce: greeting.nonce, address: from, rights };
     Ok(Proved::new(own, peer, &transcript, &secret))
+}
+
+#[cfg(test)]
+mod tests {
+    use types::{BootNonce, ClusterId, EntityName, OsdId, Uuid};
+
+    use super::*;
+    use crate::ClusterKey;
+
+    #[test]
+    fn what_one_side_lacks_is_not_used() {
+        let (cluster, key) = (ClusterId(Uuid([7; 16])), ClusterKey::new([1; 32]));
+        let secret = key.as_secret();
+        let own = Identity { cluster, entity: EntityName::osd(OsdId(0)), nonce: BootNonce(1), credential: key.into() };
+        let without = |feature: u64| {
+            let greeting = Greeting::of_connector(&own, (None, None), [5; _]);
+            Greeting { features_supported: greeting.features_supported & !feature, ..greeting }.encode()
+        };
+        for (lacked, used) in [(0, (true, true)), (FEATURE_RECEIPTS, (false, true)), (FEATURE_TWO_WAY, (true, false))] {
+            for [connector, acceptor] in [[lacked, 0], [0, lacked]].map(|both| both.map(without)) {
+                let peer = Peer { entity: EntityName::osd(OsdId(1)), nonce: BootNonce(2), address: None, rights: None };
+                let transcript = Transcript { connector, acceptor, attachment: Vec::new().into() };
+                let proved = Proved::new(&own, peer, &transcript, &secret);
+                assert_eq!((proved.may_lend, proved.is_two_way), used, "without {lacked}");
+            }
+        }
+    }
 }

@@ -20,6 +20,8 @@ pub struct Session {
     pub id: u64,
     /// Whether nobody else can read it.
     pub is_encrypted: bool,
+    /// Whether an OSD that has opened it hears another on it. Older ones only speak there.
+    pub is_two_way: bool,
     /// Where messages go out.
     pub sender: SessionSender,
     /// Where messages come in. Dropping it closes the session.
@@ -31,13 +33,14 @@ impl Session {
     /// counted with `visitors`.
     pub(super) fn over(stream: Stream, proved: Proved, admission: Arc<Admission>, visitors: Visitors) -> Self {
         let Stream { incoming, outgoing: writing, is_encrypted } = stream;
-        let Proved { peer, key, may_lend, .. } = proved;
+        let Proved { peer, key, may_lend, is_two_way, .. } = proved;
         let outgoing = Arc::new(Outgoing::new(SessionPermits::new(admission)));
         tokio::spawn(write_frames(outgoing.clone(), writing, may_lend));
         Self {
             peer,
             id: key.session_id(),
             is_encrypted,
+            is_two_way,
             sender: SessionSender::new(outgoing.clone()),
             receiver: SessionReceiver::new(incoming, outgoing, visitors),
         }
