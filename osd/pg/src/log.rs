@@ -154,14 +154,20 @@ impl PgLog {
 
     /// Forgets entries up to this version, inclusive; gives back what must be remembered of them.
     pub fn trim(&mut self, to: LogVersion, changes: &mut Changes) -> Vec<RequestOutcome> {
-        let mut outcomes = Vec::new();
         // Most writes trim nothing, and the tail tells that without a look at the oldest entry.
-        while let Some(entry) = self.entries.pop_front_if(|entry| self.tail < to && entry.version <= to) {
-            self.bytes -= entry_bytes(&entry);
-            self.tail = entry.version;
-            self.bundles.trim(self.tail, changes);
-            outcomes.extend(outcome_of(&entry));
+        if to <= self.tail {
+            return Vec::new();
         }
+        // No cache has them any more. Unlike letting them go, this loop lets the processor wait for many at once.
+        let mut count = 0;
+        for entry in self.entries.iter().take_while(|entry| entry.version <= to) {
+            self.bytes -= entry_bytes(entry);
+            self.tail = entry.version;
+            count += 1;
+        }
+        self.bundles.trim(self.tail, changes);
+        let mut outcomes = Vec::with_capacity(count);
+        outcomes.extend(self.entries.drain(..count).filter_map(|entry| outcome_of(&entry)));
         if self.index.len() > INDEXED_PER_ENTRY_MAX * self.entries.len() {
             self.index = LogIndex::of(&self.entries);
         }
