@@ -51,6 +51,10 @@ impl Slabs {
     /// At least `length` bytes of any content, rounded up to the alignment.
     pub fn take(&mut self, length: usize) -> SlabPiece {
         let length = length.max(1).next_multiple_of(ALIGNMENT);
+        // Back to its beginning, which the processor may still have, when none of its pieces is left.
+        if self.buffers.back_mut().is_some_and(|last| Arc::get_mut(last).is_some()) {
+            self.used = 0;
+        }
         let has_room = |buffer: &&Arc<AlignedBuffer>| self.used + length <= buffer.length();
         let buffer = match self.buffers.back().filter(has_room) {
             Some(buffer) => Arc::clone(buffer),
@@ -89,7 +93,7 @@ impl SlabPiece {
 impl Deref for SlabPiece {
     type Target = [u8];
     fn deref(&self) -> &[u8] {
-        // SAFETY: `take` gives each range of a buffer to one piece only, within its length, and the buffer lives as long as
+        // SAFETY: `take` gives each range of a buffer to one piece at a time, within its length, and the buffer lives as long as
         // the piece. Nobody reads or writes the buffer but through pieces.
         unsafe { slice::from_raw_parts(self.buffer.address().as_ptr().add(self.from), self.length) }
     }
@@ -130,6 +134,16 @@ mod tests {
             drop(slabs.take(SLAB_BYTES));
         }
         assert!(addresses(&slabs).iter().all(|address| known.contains(address)), "free slabs are used again");
+    }
+
+    #[test]
+    fn a_slab_begins_anew_only_when_all_of_its_pieces_have_gone() {
+        let mut slabs = Slabs::keeping(64 << 20);
+        let first = slabs.take(1).as_ptr();
+        let kept = slabs.take(1).freeze();
+        assert_eq!(kept.as_ptr(), first);
+        let others = [(); 2].map(|()| slabs.take(1).as_ptr().addr() - first.addr());
+        assert_eq!(others, [ALIGNMENT, 2 * ALIGNMENT]);
     }
 
     #[test]

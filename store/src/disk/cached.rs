@@ -80,11 +80,11 @@ impl MetadataCache {
         self.headers.guess(&self.key_of(object))
     }
 
-    /// Remembers the newest header of an object, or that it has none.
-    pub fn keep_header(&mut self, object: &ObjectId, header: Option<&Header>) {
+    /// Remembers the newest header of an object as [`Self::header`] gives it.
+    pub fn keep_header(&mut self, object: &ObjectId, header: &[u8]) {
         self.scratch.clear();
         encode_counted_with(&mut self.scratch, |out| encode_name(object, out));
-        header.inspect(|header| header.encode(&mut self.scratch));
+        self.scratch.extend_from_slice(header);
         let weight = HEADER_ENTRY_BYTES + self.scratch.len();
         self.headers.insert(self.key_of(object), CachedHeader(self.scratch[..].into()), weight);
         self.keep_within_budget();
@@ -182,7 +182,7 @@ mod tests {
         ];
         for other in others {
             let mut cache = MetadataCache::new(1000);
-            cache.keep_header(&one, None);
+            cache.keep_header(&one, &[]);
             assert_eq!(cache.header(&one), Some(&[][..]));
             let same = CachedHeader(cache.guess_header(&one).expect("just kept").0.clone());
             cache.headers.insert(cache.key_of(&other), same, 1);
@@ -199,7 +199,7 @@ mod tests {
             assert!(cache.headers.bytes() + cache.segments.bytes() <= budget);
             [cache.headers.bytes(), cache.segments.bytes()].map(|bytes| (bytes + budget / 200) * 100 / budget)
         };
-        (0..5000).for_each(|number| cache.keep_header(&object(number), Some(&header)));
+        (0..5000).for_each(|number| cache.keep_header(&object(number), &[1; 16]));
         assert_eq!(per_cent(&cache), [100, 0]);
         (0..5000).for_each(|index| cache.keep_segment(&header, index, Arc::new(Segment::EMPTY)));
         assert_eq!(per_cent(&cache), [50, 50]);

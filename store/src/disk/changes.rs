@@ -132,6 +132,11 @@ impl ChangeWriter {
         }
     }
 
+    /// What [`Changes::at`] will find the next one by.
+    pub fn next_offset(&self) -> usize {
+        self.out.len()
+    }
+
     /// Adds a key with a value; both write themselves.
     pub fn put(&mut self, key: impl FnOnce(&mut Vec<u8>), value: impl FnOnce(&mut Vec<u8>)) {
         self.begin(PUT);

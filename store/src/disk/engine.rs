@@ -22,9 +22,9 @@ use super::{
     checkpoint::DATABASE_FREE_BYTES_MIN,
     group::Record,
     keys::{config_key, header_key, omap_range, prefix_range, segment_key},
-    object::{Header, Segment},
+    object::Segment,
     pack::Packer,
-    sources::{Lending, Loaded, Need, Sources, Stop, missing_segment},
+    sources::{Lending, Loaded, Need, Sources, Stop, header_or_none, missing_segment},
     staging::{Staging, UNIT_LENGTH},
     state::{CHANGE_COUNTERS, Change, Durable, State, Submission},
     superblock::{Identity, Layout},
@@ -321,7 +321,7 @@ impl Engine {
     fn load_one(&self, need: Need, packer: &mut Packer, loaded: &mut Loaded) -> Result<()> {
         match need {
             Need::Header(object) => {
-                let header = self.stored(&header_key(&object))?.as_deref().map(Header::decode).transpose()?;
+                let header = header_or_none(&object, self.stored(&header_key(&object))?)?;
                 loaded.headers.insert(object, header);
             }
             Need::Segment { number, index } => {

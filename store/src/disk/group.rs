@@ -29,7 +29,7 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{BufMut, Bytes};
 use types::{Result, StoreUuid, Uuid};
 
 use super::{changes::Changes, codec::Decoder, few::Few, pieces::Pieces};
@@ -127,35 +127,31 @@ impl Record {
         self.meta_bytes() + self.units.len() * DEVICE_ALIGNMENT
     }
 
-    fn encode(&self, out: &mut Vec<u8>) {
-        let start = out.len();
-        out.extend_from_slice(&[0; 4]);
-        out.extend_from_slice(&self.sequence.to_le_bytes());
+    /// Fills [`Self::meta_bytes`] of the room, and takes them off it.
+    fn encode(&self, out: &mut &mut [u8]) {
+        out.put_slice(&length_word(self.meta_bytes()));
+        out.put_u64_le(self.sequence);
         let change_count = if self.outside.is_some() { 1 } else { self.changes.count() };
         for count in [change_count, self.units.len(), self.runs.len()] {
-            out.extend_from_slice(&length_word(count));
+            out.put_slice(&length_word(count));
         }
         match self.outside {
             Some(Outside { length, run_count }) => {
-                out.push(OUTSIDE_TAG);
-                out.extend_from_slice(&length.to_le_bytes());
-                out.extend_from_slice(&run_count.to_le_bytes());
+                out.put_u8(OUTSIDE_TAG);
+                out.put_u64_le(length);
+                out.put_u32_le(run_count);
             }
-            None => out.extend_from_slice(self.changes.encoded()),
+            None => out.put_slice(self.changes.encoded()),
         }
         for unit in &self.units {
-            out.extend_from_slice(&unit.place.to_le_bytes());
-            out.extend_from_slice(&unit.crc.to_le_bytes());
+            out.put_u64_le(unit.place);
+            out.put_u32_le(unit.crc);
         }
         for run in &self.runs {
-            out.extend_from_slice(&run.place.to_le_bytes());
-            out.extend_from_slice(&length_word(run.crcs.len()));
-            for crc in &run.crcs {
-                out.extend_from_slice(&crc.to_le_bytes());
-            }
+            out.put_u64_le(run.place);
+            out.put_slice(&length_word(run.crcs.len()));
+            run.crcs.iter().for_each(|crc| out.put_u32_le(*crc));
         }
-        let length = length_word(out.len() - start);
-        out[start..start + 4].copy_from_slice(&length);
     }
 
     fn decode(decoder: &mut Decoder) -> Result<Self> {
@@ -276,13 +272,13 @@ pub(crate) struct EncodedGroup {
 
 /// Puts records into the form of the drawing above.
 pub(crate) fn encode_group(mut header: GroupHeader, records: &[Record], memory: &mut Slabs) -> EncodedGroup {
-    let meta_bytes_max: usize = records.iter().map(Record::meta_bytes).sum();
-    let mut meta = Vec::with_capacity(GROUP_HEADER_BYTES + meta_bytes_max);
-    meta.resize(GROUP_HEADER_BYTES, 0);
-    for record in records {
-        record.encode(&mut meta);
-    }
-    header.meta_bytes = meta.len();
+    header.meta_bytes = GROUP_HEADER_BYTES + records.iter().map(Record::meta_bytes).sum::<usize>();
+    let mut buffer = memory.take(header.group_bytes());
+    let meta = &mut buffer[..header.meta_bytes];
+    meta[..GROUP_HEADER_BYTES].fill(0);
+    let mut room = &mut meta[GROUP_HEADER_BYTES..];
+    records.iter().for_each(|record| record.encode(&mut room));
+    assert!(room.is_empty(), "records are as long as they say");
     meta[..8].copy_from_slice(MAGIC);
     meta[12..14].copy_from_slice(&VERSION.to_le_bytes());
     meta[14..16].copy_from_slice(&VERSION.to_le_bytes());
@@ -297,10 +293,8 @@ pub(crate) fn encode_group(mut header: GroupHeader, records: &[Record], memory: 
     let crc = crc32fast::hash(&meta[CRC_END..]);
     meta[8..CRC_END].copy_from_slice(&crc.to_le_bytes());
 
-    let mut buffer = memory.take(header.group_bytes());
     let mut at = header.payload_offset();
-    buffer[..meta.len()].copy_from_slice(&meta);
-    buffer[meta.len()..at].fill(0);
+    buffer[header.meta_bytes..at].fill(0);
     for unit in records.iter().flat_map(|record| &record.units) {
         buffer[at..at + DEVICE_ALIGNMENT].copy_from_slice(&unit.data);
         at += DEVICE_ALIGNMENT;

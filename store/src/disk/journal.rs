@@ -211,7 +211,8 @@ impl Engine {
         let offset = position % self.layout.ring_bytes;
         let until_end = usize::try_from(self.layout.ring_bytes - offset).unwrap_or(usize::MAX);
         let (first, second) = group.split_at(group.len().min(until_end));
-        let mut writes: Vec<(u64, &[u8])> = vec![(self.layout.ring_start + offset, first)];
+        let mut writes: Vec<(u64, &[u8])> = Vec::with_capacity(2 + records.len());
+        writes.push((self.layout.ring_start + offset, first));
         if !second.is_empty() {
             writes.push((self.layout.ring_start, second));
         }

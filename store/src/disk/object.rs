@@ -72,7 +72,7 @@ pub(crate) struct Outline<'a> {
     pub number: u64,
     size: u64,
     segments: &'a [u8],
-    pub first_segment: &'a [u8],
+    first_segment: &'a [u8],
 }
 
 impl<'a> Outline<'a> {
@@ -85,6 +85,27 @@ impl<'a> Outline<'a> {
         let first_segment = if flags & FLAG_COPY == 0 { &[] } else { decoder.take_counted()? };
         Ok((Self { flags, number, size, segments, first_segment }, decoder))
     }
+
+    /// As [`Header::copy_of`].
+    pub fn copy_of(&self, index: u32) -> Option<&'a [u8]> {
+        copy_of(self.first_segment, index)
+    }
+
+    /// A header that has no more than this.
+    fn into_header(self) -> Header {
+        Header {
+            number: self.number,
+            size: self.size,
+            segments: SegmentSet { bits: Few::from_slice(self.segments) },
+            first_segment: Few::from_slice(self.first_segment),
+            has_omap: self.flags & FLAG_OMAP != 0,
+            ..Header::default()
+        }
+    }
+}
+
+fn copy_of(first_segment: &[u8], index: u32) -> Option<&[u8]> {
+    (index == 0 && !first_segment.is_empty()).then_some(first_segment)
 }
 
 impl Header {
@@ -109,27 +130,24 @@ impl Header {
     }
 
     pub fn decode(bytes: &[u8]) -> Result<Self> {
-        let (Outline { flags, number, size, segments, first_segment }, mut decoder) = Outline::decode(bytes)?;
-        let omap_header = Bytes::copy_from_slice(decoder.take_counted()?);
-        let mut xattrs = Xattrs::default();
+        let (outline, mut decoder) = Outline::decode(bytes)?;
+        let mut header = outline.into_header();
+        header.omap_header = Bytes::copy_from_slice(decoder.take_counted()?);
         for _ in 0..decoder.take_count()? {
-            xattrs.set(decoder.take_counted()?, decoder.take_counted()?);
+            header.xattrs.set(decoder.take_counted()?, decoder.take_counted()?);
         }
-        Ok(Self {
-            number,
-            size,
-            segments: SegmentSet { bits: Few::from_slice(segments) },
-            first_segment: Few::from_slice(first_segment),
-            has_omap: flags & FLAG_OMAP != 0,
-            omap_header,
-            xattrs,
-            unknown: Bytes::copy_from_slice(decoder.rest()),
-        })
+        header.unknown = Bytes::copy_from_slice(decoder.rest());
+        Ok(header)
+    }
+
+    /// Without attributes and the omap's header, which may be large: enough to find data and omap entries, but never to be stored.
+    pub fn decode_outline(bytes: &[u8]) -> Result<Self> {
+        Ok(Outline::decode(bytes)?.0.into_header())
     }
 
     /// The encoded segment of this index, if the header has a copy of it.
     pub fn copy_of(&self, index: u32) -> Option<&[u8]> {
-        (index == 0 && !self.first_segment.is_empty()).then_some(&self.first_segment)
+        copy_of(&self.first_segment, index)
     }
 
     /// A segment is stored as these bytes from now on, or not at all if they are none. Says whether that changes the header.

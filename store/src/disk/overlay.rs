@@ -6,7 +6,8 @@
 //! 2. Tombstones do not overlap: each key is in none or in the newest that removed it.
 //! 3. An entry inside the range of a tombstone is newer than the tombstone.
 //! 4. The record of every entry that counts is in `records`.
-//! 5. What waits in `unordered_omaps` is newer than all else that is known of its key.
+//! 5. Segments that a short record gives to an object of its own making have no entries: the object's number tells the record.
+//! 6. What waits in `unordered_omaps` is newer than all else that is known of its key.
 //!
 //! Entries only say where in which record their change is: replacing or forgetting one touches no other memory (decision 0143).
 //! Headers and segments are many and rarely scanned, so they are found by hash, and put in order only for a scan (decision 0144).
@@ -31,6 +32,7 @@ use super::{
     changes::Changes,
     few::Few,
     keys::{OMAP_PREFIX_BYTES, OmapPrefix, is_header_key, meets_headers_or_segments, omap_of_key, segment_of_key},
+    staging::maker_of,
 };
 use crate::key_value::{KeyChange, KeyValueView, ReadTier, ScanEnd};
 
@@ -41,6 +43,8 @@ const PART_ENTRIES_MAX: usize = 1024;
 const RETIRED_AT_ONCE: usize = 128;
 /// Headers for which room is kept however few come, 1.6 MiB: a batch of new objects. One of removals has several times as many.
 const HEADERS_ROOM: usize = 1 << 15;
+/// Changes of a record that is searched rather than given entries: those of a new object of 4 MiB, with its log.
+const SHORT_RECORD_CHANGES_MAX: usize = 24;
 
 /// What the overlay knows of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -125,6 +129,22 @@ impl Records {
         })
     }
 
+    /// The changes of the record that has made this object, if it is short and still counts.
+    fn of_short_maker(&self, number: u64) -> Option<&Changes> {
+        let sequence = maker_of(number);
+        let counts = self.applied_through < sequence && sequence <= self.newest;
+        counts.then(|| self.changes(sequence)).filter(|changes| changes.count() <= SHORT_RECORD_CHANGES_MAX)
+    }
+
+    /// What stands for the entry of such an object's segment.
+    fn find_in_maker(&self, number: u64, key: &[u8]) -> Option<Entry> {
+        let is_of_key =
+            |change| matches!(change, KeyChange::Put { key: its, .. } | KeyChange::Delete { key: its } if its == key);
+        let (offset, _) =
+            self.of_short_maker(number)?.with_offsets().filter(|(_, change)| is_of_key(*change)).last()?;
+        Some(Entry { sequence: maker_of(number), offset })
+    }
+
     /// Tells the entry of a header's key, with this hash, from others. One that counts no longer is of no key.
     fn is_of(&self, hash: u64, key: &[u8]) -> impl Fn(&(u64, Entry)) -> bool {
         move |(its_hash, entry)| *its_hash == hash && self.change(*entry).is_some_and(|(its_key, _)| its_key == key)
@@ -160,15 +180,15 @@ impl Overlay {
     pub fn get(&self, key: &[u8]) -> Pending {
         let entry = if is_header_key(key) {
             let hash = self.hasher.hash_one(key);
-            self.headers.find(hash, self.records.is_of(hash, key)).map(|(_, entry)| entry)
-        } else if let Some(segment) = segment_of_key(key) {
-            self.segments.get(&segment)
+            self.headers.find(hash, self.records.is_of(hash, key)).map(|(_, entry)| *entry)
+        } else if let Some(segment @ (number, _)) = segment_of_key(key) {
+            self.segments.get(&segment).copied().or_else(|| self.records.find_in_maker(number, key))
         } else {
             let is_listed = omap_of_key(key).is_some_and(|omap| self.unordered_omaps.contains_key(omap));
             assert!(!is_listed, "omaps are put in order first");
-            self.ordered.get(&NearKey::of(key))
+            self.ordered.get(&NearKey::of(key)).copied()
         };
-        match entry.and_then(|entry| self.records.key_and_value(*entry)) {
+        match entry.and_then(|entry| self.records.key_and_value(entry)) {
             Some((_, value)) => value.map_or(Pending::Absent, Pending::Value),
             None if self.tombstone_over(key).is_some() => Pending::Absent,
             None => Pending::Unknown,
@@ -216,8 +236,10 @@ impl Overlay {
         if is_header_key(key) {
             let hash = self.hasher.hash_one(key);
             self.headers.entry(hash, self.records.is_of(hash, key), |(hash, _)| *hash).insert((hash, entry));
-        } else if let Some(segment) = segment_of_key(key) {
-            self.segments.insert(segment, entry);
+        } else if let Some(segment @ (number, _)) = segment_of_key(key) {
+            if maker_of(number) != entry.sequence || self.records.of_short_maker(number).is_none() {
+                self.segments.insert(segment, entry);
+            }
         } else if let Some(omap) = omap_of_key(key) {
             let entries = self.unordered_omaps.entry(*omap).or_default();
             entries.push(entry);
@@ -603,6 +625,30 @@ mod tests {
         let keys = [&b""[..], b"\0", b"\0\0", b"a", b"a\0", b"a\0b", b"b", &whole, &[&whole[..], &[0]].concat(), &[8]];
         for (one, another) in keys.iter().flat_map(|one| keys.iter().map(move |another| (one, another))) {
             assert_eq!(NearKey::of(one).cmp(&NearKey::of(another)), one.cmp(another), "{one:?} and {another:?}");
+        }
+    }
+
+    #[test]
+    fn segments_of_a_new_object_are_found_with_or_without_entries() {
+        for (count, entries) in
+            [(SHORT_RECORD_CHANGES_MAX, 0), (SHORT_RECORD_CHANGES_MAX + 1, SHORT_RECORD_CHANGES_MAX)]
+        {
+            let number = 5 << 16 | 3;
+            assert_eq!(maker_of(number), 5);
+            let put = |index, value| KeyChange::Put { key: segment_key(number, index), value: key(value) };
+            let found = |overlay: &Overlay| [0, 1, 2, 99].map(|index| overlay.get(&segment_key(number, index)));
+            let (value, unknown) = (|text| Pending::Value(key(text)), || Pending::Unknown);
+            let mut overlay = Overlay::default();
+            overlay.add(4, &Changes::default());
+            assert_eq!(found(&overlay), [(); 4].map(|()| unknown()));
+            let made = (0..).map(|index| put(index, "made")).take(count - 1).chain([put(1, "twice")]);
+            overlay.add(5, &Changes::of(&made.collect::<Vec<_>>()));
+            assert_eq!(overlay.segments.len(), entries);
+            overlay.add(6, &Changes::of(&[KeyChange::Delete { key: segment_key(number, 2) }]));
+            retire(&mut overlay, 4);
+            assert_eq!(found(&overlay), [value("made"), value("twice"), Pending::Absent, unknown()]);
+            retire(&mut overlay, 5);
+            assert_eq!(found(&overlay), [unknown(), unknown(), Pending::Absent, unknown()]);
         }
     }
 

@@ -22,7 +22,7 @@ use super::{
     state::State,
     units::Unit,
 };
-use crate::device::AlignedBuffer;
+use crate::{device::AlignedBuffer, key_value::KeyChange};
 
 /// Fewest consecutive units that go straight to fresh places, whatever they had: 32 KiB. Objects that shorter ones moved would fall to
 /// pieces (decision 0020).
@@ -106,6 +106,7 @@ impl Staging {
                 }
             }
             if object.changed {
+                object.header_at = Some(changes.next_offset());
                 changes.put(|out| encode_header_key(&object.id, out), |out| header.encode(out));
             }
         }
@@ -127,7 +128,7 @@ impl Staging {
     }
 
     /// Makes a finished staging visible: from here on reads see it.
-    pub fn publish(self, record: &mut Record, state: &mut State) {
+    pub fn publish(&mut self, record: &mut Record, state: &mut State) {
         let sequence = record.sequence;
         self.effects.packs_made.values().for_each(|(pack, _)| state.packs.add(pack));
         for (place, pack) in &self.effects.packs_left {
@@ -162,18 +163,19 @@ impl Staging {
         for run in &record.runs {
             state.pending_runs.insert(run.place, Arc::clone(run));
         }
-        for object in self.objects {
+        for object in &mut self.objects {
             state.note_change(&object.id);
             let Some(header) = &object.header else {
                 // Few ask for what was removed, and the database says quickly that it is not there.
                 state.cached.forget_header(&object.id);
                 continue;
             };
-            for (index, staged) in object.segments {
+            for (index, staged) in std::mem::take(&mut object.segments) {
                 state.cached.keep_segment(header, index, staged.mapping);
             }
-            if object.changed {
-                state.cached.keep_header(&object.id, Some(header));
+            if let Some(offset) = object.header_at {
+                let KeyChange::Put { value, .. } = record.changes.at(offset) else { unreachable!("a header is put") };
+                state.cached.keep_header(&object.id, value);
             }
         }
     }

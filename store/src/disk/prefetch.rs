@@ -59,7 +59,7 @@ impl Prefetch {
         if sources.state.prepared_count >= self.submitted_count {
             return Ok(());
         }
-        let (Some(header), Some(bytes)) = (sources.header(&self.object)?, &self.bytes) else { return Ok(()) };
+        let (Some(header), Some(bytes)) = (sources.outline(&self.object)?, &self.bytes) else { return Ok(()) };
         let wanted = locate(bytes.start).0..=locate(bytes.end - 1).0;
         let mut stored = header.segments.iter().filter(|index| wanted.contains(index));
         stored.try_for_each(|index| sources.segment(&header, index).map(drop))?;

@@ -449,7 +449,7 @@ impl Engine {
         tier: ReadTier,
     ) -> Result<Option<OmapPage>> {
         let found = self.look_up(object, tier, |sources| {
-            let Some(header) = sources.header(object)?.filter(|header| header.has_omap) else { return Ok(None) };
+            let Some(header) = sources.outline(object)?.filter(|header| header.has_omap) else { return Ok(None) };
             let begin = if !after.is_empty() && after >= prefix {
                 let mut next = after.to_vec();
                 next.push(0);
@@ -483,7 +483,7 @@ impl Engine {
         wanted.sort_unstable();
         wanted.dedup();
         let found = self.look_up(object, tier, |sources| {
-            let Some(header) = sources.header(object)?.filter(|header| header.has_omap) else { return Ok(None) };
+            let Some(header) = sources.outline(object)?.filter(|header| header.has_omap) else { return Ok(None) };
             let (begin, end) = omap_range(header.number);
             sources.state.overlay.put_in_order(&begin, &end);
             let pending = wanted.iter().map(|key| {
@@ -548,7 +548,7 @@ impl Engine {
 
 /// The part of a range below an object's end, and the units that hold it.
 fn units_of(object: &ObjectId, extent: Extent, sources: &mut Sources<'_>) -> Result<FoundUnits, Stop> {
-    let Some(header) = sources.header(object)? else { return Ok(FoundUnits::default()) };
+    let Some(header) = sources.outline(object)? else { return Ok(FoundUnits::default()) };
     let range = extent.offset..extent.end().min(header.size);
     if range.is_empty() {
         return Ok(FoundUnits::default());

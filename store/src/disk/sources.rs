@@ -72,7 +72,8 @@ impl From<Need> for Stop {
 /// What was loaded for one piece of work; valid as long as the objects concerned have not changed since.
 #[derive(Debug, Default)]
 pub(crate) struct Loaded {
-    pub headers: HashMap<ObjectId, Option<Header>>,
+    /// As they are stored; empty for an object that does not exist.
+    pub headers: HashMap<ObjectId, Bytes>,
     pub segments: HashMap<(u64, u32), Arc<Segment>>,
     /// `None` for a unit whose checksum is wrong.
     pub units: HashMap<u64, Option<Bytes>>,
@@ -103,16 +104,43 @@ pub(crate) enum Lending {
     Refused,
 }
 
+/// What becomes of the knowledge that an object does not exist.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Absence {
+    Remembered,
+    Passing,
+}
+
 impl Sources<'_> {
     /// The newest header of an object; `None` when it does not exist.
     pub fn header(&mut self, object: &ObjectId) -> Result<Option<Header>, Stop> {
+        self.find_header(object, Absence::Remembered, Header::decode)
+    }
+
+    /// The same as far as [`Header::decode_outline`] goes.
+    pub fn outline(&mut self, object: &ObjectId) -> Result<Option<Header>, Stop> {
+        self.find_header(object, Absence::Remembered, Header::decode_outline)
+    }
+
+    /// All of it for a transaction, which is about to make what it does not find.
+    pub fn header_to_change(&mut self, object: &ObjectId) -> Result<Option<Header>, Stop> {
+        self.find_header(object, Absence::Passing, Header::decode)
+    }
+
+    fn find_header(
+        &mut self,
+        object: &ObjectId,
+        absence: Absence,
+        decode: impl Fn(&[u8]) -> Result<Header>,
+    ) -> Result<Option<Header>, Stop> {
+        let decode = |encoded: &[u8]| if encoded.is_empty() { Ok(None) } else { decode(encoded).map(Some) };
         if let Some(encoded) = self.state.cached.header(object) {
-            return Ok(if encoded.is_empty() { None } else { Some(Header::decode(encoded)?) });
+            return Ok(decode(encoded)?);
         }
-        let header = self.uncached_header(object)?;
-        // A transaction is about to make what it does not find.
-        if header.is_some() || self.lending == Lending::Refused {
-            self.state.cached.keep_header(object, header.as_ref());
+        let encoded = self.uncached_header(object)?;
+        let header = decode(&encoded)?;
+        if header.is_some() || absence == Absence::Remembered {
+            self.state.cached.keep_header(object, &encoded);
         }
         Ok(header)
     }
@@ -138,14 +166,14 @@ impl Sources<'_> {
         lent.map_or_else(|| self.uncached_segment(header.number, index), Ok)
     }
 
-    fn uncached_header(&mut self, object: &ObjectId) -> Result<Option<Header>, Stop> {
+    fn uncached_header(&mut self, object: &ObjectId) -> Result<Bytes, Stop> {
         if let Some(header) = self.loaded.headers.get(object) {
             return Ok(header.clone());
         }
         self.state.key_scratch.clear();
         encode_header_key(object, &mut self.state.key_scratch);
-        let encoded = self.value(&self.state.key_scratch)?.ok_or_else(|| Need::Header(object.clone()))?;
-        Ok(encoded.as_deref().map(Header::decode).transpose()?)
+        let stored = self.value(&self.state.key_scratch)?.ok_or_else(|| Need::Header(object.clone()))?;
+        Ok(header_or_none(object, stored)?)
     }
 
     fn uncached_segment(&self, number: u64, index: u32) -> Result<Arc<Segment>, Stop> {
@@ -197,4 +225,12 @@ impl Sources<'_> {
 /// The error for a segment that its header tells of and that is not there.
 pub(crate) fn missing_segment(number: u64, index: u32) -> Error {
     Error::damaged(format!("the database has no segment {index} of object number {number}, which the header tells of"))
+}
+
+/// What the database has under the key of an object's header, or no bytes if it has nothing: so an empty value must not pass.
+pub(crate) fn header_or_none(object: &ObjectId, stored: Option<Bytes>) -> Result<Bytes> {
+    match stored {
+        Some(encoded) if encoded.is_empty() => Err(Error::damaged(format!("the header of object {object} is empty"))),
+        stored => Ok(stored.unwrap_or_default()),
+    }
 }

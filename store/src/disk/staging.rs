@@ -114,8 +114,13 @@ impl Effects {
 
     /// Whether the object of this number was made by this transaction, so that nothing of it is stored.
     pub fn has_made(&self, number: u64) -> bool {
-        number >> OBJECTS_BITS == self.sequence
+        maker_of(number) == self.sequence
     }
+}
+
+/// The sequence of the record that has made the object of this number.
+pub(crate) fn maker_of(number: u64) -> u64 {
+    number >> OBJECTS_BITS
 }
 
 /// 64 units of a staged object.
@@ -217,13 +222,16 @@ pub(crate) struct StagedObject {
     pub existed: bool,
     pub header: Option<Header>,
     pub changed: bool,
+    /// Where the finished record has its new header among the changes.
+    pub header_at: Option<usize>,
     pub segments: BTreeMap<u32, StagedSegment>,
 }
 
 impl StagedObject {
     pub fn load(id: &ObjectId, sources: &mut Sources<'_>) -> Result<Self, Stop> {
-        let header = sources.header(id)?;
-        Ok(Self { id: id.clone(), existed: header.is_some(), header, changed: false, segments: BTreeMap::new() })
+        let header = sources.header_to_change(id)?;
+        let existed = header.is_some();
+        Ok(Self { id: id.clone(), existed, header, changed: false, header_at: None, segments: BTreeMap::new() })
     }
 
     /// Its header, made if there is none.

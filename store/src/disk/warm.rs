@@ -61,8 +61,8 @@ fn find<'a, 'b>(state: &'a State, wanted: impl Iterator<Item = (&'b ObjectId, u6
         let (_, encoded) = header.parts();
         let (outline, _) = Outline::decode(Some(encoded).filter(|encoded| !encoded.is_empty())?).ok()?;
         let (index, unit, _) = locate(offset);
-        if index == 0 && !outline.first_segment.is_empty() {
-            places.push(Segment::decode(outline.first_segment).ok()?.unit(unit).place);
+        if let Some(copy) = outline.copy_of(index) {
+            places.push(Segment::decode(copy).ok()?.unit(unit).place);
             return None;
         }
         Some(((outline.number, index), state.cached.guess_segment(outline.number, index)?, unit))
