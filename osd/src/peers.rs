@@ -140,10 +140,11 @@ impl Peers {
 
     /// Sends, opening a session first where there is none.
     pub fn send(&mut self, now: Time, (to, nonce): Life, address: SocketAddr, message: Message, heard: &mut Heard) {
-        if self.peers.get(&to).is_some_and(|peer| (peer.address, peer.nonce) != (address, nonce)) {
+        if self.peers.get(&to).is_none_or(|peer| (peer.address, peer.nonce) != (address, nonce)) {
             self.peers.remove(&to);
+            // The visit of one who is known was shared when it began.
+            self.share_visit(now, (to, nonce), address, heard);
         }
-        self.share_visit(now, (to, nonce), address, heard);
         match self.peers.get_mut(&to).map(|peer| &mut peer.state) {
             Some(State::Open(_)) => self.send_all(now, to, [message], heard),
             Some(State::Opening { waiting, .. }) if waiting.len() >= WAITING_MESSAGES_MAX => {

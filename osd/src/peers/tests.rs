@@ -154,3 +154,26 @@ async fn an_older_osd_is_not_answered_on_its_own_session() {
     }
     assert!(nodes.iter().all(|node| node.heard == [1, 2, 3] && node.resets == 0));
 }
+
+/// Such a session once stayed open while the machine took it for closed: its peer waited for ever, and never came again.
+#[tokio::test(flavor = "local")]
+async fn a_session_that_takes_no_answer_is_closed_for_both() {
+    let mut nodes = [0, 1].map(|number| Node::new(number, false));
+    say_both(&mut nodes);
+    settle(&mut nodes, 1).await;
+    let [low, high] = &mut nodes;
+    let session = *low.open.first().expect("one is open");
+    let sender = low.peers.senders[&session].clone();
+    // As that of a client, which no link closes.
+    let link = low.peers.peers.remove(&high.osd);
+    let full = Some((Epoch(1), vec![0; 1 << 20].into()));
+    let answer = Message::MapShare(wire::MapShare { newest: Epoch(1), full, increments: Vec::new() });
+    let mut heard = Heard::new();
+    // Nothing is written meanwhile, so its queue fills.
+    while heard.is_empty() {
+        low.peers.reply(session, &answer, &mut heard);
+    }
+    assert!(matches!(heard.make_contiguous(), [Event::SessionClosed(closed)] if *closed == session));
+    assert!(!sender.is_open());
+    drop(link);
+}
