@@ -12,8 +12,20 @@ use nix::sys::signal::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// The binary that the tests run: the one built beside them. `./dev test` builds it first.
+/// Names another binary for the tests to run, by its whole path: a release, for one.
+const PROGRAM_VARIABLE: &str = "IKA_PROGRAM";
+
+/// The binary that the tests run: the one that `IKA_PROGRAM` names, or else the one built beside them.
 pub fn program() -> Result<PathBuf> {
+    let Some(named) = std::env::var_os(PROGRAM_VARIABLE).map(PathBuf::from) else { return built_program() };
+    if !named.is_absolute() || !named.exists() {
+        bail!("{PROGRAM_VARIABLE} is `{}`; it must be the whole path of an `ika`", named.display());
+    }
+    Ok(named)
+}
+
+/// The binary that is built beside the tests, with the simulator. `./dev test` builds it first.
+pub fn built_program() -> Result<PathBuf> {
     let test = std::env::current_exe().context("find the test's own file")?;
     // An example lies in `examples`, beside that.
     let folder = test.parent().and_then(Path::parent).context("a test lies in target/PROFILE/deps")?;

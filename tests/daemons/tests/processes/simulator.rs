@@ -5,7 +5,7 @@ use std::process::{Command, Output};
 use anyhow::{Result, ensure};
 
 fn simulate(arguments: &[&str]) -> Result<Output> {
-    Ok(Command::new(tests_daemons::program()?).arg("sim").args(arguments).output()?)
+    Ok(Command::new(tests_daemons::built_program()?).arg("sim").args(arguments).output()?)
 }
 
 #[test]
