@@ -51,7 +51,7 @@ enum Word {
     Sim(simulator::Sitting),
     /// Tells the story of one seed: every event, or those of one placement group or object.
     Replay(simulator::Replay),
-    /// Builds `ika` as it is shipped, laid out by what it was seen to do: half an hour on two cores.
+    /// Builds `ika` as it is shipped, laid out by what it was seen to do, and tests it as real processes: an hour on two cores.
     Release,
     /// Measures on this machine, for the figures of docs/: every layer of a cluster of three OSDs, its `client`, its gateway (`s3`), how
     /// it scales (`scaling`), `placement` or its `quality`; `--help` lists all words and options.
@@ -92,13 +92,12 @@ fn run(word: Word, root: &Path) -> Result<()> {
         }
         Word::Test { long, arguments } => {
             let extent = if long { test_run::Extent::Long } else { test_run::Extent::Usual };
-            test_run::run(root, extent, &arguments)
+            test_run::run(root, extent, &arguments, &[])
         }
         Word::Sim(sitting) => simulator::sit(root, &sitting),
         Word::Replay(replay) => simulator::replay(root, &replay),
         Word::Release => {
-            let programs = release::build(root, release::Profile::Renewed)?;
-            println!("{}", programs.join("ika").display());
+            println!("{}", release::ship(root)?.display());
             Ok(())
         }
         Word::Bench { words } => bench(root, &words),

@@ -1,8 +1,10 @@
-//! The programs as they are shipped: compiled a second time, with what the first ones were seen to do.
+//! The programs as they are shipped: compiled a second time, with what the first ones were seen to do, rearranged, and tested.
 //!
 //! A small write runs once through the code of a whole cluster, and no function has more than a few per cent of it. So the
 //! processor waits for instructions more than for anything else, and a fifth of its time is won by laying out side by side
 //! what runs one after the other (docs/decisions/0134).
+
+mod rearrange;
 
 use std::{
     env, fs,
@@ -13,7 +15,7 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 
-use crate::steps;
+use crate::{steps, test_run};
 
 /// What the programs are seen at: whole objects of both common sizes, written and read, as between hosts and as on one, the same
 /// over S3, and listings and notifications.
@@ -25,6 +27,9 @@ const WORK: [&[&str]; 4] = [
 ];
 /// How the file of a profile ends.
 const PROFILE_EXTENSION: &str = "profdata";
+/// How functions are named, in programs and profiles. The older way puts dots between modules, and BOLT takes whatever has `.warm` or
+/// `.cold` in its name for a part of another function.
+const MANGLING: &str = "v0";
 
 /// Which profile the programs are compiled with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,22 +48,42 @@ struct Toolchain {
     host: String,
 }
 
-/// Compiles `ika` and `ika-bench`; gives back the folder in which they are.
+/// Builds `ika` anew and runs the tests of real processes with it. Only one that has passed them is put where this says.
+pub(crate) fn ship(root: &Path) -> Result<PathBuf> {
+    let built = build(root, Profile::Renewed)?.join("ika");
+    test_run::run_with_program(root, &built)?;
+    let folder = steps::target_folder()?.join("shipped");
+    make_empty(&folder)?;
+    let (part, shipped) = (folder.join("ika.part"), folder.join("ika"));
+    fs::copy(&built, &part).with_context(|| format!("write {}", part.display()))?;
+    fs::rename(&part, &shipped).with_context(|| format!("name {}", shipped.display()))?;
+    Ok(shipped)
+}
+
+/// Builds `ika` and `ika-bench`; gives back the folder in which they are.
 pub(crate) fn build(root: &Path, wanted: Profile) -> Result<PathBuf> {
     let toolchain = Toolchain::at_hand(root)?;
+    // Nobody has seen what comes of it for other processors.
+    let tools = toolchain.host.starts_with("x86_64-").then(rearrange::Tools::find).transpose()?;
     let target = steps::target_folder()?;
-    let programs = target.join(&toolchain.host).join("release");
-    let profiles = target.join(format!("profiles-{}", toolchain.release));
+    let compiled = target.join(&toolchain.host).join("release");
+    let profiles = target.join(format!("profiles-{}-{MANGLING}", toolchain.release));
     fs::create_dir_all(&profiles).with_context(|| format!("make {}", profiles.display()))?;
     let kept = kept_profile(&profiles)?;
     let profile = match kept.filter(|_| wanted == Profile::Kept) {
         Some(kept) => kept,
-        None => watch(root, &toolchain, &programs, &profiles)?,
+        None => watch(root, &toolchain, &compiled, &profiles)?,
     };
+    let profile = format!("-Cprofile-use={}", profile.display());
     // Functions that changed since are compiled without a profile; each one would be a warning.
-    let flags = [&format!("-Cprofile-use={}", profile.display()), "-Cllvm-args=-no-pgo-warn-mismatch"];
+    let mut flags = vec![&profile, "-Cllvm-args=-no-pgo-warn-mismatch"];
+    // Code can be moved only if it is known what points to it.
+    flags.extend(tools.as_ref().map(|_| "-Clink-arg=-Wl,--emit-relocs"));
     compile(root, &toolchain, &flags)?;
-    Ok(programs)
+    let Some(tools) = tools else { return Ok(compiled) };
+    let rearranged = target.join("rearranged");
+    tools.rearrange(&compiled, &rearranged)?;
+    Ok(rearranged)
 }
 
 impl Toolchain {
@@ -85,41 +110,22 @@ impl Toolchain {
 }
 
 fn kept_profile(profiles: &Path) -> Result<Option<PathBuf>> {
-    for entry in fs::read_dir(profiles).with_context(|| format!("read {}", profiles.display()))? {
-        let path = entry?.path();
-        if path.extension().is_some_and(|extension| extension == PROFILE_EXTENSION) {
-            return Ok(Some(path));
-        }
-    }
-    Ok(None)
+    let is_profile = |path: &PathBuf| path.extension().is_some_and(|extension| extension == PROFILE_EXTENSION);
+    Ok(files_in(profiles)?.into_iter().find(is_profile))
 }
 
 /// Compiles programs that count what they do, lets them work, and makes a profile of it, the only one that is kept.
 fn watch(root: &Path, toolchain: &Toolchain, programs: &Path, profiles: &Path) -> Result<PathBuf> {
     let tool = toolchain.profile_tool(root)?;
     let counts = profiles.join("counts");
-    if counts.exists() {
-        fs::remove_dir_all(&counts).with_context(|| format!("remove {}", counts.display()))?;
-    }
+    make_empty(&counts)?;
     compile(root, toolchain, &[&format!("-Cprofile-generate={}", counts.display())])?;
-    for words in WORK {
-        let shown = format!("ika-bench {}", words.join(" "));
-        eprintln!("dev: {shown}, to see what runs");
-        // Its figures are those of programs that count.
-        let status = Command::new(programs.join("ika-bench")).args(words).stdout(Stdio::null()).status();
-        ensure!(status.with_context(|| format!("start {shown}"))?.success(), "`{shown}` failed");
-    }
-    let mut files = Vec::new();
-    for entry in fs::read_dir(&counts).with_context(|| format!("nothing was counted in {}", counts.display()))? {
-        files.push(entry?.path());
-    }
-    let merged = profiles.join("merged");
+    work(programs)?;
+    let (files, merged) = (files_in(&counts)?, profiles.join("merged"));
     let status = Command::new(tool).args(["merge", "--sparse", "--output"]).arg(&merged).args(files).status();
     ensure!(status.context("start llvm-profdata")?.success(), "llvm-profdata could not put the counts together");
     // Cargo compiles anew what another name of the profile is given for, and only that.
-    let mut hasher = DefaultHasher::new();
-    fs::read(&merged).with_context(|| format!("read {}", merged.display()))?.hash(&mut hasher);
-    let profile = profiles.join(format!("{:016x}.{PROFILE_EXTENSION}", hasher.finish()));
+    let profile = profiles.join(format!("{}.{PROFILE_EXTENSION}", digest_of(&merged)?));
     while let Some(old) = kept_profile(profiles)? {
         fs::remove_file(&old).with_context(|| format!("remove {}", old.display()))?;
     }
@@ -132,8 +138,40 @@ fn watch(root: &Path, toolchain: &Toolchain, programs: &Path, profiles: &Path) -
 /// target, since the flags are for the programs and not for what only runs while they are compiled.
 fn compile(root: &Path, toolchain: &Toolchain, flags: &[&str]) -> Result<()> {
     ensure!(env::var_os("RUSTFLAGS").is_none(), "RUSTFLAGS is set and would replace the flags of a release; unset it");
-    let flags = format!("target.'cfg(all())'.rustflags={flags:?}");
+    let mangling = format!("-Csymbol-mangling-version={MANGLING}");
+    let flags = format!("target.'cfg(all())'.rustflags={:?}", [flags, &[&mangling]].concat());
     let programs = ["--bin", "ika", "--bin", "ika-bench"];
     let build = ["--config", &flags, "build", "--release", "--locked", "--target", &toolchain.host];
     steps::cargo(root, &[&build[..], &programs].concat())
+}
+
+/// Lets the programs of this folder do the [`WORK`].
+fn work(programs: &Path) -> Result<()> {
+    for words in WORK {
+        let shown = format!("ika-bench {}", words.join(" "));
+        eprintln!("dev: {shown}, to see what runs");
+        // Its figures are those of programs that count.
+        let status = Command::new(programs.join("ika-bench")).args(words).stdout(Stdio::null()).status();
+        ensure!(status.with_context(|| format!("start {shown}"))?.success(), "`{shown}` failed");
+    }
+    Ok(())
+}
+
+fn files_in(folder: &Path) -> Result<Vec<PathBuf>> {
+    let files = fs::read_dir(folder).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    files.with_context(|| format!("read {}", folder.display()))
+}
+
+fn make_empty(folder: &Path) -> Result<()> {
+    if folder.exists() {
+        fs::remove_dir_all(folder).with_context(|| format!("remove {}", folder.display()))?;
+    }
+    fs::create_dir_all(folder).with_context(|| format!("make {}", folder.display()))
+}
+
+/// A short name for what a file holds.
+fn digest_of(file: &Path) -> Result<String> {
+    let mut hasher = DefaultHasher::new();
+    fs::read(file).with_context(|| format!("read {}", file.display()))?.hash(&mut hasher);
+    Ok(format!("{:016x}", hasher.finish()))
 }

@@ -21,8 +21,11 @@ const LINES_AHEAD: usize = 100;
 /// The variable that asks tests for their full counts.
 const LONG_VARIABLE: &str = "IKA_LONG";
 
-/// Packages of `tests/` that start real processes.
-const WITH_PROCESSES: [&str; 3] = ["daemons", "operations", "compat"];
+/// The variable that names the `ika` which tests start.
+const PROGRAM_VARIABLE: &str = "IKA_PROGRAM";
+
+/// Packages of `tests/` that start real processes, each with the name of its tests.
+const WITH_PROCESSES: [(&str, &str); 3] = [("daemons", "processes"), ("operations", "clusters"), ("compat", "clients")];
 
 /// Where long runs are written down, beside the folder of the build profile.
 const LONG_RUNS_FILE: &str = "long-runs.txt";
@@ -36,13 +39,19 @@ pub(crate) enum Extent {
     Long,
 }
 
+/// Runs the tests that start real processes, with this `ika` instead of the one that is built beside them.
+pub(crate) fn run_with_program(root: &Path, program: &Path) -> Result<()> {
+    let arguments = WITH_PROCESSES.map(|(_, test)| format!("--test={test}"));
+    run(root, Extent::Usual, &arguments, &[(PROGRAM_VARIABLE, program)])
+}
+
 /// Runs `cargo test`, for the whole workspace unless the arguments choose packages themselves.
-pub(crate) fn run(root: &Path, extent: Extent, arguments: &[String]) -> Result<()> {
+pub(crate) fn run(root: &Path, extent: Extent, arguments: &[String], variables: &[(&str, &Path)]) -> Result<()> {
     let begun = steps::now();
     // Taken at the beginning: the checkout may move on during the hours of a long run.
     let revision = if extent == Extent::Long { Some(revision(root)?) } else { None };
     let is_chosen = arguments.iter().any(|argument| argument.starts_with("-p") || argument.starts_with("--package"));
-    let has_processes = |argument: &String| WITH_PROCESSES.iter().any(|package| argument.contains(package));
+    let has_processes = |argument: &String| WITH_PROCESSES.iter().any(|(package, _)| argument.contains(package));
     // The tests of real processes start `ika` and the simulator beside it, which `cargo test` alone does not build.
     if !is_chosen {
         steps::cargo(root, &["build", "--locked", "--workspace", "--bins", "--tests"])?;
@@ -54,7 +63,7 @@ pub(crate) fn run(root: &Path, extent: Extent, arguments: &[String]) -> Result<(
     if !is_chosen {
         command.arg("--workspace");
     }
-    command.args(arguments);
+    command.args(arguments).envs(variables.iter().copied());
     if extent == Extent::Long {
         command.env(LONG_VARIABLE, "1");
     }
