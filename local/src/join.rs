@@ -128,7 +128,7 @@ impl JoinPlan {
         }
         create_osds(&folder, &options.program, &mut tell)?;
         let (started, running) =
-            start_daemons(&folder, &options.program, |daemon| daemon.role == Role::Osd, &mut tell)?;
+            start_daemons(&folder, &options.program, |daemon| daemon.role == Role::Osd, &mut tell).await?;
         tell("waiting until the OSDs of this host are up");
         let deadline = boot_clock_now() + READY_DEADLINE;
         let osds: BTreeSet<_> = folder.osds().into_iter().collect();

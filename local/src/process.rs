@@ -49,6 +49,16 @@ impl RunningProcess {
         start_ticks_of(self.pid) == Some(self.start_ticks)
     }
 
+    /// Whether it was killed or has crashed. The kernel takes a while to end a process, which holds its locks and ports until then.
+    pub(crate) fn is_ending(&self) -> bool {
+        let Ok(status) = fs::read_to_string(format!("/proc/{}/status", self.pid)) else { return true };
+        let field = |name: &str| status.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
+        // Signals that wait for the whole process, a bit for each (proc_pid_status(5)).
+        let pending = field("ShdPnd:").and_then(|bits| u64::from_str_radix(bits, 16).ok());
+        let is_killed = pending.is_some_and(|bits| bits & (1 << (Signal::SIGKILL as u32 - 1)) != 0);
+        is_killed || field("State:").is_some_and(|state| state.starts_with(['Z', 'X']))
+    }
+
     /// Sends a signal, unless the process has ended.
     pub fn signal(&self, signal: Signal) -> Result<()> {
         if !self.is_running() {

@@ -23,7 +23,7 @@ use crate::{
     port::{check_free, choose_free},
     process::Starting,
     ready::{provide_pool, wait_for_health, wait_for_manager, wait_for_osds},
-    stop::stop_all,
+    stop::{stop_all, wait_until_ended},
 };
 
 /// How long a started cluster may take until it is healthy. On two busy cores a start takes a few seconds.
@@ -125,7 +125,7 @@ pub async fn up(options: &UpOptions, mut tell: impl FnMut(&str)) -> Result<Start
     let newcomers: Vec<String> = newcomers(&folder)?;
     let is_newcomer = |daemon: &Daemon| newcomers.contains(&daemon.name);
     let first = |daemon: &Daemon| !is_gateway(daemon) && !is_newcomer(daemon);
-    let (mut started, mut running) = start_daemons(&folder, &options.program, first, &mut tell)?;
+    let (mut started, mut running) = start_daemons(&folder, &options.program, first, &mut tell).await?;
     let deadline = boot_clock_now() + READY_DEADLINE;
     let cluster = Cluster::connect(&folder.config()).await.context("connect to the monitors")?;
     // New monitors serve once the others have let them join.
@@ -134,7 +134,7 @@ pub async fn up(options: &UpOptions, mut tell: impl FnMut(&str)) -> Result<Start
         let added = cluster.command("mon add", CommandArguments::from(arguments), Vec::new()).await;
         added.with_context(|| format!("add mon.{name}"))?;
     }
-    let (more_started, more_running) = start_daemons(&folder, &options.program, is_newcomer, &mut tell)?;
+    let (more_started, more_running) = start_daemons(&folder, &options.program, is_newcomer, &mut tell).await?;
     started.extend(more_started);
     running.extend(more_running);
     tell("waiting until all daemons are up");
@@ -144,7 +144,8 @@ pub async fn up(options: &UpOptions, mut tell: impl FnMut(&str)) -> Result<Start
         // Only now: the monitors know that the numbers of all others are taken.
         provide_numbers(&mut folder, &cluster).await?;
         create_osds(&folder, &options.program, &mut tell)?;
-        let (more_started, _) = start_daemons(&folder, &options.program, |daemon| daemon.role == Role::Osd, &mut tell)?;
+        let (more_started, _) =
+            start_daemons(&folder, &options.program, |daemon| daemon.role == Role::Osd, &mut tell).await?;
         started.extend(more_started);
         wait_for_osds(&cluster, &folder.osds().into_iter().collect(), deadline).await?;
     }
@@ -152,7 +153,7 @@ pub async fn up(options: &UpOptions, mut tell: impl FnMut(&str)) -> Result<Start
         provide_dashboard_password(&folder, &cluster).await?;
     }
     // A gateway makes pools and writes to them before it serves.
-    let (more_started, more_running) = start_daemons(&folder, &options.program, is_gateway, &mut tell)?;
+    let (more_started, more_running) = start_daemons(&folder, &options.program, is_gateway, &mut tell).await?;
     started.extend(more_started);
     running.extend(more_running);
     if let Some(pool) = &options.pool {
@@ -363,7 +364,7 @@ pub(crate) fn check_room(place: &Path, bytes: u64) -> Result<()> {
 
 /// Starts what does not run: all at once, then waits for each to say that it serves. On trouble the ones started here
 /// are stopped again, so that nothing half started is left behind.
-pub(crate) fn start_daemons(
+pub(crate) async fn start_daemons(
     folder: &Folder,
     program: &Path,
     which: impl Fn(&Daemon) -> bool,
@@ -371,9 +372,12 @@ pub(crate) fn start_daemons(
 ) -> Result<(Vec<String>, Vec<String>)> {
     let (mut starting, mut running) = (Vec::new(), Vec::new());
     for daemon in daemons(folder).into_iter().filter(which) {
-        if RunningProcess::find(&folder.run_path(&daemon.name))?.is_some() {
-            running.push(daemon.name);
-            continue;
+        if let Some(process) = RunningProcess::find(&folder.run_path(&daemon.name))? {
+            if !process.is_ending() {
+                running.push(daemon.name);
+                continue;
+            }
+            wait_until_ended(&daemon.name, process).await?;
         }
         starting.push(daemon);
     }

@@ -90,7 +90,7 @@ pub async fn kill(path: &Path) -> Result<()> {
     Ok(())
 }
 
-async fn wait_until_ended(name: &str, process: RunningProcess) -> Result<()> {
+pub(crate) async fn wait_until_ended(name: &str, process: RunningProcess) -> Result<()> {
     let deadline = boot_clock_now() + STOP_DEADLINE;
     let mut look = tokio::time::interval(LOOK_AGAIN_AFTER);
     while process.is_running() {

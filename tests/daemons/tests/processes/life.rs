@@ -56,6 +56,20 @@ async fn a_cluster_keeps_its_data_from_start_to_start() -> Result<()> {
     Ok(())
 }
 
+/// `up` once took a process that the kernel was still ending for one that runs, and called the cluster healthy without it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_daemon_that_was_killed_a_moment_ago_is_started() -> Result<()> {
+    let cluster = TestCluster::start(1, 3).await?;
+    for daemon in ["osd.0", "osd.1", "osd.2"] {
+        let process = local::RunningProcess::find(&cluster.path().join("run").join(daemon))?.context("it runs")?;
+        process.signal(nix::sys::signal::Signal::SIGKILL)?;
+        let up = ika(&["up", "--detach", "--data", text(cluster.path())])?;
+        let said = String::from_utf8_lossy(&up.stderr);
+        ensure!(up.status.success() && said.contains(&format!("starting {daemon}")), "{daemon}: {up:?}");
+    }
+    Ok(())
+}
+
 #[test]
 fn an_interrupted_start_is_completed_by_the_next() -> Result<()> {
     let place = tempfile::tempdir()?;
