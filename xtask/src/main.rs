@@ -105,7 +105,7 @@ fn run(word: Word, root: &Path) -> Result<()> {
 }
 
 /// Without a word, the ladder is measured. Programs are built as they are shipped, and that is what is measured; the first time
-/// it takes half an hour, for which nobody waits who asks for help, or for the `--plain` programs that tests use.
+/// it takes forty minutes, for which nobody waits who asks for help, or for the `--plain` programs that tests use.
 fn bench(root: &Path, words: &[String]) -> Result<()> {
     let mut words: Vec<&str> = words.iter().map(String::as_str).collect();
     let is_plain = words.extract_if(.., |word| *word == "--plain").count() > 0;
