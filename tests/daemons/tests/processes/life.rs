@@ -61,11 +61,12 @@ async fn a_cluster_keeps_its_data_from_start_to_start() -> Result<()> {
 async fn a_daemon_that_was_killed_a_moment_ago_is_started() -> Result<()> {
     let cluster = TestCluster::start(1, 3).await?;
     for daemon in ["osd.0", "osd.1", "osd.2"] {
-        let process = local::RunningProcess::find(&cluster.path().join("run").join(daemon))?.context("it runs")?;
-        process.signal(nix::sys::signal::Signal::SIGKILL)?;
-        let up = ika(&["up", "--detach", "--data", text(cluster.path())])?;
-        let said = String::from_utf8_lossy(&up.stderr);
-        ensure!(up.status.success() && said.contains(&format!("starting {daemon}")), "{daemon}: {up:?}");
+        let find = || local::RunningProcess::find(&cluster.path().join("run").join(daemon));
+        let killed = find()?.context("it runs")?;
+        killed.signal(nix::sys::signal::Signal::SIGKILL)?;
+        // Not by the program: an idle daemon has ended before that has begun.
+        cluster.up().await?;
+        ensure!(find()?.is_some_and(|process| process != killed), "{daemon} was not started anew");
     }
     Ok(())
 }
