@@ -64,7 +64,7 @@ pub use snapshots::{PoolSnapshots, SelfManagedSnapshots, Snapshot, SnapshotConte
 pub use striper::{ObjectForm, PieceExtent, PieceStore, StripeLayout, StripedStat, StripedWriter, Striper};
 pub use verify::{Difference, PgVerdict};
 pub use vocabulary::{
-    AllocationHint, ChecksumKind, CloneRecord, CommandAnswer, Comparison, EntityKey, Error, ErrorKind,
+    AllocationHint, ChecksumKind, CloneRecord, CommandAnswer, Comparison, EntityKey, Error, ErrorCode, ErrorKind,
     InconsistencyFlags, InconsistentCopy, InconsistentObject, JoinToken, NotifyAnswer, ObjectName, OmapPage, OpFailure,
     OpSuccess, PgId, PublishedMap, RecoveryOrder, Result, ScrubOrder, SnapshotId, SubOp, SubOpResult, UnfoundFate,
     Watcher, XattrMap,

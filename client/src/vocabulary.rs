@@ -261,6 +261,16 @@ pub use wire::Watcher;
 #[doc(inline)]
 pub use types::Error;
 
+/// The exact cause of an error whose kind has several.
+///
+/// ```
+/// use client::{Error, ErrorCode, ErrorKind};
+/// let error = Error::coded(ErrorCode::LockBusy, "client 7 holds the lock");
+/// assert_eq!((error.kind, error.code()), (ErrorKind::Exists, Some(ErrorCode::LockBusy)));
+/// ```
+#[doc(inline)]
+pub use types::ErrorCode;
+
 /// What the caller can do about an error.
 ///
 /// ```

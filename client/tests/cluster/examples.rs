@@ -16,7 +16,7 @@ fn sources(folder: &Path) -> Vec<String> {
 fn every_public_type_has_an_example_that_runs() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut types = 0;
-    for text in [root.join("src"), root.join("../testing/src")].iter().flat_map(|folder| sources(folder)) {
+    for text in [root.join("src"), root.join("testing/src")].iter().flat_map(|folder| sources(folder)) {
         let lines: Vec<&str> = text.lines().collect();
         let is_type =
             |line: &str| ["pub struct ", "pub enum ", "pub trait "].iter().any(|begin| line.starts_with(begin));

@@ -10,7 +10,7 @@ use types::{Error, ErrorKind};
 
 use crate::placement::use_map;
 
-/// Where the checksum stands in both forms (the drawing in `map/src/encoding.rs`).
+/// Where the checksum stands in both forms (the drawing in `foundation/map/src/encoding.rs`).
 const CRC: Range<usize> = 8..12;
 
 /// Placement groups that are placed per pool.
@@ -18,7 +18,8 @@ const GROUPS_PLACED: usize = 4;
 
 /// The map that increments are tried on.
 static SAMPLE: LazyLock<ClusterMap> = LazyLock::new(|| {
-    decode_map(include_bytes!("../../../map/tests/vectors/map-format-1.bin")).expect("the golden map is readable")
+    decode_map(include_bytes!("../../../foundation/map/tests/vectors/map-format-1.bin"))
+        .expect("the golden map is readable")
 });
 
 /// The bytes with the checksum that they should have.

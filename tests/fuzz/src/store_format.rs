@@ -7,7 +7,7 @@ use store::untrusted::{
     check_journal_group, check_object_header, check_object_segment, check_superblock, check_tree_key,
 };
 
-/// Where the checksum stands in superblocks and group headers (the drawings in `store/src/disk`).
+/// Where the checksum stands in superblocks and group headers (the drawings in `osd/store/src/disk`).
 const CRC: Range<usize> = 8..12;
 
 /// Bytes of a superblock.

@@ -65,6 +65,7 @@ mod history;
 mod instructions;
 mod network;
 mod seeds;
+mod skip;
 mod text_test;
 
 pub use chain::{ChainHistory, ChainKey};
@@ -75,4 +76,5 @@ pub use history::{OperationKey, RegisterHistory, Violation};
 pub use instructions::{case_to_count, count_instructions, counted, expect_instructions};
 pub use network::{Arrival, Chance, Content, Link, Network, NetworkCounts, Ordering, Packet};
 pub use seeds::{count, for_each_seed, for_each_seed_in_parallel};
+pub use skip::skip;
 pub use text_test::{Argument, Command, run_text_tests};

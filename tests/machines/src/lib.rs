@@ -18,7 +18,7 @@
 //! 6. All monitors have the same state, and each of the operator's commands took effect once.
 //!
 //! How to add: an operation, `workload.rs`; a fault, `faults.rs`; a kind of world, `profile.rs`; a bug to plant,
-//! `types/src/simulation.rs`. A new action of a machine is carried out in `osds.rs`.
+//! `foundation/types/src/simulation.rs`. A new action of a machine is carried out in `osds.rs`.
 
 mod audit;
 mod campaign;

@@ -14,6 +14,7 @@ const PURE_PACKAGES: &[&str] = &[
     "chacha20poly1305",
     "crc-fast",
     "crc32fast",
+    "hex",
     "hmac",
     "postcard",
     "prost",
@@ -22,7 +23,9 @@ const PURE_PACKAGES: &[&str] = &[
     "serde_json",
     "sha2",
     "smallvec",
+    "strsim",
     "thiserror",
+    "time",
     "tracing",
     "twox-hash",
     "zeroize",
@@ -37,12 +40,15 @@ const BOUND_PACKAGES: &[(&str, &[&str])] = &[
     ("rocksdb", &["ika-store", "ika-mon"]),
     ("openraft", &["ika-mon"]),
     ("io-uring", &["ika-store"]),
-    ("clap*", &["ika", "ika-cli", "ika-xtask"]),
+    ("clap*", &["ika", "ika-cli", "ika-xtask", "ika-bench", "ika-tests-machines"]),
     ("comfy-table", &["ika-cli"]),
     ("indicatif", &["ika-cli"]),
     ("prometheus-client", &["ika-telemetry"]),
     ("tracing-subscriber", &["ika-telemetry"]),
 ];
+
+/// The package that depends on every third-party package, so that all builds use one set of features.
+const FEATURES_PACKAGE: &str = "ika-features";
 
 /// Fields that every member takes from the workspace.
 const INHERITED_FIELDS: [&str; 5] = ["version", "edition", "rust-version", "license", "publish"];
@@ -56,6 +62,20 @@ pub(super) fn check_root(workspace: &Workspace, findings: &mut Findings) {
     }
     if workspace.root.join("src").exists() {
         findings.refuse("src", "virtual root", "sources lie in members, not at the root");
+    }
+    if let Some(features) = workspace.members.iter().find(|member| member.name() == FEATURES_PACKAGE) {
+        let declared = workspace.manifest.get("workspace").and_then(|workspace| workspace.get("dependencies"));
+        check_features_package(declared.and_then(Value::as_table).unwrap_or(&Table::new()), features, findings);
+    }
+}
+
+/// Every third-party package of the root manifest is a dependency of [`FEATURES_PACKAGE`].
+fn check_features_package(declared: &Table, features: &Member, findings: &mut Findings) {
+    let listed = features.dependencies();
+    for package in declared.keys().filter(|package| !package.starts_with("ika-")) {
+        if !listed.iter().any(|dependency| dependency.package == package) {
+            findings.refuse(&features.manifest_path(), "one feature set", format!("add `{package}.workspace = true`"));
+        }
     }
 }
 
@@ -75,8 +95,14 @@ pub(super) fn check(member: &Member, findings: &mut Findings) {
     for dependency in member.dependencies() {
         let package = dependency.package;
         check_version(package, dependency.value, &file, findings);
+        if member.name() == FEATURES_PACKAGE {
+            continue;
+        }
         let is_dev = dependency.kind == DependencyKind::Dev;
         let is_ours = package == "ika" || package.starts_with("ika-");
+        if !is_ours && dependency.value.get("features").is_some() {
+            findings.refuse(&file, "one feature set", format!("enable the features of {package} in the root manifest"));
+        }
         if is_pure && !is_dev && !is_ours && !PURE_PACKAGES.contains(&package) {
             let advice =
                 format!("a {} crate must not use {package}; it may use: {}", member.layer(), PURE_PACKAGES.join(", "));
@@ -96,16 +122,15 @@ fn check_names(member: &Member, file: &str, findings: &mut Findings) {
     if path.split('/').count() > DEPTH_MAX {
         findings.refuse(file, "depth", format!("crates lie at most {DEPTH_MAX} folders deep"));
     }
-    let expected = if path == "ika" { path.clone() } else { format!("ika-{}", path.replace('/', "-")) };
-    if member.name() != expected {
-        findings.refuse(
-            file,
-            "package name",
-            format!("the package in {path} is `{expected}`, not `{}`", member.name()),
-        );
+    // A directory that only groups crates, such as `foundation/`, is not part of their names.
+    let stem = member.name().strip_prefix("ika-").unwrap_or(member.name());
+    let (long, short) = (path.replace('/', "-"), path.rsplit('/').next().unwrap_or(path));
+    if !member.name().starts_with("ika") || (stem != long && stem != short) {
+        let advice = format!("the package in {path} is `ika-{long}` or `ika-{short}`, not `{}`", member.name());
+        findings.refuse(file, "package name", advice);
     }
     let has_library = member.sources.iter().any(|source| source.path == format!("{path}/src/lib.rs"));
-    let library = path.replace('/', "_");
+    let library = stem.replace('-', "_");
     if has_library && member.text(&["lib", "name"]) != library {
         findings.refuse(file, "library name", format!("write `[lib] name = \"{library}\"`"));
     }
@@ -166,6 +191,12 @@ mod tests {
             ("osd/pg", "tracing.workspace = true", "tracing = { workspace = true, path = \"x\" }", "[one version]"),
             ("osd/pg", "tracing.workspace = true", "tokio.workspace = true", "[purity]"),
             ("osd/pg", "tracing.workspace = true", "prost.workspace = true", "[bound packages]"),
+            (
+                "osd/pg",
+                "tracing.workspace = true",
+                "tracing = { workspace = true, features = [] }",
+                "[one feature set]",
+            ),
             ("osd/pg/log", "ika-osd-pg", "ika-osd-pg-log", "[depth]"),
         ];
         for (path, from, to, rule) in cases {
@@ -173,6 +204,16 @@ mod tests {
             let found = violations(path, &GOOD.replace(from, to));
             assert!(found.iter().any(|violation| violation.contains(rule)), "{rule}: {found:?}");
         }
+    }
+
+    #[test]
+    fn the_features_package_lists_every_third_party_package() {
+        let declared: Table = "ika-types = {}\nhex = \"1\"\ntokio = \"1\"".parse().unwrap();
+        let features = Member::planted("xtask/features", "[dependencies]\ntokio.workspace = true");
+        let mut findings = Findings::default();
+        check_features_package(&declared, &features, &mut findings);
+        let advice: Vec<&str> = findings.violations.iter().map(|violation| violation.advice.as_str()).collect();
+        assert_eq!(advice, ["add `hex.workspace = true`"]);
     }
 
     #[test]

@@ -52,16 +52,12 @@ impl Workspace {
         let names = manifest.get("workspace").and_then(|workspace| workspace.get("members")).and_then(Value::as_array);
         let names = names.context("the root manifest names no members")?;
         let mut members = Vec::new();
-        for path in names.iter().filter_map(Value::as_str) {
-            let folder = root.join(path);
+        for path in member_paths(root, names)? {
+            let folder = root.join(&path);
             let mut sources = Vec::new();
             collect_sources(root, &folder, &mut sources)?;
             sources.sort_by(|left, right| left.path.cmp(&right.path));
-            members.push(Member {
-                path: path.to_owned(),
-                manifest: read_manifest(&folder.join("Cargo.toml"))?,
-                sources,
-            });
+            members.push(Member { path, manifest: read_manifest(&folder.join("Cargo.toml"))?, sources });
         }
         Ok(Self { root: root.to_owned(), manifest, members })
     }
@@ -95,6 +91,24 @@ impl Member {
         }
         found
     }
+}
+
+/// The directories that `workspace.members` names, with each `DIR/*` expanded.
+fn member_paths(root: &Path, names: &[Value]) -> Result<Vec<String>> {
+    let mut paths = Vec::new();
+    for name in names.iter().filter_map(Value::as_str) {
+        let Some(parent) = name.strip_suffix("/*") else {
+            paths.push(name.to_owned());
+            continue;
+        };
+        for entry in fs::read_dir(root.join(parent)).with_context(|| format!("read directory {parent}"))? {
+            let path = entry?.path();
+            if path.join("Cargo.toml").is_file() {
+                paths.push(relative(root, &path));
+            }
+        }
+    }
+    Ok(paths)
 }
 
 fn dependencies_of(table: &Table) -> Vec<Dependency<'_>> {

@@ -113,7 +113,7 @@ bugs! {
     RequestsGivenUpTooEarly: "client/ops/src/table.rs", "A client says that it needs no answer to requests that it still waits for.";
     LaneOvertaken: "client/ops/src/table.rs", "An operation leaves although an earlier one of its object waits.";
     RepeatAlone: "client/ops/src/table.rs", "A repeated operation is not followed by those that were sent behind it.";
-    WrongBytesTaken: "wire/src/unchecked.rs", "A reader does not compare the bytes that the OSD has left to it.";
+    WrongBytesTaken: "foundation/wire/src/unchecked.rs", "A reader does not compare the bytes that the OSD has left to it.";
     DeathAssumed: "mon/state/src/services/failure.rs", "An OSD that fell silent counts as proven dead.";
     UpThruNotRecorded: "mon/state/src/services/placement_requests.rs", "The monitors answer a wish for `up_thru` and record nothing.";
     TemporarySetsStay: "mon/state/src/services/placement_requests.rs", "The monitors do not end a temporary acting set when they are asked to.";

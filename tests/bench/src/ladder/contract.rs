@@ -1,4 +1,4 @@
-//! The ratios that are promised, in `bench/contract.toml`, and whether a run kept them.
+//! The ratios that are promised, in `tests/bench/contract.toml`, and whether a run kept them.
 
 use std::{fs, path::Path};
 

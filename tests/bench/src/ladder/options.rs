@@ -17,7 +17,7 @@ const FIO: Packaged = Packaged { program: "fio", package: "fio" };
 #[derive(Debug, Clone)]
 pub(crate) struct Options {
     pub common: options::Options,
-    /// Whether a missed ratio of `bench/contract.toml` is a failure.
+    /// Whether a missed ratio of `tests/bench/contract.toml` is a failure.
     pub contract: bool,
     pub rungs: Vec<Rung>,
     pub transport: Transport,

@@ -12,6 +12,7 @@
 
 mod counts;
 mod error;
+mod error_code;
 mod flags;
 mod id;
 pub mod limits;
@@ -20,11 +21,14 @@ mod pg;
 pub mod simulation;
 mod snapshot;
 mod store;
+mod text_file;
 mod time;
+mod units;
 mod version;
 
 pub use counts::{CacheCounts, DeviceCounts, KeyValueCounts, StoreCounts};
 pub use error::{Error, ErrorKind, Result};
+pub use error_code::ErrorCode;
 pub use id::{
     BootNonce, ClientId, ClusterId, EntityKind, EntityName, MonGroup, MonId, MonUuid, OsdId, OsdUuid, PoolId,
     RequestId, SnapshotId, StoreUuid, Uuid,
@@ -36,5 +40,7 @@ pub use store::{
     Compression, CompressionAlgorithm, Extent, ObjectMeta, OmapPage, StoreOp, StoreRead, StoreReadResult, StoreUsage,
     Transaction, XattrMap,
 };
+pub use text_file::decode_text;
 pub use time::{Seed, SeededRandom, Time};
+pub use units::{parse_duration, parse_size};
 pub use version::{Epoch, LogVersion};

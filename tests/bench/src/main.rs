@@ -33,7 +33,7 @@ const USAGE: &str = "\
 usage: ika-bench WORD
   ladder [OPTIONS]   the same writes and reads at every layer of a fresh cluster of three OSDs; needs 21 GiB of disk
               --compare        brings up Debian's Ceph on the same disk, with 18 GiB more, and loads both in turns
-              --contract       compares, and fails when a ratio of bench/contract.toml is missed
+              --contract       compares, and fails when a ratio of tests/bench/contract.toml is missed
               --rungs A,B      only these of device, store, one-copy, floor, three-copies, s3
               --local-sockets  as within one host, instead of TCP
               --json FILE      writes the figures of every round there

@@ -1,0 +1,109 @@
+//! Precise error codes: the exact cause of an error whose kind has several.
+//!
+//! The code is stored as a tag at the end of the message, such as `… [compare_failed]`. [`Error`] has only public
+//! fields and the wire and the PG log carry only a kind and a message, so the tag passes unchanged through programs,
+//! daemons and stores of every release.
+
+use std::fmt;
+
+use crate::{Error, ErrorKind};
+
+macro_rules! codes {
+    ($($(#[$doc:meta])* $code:ident = $name:literal, $kind:ident;)*) => {
+        /// The exact cause of an error. Each code belongs to one [`ErrorKind`].
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+        #[non_exhaustive]
+        pub enum ErrorCode {
+            $($(#[$doc])* $code,)*
+        }
+
+        impl ErrorCode {
+            /// Every code.
+            pub const ALL: &[Self] = &[$(Self::$code,)*];
+
+            /// The stable name used in messages and JSON.
+            pub fn name(self) -> &'static str {
+                match self { $(Self::$code => $name,)* }
+            }
+
+            /// The kind of every error with this code.
+            pub fn kind(self) -> ErrorKind {
+                match self { $(Self::$code => ErrorKind::$kind,)* }
+            }
+        }
+    };
+}
+
+codes! {
+    /// A comparison of an xattr, an omap value or class state did not hold.
+    CompareFailed = "compare_failed", Exists;
+    /// The object's bytes differ from the compared bytes.
+    ExtentMismatch = "extent_mismatch", Exists;
+    /// The object's version is higher than the asserted version.
+    VersionTooOld = "version_too_old", Exists;
+    /// The object's version is lower than the asserted version.
+    VersionTooNew = "version_too_new", Exists;
+    /// Another client holds a conflicting lock.
+    LockBusy = "lock_busy", Exists;
+    /// The resource is in use.
+    Busy = "busy", Exists;
+    /// The container still has entries.
+    NotEmpty = "not_empty", Exists;
+    /// The client is fenced by the blocklist.
+    Blocklisted = "blocklisted", Denied;
+    /// The pool has reached its quota; the cluster itself has space.
+    QuotaExceeded = "quota_exceeded", Full;
+    /// The object exists, but the xattr does not.
+    NoAttribute = "no_attribute", NotFound;
+    /// The pool does not exist.
+    NoPool = "no_pool", NotFound;
+    /// The class, method or feature is not implemented.
+    Unsupported = "unsupported", Invalid;
+    /// A size or a count exceeds its limit.
+    TooLarge = "too_large", Invalid;
+    /// A name exceeds its limit.
+    NameTooLong = "name_too_long", Invalid;
+    /// The target is a snapshot or was opened read-only.
+    ReadOnly = "read_only", Invalid;
+    /// The deadline passed; the outcome of a write is unknown.
+    TimedOut = "timed_out", Retry;
+}
+
+impl fmt::Display for ErrorCode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+impl Error {
+    /// An error with a precise code, and the kind that the code belongs to.
+    pub fn coded(code: ErrorCode, message: impl fmt::Display) -> Self {
+        Self { kind: code.kind(), message: format!("{message} [{code}]") }
+    }
+
+    /// The precise code. `None` if the kind is the whole cause, or if the error comes from an older daemon.
+    pub fn code(&self) -> Option<ErrorCode> {
+        let (_, name) = self.message.strip_suffix(']')?.rsplit_once(" [")?;
+        ErrorCode::ALL.iter().copied().find(|code| code.kind() == self.kind && code.name() == name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_code_survives_added_context() {
+        for &code in ErrorCode::ALL {
+            let error = Error::coded(code, "it failed").context("write `a [busy]`");
+            assert_eq!((error.kind, error.code()), (code.kind(), Some(code)));
+        }
+    }
+
+    #[test]
+    fn quoted_names_and_tags_of_another_kind_are_not_codes() {
+        assert_eq!(Error::exists("object `a [lock_busy]`").code(), None);
+        assert_eq!(Error::not_found("no object a [blocklisted]").code(), None);
+        assert_eq!(Error::exists("it failed [unknown]").code(), None);
+    }
+}
