@@ -13,8 +13,8 @@
 //! # }
 //! ```
 //!
-//! A tour is in `docs/client.md`. Code that is not async says `wait()` where `.await` stands: [`blocking`]. The crate
-//! `ika-testing` gives tests a cluster in memory; every example here runs on one.
+//! A tour is in `docs/using/client.md`. Code that is not async says `wait()` where `.await` stands: [`blocking`]. The
+//! crate `ika-testing` gives tests a cluster in memory; every example here runs on one.
 //!
 //! Operations wait for the cluster rather than fail: they are sent again after map changes and broken sessions,
 //! take effect at most once, and those of one client on one object take effect in the order begun. Dropping a

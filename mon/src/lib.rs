@@ -7,7 +7,8 @@
 //! `consensus` -> every monitor's `state_machine` -> back.
 //!
 //! Invariants
-//! 1. Log entries and votes are answered for only after a synced write (FOUNDATIONS 10).
+//! 1. Log entries and votes are answered for only after a synced write
+//!    (docs/internals/invariants.md#monitor-consistency).
 //! 2. A request is passed on at most once: monitors do not pass on what another monitor passed on.
 //! 3. An answer that depends on the state leaves a leader only after its entry took effect or a quorum confirmed it.
 //!

@@ -91,7 +91,7 @@ pub struct Timing {
 }
 
 impl Default for Timing {
-    /// FOUNDATIONS 10: fit for a loaded machine of two cores.
+    /// docs/internals/invariants.md#monitor-consistency: fit for a loaded machine of two cores.
     fn default() -> Self {
         Self { heartbeat_ms: 250, election_min_ms: 1000, election_max_ms: 2000 }
     }

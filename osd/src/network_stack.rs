@@ -1,4 +1,5 @@
-//! Where this process lives, for peers that must tell its death from a broken network (FOUNDATIONS 11).
+//! Where this process lives, for peers that must tell its death from a broken network
+//! (docs/internals/invariants.md#read-lease).
 
 use std::{fs, os::unix::fs::MetadataExt};
 

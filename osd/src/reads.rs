@@ -14,7 +14,8 @@ use crate::{
     shard::Shard,
 };
 
-/// Small or unchecked reads, which the shard gives the device itself, those of a turn together (decisions 0139 and 0147).
+/// Small or unchecked reads, which the shard gives the device itself, those of a turn together
+/// (docs/internals/tuning.md#inline-reads, decision 0147).
 pub(crate) struct OwnReads(Option<AsyncFd<ReadQueue>>);
 
 impl OwnReads {
@@ -76,7 +77,7 @@ impl Gathering {
 }
 
 impl Shard {
-    /// Begins all that was asked, behind the transactions that concern it (decision 0145).
+    /// Begins all that was asked, behind the transactions that concern it (docs/internals/tuning.md#deferred-work).
     pub(crate) fn read_asked(&mut self) {
         let mut asked = std::mem::take(&mut self.asked);
         let reads = || asked.iter().flat_map(|asked| &asked.reads);

@@ -2,7 +2,7 @@
 //!
 //! A small write runs once through the code of a whole cluster, and no function has more than a few per cent of it. So the
 //! processor waits for instructions more than for anything else, and a fifth of its time is won by laying out side by side
-//! what runs one after the other (docs/decisions/0134).
+//! what runs one after the other (docs/internals/tuning.md#pgo).
 
 mod rearrange;
 

@@ -2,7 +2,7 @@
 //!
 //! A payload of 4 MiB lies on a thousand small pages. The kernel looks up, pins and describes each of them to the device for
 //! every read and write, and a device takes only so many pieces at once; on two huge pages it is done with a few
-//! (docs/decisions/0131).
+//! (docs/internals/tuning.md#huge-pages).
 
 use std::{
     alloc::{GlobalAlloc, Layout},

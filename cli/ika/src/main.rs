@@ -21,7 +21,7 @@ use clap::Parser;
 use cli::PlacementTool;
 
 /// Memory is taken on one thread and given back on another all the way through, and RocksDB's comes from here too
-/// (docs/decisions/0024).
+/// (docs/internals/tuning.md#allocator).
 #[global_allocator]
 static ALLOCATOR: allocator::Allocator = allocator::Allocator;
 

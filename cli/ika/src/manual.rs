@@ -1,4 +1,5 @@
-//! Everything that can be said to `ika`, as one tree: for help, completions, man pages and `docs/commands.md`.
+//! Everything that can be said to `ika`, as one tree: for help, completions, man pages and
+//! `docs/reference/commands.md`.
 //!
 //! Commands of daemons and most of operators' are declared with clap, those of the monitors and of placement groups in
 //! tables of their own. Here all are put together. Does not know: what any of them does.

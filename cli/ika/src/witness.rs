@@ -1,7 +1,7 @@
 //! The witness beside an OSD: a process that does nothing but wait for the OSD's end, and tells the monitors if it died.
 //!
-//! The kernel closes the pipe between both when the OSD's last thread is gone, for whatever reason. That is a proof (FOUNDATIONS
-//! 11): nobody has to wait for the dead OSD's leases (`docs/decisions/0130`).
+//! The kernel closes the pipe between both when the OSD's last thread is gone, for whatever reason. That is a proof
+//! (docs/internals/invariants.md#read-lease): nobody has to wait for the dead OSD's leases (`docs/decisions/0130`).
 
 use std::{
     env, io,

@@ -1,6 +1,7 @@
 //! The open operations of a table: by sequence, and those of each lane in the order submitted.
 //!
-//! By hash and chained, not in trees: nearly every operation is alone in its lane, and comes and goes in a few steps (decision 0143).
+//! By hash and chained, not in trees: nearly every operation is alone in its lane, and comes and goes in a few steps
+//! (docs/internals/tuning.md#cache-misses).
 //!
 //! Invariants
 //! 1. An operation stands in its lane from `insert` until `leave_lane` or `remove`; a lane without any is not remembered.

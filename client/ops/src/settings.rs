@@ -24,14 +24,15 @@ pub struct Settings {
     /// Longest pause, reached by doubling. A cluster that comes back is noticed within it.
     pub pause_max: Duration,
     /// First silence after which an operation is sent again, in case it was dropped unseen. Longer than a primary
-    /// change takes (FOUNDATIONS 16: grace 4 s, then peering), so that it is rare.
+    /// change takes (docs/internals/invariants.md#heartbeats: grace 4 s, then peering), so that it is rare.
     pub silence_min: Duration,
     /// Longest silence, reached by doubling, so that a slow cluster is not buried under repeats.
     pub silence_max: Duration,
-    /// How long an operation waits before its caller is warned; doubles with each warning (FOUNDATIONS 21).
+    /// How long an operation waits before its caller is warned; doubles with each warning
+    /// (docs/internals/invariants.md#timeouts).
     pub warn_after: Duration,
     /// How long the id of a write that its caller gave up stays open when nothing proves that no copy of it is
-    /// under way. Sessions are dead after 5 s (FOUNDATIONS 21); this is well beyond.
+    /// under way. Sessions are dead after 5 s (docs/internals/invariants.md#timeouts); this is well beyond.
     pub abandoned_keep: Duration,
     /// Whether invariants are asserted.
     pub checks: Checks,

@@ -3,11 +3,12 @@
 //! Owns: the operations that callers wait for, their order, their targets, their repeats; the ids of writes that
 //! callers gave up while a copy may be under way. Does not know: sessions beyond "it broke", what steps mean.
 //!
-//! An operation keeps its request id for ever: whoever repeats it asks for the first answer (FOUNDATIONS 12). It
-//! is sent again when its interval changes, when its session breaks, when it is refused for now, and after long
-//! silence. So that operations on one object take effect in the order submitted, they leave in that order, and
-//! whatever was sent behind a repeated operation is repeated behind it. This relies on a primary that, having
-//! refused an operation for its epoch, refuses everything of the same or a lower epoch.
+//! An operation keeps its request id for ever: whoever repeats it asks for the first answer
+//! (docs/internals/invariants.md#at-most-once-writes). It is sent again when its interval changes, when its session
+//! breaks, when it is refused for now, and after long silence. So that operations on one object take effect in the
+//! order submitted, they leave in that order, and whatever was sent behind a repeated operation is repeated behind it.
+//! This relies on a primary that, having refused an operation for its epoch, refuses everything of the same or a lower
+//! epoch.
 //!
 //! Invariants
 //! 1. Each operation that is not given up has exactly one handle and stands in exactly one lane.

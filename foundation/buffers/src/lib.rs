@@ -5,8 +5,8 @@
 //!
 //! A payload is read from a socket or a device into an [`AlignedBuffer`], whose units are checksummed there and then. From then
 //! on it is shared as `Bytes`, and whoever needs a checksum of it, for a frame or for the place where it is stored, gets it by
-//! [`checksum_of`] and [`checksums_of_units`] without going over the bytes again (docs/decisions/0132). With a [`Loan`] it is sent
-//! without a copy.
+//! [`checksum_of`] and [`checksums_of_units`] without going over the bytes again
+//! (docs/internals/tuning.md#checksum-reuse). With a [`Loan`] it is sent without a copy.
 
 mod aligned;
 mod checksum;

@@ -233,11 +233,13 @@ pub struct ClusterMap {
     pub client_next: ClientId,
     /// Lowest data-plane protocol that may take part.
     pub protocol_min: u32,
-    /// Features that every OSD of this cluster must have: gates new behaviour (FOUNDATIONS 18).
+    /// Features that every OSD of this cluster must have: gates new behaviour
+    /// (docs/internals/invariants.md#versioning).
     pub require_osd_release: u32,
     /// What operators chose.
     pub configuration: Configuration,
-    /// Fields of later versions that this version does not know, as they arrived; they survive a rewrite (FOUNDATIONS 18).
+    /// Fields of later versions that this version does not know, as they arrived; they survive a rewrite
+    /// (docs/internals/invariants.md#versioning).
     pub later_fields: Option<LaterFields>,
 }
 

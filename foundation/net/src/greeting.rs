@@ -1,4 +1,5 @@
-//! The greeting: the first bytes of every connection, in a layout that never changes (FOUNDATIONS 17).
+//! The greeting: the first bytes of every connection, in a layout that never changes
+//! (docs/internals/invariants.md#greeting).
 //!
 //! Every step of the handshake is one block of 256 bytes: a greeting, a proof, or a refusal in place of either. The
 //! drawing stands in docs/internals/wire-format.md.

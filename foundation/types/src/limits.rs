@@ -1,4 +1,4 @@
-//! Every bound on what arrives from outside or grows, with its argument (FOUNDATIONS 19).
+//! Every bound on what arrives from outside or grows, with its argument (docs/internals/invariants.md#limits).
 //!
 //! A request just inside a bound passes, one just outside is refused with kind `Invalid`; both sides are tested
 //! where the bound is enforced. Larger things are striped over objects by the client library.

@@ -33,10 +33,12 @@ pub struct Pong {
     pub epoch: Epoch,
     /// The echo.
     pub sent_nanoseconds: u64,
-    /// How long ago the slowest shard last made progress: beyond the grace the OSD counts as missing (FOUNDATIONS 16).
+    /// How long ago the slowest shard last made progress: beyond the grace the OSD counts as missing
+    /// (docs/internals/invariants.md#heartbeats).
     pub progress_age: Duration,
     /// What the sender leaves to work in the background, in thousandths of a device's time: who copies to it keeps to that.
     pub background_share: u64,
-    /// Where the sender lives: whoever shares it can tell its death from a broken network (FOUNDATIONS 11).
+    /// Where the sender lives: whoever shares it can tell its death from a broken network
+    /// (docs/internals/invariants.md#read-lease).
     pub network_stack: NetworkStack,
 }

@@ -115,7 +115,7 @@ impl LogEntry {
     }
 }
 
-/// An answer that outlives the trimming of its log entry (FOUNDATIONS 12).
+/// An answer that outlives the trimming of its log entry (docs/internals/invariants.md#at-most-once-writes).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RequestOutcome {
     /// Who asked.

@@ -1,4 +1,4 @@
-//! What daemons report of themselves and what the manager makes of it (FOUNDATIONS 9).
+//! What daemons report of themselves and what the manager makes of it (docs/internals/invariants.md#volatile-reports).
 
 use types::{Epoch, LogVersion, OsdId, PgId, PoolId, StoreCounts, StoreUsage};
 

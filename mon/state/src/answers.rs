@@ -1,4 +1,5 @@
-//! The first answers of commands, so that a command takes effect at most once (FOUNDATIONS 8).
+//! The first answers of commands, so that a command takes effect at most once
+//! (docs/internals/invariants.md#at-most-once-commands).
 //!
 //! Owns: the table of answers and who leaves it first. Part of the replicated state, so everything here depends on
 //! entries alone.

@@ -1,4 +1,5 @@
-//! One entry of the replicated log: what was decided, never what was asked (FOUNDATIONS 7).
+//! One entry of the replicated log: what was decided, never what was asked
+//! (docs/internals/invariants.md#replicated-results).
 //!
 //! Owns: the entry and its bytes. Does not know: how entries are agreed on, or how a decision was reached.
 //!

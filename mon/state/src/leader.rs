@@ -9,7 +9,8 @@
 //!
 //! Invariants
 //! 1. A request that changes something is answered after its entry took effect here, hence on a majority.
-//! 2. An answer that only looks leaves after the shell has confirmed that this monitor still leads (FOUNDATIONS 10).
+//! 2. An answer that only looks leaves after the shell has confirmed that this monitor still leads
+//!    (docs/internals/invariants.md#monitor-consistency).
 //! 3. Whoever was accepted into the queue is answered exactly once, also when leadership is lost.
 //! 4. The queue is bounded; whoever does not fit is told to try again.
 //!

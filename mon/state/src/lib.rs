@@ -8,9 +8,10 @@
 //! every monitor -> [`Event::Applied`] -> [`Action::Answer`].
 //!
 //! Invariants
-//! 1. Only results are replicated, never commands (FOUNDATIONS 7): equal entries on equal states make equal bytes.
-//! 2. A command takes effect at most once (FOUNDATIONS 8).
-//! 3. Reports live in the leader's memory alone (FOUNDATIONS 9).
+//! 1. Only results are replicated, never commands (docs/internals/invariants.md#replicated-results): equal entries on
+//!    equal states make equal bytes.
+//! 2. A command takes effect at most once (docs/internals/invariants.md#at-most-once-commands).
+//! 3. Reports live in the leader's memory alone (docs/internals/invariants.md#volatile-reports).
 
 mod answers;
 mod backup;

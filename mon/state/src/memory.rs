@@ -1,4 +1,5 @@
-//! What the leader alone remembers: reports that whoever sent them sends again (FOUNDATIONS 9).
+//! What the leader alone remembers: reports that whoever sent them sends again
+//! (docs/internals/invariants.md#volatile-reports).
 //!
 //! Owns: when each OSD and manager was last heard, who reported whom, the newest digest, the block of client ids in
 //! hand. Does not know: what follows from that; the services beside it decide. All of it is lost with leadership.
@@ -69,7 +70,8 @@ pub struct Quorum {
     pub term: u64,
 }
 
-/// What a monitor says of its host. Its clock is only warned of: nothing is decided by it (FOUNDATIONS 7).
+/// What a monitor says of its host. Its clock is only warned of: nothing is decided by it
+/// (docs/internals/invariants.md#replicated-results).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Vitals {
     /// How far its wall clock is ahead of the leader's, in milliseconds; what the way there took is given in its favour.

@@ -1,4 +1,4 @@
-//! What every monitor holds, byte for byte the same (FOUNDATIONS 7).
+//! What every monitor holds, byte for byte the same (docs/internals/invariants.md#replicated-results).
 //!
 //! Owns: the published map with the increments that led to it, the remembered answers, the key/value store, the
 //! cluster log. Does not know: who leads, how an entry came to be, what time it is.

@@ -31,7 +31,8 @@ pub struct PgConfig {
     pub nonce: Option<BootNonce>,
     /// Whether invariants are asserted after every event.
     pub checks: Checks,
-    /// How long a grant lets the primary serve reads. FOUNDATIONS 16: at most the heartbeat grace of 4 s.
+    /// How long a grant lets the primary serve reads. docs/internals/invariants.md#heartbeats: at most the heartbeat
+    /// grace of 4 s.
     pub lease: Duration,
     /// How often grants are renewed: several times per lease, so that one lost message costs nothing.
     pub lease_renewal: Duration,
@@ -143,7 +144,7 @@ impl Default for ScrubConfig {
 }
 
 impl PgConfig {
-    /// The defaults of FOUNDATIONS for this OSD.
+    /// The defaults of docs/internals/invariants.md for this OSD.
     pub fn new(whoami: OsdId) -> Self {
         let lease = Duration::from_secs(4);
         Self {

@@ -1,5 +1,5 @@
 //! A block of this copy fails its checksum while somebody needs it: the answer comes from another copy, and so does the
-//! repair (DESIGN section 7, "a bad block is an error with a name, an answer from another copy, and a repair").
+//! repair (docs/internals/invariants.md#checksums).
 //!
 //! The copy here counts as missing at its version; the operation waits as for any missing object, recovery fetches it
 //! first, and puts a good copy in place of the bad one. Where nobody can give one, the copy is what it is: blocks that

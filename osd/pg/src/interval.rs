@@ -199,7 +199,7 @@ pub enum Testimony {
 ///
 /// A copy that was ever activated holds everything up to then, and has existed since. One that never was testifies only
 /// since the epoch it was made in, which is in `epoch_created` until the first activation replaces it by the PG's own.
-/// FOUNDATIONS 23: the copy of a wiped device counts as absent, not as empty.
+/// docs/internals/invariants.md#device-identity: the copy of a wiped device counts as absent, not as empty.
 pub fn testimony(info: &PgInfo, interval: &PastInterval) -> Testimony {
     let made = info.history.epoch_created;
     let existed = made > Epoch::ZERO && made <= interval.last;

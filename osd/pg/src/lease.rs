@@ -1,4 +1,4 @@
-//! Read leases (FOUNDATIONS 11): what this member granted, and what it was granted as primary.
+//! Read leases (docs/internals/invariants.md#read-lease): what this member granted, and what it was granted as primary.
 //!
 //! Durations only. The primary counts from when it sent the request, the giver from when it received it and ten per cent
 //! longer; so the giver never thinks that a grant has ended while the primary still believes in it.

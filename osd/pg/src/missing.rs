@@ -123,8 +123,9 @@ pub enum Divergence {
 
 /// Makes `log` agree with the authoritative `slice` and says which objects the store must remove for it.
 ///
-/// What the authoritative log does not have is undone (DESIGN section 6, invariant 6): the object goes back to the
-/// version before, which somebody else still has, or goes away when there was none. What it has more is missing here.
+/// What the authoritative log does not have is undone (docs/internals/invariants.md#divergent-entries): the object goes
+/// back to the version before, which somebody else still has, or goes away when there was none. What it has more is
+/// missing here.
 pub fn merge(
     log: &mut PgLog,
     missing: &mut Missing,

@@ -202,7 +202,8 @@ impl Pg {
             return Ok(Self::open_gone(config, pg, map, now, actions));
         }
         let info = stored.info.ok_or_else(|| Error::damaged("the placement group has no account of itself"))?;
-        // What was granted before the restart is forgotten; a whole grant may be outstanding (FOUNDATIONS 11).
+        // What was granted before the restart is forgotten; a whole grant may be outstanding
+        // (docs/internals/invariants.md#read-lease).
         let outstanding = if planted(Bug::LeaseForgottenAtStart) { Duration::ZERO } else { config.prior_lease };
         let grants_end = now + outstanding;
         let mut this = Self::bare(config, pg, map.clone(), info, now, grants_end);

@@ -1,5 +1,5 @@
-//! Answers that outlive the trimming of their log entries (FOUNDATIONS 12), so that a repeated request is answered
-//! and not carried out again.
+//! Answers that outlive the trimming of their log entries (docs/internals/invariants.md#at-most-once-writes), so that a
+//! repeated request is answered and not carried out again.
 //!
 //! Invariants
 //! 1. At most `max` answers are kept; those of the oldest versions go first.

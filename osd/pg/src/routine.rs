@@ -1,4 +1,5 @@
-//! A group that does nothing but serve its clients does not look for other work after each of their operations (decision 0153).
+//! A group that does nothing but serve its clients does not look for other work after each of their operations
+//! (docs/internals/tuning.md#routine-events).
 //!
 //! Invariant: while `Pg::routine_until` is set the group has no other work, and wants to be woken then unless a watch wants it earlier. Routine
 //! events change neither. Were that wrong, the next tick would find the work: it is no routine.

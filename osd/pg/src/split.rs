@@ -1,12 +1,12 @@
 //! A group is divided when its pool has more groups than before (docs/internals/split-and-merge.md).
 //!
-//! Objects stay where they lie: a group is a range of their order, and so are its parts (FOUNDATIONS 6, 15). What is divided
-//! is what this member knows of them.
+//! Objects stay where they lie: a group is a range of their order, and so are its parts
+//! (docs/internals/invariants.md#partitions, #split-and-merge). What is divided is what this member knows of them.
 //!
 //! ```text
 //! log               entries of objects elsewhere keep their places only, so that logs of members join as before
 //! missing set       by object
-//! answers           copied to every part: they do not say of which object they are (FOUNDATIONS 12)
+//! answers           copied to every part: they do not say of which object they are
 //! past intervals    copied: whoever served the group served all of it
 //! cursor of a copy  cut to the part
 //! scrubs            stamps copied; what was found is divided, an interrupted run begins anew

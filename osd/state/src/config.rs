@@ -26,9 +26,9 @@ pub struct OsdConfig {
     pub network_stack: NetworkStack,
     /// The size of its device in bytes.
     pub total_bytes: u64,
-    /// How often peers are asked whether they live. FOUNDATIONS 16: 1 s.
+    /// How often peers are asked whether they live. docs/internals/invariants.md#heartbeats: 1 s.
     pub ping_interval: Duration,
-    /// How long a peer may be silent before it is reported. FOUNDATIONS 16: 4 s.
+    /// How long a peer may be silent before it is reported. docs/internals/invariants.md#heartbeats: 4 s.
     pub grace: Duration,
     /// How often the monitors hear that this OSD lives, and how often an unanswered request to them is repeated.
     pub beacon_interval: Duration,
@@ -46,7 +46,7 @@ pub struct OsdConfig {
 }
 
 impl OsdConfig {
-    /// The defaults of FOUNDATIONS for this identity; `pg` is the template for its placement groups.
+    /// The defaults of docs/internals/invariants.md for this identity; `pg` is the template for its placement groups.
     pub fn new(
         whoami: OsdId,
         uuid: OsdUuid,

@@ -1,4 +1,4 @@
-//! Watching other OSDs: pings, answers, and who has been silent for too long (FOUNDATIONS 16).
+//! Watching other OSDs: pings, answers, and who has been silent for too long (docs/internals/invariants.md#heartbeats).
 //!
 //! The grace grows with what is measured: a round that this host began late is taken off the others' silence, and whose
 //! answers took long lately may be silent for as much longer, up to half of the grace.

@@ -1,7 +1,7 @@
 //! What the OSD wants of the monitors, asked again until a map shows it.
 //!
-//! Reports are not log entries (FOUNDATIONS 9): a new leader knows nothing of them, so each wish stays here until the
-//! map that this OSD holds grants it.
+//! Reports are not log entries (docs/internals/invariants.md#volatile-reports): a new leader knows nothing of them, so
+//! each wish stays here until the map that this OSD holds grants it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -525,7 +525,7 @@ impl Osd {
     ) {
         self.heartbeats.note_network_stack(from, nonce, pong.network_stack);
         self.heartbeats.note_background_share(from, pong.background_share);
-        // An OSD that answers but does nothing is missing all the same (FOUNDATIONS 16).
+        // An OSD that answers but does nothing is missing all the same (docs/internals/invariants.md#heartbeats).
         if pong.progress_age > self.config.grace {
             return;
         }
@@ -540,7 +540,7 @@ impl Osd {
             return;
         }
         // Only whoever lives in the same network stack can tell a closed port from a network that answers in its place
-        // (FOUNDATIONS 11); this life of the process said itself where it lives.
+        // (docs/internals/invariants.md#read-lease); this life of the process said itself where it lives.
         let lived_here = self.heartbeats.network_stack(osd, nonce).is_same_as(self.config.network_stack);
         self.heartbeats.note_reported(osd);
         self.report(osd, if lived_here { FailureEvidence::Refused } else { FailureEvidence::Closed }, actions);

@@ -1,4 +1,5 @@
-//! Digests of what this OSD stores of a placement group, for `ika osd verify` (FOUNDATIONS 24).
+//! Digests of what this OSD stores of a placement group, for `ika osd verify`
+//! (docs/internals/invariants.md#replica-verification).
 //!
 //! One page is read object by object, each in bounded parts, so that a page costs the memory of one part. The asker
 //! compares the pages of all members; while writes go on it asks again where versions differ.

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use types::{Error, KeyValueCounts, Result};
 
 /// One change, with its own bytes or with borrowed ones. There is no merge operator: replaying a change twice must change nothing
-/// (FOUNDATIONS 3).
+/// (docs/internals/invariants.md#physical-records).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyChange<B = Bytes> {
     /// Sets a value.

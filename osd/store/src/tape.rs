@@ -1,8 +1,8 @@
 //! What was done to a device and a key-value part in memory, in one order, and the states a crash could leave.
 //!
-//! Crash model (DESIGN 7): at any moment, everything written to the device since its last flush may be lost, torn at
-//! 512 bytes, or there without what came before it. The key-value part keeps a prefix of its writes that contains at
-//! least those before its last flush.
+//! Crash model (docs/internals/invariants.md#crash-model): at any moment, everything written to the device since its
+//! last flush may be lost, torn at 512 bytes, or there without what came before it. The key-value part keeps a prefix
+//! of its writes that contains at least those before its last flush.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 

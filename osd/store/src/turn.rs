@@ -1,4 +1,5 @@
-//! The transactions that a caller has decided in one turn, given to a store so that few threads are woken (decision 0137).
+//! The transactions that a caller has decided in one turn, given to a store so that few threads are woken
+//! (docs/internals/tuning.md#batched-submission).
 //!
 //! Handed over one by one, the first would wake the journal's thread for a group of its own, and the first to end would wake the
 //! caller for one answer.

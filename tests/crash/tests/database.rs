@@ -1,4 +1,4 @@
-//! The store with its real database under losses of power (FOUNDATIONS 25).
+//! The store with its real database under losses of power (docs/internals/invariants.md#crash-testing).
 //!
 //! A store runs on the recording file system, device file and database folder both, with threads and everything. Then
 //! the record is cut at many places: each state that a loss of power could have left there must be a whole store, must

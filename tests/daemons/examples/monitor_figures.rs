@@ -1,5 +1,5 @@
 //! Measures what monitors do in a second, and what an idle cluster costs: the tables "Monitors" and "An idle cluster" of
-//! docs/performance.md.
+//! docs/reference/performance.md.
 //!
 //! `cargo run -p ika-tests-daemons --example monitor_figures -- [commands|subscribers|idle] [SECONDS]`
 

@@ -1,4 +1,5 @@
-//! Measures what healing moves, how fast it is, and what clients feel of it: "Pauses and recovery" of docs/performance.md.
+//! Measures what healing moves, how fast it is, and what clients feel of it: "Pauses and recovery" of
+//! docs/reference/performance.md.
 //!
 //! `cargo run -p ika-tests-daemons --example recovery_speed -- [GIB] [PART…] [OPTION=VALUE…]`
 //!

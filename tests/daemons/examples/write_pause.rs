@@ -1,4 +1,4 @@
-//! Measures how long writes stop when one of three OSDs goes: the table "Pauses" of docs/performance.md.
+//! Measures how long writes stop when one of three OSDs goes: the table "Pauses" of docs/reference/performance.md.
 //!
 //! `cargo run -p ika-tests-daemons --example write_pause -- [TRIALS] [killed|frozen|stopped|alone|silent]`
 //!

@@ -22,7 +22,7 @@ use tests_machines::{Campaign, Coverage, PROFILES, Profile, Progress, Recorder, 
 use tikv_jemallocator::Jemalloc;
 use types::{PgId, Seed, Time};
 
-/// The product's own (docs/decisions/0024): a sixth of the simulator's time went into the C library's.
+/// The product's own (docs/internals/tuning.md#allocator): a sixth of the simulator's time went into the C library's.
 #[global_allocator]
 static ALLOCATOR: Jemalloc = Jemalloc;
 

@@ -58,7 +58,7 @@ mod tests {
 
     /// The page's tables of steps: those whose first column is `step`. Each row as its cells.
     fn documented() -> Vec<Vec<String>> {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/operations.md");
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/operations.md");
         let page = fs::read_to_string(path).unwrap();
         let mut rows = Vec::new();
         let mut columns = None;
@@ -82,12 +82,15 @@ mod tests {
         let rows = documented();
         let words: Vec<&str> = rows.iter().filter_map(|row| row[1].strip_prefix('`')?.split('`').next()).collect();
         for (step, word) in STEPS.iter().filter(|(_, word)| !word.is_empty()) {
-            assert!(words.contains(word), "docs/operations.md has no row `{word}`, which would tell of {step}");
+            assert!(
+                words.contains(word),
+                "docs/reference/operations.md has no row `{word}`, which would tell of {step}"
+            );
         }
         // `Create` has a row for each of its two ways.
         for word in words.into_iter().filter(|word| *word != "create_exclusive") {
             let is_known = STEPS.iter().any(|(_, known)| *known == word);
-            assert!(is_known, "docs/operations.md tells of `{word}`, which is no step");
+            assert!(is_known, "docs/reference/operations.md tells of `{word}`, which is no step");
         }
     }
 

@@ -4,7 +4,8 @@ use client::SubOp;
 
 macro_rules! steps {
     ($($step:ident: $word:literal),* $(,)?) => {
-        /// Every step that an operation may have, with its word in docs/operations.md; none where it is for no client.
+        /// Every step that an operation may have, with its word in docs/reference/operations.md; none where it is for
+        /// no client.
         pub const STEPS: &[(&str, &str)] = &[$((stringify!($step), $word)),*];
 
         /// The name of a step. A step that is missing here does not compile: add it, a case for it, and its row.

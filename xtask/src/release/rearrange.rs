@@ -1,5 +1,6 @@
 //! The last step of a release: the machine code of the linked program is put into the order in which it was seen to run, by BOLT
-//! (Panchenko et al., "BOLT: A Practical Binary Optimizer for Data Centers and Beyond", CGO 2019; docs/decisions/0155).
+//! (Panchenko et al., "BOLT: A Practical Binary Optimizer for Data Centers and Beyond", CGO 2019;
+//! docs/internals/tuning.md#bolt).
 //!
 //! The compiler has one set of counts for all copies of what it inlines, and none for RocksDB or the allocator. This has those of each
 //! branch of the program as it is.

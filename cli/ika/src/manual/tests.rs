@@ -1,4 +1,4 @@
-//! `docs/commands.md` is what the declarations say: `UPDATE=1 cargo test -p ika` writes it.
+//! `docs/reference/commands.md` is what the declarations say: `UPDATE=1 cargo test -p ika` writes it.
 
 use std::{env, fmt::Write, fs, path::Path};
 
@@ -76,13 +76,16 @@ fn page() -> String {
 
 #[test]
 fn the_page_of_commands_is_current() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/commands.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/commands.md");
     let page = page();
     if env::var_os("UPDATE").is_some() {
         fs::write(&path, &page).unwrap();
     }
     let written = fs::read_to_string(&path).unwrap_or_default();
-    assert!(written == page, "docs/commands.md is not what the declarations say; UPDATE=1 cargo test -p ika writes it");
+    assert!(
+        written == page,
+        "docs/reference/commands.md is not what the declarations say; UPDATE=1 cargo test -p ika writes it"
+    );
 }
 
 #[test]

@@ -3,8 +3,8 @@
 //!
 //! The exact definition stays what decides. The estimate of a distance is wrong by at most [`ERROR`], so when the best item
 //! is further ahead of the second than two such errors, it is the winner. Where it is not, the caller draws exactly: about one
-//! draw in a hundred (decision 0012). Hashes at the very top, where the table that the definition is made of is coarser than that, count as
-//! too close to call.
+//! draw in a hundred (docs/internals/tuning.md#straw2-estimate). Hashes at the very top, where the table that the
+//! definition is made of is coarser than that, count as too close to call.
 
 use super::vector::Vector;
 use crate::hash::{FILLER_X, FILLER_Y, SEED};

@@ -98,7 +98,8 @@ options! {
         10 * MINUTE,
         "a down OSD is marked out after this time, and its data is copied elsewhere",
     );
-    /// Four seconds, as long as a read lease: whoever is silent for longer could not serve anyhow (FOUNDATIONS 16).
+    /// Four seconds, as long as a read lease: whoever is silent for longer could not serve anyhow
+    /// (docs/internals/invariants.md#heartbeats).
     OsdHeartbeatGrace = live(
         "osd_heartbeat_grace",
         Unit::Duration { min: 4 * SECOND, max: 10 * MINUTE },

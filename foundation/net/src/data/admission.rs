@@ -1,4 +1,5 @@
-//! Permits for clients' operations (FOUNDATIONS 20): so many, and so many bytes, per session and per daemon.
+//! Permits for clients' operations (docs/internals/invariants.md#admission-control): so many, and so many bytes, per
+//! session and per daemon.
 //!
 //! An operation takes its permit when the receiver hands it out and gives it back when its answer has been written
 //! to the socket. An operation that is never answered gives it back when the client says, by `lowest_open`, that it no

@@ -1,4 +1,5 @@
-//! The table as others may read it: for help without a cluster, completions, man pages and `docs/commands.md`.
+//! The table as others may read it: for help without a cluster, completions, man pages and
+//! `docs/reference/commands.md`.
 
 use super::{
     TABLE,

@@ -1,4 +1,4 @@
-//! An OSD introduces itself (FOUNDATIONS 23).
+//! An OSD introduces itself (docs/internals/invariants.md#device-identity).
 //!
 //! Owns: who may come up under which number. What a reboot looks like and what a cloned device looks like is the
 //! same at first: another process under a number that is up. The new one wins and the old one is marked down; when

@@ -153,9 +153,9 @@ fn judge(now: Time, settings: &Settings, memory: &Memory, map: &ClusterMap, targ
         .map(|(id, report)| (*id, *report))
         .collect();
     let host_of = |osd: &OsdId| map.osds.get(osd).map(|state| state.host.as_str());
-    // A refusal seen from the target's own network stack cannot be a broken network (FOUNDATIONS 11). The reporter knows
-    // that it lives there, from the target itself: hosts of the map are names for failure domains, and several of them
-    // may be one machine.
+    // A refusal seen from the target's own network stack cannot be a broken network
+    // (docs/internals/invariants.md#read-lease). The reporter knows that it lives there, from the target itself: hosts
+    // of the map are names for failure domains, and several of them may be one machine.
     let witness = reports.iter().find(|(_, report)| report.evidence == FailureEvidence::Refused);
     if let Some((witness, _)) = witness {
         return Some((Death::Proven, format!("osd.{witness} on the same machine finds its address closed")));

@@ -1,4 +1,5 @@
-//! Which old increments nobody needs any more (FOUNDATIONS 13: maps are kept down to the lowest last-clean epoch).
+//! Which old increments nobody needs any more (docs/internals/invariants.md#commit-set: maps are kept down to the
+//! lowest last-clean epoch).
 
 use types::Epoch;
 

@@ -1,4 +1,5 @@
-//! How a log lies in the store (decision 0149): in bundles of entries, and the newest entries one by one in slots that are used again.
+//! How a log lies in the store (docs/internals/tuning.md#pg-log-format): in bundles of entries, and the newest entries
+//! one by one in slots that are used again.
 //!
 //! A key for each entry would be set once and removed once. Of a slot's values the database gets only the last of each of its batches.
 //!

@@ -1,4 +1,5 @@
-//! Where in a log the entries of objects and of requests are, found out only when somebody asks (decision 0145).
+//! Where in a log the entries of objects and of requests are, found out only when somebody asks
+//! (docs/internals/tuning.md#deferred-work).
 //!
 //! A group that is clean never asks for objects, and asks only for requests that are newer than all of their client's in the log.
 //! Keeping both tables for that would cost each write four visits to memory that no cache has.

@@ -41,8 +41,9 @@ impl Pg {
         self.past.that_matter(started).map(|past| self.reads_of_interval_end(past)).max().unwrap_or(now)
     }
 
-    /// FOUNDATIONS 11: no wait for a primary that is this OSD, that has seen the interval end, that came up again since, or
-    /// that is proven dead. Otherwise the grant of any one acting member bounds what it may read by.
+    /// docs/internals/invariants.md#read-lease: no wait for a primary that is this OSD, that has seen the interval end,
+    /// that came up again since, or that is proven dead. Otherwise the grant of any one acting member bounds what it
+    /// may read by.
     fn reads_of_interval_end(&self, past: &PastInterval) -> Time {
         let Some(primary) = past.primary.filter(|osd| *osd != self.config.whoami) else { return Time::ZERO };
         if let Some(state) = self.map.osds.get(&primary) {

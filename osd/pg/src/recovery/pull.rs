@@ -124,7 +124,8 @@ impl Pg {
                 chunk.version = request.version;
                 PgBody::Push(Box::new(chunk))
             }
-            // DESIGN section 6, invariant 7: what cannot be proven to be the version asked for is not given.
+            // docs/internals/invariants.md#recovery-safety: what cannot be proven to be the version asked for is not
+            // given.
             Ok(_) | Err(_) => PgBody::PullFailed { object: request.object.clone(), version: request.version },
         };
         self.send(request.to, body, turn);

@@ -99,7 +99,7 @@ impl Pg {
                 self.send_part(object, target, turn);
             }
             Err(error) => {
-                // DESIGN section 6, invariant 7. The push stays, and is tried again by `retry`.
+                // docs/internals/invariants.md#recovery-safety. The push stays, and is tried again by `retry`.
                 tracing::warn!(pg = %self.pg, %object, %error, "cannot read an object that a member lacks");
             }
         }

@@ -134,8 +134,8 @@ impl Pg {
         self.pump(&object, turn);
     }
 
-    /// DESIGN section 6, invariant 4: a repeat is attached to the first attempt while that has no answer, and gets its answer
-    /// afterwards.
+    /// docs/internals/invariants.md#at-most-once-writes: a repeat is attached to the first attempt while that has no
+    /// answer, and gets its answer afterwards.
     pub(crate) fn is_repeat(&mut self, open: &OpenOp, object: &ObjectId, turn: &mut Turn<'_>) -> bool {
         let request = open.op.request;
         if let Some(queue) = self.writes.objects.get_mut(object)

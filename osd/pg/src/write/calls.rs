@@ -1,4 +1,5 @@
-//! Calls of object classes: which steps they are, and their running beside the object (DESIGN section 6).
+//! Calls of object classes: which steps they are, and their running beside the object
+//! (docs/internals/invariants.md#object-classes).
 //!
 //! The machine names what is to be run; the shell runs it where the store's answers are, and the machine plans with
 //! what came of it. Running is a pure function of the store's answers and the time.

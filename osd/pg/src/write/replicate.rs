@@ -1,7 +1,7 @@
 //! A planned write becomes a log entry, goes to every member's disk at once, and is answered when all have it.
 //!
 //! A failed write that could have changed something becomes an entry too (`Failed`): if its answer is lost, the repeat must
-//! not succeed behind operations that the client sent later (FOUNDATIONS 12).
+//! not succeed behind operations that the client sent later (docs/internals/invariants.md#at-most-once-writes).
 
 use std::sync::Arc;
 
@@ -278,7 +278,7 @@ impl Pg {
         self.answer_committed(turn);
     }
 
-    /// What everybody who must commit a write has on disk (FOUNDATIONS 13).
+    /// What everybody who must commit a write has on disk (docs/internals/invariants.md#commit-set).
     pub(crate) fn committed_by_all(&self) -> LogVersion {
         let awaited = self.members().count().saturating_sub(usize::from(planted(Bug::AcknowledgeOneMemberEarly)));
         let members = self.members().take(awaited);

@@ -122,7 +122,8 @@ impl World {
             }
         }
         let members = (0..OSDS).map(OsdId).map(|osd| (osd, Member::new(osd, epoch))).collect();
-        // Rot with deaths does not always heal yet (docs/reliability.md); its seeds stay what they are until it does.
+        // Rot with deaths does not always heal yet (docs/concepts/reliability.md); its seeds stay what they are until
+        // it does.
         let has_album = true;
         let clients = (0..CLIENTS).map(|id| (id, Client::new(id, epoch, random.fork(), has_album))).collect();
         Self {

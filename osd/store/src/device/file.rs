@@ -2,7 +2,8 @@
 //!
 //! Opened with O_DIRECT, so that a write is one device write and memory is not used twice; where the file system
 //! does not know O_DIRECT (tmpfs), through the page cache, which `flush` makes durable all the same.
-//! Locked for as long as it is open: two daemons on one device would destroy it (FOUNDATIONS 23).
+//! Locked for as long as it is open: two daemons on one device would destroy it
+//! (docs/internals/invariants.md#device-identity).
 
 use std::{
     fs::{File, OpenOptions, TryLockError},

@@ -29,8 +29,9 @@ pub(super) struct Request {
     pub done: Filled,
 }
 
-/// Lets a thread with an event loop read from devices without waking another one (decision 0139). Its descriptor is readable
-/// while reads have ended. Dropping it waits for those under way.
+/// Lets a thread with an event loop read from devices without waking another one
+/// (docs/internals/tuning.md#inline-reads). Its descriptor is readable while reads have ended. Dropping it waits for
+/// those under way.
 pub struct ReadQueue {
     pub(super) ring: IoUring,
     reads: Vec<Option<Request>>,

@@ -2,7 +2,8 @@
 //!
 //! Owns: one bit per unit, and the counts of further references to shared units. Both are rebuilt from the metadata
 //! when a store opens after a crash; `allocation.rs` keeps them over an orderly end.
-//! Does not know: when a freed unit may be used again; the checkpoint tells it (FOUNDATIONS 2).
+//! Does not know: when a freed unit may be used again; the checkpoint tells it
+//! (docs/internals/invariants.md#journal-replay).
 //!
 //! Invariants
 //! 1. `free_units` is the number of zero bits below `unit_count`.

@@ -1,4 +1,4 @@
-//! Headers and segments that were used of late (decision 0151).
+//! Headers and segments that were used of late (docs/internals/tuning.md#small-objects).
 //!
 //! Headers are kept as they are stored, each in one piece with its object's name: a third of the memory that they take decoded, and one
 //! place to wait for. Segments are large and change a unit at a time, so they are kept decoded.

@@ -1,9 +1,9 @@
 //! Bringing carried-out records to their end: units to their places, metadata to files, the journal's tail forward.
 //!
-//! The order is FOUNDATIONS 1: write back what the records up to the target put into the journal, flush the device,
-//! flush the key-value half, and only then move the tail, in a superblock that is flushed in turn. Freed units can be
-//! taken again after that, not before: until then a replay could begin with a record that writes to them. In between,
-//! where that is wanted, the device is told that nobody needs them.
+//! The order is docs/internals/invariants.md#journal-trim: write back what the records up to the target put into the
+//! journal, flush the device, flush the key-value half, and only then move the tail, in a superblock that is flushed in
+//! turn. Freed units can be taken again after that, not before: until then a replay could begin with a record that
+//! writes to them. In between, where that is wanted, the device is told that nobody needs them.
 
 use types::Result;
 

@@ -1,4 +1,5 @@
-//! Lists that take no memory of their own while they are as short as those of a small object (decision 0140).
+//! Lists that take no memory of their own while they are as short as those of a small object
+//! (docs/internals/tuning.md#inline-lists).
 
 /// A list whose first `N` elements lie in itself; a longer one is a `Vec`.
 pub(crate) type Few<T, const N: usize = 1> = smallvec::SmallVec<[T; N]>;

@@ -25,7 +25,7 @@
 //! `position` counts bytes since the store was formatted; modulo the ring's size it is the place. So a group of an
 //! earlier lap is never taken for one of this lap. The checksum covers what must be believed to go on (header and
 //! records). Payload has checksums of its own: a bad unit damages one object, a bad record stops the store
-//! (FOUNDATIONS 4). Payload is aligned, so that it is written back from this same memory.
+//! (docs/internals/invariants.md#torn-tail). Payload is aligned, so that it is written back from this same memory.
 
 use std::sync::Arc;
 
@@ -80,7 +80,8 @@ pub(crate) struct Outside {
     pub run_count: u32,
 }
 
-/// A transaction as it is written: physical, and the same whether run or replayed (FOUNDATIONS 3).
+/// A transaction as it is written: physical, and the same whether run or replayed
+/// (docs/internals/invariants.md#physical-records).
 #[derive(Default)]
 pub(crate) struct Record {
     pub sequence: u64,

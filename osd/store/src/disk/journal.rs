@@ -97,7 +97,7 @@ impl Engine {
     }
 
     /// Writes and flushes an empty group when the last one is not yet known to be flushed, so that a torn tail and a
-    /// damaged one differ (FOUNDATIONS 4). `false` when there was no need.
+    /// damaged one differ (docs/internals/invariants.md#torn-tail). `false` when there was no need.
     pub fn step_certain(&self) -> bool {
         let mut scratch = self.journal_gate.lock().expect("a panic in a step is a broken invariant");
         let head = {

@@ -13,8 +13,8 @@
 //!
 //! Integers are big-endian, the hash is bit-reversed, and strings end with two zero bytes, a zero inside them being
 //! written as `00 ff`: so keys sort as `ObjectId` does, and a placement group is one range. There is no PG in a key:
-//! splits rewrite nothing (FOUNDATIONS 6). Units and omap hang on the object's number, not on its name: short keys,
-//! and a removed object's keys never meet those of its successor.
+//! splits rewrite nothing (docs/internals/invariants.md#partitions). Units and omap hang on the object's number, not on
+//! its name: short keys, and a removed object's keys never meet those of its successor.
 
 use bytes::Bytes;
 use types::{Cursor, Error, ObjectId, ObjectName, PoolId, Result, ShardId, SnapshotId};

@@ -53,8 +53,8 @@ pub(crate) struct Header {
     pub size: u64,
     /// One bit per segment: whether it is stored.
     pub segments: SegmentSet,
-    /// The bytes of the first one where they are few, so that a small object takes one lookup (decision 0151); else empty. Headers
-    /// of older programs have none.
+    /// The bytes of the first one where they are few, so that a small object takes one lookup
+    /// (docs/internals/tuning.md#small-objects); else empty. Headers of older programs have none.
     pub first_segment: Few<u8, 16>,
     /// Whether it ever had an omap entry.
     pub has_omap: bool,

@@ -9,9 +9,11 @@
 //! 5. Segments that a short record gives to an object of its own making have no entries: the object's number tells the record.
 //! 6. What waits in `unordered_omaps` is newer than all else that is known of its key.
 //!
-//! Entries only say where in which record their change is: replacing or forgetting one touches no other memory (decision 0143).
-//! Headers and segments are many and rarely scanned, so they are found by hash, and put in order only for a scan (decision 0144).
-//! Most changes of omaps are logs of placement groups, which nobody reads: they are only listed until somebody does (decision 0145).
+//! Entries only say where in which record their change is: replacing or forgetting one touches no other memory
+//! (docs/internals/tuning.md#cache-misses). Headers and segments are many and rarely scanned, so they are found by
+//! hash, and put in order only for a scan (docs/internals/tuning.md#bloom-filter). Most changes of omaps are logs of
+//! placement groups, which nobody reads: they are only listed until somebody does
+//! (docs/internals/tuning.md#deferred-work).
 
 use std::{
     collections::{BTreeMap, VecDeque},

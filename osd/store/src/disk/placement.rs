@@ -214,8 +214,9 @@ fn put_outside(record: &mut Record, sources: &mut Sources<'_>, effects: &mut Eff
     Ok(())
 }
 
-/// Refuses what does not fit the ring even so (FOUNDATIONS 19). Nothing that fits the device does: a run takes 16 bytes
-/// for a unit at worst, so those of all units take a 256th of the device, which is what a record has.
+/// Refuses what does not fit the ring even so (docs/internals/invariants.md#limits). Nothing that fits the device does:
+/// a run takes 16 bytes for a unit at worst, so those of all units take a 256th of the device, which is what a record
+/// has.
 fn check_record(record: &Record, state: &State) -> Result<()> {
     let (bytes, bytes_max) = (record.ring_bytes(), state.record_bytes_max);
     if bytes <= bytes_max {

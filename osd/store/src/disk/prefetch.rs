@@ -1,4 +1,4 @@
-//! What transactions need that wait to be prepared, fetched side by side (decision 0138).
+//! What transactions need that wait to be prepared, fetched side by side (docs/internals/tuning.md#large-metadata).
 //!
 //! Transactions are prepared one at a time, so on their own they would give the disk one lookup at a time. A prefetch only fills the
 //! caches, the way a read does; the transaction does not rely on it.

@@ -1,13 +1,15 @@
 //! Opening a store: which half belongs to which, what the journal still has to tell, and where everything is.
 //!
 //! Order, and why:
-//! 1. Superblock and database name one store and one opening of it; anything else is refused (FOUNDATIONS 5).
+//! 1. Superblock and database name one store and one opening of it; anything else is refused
+//!    (docs/internals/invariants.md#store-identity).
 //! 2. The journal is read from the tail to its end. What is wrong below the highest sequence known to be flushed is
-//!    damage, what is wrong above is the end (FOUNDATIONS 4).
+//!    damage, what is wrong above is the end (docs/internals/invariants.md#torn-tail).
 //! 3. All metadata changes are carried out, to the end. Only then is it known which units are still mapped.
 //! 4. The metadata is walked once: it tells which units are used and shared, and which journaled units are still
-//!    mapped with the journal's checksum. Those, and no others, are written back (FOUNDATIONS 2). After an orderly end
-//!    there are none, and what the walk would tell is written down (`allocation.rs`).
+//!    mapped with the journal's checksum. Those, and no others, are written back
+//!    (docs/internals/invariants.md#journal-replay). After an orderly end there are none, and what the walk would tell
+//!    is written down (`allocation.rs`).
 //! 5. Everything is flushed, and new superblocks begin behind the old journal, with the next generation.
 //! 6. An empty group at the beginning makes what was found certain, and overwrites a torn group: it must not come
 //!    back to life when its payload is by chance written again.

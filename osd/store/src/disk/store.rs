@@ -37,7 +37,7 @@ const IDLE_BEFORE_CERTAIN: Duration = Duration::from_millis(200);
 /// reason.
 const IDLE_BEFORE_REST: Duration = Duration::from_secs(10);
 /// Time for which a process with a store keeps the memory of large payloads that nobody uses. Large writes come in bursts, and in a
-/// virtual machine each huge page that is taken anew may cost milliseconds (decision 0148).
+/// virtual machine each huge page that is taken anew may cost milliseconds (docs/internals/tuning.md#payload-buffers).
 const PAYLOAD_MEMORY_KEPT_FOR: Duration = Duration::from_secs(600);
 
 /// How long a durable record waits for others before it is carried out; until then it is answered from memory. A batch costs

@@ -12,8 +12,8 @@ use super::{
     pieces::Piece,
 };
 
-/// Fewest new units in a row that go straight (decision 0150). For a single one the second write of the group costs more time than
-/// writing it back.
+/// Fewest new units in a row that go straight (docs/internals/tuning.md#direct-writes). For a single one the second
+/// write of the group costs more time than writing it back.
 const ROW_UNITS_MIN: usize = 3;
 
 /// Turns the new units of a group that lie in rows into runs beside the journal.

@@ -143,7 +143,7 @@ impl Layout {
         self.data_start / UNIT_BYTES
     }
 
-    /// Bytes in the largest journal record (FOUNDATIONS 19).
+    /// Bytes in the largest journal record (docs/internals/invariants.md#limits).
     pub fn record_bytes_max(&self) -> u64 {
         self.ring_bytes / 16
     }

@@ -3,11 +3,12 @@
 //! Invariants
 //! 1. Every journaled unit whose bytes may not be at their place is here, with one version for each time that a record wrote
 //!    it. A version is forgotten when it is written back, or when a newer one or the freeing of the unit is
-//!    *carried out*: earlier, a crash could still need it (FOUNDATIONS 1 and 2).
+//!    *carried out*: earlier, a crash could still need it (docs/internals/invariants.md#journal-trim and
+//!    #journal-replay).
 //! 2. Of a unit's versions the older ones are forgotten first. `newest` names exactly the units that have one which is not.
 //!
 //! Versions lie in the order in which they came, which is the order in which they are committed, carried out and forgotten: only
-//! readers need them by place (decision 0143).
+//! readers need them by place (docs/internals/tuning.md#cache-misses).
 
 use std::collections::{VecDeque, hash_map::Entry};
 

@@ -1,4 +1,5 @@
-//! What the writes or reads of a turn will look at, brought into the processor's cache side by side (decisions 0143 and 0145).
+//! What the writes or reads of a turn will look at, brought into the processor's cache side by side
+//! (docs/internals/tuning.md#cache-misses and #deferred-work).
 //!
 //! Each finds its header, by that its segment, by that its unit's place: each step waits for memory, and the next one begins
 //! too much later for the processor to wait for both at once. Taking one step for all of them, it does. Nothing is changed, and nothing

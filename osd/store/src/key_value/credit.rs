@@ -1,4 +1,5 @@
-//! Whether the database's files are as good as memory, because the kernel has them cached (decision 0138).
+//! Whether the database's files are as good as memory, because the kernel has them cached
+//! (docs/internals/tuning.md#large-metadata).
 //!
 //! RocksDB cannot ask the kernel without the risk of waiting. So an account is kept: each lookup in the files earns what handing it
 //! to another thread would cost, and one that slept pays for its time.

@@ -1,4 +1,5 @@
-//! A key-value half that knows in memory which keys of one kind it does not have (decision 0144).
+//! A key-value half that knows in memory which keys of one kind it does not have
+//! (docs/internals/tuning.md#bloom-filter).
 //!
 //! Whoever makes an object asks first whether it exists, and RocksDB needs a look into each of its levels to say no.
 //!

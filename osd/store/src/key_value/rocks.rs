@@ -94,7 +94,8 @@ impl RocksKeyValue {
         // Index and filters are charged to the cache, so that the budget holds with 10 million objects too.
         table.set_cache_index_and_filter_blocks(true);
         table.set_pin_l0_filter_and_index_blocks_in_cache(true);
-        // In partitions, or a lookup that misses its file's filter reads all of it (decision 0138).
+        // In partitions, or a lookup that misses its file's filter reads all of it
+        // (docs/internals/tuning.md#large-metadata).
         table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
         table.set_partition_filters(true);
         table.set_metadata_block_size(16 << 10);

@@ -66,8 +66,9 @@ impl Service {
 
     /// The service that the variables `PEER_…` name.
     pub fn peer() -> Result<Self> {
-        let variable =
-            |name: &str| env::var(name).with_context(|| format!("{name} is not set; see docs/performance.md"));
+        let variable = |name: &str| {
+            env::var(name).with_context(|| format!("{name} is not set; see docs/reference/performance.md"))
+        };
         let mut peer = Self::new(
             &env::var("PEER_NAME").unwrap_or_else(|_| "peer".to_owned()),
             &variable("PEER_ENDPOINT_URL")?,

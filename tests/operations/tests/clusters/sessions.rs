@@ -199,7 +199,7 @@ fn the_command_line_says_what_was_approved() -> Result<()> {
         session.answer(&command.line, &command.input).unwrap_or_else(|error| format!("the test itself: {error:#}"))
     });
     // The page is what the program declares; a test of `ika` sees to that.
-    let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/commands.md"))?;
+    let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/commands.md"))?;
     let families = page.lines().filter_map(|line| line.strip_prefix("## "));
     let unsaid: Vec<&str> = families.filter(|family| !said.contains(*family)).collect();
     ensure!(unsaid.is_empty(), "no session has a command of {unsaid:?}");

@@ -1,5 +1,5 @@
 //! The reference: what an object is, and what the steps of an operation answer and make of it. Written down a second time,
-//! as plainly as possible, from `docs/operations.md` and not from the machine's code.
+//! as plainly as possible, from `docs/reference/operations.md` and not from the machine's code.
 
 use std::{collections::BTreeMap, ops::Range};
 
