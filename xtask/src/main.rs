@@ -28,36 +28,35 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Word {
-    /// Checks the house rules that a machine can check.
+    /// Check the house rules: layers, manifests, sources and links
     Tidy,
-    /// Format, house rules, lints: what must hold before tests are worth running.
+    /// Check formatting, the house rules and lints
     Check,
-    /// Builds the dashboard's page anew from its sources, with npm.
+    /// Build the dashboard from its sources with npm
     Dashboard {
-        /// Fail when the committed page is not what its sources say.
+        /// Fail if the committed dashboard differs from its sources
         #[arg(long)]
         check: bool,
     },
-    /// Runs all tests, or what these arguments of `cargo test` choose.
+    /// Run all tests, or those that the arguments select
     Test {
-        /// With the full counts of seeds, crash images and random inputs (sets IKA_LONG): hours instead of minutes.
+        /// Use the full counts of seeds, crash images and random inputs, and run the slow tests; takes hours
         #[arg(long)]
         long: bool,
-        /// As `cargo test` takes them; `-p CRATE NAME` for some.
+        /// Arguments of `cargo test`, such as `-p CRATE NAME`
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// Runs whole simulated clusters, from seeds; goes on where the last sitting ended, with failed seeds first.
+    /// Run simulated clusters; resumes the previous run, with failed seeds first
     Sim(simulator::Sitting),
-    /// Tells the story of one seed: every event, or those of one placement group or object.
+    /// Print the trace of one seed: every event, or those of one PG or object
     Replay(simulator::Replay),
-    /// Builds `ika` as it is shipped, laid out by what it was seen to do, and tests it as real processes: an hour on two cores.
+    /// Build `ika` with PGO and BOLT and test it as real processes; takes an hour on two cores
     Release,
-    /// Measures on this machine, for the figures of docs/: every layer of a cluster of three OSDs, its `client`, its gateway (`s3`), how
-    /// it scales (`scaling`), `placement` or its `quality`; `--help` lists all words and options.
+    /// Run benchmarks on this machine; `--help` lists them and their options
     #[command(disable_help_flag = true)]
     Bench {
-        /// As `ika-bench` takes them.
+        /// Arguments of `ika-bench`
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         words: Vec<String>,
     },
@@ -84,15 +83,16 @@ fn run(word: Word, root: &Path) -> Result<()> {
             steps::cargo(root, &["fmt", "--all", "--check"])
                 .context("some files are not formatted: cargo fmt --all")?;
             tidy::run(root)?;
-            steps::cargo(root, &["clippy", "--workspace", "--all-targets", "--locked", "--", "-D", "warnings"])
+            let clippy = ["clippy", "--profile=lint", "--workspace", "--all-targets", "--locked", "--keep-going"];
+            steps::cargo(root, &[&clippy[..], &["--", "-D", "warnings"]].concat())
         }
         Word::Dashboard { check } => {
             let difference = if check { dashboard::Difference::Refused } else { dashboard::Difference::Kept };
             dashboard::build(root, difference)
         }
         Word::Test { long, arguments } => {
-            let extent = if long { test_run::Extent::Long } else { test_run::Extent::Usual };
-            test_run::run(root, extent, &arguments, &[])
+            let tier = if long { test_run::Tier::Long } else { test_run::Tier::Default };
+            test_run::run(root, tier, &arguments, None)
         }
         Word::Sim(sitting) => simulator::sit(root, &sitting),
         Word::Replay(replay) => simulator::replay(root, &replay),
@@ -116,8 +116,7 @@ fn bench(root: &Path, words: &[String]) -> Result<()> {
         return steps::cargo(root, &["run", "--locked", "--quiet", "--bin", "ika-bench", "--", "--help"]);
     }
     let programs = if is_plain {
-        // With the tests, or dependencies would be compiled once more, with fewer features.
-        steps::cargo(root, &["build", "--locked", "--workspace", "--bins", "--tests"])?;
+        steps::cargo(root, &["build", "--locked", "--workspace", "--bins"])?;
         steps::target_folder()?.join("debug")
     } else {
         release::build(root, release::Profile::Kept)?

@@ -15,25 +15,25 @@ pub(crate) struct Sitting {
     /// The seeds, as 0..20000.
     #[arg(long, default_value = "0..2000")]
     seeds: String,
-    /// One profile for all seeds; otherwise each seed has the one of its number.
+    /// Use this fault profile for all seeds [default: chosen by each seed]
     #[arg(long)]
     profile: Option<String>,
-    /// Ends the sitting after so many minutes; the next call goes on.
+    /// Stop after this many minutes; the next run resumes
     #[arg(long)]
     minutes: Option<u64>,
-    /// Worlds at once.
+    /// Number of clusters to simulate in parallel
     #[arg(long, default_value_t = 1)]
     threads: usize,
-    /// Where progress is kept; under target/ unless given.
+    /// File that records progress [default: under target/]
     #[arg(long)]
     state: Option<String>,
-    /// Plants each bug of the registry and says after how many seeds it is found. The next call goes on.
+    /// Plant each known bug and report how many seeds it takes to find it
     #[arg(long, conflicts_with_all = ["coverage", "minutes"])]
     planted: bool,
-    /// Plants this bug alone, or these with commas between them.
+    /// Plant only these bugs, separated by commas
     #[arg(long, requires = "planted")]
     bug: Option<String>,
-    /// Counts which events placement groups hear in which states.
+    /// Count which events PGs handle in which states
     #[arg(long, conflicts_with_all = ["state", "minutes"])]
     coverage: bool,
 }
@@ -45,19 +45,19 @@ pub(crate) struct Replay {
     /// The profile, unless the seed's own.
     #[arg(long)]
     profile: Option<String>,
-    /// Ends at this virtual time, in seconds.
+    /// Stop at this virtual time, in seconds
     #[arg(long)]
     until: Option<String>,
-    /// Only what concerns this placement group, as 1.3; and where its copies stand in the end.
+    /// Show only this PG, such as 1.3, and the final state of its replicas
     #[arg(long)]
     pg: Option<String>,
-    /// Only what names this object, as p/register-2.
+    /// Show only this object, such as p/register-2
     #[arg(long)]
     object: Option<String>,
-    /// Stops at each line that has this text, until Enter.
+    /// Wait for Enter at each line that contains this text
     #[arg(long = "break")]
     pause: Option<String>,
-    /// Stops after each line, until Enter.
+    /// Wait for Enter after each line
     #[arg(long)]
     step: bool,
 }
@@ -121,12 +121,11 @@ enum Build {
 }
 
 fn run(root: &Path, build: Build, word: &str, words: &[String]) -> Result<()> {
-    let mut command = steps::cargo_command();
-    command.args(["run", "--locked", "--quiet", "--package", "ika-tests-machines", "--bin", "ika-simulate"]);
-    if build == Build::Telling {
-        command.args(["--features", "simulation"]);
-    }
-    command.args(["--", word]).args(words).current_dir(root);
+    let features = if build == Build::Telling { "--features=ika-tests-machines/simulation" } else { "--features=" };
+    let package = "--package=ika-tests-machines";
+    steps::cargo(root, &["build", "--locked", steps::SHARED_FEATURES, package, "--bin=ika-simulate", features])?;
+    let mut command = Command::new(steps::target_folder()?.join("debug/ika-simulate"));
+    command.arg(word).args(words).current_dir(root);
     let status = command.status().context("start the simulator")?;
     ensure!(status.success(), "the simulator ended with {status}");
     Ok(())

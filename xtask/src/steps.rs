@@ -9,6 +9,9 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 
+/// Selects the package that gives any build the dependency features of the whole workspace.
+pub(crate) const SHARED_FEATURES: &str = "--package=ika-features";
+
 /// Runs cargo with these arguments in the workspace.
 pub(crate) fn cargo(root: &Path, arguments: &[&str]) -> Result<()> {
     cargo_with(root, arguments, &[])

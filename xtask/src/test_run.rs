@@ -1,22 +1,17 @@
-//! Runs the tests and ends with a summary: how many, what failed, and which binaries took the time.
+//! Runs the tests with cargo-nextest, then the documentation tests, and prints one closing count.
 
 use std::{
-    fs::File,
-    io::{BufRead, BufReader, PipeReader, Write, pipe},
+    fmt,
+    fs::{self, File},
+    io::{BufRead, BufReader, Write, pipe},
     path::Path,
-    sync::mpsc::{Receiver, RecvTimeoutError, sync_channel},
-    time::{Duration, Instant},
+    process::Command,
+    thread,
 };
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, ensure};
 
-use crate::steps;
-
-/// Binaries that the summary names.
-const SLOWEST_SHOWN: usize = 5;
-
-/// Lines that are read before they are shown.
-const LINES_AHEAD: usize = 100;
+use crate::steps::{self, SHARED_FEATURES};
 
 /// The variable that asks tests for their full counts.
 const LONG_VARIABLE: &str = "IKA_LONG";
@@ -24,106 +19,172 @@ const LONG_VARIABLE: &str = "IKA_LONG";
 /// The variable that names the `ika` which tests start.
 const PROGRAM_VARIABLE: &str = "IKA_PROGRAM";
 
-/// Packages of `tests/` that start real processes, each with the name of its tests.
+/// The variable that names the file to which `tests_kit::skip` appends.
+const SKIPS_VARIABLE: &str = "IKA_SKIPS";
+
+/// Packages of `tests/` that start real processes, each with the name of its test binary.
 const WITH_PROCESSES: [(&str, &str); 3] = [("daemons", "processes"), ("operations", "clusters"), ("compat", "clients")];
 
-/// Where long runs are written down, beside the folder of the build profile.
+/// Prefixes of the arguments that select test binaries, and thereby exclude documentation tests.
+const TARGET_SELECTORS: [&str; 9] =
+    ["--lib", "--bin", "--test", "--example", "--bench", "--all-targets", "--no-run", "-E", "--filterset"];
+
+/// The log of long runs, in the target directory.
 const LONG_RUNS_FILE: &str = "long-runs.txt";
 
 /// How much the tests do.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Extent {
-    /// What fits the budget of a change: minutes.
-    Usual,
-    /// The full counts of seeds, crash images and random inputs: hours. What came of it is written down.
+pub(crate) enum Tier {
+    /// Every feature, with small counts. CI runs this tier.
+    Default,
+    /// Full counts of seeds, crash images and random inputs, and the tests marked `#[ignore]`.
     Long,
 }
 
-/// Runs the tests that start real processes, with this `ika` instead of the one that is built beside them.
+/// Runs the tests that start real processes, with `program` instead of the `ika` that is built beside them.
 pub(crate) fn run_with_program(root: &Path, program: &Path) -> Result<()> {
     let arguments = WITH_PROCESSES.map(|(_, test)| format!("--test={test}"));
-    run(root, Extent::Usual, &arguments, &[(PROGRAM_VARIABLE, program)])
+    run(root, Tier::Default, &arguments, Some(program))
 }
 
-/// Runs `cargo test`, for the whole workspace unless the arguments choose packages themselves.
-pub(crate) fn run(root: &Path, extent: Extent, arguments: &[String], variables: &[(&str, &Path)]) -> Result<()> {
+/// Runs the tests that `arguments` select, in the syntax of `cargo test`; without arguments, all tests.
+pub(crate) fn run(root: &Path, tier: Tier, arguments: &[String], program: Option<&Path>) -> Result<()> {
     let begun = steps::now();
-    // Taken at the beginning: the checkout may move on during the hours of a long run.
-    let revision = if extent == Extent::Long { Some(revision(root)?) } else { None };
-    let is_chosen = arguments.iter().any(|argument| argument.starts_with("-p") || argument.starts_with("--package"));
-    let has_processes = |argument: &String| WITH_PROCESSES.iter().any(|(package, _)| argument.contains(package));
-    // The tests of real processes start `ika` and the simulator beside it, which `cargo test` alone does not build.
-    if !is_chosen {
-        steps::cargo(root, &["build", "--locked", "--workspace", "--bins", "--tests"])?;
-    } else if arguments.iter().any(has_processes) {
-        steps::cargo(root, &["build", "--locked", "--package", "ika", "--package", "ika-tests-machines", "--bins"])?;
+    // Read first: the checkout may change during the hours of a long run.
+    let revision = if tier == Tier::Long { Some(revision(root)?) } else { None };
+    let selection = Selection::of(arguments);
+    if selection.needs_programs {
+        let programs = ["--package=ika", "--package=ika-tests-machines", "--bins"];
+        steps::cargo(root, &[&["build", "--locked", SHARED_FEATURES], &programs[..]].concat())?;
     }
-    let mut command = steps::cargo_command();
-    command.args(["test", "--locked", "--no-fail-fast"]).current_dir(root);
-    if !is_chosen {
-        command.arg("--workspace");
+    let skips_path = steps::target_folder()?.join(format!("skipped-tests.{}", std::process::id()));
+    File::create(&skips_path).with_context(|| format!("create {}", skips_path.display()))?;
+    let (mut counts, mut is_success) = (Counts::default(), true);
+    for runner in selection.runners(tier) {
+        let mut command = steps::cargo_command();
+        command.args(runner).args(["--locked", selection.packages]).args(arguments).current_dir(root);
+        // Backtraces of returned errors would bury the message; panics keep theirs.
+        command.env("RUST_LIB_BACKTRACE", "0").env(SKIPS_VARIABLE, &skips_path);
+        command.envs(program.map(|program| (PROGRAM_VARIABLE, program)));
+        command.envs((tier == Tier::Long).then_some((LONG_VARIABLE, "1")));
+        is_success &= run_counting(command, &mut counts)?;
     }
-    command.args(arguments).envs(variables.iter().copied());
-    if extent == Extent::Long {
-        command.env(LONG_VARIABLE, "1");
+    let skips = fs::read_to_string(&skips_path).with_context(|| format!("read {}", skips_path.display()))?;
+    fs::remove_file(&skips_path).with_context(|| format!("remove {}", skips_path.display()))?;
+    for (test, reason) in counts.add_skips(&skips) {
+        println!("SKIPPED {test}: {reason}");
     }
-    // A failed test's error would drown in the traces of everybody who passed it on; panics keep theirs.
-    command.env("RUST_LIB_BACKTRACE", "0");
-    // One pipe for both, so that cargo's lines stay between those of the tests.
-    let (reader, writer) = pipe().context("make a pipe")?;
-    command.stdout(writer.try_clone().context("share a pipe")?).stderr(writer);
-    let mut child = command.spawn().context("start cargo test")?;
-    // The command holds the pipe's writing ends; without this the reader would wait for ever.
-    drop(command);
-    let mut summary = Summary::default();
-    let lines = read_apart(reader);
-    loop {
-        let line = match lines.recv_timeout(silence_max(extent)) {
-            Ok(line) => line.context("read the output of cargo test")?,
-            Err(RecvTimeoutError::Disconnected) => break,
-            Err(RecvTimeoutError::Timeout) => {
-                child.kill().context("end cargo test")?;
-                let binary = summary.running.map_or_else(|| "cargo".to_owned(), |(name, _)| name);
-                bail!("nothing was heard of {binary} for {} s; a test of it hangs", silence_max(extent).as_secs());
-            }
-        };
-        let line = String::from_utf8_lossy(&line);
-        println!("{line}");
-        summary.hear(&line, steps::now());
-    }
-    let status = child.wait().context("wait for cargo test")?;
-    let rendered = summary.render(begun.elapsed());
-    print!("{rendered}");
+    eprintln!("dev: tests took {}, including the build", steps::seconds(begun.elapsed()));
+    println!("{counts}");
     if let Some(revision) = revision {
-        let verdict = if status.success() { "passed" } else { "FAILED" };
-        record_long_run(&format!("{revision} {verdict} {}{rendered}\n", arguments.join(" ")))?;
+        let verdict = if is_success { "passed" } else { "FAILED" };
+        record_long_run(&format!("{revision} {verdict} {}: {counts}\n", arguments.join(" ")))?;
     }
-    if !status.success() {
-        bail!(if summary.failed == 0 { "the tests did not all build and run" } else { "some tests failed" });
-    }
+    ensure!(is_success, if counts.failed == 0 { "some tests did not build or run" } else { "some tests failed" });
+    ensure!(counts != Counts::default() || selection.is_build_only, "no test matches `{}`", arguments.join(" "));
     Ok(())
 }
 
-/// How long the tests may say nothing. Without `--long` none takes more than minutes; one that hangs shall be named,
-/// and not be found by whoever ends the whole run.
-fn silence_max(extent: Extent) -> Duration {
-    match extent {
-        Extent::Usual => Duration::from_secs(20 * 60),
-        Extent::Long => Duration::from_secs(24 * 3600),
+/// What the arguments of `./dev test` ask for.
+#[derive(Debug, PartialEq, Eq)]
+struct Selection {
+    /// The argument that completes the choice of packages.
+    packages: &'static str,
+    /// Whether a selected test starts `ika`, which cargo does not build for the tests of other packages.
+    needs_programs: bool,
+    has_binaries: bool,
+    has_documentation: bool,
+    is_build_only: bool,
+}
+
+impl Selection {
+    fn of(arguments: &[String]) -> Self {
+        let own = || arguments.iter().take_while(|argument| *argument != "--");
+        let has = |prefixes: &[&str]| own().any(|argument| prefixes.iter().any(|prefix| argument.starts_with(prefix)));
+        let names_packages = has(&["-p", "--package"]);
+        let names_processes = own().any(|argument| WITH_PROCESSES.iter().any(|(name, _)| argument.contains(name)));
+        Self {
+            packages: if names_packages { SHARED_FEATURES } else { "--workspace" },
+            needs_programs: !names_packages || names_processes,
+            has_binaries: !has(&["--doc"]),
+            has_documentation: !has(&TARGET_SELECTORS),
+            is_build_only: has(&["--no-run"]),
+        }
+    }
+
+    /// The cargo subcommands to run, each with its own options.
+    fn runners(&self, tier: Tier) -> Vec<Vec<String>> {
+        let mut runners = Vec::new();
+        if self.has_binaries {
+            // More tests than cores, because many tests wait for timers and disks.
+            let threads = thread::available_parallelism().map_or(1, usize::from) + 1;
+            let long = if tier == Tier::Long { "--profile=long --run-ignored=all" } else { "" };
+            runners.push(format!("nextest run --no-tests=pass --test-threads={threads} {long}"));
+        }
+        if self.has_documentation {
+            runners.push(format!("test --no-fail-fast {}", if self.has_binaries { "--doc" } else { "" }));
+        }
+        runners.iter().map(|runner| runner.split_whitespace().map(str::to_owned).collect()).collect()
     }
 }
 
-/// Lines of the output as they come, read by a thread of their own so that silence can be noticed.
-fn read_apart(reader: PipeReader) -> Receiver<std::io::Result<Vec<u8>>> {
-    let (sender, lines) = sync_channel(LINES_AHEAD);
-    std::thread::spawn(move || {
-        for line in BufReader::new(reader).split(b'\n') {
-            if sender.send(line).is_err() {
-                return;
+/// Runs a test runner, passes its output on and adds its closing counts to `counts`. Returns whether it succeeded.
+fn run_counting(mut command: Command, counts: &mut Counts) -> Result<bool> {
+    let (reader, writer) = pipe().context("create a pipe")?;
+    command.env("CARGO_TERM_COLOR", "never").stdout(writer.try_clone().context("share a pipe")?).stderr(writer);
+    let mut child = command.spawn().context("start the test runner")?;
+    // The command holds the pipe's write ends, so the reader would never see the end of the output.
+    drop(command);
+    for line in BufReader::new(reader).split(b'\n') {
+        let line = line.context("read the output of the test runner")?;
+        let line = String::from_utf8_lossy(&line);
+        println!("{line}");
+        counts.add_line(&line);
+    }
+    Ok(child.wait().context("wait for the test runner")?.success())
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Counts {
+    passed: usize,
+    failed: usize,
+    /// Tests that cannot run on this machine. Tests of the other tier are not counted at all.
+    skipped: usize,
+}
+
+impl Counts {
+    /// Adds the counts of a closing line of nextest or of the documentation tests; ignores any other line.
+    ///
+    /// nextest indents the output of failed tests, so their own `test result` lines are not counted again.
+    fn add_line(&mut self, line: &str) {
+        let of_nextest = line.trim_start().strip_prefix("Summary [").and_then(|rest| rest.split_once(" run: "));
+        let of_libtest = line.strip_prefix("test result: ").and_then(|rest| rest.split_once(". "));
+        let Some((_, list)) = of_nextest.or(of_libtest) else { return };
+        for (count, outcome) in list.split([',', ';']).filter_map(|part| part.trim().split_once(' ')) {
+            let Ok(count) = count.parse::<usize>() else { continue };
+            match outcome {
+                "failed" | "exec failed" | "timed out" => self.failed += count,
+                _ if outcome.starts_with("passed") => self.passed += count,
+                _ => {}
             }
         }
-    });
-    lines
+    }
+
+    /// Moves the tests that called `tests_kit::skip` from passed to skipped. Returns each with its reason.
+    fn add_skips<'a>(&mut self, skips: &'a str) -> Vec<(&'a str, &'a str)> {
+        let mut tests: Vec<_> = skips.lines().filter_map(|line| line.split_once('\t')).collect();
+        tests.sort_unstable();
+        tests.dedup_by_key(|(test, _)| *test);
+        self.passed = self.passed.saturating_sub(tests.len());
+        self.skipped += tests.len();
+        tests
+    }
+}
+
+impl fmt::Display for Counts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} passed, {} failed, {} skipped", self.passed, self.failed, self.skipped)
+    }
 }
 
 /// The commit of the checkout, with a mark when files differ from it.
@@ -132,70 +193,12 @@ fn revision(root: &Path) -> Result<String> {
     Ok(steps::output_of(root, "git", &words)?.trim().to_owned())
 }
 
-/// Adds to the list of long runs in the target folder: a long run is worth something only with the revision it was of.
 fn record_long_run(text: &str) -> Result<()> {
     let path = steps::target_folder()?.join(LONG_RUNS_FILE);
     let file = File::options().create(true).append(true).open(&path);
     file.and_then(|mut file| file.write_all(text.as_bytes())).with_context(|| format!("write {}", path.display()))?;
-    eprintln!("dev: written down in {}", path.display());
+    eprintln!("dev: recorded in {}", path.display());
     Ok(())
-}
-
-#[derive(Default)]
-struct Summary {
-    passed: usize,
-    failed: usize,
-    ignored: usize,
-    failures: Vec<String>,
-    running: Option<(String, Instant)>,
-    binaries: Vec<(Duration, String)>,
-}
-
-impl Summary {
-    /// Reads one line of the output of cargo or of a test binary.
-    fn hear(&mut self, line: &str, now: Instant) {
-        let begins = line.trim_start();
-        if let Some(binary) = begins.strip_prefix("Running ").or_else(|| begins.strip_prefix("Doc-tests ")) {
-            self.running = Some((short_name(binary), now));
-        } else if let Some(counts) = line.strip_prefix("test result: ") {
-            for (count, word) in counts.split([';', '.']).filter_map(|part| part.trim().split_once(' ')) {
-                let count: usize = count.parse().unwrap_or(0);
-                match word {
-                    "passed" => self.passed += count,
-                    "failed" => self.failed += count,
-                    "ignored" => self.ignored += count,
-                    _ => {}
-                }
-            }
-            if let Some((name, begun)) = self.running.take() {
-                self.binaries.push((now - begun, name));
-            }
-        } else if let Some(name) = line.strip_prefix("test ").and_then(|rest| rest.strip_suffix(" ... FAILED")) {
-            let binary = self.running.as_ref().map_or("", |running| running.0.as_str());
-            self.failures.push(format!("{binary}: {name}"));
-        }
-    }
-
-    fn render(&mut self, elapsed: Duration) -> String {
-        let mut text = String::from("\n");
-        for failure in &self.failures {
-            text += &format!("FAILED {failure}\n");
-        }
-        self.binaries.sort_by(|left, right| right.cmp(left));
-        for (duration, name) in self.binaries.iter().take(SLOWEST_SHOWN).filter(|(time, _)| time.as_secs() > 0) {
-            text += &format!("{:>8} {name}\n", steps::seconds(*duration));
-        }
-        let (count, Self { passed, failed, ignored, .. }) = (self.binaries.len(), self);
-        text += &format!("{passed} passed, {failed} failed, {ignored} ignored in {count} binaries; ");
-        text + &format!("{} with building\n", steps::seconds(elapsed))
-    }
-}
-
-/// `unittests src/lib.rs (target/debug/deps/store-58b8c1ba5385362d)` is `store`.
-fn short_name(binary: &str) -> String {
-    let Some((_, path)) = binary.rsplit_once('(') else { return format!("{binary} (documentation)") };
-    let file = path.trim_end_matches(')').rsplit('/').next().unwrap_or(path);
-    file.rsplit_once('-').map_or(file, |(name, _)| name).to_owned()
 }
 
 #[cfg(test)]
@@ -203,21 +206,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_summary_counts_and_names_what_failed() {
-        let mut summary = Summary::default();
-        let begun = steps::now();
+    fn counts_add_both_runners_and_a_skip_is_not_a_pass() {
+        let mut counts = Counts::default();
         for line in [
-            "     Running unittests src/lib.rs (target/debug/deps/store-58b8c1ba5385362d)",
-            "test journal::tests::replay ... ok",
-            "test journal::tests::torn ... FAILED",
-            "test result: FAILED. 13 passed; 1 failed; 2 ignored; 0 measured; 0 filtered out; finished in 0.07s",
-            "   Doc-tests telemetry",
+            "    test result: FAILED. 0 passed; 1 failed; 0 ignored; 0 measured; 9 filtered out; finished in 0.07s",
+            "     Summary [  61.204s] 16 tests run: 13 passed (2 slow, 1 leaky), 2 failed, 1 timed out, 5 skipped",
             "test result: ok. 4 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out; finished in 0.00s",
         ] {
-            summary.hear(line, begun);
+            counts.add_line(line);
         }
-        let text = summary.render(Duration::from_secs(61));
-        assert!(text.contains("FAILED store: journal::tests::torn\n"), "{text}");
-        assert!(text.contains("17 passed, 1 failed, 2 ignored in 2 binaries; 61.0 s with building"), "{text}");
+        let skipped = counts.add_skips("b\tno browser\na\tno root\nb\tno driver\n");
+        assert_eq!(skipped, [("a", "no root"), ("b", "no browser")]);
+        assert_eq!(counts.to_string(), "15 passed, 3 failed, 2 skipped");
+    }
+
+    #[test]
+    fn arguments_select_runners_and_programs() {
+        let select = |line: &str| {
+            let selection = Selection::of(&line.split_whitespace().map(str::to_owned).collect::<Vec<_>>());
+            (selection.has_binaries, selection.has_documentation, selection.needs_programs)
+        };
+        assert_eq!(select(""), (true, true, true));
+        assert_eq!(select("-p ika-crush name -- --test-threads=1"), (true, true, false));
+        assert_eq!(select("-p ika-tests-daemons --test processes"), (true, false, true));
+        assert_eq!(select("-p ika-client --doc"), (false, true, false));
     }
 }

@@ -8,6 +8,7 @@
 
 mod documents;
 mod layers;
+mod links;
 mod manifests;
 mod source_text;
 mod sources;
@@ -90,6 +91,7 @@ fn look(root: &Path) -> Result<Findings> {
         sources::check_machine(member, &mut findings);
     }
     documents::check(&workspace, &mut findings);
+    links::check(&workspace, &mut findings);
     Ok(findings)
 }
 

@@ -79,13 +79,13 @@ impl Tools {
         Ok(Self { folder })
     }
 
-    /// The program, installed if need be. `None`, after saying so, when it cannot be had here.
+    /// The program, installed if need be. `None` if that fails; the test then counts as skipped.
     pub fn find(&self, tool: Tool) -> Option<PathBuf> {
         let found = if tool.is_python() { self.python(tool) } else { self.packaged(tool) };
         match found {
             Ok(program) => Some(program),
             Err(error) => {
-                eprintln!("SKIPPED: {} cannot be had here: {error:#}", tool.program());
+                tests_kit::skip(format!("{} cannot be installed: {error:#}", tool.program()));
                 None
             }
         }

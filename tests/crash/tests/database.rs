@@ -106,7 +106,7 @@ fn run(seed: Seed) -> Option<Run> {
     let mount = match RecordingMount::begin(folder.path()) {
         Ok(mount) => mount,
         Err(error) => {
-            eprintln!("skipped: this user cannot mount a file system here: {error}");
+            tests_kit::skip(format!("this user cannot mount a FUSE file system: {error}"));
             return None;
         }
     };

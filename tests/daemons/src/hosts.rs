@@ -42,7 +42,7 @@ pub fn test_in_own_network(test: &str, worker_threads: usize, body: impl Future<
         }
         OwnNetwork::Ran => Ok(()),
         OwnNetwork::Impossible => {
-            println!("skipped: hosts of their own need network namespaces (root, iproute2, util-linux)");
+            tests_kit::skip("network namespaces need root, iproute2 and util-linux");
             Ok(())
         }
     }

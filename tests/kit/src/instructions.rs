@@ -39,7 +39,7 @@ pub fn count_instructions(case: &str) -> Option<u64> {
         .env(CASE_VARIABLE, case)
         .output();
     if output.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
-        eprintln!("skipped: there is no valgrind here (Debian's package valgrind)");
+        crate::skip("valgrind is not installed");
         return None;
     }
     let output = output.expect("valgrind runs");

@@ -24,6 +24,9 @@ const TOP_FILES: [&str; 10] = [
     "rustfmt.toml",
 ];
 
+/// The page that lists the decisions.
+const DECISIONS_INDEX: &str = "README.md";
+
 /// The parts of a decision page.
 const DECISION_PARTS: [&str; 4] = ["## Problem", "## Choice", "## Alternatives", "## Cost"];
 
@@ -90,10 +93,18 @@ fn top_level(workspace: &Workspace, is_meant: fn(&Path) -> bool) -> Vec<String> 
 }
 
 fn check_decisions(workspace: &Workspace, findings: &mut Findings) {
-    for entry in fs::read_dir(workspace.root.join("docs/decisions")).into_iter().flatten().flatten() {
+    let directory = workspace.root.join("docs/decisions");
+    let index = fs::read_to_string(directory.join(DECISIONS_INDEX)).unwrap_or_default();
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
         let file = relative(&workspace.root, &entry.path());
-        let text = fs::read_to_string(entry.path()).unwrap_or_default();
-        check_decision(&file, &text, findings);
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if name == DECISIONS_INDEX {
+            continue;
+        }
+        if !index.contains(&format!("]({name})")) {
+            findings.refuse(&file, "decision page", format!("link it from {DECISIONS_INDEX} in the same directory"));
+        }
+        check_decision(&file, &fs::read_to_string(entry.path()).unwrap_or_default(), findings);
     }
 }
 

@@ -9,11 +9,8 @@ use tests_daemons::{HostedCluster, PauseMeter, test_in_own_network};
 const WRITES_AGAIN_WITHIN: Duration = Duration::from_secs(30);
 
 #[test]
+#[ignore = "measures a pause, so it needs the machine to itself: ./dev test --long"]
 fn writes_go_on_while_one_host_does_not_hear_another() -> Result<()> {
-    // How long the pause is depends on what else the machine does: `./dev test --long` has it to itself.
-    if std::env::var_os("IKA_LONG").is_none() {
-        return Ok(());
-    }
     test_in_own_network("separation::writes_go_on_while_one_host_does_not_hear_another", 2, separate())
 }
 

@@ -62,9 +62,9 @@ fn answers_alike_on_block_devices_with_blocks_up_to_64_kib() {
     for block_bytes in [512, 4096, 16 << 10, 64 << 10] {
         let file = place(96 << 20);
         let Some(device) = LoopDevice::over(&file.device, block_bytes) else {
-            eprintln!(
-                "skipped: no loop device with blocks of {block_bytes} bytes; that needs root, and Linux 6.15 beyond 4096"
-            );
+            tests_kit::skip(format!(
+                "a loop device with {block_bytes}-byte blocks needs root, and Linux 6.15 above 4096"
+            ));
             continue;
         };
         let place = Place { device: device.0.clone(), ..file };
@@ -185,7 +185,7 @@ fn bytes_on_the_device_are_read_without_waiting_and_rot_is_found() {
     // Where objects' bytes are comes first; until it is in memory somebody must wait.
     store.read(&asked(0, 1 << 20)).expect("read");
     if begun(&store, &asked(0, 1)).is_none() {
-        eprintln!("skipped: this kernel has no io_uring, or forbids it");
+        tests_kit::skip("this kernel has no io_uring, or forbids it");
         return;
     }
     for (offset, length) in [(0, 1 << 20), (4096, 4096), (5000, 10_000), ((1 << 20) - 1, 1)] {
