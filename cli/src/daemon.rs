@@ -27,7 +27,7 @@ fn socket_path(command: &MonitorCommand, name: &str) -> Result<PathBuf> {
         return Ok(name.into());
     }
     let config = Config::load(&Config::find(command.global.config.as_deref())?)?;
-    Ok(config.sockets_folder().join(format!("{name}.{SOCKET_SUFFIX}")))
+    Ok(config.sockets_directory().join(format!("{name}.{SOCKET_SUFFIX}")))
 }
 
 fn plain(line: &str, answer: &Value) -> String {

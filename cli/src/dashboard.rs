@@ -2,7 +2,7 @@
 
 use std::io;
 
-use client::{Cluster, Error, PasswordHash, Result, draw_password};
+use client::{Cluster, Error, PasswordHash, Result, generate_password};
 use serde_json::json;
 
 use crate::{arguments::DashboardCommand, console::Console};
@@ -26,7 +26,7 @@ pub(crate) async fn carry_out(cluster: &Cluster, command: &DashboardCommand, con
             Ok(())
         }
         DashboardCommand::Password { stdin: false } => {
-            let password = draw_password()?;
+            let password = generate_password()?;
             cluster.set_dashboard_password(&PasswordHash::of(&password)?).await?;
             console.show(|| format!("{password}\n"), || json!({ "password": password }))
         }

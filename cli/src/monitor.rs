@@ -24,7 +24,7 @@ use std::{
     path::Path,
 };
 
-use client::{Cluster, CommandAnswer, CommandArguments, Error, Result};
+use client::{Cluster, CommandArguments, CommandReply, Error, Result};
 use serde_json::Value;
 
 use crate::{arguments::MonitorCommand, console::Console};
@@ -59,7 +59,7 @@ pub(crate) async fn carry_out(cluster: &Cluster, command: &MonitorCommand, conso
     show(&command.words, &answer, console)
 }
 
-fn show(words: &[String], answer: &CommandAnswer, console: Console) -> Result<()> {
+fn show(words: &[String], answer: &CommandReply, console: Console) -> Result<()> {
     if answer.output.is_empty() {
         if !answer.status.is_empty() {
             console.remark(&answer.status);
@@ -184,7 +184,7 @@ async fn write_backup(cluster: &Cluster, path: &Path, console: Console) -> Resul
 }
 
 /// `-o FILE` of a command that shows keys: a keyring, or JSON where that is wanted, for nobody else to read.
-fn write_keys(path: &Path, words: &[String], answer: &CommandAnswer, console: Console) -> Result<()> {
+fn write_keys(path: &Path, words: &[String], answer: &CommandReply, console: Console) -> Result<()> {
     let value = serde_json::from_slice(&answer.output).unwrap_or_default();
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let text = if console.format.is_json() { format!("{value}\n") } else { plain(&words, "", &value) };

@@ -181,7 +181,7 @@ async fn list(pool: &Pool, shown: Shown, pieces: bool, mut out: Names) -> Result
     let mut names = match shown {
         Shown::Namespace => pool.objects(),
         Shown::AllNamespaces => pool.objects_of_all_namespaces(),
-        Shown::Group(pg) => pool.objects_of_group(pg),
+        Shown::Group(pg) => pool.objects_in_pg(pg),
     };
     let mut entries = Vec::new();
     while let Some(name) = names.try_next().await? {
@@ -260,7 +260,7 @@ async fn stat(pool: &Pool, name: &str, console: Console) -> Result<()> {
         ObjectForm::Unfinished => return Err(no_such_object(name)),
         ObjectForm::Striped => {
             let stat = pool.striper(StripeLayout::default()).stat(name).await?;
-            (stat.size, stat.modified_ms, Some(stat.layout.pieces(stat.size)))
+            (stat.size, stat.modified_ms, Some(stat.layout.object_count(stat.size)))
         }
     };
     console.show(

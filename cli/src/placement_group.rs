@@ -2,8 +2,8 @@
 //! placement group's primary.
 
 use client::{
-    Cluster, Error, InconsistencyFlags, InconsistentObject, InconsistentObjects, RecoveryOrder, Result, ScrubOrder,
-    UnfoundFate,
+    Cluster, Error, InconsistencyFlags, InconsistentObject, InconsistentObjects, RecoveryRequest, Result, ScrubRequest,
+    UnfoundAction,
 };
 use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::{Value, json};
@@ -40,11 +40,11 @@ pub const COMMANDS: &[(&str, &str, &str)] = &[
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum PgCommand {
     /// `pg scrub PGID`, `pg deep-scrub PGID`, `pg repair PGID`.
-    Scrub(PgId, ScrubOrder),
+    Scrub(PgId, ScrubRequest),
     /// `osd scrub OSD` and its like: every group that the OSD leads.
-    ScrubOsd(OsdId, ScrubOrder),
+    ScrubOsd(OsdId, ScrubRequest),
     /// `pg force-recovery PGID…`, `pg force-backfill PGID…`, and with `cancel-` in front what takes it back.
-    Recover(Vec<PgId>, RecoveryOrder),
+    Recover(Vec<PgId>, RecoveryRequest),
     /// `pg query PGID`, or as Ceph has it `pg PGID query`.
     Query(PgId),
     /// `object list-inconsistent-obj PGID`.
@@ -52,7 +52,7 @@ pub(crate) enum PgCommand {
     /// `object list-inconsistent-pg POOL`.
     ListInconsistentGroups(String),
     /// `pg PGID mark_unfound_lost revert`.
-    MarkUnfoundLost(PgId, UnfoundFate),
+    MarkUnfoundLost(PgId, UnfoundAction),
 }
 
 /// The command, if these words are one; a wrong one is a sentence.
@@ -87,8 +87,8 @@ pub(crate) fn understand(words: &[&str]) -> Option<std::result::Result<PgCommand
         ["pg", pg, "mark_unfound_lost" | "mark-unfound-lost", fate]
         | ["pg", "mark_unfound_lost" | "mark-unfound-lost", pg, fate] => {
             let fate = match *fate {
-                "revert" => Ok(UnfoundFate::Revert),
-                "delete" => Ok(UnfoundFate::Delete),
+                "revert" => Ok(UnfoundAction::Revert),
+                "delete" => Ok(UnfoundAction::Delete),
                 other => Err(format!("`{other}` is no way to give objects up; it would be revert or delete")),
             };
             group(pg).and_then(|pg| Ok(PgCommand::MarkUnfoundLost(pg, fate?)))
@@ -101,30 +101,30 @@ pub(crate) fn understand(words: &[&str]) -> Option<std::result::Result<PgCommand
     Some(parsed)
 }
 
-fn order(word: &str) -> Option<ScrubOrder> {
+fn order(word: &str) -> Option<ScrubRequest> {
     match word {
-        "scrub" => Some(ScrubOrder::Scrub),
-        "deep-scrub" => Some(ScrubOrder::DeepScrub),
-        "repair" => Some(ScrubOrder::Repair),
+        "scrub" => Some(ScrubRequest::Scrub),
+        "deep-scrub" => Some(ScrubRequest::DeepScrub),
+        "repair" => Some(ScrubRequest::Repair),
         _ => None,
     }
 }
 
-fn recovery_order(word: &str) -> Option<RecoveryOrder> {
+fn recovery_order(word: &str) -> Option<RecoveryRequest> {
     match word {
-        "force-recovery" => Some(RecoveryOrder::ForceRecovery),
-        "force-backfill" => Some(RecoveryOrder::ForceBackfill),
-        "cancel-force-recovery" => Some(RecoveryOrder::CancelForceRecovery),
-        "cancel-force-backfill" => Some(RecoveryOrder::CancelForceBackfill),
+        "force-recovery" => Some(RecoveryRequest::ForceRecovery),
+        "force-backfill" => Some(RecoveryRequest::ForceBackfill),
+        "cancel-force-recovery" => Some(RecoveryRequest::CancelForceRecovery),
+        "cancel-force-backfill" => Some(RecoveryRequest::CancelForceBackfill),
         _ => None,
     }
 }
 
-fn name_of(order: ScrubOrder) -> &'static str {
+fn name_of(order: ScrubRequest) -> &'static str {
     match order {
-        ScrubOrder::Scrub => "scrub",
-        ScrubOrder::DeepScrub => "deep-scrub",
-        ScrubOrder::Repair => "repair",
+        ScrubRequest::Scrub => "scrub",
+        ScrubRequest::DeepScrub => "deep-scrub",
+        ScrubRequest::Repair => "repair",
     }
 }
 
@@ -136,27 +136,27 @@ fn group(text: &str) -> std::result::Result<PgId, String> {
 pub(crate) async fn carry_out(cluster: &Cluster, command: PgCommand, console: Console) -> Result<()> {
     match command {
         PgCommand::Scrub(pg, order) => {
-            cluster.order_scrub(pg, order).await?;
+            cluster.request_scrub(pg, order).await?;
             console.remark(&format!("instructing pg {pg} to {}", name_of(order)));
             Ok(())
         }
         PgCommand::ScrubOsd(osd, order) => {
-            let groups = cluster.pgs_led_by(osd).await?;
+            let groups = cluster.pgs_with_primary(osd).await?;
             for pg in &groups {
-                cluster.order_scrub(*pg, order).await?;
+                cluster.request_scrub(*pg, order).await?;
             }
             console.remark(&format!("instructed the {} pgs that osd.{osd} leads to {}", groups.len(), name_of(order)));
             Ok(())
         }
         PgCommand::Recover(pgs, order) => {
             for pg in &pgs {
-                cluster.order_recovery(*pg, order).await?;
+                cluster.request_recovery(*pg, order).await?;
             }
             let what = match order {
-                RecoveryOrder::ForceRecovery => "recover before others",
-                RecoveryOrder::ForceBackfill => "backfill before others",
-                RecoveryOrder::CancelForceRecovery => "recover in their turn",
-                RecoveryOrder::CancelForceBackfill => "backfill in their turn",
+                RecoveryRequest::ForceRecovery => "recover before others",
+                RecoveryRequest::ForceBackfill => "backfill before others",
+                RecoveryRequest::CancelForceRecovery => "recover in their turn",
+                RecoveryRequest::CancelForceBackfill => "backfill in their turn",
             };
             console.remark(&format!("instructed {} pgs to {what}", pgs.len()));
             Ok(())
@@ -194,8 +194,8 @@ pub(crate) async fn carry_out(cluster: &Cluster, command: PgCommand, console: Co
         PgCommand::MarkUnfoundLost(pg, fate) => {
             let count = cluster.mark_unfound_lost(pg, fate).await?;
             let what = match fate {
-                UnfoundFate::Revert => "went back to older versions, or were removed where there was none",
-                UnfoundFate::Delete => "were removed",
+                UnfoundAction::Revert => "went back to older versions, or were removed where there was none",
+                UnfoundAction::Delete => "were removed",
             };
             console.remark(&format!("pg {pg}: {count} unfound objects {what}"));
             Ok(())
@@ -258,7 +258,7 @@ fn inconsistent(found: &InconsistentObject) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use client::InconsistentCopy;
+    use client::InconsistentReplica;
     use types::{Epoch, LogVersion, ObjectName, PoolId};
 
     use super::*;
@@ -268,18 +268,18 @@ mod tests {
     #[test]
     fn words_for_placement_groups_are_understood_or_refused() {
         let good = [
-            (vec!["pg", "scrub", "3.1f"], PgCommand::Scrub(PG, ScrubOrder::Scrub)),
-            (vec!["pg", "deep-scrub", "3.1f"], PgCommand::Scrub(PG, ScrubOrder::DeepScrub)),
-            (vec!["pg", "repair", "3.1f"], PgCommand::Scrub(PG, ScrubOrder::Repair)),
-            (vec!["osd", "repair", "osd.4"], PgCommand::ScrubOsd(OsdId(4), ScrubOrder::Repair)),
-            (vec!["pg", "force-recovery", "3.1f"], PgCommand::Recover(vec![PG], RecoveryOrder::ForceRecovery)),
+            (vec!["pg", "scrub", "3.1f"], PgCommand::Scrub(PG, ScrubRequest::Scrub)),
+            (vec!["pg", "deep-scrub", "3.1f"], PgCommand::Scrub(PG, ScrubRequest::DeepScrub)),
+            (vec!["pg", "repair", "3.1f"], PgCommand::Scrub(PG, ScrubRequest::Repair)),
+            (vec!["osd", "repair", "osd.4"], PgCommand::ScrubOsd(OsdId(4), ScrubRequest::Repair)),
+            (vec!["pg", "force-recovery", "3.1f"], PgCommand::Recover(vec![PG], RecoveryRequest::ForceRecovery)),
             (
                 vec!["pg", "cancel-force-backfill", "3.1f", "3.1f"],
-                PgCommand::Recover(vec![PG, PG], RecoveryOrder::CancelForceBackfill),
+                PgCommand::Recover(vec![PG, PG], RecoveryRequest::CancelForceBackfill),
             ),
             (vec!["pg", "3.1f", "query"], PgCommand::Query(PG)),
             (vec!["object", "list-inconsistent", "3.1f"], PgCommand::ListInconsistent(PG)),
-            (vec!["pg", "3.1f", "mark_unfound_lost", "revert"], PgCommand::MarkUnfoundLost(PG, UnfoundFate::Revert)),
+            (vec!["pg", "3.1f", "mark_unfound_lost", "revert"], PgCommand::MarkUnfoundLost(PG, UnfoundAction::Revert)),
         ];
         for (words, command) in good {
             assert_eq!(understand(&words), Some(Ok(command)), "{words:?}");
@@ -309,7 +309,7 @@ mod tests {
 
     #[test]
     fn an_inconsistent_object_is_shown_with_cephs_names() {
-        let copy = |osd, errors| InconsistentCopy { osd: OsdId(osd), errors, digest: None };
+        let copy = |osd, errors| InconsistentReplica { osd: OsdId(osd), errors, digest: None };
         let found = InconsistentObjects {
             stamp_ms: 5,
             total: 1,

@@ -1,4 +1,4 @@
-//! The library for code that is not async: [`wait`](Wait::wait) stands where `.await` would.
+//! Blocking access to the library: call [`wait`](Wait::wait) where async code would use `.await`.
 //!
 //! ```
 //! use client::blocking::{Wait, WaitEach};
@@ -17,8 +17,8 @@
 //! # }
 //! ```
 //!
-//! Everything that the library can do is there, because nothing is a second time (decision 0075). Owns: the one thread on which
-//! connections live that were made so; it is started with the first `wait`.
+//! The whole API is available this way, because the module wraps futures instead of duplicating functions. The first
+//! `wait` starts one background thread, which runs every connection that was opened through this module.
 
 use std::sync::OnceLock;
 
@@ -30,21 +30,21 @@ static RUNTIME: OnceLock<Runtime> = OnceLock::new();
 fn runtime() -> &'static Runtime {
     RUNTIME.get_or_init(|| {
         let runtime = Builder::new_multi_thread().worker_threads(1).thread_name("ika-client").enable_all().build();
-        runtime.expect("a process that may not start a thread has no use for this module")
+        runtime.expect("cannot start the client's background thread")
     })
 }
 
-/// Waits for a future of this library, or any other, on the calling thread.
+/// Blocks the calling thread until a future completes.
 ///
 /// ```
 /// # use client::blocking::Wait;
 /// assert_eq!(async { 1 + 1 }.wait(), 2);
 /// ```
 pub trait Wait: Future + Sized {
-    /// Returns what awaiting it would.
+    /// Runs the future to completion and returns its output.
     ///
     /// # Panics
-    /// Within async code, where `.await` belongs: it would keep others from running.
+    /// When called from async code, where it would block other tasks. Use `.await` there.
     fn wait(self) -> Self::Output {
         runtime().block_on(self)
     }
@@ -52,14 +52,14 @@ pub trait Wait: Future + Sized {
 
 impl<F: Future> Wait for F {}
 
-/// Waits for each item of a stream in turn.
+/// Turns a stream into a blocking iterator.
 ///
 /// ```
 /// # use client::blocking::WaitEach;
 /// assert_eq!(futures::stream::iter(1..4).wait_each().sum::<i32>(), 6);
 /// ```
 pub trait WaitEach: Stream + Sized + Unpin {
-    /// An iterator over the stream's items. Each step waits for one, and panics within async code as [`Wait::wait`] does.
+    /// Returns an iterator that blocks for each item. Like [`Wait::wait`], it panics in async code.
     fn wait_each(self) -> Each<Self> {
         Each { stream: self }
     }
@@ -67,7 +67,7 @@ pub trait WaitEach: Stream + Sized + Unpin {
 
 impl<S: Stream + Unpin> WaitEach for S {}
 
-/// The items of a stream, waited for one by one.
+/// A blocking iterator over the items of a stream.
 ///
 /// ```
 /// # use client::blocking::{Each, WaitEach};

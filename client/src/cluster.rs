@@ -31,7 +31,7 @@ use crate::{
 /// Map shares that wait for the driver.
 const SHARES_MAX: usize = 16;
 
-/// Bounds and policy of a connection.
+/// The limits and timeout of a connection.
 ///
 /// ```
 /// use std::time::Duration;
@@ -41,19 +41,19 @@ const SHARES_MAX: usize = 16;
 /// # async fn main() -> client::Result<()> {
 /// # let memory = testing::Cluster::start(testing::Settings::default()).await?;
 /// # let config = memory.config();
-/// let hasty = Options { timeout: Some(Duration::from_secs(5)), operations_max: 64, ..Options::default() };
-/// let cluster = Cluster::connect_with(config, hasty).await?;
+/// let options = Options { timeout: Some(Duration::from_secs(5)), operations_max: 64, ..Options::default() };
+/// let cluster = Cluster::connect_with(config, options).await?;
 /// # Ok(())
 /// # }
 /// ```
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Operations in flight; more callers wait.
+    /// The maximum number of operations in flight. Further callers wait.
     pub operations_max: usize,
-    /// Payload bytes in flight; more callers wait.
+    /// The maximum number of payload bytes in flight. Further callers wait.
     pub bytes_max: usize,
-    /// How long any operation or command may take before it fails with `Retry`; without it, all wait for the
-    /// cluster. A write that timed out may have taken effect.
+    /// The time after which an operation or command fails with `Retry`. With `None`, it waits for the cluster
+    /// indefinitely. A write that timed out may have taken effect.
     pub timeout: Option<Duration>,
 }
 
@@ -64,7 +64,8 @@ impl Default for Options {
     }
 }
 
-/// A connection to a cluster. Clones share it; it ends with the last of them, pools and objects included.
+/// A connection to a cluster. Clones share the connection, which closes when the last clone, pool handle and object
+/// handle are dropped.
 ///
 /// ```
 /// # testing::run(async |pool| {
@@ -105,12 +106,12 @@ impl Drop for Shared {
 }
 
 impl Cluster {
-    /// Connects with default bounds and without time-outs.
+    /// Connects with the default limits and no timeout.
     pub async fn connect(config: &Config) -> Result<Self> {
         Self::connect_with(config, Options::default()).await
     }
 
-    /// Connects: gets a client's number and the newest map from a monitor that answers.
+    /// Connects to any reachable monitor, and gets a client ID and the latest cluster map.
     pub async fn connect_with(config: &Config, options: Options) -> Result<Self> {
         let random = random_bits()?;
         let identity = Identity {
@@ -161,24 +162,24 @@ impl Cluster {
         Ok(Self { shared: Arc::new(shared) })
     }
 
-    /// The number that the monitors gave this client.
+    /// The ID that the monitors assigned to this client.
     pub fn client_id(&self) -> ClientId {
         self.shared.client
     }
 
-    /// The newest map that this client has heard of.
+    /// The latest cluster map that this client has received.
     pub fn map(&self) -> Arc<PublishedMap> {
         Arc::clone(&self.shared.maps.borrow())
     }
 
-    /// Waits for a map of which the condition holds, beginning with the newest.
+    /// Waits for a cluster map that satisfies `condition`, starting with the current map.
     pub async fn wait_for(&self, mut condition: impl FnMut(&ClusterMap) -> bool) -> Result<Arc<PublishedMap>> {
         let mut maps = self.shared.maps.clone();
         let map = maps.wait_for(|map| condition(map.map())).await;
         map.map(|map| Arc::clone(&map)).map_err(|_| closed())
     }
 
-    /// Gets a map that is at least as new as the newest when this was called.
+    /// Fetches a cluster map that is at least as recent as the monitors' map at the time of the call.
     pub async fn refresh_map(&self) -> Result<Arc<PublishedMap>> {
         let have = self.map().epoch();
         let share = match self.ask_monitors(ControlRequest::GetMaps { have }).await? {
@@ -190,7 +191,7 @@ impl Cluster {
         self.wait_for(|map| map.epoch >= newest).await
     }
 
-    /// The pool of that name; `NotFound` when there is none in the newest map.
+    /// Opens a pool by name. Fails with `NotFound` if the latest map has no such pool.
     pub async fn pool(&self, name: &str) -> Result<Pool> {
         let find = |map: &ClusterMap| map.pools.values().find(|pool| pool.name == name).map(|pool| pool.id);
         let id = match find(self.map().map()) {
@@ -240,10 +241,14 @@ async fn first_map(monitors: &Monitors, config: &Config, deadline: Option<Time>)
         ControlReply::Maps(share) => share,
         _ => return Err(misfit()),
     };
-    let (_, bytes) = share.full.ok_or_else(|| Error::internal("the monitor sent no whole map to a new client"))?;
+    let (_, bytes) =
+        share.full.ok_or_else(|| Error::internal("the monitor did not send a full cluster map to a new client"))?;
     let map = map::decode_map(&bytes)?;
     if map.cluster != config.cluster {
-        return Err(Error::denied(format!("the monitors are of cluster {}, not {}", map.cluster, config.cluster)));
+        return Err(Error::denied(format!(
+            "the monitors belong to cluster {}: expected cluster {}",
+            map.cluster, config.cluster
+        )));
     }
     let mut map = PublishedMap::new(map)?;
     for (epoch, bytes) in &share.increments {
@@ -255,12 +260,12 @@ async fn first_map(monitors: &Monitors, config: &Config, deadline: Option<Time>)
 }
 
 fn misfit() -> Error {
-    Error::internal("the monitor's answer does not fit the question")
+    Error::internal("unexpected reply type from the monitor")
 }
 
 fn random_bits() -> Result<u64> {
     let mut bytes = [0; 8];
     getrandom::fill(&mut bytes)
-        .map_err(|error| Error::internal(format!("read the operating system's randomness: {error}")))?;
+        .map_err(|error| Error::internal(format!("cannot get random bytes from the operating system: {error}")))?;
     Ok(u64::from_le_bytes(bytes))
 }

@@ -1,21 +1,21 @@
-//! How a client finds its cluster and proves that it belongs to it: the file `ika.toml`.
+//! The configuration file `ika.toml`, which tells a client how to find its cluster and authenticate.
 //!
 //! ```toml
-//! # Which cluster. Two clusters on one machine may reuse each other's ports; this tells them apart.
+//! # The cluster ID. It distinguishes two clusters that use the same ports at different times.
 //! cluster = "8f14e45f-ceea-467f-a0e6-d3b0b1a2c3d4"
-//! # The cluster key: 32 bytes as 64 hexadecimal digits. Daemons need it; clients need not have it, and should not.
+//! # The cluster key: 32 bytes as 64 hexadecimal digits. Daemons need it; clients should not have it.
 //! key = "00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff"
-//! # Who speaks. Optional; `client.admin` when it is not said.
+//! # The entity to authenticate as. Default: `client.admin`.
 //! name = "client.admin"
-//! # Where his key is. Optional; NAME.keyring beside this file when it is not said.
+//! # The entity's keyring. Default: NAME.keyring next to this file.
 //! keyring = "client.admin.keyring"
-//! # Where daemons of this host answer `ika daemon`. Optional; `sockets` beside this file when it is not said.
+//! # The directory of the admin sockets for `ika daemon`. Default: `sockets` next to this file.
 //! sockets = "/run/ika"
-//! # Control planes of the monitors. One that answers is enough; name all, so that any may be down.
+//! # The monitors' addresses. One reachable monitor is enough; list all, so that any of them may be down.
 //! monitors = ["127.0.0.1:41001", "127.0.0.1:41002", "127.0.0.1:41003"]
 //! ```
 //!
-//! Fields that are not named here are left alone, so that whoever writes the file may keep more in it.
+//! Unknown fields are ignored, so other tools can keep their own settings in the file.
 
 use std::{
     env, fmt, fs,
@@ -27,12 +27,12 @@ use auth::EntityKey;
 use serde::{Deserialize, Serialize};
 use types::{ClusterId, EntityKind, EntityName, Error, Result};
 
-/// The variable that names the file.
+/// The environment variable that holds the path of the configuration file.
 pub const CONFIG_VARIABLE: &str = "IKA_CONFIG";
-/// Where the file is when nothing names it: in the data folder that `ika up` makes in the current folder.
+/// The default path of the configuration file, in the data directory that `ika up` creates.
 pub const CONFIG_PATH_DEFAULT: &str = "ika-data/ika.toml";
 
-/// The cluster's secret. Shown by nothing but the file.
+/// The secret that the daemons of a cluster share. `Debug` does not print it.
 ///
 /// ```
 /// let key = client::ClusterKey::try_from("07".repeat(32))?;
@@ -54,26 +54,20 @@ impl TryFrom<String> for ClusterKey {
     type Error = Error;
 
     fn try_from(text: String) -> Result<Self> {
-        let refuse = || Error::invalid("the cluster key is not 64 hexadecimal digits");
         let mut key = [0; 32];
-        if text.len() != 2 * key.len() || !text.is_ascii() {
-            return Err(refuse());
-        }
-        for (byte, digits) in key.iter_mut().zip(text.as_bytes().chunks_exact(2)) {
-            let digits = std::str::from_utf8(digits).map_err(|_| refuse())?;
-            *byte = u8::from_str_radix(digits, 16).map_err(|_| refuse())?;
-        }
+        hex::decode_to_slice(text, &mut key)
+            .map_err(|_| Error::invalid("invalid cluster key: expected 64 hexadecimal digits"))?;
         Ok(Self(key))
     }
 }
 
 impl From<ClusterKey> for String {
     fn from(key: ClusterKey) -> Self {
-        key.0.iter().map(|byte| format!("{byte:02x}")).collect()
+        hex::encode(key.0)
     }
 }
 
-/// What a client must know to connect.
+/// The settings that a client needs to connect.
 ///
 /// ```
 /// let config = client::Config::parse(
@@ -88,26 +82,26 @@ impl From<ClusterKey> for String {
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Config {
-    /// Which cluster.
+    /// The cluster ID.
     pub cluster: ClusterId,
-    /// Its secret, where daemons or the first administrator read this.
+    /// The cluster key. Only daemons and the first administrator have it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<ClusterKey>,
-    /// Who speaks.
+    /// The entity to authenticate as.
     #[serde(default = "name_default")]
     pub name: EntityName,
-    /// The keyring with the key of whoever speaks, seen from `folder`; `NAME.keyring` when nothing is said.
+    /// The path of the entity's keyring, relative to `folder`. Default: `NAME.keyring`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keyring: Option<PathBuf>,
-    /// The folder of this host's admin sockets, seen from `folder`; `sockets` when nothing is said.
+    /// The directory of this host's admin sockets, relative to `folder`. Default: `sockets`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sockets: Option<PathBuf>,
-    /// Control planes of monitors.
+    /// The monitors' addresses.
     pub monitors: Vec<SocketAddr>,
-    /// The key of whoever speaks, when no keyring is to be read.
+    /// The entity's key. If it is set, no keyring is read.
     #[serde(skip)]
     pub secret: Option<EntityKey>,
-    /// Where the file is that this was read from.
+    /// The directory of the file that this configuration was loaded from.
     #[serde(skip)]
     pub folder: PathBuf,
 }
@@ -117,7 +111,7 @@ fn name_default() -> EntityName {
 }
 
 impl Config {
-    /// What the first administrator of a cluster has.
+    /// Creates a configuration for `client.admin` that holds the cluster key.
     pub fn new(cluster: ClusterId, key: ClusterKey, monitors: Vec<SocketAddr>) -> Self {
         let (keyring, sockets, secret, folder) = (None, None, None, PathBuf::new());
         Self { cluster, key: Some(key), name: name_default(), keyring, sockets, monitors, secret, folder }
@@ -125,10 +119,10 @@ impl Config {
 
     /// The cluster key, which daemons need.
     pub fn cluster_key(&self) -> Result<ClusterKey> {
-        self.key.ok_or_else(|| Error::invalid("the cluster's file has no `key`, which daemons need"))
+        self.key.ok_or_else(|| Error::invalid("the configuration file has no `key`; daemons need the cluster key"))
     }
 
-    /// Reads the file.
+    /// Reads and parses a configuration file.
     pub fn load(path: &Path) -> Result<Self> {
         let text = fs::read_to_string(path).map_err(|error| match error.kind() {
             std::io::ErrorKind::NotFound => Error::not_found(format!("{} does not exist", path.display())),
@@ -138,29 +132,27 @@ impl Config {
         Ok(Self { folder: path.parent().map(Path::to_owned).unwrap_or_default(), ..config })
     }
 
-    /// Understands the file's text.
+    /// Parses the text of a configuration file.
     pub fn parse(text: &str) -> Result<Self> {
         let config: Self =
             toml::from_str(text).map_err(|error| Error::invalid(error.to_string().trim_end().replace('\n', "; ")))?;
         if config.monitors.is_empty() {
-            return Err(Error::invalid(
-                "no monitors are named; `monitors` needs at least one address like 127.0.0.1:41001",
-            ));
+            return Err(Error::invalid("`monitors` is empty: expected at least one address, such as 127.0.0.1:41001"));
         }
         Ok(config)
     }
 
-    /// The folder in which daemons of this host make their admin sockets.
-    pub fn sockets_folder(&self) -> PathBuf {
+    /// The directory in which the daemons of this host create their admin sockets.
+    pub fn sockets_directory(&self) -> PathBuf {
         self.folder.join(self.sockets.as_deref().unwrap_or(Path::new("sockets")))
     }
 
-    /// The file's text.
+    /// Serializes the configuration as the text of a configuration file.
     pub fn to_toml(&self) -> String {
         toml::to_string(self).expect("the fields are text and lists of text")
     }
 
-    /// The file that is meant: the named one, or the variable's, or the default when it exists.
+    /// Finds the configuration file: `named`, else [`CONFIG_VARIABLE`], else [`CONFIG_PATH_DEFAULT`] if it exists.
     pub fn find(named: Option<&Path>) -> Result<PathBuf> {
         if let Some(path) = named {
             return Ok(path.to_owned());
@@ -173,7 +165,8 @@ impl Config {
             return Ok(path);
         }
         Err(Error::not_found(format!(
-            "no cluster is named: give --config FILE or set {CONFIG_VARIABLE}, or run where {CONFIG_PATH_DEFAULT} is"
+            "no cluster configuration found: pass --config FILE, set {CONFIG_VARIABLE}, or run in the \
+                 directory that contains {CONFIG_PATH_DEFAULT}"
         )))
     }
 }

@@ -32,10 +32,10 @@ const PASSWORD_BYTES_MAX: usize = 256;
 /// Characters of a password that is drawn: 5 bits each.
 const DRAWN_CHARACTERS: usize = 24;
 
-/// What is kept of a password.
+/// The salted hash of a password.
 ///
 /// ```
-/// let password = client::draw_password()?;
+/// let password = client::generate_password()?;
 /// let hash = client::PasswordHash::of(&password)?;
 /// assert!(hash.matches(&password) && !hash.matches("guessed"));
 /// # Ok::<(), client::Error>(())
@@ -54,14 +54,15 @@ impl fmt::Debug for PasswordHash {
 }
 
 impl PasswordHash {
-    /// Of a new password. Takes a tenth of a second of processor time.
+    /// Hashes a new password. Takes about 0.1 s of CPU time.
     ///
     /// # Errors
     /// `Invalid` when the password is too short or too long.
     pub fn of(password: &str) -> Result<Self> {
         if password.chars().count() < PASSWORD_CHARACTERS_MIN || password.len() > PASSWORD_BYTES_MAX {
             return Err(Error::invalid(format!(
-                "a password has at least {PASSWORD_CHARACTERS_MIN} characters and at most {PASSWORD_BYTES_MAX} bytes"
+                "invalid password: expected at least {PASSWORD_CHARACTERS_MIN} characters and at most \
+                     {PASSWORD_BYTES_MAX} bytes"
             )));
         }
         let salt = random_bytes::<SALT_BYTES>()?.to_vec();
@@ -69,7 +70,7 @@ impl PasswordHash {
         Ok(Self { rounds: ROUNDS, salt, hash })
     }
 
-    /// Whether this is the password. Takes as long as making the hash did.
+    /// Verifies a password. Takes as long as hashing it.
     pub fn matches(&self, password: &str) -> bool {
         if password.len() > PASSWORD_BYTES_MAX {
             return false;
@@ -79,36 +80,39 @@ impl PasswordHash {
         hash.iter().zip(&self.hash).fold(0, |differing, (one, other)| differing | (one ^ other)) == 0
     }
 
-    /// Bytes that change with the password and are of use to nobody who does not know the hash.
+    /// Secret bytes that change whenever the password is set, for deriving session keys.
     pub fn fingerprint(&self) -> &[u8] {
         &self.hash
     }
 
-    /// As it is stored.
+    /// Encodes the hash in its stored form, `pbkdf2-sha256$ROUNDS$SALT$HASH`.
     pub fn to_text(&self) -> String {
-        format!("{SCHEME}${}${}${}", self.rounds, to_hexadecimal(&self.salt), to_hexadecimal(&self.hash))
+        format!("{SCHEME}${}${}${}", self.rounds, hex::encode(&self.salt), hex::encode(self.hash))
     }
 
-    /// Understands what is stored.
+    /// Parses the stored form.
     ///
     /// # Errors
-    /// `Damaged` when it is of another form.
+    /// `Damaged` when the text is malformed.
     pub fn parse(text: &str) -> Result<Self> {
         let understood = || {
             let mut parts = text.split('$');
             let (scheme, rounds) = (parts.next()?, parts.next()?.parse().ok()?);
-            let (salt, hash) = (from_hexadecimal(parts.next()?)?, from_hexadecimal(parts.next()?)?);
+            let (salt, hash) = (hex::decode(parts.next()?).ok()?, hex::decode(parts.next()?).ok()?);
             let is_known = scheme == SCHEME && (1..=ROUNDS_MAX).contains(&rounds) && parts.next().is_none();
             is_known.then_some(Self { rounds, salt, hash: hash.try_into().ok()? })
         };
-        let damaged =
-            || Error::damaged(format!("{PASSWORD_KEY} holds no {SCHEME} hash; `ika dashboard password` sets one"));
+        let damaged = || {
+            Error::damaged(format!(
+                "invalid {PASSWORD_KEY}: expected a {SCHEME} hash; set a new password with `ika dashboard password`"
+            ))
+        };
         understood().ok_or_else(damaged)
     }
 }
 
-/// A password that nobody guesses.
-pub fn draw_password() -> Result<String> {
+/// Generates a random password of 24 characters (120 bits).
+pub fn generate_password() -> Result<String> {
     // 32 characters, none of which looks like another.
     const CHARACTERS: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
     let bytes = random_bytes::<DRAWN_CHARACTERS>()?;
@@ -116,22 +120,22 @@ pub fn draw_password() -> Result<String> {
 }
 
 impl Cluster {
-    /// What is kept of the dashboard's password; `None` when none was set.
+    /// The hash of the dashboard password, or `None` if no password is set.
     pub async fn dashboard_password(&self) -> Result<Option<PasswordHash>> {
         self.key_value(PASSWORD_KEY).await?.map(|text| PasswordHash::parse(&text)).transpose()
     }
 
-    /// Sets the dashboard's password; sessions that were opened with another end within seconds.
+    /// Sets the dashboard password. Sessions that were opened with the previous password end within seconds.
     pub async fn set_dashboard_password(&self, hash: &PasswordHash) -> Result<()> {
         self.set_key_value(PASSWORD_KEY, hash.to_text()).await
     }
 
-    /// Where the dashboard of the working manager is; `None` when no manager has served one.
+    /// The URL of the active manager's dashboard, or `None` if no manager has served one.
     pub async fn dashboard_url(&self) -> Result<Option<String>> {
         self.key_value(URL_KEY).await
     }
 
-    /// Says where it is: for managers.
+    /// Publishes the dashboard URL. Called by the active manager.
     pub async fn set_dashboard_url(&self, url: &str) -> Result<()> {
         self.set_key_value(URL_KEY, url.to_owned()).await
     }
@@ -141,7 +145,7 @@ impl Cluster {
         match self.command("config-key get", arguments, Bytes::new()).await {
             Ok(answer) => {
                 let text = String::from_utf8(answer.output.into());
-                text.map(Some).map_err(|_| Error::damaged(format!("{key} holds no text")))
+                text.map(Some).map_err(|_| Error::damaged(format!("the value of {key} is not valid UTF-8")))
             }
             Err(error) if error.kind == ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),
@@ -161,20 +165,8 @@ fn stretch(password: &str, salt: &[u8], rounds: u32) -> [u8; HASH_BYTES] {
 fn random_bytes<const COUNT: usize>() -> Result<[u8; COUNT]> {
     let mut bytes = [0; COUNT];
     getrandom::fill(&mut bytes)
-        .map_err(|error| Error::internal(format!("read the operating system's randomness: {error}")))?;
+        .map_err(|error| Error::internal(format!("cannot get random bytes from the operating system: {error}")))?;
     Ok(bytes)
-}
-
-fn to_hexadecimal(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-fn from_hexadecimal(text: &str) -> Option<Vec<u8>> {
-    if !text.is_ascii() || !text.len().is_multiple_of(2) {
-        return None;
-    }
-    let pairs = text.as_bytes().chunks_exact(2);
-    pairs.map(|pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()).collect()
 }
 
 #[cfg(test)]
@@ -205,12 +197,12 @@ mod tests {
     #[test]
     fn the_hash_is_the_standard_one() {
         let hash = stretch("Password", b"NaCl", 80_000);
-        assert_eq!(to_hexadecimal(&hash), "4ddcd8f60b98be21830cee5ef22701f9641a4418d04c0414aeff08876b34ab56");
+        assert_eq!(hex::encode(hash), "4ddcd8f60b98be21830cee5ef22701f9641a4418d04c0414aeff08876b34ab56");
     }
 
     #[test]
     fn drawn_passwords_differ() {
-        let (one, other) = (draw_password().unwrap(), draw_password().unwrap());
+        let (one, other) = (generate_password().unwrap(), generate_password().unwrap());
         assert!(one != other && one.len() == DRAWN_CHARACTERS);
     }
 }

@@ -32,7 +32,7 @@ const OBJECT_BYTES: usize = 4 << 20;
 /// The same of a striped one: several pieces at once.
 const STRIPED_BYTES: usize = 16 << 20;
 
-/// Bytes of an object, or of a striped one, with a position: to read, write and seek in.
+/// A plain or striped object as a file: implements tokio's `AsyncRead`, `AsyncWrite` and `AsyncSeek`.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -48,7 +48,7 @@ const STRIPED_BYTES: usize = 16 << 20;
 /// file.read_to_string(&mut text).await?;
 /// assert_eq!(text, "line\nsecond line\n");
 ///
-/// // As large as the pool: cut over as many objects as it needs.
+/// // A striped file can grow as large as the pool.
 /// let mut log = pool.striper(client::StripeLayout::default()).file("log");
 /// tokio::io::copy(&mut &b"a long story"[..], &mut log).await?;
 /// log.flush().await?;
@@ -56,9 +56,9 @@ const STRIPED_BYTES: usize = 16 << 20;
 /// # }
 /// ```
 ///
-/// What was written is there when `flush` has answered; what was not flushed is lost when the file is dropped. Each write is
-/// one step for other readers, but the whole is not: who must see all or nothing uses [`Object::write_full`] or
-/// [`Striper::writer`].
+/// Writes are durable once `flush` returns. Unflushed data is lost when the file is dropped. Each request to the
+/// cluster is atomic for other readers, but the file as a whole is not: use [`Object::write_full`] or
+/// [`Striper::writer`] to replace the content atomically.
 pub struct ObjectFile {
     source: Source,
     position: u64,
@@ -126,15 +126,15 @@ impl Source {
 }
 
 impl Object {
-    /// Its bytes as a file, from the first one on. Nothing is opened or made: the first write makes an object that does not
-    /// exist.
+    /// Returns a file positioned at the start of the object. This sends no request; the first write creates the object
+    /// if necessary.
     pub fn file(&self) -> ObjectFile {
         ObjectFile::new(Source::Object(self.clone()))
     }
 }
 
 impl Striper {
-    /// The bytes of a striped object as a file, as [`Object::file`] does.
+    /// Returns a file positioned at the start of a striped object. See [`Object::file`].
     pub fn file(&self, name: impl AsRef<[u8]>) -> ObjectFile {
         ObjectFile::new(Source::Striped(self.clone(), name.as_ref().into()))
     }
@@ -241,7 +241,7 @@ impl AsyncSeek for ObjectFile {
     fn start_seek(self: Pin<&mut Self>, to: SeekFrom) -> io::Result<()> {
         let this = self.get_mut();
         if this.seek.is_some() {
-            return Err(io::Error::other("another seek is under way; wait for it first"));
+            return Err(io::Error::other("another seek is in progress"));
         }
         this.seek = Some(to);
         Ok(())
@@ -262,8 +262,9 @@ impl AsyncSeek for ObjectFile {
             }
         };
         this.seek = None;
-        let place =
-            place.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "a place before the first byte"))?;
+        let place = place.ok_or_else(|| {
+            io::Error::new(io::ErrorKind::InvalidInput, "invalid seek to a negative or overflowing position")
+        })?;
         if place != this.position {
             this.forget_ahead();
             this.position = place;

@@ -1,4 +1,4 @@
-//! How a new host comes to belong to a cluster: by an administrator's token it gets what its daemons need.
+//! Joining a cluster: a new host uses a join token to fetch the configuration that its daemons need.
 
 use std::{net::SocketAddr, path::PathBuf};
 
@@ -9,13 +9,13 @@ use wire::{ControlReply, ControlRequest};
 use crate::{Cluster, ClusterKey, Config};
 
 impl Config {
-    /// What the holder of a token has: the cluster that the token names, and these of its monitors.
+    /// Creates a configuration that connects to `monitors` with the cluster ID and the key in a join token.
     ///
     /// ```
     /// let wrong = "ika-join-1-abc".parse::<client::JoinToken>();
-    /// assert!(wrong.is_err_and(|error| error.message.contains("no whole token")));
+    /// assert!(wrong.is_err_and(|error| error.kind == client::ErrorKind::Invalid));
     /// ```
-    pub fn of_token(token: &JoinToken, monitors: Vec<SocketAddr>) -> Self {
+    pub fn from_token(token: &JoinToken, monitors: Vec<SocketAddr>) -> Self {
         Self {
             cluster: token.cluster,
             key: None,
@@ -30,7 +30,8 @@ impl Config {
 }
 
 impl Cluster {
-    /// The cluster's file of a host whose daemons belong to this cluster. Only who may join gets it, and administrators.
+    /// Fetches the configuration for a host that runs daemons, including the cluster key. Requires a join token or
+    /// administrator capabilities.
     ///
     /// ```
     /// # testing::run(async |pool| {
@@ -41,10 +42,11 @@ impl Cluster {
     /// ```
     pub async fn host_config(&self) -> Result<Config> {
         let ControlReply::ClusterKey(key) = self.ask_monitors(ControlRequest::GetClusterKey).await? else {
-            return Err(Error::internal("the monitor's answer does not fit the question"));
+            return Err(Error::internal("unexpected reply type from the monitor"));
         };
-        let key =
-            key.bytes[..].try_into().map_err(|_| Error::internal("the monitors' cluster key has another length"))?;
+        let key = key.bytes[..]
+            .try_into()
+            .map_err(|_| Error::internal("invalid cluster key from the monitors: expected 32 bytes"))?;
         let map = self.map();
         Ok(Config::new(map.cluster, ClusterKey(key), map.monitor_addresses().collect()))
     }

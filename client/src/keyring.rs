@@ -20,7 +20,7 @@ fn read_key(path: &Path, name: &EntityName) -> Result<Option<EntityKey>> {
         Err(error) => return Err(refuse(error)),
     };
     if fs::metadata(path).map_err(refuse)?.permissions().mode() & MODE_OTHERS != 0 {
-        tracing::warn!(path = %path.display(), "everybody on this machine may use the keys in this keyring; chmod 600 it");
+        tracing::warn!(path = %path.display(), "the keyring is accessible to all users of this host; restrict it with chmod 600");
     }
     let mut keyring = Keyring::parse(&text).map_err(|error| error.context(path.display()))?;
     let entry = keyring.entities.remove(name);
@@ -47,7 +47,8 @@ impl Config {
                 Ok(Credential::Entity(net::ClusterKey::new(key.0).admin_key()))
             }
             _ => Err(Error::not_found(format!(
-                "there is no key for {}: {} is not there; `ika auth get-or-create {} -o FILE` makes one, --keyring names it",
+                "no key for {}: {} does not exist; create a keyring with `ika auth get-or-create {} -o FILE` \
+                     and pass it with --keyring",
                 self.name,
                 path.display(),
                 self.name
@@ -55,7 +56,8 @@ impl Config {
         }
     }
 
-    /// The text of the keyring that a new cluster's administrator has: by it he needs no cluster key.
+    /// The keyring text for `client.admin`, derived from the cluster key. With this keyring, an administrator does not
+    /// need the cluster key.
     pub fn admin_keyring(&self) -> Result<impl AsRef<str> + use<>> {
         let key = net::ClusterKey::new(self.cluster_key()?.0).admin_key();
         let entry = KeyringEntry { key, capabilities: Capabilities::everything() };

@@ -1,4 +1,4 @@
-//! The client library: clusters, pools, objects, and a striper for what is larger than one object.
+//! The client library: clusters, pools, objects, and a striper for data larger than one object.
 //!
 //! ```
 //! # #[tokio::main(flavor = "current_thread")]
@@ -13,23 +13,24 @@
 //! # }
 //! ```
 //!
-//! A tour is in `docs/using/client.md`. Code that is not async says `wait()` where `.await` stands: [`blocking`]. The
-//! crate `ika-testing` gives tests a cluster in memory; every example here runs on one.
+//! `docs/using/client.md` has a tour. Synchronous code calls `wait()` instead of `.await`: see [`blocking`]. The crate
+//! `ika-testing` provides an in-memory cluster for tests, and every example here runs on one.
 //!
-//! Operations wait for the cluster rather than fail: they are sent again after map changes and broken sessions,
-//! take effect at most once, and those of one client on one object take effect in the order begun. Dropping a
-//! future gives its operation up; what was on its way may still take effect. Bounds on operations and bytes in
-//! flight make callers wait (`Options`).
+//! By default an operation waits for the cluster instead of failing: the client resends it after a map change or a
+//! broken session. An operation takes effect at most once, and the operations of one client on one object take effect
+//! in submission order. Dropping a future cancels its operation, but a request that was already sent may still take
+//! effect. Callers wait when the limits on operations and bytes in flight are reached ([`Options`]).
 //!
-//! Owns: settings, the driver around `client_ops::Table`, sessions, the subscription to maps. Does not know:
-//! how daemons do what they promise.
+//! This crate holds the configuration, the driver around `client_ops::Table`, the sessions and the map subscription.
 
 mod backlog;
 pub mod blocking;
+pub mod classes;
 mod cluster;
 mod commands;
 mod config;
 mod dashboard;
+mod deprecated;
 mod driver;
 mod file;
 mod join;
@@ -53,7 +54,12 @@ mod watch;
 pub use cluster::{Cluster, Options};
 pub use commands::CommandArguments;
 pub use config::{CONFIG_PATH_DEFAULT, CONFIG_VARIABLE, ClusterKey, Config};
-pub use dashboard::{PasswordHash, draw_password};
+pub use dashboard::{PasswordHash, generate_password};
+#[expect(deprecated, reason = "existing programs import these names from the crate root")]
+pub use deprecated::{
+    CommandAnswer, InconsistentCopy, Notified, NotifyAnswer, PieceExtent, PieceStore, RecoveryOrder, ScrubOrder,
+    UnfoundFate, draw_password,
+};
 pub use file::ObjectFile;
 pub use listing::Slice;
 pub use object::{Object, ObjectStat};
@@ -61,18 +67,15 @@ pub use operation::OpBuilder;
 pub use placement_group::InconsistentObjects;
 pub use pool::Pool;
 pub use snapshots::{PoolSnapshots, SelfManagedSnapshots, Snapshot, SnapshotContext};
-pub use striper::{ObjectForm, PieceExtent, PieceStore, StripeLayout, StripedStat, StripedWriter, Striper};
+pub use striper::{ObjectForm, StripeExtent, StripeLayout, StripeStore, StripedStat, StripedWriter, Striper};
 pub use verify::{Difference, PgVerdict};
 pub use vocabulary::{
-    AllocationHint, ChecksumKind, CloneRecord, CommandAnswer, Comparison, EntityKey, Error, ErrorCode, ErrorKind,
-    InconsistencyFlags, InconsistentCopy, InconsistentObject, JoinToken, NotifyAnswer, ObjectName, OmapPage, OpFailure,
-    OpSuccess, PgId, PublishedMap, RecoveryOrder, Result, ScrubOrder, SnapshotId, SubOp, SubOpResult, UnfoundFate,
-    Watcher, XattrMap,
+    AllocationHint, ChecksumKind, CloneRecord, CommandReply, Comparison, EntityKey, Error, ErrorCode, ErrorKind,
+    InconsistencyFlags, InconsistentObject, InconsistentReplica, JoinToken, NotifyReply, ObjectName, OmapPage,
+    OpFailure, OpSuccess, PgId, PublishedMap, RecoveryRequest, Result, ScrubRequest, SnapshotId, SubOp, SubOpResult,
+    UnfoundAction, Watcher, XattrMap,
 };
-pub use watch::{Notified, NotifyOutcome, Watch};
+pub use watch::{Notification, NotifyOutcome, Watch};
 
-/// Gateways listen as daemons do.
+/// Opens a listening socket with the options that the daemons use. Intended for gateways.
 pub use net::listen;
-
-/// The arguments and answers of the built-in object classes, for [`Object::call`].
-pub use osd_classes as classes;

@@ -24,8 +24,8 @@ const WALKS_AT_ONCE: u32 = 8;
 const PAGE_NAMES: u32 = 1000;
 const _: () = assert!(PAGE_NAMES as usize == limits::PAGE_KEYS_MAX, "a page is as large as it may be");
 
-/// A part of a pool, by the order in which objects are kept: for several workers that list one pool together, in one process
-/// or, since it can be serialised, in many. Which object is in which part never changes.
+/// A range of a pool's hash order, for listing the pool with several workers. A slice can be serialized and sent to
+/// another process. An object always belongs to the same slice.
 ///
 /// ```
 /// # testing::run(async |pool| {
@@ -51,7 +51,7 @@ impl Slice {
     /// The whole pool.
     pub const ALL: Self = Self { begin: 0, end: 1 << u32::BITS };
 
-    /// Cuts it into so many parts, each with about as many objects as the others.
+    /// Splits the slice into `count` slices with about the same number of objects each.
     pub fn split(self, count: u32) -> Vec<Self> {
         let count = u64::from(count.max(1));
         let cut = |index| self.begin + self.end.saturating_sub(self.begin) * index / count;
@@ -61,11 +61,11 @@ impl Slice {
 }
 
 impl Pool {
-    /// The names of the pool's objects in this namespace, in no particular order; those of a snapshot where the pool is one's
-    /// ([`Pool::at`]).
+    /// Lists the objects in this handle's namespace, in no particular order. A handle from [`Pool::at`] lists the
+    /// objects of its snapshot.
     ///
-    /// An object that exists from the beginning to the end of the listing is named exactly once, whatever changes
-    /// meanwhile.
+    /// An object that exists for the whole duration of the listing is returned exactly once, even if the cluster
+    /// changes.
     ///
     /// ```
     /// # testing::run(async |pool| {
@@ -83,18 +83,18 @@ impl Pool {
         self.list(Some(self.namespace_bytes().to_vec()))
     }
 
-    /// The same over all namespaces.
+    /// Lists the objects in all namespaces, with the guarantees of [`Pool::objects`].
     pub fn objects_of_all_namespaces(&self) -> BoxStream<'static, Result<ObjectName>> {
         self.list(None)
     }
 
-    /// The names in one part of the pool; see [`Slice`].
+    /// Lists the objects of this handle's namespace in one [`Slice`] of the pool.
     pub fn objects_in(&self, slice: Slice) -> BoxStream<'static, Result<ObjectName>> {
         Walk { pool: self.clone(), slice, namespace: Some(self.namespace_bytes().to_vec()) }.names().boxed()
     }
 
-    /// The names of the objects in one placement group, in all namespaces and in the order in which they are kept.
-    pub fn objects_of_group(&self, pg: PgId) -> BoxStream<'static, Result<ObjectName>> {
+    /// Lists the objects of one placement group (PG), in all namespaces and in hash order.
+    pub fn objects_in_pg(&self, pg: PgId) -> BoxStream<'static, Result<ObjectName>> {
         let pool = self.clone();
         let pages = stream::try_unfold(Some(Cursor::Start), move |place| {
             let pool = pool.clone();

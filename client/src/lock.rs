@@ -7,7 +7,8 @@ use types::{Error, Result};
 use crate::Object;
 
 impl Object {
-    /// Takes a lock of the object, which is made when it does not exist. `Exists` when somebody holds it.
+    /// Acquires an advisory lock on the object, and creates the object if necessary. Fails with `Exists` if a
+    /// conflicting lock is held.
     ///
     /// ```
     /// # testing::run(async |pool| {
@@ -27,18 +28,18 @@ impl Object {
         self.call("lock", "lock", encode_json(request)).await.map(drop)
     }
 
-    /// Gives a lock back that this client holds with this cookie; else `NotFound`.
+    /// Releases a lock. Fails with `NotFound` unless this client holds the lock with this cookie.
     pub async fn unlock(&self, name: impl Into<String>, cookie: impl Into<String>) -> Result<()> {
         let request = lock::UnlockRequest { name: name.into(), cookie: cookie.into() };
         self.call("lock", "unlock", encode_json(&request)).await.map(drop)
     }
 
-    /// Takes a lock away from whoever holds it. Who may still write must be put on the blocklist besides.
+    /// Breaks another client's lock. Blocklist that client too if it may still be writing.
     pub async fn break_lock(&self, request: &lock::BreakRequest) -> Result<()> {
         self.call("lock", "break_lock", encode_json(request)).await.map(drop)
     }
 
-    /// How a lock is held and by whom; `NotFound` when there is none of that name.
+    /// Returns the kind and the holders of a lock. Fails with `NotFound` if there is no such lock.
     pub async fn lock_info(&self, name: impl Into<String>) -> Result<lock::LockInfo> {
         let request = lock::InfoRequest { name: name.into() };
         answer(&self.call("lock", "get_info", encode_json(&request)).await?)
@@ -49,8 +50,8 @@ impl Object {
         answer(&self.call("lock", "list_locks", Bytes::new()).await?)
     }
 
-    /// Adds to a decimal number in an omap value, in one round trip whoever else does the same; a key that is not
-    /// there is zero. Answers the sum. `Invalid` when it has more than 128 bits, or what stands there is no number.
+    /// Atomically adds to a decimal number in an omap value, and returns the sum. A missing key counts as zero. Fails
+    /// with `Invalid` if the sum overflows 128 bits or the stored value is not a number.
     pub async fn add(&self, key: impl Into<String>, summand: i128) -> Result<i128> {
         let operand = numeric::Operand { key: key.into(), value: summand.to_string() };
         answer(&self.call("numeric", "add", encode_json(&operand)).await?)
@@ -58,12 +59,12 @@ impl Object {
 }
 
 impl<On> crate::OpBuilder<On> {
-    /// Goes on only while the caller holds the lock so.
+    /// Aborts the operation unless the caller holds the lock described by `request`.
     pub fn assert_locked(self, request: &lock::AssertRequest) -> Self {
         self.call("lock", "assert_locked", encode_json(request))
     }
 }
 
 fn answer<T: serde::de::DeserializeOwned>(output: &[u8]) -> Result<T> {
-    decode_json(output).map_err(|error| Error::internal(format!("a class answers what is not its own: {error}")))
+    decode_json(output).map_err(|error| Error::internal(format!("invalid output from an object class: {error}")))
 }

@@ -13,7 +13,7 @@ use crate::{OpBuilder, Pool, operation::extent, submit::Terms};
 /// and none holds an OSD for long.
 const READ_BYTES: u64 = 8 << 20;
 
-/// What an object is.
+/// The size, modification time and version of an object.
 ///
 /// ```
 /// # testing::run(async |pool| {
@@ -24,15 +24,15 @@ const READ_BYTES: u64 = 8 << 20;
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ObjectStat {
-    /// Bytes from zero to its end.
+    /// The size in bytes.
     pub size: u64,
-    /// When it was last written, by the writer's clock, in milliseconds since 1970.
+    /// The time of the last write by the writer's clock, in milliseconds since the Unix epoch.
     pub modified_ms: u64,
-    /// Counts its changes.
+    /// A version that increases with every modification.
     pub user_version: u64,
 }
 
-/// A handle on one object of one pool; the object need not exist.
+/// A handle to an object in a pool. The object need not exist.
 ///
 /// ```
 /// # testing::run(async |pool| {
@@ -57,17 +57,17 @@ impl Object {
         Self { pool, name: name.into() }
     }
 
-    /// The pool that it is in.
+    /// The pool that contains the object.
     pub fn pool(&self) -> &Pool {
         &self.pool
     }
 
-    /// Its name.
+    /// The object's full name.
     pub fn name(&self) -> &ObjectName {
         &self.name
     }
 
-    /// Begins an operation of several steps that take effect together or not at all.
+    /// Starts building an atomic operation on this object: either all of its sub-operations take effect, or none does.
     ///
     /// ```
     /// # testing::run(async |pool| {
@@ -79,7 +79,7 @@ impl Object {
         OpBuilder::on(self.clone())
     }
 
-    /// Carries out an operation that was built beforehand.
+    /// Runs a prepared operation on this object.
     pub async fn operate(&self, operation: OpBuilder) -> Result<OpSuccess, OpFailure> {
         self.submit(self.describe(operation)).await
     }
@@ -116,7 +116,7 @@ impl Object {
     }
 
     pub(crate) async fn run_one(&self, op: SubOp) -> Result<SubOpResult> {
-        let mut success = self.run(OpBuilder::new().step(op)).await?;
+        let mut success = self.run(OpBuilder::new().sub_op(op)).await?;
         success.results.pop().ok_or_else(|| unexpected(&self.name))
     }
 
@@ -127,8 +127,8 @@ impl Object {
         }
     }
 
-    /// Reads a range; what lies past the end is left out. A range beyond the payload limit is read in parts, which
-    /// need not be of one moment.
+    /// Reads a byte range, up to the end of the object. A range larger than the payload limit is read with several
+    /// requests, and so is not atomic.
     pub async fn read(&self, range: Range<u64>) -> Result<Bytes> {
         let whole = extent(&range);
         if whole.length <= limits::OPERATION_PAYLOAD_BYTES_MAX as u64 {
@@ -148,7 +148,7 @@ impl Object {
         Ok(bytes.freeze())
     }
 
-    /// Reads all bytes as they were at one moment.
+    /// Reads the whole object atomically.
     pub async fn read_all(&self) -> Result<Bytes> {
         'again: loop {
             let first = self.run(OpBuilder::new().stat().read(0..READ_BYTES)).await?;
@@ -180,34 +180,34 @@ impl Object {
         }
     }
 
-    /// Replaces bytes; a gap reads as zeroes. At most the payload limit at once.
+    /// Writes at an offset. A hole reads as zeros. `data` must not exceed the payload limit.
     pub async fn write(&self, offset: u64, data: impl Into<Bytes>) -> Result<()> {
         self.run(OpBuilder::new().write_at(offset, data)).await.map(drop)
     }
 
-    /// Replaces all bytes. At most the payload limit at once.
+    /// Replaces the object's data. `data` must not exceed the payload limit.
     pub async fn write_full(&self, data: impl Into<Bytes>) -> Result<()> {
         self.run(OpBuilder::new().write_full(data)).await.map(drop)
     }
 
-    /// Makes this object a copy of another one of its pool; see [`OpBuilder::copy_from`].
+    /// Copies another object of the same pool over this object. See [`OpBuilder::copy_from`].
     pub async fn copy_from(&self, source: &Self) -> Result<()> {
         let name = source.name().clone();
         if source.pool.id() != self.pool.id() {
             return Err(Error::invalid(format!(
-                "{name} is in another pool; its bytes are read and written by the client"
+                "cannot copy {name} from another pool inside the cluster; read it and write it instead"
             )));
         }
         let copy = OpBuilder::new().copy_from_snapshot(name, source.pool.snapshot());
         self.run(copy).await.map(drop)
     }
 
-    /// Adds bytes behind the end.
+    /// Appends to the object.
     pub async fn append(&self, data: impl Into<Bytes>) -> Result<()> {
         self.run(OpBuilder::new().append(data)).await.map(drop)
     }
 
-    /// Size, time and version.
+    /// Returns the object's size, modification time and version.
     pub async fn stat(&self) -> Result<ObjectStat> {
         let success = self.run(OpBuilder::new().stat()).await?;
         match success.results[..] {
@@ -218,27 +218,27 @@ impl Object {
         }
     }
 
-    /// Removes it; `NotFound` when it does not exist.
+    /// Removes the object. Fails with `NotFound` if it does not exist.
     pub async fn remove(&self) -> Result<()> {
         self.run(OpBuilder::new().remove()).await.map(drop)
     }
 
-    /// Cuts or grows it.
+    /// Truncates or extends the object to `size` bytes.
     pub async fn truncate(&self, size: u64) -> Result<()> {
         self.run(OpBuilder::new().truncate(size)).await.map(drop)
     }
 
-    /// Makes a range read as zeroes.
+    /// Zeroes a byte range.
     pub async fn zero(&self, range: Range<u64>) -> Result<()> {
         self.run(OpBuilder::new().zero(range)).await.map(drop)
     }
 
-    /// One attribute; `NotFound` when it is not there.
+    /// Reads an extended attribute (xattr). Fails with `NotFound` if it does not exist.
     pub async fn xattr(&self, name: impl AsRef<[u8]>) -> Result<Bytes> {
         self.data(SubOp::GetXattr(name.as_ref().to_vec())).await
     }
 
-    /// All attributes.
+    /// Reads all extended attributes.
     pub async fn xattrs(&self) -> Result<XattrMap> {
         match self.run_one(SubOp::GetXattrs).await? {
             SubOpResult::Xattrs(xattrs) => Ok(xattrs),
@@ -246,17 +246,17 @@ impl Object {
         }
     }
 
-    /// Sets an attribute.
+    /// Sets an extended attribute.
     pub async fn set_xattr(&self, name: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Result<()> {
         self.run(OpBuilder::new().set_xattr(name, value)).await.map(drop)
     }
 
-    /// Removes an attribute.
+    /// Removes an extended attribute.
     pub async fn remove_xattr(&self, name: impl AsRef<[u8]>) -> Result<()> {
         self.run(OpBuilder::new().remove_xattr(name)).await.map(drop)
     }
 
-    /// A page of omap entries: keys greater than `after` that begin with `prefix`, at most `keys_max`.
+    /// Reads up to `keys_max` omap entries whose keys start with `prefix` and sort after `after`.
     pub async fn omap_page(
         &self,
         after: impl AsRef<[u8]>,
@@ -267,7 +267,7 @@ impl Object {
         self.omap(SubOp::OmapGet { after, prefix, keys_max }).await
     }
 
-    /// The omap values of these keys, those that exist.
+    /// Reads omap values by key. Keys that do not exist are omitted.
     pub async fn omap_values(
         &self,
         keys: impl IntoIterator<Item = impl Into<Vec<u8>>>,
@@ -309,7 +309,7 @@ impl Object {
         self.run(OpBuilder::new().omap_clear()).await.map(drop)
     }
 
-    /// The omap header.
+    /// Reads the omap header.
     pub async fn omap_header(&self) -> Result<Bytes> {
         self.data(SubOp::OmapGetHeader).await
     }
@@ -319,8 +319,8 @@ impl Object {
         self.run(OpBuilder::new().set_omap_header(header)).await.map(drop)
     }
 
-    /// Runs a method of an object class beside the object. A method that may write takes effect at most once, and a
-    /// repeat after a broken session gets the first output.
+    /// Calls an object class method on the OSD that stores the object. A writing method takes effect at most once: a
+    /// retry after a broken session returns the original output.
     ///
     /// ```
     /// # testing::run(async |pool| {
@@ -358,5 +358,5 @@ pub(crate) fn about(error: Error, name: &ObjectName) -> Error {
 
 /// An OSD's answer that does not fit the question.
 pub(crate) fn unexpected(about: impl std::fmt::Display) -> Error {
-    Error::internal(format!("{about}: the OSD's answer does not fit the question"))
+    Error::internal(format!("{about}: unexpected reply type from the OSD"))
 }

@@ -1,4 +1,4 @@
-//! An operation under construction: one atomic vector of steps on one object.
+//! The builder for operations: an atomic sequence of sub-operations on one object.
 
 use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 
@@ -8,16 +8,17 @@ use wire::{AllocationHint, ChecksumKind, Comparison, OpFailure, OpFlags, OpSucce
 
 use crate::{Object, object::about};
 
-/// Steps that take effect together or not at all, in order; each has its own result.
+/// An atomic operation on one object. Its sub-operations run in order, each with its own result. Either all of them
+/// take effect, or none does.
 ///
-/// [`Object::update`] begins one on its object, which [`run`](OpBuilder::run) carries out:
+/// [`Object::update`] starts an operation on an object, and [`run`](OpBuilder::run) submits it:
 ///
 /// ```
 /// # testing::run(async |pool| {
 /// let page = pool.object("page");
 /// page.update().create_exclusive().write_at(0, "hello").set_xattr("visits", "6").run().await?;
 ///
-/// // Counts up only if nobody else did.
+/// // Increments the counter only if no other client has done so.
 /// page.update().compare_xattr_equal("visits", "6").set_xattr("visits", "7").run().await?;
 /// let failure = page.update().compare_xattr_equal("visits", "6").set_xattr("visits", "7").run().await.unwrap_err();
 /// assert_eq!((failure.error.kind, failure.step), (client::ErrorKind::Exists, Some(0)));
@@ -25,9 +26,9 @@ use crate::{Object, object::about};
 /// # });
 /// ```
 ///
-/// [`OpBuilder::new`] begins one that may be kept, cloned, and handed to [`Object::operate`] of several objects.
+/// [`OpBuilder::new`] starts an operation that can be stored, cloned, and passed to [`Object::operate`] on any object.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[must_use = "an operation does nothing until it is run, or handed to `Object::operate`"]
+#[must_use = "an operation does nothing until it is run or passed to `Object::operate`"]
 pub struct OpBuilder<On = ()> {
     on: On,
     pub(crate) ops: Vec<SubOp>,
@@ -42,7 +43,7 @@ pub struct OpBuilder<On = ()> {
 }
 
 impl OpBuilder {
-    /// No steps yet, on no object in particular.
+    /// Creates an empty operation that is not bound to an object.
     pub fn new() -> Self {
         Self::default()
     }
@@ -54,7 +55,7 @@ impl OpBuilder<Object> {
         Self { on: object, ops, flags, snapshot_context, timeout, may_fail, modified_ms }
     }
 
-    /// Carries it out. What each step answers is in [`OpSuccess::results`], in their order.
+    /// Runs the operation. [`OpSuccess::results`] holds the result of each sub-operation, in order.
     pub async fn run(self) -> Result<OpSuccess, OpFailure> {
         let Self { on, ops, flags, snapshot_context, timeout, may_fail, modified_ms } = self;
         let outcome =
@@ -64,115 +65,118 @@ impl OpBuilder<Object> {
 }
 
 impl<On> OpBuilder<On> {
-    /// Any step, as the wire knows it.
-    pub fn step(mut self, op: SubOp) -> Self {
+    /// Adds any sub-operation.
+    pub fn sub_op(mut self, op: SubOp) -> Self {
         self.ops.push(op);
         self
     }
 
-    /// Fails with `Full` at once instead of waiting for space.
+    /// Makes the operation fail with `Full` immediately instead of waiting for free space.
     pub fn full_try(mut self) -> Self {
         self.flags = self.flags.with(OpFlags::FULL_TRY);
         self
     }
 
-    /// The object says that it was modified at this time, in milliseconds since 1970, instead of now.
+    /// Records this modification time, in milliseconds since the Unix epoch, instead of the current time.
     pub fn modified_at(mut self, milliseconds: u64) -> Self {
         self.modified_ms = Some(milliseconds);
         self
     }
 
-    /// Fails with `Retry` when there is no answer after so long, whatever the connection's [`Options`](crate::Options) say.
-    /// A write may then have taken effect.
+    /// Makes the operation fail with `Retry` if no reply arrives within `timeout`. Overrides the timeout in the
+    /// connection's [`Options`](crate::Options). A write that timed out may have taken effect.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = Some(timeout);
         self
     }
 
-    /// Preserves the snapshots of this context, whatever the pool's handle says. For pools of self-managed snapshots.
+    /// Preserves the snapshots in `context`, overriding the context of the pool handle. For pools with self-managed
+    /// snapshots.
     pub fn snapshot_context(mut self, context: &crate::SnapshotContext) -> Self {
         self.snapshot_context = Some(Arc::new(context.to_wire()));
         self
     }
 
-    /// Makes the object what it was at a snapshot; the first step that writes.
+    /// Rolls the object back to a snapshot. Must be the first sub-operation that writes.
     pub fn rollback(self, snapshot: SnapshotId) -> Self {
-        self.step(SubOp::Rollback(snapshot))
+        self.sub_op(SubOp::Rollback(snapshot))
     }
 
-    /// Reads bytes; what lies past the end is left out. Answers `Data`.
+    /// Reads a byte range, up to the end of the object. The result is `Data`.
     pub fn read(self, range: Range<u64>) -> Self {
-        self.step(SubOp::Read(extent(&range)))
+        self.sub_op(SubOp::Read(extent(&range)))
     }
 
-    /// Asks for size and time. Answers `Stat`.
+    /// Reads the size and modification time. The result is `Stat`.
     pub fn stat(self) -> Self {
-        self.step(SubOp::Stat)
+        self.sub_op(SubOp::Stat)
     }
 
-    /// Asks for an attribute. Answers `Data`, or fails with `NotFound`.
+    /// Reads an extended attribute (xattr). The result is `Data`. Fails with `NotFound` if the xattr does not exist.
     pub fn get_xattr(self, name: impl AsRef<[u8]>) -> Self {
-        self.step(SubOp::GetXattr(name.as_ref().to_vec()))
+        self.sub_op(SubOp::GetXattr(name.as_ref().to_vec()))
     }
 
-    /// Asks for all attributes. Answers `Xattrs`.
+    /// Reads all extended attributes. The result is `Xattrs`.
     pub fn get_xattrs(self) -> Self {
-        self.step(SubOp::GetXattrs)
+        self.sub_op(SubOp::GetXattrs)
     }
 
-    /// A page of omap entries: keys greater than `after` that begin with `prefix`, at most `keys_max`. Answers `Omap`.
+    /// Reads up to `keys_max` omap entries whose keys start with `prefix` and sort after `after`. The result is `Omap`.
     pub fn omap_get(self, after: impl Into<Vec<u8>>, prefix: impl Into<Vec<u8>>, keys_max: u32) -> Self {
-        self.step(SubOp::OmapGet { after: after.into(), prefix: prefix.into(), keys_max })
+        self.sub_op(SubOp::OmapGet { after: after.into(), prefix: prefix.into(), keys_max })
     }
 
-    /// The keys alone of a page of the omap.
+    /// Lists up to `keys_max` omap keys that start with `prefix` and sort after `after`, without their values.
     pub fn omap_get_names(self, after: impl Into<Vec<u8>>, prefix: impl Into<Vec<u8>>, keys_max: u32) -> Self {
-        self.step(SubOp::OmapGetNames { after: after.into(), prefix: prefix.into(), keys_max })
+        self.sub_op(SubOp::OmapGetNames { after: after.into(), prefix: prefix.into(), keys_max })
     }
 
-    /// Asks for the omap header. Answers `Data`.
+    /// Reads the omap header. The result is `Data`.
     pub fn omap_get_header(self) -> Self {
-        self.step(SubOp::OmapGetHeader)
+        self.sub_op(SubOp::OmapGetHeader)
     }
 
-    /// Asks for omap entries by key. Answers `Omap` with those that exist.
+    /// Reads omap entries by key. The result is `Omap`, without the keys that do not exist.
     pub fn omap_get_keys(self, keys: impl IntoIterator<Item = impl Into<Vec<u8>>>) -> Self {
-        self.step(SubOp::OmapGetKeys(keys.into_iter().map(Into::into).collect()))
+        self.sub_op(SubOp::OmapGetKeys(keys.into_iter().map(Into::into).collect()))
     }
 
-    /// The parts of a range that hold data, with their bytes. Answers `Sparse`.
+    /// Reads the extents of a range that hold data, skipping holes. The result is `Sparse`.
     pub fn sparse_read(self, range: Range<u64>) -> Self {
-        self.step(SubOp::SparseRead(extent(&range)))
+        self.sub_op(SubOp::SparseRead(extent(&range)))
     }
 
-    /// The parts of a range that hold data. Answers `Extents`.
+    /// Lists the extents of a range that hold data. The result is `Extents`.
     pub fn map_extents(self, range: Range<u64>) -> Self {
-        self.step(SubOp::MapExtents(extent(&range)))
+        self.sub_op(SubOp::MapExtents(extent(&range)))
     }
 
-    /// A checksum of each chunk of a range within the object. Answers `Data`: the sums, little-endian, one after the
-    /// other. An empty range is all from its start on, a `chunk` of zero one chunk of everything.
+    /// Computes a checksum of each `chunk` bytes of a range within the object. The result is `Data`: the checksums,
+    /// concatenated in little-endian form. An empty range extends to the end of the object. A `chunk` of zero treats
+    /// the range as one chunk.
     pub fn checksum(self, kind: ChecksumKind, seed: u64, range: Range<u64>, chunk: u32) -> Self {
-        self.step(SubOp::Checksum { kind, seed, extent: extent(&range), chunk })
+        self.sub_op(SubOp::Checksum { kind, seed, extent: extent(&range), chunk })
     }
 
-    /// Runs a method of an object class. Answers `Data`. The steps before it are seen by the method, its effects by
-    /// the steps behind it, and all of it takes effect together or not at all.
+    /// Calls an object class method. The result is `Data`. The method sees the effects of earlier sub-operations, and
+    /// later sub-operations see the method's effects.
     pub fn call(self, class: impl Into<String>, method: impl Into<String>, input: impl Into<Bytes>) -> Self {
-        self.step(SubOp::Call { class: class.into(), method: method.into(), input: input.into() })
+        self.sub_op(SubOp::Call { class: class.into(), method: method.into(), input: input.into() })
     }
 
-    /// Omap entries from `begin` (inclusive) to `end` (exclusive; empty is no end). Answers `Omap`.
+    /// Reads the omap entries from `begin` (inclusive) to `end` (exclusive; empty means unbounded). The result is
+    /// `Omap`.
     pub fn omap_get_range(self, begin: impl Into<Vec<u8>>, end: impl Into<Vec<u8>>, keys_max: u32) -> Self {
-        self.step(SubOp::OmapGetRange { begin: begin.into(), end: end.into(), keys_max })
+        self.sub_op(SubOp::OmapGetRange { begin: begin.into(), end: end.into(), keys_max })
     }
 
-    /// The step before this may fail: then it changes nothing, its result is `Failed`, and the operation goes on. No class
-    /// can be called behind such a step.
+    /// Allows the previous sub-operation to fail. If it fails, it changes nothing, its result is `Failed`, and the
+    /// operation continues. A class call cannot follow such a sub-operation.
     ///
     /// ```
     /// # testing::run(async |pool| {
-    /// // Reads a note that may not be there, and writes another one in any case.
+    /// // Reads an xattr that may not exist, and writes another one in either case.
     /// let page = pool.object("page");
     /// let success = page.update().get_xattr("old").may_fail().set_xattr("new", "2").run().await?;
     /// assert!(matches!(success.results[0], client::SubOpResult::Failed(_)));
@@ -187,145 +191,146 @@ impl<On> OpBuilder<On> {
         self
     }
 
-    /// Makes the object a copy of another one of its pool, as that is now: bytes, attributes and omap, at most the payload
-    /// limit. The cluster copies by itself; no byte passes the client.
+    /// Copies the data, xattrs and omap of another object in the same pool over this object, up to the payload limit.
+    /// The data does not pass through the client.
     pub fn copy_from(self, source: ObjectName) -> Self {
-        self.step(SubOp::CopyFrom { source, snapshot: SnapshotId::HEAD, version: None })
+        self.sub_op(SubOp::CopyFrom { source, snapshot: SnapshotId::HEAD, version: None })
     }
 
-    /// The same, but only if the source has this user version; else the step fails with `Exists`.
+    /// Copies like [`copy_from`](Self::copy_from), but fails with `Exists` unless the source has this user version.
     pub fn copy_from_version(self, source: ObjectName, version: u64) -> Self {
-        self.step(SubOp::CopyFrom { source, snapshot: SnapshotId::HEAD, version: Some(version) })
+        self.sub_op(SubOp::CopyFrom { source, snapshot: SnapshotId::HEAD, version: Some(version) })
     }
 
-    /// The same of what the source was at a snapshot.
+    /// Copies like [`copy_from`](Self::copy_from), but from the source as it was at a snapshot.
     pub fn copy_from_snapshot(self, source: ObjectName, snapshot: SnapshotId) -> Self {
-        self.step(SubOp::CopyFrom { source, snapshot, version: None })
+        self.sub_op(SubOp::CopyFrom { source, snapshot, version: None })
     }
 
-    /// Goes on only if the object exists.
+    /// Aborts the operation unless the object exists.
     pub fn assert_exists(self) -> Self {
-        self.step(SubOp::AssertExists)
+        self.sub_op(SubOp::AssertExists)
     }
 
-    /// Goes on only if the object's user version is this.
+    /// Aborts the operation unless the object has this user version.
     pub fn assert_version(self, version: u64) -> Self {
-        self.step(SubOp::AssertVersion(version))
+        self.sub_op(SubOp::AssertVersion(version))
     }
 
-    /// Goes on only if these bytes stand there.
+    /// Aborts the operation unless the object contains `data` at `offset`.
     pub fn compare_extent(self, offset: u64, data: impl Into<Bytes>) -> Self {
-        self.step(SubOp::CompareExtent { offset, data: data.into() })
+        self.sub_op(SubOp::CompareExtent { offset, data: data.into() })
     }
 
-    /// Goes on only if `attribute <comparison> value`; an absent attribute compares as empty.
+    /// Aborts the operation unless `xattr <comparison> value` holds. A missing xattr compares as empty.
     pub fn compare_xattr(self, name: impl AsRef<[u8]>, comparison: Comparison, value: impl Into<Bytes>) -> Self {
-        self.step(SubOp::CompareXattr { name: name.as_ref().to_vec(), comparison, value: value.into() })
+        self.sub_op(SubOp::CompareXattr { name: name.as_ref().to_vec(), comparison, value: value.into() })
     }
 
-    /// Goes on only if the attribute is this; an absent attribute is empty.
+    /// Aborts the operation unless the xattr equals `value`. A missing xattr compares as empty.
     pub fn compare_xattr_equal(self, name: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Self {
         self.compare_xattr(name, Comparison::Equal, value)
     }
 
-    /// Goes on only if `omap value <comparison> value`; an absent key compares as empty.
+    /// Aborts the operation unless `omap value <comparison> value` holds. A missing key compares as empty.
     pub fn compare_omap(self, key: impl Into<Vec<u8>>, comparison: Comparison, value: impl Into<Bytes>) -> Self {
-        self.step(SubOp::CompareOmap { key: key.into(), comparison, value: value.into() })
+        self.sub_op(SubOp::CompareOmap { key: key.into(), comparison, value: value.into() })
     }
 
-    /// Goes on only if `attribute as a decimal number <comparison> value`; an absent attribute is zero.
+    /// Aborts the operation unless `xattr <comparison> value` holds, with the xattr read as a decimal number. A missing
+    /// xattr counts as zero.
     pub fn compare_xattr_number(self, name: impl AsRef<[u8]>, comparison: Comparison, value: u64) -> Self {
-        self.step(SubOp::CompareXattrNumber { name: name.as_ref().to_vec(), comparison, value })
+        self.sub_op(SubOp::CompareXattrNumber { name: name.as_ref().to_vec(), comparison, value })
     }
 
-    /// Makes the object exist.
+    /// Creates the object if it does not exist.
     pub fn create(self) -> Self {
-        self.step(SubOp::Create { exclusive: false })
+        self.sub_op(SubOp::Create { exclusive: false })
     }
 
-    /// Makes the object, or fails with `Exists`.
+    /// Creates the object. Fails with `Exists` if it already exists.
     pub fn create_exclusive(self) -> Self {
-        self.step(SubOp::Create { exclusive: true })
+        self.sub_op(SubOp::Create { exclusive: true })
     }
 
-    /// Replaces bytes; a gap reads as zeroes.
+    /// Writes at an offset. A hole reads as zeros.
     pub fn write_at(self, offset: u64, data: impl Into<Bytes>) -> Self {
-        self.step(SubOp::Write { offset, data: data.into() })
+        self.sub_op(SubOp::Write { offset, data: data.into() })
     }
 
-    /// Fills a range with repeats of some bytes; its length must be a multiple of theirs.
+    /// Fills a range with a repeated pattern. The length of the range must be a multiple of the pattern's length.
     pub fn write_same(self, range: Range<u64>, data: impl Into<Bytes>) -> Self {
-        self.step(SubOp::WriteSame { extent: extent(&range), data: data.into() })
+        self.sub_op(SubOp::WriteSame { extent: extent(&range), data: data.into() })
     }
 
-    /// Replaces all bytes.
+    /// Replaces the object's data.
     pub fn write_full(self, data: impl Into<Bytes>) -> Self {
-        self.step(SubOp::WriteFull(data.into()))
+        self.sub_op(SubOp::WriteFull(data.into()))
     }
 
-    /// Adds bytes behind the end.
+    /// Appends to the object.
     pub fn append(self, data: impl Into<Bytes>) -> Self {
-        self.step(SubOp::Append(data.into()))
+        self.sub_op(SubOp::Append(data.into()))
     }
 
-    /// Makes a range read as zeroes.
+    /// Zeroes a byte range.
     pub fn zero(self, range: Range<u64>) -> Self {
-        self.step(SubOp::Zero(extent(&range)))
+        self.sub_op(SubOp::Zero(extent(&range)))
     }
 
-    /// Cuts or grows the object.
+    /// Truncates or extends the object to `size` bytes.
     pub fn truncate(self, size: u64) -> Self {
-        self.step(SubOp::Truncate(size))
+        self.sub_op(SubOp::Truncate(size))
     }
 
-    /// Removes the object, or fails with `NotFound`.
+    /// Removes the object. Fails with `NotFound` if it does not exist.
     pub fn remove(self) -> Self {
-        self.step(SubOp::Remove)
+        self.sub_op(SubOp::Remove)
     }
 
-    /// Sets an attribute.
+    /// Sets an extended attribute.
     pub fn set_xattr(self, name: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Self {
-        self.step(SubOp::SetXattr { name: name.as_ref().to_vec(), value: value.into() })
+        self.sub_op(SubOp::SetXattr { name: name.as_ref().to_vec(), value: value.into() })
     }
 
-    /// Removes an attribute.
+    /// Removes an extended attribute.
     pub fn remove_xattr(self, name: impl AsRef<[u8]>) -> Self {
-        self.step(SubOp::RemoveXattr(name.as_ref().to_vec()))
+        self.sub_op(SubOp::RemoveXattr(name.as_ref().to_vec()))
     }
 
-    /// Removes all attributes.
+    /// Removes all extended attributes.
     pub fn clear_xattrs(self) -> Self {
-        self.step(SubOp::ClearXattrs)
+        self.sub_op(SubOp::ClearXattrs)
     }
 
-    /// Says how the object is going to be used.
+    /// Sets a hint about the expected object size and write size.
     pub fn set_allocation_hint(self, hint: AllocationHint) -> Self {
-        self.step(SubOp::SetAllocationHint(hint))
+        self.sub_op(SubOp::SetAllocationHint(hint))
     }
 
     /// Sets omap keys.
     pub fn omap_set(self, entries: BTreeMap<Vec<u8>, Bytes>) -> Self {
-        self.step(SubOp::OmapSet(entries))
+        self.sub_op(SubOp::OmapSet(entries))
     }
 
     /// Removes omap keys.
     pub fn omap_remove(self, keys: impl IntoIterator<Item = impl Into<Vec<u8>>>) -> Self {
-        self.step(SubOp::OmapRemoveKeys(keys.into_iter().map(Into::into).collect()))
+        self.sub_op(SubOp::OmapRemoveKeys(keys.into_iter().map(Into::into).collect()))
     }
 
     /// Removes the omap keys from `begin` (inclusive) to `end` (exclusive).
     pub fn omap_remove_range(self, begin: impl Into<Vec<u8>>, end: impl Into<Vec<u8>>) -> Self {
-        self.step(SubOp::OmapRemoveRange(begin.into(), end.into()))
+        self.sub_op(SubOp::OmapRemoveRange(begin.into(), end.into()))
     }
 
     /// Sets the omap header.
     pub fn set_omap_header(self, header: impl Into<Bytes>) -> Self {
-        self.step(SubOp::OmapSetHeader(header.into()))
+        self.sub_op(SubOp::OmapSetHeader(header.into()))
     }
 
     /// Removes all omap keys and the header.
     pub fn omap_clear(self) -> Self {
-        self.step(SubOp::OmapClear)
+        self.sub_op(SubOp::OmapClear)
     }
 }
 

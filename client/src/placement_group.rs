@@ -1,15 +1,15 @@
-//! What operators ask of a placement group: scrubs, what they found, where it stands, and to give up what is lost.
+//! Operator requests to a placement group (PG): scrubs, scrub results, queries and unfound objects.
 //!
-//! The question goes to the group's primary, as an operation of a client does, and waits like one until there is a primary.
+//! Each request goes to the PG's primary and, like any operation, waits until the PG has one.
 
 use bytes::Bytes;
 use client_ops::Target;
 use types::{Error, OsdId, PgId, Result, limits};
-use wire::{InconsistentObject, RecoveryOrder, ScrubOrder, SubOp, SubOpResult, UnfoundFate};
+use wire::{InconsistentObject, SubOp, SubOpResult};
 
-use crate::{Cluster, object::unexpected, submit::Terms};
+use crate::{Cluster, RecoveryRequest, ScrubRequest, UnfoundAction, object::unexpected, submit::Terms};
 
-/// What scrubs found in a placement group.
+/// The inconsistent objects that scrubbing found in a placement group.
 ///
 /// ```
 /// # testing::run(async |pool| {
@@ -21,11 +21,11 @@ use crate::{Cluster, object::unexpected, submit::Terms};
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InconsistentObjects {
-    /// When the last scrub began, in milliseconds since 1970; zero when there was none.
+    /// The start of the last scrub, in milliseconds since the Unix epoch, or zero if the PG was never scrubbed.
     pub stamp_ms: u64,
-    /// How many objects are inconsistent. More than are listed when this primary did not lead the scrub that found them.
+    /// The number of inconsistent objects. It exceeds the number listed if another primary ran the scrub.
     pub total: u64,
-    /// Those that are listed, in object order.
+    /// The listed objects, in object order.
     pub objects: Vec<InconsistentObject>,
 }
 
@@ -33,41 +33,42 @@ impl Cluster {
     async fn ask_pg(&self, pg: PgId, step: SubOp) -> Result<SubOpResult> {
         let map = self.refresh_map().await?;
         if map.map().pools.get(&pg.pool).is_none_or(|pool| pg.seed >= pool.pg_num) {
-            return Err(Error::not_found(format!("there is no placement group {pg}")));
+            return Err(Error::not_found(format!("placement group {pg} does not exist")));
         }
         let submitter = self.submitter();
         let outcome = submitter.submit(submitter.describe(pg.pool, Target::Pg(pg), vec![step], Terms::default())).await;
-        let mut success = outcome.map_err(|failure| Error::from(failure).context(format_args!("ask {pg}")))?;
+        let mut success = outcome.map_err(|failure| Error::from(failure).context(format_args!("pg {pg}")))?;
         success.results.pop().ok_or_else(|| unexpected(pg))
     }
 
-    /// Lets the placement group be scrubbed as soon as there is a place for it. Answers when its primary has noted that.
-    pub async fn order_scrub(&self, pg: PgId, order: ScrubOrder) -> Result<()> {
-        match self.ask_pg(pg, SubOp::ScrubPg(order)).await? {
+    /// Requests a scrub of the PG, which starts when it gets a reservation. Returns once the primary has queued the
+    /// request.
+    pub async fn request_scrub(&self, pg: PgId, request: ScrubRequest) -> Result<()> {
+        match self.ask_pg(pg, SubOp::ScrubPg(request)).await? {
             SubOpResult::Done => Ok(()),
             _ => Err(unexpected(pg)),
         }
     }
 
-    /// Lets the placement group's recovery go before that of others, or no longer. It counts until the group is clean or has
-    /// another primary.
-    pub async fn order_recovery(&self, pg: PgId, order: RecoveryOrder) -> Result<()> {
-        match self.ask_pg(pg, SubOp::OrderRecovery(order)).await? {
+    /// Raises the priority of the PG's recovery or backfill, or cancels that. The request lasts until the PG is clean
+    /// or its primary changes.
+    pub async fn request_recovery(&self, pg: PgId, request: RecoveryRequest) -> Result<()> {
+        match self.ask_pg(pg, SubOp::OrderRecovery(request)).await? {
             SubOpResult::Done => Ok(()),
             _ => Err(unexpected(pg)),
         }
     }
 
-    /// The placement groups that this OSD leads by the newest map.
-    pub async fn pgs_led_by(&self, osd: OsdId) -> Result<Vec<PgId>> {
+    /// Lists the PGs whose acting primary is `osd` in the latest cluster map.
+    pub async fn pgs_with_primary(&self, osd: OsdId) -> Result<Vec<PgId>> {
         let map = self.refresh_map().await?;
         if !map.map().osds.contains_key(&osd) {
-            return Err(Error::not_found(format!("osd.{osd} does not exist; `osd ls` lists those that do")));
+            return Err(Error::not_found(format!("osd.{osd} does not exist; list the OSDs with `ika osd ls`")));
         }
         Ok(map.map().pgs().filter(|pg| map.place(*pg).acting_primary == Some(osd)).collect())
     }
 
-    /// What scrubs found.
+    /// Lists the inconsistent objects that scrubbing found in the PG.
     pub async fn inconsistent_objects(&self, pg: PgId) -> Result<InconsistentObjects> {
         let mut found = InconsistentObjects { stamp_ms: 0, total: 0, objects: Vec::new() };
         let objects_max = u32::try_from(limits::INCONSISTENT_PAGE_OBJECTS).unwrap_or(u32::MAX);
@@ -86,7 +87,7 @@ impl Cluster {
         }
     }
 
-    /// Everything that tells where the placement group stands, as JSON.
+    /// Returns the detailed state of the PG as JSON.
     pub async fn query_pg(&self, pg: PgId) -> Result<Bytes> {
         match self.ask_pg(pg, SubOp::QueryPg).await? {
             SubOpResult::Data(json) => Ok(json),
@@ -94,11 +95,11 @@ impl Cluster {
         }
     }
 
-    /// Gives up every object of which no copy can be found. Answers how many there were.
-    pub async fn mark_unfound_lost(&self, pg: PgId, fate: UnfoundFate) -> Result<u64> {
+    /// Marks every unfound object in the PG as lost, and returns how many there were.
+    pub async fn mark_unfound_lost(&self, pg: PgId, action: UnfoundAction) -> Result<u64> {
         let mut given_up = 0;
         loop {
-            let SubOpResult::Data(digits) = self.ask_pg(pg, SubOp::MarkUnfoundLost(fate)).await? else {
+            let SubOpResult::Data(digits) = self.ask_pg(pg, SubOp::MarkUnfoundLost(action)).await? else {
                 return Err(unexpected(pg));
             };
             let left = std::str::from_utf8(&digits).ok().and_then(|digits| digits.parse::<u64>().ok());

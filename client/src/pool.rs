@@ -8,12 +8,13 @@ use wire::SnapshotContext as WireContext;
 
 use crate::{Cluster, Object, SnapshotContext, StripeLayout, Striper, submit::Submitter};
 
-/// A pool, with the namespace in which its objects are named, and which snapshots its objects are read at and preserve.
+/// A handle to a pool. The handle also selects a namespace, a locator key, the snapshot to read, and the snapshot
+/// context for writes.
 ///
 /// ```
 /// # testing::run(async |pool| {
 /// let blue = pool.namespace("blue");
-/// blue.object("x").write_full("of the blue ones").await?;
+/// blue.object("x").write_full("in the blue namespace").await?;
 /// assert!(pool.object("x").stat().await.is_err(), "another namespace, another object");
 /// # Ok(())
 /// # });
@@ -47,58 +48,59 @@ impl Pool {
         Self { view: Arc::new(view) }
     }
 
-    /// Its number.
+    /// The pool ID.
     pub fn id(&self) -> PoolId {
         self.view.id
     }
 
-    /// The name by which it was opened.
+    /// The name under which the pool was opened.
     pub fn name(&self) -> &str {
         &self.view.name
     }
 
-    /// The cluster that it is of.
+    /// The connection that this handle uses.
     pub fn cluster(&self) -> &Cluster {
         &self.view.cluster
     }
 
-    /// The same pool with another namespace; the empty one is the default.
+    /// Returns a handle for another namespace. The default namespace is the empty one.
     #[must_use]
     pub fn namespace(&self, namespace: impl AsRef<[u8]>) -> Self {
         Self::of(View { namespace: namespace.as_ref().into(), ..View::clone(&self.view) })
     }
 
-    /// The same pool where objects are placed by this key instead of by their names, so that those of one key lie together. The
-    /// key is a part of an object's name: who reads it must say the same. The empty one is none.
+    /// Returns a handle that places objects by `key` instead of by name, so that objects with the same key share a
+    /// placement group. The key is part of an object's identity: readers must use the same key. An empty key means
+    /// none.
     #[must_use]
     pub fn locator_key(&self, key: impl AsRef<[u8]>) -> Self {
         Self::of(View { locator: key.as_ref().into(), ..View::clone(&self.view) })
     }
 
-    /// The same pool as it was at a snapshot: its objects, and objects striped over them, are listed and read, not written.
+    /// Returns a read-only handle that lists and reads objects, plain or striped, as they were at a snapshot.
     #[must_use]
     pub fn at(&self, snapshot: SnapshotId) -> Self {
         Self::of(View { snapshot, ..View::clone(&self.view) })
     }
 
-    /// The same pool where writes preserve the snapshots of a context; for pools of self-managed snapshots.
+    /// Returns a handle whose writes preserve the snapshots in `context`. For pools with self-managed snapshots.
     #[must_use]
     pub fn with_snapshot_context(&self, context: &SnapshotContext) -> Self {
         Self::of(View { context: Arc::new(context.to_wire()), ..View::clone(&self.view) })
     }
 
-    /// An object of the namespace, placed by its name, or by the pool's locator key.
+    /// Returns a handle to an object, with this handle's namespace and locator key.
     pub fn object(&self, name: impl AsRef<[u8]>) -> Object {
         let (namespace, key) = (self.view.namespace.to_vec(), self.view.locator.to_vec());
         Object::new(self.clone(), ObjectName { namespace, key, name: name.as_ref().to_vec() })
     }
 
-    /// An object by its full name, locator key and namespace included.
+    /// Returns a handle to an object by its full name, which includes the namespace and the locator key.
     pub fn object_named(&self, name: ObjectName) -> Object {
         Object::new(self.clone(), name)
     }
 
-    /// Objects larger than one object, in this pool and namespace.
+    /// Returns a striper, which stores data larger than one object in this pool and namespace.
     pub fn striper(&self, layout: StripeLayout) -> Striper<Self> {
         Striper::new(self.clone(), layout)
     }
@@ -107,7 +109,7 @@ impl Pool {
         &self.view.namespace
     }
 
-    /// The snapshot that is read; `None` for live objects.
+    /// The snapshot that this handle reads, or `None` if it reads the live objects.
     pub fn read_snapshot(&self) -> Option<SnapshotId> {
         (self.view.snapshot != SnapshotId::HEAD).then_some(self.view.snapshot)
     }

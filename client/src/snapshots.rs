@@ -25,14 +25,14 @@ use crate::{CommandArguments, Object, Pool, object::unexpected};
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Snapshot {
-    /// Its number; greater than those of all snapshots made before it in this pool.
+    /// The snapshot ID, greater than that of every earlier snapshot of the pool.
     pub id: SnapshotId,
-    /// Its name.
+    /// The snapshot's name.
     pub name: String,
 }
 
-/// What a write preserves in a pool of self-managed snapshots: those that exist, and the newest number of all, also when
-/// that one was removed again.
+/// The snapshots that a write must preserve in a pool with self-managed snapshots. The context also records the highest
+/// snapshot ID ever added, even after that snapshot is removed.
 ///
 /// ```
 /// use client::{SnapshotContext, SnapshotId};
@@ -49,31 +49,32 @@ pub struct Snapshot {
 pub struct SnapshotContext(wire::SnapshotContext);
 
 impl SnapshotContext {
-    /// A context as somebody has kept it: the newest number of all, and the snapshots that exist in any order.
+    /// Restores a context from the highest snapshot ID and the existing snapshots, in any order.
     ///
     /// # Errors
-    /// `Invalid` for a snapshot beyond the newest, one that is given twice, a number that no snapshot has, or more than
-    /// 4,096 of them.
+    /// `Invalid` if an ID is zero, is repeated or exceeds `newest`, or if there are more than 4,096 snapshots.
     pub fn new(newest: SnapshotId, snapshots: impl IntoIterator<Item = SnapshotId>) -> Result<Self> {
         let mut snapshots: Vec<SnapshotId> = snapshots.into_iter().collect();
         snapshots.sort_unstable_by(|one, other| other.cmp(one));
         let is_distinct = snapshots.is_sorted_by(|newer, older| newer > older);
         let is_within = snapshots.first().is_none_or(|first| *first <= newest) && newest < SnapshotId::HEAD;
         if !is_distinct || !is_within || snapshots.last() == Some(&SnapshotId(0)) {
-            return Err(Error::invalid("a context names snapshots from 1 to its newest number, each of them once"));
+            return Err(Error::invalid(
+                "invalid snapshot context: expected distinct snapshot IDs between 1 and the newest ID",
+            ));
         }
         check_count(snapshots.len())?;
         Ok(Self(wire::SnapshotContext { sequence: newest.0, snapshots }))
     }
 
-    /// Writes preserve this new snapshot too.
+    /// Adds a new snapshot to the context.
     ///
     /// # Errors
-    /// `Invalid` unless it is newer than every other; at most 4,096 are preserved.
+    /// `Invalid` unless the snapshot is newer than all earlier ones, or if the context already holds 4,096 snapshots.
     pub fn add(&mut self, snapshot: SnapshotId) -> Result<()> {
         if snapshot.0 <= self.0.sequence || snapshot >= SnapshotId::HEAD {
             return Err(Error::invalid(format!(
-                "snapshot {snapshot} is not newer than {}, which the context has known",
+                "invalid snapshot {snapshot}: expected an ID above {}, the newest in the snapshot context",
                 self.0.sequence
             )));
         }
@@ -83,17 +84,17 @@ impl SnapshotContext {
         Ok(())
     }
 
-    /// Writes do not preserve this snapshot any more. The newest number stays what it is.
+    /// Removes a snapshot from the context. [`newest`](Self::newest) does not change.
     pub fn remove(&mut self, snapshot: SnapshotId) {
         self.0.snapshots.retain(|kept| *kept != snapshot);
     }
 
-    /// The newest number of all; zero when there never was a snapshot.
+    /// The highest snapshot ID ever added, or zero if there was none.
     pub fn newest(&self) -> SnapshotId {
         SnapshotId(self.0.sequence)
     }
 
-    /// The snapshots that are preserved, newest first.
+    /// The snapshots in the context, newest first.
     pub fn snapshots(&self) -> &[SnapshotId] {
         &self.0.snapshots
     }
@@ -106,7 +107,7 @@ impl SnapshotContext {
 fn check_count(count: usize) -> Result<()> {
     if count > limits::SNAPSHOTS_IN_CONTEXT_MAX {
         return Err(Error::invalid(format!(
-            "a write preserves at most {} snapshots, not {count}",
+            "invalid snapshot context: expected at most {} snapshots, got {count}",
             limits::SNAPSHOTS_IN_CONTEXT_MAX
         )));
     }
@@ -131,39 +132,39 @@ pub struct PoolSnapshots {
 }
 
 impl PoolSnapshots {
-    /// All of them, oldest first, by the newest map.
+    /// Lists the snapshots in the latest cluster map, oldest first.
     pub async fn list(&self) -> Result<Vec<Snapshot>> {
         let map = self.pool.cluster().refresh_map().await?;
         let snapshots = self.pool.in_map(map.map())?.snapshots.iter();
         Ok(snapshots.map(|(id, name)| Snapshot { id: SnapshotId(*id), name: name.clone() }).collect())
     }
 
-    /// The snapshot of that name; `NotFound` when there is none.
+    /// Looks up a snapshot by name. Fails with `NotFound` if there is none.
     pub async fn find(&self, name: &str) -> Result<Snapshot> {
         let found = self.list().await?.into_iter().find(|snapshot| snapshot.name == name);
         found.ok_or_else(|| Error::not_found(format!("pool `{}` has no snapshot `{name}`", self.pool.name())))
     }
 
-    /// Makes a snapshot of every object as it is now: whatever this client writes from now on leaves it as it was. Writes
-    /// of others that are under way may or may not belong to it.
+    /// Creates a snapshot of the whole pool. Later writes by this client do not change the snapshot. Concurrent writes
+    /// by other clients may or may not be included.
     ///
     /// # Errors
-    /// `Exists` for a name that the pool has a snapshot of; `Invalid` in a pool of self-managed snapshots.
+    /// `Exists` if the name is in use; `Invalid` in a pool with self-managed snapshots.
     pub async fn create(&self, name: &str) -> Result<Snapshot> {
         let id = self.pool.change_snapshots("osd pool mksnap", Some(("snap", name.to_owned()))).await?;
         Ok(Snapshot { id, name: name.to_owned() })
     }
 
-    /// Removes a snapshot. Its space comes back in the background.
+    /// Removes a snapshot. Its space is reclaimed in the background.
     ///
     /// # Errors
-    /// `NotFound` when there is none of that name.
+    /// `NotFound` if there is no snapshot with this name.
     pub async fn remove(&self, name: &str) -> Result<()> {
         self.pool.change_snapshots("osd pool rmsnap", Some(("snap", name.to_owned()))).await.map(drop)
     }
 }
 
-/// The snapshots of a pool whose writers manage them.
+/// The self-managed snapshots of a pool, which writers track in a [`SnapshotContext`].
 ///
 /// ```
 /// # testing::run(async |pool| {
@@ -180,19 +181,20 @@ pub struct SelfManagedSnapshots {
 }
 
 impl SelfManagedSnapshots {
-    /// A number for a new snapshot. It preserves nothing by itself: all who write the objects in question must name it in
-    /// their contexts from now on.
+    /// Allocates a snapshot ID. The ID alone preserves nothing: every writer of the affected objects must add it to its
+    /// snapshot context.
     ///
     /// # Errors
-    /// `Invalid` in a pool of named snapshots.
+    /// `Invalid` in a pool with named snapshots.
     pub async fn create(&self) -> Result<SnapshotId> {
         self.pool.change_snapshots("osd pool self-managed-snap create", None).await
     }
 
-    /// Removes a snapshot; once more is no error. Its space comes back in the background, whatever contexts still name it.
+    /// Removes a snapshot. Removing it again succeeds. Its space is reclaimed in the background, even if a context
+    /// still lists it.
     ///
     /// # Errors
-    /// `NotFound` for a number that was never given.
+    /// `NotFound` if the ID was never allocated.
     pub async fn remove(&self, snapshot: SnapshotId) -> Result<()> {
         let argument = Some(("snapid", snapshot.to_string()));
         self.pool.change_snapshots("osd pool self-managed-snap rm", argument).await.map(drop)
@@ -254,7 +256,7 @@ impl Pool {
         arguments.extend(argument.map(|(name, value)| (name.to_owned(), value)));
         let answer = self.cluster().command(prefix, arguments, Vec::new()).await?;
         let changed: Changed = serde_json::from_slice(&answer.output)
-            .map_err(|error| Error::internal(format!("the monitor's answer to `{prefix}` cannot be read: {error}")))?;
+            .map_err(|error| Error::internal(format!("invalid monitor reply to `{prefix}`: {error}")))?;
         let shown = changed.epoch;
         if self.map().epoch() < shown {
             self.cluster().refresh_map().await?;
@@ -266,13 +268,13 @@ impl Pool {
     /// The pool as a map has it, whatever it is called there.
     pub(crate) fn in_map<'m>(&self, map: &'m ClusterMap) -> Result<&'m map::Pool> {
         let pool = map.pools.get(&self.id()).map(AsRef::as_ref);
-        pool.ok_or_else(|| Error::not_found(format!("pool `{}` does not exist any more", self.name())))
+        pool.ok_or_else(|| Error::not_found(format!("pool `{}` no longer exists", self.name())))
     }
 
     /// Makes sure that this client's map has the snapshot: an OSD that the operation reaches then has it too.
     ///
     /// # Errors
-    /// `NotFound` for a number that was never given.
+    /// `NotFound` if the ID was never allocated.
     pub(crate) async fn know_snapshot(&self, snapshot: SnapshotId) -> Result<()> {
         let is_given = |map: &ClusterMap| self.in_map(map).map(|pool| snapshot.0 <= pool.snapshot_sequence);
         // In a box, since it is rare: every operation's future would have room for it, and futures are moved.
@@ -290,7 +292,8 @@ impl Pool {
         self.know_snapshot(SnapshotId(context.sequence)).await?;
         if self.in_map(self.map().map())?.flags.contains(PoolFlags::POOL_SNAPSHOTS) {
             return Err(Error::invalid(format!(
-                "pool `{}` has named snapshots, which every write preserves; a context of one's own has no place there",
+                "cannot use a snapshot context in pool `{}`: the pool has named snapshots, which every write \
+                     preserves",
                 self.name()
             )));
         }
@@ -299,21 +302,21 @@ impl Pool {
 }
 
 impl Object {
-    /// What it was at this snapshot. Only reads: whatever would change it is refused with `Invalid`; and `NotFound` when it
-    /// did not exist then, or the snapshot was removed.
+    /// Returns a read-only handle to the object as it was at a snapshot. Writes fail with `Invalid`. Reads fail with
+    /// `NotFound` if the object did not exist then or the snapshot was removed.
     #[must_use]
     pub fn at(&self, snapshot: SnapshotId) -> Self {
         self.pool().at(snapshot).object_named(self.name().clone())
     }
 
-    /// Makes it what it was at this snapshot: bytes, attributes and omap, or its absence. What it is now is preserved for
-    /// newer snapshots, as by any write.
+    /// Rolls the object's data, xattrs and omap back to a snapshot, or removes the object if it did not exist then.
+    /// Like any write, this preserves the current state for newer snapshots.
     pub async fn rollback(&self, snapshot: SnapshotId) -> Result<()> {
         self.run_one(SubOp::Rollback(snapshot)).await.map(drop)
     }
 
-    /// What is kept of the object, oldest first: a record for each state that snapshots preserve, and one for the live
-    /// object behind them, where it exists. `NotFound` when there is neither.
+    /// Lists the object's clones, oldest first, followed by the live object if it exists. Fails with `NotFound` if
+    /// there is neither.
     pub async fn clones(&self) -> Result<Vec<CloneRecord>> {
         let (mut records, mut after) = (Vec::new(), SnapshotId(0));
         loop {

@@ -42,7 +42,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use types::{Error, ErrorKind, Result, XattrMap};
 use wire::{OpFailure, OpSuccess};
 
-pub use layout::{PieceExtent, StripeLayout};
+pub use layout::{StripeExtent, StripeLayout};
 pub use writing::StripedWriter;
 
 use crate::{OpBuilder, Pool};
@@ -54,26 +54,25 @@ pub(crate) const PIECES_AT_ONCE: usize = 8;
 /// How often a step is tried again when others change the head in between, before it is left to the caller.
 const CONTENTION_RETRIES_MAX: usize = 32;
 
-/// What a striper needs of a pool.
+/// The object storage that a [`Striper`] runs on. [`Pool`] implements it.
 ///
 /// ```
 /// # testing::run(async |pool| {
-/// // A pool is one.
 /// let striper = client::Striper::new(pool, client::StripeLayout::default());
 /// striper.write_full("film", "…".into()).await?;
 /// # Ok(())
 /// # });
 /// ```
-pub trait PieceStore: Clone + Send + Sync + 'static {
-    /// Carries out an atomic operation on one object.
+pub trait StripeStore: Clone + Send + Sync + 'static {
+    /// Runs an atomic operation on one object.
     fn operate(&self, name: Vec<u8>, operation: OpBuilder)
     -> impl Future<Output = Result<OpSuccess, OpFailure>> + Send;
 
-    /// A word that was never given before and never will be, of at most 33 letters, digits and dashes.
+    /// Returns an identifier that is unique for all time, of at most 33 letters, digits and dashes.
     fn unique(&self) -> String;
 }
 
-impl PieceStore for Pool {
+impl StripeStore for Pool {
     async fn operate(&self, name: Vec<u8>, operation: OpBuilder) -> Result<OpSuccess, OpFailure> {
         self.object(name).operate(operation).await
     }
@@ -83,7 +82,7 @@ impl PieceStore for Pool {
     }
 }
 
-/// What a striped object is.
+/// The size, layout and modification time of a striped object.
 ///
 /// ```
 /// # testing::run(async |pool| {
@@ -95,15 +94,15 @@ impl PieceStore for Pool {
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StripedStat {
-    /// Bytes of the whole.
+    /// The total size in bytes.
     pub size: u64,
-    /// How it is cut.
+    /// The layout that the object was written with.
     pub layout: StripeLayout,
-    /// When its head was last written, by the writer's clock, in milliseconds since 1970.
+    /// The time of the last write to the head object by the writer's clock, in milliseconds since the Unix epoch.
     pub modified_ms: u64,
 }
 
-/// Striped objects of one pool and namespace.
+/// Stores large objects as a head object and any number of stripe objects, in one pool and namespace.
 ///
 /// ```
 /// # testing::run(async |pool| {
@@ -115,32 +114,32 @@ pub struct StripedStat {
 /// # });
 /// ```
 #[derive(Debug, Clone)]
-pub struct Striper<P: PieceStore = Pool> {
+pub struct Striper<P: StripeStore = Pool> {
     store: P,
     /// How new objects are cut; existing ones say it themselves.
     layout: StripeLayout,
 }
 
-impl<P: PieceStore> Striper<P> {
-    /// Striped objects in `store`; new ones are cut by `layout`.
+impl<P: StripeStore> Striper<P> {
+    /// Creates a striper on `store`. New objects use `layout`; existing objects keep their own.
     pub fn new(store: P, layout: StripeLayout) -> Self {
         Self { store, layout }
     }
 
-    /// What the striped object is; `NotFound` when there is none of that name.
+    /// Returns the size and layout of a striped object. Fails with `NotFound` if there is none.
     pub async fn stat(&self, name: impl AsRef<[u8]>) -> Result<StripedStat> {
         let head = self.promised(name.as_ref()).await?;
         let promise = head.promise.as_ref().expect("`promised` answers heads that promise");
         Ok(StripedStat { size: promise.size, layout: promise.layout, modified_ms: head.modified_ms })
     }
 
-    /// Begins to write the whole anew. What was there stays readable until [`StripedWriter::finish`].
+    /// Starts replacing a striped object. The previous content stays readable until [`StripedWriter::finish`].
     pub fn writer(&self, name: impl AsRef<[u8]>) -> Result<StripedWriter<P>> {
         self.layout.check()?;
         Ok(StripedWriter::new(self.clone(), name.as_ref()))
     }
 
-    /// Removes the whole, its pieces before its head, and whatever unfinished uploads left of the name.
+    /// Removes a striped object, and any data that unfinished uploads left under its name.
     pub async fn remove(&self, name: impl AsRef<[u8]>) -> Result<()> {
         let name = name.as_ref();
         let existed = self.withdraw(name).await?;
@@ -149,7 +148,7 @@ impl<P: PieceStore> Striper<P> {
         if existed { Ok(()) } else { Err(no_such(name)) }
     }
 
-    /// Removes the pieces that the head names as dead.
+    /// Removes the obsolete stripe objects that an interrupted replacement or removal left behind.
     pub async fn clean(&self, name: impl AsRef<[u8]>) -> Result<()> {
         let name = name.as_ref();
         let Some(head) = self.head(name).await? else { return Ok(()) };
@@ -236,7 +235,7 @@ fn piece_name(name: &[u8], generation: &str, piece: u64) -> Vec<u8> {
     object
 }
 
-/// What the object of a name is, by its xattrs.
+/// Whether an object is plain or striped, according to its xattrs.
 ///
 /// ```
 /// # testing::run(async |pool| {
@@ -250,16 +249,16 @@ fn piece_name(name: &[u8], generation: &str, piece: u64) -> Vec<u8> {
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ObjectForm {
-    /// An object with bytes of its own.
+    /// An ordinary object that holds its own data.
     Plain,
     /// The head of a striped object.
     Striped,
-    /// The head of an upload that has not ended, or of a removal that was cut off: to readers, nothing.
+    /// The head of an unfinished upload or an interrupted removal. Readers treat it as absent.
     Unfinished,
 }
 
 impl ObjectForm {
-    /// The form of an object with these xattrs.
+    /// Classifies an object by its xattrs.
     pub fn of(xattrs: &XattrMap) -> Self {
         if xattrs.contains_key(head::LAYOUT.as_bytes()) {
             return Self::Striped;
@@ -271,7 +270,7 @@ impl ObjectForm {
         if is_marked { Self::Unfinished } else { Self::Plain }
     }
 
-    /// Goes on only if the object is not striped; for writers of plain objects.
+    /// Adds a guard that creates the object if necessary and aborts the operation if the object is striped.
     pub fn guard_plain(operation: OpBuilder) -> OpBuilder {
         operation.create().compare_xattr_equal(head::LAYOUT, bytes::Bytes::new())
     }
@@ -287,9 +286,9 @@ fn show(name: &[u8]) -> Arc<str> {
 }
 
 fn no_such(name: &[u8]) -> Error {
-    Error::not_found(format!("there is no striped object `{}`", show(name)))
+    Error::not_found(format!("striped object `{}` does not exist", show(name)))
 }
 
 fn contended(name: &[u8]) -> Error {
-    Error::retry(format!("others change `{}` all the time", show(name)))
+    Error::retry(format!("too many concurrent modifications of `{}`", show(name)))
 }

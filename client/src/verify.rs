@@ -16,7 +16,7 @@ const ROUNDS_MAX: usize = 5;
 /// Between rounds, so that writes under way reach all members.
 const ROUND_PAUSE: Duration = Duration::from_millis(300);
 
-/// One way in which members differ.
+/// A difference between the replicas of a placement group (PG).
 ///
 /// ```
 /// # testing::run(async |pool| {
@@ -29,9 +29,9 @@ const ROUND_PAUSE: Duration = Duration::from_millis(300);
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Difference {
-    /// The object, as the store names it; `None` when it is about the whole group.
+    /// The object's name in the store, or `None` if the difference concerns the whole PG.
     pub object: Option<String>,
-    /// What each member has.
+    /// A description of the state on each acting OSD.
     pub members: Vec<(OsdId, String)>,
 }
 
@@ -45,28 +45,28 @@ impl fmt::Display for Difference {
     }
 }
 
-/// What was found of one placement group.
+/// The result of comparing the replicas of a placement group.
 ///
 /// ```
 /// # testing::run(async |pool| {
 /// pool.object("greeting").write_full("hello").await?;
 /// let pg = client::PgId { pool: pool.id(), seed: 0 };
 /// let verdict = pool.cluster().verify_pg(pg).await?;
-/// assert!(verdict.differences.is_empty(), "all copies are equal");
+/// assert!(verdict.differences.is_empty(), "all replicas are equal");
 /// # Ok(())
 /// # });
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PgVerdict {
-    /// Which.
+    /// The PG that was checked.
     pub pg: PgId,
-    /// Who was compared.
+    /// The acting OSDs that were compared.
     pub members: Vec<OsdId>,
-    /// How many objects its first member has.
+    /// The number of objects on the first acting OSD.
     pub objects: u64,
-    /// Bytes of them.
+    /// The total size of these objects, in bytes.
     pub bytes: u64,
-    /// Empty when all members are equal.
+    /// The differences found; empty if all replicas are equal.
     pub differences: Vec<Difference>,
 }
 
@@ -78,9 +78,9 @@ struct Copy {
 }
 
 impl Cluster {
-    /// Compares all members of the placement group's acting set.
+    /// Compares the PG's objects, by digest, on every OSD of its acting set.
     pub async fn verify_pg(&self, pg: PgId) -> Result<PgVerdict> {
-        let mut verdict = Err(Error::retry(format!("placement group {pg} has no members")));
+        let mut verdict = Err(Error::retry(format!("placement group {pg} has no acting OSDs")));
         for round in 0..ROUNDS_MAX {
             if round > 0 {
                 tokio::time::sleep_until(instant_of(boot_clock_now() + ROUND_PAUSE).into()).await;
@@ -101,13 +101,13 @@ impl Cluster {
         let pool = pool.ok_or_else(|| Error::not_found(format!("placement group {pg} does not exist")))?;
         let members: Vec<OsdId> = map.place(pg).acting.into_iter().flatten().collect();
         if members.is_empty() {
-            return Err(Error::retry(format!("placement group {pg} has no members that are up")));
+            return Err(Error::retry(format!("placement group {pg} has no acting OSDs that are up")));
         }
         let asked = members.iter().map(|osd| self.copy_of(*osd, pg));
         let copies = futures::future::try_join_all(asked).await?;
         let mut differences = compare(&members, &copies);
         if members.len() < usize::try_from(pool.size).unwrap_or(usize::MAX) {
-            let missing = format!("is one of {} members; the pool's size is {}", members.len(), pool.size);
+            let missing = format!("is one of {} acting OSDs, but the pool's size is {}", members.len(), pool.size);
             differences.push(Difference { object: None, members: vec![(members[0], missing)] });
         }
         let first = &copies[0].objects;
@@ -136,7 +136,7 @@ fn compare(members: &[OsdId], copies: &[Copy]) -> Vec<Difference> {
     let mut differences = Vec::new();
     let whole = |copy: &Copy| match copy.present {
         true => format!("at version {}", copy.last_update),
-        false => "has no copy".to_owned(),
+        false => "has no replica".to_owned(),
     };
     let same = |copy: &Copy| (copy.present, copy.last_update) == (copies[0].present, copies[0].last_update);
     if !copies[0].present || !copies.iter().all(same) {
@@ -160,8 +160,8 @@ fn compare(members: &[OsdId], copies: &[Copy]) -> Vec<Difference> {
 
 fn show(digest: Option<&ObjectDigest>) -> String {
     match digest {
-        None => "lacks it".to_owned(),
-        Some(ObjectDigest { damage: Some(damage), .. }) => format!("cannot read it: {damage}"),
+        None => "is missing the object".to_owned(),
+        Some(ObjectDigest { damage: Some(damage), .. }) => format!("cannot read the object: {damage}"),
         Some(digest) => format!(
             "version {} size {} data {:08x} xattrs {:08x} omap {:08x}",
             digest.version, digest.size, digest.data_crc, digest.xattrs_crc, digest.omap_crc
@@ -200,14 +200,14 @@ mod tests {
         let found: Vec<String> = found.iter().map(Difference::to_string).collect();
         assert_eq!(found.len(), 3);
         assert!(found[0].contains(":a: osd.0 version 0'0 size 3 data 00000001"), "{}", found[0]);
-        assert!(found[1].ends_with("osd.2 lacks it"), "{}", found[1]);
-        assert!(found[2].contains("osd.0 lacks it"), "{}", found[2]);
+        assert!(found[1].ends_with("osd.2 is missing the object"), "{}", found[1]);
+        assert!(found[2].contains("osd.0 is missing the object"), "{}", found[2]);
 
         let mut damaged = copy(&[("a", 1)]);
         damaged.objects.values_mut().for_each(|digest| digest.damage = Some("bad block".into()));
         let equally_bad = compare(&members, &[damaged, copy(&[("a", 1)])]);
-        assert!(equally_bad[0].to_string().contains("cannot read it: bad block"));
+        assert!(equally_bad[0].to_string().contains("cannot read the object: bad block"));
         let absent = Copy { present: false, ..copy(&[]) };
-        assert!(compare(&members, &[copy(&[]), absent])[0].to_string().contains("osd.2 has no copy"));
+        assert!(compare(&members, &[copy(&[]), absent])[0].to_string().contains("osd.2 has no replica"));
     }
 }

@@ -1,6 +1,6 @@
-//! Types of other crates that users of this one meet, each with an example of where.
+//! Types from other crates that appear in the public API, each with an example.
 
-/// How an object is going to be used.
+/// A hint about the expected size and access pattern of an object.
 ///
 /// ```
 /// # testing::run(async |pool| {
@@ -12,7 +12,7 @@
 #[doc(inline)]
 pub use wire::AllocationHint;
 
-/// Which checksum [`OpBuilder::checksum`](crate::OpBuilder::checksum) asks for.
+/// The algorithm for [`OpBuilder::checksum`](crate::OpBuilder::checksum).
 ///
 /// ```
 /// # testing::run(async |pool| {
@@ -25,7 +25,7 @@ pub use wire::AllocationHint;
 #[doc(inline)]
 pub use wire::ChecksumKind;
 
-/// What [`Object::clones`](crate::Object::clones) lists.
+/// One entry in the result of [`Object::clones`](crate::Object::clones).
 ///
 /// ```
 /// # testing::run(async |pool| {
@@ -42,19 +42,19 @@ pub use wire::ChecksumKind;
 #[doc(inline)]
 pub use wire::CloneRecord;
 
-/// What the monitors answer to [`Cluster::command`](crate::Cluster::command).
+/// The monitors' reply to [`Cluster::command`](crate::Cluster::command).
 ///
 /// ```
 /// # testing::run(async |pool| {
-/// let answer = pool.cluster().command("osd pool ls", client::CommandArguments::new(), "").await?;
-/// assert!(answer.output.starts_with(b"["), "most answer in JSON");
+/// let reply = pool.cluster().command("osd pool ls", client::CommandArguments::new(), "").await?;
+/// assert!(reply.output.starts_with(b"["), "most commands return JSON");
 /// # Ok(())
 /// # });
 /// ```
 #[doc(inline)]
-pub use wire::CommandAnswer;
+pub use wire::CommandAnswer as CommandReply;
 
-/// The key of a client, when no keyring is to be read.
+/// The secret key of a client, for programs that do not read a keyring.
 ///
 /// ```
 /// let secret: client::EntityKey = "paWlpaWlpaWlpaWlpaWlpaWlpaWlpaWlpaWlpaWlpaU=".parse()?;
@@ -64,16 +64,16 @@ pub use wire::CommandAnswer;
 #[doc(inline)]
 pub use auth::EntityKey;
 
-/// What an administrator gives a new host: `ika auth join-token` makes it.
+/// A token that lets a new host join the cluster. `ika auth join-token` creates one.
 ///
 /// ```
-/// let cut_off = "ika-join-1-AQEB".parse::<client::JoinToken>();
-/// assert_eq!(cut_off.unwrap_err().kind, client::ErrorKind::Invalid);
+/// let truncated = "ika-join-1-AQEB".parse::<client::JoinToken>();
+/// assert_eq!(truncated.unwrap_err().kind, client::ErrorKind::Invalid);
 /// ```
 #[doc(inline)]
 pub use auth::JoinToken;
 
-/// How a guard compares.
+/// The comparison operator of a guard.
 ///
 /// ```
 /// # testing::run(async |pool| {
@@ -86,7 +86,7 @@ pub use auth::JoinToken;
 #[doc(inline)]
 pub use wire::Comparison;
 
-/// In what copies differ.
+/// The ways in which the replicas of an object differ.
 ///
 /// ```
 /// let found = client::InconsistencyFlags::SIZE_MISMATCH.with(client::InconsistencyFlags::READ_ERROR);
@@ -95,22 +95,22 @@ pub use wire::Comparison;
 #[doc(inline)]
 pub use wire::InconsistencyFlags;
 
-/// One member's copy of an inconsistent object.
+/// One OSD's replica of an inconsistent object.
 ///
 /// ```
 /// # testing::run(async |pool| {
 /// let pg = client::PgId { pool: pool.id(), seed: 0 };
 /// for object in pool.cluster().inconsistent_objects(pg).await?.objects {
-///     let damaged = |copy: &&client::InconsistentCopy| copy.digest.is_none();
-///     println!("{} has {} copies that cannot be read", object.object, object.copies.iter().filter(damaged).count());
+///     let damaged = |copy: &&client::InconsistentReplica| copy.digest.is_none();
+///     println!("{} has {} unreadable replicas", object.object, object.copies.iter().filter(damaged).count());
 /// }
 /// # Ok(())
 /// # });
 /// ```
 #[doc(inline)]
-pub use wire::InconsistentCopy;
+pub use wire::InconsistentCopy as InconsistentReplica;
 
-/// An object whose copies a scrub found to differ.
+/// An object whose replicas differ, as found by a scrub.
 ///
 /// ```
 /// # testing::run(async |pool| {
@@ -123,25 +123,25 @@ pub use wire::InconsistentCopy;
 #[doc(inline)]
 pub use wire::InconsistentObject;
 
-/// What one watcher answered to a notification.
+/// One watcher's reply to a notification.
 ///
 /// ```
 /// # testing::run(async |pool| {
 /// # let news = pool.object("news");
 /// # news.write_full("").await?;
 /// let mut watch = news.watch().await?;
-/// let tell = news.notify("it rains", std::time::Duration::from_secs(30));
-/// let hear = async { watch.next().await?.acknowledge("umbrella").await };
-/// let (told, ()) = futures::try_join!(tell, hear)?;
-/// let answer: &client::NotifyAnswer = &told.answers[0];
-/// assert_eq!(answer.payload, "umbrella");
+/// let notify = news.notify("it rains", std::time::Duration::from_secs(30));
+/// let receive = async { watch.next().await?.acknowledge("umbrella").await };
+/// let (outcome, ()) = futures::try_join!(notify, receive)?;
+/// let reply: &client::NotifyReply = &outcome.answers[0];
+/// assert_eq!(reply.payload, "umbrella");
 /// # Ok(())
 /// # });
 /// ```
 #[doc(inline)]
-pub use wire::NotifyAnswer;
+pub use wire::NotifyAnswer as NotifyReply;
 
-/// Why an operation of several steps did nothing, and which step is to blame.
+/// The error of a failed operation, and the index of the sub-operation that caused it.
 ///
 /// ```
 /// # testing::run(async |pool| {
@@ -154,7 +154,7 @@ pub use wire::NotifyAnswer;
 #[doc(inline)]
 pub use wire::OpFailure;
 
-/// What an operation of several steps came to.
+/// The results of a successful operation.
 ///
 /// ```
 /// # testing::run(async |pool| {
@@ -167,37 +167,37 @@ pub use wire::OpFailure;
 #[doc(inline)]
 pub use wire::OpSuccess;
 
-/// Which placement groups recover first.
+/// A request to prioritize the recovery or backfill of a placement group, or to cancel that.
 ///
 /// ```
 /// # testing::run(async |pool| {
 /// let pg = client::PgId { pool: pool.id(), seed: 0 };
-/// pool.cluster().order_recovery(pg, client::RecoveryOrder::ForceRecovery).await?;
+/// pool.cluster().request_recovery(pg, client::RecoveryRequest::ForceRecovery).await?;
 /// # Ok(())
 /// # });
 /// ```
 #[doc(inline)]
-pub use wire::RecoveryOrder;
+pub use wire::RecoveryOrder as RecoveryRequest;
 
-/// Which scrub a placement group shall have.
+/// The kind of scrub to run on a placement group.
 ///
 /// ```
 /// # testing::run(async |pool| {
 /// let pg = client::PgId { pool: pool.id(), seed: 0 };
-/// pool.cluster().order_scrub(pg, client::ScrubOrder::DeepScrub).await?;
+/// pool.cluster().request_scrub(pg, client::ScrubRequest::DeepScrub).await?;
 /// # Ok(())
 /// # });
 /// ```
 #[doc(inline)]
-pub use wire::ScrubOrder;
+pub use wire::ScrubOrder as ScrubRequest;
 
-/// A step of an operation, for those who put operations together from data; [`OpBuilder`](crate::OpBuilder) has a function for
-/// each that is of use.
+/// A sub-operation, for programs that build operations from data. [`OpBuilder`](crate::OpBuilder) has a method for each
+/// common sub-operation.
 ///
 /// ```
 /// # testing::run(async |pool| {
-/// let steps = vec![client::SubOp::AssertVersion(0), client::SubOp::Append("new".into())];
-/// let operation = steps.into_iter().fold(pool.object("x").update(), client::OpBuilder::step);
+/// let sub_ops = vec![client::SubOp::AssertVersion(0), client::SubOp::Append("new".into())];
+/// let operation = sub_ops.into_iter().fold(pool.object("x").update(), client::OpBuilder::sub_op);
 /// operation.run().await?;
 /// # Ok(())
 /// # });
@@ -205,14 +205,14 @@ pub use wire::ScrubOrder;
 #[doc(inline)]
 pub use wire::SubOp;
 
-/// What one step of an operation answers.
+/// The result of one sub-operation.
 ///
 /// ```
 /// # testing::run(async |pool| {
 /// # pool.object("x").write_full("bytes").await?;
 /// let success = pool.object("x").update().stat().read(0..5).run().await?;
 /// let [client::SubOpResult::Stat { size, .. }, client::SubOpResult::Data(bytes)] = &success.results[..] else {
-///     panic!("other steps than these have other results");
+///     panic!("unexpected result types");
 /// };
 /// assert_eq!((*size, &bytes[..]), (5, &b"bytes"[..]));
 /// # Ok(())
@@ -221,20 +221,20 @@ pub use wire::SubOp;
 #[doc(inline)]
 pub use wire::SubOpResult;
 
-/// What becomes of objects that are given up.
+/// What to do with unfound objects that are marked lost.
 ///
 /// ```
 /// # testing::run(async |pool| {
 /// let pg = client::PgId { pool: pool.id(), seed: 0 };
-/// let given_up = pool.cluster().mark_unfound_lost(pg, client::UnfoundFate::Revert).await?;
-/// assert_eq!(given_up, 0, "every object has its copies");
+/// let lost = pool.cluster().mark_unfound_lost(pg, client::UnfoundAction::Revert).await?;
+/// assert_eq!(lost, 0, "no object is unfound");
 /// # Ok(())
 /// # });
 /// ```
 #[doc(inline)]
-pub use wire::UnfoundFate;
+pub use wire::UnfoundFate as UnfoundAction;
 
-/// Who watches an object.
+/// A client's watch on an object.
 ///
 /// ```
 /// # testing::run(async |pool| {
@@ -248,7 +248,7 @@ pub use wire::UnfoundFate;
 #[doc(inline)]
 pub use wire::Watcher;
 
-/// Why something failed: a sentence, and a kind that says what to do.
+/// An error: a message for people, and a kind for programs to act on.
 ///
 /// ```
 /// # testing::run(async |pool| {
@@ -271,15 +271,15 @@ pub use types::Error;
 #[doc(inline)]
 pub use types::ErrorCode;
 
-/// What the caller can do about an error.
+/// The category of an error, which tells the caller how to react.
 ///
 /// ```
 /// # testing::run(async |pool| {
 /// # use client::ErrorKind;
-/// let patient = pool.object("note").update().append("x").timeout(std::time::Duration::from_secs(30));
-/// match patient.run().await.map_err(|failure| failure.error.kind) {
+/// let append = pool.object("note").update().append("x").timeout(std::time::Duration::from_secs(30));
+/// match append.run().await.map_err(|failure| failure.error.kind) {
 ///     Ok(_) => println!("written"),
-///     Err(ErrorKind::Retry) => println!("perhaps written: try again later"),
+///     Err(ErrorKind::Retry) => println!("possibly written: try again later"),
 ///     Err(other) => panic!("{other}"),
 /// }
 /// # Ok(())
@@ -288,7 +288,7 @@ pub use types::ErrorCode;
 #[doc(inline)]
 pub use types::ErrorKind;
 
-/// The whole name of an object.
+/// The full name of an object: namespace, locator key and name.
 ///
 /// ```
 /// # testing::run(async |pool| {
@@ -301,7 +301,7 @@ pub use types::ErrorKind;
 #[doc(inline)]
 pub use types::ObjectName;
 
-/// A part of an omap.
+/// One page of omap entries.
 ///
 /// ```
 /// # testing::run(async |pool| {
@@ -315,7 +315,7 @@ pub use types::ObjectName;
 #[doc(inline)]
 pub use types::OmapPage;
 
-/// The number of a placement group.
+/// The ID of a placement group (PG).
 ///
 /// ```
 /// let pg: client::PgId = "3.1f".parse()?;
@@ -325,7 +325,7 @@ pub use types::OmapPage;
 #[doc(inline)]
 pub use types::PgId;
 
-/// The result of what can fail with an [`Error`](crate::Error).
+/// A result whose error type defaults to [`Error`](crate::Error).
 ///
 /// ```
 /// async fn greet(pool: &client::Pool) -> client::Result<()> {
@@ -336,7 +336,7 @@ pub use types::PgId;
 #[doc(inline)]
 pub use types::Result;
 
-/// The number of a snapshot.
+/// The ID of a snapshot.
 ///
 /// ```
 /// # testing::run(async |pool| {
@@ -350,7 +350,7 @@ pub use types::Result;
 #[doc(inline)]
 pub use types::SnapshotId;
 
-/// All attributes of an object.
+/// The extended attributes (xattrs) of an object, by name.
 ///
 /// ```
 /// # testing::run(async |pool| {

@@ -17,9 +17,9 @@ use tokio::{
     time::Instant,
 };
 use types::{ClientId, Error, ErrorKind, ObjectName, OsdId, Result};
-use wire::{Notification, NotifyAnswer, SubOp, SubOpResult, Watcher};
+use wire::{SubOp, SubOpResult, Watcher};
 
-use crate::{Object, object::unexpected};
+use crate::{NotifyReply, Object, object::unexpected};
 
 /// How long a watcher may be silent before it counts as gone. Ceph's default.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
@@ -33,11 +33,11 @@ const REMEMBERED_MAX: usize = 256;
 /// From the driver and the watch's task to its holder.
 #[derive(Debug)]
 pub(crate) enum WatchSignal {
-    Notification(Box<Notification>),
+    Notification(Box<wire::Notification>),
     Lost(Error),
 }
 
-/// A notification that has come.
+/// A notification received by a watch.
 ///
 /// ```
 /// # testing::run(async |pool| {
@@ -45,9 +45,9 @@ pub(crate) enum WatchSignal {
 /// # news.write_full("").await?;
 /// let mut watch = news.watch().await?;
 /// let listen = async {
-///     let notified = watch.next().await?;
-///     assert_eq!(notified.payload(), "it rains");
-///     notified.acknowledge("thank you").await
+///     let notification = watch.next().await?;
+///     assert_eq!(notification.payload(), "it rains");
+///     notification.acknowledge("thank you").await
 /// };
 /// let tell = news.notify("it rains", std::time::Duration::from_secs(5));
 /// let (outcome, ()) = futures::try_join!(tell, listen)?;
@@ -55,56 +55,56 @@ pub(crate) enum WatchSignal {
 /// # Ok(())
 /// # });
 /// ```
-#[must_use = "who notified waits until this is acknowledged"]
-pub struct Notified {
+#[must_use = "the notifier waits until this notification is acknowledged"]
+pub struct Notification {
     object: Object,
-    notification: Box<Notification>,
+    notification: Box<wire::Notification>,
 }
 
-impl Notified {
-    /// What was said.
+impl Notification {
+    /// The notifier's payload.
     pub fn payload(&self) -> &Bytes {
         &self.notification.payload
     }
 
-    /// The client that said it.
+    /// The client that sent the notification.
     pub fn notifier(&self) -> ClientId {
         self.notification.notifier
     }
 
-    /// Tells the notifier that this watch has heard it, with an answer of at most 4 KiB.
-    pub async fn acknowledge(self, answer: impl Into<Bytes>) -> Result<()> {
+    /// Acknowledges the notification, with a reply of at most 4 KiB for the notifier.
+    pub async fn acknowledge(self, reply: impl Into<Bytes>) -> Result<()> {
         let (notify, cookie) = (self.notification.notify, self.notification.cookie);
-        self.object.run_one(SubOp::NotifyAcknowledge { notify, cookie, payload: answer.into() }).await.map(drop)
+        self.object.run_one(SubOp::NotifyAcknowledge { notify, cookie, payload: reply.into() }).await.map(drop)
     }
 }
 
-impl fmt::Debug for Notified {
+impl fmt::Debug for Notification {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Notified").field(&self.notification).finish()
+        f.debug_tuple("Notification").field(&self.notification).finish()
     }
 }
 
-/// How a notification went.
+/// The result of [`Object::notify`].
 ///
 /// ```
 /// # testing::run(async |pool| {
 /// pool.object("news").write_full("").await?;
 /// let outcome = pool.object("news").notify("anybody?", std::time::Duration::from_secs(1)).await?;
-/// assert!(outcome.answers.is_empty() && outcome.missed.is_empty(), "nobody watches");
+/// assert!(outcome.answers.is_empty() && outcome.missed.is_empty(), "there are no watchers");
 /// # Ok(())
 /// # });
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NotifyOutcome {
-    /// Who acknowledged it, with what.
-    pub answers: Vec<NotifyAnswer>,
-    /// Who watched and did not acknowledge it in time, by client and cookie.
+    /// The replies of the watchers that acknowledged the notification.
+    pub answers: Vec<NotifyReply>,
+    /// The client ID and cookie of each watcher that did not acknowledge in time.
     pub missed: Vec<(ClientId, u64)>,
 }
 
-/// A watch that is held. Dropping it ends the keeping alive; the cluster forgets it after its time-out, at once with
-/// [`Watch::unwatch`].
+/// An active watch on an object. Dropping it stops the keepalives, and the cluster removes the watch after its timeout.
+/// [`Watch::unwatch`] removes it immediately.
 ///
 /// ```
 /// # testing::run(async |pool| {
@@ -126,7 +126,7 @@ pub struct Watch {
 }
 
 impl Object {
-    /// Watches the object, which must exist, with a time-out of 30 s.
+    /// Watches the object, which must exist, with a timeout of 30 s.
     ///
     /// ```
     /// # testing::run(async |pool| {
@@ -135,9 +135,9 @@ impl Object {
     /// let mut watch = news.watch().await?;
     /// # let tell = news.notify("it rains", std::time::Duration::from_secs(30));
     /// # let hear = async {
-    /// let notified = watch.next().await?;
-    /// println!("{:?}", notified.payload());
-    /// notified.acknowledge("heard").await?;
+    /// let notification = watch.next().await?;
+    /// println!("{:?}", notification.payload());
+    /// notification.acknowledge("received").await?;
     /// # Ok(())
     /// # };
     /// # futures::try_join!(tell, hear)?;
@@ -148,7 +148,7 @@ impl Object {
         self.watch_with_timeout(TIMEOUT_DEFAULT).await
     }
 
-    /// The same with another time-out, from a second to an hour.
+    /// Watches the object, which must exist, with a timeout between one second and one hour.
     pub async fn watch_with_timeout(&self, timeout: Duration) -> Result<Watch> {
         let cluster = self.pool().cluster();
         let cookie = cluster.unique_number();
@@ -172,8 +172,8 @@ impl Object {
         Ok(Watch { object: self.clone(), cookie, signals, heard: VecDeque::new(), keeper })
     }
 
-    /// Tells everybody who watches the object, and waits until all have acknowledged it, at most so long (five
-    /// minutes). A watcher may hear it twice when the primary changes meanwhile.
+    /// Notifies all watchers of the object, and waits until all have acknowledged or `timeout` (at most five minutes)
+    /// expires. A watcher may receive the notification twice if the primary changes.
     pub async fn notify(&self, payload: impl Into<Bytes>, timeout: Duration) -> Result<NotifyOutcome> {
         let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
         match self.run_one(SubOp::Notify { timeout_ms, payload: payload.into() }).await? {
@@ -182,7 +182,7 @@ impl Object {
         }
     }
 
-    /// Who watches the object.
+    /// Lists the watchers of the object.
     pub async fn watchers(&self) -> Result<Vec<Watcher>> {
         match self.run_one(SubOp::ListWatchers).await? {
             SubOpResult::Watchers(watchers) => Ok(watchers),
@@ -192,17 +192,17 @@ impl Object {
 }
 
 impl Watch {
-    /// Tells this watch from the client's others.
+    /// The number that identifies this watch among the client's watches.
     pub fn cookie(&self) -> u64 {
         self.cookie
     }
 
-    /// The next notification; who sent it waits until it is acknowledged. The future may be dropped without missing
-    /// anything.
+    /// Waits for the next notification. The notifier waits until it is acknowledged. This method is cancel safe:
+    /// dropping the future loses no notification.
     ///
     /// # Errors
-    /// When the watch has ended: notifications may have been missed, and no more will come.
-    pub async fn next(&mut self) -> Result<Notified> {
+    /// Fails when the watch has ended. Notifications may have been missed, and no more will arrive.
+    pub async fn next(&mut self) -> Result<Notification> {
         loop {
             match self.signals.recv().await {
                 None => return Err(Error::closed(format!("the watch of {} has ended", self.object.name()))),
@@ -218,13 +218,13 @@ impl Watch {
                     if self.heard.len() > REMEMBERED_MAX {
                         self.heard.pop_front();
                     }
-                    return Ok(Notified { object: self.object.clone(), notification });
+                    return Ok(Notification { object: self.object.clone(), notification });
                 }
             }
         }
     }
 
-    /// Ends the watch: when this is done nobody waits for it any more.
+    /// Removes the watch. Once this returns, notifiers no longer wait for it.
     pub async fn unwatch(self) -> Result<()> {
         self.keeper.abort();
         self.object.run_one(SubOp::Unwatch { cookie: self.cookie }).await.map(drop)

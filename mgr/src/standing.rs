@@ -1,6 +1,6 @@
 //! What the monitors say of the cluster, as far as it is shown: health with its checks, and who agrees.
 
-use client::{CommandAnswer, Error, Result};
+use client::{CommandReply, Error, Result};
 use serde::{Deserialize, Serialize};
 use types::Time;
 
@@ -73,7 +73,7 @@ struct Detail {
 
 impl Standing {
     /// Understands the answer to `status`.
-    pub(crate) fn of(at: Time, answer: &CommandAnswer) -> Result<Self> {
+    pub(crate) fn of(at: Time, answer: &CommandReply) -> Result<Self> {
         let answer: Answer = serde_json::from_slice(&answer.output)
             .map_err(|error| Error::internal(format!("the monitors' status is not of the form known here: {error}")))?;
         let check = |(code, check): (String, Check)| HealthCheck {
@@ -103,11 +103,11 @@ mod tests {
         let output = br#"{"health":{"status":"HEALTH_WARN","mutes":[],"checks":{"OSD_DOWN":{"severity":"HEALTH_WARN",
             "summary":{"message":"1 osds down","count":1},"detail":[{"message":"osd.1 (host=h) is down"}],
             "muted":false}}},"quorum_names":["a","b"],"quorum_leader_name":"a","fsid":"x"}"#;
-        let answer = CommandAnswer { status: String::new(), output: output.to_vec().into() };
+        let answer = CommandReply { status: String::new(), output: output.to_vec().into() };
         let standing = Standing::of(Time::ZERO, &answer).unwrap();
         assert_eq!((standing.status.as_str(), standing.quorum.len()), ("HEALTH_WARN", 2));
         assert_eq!(standing.checks[0].detail, ["osd.1 (host=h) is down"]);
-        let nonsense = CommandAnswer { status: String::new(), output: b"[]".to_vec().into() };
+        let nonsense = CommandReply { status: String::new(), output: b"[]".to_vec().into() };
         assert!(Standing::of(Time::ZERO, &nonsense).unwrap_err().message.contains("not of the form"));
     }
 }

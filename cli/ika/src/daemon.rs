@@ -284,7 +284,7 @@ impl Admin {
     /// A daemon that cannot have a socket does its work all the same.
     fn begin(config: &Config, name: &str) -> Self {
         let desk = AdminDesk::default();
-        let socket = AdminSocket::serve(&config.sockets_folder(), name, desk.clone());
+        let socket = AdminSocket::serve(&config.sockets_directory(), name, desk.clone());
         let socket = socket.inspect_err(|error| tracing::warn!(%error, "`ika daemon {name}` will find nobody"));
         Self { desk, _socket: socket.ok() }
     }

@@ -163,7 +163,7 @@ async fn ask_in(options: &JoinOptions) -> Result<Cluster> {
     if options.monitors.is_empty() {
         bail!("--mon is missing: the address of a monitor; `ika mon dump` lists them where the cluster runs");
     }
-    let config = Config::of_token(token, options.monitors.clone());
+    let config = Config::from_token(token, options.monitors.clone());
     let patience = Options { timeout: Some(ANSWER_DEADLINE), ..Options::default() };
     Cluster::connect_with(&config, patience).await.map_err(|error| {
         let advice = match error.kind {

@@ -173,7 +173,7 @@ async fn provide_dashboard_password(folder: &Folder, cluster: &Cluster) -> Resul
     if cluster.dashboard_password().await.context("look for the dashboard's password")?.is_some() {
         return Ok(());
     }
-    let password = client::draw_password()?;
+    let password = client::generate_password()?;
     folder.write_dashboard_password(&password)?;
     let hash = PasswordHash::of(&password)?;
     cluster.set_dashboard_password(&hash).await.context("set the dashboard's password")

@@ -46,7 +46,7 @@ impl Promise {
 
     /// The mark that its pieces get when it is taken back.
     pub fn dead(&self) -> Mark {
-        let pieces = self.reach.max(self.layout.pieces(self.size));
+        let pieces = self.reach.max(self.layout.object_count(self.size));
         Mark { kind: MarkKind::Dead, generation: self.generation.clone(), pieces }
     }
 }
@@ -101,7 +101,7 @@ impl Head {
     /// From the answers to `stat` and `get_xattrs`.
     pub fn read(success: &OpSuccess) -> Result<Self> {
         let [SubOpResult::Stat { size, modified_ms }, SubOpResult::Xattrs(xattrs)] = &success.results[..] else {
-            return Err(Error::internal("the OSD's answer does not fit the question"));
+            return Err(Error::internal("unexpected reply type from the OSD"));
         };
         let promise = match xattrs.get(LAYOUT.as_bytes()) {
             None => None,
@@ -154,10 +154,10 @@ impl Head {
 
 fn read_promise(layout: &str, xattrs: &XattrMap) -> Result<Promise> {
     let (layout, generation) =
-        layout.rsplit_once(' ').ok_or_else(|| Error::invalid(format!("`{layout}` is not a stripe layout")))?;
+        layout.rsplit_once(' ').ok_or_else(|| Error::invalid(format!("invalid stripe layout `{layout}`")))?;
     let value = |name: &str| {
         let value = xattrs.get(name.as_bytes());
-        number(value.ok_or_else(|| Error::damaged(format!("the striped object's head lacks `{name}`")))?)
+        number(value.ok_or_else(|| Error::damaged(format!("the head of the striped object has no xattr `{name}`")))?)
     };
     Ok(Promise {
         layout: StripeLayout::parse(layout)?,
@@ -168,10 +168,13 @@ fn read_promise(layout: &str, xattrs: &XattrMap) -> Result<Promise> {
 }
 
 fn text(value: &Bytes) -> Result<&str> {
-    std::str::from_utf8(value).map_err(|_| Error::invalid("the striped object's head is not text"))
+    std::str::from_utf8(value)
+        .map_err(|_| Error::invalid("invalid xattr in the head of the striped object: expected UTF-8 text"))
 }
 
 fn number(value: &Bytes) -> Result<u64> {
     let text = text(value)?;
-    text.parse().map_err(|_| Error::invalid(format!("the striped object's head has `{text}` for a number")))
+    text.parse().map_err(|_| {
+        Error::invalid(format!("invalid xattr `{text}` in the head of the striped object: expected a number"))
+    })
 }

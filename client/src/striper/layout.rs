@@ -15,33 +15,33 @@ use types::{Error, Result, limits};
 /// The version of the layout's text form.
 const VERSION: u32 = 1;
 
-/// How a striped object is cut.
+/// How the data of a striped object is distributed over stripe objects.
 ///
 /// ```
-/// // Small writes to neighbouring places go to four objects in turn.
+/// // Consecutive 64 KiB blocks go to four objects, round robin.
 /// let wide = client::StripeLayout { stripe_unit: 64 << 10, stripe_count: 4, object_size: 4 << 20 };
 /// wide.check()?;
 /// # Ok::<(), client::Error>(())
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StripeLayout {
-    /// Bytes in a row on one piece.
+    /// The number of consecutive bytes stored in one stripe object.
     pub stripe_unit: u64,
-    /// Pieces that take turns.
+    /// The number of objects that a stripe spans.
     pub stripe_count: u64,
-    /// Bytes of a full piece; a multiple of the unit.
+    /// The size of a full stripe object in bytes; a multiple of `stripe_unit`.
     pub object_size: u64,
 }
 
 impl Default for StripeLayout {
-    /// Pieces of 4 MiB, one after the other: large enough that a disk streams, small enough that recovery moves
-    /// one in a fraction of a second, and Ceph's default.
+    /// Consecutive objects of 4 MiB, as in Ceph: large enough for sequential disk I/O, and small enough to recover in a
+    /// fraction of a second.
     fn default() -> Self {
         Self { stripe_unit: 4 << 20, stripe_count: 1, object_size: 4 << 20 }
     }
 }
 
-/// A part of a piece that is a contiguous part of the whole.
+/// A contiguous range of a striped object that is stored in one stripe object.
 ///
 /// ```
 /// let extents = client::StripeLayout::default().extents(3 << 20..5 << 20);
@@ -49,45 +49,45 @@ impl Default for StripeLayout {
 /// assert_eq!((extents[1].piece, extents[1].offset), (1, 0));
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct PieceExtent {
-    /// Which piece.
+pub struct StripeExtent {
+    /// The index of the stripe object.
     pub piece: u64,
-    /// Where in the piece.
+    /// The byte offset within the stripe object.
     pub offset: u64,
-    /// How many bytes.
+    /// The length in bytes.
     pub length: u64,
-    /// Where in the whole.
+    /// The byte offset within the striped object.
     pub whole_offset: u64,
 }
 
 impl StripeLayout {
-    /// Refuses what cannot be cut so.
+    /// Validates the layout. Fails with `Invalid` if a value is out of range.
     pub fn check(&self) -> Result<()> {
         let whole_units = self.stripe_unit > 0 && self.object_size.checked_rem(self.stripe_unit) == Some(0);
         if !whole_units || self.object_size == 0 || self.object_size > limits::OBJECT_BYTES_MAX {
             return Err(Error::invalid(format!(
-                "a piece has a whole number of stripe units and from 1 to {} bytes, not {} in units of {}",
+                "invalid stripe object size {1}: expected 1 to {0} bytes and a multiple of the stripe unit {2}",
                 limits::OBJECT_BYTES_MAX,
                 self.object_size,
                 self.stripe_unit
             )));
         }
         if !(1..=4096).contains(&self.stripe_count) {
-            return Err(Error::invalid(format!("from 1 to 4096 pieces take turns, not {}", self.stripe_count)));
+            return Err(Error::invalid(format!("invalid stripe count {}: expected 1 to 4096", self.stripe_count)));
         }
         Ok(())
     }
 
-    /// Where the byte range lies, in its order. Neighbours on one piece are one extent.
-    pub fn extents(&self, range: Range<u64>) -> Vec<PieceExtent> {
-        let mut extents: Vec<PieceExtent> = Vec::new();
+    /// Maps a byte range to extents, in order. Adjacent extents in the same stripe object are merged.
+    pub fn extents(&self, range: Range<u64>) -> Vec<StripeExtent> {
+        let mut extents: Vec<StripeExtent> = Vec::new();
         let mut at = range.start;
         while at < range.end {
             let (piece, offset) = self.locate(at);
             let length = (self.stripe_unit - at % self.stripe_unit).min(range.end - at);
             match extents.last_mut() {
                 Some(last) if last.piece == piece && last.offset + last.length == offset => last.length += length,
-                _ => extents.push(PieceExtent { piece, offset, length, whole_offset: at }),
+                _ => extents.push(StripeExtent { piece, offset, length, whole_offset: at }),
             }
             at += length;
         }
@@ -103,21 +103,25 @@ impl StripeLayout {
         (set * self.stripe_count + position, stripe_in_set * self.stripe_unit + at % self.stripe_unit)
     }
 
-    /// How many pieces an object of this size has: the highest number in use, plus one.
-    pub fn pieces(&self, size: u64) -> u64 {
+    /// The number of stripe objects that `size` bytes occupy: the highest index in use, plus one.
+    pub fn object_count(&self, size: u64) -> u64 {
         let set_bytes = self.object_size * self.stripe_count;
         let rest = size % set_bytes;
         size / set_bytes * self.stripe_count + rest.div_ceil(self.stripe_unit).min(self.stripe_count)
     }
 
-    /// The text that is stored with the object: `1 UNIT COUNT PIECE`.
+    /// Encodes the layout as it is stored in the head object: `1 STRIPE_UNIT STRIPE_COUNT OBJECT_SIZE`.
     pub fn to_text(&self) -> String {
         format!("{VERSION} {} {} {}", self.stripe_unit, self.stripe_count, self.object_size)
     }
 
-    /// Understands the text.
+    /// Parses and validates the output of [`to_text`](Self::to_text).
     pub fn parse(text: &str) -> Result<Self> {
-        let refuse = || Error::invalid(format!("`{text}` is not a stripe layout of version {VERSION}"));
+        let refuse = || {
+            Error::invalid(format!(
+                "invalid stripe layout `{text}`: expected `{VERSION} STRIPE_UNIT STRIPE_COUNT OBJECT_SIZE`"
+            ))
+        };
         let numbers: Vec<u64> = text.split(' ').map(str::parse).collect::<Result<_, _>>().map_err(|_| refuse())?;
         let [version, stripe_unit, stripe_count, object_size] = numbers[..] else { return Err(refuse()) };
         if version != u64::from(VERSION) {
@@ -142,7 +146,7 @@ mod tests {
         assert_eq!(places[..6], [(0, 0), (0, 1), (1, 0), (1, 1), (2, 0), (2, 1)]);
         assert_eq!(places[6..12], [(0, 2), (0, 3), (1, 2), (1, 3), (2, 2), (2, 3)]);
         assert_eq!(places[12..], [(3, 0), (3, 1)]);
-        assert_eq!([0, 1, 2, 3, 5, 12, 13, 15, 24].map(|size| layout.pieces(size)), [0, 1, 1, 2, 3, 3, 4, 5, 6]);
+        assert_eq!([0, 1, 2, 3, 5, 12, 13, 15, 24].map(|size| layout.object_count(size)), [0, 1, 1, 2, 3, 3, 4, 5, 6]);
     }
 
     #[test]
@@ -171,7 +175,7 @@ mod tests {
             }
             assert_eq!(at, size);
             let highest = places.iter().map(|(piece, _)| piece + 1).max().unwrap_or(0);
-            assert_eq!(layout.pieces(size), highest, "{layout:?} of {size}");
+            assert_eq!(layout.object_count(size), highest, "{layout:?} of {size}");
         }
     }
 

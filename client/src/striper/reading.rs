@@ -11,15 +11,15 @@ use types::{Error, ErrorKind, Result, limits};
 use wire::SubOpResult;
 
 use super::{
-    CONTENTION_RETRIES_MAX, PIECES_AT_ONCE, PieceExtent, PieceStore, Striper, head::Promise, piece_name, show,
+    CONTENTION_RETRIES_MAX, PIECES_AT_ONCE, StripeExtent, StripeStore, Striper, head::Promise, piece_name, show,
 };
 use crate::{OpBuilder, object::unexpected};
 
 /// Most bytes of one read, as for writes.
 const OPERATION_BYTES: u64 = limits::OPERATION_PAYLOAD_BYTES_MAX as u64 / 4;
 
-impl<P: PieceStore> Striper<P> {
-    /// Reads a range of one generation; what lies past the end is left out.
+impl<P: StripeStore> Striper<P> {
+    /// Reads a byte range, up to the end of the object. The read restarts if the object is replaced concurrently.
     pub async fn read(&self, name: impl AsRef<[u8]>, range: Range<u64>) -> Result<Bytes> {
         let name = name.as_ref();
         for _ in 0..CONTENTION_RETRIES_MAX {
@@ -34,7 +34,7 @@ impl<P: PieceStore> Striper<P> {
         Err(super::contended(name))
     }
 
-    /// The bytes of a range in order, some pieces ahead. Fails with `Retry` when the object is replaced meanwhile.
+    /// Streams a byte range with read-ahead. Fails with `Retry` if the object is replaced during the read.
     pub async fn stream(&self, name: impl AsRef<[u8]>, range: Range<u64>) -> Result<BoxStream<'static, Result<Bytes>>> {
         let name = name.as_ref().to_vec();
         let head = self.promised(&name).await?;
@@ -51,7 +51,7 @@ impl<P: PieceStore> Striper<P> {
             .boxed())
     }
 
-    async fn read_extent(&self, name: &[u8], promise: &Promise, extent: PieceExtent) -> Result<Bytes> {
+    async fn read_extent(&self, name: &[u8], promise: &Promise, extent: StripeExtent) -> Result<Bytes> {
         let object = piece_name(name, &promise.generation, extent.piece);
         let read = OpBuilder::new().read(extent.offset..extent.offset + extent.length);
         let data = match self.store.operate(object, read).await {
@@ -69,7 +69,7 @@ impl<P: PieceStore> Striper<P> {
         // A gap that was never written, or a piece that a newer generation has made dead.
         let now = self.head(name).await?.and_then(|head| head.promise);
         if now.is_none_or(|now| now.generation != promise.generation) {
-            return Err(Error::retry(format!("`{}` was replaced or removed while it was read", show(name))));
+            return Err(Error::retry(format!("`{}` was replaced or removed during the read", show(name))));
         }
         let mut filled = BytesMut::from(data);
         filled.resize(length, 0);
@@ -82,11 +82,11 @@ fn joined(mut all: BytesMut, part: Bytes) -> BytesMut {
     all
 }
 
-fn small_parts(extent: PieceExtent) -> impl Iterator<Item = PieceExtent> {
+fn small_parts(extent: StripeExtent) -> impl Iterator<Item = StripeExtent> {
     let count = extent.length.div_ceil(OPERATION_BYTES);
     (0..count).map(move |index| {
         let done = index * OPERATION_BYTES;
         let length = OPERATION_BYTES.min(extent.length - done);
-        PieceExtent { offset: extent.offset + done, length, whole_offset: extent.whole_offset + done, ..extent }
+        StripeExtent { offset: extent.offset + done, length, whole_offset: extent.whole_offset + done, ..extent }
     })
 }

@@ -10,7 +10,7 @@ use futures::TryStreamExt;
 use types::{Error, ErrorKind, Extent, LogVersion, Result, Seed, SeededRandom, XattrMap};
 use wire::{Comparison, OpFailure, OpSuccess, SubOp, SubOpResult};
 
-use super::{PieceStore, StripeLayout, Striper};
+use super::{StripeLayout, StripeStore, Striper};
 use crate::OpBuilder;
 
 #[derive(Debug, Clone, Default)]
@@ -89,7 +89,7 @@ fn apply(object: &mut Option<ToyObject>, op: &SubOp) -> Result<SubOpResult> {
     }
 }
 
-impl PieceStore for ToyPool {
+impl StripeStore for ToyPool {
     async fn operate(&self, name: Vec<u8>, operation: OpBuilder) -> Result<OpSuccess, OpFailure> {
         tokio::task::yield_now().await;
         let mut state = self.state();

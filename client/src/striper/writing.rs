@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use types::{Error, ErrorKind, Result, SnapshotId, limits};
 
 use super::{
-    CONTENTION_RETRIES_MAX, PIECES_AT_ONCE, PieceExtent, PieceStore, StripeLayout, StripedStat, Striper, contended,
+    CONTENTION_RETRIES_MAX, PIECES_AT_ONCE, StripeExtent, StripeLayout, StripeStore, StripedStat, Striper, contended,
     head::{LAYOUT, Mark, MarkKind, Promise, REACH, SIZE},
     is_guard, no_such, piece_name, show,
 };
@@ -23,10 +23,11 @@ const OPERATION_BYTES: u64 = limits::OPERATION_PAYLOAD_BYTES_MAX as u64 / 4;
 /// Pieces that a new upload names at first: 1 GiB by the default layout; doubled when they are used up.
 const RESERVED_FIRST: u64 = 256;
 
-/// Writes one striped object from its first byte to its last, then makes it readable in one step.
+/// Writes a striped object sequentially, then publishes it atomically.
 ///
-/// Dropped before [`StripedWriter::finish`], it leaves what was there before readable, and pieces that the next
-/// `remove` of the name removes; [`StripedWriter::abort`] removes them at once.
+/// If the writer is dropped before [`StripedWriter::finish`], the previous content stays readable, and the uploaded
+/// stripe objects remain until the next [`Striper::remove`] of the name. [`StripedWriter::abort`] removes them
+/// immediately.
 ///
 /// ```
 /// # testing::run(async |pool| {
@@ -35,13 +36,13 @@ const RESERVED_FIRST: u64 = 256;
 /// for reel in ["first reel", "second reel"] {
 ///     writer.write(reel.into()).await?;
 /// }
-/// assert!(striper.stat("film").await.is_err(), "nobody sees half a film");
+/// assert!(striper.stat("film").await.is_err(), "a partial upload is not visible");
 /// assert_eq!(writer.finish().await?.size, 21);
 /// # Ok(())
 /// # });
 /// ```
 #[derive(Debug)]
-pub struct StripedWriter<P: PieceStore> {
+pub struct StripedWriter<P: StripeStore> {
     striper: Striper<P>,
     name: Arc<[u8]>,
     generation: String,
@@ -54,7 +55,7 @@ pub struct StripedWriter<P: PieceStore> {
     under_way: JoinSet<Result<()>>,
 }
 
-impl<P: PieceStore> StripedWriter<P> {
+impl<P: StripeStore> StripedWriter<P> {
     pub(super) fn new(striper: Striper<P>, name: &[u8]) -> Self {
         let generation = striper.store.unique();
         let under_way = JoinSet::new();
@@ -66,7 +67,7 @@ impl<P: PieceStore> StripedWriter<P> {
         self.cut + self.buffer.len() as u64
     }
 
-    /// Adds bytes behind the others. Waits when too many pieces are under way.
+    /// Appends data. Waits while too many writes are in flight.
     pub async fn write(&mut self, mut data: Bytes) -> Result<()> {
         let cut_bytes = usize::try_from(CUT_BYTES).expect("a few mebibytes fit");
         while !data.is_empty() {
@@ -87,7 +88,7 @@ impl<P: PieceStore> StripedWriter<P> {
 
     async fn cut(&mut self, data: Bytes) -> Result<()> {
         let range = self.cut..self.cut + data.len() as u64;
-        self.reserve(self.striper.layout.pieces(range.end)).await?;
+        self.reserve(self.striper.layout.object_count(range.end)).await?;
         for (extent, part) in parts(self.striper.layout.extents(range.clone()), &data) {
             while self.under_way.len() >= PIECES_AT_ONCE {
                 self.wait_for_one().await?;
@@ -104,7 +105,7 @@ impl<P: PieceStore> StripedWriter<P> {
         match self.under_way.join_next().await {
             None => Ok(()),
             Some(Ok(result)) => result.map_err(|error| error.context(show(&self.name))),
-            Some(Err(_)) => Err(Error::internal("a task that writes a piece panicked")),
+            Some(Err(_)) => Err(Error::internal("a task that writes a stripe object panicked")),
         }
     }
 
@@ -133,7 +134,8 @@ impl<P: PieceStore> StripedWriter<P> {
         Mark { kind: MarkKind::Upload, generation: self.generation.clone(), pieces: self.reserved }
     }
 
-    /// Waits for all pieces, then replaces what was there. Only when this answers is anything new readable.
+    /// Waits for all writes, then atomically replaces the previous content. The new content is not readable before
+    /// that.
     pub async fn finish(mut self) -> Result<StripedStat> {
         let rest = self.buffer.split().freeze();
         if !rest.is_empty() {
@@ -157,8 +159,12 @@ impl<P: PieceStore> StripedWriter<P> {
     /// Makes the head promise what was written; `NotFound` when it no longer names the upload.
     async fn commit(&self) -> Result<StripedStat> {
         let layout = self.striper.layout;
-        let promise =
-            Promise { layout, generation: self.generation.clone(), size: self.cut, reach: layout.pieces(self.cut) };
+        let promise = Promise {
+            layout,
+            generation: self.generation.clone(),
+            size: self.cut,
+            reach: layout.object_count(self.cut),
+        };
         let name = Arc::clone(&self.name);
         for _ in 0..CONTENTION_RETRIES_MAX {
             let head = self.striper.head(&name).await?.filter(|head| head.marks.contains(&self.mark()));
@@ -188,7 +194,7 @@ impl<P: PieceStore> StripedWriter<P> {
         Err(contended(&name))
     }
 
-    /// Removes what was written.
+    /// Cancels the upload and removes its data.
     pub async fn abort(mut self) -> Result<()> {
         self.under_way.shutdown().await;
         let dead = Mark { kind: MarkKind::Dead, ..self.mark() };
@@ -205,11 +211,12 @@ impl<P: PieceStore> StripedWriter<P> {
 }
 
 impl Striper<Pool> {
-    /// Makes the striped object what it was at a snapshot, in one step for whoever reads it: its bytes and how they are cut,
-    /// or its absence. The cluster copies the pieces, so it takes the time and the space of writing it anew.
+    /// Rolls a striped object's data and layout back to a snapshot, or removes the object if it did not exist then. The
+    /// change is atomic for readers. The cluster copies every stripe object, which takes as much time and space as
+    /// rewriting the object.
     ///
     /// # Errors
-    /// `NotFound` when the snapshot was removed or never made.
+    /// `NotFound` if the snapshot was removed or never existed.
     pub async fn rollback(&self, name: impl AsRef<[u8]>, snapshot: SnapshotId) -> Result<()> {
         let name = name.as_ref();
         self.store.know_snapshot(snapshot).await?;
@@ -221,7 +228,7 @@ impl Striper<Pool> {
             };
         };
         let mut writer = Self { store: self.store.clone(), layout: promise.layout }.writer(name)?;
-        let pieces = promise.layout.pieces(promise.size);
+        let pieces = promise.layout.object_count(promise.size);
         writer.reserve(pieces).await?;
         let copies = stream::iter(0..pieces).map(|piece| {
             let from = then.store.object(piece_name(name, &promise.generation, piece));
@@ -266,24 +273,24 @@ async fn copy_in_parts(from: &Object, to: &Object, size: u64) -> Result<()> {
     Ok(())
 }
 
-impl<P: PieceStore> Striper<P> {
-    /// Writes the whole anew from bytes at hand.
+impl<P: StripeStore> Striper<P> {
+    /// Atomically replaces a striped object with `data`.
     pub async fn write_full(&self, name: impl AsRef<[u8]>, data: Bytes) -> Result<StripedStat> {
         let mut writer = self.writer(name)?;
         writer.write(data).await?;
         writer.finish().await
     }
 
-    /// Replaces bytes in place, making the object when there is none; a gap reads as zeroes.
+    /// Writes in place at an offset, and creates the object if necessary. A hole reads as zeros.
     ///
-    /// Not atomic: another reader may see some of the pieces changed and others not yet.
+    /// The write is not atomic: a concurrent reader may see only some of the stripe objects updated.
     pub async fn write_at(&self, name: impl AsRef<[u8]>, offset: u64, data: Bytes) -> Result<()> {
         let name = name.as_ref();
-        let end = offset
-            .checked_add(data.len() as u64)
-            .ok_or_else(|| Error::invalid(format!("an object does not reach beyond {} bytes", u64::MAX)))?;
+        let end = offset.checked_add(data.len() as u64).ok_or_else(|| {
+            Error::invalid(format!("the write exceeds the maximum size of a striped object, {} bytes", u64::MAX))
+        })?;
         let promise = self.promise_reach(name, end).await?;
-        let write = |(extent, part): (PieceExtent, Bytes)| {
+        let write = |(extent, part): (StripeExtent, Bytes)| {
             let object = piece_name(name, &promise.generation, extent.piece);
             let write = OpBuilder::new().write_at(extent.offset, part);
             async move { self.store.operate(object, write).await.map(drop).map_err(Error::from) }
@@ -299,7 +306,7 @@ impl<P: PieceStore> Striper<P> {
         for _ in 0..CONTENTION_RETRIES_MAX {
             let old = self.head(name).await?.and_then(|head| head.promise);
             let (guard, mut promise) = match old {
-                Some(old) if old.layout.pieces(end) <= old.reach => return Ok(old),
+                Some(old) if old.layout.object_count(end) <= old.reach => return Ok(old),
                 Some(old) => (old.guard().compare_xattr_equal(REACH, old.reach.to_string()), old),
                 None => {
                     self.layout.check()?;
@@ -309,7 +316,7 @@ impl<P: PieceStore> Striper<P> {
                     (guard, Promise { layout, generation, size: 0, reach: 0 })
                 }
             };
-            promise.reach = promise.layout.pieces(end);
+            promise.reach = promise.layout.object_count(end);
             let operation = guard.set_xattr(LAYOUT, promise.layout_text()).set_xattr(REACH, promise.reach.to_string());
             match self.store.operate(name.to_vec(), operation).await {
                 Ok(_) => return Ok(promise),
@@ -326,7 +333,7 @@ impl<P: PieceStore> Striper<P> {
             let head = self.promised(name).await?;
             let now = head.promise.as_ref().ok_or_else(|| no_such(name))?;
             if now.generation != written.generation {
-                return Err(Error::retry(format!("`{}` was replaced while it was written", show(name))));
+                return Err(Error::retry(format!("`{}` was replaced during the write", show(name))));
             }
             if now.size >= end {
                 return Ok(());
@@ -344,7 +351,7 @@ impl<P: PieceStore> Striper<P> {
 }
 
 /// Each extent with its bytes, none larger than an operation may be.
-fn parts(extents: Vec<PieceExtent>, data: &Bytes) -> Vec<(PieceExtent, Bytes)> {
+fn parts(extents: Vec<StripeExtent>, data: &Bytes) -> Vec<(StripeExtent, Bytes)> {
     let first = extents.first().map_or(0, |extent| extent.whole_offset);
     let mut parts = Vec::new();
     for extent in extents {
@@ -354,7 +361,7 @@ fn parts(extents: Vec<PieceExtent>, data: &Bytes) -> Vec<(PieceExtent, Bytes)> {
             let whole_offset = extent.whole_offset + done;
             let begin = usize::try_from(whole_offset - first).expect("the bytes are in memory");
             let end = begin + usize::try_from(length).expect("the bytes are in memory");
-            let part = PieceExtent { offset: extent.offset + done, length, whole_offset, ..extent };
+            let part = StripeExtent { offset: extent.offset + done, length, whole_offset, ..extent };
             parts.push((part, data.slice(begin..end)));
             done += length;
         }
@@ -363,5 +370,5 @@ fn parts(extents: Vec<PieceExtent>, data: &Bytes) -> Vec<(PieceExtent, Bytes)> {
 }
 
 fn removed_meanwhile(name: &[u8]) -> Error {
-    Error { kind: ErrorKind::Retry, message: format!("`{}` was removed while it was written", show(name)) }
+    Error { kind: ErrorKind::Retry, message: format!("`{}` was removed during the write", show(name)) }
 }

@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "what fails in a test fails it")]
 
+mod deprecated;
 mod examples;
 mod file;
 mod objects;

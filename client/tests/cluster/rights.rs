@@ -31,7 +31,7 @@ async fn cluster_with_two_pools() -> testing::Cluster {
 
 /// One operation of each family; every kind of step has its row in the OSD's own tests.
 fn operations() -> Vec<(&'static str, OpBuilder)> {
-    let step = |step| OpBuilder::new().step(step);
+    let step = |step| OpBuilder::new().sub_op(step);
     let call = |method: &str| SubOp::Call { class: "lock".into(), method: method.into(), input: "{}".into() };
     vec![
         ("read", OpBuilder::new().read(0..7)),

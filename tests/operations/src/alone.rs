@@ -5,8 +5,8 @@ use std::{collections::BTreeSet, time::Duration};
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use client::{
-    Cluster, ErrorKind, ObjectName, OpBuilder, OpFailure, Pool, RecoveryOrder, ScrubOrder, SnapshotContext, SnapshotId,
-    StripeLayout, SubOp, SubOpResult, UnfoundFate,
+    Cluster, ErrorKind, ObjectName, OpBuilder, OpFailure, Pool, RecoveryRequest, ScrubRequest, SnapshotContext,
+    SnapshotId, StripeLayout, SubOp, SubOpResult, UnfoundAction,
 };
 use futures::{FutureExt, TryStreamExt, future::BoxFuture};
 use types::{Extent, PgId, limits};
@@ -271,9 +271,9 @@ async fn watchers_are_told(cluster: Cluster) -> Result<()> {
     let watchers = object.watchers().await?;
     ensure!(watchers.len() == 1 && watchers[0].client == cluster.client_id() && watchers[0].cookie == watch.cookie());
     ensure!(object.stat().await?.user_version == version, "who watches changes nothing");
-    let ping = OpBuilder::new().step(SubOp::WatchPing { cookie: watch.cookie() });
+    let ping = OpBuilder::new().sub_op(SubOp::WatchPing { cookie: watch.cookie() });
     object.operate(ping).await.map_err(failed)?;
-    let stranger = OpBuilder::new().step(SubOp::WatchPing { cookie: watch.cookie() + 1 });
+    let stranger = OpBuilder::new().sub_op(SubOp::WatchPing { cookie: watch.cookie() + 1 });
     is_failure(object.operate(stranger).await, ErrorKind::NotFound, Some(0))?;
     let (told, heard) = tokio::join!(object.notify("news", Duration::from_secs(30)), async {
         let notified = watch.next().await?;
@@ -287,14 +287,14 @@ async fn watchers_are_told(cluster: Cluster) -> Result<()> {
     ensure!(missed == [(cluster.client_id(), watch.cookie())], "{missed:?}");
     watch.unwatch().await?;
     ensure!(object.watchers().await?.is_empty());
-    let again = OpBuilder::new().step(SubOp::Unwatch { cookie: 1 });
+    let again = OpBuilder::new().sub_op(SubOp::Unwatch { cookie: 1 });
     object.operate(again.clone()).await.map_err(failed)?;
     let nothing = pool(&cluster).await?.object("never-watched");
     is_failure(nothing.operate(again).await, ErrorKind::NotFound, Some(0))?;
-    let two = OpBuilder::new().step(SubOp::Notify { timeout_ms: 0, payload: Bytes::new() }).stat();
+    let two = OpBuilder::new().sub_op(SubOp::Notify { timeout_ms: 0, payload: Bytes::new() }).stat();
     is_failure(object.operate(two).await, ErrorKind::Invalid, None)?;
     let mixed = SubOp::NotifyAcknowledge { notify: 1, cookie: 1, payload: Bytes::new() };
-    is_failure(object.operate(OpBuilder::new().step(mixed).stat()).await, ErrorKind::Invalid, None)?;
+    is_failure(object.operate(OpBuilder::new().sub_op(mixed).stat()).await, ErrorKind::Invalid, None)?;
     Ok(())
 }
 
@@ -315,8 +315,8 @@ async fn watches_are_bounded(cluster: Cluster) -> Result<()> {
         (notify(0, payload), hear(answer + 1)),
         (hear(answer), watch(0)),
     ] {
-        object.operate(OpBuilder::new().step(inside)).await.map_err(failed)?;
-        is_failure(object.operate(OpBuilder::new().step(outside)).await, ErrorKind::Invalid, None)?;
+        object.operate(OpBuilder::new().sub_op(inside)).await.map_err(failed)?;
+        is_failure(object.operate(OpBuilder::new().sub_op(outside)).await, ErrorKind::Invalid, None)?;
     }
     Ok(())
 }
@@ -327,10 +327,10 @@ async fn an_object_is_watched_so_many_times(cluster: Cluster) -> Result<()> {
     let watch = |cookie: usize| SubOp::Watch { cookie: cookie as u64, timeout_ms: limits::WATCH_TIMEOUT_MS_MAX };
     let cookies: Vec<usize> = (0..limits::WATCHERS_PER_OBJECT_MAX).collect();
     for several in cookies.chunks(limits::SUB_OPERATIONS_MAX) {
-        let op = several.iter().fold(OpBuilder::new(), |op, cookie| op.step(watch(*cookie)));
+        let op = several.iter().fold(OpBuilder::new(), |op, cookie| op.sub_op(watch(*cookie)));
         object.operate(op).await.map_err(failed)?;
     }
-    let one_more = OpBuilder::new().step(watch(cookies.len()));
+    let one_more = OpBuilder::new().sub_op(watch(cookies.len()));
     is_failure(object.operate(one_more).await, ErrorKind::Full, Some(0))?;
     ensure!(object.watchers().await?.len() == cookies.len());
     Ok(object.remove().await?)
@@ -424,7 +424,7 @@ async fn some_steps_do_not_go_together(cluster: Cluster) -> Result<()> {
         OpBuilder::new().rollback(snapshot).copy_from(source),
         OpBuilder::new().rollback(snapshot).call("hello", "say_hello", ""),
         OpBuilder::new().rollback(snapshot).rollback(snapshot),
-        append().step(list),
+        append().sub_op(list),
     ] {
         is_failure(object.operate(refused).await, ErrorKind::Invalid, None)?;
     }
@@ -435,7 +435,7 @@ async fn some_steps_do_not_go_together(cluster: Cluster) -> Result<()> {
 async fn clones_are_trimmed_by_their_group_alone(cluster: Cluster) -> Result<()> {
     let object = pool(&cluster).await?.object("trimmed");
     let trim = SubOp::TrimClone { clone: SnapshotId(1), snapshot: SnapshotId(1), cloned_at: types::LogVersion::ZERO };
-    is_failure(object.operate(OpBuilder::new().step(trim)).await, ErrorKind::Invalid, None)
+    is_failure(object.operate(OpBuilder::new().sub_op(trim)).await, ErrorKind::Invalid, None)
 }
 
 async fn listings_know_namespaces_and_locator_keys(cluster: Cluster) -> Result<()> {
@@ -461,14 +461,14 @@ async fn listings_know_namespaces_and_locator_keys(cluster: Cluster) -> Result<(
 async fn placement_groups_are_asked(cluster: Cluster) -> Result<()> {
     let pool = pool(&cluster).await?.id();
     let pg = PgId { pool, seed: 1 };
-    cluster.order_scrub(pg, ScrubOrder::Scrub).await?;
+    cluster.request_scrub(pg, ScrubRequest::Scrub).await?;
     ensure!(cluster.inconsistent_objects(pg).await?.objects.is_empty());
     let state: serde_json::Value = serde_json::from_slice(&cluster.query_pg(pg).await?)?;
     ensure!(state.is_object(), "{state}");
-    ensure!(cluster.mark_unfound_lost(pg, UnfoundFate::Revert).await? == 0, "every object has its copies");
-    cluster.order_recovery(pg, RecoveryOrder::ForceRecovery).await?;
-    cluster.order_recovery(pg, RecoveryOrder::CancelForceRecovery).await?;
+    ensure!(cluster.mark_unfound_lost(pg, UnfoundAction::Revert).await? == 0, "every object has its copies");
+    cluster.request_recovery(pg, RecoveryRequest::ForceRecovery).await?;
+    cluster.request_recovery(pg, RecoveryRequest::CancelForceRecovery).await?;
     let none = PgId { pool, seed: 8 };
     is_error(cluster.query_pg(none).await, ErrorKind::NotFound)?;
-    is_error(cluster.order_scrub(none, ScrubOrder::Scrub).await, ErrorKind::NotFound)
+    is_error(cluster.request_scrub(none, ScrubRequest::Scrub).await, ErrorKind::NotFound)
 }

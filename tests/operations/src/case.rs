@@ -165,7 +165,7 @@ impl Case {
         let at = usize::try_from(step)?;
         let mut both = OpBuilder::new();
         for step in &self.steps[..=at] {
-            both = both.step(step.clone());
+            both = both.sub_op(step.clone());
         }
         let both = both.may_fail().set_xattr("behind", "it");
         let mut results = object.operate(both).await.map_err(told)?.results;
@@ -181,7 +181,7 @@ impl Case {
 }
 
 fn operation(steps: &[SubOp]) -> OpBuilder {
-    steps.iter().cloned().fold(OpBuilder::new(), OpBuilder::step)
+    steps.iter().cloned().fold(OpBuilder::new(), OpBuilder::sub_op)
 }
 
 fn told(failure: OpFailure) -> anyhow::Error {
