@@ -12,7 +12,7 @@ use client::{Cluster, Config};
 use map::{ClusterMap, ConfigOption, ConfigSubject};
 use net::{
     ClientAccess, ClusterKey, Identity,
-    control::{ControlClient, ControlHandler, ControlServer},
+    control::{ControlClient, ControlHandler, ControlPeer, ControlServer},
 };
 use telemetry::clock::{boot_clock_now, wall_clock_milliseconds};
 use tokio::{
@@ -43,7 +43,8 @@ struct Handler {
 
 #[async_trait::async_trait]
 impl ControlHandler for Handler {
-    async fn handle(&self, peer: EntityName, request: ControlRequest) -> ControlReply {
+    async fn handle(&self, peer: ControlPeer, request: ControlRequest) -> ControlReply {
+        let peer = peer.entity;
         let ControlRequest::Statistics(report) = request else {
             return ControlReply::Failed(Error::invalid("a manager takes statistics; ask a monitor for this"));
         };
@@ -56,7 +57,7 @@ impl ControlHandler for Handler {
         ControlReply::Done
     }
 
-    async fn subscribe(&self, _peer: EntityName, _have: Epoch) -> mpsc::Receiver<MapShare> {
+    async fn subscribe(&self, _peer: ControlPeer, _have: Epoch) -> mpsc::Receiver<MapShare> {
         // A manager publishes no maps: the stream ends at once and the asker goes to a monitor.
         mpsc::channel(1).1
     }

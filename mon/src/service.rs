@@ -11,7 +11,10 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use auth::EntityKey;
-use net::{EntityKeys, control::ControlHandler};
+use net::{
+    EntityKeys,
+    control::{ControlHandler, ControlPeer},
+};
 use tokio::{
     sync::{mpsc, oneshot, watch},
     time::{Instant, timeout_at},
@@ -85,7 +88,8 @@ impl Service {
         deadline: Instant,
     ) -> Result<ControlReply, Unanswered> {
         let Some(address) = self.address_of(leader) else { return Err(Unanswered::NotLeading) };
-        let forwarded = ControlRequest::Forwarded { asker: asker.clone(), request: Box::new(request.clone()) };
+        let forwarded =
+            ControlRequest::Forwarded { asker: asker.clone(), request: Box::new(request.clone()), release: None };
         let timeout = FORWARD_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()));
         match self.client.call_at(address, forwarded, timeout).await {
             Ok(ControlReply::Failed(error)) if error.kind == ErrorKind::Closed => Err(Unanswered::NotLeading),
@@ -162,7 +166,8 @@ impl EntityKeys for SharedState {
 
 #[async_trait::async_trait]
 impl ControlHandler for Service {
-    async fn handle(&self, peer: EntityName, request: ControlRequest) -> ControlReply {
+    async fn handle(&self, peer: ControlPeer, request: ControlRequest) -> ControlReply {
+        let peer = peer.entity;
         match request {
             ControlRequest::GetMaps { have } => {
                 let state = self.shared.read();
@@ -180,12 +185,13 @@ impl ControlHandler for Service {
                     Err(error) => ControlReply::Failed(error),
                 }
             }
-            ControlRequest::Forwarded { asker, request } => self.answer_forwarded(&peer, &asker, &request).await,
+            ControlRequest::Forwarded { asker, request, .. } => self.answer_forwarded(&peer, &asker, &request).await,
             request => self.ask(peer, request).await,
         }
     }
 
-    async fn subscribe(&self, peer: EntityName, have: Epoch) -> mpsc::Receiver<MapShare> {
+    async fn subscribe(&self, peer: ControlPeer, have: Epoch) -> mpsc::Receiver<MapShare> {
+        let peer = peer.entity;
         if let Err(error) = self.shared.read().check_map_access(&peer) {
             tracing::info!(%error, "a subscription is refused");
             // The other end is dropped: there is nothing to come.

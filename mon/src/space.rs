@@ -10,7 +10,7 @@ use std::{net::SocketAddr, path::Path, sync::Arc, time::Duration};
 use auth::EntityKey;
 use net::{
     ClientAccess, EntityKeys, Identity,
-    control::{ControlHandler, ControlServer},
+    control::{ControlHandler, ControlPeer, ControlServer},
 };
 use tokio::{
     sync::{mpsc, oneshot},
@@ -101,11 +101,11 @@ impl EntityKeys for Aside {
 
 #[async_trait::async_trait]
 impl ControlHandler for Aside {
-    async fn handle(&self, _: EntityName, _: ControlRequest) -> ControlReply {
+    async fn handle(&self, _: ControlPeer, _: ControlRequest) -> ControlReply {
         ControlReply::Failed(Error::closed(self.sentence.clone()))
     }
 
-    async fn subscribe(&self, _: EntityName, _: Epoch) -> mpsc::Receiver<MapShare> {
+    async fn subscribe(&self, _: ControlPeer, _: Epoch) -> mpsc::Receiver<MapShare> {
         // The other end is dropped: the subscriber goes elsewhere.
         mpsc::channel(1).1
     }

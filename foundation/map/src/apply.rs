@@ -103,6 +103,7 @@ impl ClusterMap {
     /// # Errors
     /// When the change does not fit the map; the map may then have changed in part.
     pub fn apply_change(&mut self, change: &Change) -> Result<()> {
+        self.check_gate(change)?;
         let epoch = self.epoch;
         match change {
             Change::Flags(flags) => self.flags = *flags,
@@ -168,11 +169,12 @@ impl ClusterMap {
             }
             Change::Gates { protocol_min, require_osd_release } => {
                 if *protocol_min < self.protocol_min || *require_osd_release < self.require_osd_release {
-                    return Err(Error::invalid("what every daemon must know is never taken back"));
+                    return Err(Error::invalid("require_osd_release and protocol_min cannot be lowered"));
                 }
                 self.protocol_min = *protocol_min;
                 self.require_osd_release = *require_osd_release;
             }
+            Change::Extension { name, value } => set(&mut self.extensions, name.clone(), value.clone()),
         }
         Ok(())
     }

@@ -107,6 +107,14 @@ fn check_general(map: &ClusterMap, list: &mut Breaches) {
             || format!("the setting {option} of {target} has texts of {lengths:?} bytes"),
         );
     }
+    list.expect(map.extensions.len() <= crate::EXTENSIONS_MAX, "extensions-in-range", || {
+        format!("the map has {} extensions; the limit is {}", map.extensions.len(), crate::EXTENSIONS_MAX)
+    });
+    for (name, value) in &map.extensions {
+        list.expect(crate::gate::is_valid_extension(name, value), "extension-valid", || {
+            format!("the extension `{name}` with {} bytes is too large or malformed", value.len())
+        });
+    }
     for (name, standby) in &map.managers.standbys {
         let active = map.managers.active.as_ref().is_some_and(|active| active.name == *name);
         list.expect(*name == standby.name && !active, "manager-listed-once", || {

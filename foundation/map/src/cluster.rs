@@ -7,6 +7,7 @@ use std::{
     sync::Arc,
 };
 
+use bytes::Bytes;
 use crush::CrushMap;
 use serde::{Deserialize, Serialize};
 use types::{BootNonce, ClientId, ClusterId, Epoch, MonId, OsdId, OsdUuid, PgId, PoolId};
@@ -238,6 +239,8 @@ pub struct ClusterMap {
     pub require_osd_release: u32,
     /// What operators chose.
     pub configuration: Configuration,
+    /// Data that was added to the map after the first release, by name. Readers keep the entries that they do not know.
+    pub extensions: BTreeMap<String, Bytes>,
     /// Fields of later versions that this version does not know, as they arrived; they survive a rewrite
     /// (docs/internals/invariants.md#versioning).
     pub later_fields: Option<LaterFields>,

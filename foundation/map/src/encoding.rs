@@ -23,7 +23,8 @@
 //! 2. A new field that older readers may ignore becomes a new kind of record with a higher number, never a field inside a
 //!    present message: unknown records of a map survive a rewrite by a reader that does not know them. A field that they
 //!    must not ignore raises the oldest reader's version.
-//! 3. Unknown changes in an increment refuse: whoever skips a change diverges.
+//! 3. An increment with an unknown change is refused, because a reader that skips a change diverges. New data therefore
+//!    goes into the map's extensions, which every reader from release 2 on can apply (see `gate`).
 //! 4. No bytes make decoding panic, or allocate more than the named bounds justify: on what arrives at once
 //!    ([`types::limits::CONTROL_MESSAGE_BYTES_MAX`]), on entries of a table, on a pool's record, on an increment's changes.
 
@@ -34,7 +35,7 @@ mod messages;
 mod values;
 
 pub(crate) use envelope::checksum_of;
-pub use increment::{CHANGES_MAX, decode_increment, encode_increment};
+pub use increment::{CHANGES_MAX, decode_increment, encode_increment, increment_release};
 pub use map::{LaterFields, decode_map, encode_map};
 pub(crate) use values::{POOL_BYTES_MAX, pool_bytes};
 

@@ -6,7 +6,7 @@ use std::{
 };
 
 use crush::{CrushMap, Mode};
-use types::{ClientId, ClusterId, Epoch, MonId, PoolId, Result};
+use types::{ClientId, ClusterId, Epoch, MonId, PoolId, Release, Result};
 
 use crate::{ClusterFlags, ClusterMap, Configuration, FullRatios, Managers, MonitorEntry, conversion::from_crush};
 
@@ -19,12 +19,9 @@ const RULE: &str = "replicated_rule";
 /// The protocol version that this release speaks at least.
 const FIRST_PROTOCOL: u32 = 1;
 
-/// The features that every release has: the gate of the first format.
-const FIRST_RELEASE: u32 = 1;
-
 impl ClusterMap {
     /// Epoch 1: these monitors, no OSDs, no pools, a placement hierarchy with an empty root `default` of Ceph's types, and
-    /// rule 0, `replicated_rule`, that puts each copy on another host.
+    /// rule 0, `replicated_rule`, that puts each copy on another host. The upgrade gate is raised to this release.
     ///
     /// # Errors
     /// `Internal` when the placement hierarchy cannot be made, which would be a fault of this release.
@@ -51,8 +48,9 @@ impl ClusterMap {
             full_ratios: FullRatios::default(),
             client_next: ClientId(1),
             protocol_min: FIRST_PROTOCOL,
-            require_osd_release: FIRST_RELEASE,
+            require_osd_release: Release::CURRENT.0,
             configuration: Configuration::default(),
+            extensions: BTreeMap::new(),
             later_fields: None,
         })
     }

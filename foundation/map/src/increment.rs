@@ -2,6 +2,7 @@
 
 use std::{net::SocketAddr, sync::Arc};
 
+use bytes::Bytes;
 use crush::CrushMap;
 use types::{BootNonce, ClientId, Epoch, MonId, OsdId, OsdUuid, PgId, PoolId};
 
@@ -146,6 +147,13 @@ pub enum Change {
         protocol_min: u32,
         /// Required features.
         require_osd_release: u32,
+    },
+    /// Sets or removes an entry of the map's extensions. Refused below release 2.
+    Extension {
+        /// The entry's name.
+        name: String,
+        /// The new value; `None` removes the entry.
+        value: Option<Bytes>,
     },
 }
 

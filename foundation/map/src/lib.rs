@@ -19,6 +19,7 @@ mod conversion;
 mod difference;
 mod encoding;
 mod first;
+mod gate;
 mod history;
 mod increment;
 mod mapping;
@@ -45,7 +46,10 @@ pub use configuration::{
     EffectiveSettings, Mask, OptionSpec, Takes, Unit, Who,
 };
 pub use difference::Difference;
-pub use encoding::{CHANGES_MAX, LaterFields, decode_increment, decode_map, encode_increment, encode_map};
+pub use encoding::{
+    CHANGES_MAX, LaterFields, decode_increment, decode_map, encode_increment, encode_map, increment_release,
+};
+pub use gate::{EXTENSION_NAME_BYTES_MAX, EXTENSION_VALUE_BYTES_MAX, EXTENSIONS_MAX};
 pub use history::MapHistory;
 pub use increment::{Change, Death, Increment};
 pub use mapping::{Mapping, MappingPart, MappingWork};

@@ -71,7 +71,9 @@ pub(crate) fn empty() -> ClusterMap {
         let entry = MonitorEntry { name: format!("m{number}"), address: address(3300 + number) };
         (MonId(u64::from(number)), entry)
     });
-    ClusterMap::first(ClusterId(Uuid([0xab; 16])), monitors.collect(), 1_700_000_000_000).unwrap()
+    let first = ClusterMap::first(ClusterId(Uuid([0xab; 16])), monitors.collect(), 1_700_000_000_000).unwrap();
+    // As the first release created it: the golden bytes are made from this map.
+    ClusterMap { require_osd_release: 1, ..first }
 }
 
 pub(crate) fn changed(map: &ClusterMap, changes: Vec<Change>) -> ClusterMap {

@@ -14,4 +14,4 @@ mod server;
 mod sessions;
 
 pub use client::{ControlClient, MapStream};
-pub use server::{ControlHandler, ControlServer};
+pub use server::{ControlHandler, ControlPeer, ControlServer};

@@ -7,7 +7,7 @@
 use std::{fmt, ops::Range};
 
 use auth::TICKET_BYTES_MAX;
-use types::{BootNonce, ClusterId, EntityName, Uuid};
+use types::{BootNonce, ClusterId, EntityName, Release, Uuid};
 
 use crate::{Identity, PeerAddress, access::METHOD_CLUSTER_KEY, proof::PROOF_BYTES};
 
@@ -36,7 +36,9 @@ const CHALLENGE: Range<usize> = 64..96;
 const ENTITY: Range<usize> = 96..168;
 const EXPECTED_ENTITY: Range<usize> = 168..240;
 const ATTACHMENT: Range<usize> = 240..242;
-const RESERVED: Range<usize> = 242..252;
+const RESERVED: Range<usize> = 242..250;
+/// Zero in a greeting of the first release, which also ignores these bytes.
+const RELEASE: Range<usize> = 250..252;
 const CRC: Range<usize> = 252..256;
 
 const PROOF: Range<usize> = 8..8 + PROOF_BYTES;
@@ -51,7 +53,10 @@ pub(crate) const ENTITY_BYTES: usize = ENTITY.end - ENTITY.start;
 pub(crate) const CHALLENGE_BYTES: usize = CHALLENGE.end - CHALLENGE.start;
 
 const _: () = {
-    assert!(CRC.end == BLOCK_BYTES && RESERVED.end == CRC.start, "the layout fills its block");
+    assert!(
+        CRC.end == BLOCK_BYTES && RESERVED.end == RELEASE.start && RELEASE.end == CRC.start,
+        "the layout fills its block"
+    );
     assert!(
         ENTITY_BYTES == 72 && EXPECTED_ENTITY.end - EXPECTED_ENTITY.start == ENTITY_BYTES,
         "`client.` and 64 bytes"
@@ -179,6 +184,7 @@ impl fmt::Display for Refusal {
 pub(crate) struct Greeting {
     pub(crate) protocol_min: u16,
     pub(crate) protocol_max: u16,
+    pub(crate) release: Release,
     pub(crate) role: Role,
     pub(crate) method: u8,
     /// Bytes that follow this greeting: what the method needs besides.
@@ -299,6 +305,7 @@ impl Greeting {
         Self {
             protocol_min: PROTOCOL.0,
             protocol_max: PROTOCOL.1,
+            release: Release::CURRENT,
             role,
             method,
             attachment_bytes: 0,
@@ -324,6 +331,9 @@ impl Greeting {
         put(&mut block, MAGIC, &MAGIC_GREETING);
         put(&mut block, PROTOCOL_MIN, &self.protocol_min.to_le_bytes());
         put(&mut block, PROTOCOL_MAX, &self.protocol_max.to_le_bytes());
+        if self.release > Release::FIRST {
+            put(&mut block, RELEASE, &u16::try_from(self.release.0).unwrap_or(u16::MAX).to_le_bytes());
+        }
         block[ROLE] = match self.role {
             Role::Connector => 1,
             Role::Acceptor => 2,
@@ -370,6 +380,7 @@ impl Greeting {
         Ok(Self {
             protocol_min: u16::from_le_bytes(array(block, PROTOCOL_MIN)),
             protocol_max: u16::from_le_bytes(array(block, PROTOCOL_MAX)),
+            release: Release(u16::from_le_bytes(array(block, RELEASE)).into()).max(Release::FIRST),
             role,
             method: block[METHOD],
             attachment_bytes: u16::from_le_bytes(array(block, ATTACHMENT)),
@@ -462,7 +473,7 @@ mod tests {
     fn greeting() -> Greeting {
         let expected = (Some("client.admin".parse().expect("a name")), Some(BootNonce(9)));
         let greeting = Greeting::of(&identity(), Role::Acceptor, METHOD_CLUSTER_KEY, expected, [5; CHALLENGE_BYTES]);
-        Greeting { features_supported: 1, ..greeting }
+        Greeting { features_supported: 1, release: Release::FIRST, ..greeting }
     }
 
     fn hexadecimal(bytes: &[u8]) -> String {
@@ -488,6 +499,15 @@ mod tests {
         assert_eq!(block[CRC], crc32fast::hash(&block[..CRC.start]).to_le_bytes());
         let Ok(Step::Greeting(read)) = decode_step(&block) else { panic!("not read as a greeting") };
         assert_eq!(*read, greeting());
+    }
+
+    #[test]
+    fn the_release_uses_bytes_that_the_first_release_reserved() {
+        let second = Greeting { release: Release::SECOND, ..greeting() };
+        let block = second.encode();
+        assert_eq!(block[..250], greeting().encode()[..250]);
+        assert_eq!(block[250..252], [2, 0]);
+        assert_eq!(Greeting::decode(&block), Ok(second));
     }
 
     #[test]

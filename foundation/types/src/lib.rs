@@ -18,6 +18,7 @@ mod id;
 pub mod limits;
 mod object;
 mod pg;
+mod release;
 pub mod simulation;
 mod snapshot;
 mod store;
@@ -35,6 +36,7 @@ pub use id::{
 };
 pub use object::{Cursor, GENERATION_NONE, ObjectId, ObjectName, ShardId};
 pub use pg::{PgId, PgRange, stable_modulo};
+pub use release::Release;
 pub use snapshot::{SnapshotRange, SnapshotRanges};
 pub use store::{
     Compression, CompressionAlgorithm, Extent, ObjectMeta, OmapPage, StoreOp, StoreRead, StoreReadResult, StoreUsage,

@@ -200,6 +200,8 @@ pub enum ControlRequest {
         asker: types::EntityName,
         /// What.
         request: Box<ControlRequest>,
+        /// The release number of the original sender. Monitors of the first release do not forward it.
+        release: Option<u32>,
     },
     /// A client wants a ticket to show to OSDs.
     GetTicket,

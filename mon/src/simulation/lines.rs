@@ -17,7 +17,7 @@ use std::{
     time::Duration,
 };
 
-use net::control::ControlHandler;
+use net::control::{ControlHandler, ControlPeer};
 use tokio::{
     sync::oneshot,
     time::{Instant, sleep_until, timeout_at},
@@ -163,7 +163,8 @@ impl Lines {
                 let _ = answer.send(Err(Error::retry(format!("{to} refuses connections"))));
                 return;
             };
-            let reply = door.service.handle(asker, request).await;
+            let peer = ControlPeer { entity: asker, release: types::Release::CURRENT };
+            let reply = door.service.handle(peer, request).await;
             if door.is_alive.load(Ordering::Relaxed) && self.travel(place, from, mark).await {
                 let _ = answer.send(Ok(reply));
             } else {

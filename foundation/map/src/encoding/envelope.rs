@@ -6,13 +6,16 @@ use types::{Error, Result, limits::CONTROL_MESSAGE_BYTES_MAX};
 
 /// The newest version of the contents that this release knows. It writes the first one that knows every record there is,
 /// so that bytes stay what they were as long as nobody uses what is new.
-pub(super) const VERSION: u16 = 2;
+pub(super) const VERSION: u16 = VERSION_EXTENSIONS;
 
 /// The first version: every record but those that a later one brought.
 pub(super) const VERSION_FIRST: u16 = 1;
 
 /// The version that brought settings.
 pub(super) const VERSION_CONFIGURATION: u16 = 2;
+
+/// The version that added extensions.
+pub(super) const VERSION_EXTENSIONS: u16 = 3;
 
 /// Bytes before the first record.
 const HEADER_BYTES: usize = 12;
@@ -103,6 +106,11 @@ fn crc_of(bytes: &[u8]) -> u32 {
 pub(crate) fn checksum_of(bytes: &[u8]) -> u32 {
     let crc = bytes[CRC_OFFSET..HEADER_BYTES].try_into().expect("an envelope has its header");
     u32::from_le_bytes(crc)
+}
+
+/// The version that encoded bytes state; `None` if they are too short.
+pub(super) fn version_of(bytes: &[u8]) -> Option<u16> {
+    bytes.get(4..)?.first_chunk().copied().map(u16::from_le_bytes)
 }
 
 /// One record, with the place of its first byte.

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use crush::CrushMap;
-use types::{BootNonce, ClientId, Epoch, Error, MonId, OsdUuid, PoolId, Result};
+use types::{BootNonce, ClientId, Epoch, Error, MonId, OsdUuid, PoolId, Release, Result};
 
 use super::{
-    envelope::{Kind, Reader, Record, VERSION_CONFIGURATION, VERSION_FIRST, Writer},
+    envelope::{Kind, Reader, Record, VERSION_CONFIGURATION, VERSION_EXTENSIONS, VERSION_FIRST, Writer, version_of},
     messages, values,
 };
 use crate::{Change, ClusterFlags, Death, Difference, Increment, Weight, conversion::from_crush};
@@ -47,6 +47,7 @@ mod record {
     pub(super) const CONFIGURATION: u32 = 42;
     pub(super) const PG_RENEWED: u32 = 43;
     pub(super) const CRUSH_DIFFERENCE: u32 = 44;
+    pub(super) const EXTENSION: u32 = 45;
 }
 
 /// Changes in one increment. Enough for an exception for each placement group of 10,000 OSDs at once; the bound keeps records
@@ -55,8 +56,12 @@ pub const CHANGES_MAX: usize = 1 << 20;
 
 /// The canonical bytes of an increment.
 pub fn encode_increment(increment: &Increment) -> Bytes {
-    let configures = |change: &Change| matches!(change, Change::Configuration { .. });
-    let version = if increment.changes.iter().any(configures) { VERSION_CONFIGURATION } else { VERSION_FIRST };
+    let needed = |change: &Change| match change {
+        Change::Extension { .. } => VERSION_EXTENSIONS,
+        Change::Configuration { .. } => VERSION_CONFIGURATION,
+        _ => VERSION_FIRST,
+    };
+    let version = increment.changes.iter().map(needed).max().unwrap_or(VERSION_FIRST);
     let mut writer = Writer::new(Kind::Increment, version);
     let general = messages::IncrementGeneral {
         epoch: increment.epoch.0,
@@ -68,6 +73,11 @@ pub fn encode_increment(increment: &Increment) -> Bytes {
         write_change(&mut writer, change);
     }
     writer.finish()
+}
+
+/// The oldest release that can apply an encoded increment. A reader of an older release needs the full map instead.
+pub fn increment_release(bytes: &[u8]) -> Release {
+    if version_of(bytes).is_some_and(|version| version < VERSION_EXTENSIONS) { Release::FIRST } else { Release::SECOND }
 }
 
 /// The increment of these bytes.
@@ -184,6 +194,9 @@ fn write_change(writer: &mut Writer, change: &Change) {
             let gates = messages::Gates { protocol_min: *protocol_min, require_osd_release: *require_osd_release };
             writer.message(record::GATES, &gates);
         }
+        Change::Extension { name, value } => {
+            writer.message(record::EXTENSION, &messages::Extension { name: name.clone(), value: value.clone() });
+        }
     }
 }
 
@@ -258,6 +271,10 @@ fn read_change(record: &Record<'_>) -> Result<Change> {
         record::GATES => {
             let message: messages::Gates = record.message()?;
             Change::Gates { protocol_min: message.protocol_min, require_osd_release: message.require_osd_release }
+        }
+        record::EXTENSION => {
+            let messages::Extension { name, value } = record.message()?;
+            Change::Extension { name, value }
         }
         _ => {
             return Err(Error::invalid(format!(

@@ -10,7 +10,9 @@ use crush::CrushMap;
 use types::{ClientId, ClusterId, Epoch, Error, MonId, PoolId, Result};
 
 use super::{
-    envelope::{Kind, Reader, Record, VERSION, VERSION_CONFIGURATION, VERSION_FIRST, Writer, checksum_of},
+    envelope::{
+        Kind, Reader, Record, VERSION, VERSION_CONFIGURATION, VERSION_EXTENSIONS, VERSION_FIRST, Writer, checksum_of,
+    },
     messages, values,
 };
 use crate::{CONFIG_VALUES_MAX, ClusterFlags, ClusterMap, Configuration, Managers, conversion::from_crush};
@@ -33,8 +35,9 @@ mod record {
     pub(super) const BLOCKLISTED: u32 = 13;
     pub(super) const CONFIGURATION: u32 = 14;
     pub(super) const RENEWED_PG: u32 = 15;
+    pub(super) const EXTENSION: u32 = 16;
     /// The highest number that this version knows.
-    pub(super) const LAST: u32 = RENEWED_PG;
+    pub(super) const LAST: u32 = EXTENSION;
 }
 
 /// Entries in any one table of a map. Four million placement groups are ten times a cluster of 10,000 OSDs; the bound keeps
@@ -50,7 +53,13 @@ pub struct LaterFields {
 
 /// The canonical bytes of a map.
 pub fn encode_map(map: &ClusterMap) -> Bytes {
-    let own = if map.configuration.is_empty() { VERSION_FIRST } else { VERSION_CONFIGURATION };
+    let own = if !map.extensions.is_empty() {
+        VERSION_EXTENSIONS
+    } else if !map.configuration.is_empty() {
+        VERSION_CONFIGURATION
+    } else {
+        VERSION_FIRST
+    };
     let mut writer = Writer::new(Kind::Map, map.later_fields.as_ref().map_or(own, |later| later.version));
     writer.message(
         record::GENERAL,
@@ -108,6 +117,9 @@ pub fn encode_map(map: &ClusterMap) -> Bytes {
     }
     for (pg, epoch) in &map.renewed_pgs {
         writer.message(record::RENEWED_PG, &messages::PgEpoch { pool: pg.pool.0, seed: pg.seed, epoch: epoch.0 });
+    }
+    for (name, value) in &map.extensions {
+        writer.message(record::EXTENSION, &messages::Extension { name: name.clone(), value: Some(value.clone()) });
     }
     if let Some(later) = &map.later_fields {
         writer.records(&later.records);
@@ -185,6 +197,7 @@ fn general(message: messages::General) -> Result<ClusterMap> {
         protocol_min: message.protocol_min,
         require_osd_release: message.require_osd_release,
         configuration: Configuration::default(),
+        extensions: BTreeMap::new(),
         later_fields: None,
     })
 }
@@ -254,6 +267,11 @@ fn add_record(map: &mut ClusterMap, record: &Record<'_>) -> Result<()> {
             let value = value.ok_or_else(|| record.damaged("the setting has no value"))?;
             map.configuration.set(&option, &target, Some(value));
             bound(record, map.configuration.len(), CONFIG_VALUES_MAX)?;
+        }
+        record::EXTENSION => {
+            let messages::Extension { name, value } = record.message()?;
+            map.extensions.insert(name, value.ok_or_else(|| record.damaged("the extension has no value"))?);
+            bound(record, map.extensions.len(), crate::EXTENSIONS_MAX)?;
         }
         _ => return Err(record.damaged("this version of the format has no such record")),
     }

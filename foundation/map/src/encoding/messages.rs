@@ -371,3 +371,12 @@ pub(super) struct Configured {
     #[prost(string, optional, tag = "3")]
     pub(super) value: Option<String>,
 }
+
+/// An entry of the map's extensions. In an increment, an absent value removes the entry.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct Extension {
+    #[prost(string, tag = "1")]
+    pub(super) name: String,
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub(super) value: Option<bytes::Bytes>,
+}

@@ -169,10 +169,10 @@ fn kind_of<T: std::fmt::Debug>(result: Result<T>) -> (ErrorKind, String) {
 fn bytes_for_later_readers_only_are_refused_with_the_reason() {
     let bytes = encode_map(&sample::empty());
     let mut later = bytes.to_vec();
-    later[6] = 3;
+    later[6] = 4;
     let (kind, message) = kind_of(decode_map(&with_matching_crc(later)));
     assert_eq!(kind, ErrorKind::Invalid);
-    assert!(message.contains("format 3"), "{message}");
+    assert!(message.contains("format 4"), "{message}");
     let (kind, message) = kind_of(decode_increment(&bytes));
     assert_eq!(kind, ErrorKind::Damaged);
     assert!(message.contains("do not begin like a map increment"), "{message}");
@@ -181,9 +181,9 @@ fn bytes_for_later_readers_only_are_refused_with_the_reason() {
 #[test]
 fn unknown_records_of_a_later_map_survive_a_rewrite() {
     let mut later = encode_map(&sample::full()).to_vec();
-    later[4] = 3;
-    let mut extra = Writer::new(Kind::Map, 3);
-    extra.raw(16, b"what format 3 adds");
+    later[4] = 4;
+    let mut extra = Writer::new(Kind::Map, 4);
+    extra.raw(17, b"what format 4 adds");
     later.extend_from_slice(&extra.finish()[12..]);
     let later = with_matching_crc(later);
     let map = decode_map(&later).unwrap();
@@ -196,6 +196,23 @@ fn unknown_records_of_a_later_map_survive_a_rewrite() {
     let mut wrong = later;
     wrong[4] = 1;
     assert_eq!(kind_of(decode_map(&with_matching_crc(wrong))).0, ErrorKind::Damaged);
+}
+
+/// A reader of the first release accepts a map that needs only reader version 1, keeps the records above number 15 when
+/// the map's version is above 2, and writes them back after its own. These bytes must keep that shape.
+#[test]
+fn extensions_follow_all_records_of_the_first_release() {
+    let base = sample::changed(&sample::full(), vec![Change::Gates { protocol_min: 1, require_osd_release: 2 }]);
+    let change = Change::require_min_compat_client(types::Release::SECOND);
+    let mut extended = base.clone();
+    extended.apply_change(&change).unwrap();
+    let (plain, bytes) = (encode_map(&base), encode_map(&extended));
+    assert_eq!(bytes[4..8], [3, 0, 1, 0]);
+    assert_eq!(bytes[12..plain.len()], plain[12..]);
+    assert_eq!(bytes[plain.len()..], *b"\x82\x01\x21\x0a\x19require_min_compat_client\x12\x04\x02\0\0\0");
+    let increment = encode_increment(&Increment::new(&base, 0, vec![change]).unwrap());
+    assert_eq!(increment[4..8], [3, 0, 1, 0]);
+    assert!(increment.ends_with(b"\xea\x02\x21\x0a\x19require_min_compat_client\x12\x04\x02\0\0\0"));
 }
 
 #[test]

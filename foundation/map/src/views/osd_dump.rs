@@ -38,6 +38,8 @@ pub struct OsdDump {
     pub max_osd: u32,
     /// Features that every OSD must have; a number here.
     pub require_osd_release: u32,
+    /// The oldest client release that is admitted.
+    pub require_min_compat_client: u32,
     /// Pools.
     pub pools: Vec<PoolView>,
     /// OSDs.
@@ -219,6 +221,7 @@ pub fn osd_dump(map: &ClusterMap) -> OsdDump {
         pool_max: map.pool_next.0.saturating_sub(1),
         max_osd: map.osds.last_key_value().map_or(0, |(osd, _)| osd.0 + 1),
         require_osd_release: map.require_osd_release,
+        require_min_compat_client: map.require_min_compat_client().0,
         pools: pools(map),
         osds: map.osds.iter().map(|(osd, state)| osd_view(*osd, state)).collect(),
         osd_xinfo: map.osds.iter().map(extra).collect(),

@@ -82,6 +82,7 @@ fn write_dump(map: &ClusterMap, text: &mut String) -> std::fmt::Result {
     writeln!(text, "full_ratio {}", share(map.full_ratios.full_permille))?;
     writeln!(text, "backfillfull_ratio {}", share(map.full_ratios.backfillfull_permille))?;
     writeln!(text, "nearfull_ratio {}", share(map.full_ratios.nearfull_permille))?;
+    writeln!(text, "require_min_compat_client {}", map.require_min_compat_client())?;
     writeln!(text, "require_osd_release {}", map.require_osd_release)?;
     writeln!(text)?;
     write_pools(map, text)?;

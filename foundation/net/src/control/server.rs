@@ -16,7 +16,7 @@ use tonic::{
     server::{Grpc, NamedService, ServerStreamingService, UnaryService},
     transport::Server,
 };
-use types::{EntityName, Epoch, Error, Result, limits};
+use types::{EntityName, Epoch, Error, Release, Result, limits};
 use wire::{ControlReply, ControlRequest, MapShare, decode_control_request, encode_control_reply, encode_map_share};
 
 use super::{
@@ -40,15 +40,24 @@ const STREAMS_MAX: u32 = 512;
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 
+/// The authenticated peer of a control session.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ControlPeer {
+    /// The name whose key the peer proved.
+    pub entity: EntityName,
+    /// The release that the peer reported in its greeting.
+    pub release: Release,
+}
+
 /// Who answers.
 #[async_trait::async_trait]
 pub trait ControlHandler: Send + Sync + 'static {
     /// Answers a request of a proved peer.
-    async fn handle(&self, peer: EntityName, request: ControlRequest) -> ControlReply;
+    async fn handle(&self, peer: ControlPeer, request: ControlRequest) -> ControlReply;
 
     /// Maps behind `have`, and then every new one, until the receiver is dropped. The sender decides what to do with a
     /// subscriber that does not keep up; ending the channel makes it subscribe again with what it has.
-    async fn subscribe(&self, peer: EntityName, have: Epoch) -> mpsc::Receiver<MapShare>;
+    async fn subscribe(&self, peer: ControlPeer, have: Epoch) -> mpsc::Receiver<MapShare>;
 }
 
 /// A running server. Dropping it does not stop it; its shutdown does.
@@ -186,7 +195,7 @@ impl ControlService {
         let (session, number, counter, body) = self.open(message, Purpose::Call)?;
         let reply = match decode_control_request(&body) {
             Ok(request) => tokio::select! {
-                reply = self.handler.handle(session.entity.clone(), request) => reply,
+                reply = self.handler.handle(session.peer.clone(), request) => reply,
                 () = stops(self.stopping.clone()) => return Err(Status::unavailable("the server stops")),
             },
             Err(error) => ControlReply::Failed(error),
@@ -203,7 +212,7 @@ impl ControlService {
         let (session, number, counter, body) = self.open(message, Purpose::Subscribe)?;
         let have: [u8; 4] =
             body[..].try_into().map_err(|_| Status::invalid_argument("a subscription names one epoch"))?;
-        let shares = self.handler.subscribe(session.entity.clone(), Epoch(u32::from_le_bytes(have))).await;
+        let shares = self.handler.subscribe(session.peer.clone(), Epoch(u32::from_le_bytes(have))).await;
         let sealed = ReceiverStream::new(shares).enumerate().map(move |(index, share)| {
             let body = encode_map_share(&share);
             if body.len() > limits::CONTROL_MESSAGE_BYTES_MAX {

@@ -12,9 +12,10 @@ use std::{
 use auth::EntityKey;
 use bytes::Bytes;
 use tokio::time::Instant;
-use types::{EntityKind, EntityName};
+use types::EntityKind;
 
 use super::{
+    ControlPeer,
     replay::ReplayWindow,
     sealed::{Purpose, Sealed},
 };
@@ -41,7 +42,7 @@ struct Handshake {
 
 /// A proved client.
 pub(super) struct ServerSession {
-    pub(super) entity: EntityName,
+    pub(super) peer: ControlPeer,
     pub(super) key: SessionKey,
     /// What was proved.
     secret: EntityKey,
@@ -123,7 +124,7 @@ impl Sessions {
         }
         let answer = encode_proof(&transcript.prove(&secret, Prover::Acceptor));
         let session = ServerSession {
-            entity: greeting.entity,
+            peer: ControlPeer { entity: greeting.entity, release: greeting.release },
             key: transcript.session_key(&secret),
             secret,
             counters: Mutex::new(ReplayWindow::new()),
@@ -136,8 +137,8 @@ impl Sessions {
     /// Whether what the session's client proved is still its key: one that was taken away ends its sessions.
     fn is_good(&self, session: &ServerSession) -> bool {
         match &self.access {
-            ClientAccess::EntityKeys(keys) if session.entity.kind == EntityKind::Client => {
-                keys.key_of(&session.entity).is_ok_and(|key| key.as_ref() == Some(&session.secret))
+            ClientAccess::EntityKeys(keys) if session.peer.entity.kind == EntityKind::Client => {
+                keys.key_of(&session.peer.entity).is_ok_and(|key| key.as_ref() == Some(&session.secret))
             }
             _ => true,
         }
@@ -210,7 +211,7 @@ mod tests {
             assert_eq!(refused(Bytes::from(changed), Purpose::Call), is_another, "byte {index}");
         }
         let (session, _, counter, body) = sessions.open(message.clone(), Purpose::Call).expect("believed");
-        assert_eq!((session.entity.to_string().as_str(), counter, &body[..]), ("client.admin", 1, &b"body"[..]));
+        assert_eq!((session.peer.entity.to_string().as_str(), counter, &body[..]), ("client.admin", 1, &b"body"[..]));
         assert_eq!(refused(message, Purpose::Call), Doubt::Forged("the message came before"));
         let stranger = seal(&key, Purpose::Call, number ^ 1, 2, b"body");
         assert_eq!(refused(stranger, Purpose::Call), Doubt::NoSession("the session is not known here"));

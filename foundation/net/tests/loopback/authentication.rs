@@ -47,14 +47,14 @@ struct Echo;
 
 #[async_trait::async_trait]
 impl ControlHandler for Echo {
-    async fn handle(&self, _: EntityName, request: ControlRequest) -> ControlReply {
+    async fn handle(&self, _: net::control::ControlPeer, request: ControlRequest) -> ControlReply {
         match request {
             ControlRequest::Consensus { body, .. } => ControlReply::Consensus(body),
             _ => ControlReply::Done,
         }
     }
 
-    async fn subscribe(&self, _: EntityName, _: Epoch) -> mpsc::Receiver<MapShare> {
+    async fn subscribe(&self, _: net::control::ControlPeer, _: Epoch) -> mpsc::Receiver<MapShare> {
         mpsc::channel(1).1
     }
 }

@@ -34,10 +34,11 @@ struct Echo {
 
 #[async_trait::async_trait]
 impl ControlHandler for Echo {
-    async fn handle(&self, peer: EntityName, request: ControlRequest) -> ControlReply {
+    async fn handle(&self, peer: net::control::ControlPeer, request: ControlRequest) -> ControlReply {
+        assert_eq!(peer.release, types::Release::CURRENT);
         match request {
             ControlRequest::Consensus { method, body } => {
-                self.calls.lock().expect("not poisoned").push((peer, method));
+                self.calls.lock().expect("not poisoned").push((peer.entity, method));
                 ControlReply::Consensus(body)
             }
             ControlRequest::GetMaps { have } => ControlReply::Answer(CommandAnswer {
@@ -49,7 +50,7 @@ impl ControlHandler for Echo {
         }
     }
 
-    async fn subscribe(&self, _peer: EntityName, have: Epoch) -> mpsc::Receiver<MapShare> {
+    async fn subscribe(&self, _peer: net::control::ControlPeer, have: Epoch) -> mpsc::Receiver<MapShare> {
         let (sender, receiver) = mpsc::channel(4);
         sender.send(MapShare { newest: have.next(), ..MapShare::default() }).await.expect("room");
         self.subscribers.lock().expect("not poisoned").push(sender);

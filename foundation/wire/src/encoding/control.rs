@@ -36,7 +36,7 @@ choice!(ControlRequest {
     11 ManagerBeacon { 1 name, 2 address, 3 nonce, 4 digest },
     12 Statistics(1 report),
     13 Consensus { 1 method, 2 body },
-    14 Forwarded { 1 asker, 2 request },
+    14 Forwarded { 1 asker, 2 request, 3 release },
     15 MergeReady { 1 osd, 2 pgs },
     80 GetTicket,
     81 GetTicketKeys,

@@ -371,6 +371,7 @@ fn both_sides_of_the_bounds_of_frames_and_control_messages() {
 
     let farewell = wire::ControlRequest::Farewell { osd: types::OsdId(1), nonce: types::BootNonce(2) };
     let forward = |request| wire::ControlRequest::Forwarded {
+        release: None,
         asker: types::EntityName::osd(types::OsdId(1)),
         request: Box::new(request),
     };

@@ -732,6 +732,7 @@ pub fn control_requests() -> Vec<(&'static str, ControlRequest)> {
         (
             "forwarded",
             ControlRequest::Forwarded {
+                release: None,
                 asker: EntityName::osd(osd),
                 request: Box::new(ControlRequest::Farewell { osd, nonce }),
             },
