@@ -94,6 +94,12 @@ impl Permissions {
     /// `*`: everything, with what only administrators do.
     pub const ALL: Self = Self(31);
 
+    /// The union of both sets, for use in constants.
+    #[must_use]
+    pub const fn with(self, other: Self) -> Self {
+        Self(self.0 | other.0)
+    }
+
     /// Whether all of these are in it.
     pub const fn contains(self, needs: Self) -> bool {
         self.0 & needs.0 == needs.0

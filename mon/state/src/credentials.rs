@@ -178,7 +178,13 @@ impl State {
         let look = Permissions::READ;
         self.check_access(
             asker,
-            &CommandAccess { service: Service::Mon, prefix: "osd getmap", argument: &|_| None, needs: look },
+            &CommandAccess {
+                service: Service::Mon,
+                family: "osd",
+                prefix: "osd getmap",
+                argument: &|_| None,
+                needs: look,
+            },
         )
     }
 }
@@ -212,7 +218,8 @@ pub(crate) fn ticket_keys(state: &State, settings: &Settings, asker: &EntityName
 /// The cluster key, for a host that joins.
 pub(crate) fn cluster_key(state: &State, secrets: &Secrets, asker: &EntityName) -> Result<ControlReply> {
     let needs = Permissions::READ | Permissions::EXECUTE;
-    let access = CommandAccess { service: Service::Mon, prefix: "auth cluster-key", argument: &|_| None, needs };
+    let access =
+        CommandAccess { service: Service::Mon, family: "auth", prefix: "auth cluster-key", argument: &|_| None, needs };
     state.check_access(asker, &access)?;
     Ok(ControlReply::ClusterKey(Secret { bytes: Bytes::copy_from_slice(secrets.cluster.expose()) }))
 }

@@ -6,8 +6,8 @@
 //! profile rbd
 //! ```
 //!
-//! A command belongs to the service that its first word names (`osd`, `pg`, `mon`, `auth`, `config`, …), and needs `r` to
-//! look, `w` to change, and `x` besides where keys are shown or changed.
+//! The command table states the service of each command (`osd`, `pg`, `mon`, `auth`, `config`, …) and the permissions that
+//! it requires: `r` to read, `w` to change, and also `x` to read or change secrets.
 
 use std::{fmt, str::FromStr};
 
@@ -42,18 +42,14 @@ pub struct CommandCapabilities {
 pub struct CommandAccess<'a> {
     /// Who decides.
     pub service: Service,
+    /// The name by which `allow service NAME` grants the command.
+    pub family: &'a str,
     /// Its fixed words.
     pub prefix: &'a str,
     /// The text of an argument, if it is given.
     pub argument: &'a dyn Fn(&str) -> Option<String>,
     /// What it does.
     pub needs: Permissions,
-}
-
-impl CommandAccess<'_> {
-    fn family(&self) -> &str {
-        self.prefix.split(' ').next().unwrap_or(self.prefix)
-    }
 }
 
 const READ_WRITE: Permissions = Permissions(1 | 2);
@@ -144,7 +140,7 @@ fn profile(name: &str) -> Option<&'static Profile> {
 impl CommandCapabilities {
     /// Whether the command may be carried out.
     pub fn may(&self, wanted: &CommandAccess<'_>) -> Result<(), Refusal> {
-        let family = wanted.family();
+        let family = wanted.family;
         let held = self.grants.iter().fold(Permissions::NONE, |held, grant| held | grant.permissions(family));
         if held.contains(wanted.needs) || self.grants.iter().any(|grant| grant.allows(wanted)) {
             return Ok(());

@@ -110,7 +110,8 @@ fn commands_are_allowed_by_service_name_and_arguments() {
     let may = |text: &str, prefix: &str, needs| {
         let capabilities: CommandCapabilities = text.parse().unwrap_or_else(|error| panic!("{text}: {error}"));
         let argument = |name: &str| (name == "client").then(|| "client.7".to_owned());
-        capabilities.may(&CommandAccess { service: Service::Mon, prefix, argument: &argument, needs })
+        let family = prefix.split(' ').next().unwrap();
+        capabilities.may(&CommandAccess { service: Service::Mon, family, prefix, argument: &argument, needs })
     };
     let (read, write) = (Permissions::READ, Permissions::READ | Permissions::WRITE);
     assert!(may("allow r", "osd tree", read).is_ok());

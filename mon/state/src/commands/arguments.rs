@@ -11,6 +11,7 @@ use types::{ClientId, EntityName, Error, OsdId, PgId, Result, limits};
 use wire::CommandRequest;
 
 use super::{
+    all,
     suggest::nearest,
     table::{ArgumentKind, ArgumentSpec, CommandSpec, Need},
 };
@@ -43,10 +44,7 @@ pub(crate) struct Arguments {
 }
 
 /// Finds the command that a request means and its arguments.
-pub(crate) fn parse(
-    table: &'static [CommandSpec],
-    request: &CommandRequest,
-) -> Result<(&'static CommandSpec, Arguments)> {
+pub(crate) fn parse(request: &CommandRequest) -> Result<(&'static CommandSpec, Arguments)> {
     let named_bytes: usize = request.arguments.iter().map(|(name, value)| name.len() + value.len()).sum();
     let bytes = request.prefix.len() + named_bytes;
     if bytes > limits::COMMAND_BYTES_MAX {
@@ -62,14 +60,13 @@ pub(crate) fn parse(
         )));
     }
     let words: Vec<&str> = request.prefix.split_whitespace().collect();
-    let spec = table
-        .iter()
+    let spec = all()
         .filter(|spec| {
             let prefix: Vec<&str> = spec.prefix.split(' ').collect();
             words.starts_with(&prefix)
         })
         .max_by_key(|spec| spec.prefix.len())
-        .ok_or_else(|| unknown_command(table, &words))?;
+        .ok_or_else(|| unknown_command(&words))?;
     let rest = &words[spec.prefix.split(' ').count()..];
     let mut texts = named_words(spec, rest)?;
     for (name, value) in &request.arguments {
@@ -99,15 +96,14 @@ pub(crate) fn parse(
     Ok((spec, Arguments { values, texts, input: request.input.clone() }))
 }
 
-fn unknown_command(table: &[CommandSpec], words: &[&str]) -> Error {
+fn unknown_command(words: &[&str]) -> Error {
     if words.is_empty() {
         return Error::invalid("the command is empty; `get_command_descriptions` lists all of them");
     }
-    let names = table.iter().map(|spec| spec.prefix);
+    let names = all().map(|spec| spec.prefix);
     let wanted = words.join(" ");
     let head = format!("{wanted} ");
-    let next: BTreeSet<&str> =
-        table.iter().filter_map(|spec| spec.prefix.strip_prefix(&head)?.split(' ').next()).collect();
+    let next: BTreeSet<&str> = all().filter_map(|spec| spec.prefix.strip_prefix(&head)?.split(' ').next()).collect();
     if !next.is_empty() {
         let next: Vec<&str> = next.into_iter().collect();
         return Error::invalid(format!("`{wanted}` goes on with one of {}", next.join(", ")));

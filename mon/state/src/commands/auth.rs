@@ -87,8 +87,13 @@ pub(super) fn put(view: &View<'_>, draft: &mut Draft, name: &EntityName, entry: 
 
 /// Somebody must be able to give rights back.
 fn check_administrator(view: &View<'_>, draft: &Draft) -> Result<()> {
-    let access =
-        CommandAccess { service: Service::Mon, prefix: "auth caps", argument: &|_| None, needs: Permissions::ALL };
+    let access = CommandAccess {
+        service: Service::Mon,
+        family: "auth",
+        prefix: "auth caps",
+        argument: &|_| None,
+        needs: Permissions::ALL,
+    };
     let is_administrator = |entry: &KeyringEntry| {
         let capabilities = entry.capabilities.text(Service::Mon).parse::<CommandCapabilities>();
         capabilities.is_ok_and(|capabilities| capabilities.may(&access).is_ok())

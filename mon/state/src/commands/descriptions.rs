@@ -2,7 +2,7 @@
 //! `docs/reference/commands.md`.
 
 use super::{
-    TABLE,
+    all,
     table::{ArgumentKind, Need},
 };
 
@@ -45,7 +45,7 @@ pub enum ArgumentForm {
 
 /// Every command, in order of families.
 pub fn command_descriptions() -> impl Iterator<Item = CommandDescription> {
-    TABLE.iter().map(|spec| {
+    all().map(|spec| {
         let arguments = spec.all_arguments().map(|argument| ArgumentDescription {
             name: argument.name,
             expectation: argument.kind.expectation(),

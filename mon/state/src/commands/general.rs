@@ -8,7 +8,7 @@ use types::{Error, Result};
 use wire::CommandAnswer;
 
 use super::{
-    Arguments, TABLE,
+    Arguments, all,
     view::{View, answer_json, answer_status},
 };
 use crate::{draft::Draft, entry::LogLevel, state::LOG_LINE_BYTES_MAX};
@@ -55,11 +55,11 @@ const REPORTED: [(&str, &str); 13] = [
 pub(super) fn report(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
     let mut report = serde_json::Map::new();
     for (name, prefix) in REPORTED {
-        let spec = TABLE.iter().find(|spec| spec.prefix == prefix);
-        let Some(super::Handler::Look(look)) = spec.map(|spec| spec.handler) else {
-            return Err(Error::internal(format!("`{prefix}` is no command that looks")));
+        let spec = all().find(|spec| spec.prefix == prefix);
+        let Some(super::Handler::Query(query)) = spec.map(|spec| spec.handler) else {
+            return Err(Error::internal(format!("`{prefix}` is not a read-only command")));
         };
-        let output = look(view, arguments)?.output;
+        let output = query(view, arguments)?.output;
         let value = serde_json::from_slice(&output)
             .map_err(|error| Error::internal(format!("read what `{prefix}` says: {error}")))?;
         report.insert(name.to_owned(), value);
@@ -102,7 +102,7 @@ pub(super) fn log_line(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -
 }
 
 pub(super) fn descriptions(_: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
-    let described: Vec<Value> = TABLE.iter().map(super::table::CommandSpec::describe).collect();
+    let described: Vec<Value> = all().map(super::table::CommandSpec::describe).collect();
     Ok(answer_json(&Value::Array(described)))
 }
 

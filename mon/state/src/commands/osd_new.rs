@@ -1,15 +1,20 @@
 //! `osd new`: a number for an OSD that does not exist yet.
 
 use map::Change;
-use serde_json::json;
-use types::{Error, OsdUuid, Result, Uuid, limits};
+use serde::Serialize;
+use types::{Error, OsdId, OsdUuid, Result, Uuid, limits};
 use wire::CommandAnswer;
 
 use super::{
     Arguments,
-    view::{View, answer_json},
+    view::{View, reply},
 };
 use crate::draft::Draft;
+
+#[derive(Serialize)]
+struct NewOsd {
+    osdid: OsdId,
+}
 
 /// Ceph: "Create a new OSD". The OSD is out and down until it introduces itself.
 pub(super) fn new(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
@@ -26,5 +31,5 @@ pub(super) fn new(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Res
             osd
         }
     };
-    Ok(CommandAnswer { status: format!("osd.{osd} has this uuid"), ..answer_json(&json!({ "osdid": osd })) })
+    reply(format!("osd.{osd} has this uuid"), &NewOsd { osdid: osd })
 }

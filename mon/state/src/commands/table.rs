@@ -70,43 +70,85 @@ pub(crate) const fn may(name: &'static str, kind: ArgumentKind) -> ArgumentSpec 
     ArgumentSpec { name, kind, need: Need::Optional }
 }
 
-/// What carries a command out.
+/// The capability that a command requires: `allow service SERVICE NEEDS`, or a grant that includes it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Permission {
+    /// Stored capabilities refer to this name, so it must not change once the command is released.
+    pub service: &'static str,
+    pub needs: Permissions,
+}
+
+/// `r`: the command changes nothing, and its reply holds no secret.
+pub(crate) const fn read(service: &'static str) -> Permission {
+    Permission { service, needs: Permissions::READ }
+}
+
+/// `rw`: the command changes the cluster, but neither reveals nor changes a secret.
+pub(crate) const fn write(service: &'static str) -> Permission {
+    Permission { service, needs: Permissions::READ.with(Permissions::WRITE) }
+}
+
+/// `rx`: the reply holds secrets.
+pub(crate) const fn read_secrets(service: &'static str) -> Permission {
+    Permission { service, needs: Permissions::READ.with(Permissions::EXECUTE) }
+}
+
+/// `rwx`: the command changes secrets or capabilities, or changes the cluster and replies with secrets.
+pub(crate) const fn write_secrets(service: &'static str) -> Permission {
+    Permission { service, needs: write(service).needs.with(Permissions::EXECUTE) }
+}
+
+/// Whether a command supports `--dry-run`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum DryRun {
+    /// The flag is refused.
+    No,
+    /// The command can change data placement. `--dry-run` reports the data that would move.
+    Placement,
+}
+
+/// The function that executes a command.
 #[derive(Clone, Copy)]
 pub(crate) enum Handler {
-    /// Looks, on the state as it is.
-    Look(fn(&View<'_>, &Arguments) -> Result<CommandAnswer>),
-    /// Changes, by adding to a draft.
+    /// Reads the current state.
+    Query(fn(&View<'_>, &Arguments) -> Result<CommandAnswer>),
+    /// Adds changes to a draft.
     Change(fn(&View<'_>, &mut Draft, &Arguments) -> Result<CommandAnswer>),
 }
 
-/// One declared command.
+/// The declaration of one command.
 pub(crate) struct CommandSpec {
-    /// The fixed words.
+    /// The name of the command, such as `osd pool create`.
     pub prefix: &'static str,
     pub arguments: &'static [ArgumentSpec],
-    /// One line: what it does.
+    pub permission: Permission,
+    pub dry_run: DryRun,
+    /// One line that begins with a capitalized verb.
     pub help: &'static str,
     pub handler: Handler,
 }
 
-/// A command that looks.
-pub(crate) const fn look(
+/// Declares a read-only command.
+pub(crate) const fn query(
     prefix: &'static str,
     arguments: &'static [ArgumentSpec],
+    permission: Permission,
     help: &'static str,
     handler: fn(&View<'_>, &Arguments) -> Result<CommandAnswer>,
 ) -> CommandSpec {
-    CommandSpec { prefix, arguments, help, handler: Handler::Look(handler) }
+    CommandSpec { prefix, arguments, permission, dry_run: DryRun::No, help, handler: Handler::Query(handler) }
 }
 
-/// A command that changes something.
+/// Declares a command that changes the replicated state.
 pub(crate) const fn change(
     prefix: &'static str,
     arguments: &'static [ArgumentSpec],
+    permission: Permission,
+    dry_run: DryRun,
     help: &'static str,
     handler: fn(&View<'_>, &mut Draft, &Arguments) -> Result<CommandAnswer>,
 ) -> CommandSpec {
-    CommandSpec { prefix, arguments, help, handler: Handler::Change(handler) }
+    CommandSpec { prefix, arguments, permission, dry_run, help, handler: Handler::Change(handler) }
 }
 
 /// Any short text.
@@ -118,7 +160,7 @@ pub(crate) const FORCE: ArgumentSpec = may("force", ArgumentKind::Confirm);
 /// `--yes-i-really-really-mean-it`.
 pub(crate) const CONFIRM_TWICE: ArgumentSpec = may("yes_i_really_really_mean_it", ArgumentKind::Confirm);
 
-/// `--dry-run`: every command that changes where data is takes it.
+/// `--dry-run`. Commands do not list it; they state a [`DryRun`].
 pub(crate) const DRY_RUN: ArgumentSpec = may("dry_run", ArgumentKind::Confirm);
 
 impl ArgumentKind {
@@ -173,23 +215,9 @@ impl ArgumentKind {
 }
 
 impl CommandSpec {
-    /// All arguments: those declared, and `--dry-run` where data may move.
+    /// The declared arguments, and `--dry-run` if the command supports it.
     pub fn all_arguments(&self) -> impl Iterator<Item = &'static ArgumentSpec> + use<> {
-        const MOVING: [&str; 6] =
-            ["osd crush ", "osd setcrushmap", "osd out", "osd in", "osd reweight", "osd pg-upmap"];
-        let moves =
-            matches!(self.handler, Handler::Change(_)) && MOVING.iter().any(|head| self.prefix.starts_with(head));
-        self.arguments.iter().chain(moves.then_some(&DRY_RUN))
-    }
-
-    /// What one must be allowed to do with the command's family: `r` to look, `w` to change, `x` besides where keys are.
-    pub fn needs(&self) -> Permissions {
-        const WITH_KEYS: [&str; 2] = ["auth ", "mon backup"];
-        let needs = match self.handler {
-            Handler::Look(_) => Permissions::READ,
-            Handler::Change(_) => Permissions::READ | Permissions::WRITE,
-        };
-        if WITH_KEYS.iter().any(|head| self.prefix.starts_with(head)) { needs | Permissions::EXECUTE } else { needs }
+        self.arguments.iter().chain((self.dry_run != DryRun::No).then_some(&DRY_RUN))
     }
 
     /// `osd pool rename <source> <target>`.
@@ -218,6 +246,15 @@ impl CommandSpec {
             })
             .collect();
         let changes = matches!(self.handler, Handler::Change(_));
-        json!({ "prefix": self.prefix, "usage": self.usage(), "help": self.help, "changes": changes, "arguments": arguments })
+        json!({
+            "prefix": self.prefix,
+            "usage": self.usage(),
+            "help": self.help,
+            "changes": changes,
+            "arguments": arguments,
+            "module": self.permission.service,
+            "perm": self.permission.needs.to_string(),
+            "dry_run": self.dry_run != DryRun::No,
+        })
     }
 }

@@ -88,6 +88,13 @@ pub(crate) fn answer_value(value: &impl serde::Serialize) -> Result<CommandAnswe
     Ok(CommandAnswer { status: String::new(), output: output.into() })
 }
 
+/// A typed reply: `value` is the JSON output, and `status` is the message that plain output shows instead.
+///
+/// New commands declare a `Serialize` struct for their reply and return it through this function.
+pub(crate) fn reply(status: impl Into<String>, value: &impl serde::Serialize) -> Result<CommandAnswer> {
+    Ok(CommandAnswer { status: status.into(), ..answer_value(value)? })
+}
+
 /// An answer of a sentence alone.
 pub(crate) fn answer_status(status: impl Into<String>) -> CommandAnswer {
     CommandAnswer { status: status.into(), output: Bytes::new() }

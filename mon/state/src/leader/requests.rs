@@ -9,7 +9,7 @@ use wire::{CommandRequest, ControlReply, ControlRequest};
 use super::{Action, Leader, QUEUE_MAX, Token, Work};
 use crate::{
     answers::Known,
-    commands::{self, Handler, TABLE, view::View},
+    commands::{self, Handler, view::View},
     credentials::{cluster_key, ticket, ticket_keys},
     memory::{Heard, Said},
     services::{failure, managers, resizing},
@@ -118,10 +118,15 @@ impl Leader {
 
     fn judge_command(&self, now: Time, state: &State, work: &Work, command: &CommandRequest) -> Result<Verdict> {
         let map = state.map().ok_or_else(|| Error::retry("the cluster is being founded; try again in a moment"))?;
-        let (spec, arguments) = commands::parse(TABLE, command)?;
+        let (spec, arguments) = commands::parse(command)?;
         let argument = |name: &str| arguments.given(name).map(str::to_owned);
-        let access =
-            CommandAccess { service: Service::Mon, prefix: spec.prefix, argument: &argument, needs: spec.needs() };
+        let access = CommandAccess {
+            service: Service::Mon,
+            family: spec.permission.service,
+            prefix: spec.prefix,
+            argument: &argument,
+            needs: spec.permission.needs,
+        };
         if let Err(error) = state.check_access(&work.asker, &access) {
             return Ok(Verdict::IfLeading(ControlReply::Failed(error)));
         }
@@ -135,11 +140,11 @@ impl Leader {
                 )));
             }
         }
-        let Handler::Look(look) = spec.handler else { return Ok(Verdict::Queue) };
+        let Handler::Query(query) = spec.handler else { return Ok(Verdict::Queue) };
         let settings = Settings::of(map, self.memory.quorum.leader);
         let view = View { now, asker: &work.asker, state, map, memory: &self.memory, settings: &settings };
         // A refusal speaks of the state, too, and so is only true while this monitor leads.
-        Ok(Verdict::IfLeading(match look(&view, &arguments) {
+        Ok(Verdict::IfLeading(match query(&view, &arguments) {
             Ok(answer) => ControlReply::Answer(answer),
             Err(error) => ControlReply::Failed(error),
         }))

@@ -16,7 +16,7 @@ use wire::{CommandId, ControlReply, ControlRequest};
 use super::{Owed, Work, command_id};
 use crate::{
     answers::{ANSWER_BYTES_MAX, Known},
-    commands::{self, DRY_RUN, Handler, TABLE, view::View},
+    commands::{self, DRY_RUN, Handler, view::View},
     credentials::Secrets,
     draft::Draft,
     entry::{Entry, LogLevel},
@@ -185,7 +185,7 @@ impl<'a> Round<'a> {
     }
 
     fn plan_command(&mut self, work: &Work, command: &wire::CommandRequest) -> Result<Option<Owed>> {
-        let (spec, arguments) = commands::parse(TABLE, command)?;
+        let (spec, arguments) = commands::parse(command)?;
         let view = View {
             now: self.input.now,
             asker: &work.asker,
@@ -197,9 +197,7 @@ impl<'a> Round<'a> {
         let Handler::Change(change) = spec.handler else {
             return Err(Error::internal(format!("`{}` only looks and needs no plan", spec.prefix)));
         };
-        let is_tried_only =
-            spec.all_arguments().any(|argument| argument.name == DRY_RUN.name) && arguments.is_confirmed(DRY_RUN.name);
-        if is_tried_only {
+        if arguments.is_confirmed(DRY_RUN.name) {
             let (checkpoint, before) = (self.draft.checkpoint(), self.draft.map().clone());
             let outcome = change(&view, &mut self.draft, &arguments)
                 .and_then(|_| commands::dry_run::answer(&view, before, &self.draft));

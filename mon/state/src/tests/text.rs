@@ -14,18 +14,18 @@ use wire::{
 use super::rig::{Rig, address, admin, boot, monitor_uuid, quorum};
 use crate::{
     Event, Vitals,
-    commands::{TABLE, parse},
+    commands::{all, parse},
 };
 
 #[test]
 fn every_command_has_its_session() {
     let mut said = BTreeSet::new();
     run_text_tests("tests/text", Rig::new, |rig, command| {
-        let understood = command.input.lines().filter_map(|line| parse(TABLE, &rig.command_request(line)).ok());
+        let understood = command.input.lines().filter_map(|line| parse(&rig.command_request(line)).ok());
         said.extend(understood.map(|(spec, _)| spec.prefix));
         run(rig, command)
     });
-    let unsaid: Vec<&str> = TABLE.iter().map(|spec| spec.prefix).filter(|prefix| !said.contains(prefix)).collect();
+    let unsaid: Vec<&str> = all().map(|spec| spec.prefix).filter(|prefix| !said.contains(prefix)).collect();
     assert!(unsaid.is_empty(), "no session in tests/text says {unsaid:?}");
 }
 

@@ -1,0 +1,100 @@
+//! Commands about the cluster as a whole: status, health, log.
+
+use crate::{
+    commands::{
+        df, general, health, health_mute, progress, status,
+        table::{
+            ArgumentKind::{Choice, Confirm, Integer, Words},
+            CommandSpec, DryRun, TEXT, change, may, need, query, read, write,
+        },
+        why,
+    },
+    state::LOG_LINES_MAX,
+};
+
+pub(super) const COMMANDS: &[CommandSpec] = &[
+    query("status", &[], read("status"), "Show the status of the cluster", status::status),
+    query(
+        "health",
+        &[may("detail", Choice(&["detail"]))],
+        read("health"),
+        "Show the health of the cluster",
+        health::health,
+    ),
+    query(
+        "why",
+        &[may("what", Words)],
+        read("why"),
+        "Diagnose the cluster, or `slow`, `osd N`, `pg X.Y`, `pool P` or `object P/O`, and suggest next steps",
+        why::why,
+    ),
+    query(
+        "progress",
+        &[may("format", Choice(&["json"]))],
+        read("progress"),
+        "Show the progress of recovery and backfill",
+        progress::progress,
+    ),
+    change(
+        "health mute",
+        &[need("code", TEXT), may("ttl", TEXT), may("sticky", Confirm)],
+        write("health"),
+        DryRun::No,
+        "Mute a health check for a duration such as 4h, or until it clears or gets worse",
+        health_mute::mute,
+    ),
+    change(
+        "health unmute",
+        &[may("code", TEXT)],
+        write("health"),
+        DryRun::No,
+        "Unmute one health check, or all of them",
+        health_mute::unmute,
+    ),
+    query("fsid", &[], read("fsid"), "Show the cluster ID", general::fsid),
+    query("versions", &[], read("versions"), "Show the versions of the running daemons", general::versions),
+    query(
+        "report",
+        &[],
+        read("report"),
+        "Show a full report of the cluster state for troubleshooting",
+        general::report,
+    ),
+    query(
+        "features",
+        &[],
+        read("features"),
+        "Show the minimum protocol version and release that the cluster requires",
+        general::features,
+    ),
+    query(
+        "df",
+        &[may("detail", Choice(&["detail"]))],
+        read("df"),
+        "Show the space usage of the cluster and its pools",
+        df::df,
+    ),
+    query(
+        "log last",
+        &[may("num", Integer { min: 1, max: LOG_LINES_MAX as u64 })],
+        read("log"),
+        "Show the most recent entries of the cluster log",
+        general::log_last,
+    ),
+    change(
+        "log",
+        &[need("logtext", Words)],
+        write("log"),
+        DryRun::No,
+        "Write a message to the cluster log",
+        general::log_line,
+    ),
+    query(
+        "get_command_descriptions",
+        &[],
+        read("get_command_descriptions"),
+        "List the monitor commands with their arguments and required permissions",
+        general::descriptions,
+    ),
+    query("node ls", &[], read("node"), "List daemons by host", general::node_ls),
+];

@@ -1,0 +1,51 @@
+//! Commands about placement groups (PGs).
+
+use crate::commands::{
+    pg, pg_lists,
+    table::{
+        ArgumentKind::{Choice, Osd, Pg, Pool, Words},
+        CommandSpec, may, need, query, read,
+    },
+};
+
+pub(super) const COMMANDS: &[CommandSpec] = &[
+    query("pg stat", &[], read("pg"), "Show a summary of the PGs", pg::stat),
+    query("pg dump", &[], read("pg"), "Show the statistics of all PGs", pg::dump),
+    query("pg ls-by-pool", &[need("poolstr", Pool)], read("pg"), "List the PGs of a pool", pg::ls_by_pool),
+    query(
+        "pg list-inconsistent",
+        &[need("pool", Pool)],
+        read("pg"),
+        "List the PGs of a pool in which scrubs found inconsistent objects",
+        pg::list_inconsistent,
+    ),
+    query(
+        "pg ls",
+        &[may("states", Words)],
+        read("pg"),
+        "List PGs, optionally filtered by pool ID and by state",
+        pg_lists::ls,
+    ),
+    query(
+        "pg ls-by-osd",
+        &[need("osd", Osd), may("states", Words)],
+        read("pg"),
+        "List the PGs that are mapped to an OSD",
+        pg_lists::ls_by_osd,
+    ),
+    query(
+        "pg ls-by-primary",
+        &[need("osd", Osd), may("states", Words)],
+        read("pg"),
+        "List the PGs whose primary is the given OSD",
+        pg_lists::ls_by_primary,
+    ),
+    query(
+        "pg dump_stuck",
+        &[may("stuckops", Choice(&["inactive", "unclean", "undersized", "degraded", "stale"]))],
+        read("pg"),
+        "List the PGs that are stuck in a state (default: unclean)",
+        pg_lists::dump_stuck,
+    ),
+    query("pg map", &[need("pgid", Pg)], read("pg"), "Show the up set and the acting set of a PG", pg::map_of),
+];
