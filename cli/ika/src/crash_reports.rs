@@ -26,13 +26,13 @@ pub async fn beside<T>(
 
 async fn hand_over(config: Config, name: &str, folder: &Path) -> Infallible {
     if let Err(error) = try_to(config, name, folder).await {
-        tracing::warn!(error = format!("{error:#}"), "reports of crashes stay in {}", folder.display());
+        tracing::warn!(error = format!("{error:#}"), "cannot post crash reports; they remain in {}", folder.display());
     }
     pending().await
 }
 
 async fn try_to(config: Config, name: &str, folder: &Path) -> Result<()> {
-    let reports: Vec<PathBuf> = telemetry::crash::waiting(folder).context("list the reports of crashes")?;
+    let reports: Vec<PathBuf> = telemetry::crash::waiting(folder).context("list crash reports")?;
     if reports.is_empty() {
         return Ok(());
     }

@@ -11,7 +11,7 @@ use local::{JoinOptions, JoinPlan, PortChoice, Started, UpOptions, WantedOsds};
 use telemetry::logging::{Destination, LineKind};
 
 use crate::{
-    arguments::{Down, Join, Up},
+    arguments::host::{Down, Join, Up},
     daemon::{shutdown_signal, this_host},
 };
 

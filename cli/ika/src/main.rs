@@ -7,16 +7,16 @@ mod allocator;
 mod arguments;
 mod crash_reports;
 mod daemon;
+mod exit_watcher;
 mod local_cluster;
 mod manual;
 mod simulator;
 mod stopped_store;
 mod store_bench;
-mod witness;
 
 use std::{env, ffi::OsString, process::ExitCode};
 
-use arguments::{Own, StoreVerb, is_own};
+use arguments::{Own, is_own, store::StoreVerb};
 use clap::Parser;
 use cli::PlacementTool;
 
@@ -43,10 +43,10 @@ fn main() -> ExitCode {
         Own::Up(options) => local_cluster::up(&options),
         Own::Join(options) => local_cluster::join(&options),
         Own::Down(options) => local_cluster::down(&options),
-        Own::Mon(options) => daemon::mon(&options),
-        Own::Osd(options) => daemon::osd(&options),
-        Own::Mgr(options) => daemon::run_mgr(&options),
-        Own::S3(options) => daemon::run_s3(&options),
+        Own::Mon(options) => daemon::mon::execute(&options),
+        Own::Osd(options) => daemon::osd::execute(&options),
+        Own::Mgr(options) => daemon::mgr::execute(&options),
+        Own::S3(options) => daemon::s3::execute(&options),
         Own::Store(options) => match &options.verb {
             StoreVerb::Stopped(verb) => return stopped_store::run(verb),
             StoreVerb::Bench(bench) => store_bench::measure(bench),

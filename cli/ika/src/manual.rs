@@ -116,11 +116,11 @@ fn completions(shell: Shell) -> Vec<u8> {
 /// `ika man WORDS`: one page on standard output; or all of them into a folder.
 pub fn man(words: &[String], folder: Option<&Path>) -> Result<()> {
     if let Some(folder) = folder {
-        std::fs::create_dir_all(folder).with_context(|| format!("make the folder {}", folder.display()))?;
+        std::fs::create_dir_all(folder).with_context(|| format!("create directory {}", folder.display()))?;
         return clap_mangen::generate_to(commands(), folder).with_context(|| format!("write to {}", folder.display()));
     }
     let mut page = Vec::new();
-    Man::new(find(words)?).render(&mut page).context("write the page")?;
+    Man::new(find(words)?).render(&mut page).context("render the manual page")?;
     print(&page)
 }
 
@@ -130,9 +130,7 @@ fn find(words: &[String]) -> Result<Command> {
     all.build();
     words.iter().try_fold(all, |command, word| {
         let found = command.find_subcommand(word).cloned();
-        found.with_context(|| {
-            format!("there is no command `ika {}`; `ika help` lists those that exist", words.join(" "))
-        })
+        found.with_context(|| format!("unknown command `ika {}`; `ika help` lists the commands", words.join(" ")))
     })
 }
 

@@ -6,18 +6,17 @@ use std::{env, os::unix::process::CommandExt, process::Command, thread};
 
 use anyhow::{Context, Result, bail};
 
-use crate::arguments::Sim;
+use crate::arguments::tools::Sim;
 
 const PROGRAM: &str = "ika-simulate";
 
 /// Becomes the simulator; returns only when there is none.
 pub fn run(options: &Sim) -> Result<()> {
-    let own = env::current_exe().context("find the folder of this program")?;
+    let own = env::current_exe().context("locate the ika executable")?;
     let program = own.with_file_name(PROGRAM);
     if !program.exists() {
         bail!(
-            "there is no {}; it belongs beside `ika`: `./dev up` builds both in a checkout of the sources, and \
-             `./dev sim` there runs the simulator without `ika`",
+            "the simulator {} is not installed; in a source checkout, `./dev sim` builds and runs it",
             program.display()
         );
     }

@@ -22,28 +22,28 @@ use types::{ClusterId, Error, ErrorKind, GENERATION_NONE, PgId, Result, ShardId,
 /// What can be done with the store of an OSD that does not run.
 #[derive(Debug, Subcommand)]
 pub enum StoppedStore {
-    /// Whose store it is, how the device is divided, which placement groups it has
+    /// Show the store's owner, device layout and placement groups
     Info(Place),
-    /// Check the store against itself; exit code 8 when something is wrong
+    /// Check the store's consistency; exit with code 8 if it is damaged
     Fsck(Fsck),
-    /// Describe the objects of a placement group, or of all
+    /// List the objects of one placement group or of all
     Dump(Dump),
-    /// Write a placement group into a file
+    /// Export a placement group to a file
     Export(Export),
-    /// Put a placement group from a file into the store
+    /// Import a placement group from a file
     Import(Import),
 }
 
 /// Which store.
 #[derive(Debug, Args)]
 pub struct Place {
-    /// The OSD's folder, or its device
+    /// The OSD's data directory or device
     #[arg(value_name = "DEVICE")]
     pub device: PathBuf,
-    /// The folder of its database [default: `db` beside the device]
+    /// The store's database directory [default: `db` next to the device]
     #[arg(long, value_name = "DIR")]
     pub db: Option<PathBuf>,
-    /// How data and errors are shown
+    /// Output format
     #[arg(long, short = 'f', value_enum, value_name = "FORMAT", default_value = "plain")]
     pub format: Format,
 }
@@ -53,13 +53,13 @@ pub struct Place {
 pub struct Fsck {
     #[command(flatten)]
     pub place: Place,
-    /// Read all data and compare its checksums
+    /// Read all data and verify its checksums
     #[arg(long)]
     pub deep: bool,
-    /// Put right what can be put right without inventing anything
+    /// Repair what can be repaired without guessing
     #[arg(long)]
     pub repair: bool,
-    /// Only say what a repair would do
+    /// Show the repairs without applying them
     #[arg(long, requires = "repair")]
     pub dry_run: bool,
 }
@@ -69,7 +69,7 @@ pub struct Fsck {
 pub struct Dump {
     #[command(flatten)]
     pub place: Place,
-    /// Only this placement group, like 3.1f
+    /// List only this placement group, such as 3.1f
     #[arg(long, value_name = "PGID")]
     pub pgid: Option<PgId>,
 }
@@ -79,10 +79,10 @@ pub struct Dump {
 pub struct Export {
     #[command(flatten)]
     pub place: Place,
-    /// The placement group, like 3.1f
+    /// The placement group, such as 3.1f
     #[arg(long, value_name = "PGID")]
     pub pgid: PgId,
-    /// The file, which must not be there; `-` is standard output
+    /// The file to create, or `-` for standard output
     #[arg(long, value_name = "FILE")]
     pub file: PathBuf,
 }
@@ -92,19 +92,19 @@ pub struct Export {
 pub struct Import {
     #[command(flatten)]
     pub place: Place,
-    /// The file
+    /// A file written by `ika store export`
     #[arg(long, value_name = "FILE")]
     pub file: PathBuf,
-    /// Refuse the file unless it is of this placement group
+    /// Refuse the file unless it holds this placement group
     #[arg(long, value_name = "PGID")]
     pub pgid: Option<PgId>,
-    /// Remove a copy that is there and not equal
+    /// Replace an existing replica that differs from the file
     #[arg(long)]
     pub replace: bool,
-    /// Take a file of this cluster, although the store belongs to another
+    /// Accept a file from the cluster with this id, even if it is not the store's cluster
     #[arg(long, value_name = "UUID", value_parser = parse_cluster)]
     pub cluster: Option<ClusterId>,
-    /// Take a file whose pool has another name here
+    /// Accept a file whose pool has a different name in this cluster
     #[arg(long)]
     pub any_pool_name: bool,
 }
@@ -167,7 +167,7 @@ fn info(paths: &StorePaths, console: Console) -> Result<ExitCode> {
                 epoch.map_or("none".to_owned(), |epoch| format!("epoch {epoch}")),
             );
             for pg in &pgs {
-                let state = pg.last_update.map_or("no whole copy".to_owned(), |version| format!("at {version}"));
+                let state = pg.last_update.map_or("incomplete".to_owned(), |version| format!("at {version}"));
                 text += &format!("pg {:<8} {state}, {} objects, {} bytes\n", pg.pg, pg.objects, pg.bytes);
             }
             text
@@ -235,7 +235,7 @@ impl Bars {
             let name = match progress.stage {
                 FsckStage::Objects => "objects",
                 FsckStage::Orphans => "keys",
-                FsckStage::Data => "units",
+                FsckStage::Data => "blocks",
             };
             self.current = Some((progress.stage, Progress::new(Unit::Things(name), progress.total)));
         }
@@ -246,7 +246,7 @@ impl Bars {
 }
 
 fn repair_word(mode: RepairMode) -> &'static str {
-    if mode == RepairMode::Apply { "repaired" } else { "a repair would have" }
+    if mode == RepairMode::Apply { "repaired" } else { "would repair" }
 }
 
 fn fsck_text(report: &FsckReport, mode: RepairMode) -> String {
@@ -258,8 +258,8 @@ fn fsck_text(report: &FsckReport, mode: RepairMode) -> String {
         text += &format!("problem: {problem}\n");
     }
     text += &format!(
-        "{} objects, {} omap entries, {} values of the OSD, {} units used by {} references, {} units read, {} journal \
-         records to carry out\n",
+        "{} objects, {} omap entries, {} OSD metadata entries, {} blocks used by {} references, {} blocks read, {} \
+         journal records to replay\n",
         report.objects,
         report.omap_entries,
         report.config_entries,
@@ -376,7 +376,7 @@ fn take_out(paths: &StorePaths, command: &Export, console: Console) -> Result<Ex
         if command.file.as_os_str() == "-" {
             let mut out = BufWriter::new(std::io::stdout().lock());
             let summary = store.export(command.pgid, &mut out, &mut hear)?;
-            console.remark(&summary_text("wrote", command.pgid, &summary));
+            console.remark(&summary_text("exported", command.pgid, &summary));
             return Ok(());
         }
         let failed = |error: std::io::Error| Error::invalid(format!("write {}: {error}", command.file.display()));
@@ -390,14 +390,16 @@ fn take_out(paths: &StorePaths, command: &Export, console: Console) -> Result<Ex
         drop(bar);
         match written {
             Ok(summary) => console.show(
-                || summary_text("wrote", command.pgid, &summary),
+                || summary_text("exported", command.pgid, &summary),
                 || summary_json("exported", command.pgid, &summary),
             ),
             Err(error) => {
                 // A part of a placement group must not lie about as if it were one.
                 if let Err(left) = std::fs::remove_file(&command.file) {
-                    console
-                        .remark(&format!("ika: {} is not whole and cannot be removed: {left}", command.file.display()));
+                    console.remark(&format!(
+                        "ika: {} is incomplete and cannot be removed: {left}",
+                        command.file.display()
+                    ));
                 }
                 Err(error)
             }
@@ -420,8 +422,8 @@ fn put_in(paths: &StorePaths, command: &Import, console: Console) -> Result<Exit
         let (subject, outcome) = store.import(&mut input, &request, &mut |so_far| bar.reach(so_far.bytes))?;
         drop(bar);
         let (word, name, summary) = match outcome {
-            ImportOutcome::Imported(summary) => ("put in", "imported", summary),
-            ImportOutcome::AlreadyThere(summary) => ("had already", "already_there", summary),
+            ImportOutcome::Imported(summary) => ("imported", "imported", summary),
+            ImportOutcome::AlreadyThere(summary) => ("already has", "already_there", summary),
         };
         console.show(|| summary_text(word, subject.pgid, &summary), || summary_json(name, subject.pgid, &summary))
     })
@@ -432,7 +434,7 @@ fn summary_text(word: &str, pg: PgId, summary: &ArchiveSummary) -> String {
 }
 
 fn summary_json(outcome: &str, pg: PgId, summary: &ArchiveSummary) -> Value {
-    let digest: String = summary.digest.iter().map(|byte| format!("{byte:02x}")).collect();
+    let digest = hex::encode(summary.digest);
     json!({
         "outcome": outcome,
         "pgid": pg.to_string(),
@@ -455,7 +457,7 @@ mod tests {
         report.repairs.push("removed it".to_owned());
         let text = fsck_text(&report, RepairMode::DryRun);
         let lines: Vec<&str> = text.lines().collect();
-        assert_eq!(lines[0], "a repair would have: removed it");
+        assert_eq!(lines[0], "would repair: removed it");
         assert_eq!(lines[1], "problem: omap entries hang on object number 7, which has none or does not exist");
         assert!(lines[2].starts_with("2 objects, ") && lines[3] == "1 problems");
         let value = fsck_json(&report, RepairMode::Apply);

@@ -7,7 +7,7 @@ use store::{
     StoreOptions, bench, bench_many_objects,
 };
 
-use crate::arguments::{Bench, Medium, Work};
+use crate::arguments::store::{Bench, Medium, Work};
 
 /// Without loads on the command line: those that the store promises figures for.
 const LOADS: [(Work, BenchOrder, u64, usize); 5] = [
@@ -186,11 +186,11 @@ fn text_of_many(found: &ManyObjects) -> String {
     let [headers, _, blocks] = found.hit_rates.map(|rate| rate * 100.0);
     let [p50, p99, p99_9] = found.read_percentiles;
     format!(
-        "{} objects without data, made at {:.0} a second; {} MiB of database\n\
+        "{} empty objects created at {:.0} per second; database size {} MiB\n\
          closed in {:.2} s, opened in {:.2} s\n\
-         looked up at random right after: {:.0} a second, p50 {p50:.0} us, p99 {p99:.0} us, p99.9 {p99_9:.0} us; from memory \
-         {headers:.0} % of headers, {blocks:.0} % of the database's blocks\n\
-         memory of the process: {} MiB after making them, {} MiB after looking them up, {} MiB at most\n",
+         random lookups after opening: {:.0} per second, p50 {p50:.0} us, p99 {p99:.0} us, p99.9 {p99_9:.0} us; cache hit rate \
+         {headers:.0} % for headers, {blocks:.0} % for database blocks\n\
+         process memory: {} MiB after creation, {} MiB after the lookups, {} MiB peak\n",
         found.objects,
         found.made_per_second,
         mib(found.key_value_bytes),

@@ -1,4 +1,4 @@
-//! The witness beside an OSD: a process that does nothing but wait for the OSD's end, and tells the monitors if it died.
+//! An OSD's exit watcher: a process that waits for the OSD to exit, and reports to the monitors if the OSD died.
 //!
 //! The kernel closes the pipe between both when the OSD's last thread is gone, for whatever reason. That is a proof
 //! (docs/internals/invariants.md#read-lease): nobody has to wait for the dead OSD's leases (`docs/decisions/0130`).
@@ -19,31 +19,41 @@ use types::{BootNonce, EntityName};
 use wire::{ControlReply, ControlRequest};
 
 use crate::{
-    arguments::{LogFormat, RunOsd, WitnessOsd},
-    daemon::{current_thread, osd_id, shutdown_signal, start_log},
+    arguments::{
+        daemon::LogFormat,
+        osd::{RunOsd, WatchExit},
+    },
+    daemon::{current_thread, osd::osd_id, shutdown_signal, start_log},
 };
 
 /// How long the monitors are tried: after that the OSD's leases have run out, and the others know by themselves.
 const TELL_DEADLINE: Duration = Duration::from_secs(5);
 
-/// The OSD's hold on its witness.
-pub struct Witness {
+/// The OSD's handle on its exit watcher.
+pub struct ExitWatcher {
     process: Child,
     /// Only the kernel may close it.
     _pipe: ManuallyDrop<ChildStdin>,
 }
 
-impl Witness {
+impl ExitWatcher {
     /// Starts one for this process. An OSD works without it, too.
     pub fn start(osd: &RunOsd, nonce: BootNonce) -> Option<Self> {
         let started = Self::try_start(osd, nonce);
-        started.inspect_err(|error| tracing::warn!(error = format!("{error:#}"), "no witness of this OSD's end")).ok()
+        started
+            .inspect_err(|error| {
+                tracing::warn!(
+                    error = format!("{error:#}"),
+                    "running without an exit watcher; a crash will take longer to detect"
+                )
+            })
+            .ok()
     }
 
     fn try_start(osd: &RunOsd, nonce: BootNonce) -> Result<Self> {
         let daemon = &osd.daemon;
-        let mut command = Command::new(env::current_exe().context("find this program")?);
-        command.args(["osd", "witness", "--id", &daemon.id, "--nonce", &nonce.0.to_string()]);
+        let mut command = Command::new(env::current_exe().context("locate the ika executable")?);
+        command.args(["osd", "watch-exit", "--id", &daemon.id, "--nonce", &nonce.0.to_string()]);
         command.arg("--config").arg(&daemon.config).arg("--data").arg(&daemon.data);
         if let Some(log) = &daemon.log {
             command.arg("--log").arg(log);
@@ -51,36 +61,36 @@ impl Witness {
         if daemon.log_format == LogFormat::Json {
             command.args(["--log-format", "json"]);
         }
-        // Its own group: what a terminal sends to the OSD's must not end the witness first.
+        // Its own group: what a terminal sends to the OSD's must not end the watcher first.
         command.stdin(Stdio::piped()).stdout(Stdio::null()).process_group(0);
-        let mut process = command.spawn().context("start it")?;
-        let pipe = process.stdin.take().context("it has a pipe")?;
+        let mut process = command.spawn().context("start the exit watcher")?;
+        let pipe = process.stdin.take().context("open a pipe to the exit watcher")?;
         Ok(Self { process, _pipe: ManuallyDrop::new(pipe) })
     }
 
-    /// The OSD has said farewell itself.
-    pub fn dismiss(mut self) {
+    /// Ends the watcher after the OSD has sent its own shutdown notice.
+    pub fn stop(mut self) {
         let ended = self.process.kill().and_then(|()| self.process.wait());
         if let Err(error) = ended {
-            tracing::debug!(%error, "the witness had ended");
+            tracing::debug!(%error, "the exit watcher had already ended");
         }
     }
 }
 
 /// Waits for the end of the process that holds the other end of standard input, and tells the monitors.
-pub fn witness(arguments: &WitnessOsd) -> Result<()> {
+pub fn run(arguments: &WatchExit) -> Result<()> {
     current_thread()?.block_on(async {
         // Whoever ends all processes of a service ends this one too early; it ends by itself.
         let _unheard = shutdown_signal()?;
-        let pipe = io::stdin().as_fd().try_clone_to_owned().context("take the pipe")?;
-        let mut pipe =
-            pipe::Receiver::from_owned_fd(pipe).context("standard input is no pipe; `ika osd run` makes one")?;
-        pipe.read_to_end(&mut Vec::new()).await.context("wait for the OSD's end")?;
+        let pipe = io::stdin().as_fd().try_clone_to_owned().context("duplicate standard input")?;
+        let mut pipe = pipe::Receiver::from_owned_fd(pipe)
+            .context("standard input is not a pipe; only `ika osd run` starts an exit watcher")?;
+        pipe.read_to_end(&mut Vec::new()).await.context("wait for the OSD to exit")?;
         tell(arguments).await
     })
 }
 
-async fn tell(arguments: &WitnessOsd) -> Result<()> {
+async fn tell(arguments: &WatchExit) -> Result<()> {
     // Not before: until now both files were the OSD's.
     let daemon = &arguments.daemon;
     start_log("osd", &daemon.id, daemon.log.as_deref(), daemon.log_format)?;
@@ -89,10 +99,10 @@ async fn tell(arguments: &WitnessOsd) -> Result<()> {
     let credential = ClusterKey::new(config.cluster_key()?.0).into();
     let identity = Identity { cluster: config.cluster, entity: EntityName::osd(osd), nonce, credential };
     let monitors = ControlClient::new(identity, config.monitors);
-    tracing::warn!("the process of osd.{osd} has died; its witness tells the monitors");
+    tracing::warn!("the process of osd.{osd} died; its exit watcher is reporting that to the monitors");
     match monitors.call(ControlRequest::Died { osd, nonce }, TELL_DEADLINE).await {
         Ok(ControlReply::Failed(error)) | Err(error) => {
-            tracing::warn!(%error, "no monitor heard it; the other OSDs will find out");
+            tracing::warn!(%error, "no monitor received the report; peer OSDs will detect the failure");
         }
         Ok(_) => {}
     }

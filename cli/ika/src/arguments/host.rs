@@ -1,0 +1,88 @@
+//! Arguments of the commands that manage all daemons of this host: `ika up`, `ika join` and `ika down`.
+
+use std::{
+    net::{IpAddr, SocketAddr},
+    path::PathBuf,
+};
+
+use clap::Args;
+
+use super::parse_size;
+
+/// `ika up`
+#[derive(Debug, Args)]
+pub struct Up {
+    /// The cluster directory
+    #[arg(long, value_name = "DIR", default_value = "ika-data")]
+    pub data: PathBuf,
+    /// Number of monitors, 1 to 7 [default: 3]
+    #[arg(long, value_name = "N")]
+    pub mons: Option<u32>,
+    /// Number of OSDs, 1 to 64; a higher number adds OSDs to an existing cluster [default: 3]
+    #[arg(long, value_name = "N")]
+    pub osds: Option<u32>,
+    /// Number of CRUSH hosts to spread the OSDs over [default: one per OSD; 1 with --listen]
+    #[arg(long, value_name = "N")]
+    pub hosts: Option<u32>,
+    /// Size of each new OSD's backing file, at least 1G [default: 10G]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    pub osd_size: Option<u64>,
+    /// Port of the S3 gateway [default: a free port, kept across restarts]
+    #[arg(long, value_name = "PORT")]
+    pub s3_port: Option<u16>,
+    /// Port of the dashboard [default: a free port, kept across restarts]
+    #[arg(long, value_name = "PORT")]
+    pub dashboard_port: Option<u16>,
+    /// Address that a new cluster listens on; other hosts can join only if they reach it [default: 127.0.0.1]
+    #[arg(long, value_name = "IP")]
+    pub listen: Option<IpAddr>,
+    /// Leave the cluster running and return; `ika down` stops it
+    #[arg(long)]
+    pub detach: bool,
+}
+
+/// `ika join`
+#[derive(Debug, Args)]
+pub struct Join {
+    /// Monitor addresses, separated by commas
+    #[arg(long, value_name = "IP:PORT", value_delimiter = ',')]
+    pub mon: Vec<SocketAddr>,
+    /// The join token, or `-` to read it from standard input; other local users can see command lines
+    #[arg(long, value_name = "TOKEN")]
+    pub token: Option<String>,
+    /// Read the join token from this file
+    #[arg(long, value_name = "FILE", conflicts_with = "token")]
+    pub token_file: Option<PathBuf>,
+    /// The cluster directory of this host
+    #[arg(long, value_name = "DIR", default_value = "ika-data")]
+    pub data: PathBuf,
+    /// Create an OSD on this empty device; repeat the option for each device
+    #[arg(long, value_name = "PATH")]
+    pub device: Vec<PathBuf>,
+    /// Number of OSDs, with new ones backed by files; a higher number adds OSDs [default: 1 without --device]
+    #[arg(long, value_name = "N", conflicts_with = "device")]
+    pub osds: Option<u32>,
+    /// Size of each new OSD's backing file, at least 1G [default: 10G]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size, conflicts_with = "device")]
+    pub osd_size: Option<u64>,
+    /// Name of this host in the CRUSH hierarchy [default: the hostname]
+    #[arg(long, value_name = "NAME")]
+    pub host: Option<String>,
+    /// Address that the OSDs listen on [default: the local address on the route to the monitors]
+    #[arg(long, value_name = "IP")]
+    pub listen: Option<IpAddr>,
+    /// Leave the OSDs running and return; `ika down` stops them
+    #[arg(long)]
+    pub detach: bool,
+    /// Run all checks and show the plan without changing anything
+    #[arg(long)]
+    pub dry_run: bool,
+}
+
+/// `ika down`
+#[derive(Debug, Args)]
+pub struct Down {
+    /// The cluster directory
+    #[arg(long, value_name = "DIR", default_value = "ika-data")]
+    pub data: PathBuf,
+}

@@ -1,0 +1,34 @@
+//! Arguments of `ika mgr run`.
+
+use clap::{Args, Subcommand};
+
+use super::daemon::Daemon;
+
+/// `ika mgr run`
+#[derive(Debug, Args)]
+pub struct Mgr {
+    /// The subcommand
+    #[command(subcommand)]
+    pub verb: MgrVerb,
+}
+
+/// Manager commands that run on the manager's host.
+#[derive(Debug, Subcommand)]
+pub enum MgrVerb {
+    /// Run a manager until it receives SIGTERM or SIGINT
+    Run(RunMgr),
+}
+
+/// `ika mgr run`
+#[derive(Debug, Args)]
+pub struct RunMgr {
+    /// Common daemon options
+    #[command(flatten)]
+    pub daemon: Daemon,
+    /// Serve the dashboard and /metrics on this port of the same address
+    #[arg(long, value_name = "PORT")]
+    pub dashboard_port: Option<u16>,
+    /// Public URL of the dashboard, if it differs from the listening address
+    #[arg(long, value_name = "URL", requires = "dashboard_port")]
+    pub dashboard_url: Option<String>,
+}

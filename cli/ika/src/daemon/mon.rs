@@ -1,0 +1,102 @@
+//! Creates, rebuilds and runs a monitor.
+
+use std::{net::SocketAddr, path::PathBuf};
+
+use anyhow::{Context, Result};
+use client::Config;
+use map::MapHistory;
+use net::ClusterKey;
+use osd::{StoppedOsd, StorePaths};
+use store::StoreOptions;
+
+use super::{announce_ready, begin, crash_directory, current_thread, shutdown_signal};
+use crate::{
+    arguments::{
+        daemon::Daemon,
+        mon::{CreateMon, Mon, MonVerb, RebuildMon},
+    },
+    crash_reports,
+};
+
+/// Creates or runs a monitor.
+pub fn execute(arguments: &Mon) -> Result<()> {
+    match &arguments.verb {
+        MonVerb::Run(daemon) => run_mon(daemon),
+        MonVerb::Create(create) => create_mon(create),
+        MonVerb::Rebuild(rebuild) => rebuild_mon(rebuild),
+    }
+}
+
+fn rebuild_mon(arguments: &RebuildMon) -> Result<()> {
+    let config = Config::load(&arguments.config)?;
+    let history = |place: &PathBuf| -> Result<Option<MapHistory>> {
+        let open = || -> types::Result<Option<MapHistory>> {
+            let osd = StoppedOsd::open(&StorePaths::of(place, None), &StoreOptions::default())?;
+            let history = osd.map_history()?;
+            osd.close()?;
+            Ok(history)
+        };
+        open().with_context(|| format!("read the maps of {}", place.display()))
+    };
+    let histories: Vec<Option<MapHistory>> = arguments.from_osds.iter().map(history).collect::<Result<_>>()?;
+    let backup = arguments
+        .from_backup
+        .as_ref()
+        .map(|path| std::fs::read(path).with_context(|| format!("read {}", path.display())));
+    let rebuilt = current_thread()?.block_on(mon::rebuild(mon::RebuildSettings {
+        cluster: config.cluster,
+        key: ClusterKey::new(config.cluster_key()?.0),
+        name: arguments.id.clone(),
+        data: arguments.data.clone(),
+        monitors: mon::members_in_order(&config.monitors),
+        histories: histories.into_iter().flatten().collect(),
+        backup: backup.transpose()?,
+    }))?;
+    println!(
+        "created mon.{} in {}; the newest map found has epoch {}, and the new monitors continue at epoch {}",
+        arguments.id,
+        arguments.data.display(),
+        rebuilt.found,
+        rebuilt.begins
+    );
+    println!("start this monitor, then create the other monitors with `ika mon create --join`");
+    Ok(())
+}
+
+fn create_mon(arguments: &CreateMon) -> Result<()> {
+    let config = Config::load(&arguments.config)?;
+    let members = mon::members_in_order(&config.monitors);
+    let listed = members.iter().find(|member| member.name == arguments.id).map(|member| member.address);
+    let address = arguments.address.or(listed).with_context(|| {
+        format!("{} lists no address for mon.{}; specify one with --address", arguments.config.display(), arguments.id)
+    })?;
+    mon::create(&mon::CreateSettings {
+        cluster: config.cluster,
+        name: arguments.id.clone(),
+        data: arguments.data.clone(),
+        address,
+        beginning: if arguments.join { mon::Beginning::Joins } else { mon::Beginning::Founds(members) },
+    })?;
+    println!("created mon.{} in {}", arguments.id, arguments.data.display());
+    Ok(())
+}
+
+fn run_mon(daemon: &Daemon) -> Result<()> {
+    let (config, admin) = begin("mon", daemon)?;
+    let mut settings = mon::MonSettings::new(
+        config.cluster,
+        ClusterKey::new(config.cluster_key()?.0),
+        daemon.id.clone(),
+        daemon.data.clone(),
+        config.monitors.clone(),
+    );
+    settings.admin = admin.desk.clone();
+    let serving = |address: SocketAddr| announce_ready(&format!("mon.{} serves on {address}", daemon.id));
+    // One worker: consensus is sequential, and every hand-over between threads costs a wake-up.
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+    let name = format!("mon.{}", daemon.id);
+    runtime.block_on(async {
+        let running = mon::run(settings, serving, shutdown_signal()?);
+        crash_reports::beside(running, config, &name, &crash_directory(daemon)).await
+    })
+}

@@ -1,0 +1,92 @@
+//! Creates and runs an OSD.
+
+use std::net::SocketAddr;
+
+use anyhow::{Context, Result, anyhow};
+use client::Config;
+use net::ClusterKey;
+use osd::{CreateSettings, DeviceSettings, FreeSpace, OsdSettings};
+use store::StoreOptions;
+use types::{OsdId, OsdUuid};
+
+use super::{announce_ready, begin, crash_directory, shutdown_signal, this_host};
+use crate::{
+    arguments::{
+        daemon::Daemon,
+        osd::{CreateOsd, Osd, OsdVerb, RunOsd},
+    },
+    crash_reports,
+    exit_watcher::{self, ExitWatcher},
+};
+
+/// Creates or runs an OSD.
+pub fn execute(arguments: &Osd) -> Result<()> {
+    match &arguments.verb {
+        OsdVerb::Run(run) => run_osd(run),
+        OsdVerb::Create(create) => create_osd(create),
+        OsdVerb::WatchExit(watch) => exit_watcher::run(watch),
+    }
+}
+
+fn create_osd(arguments: &CreateOsd) -> Result<()> {
+    let config = Config::load(&arguments.daemon.config)?;
+    osd::create(&CreateSettings {
+        cluster: config.cluster,
+        id: osd_id(&arguments.daemon)?,
+        uuid: arguments.uuid.map(OsdUuid),
+        data: arguments.daemon.data.clone(),
+        size: arguments.size,
+        store: StoreOptions::default(),
+    })?;
+    println!("created osd.{} in {}", arguments.daemon.id, arguments.daemon.data.display());
+    Ok(())
+}
+
+fn run_osd(arguments: &RunOsd) -> Result<()> {
+    let daemon = &arguments.daemon;
+    let (config, admin) = begin("osd", daemon)?;
+    let host = match &arguments.host {
+        Some(host) => host.clone(),
+        None => this_host()?,
+    };
+    let settings = OsdSettings {
+        cluster: config.cluster,
+        key: ClusterKey::new(config.cluster_key()?.0),
+        monitors: config.monitors.clone(),
+        id: osd_id(daemon)?,
+        nonce: osd::draw_nonce()?,
+        host,
+        listen: daemon.listen,
+        local_socket: !arguments.no_local_socket,
+        admin: admin.desk.clone(),
+    };
+    let memory_bytes =
+        usize::try_from(arguments.memory).context("--memory exceeds the address space of this machine")?;
+    let device = DeviceSettings {
+        data: daemon.data.clone(),
+        store: StoreOptions { memory_bytes, ..StoreOptions::default() },
+        free_space: if arguments.discard { FreeSpace::Discarded } else { FreeSpace::Kept },
+    };
+    let serving = |address: SocketAddr| announce_ready(&format!("osd.{} serves on {address}", daemon.id));
+    let name = format!("osd.{}", daemon.id);
+    let watcher = ExitWatcher::start(arguments, settings.nonce);
+    let runtime = tokio::runtime::LocalRuntime::new().context("start the runtime")?;
+    let ended = runtime.block_on(async {
+        let running = osd::run(settings, device, serving, shutdown_signal()?);
+        crash_reports::beside(running, config, &name, &crash_directory(daemon)).await
+    });
+    // The runtime's tasks own the OSD's sockets.
+    drop(runtime);
+    match &ended {
+        Ok(()) => watcher.into_iter().for_each(ExitWatcher::stop),
+        Err(error) if error.is::<osd::DeviceFailed>() => telemetry::crash::report(&error.to_string(), ""),
+        Err(_) => {}
+    }
+    ended
+}
+
+/// Parses `--id` as an OSD id.
+pub fn osd_id(daemon: &Daemon) -> Result<OsdId> {
+    let number = daemon.id.parse().map_err(|_| anyhow!("invalid --id `{}`: expected an OSD number", daemon.id))?;
+    Ok(OsdId(number))
+}
