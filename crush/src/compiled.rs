@@ -152,7 +152,7 @@ impl CompiledMap {
         let sets = map.choose_args.len();
         if sets.saturating_mul(map.buckets.len()) > CHOOSE_PLACES_MAX {
             return Err(Error::invalid(format!(
-                "{sets} sets of choose arguments for {} buckets are more than {CHOOSE_PLACES_MAX} places",
+                "{sets} sets of choose arguments for {} buckets exceed the limit of {CHOOSE_PLACES_MAX} entries",
                 map.buckets.len()
             )));
         }
@@ -227,7 +227,7 @@ impl CompiledMap {
             BucketContents::Straw2 { weights } => weights.len() == size,
         };
         if !fits {
-            return Err(Error::invalid(format!("bucket {} has not one weight per item", bucket.id)));
+            return Err(Error::invalid(format!("bucket {} does not have one weight per item", bucket.id)));
         }
         let kind = match &bucket.contents {
             BucketContents::Uniform { .. } => Kind::Uniform,
@@ -255,7 +255,7 @@ impl CompiledMap {
             let ids_fit = argument.ids.is_empty() || argument.ids.len() == node.size();
             if !lists_fit || !ids_fit {
                 return Err(Error::invalid(format!(
-                    "choose arguments {id} have not one weight per item of bucket {bucket_id}"
+                    "choose arguments {id} do not have one weight per item of bucket {bucket_id}"
                 )));
             }
             by_slot[slot] = Some(Replacement {
@@ -405,7 +405,7 @@ fn check_tries(map: &CrushMap) -> Result<(), Error> {
                 && i64::from(tries) > i64::from(TRIES_MAX)
             {
                 return Err(Error::invalid(format!(
-                    "rule {id} asks for {tries} attempts; at most {TRIES_MAX} are allowed"
+                    "rule {id} requests {tries} attempts; at most {TRIES_MAX} are allowed"
                 )));
             }
         }
@@ -447,7 +447,7 @@ fn check_attempts(id: u32, rule: &Rule, tunables: &Tunables) -> Result<(), Error
         };
         if attempts > ATTEMPTS_MAX {
             return Err(Error::invalid(format!(
-                "rule {id} asks for {attempts} attempts at one place; at most {ATTEMPTS_MAX} are allowed"
+                "rule {id} requests {attempts} attempts for one position; at most {ATTEMPTS_MAX} are allowed"
             )));
         }
     }

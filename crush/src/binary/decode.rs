@@ -28,7 +28,7 @@ impl<'a> Reader<'a> {
     }
 
     fn take(&mut self, length: usize) -> Result<&'a [u8], Error> {
-        let taken = self.bytes[self.at..].get(..length).ok_or_else(|| self.damaged("the map ends too early"))?;
+        let taken = self.bytes[self.at..].get(..length).ok_or_else(|| self.damaged("the map is truncated"))?;
         self.at += length;
         Ok(taken)
     }
@@ -58,7 +58,7 @@ impl<'a> Reader<'a> {
         let count = usize::try_from(self.u32()?).map_err(|_| self.damaged("a count is too large"))?;
         let left = self.bytes.len() - self.at;
         if count > at_most || count > left / least_bytes {
-            return Err(self.damaged(&format!("there cannot be {count} {what}")));
+            return Err(self.damaged(&format!("invalid count of {what}: {count}")));
         }
         Ok(count)
     }
@@ -100,11 +100,11 @@ impl<'a> Reader<'a> {
         if number == 0 {
             return Ok(None);
         }
-        let algorithm = Algorithm::by_number(number)
-            .ok_or_else(|| self.damaged(&format!("there is no bucket algorithm {number}")))?;
+        let algorithm =
+            Algorithm::by_number(number).ok_or_else(|| self.damaged(&format!("unknown bucket algorithm {number}")))?;
         let id = self.i32()?;
         if id != bucket_id_of(slot) {
-            return Err(self.damaged(&format!("bucket {id} is in the place of bucket {}", bucket_id_of(slot))));
+            return Err(self.damaged(&format!("bucket {id} is stored in the slot of bucket {}", bucket_id_of(slot))));
         }
         let type_id = self.u16()?;
         if u32::from(self.u8()?) != number {
@@ -216,7 +216,7 @@ impl CrushMap {
     pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
         let mut reader = Reader { bytes, at: 0 };
         if reader.u32()? != MAGIC {
-            return Err(Error::damaged("these bytes are not a binary map: its magic does not stand at byte 0"));
+            return Err(Error::damaged("not a binary CRUSH map: wrong magic number at byte 0"));
         }
         let slots = reader.u32()?;
         let rules = reader.u32()?;
@@ -226,10 +226,10 @@ impl CrushMap {
         let slots_max = u32::try_from(BUCKET_SLOTS_MAX).unwrap_or(u32::MAX);
         let rules_max = u32::try_from(RULES_MAX).unwrap_or(u32::MAX);
         if slots > slots_max || rules > rules_max || u64::from(slots) + u64::from(rules) > left {
-            return Err(reader.damaged(&format!("there cannot be {slots} buckets and {rules} rules")));
+            return Err(reader.damaged(&format!("invalid counts: {slots} buckets and {rules} rules")));
         }
         if !(0..=DEVICES_MAX).contains(&max_devices) {
-            return Err(reader.damaged(&format!("there cannot be {max_devices} devices")));
+            return Err(reader.damaged(&format!("invalid device count {max_devices}")));
         }
         let mut map = Self { max_devices, ..Self::default() };
         map.buckets = (0..slots).map(|slot| reader.bucket(slot)).collect::<Result<_, Error>>()?;
@@ -256,7 +256,7 @@ impl CrushMap {
         }
         map.count_devices();
         if map.max_devices > DEVICES_MAX {
-            return Err(reader.damaged(&format!("there cannot be {} devices", map.max_devices)));
+            return Err(reader.damaged(&format!("invalid device count {}", map.max_devices)));
         }
         map.check_tree().map_err(|error| reader.damaged(error.message()))?;
         if map.choose_weights() > CHOOSE_WEIGHTS_MAX {

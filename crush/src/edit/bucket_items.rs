@@ -14,9 +14,8 @@ impl CrushMap {
         items: &[(i32, u32)],
     ) -> Result<i32, Error> {
         let slot = match id {
-            Some(id) => {
-                slot_of(id).ok_or_else(|| Error::invalid(format!("{id} cannot be a bucket id: those are negative")))?
-            }
+            Some(id) => slot_of(id)
+                .ok_or_else(|| Error::invalid(format!("invalid bucket ID {id}: expected a negative number")))?,
             None => self.buckets.iter().position(Option::is_none).unwrap_or(self.buckets.len()),
         };
         if slot >= crate::map::BUCKET_SLOTS_MAX {
@@ -29,7 +28,7 @@ impl CrushMap {
             self.buckets.resize((self.buckets.len() * 2).max(8), None);
         }
         if self.buckets[slot].is_some() {
-            return Err(Error::exists(format!("there is a bucket {} already", -1 - i64::try_from(slot).unwrap_or(0))));
+            return Err(Error::exists(format!("bucket {} already exists", -1 - i64::try_from(slot).unwrap_or(0))));
         }
         let id = -1 - i32::try_from(slot).expect("bounded above");
         self.buckets[slot] = Some(Bucket::new(id, type_id, algorithm, items, self.tunables.straw_calc_version)?);

@@ -33,7 +33,7 @@ impl CrushMap {
     pub fn set_type_name(&mut self, type_id: u16, name: &str) -> Result<(), Error> {
         Self::check_name(name)?;
         if self.type_by_name(name).is_some_and(|other| other != i32::from(type_id)) {
-            return Err(Error::exists(format!("there is a type '{name}' already")));
+            return Err(Error::exists(format!("type '{name}' already exists")));
         }
         self.type_names.insert(i32::from(type_id), name.to_owned());
         Ok(())
@@ -56,7 +56,7 @@ impl CrushMap {
     /// `Exists` when it is there already; `Invalid` for a bad name or a bucket of another type; `Range` for its weight.
     pub fn add_osd(&mut self, id: i32, weight: u32, location: &Location<'_>) -> Result<(), Error> {
         if id < 0 {
-            return Err(Error::invalid(format!("{id} cannot be a device id: those are 0 or more")));
+            return Err(Error::invalid(format!("invalid device ID {id}: expected 0 or more")));
         }
         self.insert_item(id, weight, &format!("osd.{id}"), location, true)
     }
@@ -160,13 +160,13 @@ impl CrushMap {
                 )));
             }
             if bucket.items.contains(&current) {
-                return Err(Error::invalid(format!("'{name}' is in '{bucket_name}' already")));
+                return Err(Error::invalid(format!("'{name}' is already in '{bucket_name}'")));
             }
             if self.subtree_contains(id, current) {
-                return Err(Error::invalid(format!("'{name}' is below '{bucket_name}' already")));
+                return Err(Error::invalid(format!("'{name}' is already below '{bucket_name}'")));
             }
             if self.subtree_contains(current, id) {
-                return Err(Error::cycle(format!("'{bucket_name}' would come to lie below itself")));
+                return Err(Error::cycle(format!("'{bucket_name}' would become its own descendant")));
             }
             return self.bucket_add_item(id, current, 0);
         }
@@ -214,7 +214,7 @@ impl CrushMap {
 
     fn give_name(&mut self, item: i32, name: &str) -> Result<(), Error> {
         if let Some(other) = self.item_by_name(name).filter(|other| *other != item) {
-            return Err(Error::exists(format!("the name '{name}' belongs to item {other} already")));
+            return Err(Error::exists(format!("the name '{name}' is already used by item {other}")));
         }
         self.item_names.insert(item, name.to_owned());
         Ok(())
@@ -227,14 +227,14 @@ impl CrushMap {
     pub fn create_bucket(&mut self, name: &str, type_name: &str) -> Result<i32, Error> {
         Self::check_name(name)?;
         if self.item_by_name(name).is_some() {
-            return Err(Error::exists(format!("there is an item '{name}' already")));
+            return Err(Error::exists(format!("item '{name}' already exists")));
         }
         let type_id = self
             .type_by_name(type_name)
             .and_then(|id| u16::try_from(id).ok())
             .ok_or_else(|| Error::invalid(format!("there is no type '{type_name}'")))?;
         if type_id == 0 {
-            return Err(Error::invalid(format!("'{type_name}' is the type of devices; a bucket needs another")));
+            return Err(Error::invalid(format!("invalid bucket type '{type_name}': it is the type of devices")));
         }
         // It gets shadows with the next change: nothing can be taken from it before.
         let id = self.add_bucket_with_arguments(self.default_algorithm(), type_id, &[])?;
@@ -360,7 +360,7 @@ impl CrushMap {
             .filter(|id| *id < 0)
             .ok_or_else(|| Error::not_found(format!("there is no bucket '{from}'")))?;
         if self.item_by_name(to).is_some() {
-            return Err(Error::exists(format!("there is an item '{to}' already")));
+            return Err(Error::exists(format!("item '{to}' already exists")));
         }
         let mut changed = self.clone();
         changed.item_names.insert(id, to.to_owned());

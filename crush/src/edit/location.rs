@@ -20,7 +20,7 @@ impl CrushMap {
         if is_valid_name(name) {
             return Ok(());
         }
-        Err(Error::invalid(format!("'{name}' cannot be a name: only letters, digits, '-', '_' and '.' are allowed")))
+        Err(Error::invalid(format!("invalid name '{name}': expected only letters, digits, '-', '_' and '.'")))
     }
 
     /// The buckets that a location names, by type number from the lowest up. Type 0 and unknown types are not among them.

@@ -102,7 +102,7 @@ impl CrushMap {
         let number = u8::try_from(slot)
             .map_err(|_| Error::invalid(format!("a map has at most {RULES_MAX} rules, with ids below that")))?;
         if self.rules.get(slot).is_some_and(Option::is_some) {
-            return Err(Error::exists(format!("there is a rule {slot} already")));
+            return Err(Error::exists(format!("rule {slot} already exists")));
         }
         rule.ruleset = number;
         if self.rules.len() <= slot {
@@ -135,7 +135,7 @@ impl CrushMap {
         Self::check_name(to)?;
         let id = self.rule_by_name(from).ok_or_else(|| Error::not_found(format!("there is no rule '{from}'")))?;
         if from != to && self.rule_by_name(to).is_some() {
-            return Err(Error::exists(format!("there is a rule '{to}' already")));
+            return Err(Error::exists(format!("rule '{to}' already exists")));
         }
         self.rule_names.insert(i32::try_from(id).expect("rule ids are below 256"), to.to_owned());
         Ok(())

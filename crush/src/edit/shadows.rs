@@ -206,7 +206,7 @@ impl CrushMap {
                 Self::check_name(name)?;
                 if let Some(old) = self.class_of(device).filter(|old| *old != name) {
                     return Err(Error::in_use(format!(
-                        "device {device} has the class '{old}' already; remove it before you set another"
+                        "device {device} already has the class '{old}'; remove it before setting another"
                     )));
                 }
                 let id = changed.class_id_or_new(name);
@@ -225,7 +225,7 @@ impl CrushMap {
     pub fn create_class(&mut self, name: &str) -> Result<(), Error> {
         Self::check_name(name)?;
         if self.class_by_name(name).is_some() {
-            return Err(Error::exists(format!("there is a class '{name}' already")));
+            return Err(Error::exists(format!("class '{name}' already exists")));
         }
         let mut changed = self.clone();
         changed.class_id_or_new(name);
@@ -260,7 +260,7 @@ impl CrushMap {
         Self::check_name(to)?;
         let class = self.class_by_name(from).ok_or_else(|| Error::not_found(format!("there is no class '{from}'")))?;
         if self.class_by_name(to).is_some() {
-            return Err(Error::exists(format!("there is a class '{to}' already")));
+            return Err(Error::exists(format!("class '{to}' already exists")));
         }
         self.class_names.insert(class, to.to_owned());
         for (bucket, shadows) in &self.shadow_buckets {

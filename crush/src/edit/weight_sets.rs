@@ -13,10 +13,12 @@ impl CrushMap {
     /// `Exists` when there is one of this id, `Invalid` for no or too many positions.
     pub fn create_weight_set(&mut self, set: i64, positions: usize) -> Result<(), Error> {
         if self.choose_args.contains_key(&set) {
-            return Err(Error::exists(format!("there is a weight set {set} already")));
+            return Err(Error::exists(format!("weight set {set} already exists")));
         }
         if !(1..=POSITIONS_MAX).contains(&positions) {
-            return Err(Error::invalid(format!("a weight set is for 1 to {POSITIONS_MAX} positions, not {positions}")));
+            return Err(Error::invalid(format!(
+                "invalid number of positions {positions}: expected 1 to {POSITIONS_MAX}"
+            )));
         }
         let mut arguments = ChooseArgs::default();
         for bucket in self.buckets().filter(|bucket| bucket.algorithm() == Algorithm::Straw2) {

@@ -43,7 +43,7 @@ fn explicit_ids(statements: &[Statement<'_>]) -> Result<BTreeSet<i32>, Error> {
         let Statement::Bucket(bucket) = statement else { continue };
         for line in &bucket.ids {
             if line.id >= 0 {
-                return Err(line.token.error(format!("{} cannot be a bucket id: those are negative", line.id)));
+                return Err(line.token.error(format!("invalid bucket ID {}: expected a negative number", line.id)));
             }
             ids.insert(line.id);
         }
@@ -95,7 +95,7 @@ impl Compiler {
             "allowed_bucket_algs" => tunables.allowed_bucket_algorithms = value,
             "msr_descents" => (tunables.msr_descents, tunables.has_msr) = (value, true),
             "msr_collision_tries" => (tunables.msr_collision_tries, tunables.has_msr) = (value, true),
-            unknown => return Err(name.error(format!("there is no tunable '{unknown}'"))),
+            unknown => return Err(name.error(format!("unknown tunable '{unknown}'"))),
         }
         Ok(())
     }
@@ -107,7 +107,7 @@ impl Compiler {
         class: Option<&Token<'_>>,
     ) -> Result<(), Error> {
         if !(0..DEVICES_MAX).contains(&id) {
-            return Err(token.error(format!("{id} cannot be a device id: those are from 0 to {}", DEVICES_MAX - 1)));
+            return Err(token.error(format!("invalid device ID {id}: expected 0 to {}", DEVICES_MAX - 1)));
         }
         if self.items.insert(name.word.to_owned(), id).is_some() {
             return Err(name.error(format!("item '{}' is defined twice", name.word)));
@@ -301,7 +301,7 @@ impl Compiler {
                     ("indep", false) => Step::ChooseIndep { count, type_id },
                     ("indep", true) => Step::ChooseLeafIndep { count, type_id },
                     (other, _) => {
-                        return Err(how.error(format!("found '{other}' where 'firstn' or 'indep' should be")));
+                        return Err(how.error(format!("expected 'firstn' or 'indep', found '{other}'")));
                     }
                 }
             }
@@ -314,7 +314,7 @@ impl Compiler {
                 "set_chooseleaf_stable" => Step::SetChooseLeafStable(*value),
                 "set_msr_descents" => Step::SetMsrDescents(*value),
                 "set_msr_collision_tries" => Step::SetMsrCollisionTries(*value),
-                unknown => return Err(what.error(format!("there is no step '{unknown}'"))),
+                unknown => return Err(what.error(format!("unknown step '{unknown}'"))),
             },
         })
     }
@@ -328,7 +328,7 @@ impl Compiler {
         }
         self.map
             .shadow_of(id, class.word)
-            .ok_or_else(|| class.error(format!("bucket '{}' has nothing of class '{}'", item.word, class.word)))
+            .ok_or_else(|| class.error(format!("bucket '{}' has no devices of class '{}'", item.word, class.word)))
     }
 
     fn choose_args(&mut self, (id, token): (i64, Token<'_>), arguments: &[ChooseArgText<'_>]) -> Result<(), Error> {
@@ -347,7 +347,7 @@ impl Compiler {
             }
             let count = argument.weight_sets.len();
             if count > 0 && *positions.get_or_insert(count) != count {
-                return Err(bucket_token.error("all buckets of a set must have as many lists of weights"));
+                return Err(bucket_token.error("all buckets of a weight set must have the same number of weight lists"));
             }
             set.set(bucket_id, ChooseArg { weight_sets: argument.weight_sets.clone(), ids: argument.ids.clone() });
         }

@@ -75,7 +75,8 @@ pub(super) fn parse(text: &str) -> Result<Vec<Statement<'_>>, Error> {
         };
         if stage_of_it < stage {
             return Err(token.error(format!(
-                "'{}' comes too late: tunables, devices and types stand before buckets and rules, choose_args last",
+                "'{}' is out of order: expected tunables, devices and types, then buckets and rules, then \
+                     choose_args",
                 token.word
             )));
         }
@@ -124,7 +125,7 @@ fn bucket<'a>(tokens: &mut Tokens<'a>) -> Result<BucketText<'a>, Error> {
     while tokens.accept("item") {
         let name = tokens.name("the name of an item")?;
         let weight = if tokens.accept("weight") { Some(tokens.weight()?) } else { None };
-        let place = if tokens.accept("pos") { Some(tokens.number("a place in the bucket")?) } else { None };
+        let place = if tokens.accept("pos") { Some(tokens.number("a position in the bucket")?) } else { None };
         items.push(ItemLine { name, weight, place });
     }
     tokens.expect("}")?;
@@ -175,7 +176,7 @@ fn step<'a>(tokens: &mut Tokens<'a>) -> Result<StepText<'a>, Error> {
             Ok(StepText::ChooseMsr { count, type_name: tokens.name("the name of a type")? })
         }
         word if word.starts_with("set_") => Ok(StepText::Set { what, value: tokens.number("a number")?.0 }),
-        word => Err(what.error(format!("there is no step '{word}'"))),
+        word => Err(what.error(format!("unknown step '{word}'"))),
     }
 }
 

@@ -65,7 +65,7 @@ impl<'a> Tokens<'a> {
     pub(super) fn next(&mut self, what: &str) -> Result<Token<'a>, Error> {
         let token = self.peek();
         if self.is_at_end() {
-            return Err(token.error(format!("the text ends where {what} should be")));
+            return Err(token.error(format!("expected {what}, found the end of the text")));
         }
         self.at += 1;
         Ok(token)
@@ -82,7 +82,7 @@ impl<'a> Tokens<'a> {
     pub(super) fn expect(&mut self, word: &str) -> Result<Token<'a>, Error> {
         let token = self.next(&format!("'{word}'"))?;
         if token.word != word {
-            return Err(token.error(format!("found '{}' where '{word}' should be", token.word)));
+            return Err(token.error(format!("expected '{word}', found '{}'", token.word)));
         }
         Ok(token)
     }
@@ -91,7 +91,7 @@ impl<'a> Tokens<'a> {
     pub(super) fn name(&mut self, what: &str) -> Result<Token<'a>, Error> {
         let token = self.next(what)?;
         if !crate::edit::is_valid_name(token.word) {
-            return Err(token.error(format!("'{}' cannot be {what}", token.word)));
+            return Err(token.error(format!("expected {what}, found '{}'", token.word)));
         }
         Ok(token)
     }
@@ -99,7 +99,7 @@ impl<'a> Tokens<'a> {
     /// A whole number of a type that bounds it.
     pub(super) fn number<T: std::str::FromStr>(&mut self, what: &str) -> Result<(T, Token<'a>), Error> {
         let token = self.next(what)?;
-        let number = token.word.parse().map_err(|_| token.error(format!("'{}' cannot be {what}", token.word)))?;
+        let number = token.word.parse().map_err(|_| token.error(format!("expected {what}, found '{}'", token.word)))?;
         Ok((number, token))
     }
 
@@ -107,7 +107,7 @@ impl<'a> Tokens<'a> {
     pub(super) fn weight(&mut self) -> Result<(u32, Token<'a>), Error> {
         let token = self.next("a weight")?;
         let weight = crate::weight::parse(token.word)
-            .ok_or_else(|| token.error(format!("'{}' cannot be a weight", token.word)))?;
+            .ok_or_else(|| token.error(format!("expected a weight, found '{}'", token.word)))?;
         Ok((weight, token))
     }
 }

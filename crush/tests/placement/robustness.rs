@@ -172,7 +172,7 @@ fn attempts_multiply_up_to_a_bound_and_a_mapping_gives_up_in_the_end() {
             CompiledMap::new(&map)
         };
         let error = compile(1 << 12, (1 << 12) + 1).expect_err("too many");
-        assert!(error.message().contains("attempts at one place"), "{error}");
+        assert!(error.message().contains("attempts for one position"), "{error}");
         let error = compile((1 << 16) + 1, 1).expect_err("too many");
         assert!(error.message().contains("attempts"), "{error}");
         let compiled = compile(1 << 12, 1 << 12).expect("just so many");
