@@ -61,7 +61,11 @@ impl Console {
             return ExitCode::SUCCESS;
         }
         if self.format.is_json() {
-            self.remark(&json!({ "error": { "kind": error.kind.name(), "message": error.message } }).to_string());
+            let mut details = json!({ "kind": error.kind.name(), "message": error.message });
+            if let Some(code) = error.code() {
+                details["code"] = code.name().into();
+            }
+            self.remark(&json!({ "error": details }).to_string());
         } else {
             self.remark(&format!("ika: {error}"));
         }

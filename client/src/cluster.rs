@@ -3,7 +3,7 @@
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicU32, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -16,7 +16,7 @@ use tokio::{
     sync::{mpsc, watch},
     task::AbortHandle,
 };
-use types::{BootNonce, ClientId, Epoch, Error, Result, Time};
+use types::{BootNonce, ClientId, Epoch, Error, ErrorCode, Result, Time};
 use wire::{ControlReply, ControlRequest, MapShare};
 
 use crate::{
@@ -93,7 +93,10 @@ struct Shared {
     shares: mpsc::Sender<MapShare>,
     asker: Asker,
     unique: AtomicU64,
-    timeout: Option<Duration>,
+    config: Config,
+    options: Options,
+    /// The highest epoch barrier that was set.
+    barrier: AtomicU32,
     runner: AbortHandle,
     follower: AbortHandle,
 }
@@ -120,7 +123,8 @@ impl Cluster {
             nonce: BootNonce(random.max(1)),
             credential: config.credential()?,
         };
-        let asker = Asker::new(random);
+        // Not the nonce, which is sent in the clear.
+        let asker = Asker::new(random_bits()?);
         let monitors = Arc::new(Monitors::new(identity.clone(), config.monitors.clone()));
         let deadline = options.timeout.map(|timeout| boot_clock_now() + timeout);
         let client = match monitors.ask(ControlRequest::NewClient(asker.next()), deadline).await? {
@@ -155,7 +159,9 @@ impl Cluster {
             shares,
             asker,
             unique: AtomicU64::new(1),
-            timeout: options.timeout,
+            config: config.clone(),
+            options,
+            barrier: AtomicU32::new(0),
             runner,
             follower,
         };
@@ -198,7 +204,7 @@ impl Cluster {
             Some(id) => Some(id),
             None => find(self.refresh_map().await?.map()),
         };
-        let id = id.ok_or_else(|| Error::not_found(format!("pool `{name}` does not exist")))?;
+        let id = id.ok_or_else(|| Error::coded(ErrorCode::NoPool, format!("pool `{name}` does not exist")))?;
         Ok(Pool::new(self.clone(), id, name))
     }
 
@@ -226,12 +232,21 @@ impl Cluster {
         &self.shared.submitter
     }
 
+    /// What this connection was opened with.
+    pub(crate) fn settings(&self) -> (&Config, &Options) {
+        (&self.shared.config, &self.shared.options)
+    }
+
+    pub(crate) fn barrier(&self) -> &AtomicU32 {
+        &self.shared.barrier
+    }
+
     pub(crate) fn asker(&self) -> &Asker {
         &self.shared.asker
     }
 
     pub(crate) async fn ask_monitors(&self, request: ControlRequest) -> Result<ControlReply> {
-        let deadline = self.shared.timeout.map(|timeout| boot_clock_now() + timeout);
+        let deadline = self.shared.options.timeout.map(|timeout| boot_clock_now() + timeout);
         self.shared.monitors.ask(request, deadline).await
     }
 }

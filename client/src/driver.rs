@@ -22,7 +22,7 @@ use map::{ClusterMap, PublishedMap};
 use rustc_hash::FxHashMap;
 use telemetry::clock::{boot_clock_now, instant_of};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
-use types::{ClientId, Error, OsdId, Result, Time};
+use types::{ClientId, Error, ErrorCode, OsdId, Result, Time};
 use wire::{MapShare, Message, OpFailure, VerifyPage, VerifyRequest};
 
 use crate::{
@@ -235,7 +235,10 @@ impl State {
     fn handle_alarm(&mut self) {
         self.alarm_at = None;
         while let Some(late) = self.backlog.pop_late(boot_clock_now()) {
-            let error = Error::retry("the operations before it left no room in time; it was never sent");
+            let error = Error::coded(
+                ErrorCode::TimedOut,
+                "timed out behind the limit on operations in flight; the operation was not sent",
+            );
             complete(&mut self.callers, late.handle, Err(OpFailure { error, step: None }));
         }
         self.handle(Event::Tick);

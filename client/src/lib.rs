@@ -32,6 +32,7 @@ mod config;
 mod dashboard;
 mod deprecated;
 mod driver;
+mod fencing;
 mod file;
 mod join;
 mod keyring;
@@ -60,10 +61,11 @@ pub use deprecated::{
     CommandAnswer, InconsistentCopy, Notified, NotifyAnswer, PieceExtent, PieceStore, RecoveryOrder, ScrubOrder,
     UnfoundFate, draw_password,
 };
+pub use fencing::{ClientId, Epoch};
 pub use file::ObjectFile;
 pub use listing::Slice;
 pub use object::{Object, ObjectStat};
-pub use operation::OpBuilder;
+pub use operation::{OpBuilder, RESERVE_OPERATION_BYTES_MAX};
 pub use placement_group::InconsistentObjects;
 pub use pool::Pool;
 pub use snapshots::{PoolSnapshots, SelfManagedSnapshots, Snapshot, SnapshotContext};

@@ -91,7 +91,8 @@ impl Object {
         let own = snapshot_context.as_ref().unwrap_or(pool.snapshot_context());
         let preserved =
             if ops.iter().any(SubOp::is_write) { SnapshotContext::clone(own) } else { SnapshotContext::default() };
-        let terms = Terms { flags, read: pool.snapshot(), preserved, timeout, may_fail, modified_ms };
+        let terms =
+            Terms { flags: flags.with(pool.flags()), read: pool.snapshot(), preserved, timeout, may_fail, modified_ms };
         pool.submitter().describe(pool.id(), Target::Object(Arc::clone(&self.name)), ops, terms)
     }
 

@@ -8,6 +8,9 @@ use wire::{AllocationHint, ChecksumKind, Comparison, OpFailure, OpFlags, OpSucce
 
 use crate::{Object, object::about};
 
+/// The most bytes that an operation may carry and still use the deletion reserve; see [`OpBuilder::use_reserve`].
+pub const RESERVE_OPERATION_BYTES_MAX: usize = types::limits::RESERVE_OPERATION_BYTES_MAX;
+
 /// An atomic operation on one object. Its sub-operations run in order, each with its own result. Either all of them
 /// take effect, or none does.
 ///
@@ -74,6 +77,16 @@ impl<On> OpBuilder<On> {
     /// Makes the operation fail with `Full` immediately instead of waiting for free space.
     pub fn full_try(mut self) -> Self {
         self.flags = self.flags.with(OpFlags::FULL_TRY);
+        self
+    }
+
+    /// Lets the operation use the deletion reserve: it runs although an OSD is full or the pool is over its quota.
+    ///
+    /// Use this for the small writes that a deletion needs, such as an index update. It has no effect on an operation
+    /// that carries more than [`RESERVE_OPERATION_BYTES_MAX`](crate::RESERVE_OPERATION_BYTES_MAX), copies an object or
+    /// rolls one back. Once the reserve is used up the operation waits, or fails if [`full_try`](Self::full_try) is set.
+    pub fn use_reserve(mut self) -> Self {
+        self.flags = self.flags.with(OpFlags::USE_RESERVE);
         self
     }
 

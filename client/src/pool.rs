@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use map::PublishedMap;
 use types::{ObjectName, PoolId, SnapshotId};
-use wire::SnapshotContext as WireContext;
+use wire::{OpFlags, SnapshotContext as WireContext};
 
 use crate::{Cluster, Object, SnapshotContext, StripeLayout, Striper, submit::Submitter};
 
@@ -35,13 +35,24 @@ struct View {
     locator: Arc<[u8]>,
     snapshot: SnapshotId,
     context: Arc<WireContext>,
+    /// Added to the flags of every operation.
+    flags: OpFlags,
 }
 
 impl Pool {
     pub(crate) fn new(cluster: Cluster, id: PoolId, name: &str) -> Self {
         let (snapshot, context) = (SnapshotId::HEAD, Arc::default());
         let (namespace, locator) = (Arc::default(), Arc::default());
-        Self::of(View { cluster, id, name: name.into(), namespace, locator, snapshot, context })
+        Self::of(View {
+            cluster,
+            id,
+            name: name.into(),
+            namespace,
+            locator,
+            snapshot,
+            context,
+            flags: OpFlags::default(),
+        })
     }
 
     fn of(view: View) -> Self {
@@ -89,6 +100,12 @@ impl Pool {
         Self::of(View { context: Arc::new(context.to_wire()), ..View::clone(&self.view) })
     }
 
+    /// A handle whose every operation may use the deletion reserve; see [`OpBuilder::use_reserve`](crate::OpBuilder::use_reserve).
+    #[must_use]
+    pub fn using_reserve(&self) -> Self {
+        Self::of(View { flags: self.view.flags.with(OpFlags::USE_RESERVE), ..View::clone(&self.view) })
+    }
+
     /// Returns a handle to an object, with this handle's namespace and locator key.
     pub fn object(&self, name: impl AsRef<[u8]>) -> Object {
         let (namespace, key) = (self.view.namespace.to_vec(), self.view.locator.to_vec());
@@ -122,6 +139,10 @@ impl Pool {
     /// Which snapshots writes preserve.
     pub(crate) fn snapshot_context(&self) -> &Arc<WireContext> {
         &self.view.context
+    }
+
+    pub(crate) fn flags(&self) -> OpFlags {
+        self.view.flags
     }
 
     pub(crate) fn submitter(&self) -> &Submitter {

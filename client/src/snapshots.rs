@@ -268,7 +268,7 @@ impl Pool {
     /// The pool as a map has it, whatever it is called there.
     pub(crate) fn in_map<'m>(&self, map: &'m ClusterMap) -> Result<&'m map::Pool> {
         let pool = map.pools.get(&self.id()).map(AsRef::as_ref);
-        pool.ok_or_else(|| Error::not_found(format!("pool `{}` no longer exists", self.name())))
+        pool.ok_or_else(|| Error::coded(types::ErrorCode::NoPool, format!("pool `{}` no longer exists", self.name())))
     }
 
     /// Makes sure that this client's map has the snapshot: an OSD that the operation reaches then has it too.
@@ -281,7 +281,10 @@ impl Pool {
         if is_given(self.map().map())? || is_given(Box::pin(self.cluster().refresh_map()).await?.map())? {
             return Ok(());
         }
-        Err(Error::not_found(format!("pool `{}` never had a snapshot {snapshot}", self.name())))
+        Err(Error::coded(
+            types::ErrorCode::NoSnapshot,
+            format!("pool `{}` never had a snapshot {snapshot}", self.name()),
+        ))
     }
 
     /// The same for all snapshots of a write's context, in a pool where contexts count.

@@ -275,7 +275,7 @@ impl Keeper {
                 () = tokio::time::sleep_until(until) => return,
                 _ = self.resets.changed() => return,
                 changed = self.maps.changed() => {
-                    if changed.is_err() || self.members() != *members {
+                    if changed.is_err() || self.members() != *members || self.object.pool().cluster().is_blocklisted() {
                         return;
                     }
                 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use types::{Error, Extent, Result, limits};
+use types::{Error, ErrorCode, Extent, Result, limits};
 use wire::SubOp;
 
 use crate::Target;
@@ -12,11 +12,14 @@ use crate::Target;
 /// Refuses what is empty, mixed up, or beyond a limit of `types::limits`. Answers the payload bytes.
 pub fn check_operation(target: &Target, ops: &[SubOp]) -> Result<usize> {
     if ops.is_empty() {
-        return Err(Error::invalid("an operation needs at least one step"));
+        return Err(Error::invalid("an operation needs at least one sub-operation"));
     }
     if ops.len() > limits::SUB_OPERATIONS_MAX {
         let limit = limits::SUB_OPERATIONS_MAX;
-        return Err(Error::invalid(format!("the operation has {} steps; the limit is {limit}", ops.len())));
+        return Err(Error::coded(
+            ErrorCode::TooLarge,
+            format!("the operation has {} sub-operations; the limit is {limit}", ops.len()),
+        ));
     }
     let on_object = matches!(target, Target::Object(_));
     if let Target::Object(name) = target {
@@ -26,7 +29,7 @@ pub fn check_operation(target: &Target, ops: &[SubOp]) -> Result<usize> {
     for op in ops {
         if op.is_of_pg() == on_object {
             return Err(Error::invalid(
-                "listings, scrubs and questions about them go to placement groups, all other steps go to objects",
+                "listings, scrubs and PG queries apply to placement groups; all other sub-operations apply to objects",
             ));
         }
         bytes = bytes.saturating_add(check_step(op)?);
@@ -78,7 +81,7 @@ fn check_step(op: &SubOp) -> Result<usize> {
             let (least, most) = (limits::WATCH_TIMEOUT_MS_MIN, limits::WATCH_TIMEOUT_MS_MAX);
             if !(least..=most).contains(timeout_ms) {
                 return Err(Error::invalid(format!(
-                    "a watch's time-out is from {least} to {most} milliseconds, not {timeout_ms}"
+                    "invalid watch timeout {timeout_ms} ms: expected {least} to {most} ms"
                 )));
             }
             Ok(0)
@@ -87,13 +90,13 @@ fn check_step(op: &SubOp) -> Result<usize> {
             if *timeout_ms > limits::NOTIFY_TIMEOUT_MS_MAX {
                 let most = limits::NOTIFY_TIMEOUT_MS_MAX;
                 return Err(Error::invalid(format!(
-                    "a notification waits for {most} milliseconds at most, not {timeout_ms}"
+                    "invalid notify timeout {timeout_ms} ms: expected at most {most} ms"
                 )));
             }
             bound("notification", payload.len(), limits::NOTIFY_PAYLOAD_BYTES_MAX)
         }
         SubOp::NotifyAcknowledge { payload, .. } => {
-            bound("answer to a notification", payload.len(), limits::NOTIFY_ANSWER_BYTES_MAX)
+            bound("notification reply", payload.len(), limits::NOTIFY_ANSWER_BYTES_MAX)
         }
         SubOp::Unwatch { .. } | SubOp::WatchPing { .. } | SubOp::ListWatchers => Ok(0),
         SubOp::CompareXattrNumber { name, .. } => check_xattr_name(name),
@@ -160,17 +163,20 @@ fn bound(what: &str, length: usize, limit: usize) -> Result<usize> {
     if length <= limit {
         return Ok(length);
     }
-    Err(Error::invalid(format!("the {what} has {length} bytes; the limit is {limit}")))
+    Err(Error::coded(ErrorCode::TooLarge, format!("the {what} has {length} bytes; the limit is {limit}")))
 }
 
 fn check_extent(extent: Extent) -> Result<usize> {
     let limit = limits::OBJECT_BYTES_MAX;
     match extent.offset.checked_add(extent.length) {
         Some(end) if end <= limit => Ok(0),
-        _ => Err(Error::invalid(format!(
-            "bytes {} and {} more reach beyond the largest object, which has {limit} bytes; stripe it",
-            extent.offset, extent.length
-        ))),
+        _ => Err(Error::coded(
+            ErrorCode::TooLarge,
+            format!(
+                "offset {} with length {} exceeds the object size limit of {limit} bytes; stripe the data",
+                extent.offset, extent.length
+            ),
+        )),
     }
 }
 
@@ -178,7 +184,14 @@ fn check_xattr_name(name: &[u8]) -> Result<usize> {
     if name.is_empty() {
         return Err(Error::invalid("an xattr's name must not be empty"));
     }
-    bound("xattr name", name.len(), limits::XATTR_NAME_BYTES_MAX)
+    let (length, limit) = (name.len(), limits::XATTR_NAME_BYTES_MAX);
+    if length > limit {
+        return Err(Error::coded(
+            ErrorCode::NameTooLong,
+            format!("the xattr name has {length} bytes; the limit is {limit}"),
+        ));
+    }
+    Ok(length)
 }
 
 fn check_key(key: &[u8]) -> Result<usize> {
@@ -191,7 +204,10 @@ fn check_key(key: &[u8]) -> Result<usize> {
 fn check_keys(keys: &[Vec<u8>]) -> Result<usize> {
     if keys.len() > limits::PAGE_KEYS_MAX {
         let limit = limits::PAGE_KEYS_MAX;
-        return Err(Error::invalid(format!("the step names {} omap keys; the limit is {limit}", keys.len())));
+        return Err(Error::coded(
+            ErrorCode::TooLarge,
+            format!("the sub-operation names {} omap keys; the limit is {limit}", keys.len()),
+        ));
     }
     let mut sum = 0usize;
     for key in keys {

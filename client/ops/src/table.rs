@@ -30,7 +30,7 @@ use std::{
 
 use map::PublishedMap;
 use types::{
-    BootNonce, ClientId, Epoch, Error, ErrorKind, OsdId, RequestId, Time,
+    BootNonce, ClientId, Epoch, Error, ErrorCode, ErrorKind, OsdId, RequestId, Time,
     simulation::{Bug, planted},
 };
 use wire::{ClientOp, ClientReply, OpFailure, OpFlags, OpSuccess, OpTarget};
@@ -184,7 +184,7 @@ impl Table {
         if let Target::Pg(pg) = submission.target
             && pg.pool != submission.pool
         {
-            return Err(Error::invalid(format!("placement group {pg} is not of pool {}", submission.pool)));
+            return Err(Error::invalid(format!("placement group {pg} does not belong to pool {}", submission.pool)));
         }
         if self.placements.map().is_some() && !self.placements.has_pool(submission.pool) {
             return Err(no_pool(submission));
@@ -628,15 +628,18 @@ fn refusal_of(kind: ErrorKind) -> Option<Refusal> {
 }
 
 fn no_pool(submission: &Submission) -> Error {
-    Error::not_found(format!("pool {} does not exist", submission.pool))
+    Error::coded(ErrorCode::NoPool, format!("pool {} does not exist", submission.pool))
 }
 
 fn timed_out(waited: std::time::Duration, was_sent: bool, is_write: bool) -> Error {
     let seconds = waited.as_secs();
-    Error::retry(match (was_sent, is_write) {
-        (true, true) => format!("no answer after {seconds} s; outcome unknown: the write may have taken effect"),
-        (true, false) => format!("no answer after {seconds} s; the read can be repeated"),
-        (false, true) => format!("no OSD served the object's placement group for {seconds} s; nothing was written"),
-        (false, false) => format!("no OSD served the object's placement group for {seconds} s"),
-    })
+    Error::coded(
+        ErrorCode::TimedOut,
+        match (was_sent, is_write) {
+            (true, true) => format!("no reply after {seconds} s; outcome unknown: the write may have taken effect"),
+            (true, false) => format!("no reply after {seconds} s; the read can be repeated"),
+            (false, true) => format!("no OSD served the object's placement group for {seconds} s; nothing was written"),
+            (false, false) => format!("no OSD served the object's placement group for {seconds} s"),
+        },
+    )
 }

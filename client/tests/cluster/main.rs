@@ -2,9 +2,12 @@
 
 #![expect(clippy::unwrap_used, reason = "what fails in a test fails it")]
 
+mod codes;
 mod deprecated;
 mod examples;
+mod fencing;
 mod file;
+mod full;
 mod objects;
 mod rights;
 mod tour;

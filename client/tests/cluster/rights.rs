@@ -7,7 +7,7 @@ use serde_json::Value;
 use types::{EntityKind, EntityName};
 
 /// Makes a client with these capabilities.
-async fn client_with(memory: &testing::Cluster, id: &str, mon: &str, osd: &str) -> Config {
+pub async fn client_with(memory: &testing::Cluster, id: &str, mon: &str, osd: &str) -> Config {
     let admin = memory.connect().await.unwrap();
     let caps = format!("mon \"{mon}\" osd \"{osd}\"");
     let arguments = CommandArguments::from([("caps".to_owned(), caps)]);
@@ -18,7 +18,7 @@ async fn client_with(memory: &testing::Cluster, id: &str, mon: &str, osd: &str) 
     Config { key: None, name, secret: Some(secret), ..memory.config().clone() }
 }
 
-async fn cluster_with_two_pools() -> testing::Cluster {
+pub async fn cluster_with_two_pools() -> testing::Cluster {
     let memory = testing::Cluster::start(testing::Settings { osds: 1, ..testing::Settings::default() }).await.unwrap();
     for pool in ["own", "other"] {
         memory.create_pool(pool).await.unwrap();

@@ -39,11 +39,11 @@ codes! {
     CompareFailed = "compare_failed", Exists;
     /// The object's bytes differ from the compared bytes.
     ExtentMismatch = "extent_mismatch", Exists;
-    /// The object's version is higher than the asserted version.
+    /// The asserted version is lower than the object's version (librados: `ERANGE`).
     VersionTooOld = "version_too_old", Exists;
-    /// The object's version is lower than the asserted version.
+    /// The asserted version is higher than the object's version (librados: `EOVERFLOW`).
     VersionTooNew = "version_too_new", Exists;
-    /// Another client holds a conflicting lock.
+    /// Another client holds a conflicting lock, or the caller does not hold the asserted lock.
     LockBusy = "lock_busy", Exists;
     /// The resource is in use.
     Busy = "busy", Exists;
@@ -57,6 +57,8 @@ codes! {
     NoAttribute = "no_attribute", NotFound;
     /// The pool does not exist.
     NoPool = "no_pool", NotFound;
+    /// The snapshot was removed or never existed.
+    NoSnapshot = "no_snapshot", NotFound;
     /// The class, method or feature is not implemented.
     Unsupported = "unsupported", Invalid;
     /// A size or a count exceeds its limit.

@@ -101,3 +101,6 @@ pub const MAP_INCREMENTS_PER_MESSAGE_MAX: usize = 100;
 pub const CONTROL_MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// Words and arguments of one monitor command, encoded.
 pub const COMMAND_BYTES_MAX: usize = 1 << 20;
+/// Bytes of data, keys and class input in one operation that uses the deletion reserve. Enough for a batch of index
+/// updates or an object map, too little for bulk data.
+pub const RESERVE_OPERATION_BYTES_MAX: usize = 256 << 10;

@@ -34,7 +34,10 @@ impl ObjectName {
             if length <= limit {
                 return Ok(());
             }
-            Err(Error::invalid(format!("the {what} has {length} bytes; the limit is {limit}")))
+            Err(Error::coded(
+                crate::ErrorCode::NameTooLong,
+                format!("the {what} has {length} bytes; the limit is {limit}"),
+            ))
         };
         if self.name.is_empty() {
             return Err(Error::invalid("an object's name must not be empty"));

@@ -393,6 +393,8 @@ impl OpFlags {
 
     /// Steps `Read` of an operation that changes nothing may be answered with [`SubOpResult::Unchecked`].
     pub const READER_CHECKS: Self = Self(16);
+    /// A small write that a deletion needs. It may use the deletion reserve of a full OSD or of a pool over its quota.
+    pub const USE_RESERVE: Self = Self(32);
 }
 
 /// Some of an operation's steps, by index.
@@ -636,7 +638,7 @@ pub struct OpFailure {
 impl fmt::Display for OpFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.step {
-            Some(step) => write!(f, "step {step}: {}", self.error),
+            Some(step) => write!(f, "sub-operation {step}: {}", self.error),
             None => self.error.fmt(f),
         }
     }

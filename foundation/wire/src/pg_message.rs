@@ -357,5 +357,7 @@ pub enum PgBody {
     Space {
         /// How full.
         fullness: Fullness,
+        /// With `Full`: the deletion reserve is not used up. An OSD that predates the reserve leaves this unset.
+        has_reserve: bool,
     },
 }

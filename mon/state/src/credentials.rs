@@ -167,7 +167,12 @@ impl State {
         }
         let entity = self.entity(asker)?.ok_or_else(|| Error::denied(format!("{asker} has no key any more")))?;
         let capabilities: CommandCapabilities = entity.capabilities.text(Service::Mon).parse()?;
-        capabilities.may(access).map_err(|refusal| refusal.of(asker))
+        let Err(refusal) = capabilities.may(access) else { return Ok(()) };
+        let name = (access.argument)("pool").filter(|_| capabilities.may_in_writable_pools(access));
+        let pool = self.map().zip(name).and_then(|(map, name)| map.pools.values().find(|pool| pool.name == name));
+        let Some(pool) = pool else { return Err(refusal.of(asker)) };
+        let on_osds: auth::OsdCapabilities = entity.capabilities.text(Service::Osd).parse()?;
+        on_osds.in_pool(&pool.name, &pool.applications).may_write_a_namespace().map_err(|refusal| refusal.of(asker))
     }
 
     /// Whether the asker may see the cluster map: whoever uses objects must.

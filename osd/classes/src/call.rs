@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use types::{Error, Extent, OmapPage, RequestId, Result, XattrMap, limits};
+use types::{Error, ErrorCode, Extent, OmapPage, RequestId, Result, XattrMap, limits};
 
 use crate::{Access, Effect, ObjectView};
 
@@ -197,15 +197,18 @@ impl<'v, 's> Call<'v, 's> {
 
     fn act(&mut self, effect: Effect) -> Result<()> {
         if self.access == Access::Read {
-            return Err(Error::internal("a method that only looks tried to change its object"));
+            return Err(Error::internal("a read-only method tried to change its object"));
         }
         if self.effects.len() >= limits::CALL_EFFECTS_MAX {
             let limit = limits::CALL_EFFECTS_MAX;
-            return Err(Error::invalid(format!("a method makes more than {limit} changes in one call")));
+            return Err(Error::coded(
+                ErrorCode::TooLarge,
+                format!("a method makes more than {limit} changes in one call"),
+            ));
         }
         self.bytes_left = self.bytes_left.checked_sub(effect.bytes()).ok_or_else(|| {
             let limit = limits::CALL_EFFECT_BYTES_MAX;
-            Error::invalid(format!("the methods of one operation write more than {limit} bytes"))
+            Error::coded(ErrorCode::TooLarge, format!("the methods of one operation write more than {limit} bytes"))
         })?;
         self.view.apply(&effect);
         self.effects.push(effect);
@@ -217,16 +220,19 @@ fn bound(what: &str, length: usize, limit: usize) -> Result<()> {
     if length <= limit {
         return Ok(());
     }
-    Err(Error::invalid(format!("a method's {what} has {length} bytes; the limit is {limit}")))
+    Err(Error::coded(ErrorCode::TooLarge, format!("a method's {what} has {length} bytes; the limit is {limit}")))
 }
 
 fn check_end(offset: u64, length: u64) -> Result<()> {
     match offset.checked_add(length) {
         Some(end) if end <= limits::OBJECT_BYTES_MAX => Ok(()),
-        _ => Err(Error::invalid(format!(
-            "a method writes {length} bytes at offset {offset}; the limit for one object is {}",
-            limits::OBJECT_BYTES_MAX
-        ))),
+        _ => Err(Error::coded(
+            ErrorCode::TooLarge,
+            format!(
+                "a method writes {length} bytes at offset {offset}; the limit for one object is {}",
+                limits::OBJECT_BYTES_MAX
+            ),
+        )),
     }
 }
 

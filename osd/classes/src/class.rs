@@ -4,7 +4,7 @@ use std::fmt::Debug;
 
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
-use types::{Error, Result};
+use types::{Error, ErrorCode, Result};
 
 use crate::Call;
 
@@ -81,13 +81,16 @@ pub trait ObjectClass: Debug + Send + Sync {
 /// The error of a call that names a method which the class has not.
 pub fn unknown_method(class: &dyn ObjectClass, method: &str) -> Error {
     let known: Vec<&str> = class.methods().iter().map(|method| method.name).collect();
-    Error::invalid(format!("class `{}` has no method `{method}`; it has {}", class.name(), known.join(", ")))
+    Error::coded(
+        ErrorCode::Unsupported,
+        format!("class `{}` has no method `{method}`; it has {}", class.name(), known.join(", ")),
+    )
 }
 
 /// A method's argument from JSON; an empty input is read as `{}`.
 pub fn decode_json<T: DeserializeOwned>(input: &[u8]) -> Result<T> {
     let input = if input.is_empty() { b"{}" } else { input };
-    serde_json::from_slice(input).map_err(|error| Error::invalid(format!("the method's input is wrong: {error}")))
+    serde_json::from_slice(input).map_err(|error| Error::invalid(format!("invalid method input: {error}")))
 }
 
 /// A method's answer, or what a class keeps in the object, as JSON.

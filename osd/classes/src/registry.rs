@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::LazyLock};
 
-use types::{Error, Result, limits};
+use types::{Error, ErrorCode, Result, limits};
 
 use crate::{Access, Call, Circumstances, Method, ObjectClass, ObjectView, Outcome, class::unknown_method, classes};
 
@@ -63,7 +63,7 @@ impl Registry {
         let Some((found, method)) = self.method(class, method) else {
             return Err(match self.classes.get(class) {
                 Some(class) => unknown_method(class.as_ref(), method),
-                None => Error::invalid(format!("there is no object class `{class}`")),
+                None => Error::coded(ErrorCode::Unsupported, format!("there is no object class `{class}`")),
             });
         };
         let mut call = Call::new(view, circumstances, method.access, bytes_left);
@@ -72,11 +72,14 @@ impl Registry {
         // A repeat of a write is answered from memory, so what it answers must fit there.
         let (limit, whose) = match method.access {
             Access::Read => (limits::OPERATION_PAYLOAD_BYTES_MAX, "a method"),
-            Access::Write => (limits::CALL_OUTPUTS_REMEMBERED_BYTES_MAX, "a method that may write"),
+            Access::Write => (limits::CALL_OUTPUTS_REMEMBERED_BYTES_MAX, "a writing method"),
         };
         if output.len() > limit {
             let length = output.len();
-            return Err(Error::invalid(format!("{whose} answers {length} bytes; the limit is {limit}")));
+            return Err(Error::coded(
+                ErrorCode::TooLarge,
+                format!("{whose} returned {length} bytes; the limit is {limit}"),
+            ));
         }
         Ok(Outcome { output, effects })
     }

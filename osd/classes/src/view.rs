@@ -6,7 +6,7 @@ mod bytes_over;
 mod omap_over;
 
 use bytes::Bytes;
-use types::{Error, Extent, ObjectId, ObjectMeta, OmapPage, Result, StoreRead, StoreReadResult, limits};
+use types::{Error, ErrorCode, Extent, ObjectId, ObjectMeta, OmapPage, Result, StoreRead, StoreReadResult, limits};
 
 use self::{bytes_over::BytesOver, omap_over::OmapOver};
 use crate::Effect;
@@ -48,7 +48,10 @@ impl<'s> ObjectView<'s> {
         let length = extent.end().min(size).saturating_sub(extent.offset);
         if length > limits::OPERATION_PAYLOAD_BYTES_MAX as u64 {
             let limit = limits::OPERATION_PAYLOAD_BYTES_MAX;
-            return Err(Error::invalid(format!("a method reads {length} bytes at once; the limit is {limit}")));
+            return Err(Error::coded(
+                ErrorCode::TooLarge,
+                format!("a method reads {length} bytes at once; the limit is {limit}"),
+            ));
         }
         let asked = Extent { offset: extent.offset, length };
         self.bytes.read(asked, |stored| {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use map::{EffectiveSettings, PublishedMap};
 use types::{Epoch, LogVersion, OsdId, Result, StoreRead, StoreReadResult, Transaction};
-use wire::{ClientOp, ClientReply, Fullness, Notification, PgMessage, Urgency};
+use wire::{ClientOp, ClientReply, Notification, PgMessage, Urgency};
 
 use crate::{CallOutcomes, ClassCalls, CopiedObject, CopySource, OpenOp, WorkClass};
 
@@ -81,7 +81,7 @@ pub enum Event {
     /// One piece of this work may begin, if it is still wanted.
     MayBegin(WorkClass),
     /// How full the OSD is has changed class.
-    Fullness(Fullness),
+    Fullness(crate::Fullness),
     /// What operators chose for this OSD has changed.
     Settings(Arc<EffectiveSettings>),
     /// The machine's deadline has come.

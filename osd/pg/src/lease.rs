@@ -86,7 +86,7 @@ impl Pg {
         self.send(from, PgBody::LeaseGrant { sent_nanoseconds, duration }, turn);
         // Said again with each grant: the word that it changed may have been lost.
         if self.is_space_told {
-            self.send(from, PgBody::Space { fullness: self.fullness }, turn);
+            self.send(from, self.fullness.report(), turn);
         }
     }
 

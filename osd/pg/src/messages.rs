@@ -48,7 +48,9 @@ impl Pg {
             PgBody::Log { info, log, missing } => self.hear_log(from, info, &log, missing, turn),
             PgBody::Activated { info, missing } => self.hear_activated(from, info, missing, turn),
             PgBody::Replicated { version } => self.hear_replicated(from, version, turn),
-            PgBody::Space { fullness } => self.hear_space(from, fullness, turn),
+            PgBody::Space { fullness, has_reserve } => {
+                self.hear_space(from, crate::Fullness::reported(fullness, has_reserve), turn)
+            }
             PgBody::ReplicateGap { have } => self.resend_writes(from, have, turn),
             PgBody::LeaseGrant { sent_nanoseconds, duration } => {
                 self.hear_grant(from, Time::from_nanoseconds(sent_nanoseconds), duration, turn);

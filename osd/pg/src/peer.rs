@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use types::{LogVersion, OsdId, Time};
-use wire::{Fullness, MissingSet, PgInfo};
+use wire::{MissingSet, PgInfo};
+
+use crate::Fullness;
 
 /// A member, or a stray, that has answered in this interval.
 #[derive(Debug, Clone)]

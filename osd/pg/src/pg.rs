@@ -152,6 +152,8 @@ pub struct Pg {
     pub(crate) fullness: Fullness,
     /// Whether this device was not `Room` at any time since the PG was opened, so that primaries are told.
     pub(crate) is_space_told: bool,
+    /// Set by the first write that finds the pool over its quota.
+    pub(crate) quota_ceiling: Option<crate::space::QuotaCeiling>,
     pub(crate) counters: Counters,
     /// What an operator lets go before others, while this member leads.
     pub(crate) forced: Forced,
@@ -311,6 +313,7 @@ impl Pg {
             routine_until: None,
             fullness: Fullness::default(),
             is_space_told: false,
+            quota_ceiling: None,
             counters: Counters::default(),
             forced: Forced::default(),
             retry_at: now + config.retry,
@@ -457,6 +460,8 @@ impl Pg {
             self.begin_removal(Transaction::new(), turn);
             return;
         };
+        self.note_quota();
+        self.expire_fenced_watches(turn.now);
         let has_jumped = self.map.epoch() > last.epoch().next();
         if !has_jumped && next.same_as(&self.interval) {
             self.interval.pg_num = next.pg_num;

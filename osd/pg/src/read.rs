@@ -40,7 +40,7 @@ impl Pg {
         let reads = reads_of(&read.source, &read.open.op, false, &Candidates::new());
         let snapshot = read.open.op.snapshot;
         let mut watched = None;
-        let outcome = Loaded::new(&reads, results, None, outcomes)
+        let mut outcome = Loaded::new(&reads, results, None, outcomes)
             .map_err(|error| OpFailure { error, step: None })
             .and_then(|mut loaded| {
                 // What is there may have been written since the snapshot was made, or belong to other snapshots.
@@ -61,6 +61,9 @@ impl Pg {
             });
         if let Some(state) = watched {
             let (open, object) = (read.open.clone(), read.object.clone());
+            if let Ok(success) = &mut outcome {
+                self.hide_fenced_watchers(&mut success.results);
+            }
             self.note_watchers(&object, &state, turn);
             self.hear_watcher(&open, &object, &state, turn);
         }
@@ -91,7 +94,7 @@ impl Pg {
         if let Some(queue) = self.writes.objects.get_mut(&object) {
             queue.reads -= 1;
             let waiting = if read.open.op.request.client.is_osd() { &mut queue.ahead } else { &mut queue.waiting };
-            let at = waiting.partition_point(|waiting| waiting.arrival < arrival);
+            let at = waiting.iter().position(|waiting| waiting.arrival > arrival).unwrap_or(waiting.len());
             waiting.insert(at, read.open);
         }
         self.recovery.wanted.insert(read.source);

@@ -18,7 +18,7 @@ pub mod trim;
 
 use std::collections::BTreeMap;
 
-use types::{Cursor, Error, ObjectId, Result, SnapshotId, StoreReadResult};
+use types::{Cursor, Error, ErrorCode, ObjectId, Result, SnapshotId, StoreReadResult};
 use wire::{ClientOp, SnapshotContext, SubOp};
 
 use crate::{pg::Pg, write::Existing};
@@ -91,7 +91,7 @@ impl Pg {
         let named = rollback_of(&op.ops).map(|(_, snapshot)| snapshot).into_iter();
         let mut named = named.chain((op.snapshot != SnapshotId::HEAD).then_some(op.snapshot));
         match named.find(|snapshot| pool.removed_snapshots.contains(*snapshot)) {
-            Some(snapshot) => Err(Error::not_found(format!("snapshot {snapshot} was removed"))),
+            Some(snapshot) => Err(Error::coded(ErrorCode::NoSnapshot, format!("snapshot {snapshot} was removed"))),
             None => Ok(()),
         }
     }
@@ -128,17 +128,17 @@ pub fn check_snapshots(op: &ClientOp) -> Result<()> {
     let is_real = context.snapshots.last().is_none_or(|oldest| oldest.0 > 0) && context.sequence < SnapshotId::HEAD.0;
     if newest > context.sequence || !is_ordered || !is_real {
         return Err(Error::invalid(
-            "the snapshots to preserve would be given newest first, each once, none newer than the context's sequence",
+            "invalid snapshot context: expected distinct ids, newest first, none above the sequence number",
         ));
     }
     let is_of_group = |step: &SubOp| matches!(step, SubOp::TrimClone { .. });
     if op.ops.iter().any(is_of_group) {
-        return Err(Error::invalid("placement groups trim their clones themselves, when a snapshot is removed"));
+        return Err(Error::invalid("clients cannot trim clones; remove the snapshot instead"));
     }
     let lists = op.ops.iter().any(|step| matches!(step, SubOp::ListSnapshots { .. }));
     if lists && (op.ops.len() > 1 || op.snapshot != SnapshotId::HEAD) {
         return Err(Error::invalid(
-            "a listing of an object's snapshots is the only step of its operation, of no snapshot",
+            "a snapshot listing must be the only sub-operation, and must target the head object",
         ));
     }
     if op.snapshot != SnapshotId::HEAD {
@@ -149,12 +149,12 @@ pub fn check_snapshots(op: &ClientOp) -> Result<()> {
 
 fn check_read_at(op: &ClientOp) -> Result<()> {
     if op.snapshot.0 == 0 || op.snapshot > SnapshotId::HEAD {
-        return Err(Error::invalid(format!("{} is no snapshot", op.snapshot)));
+        return Err(Error::invalid(format!("invalid snapshot id {}", op.snapshot)));
     }
     let of_live_object =
         |step: &SubOp| matches!(step, SubOp::Notify { .. } | SubOp::WatchPing { .. } | SubOp::ListWatchers);
     if crate::write::writes(op) || op.ops.iter().any(of_live_object) {
-        return Err(Error::invalid("an object at a snapshot is only read"));
+        return Err(Error::coded(ErrorCode::ReadOnly, "a snapshot is read-only"));
     }
     Ok(())
 }
@@ -162,15 +162,15 @@ fn check_read_at(op: &ClientOp) -> Result<()> {
 fn check_rollback(ops: &[SubOp]) -> Result<()> {
     let Some((index, snapshot)) = rollback_of(ops) else { return Ok(()) };
     if snapshot.0 == 0 || snapshot >= SnapshotId::HEAD {
-        return Err(Error::invalid(format!("{snapshot} is no snapshot to go back to")));
+        return Err(Error::invalid(format!("cannot roll back to invalid snapshot id {snapshot}")));
     }
     if ops[..index].iter().any(crate::write::may_change)
         || ops[index + 1..].iter().any(|step| matches!(step, SubOp::Rollback(_)))
     {
-        return Err(Error::invalid("going back to a snapshot comes before every other change of its operation"));
+        return Err(Error::invalid("a rollback must be the first change of its operation"));
     }
     if ops.iter().any(|step| matches!(step, SubOp::Call { .. })) {
-        return Err(Error::invalid("no method of a class is called in an operation that goes back to a snapshot"));
+        return Err(Error::invalid("a rollback cannot be combined with a class method"));
     }
     Ok(())
 }

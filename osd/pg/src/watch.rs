@@ -25,6 +25,7 @@ use wire::{ClientOp, Notification, NotifyAnswer, OpSuccess, OpTarget, StepSet, S
 
 use crate::{
     Action, SessionId,
+    fence::is_blocklisted,
     peering::Stage,
     pg::Pg,
     turn::Turn,
@@ -189,9 +190,27 @@ impl Pg {
             self.watches.remove(object, *key);
         }
         for (key, watcher) in present.iter().filter(|(key, _)| !known.contains(key)) {
-            self.watches.hear(object, *key, duration_of(watcher), None, turn.now);
+            let timeout = if is_blocklisted(&self.map, watcher.client) { Duration::ZERO } else { duration_of(watcher) };
+            self.watches.hear(object, *key, timeout, None, turn.now);
         }
         self.finish_notifies(turn);
+    }
+
+    /// Expires the known watches of blocklisted clients now. The next tick removes them from their objects.
+    pub(crate) fn expire_fenced_watches(&mut self, now: Time) {
+        if self.map.blocklist.is_empty() {
+            return;
+        }
+        let Watches { objects, expiries, .. } = &mut self.watches;
+        for (object, watches) in objects {
+            for (key, watch) in watches.iter_mut().filter(|(key, _)| is_blocklisted(&self.map, key.0)) {
+                watch.session = None;
+                if let Some(at) = &mut watch.expires {
+                    expiries.remove(&(std::mem::replace(at, now), object.clone(), *key));
+                    expiries.insert((now, object.clone(), *key));
+                }
+            }
+        }
     }
 
     /// A watcher registered or said that it is there: it is reached by this session, also with what it has not
@@ -201,6 +220,9 @@ impl Pg {
         for step in &open.op.ops {
             let (SubOp::Watch { cookie, .. } | SubOp::WatchPing { cookie }) = step else { continue };
             let key = (open.op.request.client, *cookie);
+            if is_blocklisted(&self.map, key.0) {
+                return;
+            }
             let Some(watcher) = watchers.iter().find(|watcher| (watcher.client, watcher.cookie) == key) else {
                 continue;
             };
@@ -251,12 +273,13 @@ impl Pg {
         // Unique among all primaries of the group: no two lead in one epoch.
         self.watches.notify_next += 1;
         let number = u64::from(self.interval.since.0) << 32 | self.watches.notify_next;
-        let keys: BTreeSet<WatchKey> = self
+        let mut keys: BTreeSet<WatchKey> = self
             .watches
             .objects
             .get(object)
             .map(|watches| watches.iter().filter(|(_, watch)| watch.expires.is_some()).map(|(key, _)| *key).collect())
             .unwrap_or_default();
+        keys.retain(|(client, _)| !is_blocklisted(&self.map, *client));
         let notify = PendingNotify {
             open,
             object: object.clone(),

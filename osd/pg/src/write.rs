@@ -5,6 +5,7 @@
 //!
 //! Invariants
 //! 1. Operations on one object are carried out in the order of their arrival; different objects do not wait for each other.
+//!    The one exception: other clients' operations pass a write that waits for space (`space.rs`).
 //! 2. A write begins only when no read of the object is under way; a read only when no write of it is.
 //! 3. Writes are answered in version order, each when everybody has it on disk.
 //! 4. A request is in at most one of: waiting, in a queue, in flight. A repeat replaces where the answer goes.
@@ -30,7 +31,7 @@ pub use calls::{CallOutcomes, ClassCalls};
 pub(crate) use calls::{may_change, writes};
 pub use load::{Loaded, reads_of};
 pub use object::{Existing, ObjectState};
-pub use plan::{Numbers, plan};
+pub use plan::{Numbers, plan, version_mismatch};
 
 /// The attribute that holds an object's [`wire::ObjectInfo`]. Users cannot name it: their names may not begin with a zero
 /// byte.
@@ -172,6 +173,8 @@ pub struct Writes {
     pub own_committed: LogVersion,
     /// As primary: everything up to here is on everybody's disk.
     pub committed_to: LogVersion,
+    /// Whether a reserve write waits for writes in flight to commit.
+    pub waits_for_commit: bool,
     /// The next arrival's count.
     pub arrival_next: u64,
     /// What each client said last, in this interval, of the requests that it still waits for.

@@ -3,7 +3,7 @@
 use map::PublishedMap;
 use osd_pg::{Event as PgEvent, SessionId};
 use types::{
-    Epoch, Error, ErrorKind, OsdId, PgId, PgRange, Time,
+    Epoch, Error, ErrorCode, ErrorKind, OsdId, PgId, PgRange, Time,
     simulation::{Bug, planted},
 };
 use wire::{
@@ -142,11 +142,9 @@ impl Osd {
         let Some(map) = self.gate.newest() else {
             return Err(Error::retry("this OSD has no map yet"));
         };
-        if map.blocklist.contains_key(&map::BlocklistEntry::Client(op.request.client)) {
-            return Err(Error::denied(format!("client {} is on the blocklist", op.request.client)));
-        }
+        osd_pg::check_blocklist(map, op.request.client)?;
         if !map.pools.contains_key(&op.pg.pool) {
-            return Err(Error::not_found(format!("pool {} does not exist", op.pg.pool)));
+            return Err(Error::coded(ErrorCode::NoPool, format!("pool {} does not exist", op.pg.pool)));
         }
         if let OpTarget::Object { name, hash } = &op.target {
             name.check()?;

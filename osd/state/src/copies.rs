@@ -14,7 +14,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use map::{Placement, PublishedMap};
 use osd_pg::{CopiedObject, CopySource, Event as PgEvent, SessionId, Ticket};
-use types::{ClientId, Error, ErrorKind, Extent, OsdId, PgId, RequestId, Time, limits};
+use types::{ClientId, Error, ErrorCode, ErrorKind, Extent, OsdId, PgId, RequestId, Time, limits};
 use wire::{
     ClientOp, ClientReply, Message, OpFailure, OpFlags, OpSuccess, OpTarget, SnapshotContext, StepSet, SubOp,
     SubOpResult,
@@ -94,17 +94,17 @@ impl Copy {
     fn take(&mut self, success: OpSuccess) -> Result<bool, Error> {
         let too_large = |bytes: u64| {
             let limit = limits::OPERATION_PAYLOAD_BYTES_MAX;
-            Error::invalid(format!(
-                "it has {bytes} bytes; an operation copies {limit} at most, larger ones are copied in parts"
-            ))
+            Error::coded(
+                ErrorCode::TooLarge,
+                format!("the source has {bytes} bytes; one operation copies at most {limit}, so copy it in parts"),
+            )
         };
         if self.stage == Stage::Looking {
             let [SubOpResult::Stat { size, .. }] = success.results[..] else { return Err(misfit()) };
             if let Some(version) = self.source.version
                 && version != success.user_version
             {
-                let actual = success.user_version;
-                return Err(Error::exists(format!("it has version {actual}, not {version}")));
+                return Err(osd_pg::version_mismatch(success.user_version, version));
             }
             if size > limits::OPERATION_PAYLOAD_BYTES_MAX as u64 {
                 return Err(too_large(size));
@@ -138,7 +138,7 @@ impl Copy {
 }
 
 fn misfit() -> Error {
-    Error::internal("its primary answered another question than it was asked")
+    Error::internal("the source's primary sent an unexpected reply")
 }
 
 /// A copy that is over.

@@ -566,6 +566,8 @@ impl Osd {
         let at_least = |permille: u32| used >= u128::from(self.usage.total_bytes) * u128::from(permille);
         if self.usage.total_bytes == 0 {
             Fullness::Room
+        } else if at_least(reserve_end_permille(ratios.full_permille)) {
+            Fullness::Exhausted
         } else if at_least(ratios.full_permille) {
             Fullness::Full
         } else if at_least(ratios.backfillfull_permille) {
@@ -586,6 +588,12 @@ impl Osd {
             self.deliver(now, pg, PgEvent::Fullness(fullness), actions);
         }
     }
+}
+
+/// Where the deletion reserve ends, in thousandths of the device: after four fifths of the space above the full ratio.
+/// The last fifth absorbs the writes that are in flight when the reserve ends.
+fn reserve_end_permille(full_permille: u32) -> u32 {
+    full_permille + 1000_u32.saturating_sub(full_permille) * 4 / 5
 }
 
 /// Bytes of data in a transaction.

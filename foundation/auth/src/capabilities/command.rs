@@ -147,6 +147,13 @@ impl CommandCapabilities {
         }
         Err(Refusal { service: wanted.service, missing: format!("allow service {} {}", quote(family), wanted.needs) })
     }
+
+    /// Whether the command manages self-managed snapshots and `profile rbd` is granted. The command is then allowed in
+    /// the pools that the entity's OSD capabilities let it write.
+    pub fn may_in_writable_pools(&self, wanted: &CommandAccess<'_>) -> bool {
+        matches!(wanted.prefix, "osd pool self-managed-snap create" | "osd pool self-managed-snap rm")
+            && self.grants.contains(&Grant::Profile("rbd"))
+    }
 }
 
 fn permissions(words: &mut Words) -> Option<Permissions> {

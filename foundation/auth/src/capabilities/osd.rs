@@ -294,6 +294,15 @@ impl PoolRights {
         Err(self.refuse(format!("allow {needs} pool={}", quote(&self.pool))))
     }
 
+    /// Whether it may write at least one whole namespace of the pool.
+    pub fn may_write_a_namespace(&self) -> Result<(), Refusal> {
+        let writes = |right: &Right| matches!(right, Right::Permissions(held) if held.contains(Permissions::WRITE));
+        if self.grants.iter().any(|grant| grant.object_prefix.is_empty() && writes(&grant.right)) {
+            return Ok(());
+        }
+        self.may_everywhere(Permissions::WRITE)
+    }
+
     /// Whether it may do this with the object. An empty name stands for all objects of the namespace.
     pub fn may(&self, namespace: &[u8], object: &[u8], needs: Permissions) -> Result<(), Refusal> {
         if self.everywhere.contains(needs) {

@@ -107,7 +107,7 @@ choice!(PgBody {
     22 ReservationRelease,
     23 Clean { 1 info },
     24 RemoveStray,
-    50 Space { 1 fullness },
+    50 Space { 1 fullness, 2 has_reserve },
     60 ScrubReserve,
     61 ScrubReserved { 1 granted },
     62 ScrubRelease,

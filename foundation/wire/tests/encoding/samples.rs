@@ -501,7 +501,7 @@ fn pg_bodies() -> Vec<(&'static str, PgBody)> {
         ("reservation_release", PgBody::ReservationRelease),
         ("clean", PgBody::Clean { info: info() }),
         ("remove_stray", PgBody::RemoveStray),
-        ("space", PgBody::Space { fullness: Fullness::Full }),
+        ("space", PgBody::Space { fullness: Fullness::Full, has_reserve: false }),
         ("scrub_reserve", PgBody::ScrubReserve),
         ("scrub_reserved", PgBody::ScrubReserved { granted: true }),
         ("scrub_release", PgBody::ScrubRelease),

@@ -6,7 +6,7 @@ use std::{cmp::Ordering, collections::BTreeMap};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use types::{Error, Result};
+use types::{Error, ErrorCode, Result};
 
 use crate::{Call, Method, ObjectClass, Payload, decode_json, encode_json, unknown_method};
 
@@ -101,7 +101,10 @@ impl ObjectClass for CompareOmap {
         let compare: CompareValues = decode_json(input)?;
         if compare.values.len() > KEYS_MAX {
             let count = compare.values.len();
-            return Err(Error::invalid(format!("{count} values are compared at once; the limit is {KEYS_MAX}")));
+            return Err(Error::coded(
+                ErrorCode::TooLarge,
+                format!("{count} values are compared at once; the limit is {KEYS_MAX}"),
+            ));
         }
         run(call, compare)
     }
@@ -122,11 +125,12 @@ impl CompareValues {
         if self.mode == CompareMode::Text {
             return Ok(self.relation.holds(stored.cmp(given)));
         }
-        let given = number(given).ok_or_else(|| Error::invalid(format!("the value given for `{key}` is no number")))?;
+        let given =
+            number(given).ok_or_else(|| Error::invalid(format!("the value given for `{key}` is not a number")))?;
         match number(&stored) {
             Some(stored) => Ok(self.relation.holds(stored.cmp(&given))),
             None if no_number == NoNumber::DoesNotHold => Ok(false),
-            None => Err(Error::invalid(format!("the value stored under `{key}` is no number"))),
+            None => Err(Error::invalid(format!("the value stored under `{key}` is not a number"))),
         }
     }
 }
@@ -141,7 +145,7 @@ fn compare_all(call: &mut Call<'_, '_>, compare: CompareValues) -> Result<Bytes>
     for (key, Payload(given)) in &compare.values {
         let stored = call.omap_value(key.as_bytes())?;
         if !compare.holds(key, given, stored, NoNumber::Fails)? {
-            return Err(Error::exists(format!("omap key `{key}` does not compare as asked")));
+            return Err(Error::coded(ErrorCode::CompareFailed, format!("the comparison of omap key `{key}` failed")));
         }
     }
     Ok(Bytes::new())

@@ -56,7 +56,7 @@ fn greeting(name: &[u8]) -> Result<Vec<u8>> {
 /// Writes the greeting into an object that does not exist yet.
 fn record(call: &mut Call<'_, '_>, name: &[u8]) -> Result<Bytes> {
     if call.exists() {
-        return Err(Error::exists("somebody was greeted here already"));
+        return Err(Error::exists("the object already holds a greeting"));
     }
     let greeting = Bytes::from(greeting(name)?);
     call.write_full(greeting.clone())?;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use types::{Error, Result};
+use types::{Error, ErrorCode, Result};
 
 use crate::{Call, Method, ObjectClass, decode_json, encode_json, unknown_method};
 
@@ -258,7 +258,7 @@ fn lock(call: &mut Call<'_, '_>, request: LockRequest) -> Result<Bytes> {
         let mine = holders.iter().position(|holder| holder.client == client && holder.cookie == cookie);
         match (mine, renewal) {
             (Some(_), Renewal::Refused) => {
-                return Err(Error::exists(format!("lock `{name}` is held by this client with this cookie already")));
+                return Err(Error::exists(format!("lock `{name}` is already held by this client with this cookie")));
             }
             (Some(mine), Renewal::Allowed | Renewal::Required) => drop(holders.remove(mine)),
             (None, _) => {}
@@ -268,13 +268,13 @@ fn lock(call: &mut Call<'_, '_>, request: LockRequest) -> Result<Bytes> {
         }
         let alone = kind == LockKind::Exclusive || !fits;
         if alone && let Some(other) = holders.first() {
-            return Err(Error::exists(format!("lock `{name}` is held by client {}", other.client)));
+            return Err(Error::coded(ErrorCode::LockBusy, format!("lock `{name}` is held by client {}", other.client)));
         }
     } else if renewal == Renewal::Required {
         return Err(not_held(&name));
     }
     if holders.len() >= HOLDERS_MAX {
-        return Err(Error::full(format!("lock `{name}` is held {HOLDERS_MAX} times, which is the limit")));
+        return Err(Error::full(format!("lock `{name}` has reached the limit of {HOLDERS_MAX} holders")));
     }
     let expires_ms = (duration_ms > 0).then(|| call.circumstances().now_ms.saturating_add(duration_ms));
     holders.push(Holder { client, cookie, description, expires_ms });
@@ -282,7 +282,7 @@ fn lock(call: &mut Call<'_, '_>, request: LockRequest) -> Result<Bytes> {
 }
 
 fn not_held(name: &str) -> Error {
-    Error::not_found(format!("lock `{name}` is not held any more"))
+    Error::not_found(format!("lock `{name}` is no longer held"))
 }
 
 fn store(call: &mut Call<'_, '_>, name: &str, info: &LockInfo) -> Result<Bytes> {
@@ -318,5 +318,8 @@ fn assert_locked(call: &Call<'_, '_>, request: &AssertRequest) -> Result<Bytes> 
     if info.is_some_and(|info| info.holders.iter().any(mine)) {
         return Ok(Bytes::new());
     }
-    Err(Error::exists(format!("lock `{}` is not held so by client {client}", request.name)))
+    Err(Error::coded(
+        ErrorCode::LockBusy,
+        format!("client {client} does not hold lock `{}` with this type, tag and cookie", request.name),
+    ))
 }

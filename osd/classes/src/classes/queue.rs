@@ -118,7 +118,7 @@ impl ObjectClass for Queue {
             "init" => {
                 let InitQueue { capacity } = decode_json(input)?;
                 if !call.omap_header().is_empty() {
-                    return Err(Error::exists("the object is a queue already, or has another omap header"));
+                    return Err(Error::exists("the object is already a queue, or has another omap header"));
                 }
                 call.set_omap_header(encode_json(&QueueInfo { capacity, first: 0, end: 0 }))?;
                 Ok(Bytes::new())
@@ -136,7 +136,7 @@ fn info(call: &Call<'_, '_>) -> Result<QueueInfo> {
     call.require_existing()?;
     let header = call.omap_header();
     if header.is_empty() {
-        return Err(Error::not_found("the object is no queue; `init` makes it one"));
+        return Err(Error::not_found("the object is not a queue; call `init` first"));
     }
     decode_json(&header).map_err(|error| error.context("read the queue's header"))
 }
@@ -148,7 +148,7 @@ fn key(marker: u64) -> Vec<u8> {
 fn enqueue(call: &mut Call<'_, '_>, Enqueue { entries }: Enqueue) -> Result<Bytes> {
     let mut info = info(call)?;
     if entries.len() > ENTRIES_MAX {
-        return Err(Error::invalid(format!("{} entries come at once; the limit is {ENTRIES_MAX}", entries.len())));
+        return Err(Error::invalid(format!("{} entries are added at once; the limit is {ENTRIES_MAX}", entries.len())));
     }
     let mut placed = BTreeMap::new();
     for Payload(data) in entries {
@@ -173,7 +173,7 @@ fn list(call: &Call<'_, '_>, ListQueue { from, entries_max }: &ListQueue) -> Res
     let page = omap_page(call, &after, "", *entries_max)?;
     for (key, data) in page.entries {
         let marker = std::str::from_utf8(&key).ok().and_then(|text| text.parse().ok());
-        let marker = marker.ok_or_else(|| Error::damaged("the queue's omap holds a key that is no marker"))?;
+        let marker = marker.ok_or_else(|| Error::damaged("the queue's omap holds a key that is not a marker"))?;
         next = marker + ENTRY_BYTES_FIXED + data.len() as u64;
         entries.push(QueueEntry { marker, data: Payload(data) });
     }
@@ -187,7 +187,10 @@ fn remove(call: &mut Call<'_, '_>, RemoveEntries { until }: &RemoveEntries) -> R
         return Ok(Bytes::new());
     }
     if *until != info.end && call.omap_value(&key(*until))?.is_none() {
-        return Err(Error::invalid(format!("{until} is no entry's marker, nor the queue's end at {}", info.end)));
+        return Err(Error::invalid(format!(
+            "invalid marker {until}: expected an entry's marker or the queue's end, {}",
+            info.end
+        )));
     }
     call.omap_remove_range(&key(info.first), &key(*until))?;
     info.first = *until;

@@ -121,7 +121,7 @@ fn store(call: &mut Call<'_, '_>, references: &References) -> Result<Bytes> {
         return Ok(Bytes::new());
     }
     if references.tags.len() > TAGS_MAX {
-        return Err(Error::full(format!("the object is referred to {TAGS_MAX} times, which is the limit")));
+        return Err(Error::full(format!("the object has reached the limit of {TAGS_MAX} references")));
     }
     call.set_xattr(XATTR, encode_json(references))?;
     Ok(Bytes::new())

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use types::{Error, Result};
+use types::{Error, ErrorCode, Result};
 
 use crate::{Call, Method, ObjectClass, decode_json, encode_json, unknown_method};
 
@@ -138,10 +138,13 @@ fn check(stored: &ObjectVersion, conditions: &[Condition]) -> Result<()> {
             Relation::TagNotEqual => stored.tag != version.tag,
         };
         if !holds {
-            return Err(Error::exists(format!(
-                "the object has version {} with tag `{}`, which is not {relation:?} to {} with tag `{}`",
-                stored.number, stored.tag, version.number, version.tag
-            )));
+            return Err(Error::coded(
+                ErrorCode::CompareFailed,
+                format!(
+                    "the object has version {} with tag `{}`, which is not {relation:?} to {} with tag `{}`",
+                    stored.number, stored.tag, version.number, version.tag
+                ),
+            ));
         }
     }
     Ok(())

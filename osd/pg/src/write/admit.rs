@@ -1,22 +1,17 @@
 //! An operation arrives: is it for us, has it been done already, may its object be used?
 
 use types::{
-    Cursor, Error, ObjectId, OsdId, RequestId, SnapshotId, StoreRead, StoreReadResult, limits,
+    Cursor, Error, ObjectId, RequestId, SnapshotId, StoreRead, StoreReadResult, limits,
     simulation::{Bug, planted},
 };
-use wire::{
-    ClientOp, ClientReply, OpFailure, OpFlags, OpSuccess, OpTarget, PgBody, RequestOutcome, SubOp, SubOpResult,
-};
+use wire::{ClientOp, ClientReply, OpFailure, OpSuccess, OpTarget, RequestOutcome, SubOp, SubOpResult};
 
-use super::{
-    ActiveRead, CallOutcomes, ClassCalls, CopyStage, Loaded, OpenOp,
-    calls::{may_change, writes},
-    load::reads_of,
-};
+use super::{ActiveRead, CallOutcomes, ClassCalls, CopyStage, Loaded, OpenOp, calls::writes, load::reads_of};
 use crate::{
-    Action, Fullness, SessionId,
+    Action, SessionId,
     copy::check_copy,
     damage::is_damaged,
+    fence::{check_blocklist, is_blocklisted},
     log::outcome_of,
     peering::Stage,
     pg::{Pending, Pg},
@@ -239,6 +234,10 @@ impl Pg {
             return false;
         }
         let Some(front) = queue.waiting.front() else { return false };
+        // The source that is being read belongs to the first write, so that write must stay first until it arrives.
+        if matches!(queue.copy, CopyStage::Awaited) {
+            return false;
+        }
         let is_own = front.session == SessionId::OWN;
         // A repeat may have waited here until the memory of its first answer was gone, since its client said that it has it.
         if !is_own && self.writes.has_answer(front.op.request) {
@@ -253,19 +252,18 @@ impl Pg {
             self.reply(open, answer, turn);
             return true;
         }
-        if self.is_held_by_scrub(object) && !self.preempt_scrub(turn.now) {
-            return false;
-        }
-        let Some(queue) = self.writes.objects.get(object) else { return false };
-        let Some(front) = queue.waiting.front() else { return false };
-        if self.is_full() && takes_space(&front.op) {
-            if !front.op.flags.contains(OpFlags::FULL_TRY) {
-                return false;
-            }
-            let error = Error::full(format!("the devices or the quota of pool {} are full", self.pg.pool));
+        if !is_own && let Err(error) = check_blocklist(&self.map, front.op.request.client) {
             let Some(open) = self.pop_waiting(object) else { return false };
             self.reply(open, Err(OpFailure { error, step: None }), turn);
             return true;
+        }
+        if self.is_held_by_scrub(object) && !self.preempt_scrub(turn.now) {
+            return false;
+        }
+        if self.is_full()
+            && let Some(has_changed) = self.hold_for_space(object, turn)
+        {
+            return has_changed;
         }
         if self.find_candidates(object, turn) || self.find_copy(object, turn) {
             return false;
@@ -376,8 +374,12 @@ impl Pg {
         }
         let Some(queue) = self.writes.objects.get(object) else { return };
         // A scan may have begun to copy the object meanwhile, or the group is to be merged: then the write begins anew afterwards.
-        let is_writable = !self.is_merging()
-            && queue.waiting.front().is_some_and(|front| self.unwritable(object, &front.op).is_empty());
+        // A write whose client was blocklisted meanwhile also starts again, and is then refused.
+        let may_run = |front: &OpenOp| {
+            self.unwritable(object, &front.op).is_empty()
+                && (front.session == SessionId::OWN || !is_blocklisted(&self.map, front.op.request.client))
+        };
+        let is_writable = !self.is_merging() && queue.waiting.front().is_some_and(may_run);
         let (known, candidates) = (queue.state.clone(), queue.candidates.clone().unwrap_or_default());
         let copy = queue.copy.clone();
         if is_writable && let Some(open) = self.pop_waiting(object) {
@@ -394,34 +396,6 @@ impl Pg {
             }
         }
         self.pump(object, turn);
-    }
-
-    /// Whether a write could find no room: here, at any member that must commit it, or in the pool's quota.
-    fn is_full(&self) -> bool {
-        let pool = self.map.pools.get(&self.pg.pool);
-        let is_member_full = |osd: OsdId| self.peers.get(&osd).is_some_and(|peer| peer.fullness == Fullness::Full);
-        self.fullness == Fullness::Full
-            || self.members().any(is_member_full)
-            || pool.is_some_and(|pool| pool.flags.contains(map::PoolFlags::FULL_QUOTA))
-    }
-
-    /// A member says how full its device is.
-    pub(crate) fn hear_space(&mut self, from: OsdId, fullness: Fullness, turn: &mut Turn<'_>) {
-        let Some(peer) = self.peers.get_mut(&from) else { return };
-        if std::mem::replace(&mut peer.fullness, fullness) == Fullness::Full && fullness != Fullness::Full {
-            self.pump_all(turn);
-        }
-    }
-
-    pub(crate) fn handle_fullness(&mut self, fullness: Fullness, turn: &mut Turn<'_>) {
-        self.fullness = fullness;
-        self.is_space_told |= fullness != Fullness::Room;
-        // What is on its way here meanwhile goes into the part of the device that is kept for it.
-        if let Some(primary) = self.interval.primary.filter(|_| self.peering.is_replica()) {
-            self.send(primary, PgBody::Space { fullness }, turn);
-        }
-        self.pump_all(turn);
-        self.grant_reservation(turn);
     }
 
     pub(crate) fn handle_session_closed(&mut self, session: SessionId) {
@@ -447,7 +421,7 @@ fn answer_again(known: RequestOutcome, steps: usize) -> Result<OpSuccess, OpFail
     let mut results = vec![SubOpResult::Done; steps];
     let outputs = known.outputs.into_iter().map(|(step, output)| (step, SubOpResult::Data(output)));
     let failed = known.failed_steps.into_iter().map(|(step, kind)| {
-        let message = "the step failed when the operation was carried out".to_owned();
+        let message = "the sub-operation failed when the operation first ran".to_owned();
         (step, SubOpResult::Failed(Error { kind, message }))
     });
     for (step, answer) in outputs.chain(failed) {
@@ -466,23 +440,23 @@ fn check_op(op: &ClientOp) -> Result<(), Error> {
         let first = (0..op.ops.len()).find(|step| op.may_fail.contains(*step)).unwrap_or(op.ops.len());
         if op.ops.iter().skip(first + 1).any(|step| matches!(step, SubOp::Call { .. })) {
             return Err(Error::invalid(
-                "no method of a class is called behind a step that may fail; send two operations",
+                "a class method cannot follow a sub-operation that may fail; send two operations",
             ));
         }
     }
     if op.ops.is_empty() {
-        return Err(Error::invalid("an operation has at least one step"));
+        return Err(Error::invalid("an operation needs at least one sub-operation"));
     }
     if op.ops.iter().any(SubOp::is_of_pg) {
-        return Err(Error::invalid("such a step is asked of a placement group, not of an object"));
+        return Err(Error::invalid("this sub-operation applies to a placement group, not to an object"));
     }
     let notifies = |step: &SubOp| matches!(step, SubOp::Notify { .. });
     if op.ops.len() > 1 && op.ops.iter().any(notifies) {
-        return Err(Error::invalid("a notification is the only step of its operation"));
+        return Err(Error::invalid("a notify must be the only sub-operation of its operation"));
     }
     let acknowledges = |step: &SubOp| matches!(step, SubOp::NotifyAcknowledge { .. });
     if op.ops.iter().any(acknowledges) && !op.ops.iter().all(acknowledges) {
-        return Err(Error::invalid("acknowledgements of notifications stand among themselves"));
+        return Err(Error::invalid("notify acknowledgements cannot be combined with other sub-operations"));
     }
     Ok(())
 }
@@ -506,23 +480,4 @@ fn damaged_object(
     let mut pairs = asked.iter().zip(results);
     let (_, read) = pairs.find(|(_, result)| is_damaged(std::slice::from_ref(result)))?.0;
     read.object().cloned()
-}
-
-/// Whether the operation may need more space than it frees.
-fn takes_space(op: &ClientOp) -> bool {
-    let frees = |step: &SubOp| {
-        matches!(
-            step,
-            SubOp::Remove
-                | SubOp::Truncate(_)
-                | SubOp::RemoveXattr(_)
-                | SubOp::ClearXattrs
-                | SubOp::Unwatch { .. }
-                | SubOp::OmapRemoveKeys(_)
-                | SubOp::OmapRemoveRange(..)
-                | SubOp::OmapClear
-                | SubOp::TrimClone { .. }
-        )
-    };
-    !op.ops.iter().filter(|step| may_change(step)).all(frees)
 }

@@ -17,13 +17,16 @@ mod watch;
 
 use bytes::Bytes;
 use types::{
-    ClientId, Error, ErrorKind, Extent, LogVersion, ObjectId, ObjectMeta, StoreOp, Transaction, XattrMap, limits,
+    ClientId, Error, ErrorCode, ErrorKind, Extent, LogVersion, ObjectId, ObjectMeta, StoreOp, Transaction, XattrMap,
+    limits,
     simulation::{Bug, planted},
 };
 use wire::{
     AllocationHint, ClientOp, ObjectInfo, OpFailure, Overlap, SnapshotContext, SubOp, SubOpResult, Watcher,
     encode_object_info,
 };
+
+pub use look::version_mismatch;
 
 use super::{
     CopyStage, Loaded, OBJECT_INFO_XATTR, ObjectState,
@@ -92,7 +95,10 @@ pub fn plan(object: &ObjectId, op: &ClientOp, loaded: &Loaded, numbers: Numbers)
         bytes = bytes.saturating_add(answer_bytes(&result));
         if bytes > limits::OPERATION_PAYLOAD_BYTES_MAX {
             let limit = limits::OPERATION_PAYLOAD_BYTES_MAX;
-            return Err(blame(Error::invalid(format!("the steps up to this one answer more than {limit} bytes"))));
+            return Err(blame(Error::coded(
+                ErrorCode::TooLarge,
+                format!("the reply would exceed the limit of {limit} bytes"),
+            )));
         }
         results.push(result);
     }
@@ -227,7 +233,7 @@ impl<'a> Planner<'a> {
     fn copy(&mut self) -> Result<(), Error> {
         let copied = match &self.loaded.copy {
             CopyStage::Known(copied) => copied.as_ref().map_err(Clone::clone)?,
-            _ => return Err(Error::internal("the object that is copied was not read")),
+            _ => return Err(Error::internal("the copy source was not read")),
         };
         copied.steps().iter().try_for_each(|step| self.write(step))
     }
@@ -237,10 +243,13 @@ impl<'a> Planner<'a> {
         let bytes: usize = self.transaction.ops.iter().map(payload_bytes).sum();
         if bytes > limits::OPERATION_PAYLOAD_BYTES_MAX {
             let limit = limits::OPERATION_PAYLOAD_BYTES_MAX;
-            return Err(Error::invalid(format!(
-                "the operation writes {bytes} bytes, with those of class methods and of an object that it copies; the \
-                 limit is {limit}; send several"
-            )));
+            return Err(Error::coded(
+                ErrorCode::TooLarge,
+                format!(
+                    "the operation writes {bytes} bytes, including class method effects and copied objects; the \
+                 limit is {limit}"
+                ),
+            ));
         }
         Ok(())
     }
@@ -249,7 +258,7 @@ impl<'a> Planner<'a> {
     fn call(&mut self, index: usize, step: &SubOp) -> Result<SubOpResult, Error> {
         let outcome = match self.loaded.calls.get(&index) {
             Some(outcome) => outcome.as_ref().map_err(Clone::clone)?,
-            None => return Err(Error::internal("a class's method was not run")),
+            None => return Err(Error::internal("a class method was not run")),
         };
         for effect in &outcome.effects {
             self.write(&sub_op_of(effect))?;
@@ -258,9 +267,10 @@ impl<'a> Planner<'a> {
             self.output_bytes += outcome.output.len();
             if self.output_bytes > limits::CALL_OUTPUTS_REMEMBERED_BYTES_MAX {
                 let limit = limits::CALL_OUTPUTS_REMEMBERED_BYTES_MAX;
-                return Err(Error::invalid(format!(
-                    "the methods that may write answer more than {limit} bytes in one operation; send several"
-                )));
+                return Err(Error::coded(
+                    ErrorCode::TooLarge,
+                    format!("the writing class methods of one operation may return at most {limit} bytes"),
+                ));
             }
             let index = u32::try_from(index).expect("steps are bounded by SUB_OPERATIONS_MAX");
             self.outputs.push((index, outcome.output.clone()));

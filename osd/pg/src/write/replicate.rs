@@ -311,6 +311,9 @@ impl Pg {
         for object in touched {
             self.pump(&object, turn);
         }
+        if std::mem::take(&mut self.writes.waits_for_commit) {
+            self.pump_all(turn);
+        }
         self.release_reads(turn);
     }
 

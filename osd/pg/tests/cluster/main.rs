@@ -7,10 +7,12 @@
 mod album;
 mod client;
 mod copies;
+mod fencing;
 mod member;
 mod monitor;
 mod single;
 mod snapshots;
+mod space;
 mod world;
 
 use types::Seed;

@@ -23,13 +23,14 @@ pub struct Single {
     pub monitor: Monitor,
     pub now: Time,
     replies: Vec<(SessionId, ClientReply)>,
-    notifications: VecDeque<(SessionId, Notification)>,
+    pub notifications: VecDeque<(SessionId, Notification)>,
     /// What the group wants to copy.
     pub copies: VecDeque<(Ticket, CopySource)>,
     pub sequence: u64,
     pub context: SnapshotContext,
     pub snapshot: SnapshotId,
     pub may_fail: StepSet,
+    pub flags: OpFlags,
 }
 
 impl Single {
@@ -55,6 +56,7 @@ impl Single {
             context: SnapshotContext::default(),
             snapshot: SnapshotId::HEAD,
             may_fail: StepSet::default(),
+            flags: OpFlags::default(),
         };
         single.carry_out(actions);
         single.advance(Duration::from_secs(30));
@@ -67,7 +69,12 @@ impl Single {
         self.carry_out(actions);
     }
 
-    fn carry_out(&mut self, actions: Vec<Action>) {
+    /// Hands the monitor's newest map to the PG.
+    pub fn take_map(&mut self) {
+        self.hear(Event::NewMap(self.monitor.newest().clone()));
+    }
+
+    pub fn carry_out(&mut self, actions: Vec<Action>) {
         let mut events = VecDeque::new();
         for action in actions {
             match action {
@@ -141,7 +148,7 @@ impl Single {
             target: OpTarget::Object { name: name.into(), hash },
             snapshot: self.snapshot,
             snapshot_context: self.context.clone(),
-            flags: OpFlags::default(),
+            flags: self.flags,
             may_fail: self.may_fail,
             modified_ms: 7,
             ops,
@@ -165,11 +172,11 @@ impl Single {
         Ok(outcome.results.into_iter().next().expect("one step has one result"))
     }
 
-    fn watch(&mut self, client: u64, cookie: u64, timeout_ms: u32) {
+    pub fn watch(&mut self, client: u64, cookie: u64, timeout_ms: u32) {
         assert_eq!(self.one(client, SubOp::Watch { cookie, timeout_ms }), Ok(SubOpResult::Done));
     }
 
-    fn watchers(&mut self) -> Vec<Watcher> {
+    pub fn watchers(&mut self) -> Vec<Watcher> {
         match self.one(9, SubOp::ListWatchers) {
             Ok(SubOpResult::Watchers(watchers)) => watchers,
             other => panic!("{other:?} are no watchers"),

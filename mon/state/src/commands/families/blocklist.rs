@@ -3,7 +3,7 @@
 use crate::commands::{
     blocklist,
     table::{
-        ArgumentKind::{Client, Integer},
+        ArgumentKind::{Client, Confirm, Integer},
         CommandSpec, DryRun, change, may, need, query, read, write,
     },
 };
@@ -11,10 +11,10 @@ use crate::commands::{
 pub(super) const COMMANDS: &[CommandSpec] = &[
     change(
         "osd blocklist add",
-        &[need("client", Client), may("expire", Integer { min: 1, max: 365 * 24 * 3600 })],
+        &[need("client", Client), may("expire", Integer { min: 1, max: 365 * 24 * 3600 }), may("permanent", Confirm)],
         write("osd"),
         DryRun::No,
-        "Blocklist a client for the given number of seconds",
+        "Blocklist a client for the given number of seconds, or permanently",
         blocklist::add,
     ),
     change(

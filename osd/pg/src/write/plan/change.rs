@@ -1,7 +1,7 @@
 //! Steps that change the object: what they leave of it, and the store's transaction for that.
 
 use bytes::Bytes;
-use types::{Error, Extent, StoreOp, limits};
+use types::{Error, ErrorCode, Extent, StoreOp, limits};
 use wire::SubOp;
 
 use super::Planner;
@@ -12,7 +12,7 @@ impl Planner<'_> {
         match step {
             SubOp::Create { exclusive } => {
                 if *exclusive && self.now.is_some() {
-                    return Err(Error::exists(format!("object {} exists already", self.object.name)));
+                    return Err(Error::exists(format!("object {} already exists", self.object.name)));
                 }
                 self.made();
             }
@@ -102,7 +102,7 @@ impl Planner<'_> {
                 self.made().omap_header = header.clone();
                 self.transaction.push(StoreOp::OmapSetHeader { object, header: header.clone() });
             }
-            _ => return Err(Error::internal("a look was planned as a write")),
+            _ => return Err(Error::internal("a read was planned as a write")),
         }
         Ok(())
     }
@@ -143,10 +143,10 @@ impl Planner<'_> {
         xattrs.insert(name.to_vec(), value.clone());
         let sum: usize = xattrs.iter().map(|(name, value)| name.len() + value.len()).sum();
         if sum > limits::XATTR_SUM_BYTES_MAX {
-            return Err(Error::invalid(format!(
-                "the object's attributes would have {sum} bytes; the limit is {}",
-                limits::XATTR_SUM_BYTES_MAX
-            )));
+            return Err(Error::coded(
+                ErrorCode::TooLarge,
+                format!("the object's attributes would have {sum} bytes; the limit is {}", limits::XATTR_SUM_BYTES_MAX),
+            ));
         }
         let xattrs = [(name.to_vec(), value.clone())].into();
         self.transaction.push(StoreOp::SetXattrs { object: self.object.clone(), xattrs });
@@ -166,7 +166,10 @@ fn repeated(extent: Extent, data: &Bytes) -> Result<Bytes, Error> {
     let length = usize::try_from(extent.length).unwrap_or(usize::MAX);
     if length > limits::OPERATION_PAYLOAD_BYTES_MAX {
         let limit = limits::OPERATION_PAYLOAD_BYTES_MAX;
-        return Err(Error::invalid(format!("the repeats have {length} bytes; the limit is {limit}")));
+        return Err(Error::coded(
+            ErrorCode::TooLarge,
+            format!("the range to fill has {length} bytes; the limit is {limit}"),
+        ));
     }
     if data.is_empty() || !length.is_multiple_of(data.len()) {
         return Err(Error::invalid(format!(
@@ -181,10 +184,13 @@ fn check_end(end: u64) -> Result<(), Error> {
     if end <= limits::OBJECT_BYTES_MAX {
         return Ok(());
     }
-    Err(Error::invalid(format!(
-        "the object would have {end} bytes; the limit for one object is {}; larger things are striped over several",
-        limits::OBJECT_BYTES_MAX
-    )))
+    Err(Error::coded(
+        ErrorCode::TooLarge,
+        format!(
+            "the object would have {end} bytes; the limit for one object is {}; stripe larger data over several objects",
+            limits::OBJECT_BYTES_MAX
+        ),
+    ))
 }
 
 fn check_attribute_name(name: &[u8]) -> Result<(), Error> {

@@ -1,7 +1,7 @@
 //! Steps that only look: reads, and guards that fail the operation when they do not hold.
 
 use bytes::Bytes;
-use types::{Error, Extent, OmapPage, StoreReadResult, limits};
+use types::{Error, ErrorCode, Extent, OmapPage, StoreReadResult, limits};
 use wire::{Comparison, SubOp, SubOpResult};
 
 use super::{Planner, checksum::checksums};
@@ -51,7 +51,10 @@ impl Planner<'_> {
             SubOp::Stat => Ok(SubOpResult::Stat { size: existing?.size, modified_ms: self.modified_ms }),
             SubOp::GetXattr(name) => match existing?.xattrs.get(name) {
                 Some(value) => Ok(SubOpResult::Data(value.clone())),
-                None => Err(Error::not_found(format!("the object has no attribute `{}`", name.escape_ascii()))),
+                None => Err(Error::coded(
+                    ErrorCode::NoAttribute,
+                    format!("the object has no attribute `{}`", name.escape_ascii()),
+                )),
             },
             SubOp::GetXattrs => Ok(SubOpResult::Xattrs(existing?.xattrs.clone())),
             SubOp::OmapGet { .. } | SubOp::OmapGetKeys(_) => {
@@ -83,30 +86,30 @@ impl Planner<'_> {
             SubOp::AssertExists => existing.map(|_| SubOpResult::Done),
             SubOp::AssertVersion(version) => {
                 let actual = if existing.is_ok() { self.user_version } else { 0 };
-                held(actual == *version, || format!("the object has version {actual}, not {version}"))
+                if actual == *version { Ok(SubOpResult::Done) } else { Err(version_mismatch(actual, *version)) }
             }
             SubOp::CompareExtent { offset, data } => {
                 existing?;
                 self.bytes_as_before()?;
                 let stored = self.loaded_data(index)?;
-                held(stored == *data, || {
+                held(stored == *data, ErrorCode::ExtentMismatch, || {
                     let same = stored.iter().zip(data).take_while(|(stored, given)| stored == given).count();
-                    format!("the bytes at offset {offset} are others from {} on", offset + same as u64)
+                    format!("the compared bytes differ at offset {}", offset + same as u64)
                 })
             }
             SubOp::CompareXattr { name, comparison, value } => {
                 let stored = existing?.xattrs.get(name).cloned().unwrap_or_default();
-                held(compare(stored.as_ref(), *comparison, value.as_ref()), || {
-                    format!("attribute `{}` does not compare as asked", name.escape_ascii())
+                held(compare(stored.as_ref(), *comparison, value.as_ref()), ErrorCode::CompareFailed, || {
+                    format!("the comparison of xattr `{}` failed", name.escape_ascii())
                 })
             }
             SubOp::CompareXattrNumber { name, comparison, value } => {
                 let stored = existing?.xattrs.get(name).cloned().unwrap_or_default();
                 let stored = number(&stored).ok_or_else(|| {
-                    Error::invalid(format!("attribute `{}` is not a decimal number of 64 bits", name.escape_ascii()))
+                    Error::invalid(format!("xattr `{}` is not a 64-bit decimal number", name.escape_ascii()))
                 })?;
-                held(compare(&stored, *comparison, value), || {
-                    format!("attribute `{}` is {stored}, which does not compare as asked", name.escape_ascii())
+                held(compare(&stored, *comparison, value), ErrorCode::CompareFailed, || {
+                    format!("the comparison of xattr `{}` failed: its value is {stored}", name.escape_ascii())
                 })
             }
             SubOp::CompareOmap { key, comparison, value } => {
@@ -115,8 +118,8 @@ impl Planner<'_> {
                 let page = self.loaded_omap(index)?;
                 let stored = page.entries.into_iter().find(|(stored, _)| stored == key);
                 let stored = stored.map(|(_, value)| value).unwrap_or_default();
-                held(compare(stored.as_ref(), *comparison, value.as_ref()), || {
-                    format!("omap key `{}` does not compare as asked", key.escape_ascii())
+                held(compare(stored.as_ref(), *comparison, value.as_ref()), ErrorCode::CompareFailed, || {
+                    format!("the comparison of omap key `{}` failed", key.escape_ascii())
                 })
             }
             SubOp::WatchPing { cookie } => {
@@ -130,9 +133,11 @@ impl Planner<'_> {
             // The result comes when everybody has heard it (`watch.rs`).
             SubOp::Notify { .. } => existing.map(|_| SubOpResult::Done),
             // Answered where clones are found (`snapshots/find.rs`).
-            SubOp::ListSnapshots { .. } => Err(Error::internal("a listing of clones was planned as a look")),
-            step if step.is_of_pg() => Err(Error::invalid("a listing is asked of a placement group, not of an object")),
-            _ => Err(Error::internal("a write was planned as a look")),
+            SubOp::ListSnapshots { .. } => Err(Error::internal("a listing of clones was planned as a read")),
+            step if step.is_of_pg() => {
+                Err(Error::invalid("this sub-operation applies to a placement group, not to an object"))
+            }
+            _ => Err(Error::internal("a write was planned as a read")),
         }
     }
 
@@ -141,7 +146,7 @@ impl Planner<'_> {
             return Ok(());
         }
         Err(Error::invalid(
-            "a step looks at bytes that an earlier step of the same operation changes; send two operations",
+            "a sub-operation cannot read data that the same operation changed earlier; send two operations",
         ))
     }
 
@@ -150,7 +155,7 @@ impl Planner<'_> {
             return Ok(());
         }
         Err(Error::invalid(
-            "a step looks at omap that an earlier step of the same operation changes; send two operations",
+            "a sub-operation cannot read an omap that the same operation changed earlier; send two operations",
         ))
     }
 
@@ -159,7 +164,7 @@ impl Planner<'_> {
             StoreReadResult::Data(data) => Some(data.clone()),
             _ => None,
         });
-        data.next().ok_or_else(|| Error::internal("the store did not answer a question for bytes with bytes"))
+        data.next().ok_or_else(|| Error::internal("the store returned no result for a data read"))
     }
 
     fn loaded_extents(&self, index: usize) -> Result<Vec<Extent>, Error> {
@@ -167,7 +172,7 @@ impl Planner<'_> {
             StoreReadResult::Extents(extents) => Some(extents.clone()),
             _ => None,
         });
-        extents.next().ok_or_else(|| Error::internal("the store did not answer a question for extents with extents"))
+        extents.next().ok_or_else(|| Error::internal("the store returned no result for an extent read"))
     }
 
     /// All pages that the step asked for, one behind the other.
@@ -179,7 +184,7 @@ impl Planner<'_> {
             all.entries.extend(page.entries.iter().cloned());
             all.more |= page.more;
         }
-        all.ok_or_else(|| Error::internal("the store did not answer a question for omap with omap"))
+        all.ok_or_else(|| Error::internal("the store returned no result for an omap read"))
     }
 }
 
@@ -208,8 +213,14 @@ fn sparse(asked: Extent, extents: Vec<Extent>, data: &Bytes) -> SubOpResult {
     SubOpResult::Sparse { extents, data }
 }
 
-fn held(holds: bool, why: impl FnOnce() -> String) -> Result<SubOpResult, Error> {
-    if holds { Ok(SubOpResult::Done) } else { Err(Error::exists(why())) }
+/// The error for an object whose version differs from the asserted version.
+pub fn version_mismatch(actual: u64, asserted: u64) -> Error {
+    let code = if asserted < actual { ErrorCode::VersionTooOld } else { ErrorCode::VersionTooNew };
+    Error::coded(code, format!("the object has version {actual}, not {asserted}"))
+}
+
+fn held(holds: bool, code: ErrorCode, why: impl FnOnce() -> String) -> Result<SubOpResult, Error> {
+    if holds { Ok(SubOpResult::Done) } else { Err(Error::coded(code, why())) }
 }
 
 /// `stored <comparison> given`; bytes in byte order.

@@ -22,7 +22,7 @@ impl Planner<'_> {
             Ok(place) => self.watchers[place] = watcher,
             Err(_) if self.watchers.len() >= limits::WATCHERS_PER_OBJECT_MAX => {
                 let limit = limits::WATCHERS_PER_OBJECT_MAX;
-                return Err(Error::full(format!("the object is watched {limit} times, which is the limit")));
+                return Err(Error::full(format!("the object has reached the limit of {limit} watches")));
             }
             Err(place) => self.watchers.insert(place, watcher),
         }

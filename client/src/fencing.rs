@@ -1,0 +1,111 @@
+//! Fencing: taking a resource over from a client that may still be running (docs/internals/fencing.md).
+
+use std::sync::atomic::Ordering;
+
+use map::BlocklistEntry;
+use serde::Deserialize;
+use types::{Error, ErrorCode, Result};
+
+use crate::{Cluster, CommandArguments};
+
+/// The id of one connection. The monitors never issue an id twice.
+///
+/// ```
+/// # testing::run(async |pool| {
+/// let id: client::ClientId = pool.cluster().client_id();
+/// assert_ne!(pool.cluster().connect_again().await?.client_id(), id);
+/// # Ok(())
+/// # });
+/// ```
+#[doc(inline)]
+pub use types::ClientId;
+
+/// The version of a cluster map.
+///
+/// ```
+/// # testing::run(async |pool| {
+/// let epoch: client::Epoch = pool.cluster().map().epoch();
+/// pool.cluster().set_epoch_barrier(epoch).await?;
+/// # Ok(())
+/// # });
+/// ```
+#[doc(inline)]
+pub use types::Epoch;
+
+#[derive(Deserialize)]
+struct Fence {
+    epoch: Epoch,
+}
+
+impl Cluster {
+    /// Opens another connection with the same configuration and options, and a new client id.
+    ///
+    /// A fence covers a whole client id, so each block image or mounted volume needs its own connection. The new
+    /// connection inherits the epoch barrier.
+    pub async fn connect_again(&self) -> Result<Self> {
+        let (config, options) = self.settings();
+        let cluster = Self::connect_with(config, options.clone()).await?;
+        cluster.set_epoch_barrier(self.epoch_barrier()).await?;
+        Ok(cluster)
+    }
+
+    /// Fences a client permanently, and returns the barrier epoch, which is already set on this connection.
+    ///
+    /// Once this connection has received a reply for an object, no write of the fenced client can change that object.
+    /// Store the epoch where later owners find it; they pass it to [`set_epoch_barrier`](Self::set_epoch_barrier).
+    /// Repeating the call is harmless. The monitor capability `profile rbd` allows it.
+    ///
+    /// ```
+    /// # testing::run(async |pool| {
+    /// let old_owner = pool.cluster().connect_again().await?;
+    /// let disk = old_owner.pool(pool.name()).await?.object("disk");
+    ///
+    /// pool.cluster().blocklist(old_owner.client_id()).await?;
+    /// pool.object("disk").write_full("new owner").await?;
+    /// let refused = disk.write_full("old owner").await.unwrap_err();
+    /// assert_eq!(refused.code(), Some(client::ErrorCode::Blocklisted));
+    /// # Ok(())
+    /// # });
+    /// ```
+    pub async fn blocklist(&self, client: ClientId) -> Result<Epoch> {
+        let arguments = [("client", client.to_string()), ("permanent", "true".to_owned())];
+        let arguments = CommandArguments::from(arguments.map(|(name, value)| (name.to_owned(), value)));
+        let reply = self.command("osd blocklist add", arguments, Vec::new()).await?;
+        let Fence { epoch } = serde_json::from_slice(&reply.output)
+            .map_err(|error| Error::internal(format!("the monitor's reply has no barrier epoch: {error}")))?;
+        self.set_epoch_barrier(epoch).await?;
+        Ok(epoch)
+    }
+
+    /// Makes every request that this connection sends after the call returns carry at least this epoch. An OSD serves
+    /// such a request only when it has that map, and with it every blocklist entry up to the epoch.
+    ///
+    /// Waits until the connection has the map, at most for the connection's timeout.
+    pub async fn set_epoch_barrier(&self, epoch: Epoch) -> Result<()> {
+        // Requests carry the epoch of the connection's newest map, and that epoch never decreases.
+        let arrival = self.wait_for(|map| map.epoch >= epoch);
+        let outcome = match self.settings().1.timeout {
+            None => arrival.await,
+            Some(timeout) => tokio::time::timeout(timeout, arrival).await.unwrap_or_else(|_| {
+                let have = self.map().epoch();
+                Err(Error::coded(
+                    ErrorCode::TimedOut,
+                    format!("timed out waiting for map {epoch}; the newest is {have}"),
+                ))
+            }),
+        };
+        outcome?;
+        self.barrier().fetch_max(epoch.0, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// The highest epoch barrier set on this connection; zero if there is none.
+    pub fn epoch_barrier(&self) -> Epoch {
+        Epoch(self.barrier().load(Ordering::Relaxed))
+    }
+
+    /// Whether the newest map that this connection has received lists it on the blocklist.
+    pub fn is_blocklisted(&self) -> bool {
+        self.map().blocklist.contains_key(&BlocklistEntry::Client(self.client_id()))
+    }
+}
