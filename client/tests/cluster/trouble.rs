@@ -55,7 +55,7 @@ async fn callers_who_leave_give_back_their_place_and_deadlines_say_what_is_unkno
     }
     let failure = object.update().append(", late").timeout(short).run().await.unwrap_err();
     assert_eq!(failure.error.kind, ErrorKind::Retry);
-    assert!(failure.error.message.contains("no answer") || failure.error.message.contains("nothing was written"));
+    assert!(failure.error.message.contains("no reply") || failure.error.message.contains("nothing was written"));
     for osd in [0, 1] {
         memory.start_osd(osd).await.unwrap();
     }
@@ -83,7 +83,7 @@ async fn callers_who_find_no_room_keep_their_order_and_their_deadlines() {
     let others = async {
         let failure = object.update().append("late").timeout(short).run().await.unwrap_err();
         assert_eq!(failure.error.kind, ErrorKind::Retry);
-        assert!(failure.error.message.contains("never sent"), "{}", failure.error);
+        assert!(failure.error.message.contains("was not sent"), "{}", failure.error);
         assert!(tokio::time::timeout(short, object.append("given up")).await.is_err());
         for osd in [0, 1] {
             memory.start_osd(osd).await.unwrap();
