@@ -27,7 +27,7 @@ impl ClusterKey {
 
     /// The text form, for the configuration file.
     pub fn to_hexadecimal(&self) -> String {
-        self.0.iter().map(|byte| format!("{byte:02x}")).collect()
+        hex::encode(self.0)
     }
 
     /// The first key of `client.admin`. Whoever founds a cluster has it before there is a monitor to ask.
@@ -52,14 +52,9 @@ impl FromStr for ClusterKey {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self> {
-        let refuse = || Error::invalid("the cluster key is not 64 hexadecimal digits");
-        if text.len() != 2 * Self::BYTES || !text.is_ascii() {
-            return Err(refuse());
-        }
         let mut bytes = [0; Self::BYTES];
-        for (index, byte) in bytes.iter_mut().enumerate() {
-            *byte = u8::from_str_radix(&text[2 * index..2 * index + 2], 16).map_err(|_| refuse())?;
-        }
+        hex::decode_to_slice(text, &mut bytes)
+            .map_err(|_| Error::invalid("invalid cluster key: expected 64 hexadecimal digits"))?;
         Ok(Self(bytes))
     }
 }
