@@ -22,15 +22,15 @@ use values::{parse_entity, parse_seconds};
 pub(crate) use words::{Meaning, MonitorCommand, understand};
 
 const AFTER_HELP: &str = "\
-Monitor commands are passed on as they are: `ika osd pool create demo`, `ika osd out 3`, …
-`ika WORDS --help` asks the cluster for those that begin so; `ika help WORDS` and `ika man WORDS` need none.
-They take -i FILE for input and -o FILE for output.
+Monitor commands are sent to the cluster unchanged: `ika osd pool create demo`, `ika osd out 3`, …
+They accept -i FILE for input and -o FILE for output.
+`ika PREFIX --help` asks the cluster for matching commands; `ika help PREFIX` and `ika man PREFIX` work offline.
 
-Exit codes: 0 done, 1 failed or different, 2 wrong usage, 3 not found, 4 exists or condition not met, 5 denied,
-6 full, 7 timed out, 8 damaged.";
+Exit codes: 0 success, 1 failure or differences found, 2 invalid usage, 3 not found, 4 already exists or
+condition not met, 5 permission denied, 6 full, 7 timed out, 8 damaged data.";
 
 const AFTER_OBJECT_HELP: &str = "\
-What scrubs found: `list-inconsistent-pg POOL` names placement groups, `list-inconsistent-obj PGID` their objects.";
+Scrub results: `list-inconsistent-pg POOL` lists inconsistent PGs, `list-inconsistent-obj PGID` lists their objects.";
 
 /// The whole command line.
 #[derive(Debug, Parser)]
@@ -45,22 +45,22 @@ pub(crate) struct Arguments {
 /// What every command takes, in any place.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
 pub(crate) struct GlobalOptions {
-    /// The cluster's file [default: $IKA_CONFIG, or ika-data/ika.toml]
+    /// Use this configuration file [default: $IKA_CONFIG, or ika-data/ika.toml]
     #[arg(long, global = true, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Who speaks [default: the file's `name`, or client.admin]
+    /// Authenticate as this entity [default: `name` in the configuration file, or client.admin]
     #[arg(long = "name", short = 'n', global = true, value_name = "ENTITY", value_parser = parse_entity)]
     pub entity: Option<EntityName>,
-    /// The same without `client.` in front
+    /// Authenticate as client.ID
     #[arg(long = "id", global = true, value_name = "ID")]
     pub entity_id: Option<String>,
-    /// Where his key is [default: NAME.keyring beside the cluster's file]
+    /// Use this keyring [default: NAME.keyring next to the configuration file]
     #[arg(long = "keyring", short = 'k', global = true, value_name = "FILE")]
     pub entity_keyring: Option<PathBuf>,
-    /// How data and errors are shown
+    /// Set the format of output and errors
     #[arg(long, short = 'f', global = true, value_enum, value_name = "FORMAT", default_value = "plain")]
     pub format: Format,
-    /// Give up after so many seconds instead of waiting for the cluster
+    /// Fail after this time, such as 30 or 5m, instead of waiting for the cluster
     #[arg(long, global = true, value_name = "SECONDS", value_parser = parse_seconds)]
     pub timeout: Option<Duration>,
 }
@@ -68,12 +68,12 @@ pub(crate) struct GlobalOptions {
 /// How data and errors are shown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub enum Format {
-    /// For humans
+    /// Human-readable text
     #[default]
     Plain,
-    /// For programs; `json-pretty` is the same with line breaks
+    /// Compact JSON
     Json,
-    /// JSON with line breaks
+    /// Indented JSON
     JsonPretty,
 }
 
@@ -87,48 +87,48 @@ impl Format {
 /// Words of a monitor command.
 #[derive(Debug, Args)]
 pub(crate) struct Words {
-    /// The command goes on; `--help` shows how
-    #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "WORDS")]
+    /// The subcommand and its arguments; `--help` lists them
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "ARGS")]
     pub words: Vec<String>,
 }
 
 /// What can be asked.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// The cluster at a glance
+    /// Show a summary of the cluster
     Status(Words),
-    /// What is wrong, if anything: `health detail`
+    /// Show failing health checks: `health`, `health detail`
     Health(Words),
-    /// What ails the cluster, or `slow`, `osd 3`, `pg 3.1f`, `pool demo`, `object demo/name`, and what to do next
+    /// Diagnose problems and suggest fixes: `why`, `why slow`, `why osd 3`, `why pg 3.1f`, `why object demo/name`, …
     Why(Words),
-    /// How full the cluster and its pools are
+    /// Show the space usage of the cluster and its pools
     Df(Words),
-    /// OSDs and pools: `osd tree`, `osd df`, `osd out 3`, `osd pool create demo`, `osd verify`, …
+    /// Manage OSDs and pools: `osd tree`, `osd df`, `osd out 3`, `osd pool create demo`, `osd verify`, …
     Osd(Words),
-    /// Placement groups: `pg stat`, `pg dump`, `pg scrub 3.1f`, `pg repair 3.1f`, `pg query 3.1f`, …
+    /// Manage placement groups (PGs): `pg stat`, `pg dump`, `pg scrub 3.1f`, `pg repair 3.1f`, `pg query 3.1f`, …
     Pg(Words),
-    /// Monitors: `mon stat`, `mon dump`
+    /// Manage monitors: `mon stat`, `mon dump`
     Mon(Words),
-    /// Managers: `mgr stat`, `mgr dump`
+    /// Manage managers: `mgr stat`, `mgr dump`
     Mgr(Words),
-    /// The cluster log: `log last`
+    /// Show the cluster log: `log last`
     Log(Words),
-    /// The cluster at a glance, and then its log as it grows; `ika -w` is the same
+    /// Show a summary of the cluster, then follow the cluster log; same as `ika -w`
     Watch,
-    /// Who may do what: `auth ls`, `auth get-or-create client.x mon 'allow r' osd 'allow rw pool=data'`, …
+    /// Manage keys and capabilities: `auth ls`, `auth get-or-create client.x mon 'allow r' osd 'allow rw pool=data'`, …
     Auth(Words),
-    /// Settings: `config dump`, `config set osd.3 log_level debug`, `config help NAME`, `config log`, …
+    /// Manage settings: `config dump`, `config set osd.3 log_level debug`, `config help NAME`, `config log`, …
     Config(Words),
-    /// Stored keys and values: `config-key set`, …
+    /// Manage the monitors' key-value store: `config-key set`, …
     ConfigKey(Words),
-    /// A daemon of this host, without any monitor: `daemon osd.0 ops`, `daemon mon.a status`, `daemon osd.0 help`, …
+    /// Query a local daemon through its admin socket: `daemon osd.0 ops`, `daemon mon.a status`, `daemon osd.0 help`, …
     Daemon(Words),
-    /// Objects of a pool
+    /// Read, write and manage the objects of a pool
     #[command(after_help = AFTER_OBJECT_HELP)]
     Object(ObjectArguments),
-    /// The S3 gateway: `s3 env`, `s3 user create ada`, `s3 bucket ls`, …
+    /// Manage the S3 gateway: `s3 env`, `s3 user create ada`, `s3 bucket ls`, …
     S3(S3Arguments),
-    /// The manager's dashboard: `dashboard url`, `dashboard password`
+    /// Manage the dashboard: `dashboard url`, `dashboard password`
     #[command(subcommand)]
     Dashboard(DashboardCommand),
 }
@@ -136,11 +136,11 @@ pub(crate) enum Command {
 /// `ika dashboard`
 #[derive(Debug, Subcommand)]
 pub(crate) enum DashboardCommand {
-    /// Where the dashboard of the working manager is
+    /// Show the URL of the active manager's dashboard
     Url,
-    /// Set a new password, drawn and shown; open sessions end
+    /// Generate, set and print a new password; this ends all open sessions
     Password {
-        /// Take the first line of standard input as the password instead of drawing one
+        /// Read the password from the first line of standard input instead of generating one
         #[arg(long)]
         stdin: bool,
     },
@@ -152,7 +152,7 @@ pub(crate) enum DashboardCommand {
 pub(crate) struct VerifyArguments {
     #[command(flatten)]
     pub global: GlobalOptions,
-    /// Only this pool
+    /// Verify only this pool
     pub pool: Option<String>,
 }
 
@@ -189,6 +189,8 @@ mod tests {
             "object --pool=demo get name file --striper",
             "object -p demo rm a b c",
             "object -p demo -N space ls --all",
+            "object -p demo ls --stripe-objects",
+            "object -p demo ls --pieces",
             "object -p demo setxattr name key value",
             "object -p demo listomapvals name",
             "object -p demo truncate name 4K",

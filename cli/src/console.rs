@@ -78,7 +78,7 @@ const PIPE_CLOSED: &str = "standard output was closed";
 fn cannot_write(error: io::Error) -> Error {
     match error.kind() {
         io::ErrorKind::BrokenPipe => Error::closed(PIPE_CLOSED),
-        _ => Error::invalid(format!("write to standard output: {error}")),
+        _ => Error::invalid(format!("cannot write to standard output: {error}")),
     }
 }
 

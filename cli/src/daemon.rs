@@ -14,7 +14,7 @@ use crate::{arguments::MonitorCommand, console::Console};
 /// Carries the words out; the first is `daemon`, the second names whom to ask.
 pub(crate) fn carry_out(command: &MonitorCommand, console: Console) -> Result<()> {
     let [_, name, words @ ..] = command.words.as_slice() else {
-        return Err(Error::invalid("whom to ask is missing; it would be like `ika daemon osd.0 ops`"));
+        return Err(Error::invalid("missing daemon name: expected a command such as `ika daemon osd.0 ops`"));
     };
     let line = if words.is_empty() { "help".to_owned() } else { words.join(" ") };
     let answer = ask(&socket_path(command, name)?, &line)?;
@@ -65,7 +65,7 @@ fn operations(answer: &Value) -> String {
     let count = answer["num_ops"].as_u64().unwrap_or_default();
     let _ = match count {
         1 => writeln!(text, "1 operation"),
-        count if count > shown.len() as u64 => writeln!(text, "{count} operations, {} of them shown", shown.len()),
+        count if count > shown.len() as u64 => writeln!(text, "{count} operations, {} shown", shown.len()),
         count => writeln!(text, "{count} operations"),
     };
     text
@@ -103,7 +103,7 @@ osd_op(client.7:5 1.3:films [stat])
     for 14 ms: waits for a read lease; so far started +0.20 ms, read +14 ms
 osd_op(client.7:5 1.3:films [stat])
     14 ms, 61 s ago: started +0.20 ms, done +14 ms
-3 operations, 2 of them shown
+3 operations, 2 shown
 ";
         assert_eq!(plain("ops", &ops), text);
         assert_eq!(plain("dump_ops_in_flight", &json!({ "num_ops": 0, "ops": [] })), "0 operations\n");

@@ -12,7 +12,7 @@ pub(crate) async fn carry_out(cluster: &Cluster, command: &DashboardCommand, con
     match command {
         DashboardCommand::Url => {
             let url = cluster.dashboard_url().await?;
-            let missing = "no manager has served a dashboard; `ika mgr run --dashboard-port PORT` does";
+            let missing = "no manager has served a dashboard; start one with `ika mgr run --dashboard-port PORT`";
             let url = url.ok_or_else(|| Error::not_found(missing))?;
             console.show(|| format!("{url}\n"), || json!({ "url": url }))
         }
@@ -20,9 +20,9 @@ pub(crate) async fn carry_out(cluster: &Cluster, command: &DashboardCommand, con
             let mut line = String::new();
             io::stdin()
                 .read_line(&mut line)
-                .map_err(|error| Error::invalid(format!("read the password from standard input: {error}")))?;
+                .map_err(|error| Error::invalid(format!("cannot read the password from standard input: {error}")))?;
             cluster.set_dashboard_password(&PasswordHash::of(line.trim_end_matches(['\r', '\n']))?).await?;
-            console.remark("the password is set; sessions end within seconds");
+            console.remark("password set; open sessions end within seconds");
             Ok(())
         }
         DashboardCommand::Password { stdin: false } => {

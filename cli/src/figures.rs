@@ -27,40 +27,10 @@ fn with_unit(count: u64, units: &[&str], step: u64) -> String {
     format!("{}.{} {}", tenths / 10, tenths % 10, units[unit])
 }
 
-/// `2026-11-23T16:20:00.123+0000` of milliseconds since 1970.
+/// Formats milliseconds since the Unix epoch as `2026-11-23T16:20:00.123+0000`.
 pub(crate) fn time(milliseconds: u64) -> String {
-    let (seconds, rest) = (milliseconds / 1000, milliseconds % 1000);
-    let (days, in_day) = (seconds / 86_400, seconds % 86_400);
-    let (year, month, day) = date(days);
-    let (hour, minute, second) = (in_day / 3600, in_day / 60 % 60, in_day % 60);
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{rest:03}+0000")
-}
-
-/// Year, month and day of a count of days since 1970: whole periods of the Gregorian calendar, from the largest.
-fn date(mut days: u64) -> (u64, u64, u64) {
-    let mut year = 1970;
-    loop {
-        let length = if is_leap(year) { 366 } else { 365 };
-        if days < length {
-            break;
-        }
-        days -= length;
-        year += 1;
-    }
-    let february = if is_leap(year) { 29 } else { 28 };
-    let mut month = 1;
-    for length in [31, february, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31] {
-        if days < length {
-            break;
-        }
-        days -= length;
-        month += 1;
-    }
-    (year, month, days + 1)
-}
-
-fn is_leap(year: u64) -> bool {
-    year.is_multiple_of(4) && !year.is_multiple_of(100) || year.is_multiple_of(400)
+    // The cluster map's form has microseconds, which are always zero.
+    map::views::timestamp(milliseconds).replace("000+0000", "+0000")
 }
 
 /// Which side of a column its cells stand at.

@@ -1,20 +1,17 @@
-//! Latencies of many operations in little memory.
-//!
-//! Counts in buckets whose width is 1/64 of their power of two, so that a percentile is at most 1.6 % off; sum, least
-//! and most are exact.
+//! Latency statistics in constant memory. Percentiles are accurate to 0.1 %; the mean, minimum and maximum are exact.
 
 use std::time::Duration;
 
-const STEPS_BITS: u32 = 6;
-const STEPS: usize = 1 << STEPS_BITS;
-/// Nanoseconds up to 2^42, over an hour.
-const POWERS: usize = 42;
+use hdrhistogram::Histogram;
 
-/// How long operations took.
+/// The largest latency that percentiles distinguish, in nanoseconds: more than an hour.
+const NANOSECONDS_MAX: u64 = 1 << 42;
+const SIGNIFICANT_DIGITS: u8 = 3;
+
+/// The latencies of a set of operations.
 #[derive(Debug, Clone)]
 pub(crate) struct Latencies {
-    counts: Vec<u64>,
-    count: u64,
+    histogram: Histogram<u64>,
     sum: u128,
     least: u64,
     most: u64,
@@ -22,68 +19,40 @@ pub(crate) struct Latencies {
 
 impl Latencies {
     pub fn new() -> Self {
-        Self { counts: vec![0; STEPS * POWERS], count: 0, sum: 0, least: u64::MAX, most: 0 }
+        let histogram = Histogram::new_with_max(NANOSECONDS_MAX, SIGNIFICANT_DIGITS).expect("the bounds are valid");
+        Self { histogram, sum: 0, least: u64::MAX, most: 0 }
     }
 
     pub fn add(&mut self, latency: Duration) {
         let nanoseconds = u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX);
-        let bucket = bucket_of(nanoseconds).min(self.counts.len() - 1);
-        self.counts[bucket] += 1;
-        self.count += 1;
+        self.histogram.saturating_record(nanoseconds);
         self.sum += u128::from(nanoseconds);
         self.least = self.least.min(nanoseconds);
         self.most = self.most.max(nanoseconds);
     }
 
     pub fn count(&self) -> u64 {
-        self.count
+        self.histogram.len()
     }
 
     pub fn mean(&self) -> Duration {
-        let mean = self.sum / u128::from(self.count.max(1));
+        let mean = self.sum / u128::from(self.count().max(1));
         Duration::from_nanos(u64::try_from(mean).unwrap_or(u64::MAX))
     }
 
     pub fn least(&self) -> Duration {
-        Duration::from_nanos(if self.count == 0 { 0 } else { self.least })
+        Duration::from_nanos(self.least.min(self.most))
     }
 
     pub fn most(&self) -> Duration {
         Duration::from_nanos(self.most)
     }
 
-    /// The time within which so many thousandths of the operations were done.
+    /// The latency within which this many thousandths of the operations completed.
     pub fn permille(&self, permille: u64) -> Duration {
-        let rank = (u128::from(self.count) * u128::from(permille)).div_ceil(1000);
-        let mut seen = 0u128;
-        for (bucket, count) in self.counts.iter().enumerate() {
-            seen += u128::from(*count);
-            if seen >= rank && *count > 0 {
-                return Duration::from_nanos(upper_end(bucket).clamp(self.least, self.most));
-            }
-        }
-        self.most()
+        let nanoseconds = self.histogram.value_at_quantile(permille as f64 / 1000.0);
+        Duration::from_nanos(nanoseconds).clamp(self.least(), self.most())
     }
-}
-
-fn bucket_of(nanoseconds: u64) -> usize {
-    let power = nanoseconds.max(1).ilog2();
-    if power < STEPS_BITS {
-        return usize::try_from(nanoseconds).expect("below 64");
-    }
-    let step = (nanoseconds >> (power - STEPS_BITS)) & (STEPS as u64 - 1);
-    let row = usize::try_from(power - STEPS_BITS + 1).expect("at most 64");
-    row * STEPS + usize::try_from(step).expect("below 64")
-}
-
-/// The largest value that falls into the bucket.
-fn upper_end(bucket: usize) -> u64 {
-    let (row, step) = (bucket / STEPS, (bucket % STEPS) as u64);
-    if row == 0 {
-        return step;
-    }
-    let shift = u32::try_from(row - 1).expect("at most 64");
-    ((STEPS as u64 + step + 1) << shift) - 1
 }
 
 #[cfg(test)]
@@ -93,15 +62,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_value_lies_in_its_bucket() {
-        let mut random = SeededRandom::new(Seed(5));
-        for _ in 0..10_000 {
-            let shift = random.below(42);
-            let value = random.draw() >> (22 + shift);
-            let bucket = bucket_of(value);
-            assert!(value <= upper_end(bucket), "{value}");
-            assert!(bucket == 0 || value > upper_end(bucket - 1), "{value}");
-        }
+    fn a_latency_beyond_the_histogram_is_counted() {
+        let mut latencies = Latencies::new();
+        let day = Duration::from_secs(86_400);
+        latencies.add(day);
+        assert_eq!((latencies.count(), latencies.mean(), latencies.permille(500)), (1, day, day));
     }
 
     #[test]

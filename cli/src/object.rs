@@ -40,7 +40,7 @@ pub(crate) async fn carry_out(cluster: &Cluster, arguments: ObjectArguments, con
             let pool = cluster.pool(pool_name).await?;
             if !really {
                 return Err(Error::invalid(format!(
-                    "this removes every object of pool {pool_name} for good; if that is meant, say --{}",
+                    "this permanently removes every object in pool {pool_name}; pass --{} to confirm",
                     pools::REALLY
                 )));
             }
@@ -52,7 +52,7 @@ pub(crate) async fn carry_out(cluster: &Cluster, arguments: ObjectArguments, con
         }
         _ => {}
     }
-    let pool = arguments.pool.ok_or_else(|| Error::invalid("no pool is named: give --pool POOL"))?;
+    let pool = arguments.pool.ok_or_else(|| Error::invalid("no pool specified: pass --pool POOL"))?;
     let pool = cluster.pool(&pool).await?.namespace(&arguments.namespace).locator_key(&arguments.locator);
     let pool = match &arguments.snap {
         Some(snapshot) => snapshots::at(&pool, snapshot, &arguments.command).await?,
@@ -116,7 +116,7 @@ async fn plain(pool: &Pool, name: &str, operation: OpBuilder) -> Result<()> {
     match pool.object(name).operate(operation).await {
         Ok(_) => Ok(()),
         Err(failure) if failure.error.kind == ErrorKind::Exists => {
-            Err(Error::invalid(format!("`{name}` is striped; put it anew with --striper")))
+            Err(Error::invalid(format!("`{name}` is a striped object; replace it with `put --striper`")))
         }
         Err(failure) => Err(failure.error.context(name)),
     }
@@ -253,7 +253,7 @@ async fn stat(pool: &Pool, name: &str, console: Console) -> Result<()> {
     let success = pool.object(name).operate(OpBuilder::new().stat().get_xattrs()).await;
     let success = success.map_err(|failure| failure.error.context(name))?;
     let [SubOpResult::Stat { size, modified_ms }, SubOpResult::Xattrs(xattrs)] = &success.results[..] else {
-        return Err(Error::internal("the OSD's answer does not fit the question"));
+        return Err(Error::internal("unexpected reply type from the OSD"));
     };
     let (size, modified_ms, pieces) = match ObjectForm::of(xattrs) {
         ObjectForm::Plain => (*size, *modified_ms, None),

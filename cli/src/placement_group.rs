@@ -16,24 +16,24 @@ const GROUPS_AT_ONCE: usize = 8;
 
 /// What can be asked, as help shows it: the words, what stands behind them, what it does.
 pub const COMMANDS: &[(&str, &str, &str)] = &[
-    ("pg query", "pgid", "where a placement group stands, as its primary sees it"),
-    ("pg scrub", "pgid", "compare the metadata of all copies now"),
-    ("pg deep-scrub", "pgid", "compare all bytes of all copies now"),
-    ("pg repair", "pgid", "the same, and replace bad copies by good ones"),
-    ("pg force-recovery", "pgid", "let its recovery go before that of others"),
-    ("pg force-backfill", "pgid", "let its backfill go before that of others"),
-    ("pg cancel-force-recovery", "pgid", "let its recovery wait for its turn again"),
-    ("pg cancel-force-backfill", "pgid", "let its backfill wait for its turn again"),
+    ("pg query", "pgid", "Show the detailed state of a PG, as reported by its primary"),
+    ("pg scrub", "pgid", "Scrub a PG: compare the metadata of all replicas"),
+    ("pg deep-scrub", "pgid", "Deep-scrub a PG: compare the data of all replicas"),
+    ("pg repair", "pgid", "Deep-scrub a PG and repair damaged replicas"),
+    ("pg force-recovery", "pgid", "Recover a PG before other PGs"),
+    ("pg force-backfill", "pgid", "Backfill a PG before other PGs"),
+    ("pg cancel-force-recovery", "pgid", "Restore the normal recovery priority of a PG"),
+    ("pg cancel-force-backfill", "pgid", "Restore the normal backfill priority of a PG"),
     (
         "pg mark_unfound_lost",
-        "pgid fate",
-        "give up objects of which no copy is left: `revert` to an older version, or `delete`",
+        "pgid action",
+        "Mark the unfound objects of a PG as lost: `revert` them to an older version, or `delete` them",
     ),
-    ("osd scrub", "osd", "compare the metadata of every group that the OSD leads"),
-    ("osd deep-scrub", "osd", "compare all bytes of every group that the OSD leads"),
-    ("osd repair", "osd", "the same, and replace bad copies by good ones"),
-    ("object list-inconsistent-pg", "pool", "placement groups of a pool in which scrubs found differences"),
-    ("object list-inconsistent-obj", "pgid", "what a scrub found, object by object"),
+    ("osd scrub", "osd", "Scrub every PG whose primary is the OSD"),
+    ("osd deep-scrub", "osd", "Deep-scrub every PG whose primary is the OSD"),
+    ("osd repair", "osd", "Deep-scrub and repair every PG whose primary is the OSD"),
+    ("object list-inconsistent-pg", "pool", "List the PGs of a pool in which scrubbing found inconsistencies"),
+    ("object list-inconsistent-obj", "pgid", "List the inconsistent objects of a PG"),
 ];
 
 /// What the words ask for.
@@ -62,7 +62,7 @@ pub(crate) fn understand(words: &[&str]) -> Option<std::result::Result<PgCommand
         ["pg", word, pgs @ ..] if recovery_order(word).is_some() => {
             let order = recovery_order(word)?;
             if pgs.is_empty() {
-                return Some(Err(format!("pg {word} takes placement groups such as 3.1f")));
+                return Some(Err(format!("missing argument for `pg {word}`: expected PG IDs such as 3.1f")));
             }
             pgs.iter()
                 .map(|pg| group(pg))
@@ -76,7 +76,7 @@ pub(crate) fn understand(words: &[&str]) -> Option<std::result::Result<PgCommand
         ["osd", word, osd] => {
             let order = order(word)?;
             let number = osd.strip_prefix("osd.").unwrap_or(osd).parse();
-            let number = number.map_err(|_| format!("`{osd}` is no OSD; it would be like 3 or osd.3"));
+            let number = number.map_err(|_| format!("invalid OSD `{osd}`: expected an ID such as 3 or osd.3"));
             number.map(|osd| PgCommand::ScrubOsd(OsdId(osd), order))
         }
         // Clones are listed with the objects.
@@ -89,12 +89,12 @@ pub(crate) fn understand(words: &[&str]) -> Option<std::result::Result<PgCommand
             let fate = match *fate {
                 "revert" => Ok(UnfoundAction::Revert),
                 "delete" => Ok(UnfoundAction::Delete),
-                other => Err(format!("`{other}` is no way to give objects up; it would be revert or delete")),
+                other => Err(format!("invalid action `{other}`: expected revert or delete")),
             };
             group(pg).and_then(|pg| Ok(PgCommand::MarkUnfoundLost(pg, fate?)))
         }
         ["object", word, ..] if word.starts_with("list-inconsistent") => {
-            Err("list-inconsistent-obj takes a placement group such as 3.1f, list-inconsistent-pg a pool".into())
+            Err("invalid arguments: expected `list-inconsistent-obj PGID` or `list-inconsistent-pg POOL`".into())
         }
         _ => return None,
     };
@@ -145,7 +145,11 @@ pub(crate) async fn carry_out(cluster: &Cluster, command: PgCommand, console: Co
             for pg in &groups {
                 cluster.request_scrub(*pg, order).await?;
             }
-            console.remark(&format!("instructed the {} pgs that osd.{osd} leads to {}", groups.len(), name_of(order)));
+            console.remark(&format!(
+                "instructed the {} pgs whose primary is osd.{osd} to {}",
+                groups.len(),
+                name_of(order)
+            ));
             Ok(())
         }
         PgCommand::Recover(pgs, order) => {
@@ -155,8 +159,8 @@ pub(crate) async fn carry_out(cluster: &Cluster, command: PgCommand, console: Co
             let what = match order {
                 RecoveryRequest::ForceRecovery => "recover before others",
                 RecoveryRequest::ForceBackfill => "backfill before others",
-                RecoveryRequest::CancelForceRecovery => "recover in their turn",
-                RecoveryRequest::CancelForceBackfill => "backfill in their turn",
+                RecoveryRequest::CancelForceRecovery => "recover at normal priority",
+                RecoveryRequest::CancelForceBackfill => "backfill at normal priority",
             };
             console.remark(&format!("instructed {} pgs to {what}", pgs.len()));
             Ok(())
@@ -164,17 +168,18 @@ pub(crate) async fn carry_out(cluster: &Cluster, command: PgCommand, console: Co
         PgCommand::Query(pg) => {
             let answer = cluster.query_pg(pg).await?;
             let value: Value = serde_json::from_slice(&answer)
-                .map_err(|error| Error::internal(format!("the answer to a query cannot be read: {error}")))?;
+                .map_err(|error| Error::internal(format!("invalid reply to the PG query: {error}")))?;
             console.json(&value)
         }
         PgCommand::ListInconsistent(pg) => {
             let found = cluster.inconsistent_objects(pg).await?;
             if found.stamp_ms == 0 {
-                return Err(Error::not_found(format!("pg {pg} was never scrubbed; `ika pg deep-scrub {pg}` does it")));
+                return Err(Error::not_found(format!("pg {pg} has never been scrubbed; run `ika pg deep-scrub {pg}`")));
             }
             if found.objects.is_empty() && found.total > 0 {
                 return Err(Error::retry(format!(
-                    "pg {pg} has {} inconsistent objects that another primary listed; `ika pg deep-scrub {pg}` lists them anew",
+                    "pg {pg} has {} inconsistent objects, but a previous primary holds the list; rebuild it \
+                         with `ika pg deep-scrub {pg}`",
                     found.total
                 )));
             }
@@ -194,7 +199,7 @@ pub(crate) async fn carry_out(cluster: &Cluster, command: PgCommand, console: Co
         PgCommand::MarkUnfoundLost(pg, fate) => {
             let count = cluster.mark_unfound_lost(pg, fate).await?;
             let what = match fate {
-                UnfoundAction::Revert => "went back to older versions, or were removed where there was none",
+                UnfoundAction::Revert => "were reverted to an older version, or removed if none existed",
                 UnfoundAction::Delete => "were removed",
             };
             console.remark(&format!("pg {pg}: {count} unfound objects {what}"));
@@ -298,7 +303,7 @@ mod tests {
             "pgid" => "3.1f",
             "osd" => "4",
             "pool" => "films",
-            "fate" => "revert",
+            "action" => "revert",
             other => panic!("{other} has no example"),
         };
         for (words, arguments, _) in COMMANDS {

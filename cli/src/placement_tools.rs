@@ -45,7 +45,7 @@ impl PlacementTool {
             // Whoever read us has gone, as `head` does; there is nobody to tell.
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::from(output.code),
             Err(error) => {
-                eprintln!("ika: write the output: {error}");
+                eprintln!("ika: cannot write the output: {error}");
                 ExitCode::FAILURE
             }
         }

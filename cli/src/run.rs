@@ -20,7 +20,7 @@ const USAGE: u8 = 2;
 pub fn run(arguments: Vec<OsString>) -> ExitCode {
     let words: Option<Vec<String>> = arguments.into_iter().skip(1).map(|word| word.into_string().ok()).collect();
     let Some(words) = words else {
-        eprintln!("ika: the command line is not UTF-8 text");
+        eprintln!("ika: invalid command line: expected UTF-8 text");
         return ExitCode::from(USAGE);
     };
     let with_name = || std::iter::once("ika".to_owned()).chain(words.iter().cloned());
@@ -74,7 +74,7 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
                 }),
                 // `understand` takes these; only `ika -- status` comes here.
                 _ => {
-                    eprintln!("ika: give the command without `--` in front of it");
+                    eprintln!("ika: unexpected `--` before the command");
                     ExitCode::from(USAGE)
                 }
             },
@@ -94,7 +94,8 @@ fn in_cluster(global: &GlobalOptions, work: impl AsyncFnOnce(Cluster, Console) -
     let outcome = start_log().and_then(|()| {
         // One thread: a command is one conversation, and each operation costs no hop between threads.
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|error: io::Error| Error::internal(format!("start the runtime: {error}")))?;
+        let runtime =
+            runtime.map_err(|error: io::Error| Error::internal(format!("cannot start the async runtime: {error}")))?;
         let outcome = runtime.block_on(async {
             let mut config = Config::load(&Config::find(global.config.as_deref())?)?;
             let by_id = global.entity_id.as_ref().map(|id| EntityName::new(EntityKind::Client, id));
@@ -103,10 +104,10 @@ fn in_cluster(global: &GlobalOptions, work: impl AsyncFnOnce(Cluster, Console) -
             }
             if let Some(keyring) = &global.entity_keyring {
                 // Where the file names one it is seen from there; here it is seen from where the words are said.
-                config.keyring = Some(
-                    std::path::absolute(keyring)
-                        .map_err(|error| Error::invalid(format!("find the keyring {}: {error}", keyring.display())))?,
-                );
+                config.keyring =
+                    Some(std::path::absolute(keyring).map_err(|error| {
+                        Error::invalid(format!("invalid keyring path {}: {error}", keyring.display()))
+                    })?);
             }
             let options = Options { timeout: global.timeout, ..Options::default() };
             let cluster = Cluster::connect_with(&config, options).await?;
@@ -115,8 +116,8 @@ fn in_cluster(global: &GlobalOptions, work: impl AsyncFnOnce(Cluster, Console) -
                 biased;
                 outcome = work(cluster, console) => outcome,
                 interrupted = tokio::signal::ctrl_c() => match interrupted {
-                    Ok(()) => Err(Error::closed("interrupted; what was on its way may have taken effect")),
-                    Err(error) => Err(Error::internal(format!("wait for signals: {error}"))),
+                    Ok(()) => Err(Error::closed("interrupted; requests that were already sent may have taken effect")),
+                    Err(error) => Err(Error::internal(format!("cannot install the signal handler: {error}"))),
                 },
             }
         });

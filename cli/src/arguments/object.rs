@@ -9,16 +9,16 @@ use super::values::{parse_seconds, parse_size, parse_timestamp};
 /// `ika object`
 #[derive(Debug, Args)]
 pub(crate) struct ObjectArguments {
-    /// The pool; must be given
+    /// Use this pool (required)
     #[arg(long, short, global = true, value_name = "POOL")]
     pub pool: Option<String>,
-    /// The namespace
+    /// Use this namespace
     #[arg(long, short = 'N', global = true, value_name = "NAMESPACE", default_value = "")]
     pub namespace: String,
-    /// Stripe over many objects; chosen without being asked for what is larger than one object may be
+    /// Stripe the data over many objects (automatic for data larger than the maximum object size)
     #[arg(long, global = true)]
     pub striper: bool,
-    /// Read objects as they were at this snapshot: its name, or its number
+    /// Read objects at this snapshot, given by name or ID
     #[arg(long, short, global = true, value_name = "SNAP")]
     pub snap: Option<String>,
     /// Place objects by this key instead of by their names
@@ -31,189 +31,189 @@ pub(crate) struct ObjectArguments {
 /// What can be done with objects. Names are Ceph's.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ObjectCommand {
-    /// Names of all pools
+    /// List all pools
     Lspools,
-    /// What pools hold
+    /// Show the space usage of each pool
     Df,
-    /// Copy all objects of a pool into another one
+    /// Copy all objects of a pool to another pool
     Cppool {
-        /// From which
+        /// The source pool
         from: String,
-        /// To which; objects of the same names make way
+        /// The destination pool; objects with the same name are replaced
         to: String,
     },
     /// Remove all objects of a pool, in all namespaces
     Purge {
-        /// Which
+        /// The pool
         pool_name: String,
-        /// Yes, all of them
+        /// Confirm the permanent removal
         #[arg(long = crate::object::pools::REALLY)]
         really: bool,
     },
-    /// Write all objects of the pool into a file; `-` is standard output. With --snap as they were then
+    /// Export all objects of the pool, or of the snapshot in --snap, to a file; `-` is standard output
     Export {
         /// The file
         #[arg(default_value = "-")]
         file: PathBuf,
     },
-    /// Write the objects of an exported pool into this one; `-` is standard input
+    /// Import the objects of an export file into the pool; `-` is standard input
     Import {
         /// The file
         file: PathBuf,
-        /// Check the file and change nothing
+        /// Verify the file without changing the pool
         #[arg(long)]
         dry_run: bool,
-        /// Leave objects as they are that exist already
+        /// Skip objects that already exist
         #[arg(long)]
         no_overwrite: bool,
     },
-    /// Make a load of reads and writes of random sizes
+    /// Generate a load of reads and writes of random sizes
     LoadGen(LoadGenArguments),
     /// Store a file as an object; `-` is standard input
     Put {
-        /// The object, or with --recursive what its name begins with
+        /// The object, or the name prefix with --recursive
         name: String,
-        /// The file or folder
+        /// The file, or the directory with --recursive
         file: PathBuf,
-        /// Store all files of a folder as NAME/PATH
+        /// Store all files in a directory as NAME/PATH
         #[arg(long, short)]
         recursive: bool,
-        /// Write the file's bytes from here on and keep the others, like 4M
+        /// Write at this offset, such as 4M, and keep the rest of the object
         #[arg(long, value_parser = parse_size, conflicts_with = "recursive")]
         offset: Option<u64>,
     },
     /// Fetch an object into a file; `-` is standard output
     Get {
-        /// The object, or with --recursive what its name begins with
+        /// The object, or the name prefix with --recursive
         name: String,
-        /// The file or folder
+        /// The file, or the directory with --recursive
         file: PathBuf,
-        /// Fetch all objects NAME/PATH into a folder
+        /// Fetch all objects named NAME/PATH into a directory
         #[arg(long, short)]
         recursive: bool,
     },
-    /// Names of the objects
+    /// List objects
     Ls {
-        /// The file that gets them; without one, or for `-`, standard output
+        /// The output file [default: `-`, standard output]
         file: Option<PathBuf>,
-        /// In all namespaces
+        /// List all namespaces
         #[arg(long)]
         all: bool,
-        /// Only those of this placement group, like 3.1f, in all namespaces
+        /// List only this placement group, such as 3.1f, in all namespaces
         #[arg(long, value_name = "PG")]
         pgid: Option<String>,
-        /// The pieces of striped objects too
-        #[arg(long)]
+        /// Also list the stripe objects that hold the data of striped objects
+        #[arg(long = "stripe-objects", visible_alias = "pieces")]
         pieces: bool,
     },
     /// Remove objects
     Rm {
-        /// Which
+        /// The objects
         #[arg(required = true)]
         names: Vec<String>,
     },
-    /// Size and time
+    /// Show an object's size and modification time
     #[command(visible_alias = "stat2")]
     Stat {
-        /// Which
+        /// The object
         name: String,
     },
-    /// Make an object exist, and say that it was modified now or at another time
+    /// Set an object's modification time, creating the object if necessary
     Touch {
-        /// Which
+        /// The object
         name: String,
-        /// Seconds since 1970
+        /// The time in seconds since the Unix epoch [default: now]
         #[arg(value_parser = parse_timestamp)]
         timestamp: Option<u64>,
     },
-    /// The parts of an object that hold data
+    /// List the extents of an object that hold data
     Mapext {
-        /// Which
+        /// The object
         name: String,
     },
-    /// Say how an object is going to be used
+    /// Set an object's allocation hint
     SetAllocHint {
-        /// Which
+        /// The object
         name: String,
-        /// Bytes that it will have, like 4M
+        /// The expected object size, such as 4M
         #[arg(value_parser = parse_size)]
         object_size: u64,
-        /// Bytes of a typical write, like 4K
+        /// The expected write size, such as 4K
         #[arg(value_parser = parse_size)]
         write_size: u64,
     },
-    /// Add a file's bytes behind the end; `-` is standard input
+    /// Append a file to an object; `-` is standard input
     Append {
         /// The object
         name: String,
         /// The file
         file: PathBuf,
     },
-    /// Cut or grow an object
+    /// Truncate or extend an object
     Truncate {
-        /// Which
+        /// The object
         name: String,
-        /// The new size, like 4K
+        /// The new size, such as 4K
         #[arg(value_parser = parse_size)]
         size: u64,
     },
-    /// Names of an object's attributes
+    /// List an object's extended attributes (xattrs)
     Listxattr {
-        /// Which
+        /// The object
         name: String,
     },
-    /// An attribute's value
+    /// Show the value of an xattr
     Getxattr {
         /// The object
         name: String,
-        /// The attribute
+        /// The name of the xattr
         attribute: String,
     },
-    /// Set an attribute; without a value it is read from standard input
+    /// Set an xattr
     Setxattr {
         /// The object
         name: String,
-        /// The attribute
+        /// The name of the xattr
         attribute: String,
-        /// Its value
+        /// The value [default: read from standard input]
         value: Option<String>,
     },
-    /// Remove an attribute
+    /// Remove an xattr
     Rmxattr {
         /// The object
         name: String,
-        /// The attribute
+        /// The name of the xattr
         attribute: String,
     },
-    /// Keys of an object's omap
+    /// List an object's omap keys
     Listomapkeys {
-        /// Which
+        /// The object
         name: String,
     },
-    /// Keys and values of an object's omap
+    /// List an object's omap keys and values
     Listomapvals {
-        /// Which
+        /// The object
         name: String,
     },
-    /// The value of an omap key
+    /// Show the value of an omap key
     Getomapval {
         /// The object
         name: String,
-        /// The key, and a file that the value goes to; without one it goes to standard output
+        /// The key, and an output file for the value [default: standard output]
         #[arg(num_args = 0..=2, value_name = "KEY [FILE]")]
         words: Vec<String>,
-        /// Read the key from this file; then none stands on the command line
+        /// Read the key from this file instead of the command line
         #[arg(long, value_name = "FILE")]
         omap_key_file: Option<PathBuf>,
     },
-    /// Set an omap key; without a value it is read from standard input
+    /// Set an omap key; without VALUE, read the value from standard input
     Setomapval {
         /// The object
         name: String,
         /// The key and its value
         #[arg(num_args = 0..=2, value_name = "KEY [VALUE]")]
         words: Vec<String>,
-        /// Read the key from this file; then none stands on the command line
+        /// Read the key from this file instead of the command line
         #[arg(long, value_name = "FILE")]
         omap_key_file: Option<PathBuf>,
     },
@@ -234,27 +234,27 @@ pub(crate) enum ObjectCommand {
         #[arg(required = true)]
         names: Vec<String>,
     },
-    /// Make an object that does not exist
+    /// Create an empty object; fail if it already exists
     Create {
-        /// Its name
+        /// The object
         name: String,
     },
-    /// Run a method of an object class beside an object; what it answers goes to standard output
+    /// Call an object class method and print its output
     Exec {
         /// The object
         name: String,
         /// The class
         class: String,
-        /// Its method
+        /// The method
         method: String,
         /// The method's input
         input: Option<String>,
     },
-    /// The omap header
+    /// Show the omap header
     Getomapheader {
         /// The object
         name: String,
-        /// Write it into this file
+        /// The output file [default: standard output]
         file: Option<PathBuf>,
     },
     /// Set the omap header
@@ -264,80 +264,80 @@ pub(crate) enum ObjectCommand {
         /// The header
         value: String,
     },
-    /// Copy an object's bytes, attributes and omap
+    /// Copy an object's data, xattrs and omap
     Cp {
-        /// Which
+        /// The source object
         from: String,
-        /// What the copy is called; the same in another place without it
+        /// The destination object [default: the name of the source]
         to: Option<String>,
-        /// Copy into another pool
+        /// Copy to this pool
         #[arg(long, value_name = "POOL")]
         target_pool: Option<String>,
-        /// Copy into another namespace
+        /// Copy to this namespace
         #[arg(long = "target-nspace", value_name = "NAMESPACE")]
         target_namespace: Option<String>,
-        /// Place the copy by this key
+        /// Place the copy by this locator key
         #[arg(long, value_name = "KEY")]
         target_locator: Option<String>,
     },
-    /// Who watches an object
+    /// List the watchers of an object
     Listwatchers {
         /// The object
         name: String,
     },
-    /// Watch an object and tell each notification, until interrupted
+    /// Watch an object and print each notification until interrupted
     Watch {
         /// The object
         name: String,
     },
-    /// Tell everybody who watches an object, and wait until all have heard it
+    /// Notify the watchers of an object and wait for their acknowledgments
     Notify {
         /// The object
         name: String,
-        /// What they are told
+        /// The message to send
         message: String,
-        /// Seconds after which nobody is waited for any more. Not `--timeout`: that is for the whole command
+        /// Wait at most this long for the watchers (--timeout limits the whole command)
         #[arg(long, value_name = "SECONDS", value_parser = parse_seconds, default_value = "10")]
         wait: Duration,
     },
-    /// Advisory locks on objects
+    /// Manage advisory locks on objects
     Lock {
         /// What to do
         #[command(subcommand)]
         command: LockCommand,
     },
-    /// Make a snapshot of all objects of the pool
+    /// Create a snapshot of the pool
     Mksnap {
-        /// Its name
+        /// The name of the snapshot
         snapshot: String,
     },
-    /// The pool's snapshots
+    /// List the pool's snapshots
     Lssnap,
-    /// Remove a snapshot of the pool; its space comes back in the background
+    /// Remove a snapshot of the pool; its space is reclaimed in the background
     Rmsnap {
-        /// Its name
+        /// The name of the snapshot
         snapshot: String,
     },
-    /// Make an object what it was at a snapshot
+    /// Roll an object back to a snapshot
     Rollback {
         /// The object
         name: String,
-        /// The snapshot: its name, or its number
+        /// The name or ID of the snapshot
         snapshot: String,
     },
-    /// What is kept of an object for which snapshots
+    /// List an object's clones and their snapshots
     Listsnaps {
         /// The object
         name: String,
     },
-    /// Measure writes or reads
+    /// Benchmark writes or reads
     Bench(BenchArguments),
-    /// Remove what `bench --no-cleanup` left
+    /// Remove the objects that `bench --no-cleanup` left
     Cleanup {
-        /// Of which run
+        /// Remove the objects of this benchmark run
         #[arg(long, default_value = crate::object::bench::RUN_NAME_DEFAULT)]
         run_name: String,
-        /// Remove all objects of the namespace whose names begin so, whatever they are
+        /// Remove every object in the namespace whose name has this prefix, even if no benchmark wrote it
         #[arg(long, conflicts_with = "run_name", value_parser = clap::builder::NonEmptyStringValueParser::new())]
         prefix: Option<String>,
     },
@@ -346,49 +346,49 @@ pub(crate) enum ObjectCommand {
 /// `ika object lock`
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum LockCommand {
-    /// Names of an object's locks
+    /// List an object's locks
     List {
         /// The object
         name: String,
     },
-    /// Who holds a lock
+    /// Show the holders of a lock
     Info {
         /// The object
         name: String,
         /// The lock
         lock: String,
     },
-    /// Take a lock; it stays taken when the command ends
+    /// Acquire a lock; it stays held after the command exits
     Get {
         /// The object
         name: String,
         /// The lock
         lock: String,
-        /// Tells holders of one client apart
+        /// Set the cookie that distinguishes holders within one client
         #[arg(long = "lock-cookie", default_value = "")]
         cookie: String,
-        /// What all holders of a shared lock must say alike
+        /// Set the tag, which must be the same for all holders of a shared lock
         #[arg(long = "lock-tag", default_value = "")]
         tag: String,
-        /// For whoever looks who holds it
+        /// Set a description for `lock info` to show
         #[arg(long = "lock-description", default_value = "")]
         description: String,
-        /// Seconds after which it runs out; zero is never
+        /// Let the lock expire after this many seconds; 0 means never
         #[arg(long = "lock-duration", default_value_t = 0)]
         duration: u64,
-        /// How it is held
+        /// Set the type of the lock
         #[arg(long = "lock-type", value_enum, default_value_t = LockKindArgument::Exclusive)]
         kind: LockKindArgument,
     },
-    /// Take a lock away from who holds it
+    /// Break another client's lock
     Break {
         /// The object
         name: String,
         /// The lock
         lock: String,
-        /// Who holds it, like client.17
+        /// The holder, such as client.17
         locker: String,
-        /// With which cookie
+        /// Match the holder with this cookie
         #[arg(long = "lock-cookie", default_value = "")]
         cookie: String,
     },
@@ -397,47 +397,47 @@ pub(crate) enum LockCommand {
 /// How a lock is held.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum LockKindArgument {
-    /// By one holder
+    /// One holder
     Exclusive,
-    /// By all who say the same tag
+    /// Any number of holders with the same tag
     Shared,
 }
 
 /// `ika object bench`
 #[derive(Debug, Clone, Args)]
 pub(crate) struct BenchArguments {
-    /// For how long
+    /// The duration in seconds
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     pub seconds: u64,
-    /// What is measured; the reads read what a write with --no-cleanup left
+    /// The workload; reads use the objects that `write --no-cleanup` left
     #[arg(value_enum)]
     pub mode: BenchMode,
-    /// Bytes of each operation, like 4K or 4M; for reads it is what was written
+    /// Set the size of each write, such as 4K or 4M; reads use the size that was written
     #[arg(long, short, value_parser = parse_size, default_value = "4M")]
     pub block_size: u64,
-    /// Bytes of each object, a multiple of those of an operation; one operation each without it
+    /// Set the object size, a multiple of the block size [default: the block size]
     #[arg(long, short = 'O', value_parser = parse_size)]
     pub object_size: Option<u64>,
-    /// Write no more objects than this
+    /// Write at most this many objects
     #[arg(long)]
     pub max_objects: Option<u64>,
-    /// Operations in flight
+    /// Keep up to this many operations in flight
     #[arg(long = "concurrent-ios", short = 't', alias = "threads", default_value_t = 16,
           value_parser = clap::value_parser!(u32).range(1..=1024))]
     pub threads: u32,
-    /// Leave the objects, for reads
+    /// Keep the objects for a later read benchmark
     #[arg(long)]
     pub no_cleanup: bool,
-    /// Write the objects' bytes; so it is without any --write option
+    /// Write object data (the default without a --write option)
     #[arg(long)]
     pub write_object: bool,
-    /// Write the bytes of each operation as a value of the object's omap
+    /// Write each block as an omap value
     #[arg(long)]
     pub write_omap: bool,
-    /// Write them as an attribute of the object
+    /// Write each block as an xattr
     #[arg(long)]
     pub write_xattr: bool,
-    /// Where the run is remembered, so that several do not disturb each other
+    /// Name the run, so that concurrent runs do not interfere
     #[arg(long, default_value = crate::object::bench::RUN_NAME_DEFAULT)]
     pub run_name: String,
 }
@@ -445,37 +445,37 @@ pub(crate) struct BenchArguments {
 /// `ika object load-gen`
 #[derive(Debug, Clone, Args)]
 pub(crate) struct LoadGenArguments {
-    /// Objects that are read and written
+    /// Read and write this many objects
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub num_objects: u32,
-    /// The smallest object, like 64K
+    /// Set the minimum object size, such as 64K
     #[arg(long, value_parser = parse_size, default_value = "1K")]
     pub min_object_size: u64,
-    /// The largest object
+    /// Set the maximum object size
     #[arg(long, value_parser = parse_size, default_value = "4M")]
     pub max_object_size: u64,
-    /// Bytes of the smallest read or write
+    /// Set the minimum size of a read or write
     #[arg(long, value_parser = parse_size, default_value = "1K")]
     pub min_op_len: u64,
-    /// Bytes of the largest read or write
+    /// Set the maximum size of a read or write
     #[arg(long, value_parser = parse_size, default_value = "2M")]
     pub max_op_len: u64,
-    /// Operations in flight
+    /// Keep up to this many operations in flight
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=1024))]
     pub max_ops: u32,
-    /// Bytes in flight
+    /// Keep up to this many bytes in flight
     #[arg(long, value_parser = parse_size, default_value = "10M")]
     pub max_backlog: u64,
-    /// How many of a hundred operations read
+    /// Set the percentage of operations that are reads
     #[arg(long, default_value_t = 80, value_parser = clap::value_parser!(u32).range(0..=100))]
     pub read_percent: u32,
-    /// Bytes a second that are asked for
+    /// Set the target throughput in bytes per second
     #[arg(long, value_parser = parse_size, default_value = "5M")]
     pub target_throughput: u64,
-    /// For so many seconds
+    /// Run for this many seconds
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..))]
     pub run_length: u64,
-    /// Operations begin at multiples of this
+    /// Align offsets to a multiple of this size
     #[arg(long, value_parser = parse_size, default_value = "1")]
     pub offset_align: u64,
 }
@@ -483,11 +483,11 @@ pub(crate) struct LoadGenArguments {
 /// What is measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum BenchMode {
-    /// Writes of whole new objects
+    /// Write new objects
     Write,
-    /// Reads in the order written
+    /// Read objects in the order they were written
     Seq,
-    /// Reads in random order
+    /// Read objects in random order
     Rand,
 }
 

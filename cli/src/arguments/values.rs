@@ -1,46 +1,40 @@
-//! Values as people write them: sizes, times, entities.
+//! Parsers for option values: sizes, durations, timestamps and entity names.
 
 use std::time::Duration;
 
 use types::EntityName;
 
-/// Somebody with a kind and a name.
+/// Parses an entity name such as `client.admin`.
 pub(crate) fn parse_entity(text: &str) -> Result<EntityName, String> {
     text.parse().map_err(|error: client::Error| error.message)
 }
 
-/// Whole or decimal seconds.
+/// Parses a positive duration: seconds, or a number with a unit.
 pub(crate) fn parse_seconds(text: &str) -> Result<Duration, String> {
-    let refuse = || format!("`{text}` is not a number of seconds; it would be like 30 or 0.5");
-    let seconds: f64 = text.trim_end_matches('s').parse().map_err(|_| refuse())?;
-    Duration::try_from_secs_f64(seconds).ok().filter(|time| !time.is_zero()).ok_or_else(refuse)
+    // Scripts may compute a timeout and print it with an exponent, or with more digits than nanoseconds have.
+    let duration = types::parse_duration(text).or_else(|error| float_seconds(text.trim_end_matches('s')).ok_or(error));
+    match duration {
+        Ok(Duration::ZERO) => Err(format!("invalid duration `{text}`: expected more than zero seconds")),
+        other => other.map_err(|error| error.message),
+    }
 }
 
-/// Seconds since 1970 as milliseconds.
+/// Parses seconds since the Unix epoch, and returns milliseconds.
 pub(crate) fn parse_timestamp(text: &str) -> Result<u64, String> {
-    let refuse = || format!("`{text}` is not a number of seconds since 1970");
-    let seconds: f64 = text.parse().map_err(|_| refuse())?;
-    let time = Duration::try_from_secs_f64(seconds).map_err(|_| refuse())?;
-    u64::try_from(time.as_millis()).map_err(|_| refuse())
+    let milliseconds = float_seconds(text).and_then(|time| u64::try_from(time.as_millis()).ok());
+    milliseconds.ok_or_else(|| format!("invalid timestamp `{text}`: expected seconds since the Unix epoch"))
 }
 
-/// A number of bytes with an optional K, M, G or T behind it, in powers of 1,024.
+fn float_seconds(text: &str) -> Option<Duration> {
+    Duration::try_from_secs_f64(text.parse().ok()?).ok()
+}
+
+/// Parses a byte count with an optional unit, such as `4096`, `4K` or `1.5G`. Every unit is a power of 1,024.
 ///
 /// # Errors
-/// A sentence with examples of what would be understood.
+/// A message with examples of valid sizes.
 pub fn parse_size(text: &str) -> Result<u64, String> {
-    let refuse = || format!("`{text}` is not a size; it would be like 4K, 4M, 10G or 4194304");
-    let digits = text.trim_end_matches(|last: char| last.is_ascii_alphabetic());
-    let shift = match text[digits.len()..].to_ascii_uppercase().as_str() {
-        "" | "B" => 0,
-        "K" | "KB" | "KIB" => 10,
-        "M" | "MB" | "MIB" => 20,
-        "G" | "GB" | "GIB" => 30,
-        "T" | "TB" | "TIB" => 40,
-        _ => return Err(refuse()),
-    };
-    let number: u64 = digits.parse().map_err(|_| refuse())?;
-    number.checked_mul(1 << shift).ok_or_else(refuse)
+    types::parse_size(text).map_err(|error| error.message)
 }
 
 #[cfg(test)]
@@ -52,8 +46,22 @@ mod tests {
         assert_eq!(parse_size("4G"), Ok(4 << 30));
         assert_eq!(parse_size("512MiB"), Ok(512 << 20));
         assert_eq!(parse_size("4096"), Ok(4096));
-        for wrong in ["", "G", "4X", "-1", "1.5G", "99999999999T"] {
+        assert_eq!(["+4kb", "4096B", "0004K", "1.5K"].map(parse_size), [Ok(4096), Ok(4096), Ok(4096), Ok(1536)]);
+        assert_eq!(parse_size("18446744073709551615"), Ok(u64::MAX));
+        for wrong in ["", "G", "4X", "-1", "0.5", "99999999999T"] {
             assert!(parse_size(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn durations_have_a_unit_or_are_any_positive_float() {
+        for (text, millis) in
+            [("30", 30_000), ("0.5s", 500), ("2m", 120_000), ("1e3", 1_000_000), ("0.3000000001", 300)]
+        {
+            assert_eq!(parse_seconds(text), Ok(Duration::from_millis(millis)), "{text}");
+        }
+        for wrong in ["", "0", "0ms", "-1", "soon", "inf", "NaN"] {
+            assert!(parse_seconds(wrong).unwrap_err().starts_with("invalid duration"), "{wrong}");
         }
     }
 }

@@ -126,14 +126,12 @@ impl Decoder {
         let size = source.size;
         let mut decoder = Self { source, held: BytesMut::new(), sum: 0, read: 0, size };
         if !decoder.hold(HEADER_BYTES).await? || decoder.held[..MAGIC.len()] != MAGIC[..] {
-            return Err(Error::invalid("this is no exported pool; `ika object -p POOL export FILE` writes one"));
+            return Err(Error::invalid("invalid export file: expected the output of `ika object -p POOL export FILE`"));
         }
         decoder.held.advance(MAGIC.len());
         let version = decoder.held.get_u32_le();
         if version != VERSION {
-            return Err(Error::invalid(format!(
-                "the file has version {version} of the format; this program reads {VERSION}"
-            )));
+            return Err(Error::invalid(format!("unsupported export format version {version}: expected {VERSION}")));
         }
         Ok(decoder)
     }
@@ -156,7 +154,7 @@ impl Decoder {
     /// # Errors
     /// `Damaged` when the file was changed, or ends before its last record.
     pub async fn next(&mut self) -> Result<(Record, Bytes)> {
-        let cut_off = || damaged("the file ends early: the export was interrupted, or the copying of the file");
+        let cut_off = || damaged("the export file is truncated: the export or a copy of the file was interrupted");
         if !self.hold(FRAME_HEADER_BYTES).await? {
             return Err(cut_off());
         }
@@ -166,7 +164,7 @@ impl Decoder {
         let length = |length: u32| usize::try_from(length).unwrap_or(usize::MAX);
         let (record, data) = (length(record), length(data));
         if record.saturating_add(data) > FRAME_BYTES_MAX {
-            return Err(damaged("a length in the file cannot be"));
+            return Err(damaged("invalid record length in the export file"));
         }
         if !self.hold(FRAME_HEADER_BYTES + record + data).await? {
             return Err(cut_off());
@@ -175,16 +173,16 @@ impl Decoder {
         let (record, data) = (self.held.split_to(record).freeze(), self.held.split_to(data).freeze());
         self.sum = sum_of(self.sum, [&lengths, &record, &data]);
         if self.sum != sum {
-            return Err(damaged("a checksum in the file is wrong"));
+            return Err(damaged("checksum mismatch in the export file"));
         }
-        let record =
-            postcard::from_bytes(&record).map_err(|error| damaged(&format!("read a record of the file: {error}")))?;
+        let record = postcard::from_bytes(&record)
+            .map_err(|error| damaged(&format!("invalid record in the export file: {error}")))?;
         Ok((record, data))
     }
 
     /// Refuses anything behind the last record.
     pub async fn finish(mut self) -> Result<()> {
-        if self.hold(1).await? { Err(damaged("there is more behind the end of the pool")) } else { Ok(()) }
+        if self.hold(1).await? { Err(damaged("unexpected data after the end of the export file")) } else { Ok(()) }
     }
 }
 
@@ -239,7 +237,7 @@ mod tests {
     /// These bytes are on people's disks: a change of them is a new version of the format.
     #[test]
     fn the_format_stays_what_it_is() {
-        let hexadecimal: String = file().iter().map(|byte| format!("{byte:02x}")).collect();
+        let hexadecimal = hex::encode(file());
         assert_eq!(hexadecimal, include_str!("archive/golden.txt").trim_end());
     }
 

@@ -67,7 +67,7 @@ pub(super) async fn carry_out(pool: &Pool, command: ObjectCommand, console: Cons
             }
             Ok(())
         }
-        other => Err(Error::internal(format!("{other:?} is not about attributes"))),
+        other => Err(Error::internal(format!("{other:?} is not an xattr or omap command"))),
     }
 }
 
@@ -88,18 +88,21 @@ async fn all_entries(object: &Object) -> Result<Vec<(Vec<u8>, Bytes)>> {
 fn key_and_word(mut words: Vec<String>, file: Option<&Path>) -> Result<(Vec<u8>, Option<String>)> {
     let most = if file.is_some() { 1 } else { 2 };
     if words.len() > most {
-        return Err(Error::invalid("a key stands on the command line or in --omap-key-file, not in both"));
+        return Err(Error::invalid("pass the key either as an argument or with --omap-key-file, not both"));
     }
     let last = (words.len() == most).then(|| words.pop()).flatten();
     let key = match file {
         Some(file) => key_in(file)?,
-        None => words.pop().ok_or_else(|| Error::invalid("no key is named: give it, or --omap-key-file"))?.into_bytes(),
+        None => words
+            .pop()
+            .ok_or_else(|| Error::invalid("no key specified: pass it as an argument or with --omap-key-file"))?
+            .into_bytes(),
     };
     Ok((key, last))
 }
 
 fn key_in(file: &Path) -> Result<Vec<u8>> {
-    std::fs::read(file).map_err(|error| Error::invalid(format!("read the key in {}: {error}", file.display())))
+    std::fs::read(file).map_err(|error| Error::invalid(format!("cannot read the key from {}: {error}", file.display())))
 }
 
 /// The bytes and nothing else, into a file or to where they can be piped.
@@ -118,7 +121,7 @@ fn value_in(value: Option<String>) -> Result<Bytes> {
     let mut bytes = Vec::new();
     match std::io::stdin().lock().read_to_end(&mut bytes) {
         Ok(_) => Ok(bytes.into()),
-        Err(error) => Err(Error::invalid(format!("read standard input: {error}"))),
+        Err(error) => Err(Error::invalid(format!("cannot read standard input: {error}"))),
     }
 }
 

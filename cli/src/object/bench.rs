@@ -106,13 +106,13 @@ pub(super) async fn cleanup(pool: &Pool, run_name: &str, console: Console) -> Re
 /// The run whose objects are read.
 async fn readable(pool: &Pool, arguments: &BenchArguments) -> Result<Run> {
     if arguments.write_object || arguments.write_omap || arguments.write_xattr {
-        return Err(Error::invalid("--write-object, --write-omap and --write-xattr are for `bench SECONDS write`"));
+        return Err(Error::invalid(
+            "--write-object, --write-omap and --write-xattr apply only to `bench SECONDS write`",
+        ));
     }
     let run = remembered(pool, &arguments.run_name).await?;
     if !run.has_bytes {
-        return Err(Error::invalid(
-            "the objects that were written have no bytes to read; write with --write-object too",
-        ));
+        return Err(Error::invalid("the benchmark objects have no data to read; write them with --write-object"));
     }
     Ok(run)
 }
@@ -124,16 +124,16 @@ async fn begin(pool: &Pool, arguments: &BenchArguments) -> Result<Run> {
         || !(1..=limits::OBJECT_BYTES_MAX).contains(&object_size)
     {
         return Err(Error::invalid(format!(
-            "objects of {object_size} bytes do not consist of blocks of {block_size}; they would have up to {} bytes",
+            "invalid object size {object_size}: expected a multiple of the block size {block_size}, up to {} bytes",
             limits::OBJECT_BYTES_MAX
         )));
     }
     for (is_chosen, what, limit) in [
-        (arguments.write_xattr, "an attribute", limits::XATTR_VALUE_BYTES_MAX),
-        (arguments.write_omap, "a value of an omap", limits::OMAP_VALUE_BYTES_MAX),
+        (arguments.write_xattr, "an xattr value", limits::XATTR_VALUE_BYTES_MAX),
+        (arguments.write_omap, "an omap value", limits::OMAP_VALUE_BYTES_MAX),
     ] {
         if is_chosen && block_size > limit as u64 {
-            return Err(Error::invalid(format!("{what} has at most {limit} bytes; give a --block-size")));
+            return Err(Error::invalid(format!("{what} is limited to {limit} bytes; pass a smaller --block-size")));
         }
     }
     let seed = wall_clock_milliseconds();
@@ -147,19 +147,20 @@ async fn begin(pool: &Pool, arguments: &BenchArguments) -> Result<Run> {
 }
 
 async fn remember(pool: &Pool, run_name: &str, run: &Run) -> Result<()> {
-    let text = serde_json::to_vec(run).map_err(|error| Error::internal(format!("write down the run: {error}")))?;
+    let text = serde_json::to_vec(run)
+        .map_err(|error| Error::internal(format!("cannot encode the benchmark's metadata: {error}")))?;
     pool.object(run_name).write_full(text).await
 }
 
 async fn remembered(pool: &Pool, run_name: &str) -> Result<Run> {
     let text = pool.object(run_name).read_all().await.map_err(|error| match error.kind {
         ErrorKind::NotFound => Error::not_found(format!(
-            "no benchmark left objects under `{run_name}`; run `bench SECONDS write --no-cleanup` first"
+            "no benchmark data under the run name `{run_name}`; run `bench SECONDS write --no-cleanup` first"
         )),
         _ => error,
     })?;
     serde_json::from_slice(&text)
-        .map_err(|error| Error::invalid(format!("`{run_name}` does not describe a benchmark: {error}")))
+        .map_err(|error| Error::invalid(format!("invalid benchmark metadata in `{run_name}`: {error}")))
 }
 
 async fn forget(pool: &Pool, run_name: &str) -> Result<()> {
@@ -200,7 +201,7 @@ async fn remove_objects(pool: &Pool, run: &Run) -> Result<u64> {
 fn content(seed: u64, size: u64) -> Result<Bytes> {
     let limit = limits::OPERATION_PAYLOAD_BYTES_MAX;
     let size = usize::try_from(size).ok().filter(|size| (1..=limit).contains(size));
-    let size = size.ok_or_else(|| Error::invalid(format!("a block has from 1 to {limit} bytes")))?;
+    let size = size.ok_or_else(|| Error::invalid(format!("invalid block size: expected 1 to {limit} bytes")))?;
     let mut random = SeededRandom::new(Seed(seed));
     let mut bytes = Vec::with_capacity(size + 8);
     while bytes.len() < size {
@@ -266,8 +267,8 @@ async fn measure(
                 // A cluster that is full or lacks copies lets writes wait for as long as it takes.
                 if boot_clock_now() > end + STILL_IN_FLIGHT_MAX {
                     return Err(Error::retry(format!(
-                        "{} operations still wait {} s after the time was over: `ika health detail` says why, \
-                         and `ika object -p {} cleanup` removes what was written",
+                        "{} operations are still pending {} s after the end of the run; see `ika health \
+                             detail`, and remove the benchmark's objects with `ika object -p {} cleanup`",
                         in_flight.len(),
                         STILL_IN_FLIGHT_MAX.as_secs(),
                         pool.name()
@@ -320,7 +321,7 @@ fn operation<'a>(
         let read = object.read(offset..offset + data.len() as u64).await?;
         let latency = boot_clock_now().since(begun);
         if read != data {
-            return Err(Error::damaged(format!("`{name}` does not hold what was written")));
+            return Err(Error::damaged(format!("`{name}` does not contain the data that was written")));
         }
         Ok(latency)
     }

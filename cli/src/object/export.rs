@@ -63,7 +63,7 @@ pub(super) async fn export(pool: &Pool, path: &Path, console: Console) -> Result
 /// Copies all objects of a pool to another one, through this client.
 pub(super) async fn copy_pool(from: &Pool, to: &Pool, console: Console) -> Result<()> {
     if from.id() == to.id() {
-        return Err(Error::invalid("a pool cannot be copied onto itself"));
+        return Err(Error::invalid("cannot copy a pool to itself"));
     }
     let mut target = Target::Pool(Box::new(Import::new(to.clone(), Existing::Replaced)));
     let objects = export_to(from, &mut target).await?;
@@ -131,7 +131,7 @@ async fn first_part(object: &Object) -> Result<Option<FirstPart>> {
 }
 
 fn misfit(object: &Object) -> Error {
-    Error::internal(format!("{}: the OSD's answer does not fit the question", object.name()))
+    Error::internal(format!("{}: unexpected reply type from the OSD", object.name()))
 }
 
 fn pieces(extents: Vec<types::Extent>, mut data: Bytes) -> Vec<(u64, Bytes)> {
@@ -234,8 +234,10 @@ pub(super) async fn import(pool: &Pool, path: &Path, existing: Existing, run: Ru
     if !is_stream || run == Run::Dry {
         let objects = check(path).await?;
         if run == Run::Dry {
-            return console
-                .show(|| format!("the file is whole and has {objects} objects"), || json!({ "objects": objects }));
+            return console.show(
+                || format!("the export file is intact and contains {objects} objects"),
+                || json!({ "objects": objects }),
+            );
         }
     }
     let mut decoder = Decoder::open(Source::open(path).await?).await?;
@@ -244,8 +246,7 @@ pub(super) async fn import(pool: &Pool, path: &Path, existing: Existing, run: Ru
     loop {
         let (record, data) = decoder.next().await.map_err(|error| {
             let begun = import.written;
-            error
-                .context(format!("import; {begun} objects were written, and import replaces them when it is run again"))
+            error.context(format!("import stopped after {begun} objects (a new import replaces them)"))
         })?;
         progress.reach(decoder.read);
         let is_last = matches!(record, Record::End { .. });
@@ -258,7 +259,7 @@ pub(super) async fn import(pool: &Pool, path: &Path, existing: Existing, run: Ru
     drop(progress);
     let Import { written, kept, .. } = import;
     console.show(
-        || format!("imported {written} objects into pool {}, left out {kept} that were there", pool.name()),
+        || format!("imported {written} objects into pool {}, skipped {kept} existing objects", pool.name()),
         || json!({ "imported": written, "left_out": kept }),
     )
 }
@@ -350,7 +351,7 @@ impl Import {
             Record::Pool { .. } => {}
             Record::Object { size, xattrs, omap_header, .. } => {
                 self.abandon().await?;
-                let name = name.ok_or_else(|| Error::internal("an object's record names it"))?;
+                let name = name.ok_or_else(|| Error::internal("an object record has no name"))?;
                 let mut making = Making::new(self.pool.object_named(name), size, self.existing);
                 if !omap_header.is_empty() {
                     making.add(omap_header.len(), |operation| operation.set_omap_header(omap_header));
@@ -434,5 +435,8 @@ impl Import {
 }
 
 fn out_of_order() -> Error {
-    Error { kind: ErrorKind::Damaged, message: "the file says something of an object before it names one".to_owned() }
+    Error {
+        kind: ErrorKind::Damaged,
+        message: "invalid export file: object data precedes the first object name".to_owned(),
+    }
 }

@@ -60,7 +60,7 @@ pub(super) async fn get(pool: &Pool, name: &str, folder: &Path, console: Console
         }
     }
     if names.is_empty() {
-        return Err(Error::not_found(format!("no object's name begins with `{prefix}`")));
+        return Err(Error::not_found(format!("no object name starts with `{prefix}`")));
     }
     let mut progress = Progress::new(Unit::Things("files"), Some(names.len() as u64));
     let mut gets = stream::iter(names)
@@ -70,7 +70,9 @@ pub(super) async fn get(pool: &Pool, name: &str, folder: &Path, console: Console
                 let path = path_below(folder, &object[prefix.len()..])?;
                 if let Some(parent) = path.parent() {
                     let made = tokio::fs::create_dir_all(parent).await;
-                    made.map_err(|error| Error::invalid(format!("make folder {}: {error}", parent.display())))?;
+                    made.map_err(|error| {
+                        Error::invalid(format!("cannot create directory {}: {error}", parent.display()))
+                    })?;
                 }
                 let mut bytes = 0;
                 transfer::get_to(pool, &object, &path, &mut |more, _| bytes += more).await?;
@@ -109,7 +111,7 @@ impl Sum {
 }
 
 fn collect(folder: &Path, files: &mut Vec<PathBuf>) -> Result<()> {
-    let fail = |error: std::io::Error| Error::invalid(format!("read folder {}: {error}", folder.display()));
+    let fail = |error: std::io::Error| Error::invalid(format!("cannot read directory {}: {error}", folder.display()));
     for entry in fs::read_dir(folder).map_err(fail)? {
         let entry = entry.map_err(fail)?;
         let kind = entry.file_type().map_err(fail)?;
@@ -118,7 +120,7 @@ fn collect(folder: &Path, files: &mut Vec<PathBuf>) -> Result<()> {
         } else if kind.is_file() {
             files.push(entry.path());
         } else {
-            tracing::warn!(path = %entry.path().display(), "neither a file nor a folder; left out");
+            tracing::warn!(path = %entry.path().display(), "skipped: not a regular file or directory");
         }
     }
     Ok(())
@@ -131,7 +133,9 @@ fn path_below(folder: &Path, name: &str) -> Result<PathBuf> {
     if stays && !name.ends_with('/') {
         return Ok(folder.join(below));
     }
-    Err(Error::invalid(format!("the object `{name}` has no file's name that stays within the folder")))
+    Err(Error::invalid(format!(
+        "cannot fetch object `{name}`: its name is not a file path inside the target directory"
+    )))
 }
 
 #[cfg(test)]

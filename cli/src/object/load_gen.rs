@@ -30,7 +30,7 @@ struct Sum {
 
 fn check(arguments: &LoadGenArguments) -> Result<()> {
     if arguments.max_backlog == 0 || arguments.target_throughput == 0 {
-        return Err(Error::invalid("without bytes in flight, or a second, there is no load"));
+        return Err(Error::invalid("--max-backlog and --target-throughput must be greater than zero"));
     }
     let payload = limits::OPERATION_PAYLOAD_BYTES_MAX as u64;
     let sizes = [
@@ -40,7 +40,7 @@ fn check(arguments: &LoadGenArguments) -> Result<()> {
     for (what, least, most, limit) in sizes {
         if least == 0 || least > most || most > limit {
             return Err(Error::invalid(format!(
-                "the sizes of an {what} would be from 1 to {limit}, the smaller one first, not {least} and {most}"
+                "invalid {what} size range {least} to {most}: expected 1 <= minimum <= maximum <= {limit}"
             )));
         }
     }
@@ -59,7 +59,7 @@ pub(super) async fn load_gen(pool: &Pool, arguments: &LoadGenArguments, console:
             (format!("load_gen_{seed}_{index}"), size)
         })
         .collect();
-    console.remark(&format!("making {} objects", objects.len()));
+    console.remark(&format!("creating {} objects", objects.len()));
     let made = stream::iter(&objects).map(|(name, size)| async move { pool.object(name).truncate(*size).await });
     let made = made.buffer_unordered(OPERATIONS_AT_ONCE).try_collect::<()>().await;
     let outcome = match made {

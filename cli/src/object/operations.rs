@@ -77,7 +77,7 @@ pub(super) async fn carry_out(pool: &Pool, command: ObjectCommand, console: Cons
         ObjectCommand::Watch { name } => watch(&pool.object(name), console).await,
         ObjectCommand::Notify { name, message, wait } => notify(&pool.object(name), message, wait, console).await,
         ObjectCommand::Lock { command } => lock(pool, command, console).await,
-        other => Err(Error::internal(format!("{other:?} is not about classes, locks, watches or copies"))),
+        other => Err(Error::internal(format!("{other:?} is not a class, lock, watch or copy command"))),
     }
 }
 
@@ -169,7 +169,9 @@ async fn lock(pool: &Pool, command: LockCommand, console: Console) -> Result<()>
         }
         LockCommand::Break { name, lock, locker, cookie } => {
             let number = locker.strip_prefix("client.").unwrap_or(&locker);
-            let client = number.parse().map_err(|_| Error::invalid(format!("`{locker}` is not like `client.17`")))?;
+            let client = number.parse().map_err(|_| {
+                Error::invalid(format!("invalid lock holder `{locker}`: expected a client such as client.17"))
+            })?;
             pool.object(name).break_lock(&BreakRequest { name: lock, client, cookie }).await
         }
     }
@@ -187,7 +189,7 @@ async fn map_extents(pool: &Pool, name: &str, console: Console) -> Result<()> {
     let look = OpBuilder::new().map_extents(0..limits::OBJECT_BYTES_MAX);
     let success = pool.object(name).operate(look).await.map_err(|failure| failure.error.context(name))?;
     let Some(SubOpResult::Extents(extents)) = success.results.into_iter().next() else {
-        return Err(Error::internal("the OSD's answer does not fit the question"));
+        return Err(Error::internal("unexpected reply type from the OSD"));
     };
     console.show(
         || extents.iter().map(|extent| format!("{:x}\t{:x}\n", extent.offset, extent.length)).collect(),
@@ -199,7 +201,7 @@ async fn map_extents(pool: &Pool, name: &str, console: Console) -> Result<()> {
 async fn copy(from: &Object, to: &Object) -> Result<()> {
     if from.pool().id() == to.pool().id() {
         if from.name() == to.name() && from.pool().read_snapshot().is_none() {
-            return Err(Error::invalid("an object cannot be copied onto itself"));
+            return Err(Error::invalid("cannot copy an object to itself"));
         }
         if !matches!(ObjectForm::of(&from.xattrs().await?), ObjectForm::Plain) {
             return Err(striped(from));
@@ -214,7 +216,7 @@ async fn copy(from: &Object, to: &Object) -> Result<()> {
 }
 
 fn striped(object: &Object) -> Error {
-    Error::invalid(format!("`{}` is striped; get it and put it under the other name", object.name()))
+    Error::invalid(format!("cannot copy the striped object `{}`; use `get` and `put` instead", object.name()))
 }
 
 /// The copy is of one moment: when the object changes meanwhile, the copying fails with `Exists` and the other is left

@@ -54,7 +54,7 @@ struct PoolUse {
 pub(super) async fn df(cluster: &Cluster, only: Option<&str>, console: Console) -> Result<()> {
     let answer = cluster.command("df", CommandArguments::new(), Vec::new()).await?;
     let figures: Figures = serde_json::from_slice(&answer.output)
-        .map_err(|error| Error::internal(format!("the monitor's answer to `df` cannot be read: {error}")))?;
+        .map_err(|error| Error::internal(format!("invalid monitor reply to `df`: {error}")))?;
     let shown = |pool: &&PoolFigures| only.is_none_or(|name| pool.name == name);
     let pools: Vec<&PoolFigures> = figures.pools.iter().filter(shown).collect();
     let objects: u64 = figures.pools.iter().map(|pool| pool.stats.objects).sum();

@@ -24,7 +24,8 @@ pub(super) async fn at(pool: &Pool, snapshot: &str, command: &ObjectCommand) -> 
     );
     if !looks {
         return Err(Error::invalid(
-            "--snap goes with commands that read: ls, get, stat, cp, export, mapext, and those that show attributes or omap",
+            "--snap applies only to commands that read: ls, get, stat, cp, export, mapext, and the xattr and \
+                 omap reads",
         ));
     }
     Ok(pool.at(resolve(pool, snapshot).await?))
@@ -46,7 +47,7 @@ pub(super) async fn carry_out(pool: &Pool, command: ObjectCommand, console: Cons
     match command {
         ObjectCommand::Mksnap { snapshot } => {
             let made = pool.snapshots().create(&snapshot).await?;
-            console.remark(&format!("created pool {} snap {snapshot} with number {}", pool.name(), made.id));
+            console.remark(&format!("created pool {} snap {snapshot} with ID {}", pool.name(), made.id));
             Ok(())
         }
         ObjectCommand::Rmsnap { snapshot } => {
@@ -69,7 +70,7 @@ pub(super) async fn carry_out(pool: &Pool, command: ObjectCommand, console: Cons
             let clones = pool.object(&name).clones().await?;
             console.show(|| clones_text(&name, &clones), || clones_json(&name, &clones))
         }
-        other => Err(Error::internal(format!("{other:?} is not about snapshots"))),
+        other => Err(Error::internal(format!("{other:?} is not a snapshot command"))),
     }
 }
 

@@ -34,7 +34,7 @@ impl Source {
         let file = File::open(path).await.map_err(fail)?;
         let metadata = file.metadata().await.map_err(fail)?;
         if metadata.is_dir() {
-            return Err(Error::invalid(format!("{name} is a folder; --recursive stores all its files")));
+            return Err(Error::invalid(format!("{name} is a directory; use --recursive to store all its files")));
         }
         // Devices and pipes say zero.
         let size = metadata.is_file().then_some(metadata.len());
@@ -82,7 +82,7 @@ impl Sink {
         let fail = |error: io::Error| cannot("write", &name, &error);
         let is_special = match fs::metadata(path).await {
             Ok(metadata) if metadata.is_dir() => {
-                return Err(Error::invalid(format!("{name} is a folder; give a file's name")));
+                return Err(Error::invalid(format!("{name} is a directory: expected a file name")));
             }
             Ok(metadata) => !metadata.is_file(),
             Err(_) => false,
@@ -122,7 +122,7 @@ impl Drop for Sink {
         if let Some((part, _)) = &self.rename
             && let Err(error) = std::fs::remove_file(part)
         {
-            tracing::warn!(%error, file = %part.display(), "remove what was fetched in part");
+            tracing::warn!(%error, file = %part.display(), "cannot remove the partial download");
         }
     }
 }
@@ -130,8 +130,8 @@ impl Drop for Sink {
 fn cannot(verb: &str, name: &str, error: &io::Error) -> Error {
     match error.kind() {
         io::ErrorKind::NotFound => Error::not_found(format!("{name} does not exist")),
-        io::ErrorKind::PermissionDenied => Error::denied(format!("{verb} {name}: {error}")),
-        io::ErrorKind::StorageFull => Error::full(format!("{verb} {name}: {error}")),
-        _ => Error::invalid(format!("{verb} {name}: {error}")),
+        io::ErrorKind::PermissionDenied => Error::denied(format!("cannot {verb} {name}: {error}")),
+        io::ErrorKind::StorageFull => Error::full(format!("cannot {verb} {name}: {error}")),
+        _ => Error::invalid(format!("cannot {verb} {name}: {error}")),
     }
 }

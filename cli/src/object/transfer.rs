@@ -93,7 +93,7 @@ pub(super) async fn put_from(
         let (object, offset, length) = (pool.object(name), written, chunk.len() as u64);
         written += length;
         if written > limits::OBJECT_BYTES_MAX {
-            return Err(Error::invalid(format!("the file grew beyond {} bytes while it was read", written - length)));
+            return Err(Error::invalid(format!("the file grew beyond {} bytes during the upload", written - length)));
         }
         parts.push(async move { object.write(offset, chunk).await.map(|()| length) });
     }
@@ -158,7 +158,7 @@ async fn put_striped(
         Err(error) => {
             // The error that began it is the one to tell; what abort leaves, the next `rm` removes.
             if let Err(left) = writer.abort().await {
-                tracing::warn!(error = %left, object = name, "remove what was stored in part");
+                tracing::warn!(error = %left, object = name, "cannot remove the partial upload");
             }
             Err(error)
         }
@@ -220,7 +220,7 @@ pub(super) async fn get_to(pool: &Pool, name: &str, path: &Path, tell: &mut impl
     })?;
     let [SubOpResult::Stat { size, .. }, SubOpResult::Xattrs(xattrs), SubOpResult::Data(first)] = &seen.results[..]
     else {
-        return Err(Error::internal("the OSD's answer does not fit the question"));
+        return Err(Error::internal("unexpected reply type from the OSD"));
     };
     match ObjectForm::of(xattrs) {
         ObjectForm::Unfinished => return Err(no_such_object(name)),
@@ -241,10 +241,10 @@ pub(super) async fn get_to(pool: &Pool, name: &str, path: &Path, tell: &mut impl
                 match object.operate(read).await {
                     Ok(success) => match success.results.into_iter().next_back() {
                         Some(SubOpResult::Data(data)) => Ok(data),
-                        _ => Err(Error::internal("the OSD's answer does not fit the question")),
+                        _ => Err(Error::internal("unexpected reply type from the OSD")),
                     },
                     Err(failure) if matches!(failure.error.kind, ErrorKind::Exists | ErrorKind::NotFound) => {
-                        Err(Error::retry(format!("`{name}` changed while it was read; get it again")))
+                        Err(Error::retry(format!("`{name}` changed during the download; try again")))
                     }
                     Err(failure) => Err(failure.error.context(name)),
                 }

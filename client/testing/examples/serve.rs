@@ -9,10 +9,11 @@ use std::{env, fs};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let path = env::args_os().nth(1).ok_or("say where to write the clients' file: `serve ika.toml`")?;
+    let path =
+        env::args_os().nth(1).ok_or("missing path for the client configuration file: expected `serve ika.toml`")?;
     let cluster = testing::Cluster::start(testing::Settings::default()).await?;
     fs::write(&path, cluster.config().to_toml())?;
-    println!("clients find this cluster by {}", path.display());
+    println!("wrote the client configuration to {}", path.display());
     tokio::signal::ctrl_c().await?;
     Ok(())
 }

@@ -89,7 +89,7 @@ impl Cluster {
 
     async fn start_daemons(settings: Settings) -> Result<Self> {
         if !(1..=OSDS_MAX).contains(&settings.osds) {
-            return Err(Error::invalid(format!("{} OSDs are asked for; it would be 1 to {OSDS_MAX}", settings.osds)));
+            return Err(Error::invalid(format!("invalid OSD count {}: expected 1 to {OSDS_MAX}", settings.osds)));
         }
         let (cluster, key) = (ClusterId(random_uuid()?), random_bytes()?);
         let (monitor, address) = Daemon::start("mon.a", move |serving| {
@@ -160,7 +160,7 @@ impl Cluster {
     pub async fn kill_osd(&self, id: u32) -> Result<()> {
         let mut osds = self.osds.lock().await;
         let daemon = osd_of(&mut osds, id)?.daemon.take();
-        daemon.map(drop).ok_or_else(|| Error::not_found(format!("osd.{id} does not run")))
+        daemon.map(drop).ok_or_else(|| Error::not_found(format!("osd.{id} is not running")))
     }
 
     /// Starts an OSD that was killed, and waits until the cluster map has it up again.
@@ -174,7 +174,7 @@ impl Cluster {
         let mut osds = self.osds.lock().await;
         let osd = osd_of(&mut osds, id)?;
         if osd.daemon.is_some() {
-            return Err(Error::exists(format!("osd.{id} runs already")));
+            return Err(Error::exists(format!("osd.{id} is already running")));
         }
         let (daemon, address) = start_daemon(&self.config, id, osd).await?;
         osd.daemon = Some(daemon);
@@ -213,7 +213,9 @@ impl Drop for Cluster {
 fn osd_of(osds: &mut [Osd], id: u32) -> Result<&mut Osd> {
     let count = osds.len();
     let found = usize::try_from(id).ok().and_then(|index| osds.get_mut(index));
-    found.ok_or_else(|| Error::not_found(format!("there is no osd.{id}; this cluster has {count}, counted from 0")))
+    found.ok_or_else(|| {
+        Error::not_found(format!("osd.{id} does not exist; this cluster has {count} OSDs, numbered from 0"))
+    })
 }
 
 async fn start_daemon(config: &Config, id: u32, osd: &Osd) -> Result<(Daemon, SocketAddr)> {
@@ -250,6 +252,6 @@ fn random_uuid() -> Result<Uuid> {
 fn random_bytes<const COUNT: usize>() -> Result<[u8; COUNT]> {
     let mut bytes = [0; COUNT];
     let filled = getrandom::fill(&mut bytes);
-    filled.map_err(|error| Error::internal(format!("ask the kernel for random bytes: {error}")))?;
+    filled.map_err(|error| Error::internal(format!("cannot get random bytes from the operating system: {error}")))?;
     Ok(bytes)
 }

@@ -45,14 +45,14 @@ impl Daemon {
             }
             ended
         };
-        let failed = |error: &dyn std::fmt::Display| Error::internal(format!("{name} does not start: {error}"));
+        let failed = |error: &dyn std::fmt::Display| Error::internal(format!("{name} failed to start: {error}"));
         let thread = Builder::new().name(name.to_owned()).spawn(live).map_err(|error| failed(&error))?;
         let mut daemon = Self { kill: Some(kill), thread: Some(thread) };
         match serving.await {
             Ok(address) => Ok((daemon, address)),
             Err(_) => Err(match daemon.thread.take().map(JoinHandle::join) {
                 Some(Ok(Err(error))) => failed(&format_args!("{error:#}")),
-                _ => failed(&"it ended without a word"),
+                _ => failed(&"the daemon exited without an error message"),
             }),
         }
     }
