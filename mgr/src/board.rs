@@ -129,7 +129,7 @@ impl Board {
         let process = match ProcessStatistics::own() {
             Ok(process) => Some(process),
             Err(error) => {
-                tracing::warn!(%error, "this process's figures are left out");
+                tracing::warn!(%error, "cannot read process statistics; omitting them from the metrics");
                 None
             }
         };

@@ -79,12 +79,12 @@ async fn say_where(cluster: &Cluster, own_url: &str) -> Result<()> {
 fn note<T>(answer: Result<T>, use_it: impl FnOnce(T)) {
     match answer {
         Ok(answer) => use_it(answer),
-        Err(error) => tracing::info!(%error, "an inquiry for the dashboard failed"),
+        Err(error) => tracing::info!(%error, "a query for the dashboard failed"),
     }
 }
 
 /// An answer, or `Retry` when it took too long.
 pub(crate) async fn within<T>(deadline: Duration, asked: impl Future<Output = Result<T>>) -> Result<T> {
     let answer = tokio::time::timeout_at(instant_of(boot_clock_now() + deadline).into(), asked).await;
-    answer.unwrap_or_else(|_| Err(Error::retry(format!("no answer within {} s", deadline.as_secs()))))
+    answer.unwrap_or_else(|_| Err(Error::retry(format!("no reply within {} s", deadline.as_secs()))))
 }

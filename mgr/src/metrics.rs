@@ -53,15 +53,15 @@ pub(crate) fn cluster_text(
 }
 
 fn own(text: &mut Exposition, process: Option<&ProcessStatistics>, is_active: bool) {
-    text.family("ika_mgr_active", Kind::Gauge, "Whether this manager collects; the others stand by")
+    text.family("ika_mgr_active", Kind::Gauge, "Whether this manager is active (1) or standby (0)")
         .sample(&[], u8::from(is_active));
     let Some(process) = process else { return };
     let seconds = |time: Duration| time.as_secs_f64();
-    text.family("process_cpu_seconds_total", Kind::Counter, "Processor time of this manager")
+    text.family("process_cpu_seconds_total", Kind::Counter, "CPU time used by this manager, in seconds")
         .sample(&[], seconds(process.cpu_time()));
-    text.family("process_resident_memory_bytes", Kind::Gauge, "Memory of this manager that is in RAM")
+    text.family("process_resident_memory_bytes", Kind::Gauge, "Resident memory of this manager, in bytes")
         .sample(&[], process.resident_bytes);
-    text.family("process_threads", Kind::Gauge, "Threads of this manager").sample(&[], process.threads);
+    text.family("process_threads", Kind::Gauge, "Number of threads in this manager").sample(&[], process.threads);
 }
 
 fn health(text: &mut Exposition, figures: &Figures, standing: Option<&Standing>) {
@@ -73,17 +73,17 @@ fn health(text: &mut Exposition, figures: &Figures, standing: Option<&Standing>)
         };
         text.family("ceph_health_status", Kind::Gauge, "Cluster health: 0 is HEALTH_OK, 1 HEALTH_WARN, 2 HEALTH_ERR")
             .sample(&[], status);
-        let mut family =
-            text.family("ceph_health_detail", Kind::Gauge, "Checks that do not hold, by name; 0 when muted");
+        let mut family = text.family("ceph_health_detail", Kind::Gauge, "Failing health checks by name; 0 when muted");
         for check in &standing.checks {
             let labels: [exposition::Label<'_>; 2] = [("name", &check.code), ("severity", &check.severity)];
             family.sample(&labels, u8::from(!check.muted));
         }
     }
     let slow: u64 = figures.digest.osds.iter().map(|osd| u64::from(osd.slow_ops)).sum();
-    text.family("ceph_healthcheck_slow_ops", Kind::Gauge, "Client operations that wait for more than 30 seconds")
+    text.family("ceph_healthcheck_slow_ops", Kind::Gauge, "Client operations pending for more than 30 seconds")
         .sample(&[], slow);
-    let mut family = text.family("ceph_daemon_health_metrics", Kind::Gauge, "Health of single daemons, by type");
+    let mut family =
+        text.family("ceph_daemon_health_metrics", Kind::Gauge, "Health metrics of individual daemons, by type");
     for osd in &figures.digest.osds {
         family.sample(&[("type", &"SLOW_OPS"), ("ceph_daemon", &format_args!("osd.{}", osd.osd))], osd.slow_ops);
     }
@@ -122,12 +122,12 @@ fn daemons(text: &mut Exposition, map: &ClusterMap, standing: Option<&Standing>)
     for (daemon, address, _) in &managers {
         family.sample(&[("ceph_daemon", daemon), ("hostname", address), ("ceph_version", &VERSION)], 1);
     }
-    let mut family = text.family("ceph_mgr_status", Kind::Gauge, "Whether the manager is active (1) or stands by (0)");
+    let mut family = text.family("ceph_mgr_status", Kind::Gauge, "Whether the manager is active (1) or standby (0)");
     for (daemon, _, active) in &managers {
         family.sample(&[("ceph_daemon", daemon)], active);
     }
     for name in ["ceph_mgr_module_status", "ceph_mgr_module_can_run"] {
-        let mut family = text.family(name, Kind::Gauge, "Parts of the manager: all are always on here");
+        let mut family = text.family(name, Kind::Gauge, "Manager modules; all are always enabled");
         for module in ["dashboard", "prometheus"] {
             family.sample(&[("name", &module)], 1);
         }
@@ -137,15 +137,19 @@ fn daemons(text: &mut Exposition, map: &ClusterMap, standing: Option<&Standing>)
 fn capacity(text: &mut Exposition, figures: &Figures) {
     let sum = |of: fn(&OsdStatistics) -> u64| figures.digest.osds.iter().map(of).sum::<u64>();
     let used = sum(|osd| osd.usage.used_bytes);
-    text.family("ceph_cluster_total_bytes", Kind::Gauge, "Bytes of all devices")
+    text.family("ceph_cluster_total_bytes", Kind::Gauge, "Total capacity of all devices, in bytes")
         .sample(&[], sum(|osd| osd.usage.total_bytes));
-    text.family("ceph_cluster_total_used_bytes", Kind::Gauge, "Bytes in use on all devices").sample(&[], used);
-    text.family("ceph_cluster_total_used_raw_bytes", Kind::Gauge, "Bytes in use on all devices, all copies counted")
-        .sample(&[], used);
+    text.family("ceph_cluster_total_used_bytes", Kind::Gauge, "Bytes used on all devices").sample(&[], used);
+    text.family(
+        "ceph_cluster_total_used_raw_bytes",
+        Kind::Gauge,
+        "Raw bytes used on all devices, including all replicas",
+    )
+    .sample(&[], used);
     for (name, help, value) in [
-        ("ceph_num_objects_degraded", "Copies that are missing", figures.digest.degraded_copies),
-        ("ceph_num_objects_misplaced", "Copies that are not where they belong", figures.digest.misplaced_copies),
-        ("ceph_num_objects_unfound", "Objects of which no good copy is found", figures.digest.unfound_objects),
+        ("ceph_num_objects_degraded", "Degraded object replicas", figures.digest.degraded_copies),
+        ("ceph_num_objects_misplaced", "Misplaced object replicas", figures.digest.misplaced_copies),
+        ("ceph_num_objects_unfound", "Unfound objects: no usable replica is available", figures.digest.unfound_objects),
     ] {
         text.family(name, Kind::Gauge, help).sample(&[], value);
     }
@@ -172,11 +176,11 @@ fn osds(text: &mut Exposition, map: &ClusterMap, figures: &Figures) {
         ];
         family.sample(&labels, 1);
     }
-    let mut family = text.family("ceph_osd_up", Kind::Gauge, "Whether the OSD serves");
+    let mut family = text.family("ceph_osd_up", Kind::Gauge, "Whether the OSD is up");
     for (osd, state) in &map.osds {
         family.sample(&[("ceph_daemon", &daemon(osd))], u8::from(state.up));
     }
-    let mut family = text.family("ceph_osd_in", Kind::Gauge, "Whether placement counts on the OSD");
+    let mut family = text.family("ceph_osd_in", Kind::Gauge, "Whether the OSD is in");
     for (osd, state) in &map.osds {
         family.sample(&[("ceph_daemon", &daemon(osd))], u8::from(state.is_in()));
     }
@@ -197,12 +201,17 @@ fn osd_figures(text: &mut Exposition, figures: &Figures) {
     let latency: Of = |osd| osd.commit_latency_microseconds / 1000;
     let rows: [(&str, Kind, &str, Of); 7] = [
         ("ceph_osd_numpg", Kind::Gauge, "Placement groups on the OSD", |osd| osd.pgs.into()),
-        ("ceph_osd_commit_latency_ms", Kind::Gauge, "Milliseconds that a commit takes, recent mean", latency),
+        ("ceph_osd_commit_latency_ms", Kind::Gauge, "Recent mean commit latency, in milliseconds", latency),
         // As with BlueStore: what is committed is applied.
-        ("ceph_osd_apply_latency_ms", Kind::Gauge, "The same: what is committed can be read", latency),
-        ("ceph_osd_stat_bytes", Kind::Gauge, "Bytes of the device", |osd| osd.usage.total_bytes),
-        ("ceph_osd_stat_bytes_used", Kind::Gauge, "Bytes in use on the device", |osd| osd.usage.used_bytes),
-        ("ceph_osd_recovery_bytes", Kind::Counter, "Bytes brought to other OSDs or fetched from them", |osd| {
+        (
+            "ceph_osd_apply_latency_ms",
+            Kind::Gauge,
+            "Recent mean apply latency, in milliseconds; equal to the commit latency",
+            latency,
+        ),
+        ("ceph_osd_stat_bytes", Kind::Gauge, "Capacity of the device, in bytes", |osd| osd.usage.total_bytes),
+        ("ceph_osd_stat_bytes_used", Kind::Gauge, "Bytes used on the device", |osd| osd.usage.used_bytes),
+        ("ceph_osd_recovery_bytes", Kind::Counter, "Bytes pushed to or pulled from other OSDs for recovery", |osd| {
             osd.recovered_bytes
         }),
         ("ika_osd_refused_connections_total", Kind::Counter, "Connections that the OSD refused", |osd| {
@@ -220,14 +229,14 @@ fn osd_figures(text: &mut Exposition, figures: &Figures) {
 fn stores(text: &mut Exposition, figures: &Figures) {
     type Of = fn(&StoreCounts) -> u64;
     let rows: [(&str, &str, Of); 9] = [
-        ("ceph_bluestore_onode_hits", "Objects' headers found in memory", |store| store.headers.hits),
-        ("ceph_bluestore_onode_misses", "Objects' headers looked up in the database", |store| store.headers.misses),
-        ("ika_osd_device_reads_total", "Reads of the device", |store| store.device.reads),
+        ("ceph_bluestore_onode_hits", "Object metadata cache hits", |store| store.headers.hits),
+        ("ceph_bluestore_onode_misses", "Object metadata cache misses", |store| store.headers.misses),
+        ("ika_osd_device_reads_total", "Reads from the device", |store| store.device.reads),
         ("ika_osd_device_read_bytes_total", "Bytes read from the device", |store| store.device.read_bytes),
         ("ika_osd_device_writes_total", "Writes to the device", |store| store.device.writes),
         ("ika_osd_device_written_bytes_total", "Bytes written to the device", |store| store.device.written_bytes),
         ("ika_osd_device_flushes_total", "Flushes of the device", |store| store.device.flushes),
-        ("ika_osd_database_written_bytes_total", "Bytes that the database of metadata wrote", |store| {
+        ("ika_osd_database_written_bytes_total", "Bytes written by the metadata database", |store| {
             store.key_value.written_bytes
         }),
         ("ika_osd_transactions_total", "Transactions made durable", |store| store.records),
@@ -240,8 +249,8 @@ fn stores(text: &mut Exposition, figures: &Figures) {
     }
     type Lookups = fn(&CacheCounts) -> u64;
     let outcomes: [(&str, &str, Lookups); 2] = [
-        ("ika_osd_cache_hits_total", "Lookups that a cache of the OSD's store answered", |cache| cache.hits),
-        ("ika_osd_cache_misses_total", "Lookups that it had no answer for", |cache| cache.misses),
+        ("ika_osd_cache_hits_total", "Cache hits in the OSD's store, by cache", |cache| cache.hits),
+        ("ika_osd_cache_misses_total", "Cache misses in the OSD's store, by cache", |cache| cache.misses),
     ];
     for (name, help, of) in outcomes {
         let mut family = text.family(name, Kind::Counter, help);
@@ -261,7 +270,7 @@ fn stores(text: &mut Exposition, figures: &Figures) {
 }
 
 fn placement_groups(text: &mut Exposition, figures: &Figures) {
-    let mut family = text.family("ceph_pg_total", Kind::Gauge, "Placement groups of the pool");
+    let mut family = text.family("ceph_pg_total", Kind::Gauge, "Placement groups in the pool");
     for (pool, figures) in &figures.pools {
         family.sample(&[("pool_id", pool)], figures.states.len());
     }
@@ -273,7 +282,7 @@ fn placement_groups(text: &mut Exposition, figures: &Figures) {
             family.sample(&[("pool_id", pool)], count(figures, &|state| state.contains(flag)));
         }
     }
-    let mut family = text.family("ceph_pg_unknown", Kind::Gauge, "Placement groups that nobody reported");
+    let mut family = text.family("ceph_pg_unknown", Kind::Gauge, "Placement groups that no OSD has reported");
     for (pool, figures) in &figures.pools {
         family.sample(&[("pool_id", pool)], count(figures, &|state| state == PgStateFlags::default()));
     }
@@ -298,29 +307,38 @@ fn pools(text: &mut Exposition, map: &ClusterMap, figures: &Figures) {
     type Of<'a> = &'a dyn Fn(&map::Pool, &PoolFigures) -> u64;
     let raw = |pool: &map::Pool, own: &PoolFigures| own.bytes.saturating_mul(u64::from(pool.size));
     let rows: [(&str, Kind, &str, Of<'_>); 17] = [
-        ("stored", Kind::Gauge, "Bytes of user data, one copy counted", &|_, own| own.bytes),
-        ("stored_raw", Kind::Gauge, "Bytes of user data, all copies counted", &raw),
-        ("bytes_used", Kind::Gauge, "Bytes of user data, all copies counted", &raw),
+        ("stored", Kind::Gauge, "Bytes of user data, before replication", &|_, own| own.bytes),
+        ("stored_raw", Kind::Gauge, "Bytes of user data, including all replicas", &raw),
+        ("bytes_used", Kind::Gauge, "Bytes of user data, including all replicas", &raw),
         ("objects", Kind::Gauge, "Objects", &|_, own| own.objects),
-        ("max_avail", Kind::Gauge, "Bytes that still fit if all OSDs fill alike", &|pool, _| {
-            free / u64::from(pool.size.max(1))
+        (
+            "max_avail",
+            Kind::Gauge,
+            "Bytes of user data that can still be stored, assuming that OSDs fill evenly",
+            &|pool, _| free / u64::from(pool.size.max(1)),
+        ),
+        ("avail_raw", Kind::Gauge, "Raw bytes available, for all replicas", &|_, _| free),
+        ("quota_bytes", Kind::Gauge, "Quota in bytes; 0 means no quota", &|pool, _| pool.quota_bytes),
+        ("quota_objects", Kind::Gauge, "Quota in objects; 0 means no quota", &|pool, _| pool.quota_objects),
+        ("rd", Kind::Counter, "Client reads since this manager became active", &|_, own| own.done.read_ops),
+        ("rd_bytes", Kind::Counter, "Bytes read by clients since this manager became active", &|_, own| {
+            own.done.read_bytes
         }),
-        ("avail_raw", Kind::Gauge, "Bytes that are free for all copies", &|_, _| free),
-        ("quota_bytes", Kind::Gauge, "Most bytes; 0 is no quota", &|pool, _| pool.quota_bytes),
-        ("quota_objects", Kind::Gauge, "Most objects; 0 is no quota", &|pool, _| pool.quota_objects),
-        ("rd", Kind::Counter, "Client reads since this manager collects", &|_, own| own.done.read_ops),
-        ("rd_bytes", Kind::Counter, "Their bytes", &|_, own| own.done.read_bytes),
-        ("wr", Kind::Counter, "Client writes since this manager collects", &|_, own| own.done.write_ops),
-        ("wr_bytes", Kind::Counter, "Their bytes", &|_, own| own.done.write_bytes),
-        ("num_objects_recovered", Kind::Counter, "Objects recovered since this manager collects", &|_, own| {
+        ("wr", Kind::Counter, "Client writes since this manager became active", &|_, own| own.done.write_ops),
+        ("wr_bytes", Kind::Counter, "Bytes written by clients since this manager became active", &|_, own| {
+            own.done.write_bytes
+        }),
+        ("num_objects_recovered", Kind::Counter, "Objects recovered since this manager became active", &|_, own| {
             own.done.recovered_objects
         }),
-        ("num_bytes_recovered", Kind::Counter, "Their bytes", &|_, own| own.done.recovered_bytes),
+        ("num_bytes_recovered", Kind::Counter, "Bytes recovered since this manager became active", &|_, own| {
+            own.done.recovered_bytes
+        }),
         ("recovering_objects_per_sec", Kind::Gauge, "Objects recovered per second", &|_, own| {
             own.rates.recovered_objects
         }),
-        ("recovering_bytes_per_sec", Kind::Gauge, "Their bytes", &|_, own| own.rates.recovered_bytes),
-        ("size", Kind::Gauge, "Copies that the pool wants", &|pool, _| pool.size.into()),
+        ("recovering_bytes_per_sec", Kind::Gauge, "Bytes recovered per second", &|_, own| own.rates.recovered_bytes),
+        ("size", Kind::Gauge, "Configured number of replicas", &|pool, _| pool.size.into()),
     ];
     let nothing = PoolFigures::default();
     let own = |pool: &map::Pool| figures.pools.get(&pool.id).unwrap_or(&nothing);
@@ -330,7 +348,8 @@ fn pools(text: &mut Exposition, map: &ClusterMap, figures: &Figures) {
             family.sample(&[("pool_id", &pool.id)], of(pool, own(pool)));
         }
     }
-    let mut family = text.family("ceph_pool_percent_used", Kind::Gauge, "Share of what the pool could hold, 0 to 1");
+    let mut family =
+        text.family("ceph_pool_percent_used", Kind::Gauge, "Fraction of the pool's capacity that is used, 0 to 1");
     for pool in map.pools.values() {
         family.sample(&[("pool_id", &pool.id)], share(raw(pool, own(pool)), free));
     }

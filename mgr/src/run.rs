@@ -46,7 +46,9 @@ impl ControlHandler for Handler {
     async fn handle(&self, peer: ControlPeer, request: ControlRequest) -> ControlReply {
         let peer = peer.entity;
         let ControlRequest::Statistics(report) = request else {
-            return ControlReply::Failed(Error::invalid("a manager takes statistics; ask a monitor for this"));
+            return ControlReply::Failed(Error::invalid(
+                "a manager accepts only statistics reports; send this request to a monitor",
+            ));
         };
         if peer.osd_id() != Some(report.osd.osd) {
             return ControlReply::Failed(Error::denied(format!("{peer} cannot report for osd.{}", report.osd.osd)));
@@ -89,7 +91,7 @@ pub async fn run(
         handler,
         stopped,
     )
-    .context("listen for reports")?;
+    .context("cannot listen for OSD reports")?;
     let dashboard = match &settings.dashboard {
         Some(dashboard) => Some(listen_for_browsers(SocketAddr::new(settings.listen, dashboard.port))?),
         None => None,
@@ -111,7 +113,9 @@ pub async fn run(
 
 fn listen_for_browsers(address: SocketAddr) -> Result<TcpListener> {
     let listener = net::listen(address).map(|(listener, _)| listener);
-    listener.with_context(|| format!("listen on {address} for the dashboard; --dashboard-port gives another port"))
+    listener.with_context(|| {
+        format!("cannot listen on {address} for the dashboard (choose another port with --dashboard-port)")
+    })
 }
 
 /// What comes from OSDs.
@@ -131,13 +135,13 @@ async fn work(
 ) -> Result<()> {
     // As itself, by the cluster key: a manager may do what managers do.
     let config = Config { name: EntityName::new(EntityKind::Mgr, settings.name.clone()), ..settings.config.clone() };
-    let cluster = Cluster::connect(&config).await.context("connect to the monitors")?;
+    let cluster = Cluster::connect(&config).await.context("cannot connect to the monitors")?;
     admin::declare_settings(&settings.admin, &settings.name, &cluster);
     let beating = beat(settings, &cluster, control, heard, own, board);
     let Some((listener, dashboard)) = dashboard.zip(settings.dashboard.as_ref()) else { match beating.await {} };
-    let address = listener.local_addr().context("ask for the port's number")?;
+    let address = listener.local_addr().context("cannot get the dashboard's listening address")?;
     let url = dashboard.url.clone().unwrap_or_else(|| format!("http://{address}/"));
-    tracing::info!(url, "the dashboard serves");
+    tracing::info!(url, "serving the dashboard");
     let site = Site::new(Arc::clone(board), cluster.clone(), settings.config.cluster_key()?, url.clone());
     tokio::select! {
         never = beating => match never {},
@@ -188,13 +192,13 @@ async fn beat(
         }
         let request = ControlRequest::ManagerBeacon { name: settings.name.clone(), address, nonce, digest };
         if let Err(error) = control.call(request, ANSWER_DEADLINE).await {
-            tracing::info!(%error, "no monitor took the beacon");
+            tracing::info!(%error, "cannot send the beacon to any monitor");
         }
     }
 }
 
 fn random_bytes() -> Result<[u8; 8]> {
     let mut bytes = [0; 8];
-    getrandom::fill(&mut bytes).context("ask the kernel for random bytes")?;
+    getrandom::fill(&mut bytes).context("cannot get random bytes from the operating system")?;
     Ok(bytes)
 }

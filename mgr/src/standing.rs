@@ -75,7 +75,7 @@ impl Standing {
     /// Understands the answer to `status`.
     pub(crate) fn of(at: Time, answer: &CommandReply) -> Result<Self> {
         let answer: Answer = serde_json::from_slice(&answer.output)
-            .map_err(|error| Error::internal(format!("the monitors' status is not of the form known here: {error}")))?;
+            .map_err(|error| Error::internal(format!("invalid status reply from the monitors: {error}")))?;
         let check = |(code, check): (String, Check)| HealthCheck {
             code,
             severity: check.severity,
@@ -108,6 +108,6 @@ mod tests {
         assert_eq!((standing.status.as_str(), standing.quorum.len()), ("HEALTH_WARN", 2));
         assert_eq!(standing.checks[0].detail, ["osd.1 (host=h) is down"]);
         let nonsense = CommandReply { status: String::new(), output: b"[]".to_vec().into() };
-        assert!(Standing::of(Time::ZERO, &nonsense).unwrap_err().message.contains("not of the form"));
+        assert!(Standing::of(Time::ZERO, &nonsense).unwrap_err().message.contains("invalid status reply"));
     }
 }

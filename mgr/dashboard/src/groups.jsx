@@ -15,7 +15,7 @@ export function Groups({ snapshot }) {
         ))}
       </ul>
       {snapshot.grid === null
-        ? <p class="hint">Too many to draw one by one.</p>
+        ? <p class="hint">Too many PGs to show individually.</p>
         : snapshot.pools.map((pool, place) => (
             <div class="squares" key={pool.id}>
               <span title={pool.name}>{pool.name}</span>
@@ -28,10 +28,10 @@ export function Groups({ snapshot }) {
           ))}
       {snapshot.unclean.length > 0 && (
         <details class="check">
-          <summary>Groups that need care: {count(snapshot.unclean_count)}</summary>
+          <summary>PGs that are not clean: {count(snapshot.unclean_count)}</summary>
           <div class="scroll">
             <table>
-              <thead><tr><th>PG</th><th>State</th><th>Acting</th><th class="number">Missing</th><th class="number">Misplaced</th></tr></thead>
+              <thead><tr><th>PG</th><th>State</th><th>Acting</th><th class="number">Degraded</th><th class="number">Misplaced</th></tr></thead>
               <tbody>
                 {snapshot.unclean.map((row) => (
                   <tr key={row.pg}>

@@ -14,7 +14,7 @@ export function Login({ done }) {
       setRefusal(sentence);
       if (!sentence) done();
     } catch {
-      setRefusal("the manager does not answer");
+      setRefusal("the manager is not responding");
     }
     setBusy(false);
   }
@@ -25,7 +25,7 @@ export function Login({ done }) {
       <input id="password" name="password" type="password" autocomplete="current-password" required autofocus />
       <button type="submit" disabled={busy}>{busy ? "Signing in …" : "Sign in"}</button>
       <p class="refusal" role="alert">{refusal}</p>
-      <p class="hint">Set by <code>ika dashboard password</code>.</p>
+      <p class="hint">Set the password with <code>ika dashboard password</code>.</p>
     </form>
   );
 }

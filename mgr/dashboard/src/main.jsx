@@ -13,7 +13,7 @@ function App() {
     again.current = follow(setState);
   }, []);
   if (state.phase === "out") return <Login done={() => again.current()} />;
-  if (!state.snapshot) return <p class="waiting">{state.lost ? "The manager does not answer. Trying again …" : "Loading …"}</p>;
+  if (!state.snapshot) return <p class="waiting">{state.lost ? "The manager is not responding. Retrying …" : "Loading …"}</p>;
   return <Page {...state} again={() => again.current()} />;
 }
 

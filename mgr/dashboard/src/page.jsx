@@ -30,11 +30,11 @@ export function Page({ snapshot, history, lost, again }) {
         </Card>
         <Card id="recovery" title="Recovery" note={snapshot.unfound > 0 ? `${count(snapshot.unfound)} objects unfound` : "last five minutes"} wide>
           <div class="pair">
-            <Curves label="Copied" history={history} format={bytesRate} binary series={[
+            <Curves label="Recovery throughput" history={history} format={bytesRate} binary series={[
               { label: "recovery", field: "recovered_bytes", colour: "--recover" },
             ]} />
-            <Curves label="Copies to mend" history={history} format={(value, round) => count(value, round)} series={[
-              { label: "missing", field: "degraded", colour: "--degraded" },
+            <Curves label="Replicas to recover" history={history} format={(value, round) => count(value, round)} series={[
+              { label: "degraded", field: "degraded", colour: "--degraded" },
               { label: "misplaced", field: "misplaced", colour: "--busy" },
             ]} />
           </div>
@@ -64,9 +64,9 @@ function Top({ snapshot, lost, again }) {
       <h1><Squid /> ika</h1>
       <span class={`badge ${MOODS[status] ?? "unknown"}`} id="status">{status ?? "HEALTH ?"}</span>
       {snapshot.flags.map((flag) => <span class="badge unknown" key={flag}>{flag}</span>)}
-      {lost && <span class="badge stuck" id="lost">connection lost, trying again</span>}
+      {lost && <span class="badge stuck" id="lost">connection lost, retrying</span>}
       <span class="stretch" />
-      <button type="button" class="plain" onClick={change} aria-label="Light or dark">◐</button>
+      <button type="button" class="plain" onClick={change} aria-label="Switch between the light and dark themes">◐</button>
       <button type="button" class="plain" id="logout" onClick={() => logout().then(again)}>Sign out</button>
     </nav>
   );
@@ -76,9 +76,9 @@ function Health({ snapshot }) {
   const { checks, age_ms: ageMs } = snapshot.health;
   const stale = ageMs === null || ageMs > 10000;
   return (
-    <Card id="health" title="Health" note={stale && ageMs !== null ? `as the monitors said ${age(ageMs)} ago` : null}>
-      {snapshot.health.status === null && <p class="hint">The monitors have not answered yet.</p>}
-      {snapshot.health.status !== null && checks.length === 0 && <p class="fine"><i class="dot clean" />Nothing is wrong.</p>}
+    <Card id="health" title="Health" note={stale && ageMs !== null ? `last updated ${age(ageMs)} ago` : null}>
+      {snapshot.health.status === null && <p class="hint">Waiting for the monitors.</p>}
+      {snapshot.health.status !== null && checks.length === 0 && <p class="fine"><i class="dot clean" />All health checks pass.</p>}
       {checks.map((check) => (
         <details key={check.code} class="check">
           <summary>
@@ -87,7 +87,7 @@ function Health({ snapshot }) {
           </summary>
           <ul>
             {check.detail.map((line) => <li key={line}>{line}</li>)}
-            {check.count > check.detail.length && check.detail.length > 0 && <li>… {check.count} in all</li>}
+            {check.count > check.detail.length && check.detail.length > 0 && <li>… {check.count} in total</li>}
           </ul>
         </details>
       ))}
@@ -124,7 +124,7 @@ function Daemons({ snapshot }) {
         <dt><i class={`dot ${state(quorum < snapshot.monitors.length)}`} />Monitors</dt>
         <dd>
           {snapshot.monitors.map((monitor) => (
-            <span key={monitor.name} class={`chip ${monitor.in_quorum ? "" : "off"}`} title={`${monitor.address}${monitor.leads ? ", leads" : ""}`}>
+            <span key={monitor.name} class={`chip ${monitor.in_quorum ? "" : "off"}`} title={`${monitor.address}${monitor.leads ? ", leader" : ""}`}>
               {monitor.name}{monitor.leads ? " ★" : ""}
             </span>
           ))}

@@ -8,7 +8,7 @@ export function Tree({ rows }) {
       <div class="scroll">
         <table>
           <thead>
-            <tr><th>Name</th><th>State</th><th class="fill">Fill</th><th class="number">Size</th><th class="number">PGs</th><th class="number">Commit</th></tr>
+            <tr><th>Name</th><th>State</th><th class="fill">Usage</th><th class="number">Size</th><th class="number">PGs</th><th class="number">Commit latency</th></tr>
           </thead>
           <tbody>
             {rows.map((row, place) => (row.osd ? <Osd key={place} row={row} /> : (
@@ -45,14 +45,14 @@ export function Pools({ rows }) {
         <table>
           <thead>
             <tr>
-              <th>Name</th><th>Copies</th><th class="number">PGs</th><th class="number">Objects</th><th class="number">Stored</th>
+              <th>Name</th><th>Replicas</th><th class="number">PGs</th><th class="number">Objects</th><th class="number">Stored</th>
               <th class="fill">Used</th><th class="number">Write</th><th class="number">Read</th><th class="number">Ops</th>
             </tr>
           </thead>
           <tbody>
             {rows.map((pool) => (
               <tr key={pool.id}>
-                <td><i class={`dot ${pool.unclean > 0 ? "degraded" : "clean"}`} title={pool.unclean > 0 ? `${pool.unclean} groups are not clean` : "all groups are clean"} />{pool.name}</td>
+                <td><i class={`dot ${pool.unclean > 0 ? "degraded" : "clean"}`} title={pool.unclean > 0 ? `${pool.unclean} PGs are not clean` : "all PGs are clean"} />{pool.name}</td>
                 <td>{pool.size} <em>min {pool.min_size}</em></td>
                 <td class="number">{count(pool.pg_num)}</td>
                 <td class="number">{count(pool.objects)}</td>
@@ -73,12 +73,12 @@ export function Pools({ rows }) {
 export function Buckets({ rows }) {
   return (
     <Card id="buckets" title="S3 buckets" note={rows ? count(rows.length) : null} wide>
-      {rows === null && <p class="hint">Looking …</p>}
-      {rows?.length === 0 && <p class="hint">None yet.</p>}
+      {rows === null && <p class="hint">Loading …</p>}
+      {rows?.length === 0 && <p class="hint">No buckets.</p>}
       {rows?.length > 0 && (
         <div class="scroll">
           <table>
-            <thead><tr><th>Name</th><th>Owner</th><th class="number">Objects</th><th class="number">Size</th><th>Made</th></tr></thead>
+            <thead><tr><th>Name</th><th>Owner</th><th class="number">Objects</th><th class="number">Size</th><th>Created</th></tr></thead>
             <tbody>
               {rows.map((row) => (
                 <tr key={row.name}>

@@ -75,7 +75,7 @@ impl Site {
         match within(MONITORS_DEADLINE, self.cluster.dashboard_url()).await {
             Ok(url) => url.filter(|url| *url != self.own_url),
             Err(error) => {
-                tracing::info!(%error, "the monitors did not say where the dashboard is");
+                tracing::info!(%error, "cannot get the dashboard URL from the monitors");
                 None
             }
         }
@@ -128,14 +128,14 @@ async fn index(State(site): State<Arc<Site>>) -> Response {
     }
     match site.elsewhere().await {
         Some(url) => redirect(&url),
-        None => say(StatusCode::SERVICE_UNAVAILABLE, "this manager stands by, and no other one works yet"),
+        None => say(StatusCode::SERVICE_UNAVAILABLE, "this manager is a standby, and no manager is active yet"),
     }
 }
 
 fn redirect(url: &str) -> Response {
     match HeaderValue::from_str(url) {
         Ok(location) => (StatusCode::TEMPORARY_REDIRECT, [(header::LOCATION, location)]).into_response(),
-        Err(_) => say(StatusCode::SERVICE_UNAVAILABLE, "the working manager's address is no URL"),
+        Err(_) => say(StatusCode::SERVICE_UNAVAILABLE, "the active manager's address is not a valid URL"),
     }
 }
 
@@ -168,23 +168,23 @@ struct Login {
 async fn login(State(site): State<Arc<Site>>, headers: HeaderMap, body: Bytes) -> Response {
     // A form of another site cannot send this type.
     if headers.get(header::CONTENT_TYPE).is_none_or(|kind| kind != "application/json") {
-        return say(StatusCode::UNSUPPORTED_MEDIA_TYPE, "send JSON: {\"password\": \"…\"}");
+        return say(StatusCode::UNSUPPORTED_MEDIA_TYPE, "expected a JSON body: {\"password\": \"…\"}");
     }
     let Ok(Login { password }) = serde_json::from_slice(&body) else {
-        return say(StatusCode::BAD_REQUEST, "send JSON: {\"password\": \"…\"}");
+        return say(StatusCode::BAD_REQUEST, "expected a JSON body: {\"password\": \"…\"}");
     };
     let Ok(_place) = site.logins.try_acquire() else {
-        return say(StatusCode::TOO_MANY_REQUESTS, "others are signing in; try again in a few seconds");
+        return say(StatusCode::TOO_MANY_REQUESTS, "too many concurrent sign-in attempts; try again in a few seconds");
     };
     let _turn = site.comparing.acquire().await.expect("the semaphore is never closed");
     let hash = match within(MONITORS_DEADLINE, site.cluster.dashboard_password()).await {
         Ok(Some(hash)) => hash,
         Ok(None) => {
-            return say(StatusCode::FORBIDDEN, "no password is set; `ika dashboard password` sets one");
+            return say(StatusCode::FORBIDDEN, "no password is set; set one with `ika dashboard password`");
         }
         Err(error) => {
-            tracing::info!(%error, "the monitors did not say what is kept of the password");
-            return say(StatusCode::SERVICE_UNAVAILABLE, "the monitors do not answer");
+            tracing::info!(%error, "cannot get the dashboard password hash from the monitors");
+            return say(StatusCode::SERVICE_UNAVAILABLE, "the monitors are not responding");
         }
     };
     site.board.set_password(Some(hash.clone()));
@@ -192,16 +192,16 @@ async fn login(State(site): State<Arc<Site>>, headers: HeaderMap, body: Bytes) -
     // A tenth of a second of processor time: not on the thread that hears OSDs.
     let compared = tokio::task::spawn_blocking(move || hash.matches(&password)).await;
     if !compared.unwrap_or(false) {
-        tracing::info!("a wrong password for the dashboard");
+        tracing::info!("dashboard sign-in failed: incorrect password");
         tokio::time::sleep_until(instant_of(boot_clock_now() + WRONG_PASSWORD_PAUSE).into()).await;
-        return say(StatusCode::UNAUTHORIZED, "that is not the password");
+        return say(StatusCode::UNAUTHORIZED, "incorrect password");
     }
     with_cookie(say(StatusCode::OK, "signed in"), &signer.begin(wall_clock_milliseconds()))
 }
 
 async fn logout(headers: HeaderMap) -> Response {
     if headers.get(header::CONTENT_TYPE).is_none_or(|kind| kind != "application/json") {
-        return say(StatusCode::UNSUPPORTED_MEDIA_TYPE, "send JSON");
+        return say(StatusCode::UNSUPPORTED_MEDIA_TYPE, "expected a JSON request");
     }
     with_cookie(say(StatusCode::OK, "signed out"), &session::end())
 }
@@ -214,14 +214,14 @@ fn with_cookie(mut response: Response, cookie: &str) -> Response {
 
 async fn events(State(site): State<Arc<Site>>, headers: HeaderMap) -> Response {
     if site.board.role() == Role::Standby {
-        return say(StatusCode::CONFLICT, "another manager works");
+        return say(StatusCode::CONFLICT, "another manager is active");
     }
     let cookies = cookies(&headers);
     if !site.is_signed_in(&cookies) {
         return say(StatusCode::UNAUTHORIZED, "not signed in");
     }
     let Ok(place) = Arc::clone(&site.pages).try_acquire_owned() else {
-        return say(StatusCode::SERVICE_UNAVAILABLE, "as many pages are open as this manager serves");
+        return say(StatusCode::SERVICE_UNAVAILABLE, "too many open dashboard pages");
     };
     let (history, updates) = site.board.watch();
     let history = stream::once(async move { event("history", &history) });

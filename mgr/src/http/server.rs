@@ -31,7 +31,7 @@ pub(crate) async fn serve(listener: TcpListener, router: Router, broken: Counter
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => {
-                tracing::warn!(%error, "a connection was not accepted");
+                tracing::warn!(%error, "cannot accept a connection");
                 tokio::time::sleep_until(instant_of(boot_clock_now() + ACCEPT_PAUSE).into()).await;
                 continue;
             }

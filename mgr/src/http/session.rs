@@ -33,8 +33,7 @@ impl Signer {
     /// The value of `Set-Cookie` for a session that begins now.
     pub fn begin(&self, now_ms: u64) -> String {
         let expires_ms = now_ms + u64::try_from(SESSION_LENGTH.as_millis()).expect("half a day");
-        let signature = self.sign(expires_ms).finalize().into_bytes();
-        let signature: String = signature.iter().map(|byte| format!("{byte:02x}")).collect();
+        let signature = hex::encode(self.sign(expires_ms).finalize().into_bytes());
         cookie(&format!("{expires_ms}.{signature}"), SESSION_LENGTH)
     }
 
@@ -47,10 +46,8 @@ impl Signer {
     fn is_valid(&self, value: &str, now_ms: u64) -> Option<bool> {
         let (expires, signature) = value.split_once('.')?;
         let expires_ms = expires.parse().ok()?;
-        let digits = signature.as_bytes().chunks_exact(2);
-        let bytes: Option<Vec<u8>> =
-            digits.map(|pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()).collect();
-        Some(self.sign(expires_ms).verify_slice(&bytes?).is_ok() && now_ms < expires_ms)
+        let signature = hex::decode(signature).ok()?;
+        Some(self.sign(expires_ms).verify_slice(&signature).is_ok() && now_ms < expires_ms)
     }
 
     fn sign(&self, expires_ms: u64) -> Hmac<Sha256> {
