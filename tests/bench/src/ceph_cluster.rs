@@ -52,7 +52,7 @@ pub(crate) struct Daemon {
 impl Drop for Daemon {
     fn drop(&mut self) {
         if let Err(error) = self.process.kill().and_then(|()| self.process.wait()) {
-            eprintln!("bench: end Ceph's {}: {error}", self.name);
+            eprintln!("bench: cannot stop Ceph's {}: {error}", self.name);
         }
     }
 }
@@ -60,7 +60,7 @@ impl Drop for Daemon {
 impl CephCluster {
     /// Makes one in a new folder, with device files that were written once. Nothing of it runs afterwards.
     pub fn create(folder: &Path) -> Result<Self> {
-        fs::create_dir_all(folder.join("mgr.a")).with_context(|| format!("make {}", folder.display()))?;
+        fs::create_dir_all(folder.join("mgr.a")).with_context(|| format!("create {}", folder.display()))?;
         let (id, monitor) = (new_uuid()?, format!("v2:{}:{}", Ipv4Addr::LOCALHOST, free_port()?));
         let settings = include_str!("ceph.conf")
             .replace("@FSID@", &id)
@@ -86,7 +86,7 @@ impl CephCluster {
         let data = self.folder.join(format!("osd.{id}"));
         let device = data.join("block");
         let made = fs::create_dir(&data).and_then(|()| File::create(&device)?.set_len(DEVICE_BYTES));
-        made.and_then(|()| write_once(&device)).with_context(|| format!("make {}", device.display()))?;
+        made.and_then(|()| write_once(&device)).with_context(|| format!("create {}", device.display()))?;
         let uuid = new_uuid()?;
         self.run(&format!("ceph osd new {uuid} {id}"))?;
         self.run(&format!("ceph-osd --mkfs --id {id} --osd-uuid {uuid}")).map(drop)
@@ -170,7 +170,7 @@ fn wait_until(what: &str, look: impl Fn() -> Result<()>) -> Result<()> {
     let deadline = boot_clock_now() + WAIT_MAX;
     while let Err(error) = look() {
         if boot_clock_now() > deadline {
-            bail!("waited {} s in vain until {what}: {error:#}", WAIT_MAX.as_secs());
+            bail!("timed out after {} s waiting until {what}: {error:#}", WAIT_MAX.as_secs());
         }
         thread::sleep(LOOK_EVERY);
     }
@@ -182,5 +182,5 @@ fn free_port() -> Result<u16> {
 }
 
 fn new_uuid() -> Result<String> {
-    Ok(fs::read_to_string("/proc/sys/kernel/random/uuid").context("draw a UUID")?.trim().to_owned())
+    Ok(fs::read_to_string("/proc/sys/kernel/random/uuid").context("generate a UUID")?.trim().to_owned())
 }

@@ -47,7 +47,7 @@ pub(crate) fn nanoseconds_per_mapping(map: &Path, rule: u32, replicas: usize, in
 /// The devices that the first inputs are mapped to.
 pub(crate) fn mappings(map: &Path, rule: u32, replicas: usize, inputs: u32) -> Result<Vec<Vec<i32>>> {
     let output = test(map, rule, replicas, inputs, &["--show-mappings"])?;
-    let text = String::from_utf8(output.stdout).context("crushtool prints text")?;
+    let text = String::from_utf8(output.stdout).context("crushtool's output is not UTF-8")?;
     text.lines()
         .filter_map(|line| line.strip_prefix("CRUSH rule")?.rsplit_once('['))
         .map(|(_, devices)| {

@@ -21,7 +21,7 @@ pub(crate) fn written_bytes(processes: &[u32]) -> Result<u64> {
         let bytes: u64 = line.and_then(|number| number.trim().parse().ok()).context("find write_bytes")?;
         sum += bytes;
     }
-    ensure!(!processes.is_empty(), "there is no process to look at");
+    ensure!(!processes.is_empty(), "no process to measure");
     Ok(sum)
 }
 

@@ -28,7 +28,7 @@ pub(crate) fn run() -> Result<()> {
     let groups = (OSDS * COPIES_PER_OSD / SIZE / POOLS).next_power_of_two().min(POOL_PG_NUM_MAX);
     let before = cluster(OSDS, HOSTS, &[groups; POOLS as usize])?;
     println!(
-        "| all {} groups of {OSDS} OSDs | computed anew | ms on one core | of a full computation |",
+        "| all {} PGs of {OSDS} OSDs | PGs recomputed | ms on one core | share of a full computation |",
         groups * POOLS
     );
     println!("| --- | ---: | ---: | ---: |");

@@ -35,7 +35,7 @@ const COUNTED_SECONDS: u32 = 2;
 pub(crate) fn run(options: &Options) -> Result<()> {
     let contract = options.contract.then(Contract::read).transpose()?;
     options.programs_needed().into_iter().try_for_each(crate::program::check_installed)?;
-    let cluster = OwnCluster::start(options.transport)?;
+    let cluster = OwnCluster::start(options.transport())?;
     let report = measure(&cluster, options)?;
     cluster.end()?;
     print!("{}", report.tables());
@@ -50,7 +50,7 @@ fn measure(cluster: &OwnCluster, options: &Options) -> Result<Report> {
     store::measure(cluster, options, &mut report)?;
     let mut ceph = None;
     if options.common.compare {
-        eprintln!("bench: the device files of both clusters are written once");
+        eprintln!("bench: prewriting the device files of both clusters");
         report.add_start(Side::Ika, cluster.write_devices_once()?);
         let ceph = ceph.insert(CephCluster::create(&cluster.folder().join("ceph"))?);
         report.add_start(Side::Ceph, ceph.start()?);
@@ -98,7 +98,7 @@ fn count_traffic(targets: &[Target<'_>], options: &Options, report: &mut Report)
             for load in write.and_read() {
                 let mut figures = traffic::count(&target.osds, load, || target.keep_up(load, COUNTED_SECONDS))?;
                 // The kernel counts only what goes over TCP.
-                if target.side == Side::Ika && options.transport == Transport::LocalSockets {
+                if target.side == Side::Ika && options.transport() == Transport::LocalSockets {
                     figures = figures.with(Figure::RoundTrips, f64::NAN);
                 }
                 report.add(load, target.side, figures);

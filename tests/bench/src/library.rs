@@ -30,7 +30,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     for (transport, name) in [(Transport::LocalSockets, "local sockets"), (Transport::Tcp, "TCP")] {
         let cluster = OwnCluster::start(transport)?;
         cluster.write_devices_once()?;
-        println!("| {name} | median (least–most) |\n| --- | --- |");
+        println!("| {name} | median (min–max) |\n| --- | --- |");
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(measure(&Config::load(&cluster.config_path())?, options))?;
         println!();
@@ -50,11 +50,11 @@ async fn measure(config: &Config, options: &Options) -> Result<()> {
         let read = |index| async move { block(index % written).read(0..4096).await.map(drop) };
         add_cost(&mut reads, options.seconds, read).await?;
     }
-    println!("| processor time of a write of 4 KiB, {IN_FLIGHT} in flight, µs | {writes} |");
-    println!("| of a read | {reads} |");
-    println!("| name {OBJECTS} objects, s | {:.3} |", list(&pool.namespace("many")).await?.as_secs_f64());
+    println!("| CPU time per 4 KiB write, {IN_FLIGHT} in flight, µs | {writes} |");
+    println!("| CPU time per 4 KiB read, {IN_FLIGHT} in flight, µs | {reads} |");
+    println!("| list {OBJECTS} objects, s | {:.3} |", list(&pool.namespace("many")).await?.as_secs_f64());
     println!(
-        "| tell {WATCHERS} watchers, until all have acknowledged it, s | {:.3} |",
+        "| notify {WATCHERS} watchers and wait for all acknowledgments, s | {:.3} |",
         notify(config, &pool).await?.as_secs_f64()
     );
     Ok(())
@@ -79,7 +79,7 @@ async fn list(pool: &Pool) -> Result<Duration> {
     stream::iter(0..OBJECTS).map(write).buffer_unordered(256).try_collect::<()>().await?;
     let begun = boot_clock_now();
     let count = pool.objects().try_fold(0, async |count, _| Ok(count + 1)).await?;
-    ensure!(count == OBJECTS, "{count} of {OBJECTS} objects were named");
+    ensure!(count == OBJECTS, "{count} of {OBJECTS} objects were listed");
     Ok(boot_clock_now().since(begun))
 }
 
@@ -95,7 +95,7 @@ async fn notify(config: &Config, pool: &Pool) -> Result<Duration> {
     let begun = boot_clock_now();
     let (outcome, _) = futures::try_join!(news.notify("it rains", Duration::from_secs(30)), try_join_all(hear))?;
     let time = boot_clock_now().since(begun);
-    ensure!(outcome.answers.len() == WATCHERS, "{} of {WATCHERS} watchers answered", outcome.answers.len());
+    ensure!(outcome.answers.len() == WATCHERS, "{} of {WATCHERS} watchers replied", outcome.answers.len());
     try_join_all(watches.into_iter().map(client::Watch::unwatch)).await?;
     Ok(time)
 }

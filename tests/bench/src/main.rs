@@ -1,7 +1,7 @@
-//! Measurements whose figures stand in `docs/`, beside an outside tool where there is one: `./dev bench WORD`.
+//! The benchmarks whose results are published in `docs/`: `./dev bench COMMAND`.
 //!
-//! Owns: the words. A plain harness instead of a benchmark library, because the yardstick is another process: both sides run in
-//! turn, A B A B, and what counts is processor time, so that a busy machine slows both or neither.
+//! This is a plain harness instead of a benchmark library, because the baseline is another process. The two sides run
+//! interleaved (A B A B) and CPU time is measured, so that a busy machine affects both equally.
 
 mod ceph_cluster;
 mod crushtool;
@@ -25,33 +25,40 @@ mod spread;
 
 use std::process::ExitCode;
 
-use anyhow::{Result, bail};
+use anyhow::Result;
+use clap::Parser;
 
 use options::Options;
 
-const USAGE: &str = "\
-usage: ika-bench WORD
-  ladder [OPTIONS]   the same writes and reads at every layer of a fresh cluster of three OSDs; needs 21 GiB of disk
-              --compare        brings up Debian's Ceph on the same disk, with 18 GiB more, and loads both in turns
-              --contract       compares, and fails when a ratio of tests/bench/contract.toml is missed
-              --rungs A,B      only these of device, store, one-copy, floor, three-copies, s3
-              --local-sockets  as within one host, instead of TCP
-              --json FILE      writes the figures of every round there
-  client [OPTIONS]   what the library costs a program for small writes and reads, a listing and a notification, at fresh clusters
-  s3 [OPTIONS]   PUT, GET and LIST at the gateway of a fresh cluster; with --compare in turns with the S3 service that
-              PEER_ENDPOINT_URL, PEER_ACCESS_KEY_ID, PEER_SECRET_ACCESS_KEY, PEER_NAME and PEER_PROCESSES describe
-  scaling depth|osds|growth [OPTIONS]   4 KiB writes and reads with 1 to 128 in flight, on 1 to 8 OSDs, or in pools that hold
-              more and more objects, at a fresh cluster. --json prints that instead of a table, --plot FILE draws. For growth:
-              --objects N,N,… says how many, --data DIR keeps the cluster there, so that the next run fills on; else it is
-              removed
-  placement   mappings per second beside Ceph's crushtool, and what one OSD more or less costs
-  quality     how evenly placement spreads and how much it moves; with a file's name, a plot goes there
-options: --seconds N, --rounds N, --quick; of ladder and s3 also --compare, --only TEXT
-./dev bench measures a release, which it builds first; with --plain the programs that the tests use";
+const AFTER_HELP: &str = "\
+`./dev bench` builds and measures a release. With --plain, it measures the programs that the tests use.";
+
+/// Run ika's benchmarks
+#[derive(Debug, Parser)]
+#[command(name = "ika-bench", args_override_self = true, flatten_help = true, after_help = AFTER_HELP)]
+enum Command {
+    /// Measure the same writes and reads at every layer of a new cluster of three OSDs (needs 21 GiB of disk)
+    Ladder(ladder::Options),
+    /// Measure the client library's cost for small writes and reads, a listing and a notification
+    Client(Options),
+    /// Measure PUT, GET and LIST at the S3 gateway of a new cluster
+    ///
+    /// With --compare, also measure the S3 service described by PEER_ENDPOINT_URL, PEER_ACCESS_KEY_ID,
+    /// PEER_SECRET_ACCESS_KEY, PEER_NAME and PEER_PROCESSES.
+    S3(Options),
+    /// Measure 4 KiB writes and reads against the queue depth, the number of OSDs or the number of objects
+    Scaling(scaling::Options),
+    /// Compare CRUSH mapping speed with Ceph's crushtool, and measure the cost of adding or removing an OSD
+    Placement,
+    /// Measure how evenly CRUSH distributes data, and how much data a change moves
+    Quality {
+        /// Write an SVG plot to this file
+        plot: Option<String>,
+    },
+}
 
 fn main() -> ExitCode {
-    let words: Vec<String> = std::env::args().skip(1).collect();
-    match run(&words) {
+    match run(Command::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("ika-bench: {error:#}");
@@ -60,24 +67,31 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(words: &[String]) -> Result<()> {
-    let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    if words.contains(&"--help") {
-        println!("{USAGE}");
-        return Ok(());
-    }
-    match words[..] {
-        ["placement"] => {
+fn run(command: Command) -> Result<()> {
+    match command {
+        Command::Placement => {
             placement::run()?;
             println!();
             following::run()
         }
-        ["quality"] => quality::run(None),
-        ["quality", plot] => quality::run(Some(plot)),
-        ["ladder", ref options @ ..] => ladder::run(&ladder::Options::parse(options)?),
-        ["client", ref options @ ..] => library::run(&Options::parse(options)?),
-        ["s3", ref options @ ..] => s3::run(Options::parse(options)?),
-        ["scaling", ref options @ ..] => scaling::run(&scaling::Options::parse(options)?),
-        _ => bail!("{USAGE}"),
+        Command::Quality { plot } => quality::run(plot.as_deref()),
+        Command::Ladder(options) => ladder::run(&options.resolved()),
+        Command::Client(options) => library::run(&options),
+        Command::S3(options) => s3::run(options),
+        Command::Scaling(options) => scaling::run(&options.validated()?),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+
+    #[test]
+    fn the_command_line_is_consistent_and_the_last_value_of_an_option_wins() {
+        Command::command().debug_assert();
+        let command = Command::try_parse_from(["ika-bench", "s3", "--rounds", "2", "--rounds", "3"]).unwrap();
+        assert!(matches!(command, Command::S3(Options { rounds: 3, .. })), "{command:?}");
     }
 }

@@ -1,90 +1,43 @@
-//! What the command line says of measurements that are made in rounds, and the variables that describe who is measured
-//! beside us.
+//! The options shared by benchmarks that run in rounds, and the environment variables that describe the baseline.
 
-use std::{env, slice};
+use std::env;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
+use clap::{Args, value_parser};
 
-/// The words of a command line, some of which want a value behind them.
-pub(crate) struct Words<'w> {
-    rest: slice::Iter<'w, &'w str>,
-    last: &'w str,
-}
-
-impl<'w> Words<'w> {
-    pub fn new(words: &'w [&'w str]) -> Self {
-        Self { rest: words.iter(), last: "" }
-    }
-
-    /// What stands behind the last word.
-    pub fn value(&mut self) -> Result<&'w str> {
-        self.rest.next().copied().with_context(|| format!("{} wants a value", self.last))
-    }
-
-    /// The same where it is a number.
-    pub fn number(&mut self) -> Result<u32> {
-        let number = self.value()?.parse().ok().filter(|number| *number > 0);
-        number.with_context(|| format!("{} wants a number above 0", self.last))
-    }
-}
-
-impl<'w> Iterator for Words<'w> {
-    type Item = &'w str;
-
-    fn next(&mut self) -> Option<&'w str> {
-        self.last = self.rest.next()?;
-        Some(self.last)
-    }
-}
-
-/// How much is measured.
-#[derive(Debug, Clone)]
+/// How much to measure.
+#[derive(Debug, Clone, Args)]
+#[group(id = "common")]
 pub(crate) struct Options {
-    /// Of each measurement.
+    /// Run each measurement for this many seconds
+    #[arg(long, default_value_t = 5, default_value_if("quick", "true", "2"), value_parser = value_parser!(u32).range(1..))]
     pub seconds: u32,
-    /// How often everything is measured.
+    /// Repeat all measurements this many times
+    #[arg(long, default_value_t = 5, default_value_if("quick", "true", "1"), value_parser = value_parser!(u32).range(1..))]
     pub rounds: u32,
-    /// Whether the peer is measured too.
+    /// Default to one round of two seconds
+    #[arg(long)]
+    quick: bool,
+    /// Also measure the baseline: Debian's Ceph for `ladder` (18 GiB more disk), the service in PEER_* for `s3`
+    #[arg(long)]
     pub compare: bool,
-    /// Only loads whose name has this in it: `4 KiB`, `4 MiB`, `LIST`.
+    /// Run only the workloads whose name contains this text, such as `4 KiB` or `LIST` (for `ladder` and `s3`)
+    #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     pub only: String,
 }
 
-impl Default for Options {
-    fn default() -> Self {
-        Self { seconds: 5, rounds: 5, compare: false, only: String::new() }
-    }
-}
-
-impl Options {
-    /// `--seconds N`, `--rounds N`, `--quick`, `--compare`, `--only TEXT`.
-    pub fn parse(words: &[&str]) -> Result<Self> {
-        let mut options = Self::default();
-        let mut words = Words::new(words);
-        while let Some(word) = words.next() {
-            options.take(word, &mut words)?;
-        }
-        Ok(options)
-    }
-
-    /// One of them, with its value.
-    pub fn take(&mut self, word: &str, words: &mut Words<'_>) -> Result<()> {
-        match word {
-            "--seconds" => self.seconds = words.number()?,
-            "--rounds" => self.rounds = words.number()?,
-            "--quick" => (self.seconds, self.rounds) = (2, 1),
-            "--compare" => self.compare = true,
-            "--only" => words.value()?.clone_into(&mut self.only),
-            other => bail!("`{other}` is no option of this measurement; --help lists them"),
-        }
-        Ok(())
-    }
-}
-
-/// The peer's processes, whose processor time is its cost.
+/// The baseline's processes, whose CPU time is measured.
 pub(crate) fn peer_processes() -> Result<Vec<u32>> {
     let processes = env::var("PEER_PROCESSES").unwrap_or_default();
-    processes.split_whitespace().map(|id| id.parse().with_context(|| format!("`{id}` is no process id"))).collect()
+    let parse = |id: &str| id.parse().with_context(|| format!("invalid process ID `{id}` in PEER_PROCESSES"));
+    processes.split_whitespace().map(parse).collect()
+}
+
+/// Parses the options of one subcommand.
+#[cfg(test)]
+pub(crate) fn parse<T: Args>(arguments: &[&str]) -> Result<T> {
+    let command = T::augment_args(clap::Command::new("test").no_binary_name(true));
+    Ok(T::from_arg_matches(&command.try_get_matches_from(arguments)?)?)
 }
 
 #[cfg(test)]
@@ -93,12 +46,14 @@ mod tests {
 
     #[test]
     fn options_are_read() {
-        let options = Options::parse(&["--compare", "--seconds", "3"]).unwrap();
+        let options = parse::<Options>(&["--compare", "--seconds", "3"]).unwrap();
         assert_eq!((options.seconds, options.rounds, options.compare), (3, 5, true));
-        let options = Options::parse(&["--quick", "--only", "4 KiB"]).unwrap();
+        let options = parse::<Options>(&["--quick", "--only", "4 KiB"]).unwrap();
         assert_eq!((options.seconds, options.rounds, options.only.as_str()), (2, 1, "4 KiB"));
+        let options = parse::<Options>(&["--quick", "--seconds", "7"]).unwrap();
+        assert_eq!((options.seconds, options.rounds), (7, 1));
         for wrong in [&["--seconds", "0"][..], &["--rounds"], &["--what"]] {
-            assert!(Options::parse(wrong).is_err(), "{wrong:?}");
+            assert!(parse::<Options>(wrong).is_err(), "{wrong:?}");
         }
     }
 }

@@ -76,8 +76,8 @@ impl OwnCluster {
 
     /// The same with other devices. In a folder that is named it stays when it is stopped, and is started again.
     pub fn start_with(devices: Devices, kept: Option<&Path>, transport: Transport) -> Result<Self> {
-        let own = env::current_exe().context("find the target folder")?;
-        let folder = own.parent().context("a program lies in a folder")?;
+        let own = env::current_exe().context("find the target directory")?;
+        let folder = own.parent().context("the program has no parent directory")?;
         let (data, fate) = match kept {
             Some(data) => (data.to_owned(), Fate::Kept),
             None => (folder.join(format!("bench-{}", process::id())), Fate::Removed),
@@ -101,7 +101,7 @@ impl OwnCluster {
         for osd in fs::read_dir(&self.daemons.data).with_context(|| format!("read {data}"))? {
             let device = osd?.path().join("block");
             if device.exists() {
-                write_once(&device).with_context(|| format!("write {} over", device.display()))?;
+                write_once(&device).with_context(|| format!("overwrite {}", device.display()))?;
             }
         }
         let begun = boot_clock_now();
@@ -140,9 +140,9 @@ impl OwnCluster {
             }
             let text = fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))?;
             let id = text.split_whitespace().next().and_then(|word| word.parse().ok());
-            ids.push(id.with_context(|| format!("{} holds no process id", path.display()))?);
+            ids.push(id.with_context(|| format!("{} does not contain a process ID", path.display()))?);
         }
-        ensure!(!ids.is_empty(), "no daemon called {beginning}… runs in {}", folder.display());
+        ensure!(!ids.is_empty(), "no daemon whose name starts with {beginning} is running in {}", folder.display());
         Ok(ids)
     }
 
@@ -161,7 +161,7 @@ impl OwnCluster {
     /// The same for a command that prints JSON.
     pub fn ika_json(&self, arguments: &[&str]) -> Result<Value> {
         let text = self.ika(&[&["--format", "json"], arguments].concat())?;
-        serde_json::from_str(&text).with_context(|| format!("read what `ika {}` prints", arguments.join(" ")))
+        serde_json::from_str(&text).with_context(|| format!("parse the output of `ika {}`", arguments.join(" ")))
     }
 }
 
@@ -221,7 +221,7 @@ fn end_when_interrupted(daemons: Arc<Daemons>) -> Result<()> {
                 _ = interrupt.recv() => {}
             }
         });
-        eprintln!("bench: interrupted; the cluster is stopped first");
+        eprintln!("bench: interrupted; stopping the cluster");
         if let Err(error) = daemons.end() {
             eprintln!("bench: {error:#}");
         }

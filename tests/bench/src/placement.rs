@@ -28,7 +28,7 @@ const RACK: u16 = 3;
 const ROOT: u16 = 11;
 
 pub(crate) fn run() -> Result<()> {
-    let folder = tempfile::tempdir().context("make a folder")?;
+    let folder = tempfile::tempdir().context("create a directory")?;
     let path = folder.path().join("map");
     let has_yardstick = crushtool::is_installed();
     if !has_yardstick {

@@ -132,7 +132,7 @@ fn as_number(count: usize) -> f64 {
 /// The plot of placement quality: how full OSDs are, and what changes move.
 pub(crate) fn draw_quality(curves: &[Curve], bars: &[Bars]) -> String {
     let mut canvas = Canvas::begin();
-    let title = "copies on an OSD, as a share of the mean; OSDs from emptiest to fullest";
+    let title = "replicas per OSD relative to the mean; OSDs from emptiest to fullest";
     canvas.panel(LEFT[0], title, Scale::of_ratios(SHARE_MAX));
     for (number, curve) in curves.iter().enumerate() {
         let last = as_number(curve.values.len().saturating_sub(1)).max(1.0);
@@ -151,7 +151,7 @@ pub(crate) fn draw_quality(curves: &[Curve], bars: &[Bars]) -> String {
         let x = LEFT[0] + 10.0 + 110.0 * as_number(number);
         legend(&mut canvas, x, colour, &curve.name);
     }
-    canvas.panel(LEFT[1], "copies moved, as a multiple of the least possible", Scale::of_ratios(RATIO_MAX));
+    canvas.panel(LEFT[1], "replicas moved, as a multiple of the minimum", Scale::of_ratios(RATIO_MAX));
     let group_width = PANEL_WIDTH / as_number(bars.len()).max(1.0);
     for (number, group) in bars.iter().enumerate() {
         let begin = LEFT[1] + group_width * as_number(number) + 12.0;

@@ -30,7 +30,8 @@ pub(crate) fn of_children() -> Result<Duration> {
     // proc(5): the fields behind the name, which is in brackets, begin with the third; 16 and 17 are the children's.
     let fields = text.rsplit_once(')').map_or("", |(_, rest)| rest);
     let ticks: Vec<u64> = fields.split_whitespace().skip(13).take(2).filter_map(|field| field.parse().ok()).collect();
-    let per_second = sysconf(SysconfVar::CLK_TCK).context("ask for the length of a tick")?.unwrap_or(100);
-    let milliseconds = ticks.iter().sum::<u64>() * 1000 / u64::try_from(per_second).context("a tick has a length")?;
+    let per_second = sysconf(SysconfVar::CLK_TCK).context("get the clock tick length")?.unwrap_or(100);
+    let milliseconds =
+        ticks.iter().sum::<u64>() * 1000 / u64::try_from(per_second).context("the clock tick length is undefined")?;
     Ok(Duration::from_millis(milliseconds))
 }

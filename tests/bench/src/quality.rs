@@ -18,7 +18,7 @@ use crate::{
 const CLUSTERS: [(u32, u32); 3] = [(10, 10), (100, 25), (1000, 50)];
 
 pub(crate) fn run(plot: Option<&str>) -> Result<()> {
-    println!("| OSDs | hosts | groups | fewest | mean | most | standard deviation | by chance |");
+    println!("| OSDs | hosts | PGs | min | mean | max | standard deviation | expected at random |");
     println!("| ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: |");
     let mut curves = Vec::new();
     let mut clusters = Vec::new();
@@ -28,7 +28,7 @@ pub(crate) fn run(plot: Option<&str>) -> Result<()> {
         curves.push(Curve { name: format!("{osds} OSDs"), values: print_spread(osds, hosts, &Mapping::of(&map)) });
         clusters.push((osds, hosts, map));
     }
-    println!("\n| OSDs | change | groups changed | copies moved | least possible | ratio |");
+    println!("\n| OSDs | change | PGs changed | replicas moved | minimum | ratio |");
     println!("| ---: | --- | ---: | ---: | ---: | ---: |");
     let mut bars = Vec::new();
     for (osds, hosts, before) in clusters {

@@ -54,7 +54,7 @@ pub(crate) fn run(options: Options) -> Result<()> {
     cluster.end()?;
     let (services, found) = measured?;
     print!("{}", table(&services, &found));
-    println!("\nMost memory of the gateway: {} MiB.", memory? >> 20);
+    println!("\nPeak memory of the gateway: {} MiB.", memory? >> 20);
     Ok(())
 }
 
@@ -71,7 +71,7 @@ async fn measure(cluster: &OwnCluster, services: &[Service], options: &Options) 
         if !"LIST".contains(&options.only) {
             continue;
         }
-        eprintln!("bench: {} gets {LISTED} keys to list", service.name);
+        eprintln!("bench: {}: creating {LISTED} keys to list", service.name);
         let filling = Load {
             method: Method::PUT,
             bucket: BUCKET_LISTED.to_owned(),
@@ -169,7 +169,7 @@ fn table(services: &[Service], found: &Found) -> String {
     use std::fmt::Write;
     let mut text = String::from("| load |");
     for service in services {
-        write!(text, " {} per second (least–most) | p50 ms | p99 ms | CPU ms |", service.name).expect("text grows");
+        write!(text, " {} per second (min–max) | p50 ms | p99 ms | CPU ms |", service.name).expect("text grows");
     }
     text += if services.len() > 1 { " ratio |\n" } else { "\n" };
     text += &format!(

@@ -26,13 +26,13 @@ use report::Report;
 pub(crate) use options::Options;
 
 /// What is varied.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Along {
-    /// Operations in flight.
+    /// Operations in flight, from 1 to 128
     Depth,
-    /// OSDs that a pool lies on.
+    /// OSDs in the pool, from 1 to 8
     Osds,
-    /// Objects that a pool holds.
+    /// Objects in the pool
     Growth,
 }
 
@@ -149,7 +149,7 @@ fn in_rounds(options: &Options, values: &[u32], mut measure: impl FnMut(u32) -> 
             let round = measure(*value).with_context(|| format!("measure {what}"))?;
             let rate = |(load, figures): &(&str, Figures)| format!("{:.0} {load}", figures.of(Figure::Rate));
             let rates = round.iter().map(rate).collect::<Vec<_>>().join(", ");
-            eprintln!("bench: round {number}: {what}: {rates} a second");
+            eprintln!("bench: round {number}: {what}: {rates} per second");
             rounds.push(round);
         }
     }

@@ -30,14 +30,17 @@ impl Contract {
     pub fn read() -> Result<Self> {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("contract.toml");
         let text = fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))?;
-        Self::parse(&text).with_context(|| format!("understand {}", path.display()))
+        Self::parse(&text).with_context(|| format!("parse {}", path.display()))
     }
 
     fn parse(text: &str) -> Result<Self> {
         let contract: Self = toml::from_str(text)?;
         for promise in &contract.promise {
-            ensure!(promise.find().is_some(), "`{}` is no figure", promise.figure);
-            ensure!(promise.at_least.is_some() != promise.at_most.is_some(), "either at_least or at_most is needed");
+            ensure!(promise.find().is_some(), "unknown metric `{}`", promise.figure);
+            ensure!(
+                promise.at_least.is_some() != promise.at_most.is_some(),
+                "expected exactly one of at_least and at_most"
+            );
         }
         Ok(contract)
     }
@@ -46,7 +49,7 @@ impl Contract {
     pub fn check(&self, ratios: &[Row]) -> Result<()> {
         println!();
         let missed = self.promise.iter().filter(|promise| !promise.is_kept(ratios)).count();
-        ensure!(missed == 0, "{missed} of {} promises are not kept", self.promise.len());
+        ensure!(missed == 0, "{missed} of {} performance targets were missed", self.promise.len());
         Ok(())
     }
 }
@@ -70,7 +73,7 @@ impl Promise {
             }
         };
         let measured = ratio.map_or_else(|| "not measured".to_owned(), |ratio| ratio.to_string());
-        println!("{} {}: {}: {measured}, {bound}", if is_kept { "kept  " } else { "MISSED" }, self.load, self.figure);
+        println!("{} {}: {}: {measured}, {bound}", if is_kept { "met   " } else { "MISSED" }, self.load, self.figure);
         is_kept
     }
 }

@@ -35,8 +35,8 @@ fn flushed_write(folder: &Path) -> Result<Duration> {
          --time_based --numjobs={COPIES} --group_reporting --output-format=json"
     );
     let text = output_of(Command::new("fio").args(line.split(' ')).current_dir(folder))?;
-    let rate = number_at(&serde_json::from_str(&text).context("read what fio prints")?, "/jobs/0/write/iops")?;
-    Duration::try_from_secs_f64(f64::from(COPIES) / rate).context("fio has written nothing")
+    let rate = number_at(&serde_json::from_str(&text).context("parse fio's output")?, "/jobs/0/write/iops")?;
+    Duration::try_from_secs_f64(f64::from(COPIES) / rate).context("fio wrote nothing")
 }
 
 /// A block there, a byte back.

@@ -1,46 +1,42 @@
-//! What the command line says of the ladder.
+//! The options of `ika-bench ladder`.
 
 use std::path::PathBuf;
 
-use anyhow::{Context, Result};
+use clap::{Args, ValueEnum, builder::PossibleValue};
 
 use super::load::{Load, Rung};
-use crate::{
-    ceph_cluster,
-    options::{self, Words},
-    own_cluster::Transport,
-    program::Packaged,
-};
+use crate::{ceph_cluster, options, own_cluster::Transport, program::Packaged};
 
 const FIO: Packaged = Packaged { program: "fio", package: "fio" };
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Args)]
 pub(crate) struct Options {
+    #[command(flatten)]
     pub common: options::Options,
-    /// Whether a missed ratio of `tests/bench/contract.toml` is a failure.
+    /// Compare with Ceph, and fail if a performance target in tests/bench/contract.toml is missed
+    #[arg(long = "targets", visible_alias = "contract")]
     pub contract: bool,
+    /// Measure only these layers
+    #[arg(long = "layers", visible_alias = "rungs", value_name = "LAYERS", value_enum, value_delimiter = ',')]
+    #[arg(default_values_t = Rung::ALL, hide_default_value = true)]
     pub rungs: Vec<Rung>,
-    pub transport: Transport,
-    /// Where the figures of every round go.
+    /// Use Unix domain sockets, as within one host, instead of TCP
+    #[arg(long)]
+    local_sockets: bool,
+    /// Write the results of every round to this file
+    #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
 }
 
 impl Options {
-    pub fn parse(words: &[&str]) -> Result<Self> {
-        let common = options::Options::default();
-        let mut options =
-            Self { common, contract: false, rungs: Rung::ALL.to_vec(), transport: Transport::Tcp, json: None };
-        let mut words = Words::new(words);
-        while let Some(word) = words.next() {
-            match word {
-                "--contract" => (options.common.compare, options.contract) = (true, true),
-                "--rungs" => options.rungs = words.value()?.split(',').map(rung_named).collect::<Result<_>>()?,
-                "--local-sockets" => options.transport = Transport::LocalSockets,
-                "--json" => options.json = Some(words.value()?.into()),
-                _ => options.common.take(word, &mut words)?,
-            }
-        }
-        Ok(options)
+    /// Applies the options that imply others.
+    pub fn resolved(mut self) -> Self {
+        self.common.compare |= self.contract;
+        self
+    }
+
+    pub fn transport(&self) -> Transport {
+        if self.local_sockets { Transport::LocalSockets } else { Transport::Tcp }
     }
 
     /// The writes that are asked for on these rungs, themselves or for the sake of their reads.
@@ -64,9 +60,14 @@ impl Options {
     }
 }
 
-fn rung_named(name: &str) -> Result<Rung> {
-    let rung = Rung::ALL.into_iter().find(|rung| rung.name() == name);
-    rung.with_context(|| format!("`{name}` is none of the rungs {}", Rung::ALL.map(Rung::name).join(", ")))
+impl ValueEnum for Rung {
+    fn value_variants<'a>() -> &'a [Self] {
+        &Self::ALL
+    }
+
+    fn to_possible_value(&self) -> Option<PossibleValue> {
+        Some(PossibleValue::new(self.name()))
+    }
 }
 
 #[cfg(test)]
@@ -75,16 +76,19 @@ mod tests {
 
     #[test]
     fn rungs_and_a_part_of_a_name_choose_the_loads() {
-        let options = Options::parse(&["--rungs", "store,three-copies", "--only", "read 4 MiB"]).unwrap();
+        let options = options::parse::<Options>(&["--rungs", "store,three-copies", "--only", "read 4 MiB"]).unwrap();
         let names: Vec<String> = options.writes_at(&Rung::OF_POOLS).iter().map(Load::to_string).collect();
         assert_eq!(names, ["write 4 MiB, 16 in flight, three-copies"]);
         assert!(options.programs_needed().is_empty());
-        assert!(Options::parse(&["--rungs", "roof"]).unwrap_err().to_string().contains("device, store"));
+        assert!(options::parse::<Options>(&["--rungs", "roof"]).unwrap_err().to_string().contains("device, store"));
     }
 
     #[test]
     fn the_contract_is_a_comparison_over_tcp() {
-        let options = Options::parse(&["--contract"]).unwrap();
-        assert!(options.contract && options.common.compare && options.transport == Transport::Tcp);
+        for flag in ["--targets", "--contract"] {
+            let options = options::parse::<Options>(&[flag]).unwrap().resolved();
+            assert!(options.contract && options.common.compare && options.transport() == Transport::Tcp);
+            assert_eq!(options.rungs, Rung::ALL);
+        }
     }
 }

@@ -71,7 +71,7 @@ impl Report {
     pub fn tables(&self) -> String {
         let median = |spread: Spread| Spread { least: spread.median, most: spread.median, ..spread };
         let sides = [Side::Ika, Side::Ceph].map(|side| table(&format!("{side}: median"), &self.rows(side), median));
-        let ratios = table("ratio: median (least–most)", &self.ratios(), |spread| spread);
+        let ratios = table("ratio: median (min–max)", &self.ratios(), |spread| spread);
         sides.into_iter().chain([ratios]).flatten().collect::<Vec<_>>().join("\n")
     }
 
@@ -139,7 +139,7 @@ pub(super) mod tests {
 | --- | --- |
 | write 4 KiB, 1 in flight, three-copies | 8.00 |
 
-| ratio: median (least–most) | mean ms |
+| ratio: median (min–max) | mean ms |
 | --- | --- |
 | write 4 KiB, 1 in flight, three-copies | 0.250 (0.125–0.250) |
 | one write, over the floor | 2.00 (1.00–4.00) |

@@ -23,9 +23,10 @@ pub(super) fn measure(cluster: &OwnCluster, options: &Options, report: &mut Repo
         );
         let folder = cluster.folder().to_string_lossy();
         let words: Vec<&str> = line.split(' ').chain([&*folder]).chain((!with_device).then_some("--no-fio")).collect();
-        let rows: Vec<Value> = serde_json::from_str(&cluster.ika(&words)?).context("read the store's figures")?;
+        let rows: Vec<Value> =
+            serde_json::from_str(&cluster.ika(&words)?).context("parse the store benchmark's results")?;
         for (load, row) in write.and_read().into_iter().zip(&rows) {
-            for round in row["rounds"].as_array().context("the store's figures have no rounds")? {
+            for round in row["rounds"].as_array().context("the store benchmark's results have no rounds")? {
                 if with_device {
                     report.add(load.at(Rung::Device), Side::Ika, of_device(load, &round["fio"]["batched"])?);
                 }

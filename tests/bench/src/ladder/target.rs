@@ -128,7 +128,7 @@ fn rados_bench(cluster: &CephCluster, pool: &str, blocks: Blocks, seconds: u32) 
 fn rados_figures(text: &str) -> Result<Report> {
     let find = |label: &str| {
         let value = text.lines().find_map(|line| line.strip_prefix(label)?.trim().parse::<f64>().ok());
-        value.with_context(|| format!("`rados bench` does not say `{label}`"))
+        value.with_context(|| format!("the output of `rados bench` has no `{label}`"))
     };
     let operations = find("Total writes made:").or_else(|_| find("Total reads made:"))?;
     let rate = operations / find("Total time run:")?;

@@ -39,13 +39,13 @@ pub(super) fn count(osds: &[u32], load: Load, work: impl FnOnce() -> Result<Repo
     command.args(["--pid", &osds.join(","), "cat"]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut perf = command.spawn().context("start perf")?;
     let (input, echo) = perf.stdin.as_mut().zip(perf.stdout.as_mut()).expect("both are pipes");
-    input.write_all(b"\n").and_then(|()| echo.read_exact(&mut [0])).context("wait until perf counts")?;
+    input.write_all(b"\n").and_then(|()| echo.read_exact(&mut [0])).context("wait for perf to start counting")?;
     let before = segments_sent()?;
     let operations = work()?.operations;
     let segments = segments_sent()? - before;
     let said = perf.wait_with_output().context("wait for perf")?.stderr;
     let said = String::from_utf8_lossy(&said);
-    let calls = calls_in(&said).with_context(|| format!("perf has counted nothing: {said}"))?;
+    let calls = calls_in(&said).with_context(|| format!("perf reported no count: {said}"))?;
     let round_trips = if load.blocks.bytes < SEGMENT_BYTES { segments / 2.0 / operations } else { f64::NAN };
     Ok(Figures::default().with(Figure::SystemCalls, calls / operations).with(Figure::RoundTrips, round_trips))
 }

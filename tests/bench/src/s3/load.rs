@@ -121,7 +121,7 @@ pub(crate) async fn run(service: &Service, load: Load) -> Result<Figures> {
                 latencies.push(boot_clock_now().since(sent));
                 ensure!(
                     matches!(answer.status, 200 | 204) && answer.bytes == expected,
-                    "{} {key} was answered with {} and {} bytes: {}",
+                    "{} {key} returned {} and {} bytes: {}",
                     load.method,
                     answer.status,
                     answer.bytes,
@@ -132,7 +132,7 @@ pub(crate) async fn run(service: &Service, load: Load) -> Result<Figures> {
     }
     let mut latencies = Vec::new();
     while let Some(worker) = workers.join_next().await {
-        latencies.extend(worker.context("a worker ended")??);
+        latencies.extend(worker.context("a worker failed")??);
     }
     let elapsed = boot_clock_now().since(begun);
     Ok(figures(latencies, elapsed, service.processor_time()?.saturating_sub(spent)))
@@ -149,7 +149,7 @@ pub(crate) async fn list(service: &Service, bucket: &str, keys: usize, deadline:
             let query = [("marker", marker.as_str()), ("max-keys", "1000")];
             let target = service.presign("GET", bucket, "", &query);
             let page = connection.send(Method::GET, &target, Bytes::new()).await?;
-            ensure!(page.status == 200, "a listing was answered with {}: {}", page.status, page.text);
+            ensure!(page.status == 200, "a listing returned {}: {}", page.status, page.text);
             found += page.text.matches("<Key>").count();
             let last = page.text.rsplit("<Key>").next().and_then(|rest| rest.split("</Key>").next());
             last.unwrap_or_default().clone_into(&mut marker);
@@ -170,7 +170,7 @@ pub(crate) async fn make_bucket(service: &Service, bucket: &str) -> Result<()> {
     let answer = connection.send(Method::PUT, &service.presign("PUT", bucket, "", &[]), Bytes::new()).await?;
     match answer.status {
         200 | 409 => Ok(()),
-        status => bail!("{} does not make a bucket ({status}): {}", service.name, answer.text),
+        status => bail!("{} failed to create a bucket ({status}): {}", service.name, answer.text),
     }
 }
 
@@ -208,7 +208,7 @@ impl Connection {
     async fn open(host: &str) -> Result<Self> {
         let stream = TcpStream::connect(host).await.with_context(|| format!("connect to {host}"))?;
         stream.set_nodelay(true).context("set TCP_NODELAY")?;
-        let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.context("begin HTTP")?;
+        let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.context("HTTP handshake")?;
         tokio::spawn(connection);
         Ok(Self { host: host.to_owned(), sender })
     }
@@ -222,10 +222,10 @@ impl Connection {
         let is_text = kind.contains("xml");
         let (mut bytes, mut text, mut body) = (0, Vec::new(), answer.into_body());
         while let Some(frame) = body.frame().await {
-            let Ok(data) = frame.context("receive an answer")?.into_data() else { continue };
+            let Ok(data) = frame.context("receive a response")?.into_data() else { continue };
             bytes += data.len();
             if is_text {
-                ensure!(text.len() + data.len() <= TEXT_BYTES_MAX, "an answer in XML has no end");
+                ensure!(text.len() + data.len() <= TEXT_BYTES_MAX, "unterminated element in an XML response");
                 text.extend_from_slice(&data);
             }
         }

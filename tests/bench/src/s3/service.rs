@@ -36,7 +36,7 @@ pub(crate) struct Service {
 impl Service {
     /// A service at an endpoint like `http://127.0.0.1:7480`.
     pub fn new(name: &str, endpoint: &str, region: &str, access: &str, secret: &str) -> Result<Self> {
-        let host = endpoint.strip_prefix("http://").context("the endpoint is not http://HOST:PORT")?;
+        let host = endpoint.strip_prefix("http://").context("invalid endpoint: expected http://HOST:PORT")?;
         Ok(Self {
             name: name.to_owned(),
             processes: Vec::new(),
@@ -51,7 +51,7 @@ impl Service {
     pub fn of(cluster: &OwnCluster) -> Result<Self> {
         let exports = cluster.ika_json(&["s3", "env"])?;
         let word = |name: &str| {
-            exports.get(name).and_then(Value::as_str).with_context(|| format!("`ika s3 env` says nothing of {name}"))
+            exports.get(name).and_then(Value::as_str).with_context(|| format!("`ika s3 env` did not print {name}"))
         };
         let mut service = Self::new(
             "ika",
@@ -101,13 +101,13 @@ impl Service {
         pairs.sort();
         let query = pairs.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join("&");
         let canonical = format!("{method}\n{path}\n{query}\nhost:{}\n\nhost\nUNSIGNED-PAYLOAD", self.host);
-        let digest = hexadecimal(&Sha256::digest(canonical));
+        let digest = hex::encode(Sha256::digest(canonical));
         let text = format!("AWS4-HMAC-SHA256\n{date}T{time}Z\n{scope}\n{digest}");
         let mut key = format!("AWS4{}", self.secret).into_bytes();
         for word in [date.as_str(), &self.region, "s3", "aws4_request", &text] {
             key = keyed(&key, word.as_bytes());
         }
-        format!("{path}?{query}&X-Amz-Signature={}", hexadecimal(&key))
+        format!("{path}?{query}&X-Amz-Signature={}", hex::encode(key))
     }
 }
 
@@ -115,10 +115,6 @@ fn keyed(key: &[u8], text: &[u8]) -> Vec<u8> {
     let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes a key of any length");
     mac.update(text);
     mac.finalize().into_bytes().to_vec()
-}
-
-fn hexadecimal(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 fn encode(text: &str) -> String {

@@ -45,7 +45,7 @@ fn name_of(number: u32) -> String {
 /// Makes objects until there are so many, beginning where an earlier call was interrupted.
 pub(super) async fn fill(pool: &Pool, objects: u32) -> Result<()> {
     let mut filled = match pool.object(PROGRESS).read_all().await {
-        Ok(text) => str::from_utf8(&text)?.parse().context("read how far the pool is filled")?,
+        Ok(text) => str::from_utf8(&text)?.parse().context("read the pool's fill progress")?,
         Err(error) if error.kind == ErrorKind::NotFound => 0,
         Err(error) => return Err(error.into()),
     };
@@ -62,7 +62,7 @@ pub(super) async fn fill(pool: &Pool, objects: u32) -> Result<()> {
         stream::iter(filled..end).map(make).buffer_unordered(FILLING_IN_FLIGHT).try_collect::<()>().await?;
         pool.object(PROGRESS).write_full(end.to_string()).await?;
         let rate = f64::from(end - filled) / boot_clock_now().since(begun).as_secs_f64();
-        eprintln!("bench: {end} of {objects} objects made, {rate:.0}/s");
+        eprintln!("bench: {end} of {objects} objects created, {rate:.0}/s");
         filled = end;
     }
     Ok(())
@@ -83,7 +83,7 @@ pub(super) async fn keep_busy(pool: &Pool, way: Way, objects: u32, time: Duratio
                 object.write_full(DATA).await?;
             } else {
                 let data = object.read(0..DATA.len() as u64).await?;
-                ensure!(data == DATA, "`{}` does not hold what was written", object.name());
+                ensure!(data == DATA, "`{}` does not contain the data that was written", object.name());
             }
             latencies.push(boot_clock_now().since(sent));
         }

@@ -1,70 +1,63 @@
-//! What `./dev bench scaling` is told.
+//! The options of `ika-bench scaling`.
 
 use std::path::PathBuf;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Result, ensure};
+use clap::{Args, value_parser};
 
 use super::Along;
-use crate::options::Words;
 
 /// OSDs that a cluster of ours has at most, and so the pools that lie on one each.
 pub(super) const OSDS_MAX: usize = 8;
 
-/// What is varied, and how much is measured.
-#[derive(Debug, Clone)]
+const OBJECTS_DEFAULT: [u32; 3] = [10_000, 100_000, 1_000_000];
+
+/// What to vary, and how much to measure.
+#[derive(Debug, Clone, Args)]
 pub(crate) struct Options {
+    /// The parameter to vary
+    #[arg(value_enum, value_name = "PARAMETER")]
     pub along: Along,
-    /// Of each measurement.
+    /// Run each measurement for this many seconds
+    #[arg(long, default_value_t = 5, default_value_if("quick", "true", "2"), value_parser = value_parser!(u32).range(1..))]
     pub seconds: u32,
-    /// How often everything is measured.
+    /// Repeat all measurements this many times
+    #[arg(long, default_value_t = 3, default_value_if("quick", "true", "1"), value_parser = value_parser!(u32).range(1..))]
     pub rounds: u32,
-    /// Whether JSON is printed instead of a table.
+    /// Default to one round of two seconds
+    #[arg(long)]
+    quick: bool,
+    /// Print JSON instead of a table
+    #[arg(long)]
     pub json: bool,
-    /// Where a plot is drawn.
+    /// Write an SVG plot to this file
+    #[arg(long, value_name = "FILE")]
     pub plot: Option<PathBuf>,
-    /// How many objects pools hold, the fewest first.
+    /// Use pools with these object counts, in ascending order (for `growth`) [default: 10000,100000,1000000]
+    #[arg(long, value_name = "COUNTS", value_delimiter = ',', value_parser = value_parser!(u32).range(1..))]
     pub objects: Vec<u32>,
-    /// Where the cluster stays.
+    /// Keep the cluster in this directory, so that the next run reuses its objects (for `growth`)
+    #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
 }
 
 impl Options {
-    /// `depth`, `osds` or `growth`, and options behind it.
-    pub fn parse(words: &[&str]) -> Result<Self> {
-        let mut words = Words::new(words);
-        let along = match words.next() {
-            Some("depth") => Along::Depth,
-            Some("osds") => Along::Osds,
-            Some("growth") => Along::Growth,
-            _ => bail!("say `scaling depth`, `scaling osds` or `scaling growth`"),
-        };
-        let objects = vec![10_000, 100_000, 1_000_000];
-        let mut options = Self { along, seconds: 5, rounds: 3, json: false, plot: None, objects, data: None };
-        while let Some(word) = words.next() {
-            match word {
-                "--seconds" => options.seconds = words.number()?,
-                "--rounds" => options.rounds = words.number()?,
-                "--quick" => (options.seconds, options.rounds) = (2, 1),
-                "--json" => options.json = true,
-                "--plot" => options.plot = Some(words.value()?.into()),
-                "--objects" if along == Along::Growth => options.objects = counts(words.value()?)?,
-                "--data" if along == Along::Growth => options.data = Some(words.value()?.into()),
-                other => bail!(
-                    "`{other}` is none of --seconds N, --rounds N, --quick, --json, --plot FILE, \
-                     nor for `growth` --objects N,N,… and --data DIR"
-                ),
-            }
+    /// Checks the options against each other, and fills in the default object counts.
+    pub fn validated(mut self) -> Result<Self> {
+        let has_growth_options = !self.objects.is_empty() || self.data.is_some();
+        ensure!(self.along == Along::Growth || !has_growth_options, "--objects and --data apply only to `growth`");
+        ensure!(self.objects.is_sorted_by(|few, more| few < more), "invalid --objects: expected ascending counts");
+        ensure!(self.objects.len() <= OSDS_MAX, "invalid --objects: expected at most {OSDS_MAX} counts");
+        if self.objects.is_empty() {
+            self.objects = OBJECTS_DEFAULT.to_vec();
         }
-        Ok(options)
+        Ok(self)
     }
-}
 
-fn counts(text: &str) -> Result<Vec<u32>> {
-    let counts: Option<Vec<u32>> = text.split(',').map(|word| word.parse().ok().filter(|count| *count > 0)).collect();
-    let counts = counts.with_context(|| format!("--objects wants numbers like 10000,1000000, not `{text}`"))?;
-    ensure!(counts.is_sorted_by(|few, more| few < more), "--objects wants the fewest first");
-    ensure!(counts.len() <= OSDS_MAX, "--objects takes up to {OSDS_MAX} numbers");
-    Ok(counts)
+    #[cfg(test)]
+    pub fn parse(arguments: &[&str]) -> Result<Self> {
+        crate::options::parse::<Self>(arguments)?.validated()
+    }
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! What was measured, as a table, as JSON and as a plot: the medians of all rounds, with least and most.
+//! What was measured, as a table, as JSON and as a plot: the medians of all rounds, with minimum and maximum.
 
 use serde_json::{Map, Value, json};
 
@@ -13,7 +13,7 @@ impl Along {
     pub fn axis(self) -> &'static str {
         match self {
             Self::Depth => "operations in flight",
-            Self::Osds => "OSDs of the pool",
+            Self::Osds => "OSDs in the pool",
             Self::Growth => "objects in the pool",
         }
     }
@@ -31,20 +31,20 @@ impl Along {
     fn remarks(self) -> [String; 2] {
         let new = "New objects of 4 KiB are written, then read at random";
         match self {
-            Self::Depth => [format!("{new}."), format!("The pool has size {COPIES} and lies on three OSDs.")],
+            Self::Depth => [format!("{new}."), format!("The pool has size {COPIES} and spans three OSDs.")],
             Self::Osds => [
                 format!("{new}, {IN_FLIGHT} in flight."),
                 format!(
-                    "{} OSDs run; each pool lies on so many of them, with as many copies, at most {COPIES}.",
+                    "{} OSDs run; each pool spans the given number, with one replica per OSD, up to {COPIES}.",
                     OSDS.len()
                 ),
             ],
             Self::Growth => [
                 format!(
-                    "{new}. To any: objects that were there before. Of any: of the first {} of them, which had data.",
+                    "{new}. To any: existing objects. Of any: the first {} objects, which hold data.",
                     words_of(WITH_DATA_MAX)
                 ),
-                format!("{IN_FLIGHT} in flight. Each pool has one copy, on an OSD of its own."),
+                format!("{IN_FLIGHT} in flight. Each pool has one replica, on its own OSD."),
             ],
         }
     }
@@ -171,7 +171,7 @@ impl<'o> Report<'o> {
         let [what, place] = along.remarks();
         let extent = match rounds {
             1 => format!("One round of {seconds} s for each."),
-            _ => format!("Medians of {rounds} rounds of {seconds} s, with least and most."),
+            _ => format!("Medians of {rounds} rounds of {seconds} s, with minimum and maximum."),
         };
         [what, format!("{place} {extent}")]
     }
