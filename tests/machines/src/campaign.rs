@@ -121,7 +121,7 @@ impl Campaign {
         let Some((path, revision)) = &self.state else { return };
         let saved = path.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| write(path, progress, revision));
         if let Err(error) = saved {
-            eprintln!("the progress could not be kept in {}: {error}", path.display());
+            eprintln!("cannot save progress in {}: {error}", path.display());
         }
     }
 }

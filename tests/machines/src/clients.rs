@@ -136,7 +136,7 @@ impl Clients {
             let round = self.looks;
             self.looks += 1;
             let newest = (0..self.count()).max_by_key(|client| self.epoch(*client)).unwrap_or_default();
-            let moment = self.moment(stage, newest).ok_or("the pool was never made")?;
+            let moment = self.moment(stage, newest).ok_or("the pool was never created")?;
             let mut client = 0;
             while let Some((number, kind, operation)) = self.workload.begin_last(&mut stage.random, moment, round) {
                 client = (client + 1) % self.count();
@@ -197,7 +197,7 @@ impl Clients {
     pub fn ask(&mut self, stage: &mut Stage, client: u32, number: u64) {
         let asked = self.clients[client as usize].asked.as_ref();
         let Some(asked) = asked.filter(|asked| asked.number == number && asked.answer.is_none()) else { return };
-        stage.note(format_args!("client.{client} asks for {number}: {}", asked.line));
+        stage.note(format_args!("client.{client} requests {number}: {}", asked.line));
         let request = ControlRequest::Command(CommandRequest {
             id: CommandId { asker: ASKERS_FROM + u64::from(client), sequence: number },
             prefix: asked.line.clone(),
@@ -222,7 +222,7 @@ impl Clients {
                 let epoch = output["epoch"].as_u64().and_then(|epoch| u32::try_from(epoch).ok());
                 Some((Ok(answer), Epoch(epoch.ok_or_else(|| format!("no epoch in {output}"))?)))
             }
-            other => return Err(format!("`{}` was answered with {other:?}", asked.line)),
+            other => return Err(format!("`{}` returned {other:?}", asked.line)),
         };
         Ok(())
     }
@@ -237,7 +237,7 @@ impl Clients {
             return Ok(());
         };
         let begun = self.end(stage, number, handle)?;
-        stage.note(format_args!("client.{number} has the monitors' answer to {handle}: {answer:?}"));
+        stage.note(format_args!("client.{number} receives the monitors' reply to {handle}: {answer:?}"));
         self.workload.finish_command(handle, begun.kind, answer)
     }
 
@@ -254,7 +254,7 @@ impl Clients {
         self.clients[number as usize].in_flight.insert(handle, begun);
         let submission = Submission {
             handle,
-            pool: self.pool.ok_or("the pool was never made")?,
+            pool: self.pool.ok_or("the pool was never created")?,
             target,
             ops,
             may_fail,
@@ -408,14 +408,14 @@ impl Clients {
         if !self.clients[client as usize].in_flight.contains_key(&number) {
             return Ok(());
         }
-        stage.note(format_args!("client.{client} gives up {number}"));
+        stage.note(format_args!("client.{client} cancels {number}"));
         let begun = self.end(stage, client, number)?;
         self.workload.give_up(number, begun.kind);
         self.tell(stage, client, Event::Cancel { handle: number })
     }
 
     fn complete(&mut self, stage: &mut Stage, number: u32, handle: u64, outcome: Outcome) -> Result<(), String> {
-        stage.note(format_args!("client.{number} has the answer to {handle}: {outcome:?}"));
+        stage.note(format_args!("client.{number} receives the reply to {handle}: {outcome:?}"));
         let begun = self.end(stage, number, handle)?;
         self.workload.finish(stage.now(), handle, begun.kind, outcome)
     }
@@ -423,7 +423,7 @@ impl Clients {
     /// Something is over; the client thinks about what to do next.
     fn end(&mut self, stage: &mut Stage, number: u32, handle: u64) -> Result<Begun, String> {
         let client = &mut self.clients[number as usize];
-        let begun = client.in_flight.remove(&handle).ok_or("an operation was answered twice to its caller")?;
+        let begun = client.in_flight.remove(&handle).ok_or("an operation completed twice")?;
         client.answered += 1;
         if begun.is_followed {
             // In bursts: half of the operations follow at once, so that clients meet and logs are trimmed quickly.

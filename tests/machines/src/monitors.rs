@@ -167,7 +167,7 @@ impl Monitors {
         let chosen = stage.random.below(candidates.len() as u64);
         let mon = candidates[usize::try_from(chosen).expect("few monitors")];
         self.term += 1;
-        stage.note(format_args!("mon.{mon} leads in term {}", self.term));
+        stage.note(format_args!("mon.{mon} is the leader in term {}", self.term));
         self.apply(stage, mon);
         let now = stage.clock_of(Node::Mon(mon)).local(stage.now());
         // Secrets of a run are no secrets.
@@ -199,7 +199,7 @@ impl Monitors {
         self.log.push(entry.clone());
         let leading = self.leading.as_ref().ok_or("somebody leads")?;
         let mon = leading.mon;
-        let decoded = decode_entry(&entry).map_err(|error| format!("an agreed entry cannot be read: {error}"))?;
+        let decoded = decode_entry(&entry).map_err(|error| format!("cannot decode a committed entry: {error}"))?;
         let applied = self.mons[mon].state.apply(&decoded).map_err(|error| format!("apply an entry: {error}"))?;
         stage.note(format_args!("mon.{mon} applies {} epoch {}", applied.sequence, applied.epoch));
         self.publish(stage, mon);
@@ -324,7 +324,7 @@ impl Monitors {
             let checksum = mon.state.checksum();
             let known = *by_sequence.entry(mon.state.sequence()).or_insert(checksum);
             if known != checksum {
-                return Err(format!("mon.{index} holds another state after entry {}", mon.state.sequence()));
+                return Err(format!("mon.{index} has diverged after entry {}", mon.state.sequence()));
             }
         }
         Ok(())

@@ -216,6 +216,6 @@ impl Operator {
         if there == self.pools {
             return Ok(());
         }
-        Err(format!("there are the pools {there:?}; made and not removed: {:?}", self.pools))
+        Err(format!("the existing pools are {there:?}; expected {:?}", self.pools))
     }
 }

@@ -227,11 +227,11 @@ impl Osds {
         stage.note(format_args!("osd.{osd} dies, {survivors} of {pending} transactions survive"));
     }
 
-    /// The process stands still for so long, unless it does already; its clock, its disk and its sockets do not.
+    /// The process is paused for so long, unless it does already; its clock, its disk and its sockets do not.
     pub fn freeze(&mut self, stage: &mut Stage, osd: OsdId, duration: Duration) {
         // With another end, earlier or later, what comes from now on would overtake what waits for the first one.
         if self.frozen_until(osd, stage.now()).is_none() {
-            stage.note(format_args!("osd.{osd} stands still for {duration:?}"));
+            stage.note(format_args!("osd.{osd} is paused for {duration:?}"));
             self.node(osd).frozen_until = stage.now() + duration;
         }
     }
@@ -277,7 +277,7 @@ impl Osds {
         }
         let chosen = &objects[usize::try_from(stage.random.below(objects.len() as u64)).expect("few objects")];
         if self.nodes[&osd].store.damage(chosen, 0) {
-            stage.note(format_args!("{chosen} rots on osd.{osd}"));
+            stage.note(format_args!("{chosen} is corrupted on osd.{osd}"));
         }
     }
 
@@ -319,7 +319,7 @@ impl Osds {
             let group = node.machine.as_ref()?.pgs().find(|group| group.id() == pg)?;
             let info = group.info();
             Some(format!(
-                "osd.{} {} {pg}: interval e{}, log ({}, {}], complete to {}, copy to {:?}, {}",
+                "osd.{} {} {pg}: interval e{}, log ({}, {}], complete to {}, backfilled to {:?}, {}",
                 node.id,
                 group.state_name(),
                 group.interval(),

@@ -108,7 +108,7 @@ impl Plan {
 
     fn table(&self, trials: &Trials) -> String {
         let mut text =
-            "| bug | where | what is wrong | seeds | judged by |\n| --- | --- | --- | --- | --- |\n".to_owned();
+            "| bug | where | what is wrong | seeds | detected by |\n| --- | --- | --- | --- | --- |\n".to_owned();
         for bug in &self.bugs {
             let trial = trials.get(&format!("{bug:?}")).cloned().unwrap_or_default();
             let (seeds, judge) = match &trial.found {
@@ -132,7 +132,7 @@ impl Plan {
         let saved = path.parent().map_or(Ok(()), fs::create_dir_all);
         let saved = saved.and_then(|()| fs::write(&beside, render(trials, revision)));
         if let Err(error) = saved.and_then(|()| fs::rename(&beside, path)) {
-            eprintln!("the progress could not be kept in {}: {error}", path.display());
+            eprintln!("cannot save progress in {}: {error}", path.display());
         }
     }
 }

@@ -104,7 +104,8 @@ pub(crate) fn judge(osds: &Osds, stage: &Stage, primary: OsdId, promise: &Promis
                 let later = osds.served(other, *pg).filter(|served| *served > group.interval());
                 assert!(
                     later.is_none(),
-                    "promise.alone: osd.{primary} answers a read of {pg} by interval {}, and osd.{other} has served {later:?}",
+                    "promise.alone: osd.{primary} serves a read of {pg} in interval {}, but osd.{other} has \
+                         served {later:?}",
                     group.interval()
                 );
             }
@@ -113,7 +114,7 @@ pub(crate) fn judge(osds: &Osds, stage: &Stage, primary: OsdId, promise: &Promis
             let stored = osds.committed_info(primary, *pg).map(|info| info.history.same_interval_since);
             assert!(
                 group.is_being_removed() || stored.is_some_and(|stored| stored >= *since),
-                "promise.account: osd.{primary} tells of {pg} since {since}, and its disk of {stored:?}"
+                "promise.account: osd.{primary} reports {pg} since {since}, but its disk has {stored:?}"
             );
             judge_wholeness(osds, primary, group);
         }
@@ -123,7 +124,7 @@ pub(crate) fn judge(osds: &Osds, stage: &Stage, primary: OsdId, promise: &Promis
         }
         Promise::Spoken { .. } => assert!(
             !osds.is_taken_for_earlier_life(primary),
-            "promise.life: osd.{primary} speaks for {pg}, and the map shows an earlier life of it"
+            "promise.life: osd.{primary} acts for {pg}, but the map shows an earlier incarnation of the OSD"
         ),
         Promise::Written { object, version, .. } => {
             judge_readers(osds, stage, group, object);
@@ -144,8 +145,8 @@ pub(crate) fn judge(osds: &Osds, stage: &Stage, primary: OsdId, promise: &Promis
                 let begun = osds.committed_info(member, *pg).map(|info| info.last_interval_started);
                 assert!(
                     begun.is_some_and(|begun| begun >= group.info().last_interval_started),
-                    "promise.begun: osd.{primary} serves {pg}, and the disk of osd.{member} says that {begun:?} was the last \
-                     interval that did"
+                    "promise.begun: osd.{primary} serves {pg}, but the last active interval on the disk of \
+                         osd.{member} is {begun:?}"
                 );
             }
             judge_memory(osds, primary, group, group.interval());
@@ -171,7 +172,7 @@ fn judge_memory(osds: &Osds, osd: OsdId, group: &Pg, until: Epoch) {
     for (request, object) in osds.acknowledged(until).filter(|(_, object)| group.range().contains(object)) {
         assert!(
             group.remembers(request),
-            "promise.remembered: {request} on {object} was acknowledged, and osd.{osd} does not know it"
+            "promise.remembered: {request} on {object} was acknowledged, but osd.{osd} has no record of it"
         );
     }
 }
@@ -186,7 +187,8 @@ fn judge_wholeness(osds: &Osds, osd: OsdId, group: &Pg) {
         let there = version_of(&store, object);
         assert!(
             there.is_some_and(|there| there >= version),
-            "promise.whole: osd.{osd} has all of {} up to {head}, and of {object} at {version} it has {there:?}",
+            "promise.whole: osd.{osd} claims that {} is complete up to {head}, but has {there:?} for {object} \
+                 at {version}",
             group.id()
         );
     }
@@ -208,8 +210,8 @@ fn judge_grants(osds: &Osds, stage: &Stage, osd: OsdId, pg: PgId, after: Duratio
             let believed = clock.global(copy.leased_until());
             assert!(
                 believed <= end,
-                "promise.granted: nobody reads {pg} after {end} by what osd.{osd} has granted, and osd.{other} believes that it \
-                 may until {believed}"
+                "promise.granted: the leases that osd.{osd} granted for {pg} end at {end}, but osd.{other} \
+                     holds one until {believed}"
             );
         }
     }
@@ -225,7 +227,8 @@ pub(crate) fn judge_steps(osd: OsdId, before: Epoch, after: Epoch, actions: &[Ac
     let steps = stored.flatten().filter(|(key, value)| value.is_some() && is_step(key)).count();
     assert!(
         steps == usize::try_from(after.0 - before.0).unwrap_or(usize::MAX),
-        "promise.informed: osd.{osd} goes from epoch {before} to {after}, and knows {steps} steps between them"
+        "promise.informed: osd.{osd} advances from epoch {before} to {after}, but has {steps} of the maps in \
+             between"
     );
 }
 
@@ -233,7 +236,7 @@ pub(crate) fn judge_steps(osd: OsdId, before: Epoch, after: Epoch, actions: &[Ac
 pub(crate) fn judge_hearsay(osd: OsdId, pg: PgId, before: &str, after: &str) {
     assert!(
         before == after,
-        "promise.over: osd.{osd} believes an old message of {pg}: it believed {before}, and now {after}"
+        "promise.over: osd.{osd} accepted a stale message for {pg}: its state went from {before} to {after}"
     );
 }
 
@@ -247,7 +250,7 @@ fn judge_testimony(osds: &Osds, osd: OsdId, epoch: Epoch) {
         let mut wholes = (1..=group.id().seed).map(|pg_num| group.id().merged_into(pg_num));
         assert!(
             osds.committed_info(osd, group.id()).is_some() || wholes.any(is_within),
-            "promise.testimony: osd.{osd} wants proof of epoch {epoch}, and {} is not on its disk",
+            "promise.testimony: osd.{osd} requests proof of epoch {epoch}, but {} is not on its disk",
             group.id()
         );
     }
@@ -264,7 +267,7 @@ fn judge_copy(store: &MemoryStore, object: &ObjectId, version: LogVersion, what:
     let there = version_of(store, object);
     assert!(
         there.is_some_and(|there| there >= version),
-        "promise.kept: {object} at {version} is {what}, and the disk of osd.{member} has {there:?}"
+        "promise.kept: {object} at {version} is {what}, but the disk of osd.{member} has {there:?}"
     );
 }
 
@@ -276,7 +279,7 @@ fn judge_readers(osds: &Osds, stage: &Stage, group: &Pg, object: &ObjectId) {
         for earlier in osds.groups(other).filter(is_earlier) {
             assert!(
                 !earlier.serves_reads(now),
-                "promise.alone: osd.{other} may answer reads of {} by interval {} while {} takes writes in {}",
+                "promise.alone: osd.{other} may serve reads of {} in interval {} while {} accepts writes in {}",
                 earlier.id(),
                 earlier.interval(),
                 group.id(),

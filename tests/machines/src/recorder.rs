@@ -71,7 +71,7 @@ impl Recorder {
         }
         for visit in types::simulation::take_visits() {
             if let Some(reader) = &mut self.reader {
-                reader(at, &format!("{} {} hears {}", visit.whose, visit.state, visit.event));
+                reader(at, &format!("{} {} receives {}", visit.whose, visit.state, visit.event));
             }
             if let Some(table) = &self.coverage {
                 *table.borrow_mut().entry((visit.state, visit.event)).or_default() += 1;
@@ -95,7 +95,7 @@ fn watch_visits() {}
 pub(crate) fn summary(message: &Message) -> String {
     match message {
         Message::ClientOp(op) | Message::CopyRequest(op) => {
-            format!("op {} on {} e{} {} steps", op.request, op.pg, op.epoch, op.ops.len())
+            format!("op {} on {} e{} {} sub-ops", op.request, op.pg, op.epoch, op.ops.len())
         }
         Message::ClientReply(reply) | Message::CopyReply(reply) => {
             let outcome = match &reply.outcome {
@@ -112,7 +112,7 @@ pub(crate) fn summary(message: &Message) -> String {
         Message::Ping(_) => "ping".to_owned(),
         Message::Pong(_) => "pong".to_owned(),
         Message::MapShare(share) => format!("maps to {}", share.newest),
-        Message::MapRequest { have } => format!("wants maps after {have}"),
+        Message::MapRequest { have } => format!("requests maps after {have}"),
         Message::VerifyRequest(request) => format!("verify {}", request.pg),
         Message::Notification(notification) => format!("notification {}", notification.notify),
         Message::VerifyPage(page) => format!("verified {} objects", page.objects.len()),

@@ -83,7 +83,7 @@ pub fn run(seed: Seed, profile: &Profile) -> Result<Report, Failure> {
         let story: Vec<String> = lines.borrow().lines().map(str::to_owned).collect();
         let reason = match again {
             Err(same) if same == reason => reason,
-            other => format!("{reason}; but run once more it came to {other:?}"),
+            other => format!("{reason}; but a second run returned {other:?}"),
         };
         Failure { seed, profile: profile.name, reason, story }
     })
@@ -126,7 +126,7 @@ fn catch<T>(live: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
         let before = take_hook();
         set_hook(Box::new(move |panic| {
             if CATCHING.get() {
-                MESSAGE.set(panic.payload_as_str().unwrap_or("a panic without words").to_owned());
+                MESSAGE.set(panic.payload_as_str().unwrap_or("a panic without a message").to_owned());
             } else {
                 before(panic);
             }

@@ -256,7 +256,7 @@ pub(crate) fn value_of(bytes: &[u8]) -> Result<u64, String> {
     let values = words_of(bytes)?;
     match values.first() {
         Some(first) if values.iter().all(|value| value == first) => Ok(*first),
-        _ => Err(format!("an object holds a mixture: {values:?}")),
+        _ => Err(format!("an object holds parts of several writes: {values:?}")),
     }
 }
 
@@ -266,7 +266,7 @@ pub(crate) fn words_of(bytes: &[u8]) -> Result<Vec<u64>, String> {
     if rest.is_empty() {
         Ok(chunks.iter().map(|chunk| u64::from_le_bytes(*chunk)).collect())
     } else {
-        Err(format!("an object holds {} bytes, which no whole number of writes makes", bytes.len()))
+        Err(format!("an object holds {} bytes, which is not a whole number of writes", bytes.len()))
     }
 }
 
@@ -275,7 +275,7 @@ pub(crate) fn data_of(outcome: Outcome) -> Result<Option<Bytes>, String> {
     match outcome {
         Ok(success) => match success.results.as_slice() {
             [SubOpResult::Data(bytes)] => Ok(Some(bytes.clone())),
-            other => Err(format!("a read was answered with {other:?}")),
+            other => Err(format!("a read returned {other:?}")),
         },
         Err(failure) if failure.error.kind == ErrorKind::NotFound => Ok(None),
         Err(failure) => Err(refused("a read", &failure)),
@@ -295,5 +295,5 @@ pub(crate) fn refused(what: &str, failure: &OpFailure) -> String {
 
 /// An operation that was answered twice, or never begun.
 pub(crate) fn unknown(number: u64) -> String {
-    format!("operation {number} was answered to its caller and is not in flight")
+    format!("operation {number} completed but was not in flight")
 }

@@ -288,15 +288,15 @@ impl World {
             self.note_digest();
             instant = if instant.0 == self.stage.now() { (instant.0, instant.1 + 1) } else { (self.stage.now(), 0) };
             if instant.1 > EVENTS_AT_ONE_INSTANT_MAX {
-                return Err(format!("time stands still at {}, with {happening:?}", instant.0));
+                return Err(format!("simulated time is stuck at {}, with {happening:?}", instant.0));
             }
             let seconds = u32::try_from(self.stage.now().as_nanoseconds() / 1_000_000_000).unwrap_or(u32::MAX);
             let epoch = if self.events.is_multiple_of(256) { self.monitors.newest_epoch().0 } else { 0 };
             if epoch > EPOCHS_AT_ONCE_MAX + seconds.saturating_mul(EPOCHS_PER_SECOND_MAX) {
-                return Err(format!("the map does not come to rest: epoch {epoch} after {seconds} s"));
+                return Err(format!("the map does not settle: epoch {epoch} after {seconds} s"));
             }
             if self.events > EVENTS_MAX {
-                return Err(format!("{EVENTS_MAX} events and no end"));
+                return Err(format!("the run did not finish within {EVENTS_MAX} events"));
             }
             if let Happening::Look = happening {
                 if self.has_converged()
@@ -319,7 +319,7 @@ impl World {
             }
             self.happen(happening)?;
         }
-        Err("nothing is left to happen, and the world has not converged".to_owned())
+        Err("no events are left, but the cluster has not converged".to_owned())
     }
 
     /// What the run was like so far.
@@ -429,7 +429,7 @@ impl World {
             && self.operator.is_idle()
         {
             self.pool = Some(pool.id);
-            self.stage.note(format_args!("pool {} is there", pool.id));
+            self.stage.note(format_args!("pool {} still exists", pool.id));
             self.clients.start(&mut self.stage, pool.id);
             let quiet = self.scenario.profile.faults.is_empty();
             let faults_for = if quiet { Duration::ZERO } else { self.scenario.faults_for };
@@ -530,7 +530,7 @@ impl World {
 
     fn what_is_missing(&self) -> String {
         let groups = match self.unclean() {
-            None => "the pool was never made".to_owned(),
+            None => "the pool was never created".to_owned(),
             Some(groups) => groups.iter().map(|(pg, what)| format!("{pg} {what}")).collect::<Vec<_>>().join(", "),
         };
         let operator = if self.operator.is_idle() { "idle" } else { "waiting" };

@@ -18,7 +18,7 @@ fn a_user_runs_simulated_clusters() -> Result<()> {
     let output = simulate(&["--profile", "earthquakes"])?;
     let text = String::from_utf8_lossy(&output.stderr);
     ensure!(
-        output.status.code() == Some(2) && text.contains("there is no profile `earthquakes`; there is quiet"),
+        output.status.code() == Some(2) && text.contains("'earthquakes' for '--profile <NAME>': expected one of quiet"),
         "{text}"
     );
     Ok(())

@@ -82,13 +82,13 @@ impl Kind for Attributes {
 /// The value that the attribute and every key hold.
 fn one_value(results: &[SubOpResult]) -> Result<u64, String> {
     let [SubOpResult::Data(attribute), SubOpResult::Omap(page)] = results else {
-        return Err(format!("a read of attributes was answered with {results:?}"));
+        return Err(format!("a read of attributes returned {results:?}"));
     };
     let values: Vec<&Bytes> = page.entries.iter().map(|(_, value)| value).collect();
     if values.len() == KEYS.len() && values.iter().all(|value| *value == attribute) {
         return value_of(attribute);
     }
-    Err(format!("an object's attribute {attribute:?} and omap {:?} are of different writes", page.entries))
+    Err(format!("an object's attribute {attribute:?} and omap {:?} come from different writes", page.entries))
 }
 
 fn name(object: u32) -> ObjectName {

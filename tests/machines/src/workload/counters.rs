@@ -52,6 +52,6 @@ impl Kind for Counters {
     }
 
     fn judge(&self) -> Result<(), String> {
-        if self.doing.is_empty() { Ok(()) } else { Err(format!("calls without an answer: {:?}", self.doing)) }
+        if self.doing.is_empty() { Ok(()) } else { Err(format!("calls without a reply: {:?}", self.doing)) }
     }
 }

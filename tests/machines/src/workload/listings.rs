@@ -30,7 +30,10 @@ impl Bounds {
         if once.len() == names.len() && self.certain.is_subset(&once) && once.is_subset(&self.possible) {
             return Ok(());
         }
-        Err(format!("a listing named {names:?}; it would be {:?}, and at most {:?}", self.certain, self.possible))
+        Err(format!(
+            "a listing returned {names:?}; expected at least {:?} and at most {:?}",
+            self.certain, self.possible
+        ))
     }
 }
 
@@ -161,7 +164,7 @@ impl Kind for Listings {
             Ok(success) => success.results,
             // A removed object, or a placement group that was joined with another.
             Err(_) if is_not_found && !matches!(doing, Doing::Make(_) | Doing::Last) => Vec::new(),
-            Err(failure) => return Err(refused("a listing, or what it lists,", &failure)),
+            Err(failure) => return Err(refused("a listing, or a write to a listed object,", &failure)),
         };
         match (doing, results.into_iter().next()) {
             (Doing::Make(name), _) => self.settle(name, true),
@@ -177,14 +180,14 @@ impl Kind for Listings {
             (Doing::Last, Some(SubOpResult::List { names, next: None })) => {
                 self.last.extend(names.into_iter().filter(is_ours));
             }
-            (_, result) => return Err(format!("a listing was answered with {result:?}")),
+            (_, result) => return Err(format!("a listing returned {result:?}")),
         }
         Ok(())
     }
 
     fn judge(&self) -> Result<(), String> {
         if !self.doing.is_empty() {
-            return Err(format!("listings without an answer: {:?}", self.doing));
+            return Err(format!("listings without a reply: {:?}", self.doing));
         }
         self.wrong.clone().map_or_else(|| self.bounds().judge(&self.last), Err)
     }

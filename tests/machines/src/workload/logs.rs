@@ -97,9 +97,9 @@ impl Kind for Logs {
     fn judge(&self) -> Result<(), String> {
         for (index, log) in self.logs.iter().enumerate() {
             let wrong = |reason: String| format!("{}: {reason}", self.name(index));
-            let chain = log.last.as_ref().ok_or_else(|| wrong("nobody looked at the end".to_owned()))?;
+            let chain = log.last.as_ref().ok_or_else(|| wrong("the final state was never read".to_owned()))?;
             if let Some(seen) = log.seen.iter().find(|seen| !chain.starts_with(seen)) {
-                return Err(wrong(format!("somebody saw {seen:?}, and in the end there is {chain:?}")));
+                return Err(wrong(format!("a client read {seen:?}, but the final state is {chain:?}")));
             }
             if log.owner.is_some() && *chain != log.sent {
                 return Err(wrong(format!("it holds {chain:?}; sent, in this order: {:?}", log.sent)));

@@ -65,7 +65,7 @@ struct Owner {
     asked: Option<(u64, Asked)>,
 }
 
-/// An operation that has no answer yet.
+/// An operation that has no reply yet.
 #[derive(Debug)]
 struct Open {
     client: u64,
@@ -172,7 +172,7 @@ impl Owned {
         self.open.values().any(|open| open.client == client && open.writes())
     }
 
-    /// Whether a write of the object has no answer yet.
+    /// Whether a write of the object has no reply yet.
     fn is_written(&self, key: (u64, usize)) -> bool {
         self.open.values().any(|open| (open.client, open.object) == key && open.writes())
     }
@@ -184,7 +184,7 @@ impl Owned {
         let (sequence, clones): (u64, Vec<CloneRecord>) = match outcome {
             Ok(success) => match &success.results[..] {
                 [SubOpResult::Snapshots { sequence, clones, .. }] => (*sequence, clones.clone()),
-                other => return Err(format!("a listing of snapshots was answered with {other:?}")),
+                other => return Err(format!("a listing of snapshots returned {other:?}")),
             },
             Err(failure) if failure.error.kind == ErrorKind::NotFound => none,
             Err(failure) => return Err(super::refused("a listing of snapshots", failure)),
@@ -262,7 +262,7 @@ impl Kind for Owned {
                 serde_json::from_slice(&answer.output).map_err(|error| error.to_string())?;
             let id = output["snapid"].as_u64().ok_or_else(|| format!("no snapshot in {output}"))?;
             if id <= owner.sequence {
-                return Err(format!("snapshot {id} was made behind {}", owner.sequence));
+                return Err(format!("snapshot {id} was created after {}", owner.sequence));
             }
             owner.sequence = id;
             let contents = owner.objects.iter().map(|object| object.content.clone()).collect();
@@ -334,7 +334,7 @@ impl Kind for Owned {
         if !(is_fine || open.may_be_gone && is_gone) {
             let Open { client, object, ops, at, may_be, .. } = open;
             return Err(format!(
-                "operation {number} on object-{object}-of-client-{client} at {at}, {ops:?}, was answered with {outcome:?} \
+                "operation {number} on object-{object}-of-client-{client} at {at}, {ops:?}, returned {outcome:?} \
                  instead of {may_be:?}"
             ));
         }
@@ -350,7 +350,7 @@ impl Kind for Owned {
     fn judge(&self) -> Result<(), String> {
         match self.open.first_key_value() {
             None => Ok(()),
-            Some((number, open)) => Err(format!("operation {number} has no answer: {open:?}")),
+            Some((number, open)) => Err(format!("operation {number} has no reply: {open:?}")),
         }
     }
 }

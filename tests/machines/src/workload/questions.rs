@@ -70,13 +70,13 @@ impl Kind for Questions {
             }
             _ => false,
         };
-        if is_right { Ok(()) } else { Err(format!("{asked:?} was answered with {result:?}")) }
+        if is_right { Ok(()) } else { Err(format!("{asked:?} returned {result:?}")) }
     }
 
     fn judge(&self) -> Result<(), String> {
         match self.asked.first_key_value() {
             None => Ok(()),
-            Some((number, asked)) => Err(format!("question {number} has no answer: {asked:?}")),
+            Some((number, asked)) => Err(format!("request {number} has no reply: {asked:?}")),
         }
     }
 }

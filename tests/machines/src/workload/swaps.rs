@@ -109,16 +109,16 @@ impl Kind for Swaps {
         for (index, object) in self.objects.iter().enumerate() {
             let wrong = |reason: String| format!("{}: {reason}", name(index));
             let mut chain = Vec::new();
-            let mut value = object.last.ok_or_else(|| wrong("nobody looked at the end".to_owned()))?;
+            let mut value = object.last.ok_or_else(|| wrong("the final state was never read".to_owned()))?;
             while value != 0 {
                 chain.push(value);
                 value = *object
                     .before
                     .get(&value)
                     .or_else(|| object.open.get(&value))
-                    .ok_or_else(|| wrong(format!("nobody's swap made {value}")))?;
+                    .ok_or_else(|| wrong(format!("no swap wrote {value}")))?;
                 if chain.len() > object.before.len() + object.open.len() {
-                    return Err(wrong(format!("swaps follow each other in a circle: {chain:?}")));
+                    return Err(wrong(format!("the swaps form a cycle: {chain:?}")));
                 }
             }
             chain.reverse();

@@ -112,21 +112,22 @@ impl Watches {
             Err(failure) => return Err(refused("a notification", &failure)),
         };
         let [SubOpResult::Notified { answers, missed }] = &success.results[..] else {
-            return Err(format!("a notification was answered with {:?}", success.results));
+            return Err(format!("a notification returned {:?}", success.results));
         };
         let text = Bytes::from(format!("notification {number}"));
         let mut named: BTreeSet<Watch> = missed.iter().map(|(client, cookie)| (client.0, *cookie)).collect();
         for answer in answers {
             let watch = (answer.client.0, answer.cookie);
             if answer.payload != answer_to(&text, watch) || !self.heard.contains(&(text.clone(), watch)) {
-                return Err(format!("{watch:?} is said to have answered {:?} to {text:?}", answer.payload));
+                return Err(format!("{watch:?} reportedly replied {:?} to {text:?}", answer.payload));
             }
             named.insert(watch);
         }
         let unreached = missed.iter().find(|(_, cookie)| *cookie == LASTING);
         if !certain.is_subset(&named) || !named.is_subset(possible) || reaches_all && unreached.is_some() {
             return Err(format!(
-                "{text:?} was answered by {answers:?}, missed by {missed:?}; {certain:?} watched it and at most {possible:?}"
+                "{text:?} was acknowledged by {answers:?} and missed by {missed:?}; expected at least \
+                     {certain:?} and at most {possible:?}"
             ));
         }
         Ok(())
@@ -210,11 +211,11 @@ impl Kind for Watches {
             Doing::Ping(watch) if is_gone => {
                 // Whoever ended it meanwhile, or was silent, need not be told that he watches.
                 if self.standing[object].get(&watch) == Some(&Standing::Certain) {
-                    return Err(format!("watch {watch:?} of {} has ended, and nobody ended it", name(object)));
+                    return Err(format!("watch {watch:?} of {} ended unexpectedly", name(object)));
                 }
             }
             Doing::Ping(_) | Doing::Acknowledge => {
-                outcome.map_err(|failure| refused("a word of a watcher", &failure))?;
+                outcome.map_err(|failure| refused("a watcher's request", &failure))?;
             }
             Doing::End(watch) => {
                 outcome.map_err(|failure| refused("the end of a watch", &failure))?;
@@ -224,13 +225,16 @@ impl Kind for Watches {
                 let listed: BTreeSet<Watch> = match outcome {
                     Ok(success) => match &success.results[..] {
                         [SubOpResult::Watchers(all)] => all.iter().map(|one| (one.client.0, one.cookie)).collect(),
-                        other => return Err(format!("a listing of watchers was answered with {other:?}")),
+                        other => return Err(format!("a listing of watchers returned {other:?}")),
                     },
                     Err(_) if is_gone && certain.is_empty() => BTreeSet::new(),
                     Err(failure) => return Err(refused("a listing of watchers", &failure)),
                 };
                 if !certain.is_subset(&listed) || !listed.is_subset(&possible) {
-                    return Err(format!("{listed:?} watch {}; it would be {certain:?} to {possible:?}", name(object)));
+                    return Err(format!(
+                        "{listed:?} watch {}; expected at least {certain:?} and at most {possible:?}",
+                        name(object)
+                    ));
                 }
             }
             Doing::Notify { certain, possible, reaches_all } => {
@@ -241,13 +245,13 @@ impl Kind for Watches {
     }
 
     fn judge(&self) -> Result<(), String> {
-        if self.doing.is_empty() { Ok(()) } else { Err(format!("watches without an answer: {:?}", self.doing)) }
+        if self.doing.is_empty() { Ok(()) } else { Err(format!("watches without a reply: {:?}", self.doing)) }
     }
 }
 
 /// What a watcher answers: nobody else can say it for him.
 fn answer_to(payload: &Bytes, watch: Watch) -> Bytes {
-    Bytes::from(format!("{watch:?} heard {}", payload.escape_ascii()))
+    Bytes::from(format!("{watch:?} received {}", payload.escape_ascii()))
 }
 
 fn name(object: usize) -> ObjectName {
