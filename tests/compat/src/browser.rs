@@ -1,33 +1,52 @@
-//! A headless Chromium, driven by the WebDriver protocol of its own `chromedriver` over loopback.
+//! A headless Chromium, driven through `chromedriver` on loopback by the WebDriver client `fantoccini`.
 //!
-//! Only what a test of a page needs: go somewhere, run a script, wait until one says yes, take a picture, and hear what
-//! the page said on its console and what it asked of the network.
+//! This module starts and stops the processes, and adds Chromium's extensions to WebDriver: device emulation, the
+//! console log and the network log.
 
 use std::{
     fs,
-    io::{BufRead, BufReader, Read, Write},
-    net::TcpStream,
+    io::{BufRead, BufReader},
     path::Path,
     process::{Child, Command, Stdio},
+    thread,
     time::Duration,
 };
 
-use anyhow::{Context, Result, bail, ensure};
-use base64::{Engine, engine::general_purpose::STANDARD};
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use fantoccini::{
+    Client, ClientBuilder, Locator,
+    wd::{Capabilities, WebDriverCompatibleCommand},
+};
 use hyper::Method;
+use hyper_util::client::legacy::connect::HttpConnector;
 use serde_json::{Value, json};
 use telemetry::clock::{boot_clock_now, instant_of};
+use url::{ParseError, Url};
 
 use crate::{Tools, http::ask};
 
-/// How long a condition on the page is waited for.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// How often it is looked at.
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
-/// How long a browser may take to end.
-const FAREWELL_TIMEOUT: Duration = Duration::from_secs(20);
-/// The line of chromedriver that names its port.
+/// How long to wait for a condition on the page.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+/// How often to evaluate the condition.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long the browser may take to exit.
+const QUIT_TIMEOUT: Duration = Duration::from_secs(20);
+/// The text before the port number in chromedriver's output.
 const PORT_LINE: &str = "was started successfully on port ";
+
+const CHROMIUM_FLAGS: [&str; 10] = [
+    "--headless=new",
+    "--disable-dev-shm-usage",
+    "--disable-gpu",
+    "--window-size=1440,1000",
+    "--force-color-profile=srgb",
+    // The remaining flags turn off Chromium's own network traffic.
+    "--disable-background-networking",
+    "--disable-component-update",
+    "--disable-quic",
+    "--disable-sync",
+    "--no-first-run",
+];
 
 /// Colours that a page is asked for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,92 +57,75 @@ pub enum Scheme {
     Dark,
 }
 
-/// A browser with one page. Its processes end with it.
+/// A browser with one page. Dropping it stops its processes.
 #[derive(Debug)]
 pub struct Browser {
-    driver: Child,
-    port: u16,
+    client: Client,
     session: String,
+    driver: Driver,
 }
 
 impl Browser {
-    /// Starts one; `scratch` holds its profile. `None`, after saying so, where no Chromium can be had.
+    /// Starts a browser with its profile in `scratch`. Returns `None` if Chromium is not available.
     pub async fn start(tools: &Tools, scratch: &Path) -> Result<Option<Self>> {
         let (Some(chromium), Some(chromedriver)) =
             (tools.find(crate::Tool::Chromium), tools.find(crate::Tool::Chromedriver))
         else {
             return Ok(None);
         };
-        let mut command = Command::new(chromedriver);
-        command.arg("--port=0").env("HOME", scratch).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
-        let mut driver = command.spawn().context("start chromedriver")?;
-        let port = match port_of(&mut driver) {
-            Ok(port) => port,
-            Err(error) => {
-                end(&mut driver);
-                return Err(error);
-            }
-        };
-        let mut browser = Self { driver, port, session: String::new() };
-        let profile = scratch.join("browser");
-        let arguments = json!([
-            "--headless=new",
-            "--no-sandbox",
-            "--disable-dev-shm-usage",
-            "--disable-gpu",
-            "--window-size=1440,1000",
-            "--disable-background-networking",
-            "--disable-component-update",
-            "--no-first-run",
-            "--disable-sync",
-            "--force-color-profile=srgb",
-            format!("--user-data-dir={}", profile.display()),
-        ]);
-        let options = json!({ "args": arguments, "binary": chromium, "perfLoggingPrefs": { "enableNetwork": true } });
-        let capabilities = json!({ "alwaysMatch": {
+        let driver = Driver::start(&chromedriver, scratch)?;
+        let mut arguments = CHROMIUM_FLAGS.map(str::to_owned).to_vec();
+        arguments.push(format!("--user-data-dir={}", scratch.join("browser").display()));
+        // Chromium refuses to run its sandbox as root.
+        arguments.extend(nix::unistd::geteuid().is_root().then(|| "--no-sandbox".to_owned()));
+        let capabilities: Capabilities = serde_json::from_value(json!({
             "browserName": "chrome",
-            "goog:chromeOptions": options,
+            "goog:chromeOptions": { "args": arguments, "binary": chromium, "perfLoggingPrefs": { "enableNetwork": true } },
             "goog:loggingPrefs": { "browser": "ALL", "performance": "ALL" },
-        }});
-        let answer = browser.ask(Method::POST, "/session", json!({ "capabilities": capabilities })).await?;
-        browser.session = answer["sessionId"].as_str().context("a session has an id")?.to_owned();
-        Ok(Some(browser))
+        }))?;
+        let client = ClientBuilder::new(HttpConnector::new())
+            .capabilities(capabilities)
+            .connect(&format!("http://127.0.0.1:{}", driver.port))
+            .await
+            .context("start a WebDriver session")?;
+        // `drop` ends the session itself, because fantoccini would do so in the background, after chromedriver is gone.
+        client.persist().await?;
+        let session = client.session_id().await?.context("the WebDriver session has no ID")?;
+        Ok(Some(Self { client, session, driver }))
     }
 
     /// Opens a page.
     pub async fn open(&self, url: &str) -> Result<()> {
-        self.call("/url", json!({ "url": url })).await.map(drop)
+        self.client.goto(url).await.with_context(|| format!("open {url}"))
     }
 
-    /// Runs the body of a function in the page; `arguments` are its arguments.
-    pub async fn run(&self, script: &str, arguments: Value) -> Result<Value> {
-        self.call("/execute/sync", json!({ "script": script, "args": arguments })).await
+    /// Runs the body of a function in the page, and returns its result.
+    pub async fn run(&self, script: &str) -> Result<Value> {
+        self.client.execute(script, Vec::new()).await.with_context(|| format!("run `{script}`"))
     }
 
     /// The value of an expression in the page.
     pub async fn value(&self, expression: &str) -> Result<Value> {
-        self.run(&format!("return {expression}"), json!([])).await
+        self.run(&format!("return {expression}")).await
     }
 
     /// Waits until an expression in the page is true; says how long that took.
     pub async fn wait_until(&self, expression: &str) -> Result<Duration> {
         let begun = boot_clock_now();
         while self.value(&format!("Boolean({expression})")).await? != json!(true) {
-            if boot_clock_now().since(begun) > PATIENCE {
+            if boot_clock_now().since(begun) > WAIT_TIMEOUT {
                 let text = self.value("document.body.innerText").await?;
-                bail!("`{expression}` did not come true within {} s; the page says {text}", PATIENCE.as_secs());
+                bail!("`{expression}` did not become true within {} s; the page shows {text}", WAIT_TIMEOUT.as_secs());
             }
-            tokio::time::sleep_until(instant_of(boot_clock_now() + LOOK_AGAIN).into()).await;
+            tokio::time::sleep_until(instant_of(boot_clock_now() + POLL_INTERVAL).into()).await;
         }
         Ok(boot_clock_now().since(begun))
     }
 
     /// Types into what a selector names, as a person would.
     pub async fn type_into(&self, selector: &str, text: &str) -> Result<()> {
-        let found = self.call("/element", json!({ "using": "css selector", "value": selector })).await?;
-        let element = found.as_object().and_then(|found| found.values().next()?.as_str());
-        let element = element.with_context(|| format!("nothing is `{selector}`"))?;
-        self.call(&format!("/element/{element}/value"), json!({ "text": text })).await.map(drop)
+        let element = self.client.find(Locator::Css(selector)).await.with_context(|| format!("find `{selector}`"))?;
+        element.send_keys(text).await.with_context(|| format!("type into `{selector}`"))
     }
 
     /// Sets the size of the page, and colours.
@@ -137,14 +139,13 @@ impl Browser {
 
     /// Writes a picture of what is shown.
     pub async fn picture(&self, path: &Path) -> Result<()> {
-        let answer = self.ask(Method::GET, &format!("/session/{}/screenshot", self.session), Value::Null).await?;
-        let bytes = STANDARD.decode(answer.as_str().context("a picture is text")?).context("understand a picture")?;
+        let bytes = self.client.screenshot().await.context("take a screenshot")?;
         fs::write(path, bytes).with_context(|| format!("write {}", path.display()))
     }
 
     /// What the page said on its console since this was asked last, errors of the network included.
     pub async fn console_errors(&self) -> Result<Vec<String>> {
-        let entries = self.call("/se/log", json!({ "type": "browser" })).await?;
+        let entries = self.extension("se/log", json!({ "type": "browser" })).await?;
         let entries = entries.as_array().context("a log is a list")?;
         let is_bad = |entry: &&Value| entry["level"] == "SEVERE" || entry["level"] == "WARNING";
         Ok(entries.iter().filter(is_bad).map(|entry| entry["message"].to_string()).collect())
@@ -152,7 +153,7 @@ impl Browser {
 
     /// Every address that the page asked of the network since this was asked last.
     pub async fn requests(&self) -> Result<Vec<String>> {
-        let entries = self.call("/se/log", json!({ "type": "performance" })).await?;
+        let entries = self.extension("se/log", json!({ "type": "performance" })).await?;
         let mut addresses = Vec::new();
         for entry in entries.as_array().context("a log is a list")? {
             let message = entry["message"].as_str().context("an entry has a message")?;
@@ -166,64 +167,85 @@ impl Browser {
     }
 
     async fn devtools(&self, command: &str, parameters: Value) -> Result<()> {
-        self.call("/goog/cdp/execute", json!({ "cmd": command, "params": parameters })).await.map(drop)
+        self.extension("goog/cdp/execute", json!({ "cmd": command, "params": parameters })).await.map(drop)
     }
 
-    async fn call(&self, path: &str, body: Value) -> Result<Value> {
-        self.ask(Method::POST, &format!("/session/{}{path}", self.session), body).await
+    async fn extension(&self, path: &'static str, body: Value) -> Result<Value> {
+        self.client.issue_cmd(Extension { path, body }).await.with_context(|| format!("WebDriver command {path}"))
     }
 
-    async fn ask(&self, method: Method, path: &str, body: Value) -> Result<Value> {
-        let json = (!body.is_null()).then(|| body.to_string());
-        let (status, bytes) = ask(self.port, method, path, json).await?;
-        let mut answer: Value = serde_json::from_slice(&bytes).context("understand chromedriver's answer")?;
-        ensure!(status.is_success(), "chromedriver refused {path}: {}", answer["value"]["message"]);
-        Ok(answer["value"].take())
+    /// Ends the session, and blocks until the browser has exited. The client's task runs on the caller's runtime, which
+    /// a destructor cannot drive, so the request is sent from another thread.
+    fn quit(&self) -> Result<()> {
+        let (port, path) = (self.driver.port, format!("/session/{}", self.session));
+        let quit = thread::spawn(move || {
+            tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+                let (status, _) = tokio::time::timeout(QUIT_TIMEOUT, ask(port, Method::DELETE, &path)).await??;
+                ensure!(status.is_success(), "chromedriver replied {status}");
+                Ok(())
+            })
+        });
+        quit.join().map_err(|_| anyhow!("the thread that ends the session panicked"))?
     }
-}
-
-fn port_of(driver: &mut Child) -> Result<u16> {
-    let output = driver.stdout.take().context("chromedriver's output is a pipe")?;
-    let mut lines = BufReader::new(output).lines();
-    for line in lines.by_ref() {
-        let line = line.context("read what chromedriver says")?;
-        if let Some((_, port)) = line.split_once(PORT_LINE) {
-            // It goes on talking; nobody may have to wait until somebody reads it.
-            std::thread::spawn(move || lines.for_each(drop));
-            return port.trim_end_matches('.').parse().with_context(|| format!("understand `{line}`"));
-        }
-    }
-    bail!("chromedriver ended without naming a port")
-}
-
-fn end(driver: &mut Child) {
-    // Whether it had ended before does not matter.
-    drop(driver.kill());
-    drop(driver.wait());
 }
 
 impl Drop for Browser {
-    /// The session is ended first: chromedriver leaves a browser running when it is merely told to end itself.
+    /// Ends the session before [`Driver`] is dropped: killing chromedriver would leave the browser running.
     fn drop(&mut self) {
-        if let Err(error) = self.end_session() {
-            eprintln!("the browser of a test may still run: {error:#}");
+        if let Err(error) = self.quit() {
+            eprintln!("the test's browser may still be running: {error:#}");
         }
-        end(&mut self.driver);
     }
 }
 
-impl Browser {
-    /// Blocks, because a drop cannot wait otherwise.
-    fn end_session(&self) -> Result<()> {
-        let mut stream = TcpStream::connect(("127.0.0.1", self.port)).context("connect to chromedriver")?;
-        stream.set_read_timeout(Some(FAREWELL_TIMEOUT)).context("bound the wait for chromedriver")?;
-        let (session, port) = (&self.session, self.port);
-        write!(stream, "DELETE /session/{session} HTTP/1.1\r\nHost: 127.0.0.1:{port}\r\nConnection: close\r\n\r\n")
-            .context("end the session")?;
-        // It answers when the browser has ended.
-        let mut answer = *b"HTTP/1.1 200";
-        stream.read_exact(&mut answer).context("hear that the session ended")?;
-        ensure!(answer.ends_with(b" 200"), "chromedriver says {}", String::from_utf8_lossy(&answer));
-        Ok(())
+/// A POST to one of chromedriver's own endpoints of a session.
+#[derive(Debug)]
+struct Extension {
+    path: &'static str,
+    body: Value,
+}
+
+impl WebDriverCompatibleCommand for Extension {
+    fn endpoint(&self, base: &Url, session: Option<&str>) -> Result<Url, ParseError> {
+        base.join(&format!("session/{}/{}", session.unwrap_or_default(), self.path))
+    }
+
+    fn method_and_body(&self, _: &Url) -> (Method, Option<String>) {
+        (Method::POST, Some(self.body.to_string()))
+    }
+}
+
+/// A chromedriver process, which is killed on drop.
+#[derive(Debug)]
+struct Driver {
+    process: Child,
+    port: u16,
+}
+
+impl Driver {
+    fn start(program: &Path, home: &Path) -> Result<Self> {
+        let mut command = Command::new(program);
+        command.arg("--port=0").env("HOME", home).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
+        let mut driver = Self { process: command.spawn().context("start chromedriver")?, port: 0 };
+        let output = driver.process.stdout.take().context("chromedriver has no output pipe")?;
+        let mut lines = BufReader::new(output).lines();
+        for line in lines.by_ref() {
+            let line = line.context("read chromedriver's output")?;
+            if let Some((_, port)) = line.split_once(PORT_LINE) {
+                driver.port = port.trim_end_matches('.').parse().with_context(|| format!("parse `{line}`"))?;
+                // Drain the pipe, so that chromedriver never blocks on it.
+                thread::spawn(move || lines.for_each(drop));
+                return Ok(driver);
+            }
+        }
+        bail!("chromedriver exited without printing its port")
+    }
+}
+
+impl Drop for Driver {
+    fn drop(&mut self) {
+        // Both calls can fail only if the process has already exited.
+        drop(self.process.kill());
+        drop(self.process.wait());
     }
 }

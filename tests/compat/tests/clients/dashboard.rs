@@ -91,11 +91,11 @@ async fn sign_in(browser: &Browser, cluster: &TestCluster, url: &str) -> Result<
     browser.open(url).await?;
     browser.wait_until("document.querySelector('#password')").await?;
     browser.type_into("#password", "not the password\u{e007}").await?;
-    browser.wait_until("document.querySelector('.refusal').textContent.includes('not the password')").await?;
+    browser.wait_until("document.querySelector('.refusal').textContent.includes('incorrect password')").await?;
     // Browsers call this refusal an error; there must be no other.
     let errors = browser.console_errors().await?;
     ensure!(errors.len() == 1 && errors[0].contains("401"), "{errors:?}");
-    browser.run("document.querySelector('#password').value = ''", serde_json::json!([])).await?;
+    browser.run("document.querySelector('#password').value = ''").await?;
     browser.type_into("#password", &format!("{}\u{e007}", cluster.dashboard_password()?)).await?;
     browser.wait_until("document.querySelector('#status')?.textContent === 'HEALTH_OK'").await?;
     browser.wait_until("document.querySelector('#osds').textContent.startsWith('3 of 3 up')").await?;
@@ -108,7 +108,7 @@ async fn sign_in(browser: &Browser, cluster: &TestCluster, url: &str) -> Result<
 async fn follow_load(browser: &Browser, cluster: &TestCluster) -> Result<()> {
     let objects = "document.querySelector('#objects b').textContent";
     let before = browser.value(objects).await?;
-    browser.run("window.loadedOnce = true", serde_json::json!([])).await?;
+    browser.run("window.loadedOnce = true").await?;
     // Small writes: on a fast disk large ones would fill the devices, and health would never be good again.
     let mut load = Command::new(cluster.program())
         .args(["object", "-p", "test", "bench", "12", "write", "-b", "4096", "-t", "8", "--no-cleanup"])
