@@ -15,6 +15,9 @@
 //! | 7 | timed out; a write may have taken effect |
 //! | 8 | stored bytes are damaged |
 //!
+//! Commands that answer a yes/no question, such as `osd safe-to-destroy`, use Ceph's codes: 0 for yes, 16 for no, 11 if
+//! the answer is not known yet, and 2 if the OSD, monitor or key does not exist.
+//!
 //! Owns: the command line, the text that humans read, transfers between files and objects, the benchmark. Does not
 //! know: which monitor commands exist (the monitors' table validates them), how anything travels.
 

@@ -15,6 +15,7 @@ mod progress;
 mod status;
 #[cfg(test)]
 mod tests;
+mod verdict;
 mod why;
 
 use std::{
@@ -22,44 +23,52 @@ use std::{
     io::{IsTerminal, Read, Write},
     os::unix::fs::OpenOptionsExt,
     path::Path,
+    process::ExitCode,
 };
 
 use client::{Cluster, CommandArguments, CommandReply, Error, Result};
 use serde_json::Value;
 
+use self::verdict::Question;
 use crate::{arguments::MonitorCommand, console::Console};
 
 pub(crate) use log::watch;
 
-/// Carries out the words.
-pub(crate) async fn carry_out(cluster: &Cluster, command: &MonitorCommand, console: Console) -> Result<()> {
+/// Executes a monitor command and prints its reply.
+pub(crate) async fn carry_out(cluster: &Cluster, command: &MonitorCommand, console: Console) -> Result<ExitCode> {
+    let words: Vec<&str> = command.words.iter().map(String::as_str).collect();
     if command.help {
-        return help(cluster, &command.words, console).await;
+        return help(cluster, &command.words, console).await.map(|()| ExitCode::SUCCESS);
     }
-    if let [mon, backup, path] = command.words.as_slice()
-        && (mon.as_str(), backup.as_str()) == ("mon", "backup")
-    {
-        return write_backup(cluster, Path::new(path), console).await;
+    if let ["mon", "backup", path] = words[..] {
+        return write_backup(cluster, Path::new(path), console).await.map(|()| ExitCode::SUCCESS);
     }
     let input = command.input.as_deref().map(read_input).transpose()?.unwrap_or_default();
-    let is_auth = is_auth(&command.words);
-    let (prefix, arguments) =
-        if is_auth { auth::request(&command.words) } else { (command.words.join(" "), CommandArguments::new()) };
-    let answer = cluster.command(prefix, arguments, input).await?;
-    if let Some(path) = &command.output {
-        if !answer.status.is_empty() {
-            console.remark(&answer.status);
+    let question = Question::of(&words);
+    let reply = match cluster.command_line(&words, input).await {
+        Ok(reply) => reply,
+        Err(error) => {
+            let usual = console.fail(&error);
+            return Ok(question.and_then(|_| verdict::exit_code_of(&error)).map_or(usual, ExitCode::from));
         }
-        return if is_auth {
-            write_keys(path, &command.words, &answer, console)
-        } else {
-            write_output(path, &answer.output)
-        };
+    };
+    let printed = match &command.output {
+        Some(path) => write_reply(cluster, path, &words, &reply, console).await,
+        None => show(&words, &reply, console),
+    };
+    match question.map_or(0, |question| question.exit_code(&reply.output)) {
+        0 => printed.map(|()| ExitCode::SUCCESS),
+        // A closed pipe normally counts as success, but it must not turn a no into a yes.
+        code => {
+            if let Err(error) = printed {
+                let _ = console.fail(&error);
+            }
+            Ok(ExitCode::from(code))
+        }
     }
-    show(&command.words, &answer, console)
 }
 
-fn show(words: &[String], answer: &CommandReply, console: Console) -> Result<()> {
+fn show(words: &[&str], answer: &CommandReply, console: Console) -> Result<()> {
     if answer.output.is_empty() {
         if !answer.status.is_empty() {
             console.remark(&answer.status);
@@ -68,23 +77,18 @@ fn show(words: &[String], answer: &CommandReply, console: Console) -> Result<()>
     }
     let Ok(value) = serde_json::from_slice::<Value>(&answer.output) else {
         if std::io::stdout().is_terminal() {
-            return Err(Error::invalid("the answer is binary; give -o FILE or send standard output elsewhere"));
+            return Err(Error::invalid("the output is binary; use -o FILE or redirect standard output"));
         }
         return console.raw(&answer.output);
     };
     if console.format.is_json() {
         return console.json(&value);
     }
-    if is_auth(words) && auth::is_join_token(words) {
+    if matches!(words, ["auth", "join-token", ..]) {
         // Standard output is the token alone, for whoever hands it on.
         console.remark(&answer.status);
     }
-    let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    console.data(&plain(&words, &answer.status, &value))
-}
-
-fn is_auth(words: &[String]) -> bool {
-    words.first().is_some_and(|word| word == "auth")
+    console.data(&plain(words, &answer.status, &value))
 }
 
 /// The text of an answer.
@@ -150,7 +154,7 @@ fn number(value: &Value) -> u64 {
 async fn help(cluster: &Cluster, words: &[String], console: Console) -> Result<()> {
     let answer = cluster.command("get_command_descriptions", CommandArguments::new(), Vec::new()).await?;
     let table: Value = serde_json::from_slice(&answer.output)
-        .map_err(|error| Error::internal(format!("the monitors' command table cannot be read: {error}")))?;
+        .map_err(|error| Error::internal(format!("cannot parse the monitors' command table: {error}")))?;
     let wanted = words.join(" ");
     let begins = |prefix: &str| prefix == wanted || prefix.starts_with(&format!("{wanted} "));
     let rows: Vec<&Value> = table
@@ -161,7 +165,7 @@ async fn help(cluster: &Cluster, words: &[String], console: Console) -> Result<(
         .filter(|row| row["prefix"].as_str().is_some_and(begins))
         .collect();
     if rows.is_empty() {
-        return Err(Error::not_found(format!("no command begins with `{wanted}`; see `ika get_command_descriptions`")));
+        return Err(Error::not_found(format!("no command begins with `{wanted}`; `ika help` lists all commands")));
     }
     if console.format.is_json() {
         return console.json(&Value::Array(rows.into_iter().cloned().collect()));
@@ -178,18 +182,40 @@ async fn write_backup(cluster: &Cluster, path: &Path, console: Console) -> Resul
         file.write_all(&answer.output)?;
         file.sync_all()
     };
-    write().map_err(|error| Error::invalid(format!("write the backup {}: {error}", path.display())))?;
+    write().map_err(|error| Error::invalid(format!("cannot write the backup {}: {error}", path.display())))?;
     console.remark(&format!("{}, {} bytes, in {}", answer.status, answer.output.len(), path.display()));
     Ok(())
 }
 
-/// `-o FILE` of a command that shows keys: a keyring, or JSON where that is wanted, for nobody else to read.
-fn write_keys(path: &Path, words: &[String], answer: &CommandReply, console: Console) -> Result<()> {
-    let value = serde_json::from_slice(&answer.output).unwrap_or_default();
-    let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    let text = if console.format.is_json() { format!("{value}\n") } else { plain(&words, "", &value) };
-    auth::write_private(path, text.as_bytes())
-        .map_err(|error| Error::invalid(format!("write {}: {error}", path.display())))
+/// `-o FILE`. Only the owner may read the file, unless the monitors declare that the reply holds no secrets.
+async fn write_reply(
+    cluster: &Cluster,
+    path: &Path,
+    words: &[&str],
+    reply: &CommandReply,
+    console: Console,
+) -> Result<()> {
+    if !reply.status.is_empty() {
+        console.remark(&reply.status);
+    }
+    let bytes = match (words, serde_json::from_slice::<Value>(&reply.output)) {
+        // The file is a keyring, a key or a token unless JSON was requested.
+        (["auth", ..], Ok(value)) if !console.format.is_json() => plain(words, "", &value).into_bytes(),
+        (["auth", ..], Ok(value)) => format!("{value}\n").into_bytes(),
+        _ => reply.output.to_vec(),
+    };
+    // A client may lack the permission to list commands; its file is private, too.
+    let table = cluster.command_as("get_command_descriptions", CommandArguments::new()).await.unwrap_or_default();
+    let written = if is_public(&table, words) { fs::write(path, bytes) } else { auth::write_private(path, &bytes) };
+    written.map_err(|error| Error::invalid(format!("cannot write {}: {error}", path.display())))
+}
+
+/// Whether the command table says that the command requires no `x` permission. Older monitors do not say.
+fn is_public(table: &Value, words: &[&str]) -> bool {
+    let name = |row: &Value| row["prefix"].as_str().unwrap_or_default().to_owned();
+    let rows = table.as_array().into_iter().flatten();
+    let matching = rows.filter(|row| words.starts_with(&name(row).split(' ').collect::<Vec<_>>()));
+    matching.max_by_key(|row| name(row).len()).is_some_and(|row| row["perm"] == "r" || row["perm"] == "rw")
 }
 
 fn read_input(path: &Path) -> Result<Vec<u8>> {
@@ -198,12 +224,8 @@ fn read_input(path: &Path) -> Result<Vec<u8>> {
         let read = std::io::stdin().lock().read_to_end(&mut bytes);
         return match read {
             Ok(_) => Ok(bytes),
-            Err(error) => Err(Error::invalid(format!("read standard input: {error}"))),
+            Err(error) => Err(Error::invalid(format!("cannot read standard input: {error}"))),
         };
     }
-    fs::read(path).map_err(|error| Error::invalid(format!("read {}: {error}", path.display())))
-}
-
-fn write_output(path: &Path, bytes: &[u8]) -> Result<()> {
-    fs::write(path, bytes).map_err(|error| Error::invalid(format!("write {}: {error}", path.display())))
+    fs::read(path).map_err(|error| Error::invalid(format!("cannot read {}: {error}", path.display())))
 }

@@ -31,9 +31,7 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
         }
         Ok(Meaning::Monitor(command)) => {
             let global = command.global.clone();
-            in_cluster(&global, async |cluster, console| {
-                monitor::carry_out(&cluster, &command, console).await.map(|()| ExitCode::SUCCESS)
-            })
+            in_cluster(&global, async |cluster, console| monitor::carry_out(&cluster, &command, console).await)
         }
         Ok(Meaning::Watch(global)) => in_cluster(&global, async |cluster, console| {
             monitor::watch(&cluster, console).await.map(|()| ExitCode::SUCCESS)

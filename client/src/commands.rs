@@ -1,4 +1,6 @@
-//! Commands to the monitors: each takes effect at most once, whichever monitor hears it however often.
+//! Monitor commands. Each takes effect at most once, however often it is resent and to whichever monitor.
+
+mod words;
 
 use std::{
     collections::BTreeMap,
@@ -6,6 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use serde::de::DeserializeOwned;
 use types::{Error, Result};
 use wire::{CommandAnswer, CommandId, CommandRequest, ControlReply, ControlRequest};
 
@@ -45,7 +48,9 @@ impl Asker {
 }
 
 impl Cluster {
-    /// Carries out a command of the monitors: `osd pool create` with `pool` = `demo`, say.
+    /// Executes a monitor command, such as `osd pool create` with `pool` = `demo`.
+    ///
+    /// The monitors split `prefix` at whitespace. Pass names from users in `arguments`, or use [`Self::command_line`].
     pub async fn command(
         &self,
         prefix: impl Into<String>,
@@ -56,7 +61,41 @@ impl Cluster {
         let request = CommandRequest { id, prefix: prefix.into(), arguments, input: input.into() };
         match self.ask_monitors(ControlRequest::Command(request)).await? {
             ControlReply::Answer(answer) => Ok(answer),
-            _ => Err(Error::internal("the monitor's answer does not fit the question")),
+            _ => Err(Error::internal("the monitor sent an unexpected reply to a command")),
         }
+    }
+
+    /// Executes a monitor command that is given as the words of a command line. Each word reaches the monitors as one
+    /// argument, even if it is empty or contains spaces or quotes. After the word `--`, a value may begin with `--`.
+    ///
+    /// ```
+    /// # testing::run(async |pool| {
+    /// # let cluster = pool.cluster();
+    /// cluster.command_line(&["config-key", "set", "site name", "Main  Street"], "").await?;
+    /// let reply = cluster.command_line(&["config-key", "get", "site name"], "").await?;
+    /// assert_eq!(reply.output, "Main  Street");
+    /// # Ok(())
+    /// # });
+    /// ```
+    pub async fn command_line(&self, words: &[impl AsRef<str>], input: impl Into<Bytes>) -> Result<CommandAnswer> {
+        let (words, input): (Vec<&str>, Bytes) = (words.iter().map(AsRef::as_ref).collect(), input.into());
+        let (prefix, arguments) = words::encode(&words);
+        match self.command(prefix, arguments, input.clone()).await {
+            Err(error) if words::is_argv_refused(&error) => {
+                let commands = self.command_as("get_command_descriptions", CommandArguments::new()).await;
+                let commands: Vec<_> =
+                    commands.map_err(|error| error.context("pass a quoted argument to older monitors"))?;
+                let (prefix, arguments) = words::by_name(&commands, &words)?;
+                self.command(prefix, arguments, input).await
+            }
+            reply => reply,
+        }
+    }
+
+    /// Executes a monitor command and deserializes its JSON output.
+    pub async fn command_as<T: DeserializeOwned>(&self, prefix: &str, arguments: CommandArguments) -> Result<T> {
+        let reply = self.command(prefix, arguments, Bytes::new()).await?;
+        serde_json::from_slice(&reply.output)
+            .map_err(|error| Error::internal(format!("cannot parse the reply to `{prefix}`: {error}")))
     }
 }

@@ -47,7 +47,7 @@ pub(crate) fn understand(arguments: &[String]) -> Result<Meaning, String> {
             _ => (word.as_str(), None),
         };
         let mut value =
-            || value.clone().or_else(|| words.next().cloned()).ok_or_else(|| format!("{name} needs a value behind it"));
+            || value.clone().or_else(|| words.next().cloned()).ok_or_else(|| format!("option {name} requires a value"));
         match name {
             "--config" => command.global.config = Some(value()?.into()),
             "--name" | "-n" => command.global.entity = Some(parse_entity(&value()?)?),
@@ -56,13 +56,23 @@ pub(crate) fn understand(arguments: &[String]) -> Result<Meaning, String> {
             "--format" | "-f" => {
                 let text = value()?;
                 command.global.format = Format::from_str(&text, true)
-                    .map_err(|_| format!("`{text}` is not a format; it would be plain, json or json-pretty"))?;
+                    .map_err(|_| format!("invalid format `{text}`: expected plain, json or json-pretty"))?;
             }
             "--timeout" => command.global.timeout = Some(parse_seconds(&value()?)?),
             "--in-file" | "-i" => command.input = Some(value()?.into()),
             "--out-file" | "-o" => command.output = Some(value()?.into()),
             "--help" | "-h" => command.help = true,
-            "--" => command.words.extend(words.by_ref().cloned()),
+            "--" => {
+                // The monitors need the marker only to tell a value that begins with `--` from an option.
+                if !command.words.is_empty() && words.clone().any(|word| word.starts_with("--")) {
+                    command.words.push(word.clone());
+                }
+                command.words.extend(words.by_ref().cloned());
+            }
+            // `ika "osd tree"`: the name of a command never contains whitespace.
+            _ if command.words.is_empty() && !word.starts_with('-') => {
+                command.words.extend(word.split_whitespace().map(str::to_owned));
+            }
             _ => command.words.push(word.clone()),
         }
         let first = command.words.first().map(String::as_str);
@@ -84,6 +94,8 @@ pub(crate) fn understand(arguments: &[String]) -> Result<Meaning, String> {
     match words[..] {
         [] => Ok(Meaning::Own),
         [first, ..] if first.starts_with('-') => Ok(Meaning::Own),
+        // An object whose name begins with `list-inconsistent`.
+        ["object", ..] => Ok(Meaning::Own),
         ["osd", "verify", ..] => Ok(Meaning::Verify),
         ["watch"] if !command.help => Ok(Meaning::Watch(command.global)),
         ["daemon" | "watch", ..] if command.help => Ok(Meaning::Own),
@@ -127,7 +139,15 @@ mod tests {
         assert!(monitor("osd pool --help").help);
         assert_eq!(monitor("-s").words, ["status"]);
         assert!(matches!(understand(&words("-w -f json")), Ok(Meaning::Watch(global)) if global.format.is_json()));
-        assert_eq!(monitor("log -- --help").words, ["log", "--help"]);
+        assert_eq!(monitor("log -- --help").words, ["log", "--", "--help"]);
+        assert_eq!(monitor("osd map demo -- -f").words, ["osd", "map", "demo", "-f"]);
+    }
+
+    #[test]
+    fn arguments_keep_their_whitespace() {
+        let given = ["osd map", "demo", " my  file", ""].map(str::to_owned);
+        let Ok(Meaning::Monitor(command)) = understand(&given) else { panic!("not a monitor command") };
+        assert_eq!(command.words, ["osd", "map", "demo", " my  file", ""]);
     }
 
     #[test]
@@ -135,12 +155,19 @@ mod tests {
         assert!(understand(&words("status --format xml")).unwrap_err().contains("json"));
         assert!(understand(&words("status --timeout soon")).unwrap_err().contains("seconds"));
         assert!(understand(&words("status --timeout 0")).unwrap_err().contains("seconds"));
-        assert!(understand(&words("status --config")).unwrap_err().contains("needs a value"));
+        assert!(understand(&words("status --config")).unwrap_err().contains("requires a value"));
     }
 
     #[test]
     fn what_is_not_for_the_monitors_is_left_alone() {
-        for text in ["", "--help", "--version", "object -p demo ls", "-f json object -p demo ls"] {
+        for text in [
+            "",
+            "--help",
+            "--version",
+            "object -p demo ls",
+            "-f json object -p demo ls",
+            "object -p demo rm list-inconsistent",
+        ] {
             assert_eq!(understand(&words(text)), Ok(Meaning::Own), "{text}");
         }
         assert_eq!(understand(&words("osd verify demo")), Ok(Meaning::Verify));

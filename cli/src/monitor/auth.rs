@@ -7,30 +7,9 @@ use std::{
     path::Path,
 };
 
-use client::CommandArguments;
 use serde_json::Value;
 
 use super::scalar;
-
-/// The command's words, and its capabilities by name: blanks in them must arrive as they are.
-pub(super) fn request(words: &[String]) -> (String, CommandArguments) {
-    if is_join_token(words) {
-        return (words.join(" "), CommandArguments::new());
-    }
-    let (fixed, capabilities) = words.split_at(words.len().min(3));
-    let quoted: Vec<String> = capabilities.iter().map(|word| quote(word)).collect();
-    let named = (!quoted.is_empty()).then(|| ("caps".to_owned(), quoted.join(" ")));
-    (fixed.join(" "), named.into_iter().collect())
-}
-
-/// `auth join-token`, which has no capabilities.
-pub(super) fn is_join_token(words: &[String]) -> bool {
-    words.get(1).is_some_and(|word| word == "join-token")
-}
-
-fn quote(word: &str) -> String {
-    format!("\"{}\"", word.replace('\\', "\\\\").replace('"', "\\\""))
-}
 
 /// `auth ls`
 pub(super) fn list(value: &Value) -> String {

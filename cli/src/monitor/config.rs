@@ -42,9 +42,9 @@ pub(super) fn log(value: &Value) -> String {
 
 /// `config help`: one option.
 pub(super) fn help(value: &Value) -> String {
-    let takes = if value["can_update_at_runtime"].as_bool() == Some(true) { "at once" } else { "after a restart" };
+    let takes = if value["can_update_at_runtime"].as_bool() == Some(true) { "immediately" } else { "after a restart" };
     format!(
-        "{} - {}\n  takes {}; default {}; a change counts {takes}; since {}\n",
+        "{} - {}\n  accepts {}; default {}; a change takes effect {takes}; available since {}\n",
         scalar(&value["name"]),
         scalar(&value["desc"]),
         scalar(&value["accepts"]),

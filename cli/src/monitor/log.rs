@@ -48,7 +48,7 @@ pub(crate) async fn watch(cluster: &Cluster, console: Console) -> Result<()> {
 async fn ask(cluster: &Cluster, words: &str) -> Result<Value> {
     let answer = cluster.command(words, CommandArguments::new(), Vec::new()).await?;
     serde_json::from_slice(&answer.output)
-        .map_err(|error| Error::internal(format!("the answer to `{words}` cannot be read: {error}")))
+        .map_err(|error| Error::internal(format!("cannot parse the reply to `{words}`: {error}")))
 }
 
 /// What the second window shows behind the end of the first: both show the end of one growing log.

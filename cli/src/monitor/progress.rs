@@ -11,7 +11,7 @@ const BAR_WIDTH: usize = 28;
 pub(super) fn text(value: &Value) -> String {
     let events: Vec<&Value> = value["events"].as_array().into_iter().flatten().collect();
     if events.is_empty() {
-        return "nothing is being copied".to_owned();
+        return "no recovery or backfill is in progress".to_owned();
     }
     let mut text = String::new();
     for event in events {
@@ -34,7 +34,7 @@ pub(super) fn lines(event: &Value) -> [String; 2] {
     let bar = format!("{}{}", "=".repeat(done), ".".repeat(BAR_WIDTH - done));
     let end = match event["seconds_left"].as_u64() {
         Some(seconds) => format!("done in about {}", duration(seconds)),
-        None => "nothing was copied in the last seconds, so nobody knows for how long".to_owned(),
+        None => "no estimate because nothing was copied recently".to_owned(),
     };
     let left = bytes(left);
     [
@@ -69,10 +69,10 @@ mod tests {
                      pg 1.3 1 MiB left, active+backfilling\n";
         assert_eq!(text(&json!({ "events": [event] })), known);
         event["seconds_left"] = Value::Null;
-        let unknown = "  [==============..............] 3 GiB left, nothing was copied in the last seconds, so nobody \
-                       knows for how long";
+        let unknown = "  [==============..............] 3 GiB left, no estimate because nothing was copied \
+                       recently";
         assert_eq!(lines(&event)[1], unknown);
-        assert_eq!(text(&json!({ "events": [] })), "nothing is being copied");
+        assert_eq!(text(&json!({ "events": [] })), "no recovery or backfill is in progress");
         assert_eq!(
             [duration(89), duration(5399), duration(12_000), duration(200_000)].join(" "),
             "89s 90min 3h 20min 2d 7h"

@@ -56,8 +56,8 @@ pub(super) fn text(status: &Value) -> String {
     }
     line(String::new());
     line(match status["digest_age_ms"].as_u64() {
-        Some(age) => format!("  data and io are {}.{} s old", age / 1000, age / 100 % 10),
-        None => "  no manager has reported data and io yet".into(),
+        Some(age) => format!("  data and io statistics are {}.{} s old", age / 1000, age / 100 % 10),
+        None => "  no manager has reported data and io statistics yet".into(),
     });
     text
 }
@@ -76,7 +76,7 @@ fn services(status: &Value) -> Vec<String> {
     }
     let manager = &status["mgrmap"];
     let mgr = match (manager["active_name"].as_str(), number(&manager["num_standbys"])) {
-        (None, _) => "mgr: no daemon is active".to_owned(),
+        (None, _) => "mgr: no daemons active".to_owned(),
         (Some(active), 0) => format!("mgr: {active}(active)"),
         (Some(active), standbys) => format!("mgr: {active}(active), {standbys} standbys"),
     };

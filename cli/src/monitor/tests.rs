@@ -47,7 +47,7 @@ fn status_has_the_shape_of_cephs() {
   io:
     client:   4 MiB/s wr, 1 op/s wr
 
-  data and io are 1.2 s old
+  data and io statistics are 1.2 s old
 ";
     assert_eq!(plain(&["status"], "", &status), expected);
     assert_eq!(plain(&["health"], "", &status["health"]), "HEALTH_WARN 1 osds down");
@@ -136,10 +136,20 @@ fn keys_are_shown_as_keyrings() {
         plain(&["auth", "ls"], "", &json!({ "auth_dump": [entity] })),
         "client.a\n\tkey: K=\n\tcaps: [mon] allow r\n\tcaps: [osd] allow r pool=\"a b\"\n"
     );
-    let words = ["auth", "caps", "client.a", "osd", "allow  r pool=\"a b\""].map(str::to_owned);
-    let (prefix, arguments) = super::auth::request(&words);
-    assert_eq!(prefix, "auth caps client.a");
-    assert_eq!(arguments["caps"], r#""osd" "allow  r pool=\"a b\"""#);
+}
+
+#[test]
+fn output_files_are_private_unless_the_command_table_says_otherwise() {
+    let table = json!([
+        { "prefix": "mon", "perm": "r" },
+        { "prefix": "mon backup", "perm": "rx" },
+        { "prefix": "osd getmap", "perm": "r" },
+        { "prefix": "osd getcrushmap" },
+    ]);
+    assert!(super::is_public(&table, &["osd", "getmap"]));
+    for private in [["mon", "backup"], ["osd", "getcrushmap"], ["new", "command"]] {
+        assert!(!super::is_public(&table, &private), "{private:?}");
+    }
 }
 
 #[test]

@@ -7,7 +7,7 @@ use super::scalar;
 pub(super) fn text(value: &Value) -> String {
     let findings = value.as_array().map_or(&[][..], Vec::as_slice);
     if findings.is_empty() {
-        return "nothing is known to be wrong\n".to_owned();
+        return "no problems found\n".to_owned();
     }
     let mut text = String::new();
     for finding in findings {

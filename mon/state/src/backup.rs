@@ -64,9 +64,9 @@ impl State {
     /// `Invalid` for bytes that are no backup, `Damaged` for a backup that is not what was written.
     pub fn from_backup(bytes: &[u8]) -> Result<Self> {
         let Some(snapshot) = bytes.strip_prefix(MAGIC) else {
-            return Err(Error::invalid("this is no backup of monitors; `ika mon backup FILE` writes one"));
+            return Err(Error::invalid("the file is not a monitor backup; `ika mon backup FILE` writes one"));
         };
-        Self::restore(snapshot).map_err(|error| error.context("read the backup"))
+        Self::restore(snapshot).map_err(|error| error.context("cannot read the backup"))
     }
 }
 
@@ -81,10 +81,10 @@ pub fn rebuild(from: Rebuild) -> Result<(State, MonId)> {
         .and_then(|backup| Some(MapHistory { newest: Arc::clone(backup.map()?), increments: BTreeMap::new() }));
     let histories: Vec<MapHistory> = from.histories.into_iter().chain(backup_history).collect();
     let newest = histories.iter().max_by_key(|history| history.newest.epoch());
-    let newest = newest.ok_or_else(|| Error::not_found("none of these OSDs has ever seen a map of its cluster"))?;
+    let newest = newest.ok_or_else(|| Error::not_found("none of these OSDs stores a cluster map"))?;
     if let Some(other) = histories.iter().find(|history| history.newest.cluster != from.cluster) {
         return Err(Error::invalid(format!(
-            "a map of cluster {} is among them; the monitors would be those of cluster {}",
+            "one of the maps belongs to cluster {}, but the monitors belong to cluster {}",
             other.newest.cluster, from.cluster
         )));
     }
@@ -103,7 +103,7 @@ pub fn rebuild(from: Rebuild) -> Result<(State, MonId)> {
 
     let id = MonId(first);
     let roster = Roster::new(from.group, map.map(), BTreeMap::from([(id, from.folder)]));
-    let text = format!("the monitors were rebuilt from the map of epoch {known} and go on at epoch {}", map.epoch());
+    let text = format!("the monitors were rebuilt from the map of epoch {known} and continue at epoch {}", map.epoch());
     let line = LogLine { time_ms: from.wall_ms, level: LogLevel::Warning, text };
     let before = from.backup.unwrap_or_default();
     Ok((before.continued(map, steps, roster.encode(), line), id))

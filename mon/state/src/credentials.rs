@@ -99,7 +99,7 @@ impl RotatingKeys {
 
     pub fn of(state: &State) -> Result<Option<Self>> {
         let Some(stored) = state.keys().get(reserved::SERVICE_KEYS_KEY) else { return Ok(None) };
-        let stored: StoredKeys = decode_versioned(stored, "the keys of services")?;
+        let stored: StoredKeys = decode_versioned(stored, "the rotating service keys")?;
         let decode = |(service, bytes): (Service, Vec<u8>)| Ok((service, ServiceKeys::decode(&bytes)?));
         let services = stored.services.into_iter().map(decode).collect::<Result<_>>()?;
         Ok(Some(Self { changed_ms: stored.changed_ms, services }))
@@ -142,7 +142,7 @@ impl State {
         let mut ended = Vec::new();
         for (key, stored) in self.keys().range(reserved::ENTITY_END_PREFIX.to_owned()..) {
             let Some(name) = key.strip_prefix(reserved::ENTITY_END_PREFIX) else { break };
-            if decode_versioned::<u64>(stored, "an entity's end")? <= now_ms {
+            if decode_versioned::<u64>(stored, "an entity's expiry time")? <= now_ms {
                 ended.push(name.parse()?);
             }
         }
@@ -153,7 +153,7 @@ impl State {
     fn service_keys(&self, service: Service) -> Result<ServiceKeys> {
         let keys = RotatingKeys::of(self)?.and_then(|mut keys| keys.services.remove(&service));
         keys.ok_or_else(|| {
-            Error::retry(format!("there are no keys for tickets to {service} yet; try again in a moment"))
+            Error::retry(format!("the ticket keys for {service} have not been generated yet; try again in a moment"))
         })
     }
 
@@ -165,7 +165,7 @@ impl State {
         if asker.kind != EntityKind::Client {
             return Ok(());
         }
-        let entity = self.entity(asker)?.ok_or_else(|| Error::denied(format!("{asker} has no key any more")))?;
+        let entity = self.entity(asker)?.ok_or_else(|| Error::denied(format!("{asker} no longer has a key")))?;
         let capabilities: CommandCapabilities = entity.capabilities.text(Service::Mon).parse()?;
         let Err(refusal) = capabilities.may(access) else { return Ok(()) };
         let name = (access.argument)("pool").filter(|_| capabilities.may_in_writable_pools(access));
@@ -201,7 +201,7 @@ pub(crate) fn ticket(
     secrets: &mut SecretSource,
     asker: &EntityName,
 ) -> Result<ControlReply> {
-    let entity = state.entity(asker)?.ok_or_else(|| Error::denied(format!("{asker} has no key any more")))?;
+    let entity = state.entity(asker)?.ok_or_else(|| Error::denied(format!("{asker} no longer has a key")))?;
     let capabilities = entity.capabilities.text(Service::Osd).to_owned();
     let ticket = Ticket { entity: asker.clone(), capabilities, secret: secrets.draw_key() };
     let nonce = *secrets.draw().first_chunk::<NONCE_BYTES>().expect("a secret is longer than a nonce");
@@ -215,7 +215,7 @@ pub(crate) fn ticket(
 
 /// The keys that open tickets, for a daemon of the service.
 pub(crate) fn ticket_keys(state: &State, settings: &Settings, asker: &EntityName) -> Result<ControlReply> {
-    let service = Service::of(asker.kind).ok_or_else(|| Error::denied(format!("{asker} is no daemon")))?;
+    let service = Service::of(asker.kind).ok_or_else(|| Error::denied(format!("{asker} is not a daemon")))?;
     let keys = Secret { bytes: Bytes::copy_from_slice(&state.service_keys(service)?.encode()) };
     Ok(ControlReply::TicketKeys { keys, renew_after: KEYS_AGE_MAX.min(settings.ticket_interval() / 3) })
 }

@@ -9,7 +9,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use crush::CompiledMap;
+use crush::{CompiledMap, CrushMap};
 use map::{Change, ClusterMap, Increment, PublishedMap};
 use types::{Epoch, Result};
 use wire::{CommandAnswer, CommandId};
@@ -25,6 +25,13 @@ fn begin(base: &PublishedMap) -> ClusterMap {
     let mut working = base.map().clone();
     working.epoch = base.epoch().next();
     working
+}
+
+/// A draft's working map as it would be published, so that PGs can be mapped with it.
+pub(crate) fn preview(working: &ClusterMap) -> Result<Arc<PublishedMap>> {
+    // An increment carries the CRUSH map as bytes, and decoding them normalizes it, for example after a device is removed.
+    let crush = CrushMap::decode(&working.crush.encode()).map_err(from_crush)?;
+    PublishedMap::new(ClusterMap { crush: Arc::new(crush), ..working.clone() })
 }
 
 /// Where a draft stood.
@@ -101,6 +108,11 @@ impl Draft {
         }
     }
 
+    /// The map changes that were added after the checkpoint.
+    pub fn changes_since(&self, checkpoint: &Checkpoint) -> &[Change] {
+        &self.changes[checkpoint.changes..]
+    }
+
     /// Forgets all that came after the checkpoint.
     pub fn roll_back(&mut self, checkpoint: Checkpoint) {
         self.answers.truncate(checkpoint.answers);
@@ -134,9 +146,9 @@ impl Draft {
         &self.keys
     }
 
-    /// Adds a line to the cluster log, cut at the bound.
+    /// Adds a line to the cluster log, cut at the bound. Control characters become spaces, so a name cannot forge a line.
     pub fn log(&mut self, level: LogLevel, text: impl Into<String>) {
-        let mut text = text.into();
+        let mut text = text.into().replace(char::is_control, " ");
         if text.len() > LOG_LINE_BYTES_MAX {
             let cut = (0..=LOG_LINE_BYTES_MAX).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0);
             text.truncate(cut);

@@ -147,17 +147,17 @@ pub(crate) fn encode_versioned<T: Serialize>(value: &T) -> Vec<u8> {
 /// The value of bytes that [`encode_versioned`] made, in this or a later version of the program.
 pub(crate) fn decode_versioned<T: DeserializeOwned>(bytes: &[u8], what: &str) -> Result<T> {
     let [_, oldest_reader, body @ ..] = bytes else {
-        return Err(Error::damaged(format!("decode {what}: {} bytes are too few", bytes.len())));
+        return Err(Error::damaged(format!("cannot decode {what}: it is truncated at {} bytes", bytes.len())));
     };
     if *oldest_reader > VERSION || *oldest_reader == 0 {
         return Err(Error::invalid(format!(
-            "decode {what}: it needs a program that reads format {oldest_reader}, this one reads up to {VERSION}"
+            "cannot decode {what}: it requires format {oldest_reader}, and this release reads up to {VERSION}"
         )));
     }
     let (value, rest) =
-        postcard::take_from_bytes(body).map_err(|error| Error::damaged(format!("decode {what}: {error}")))?;
+        postcard::take_from_bytes(body).map_err(|error| Error::damaged(format!("cannot decode {what}: {error}")))?;
     if !rest.is_empty() && bytes[0] == VERSION {
-        return Err(Error::damaged(format!("decode {what}: {} bytes too many", rest.len())));
+        return Err(Error::damaged(format!("cannot decode {what}: {} unexpected trailing bytes", rest.len())));
     }
     Ok(value)
 }

@@ -42,7 +42,7 @@ pub(crate) fn check_bucket_name(name: &str) -> Result<()> {
         return Ok(());
     }
     Err(Error::invalid(format!(
-        "`{name}` is no name of a place; it would be 1 to {} letters, digits, `-`, `_` and `.`",
+        "invalid CRUSH bucket name `{name}`: expected 1 to {} letters, digits, `-`, `_` or `.`",
         map::HOST_NAME_BYTES_MAX
     )))
 }
@@ -62,7 +62,7 @@ pub(crate) fn with_osd(crush: &CrushMap, osd: OsdId, weight: u32, host: &str) ->
     if let Some(bucket) = crush.item_by_name(host) {
         let is_host = crush.item_type(bucket) == crush.type_by_name("host");
         if !is_host {
-            return Err(Error::invalid(format!("`{host}` is a place in the tree already, and not a host")));
+            return Err(Error::invalid(format!("`{host}` already exists in the CRUSH hierarchy and is not a host")));
         }
         if crush.parent_of(bucket).is_some() {
             changed.add_osd(device_of(osd), weight, &[("host", host)]).map_err(from_crush)?;

@@ -223,7 +223,7 @@ impl Leader {
                 Owed::Reply(reply) => reply,
                 Owed::ClientNumber => match self.memory.clients.take() {
                     Some(id) => ControlReply::Client(id),
-                    None => ControlReply::Failed(Error::retry("client numbers ran out for a moment; try again")),
+                    None => ControlReply::Failed(Error::retry("client IDs are temporarily exhausted; try again")),
                 },
             };
             actions.push(Action::Answer { token, reply });
@@ -266,7 +266,7 @@ impl Leader {
                         Owed::Reply(reply) => actions.push(Action::AnswerIfLeading { token, reply }),
                         Owed::ClientNumber => actions.push(Action::Answer {
                             token,
-                            reply: ControlReply::Failed(Error::retry("no client number could be reserved; try again")),
+                            reply: ControlReply::Failed(Error::retry("no client ID could be reserved; try again")),
                         }),
                     }
                 }
@@ -334,7 +334,7 @@ fn answer_lost(in_flight: InFlight, actions: &mut Vec<Action>) {
 }
 
 fn leader_lost() -> Error {
-    Error::retry("the leading monitor changed before this took effect for sure; ask again with the same command number")
+    Error::retry("the monitor leader changed, so the outcome is unknown; retry with the same command ID")
 }
 
 /// Bytes that a request may bring into an entry.

@@ -14,6 +14,7 @@
 //! 3. Reports live in the leader's memory alone (docs/internals/invariants.md#volatile-reports).
 
 mod answers;
+mod availability;
 mod backup;
 mod commands;
 mod credentials;

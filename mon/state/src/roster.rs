@@ -57,11 +57,12 @@ impl Roster {
         state
             .keys()
             .get(ROSTER_KEY)
-            .map_or_else(|| Err(Error::internal("the cluster was founded without a roster of monitors")), Self::decode)
+            .map_or_else(|| Err(Error::internal("the monitor state has no monitor roster")), Self::decode)
     }
 
     pub(crate) fn decode(stored: &Bytes) -> Result<Self> {
-        serde_json::from_slice(stored).map_err(|error| Error::damaged(format!("read the roster of monitors: {error}")))
+        serde_json::from_slice(stored)
+            .map_err(|error| Error::damaged(format!("cannot read the monitor roster: {error}")))
     }
 
     pub(crate) fn encode(&self) -> (String, Option<Bytes>) {

@@ -336,10 +336,13 @@ impl State {
     /// `Damaged` when the bytes are not what [`State::snapshot`] made, `Invalid` when a later program made them.
     pub fn restore(bytes: &[u8]) -> Result<Self> {
         let Some((body, checksum)) = bytes.split_last_chunk::<4>() else {
-            return Err(Error::damaged(format!("restore snapshot: {} bytes are too few", bytes.len())));
+            return Err(Error::damaged(format!(
+                "cannot restore the snapshot: it is truncated at {} bytes",
+                bytes.len()
+            )));
         };
         if crc32fast::hash(body) != u32::from_le_bytes(*checksum) {
-            return Err(Error::damaged("restore snapshot: its checksum does not hold"));
+            return Err(Error::damaged("cannot restore the snapshot: checksum mismatch"));
         }
         let stored: StoredState = decode_versioned(body, "snapshot")?;
         let map = stored.map.map(|bytes| map::decode_map(&bytes).and_then(PublishedMap::new)).transpose()?;

@@ -3,8 +3,11 @@
 //! Every entry is encoded, decoded and applied on three states, and their bytes are compared after each: the proof that
 //! monitors never diverge.
 
+mod arguments;
+mod availability;
 mod bytes;
 mod join;
+mod permissions;
 mod quorum;
 mod random;
 mod rig;

@@ -45,6 +45,22 @@ pub(crate) struct Operator {
     flags: BTreeSet<&'static str>,
 }
 
+/// Overrides the monitors' availability guard: the simulation must also cover changes that make PGs inactive for a while.
+fn confirmed(line: &str) -> String {
+    const GUARDED: [&str; 8] = [
+        "osd out ",
+        "osd in ",
+        "osd reweight ",
+        "osd crush ",
+        "osd pool create ",
+        "osd pool set ",
+        "osd pg-upmap-items ",
+        "osd rm-pg-upmap-items ",
+    ];
+    let flag = if GUARDED.iter().any(|command| line.starts_with(command)) { " --yes-i-really-mean-it" } else { "" };
+    format!("{line}{flag}")
+}
+
 impl Operator {
     /// Everything that makes the pool.
     pub fn found(&mut self, scenario: &Scenario) {
@@ -176,7 +192,7 @@ impl Operator {
         self.asked = true;
         let request = ControlRequest::Command(CommandRequest {
             id: CommandId { asker: ASKER, sequence: self.sequence },
-            prefix: command.line.clone(),
+            prefix: confirmed(&command.line),
             arguments: std::collections::BTreeMap::new(),
             input: Bytes::new(),
         });

@@ -9,13 +9,58 @@ use super::*;
 const HEAD: &str = "\
 # Commands
 
-Every command of `ika`, from the declarations by which it is understood. `ika help WORDS` and `ika man WORDS` say more of
-each without a cluster, `ika WORDS --help` what the monitors of a cluster know, which may be newer. Words and answers are
-Ceph's where Ceph has the command. All take `--format json`; `ika help` lists the options that every command takes.
+This page lists every `ika` command. It is generated from the command declarations. Where Ceph has the same command, the
+syntax and the JSON output match Ceph's. `ika crushtool` and `ika osdmaptool` match the Ceph tools of the same names.
 
-`ika crushtool` and `ika osdmaptool` are Ceph's tools of these names.
+`ika help COMMAND` and `ika man COMMAND` show details without a running cluster. `ika COMMAND --help` asks the monitors,
+which may run a newer release. `ika help` lists the global options, such as `--format json`.
 
-`<this>` is needed, `[this]` may be left out, `...` goes on.
+## Arguments
+
+`<name>` is required, `[<name>]` is optional, and `...` takes one or more values. An argument of a monitor command can
+also be given by name, as `--name VALUE` or `--name=VALUE`. A quoted argument stays one argument:
+`ika osd map demo 'my file'`. Put `--` before a value that begins with a dash.
+
+Sizes take a binary unit (`4K`, `10G`). Durations take a unit (`30s`, `15min`, `4h`, `7d`); the default unit is seconds.
+
+## Exit codes of yes/no commands
+
+These commands use Ceph's exit codes, also with `--format json`. The two `osd` commands print their report either way.
+
+| command | 0 | 16 (EBUSY) | 11 (EAGAIN) | 2 (ENOENT) |
+| --- | --- | --- | --- | --- |
+| `osd ok-to-stop` | all PGs stay active | PGs are or would become inactive | PG states are unknown | no such OSD |
+| `osd safe-to-destroy` | no data needs the OSDs | PGs are mapped to or stored on them | statistics are missing | no such OSD |
+| `mon ok-to-stop`, `mon ok-to-rm` | the quorum survives | the quorum would be lost | | no such monitor |
+| `config-key exists` | the key exists | | | no such key |
+
+PG states count as unknown for about 10 seconds after each change of the cluster map. Exit code 2 also reports invalid
+arguments. `ika help` lists the exit codes of the other commands.
+
+```sh
+while ! ika osd safe-to-destroy 3; do sleep 60; done
+```
+
+## Changes that would make data unavailable
+
+The monitor commands that can change data placement take `--dry-run`, which reports how much data would move. If such a
+command would leave a placement group (PG) with fewer running OSDs than its pool's `min_size`, the monitors refuse it and
+name the cause. `--yes-i-really-mean-it` overrides the refusal.
+
+- A change that only reduces redundancy is accepted, and so is a change that does not make an existing outage worse.
+- A cluster with fewer OSDs than `osd_pool_default_size` may get new pools that wait for more OSDs.
+- A rule that can place nothing is created with a warning. Assigning the rule to a pool is refused.
+- If a change affects more than 32,768 PGs, the monitors check an evenly spaced sample of that size.
+
+If CRUSH cannot place a pool, the health check `POOL_UNPLACEABLE` and `ika why pool POOL` name the cause.
+
+## Permissions
+
+Each monitor command requires `r` (read), `rw` (change), `rx` (read secrets) or `rwx` (change secrets) on one service.
+`ika COMMAND --help --format json` shows them as `perm` and `module`. With `-o FILE`, the output of a command that
+requires `x` is written with mode 0600.
+
+## General commands
 ";
 
 /// How a command is given.

@@ -2,7 +2,7 @@
 //!
 //! Every value is a whole number inside, because machines know no floating point; the text form is for people.
 
-use types::{Error, Result};
+use types::{Error, Result, parse_duration, parse_size};
 
 /// The kind of an option's value and its range, both ends included.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,18 +49,11 @@ impl Unit {
     /// `Invalid`, with what would be right: the nearest end of the range, the words there are, or an example.
     pub fn parse(self, text: &str) -> Result<u64> {
         let text = text.trim();
-        let refuse = || Error::invalid(format!("`{text}` is not {}", self.expectation()));
+        let refuse = || Error::invalid(format!("invalid value `{text}`: expected {}", self.expectation()));
         let (value, min, max) = match self {
-            Self::Duration { min, max } => (scaled(text, &DURATIONS, 1000).ok_or_else(refuse)?, min, max),
-            Self::Bytes { min, max } => {
-                let text = text.strip_suffix(['B', 'b']).unwrap_or(text);
-                let binary = match text.as_bytes().last() {
-                    Some(b'K' | b'M' | b'G' | b'T') => format!("{text}i"),
-                    _ => text.to_owned(),
-                };
-                (scaled(&binary, &SIZES, 1).ok_or_else(refuse)?, min, max)
-            }
-            Self::Share => (scaled(text, &[], 1000).ok_or_else(refuse)?, 0, 1000),
+            Self::Duration { min, max } => (milliseconds(text).ok_or_else(refuse)?, min, max),
+            Self::Bytes { min, max } => (parse_size(text).map_err(|_| refuse())?, min, max),
+            Self::Share => (thousandths(text).ok_or_else(refuse)?, 0, 1000),
             Self::Count { min, max } => (text.parse().map_err(|_| refuse())?, min, max),
             Self::Switch => {
                 let value = match text {
@@ -108,8 +101,8 @@ impl Unit {
                 format!("a duration such as 500ms, 4s or 10min, from {} to {}", self.text(min), self.text(max))
             }
             Self::Bytes { min, max } => format!("a size such as 8Mi, from {} to {}", self.text(min), self.text(max)),
-            Self::Share => "a share from 0 to 1 such as 0.85".to_owned(),
-            Self::Count { min, max } => format!("a whole number from {min} to {max}"),
+            Self::Share => "a ratio from 0 to 1 such as 0.85".to_owned(),
+            Self::Count { min, max } => format!("an integer from {min} to {max}"),
             Self::Switch => "true or false".to_owned(),
             Self::Choice(words) => format!("one of {}", words.join(", ")),
         }
@@ -128,27 +121,16 @@ impl Unit {
     }
 }
 
-/// A decimal number with one of these words behind it; `bare` is what a number without a word is counted in. Nothing for
-/// what is no such text, is finer than one, or beyond 64 bits.
-fn scaled(text: &str, words: &[(&str, u64)], bare: u64) -> Option<u64> {
-    let end = text.find(|letter: char| !letter.is_ascii_digit() && letter != '.').unwrap_or(text.len());
-    let (number, word) = text.split_at(end);
-    let scale = match word {
-        "" => bare,
-        word => words.iter().find(|(name, _)| *name == word)?.1,
-    };
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    if whole.is_empty() || fraction.len() > 9 || number.ends_with('.') {
-        return None;
-    }
-    let tens = 10u64.checked_pow(u32::try_from(fraction.len()).ok()?)?;
-    let whole: u64 = whole.parse().ok()?;
-    let fraction: u64 = if fraction.is_empty() { 0 } else { fraction.parse().ok()? };
-    let fraction = fraction.checked_mul(scale)?;
-    if fraction % tens != 0 {
-        return None;
-    }
-    whole.checked_mul(scale)?.checked_add(fraction / tens)
+/// A duration, if it is a whole number of milliseconds.
+fn milliseconds(text: &str) -> Option<u64> {
+    let duration = parse_duration(text).ok().filter(|duration| duration.subsec_nanos() % 1_000_000 == 0)?;
+    u64::try_from(duration.as_millis()).ok()
+}
+
+/// A decimal number, if it is a whole number of thousandths.
+fn thousandths(text: &str) -> Option<u64> {
+    // A duration without a unit is in seconds, so its milliseconds are the number's thousandths.
+    text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.').then(|| milliseconds(text))?
 }
 
 /// The value in the largest of these units that divides it.
@@ -173,6 +155,8 @@ mod tests {
             (duration, "4", 4000, "4s"),
             (duration, "90s", 90_000, "90s"),
             (duration, "600", 600_000, "10min"),
+            (duration, "5m", 300_000, "5min"),
+            (duration, "2 weeks", 14 * 86_400_000, "14d"),
             (duration, "14d", 14 * 86_400_000, "14d"),
             (duration, "0", 0, "0"),
             (bytes, "8M", 8 << 20, "8Mi"),
@@ -203,10 +187,10 @@ mod tests {
             duration.parse("2min").unwrap_err().message,
             "`2min` is out of range (1s to 1min); the nearest is 1min"
         );
-        for text in ["", "s", "4 s", "-1", "4x", "0.0001", ".5", "5.", "1e3", "99999999999999999999"] {
+        for text in ["", "s", "-1", "4x", "0.0001", "1.0005", "1e3", "99999999999999999999"] {
             let refused = duration.parse(text).unwrap_err().message;
-            assert!(refused.contains("would be") || refused.contains("a duration such as"), "{text}: {refused}");
+            assert!(refused.contains("expected a duration such as"), "{text}: {refused}");
         }
-        assert_eq!(Unit::Switch.parse("maybe").unwrap_err().message, "`maybe` is not true or false");
+        assert_eq!(Unit::Switch.parse("maybe").unwrap_err().message, "invalid value `maybe`: expected true or false");
     }
 }

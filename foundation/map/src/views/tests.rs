@@ -12,6 +12,7 @@ fn json_of(view: &impl serde::Serialize) -> Value {
 
 #[test]
 fn times_are_dates() {
+    assert_eq!(timestamp(u64::MAX), "9999-12-31T23:59:59.999999+0000");
     assert_eq!(timestamp(0), "1970-01-01T00:00:00.000000+0000");
     assert_eq!(timestamp(951_782_400_000), "2000-02-29T00:00:00.000000+0000");
     assert_eq!(timestamp(1_700_000_000_123), "2023-11-14T22:13:20.123000+0000");

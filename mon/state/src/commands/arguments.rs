@@ -1,7 +1,8 @@
-//! A request's words become typed arguments, or a sentence that says what would be right.
+//! Parses a request into a command and its typed arguments.
 //!
-//! Owns: Ceph's conventions of the command line: arguments by name, or by position behind the fixed words;
-//! `--name value`, `--name=value`, `--yes-i-really-mean-it` anywhere. Does not know: what a command does.
+//! As in Ceph, arguments are given by name or by position after the command's name, and `--name value`, `--name=value`
+//! and flags may stand anywhere. The words of a command line come from two places: the request's prefix, which is split
+//! at whitespace, followed by the JSON array in the reserved argument `argv`, whose words are taken as they are.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,6 +19,17 @@ use super::{
 
 /// Bytes of a command's input: a placement hierarchy of 100,000 OSDs has less than 4 MiB.
 const INPUT_BYTES_MAX: usize = 16 << 20;
+
+/// The reserved argument that carries exact words.
+const ARGV: &str = "argv";
+
+/// A word of the command line.
+#[derive(Clone, Copy)]
+struct Word<'a> {
+    text: &'a str,
+    /// Whether it came in `argv`. Quotes in such a word are ordinary characters, and `--` ends the options.
+    is_exact: bool,
+}
 
 /// A validated argument.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,27 +61,30 @@ pub(crate) fn parse(request: &CommandRequest) -> Result<(&'static CommandSpec, A
     let bytes = request.prefix.len() + named_bytes;
     if bytes > limits::COMMAND_BYTES_MAX {
         return Err(Error::invalid(format!(
-            "the command has {bytes} bytes; at most {} are taken",
+            "the command has {bytes} bytes; the limit is {}",
             limits::COMMAND_BYTES_MAX
         )));
     }
     if request.input.len() > INPUT_BYTES_MAX {
         return Err(Error::invalid(format!(
-            "the input has {} bytes; at most {INPUT_BYTES_MAX} are taken",
+            "the input has {} bytes; the limit is {INPUT_BYTES_MAX}",
             request.input.len()
         )));
     }
-    let words: Vec<&str> = request.prefix.split_whitespace().collect();
+    let argv: Vec<String> = match request.arguments.get(ARGV) {
+        Some(array) => serde_json::from_str(array)
+            .map_err(|error| Error::invalid(format!("invalid `{ARGV}`: expected a JSON array of strings: {error}")))?,
+        None => Vec::new(),
+    };
+    let split = request.prefix.split_whitespace().map(|text| Word { text, is_exact: false });
+    let words: Vec<Word<'_>> = split.chain(argv.iter().map(|text| Word { text, is_exact: true })).collect();
+    let line: Vec<&str> = words.iter().map(|word| word.text).collect();
     let spec = all()
-        .filter(|spec| {
-            let prefix: Vec<&str> = spec.prefix.split(' ').collect();
-            words.starts_with(&prefix)
-        })
+        .filter(|spec| line.starts_with(&spec.prefix.split(' ').collect::<Vec<_>>()))
         .max_by_key(|spec| spec.prefix.len())
-        .ok_or_else(|| unknown_command(&words))?;
-    let rest = &words[spec.prefix.split(' ').count()..];
-    let mut texts = named_words(spec, rest)?;
-    for (name, value) in &request.arguments {
+        .ok_or_else(|| unknown_command(&line))?;
+    let mut texts = named_words(spec, &words[spec.prefix.split(' ').count()..])?;
+    for (name, value) in request.arguments.iter().filter(|(name, _)| *name != ARGV) {
         let argument = find(spec, name)?;
         texts.insert(argument.name, value.clone());
     }
@@ -83,8 +98,7 @@ pub(crate) fn parse(request: &CommandRequest) -> Result<(&'static CommandSpec, A
             }
             None if argument.need == Need::Required => {
                 return Err(Error::invalid(format!(
-                    "`{}` needs <{}>, {}: {}",
-                    spec.prefix,
+                    "missing argument <{}>: expected {}; usage: {}",
                     argument.name,
                     argument.kind.expectation(),
                     spec.usage()
@@ -98,52 +112,66 @@ pub(crate) fn parse(request: &CommandRequest) -> Result<(&'static CommandSpec, A
 
 fn unknown_command(words: &[&str]) -> Error {
     if words.is_empty() {
-        return Error::invalid("the command is empty; `get_command_descriptions` lists all of them");
+        return Error::invalid("the command is empty; `ika help` lists all commands");
     }
-    let names = all().map(|spec| spec.prefix);
     let wanted = words.join(" ");
+    if let Some(word) = words.iter().find(|word| word.contains(' ')).filter(|_| all().any(|spec| spec.prefix == wanted))
+    {
+        return Error::invalid(format!("unknown subcommand `{word}`: give each word of `{wanted}` separately"));
+    }
     let head = format!("{wanted} ");
     let next: BTreeSet<&str> = all().filter_map(|spec| spec.prefix.strip_prefix(&head)?.split(' ').next()).collect();
     if !next.is_empty() {
         let next: Vec<&str> = next.into_iter().collect();
-        return Error::invalid(format!("`{wanted}` goes on with one of {}", next.join(", ")));
+        return Error::invalid(format!("incomplete command `{wanted}`: expected one of {}", next.join(", ")));
     }
-    match nearest(&wanted, names) {
-        Some(name) => Error::invalid(format!("there is no command `{wanted}`; did you mean `{name}`?")),
-        None => Error::invalid(format!("there is no command `{wanted}`; `get_command_descriptions` lists all of them")),
+    match nearest(&wanted, all().map(|spec| spec.prefix)) {
+        Some(name) => Error::invalid(format!("unknown command `{wanted}`; did you mean `{name}`?")),
+        None => Error::invalid(format!("unknown command `{wanted}`; `ika help` lists all commands")),
     }
 }
 
 fn find(spec: &'static CommandSpec, name: &str) -> Result<&'static ArgumentSpec> {
-    let name = name.replace('-', "_");
+    let wanted = name.replace('-', "_");
     spec.all_arguments()
-        .find(|argument| argument.name == name)
-        .ok_or_else(|| Error::invalid(format!("`{}` has no argument `{name}`: {}", spec.prefix, spec.usage())))
+        .find(|argument| argument.name == wanted)
+        .ok_or_else(|| Error::invalid(format!("unknown option `--{name}`; usage: {}", spec.usage())))
 }
 
-/// Gives each word behind the fixed ones to an argument.
-fn named_words(spec: &'static CommandSpec, words: &[&str]) -> Result<BTreeMap<&'static str, String>> {
+/// Assigns each word after the command's name to an argument.
+fn named_words(spec: &'static CommandSpec, words: &[Word<'_>]) -> Result<BTreeMap<&'static str, String>> {
     let mut texts: BTreeMap<&'static str, String> = BTreeMap::new();
-    let mut words = words.iter().peekable();
+    let has_exact_words = words.iter().any(|word| word.is_exact);
+    let mut words = words.iter();
+    let mut is_after_dashes = false;
     while let Some(word) = words.next() {
-        if let Some(option) = word.strip_prefix("--").filter(|option| !option.is_empty()) {
-            let (name, value) = option.split_once('=').map_or((option, None), |(name, value)| (name, Some(value)));
+        if word.is_exact && word.text == "--" && !is_after_dashes {
+            is_after_dashes = true;
+            continue;
+        }
+        let option = word.text.strip_prefix("--").filter(|option| !option.is_empty());
+        let option = option.map(|text| text.split_once('=').map_or((text, None), |(name, value)| (name, Some(value))));
+        // Scripts write `osd purge -- 3 --force`, so a known option still counts once the required arguments are given.
+        let is_complete =
+            || spec.arguments.iter().all(|known| known.need == Need::Optional || texts.contains_key(known.name));
+        let option = option.filter(|(name, _)| !is_after_dashes || (is_complete() && find(spec, name).is_ok()));
+        if let Some((name, value)) = option {
             let argument = find(spec, name)?;
             let text = match value {
-                Some(value) => value.to_owned(),
-                None if argument.kind == ArgumentKind::Confirm => String::new(),
+                Some(value) => value,
+                None if argument.kind == ArgumentKind::Confirm => "",
                 // `--detail` for `detail`.
                 None if matches!(argument.kind, ArgumentKind::Choice([only]) if *only == argument.name) => {
-                    argument.name.to_owned()
+                    argument.name
                 }
-                None => match words.next() {
-                    Some(value) => (*value).to_owned(),
-                    None => {
-                        return Err(Error::invalid(format!("--{name} needs a value, {}", argument.kind.expectation())));
-                    }
-                },
+                None => words.next().map(|value| value.text).ok_or_else(|| {
+                    Error::invalid(format!(
+                        "option --{name} requires a value: expected {}",
+                        argument.kind.expectation()
+                    ))
+                })?,
             };
-            texts.insert(argument.name, text);
+            texts.insert(argument.name, text.to_owned());
             continue;
         }
         let open = spec.arguments.iter().find(|argument| {
@@ -151,35 +179,37 @@ fn named_words(spec: &'static CommandSpec, words: &[&str]) -> Result<BTreeMap<&'
                 && (argument.kind.is_repeated() || !texts.contains_key(argument.name))
         });
         let Some(argument) = open else {
-            return Err(Error::invalid(format!(
-                "`{}` takes no further argument `{word}`: {}",
-                spec.prefix,
-                spec.usage()
-            )));
+            return Err(Error::invalid(format!("unexpected argument `{}`; usage: {}", word.text, spec.usage())));
         };
         let text = texts.entry(argument.name).or_default();
         if !text.is_empty() {
             text.push(' ');
         }
-        text.push_str(word);
+        if has_exact_words && argument.kind == ArgumentKind::QuotedWords {
+            text.push_str(&format!("\"{}\"", word.text.replace('\\', "\\\\").replace('"', "\\\"")));
+        } else {
+            text.push_str(word.text);
+        }
+    }
+    // An optional argument that is given as "" keeps its position and counts as omitted.
+    for argument in spec.arguments.iter().filter(|known| known.need == Need::Optional) {
+        if argument.kind != ArgumentKind::Confirm && texts.get(argument.name).is_some_and(String::is_empty) {
+            texts.remove(argument.name);
+        }
     }
     Ok(texts)
 }
 
 fn parse_value(spec: &CommandSpec, argument: &ArgumentSpec, text: &str) -> Result<Option<Argument>> {
     let refuse = || {
-        Error::invalid(format!(
-            "`{}`: <{}> is `{text}`; it would be {}",
-            spec.prefix,
-            argument.name,
-            argument.kind.expectation()
-        ))
+        let (name, expected) = (argument.name, argument.kind.expectation());
+        Error::invalid(format!("invalid <{name}> `{text}` for `{}`: expected {expected}", spec.prefix))
     };
     let value = match argument.kind {
         ArgumentKind::Text { bytes_max } => {
             (text.len() <= bytes_max && !text.is_empty()).then(|| Argument::Text(text.to_owned()))
         }
-        ArgumentKind::Pool => (!text.is_empty()).then(|| Argument::Text(text.to_owned())),
+        ArgumentKind::Pool | ArgumentKind::Phrase => (!text.is_empty()).then(|| Argument::Text(text.to_owned())),
         ArgumentKind::Integer { min, max } => {
             text.parse().ok().filter(|number| (min..=max).contains(number)).map(Argument::Integer)
         }

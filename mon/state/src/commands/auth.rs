@@ -32,7 +32,7 @@ fn planned(view: &View<'_>, draft: &Draft, name: &EntityName) -> Result<Option<K
 }
 
 fn unknown(name: &EntityName) -> Error {
-    Error::not_found(format!("there is no entity {name}; `auth ls` lists those that exist"))
+    Error::not_found(format!("entity {name} does not exist; `auth ls` lists the entities"))
 }
 
 fn existing(view: &View<'_>, name: &EntityName) -> Result<KeyringEntry> {
@@ -45,7 +45,7 @@ fn check_is_client(name: &EntityName) -> Result<()> {
         return Ok(());
     }
     Err(Error::invalid(format!(
-        "{name} is a daemon, which proves the cluster key; keys of their own are for clients like client.{}",
+        "{name} is a daemon and authenticates with the cluster key; only clients such as client.{} have their own keys",
         name.id
     )))
 }
@@ -57,7 +57,7 @@ fn capabilities(arguments: &Arguments) -> Result<Option<Capabilities>> {
     for pair in words.chunks(2) {
         let [service, text] = pair else {
             return Err(Error::invalid(format!(
-                "`{}` has no capabilities behind it; they come in pairs like osd 'allow r'",
+                "missing capabilities after `{}`: expected pairs such as osd 'allow r'",
                 pair[0]
             )));
         };
@@ -72,7 +72,7 @@ fn input(arguments: &Arguments) -> Result<Option<Keyring>> {
         return Ok(None);
     }
     if arguments.input.len() > KEYRING_BYTES_MAX {
-        return Err(Error::invalid(format!("a keyring has at most {KEYRING_BYTES_MAX} bytes")));
+        return Err(Error::invalid(format!("the keyring exceeds the limit of {KEYRING_BYTES_MAX} bytes")));
     }
     let text = std::str::from_utf8(&arguments.input).map_err(|_| Error::invalid("a keyring is text"))?;
     Keyring::parse(text).map(Some)
@@ -109,7 +109,7 @@ fn check_administrator(view: &View<'_>, draft: &Draft) -> Result<()> {
     if kept || made {
         return Ok(());
     }
-    Err(Error::invalid("nobody would be left with mon 'allow *', and so nobody who could give it back"))
+    Err(Error::invalid("this would leave no entity with mon 'allow *', so the capability could never be restored"))
 }
 
 pub(super) fn ls(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
@@ -141,7 +141,7 @@ pub(super) fn add(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
     check_is_client(name)?;
     let given = input(arguments)?.map(|mut keyring| {
         let entry = keyring.entities.remove(name);
-        entry.ok_or_else(|| Error::invalid(format!("the keyring that was given has no key for {name}")))
+        entry.ok_or_else(|| Error::invalid(format!("the given keyring has no key for {name}")))
     });
     let given = given.transpose()?;
     let capabilities = capabilities(arguments)?;
@@ -154,7 +154,7 @@ pub(super) fn add(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
     if let Some(known) = planned(view, draft, name)? {
         let is_same = known.capabilities == wanted && given.is_none_or(|given| given.key == known.key);
         if is_same {
-            return Ok(answer_status(format!("{name} exists already, as it would be")));
+            return Ok(answer_status(format!("{name} already exists with the same key and capabilities")));
         }
         return Err(Error::exists(format!("{name} exists with another key or other capabilities; see `auth caps`")));
     }
@@ -219,7 +219,7 @@ pub(super) fn rm(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> R
 }
 
 pub(super) fn import(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
-    let keyring = input(arguments)?.ok_or_else(|| Error::invalid("a keyring is missing; give one with -i FILE"))?;
+    let keyring = input(arguments)?.ok_or_else(|| Error::invalid("missing input: give a keyring with -i FILE"))?;
     for (name, entry) in &keyring.entities {
         check_is_client(name)?;
         put(view, draft, name, entry)?;
@@ -228,11 +228,11 @@ pub(super) fn import(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) 
 }
 
 pub(super) fn wipe(view: &View<'_>, draft: &mut Draft, _: &Arguments) -> Result<CommandAnswer> {
-    let missing = || Error::retry("the services have no keys yet; try again in a moment");
+    let missing = || Error::retry("the rotating service keys have not been generated yet; try again in a moment");
     let mut keys = RotatingKeys::of(view.state)?.ok_or_else(missing)?;
     keys.changed_ms = draft.time_ms;
     keys.services.values_mut().for_each(|keys| keys.replace(&mut draft.secrets.source));
     let (key, value) = keys.encode();
     draft.set_key(key, value);
-    Ok(answer_status("every ticket ends; clients get new ones by themselves"))
+    Ok(answer_status("all tickets are invalidated; clients request new ones automatically"))
 }

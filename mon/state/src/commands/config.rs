@@ -48,8 +48,10 @@ pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
     let value = spec.unit.parse(arguments.text("value")).map_err(|error| error.context(spec.name))?;
     let text = spec.unit.text(value);
     let status = match spec.takes {
-        Takes::AtOnce => format!("{} of {target} is {text}", spec.name),
-        Takes::AfterRestart => format!("{} of {target} is {text} from the next start of the daemon on", spec.name),
+        Takes::AtOnce => format!("set {} to {text} for {target}", spec.name),
+        Takes::AfterRestart => {
+            format!("set {} to {text} for {target}; the change takes effect when the daemon restarts", spec.name)
+        }
     };
     change(view, draft, None, vec![(spec.name.to_owned(), target, Some(text))])?;
     Ok(answer_status(status))
@@ -62,20 +64,20 @@ pub(super) fn rm(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> R
         return Ok(answer_status(format!("{name} was not set for {target}")));
     }
     change(view, draft, None, vec![(name.to_owned(), target.clone(), None)])?;
-    Ok(answer_status(format!("{name} is not set for {target} any more")))
+    Ok(answer_status(format!("removed {name} for {target}")))
 }
 
 pub(super) fn reset(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let wanted = arguments.integer("num");
     let newest = newest_version(view, draft);
     if wanted > newest {
-        return Err(Error::invalid(format!("there is no version {wanted}; the newest is {newest}")));
+        return Err(Error::invalid(format!("version {wanted} does not exist; the latest is {newest}")));
     }
     let history = history(view, Some(draft))?;
     let later: Vec<&Remembered> = history.iter().filter(|entry| entry.version > wanted).collect();
     if usize::try_from(newest - wanted) != Ok(later.len()) {
         return Err(Error::not_found(format!(
-            "what was changed since version {wanted} is not remembered any more; `config log` shows what is"
+            "the history no longer reaches back to version {wanted}; `config log` shows the available versions"
         )));
     }
     let mut working = draft.map().configuration.clone();
@@ -85,11 +87,11 @@ pub(super) fn reset(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -
     }
     let changes = differences(&before, &working);
     if changes.is_empty() {
-        return Ok(answer_status(format!("all settings are as they were at version {wanted}")));
+        return Ok(answer_status(format!("the configuration already matches version {wanted}")));
     }
     let count = changes.len();
     change(view, draft, Some(wanted), changes)?;
-    Ok(answer_status(format!("{count} settings are as they were at version {wanted}")))
+    Ok(answer_status(format!("reverted {count} setting(s) to version {wanted}")))
 }
 
 pub(super) fn get(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
@@ -129,7 +131,7 @@ pub(super) fn dump(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
 pub(super) fn show(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
     let target: ConfigTarget = arguments.text("who").parse()?;
     let Some(subject) = subject_of(view, &target)?.filter(|_| matches!(target.who, Who::Entity(_))) else {
-        return Err(Error::invalid(format!("{target} is no daemon; it would be one such as osd.3 or mon.a")));
+        return Err(Error::invalid(format!("invalid daemon `{target}`: expected a name such as osd.3 or mon.a")));
     };
     let effective = view.map.map().configuration.effective(&subject);
     let rows = ConfigOption::ALL.iter().map(|option| {
@@ -192,8 +194,8 @@ fn option_by_name(name: &str) -> Result<ConfigOption> {
     let name = name.replace('-', "_");
     ConfigOption::by_name(&name).ok_or_else(|| {
         match nearest(&name, ConfigOption::ALL.iter().map(|option| option.spec().name)) {
-            Some(other) => Error::invalid(format!("there is no option `{name}`; did you mean `{other}`?")),
-            None => Error::invalid(format!("there is no option `{name}`; `config ls` lists those that exist")),
+            Some(other) => Error::invalid(format!("unknown option `{name}`; did you mean `{other}`?")),
+            None => Error::invalid(format!("unknown option `{name}`; `config ls` lists the options")),
         }
     })
 }
@@ -208,7 +210,7 @@ fn check_target(view: &View<'_>, target: &ConfigTarget) -> Result<()> {
         Some(map::Mask::Place { bucket_type, name: _ }) if map.crush.type_by_name(bucket_type).is_none() => {
             let types = map.crush.types().values().map(String::as_str).filter(|name| *name != "osd");
             let types: Vec<&str> = types.collect();
-            Err(Error::invalid(format!("there is no bucket type `{bucket_type}`; there is {}", types.join(", "))))
+            Err(Error::invalid(format!("unknown bucket type `{bucket_type}`: expected one of {}", types.join(", "))))
         }
         _ => Ok(()),
     }
@@ -221,7 +223,7 @@ fn check_entity(map: &map::ClusterMap, entity: &EntityName) -> Result<()> {
         // Managers and clients come and go.
         types::EntityKind::Mgr | types::EntityKind::Client => true,
     };
-    if exists { Ok(()) } else { Err(Error::not_found(format!("there is no {entity}"))) }
+    if exists { Ok(()) } else { Err(Error::not_found(format!("{entity} does not exist"))) }
 }
 
 /// The daemon that a target names, or any of its kind; nothing for `global` and for masks, which name nobody in particular.
@@ -291,7 +293,8 @@ fn history(view: &View<'_>, draft: Option<&Draft>) -> Result<Vec<Remembered>> {
     kept.range(HISTORY_PREFIX.to_owned()..)
         .take_while(|(key, _)| key.starts_with(HISTORY_PREFIX))
         .map(|(key, value)| {
-            serde_json::from_slice(value).map_err(|error| Error::damaged(format!("read stored key {key}: {error}")))
+            serde_json::from_slice(value)
+                .map_err(|error| Error::damaged(format!("cannot read stored key {key}: {error}")))
         })
         .collect()
 }

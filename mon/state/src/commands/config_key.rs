@@ -22,10 +22,7 @@ pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
         None => arguments.input.clone(),
     };
     if value.len() > KEY_VALUE_BYTES_MAX {
-        return Err(Error::invalid(format!(
-            "the value has {} bytes; at most {KEY_VALUE_BYTES_MAX} are kept",
-            value.len()
-        )));
+        return Err(Error::invalid(format!("the value has {} bytes; the limit is {KEY_VALUE_BYTES_MAX}", value.len())));
     }
     check_room(view, draft, key, value.len())?;
     draft.set_key(key.to_owned(), Some(value));
@@ -39,14 +36,16 @@ pub(super) fn check_room(view: &View<'_>, draft: &Draft, key: &str, value_bytes:
     let new_planned =
         planned.iter().filter(|(key, value)| value.is_some() && !view.state.keys().contains_key(*key)).count();
     if is_new && view.state.keys().len() + new_planned >= KEYS_MAX {
-        return Err(Error::full(format!("{KEYS_MAX} keys are stored; remove some first")));
+        return Err(Error::full(format!("the limit of {KEYS_MAX} keys is reached; remove some keys first")));
     }
     let planned_bytes: usize =
         planned.iter().map(|(key, value)| key.len() + value.as_ref().map_or(0, Bytes::len)).sum();
     // What planned values replace is counted as if it stayed: the bound is kept, a little early at worst.
     let bytes = view.state.keys_bytes() + planned_bytes + key.len() + value_bytes;
     if bytes > KEYS_SUM_BYTES_MAX {
-        return Err(Error::full(format!("all values would have {bytes} bytes; at most {KEYS_SUM_BYTES_MAX} are kept")));
+        return Err(Error::full(format!(
+            "the key-value store would hold {bytes} bytes; the limit is {KEYS_SUM_BYTES_MAX}"
+        )));
     }
     Ok(())
 }
@@ -56,17 +55,16 @@ pub(super) fn get(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswe
     if reserved::is_secret(key) {
         check_writable(key)?;
     }
-    let value =
-        view.state.keys().get(key).ok_or_else(|| Error::not_found(format!("no value is stored under `{key}`")))?;
+    let value = view.state.keys().get(key).ok_or_else(|| Error::not_found(format!("key `{key}` does not exist")))?;
     Ok(CommandAnswer { status: String::new(), output: value.clone() })
 }
 
 pub(super) fn exists(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
     let key = arguments.text("key");
     if view.state.keys().contains_key(key) {
-        Ok(answer_status(format!("a value is stored under `{key}`")))
+        Ok(answer_status(format!("key `{key}` exists")))
     } else {
-        Err(Error::not_found(format!("no value is stored under `{key}`")))
+        Err(Error::not_found(format!("key `{key}` does not exist")))
     }
 }
 
@@ -80,7 +78,7 @@ pub(super) fn rm(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> R
     let key = arguments.text("key");
     check_writable(key)?;
     if draft.key(view.state, key).is_none() {
-        return Ok(answer_status(format!("no value is stored under `{key}`")));
+        return Ok(answer_status(format!("key `{key}` does not exist")));
     }
     draft.set_key(key.to_owned(), None);
     Ok(answer_status(format!("removed {key}")))
@@ -89,7 +87,9 @@ pub(super) fn rm(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> R
 /// The monitors keep values of their own here, and nobody rewrites history.
 fn check_writable(key: &str) -> Result<()> {
     match reserved::owner(key) {
-        Some(command) => Err(Error::denied(format!("`{key}` is the monitors' own; `{command}` shows it"))),
+        Some(command) => {
+            Err(Error::denied(format!("key `{key}` is reserved for the monitors; use `{command}` instead")))
+        }
         None => Ok(()),
     }
 }

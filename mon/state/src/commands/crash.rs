@@ -47,7 +47,7 @@ pub(crate) struct Crash {
 }
 
 fn decode(key: &str, stored: &[u8]) -> Result<Crash> {
-    serde_json::from_slice(stored).map_err(|error| Error::damaged(format!("read stored key {key}: {error}")))
+    serde_json::from_slice(stored).map_err(|error| Error::damaged(format!("cannot read stored key {key}: {error}")))
 }
 
 /// All that are kept, the oldest first.
@@ -70,7 +70,7 @@ pub(crate) fn recent(state: &State) -> impl Iterator<Item = Crash> {
 
 pub(super) fn post(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let mut crash: Crash = serde_json::from_slice(&arguments.input)
-        .map_err(|error| Error::invalid(format!("the input is no report of a crash: {error}")))?;
+        .map_err(|error| Error::invalid(format!("invalid crash report: {error}")))?;
     crash.timestamp = timestamp(crash.timestamp_ms);
     crash.crash_id = format!("{}_{}", crash.timestamp, crash.entity_name);
     crash.archived = None;
@@ -78,10 +78,10 @@ pub(super) fn post(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) ->
     crash.entity_name.parse::<EntityName>()?;
     if key(&id).len() > KEY_BYTES_MAX || stored.len() > KEY_VALUE_BYTES_MAX {
         let bytes = stored.len();
-        return Err(Error::invalid(format!("the report has {bytes} bytes; at most {KEY_VALUE_BYTES_MAX} are kept")));
+        return Err(Error::invalid(format!("the report has {bytes} bytes; the limit is {KEY_VALUE_BYTES_MAX}")));
     }
     if draft.key(view.state, &key(&id)).is_some() {
-        return Ok(answer_status(format!("crash {id} is known")));
+        return Ok(answer_status(format!("crash {id} is already recorded")));
     }
     check_room(view, draft, &key(&id), stored.len())?;
     draft.set_key(key(&id), Some(stored));
@@ -91,7 +91,7 @@ pub(super) fn post(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) ->
     for oldest in kept.iter().take((kept.len() + 1).saturating_sub(CRASHES_MAX)) {
         draft.set_key((*oldest).clone(), None);
     }
-    Ok(answer_status(format!("crash {id} is recorded")))
+    Ok(answer_status(format!("recorded crash {id}")))
 }
 
 fn list(view: &View<'_>, is_wanted: impl Fn(&Crash) -> bool) -> Result<CommandAnswer> {
@@ -123,7 +123,8 @@ fn find(state: &State, draft: Option<&Draft>, arguments: &Arguments) -> Result<(
     let id = arguments.text("id");
     let key = key(id);
     let stored = draft.map_or_else(|| state.keys().get(&key), |draft| draft.key(state, &key));
-    let stored = stored.ok_or_else(|| Error::not_found(format!("there is no crash `{id}`; `crash ls` lists them")))?;
+    let stored =
+        stored.ok_or_else(|| Error::not_found(format!("crash `{id}` does not exist; `crash ls` lists the reports")))?;
     let crash = decode(&key, stored)?;
     Ok((key, crash))
 }
@@ -139,7 +140,7 @@ fn archive_one(draft: &mut Draft, key: String, mut crash: Crash) {
 
 pub(super) fn archive(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let (key, crash) = find(view.state, Some(draft), arguments)?;
-    let status = format!("crash {} is archived", crash.crash_id);
+    let status = format!("archived crash {}", crash.crash_id);
     if crash.archived.is_none() {
         archive_one(draft, key, crash);
     }
@@ -151,13 +152,13 @@ pub(super) fn archive_all(view: &View<'_>, draft: &mut Draft, _: &Arguments) -> 
     let new: Vec<Crash> = all.into_iter().filter(|crash| crash.archived.is_none()).collect();
     let count = new.len();
     new.into_iter().for_each(|crash| archive_one(draft, key(&crash.crash_id), crash));
-    Ok(answer_status(format!("{count} crashes are archived")))
+    Ok(answer_status(format!("archived {count} crash report(s)")))
 }
 
 pub(super) fn rm(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let (key, crash) = find(view.state, Some(draft), arguments)?;
     draft.set_key(key, None);
-    Ok(answer_status(format!("crash {} is forgotten", crash.crash_id)))
+    Ok(answer_status(format!("removed crash {}", crash.crash_id)))
 }
 
 pub(super) fn prune(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
@@ -166,7 +167,7 @@ pub(super) fn prune(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -
     let all: Vec<Crash> = crashes(view.state).collect::<Result<_>>()?;
     let old = all.iter().filter(|crash| crash.timestamp_ms < before_ms).map(|crash| key(&crash.crash_id));
     let count = old.map(|key| draft.set_key(key, None)).count();
-    Ok(answer_status(format!("{count} crashes of more than {days} days ago are forgotten")))
+    Ok(answer_status(format!("removed {count} crash report(s) older than {days} days")))
 }
 
 pub(super) fn stat(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {

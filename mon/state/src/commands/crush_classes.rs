@@ -42,7 +42,9 @@ pub(super) fn rename(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
 pub(super) fn ls_osd(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
     let (crush, class) = (&view.map.map().crush, arguments.text("class"));
     if crush.class_by_name(class).is_none() {
-        return Err(Error::not_found(format!("there is no device class '{class}'; `osd crush class ls` lists them")));
+        return Err(Error::not_found(format!(
+            "device class '{class}' does not exist; `osd crush class ls` lists the classes"
+        )));
     }
     let devices = crush.names().keys().filter(|item| crush.class_of(**item) == Some(class));
     let osds: Vec<Value> = devices.filter_map(|item| osd_of(*item)).map(|osd| json!(osd)).collect();

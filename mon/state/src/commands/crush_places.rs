@@ -31,7 +31,9 @@ pub(super) fn link(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Re
     edit(draft, |crush| {
         let item = item_by_name(crush, name)?;
         if item >= 0 {
-            return Err(Error::invalid(format!("`{name}` is an OSD; only buckets can be at several places")));
+            return Err(Error::invalid(format!(
+                "`{name}` is an OSD; only buckets can be linked at several CRUSH locations"
+            )));
         }
         crush.link_bucket(item, &place).map_err(from_crush)
     })?;
@@ -48,17 +50,17 @@ pub(super) fn unlink(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
     })?;
     Ok(answer_status(match ancestor {
         Some(ancestor) => format!("unlinked item {name} from {ancestor}"),
-        None => format!("unlinked item {name} from everywhere"),
+        None => format!("unlinked item {name} from all its parents"),
     }))
 }
 
 /// Exchanges what is in two buckets.
 pub(super) fn swap_bucket(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let (source, dest) = (arguments.text("source"), arguments.text("dest"));
-    if !arguments.is_confirmed("yes_i_really_mean_it") {
+    if !arguments.is_confirmed("yes_i_really_mean_it") && !arguments.is_confirmed("dry_run") {
         return Err(Error::invalid(format!(
-            "swapping {source} and {dest} moves the data of all OSDs below them; `--dry-run` says how much; \
-             say --yes-i-really-mean-it"
+            "swapping {source} and {dest} moves the data of all OSDs below them; --dry-run shows how much; \
+             add --yes-i-really-mean-it"
         )));
     }
     edit(draft, |crush| {

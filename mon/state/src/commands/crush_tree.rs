@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use crush::{CrushMap, Mode, Rule, Step};
-use map::Change;
+use map::{Change, ClusterMap};
 use serde_json::{Value, json};
 use types::{Error, Result};
 use wire::CommandAnswer;
@@ -15,6 +15,7 @@ use super::{
     view::{View, answer_json, answer_status, decimal},
 };
 use crate::{
+    availability,
     draft::Draft,
     hierarchy::{self, from_crush},
 };
@@ -29,8 +30,10 @@ pub(super) fn edit(draft: &mut Draft, edit: impl FnOnce(&mut CrushMap) -> Result
 /// The device or bucket of this name.
 pub(super) fn item_by_name(crush: &CrushMap, name: &str) -> Result<i32> {
     crush.item_by_name(name).ok_or_else(|| match nearest(name, crush.names().values().map(String::as_str)) {
-        Some(other) => Error::not_found(format!("there is no `{name}` in the placement tree; did you mean `{other}`?")),
-        None => Error::not_found(format!("there is no `{name}` in the placement tree; `osd crush tree` shows it")),
+        Some(other) => Error::not_found(format!("`{name}` is not in the CRUSH hierarchy; did you mean `{other}`?")),
+        None => {
+            Error::not_found(format!("`{name}` is not in the CRUSH hierarchy; `osd crush tree` shows the hierarchy"))
+        }
     })
 }
 
@@ -39,9 +42,9 @@ pub(super) fn location(words: &[String]) -> Result<Vec<(&str, &str)>> {
     words
         .iter()
         .map(|word| {
-            word.split_once('=')
-                .filter(|(kind, name)| !kind.is_empty() && !name.is_empty())
-                .ok_or_else(|| Error::invalid(format!("`{word}` is no place; it would be like host=a or root=default")))
+            word.split_once('=').filter(|(kind, name)| !kind.is_empty() && !name.is_empty()).ok_or_else(|| {
+                Error::invalid(format!("invalid CRUSH location `{word}`: expected TYPE=NAME, such as host=a"))
+            })
         })
         .collect()
 }
@@ -163,8 +166,17 @@ pub(super) fn rule_dump(view: &View<'_>, arguments: &Arguments) -> Result<Comman
         return Ok(answer_json(&Value::Array(rules)));
     };
     let rule = crush.rule_by_name(name).and_then(|id| Some((id, crush.rule(id)?)));
-    let (id, rule) = rule.ok_or_else(|| Error::not_found(format!("there is no placement rule `{name}`")))?;
+    let (id, rule) = rule.ok_or_else(|| Error::not_found(format!("CRUSH rule `{name}` does not exist")))?;
     Ok(answer_json(&rule_json(crush, id, rule)))
+}
+
+/// A rule may be created before its OSDs exist, so a rule that can place nothing is only a warning until a pool uses it.
+fn rule_created(map: &ClusterMap, name: &str) -> CommandAnswer {
+    let rule = map.crush.rule_by_name(name).filter(|_| !map.osds.is_empty());
+    answer_status(match rule.and_then(|rule| availability::rule_defect(map, rule, 1)) {
+        Some(defect) => format!("created rule {name}; warning: the rule cannot place any data yet: {defect}"),
+        None => format!("created rule {name}"),
+    })
 }
 
 pub(super) fn rule_create_replicated(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
@@ -174,7 +186,7 @@ pub(super) fn rule_create_replicated(_: &View<'_>, draft: &mut Draft, arguments:
     }
     let (root, kind, class) = (arguments.text("root"), arguments.text("type"), arguments.text_if("class"));
     edit(draft, |crush| crush.create_simple_rule(name, root, kind, Mode::FirstN, class).map(drop).map_err(from_crush))?;
-    Ok(answer_status(format!("created rule {name}")))
+    Ok(rule_created(draft.map(), name))
 }
 
 /// Ceph: create crush rule <name> for an erasure coded pool; its two settings let a choice among few hosts succeed.
@@ -184,11 +196,13 @@ pub(super) fn rule_create_erasure(_: &View<'_>, draft: &mut Draft, arguments: &A
         return Ok(answer_status(format!("rule {name} already exists")));
     }
     if let Some(profile) = arguments.text_if("profile").filter(|profile| *profile != "default") {
-        return Err(Error::not_found(format!("there is no erasure code profile `{profile}`; there is `default`")));
+        return Err(Error::not_found(format!(
+            "erasure code profile `{profile}` does not exist; the only profile is `default`"
+        )));
     }
     let root = hierarchy::ROOT;
     edit(draft, |crush| crush.create_simple_rule(name, root, "host", Mode::Indep, None).map(drop).map_err(from_crush))?;
-    Ok(answer_status(format!("created rule {name}")))
+    Ok(rule_created(draft.map(), name))
 }
 
 /// Ceph: create crush rule <name> to start from <root>, replicate across buckets of type <type>, using a choose mode of
@@ -201,7 +215,7 @@ pub(super) fn rule_create_simple(_: &View<'_>, draft: &mut Draft, arguments: &Ar
     let (root, kind) = (arguments.text("root"), arguments.text("type"));
     let mode = if arguments.text_if("mode") == Some("indep") { Mode::Indep } else { Mode::FirstN };
     edit(draft, |crush| crush.create_simple_rule(name, root, kind, mode, None).map(drop).map_err(from_crush))?;
-    Ok(answer_status(format!("created rule {name}")))
+    Ok(rule_created(draft.map(), name))
 }
 
 pub(super) fn rule_rm(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
@@ -348,15 +362,13 @@ fn read_hierarchy(input: &[u8]) -> Result<CrushMap> {
 
 pub(super) fn setcrushmap(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     if arguments.input.is_empty() {
-        return Err(Error::invalid(
-            "no input was given; it would be a placement hierarchy in Ceph's binary or text form (-i)",
-        ));
+        return Err(Error::invalid("missing input: give a CRUSH map in Ceph's binary or text format with -i FILE"));
     }
     let crush = read_hierarchy(&arguments.input)?;
     for pool in draft.map().pools.values() {
         if crush.rule(pool.crush_rule).is_none() {
             return Err(Error::invalid(format!(
-                "this hierarchy lacks rule {}, which pool '{}' uses",
+                "the new CRUSH map lacks rule {}, which pool '{}' uses",
                 pool.crush_rule, pool.name
             )));
         }

@@ -33,8 +33,8 @@ pub(super) fn show(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
 /// Ceph: set crush tunables values to <profile>.
 pub(super) fn set_profile(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let name = arguments.text("profile");
-    let profile =
-        Profile::by_name(name).ok_or_else(|| Error::internal(format!("`{name}` is in the table and unknown")))?;
+    let profile = Profile::by_name(name)
+        .ok_or_else(|| Error::internal(format!("tunables profile `{name}` is declared but not implemented")))?;
     edit(draft, |crush| {
         crush.tunables_mut().set_profile(profile);
         Ok(())
@@ -43,7 +43,8 @@ pub(super) fn set_profile(_: &View<'_>, draft: &mut Draft, arguments: &Arguments
 }
 
 pub(super) fn set_one(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
-    let value = u8::try_from(arguments.integer("value")).map_err(|_| Error::internal("the table bounds the value"))?;
+    let value = u8::try_from(arguments.integer("value"))
+        .map_err(|_| Error::internal("the tunable's value exceeds its declared range"))?;
     edit(draft, |crush| {
         crush.tunables_mut().straw_calc_version = value;
         Ok(())

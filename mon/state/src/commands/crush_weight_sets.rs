@@ -106,7 +106,7 @@ pub(super) fn reweight(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -
     let set = set_of(draft, name)?;
     let weights = arguments.words("weight").iter().map(|word| {
         crush::weight::parse(word)
-            .ok_or_else(|| Error::invalid(format!("`{word}` is no weight; it would be a decimal number such as 1.5")))
+            .ok_or_else(|| Error::invalid(format!("invalid weight `{word}`: expected a decimal number such as 1.5")))
     });
     reweight_in(draft, set, item, &weights.collect::<Result<Vec<u32>>>()?)?;
     Ok(answer_status(format!("set weight of {item} in the weight-set of pool '{name}'")))

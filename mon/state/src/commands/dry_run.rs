@@ -5,13 +5,16 @@
 
 use std::collections::BTreeMap;
 
-use map::{ClusterMap, Mapping, Movement, PublishedMap, Volume, copies_by_osd, movement};
+use map::{ClusterMap, Mapping, Movement, Volume, copies_by_osd, movement};
 use serde_json::{Value, json};
 use types::{Error, PoolId, Result};
 use wire::CommandAnswer;
 
 use super::view::{View, answer_json};
-use crate::draft::Draft;
+use crate::{
+    availability::{self, Outage},
+    draft::{Draft, preview},
+};
 
 /// Placement groups that a monitor compares: a quarter of a second of its time. Larger clusters are compared without one.
 const GROUPS_MAX: u64 = 1 << 15;
@@ -21,24 +24,29 @@ fn volume_json(volume: Volume) -> Value {
 }
 
 /// The answer of a command that was only tried.
-pub(crate) fn answer(view: &View<'_>, before: ClusterMap, draft: &Draft) -> Result<CommandAnswer> {
+pub(crate) fn answer(view: &View<'_>, before: &ClusterMap, draft: &Draft, outages: &[Outage]) -> Result<CommandAnswer> {
     if view.pg_count() > GROUPS_MAX {
         return Err(Error::invalid(format!(
-            "the cluster has {} placement groups; a monitor compares at most {GROUPS_MAX}; \
-             `osd getmap` and `osdmaptool` compare without it",
+            "the cluster has {} PGs, and --dry-run supports at most {GROUPS_MAX}; \
+             use `ika osd getmap` and `ika osdmaptool` instead",
             view.pg_count()
         )));
     }
-    let before = Mapping::of(&PublishedMap::new(before)?);
-    let after = PublishedMap::new(draft.map().clone())?;
+    let before = Mapping::of(&preview(before)?);
+    let after = preview(draft.map())?;
     let mut followed = before.clone();
     followed.follow(&after);
     let bytes = bytes_per_group(view);
     let found = movement(&before, &followed, |pg| bytes.get(&pg.pool).copied().unwrap_or(0));
     // Copies that had a place and would have none: those groups are degraded until there is one again.
     let homeless = copies(&before).saturating_sub(copies(&followed));
-    let mut answer = answer_json(&movement_json(view, &found, homeless));
+    let mut report = movement_json(view, &found, homeless);
+    report["num_pgs_unavailable"] = json!(outages.iter().map(|outage| outage.pgs).sum::<usize>());
+    let mut answer = answer_json(&report);
     answer.status = sentence(&found, homeless);
+    if !outages.is_empty() {
+        answer.status += &format!("; client I/O would block: {}", availability::describe(outages));
+    }
     Ok(answer)
 }
 
@@ -72,12 +80,12 @@ fn movement_json(view: &View<'_>, found: &Movement, homeless: u64) -> Value {
 
 fn sentence(found: &Movement, homeless: u64) -> String {
     let mut text = format!(
-        "nothing was changed; it would move {} copies of {} placement groups, {} bytes (at least {} copies, {} bytes, must move \
-         for every OSD to get its share)",
+        "dry run, nothing was changed: {} replicas of {} PGs ({} bytes) would move; an even distribution requires moving \
+         at least {} replicas ({} bytes)",
         found.moved.copies, found.pgs_moved, found.moved.bytes, found.lower_bound.copies, found.lower_bound.bytes
     );
     if homeless > 0 {
-        text += &format!("; {homeless} copies would have no place");
+        text += &format!("; {homeless} replicas would have no OSD");
     }
     text
 }

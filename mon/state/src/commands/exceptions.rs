@@ -13,10 +13,10 @@ use super::{
 use crate::draft::Draft;
 
 fn pool_of(map: &ClusterMap, pg: PgId) -> Result<&Arc<Pool>> {
-    let pool = map.pools.get(&pg.pool).ok_or_else(|| Error::not_found(format!("there is no pool {}", pg.pool)))?;
+    let pool = map.pools.get(&pg.pool).ok_or_else(|| Error::not_found(format!("pool {} does not exist", pg.pool)))?;
     if pg.seed >= pool.pg_num {
         return Err(Error::not_found(format!(
-            "there is no placement group {pg}; pool `{}` has {} from {}.0 to {}.{:x}",
+            "pg {pg} does not exist; pool `{}` has {} PGs, from {}.0 to {}.{:x}",
             pool.name,
             pool.pg_num,
             pg.pool,
@@ -36,7 +36,7 @@ fn check_osds(map: &ClusterMap, osds: &[OsdId]) -> Result<()> {
 
 fn check_distinct(osds: &[OsdId]) -> Result<()> {
     let distinct: BTreeSet<&OsdId> = osds.iter().collect();
-    if distinct.len() == osds.len() { Ok(()) } else { Err(Error::invalid("an OSD is named twice")) }
+    if distinct.len() == osds.len() { Ok(()) } else { Err(Error::invalid("an OSD is listed more than once")) }
 }
 
 fn list(osds: &[OsdId]) -> String {
@@ -48,7 +48,7 @@ pub(super) fn pg_temp(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) ->
     let (pg, osds) = (arguments.pg("pgid"), arguments.osds("id"));
     let pool = pool_of(draft.map(), pg)?;
     if osds.len() > usize::try_from(pool.size).unwrap_or(usize::MAX) {
-        return Err(Error::invalid(format!("{} OSDs are more than the pool's size of {}", osds.len(), pool.size)));
+        return Err(Error::invalid(format!("{} OSDs were given, but the pool size is {}", osds.len(), pool.size)));
     }
     check_osds(draft.map(), osds)?;
     check_distinct(osds)?;
@@ -76,7 +76,7 @@ pub(super) fn pg_upmap(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -
     let pool = pool_of(draft.map(), pg)?;
     if osds.len() != usize::try_from(pool.size).unwrap_or(usize::MAX) {
         return Err(Error::invalid(format!(
-            "{} OSDs are named, but pool `{}` has size {}",
+            "{} OSDs were given, but pool `{}` has size {}",
             osds.len(),
             pool.name,
             pool.size
@@ -99,10 +99,13 @@ pub(super) fn pg_upmap_items(_: &View<'_>, draft: &mut Draft, arguments: &Argume
     let (pg, osds) = (arguments.pg("pgid"), arguments.osds("id"));
     pool_of(draft.map(), pg)?;
     if !osds.len().is_multiple_of(2) {
-        return Err(Error::invalid(format!("{} OSDs make no pairs of from and to", osds.len())));
+        return Err(Error::invalid(format!("{} OSDs were given: expected FROM TO pairs", osds.len())));
     }
     if osds.len() / 2 > UPMAP_ITEMS_PER_PG_MAX {
-        return Err(Error::invalid(format!("{} pairs; at most {UPMAP_ITEMS_PER_PG_MAX}", osds.len() / 2)));
+        return Err(Error::invalid(format!(
+            "{} pairs were given; the limit is {UPMAP_ITEMS_PER_PG_MAX}",
+            osds.len() / 2
+        )));
     }
     check_osds(draft.map(), osds)?;
     let pairs: Vec<(OsdId, OsdId)> = osds.chunks_exact(2).map(|pair| (pair[0], pair[1])).collect();
@@ -111,7 +114,7 @@ pub(super) fn pg_upmap_items(_: &View<'_>, draft: &mut Draft, arguments: &Argume
     check_distinct(&froms)?;
     check_distinct(&tos)?;
     if let Some((same, _)) = pairs.iter().find(|(from, to)| from == to) {
-        return Err(Error::invalid(format!("osd.{same} would be replaced by itself")));
+        return Err(Error::invalid(format!("cannot remap osd.{same} to itself")));
     }
     let text: Vec<String> = pairs.iter().map(|(from, to)| format!("{from}->{to}")).collect();
     draft.change(Change::PgUpmapItems(pg, Some(pairs)))?;

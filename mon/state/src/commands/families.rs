@@ -1,5 +1,8 @@
 //! The command table, with one file per family of commands.
 //!
+//! To add a command, add a `query` or a `change` to its family, state its permission and its `--dry-run` support, return a
+//! `Serialize` struct through `view::reply`, and use the command in a session under `tests/text`.
+//!
 //! Argument names are those of Ceph's commands, so that scripts that send JSON keep working.
 
 mod auth;

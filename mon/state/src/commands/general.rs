@@ -61,7 +61,7 @@ pub(super) fn report(view: &View<'_>, arguments: &Arguments) -> Result<CommandAn
         };
         let output = query(view, arguments)?.output;
         let value = serde_json::from_slice(&output)
-            .map_err(|error| Error::internal(format!("read what `{prefix}` says: {error}")))?;
+            .map_err(|error| Error::internal(format!("cannot parse the output of `{prefix}`: {error}")))?;
         report.insert(name.to_owned(), value);
     }
     Ok(answer_json(&Value::Object(report)))
@@ -90,12 +90,9 @@ pub(super) fn log_last(view: &View<'_>, arguments: &Arguments) -> Result<Command
 }
 
 pub(super) fn log_line(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
-    let text = arguments.words("logtext").join(" ");
+    let text = arguments.text("logtext");
     if text.len() > LOG_LINE_BYTES_MAX {
-        return Err(Error::invalid(format!(
-            "the line has {} bytes; at most {LOG_LINE_BYTES_MAX} are taken",
-            text.len()
-        )));
+        return Err(Error::invalid(format!("the message has {} bytes; the limit is {LOG_LINE_BYTES_MAX}", text.len())));
     }
     draft.log(LogLevel::Info, text);
     Ok(answer_status("written"))

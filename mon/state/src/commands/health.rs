@@ -11,7 +11,7 @@ use std::{
 use map::{ClusterFlags, PoolFlags};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use types::{PoolId, Result};
+use types::{PgId, PoolId, Result};
 use wire::{CommandAnswer, PgStateFlags, PgStatistics, SlowOsd};
 
 use super::{
@@ -19,6 +19,7 @@ use super::{
     view::{View, answer_json, object, pool_name},
 };
 use crate::{
+    availability,
     memory::Vitals,
     services::{
         autoscale::{self, Mode, Proposal, Wishes},
@@ -92,6 +93,7 @@ pub(crate) const CODES: &[&str] = &[
     "POOL_FULL",
     "POOL_TOO_FEW_PGS",
     "POOL_TOO_MANY_PGS",
+    "POOL_UNPLACEABLE",
     "RECENT_CRASH",
     "SLOW_OPS",
     "TOO_FEW_OSDS",
@@ -125,6 +127,7 @@ pub(crate) fn checks(view: &View<'_>) -> Vec<Check> {
         pool_full(view),
         pool_pg_num(view, "POOL_TOO_FEW_PGS"),
         pool_pg_num(view, "POOL_TOO_MANY_PGS"),
+        pool_unplaceable(view),
         recent_crash(view),
     ]
     .into_iter()
@@ -162,7 +165,7 @@ fn mon_clock_skew(view: &View<'_>) -> Option<Check> {
     let names: Vec<String> = skewed.iter().map(|(id, _)| format!("mon.{}", mon::name_of(view, **id))).collect();
     let detail = skewed.iter().zip(&names).map(|((_, vitals), name)| {
         let direction = if vitals.clock_ahead_ms > 0 { "ahead of" } else { "behind" };
-        format!("{name} clock is {:?} {direction} the leader's; at most {CLOCK_SKEW_MAX:?} is fine", ahead(vitals))
+        format!("{name} clock is {:?} {direction} the leader's; the allowed skew is {CLOCK_SKEW_MAX:?}", ahead(vitals))
     });
     let summary = format!("clock skew detected on {}", names.join(", "));
     (!names.is_empty()).then(|| Check::new("MON_CLOCK_SKEW", Severity::Warning, summary, detail.collect()))
@@ -172,7 +175,7 @@ fn mon_disk_low(view: &View<'_>) -> Option<Check> {
     let low: Vec<_> = view.memory.vitals.iter().filter(|(_, vitals)| vitals.free_bytes < MON_FREE_BYTES_LOW).collect();
     let detail = low.iter().map(|(id, vitals)| {
         format!(
-            "mon.{} has {} MiB free; it stops taking part below 128",
+            "mon.{} has {} MiB free; it leaves the quorum below 128 MiB",
             mon::name_of(view, **id),
             vitals.free_bytes >> 20
         )
@@ -193,7 +196,7 @@ fn mgr_down(view: &View<'_>) -> Option<Check> {
         "MGR_DOWN",
         Severity::Warning,
         "no active mgr".to_owned(),
-        vec!["no manager sent a beacon".to_owned()],
+        vec!["no manager is sending beacons".to_owned()],
     ))
 }
 
@@ -238,7 +241,7 @@ fn osdmap_flags(view: &View<'_>) -> Option<Check> {
 fn osd_flags(view: &View<'_>) -> Option<Check> {
     let flagged = view.map.map().osds.iter().filter(|(_, osd)| osd.flags != ClusterFlags::default());
     let detail: Vec<String> = flagged.map(|(id, osd)| format!("osd.{id} has flags {}", osd.flags)).collect();
-    let summary = format!("{} flags of their own", plural(detail.len(), "OSD has", "OSDs have"));
+    let summary = format!("{} per-OSD flags set", plural(detail.len(), "OSD has", "OSDs have"));
     (!detail.is_empty()).then(|| Check::new("OSD_FLAGS", Severity::Warning, summary, detail))
 }
 
@@ -267,7 +270,7 @@ fn osd_full(view: &View<'_>, code: &'static str, severity: Severity) -> Option<C
     let detail: Vec<String> = df::usages(view)
         .iter()
         .filter(|(_, usage)| (u128::from(from)..u128::from(below)).contains(&permille(usage)) && usage.total_bytes > 0)
-        .map(|(id, usage)| format!("osd.{id} is {word}: {} of 1000 used", permille(usage)))
+        .map(|(id, usage)| format!("osd.{id} is {word}: {}.{}% used", permille(usage) / 10, permille(usage) % 10))
         .collect();
     let summary = format!("{} {word}", plural(detail.len(), "osd(s)", "osd(s)"));
     (!detail.is_empty()).then(|| Check::new(code, severity, summary, detail))
@@ -303,18 +306,18 @@ fn osd_slow_device(view: &View<'_>) -> Option<Check> {
         let times = cost / usual.max(1);
         let is_in = map.osds.get(&osd).is_some_and(map::OsdState::is_in);
         let advice = if is_in {
-            format!("`ika osd out {osd}` moves its data to others")
+            format!("`ika osd out {osd}` moves its data to other OSDs")
         } else {
-            "it is out already".to_owned()
+            "it is already out".to_owned()
         };
         format!(
-            "osd.{osd} needs {} of its device where its like need {} ({times} times as long); {advice}",
+            "the device of osd.{osd} takes {} per operation, and comparable devices take {} ({times} times as long); {advice}",
             milliseconds(cost),
             milliseconds(usual)
         )
     };
     let detail: Vec<String> = view.fresh_digest()?.slow_osds.iter().map(line).collect();
-    let summary = format!("{} far slower than their like", plural(detail.len(), "osd(s)", "osd(s)"));
+    let summary = format!("{} have a much slower device than their peers", plural(detail.len(), "osd(s)", "osd(s)"));
     (!detail.is_empty()).then(|| Check::new("OSD_SLOW_DEVICE", Severity::Warning, summary, detail))
 }
 
@@ -324,8 +327,8 @@ fn pg_statistics_stale(view: &View<'_>) -> Option<Check> {
         return None;
     }
     let sentence = match view.digest_age_ms() {
-        Some(age_ms) => format!("the manager's figures are {} s old", age_ms / 1000),
-        None => "the manager sent no figures since the leading monitor began".to_owned(),
+        Some(age_ms) => format!("the manager's PG statistics are {} s old", age_ms / 1000),
+        None => "no manager has sent PG statistics since the last monitor election".to_owned(),
     };
     let summary = format!("state of {} pgs unknown", view.pg_count());
     Some(Check::new("MGR_DIGEST_STALE", Severity::Warning, summary, vec![sentence]))
@@ -389,7 +392,7 @@ fn pg_availability(view: &View<'_>) -> Option<Check> {
         }
         (None, unknown) => {
             let summary = format!("Reduced data availability: {unknown} pgs unknown");
-            let detail = vec![format!("{unknown} pgs were reported by no OSD")];
+            let detail = vec![format!("{unknown} pgs have not been reported by any OSD")];
             Some(Check { code: "PG_AVAILABILITY", severity: Severity::Warning, summary, count: unknown, detail })
         }
     }
@@ -443,11 +446,34 @@ fn pool_app_not_enabled(view: &View<'_>) -> Option<Check> {
     let untold = view.map.map().pools.iter().filter(|(id, pool)| pool.applications.is_empty() && is_used(id));
     let detail: Vec<String> = untold
         .map(|(_, pool)| {
-            format!("application not enabled on pool '{0}'; say `osd pool application enable {0} APP`", pool.name)
+            format!("application not enabled on pool '{0}'; run `osd pool application enable {0} APP`", pool.name)
         })
         .collect();
     let summary = format!("application not enabled on {}", plural(detail.len(), "pool(s)", "pool(s)"));
     (!detail.is_empty()).then(|| Check::new("POOL_APP_NOT_ENABLED", Severity::Warning, summary, detail))
+}
+
+/// Pools whose CRUSH rule yields fewer OSDs than `min_size`. A cluster without OSDs has `TOO_FEW_OSDS` instead.
+fn pool_unplaceable(view: &View<'_>) -> Option<Check> {
+    let map = view.map.map();
+    if map.osds.is_empty() {
+        return None;
+    }
+    let line = |pool: &map::Pool| {
+        let cause = availability::shortage(view.map, pool, pool.min_size, inactive_pgs(view))?;
+        Some(format!("pool '{}' has PGs with fewer OSDs than min_size {}: {cause}", pool.name, pool.min_size))
+    };
+    let detail: Vec<String> = map.pools.values().filter_map(|pool| line(pool)).collect();
+    let summary = format!("{} pool(s) cannot be placed by CRUSH", detail.len());
+    (!detail.is_empty()).then(|| Check::new("POOL_UNPLACEABLE", Severity::Warning, summary, detail))
+}
+
+/// The first of the PGs that the manager reports as inactive or stale.
+pub(super) fn inactive_pgs<'a>(view: &'a View<'_>) -> impl Iterator<Item = PgId> + 'a {
+    let rows = view.fresh_digest().into_iter().flat_map(|digest| &digest.pgs_not_clean);
+    let inactive =
+        rows.filter(|row| !row.state.contains(PgStateFlags::ACTIVE) || row.state.contains(PgStateFlags::STALE));
+    inactive.map(|row| row.pg).take(DETAIL_MAX)
 }
 
 fn pool_full(view: &View<'_>) -> Option<Check> {
@@ -470,7 +496,9 @@ fn pool_pg_num(view: &View<'_>, code: &'static str) -> Option<Check> {
         let is_few = pool.pg_num_target() < proposal.pg_num;
         (is_few == (code == "POOL_TOO_FEW_PGS")).then(|| {
             let (name, now, then) = (&pool.name, pool.pg_num_target(), proposal.pg_num);
-            format!("pool '{name}' has {now} placement groups; {then} fit what it holds: `osd pool set {name} pg_num {then}`")
+            format!(
+                "pool '{name}' has {now} placement groups, should have {then}; run `osd pool set {name} pg_num {then}`"
+            )
         })
     };
     let detail: Vec<String> = autoscale::proposals(view)?.iter().filter_map(line).collect();
@@ -484,19 +512,19 @@ fn pool_failure_domain(view: &View<'_>) -> Option<Check> {
     let wait = view.settings.failure_domain_widens_after();
     let then = match wait.as_secs() {
         0 => String::new(),
-        seconds => format!(
-            "; it happens by itself when that was possible for {seconds} s, and `failure_domain osd` prevents it"
-        ),
+        seconds => {
+            format!("; the monitors do this automatically after {seconds} s unless `failure_domain` is set to `osd`")
+        }
     };
     let line = |pool: PoolId| {
         let name = pool_name(view.map.map(), pool);
         format!(
-            "pool '{name}' has its copies on different OSDs, and there are hosts enough for different hosts: \
+            "pool '{name}' has failure domain osd, but the cluster has enough hosts for failure domain host: run \
              `osd pool set {name} failure_domain host`{then}"
         )
     };
     let detail: Vec<String> = failure_domain::proposals(view).into_iter().map(line).collect();
-    let summary = format!("{} could be spread over hosts", plural(detail.len(), "pool(s)", "pool(s)"));
+    let summary = format!("{} could use host as the failure domain", plural(detail.len(), "pool(s)", "pool(s)"));
     (!detail.is_empty()).then(|| Check::new("POOL_FAILURE_DOMAIN", Severity::Warning, summary, detail))
 }
 

@@ -40,7 +40,9 @@ pub(super) fn mute(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) ->
     let sticky = arguments.is_confirmed("sticky");
     let check = health::checks(view).into_iter().find(|check| check.code == code);
     if check.is_none() && !sticky {
-        return Err(Error::not_found(format!("{code} is not wrong at present; --sticky mutes it for when it is")));
+        return Err(Error::not_found(format!(
+            "health check {code} is not currently raised; add --sticky to mute it in advance"
+        )));
     }
     let until_ms = arguments.text_if("ttl").map(|text| end(draft.time_ms, text)).transpose()?;
     let (count, summary) = check.map_or((0, String::new()), |check| (check.count, check.summary));
@@ -63,9 +65,9 @@ pub(super) fn unmute(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) 
         draft.set_key(key(code), None);
     }
     Ok(answer_status(if ended.is_empty() {
-        "nothing was muted".to_owned()
+        "no health check was muted".to_owned()
     } else {
-        format!("{} {} not muted any more", ended.join(", "), if ended.len() == 1 { "is" } else { "are" })
+        format!("{} {} no longer muted", ended.join(", "), if ended.len() == 1 { "is" } else { "are" })
     }))
 }
 
@@ -76,7 +78,7 @@ pub(crate) fn mutes(state: &State) -> Result<BTreeMap<String, Mute>> {
         .map_while(|(key, value)| Some((key.strip_prefix(reserved::MUTE_PREFIX)?, value)))
         .map(|(code, value)| {
             let mute = serde_json::from_slice(value)
-                .map_err(|error| Error::damaged(format!("read the mute of {code}: {error}")))?;
+                .map_err(|error| Error::damaged(format!("cannot read the mute of {code}: {error}")))?;
             Ok((code.to_owned(), mute))
         })
         .collect()
@@ -98,16 +100,13 @@ pub(crate) fn key(code: &str) -> String {
 fn code(text: &str) -> Result<&'static str> {
     let wanted = text.to_uppercase();
     CODES.iter().find(|code| **code == wanted).copied().ok_or_else(|| match nearest(&wanted, CODES.iter().copied()) {
-        Some(other) => Error::invalid(format!("there is no check `{text}`; did you mean `{other}`?")),
-        None => Error::invalid(format!("there is no check `{text}`; there is {}", CODES.join(", "))),
+        Some(other) => Error::invalid(format!("unknown health check `{text}`; did you mean `{other}`?")),
+        None => Error::invalid(format!("unknown health check `{text}`: expected one of {}", CODES.join(", "))),
     })
 }
 
-/// The end of something that begins now and lasts for this time. Ceph's `5m` for minutes is understood, too.
+/// The wall time at which a duration from one second to one year ends, if it starts now.
 pub(super) fn end(now_ms: u64, text: &str) -> Result<u64> {
     const YEAR_MS: u64 = 365 * 24 * 3600 * 1000;
-    let unit = map::Unit::Duration { min: 1000, max: YEAR_MS };
-    let minutes = text.strip_suffix('m').filter(|digits| digits.bytes().all(|byte| byte.is_ascii_digit()));
-    let spelled = minutes.map_or_else(|| text.to_owned(), |digits| format!("{digits}min"));
-    Ok(now_ms.saturating_add(unit.parse(&spelled)?))
+    Ok(now_ms.saturating_add(map::Unit::Duration { min: 1000, max: YEAR_MS }.parse(text)?))
 }

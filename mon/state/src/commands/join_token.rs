@@ -32,6 +32,6 @@ pub(super) fn make(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) ->
     entities::put(view, draft, &name, &KeyringEntry { key: token.key.clone(), capabilities })?;
     draft.set_key(entity_end_key(&name), Some(encode_end(end_ms)));
     let answer = answer_json(&json!({ "token": *token.to_text(), "entity": name.to_string(), "end_ms": end_ms }));
-    let status = format!("hosts can join by {name} for {ttl}; `ika auth rm {name}` takes it back");
+    let status = format!("join token {name} is valid for {ttl}; `ika auth rm {name}` revokes it");
     Ok(CommandAnswer { status, ..answer })
 }

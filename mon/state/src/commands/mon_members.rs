@@ -25,7 +25,7 @@ fn check_exists(view: &View<'_>, name: &str) -> Result<MonId> {
     let map = view.map.map();
     by_name(map, name).map(|(id, _)| id).ok_or_else(|| {
         let names: Vec<&str> = map.monitors.values().map(|monitor| monitor.name.as_str()).collect();
-        Error::not_found(format!("there is no mon.{name}; there is {}", names.join(", ")))
+        Error::not_found(format!("mon.{name} does not exist; the monitors are {}", names.join(", ")))
     })
 }
 
@@ -42,7 +42,7 @@ fn set_roster(draft: &mut Draft, roster: &Roster) {
 
 fn parse_address(text: &str) -> Result<SocketAddr> {
     text.parse().map_err(|_| {
-        Error::invalid(format!("`{text}` is no address; it would be one like 192.0.2.7:3300 or [::1]:3300"))
+        Error::invalid(format!("invalid address `{text}`: expected IP:PORT, such as 192.0.2.7:3300 or [::1]:3300"))
     })
 }
 
@@ -55,20 +55,23 @@ pub(super) fn add(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
         if known.address == address {
             return Ok(answer_status(format!("mon.{name} at {address} already exists")));
         }
-        return Err(Error::exists(format!("mon.{name} exists at {}; `mon rm {name}` it first", known.address)));
+        return Err(Error::exists(format!(
+            "mon.{name} already exists at {}; run `mon rm {name}` first",
+            known.address
+        )));
     }
     if let Some(other) = monitors.values().find(|monitor| monitor.address == address) {
-        return Err(Error::exists(format!("mon.{} has the address {address}", other.name)));
+        return Err(Error::exists(format!("mon.{} already uses the address {address}", other.name)));
     }
     if monitors.len() >= MONITORS_MAX {
-        return Err(Error::invalid(format!("there are {MONITORS_MAX} monitors; more are not taken, 3 or 5 are best")));
+        return Err(Error::invalid(format!("the limit of {MONITORS_MAX} monitors is reached; 3 or 5 are recommended")));
     }
     let mut roster = planned_roster(view, draft)?;
     let entry = MonitorEntry { name: name.to_owned(), address };
     draft.change(Change::Monitor(roster.take_number(), Some(entry)))?;
     set_roster(draft, &roster);
     Ok(answer_status(format!(
-        "adding mon.{name} at {address}; it joins the quorum once it was made with `ika mon create --join` and runs"
+        "adding mon.{name} at {address}; it joins the quorum once it is created with `ika mon create --join` and started"
     )))
 }
 
@@ -77,7 +80,7 @@ fn check_name(name: &str) -> Result<()> {
     if !name.is_empty() && name.len() <= 64 && name.bytes().all(fits) {
         return Ok(());
     }
-    Err(Error::invalid(format!("`{name}` is no name for a monitor; it would be 1 to 64 letters, digits, `-` or `_`")))
+    Err(Error::invalid(format!("invalid monitor name `{name}`: expected 1 to 64 letters, digits, `-` or `_`")))
 }
 
 /// Who would be left to agree when these go, and how many must agree then.
@@ -130,7 +133,7 @@ fn check_removable(left: &Remainder, name: &str) -> Result<()> {
         return Ok(());
     }
     Err(Error::exists(format!(
-        "without mon.{name} only {} of the {} monitors that must agree would be there{}; start others or add one first",
+        "without mon.{name}, only {} of the {} monitors that a quorum needs would be available{}; start or add a monitor first",
         left.answering.len(),
         left.needed,
         if left.answering.is_empty() { String::new() } else { format!(" ({})", left.answering.join(",")) }
@@ -157,7 +160,9 @@ fn answer_safety(left: &Remainder, what: &str) -> Result<CommandAnswer> {
     if left.is_quorum() {
         return Ok(answer_status(format!("quorum should be preserved ({names}) after {what}")));
     }
-    Err(Error::exists(format!("not enough monitors would be available ({names}) after {what}; {needed} must agree")))
+    Err(Error::exists(format!(
+        "not enough monitors would be available ({names}) after {what}; a quorum needs {needed}"
+    )))
 }
 
 /// A monitor with a folder that has no number yet asks for one. The answer is the same however often it asks.
@@ -165,18 +170,24 @@ pub(super) fn join(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) ->
     let (name, address) = (arguments.text("name"), parse_address(arguments.text("addr"))?);
     let folder = MonUuid(arguments.text("uuid").parse::<Uuid>()?);
     if *view.asker != EntityName::new(EntityKind::Mon, name) {
-        return Err(Error::denied(format!("{} may not join as mon.{name}; a monitor joins by itself", view.asker)));
+        return Err(Error::denied(format!(
+            "{} may not join as mon.{name}; only that monitor may send this command",
+            view.asker
+        )));
     }
     let Some((id, known)) = by_name(draft.map(), name).map(|(id, known)| (id, known.clone())) else {
         return Err(Error::not_found(format!(
-            "this cluster expects no mon.{name}; `ika mon add {name} {address}` lets it join"
+            "mon.{name} is not in the monitor map; run `ika mon add {name} {address}` first"
         )));
     };
     let mut roster = planned_roster(view, draft)?;
     let id = match roster.folder(id) {
         Some(own) if own == folder => id,
         Some(_) if view.memory.quorum.members.contains(&id) => {
-            return Err(Error::exists(format!("mon.{name} runs already, at {}, with another folder", known.address)));
+            return Err(Error::exists(format!(
+                "mon.{name} is already running at {} with another data directory",
+                known.address
+            )));
         }
         Some(_) => {
             // Its folder was lost, and with it what it had promised: it comes back as another one.
@@ -193,6 +204,6 @@ pub(super) fn join(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) ->
     roster.arrive(id, folder);
     set_roster(draft, &roster);
     let mut answer = answer_json(&json!({ "id": id, "group": roster.group }));
-    answer.status = format!("mon.{name} joins as number {id}");
+    answer.status = format!("mon.{name} joins with rank {id}");
     Ok(answer)
 }

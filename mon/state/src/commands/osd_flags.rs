@@ -27,9 +27,7 @@ fn flags(text: &str) -> Result<ClusterFlags> {
 
 fn flag(name: &str) -> Result<ClusterFlags> {
     let found = OWN.into_iter().find(|flag| flag.names().next() == Some(name));
-    found.ok_or_else(|| {
-        Error::invalid(format!("`{name}` is no flag of an OSD; it would be noup, nodown, noin or noout"))
-    })
+    found.ok_or_else(|| Error::invalid(format!("invalid OSD flag `{name}`: expected noup, nodown, noin or noout")))
 }
 
 /// OSDs by number, by a place of the tree, by a device class, or all.
@@ -51,7 +49,7 @@ fn osds(map: &ClusterMap, who: &str) -> Result<BTreeSet<OsdId>> {
         let is_of = |osd: &OsdId| i32::try_from(osd.0).is_ok_and(|item| map.crush.class_of(item) == Some(who));
         return Ok(map.osds.keys().copied().filter(is_of).collect());
     }
-    Err(Error::not_found(format!("`{who}` is no OSD, no place in the tree and no device class")))
+    Err(Error::not_found(format!("`{who}` is not an OSD, a CRUSH bucket or a device class")))
 }
 
 fn apply(draft: &mut Draft, wanted: ClusterFlags, who: &[String], is_on: bool) -> Result<CommandAnswer> {
@@ -70,7 +68,7 @@ fn apply(draft: &mut Draft, wanted: ClusterFlags, who: &[String], is_on: bool) -
     let verb = if is_on { "set" } else { "unset" };
     Ok(answer_status(format!(
         "{wanted} is {verb} for {}",
-        if names.is_empty() { "nobody".into() } else { names.join(", ") }
+        if names.is_empty() { "no OSDs".into() } else { names.join(", ") }
     )))
 }
 

@@ -9,7 +9,7 @@ use wire::CommandAnswer;
 
 use super::{
     Arguments, pg,
-    view::{View, answer_json, answer_value, object},
+    view::{View, answer_json, answer_value, object, reply},
 };
 use crate::hierarchy;
 
@@ -67,24 +67,27 @@ pub(super) fn dump(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     answer_value(&views::osd_dump(view.map.map()))
 }
 
-fn osds_of(arguments: &Arguments) -> BTreeSet<OsdId> {
-    arguments.osds("ids").iter().copied().collect()
+/// The OSDs of a yes/no question. A mistyped ID is refused, because the answer for it would be yes.
+fn osds_of(view: &View<'_>, arguments: &Arguments) -> Result<BTreeSet<OsdId>> {
+    let osds = arguments.osds("ids");
+    match osds.iter().find(|osd| !view.map.map().osds.contains_key(osd)) {
+        Some(osd) => Err(Error::not_found(format!("osd.{osd} does not exist"))),
+        None => Ok(osds.iter().copied().collect()),
+    }
 }
 
 pub(super) fn ok_to_stop(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
-    let osds = osds_of(arguments);
+    let osds = osds_of(view, arguments)?;
     let report = map::ok_to_stop(view.map.map(), &pg::conditions(view), &osds);
-    let mut answer = answer_value(&report)?;
-    answer.status = if report.ok_to_stop {
-        format!("OSD(s) {} are ok to stop without reducing availability", names(&osds))
+    let osds = names(&osds);
+    let status = if report.ok_to_stop {
+        format!("OSD(s) {osds} are ok to stop without reducing availability")
+    } else if report.unknown.is_empty() {
+        format!("unsafe to stop OSD(s) {osds}: {} PGs are or would become inactive", report.num_not_ok_pgs)
     } else {
-        format!(
-            "unsafe to stop OSD(s) {}: {} placement groups would stop serving, or their state is not known",
-            names(&osds),
-            report.num_not_ok_pgs
-        )
+        format!("unsafe to stop OSD(s) {osds}: the state of {} PGs is unknown; try again later", report.unknown.len())
     };
-    Ok(answer)
+    reply(status, &report)
 }
 
 /// Ceph: data of these OSDs is elsewhere, or they never had any.
@@ -94,19 +97,27 @@ pub(super) fn destroy_report(view: &View<'_>, osds: &BTreeSet<OsdId>) -> map::De
     map::safe_to_destroy(view.map.map(), &pg::conditions(view), &stored, osds)
 }
 
+/// Why a report says that OSDs are not safe to destroy.
+pub(super) fn unsafe_reason(report: &map::DestroyReport) -> String {
+    if !report.active.is_empty() {
+        format!("PGs are mapped to OSD(s) {}", names(&report.active))
+    } else if !report.missing_stats.is_empty() {
+        let osds = names(&report.missing_stats);
+        format!("not all PGs are known to be active+clean, and OSD(s) {osds} have no current statistics")
+    } else {
+        format!("not all PGs are active+clean, and OSD(s) {} still store PG data", names(&report.stored_pgs))
+    }
+}
+
 pub(super) fn safe_to_destroy(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
-    let osds = osds_of(arguments);
+    let osds = osds_of(view, arguments)?;
     let report = destroy_report(view, &osds);
-    let mut answer = answer_value(&report)?;
-    answer.status = if report.is_safe {
+    let status = if report.is_safe {
         format!("OSD(s) {} are safe to destroy without reducing data durability", names(&osds))
     } else {
-        format!(
-            "OSD(s) {} are not safe to destroy: placement groups are on them, or nothing is known of that",
-            names(&osds)
-        )
+        format!("OSD(s) {} are not safe to destroy: {}", names(&osds), unsafe_reason(&report))
     };
-    Ok(answer)
+    reply(status, &report)
 }
 
 fn names(osds: &BTreeSet<OsdId>) -> String {

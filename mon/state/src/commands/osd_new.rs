@@ -25,11 +25,11 @@ pub(super) fn new(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Res
         None => {
             let osd = draft.map().free_osd();
             if osd.0 >= limits::OSD_COUNT_MAX {
-                return Err(Error::invalid(format!("there are {} OSDs; more are not taken", limits::OSD_COUNT_MAX)));
+                return Err(Error::invalid(format!("the limit of {} OSDs is reached", limits::OSD_COUNT_MAX)));
             }
             draft.change(Change::OsdCreate { osd, uuid })?;
             osd
         }
     };
-    reply(format!("osd.{osd} has this uuid"), &NewOsd { osdid: osd })
+    reply(format!("osd.{osd} is allocated to this UUID"), &NewOsd { osdid: osd })
 }

@@ -17,7 +17,7 @@ fn osd_state(draft: &Draft, osd: OsdId) -> Result<&OsdState> {
         .map()
         .osds
         .get(&osd)
-        .ok_or_else(|| Error::not_found(format!("osd.{osd} does not exist; `osd ls` lists those that do")))
+        .ok_or_else(|| Error::not_found(format!("osd.{osd} does not exist; `osd ls` lists the OSDs")))
 }
 
 /// Joins what happened to each of several OSDs into one sentence.
@@ -85,12 +85,15 @@ fn check_confirmed(arguments: &Arguments, osd: OsdId, what: &str) -> Result<()> 
 
 /// Ceph: `osd destroy` and `osd purge` refuse when data still needs the OSD, unless forced.
 fn check_safe_to_destroy(view: &View<'_>, arguments: &Arguments, osd: OsdId) -> Result<()> {
-    if arguments.is_confirmed("force") || osd_look::destroy_report(view, &BTreeSet::from([osd])).is_safe {
+    if arguments.is_confirmed("force") {
         return Ok(());
     }
-    Err(Error::invalid(format!(
-        "osd.{osd} is not safe to destroy: placement groups are on it, or nothing is known of that; add --force to go on"
-    )))
+    let report = osd_look::destroy_report(view, &BTreeSet::from([osd]));
+    if report.is_safe {
+        return Ok(());
+    }
+    let reason = osd_look::unsafe_reason(&report);
+    Err(Error::invalid(format!("osd.{osd} is not safe to destroy: {reason}; add --force to proceed anyway")))
 }
 
 pub(super) fn rm(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
@@ -99,7 +102,7 @@ pub(super) fn rm(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Resu
         check_is_down(draft, *osd)?;
         if hierarchy::contains_osd(&draft.map().crush, *osd) {
             return Err(Error::invalid(format!(
-                "osd.{osd} is in the placement tree; `osd purge {osd}` removes it from there too"
+                "osd.{osd} is still in the CRUSH hierarchy; `osd purge {osd}` removes it from both"
             )));
         }
         draft.change(Change::OsdRemove { osd: *osd })?;
@@ -120,7 +123,7 @@ pub(super) fn destroy(view: &View<'_>, draft: &mut Draft, arguments: &Arguments)
 pub(super) fn lost(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let osd = arguments.osd("id");
     check_is_down(draft, osd)?;
-    check_confirmed(arguments, osd, "declaring lost")?;
+    check_confirmed(arguments, osd, "giving up the data of")?;
     draft.change(Change::OsdLost { osd })?;
     Ok(answer_status(format!("marked osd lost in epoch {}", draft.map().epoch)))
 }
@@ -201,12 +204,12 @@ pub(super) fn unset_flag(_: &View<'_>, draft: &mut Draft, arguments: &Arguments)
 
 pub(super) fn pause(_: &View<'_>, draft: &mut Draft, _: &Arguments) -> Result<CommandAnswer> {
     change_flag(draft, ClusterFlags::PAUSE, true)?;
-    Ok(answer_status("pause is set: client reads and writes wait"))
+    Ok(answer_status("pause is set: client reads and writes are blocked"))
 }
 
 pub(super) fn unpause(_: &View<'_>, draft: &mut Draft, _: &Arguments) -> Result<CommandAnswer> {
     change_flag(draft, ClusterFlags::PAUSE, false)?;
-    Ok(answer_status("pause is unset: client reads and writes go on"))
+    Ok(answer_status("pause is unset: client reads and writes resume"))
 }
 
 fn set_ratio(
@@ -223,7 +226,7 @@ fn set_ratio(
         && ratios.backfillfull_permille <= ratios.full_permille)
     {
         return Err(Error::invalid(format!(
-            "the ratios must ascend: nearfull {} <= backfillfull {} <= full {} (thousandths)",
+            "the ratios are out of order: expected nearfull {} <= backfillfull {} <= full {} (in thousandths)",
             ratios.nearfull_permille, ratios.backfillfull_permille, ratios.full_permille
         )));
     }

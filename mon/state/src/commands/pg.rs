@@ -67,13 +67,13 @@ pub(super) fn create_anew(view: &View<'_>, draft: &mut Draft, arguments: &Argume
     let pg = arguments.pg("pgid");
     let map = draft.map();
     if map.pools.get(&pg.pool).is_none_or(|pool| pg.seed >= pool.pg_num) {
-        return Err(Error::not_found(format!("there is no placement group {pg}")));
+        return Err(Error::not_found(format!("pg {pg} does not exist")));
     }
     if map.creating_pgs.contains(&pg) {
         return Ok(answer_status(format!("pg {pg} is being created")));
     }
     let digest = view.fresh_digest().ok_or_else(|| {
-        Error::retry(format!("nothing is known of pg {pg} now: no manager has reported; ask again when one does"))
+        Error::retry(format!("the state of pg {pg} is unknown because no manager is reporting; try again later"))
     })?;
     let known = digest.pgs_not_clean.iter().find(|known| known.pg == pg);
     let is_lost = |state: PgStateFlags| {
@@ -85,7 +85,7 @@ pub(super) fn create_anew(view: &View<'_>, draft: &mut Draft, arguments: &Argume
     let Some(lost) = known.filter(|known| is_lost(known.state)) else {
         let state = known.map_or_else(|| "active+clean".to_owned(), |known| known.state.to_string());
         return Err(Error::invalid(format!(
-            "pg {pg} is {state}: its data is there; only a group that is down, incomplete or stale can begin anew"
+            "pg {pg} is {state}, so its data still exists; only a PG that is down, incomplete or stale can be recreated"
         )));
     };
     let may_come_back = |osd: &map::OsdState| !osd.up && osd.lost_at < osd.down_at;
@@ -93,18 +93,18 @@ pub(super) fn create_anew(view: &View<'_>, draft: &mut Draft, arguments: &Argume
         map.osds.iter().filter(|(_, osd)| may_come_back(osd)).map(|(id, _)| format!("osd.{id}")).collect();
     if !absent.is_empty() {
         return Err(Error::invalid(format!(
-            "{} may still have the data of pg {pg}; start them, or declare them lost first (`osd lost`)",
+            "{} may still have the data of pg {pg}; start these OSDs, or first mark them lost with `osd lost`",
             absent.join(", ")
         )));
     }
     let what = format!("{} objects with {} bytes, as last reported", lost.objects, lost.bytes);
     if !arguments.is_confirmed("yes_i_really_mean_it") {
         return Err(Error::invalid(format!(
-            "pg {pg} would begin anew, empty; all that was in it ({what}) is gone for good then; add --yes-i-really-mean-it"
+            "pg {pg} would be recreated empty, and its contents ({what}) would be lost permanently; add --yes-i-really-mean-it"
         )));
     }
     draft.change(Change::PgRenewed(pg))?;
-    Ok(answer_status(format!("pg {pg} begins anew, empty; gone with it: {what}")))
+    Ok(answer_status(format!("pg {pg} is being recreated empty; its contents are lost: {what}")))
 }
 
 fn brackets(osds: &[Option<OsdId>]) -> String {
@@ -116,7 +116,7 @@ pub(super) fn map_of(view: &View<'_>, arguments: &Arguments) -> Result<CommandAn
     let pg = arguments.pg("pgid");
     let exists = view.map.map().pools.get(&pg.pool).is_some_and(|pool| pg.seed < pool.pg_num);
     if !exists {
-        return Err(Error::not_found(format!("there is no placement group {pg}")));
+        return Err(Error::not_found(format!("pg {pg} does not exist")));
     }
     let place = view.map.place(pg);
     Ok(answer_json(&json!({
@@ -285,7 +285,7 @@ pub(super) fn list_inconsistent(view: &View<'_>, arguments: &Arguments) -> Resul
     let pool = pool_by_name(view.map.map(), arguments.text("pool"))?;
     if !lists_all_unclean(view) {
         return Err(Error::retry(
-            "the manager's figures do not cover every placement group now; `pg stat` shows when they do",
+            "the manager's statistics do not cover all PGs yet; try again when `pg stat` shows no unknown PGs",
         ));
     }
     let listed = reported(view);

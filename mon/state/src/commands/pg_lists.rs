@@ -24,7 +24,7 @@ impl<'a> Filter<'a> {
         match states.iter().find(|state| !is_known(state)) {
             Some(state) => {
                 let names: Vec<&str> = PgStateFlags::NAMES.iter().map(|(name, _)| *name).collect();
-                Err(Error::invalid(format!("`{state}` is no state; it would be one of {}", names.join(", "))))
+                Err(Error::invalid(format!("invalid PG state `{state}`: expected one of {}", names.join(", "))))
             }
             None => Ok(Self { pool, states }),
         }

@@ -10,7 +10,7 @@ use map::{
     PoolCompression, PoolFlags, PoolKind, PoolOptions, check_compression_option,
 };
 use serde_json::{Value, json};
-use types::{Error, Result, limits};
+use types::{Error, Result, limits, parse_size};
 use wire::CommandAnswer;
 
 use super::{
@@ -71,14 +71,14 @@ pub(super) fn create(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) 
         return Ok(answer_status(format!("pool '{name}' already exists")));
     }
     if arguments.text_if("pool_type") == Some("erasure") {
-        return Err(Error::invalid("erasure-coded pools are not there yet; make a replicated one"));
+        return Err(Error::invalid("erasure-coded pools are not supported yet; create a replicated pool"));
     }
     let settings = view.settings;
     let size = arguments.small_integer_if("size").unwrap_or(settings.pool_default_size());
     let pg_num = arguments.small_integer_if("pg_num").unwrap_or(settings.pool_default_pg_num());
     let pgp_num = arguments.small_integer_if("pgp_num").unwrap_or(pg_num);
     if pgp_num > pg_num {
-        return Err(Error::invalid(format!("pgp_num is {pgp_num}; it would be at most pg_num, which is {pg_num}")));
+        return Err(Error::invalid(format!("invalid pgp_num `{pgp_num}`: expected at most pg_num, which is {pg_num}")));
     }
     // Ceph: for a replicated pool the word behind the type is the rule.
     let rule_name = arguments.text_if("rule").or_else(|| arguments.text_if("erasure_code_profile"));
@@ -122,11 +122,11 @@ pub(super) fn create(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) 
 
 fn check_name(name: &str) -> Result<()> {
     if name.len() > limits::POOL_NAME_BYTES_MAX || name.is_empty() {
-        return Err(Error::invalid(format!("a pool's name has 1 to {} bytes", limits::POOL_NAME_BYTES_MAX)));
+        return Err(Error::invalid(format!("invalid pool name: expected 1 to {} bytes", limits::POOL_NAME_BYTES_MAX)));
     }
     if name.chars().any(|letter| letter.is_control() || letter.is_whitespace() || letter == '/') {
         return Err(Error::invalid(format!(
-            "`{name}` is no pool name; it has no blanks, slashes or control characters"
+            "invalid pool name `{name}`: expected a name without whitespace, slashes or control characters"
         )));
     }
     Ok(())
@@ -135,7 +135,7 @@ fn check_name(name: &str) -> Result<()> {
 fn rule_by_name(map: &ClusterMap, name: &str) -> Result<u32> {
     map.crush.rule_by_name(name).ok_or_else(|| {
         let names: Vec<&str> = map.crush.rules().filter_map(|(id, _)| map.crush.rule_name(id)).collect();
-        Error::not_found(format!("there is no placement rule `{name}`; there is {}", names.join(", ")))
+        Error::not_found(format!("CRUSH rule `{name}` does not exist; the rules are {}", names.join(", ")))
     })
 }
 
@@ -147,8 +147,8 @@ fn check_pgs_per_osd(settings: &Settings, map: &ClusterMap, more: u64) -> Result
     let most = osds.saturating_mul(u64::from(settings.pgs_per_osd_max()));
     if present + more > most {
         return Err(Error::invalid(format!(
-            "{more} more copies of placement groups would make {} on {osds} OSDs; at most {} for each OSD are good, \
-             so choose fewer placement groups",
+            "{more} more PG replicas would make {} on {osds} OSDs, which exceeds the limit of {} per OSD \
+             (mon_max_pg_per_osd); choose fewer PGs",
             present + more,
             settings.pgs_per_osd_max()
         )));
@@ -176,7 +176,7 @@ pub(super) fn rm(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> R
     let confirmed = arguments.is_confirmed("yes_i_really_really_mean_it");
     if arguments.text_if("pool2") != Some(name) || !confirmed {
         return Err(Error::invalid(format!(
-            "this destroys all data in pool '{name}' for ever; to do so, give its name twice and add \
+            "this permanently destroys all data in pool '{name}'; to proceed, give the pool name twice and add \
              --yes-i-really-really-mean-it"
         )));
     }
@@ -192,7 +192,7 @@ pub(super) fn rename(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
     check_name(to)?;
     let mut pool = Pool::clone(pool_by_name(draft.map(), from)?);
     if from != to && draft.map().pools.values().any(|other| other.name == to) {
-        return Err(Error::exists(format!("pool '{to}' exists already")));
+        return Err(Error::exists(format!("pool '{to}' already exists")));
     }
     to.clone_into(&mut pool.name);
     draft.change(Change::PoolSet(Arc::new(pool)))?;
@@ -222,8 +222,8 @@ fn setting(map: &ClusterMap, pool: &Pool, name: &str) -> Option<Value> {
 
 fn unknown_setting(name: &str) -> Error {
     match nearest(name, SETTINGS.iter().copied()) {
-        Some(other) => Error::invalid(format!("a pool has no setting `{name}`; did you mean `{other}`?")),
-        None => Error::invalid(format!("a pool has no setting `{name}`; there is {}", SETTINGS.join(", "))),
+        Some(other) => Error::invalid(format!("unknown pool setting `{name}`; did you mean `{other}`?")),
+        None => Error::invalid(format!("unknown pool setting `{name}`: expected one of {}", SETTINGS.join(", "))),
     }
 }
 
@@ -269,7 +269,7 @@ pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
             let (wanted, most) = (number(name, value, 1, limits::POOL_PG_NUM_MAX)?, pool.pg_num_target());
             if wanted > most {
                 return Err(Error::invalid(format!(
-                    "pgp_num is {wanted}; it would be at most pg_num, which is to be {most}"
+                    "invalid pgp_num `{wanted}`: expected at most the target pg_num, which is {most}"
                 )));
             }
             pool.resizing.pgp_num_target = Some(wanted);
@@ -282,6 +282,10 @@ pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
                 pool.options.insert(option.to_owned(), value.to_owned());
             }
         }
+        // Stored as a plain number of bytes, which every release reads.
+        autoscale::TARGET_BYTES if value != UNSET => {
+            pool.options.insert(name.to_owned(), parse_size(value)?.to_string());
+        }
         option if autoscale::OPTIONS.contains(&option) => {
             if value == UNSET {
                 pool.options.remove(option);
@@ -290,7 +294,11 @@ pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
                 autoscale::check_option(&pool.options, option, value)?;
             }
         }
-        "hashpspool" => return Err(Error::invalid("hashpspool is always on; without it pools would share placement")),
+        "hashpspool" => {
+            return Err(Error::invalid(
+                "hashpspool cannot be changed: without it, the PGs of different pools would map to the same OSDs",
+            ));
+        }
         other => return Err(unknown_setting(other)),
     }
     let sentence = format!("set pool {} {name} to {value}", pool.id);
@@ -304,7 +312,7 @@ fn set_pg_num(view: &View<'_>, draft: &mut Draft, mut pool: Pool, arguments: &Ar
     aim_at_pg_num(view.settings, draft.map(), &mut pool, wanted)?;
     let mut sentence = format!("set pool {} pg_num to {wanted}", pool.id);
     if !wanted.is_power_of_two() {
-        sentence += "; it is not a power of two, so some placement groups will be twice as large as others";
+        sentence += "; this is not a power of two, so some PGs will be twice as large as others";
     }
     draft.change(Change::PoolSet(Arc::new(pool)))?;
     Ok(answer_status(sentence))
@@ -329,7 +337,7 @@ fn set_size(view: &View<'_>, draft: &mut Draft, mut pool: Pool, arguments: &Argu
     let size = number("size", value, 1, limits::POOL_SIZE_MAX)?;
     if size == 1 && pool.size != 1 && !arguments.is_confirmed("yes_i_really_mean_it") {
         return Err(Error::invalid(format!(
-            "with size 1 a single device that breaks loses data of pool '{}'; add --yes-i-really-mean-it",
+            "with size 1, the failure of a single device loses data of pool '{}'; add --yes-i-really-mean-it",
             pool.name
         )));
     }
@@ -361,20 +369,22 @@ fn number(name: &str, text: &str, min: u32, max: u32) -> Result<u32> {
     text.parse()
         .ok()
         .filter(|number| (min..=max).contains(number))
-        .ok_or_else(|| Error::invalid(format!("{name} is `{text}`; it would be a whole number from {min} to {max}")))
+        .ok_or_else(|| Error::invalid(format!("invalid {name} `{text}`: expected an integer from {min} to {max}")))
 }
 
 fn switch(name: &str, text: &str) -> Result<bool> {
     match text {
         "1" | "true" | "yes" | "on" => Ok(true),
         "0" | "false" | "no" | "off" => Ok(false),
-        _ => Err(Error::invalid(format!("{name} is `{text}`; it would be true or false"))),
+        _ => Err(Error::invalid(format!("invalid {name} `{text}`: expected true or false"))),
     }
 }
 
 pub(super) fn set_quota(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let mut pool = Pool::clone(pool_by_name(draft.map(), arguments.text("pool"))?);
-    let (field, value) = (arguments.text("field"), arguments.integer("val"));
+    let (field, text) = (arguments.text("field"), arguments.text("val"));
+    let invalid_count = |_| Error::invalid(format!("invalid max_objects `{text}`: expected an integer of 0 or more"));
+    let value = if field == "max_objects" { text.parse().map_err(invalid_count)? } else { parse_size(text)? };
     match field {
         "max_objects" => pool.quota_objects = value,
         _ => pool.quota_bytes = value,
@@ -398,18 +408,20 @@ pub(super) fn application_enable(_: &View<'_>, draft: &mut Draft, arguments: &Ar
     let mut pool = Pool::clone(pool_by_name(draft.map(), arguments.text("pool"))?);
     let app = arguments.text("app");
     hierarchy::check_bucket_name(app).map_err(|_| {
-        Error::invalid(format!("`{app}` is no application; it would be rbd, rgw, cephfs or a word of your own"))
+        Error::invalid(format!(
+            "invalid application `{app}`: expected rbd, rgw, cephfs or a name of letters, digits, `-`, `_` and `.`"
+        ))
     })?;
     let others = pool.applications.keys().any(|other| other != app);
     if others && !arguments.is_confirmed("yes_i_really_mean_it") {
         return Err(Error::invalid(format!(
-            "pool '{}' is for something else already; add --yes-i-really-mean-it to use it for {app} too",
+            "pool '{}' already has another application enabled; add --yes-i-really-mean-it to enable {app} too",
             pool.name
         )));
     }
     pool.applications.entry(app.to_owned()).or_default();
     if pool.applications.len() > APPLICATIONS_MAX {
-        return Err(Error::invalid(format!("a pool is for at most {APPLICATIONS_MAX} applications")));
+        return Err(Error::invalid(format!("a pool can have at most {APPLICATIONS_MAX} applications")));
     }
     let sentence = format!("enabled application '{app}' on pool '{}'", pool.name);
     draft.change(Change::PoolSet(Arc::new(pool)))?;
@@ -446,7 +458,7 @@ pub(super) fn application_set(_: &View<'_>, draft: &mut Draft, arguments: &Argum
     settings.insert(key.to_owned(), value.to_owned());
     if settings.len() > APPLICATION_SETTINGS_MAX {
         return Err(Error::invalid(format!(
-            "an application has at most {APPLICATION_SETTINGS_MAX} settings in a pool"
+            "an application can have at most {APPLICATION_SETTINGS_MAX} metadata keys per pool"
         )));
     }
     let sentence = format!("set application '{app}' key '{key}' to '{value}' on pool '{}'", pool.name);

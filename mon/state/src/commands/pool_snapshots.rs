@@ -30,19 +30,19 @@ pub(super) fn make_named(_: &View<'_>, draft: &mut Draft, arguments: &Arguments)
     // contexts would be passed over from one write to the next.
     if pool.flags.contains(PoolFlags::SELF_MANAGED_SNAPSHOTS) {
         return Err(Error::invalid(format!(
-            "clients manage the snapshots of pool '{}'; a pool has either theirs or named ones",
+            "pool '{}' uses self-managed snapshots, so it cannot have named pool snapshots",
             pool.name
         )));
     }
     // Unlike Ceph, whose answer is success: whoever asks for a snapshot of now would take an old one for it.
     if pool.snapshots.values().any(|present| present == name) {
-        return Err(Error::exists(format!("pool '{}' has a snapshot '{name}' already", pool.name)));
+        return Err(Error::exists(format!("pool '{}' already has a snapshot '{name}'", pool.name)));
     }
     let names_bytes: usize = pool.snapshots.values().map(String::len).sum();
     if pool.snapshots.len() >= limits::SNAPSHOTS_IN_CONTEXT_MAX || names_bytes + name.len() > NAMES_BYTES_MAX {
         return Err(Error::invalid(format!(
-            "pool '{}' has {} snapshots with names of {names_bytes} bytes; at most {} with {NAMES_BYTES_MAX} bytes are \
-             kept, so remove some",
+            "pool '{}' has {} snapshots with names of {names_bytes} bytes; the limits are {} snapshots and \
+             {NAMES_BYTES_MAX} bytes, so remove some snapshots first",
             pool.name,
             pool.snapshots.len(),
             limits::SNAPSHOTS_IN_CONTEXT_MAX
@@ -77,7 +77,7 @@ pub(super) fn make_numbered(_: &View<'_>, draft: &mut Draft, arguments: &Argumen
     let mut pool = pool_of(draft, arguments)?;
     if pool.flags.contains(PoolFlags::POOL_SNAPSHOTS) {
         return Err(Error::invalid(format!(
-            "pool '{}' has named snapshots; a pool has either those or its clients'",
+            "pool '{}' has named pool snapshots, so it cannot have self-managed snapshots",
             pool.name
         )));
     }
@@ -90,14 +90,14 @@ pub(super) fn make_numbered(_: &View<'_>, draft: &mut Draft, arguments: &Argumen
 pub(super) fn remove_numbered(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let (mut pool, id) = (pool_of(draft, arguments)?, SnapshotId(arguments.integer("snapid")));
     if !pool.flags.contains(PoolFlags::SELF_MANAGED_SNAPSHOTS) {
-        return Err(Error::invalid(format!("clients manage no snapshots in pool '{}'", pool.name)));
+        return Err(Error::invalid(format!("pool '{}' does not use self-managed snapshots", pool.name)));
     }
     if id.0 > pool.snapshot_sequence {
         return Err(Error::not_found(format!("pool '{}' never had a snapshot {id}", pool.name)));
     }
     // Whoever died between the removal and its own note of it removes once more.
     if pool.removed_snapshots.contains(id) {
-        let sentence = format!("snapshot {id} of pool '{}' was removed before", pool.name);
+        let sentence = format!("snapshot {id} of pool '{}' was already removed", pool.name);
         return Ok(answer(pool.changed, &pool, id, sentence));
     }
     note_removed(&mut pool, id)?;
@@ -113,7 +113,7 @@ fn check_name(name: &str) -> Result<()> {
     let is_plain = !name.chars().any(|letter| letter.is_control() || letter.is_whitespace());
     if name.is_empty() || !is_plain {
         return Err(Error::invalid(format!(
-            "`{name}` is no name of a snapshot; it has 1 to {} bytes, no blanks and no control characters",
+            "invalid snapshot name `{name}`: expected 1 to {} bytes without whitespace or control characters",
             limits::SNAPSHOT_NAME_BYTES_MAX
         )));
     }
@@ -124,7 +124,7 @@ fn check_name(name: &str) -> Result<()> {
 fn next_number(pool: &mut Pool) -> Result<SnapshotId> {
     let next = pool.snapshot_sequence.saturating_add(1);
     if next >= SnapshotId::HEAD.0 {
-        return Err(Error::invalid(format!("pool '{}' has given all numbers of snapshots", pool.name)));
+        return Err(Error::invalid(format!("pool '{}' has run out of snapshot IDs", pool.name)));
     }
     pool.snapshot_sequence = next;
     Ok(SnapshotId(next))

@@ -37,7 +37,7 @@ fn event(view: &View<'_>) -> Option<Value> {
     let CopyProgress { left_bytes, copied_bytes, seconds } = digest.copying?;
     let rate = digest.rates.recovered_bytes;
     Some(json!({
-        "message": "Copying objects to where they belong",
+        "message": "Recovering and backfilling objects",
         "progress": decimal_of(copied_bytes, copied_bytes.saturating_add(left_bytes)),
         "add_to_ceph_s": true,
         "seconds": seconds,

@@ -1,7 +1,13 @@
-//! The word that somebody probably meant.
+//! "Did you mean" suggestions for misspelled names.
 
-/// The candidate with the fewest edits to `wanted`, if they are few beside its length; among equals the first.
+/// Longer input is no typo of any name, and comparing it would take time in proportion to its length.
+const WANTED_BYTES_MAX: usize = 4096;
+
+/// The first of the candidates that are closest to `wanted`, if it is close enough for its length.
 pub(crate) fn nearest<'a>(wanted: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    if wanted.len() > WANTED_BYTES_MAX {
+        return None;
+    }
     candidates
         .map(|candidate| (distance(wanted, candidate), candidate))
         .filter(|(edits, candidate)| *edits <= (candidate.len() / 3).clamp(1, 4))
@@ -9,27 +15,11 @@ pub(crate) fn nearest<'a>(wanted: &str, candidates: impl Iterator<Item = &'a str
         .map(|(_, candidate)| candidate)
 }
 
-/// Levenshtein's distance between what was typed and the candidate, or the beginning of what was typed that has as many
-/// words: arguments may follow a misspelt command.
+/// The edit distance to as many words of `wanted` as the candidate has: arguments may follow a misspelled command.
 fn distance(wanted: &str, candidate: &str) -> usize {
     let words = candidate.split(' ').count();
     let head: Vec<&str> = wanted.split(' ').take(words).collect();
-    edits(&head.join(" "), candidate)
-}
-
-fn edits(left: &str, right: &str) -> usize {
-    let right: Vec<char> = right.chars().collect();
-    let mut row: Vec<usize> = (0..=right.len()).collect();
-    for (index, letter) in left.chars().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = index + 1;
-        for (column, other) in right.iter().enumerate() {
-            let replaced = diagonal + usize::from(letter != *other);
-            diagonal = row[column + 1];
-            row[column + 1] = replaced.min(row[column] + 1).min(diagonal + 1);
-        }
-    }
-    row[right.len()]
+    strsim::osa_distance(&head.join(" "), candidate)
 }
 
 #[cfg(test)]
@@ -37,9 +27,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slip_finds_its_word_and_noise_finds_none() {
-        let words = ["status", "osd tree", "osd pool create", "osd pool ls"];
+    fn typos_get_a_suggestion_and_unrelated_text_gets_none() {
+        let words = ["status", "df", "osd tree", "osd pool create", "osd pool ls"];
         assert_eq!(nearest("stauts", words.into_iter()), Some("status"));
+        assert_eq!(nearest("fd", words.into_iter()), Some("df"));
         assert_eq!(nearest("osd tre", words.into_iter()), Some("osd tree"));
         assert_eq!(nearest("osd pol create demo", words.into_iter()), Some("osd pool create"));
         assert_eq!(nearest("make me a sandwich", words.into_iter()), None);

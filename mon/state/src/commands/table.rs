@@ -27,9 +27,11 @@ pub(crate) enum ArgumentKind {
     Osd,
     /// Several OSDs; takes all the words that are left.
     Osds,
-    /// Several words; takes all the words that are left.
+    /// A list of names that cannot contain whitespace; takes all remaining words.
     Words,
-    /// The same, where words in quotes are one: `osd 'allow r'`.
+    /// Free text, kept as given; takes all remaining words and joins them with spaces.
+    Phrase,
+    /// A list whose items may contain whitespace, such as `osd 'allow r'`; takes all remaining words.
     QuotedWords,
     /// Somebody who has a key: `client.admin`.
     Entity,
@@ -103,7 +105,8 @@ pub(crate) const fn write_secrets(service: &'static str) -> Permission {
 pub(crate) enum DryRun {
     /// The flag is refused.
     No,
-    /// The command can change data placement. `--dry-run` reports the data that would move.
+    /// The command can change data placement. `--dry-run` reports the data that would move. If the change would take
+    /// PGs below `min_size`, it also requires `--yes-i-really-mean-it`; the command does not list either flag.
     Placement,
 }
 
@@ -164,26 +167,26 @@ pub(crate) const CONFIRM_TWICE: ArgumentSpec = may("yes_i_really_really_mean_it"
 pub(crate) const DRY_RUN: ArgumentSpec = may("dry_run", ArgumentKind::Confirm);
 
 impl ArgumentKind {
-    /// What would be right, as the object of "it would be …".
+    /// What the argument accepts, as the object of "expected …".
     pub fn expectation(self) -> String {
         match self {
-            Self::Text { bytes_max } => format!("a text of at most {bytes_max} bytes"),
-            Self::Pool => "the name of a pool".to_owned(),
-            Self::Integer { min, max } => format!("a whole number from {min} to {max}"),
+            Self::Text { bytes_max } => format!("text of 1 to {bytes_max} bytes"),
+            Self::Pool => "a pool name".to_owned(),
+            Self::Integer { min, max } => format!("an integer from {min} to {max}"),
             Self::Decimal { max } => format!("a decimal number from 0 to {}", max >> 16),
             Self::Osd => "an OSD such as 3 or osd.3".to_owned(),
             Self::Osds => "one or more OSDs such as 3 or osd.3".to_owned(),
-            Self::Words => "one or more words".to_owned(),
-            Self::QuotedWords => "services and capabilities in turn, like osd 'allow r'".to_owned(),
+            Self::Words | Self::Phrase => "one or more words".to_owned(),
+            Self::QuotedWords => "pairs of a service and its capabilities, such as osd 'allow r'".to_owned(),
             Self::Entity => "an entity such as client.admin".to_owned(),
-            Self::Pg => "a placement group such as 3.1f".to_owned(),
+            Self::Pg => "a PG ID such as 3.1f".to_owned(),
             Self::Choice(words) => format!("one of {}", words.join(", ")),
             Self::Flag => {
                 let names: Vec<&str> = ClusterFlags::NAMES.iter().map(|(name, _)| *name).collect();
                 format!("one of {}", names.join(", "))
             }
             Self::Client => "a client such as client.42".to_owned(),
-            Self::Confirm => "given without a value".to_owned(),
+            Self::Confirm => "a flag without a value".to_owned(),
         }
     }
 
@@ -195,7 +198,7 @@ impl ArgumentKind {
             Self::Decimal { max } => json!({ "type": "decimal", "max": max >> 16 }),
             Self::Osd => json!({ "type": "osd" }),
             Self::Osds => json!({ "type": "osd", "repeated": true }),
-            Self::Words | Self::QuotedWords => json!({ "type": "text", "repeated": true }),
+            Self::Words | Self::Phrase | Self::QuotedWords => json!({ "type": "text", "repeated": true }),
             Self::Entity => json!({ "type": "entity" }),
             Self::Pg => json!({ "type": "pg" }),
             Self::Choice(words) => json!({ "type": "choice", "choices": words }),
@@ -210,14 +213,18 @@ impl ArgumentKind {
 
     /// Whether it takes all the words that are left.
     pub fn is_repeated(self) -> bool {
-        matches!(self, Self::Osds | Self::Words | Self::QuotedWords)
+        matches!(self, Self::Osds | Self::Words | Self::Phrase | Self::QuotedWords)
     }
 }
 
 impl CommandSpec {
-    /// The declared arguments, and `--dry-run` if the command supports it.
+    /// The declared arguments, and the flags that [`DryRun::Placement`] adds.
     pub fn all_arguments(&self) -> impl Iterator<Item = &'static ArgumentSpec> + use<> {
-        self.arguments.iter().chain((self.dry_run != DryRun::No).then_some(&DRY_RUN))
+        let flags: &[ArgumentSpec] = match self.dry_run {
+            DryRun::No => &[],
+            DryRun::Placement => &[CONFIRM, DRY_RUN],
+        };
+        self.arguments.iter().chain(flags)
     }
 
     /// `osd pool rename <source> <target>`.

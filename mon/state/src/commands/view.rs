@@ -66,8 +66,8 @@ pub(crate) fn pool_by_name<'m>(map: &'m map::ClusterMap, name: &str) -> Result<&
     map.pools.values().find(|pool| pool.name == name).ok_or_else(|| {
         let names = map.pools.values().map(|pool| pool.name.as_str());
         match super::suggest::nearest(name, names) {
-            Some(other) => Error::not_found(format!("there is no pool `{name}`; did you mean `{other}`?")),
-            None => Error::not_found(format!("there is no pool `{name}`; `osd pool ls` lists those that exist")),
+            Some(other) => Error::not_found(format!("pool `{name}` does not exist; did you mean `{other}`?")),
+            None => Error::not_found(format!("pool `{name}` does not exist; `osd pool ls` lists the pools")),
         }
     })
 }
@@ -84,7 +84,8 @@ pub(crate) fn answer_json(value: &Value) -> CommandAnswer {
 
 /// An answer of a value as JSON alone.
 pub(crate) fn answer_value(value: &impl serde::Serialize) -> Result<CommandAnswer> {
-    let output = serde_json::to_vec(value).map_err(|error| Error::internal(format!("write the answer: {error}")))?;
+    let output =
+        serde_json::to_vec(value).map_err(|error| Error::internal(format!("cannot serialize the reply: {error}")))?;
     Ok(CommandAnswer { status: String::new(), output: output.into() })
 }
 

@@ -3,7 +3,7 @@
 //! Ceph has no such command: its operators know by heart which of its others to ask. Everything said here is a function of the
 //! map and the manager's figures; what only a daemon knows is one of the next commands.
 
-use map::{ClusterFlags, PoolFlags};
+use map::{ClusterFlags, Pool, PoolFlags};
 use serde::Serialize;
 use types::{Error, ObjectName, OsdId, PgId, Result};
 use wire::{CommandAnswer, PgStateFlags, PgStatistics};
@@ -14,7 +14,7 @@ use super::{
     df, health,
     view::{View, answer_value, pool_by_name},
 };
-use crate::hierarchy;
+use crate::{availability, hierarchy};
 
 /// Lines of the cluster log that are shown as evidence.
 const LOG_LINES: usize = 3;
@@ -34,40 +34,73 @@ fn finding(says: impl Into<String>, next: impl Into<String>) -> Finding {
 
 /// What a check means, and what to do about it. Every check of `health` stands here.
 pub(crate) const MEANINGS: &[(&str, &str, &str)] = &[
-    ("MGR_DIGEST_STALE", "nobody tells how placement groups are; the maps are not affected", "ika mgr stat"),
-    ("MGR_DOWN", "figures are not collected; clients are not affected", "ika mgr stat"),
-    ("MON_CLOCK_SKEW", "times in logs will not fit each other; nothing else goes by them", "ika health detail"),
-    ("MON_DISK_LOW", "a monitor will step aside when its disk is full", "ika mon stat"),
-    ("MON_DOWN", "the others go on; when a majority is gone, nothing can be changed", "ika quorum_status"),
-    ("OBJECT_UNFOUND", "no OSD that is there has the newest version of some objects", "ika pg dump_stuck unclean"),
-    ("OSDMAP_FLAGS", "an operator switched something off for the whole cluster", "ika osd unset FLAG"),
-    ("OSD_BACKFILLFULL", "OSDs are too full to take copies from others", "ika osd df"),
-    ("OSD_DOWN", "their copies are missing until they are back, or made anew once they are out", "ika osd tree down"),
-    ("OSD_FLAGS", "an operator switched something off for these OSDs", "ika osd unset-group FLAG OSD"),
-    ("OSD_FULL", "writes wait or are refused until there is room", "ika osd df"),
-    ("OSD_HOST_DOWN", "a whole host is gone: its power, its network, or all its daemons", "ika osd tree down"),
-    ("OSD_NEARFULL", "there is room, and soon there will be none", "ika osd df"),
-    ("OSD_SCRUB_ERRORS", "copies of some objects differ", "ika pg ls inconsistent"),
-    ("OSD_SLOW_DEVICE", "a device does its work far slower than others of its class", "ika osd perf"),
-    ("PG_AVAILABILITY", "clients wait for these placement groups", "ika pg dump_stuck inactive"),
-    ("PG_DAMAGED", "copies differ, or have bytes that cannot be read", "ika pg ls inconsistent"),
+    (
+        "MGR_DIGEST_STALE",
+        "PG statistics are stale because no manager is reporting; the cluster map is not affected",
+        "ika mgr stat",
+    ),
+    ("MGR_DOWN", "statistics are not being collected; clients are not affected", "ika mgr stat"),
+    (
+        "MON_CLOCK_SKEW",
+        "log timestamps of different monitors will disagree; data consistency is not affected",
+        "ika health detail",
+    ),
+    ("MON_DISK_LOW", "a monitor leaves the quorum when its disk is full", "ika mon stat"),
+    (
+        "MON_DOWN",
+        "the remaining monitors still have a quorum; without a majority, the cluster map cannot change",
+        "ika quorum_status",
+    ),
+    ("OBJECT_UNFOUND", "no running OSD has the latest version of some objects", "ika pg dump_stuck unclean"),
+    ("OSDMAP_FLAGS", "an operator has set cluster-wide flags that disable normal behavior", "ika osd unset FLAG"),
+    ("OSD_BACKFILLFULL", "these OSDs are too full to accept backfill", "ika osd df"),
+    (
+        "OSD_DOWN",
+        "their replicas are unavailable until the OSDs restart, or are marked out and recovered elsewhere",
+        "ika osd tree down",
+    ),
+    (
+        "OSD_FLAGS",
+        "an operator has set flags that disable normal behavior for these OSDs",
+        "ika osd unset-group FLAG OSD",
+    ),
+    ("OSD_FULL", "writes block or fail until space is freed or added", "ika osd df"),
+    ("OSD_HOST_DOWN", "all OSDs of a host are down; check its power, its network and its daemons", "ika osd tree down"),
+    ("OSD_NEARFULL", "these OSDs will soon be full; add capacity or delete data", "ika osd df"),
+    ("OSD_SCRUB_ERRORS", "the replicas of some objects differ", "ika pg ls inconsistent"),
+    ("OSD_SLOW_DEVICE", "a device is much slower than the other devices of its class", "ika osd perf"),
+    ("PG_AVAILABILITY", "client I/O to these PGs is blocked", "ika pg dump_stuck inactive"),
+    ("PG_DAMAGED", "replicas differ or contain unreadable data", "ika pg ls inconsistent"),
     (
         "PG_DEGRADED",
-        "there are fewer copies than wanted; they are being made if there is a place for them",
+        "some objects have too few replicas; recovery restores them if enough OSDs are available",
         "ika progress",
     ),
-    ("POOL_APP_NOT_ENABLED", "nobody said what the pool is for", "ika osd pool application enable POOL APP"),
+    (
+        "POOL_APP_NOT_ENABLED",
+        "the pool is in use but is not tagged with an application",
+        "ika osd pool application enable POOL APP",
+    ),
     (
         "POOL_FAILURE_DOMAIN",
-        "copies are on different OSDs, and the loss of a host may take all of an object",
+        "replicas can share a host, so the loss of one host can lose all replicas of an object",
         "ika osd pool set POOL failure_domain host --dry-run",
     ),
-    ("POOL_FULL", "the pool has reached its quota: writes to it wait or are refused", "ika osd pool get-quota POOL"),
-    ("POOL_TOO_FEW_PGS", "its data is spread unevenly", "ika osd pool autoscale-status"),
-    ("POOL_TOO_MANY_PGS", "it costs more memory and messages than it needs", "ika osd pool autoscale-status"),
-    ("RECENT_CRASH", "a daemon ended by itself; it says where", "ika crash ls-new"),
-    ("SLOW_OPS", "clients have waited for more than 30 seconds", "ika why slow"),
-    ("TOO_FEW_OSDS", "there are fewer OSDs than copies of a pool", "ika osd tree"),
+    ("POOL_FULL", "the pool has reached its quota, so writes to it block or fail", "ika osd pool get-quota POOL"),
+    ("POOL_TOO_FEW_PGS", "the pool's data is distributed unevenly across OSDs", "ika osd pool autoscale-status"),
+    (
+        "POOL_TOO_MANY_PGS",
+        "the pool uses more memory and network traffic than necessary",
+        "ika osd pool autoscale-status",
+    ),
+    (
+        "POOL_UNPLACEABLE",
+        "client I/O blocks until the CRUSH rule, the hierarchy or the pool size is corrected",
+        "ika osd tree",
+    ),
+    ("RECENT_CRASH", "a daemon crashed; its crash report shows where", "ika crash ls-new"),
+    ("SLOW_OPS", "client operations have been blocked for more than 30 seconds", "ika why slow"),
+    ("TOO_FEW_OSDS", "the cluster has fewer OSDs than a pool has replicas", "ika osd tree"),
 ];
 
 fn of_health(view: &View<'_>) -> Vec<Finding> {
@@ -84,21 +117,33 @@ fn of_health(view: &View<'_>) -> Vec<Finding> {
 }
 
 fn of_slow(view: &View<'_>) -> Vec<Finding> {
-    const SLOW: [&str; 7] =
-        ["SLOW_OPS", "OSD_SLOW_DEVICE", "OSD_FULL", "POOL_FULL", "PG_AVAILABILITY", "OSDMAP_FLAGS", "OSD_BACKFILLFULL"];
+    const SLOW: [&str; 8] = [
+        "POOL_UNPLACEABLE",
+        "SLOW_OPS",
+        "OSD_SLOW_DEVICE",
+        "OSD_FULL",
+        "POOL_FULL",
+        "PG_AVAILABILITY",
+        "OSDMAP_FLAGS",
+        "OSD_BACKFILLFULL",
+    ];
     let mut findings = of_health(view);
     findings.retain(|finding| SLOW.iter().any(|code| finding.says.starts_with(&format!("{code}: "))));
     let Some(digest) = view.fresh_digest() else { return findings };
     for osd in digest.osds.iter().filter(|osd| osd.slow_ops > 0) {
-        let says = format!("osd.{} has {} operations that have waited for more than 30 seconds", osd.osd, osd.slow_ops);
+        let says =
+            format!("osd.{} has {} operations that have been blocked for more than 30 seconds", osd.osd, osd.slow_ops);
         findings.push(finding(says, format!("ika daemon osd.{} ops", osd.osd)));
     }
     if digest.copying.is_some() {
-        findings.push(finding("copies are being made, which takes of the devices what clients leave", "ika progress"));
+        findings.push(finding(
+            "recovery or backfill is running and uses the device time that clients leave idle",
+            "ika progress",
+        ));
     }
     if let Some(slowest) = digest.osds.iter().max_by_key(|osd| osd.commit_latency_microseconds) {
         let milliseconds = slowest.commit_latency_microseconds / 1000;
-        let says = format!("commits take longest on osd.{}: {milliseconds} ms in the mean", slowest.osd);
+        let says = format!("osd.{} has the highest commit latency: {milliseconds} ms on average", slowest.osd);
         findings.push(finding(says, format!("ika daemon osd.{} ops slowest", slowest.osd)));
     }
     findings
@@ -121,42 +166,48 @@ fn of_osd(view: &View<'_>, osd: OsdId) -> Result<Vec<Finding>> {
     let state = map.osds.get(&osd).ok_or_else(|| Error::not_found(format!("osd.{osd} does not exist")))?;
     let mut findings = Vec::new();
     if state.up {
-        findings.push(finding(format!("it is up, since epoch {}", state.up_from), ""));
+        findings.push(finding(format!("osd.{osd} has been up since epoch {}", state.up_from), ""));
     } else {
         let says = if state.dead_epoch >= state.down_at && state.dead_epoch.0 > 0 {
-            format!("it is down since epoch {}: its process on {} is gone", state.down_at, state.host)
+            format!(
+                "osd.{osd} has been down since epoch {}: its process on host {} has exited",
+                state.down_at, state.host
+            )
         } else {
-            format!("it is down since epoch {}: nobody hears it; its host is {}", state.down_at, state.host)
+            format!(
+                "osd.{osd} has been down since epoch {}: it is not responding on host {}",
+                state.down_at, state.host
+            )
         };
         let evidence = log_of(view, &format!("osd.{osd}"));
         findings.push(Finding {
             says,
             evidence,
-            next: format!("start it on {}; its log says why it ended", state.host),
+            next: format!("check the OSD's log on host {} and start the OSD", state.host),
         });
     }
     match (state.is_in(), state.weight_before_out) {
         (true, _) => {}
         (false, Some(_)) => findings.push(finding(
-            "it is out because it was down for long: its data was copied elsewhere; it comes in when it boots",
+            "the OSD was marked out because it was down for too long; it is marked in again when it boots",
             "",
         )),
         (false, None) => {
-            findings.push(finding("it is out by an operator's word, and holds no data", format!("ika osd in {osd}")))
+            findings.push(finding("the OSD is marked out, so no data is placed on it", format!("ika osd in {osd}")))
         }
     }
     if state.flags != ClusterFlags::default() {
         let next = format!("ika osd unset-group {} {osd}", state.flags);
-        findings.push(finding(format!("it has flags of its own: {}", state.flags), next));
+        findings.push(finding(format!("the OSD has per-OSD flags set: {}", state.flags), next));
     }
     if !hierarchy::contains_osd(&map.crush, osd) {
-        findings.push(finding("it is not in the placement tree, so it gets no data", "ika osd tree"));
+        findings.push(finding("the OSD is not in the CRUSH hierarchy, so it receives no data", "ika osd tree"));
     }
     let digest = view.fresh_digest();
     if let Some(slow) = digest.and_then(|digest| digest.slow_osds.iter().find(|slow| slow.osd == osd)) {
         let times = slow.cost_microseconds / slow.usual_microseconds.max(1);
         findings.push(finding(
-            format!("its device takes {times} times as long as others of its class"),
+            format!("the OSD's device is {times} times slower than the other devices of its class"),
             format!("ika osd out {osd}"),
         ));
     }
@@ -164,7 +215,7 @@ fn of_osd(view: &View<'_>, osd: OsdId) -> Result<Vec<Finding>> {
         let permille = u128::from(usage.used_bytes) * 1000 / u128::from(usage.total_bytes);
         if permille >= u128::from(map.full_ratios.nearfull_permille) {
             findings
-                .push(finding(format!("its device is full to {}.{} %", permille / 10, permille % 10), "ika osd df"));
+                .push(finding(format!("the OSD's device is {}.{}% full", permille / 10, permille % 10), "ika osd df"));
         }
     }
     Ok(findings)
@@ -172,44 +223,67 @@ fn of_osd(view: &View<'_>, osd: OsdId) -> Result<Vec<Finding>> {
 
 /// What a state of a placement group means, in the order of importance; `{}` is the group.
 const STATES: [(PgStateFlags, &str, &str); 12] = [
-    (PgStateFlags::DOWN, "writes may have been accepted that only OSDs know of that are down", "ika pg query {}"),
-    (PgStateFlags::INCOMPLETE, "nobody who is there has a whole copy of its newest history", "ika pg query {}"),
-    (PgStateFlags::PEERING, "its members agree on its history, which takes seconds as a rule", "ika pg query {}"),
-    (PgStateFlags::RECOVERY_UNFOUND, "no OSD that is there has the newest version of some objects", "ika pg query {}"),
-    (PgStateFlags::INCONSISTENT, "copies of some objects differ", "ika object list-inconsistent-obj {}"),
-    (PgStateFlags::UNDERSIZED, "no OSD is there for one of its copies", "ika osd tree"),
-    (PgStateFlags::BACKFILL_TOOFULL, "an OSD that should get a copy is too full", "ika osd df"),
-    (PgStateFlags::BACKFILL_WAIT, "others are being copied first", "ika pg force-backfill {}"),
-    (PgStateFlags::RECOVERY_WAIT, "others are being copied first", "ika pg force-recovery {}"),
-    (PgStateFlags::BACKFILLING, "a copy is being filled", "ika progress"),
-    (PgStateFlags::RECOVERING, "copies are being brought up to date", "ika progress"),
-    (PgStateFlags::SCRUBBING, "its copies are being compared", ""),
+    (PgStateFlags::DOWN, "OSDs that are down may hold acknowledged writes that no running OSD has", "ika pg query {}"),
+    (PgStateFlags::INCOMPLETE, "no running OSD has a complete replica with the PG's latest history", "ika pg query {}"),
+    (
+        PgStateFlags::PEERING,
+        "the OSDs are agreeing on the PG's history, which normally takes seconds",
+        "ika pg query {}",
+    ),
+    (PgStateFlags::RECOVERY_UNFOUND, "no running OSD has the latest version of some objects", "ika pg query {}"),
+    (PgStateFlags::INCONSISTENT, "the replicas of some objects differ", "ika object list-inconsistent-obj {}"),
+    (PgStateFlags::UNDERSIZED, "the PG has fewer acting OSDs than the pool size", "ika osd tree"),
+    (PgStateFlags::BACKFILL_TOOFULL, "a backfill target is too full", "ika osd df"),
+    (PgStateFlags::BACKFILL_WAIT, "the PG is waiting for a backfill reservation", "ika pg force-backfill {}"),
+    (PgStateFlags::RECOVERY_WAIT, "the PG is waiting for a recovery reservation", "ika pg force-recovery {}"),
+    (PgStateFlags::BACKFILLING, "a replica is being backfilled", "ika progress"),
+    (PgStateFlags::RECOVERING, "outdated replicas are being recovered", "ika progress"),
+    (PgStateFlags::SCRUBBING, "a scrub is comparing the replicas", ""),
 ];
+
+/// Why CRUSH yields too few OSDs for the pool, if it does.
+fn of_placement(view: &View<'_>, pool: &Pool, pgs: impl IntoIterator<Item = PgId> + Clone) -> Option<Finding> {
+    let shortage = |needed| availability::shortage(view.map, pool, needed, pgs.clone());
+    let says = match shortage(pool.min_size) {
+        Some(cause) => {
+            format!("client I/O blocks because PGs have fewer OSDs than min_size {}: {cause}", pool.min_size)
+        }
+        None => format!("PGs have fewer OSDs than the pool size {}: {}", pool.size, shortage(pool.size)?),
+    };
+    let rule = view.map.map().crush.rule_name(pool.crush_rule).unwrap_or_default();
+    Some(finding(says, format!("ika osd crush rule dump {rule}")))
+}
 
 fn of_pg(view: &View<'_>, pg: PgId) -> Result<Vec<Finding>> {
     let map = view.map.map();
     let pool = map.pools.get(&pg.pool).filter(|pool| pg.seed < pool.pg_num);
-    let pool = pool.ok_or_else(|| Error::not_found(format!("there is no placement group {pg}")))?;
+    let pool = pool.ok_or_else(|| Error::not_found(format!("pg {pg} does not exist")))?;
     let place = view.map.place(pg);
     let there = place.acting_osds().count();
     let names: Vec<String> = place.acting_osds().map(|osd| format!("osd.{osd}")).collect();
-    let mut findings = vec![finding(format!("it lies on {} ({there} of {} copies)", names.join(", "), pool.size), "")];
+    let mut findings = vec![finding(
+        format!("the acting set of pg {pg} is [{}] ({there} of {} replicas)", names.join(", "), pool.size),
+        "",
+    )];
     if there < usize::try_from(pool.min_size).unwrap_or(usize::MAX) {
-        let says = format!("writes wait: they need {} members", pool.min_size);
+        let says = format!("client I/O is blocked: the PG has fewer acting OSDs than min_size {}", pool.min_size);
         findings.push(finding(says, "ika osd tree down"));
     }
+    if availability::mapped(&place) < pool.size as usize {
+        findings.extend(of_placement(view, pool, [pg]));
+    }
     let Some(digest) = view.fresh_digest() else {
-        findings.push(finding("nobody tells how it is", "ika mgr stat"));
+        findings.push(finding("the PG's state is unknown because no manager is reporting", "ika mgr stat"));
         return Ok(findings);
     };
     let reported: Option<&PgStatistics> = digest.pgs_not_clean.iter().find(|row| row.pg == pg);
     match reported {
         Some(row) => {
-            findings.push(finding(format!("it is {}", row.state), ""));
+            findings.push(finding(format!("the PG is {}", row.state), ""));
             let holds = STATES.iter().filter(|(state, ..)| row.state.contains(*state));
             findings.extend(holds.map(|(_, says, next)| finding(*says, next.replace("{}", &pg.to_string()))));
         }
-        None => findings.push(finding("nothing is reported to be wrong with it", format!("ika pg query {pg}"))),
+        None => findings.push(finding("no problem is reported for the PG", format!("ika pg query {pg}"))),
     }
     Ok(findings)
 }
@@ -217,22 +291,21 @@ fn of_pg(view: &View<'_>, pg: PgId) -> Result<Vec<Finding>> {
 fn of_pool(view: &View<'_>, name: &str) -> Result<Vec<Finding>> {
     let map = view.map.map();
     let pool = pool_by_name(map, name)?;
-    let mut findings = Vec::new();
+    let mut findings = Vec::from_iter(of_placement(view, pool, health::inactive_pgs(view).collect::<Vec<_>>()));
     if pool.flags.contains(PoolFlags::FULL_QUOTA) {
         findings.push(finding(
-            "it has reached its quota: writes wait or are refused",
+            "the pool has reached its quota, so writes block or fail",
             format!("ika osd pool get-quota {name}"),
         ));
     }
     if map.osds.values().filter(|osd| osd.up && osd.is_in()).count() < usize::try_from(pool.size).unwrap_or(usize::MAX)
     {
-        findings.push(finding(format!("fewer OSDs are there than its {} copies", pool.size), "ika osd tree"));
+        findings.push(finding(format!("fewer OSDs are up and in than the pool size {}", pool.size), "ika osd tree"));
     }
     let rows = view.fresh_digest().into_iter().flat_map(|digest| &digest.pgs_not_clean);
     let rows: Vec<&PgStatistics> = rows.filter(|row| row.pg.pool == pool.id).collect();
     if let Some(first) = rows.first() {
-        let says =
-            format!("{} of its {} placement groups are not clean, or are being scrubbed", rows.len(), pool.pg_num);
+        let says = format!("{} of the pool's {} PGs are not clean or are being scrubbed", rows.len(), pool.pg_num);
         let evidence = rows.iter().map(|row| format!("pg {} is {}", row.pg, row.state)).collect();
         findings.push(Finding { says, evidence, next: format!("ika why pg {}", first.pg) });
     }
@@ -240,19 +313,20 @@ fn of_pool(view: &View<'_>, name: &str) -> Result<Vec<Finding>> {
 }
 
 fn of_object(view: &View<'_>, path: &str) -> Result<Vec<Finding>> {
-    let example = || Error::invalid(format!("`{path}` names no object; it would be like POOL/OBJECT"));
+    let example = || Error::invalid(format!("invalid object `{path}`: expected POOL/OBJECT"));
     let (pool, object) = path.split_once('/').ok_or_else(example)?;
     let pool = pool_by_name(view.map.map(), pool)?;
     let name = ObjectName::new(object);
     name.check()?;
     let (pg, _) = view.map.object_pg(pool.id, &name)?;
-    let mut findings = vec![finding(format!("it belongs to placement group {pg}"), "")];
+    let mut findings = vec![finding(format!("the object belongs to pg {pg}"), "")];
     findings.extend(of_pg(view, pg)?);
     Ok(findings)
 }
 
 pub(super) fn why(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
-    let words: Vec<&str> = arguments.words("what").iter().map(String::as_str).collect();
+    // Everything after the first word is one name: an object name may contain spaces.
+    let words: Vec<&str> = arguments.text_if("what").map_or_else(Vec::new, |what| what.splitn(2, ' ').collect());
     let findings = match words[..] {
         [] | ["health"] => of_health(view),
         ["slow"] => of_slow(view),
@@ -262,7 +336,7 @@ pub(super) fn why(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswe
         ["object", path] => of_object(view, path)?,
         _ => {
             return Err(Error::invalid(format!(
-                "`why {}` asks for nothing known; it would be health, slow, osd N, pg X.Y, pool P or object P/O",
+                "invalid subject `{}`: expected health, slow, osd N, pg X.Y, pool P or object P/O",
                 words.join(" ")
             )));
         }

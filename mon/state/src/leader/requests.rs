@@ -34,7 +34,11 @@ impl Leader {
             Ok(Verdict::Now(reply)) => actions.push(Action::Answer { token, reply }),
             Ok(Verdict::IfLeading(reply)) => actions.push(Action::AnswerIfLeading { token, reply }),
             Ok(Verdict::Queue) if self.queue.len() >= QUEUE_MAX => {
-                refuse(token, Error::retry(format!("{QUEUE_MAX} requests wait already; try again")), actions);
+                refuse(
+                    token,
+                    Error::retry(format!("the monitor's queue is full ({QUEUE_MAX} requests); try again")),
+                    actions,
+                );
             }
             Ok(Verdict::Queue) => self.queue.push_back(work),
             Err(error) => refuse(token, error, actions),
@@ -44,7 +48,7 @@ impl Leader {
     fn judge(&mut self, now: Time, state: &State, work: &Work) -> Result<Verdict> {
         check_identity(&work.asker, &work.request)?;
         let Some(map) = state.map() else {
-            return Err(Error::retry("the cluster is being founded; try again in a moment"));
+            return Err(Error::retry("the cluster is still bootstrapping; try again in a moment"));
         };
         let memory = &mut self.memory;
         match &work.request {
@@ -61,7 +65,7 @@ impl Leader {
                 let known = map.map().osds.get(osd).filter(|known| known.up && known.nonce == *nonce);
                 if known.is_none() {
                     return Err(Error::refresh_map(format!(
-                        "osd.{osd} is not up as this process in map {}",
+                        "this instance of osd.{osd} is not up in epoch {}",
                         map.epoch()
                     )));
                 }
@@ -109,15 +113,16 @@ impl Leader {
             | ControlRequest::UpThru { .. }
             | ControlRequest::PgTemp { .. }
             | ControlRequest::PgCreated { .. } => Ok(Verdict::Queue),
-            ControlRequest::Statistics(_) => Err(Error::invalid("statistics go to the active manager")),
+            ControlRequest::Statistics(_) => Err(Error::invalid("statistics must be sent to the active manager")),
             ControlRequest::Consensus { .. } | ControlRequest::Forwarded { .. } => {
-                Err(Error::invalid("this passes between monitors only"))
+                Err(Error::invalid("only monitors may send this request"))
             }
         }
     }
 
     fn judge_command(&self, now: Time, state: &State, work: &Work, command: &CommandRequest) -> Result<Verdict> {
-        let map = state.map().ok_or_else(|| Error::retry("the cluster is being founded; try again in a moment"))?;
+        let map =
+            state.map().ok_or_else(|| Error::retry("the cluster is still bootstrapping; try again in a moment"))?;
         let (spec, arguments) = commands::parse(command)?;
         let argument = |name: &str| arguments.given(name).map(str::to_owned);
         let access = CommandAccess {
@@ -135,7 +140,7 @@ impl Leader {
             Known::Answered(answer) => return Ok(Verdict::IfLeading(ControlReply::Answer(answer))),
             Known::Forgotten => {
                 return Err(Error::invalid(format!(
-                    "command {} of this asker is older than every answer kept; its outcome is not known any more",
+                    "command {} of this client is older than all stored replies, so its outcome is unknown",
                     command.id.sequence
                 )));
             }
@@ -168,12 +173,12 @@ fn check_identity(asker: &EntityName, request: &ControlRequest) -> Result<()> {
         | ControlRequest::MergeReady { osd, .. } => EntityName::osd(*osd),
         ControlRequest::ManagerBeacon { name, .. } => EntityName::new(EntityKind::Mgr, name.clone()),
         ControlRequest::PgCreated { .. } if asker.kind != EntityKind::Osd => {
-            return Err(Error::denied(format!("{asker} is no OSD and has no placement groups")));
+            return Err(Error::denied(format!("{asker} is not an OSD and cannot report PGs")));
         }
         _ => return Ok(()),
     };
     if *asker == speaker {
         return Ok(());
     }
-    Err(Error::denied(format!("{asker} may not speak for {speaker}")))
+    Err(Error::denied(format!("{asker} may not send requests on behalf of {speaker}")))
 }

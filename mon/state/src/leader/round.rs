@@ -16,7 +16,7 @@ use wire::{CommandId, ControlReply, ControlRequest};
 use super::{Owed, Work, command_id};
 use crate::{
     answers::{ANSWER_BYTES_MAX, Known},
-    commands::{self, DRY_RUN, Handler, view::View},
+    commands::{self, Executed, view::View},
     credentials::Secrets,
     draft::Draft,
     entry::{Entry, LogLevel},
@@ -83,7 +83,7 @@ pub(super) fn plan_round(input: Input<'_>) -> Planned {
         Ok(planned) => planned,
         Err(together) => Round::begin(&input, map, Care::OneByOne).run().unwrap_or_else(|error| {
             // Each part passed alone and all of them together as well, by construction; so this is a fault of ours.
-            tracing::error!(%error, %together, "no plan could be made of what waits; it is refused");
+            tracing::error!(%error, %together, "cannot build a proposal from the queued requests; refusing all of them");
             refuse_all(&input, &error)
         }),
     }
@@ -180,7 +180,7 @@ impl<'a> Round<'a> {
                 placement_requests::plan_pg_temp(draft, *osd, sets).map(|()| done)
             }
             ControlRequest::PgCreated { pgs } => placement_requests::plan_pgs_created(draft, pgs).map(|()| done),
-            other => Err(Error::internal(format!("this request needs no plan: {other:?}"))),
+            other => Err(Error::internal(format!("this request should not have been queued: {other:?}"))),
         }
     }
 
@@ -194,20 +194,13 @@ impl<'a> Round<'a> {
             memory: &self.memory,
             settings: self.input.settings,
         };
-        let Handler::Change(change) = spec.handler else {
-            return Err(Error::internal(format!("`{}` only looks and needs no plan", spec.prefix)));
+        let answer = match commands::execute(spec, &view, &mut self.draft, &arguments)? {
+            Executed::Applied(answer) => answer,
+            Executed::DryRun(answer) => return Ok(Some(Owed::Reply(ControlReply::Answer(answer)))),
         };
-        if arguments.is_confirmed(DRY_RUN.name) {
-            let (checkpoint, before) = (self.draft.checkpoint(), self.draft.map().clone());
-            let outcome = change(&view, &mut self.draft, &arguments)
-                .and_then(|_| commands::dry_run::answer(&view, before, &self.draft));
-            self.draft.roll_back(checkpoint);
-            return outcome.map(|answer| Some(Owed::Reply(ControlReply::Answer(answer))));
-        }
-        let answer = change(&view, &mut self.draft, &arguments)?;
         let bytes = answer.status.len() + answer.output.len();
         if bytes > ANSWER_BYTES_MAX {
-            return Err(Error::internal(format!("the answer has {bytes} bytes; at most {ANSWER_BYTES_MAX} are kept")));
+            return Err(Error::internal(format!("the reply has {bytes} bytes; the limit is {ANSWER_BYTES_MAX}")));
         }
         self.draft.log(LogLevel::Info, format!("{}: {}: {}", work.asker, spec.prefix, answer.status));
         self.draft.answers.push((command.id, answer.clone()));
@@ -265,7 +258,7 @@ impl<'a> Round<'a> {
         if let Err(error) = outcome {
             self.draft.roll_back(checkpoint);
             let level_is_error = error.kind == ErrorKind::Internal;
-            tracing::warn!(service = name, %error, level_is_error, "a decision was not taken");
+            tracing::warn!(service = name, %error, level_is_error, "a monitor service failed; its changes were discarded");
         }
     }
 }

@@ -110,26 +110,25 @@ impl Wishes {
 /// Refuses options that contradict themselves or cannot be read.
 pub(crate) fn check_option(options: &PoolOptions, name: &str, value: &str) -> Result<()> {
     let is_pg_num = value.parse().is_ok_and(|count: u32| count <= limits::POOL_PG_NUM_MAX);
-    let would_be = match name {
+    let expected = match name {
         MODE if mode_named(value).is_none() => "off, warn or on".to_owned(),
         BIAS if !thousandths(value).is_some_and(|bias| (1..=BIAS_PERMILLE_MAX).contains(&bias)) => {
-            "a factor above 0 and up to 1000 with up to three decimals, as 4 or 0.5".to_owned()
+            "a factor above 0 and up to 1000 with up to three decimals, such as 4 or 0.5".to_owned()
         }
-        TARGET_RATIO if thousandths(value).is_none() => "a share with up to three decimals, as 0.2".to_owned(),
-        TARGET_BYTES if value.parse::<u64>().is_err() => "a number of bytes".to_owned(),
-        PG_NUM_MIN | PG_NUM_MAX if !is_pg_num => format!("a whole number up to {}", limits::POOL_PG_NUM_MAX),
+        TARGET_RATIO if thousandths(value).is_none() => "a ratio with up to three decimals, such as 0.2".to_owned(),
+        PG_NUM_MIN | PG_NUM_MAX if !is_pg_num => format!("an integer up to {}", limits::POOL_PG_NUM_MAX),
         _ => {
             let wishes = Wishes::of(options);
             if wishes.pg_num_max > 0 && wishes.pg_num_min > wishes.pg_num_max {
                 return Err(Error::invalid(format!(
-                    "{PG_NUM_MIN} is to be {} and {PG_NUM_MAX} {}; the first would be at most the second",
+                    "{PG_NUM_MIN} ({}) must not exceed {PG_NUM_MAX} ({})",
                     wishes.pg_num_min, wishes.pg_num_max
                 )));
             }
             return Ok(());
         }
     };
-    Err(Error::invalid(format!("{name} is `{value}`; it would be {would_be}")))
+    Err(Error::invalid(format!("invalid {name} `{value}`: expected {expected}")))
 }
 
 fn mode_named(text: &str) -> Option<Mode> {
@@ -294,7 +293,10 @@ pub(crate) fn plan_autoscaling(view: &View<'_>, draft: &mut Draft) -> Result<()>
             tracing::debug!(pool = next.name, to, %error, "a pool keeps its number of placement groups");
             continue;
         }
-        draft.log(LogLevel::Info, format!("pool '{}' goes from {from} to {to} placement groups by itself", next.name));
+        draft.log(
+            LogLevel::Info,
+            format!("the autoscaler is changing pg_num of pool '{}' from {from} to {to}", next.name),
+        );
         draft.change(Change::PoolSet(Arc::new(next)))?;
     }
     Ok(())

@@ -42,7 +42,7 @@ pub(crate) fn plan_boot(now: Time, memory: &mut Memory, draft: &mut Draft, boot:
         let dead = if gone { Death::Proven } else { Death::Possible };
         memory.remember_replaced(boot.osd, osd.nonce);
         draft.change(Change::OsdDown { osd: boot.osd, dead })?;
-        draft.log(LogLevel::Info, format!("osd.{} was restarted: its previous process counts as down", boot.osd));
+        draft.log(LogLevel::Info, format!("osd.{} restarted; marking its previous instance down", boot.osd));
         return Ok(BootOutcome::Again);
     }
     if draft.map().flags.contains(ClusterFlags::NOUP)
@@ -76,7 +76,7 @@ pub(crate) fn plan_boot(now: Time, memory: &mut Memory, draft: &mut Draft, boot:
 fn check_boot(memory: &Memory, draft: &Draft, boot: &OsdBoot) -> Result<()> {
     if boot.osd.0 >= limits::OSD_COUNT_MAX {
         return Err(Error::invalid(format!(
-            "osd.{} is out of range; numbers are below {}",
+            "osd.{} is out of range: expected an ID below {}",
             boot.osd,
             limits::OSD_COUNT_MAX
         )));
@@ -85,26 +85,26 @@ fn check_boot(memory: &Memory, draft: &Draft, boot: &OsdBoot) -> Result<()> {
     let base = draft.base().epoch();
     if boot.newest_map > base {
         return Err(Error::internal(format!(
-            "osd.{} holds map {}, the monitors only {base}: they lost history or belong to another cluster",
+            "osd.{} has epoch {}, but the monitors only have epoch {base}: they lost history or belong to another cluster",
             boot.osd, boot.newest_map
         )));
     }
     if let Some((other, _)) = draft.map().osds.iter().find(|(id, osd)| **id != boot.osd && osd.uuid == boot.uuid) {
         return Err(Error::denied(format!(
-            "uuid {} belongs to osd.{other}; this device is a copy of that one or was relabelled",
+            "uuid {} belongs to osd.{other}; this device is a clone of that OSD's device or was relabeled",
             boot.uuid
         )));
     }
     let Some(osd) = draft.map().osds.get(&boot.osd) else { return Ok(()) };
     if osd.up && osd.uuid != boot.uuid {
         return Err(Error::denied(format!(
-            "osd.{} is up with uuid {}; a device with another uuid may take its number only when it is down",
+            "osd.{} is up with uuid {}; a device with another uuid can take over the ID only while the OSD is down",
             boot.osd, osd.uuid
         )));
     }
     if osd.up && osd.nonce != boot.nonce && memory.is_replaced(boot.osd, boot.nonce) {
         return Err(Error::denied(format!(
-            "osd.{} is up as another process, which replaced this one; the device was cloned or is in use twice",
+            "osd.{} is up as another instance, which replaced this one; the device was cloned or is in use twice",
             boot.osd
         )));
     }
@@ -123,7 +123,7 @@ fn plan_address_takeover(memory: &mut Memory, draft: &mut Draft, boot: &OsdBoot)
     for (osd, nonce) in previous {
         memory.remember_replaced(osd, nonce);
         draft.change(Change::OsdDown { osd, dead: Death::Proven })?;
-        draft.log(LogLevel::Warning, format!("osd.{osd} is down: osd.{} listens at its address", boot.osd));
+        draft.log(LogLevel::Warning, format!("osd.{osd} is down: osd.{} is now listening on its address", boot.osd));
     }
     Ok(())
 }

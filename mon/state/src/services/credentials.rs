@@ -39,7 +39,7 @@ pub(crate) fn plan_ends(state: &State, draft: &mut Draft) -> Result<()> {
     for name in state.ended_entities(draft.time_ms)? {
         draft.set_key(entity_state_key(&name), None);
         draft.set_key(entity_end_key(&name), None);
-        draft.log(LogLevel::Info, format!("{name} has ended"));
+        draft.log(LogLevel::Info, format!("{name} has expired"));
     }
     Ok(())
 }

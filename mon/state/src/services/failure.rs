@@ -94,7 +94,7 @@ pub(crate) fn plan_failures(now: Time, settings: &Settings, memory: &mut Memory,
 /// An OSD stops on purpose.
 pub(crate) fn plan_farewell(memory: &mut Memory, draft: &mut Draft, osd: OsdId, nonce: BootNonce) -> Result<()> {
     let leaves = is_unproven(draft.map(), osd, nonce);
-    if leaves { plan_down(memory, draft, osd, Death::Proven, "it said farewell") } else { Ok(()) }
+    if leaves { plan_down(memory, draft, osd, Death::Proven, "it shut down cleanly") } else { Ok(()) }
 }
 
 /// The witness beside an OSD saw its process end.
@@ -158,7 +158,7 @@ fn judge(now: Time, settings: &Settings, memory: &Memory, map: &ClusterMap, targ
     // of the map are names for failure domains, and several of them may be one machine.
     let witness = reports.iter().find(|(_, report)| report.evidence == FailureEvidence::Refused);
     if let Some((witness, _)) = witness {
-        return Some((Death::Proven, format!("osd.{witness} on the same machine finds its address closed")));
+        return Some((Death::Proven, format!("osd.{witness} on the same host reports that its port is closed")));
     }
     if !state.up {
         return None;

@@ -73,7 +73,7 @@ impl Wish {
             "auto" => Ok(Self::Auto),
             "osd" => Ok(Self::Always(Domain::Osd)),
             "host" => Ok(Self::Always(Domain::Host)),
-            _ => Err(Error::invalid(format!("{OPTION} is `{text}`; it would be auto, osd or host"))),
+            _ => Err(Error::invalid(format!("invalid {OPTION} `{text}`: expected auto, osd or host"))),
         }
     }
 
@@ -196,8 +196,8 @@ pub(crate) fn plan_widening(now: Time, since: &mut PossibleSince, view: &View<'_
         let mut next = Pool::clone(pool);
         next.crush_rule = provide_rule(draft, Domain::Host)?;
         let name = &next.name;
-        let undo = format!("`osd pool set {name} {OPTION} osd` undoes it");
-        draft.log(LogLevel::Info, format!("pool '{name}' puts its copies on different hosts from now on; {undo}"));
+        let undo = format!("`osd pool set {name} {OPTION} osd` reverts this");
+        draft.log(LogLevel::Info, format!("pool '{name}' now places its replicas on different hosts; {undo}"));
         draft.change(Change::PoolSet(Arc::new(next)))?;
     }
     Ok(())

@@ -30,7 +30,7 @@ pub(crate) fn plan_health(view: &View<'_>, draft: &mut Draft) -> Result<()> {
     }
     let checks = health::checks(view);
     if let Some(unlisted) = checks.iter().find(|check| !health::CODES.contains(&check.code)) {
-        return Err(Error::internal(format!("the check {} is missing in the list of codes", unlisted.code)));
+        return Err(Error::internal(format!("health check {} is missing from the list of codes", unlisted.code)));
     }
     let now: BTreeMap<&str, Severity> = checks.iter().map(|check| (check.code, check.severity)).collect();
     let before = known(view)?;
@@ -57,7 +57,7 @@ pub(crate) fn plan_health(view: &View<'_>, draft: &mut Draft) -> Result<()> {
         let count = checks.iter().find(|check| check.code == code).map(|check| check.count);
         if let Some(why) = why_over(&mute, count, draft.time_ms) {
             draft.set_key(health_mute::key(&code), None);
-            draft.log(LogLevel::Info, format!("{code} is not muted any more: {why}"));
+            draft.log(LogLevel::Info, format!("{code} is no longer muted: {why}"));
         }
     }
     Ok(())
@@ -70,14 +70,15 @@ pub(crate) fn next_look(now: types::Time) -> types::Time {
 
 fn known(view: &View<'_>) -> Result<BTreeMap<String, Severity>> {
     let Some(stored) = view.state.keys().get(reserved::HEALTH_KEY) else { return Ok(BTreeMap::new()) };
-    serde_json::from_slice(stored).map_err(|error| Error::damaged(format!("read what was wrong last: {error}")))
+    serde_json::from_slice(stored)
+        .map_err(|error| Error::damaged(format!("cannot read the previous health checks: {error}")))
 }
 
 fn why_over(mute: &Mute, count: Option<u64>, now_ms: u64) -> Option<&'static str> {
     match count {
-        _ if mute.until_ms.is_some_and(|until| until <= now_ms) => Some("its time is over"),
-        None if !mute.sticky => Some("the check holds again"),
-        Some(count) if count > mute.count && !mute.sticky => Some("it got worse"),
+        _ if mute.until_ms.is_some_and(|until| until <= now_ms) => Some("the mute expired"),
+        None if !mute.sticky => Some("the check cleared"),
+        Some(count) if count > mute.count && !mute.sticky => Some("the check got worse"),
         _ => None,
     }
 }

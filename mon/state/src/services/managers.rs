@@ -29,10 +29,10 @@ pub(crate) fn note_beacon(
 ) -> Result<()> {
     let (name, address, nonce) = sender;
     if name.is_empty() || name.len() > NAME_BYTES_MAX {
-        return Err(Error::invalid(format!("a manager's name has 1 to {NAME_BYTES_MAX} bytes")));
+        return Err(Error::invalid(format!("invalid manager name: expected 1 to {NAME_BYTES_MAX} bytes")));
     }
     if memory.managers.len() >= MANAGERS_MAX && !memory.managers.contains_key(&name) {
-        return Err(Error::full(format!("{MANAGERS_MAX} managers are known already")));
+        return Err(Error::full(format!("the limit of {MANAGERS_MAX} managers is reached")));
     }
     let works = active.is_some_and(|active| active.name == name && active.nonce == nonce);
     if let (true, Some(digest)) = (works, digest) {

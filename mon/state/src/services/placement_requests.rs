@@ -19,7 +19,7 @@ const SETS_MAX: usize = 10_000;
 pub(crate) fn plan_up_thru(draft: &mut Draft, osd: OsdId, nonce: BootNonce, epoch: Epoch) -> Result<()> {
     let state = draft.map().osds.get(&osd).filter(|state| state.up && state.nonce == nonce);
     let Some(state) = state else {
-        return Err(Error::refresh_map(format!("osd.{osd} is not up as this process")));
+        return Err(Error::refresh_map(format!("this instance of osd.{osd} is not up")));
     };
     let epoch = epoch.min(draft.base().epoch());
     if state.up_thru >= epoch || planted(Bug::UpThruNotRecorded) {
@@ -31,7 +31,10 @@ pub(crate) fn plan_up_thru(draft: &mut Draft, osd: OsdId, nonce: BootNonce, epoc
 
 pub(crate) fn plan_pg_temp(draft: &mut Draft, osd: OsdId, sets: &[(PgId, Vec<OsdId>)]) -> Result<()> {
     if sets.len() > SETS_MAX {
-        return Err(Error::invalid(format!("{} temporary sets in one request; at most {SETS_MAX}", sets.len())));
+        return Err(Error::invalid(format!(
+            "the request has {} pg_temp mappings; the limit is {SETS_MAX}",
+            sets.len()
+        )));
     }
     if !draft.map().osds.get(&osd).is_some_and(|state| state.up) {
         return Err(Error::refresh_map(format!("osd.{osd} is not up")));

@@ -33,7 +33,7 @@ pub(crate) fn plan_quotas(view: &View<'_>, draft: &mut Draft) -> Result<()> {
         let (level, sentence) = if pool.flags.contains(PoolFlags::FULL_QUOTA) {
             (LogLevel::Warning, format!("pool '{}' is full (reached its quota{})", pool.name, bounds(&pool)))
         } else {
-            (LogLevel::Info, format!("pool '{}' has room in its quota again", pool.name))
+            (LogLevel::Info, format!("pool '{}' is below its quota again", pool.name))
         };
         draft.change(Change::PoolSet(Arc::new(pool)))?;
         draft.log(level, sentence);

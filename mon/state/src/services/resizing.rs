@@ -62,7 +62,7 @@ pub(crate) fn plan_resizing(now: Time, settings: &Settings, memory: &mut Memory,
         if (next.pg_num, next.pgp_num) != (pool.pg_num, pool.pgp_num) {
             memory.resized.insert(pool.id, now);
             let numbers = format!("pg_num {} and pgp_num {}", next.pg_num, next.pgp_num);
-            draft.log(LogLevel::Info, format!("pool '{}' has {numbers} now", pool.name));
+            draft.log(LogLevel::Info, format!("pool '{}' now has {numbers}", pool.name));
         }
         draft.change(Change::PoolSet(Arc::new(next)))?;
     }

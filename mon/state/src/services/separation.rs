@@ -77,7 +77,7 @@ pub(crate) fn plan_separated(now: Time, memory: &mut Memory, draft: &mut Draft) 
         return Ok(());
     }
     let names: Vec<String> = stays.iter().map(|osd| format!("osd.{osd}")).collect();
-    let why = format!("it and {} do not hear each other", names.join(", "));
+    let why = format!("it cannot exchange heartbeats with {}", names.join(", "));
     for osd in goes {
         let Some(nonce) = draft.map().osds.get(&osd).map(|state| state.nonce) else { continue };
         plan_down(memory, draft, osd, Death::Possible, &why)?;
@@ -99,7 +99,7 @@ pub(crate) fn check_separated(now: Time, memory: &Memory, map: &ClusterMap, boot
     }
     let names: Vec<String> = kept.from.iter().map(|other| format!("osd.{other}")).collect();
     Err(Error::retry(format!(
-        "osd.{osd} stays down for {} s more: it and {} did not hear each other; look at the network between them",
+        "osd.{osd} stays down for {} more seconds: it could not exchange heartbeats with {}; check the network between them",
         kept.until.since(now).as_secs() + 1,
         names.join(", ")
     )))

@@ -49,7 +49,7 @@ pub(crate) fn plan_slow(now: Time, good_since: &mut GoodSince, view: &View<'_>, 
                 continue;
             }
             draft.change(Change::OsdPrimaryAffinity { osd: *osd, affinity: Weight(*affinity) })?;
-            draft.log(LogLevel::Info, format!("osd.{osd} may lead again: its device is as fast as its like"));
+            draft.log(LogLevel::Info, format!("osd.{osd} can be primary again: its device is as fast as its peers"));
         }
     }
     for slow in digest.slow_osds.iter().filter(|slow| !before.contains_key(&slow.osd)) {
@@ -64,7 +64,10 @@ pub(crate) fn plan_slow(now: Time, good_since: &mut GoodSince, view: &View<'_>, 
         kept.insert(slow.osd, state.primary_affinity.0);
         let affinity = Weight::ZERO;
         draft.change(Change::OsdPrimaryAffinity { osd: slow.osd, affinity })?;
-        draft.log(LogLevel::Warning, format!("osd.{} leads nobody: its device is far slower than its like", slow.osd));
+        draft.log(
+            LogLevel::Warning,
+            format!("osd.{} is no longer preferred as primary: its device is much slower than its peers", slow.osd),
+        );
     }
     good_since.retain(|osd, _| kept.contains_key(osd));
     if kept != before {
@@ -77,5 +80,6 @@ pub(crate) fn plan_slow(now: Time, good_since: &mut GoodSince, view: &View<'_>, 
 /// Who is passed over, with the affinity from before.
 fn passed_over(view: &View<'_>) -> Result<BTreeMap<OsdId, u32>> {
     let Some(stored) = view.state.keys().get(reserved::SLOW_KEY) else { return Ok(BTreeMap::new()) };
-    serde_json::from_slice(stored).map_err(|error| Error::damaged(format!("read which OSDs are slow: {error}")))
+    serde_json::from_slice(stored)
+        .map_err(|error| Error::damaged(format!("cannot read the list of slow OSDs: {error}")))
 }

@@ -56,7 +56,7 @@ fn damaged_entries_are_refused_or_differ_and_never_panic() {
     let mut foreign = good.to_vec();
     foreign[1] = 9;
     let refused = decode_entry(&foreign).unwrap_err();
-    assert_eq!(refused.message, "decode log entry: it needs a program that reads format 9, this one reads up to 1");
+    assert_eq!(refused.message, "cannot decode log entry: it requires format 9, and this release reads up to 1");
 }
 
 #[test]

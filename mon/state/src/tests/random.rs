@@ -200,5 +200,5 @@ fn large_requests_are_spread_over_entries_and_too_large_ones_refused() {
     let ControlReply::Failed(error) = rig.ask(super::rig::admin(), ControlRequest::Command(request)) else {
         panic!("too much input is refused");
     };
-    assert_eq!(error.message, "the input has 16777217 bytes; at most 16777216 are taken");
+    assert_eq!(error.message, "the input has 16777217 bytes; the limit is 16777216");
 }

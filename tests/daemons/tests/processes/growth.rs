@@ -177,7 +177,8 @@ async fn copies_go_to_different_hosts_when_there_are_enough() -> Result<()> {
     for host in &hosts {
         host.must_join(&["--token", &token, "--osd-size", "2G"])?;
     }
-    let could = |output: &Output| String::from_utf8_lossy(&output.stdout).contains("could be spread over hosts");
+    let could =
+        |output: &Output| String::from_utf8_lossy(&output.stdout).contains("could use host as the failure domain");
     wait_for(&cluster, &["health", "detail"], could).await?;
     ensure!(cluster.ika(&["config", "set", "mon", "mon_failure_domain_widens_after", "1s"])?.status.success());
     let is_wide = |output: &Output| String::from_utf8_lossy(&output.stdout).contains("replicated_rule");

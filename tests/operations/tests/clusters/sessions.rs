@@ -6,6 +6,7 @@
 //!
 //! - `rest`: waits until the cluster is healthy and nobody reads, writes or copies, so that its figures stay what they are.
 //! - `quiet COMMAND…`: the command, without its data: what is drawn by lot.
+//! - `decided COMMAND…`: a yes/no command, repeated while it exits with 11 because the answer is not known yet.
 //! - `file NAME`: makes a file with the lines behind it; `show NAME` prints one.
 //! - `figures COMMAND…`: the command, with `N` for each number in what it prints, and `B` for each unit of bytes.
 //! - `sorted COMMAND…`: the command, with its lines in order: listings have that of the objects' hashes.
@@ -101,6 +102,15 @@ impl Session<'_> {
             "show" => fs::read_to_string(self.folder.join(rest)).context("read the file"),
             "rest" => self.rest().map(|()| String::new()),
             "quiet" => self.run(rest, input).map(|output| shown(&Output { stdout: Vec::new(), ..output })),
+            "decided" => {
+                let deadline = Instant::now() + REST_MAX;
+                loop {
+                    let output = self.run(rest, input)?;
+                    if output.status.code() != Some(11) || Instant::now() >= deadline {
+                        return Ok(shown(&output));
+                    }
+                }
+            }
             "figures" => self.run(rest, input).map(|output| without_numbers(&shown(&output))),
             "sorted" => self.run(rest, input).map(|output| {
                 let text = shown(&output);
@@ -201,6 +211,7 @@ fn the_command_line_says_what_was_approved() -> Result<()> {
     // The page is what the program declares; a test of `ika` sees to that.
     let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/commands.md"))?;
     let families = page.lines().filter_map(|line| line.strip_prefix("## "));
+    let families = families.filter(|title| title.starts_with(|letter: char| letter.is_ascii_lowercase()));
     let unsaid: Vec<&str> = families.filter(|family| !said.contains(*family)).collect();
     ensure!(unsaid.is_empty(), "no session has a command of {unsaid:?}");
     Ok(())

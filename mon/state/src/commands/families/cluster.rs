@@ -4,7 +4,7 @@ use crate::{
     commands::{
         df, general, health, health_mute, progress, status,
         table::{
-            ArgumentKind::{Choice, Confirm, Integer, Words},
+            ArgumentKind::{Choice, Confirm, Integer, Phrase},
             CommandSpec, DryRun, TEXT, change, may, need, query, read, write,
         },
         why,
@@ -23,7 +23,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     ),
     query(
         "why",
-        &[may("what", Words)],
+        &[may("what", Phrase)],
         read("why"),
         "Diagnose the cluster, or `slow`, `osd N`, `pg X.Y`, `pool P` or `object P/O`, and suggest next steps",
         why::why,
@@ -83,7 +83,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     ),
     change(
         "log",
-        &[need("logtext", Words)],
+        &[need("logtext", Phrase)],
         write("log"),
         DryRun::No,
         "Write a message to the cluster log",

@@ -4,7 +4,7 @@ use crate::commands::{
     crush_classes, crush_places, crush_tree, crush_tunables, crush_weight_sets,
     table::{
         ArgumentKind::{Choice, Confirm, Decimal, Integer, Osd, Osds, Pool, Words},
-        CONFIRM, CommandSpec, DryRun, TEXT, change, may, need, query, read, write,
+        CommandSpec, DryRun, TEXT, change, may, need, query, read, write,
     },
 };
 
@@ -159,7 +159,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     ),
     change(
         "osd crush swap-bucket",
-        &[need("source", TEXT), need("dest", TEXT), CONFIRM],
+        &[need("source", TEXT), need("dest", TEXT)],
         write("osd"),
         DryRun::Placement,
         "Swap the contents of two buckets",
@@ -303,7 +303,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         &[],
         write("osd"),
         DryRun::Placement,
-        "Replace the CRUSH map with the binary map given with -i",
+        "Replace the CRUSH map with the binary or text map given with -i",
         crush_tree::setcrushmap,
     ),
 ];

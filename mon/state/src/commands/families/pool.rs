@@ -31,7 +31,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
             may("autoscale_mode", Choice(&["off", "warn", "on"])),
         ],
         write("osd"),
-        DryRun::No,
+        DryRun::Placement,
         "Create a pool",
         pool::create,
     ),
@@ -76,7 +76,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     ),
     change(
         "osd pool set",
-        &[need("pool", Pool), need("var", TEXT), need("val", TEXT), CONFIRM],
+        &[need("pool", Pool), need("var", TEXT), need("val", TEXT)],
         write("osd"),
         DryRun::Placement,
         "Change a setting of a pool",
@@ -84,14 +84,10 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     ),
     change(
         "osd pool set-quota",
-        &[
-            need("pool", Pool),
-            need("field", Choice(&["max_objects", "max_bytes"])),
-            need("val", Integer { min: 0, max: u64::MAX }),
-        ],
+        &[need("pool", Pool), need("field", Choice(&["max_objects", "max_bytes"])), need("val", TEXT)],
         write("osd"),
         DryRun::No,
-        "Set the object or byte quota of a pool; 0 removes the quota",
+        "Set the quota of a pool in objects, or in bytes such as 10G; 0 removes the quota",
         pool::set_quota,
     ),
     query(

@@ -13,7 +13,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "osd pg-temp",
         &[need("pgid", Pg), may("id", Osds)],
         write("osd"),
-        DryRun::No,
+        DryRun::Placement,
         "Set the temporary acting set of a PG, or clear it if no OSD is given",
         exceptions::pg_temp,
     ),

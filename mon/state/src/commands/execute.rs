@@ -1,0 +1,51 @@
+//! Executes a changing command, with `--dry-run` and the availability guard if the command can change placement.
+
+use types::{Error, Result};
+use wire::CommandAnswer;
+
+use super::{
+    Arguments, Handler, dry_run,
+    table::{CONFIRM, CommandSpec, DRY_RUN, DryRun},
+    view::View,
+};
+use crate::{availability, draft::Draft};
+
+/// The result of a changing command.
+pub(crate) enum Executed {
+    /// The draft holds the command's changes.
+    Applied(CommandAnswer),
+    /// `--dry-run`: the draft is unchanged.
+    DryRun(CommandAnswer),
+}
+
+/// Adds the command's changes to the draft. After an error, the caller must roll the draft back.
+pub(crate) fn execute(
+    spec: &CommandSpec,
+    view: &View<'_>,
+    draft: &mut Draft,
+    arguments: &Arguments,
+) -> Result<Executed> {
+    let Handler::Change(change) = spec.handler else {
+        return Err(Error::internal(format!("`{}` is read-only and cannot be executed as a change", spec.prefix)));
+    };
+    let is_dry_run = arguments.is_confirmed(DRY_RUN.name);
+    if spec.dry_run == DryRun::No || (arguments.is_confirmed(CONFIRM.name) && !is_dry_run) {
+        return change(view, draft, arguments).map(Executed::Applied);
+    }
+    let (checkpoint, before) = (draft.checkpoint(), draft.map().clone());
+    let answer = change(view, draft, arguments)?;
+    let changes = draft.changes_since(&checkpoint);
+    let outages = availability::outages(&before, draft.map(), changes, view.settings.pool_default_size())?;
+    if is_dry_run {
+        let answer = dry_run::answer(view, &before, draft, &outages)?;
+        draft.roll_back(checkpoint);
+        return Ok(Executed::DryRun(answer));
+    }
+    if outages.is_empty() {
+        return Ok(Executed::Applied(answer));
+    }
+    Err(Error::invalid(format!(
+        "this change would block client I/O: {}; add --yes-i-really-mean-it to make it anyway",
+        availability::describe(&outages)
+    )))
+}
