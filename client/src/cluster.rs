@@ -173,6 +173,11 @@ impl Cluster {
         self.shared.client
     }
 
+    /// The number of operations that this client has submitted to OSDs, not counting retries.
+    pub fn operation_count(&self) -> u64 {
+        self.shared.submitter.count()
+    }
+
     /// The latest cluster map that this client has received.
     pub fn map(&self) -> Arc<PublishedMap> {
         Arc::clone(&self.shared.maps.borrow())

@@ -82,6 +82,10 @@ impl Submitter {
         Self { driver, next_handle: AtomicU64::new(1), timeout }
     }
 
+    pub fn count(&self) -> u64 {
+        self.next_handle.load(Ordering::Relaxed) - 1
+    }
+
     /// What an operation is, in one place from the beginning: futures are moved, and so are all that wait for them.
     pub fn describe(&self, pool: PoolId, target: Target, ops: Vec<SubOp>, terms: Terms) -> Box<Submission> {
         let is_large_read =
