@@ -7,6 +7,7 @@ pub mod lock;
 pub mod log;
 pub mod numeric;
 pub mod queue;
+pub mod rbd;
 pub mod refcount;
 pub mod s3_index;
 pub mod timeindex;
@@ -25,6 +26,7 @@ pub(crate) fn all() -> Vec<Box<dyn ObjectClass>> {
         Box::new(log::Log),
         Box::new(numeric::Numeric),
         Box::new(queue::Queue),
+        Box::new(rbd::Rbd),
         Box::new(refcount::Refcount),
         Box::new(s3_index::S3Index),
         Box::new(timeindex::TimeIndex),
