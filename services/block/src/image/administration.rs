@@ -1,0 +1,164 @@
+//! The description, size, lock and metadata of an open image.
+
+use std::collections::BTreeMap;
+
+use client::{
+    Error, ErrorCode, OpBuilder, Result, Watcher,
+    classes::rbd::{METADATA_PREFIX, MetadataChange},
+};
+use types::ClientId;
+
+use crate::{
+    FEATURES, Image, ImageInfo, ImageSpec, LockOwner, ParentInfo, Progress,
+    location::{call, list_omap, reserved},
+    lock::Event,
+    maintenance::Task,
+    tasks::locked,
+    throttle::Limits,
+};
+
+impl Image {
+    /// Describes the image as it is stored now.
+    pub async fn info(&self) -> Result<ImageInfo> {
+        self.session.check_open()?;
+        let state = self.session.refresh().await?;
+        let (header, view) = (&state.header, state.view(self.opened.at)?);
+        let parent = match &view.parent {
+            Some(parent) => {
+                let (spec, in_trash) = self.name_of(&parent.location.image).await?;
+                let snapshot = parent.location.read().await?.0.snapshot(parent.at)?.name.clone();
+                let spec = ImageSpec { snapshot: Some(snapshot), ..spec };
+                Some(ParentInfo { spec, id: parent.location.image.id.clone(), in_trash, overlap: view.overlap })
+            }
+            None => None,
+        };
+        Ok(ImageInfo {
+            id: self.id().to_owned(),
+            size: view.size,
+            order: header.order,
+            object_size: view.layout.object_size(),
+            objects: view.size.div_ceil(view.layout.object_size()),
+            block_name_prefix: view.location.data_prefix(),
+            data_pool: header.data_pool.map(|_| state.data.name().to_owned()),
+            parent,
+            snapshot_count: header.snapshots.iter().filter(|snapshot| !snapshot.removed).count(),
+            created_ms: header.created_ms,
+            modified_ms: header.modified_ms,
+            features: FEATURES.iter().copied().chain(header.data_pool.map(|_| "data-pool")).collect(),
+        })
+    }
+
+    /// Sets the size in bytes. Shrinking discards data, and fails without `allow_shrink`. The lock owner runs this.
+    pub async fn resize(&self, size: u64, allow_shrink: bool, progress: Progress<'_>) -> Result<()> {
+        self.check_writable()?;
+        self.session.run_at_owner(Task::Resize { size, allow_shrink }, progress).await
+    }
+
+    /// Frees aligned runs of zeroes. `sparse_size` is the shortest run: a power of two from 4096 to the object size.
+    /// The lock owner runs this, and its I/O continues meanwhile.
+    pub async fn sparsify(&self, sparse_size: u64, progress: Progress<'_>) -> Result<()> {
+        self.check_writable()?;
+        self.session.run_at_owner(Task::Sparsify(sparse_size), progress).await
+    }
+
+    /// Sets or clears the image's persistent write protection. The lock owner runs this.
+    ///
+    /// While the image is protected, changes of its data, size and snapshots fail with [`ErrorCode::ReadOnly`], except
+    /// through handles opened with `override_write_protection`. Its metadata stays writable.
+    pub async fn set_write_protected(&self, protected: bool) -> Result<()> {
+        self.check_writable()?;
+        self.session.run_at_owner(Task::WriteProtect(protected), &|_, _| {}).await
+    }
+
+    /// Whether the image is write-protected. The cached value follows changes by other clients.
+    pub fn is_write_protected(&self) -> bool {
+        self.session.states.borrow().header.write_protected
+    }
+
+    /// The client that owns the exclusive lock.
+    pub async fn lock_owner(&self) -> Result<Option<LockOwner>> {
+        self.session.check_open()?;
+        let lock = self.session.refresh().await?.header.lock;
+        Ok(lock.map(|lock| LockOwner { client: lock.client, since_ms: lock.since_ms }))
+    }
+
+    /// Whether this handle owns the lock, as far as it knows.
+    pub fn is_lock_owner(&self) -> bool {
+        locked(&self.session.ownership).machine.is_owner()
+    }
+
+    /// Takes the lock and keeps it until [`lock_release`](Self::lock_release) or [`close`](Self::close). Meanwhile
+    /// the writes of other clients fail with [`ErrorCode::LockBusy`].
+    pub async fn lock_acquire(&self) -> Result<()> {
+        self.check_unprotected().await?;
+        let _permit = self.session.permit().await?;
+        self.session.lock_event(Event::Pin);
+        Ok(())
+    }
+
+    /// Releases the lock after the changes in flight. The next change takes the lock again.
+    pub async fn lock_release(&self) -> Result<()> {
+        self.check_writable()?;
+        self.session.lock_request(Event::Release).await.map(drop)
+    }
+
+    /// Permanently fences `owner` and frees the lock. Fails with `NotFound` if `owner` does not own the lock.
+    pub async fn lock_break(&self, owner: ClientId) -> Result<()> {
+        self.check_writable()?;
+        if owner == self.client_id() {
+            return Err(Error::invalid("a client cannot break its own lock; release the lock instead"));
+        }
+        let not_owner = || Error::not_found(format!("client.{owner} does not own the lock of `{}`", self.spec()));
+        if self.session.refresh().await?.header.owner() != Some(owner) {
+            return Err(not_owner());
+        }
+        match self.session.location.break_lock(owner).await {
+            Err(error) if error.code() == Some(ErrorCode::CompareFailed) => Err(not_owner()),
+            Err(error) => Err(error),
+            Ok(()) => self.session.publish().await.map(drop),
+        }
+    }
+
+    /// Lists the other clients that have the image open.
+    pub async fn watchers(&self) -> Result<Vec<Watcher>> {
+        self.session.check_open()?;
+        let mut watchers = self.session.location.header().watchers().await?;
+        watchers.retain(|watcher| watcher.client != self.client_id());
+        Ok(watchers)
+    }
+
+    /// Reads one metadata value.
+    pub async fn metadata_get(&self, key: &str) -> Result<Option<String>> {
+        self.session.check_open()?;
+        let values = self.session.location.header().omap_values([format!("{METADATA_PREFIX}{key}")]).await?;
+        Ok(values.values().next().map(|value| String::from_utf8_lossy(value).into_owned()))
+    }
+
+    /// Sets a metadata key of up to 255 bytes to a value of up to 64 KiB. An image has at most 1,000 keys.
+    ///
+    /// The keys `conf_rbd_qos_[read_|write_]{iops|bps}_{limit|burst}` limit the I/O of each open handle. They are
+    /// validated here and take effect at once.
+    pub async fn metadata_set(&self, key: &str, value: &str) -> Result<()> {
+        Limits::default().set(key, value)?;
+        self.change_metadata(OpBuilder::new().full_try(), key, Some(value)).await
+    }
+
+    /// Reads all metadata.
+    pub async fn metadata_list(&self) -> Result<BTreeMap<String, String>> {
+        self.session.check_open()?;
+        let entries = list_omap(&self.session.location.header(), METADATA_PREFIX).await?;
+        Ok(entries.into_iter().map(|(key, value)| (key, String::from_utf8_lossy(&value).into_owned())).collect())
+    }
+
+    /// Removes a metadata key. Fails with `NotFound` if the key does not exist.
+    pub async fn metadata_remove(&self, key: &str) -> Result<()> {
+        self.change_metadata(reserved(), key, None).await
+    }
+
+    async fn change_metadata(&self, operation: OpBuilder, key: &str, value: Option<&str>) -> Result<()> {
+        self.check_writable()?;
+        let change = MetadataChange { key: key.to_owned(), value: value.map(str::to_owned) };
+        call(&self.session.location.header(), operation, "metadata_change", &change).await?;
+        self.session.publish().await.map(drop)
+    }
+}

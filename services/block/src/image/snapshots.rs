@@ -1,0 +1,115 @@
+//! The snapshots and clones of an open image.
+
+use client::{
+    Error, ErrorCode, Result, SnapshotId,
+    classes::rbd::{CHILD_PREFIX, Change, ChildLink, ImageRef},
+};
+
+use crate::{
+    ChildInfo, Image, ImageSpec, Progress, SnapshotInfo,
+    directory::Directory,
+    location::{Location, list_omap},
+    maintenance::Task,
+};
+
+impl Image {
+    /// Creates a snapshot that includes every acknowledged write. The lock owner runs this.
+    pub async fn snapshot_create(&self, name: &str) -> Result<()> {
+        self.check_writable()?;
+        client::classes::rbd::check_name("snapshot", name)?;
+        self.session.run_at_owner(Task::Snapshot(name.to_owned()), &|_, _| {}).await
+    }
+
+    /// Lists the snapshots, oldest first.
+    pub async fn snapshots(&self) -> Result<Vec<SnapshotInfo>> {
+        self.session.check_open()?;
+        let state = self.session.refresh().await?;
+        let visible = state.header.snapshots.iter().filter(|snapshot| !snapshot.removed);
+        let described = visible.map(|snapshot| SnapshotInfo {
+            id: snapshot.id.0,
+            name: snapshot.name.clone(),
+            size: snapshot.size,
+            created_ms: snapshot.created_ms,
+            protected: snapshot.protected,
+            children: snapshot.children,
+        });
+        Ok(described.collect())
+    }
+
+    /// Removes an unprotected snapshot. A snapshot with clones leaves the list, and is freed with its last clone.
+    pub async fn snapshot_remove(&self, name: &str) -> Result<()> {
+        self.check_writable()?;
+        let location = &self.session.location;
+        // Finishes an interrupted removal even if this call then fails because the name is already gone.
+        location.free_snapshots(&self.session.refresh().await?.header).await?;
+        let state = self.session.change(Change::RemoveSnapshot(name.to_owned())).await?;
+        location.free_snapshots(&state.header).await
+    }
+
+    /// Renames a snapshot.
+    pub async fn snapshot_rename(&self, from: &str, to: &str) -> Result<()> {
+        self.change_header(Change::RenameSnapshot { from: from.to_owned(), to: to.to_owned() }).await
+    }
+
+    /// Atomically restores the size and content of a snapshot. This handle takes the lock.
+    pub async fn snapshot_rollback(&self, name: &str, progress: Progress<'_>) -> Result<()> {
+        self.check_unprotected().await?;
+        self.session.refresh().await?.header.snapshot_named(name)?;
+        self.session.run_here(self.session.job(Task::Rollback(name.to_owned()))?, progress).await
+    }
+
+    /// Protects a snapshot from removal.
+    pub async fn snapshot_protect(&self, name: &str) -> Result<()> {
+        self.change_header(Change::Protect(name.to_owned())).await
+    }
+
+    /// Unprotects a snapshot. Fails with [`ErrorCode::Busy`] while the snapshot has clones.
+    pub async fn snapshot_unprotect(&self, name: &str) -> Result<()> {
+        self.change_header(Change::Unprotect(name.to_owned())).await
+    }
+
+    /// Lists the clones of the opened snapshot, or of all snapshots if the live image is open.
+    pub async fn children(&self) -> Result<Vec<ChildInfo>> {
+        self.session.check_open()?;
+        let mut children = Vec::new();
+        for record in list_omap(&self.session.location.header(), CHILD_PREFIX).await?.into_values() {
+            let ChildLink { snapshot, child } = serde_json::from_slice(&record)
+                .map_err(|error| Error::damaged(format!("cannot decode the link to a clone: {error}")))?;
+            if self.opened.at != SnapshotId::HEAD && self.opened.at != snapshot {
+                continue;
+            }
+            match self.name_of(&child).await {
+                Ok((spec, in_trash)) => children.push(ChildInfo { spec, id: child.id, in_trash }),
+                Err(error) if error.code() == Some(ErrorCode::NoPool) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        children.sort_by(|one, other| one.spec.cmp(&other.spec));
+        Ok(children)
+    }
+
+    /// Copies all inherited data into the clone and its snapshots, and detaches the clone from its parent. The lock
+    /// owner runs this, and its I/O continues meanwhile.
+    pub async fn flatten(&self, progress: Progress<'_>) -> Result<()> {
+        self.check_writable()?;
+        if self.session.refresh().await?.header.parent.is_none() {
+            return Err(Error::invalid(format!("`{}` has no parent", self.spec())));
+        }
+        self.session.run_at_owner(Task::Flatten, progress).await
+    }
+
+    /// The current name of a related image, or its id if it has none, and whether the image is in the trash.
+    pub(super) async fn name_of(&self, image: &ImageRef) -> Result<(ImageSpec, bool)> {
+        let location = Location::find(self.session.location.cluster(), image).await?;
+        let entry = Directory::of(&location.pool).find_id(&image.id).await?;
+        let (name, in_trash) =
+            entry.map_or_else(|| (image.id.clone(), false), |entry| (entry.name, entry.trash.is_some()));
+        let (pool, namespace) = (location.pool.name().to_owned(), image.namespace.clone());
+        Ok((ImageSpec { pool, namespace, image: name, snapshot: None }, in_trash))
+    }
+
+    async fn change_header(&self, change: Change) -> Result<()> {
+        self.check_writable()?;
+        self.session.change(change).await.map(drop)
+    }
+}

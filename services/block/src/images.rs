@@ -1,0 +1,202 @@
+//! The images of one pool and namespace: creating, cloning, listing, opening and renaming. The other methods are in
+//! `images/`.
+
+mod namespaces;
+mod removal;
+mod trash;
+
+use client::{
+    Cluster, CommandArguments, Error, OpBuilder, Pool, Result,
+    classes::rbd::{Change, ChildLink, DirectoryChange, Entry, Header, NAME_PREFIX, ORDERS, Parent, check_name},
+};
+use telemetry::clock::wall_clock_milliseconds;
+use tokio::runtime::Handle;
+
+use crate::{
+    Image, ImageEntry, ImageSpec, OpenOptions,
+    directory::Directory,
+    location::{Location, call},
+    tasks::{Uncancellable, random_number},
+    view::View,
+};
+
+/// Bytes in a data object, unless [`CreateOptions`] says otherwise.
+pub const OBJECT_SIZE_DEFAULT: u64 = 4 << 20;
+
+/// The properties that are fixed when an image is created.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct CreateOptions {
+    /// A power of two from 4 KiB to 32 MiB. The default is [`OBJECT_SIZE_DEFAULT`], or the parent's for a clone.
+    pub object_size: Option<u64>,
+    /// The pool for the data objects. The default is the image's pool.
+    pub data_pool: Option<String>,
+}
+
+/// The images of one pool and namespace.
+#[derive(Debug, Clone)]
+pub struct Images {
+    /// With the namespace applied.
+    pool: Pool,
+    namespace: String,
+}
+
+impl Images {
+    /// The empty namespace is the default one. Fails with `NotFound` if the pool or the namespace does not exist.
+    pub async fn new(cluster: &Cluster, pool: &str, namespace: &str) -> Result<Self> {
+        let images = Self { pool: cluster.pool(pool).await?.namespace(namespace), namespace: namespace.to_owned() };
+        if !namespace.is_empty() {
+            check_name("namespace", namespace)?;
+            if !images.directory().exists().await? {
+                return Err(images.no_namespace(namespace));
+            }
+        }
+        Ok(images)
+    }
+
+    /// The pool's name.
+    pub fn pool_name(&self) -> &str {
+        self.pool.name()
+    }
+
+    /// Empty for the default namespace.
+    pub fn namespace(&self) -> &str {
+        &self.namespace
+    }
+
+    /// Tags the pool with the application `rbd` and creates its directory. Idempotent, and not required for `create`.
+    pub async fn init(&self) -> Result<()> {
+        let arguments = [("pool", self.pool.name()), ("app", "rbd")].map(|(name, value)| (name.into(), value.into()));
+        self.pool.cluster().command("osd pool application enable", CommandArguments::from(arguments), "").await?;
+        Directory::of(&self.pool.namespace("")).0.update().create().full_try().run().await?;
+        Ok(())
+    }
+
+    /// Creates an empty image of up to 1 EiB. It takes no space until it is written.
+    pub async fn create(&self, name: &str, size: u64, options: &CreateOptions) -> Result<()> {
+        let header = self.new_header(size, OBJECT_SIZE_DEFAULT, options).await?;
+        self.add(name, header).await
+    }
+
+    /// Creates a clone of a snapshot in any pool. The snapshot does not have to be protected.
+    pub async fn create_clone(&self, parent: &ImageSpec, name: &str, options: &CreateOptions) -> Result<()> {
+        let Some(snapshot) = &parent.snapshot else {
+            return Err(Error::invalid(format!(
+                "invalid parent `{parent}`: expected a snapshot, as in IMAGE@SNAPSHOT"
+            )));
+        };
+        let cluster = self.pool.cluster();
+        let images = Self::new(cluster, &parent.pool, &parent.namespace).await?;
+        let location = images.location(&images.entry(&parent.image).await?.id);
+        let snapshot = location.read().await?.0.snapshot_named(snapshot)?.id;
+        let link = Parent { image: location.image, snapshot, flattened: false };
+        let view = View::of_parent(cluster, &link, 1).await?;
+        let header = self.new_header(view.size, view.layout.object_size(), options).await?;
+        self.add(name, Header { parent: Some(link), overlap: view.size, ..header }).await
+    }
+
+    /// Lists the images by name, without the trash.
+    pub async fn list(&self) -> Result<Vec<ImageEntry>> {
+        let entries = self.directory().list(NAME_PREFIX).await?;
+        Ok(entries.into_iter().map(|Entry { name, id, .. }| ImageEntry { name, id }).collect())
+    }
+
+    /// Opens an image with a client id of its own.
+    pub async fn open(&self, name: &str, options: &OpenOptions) -> Result<Image> {
+        self.open_entry(self.entry(name).await?, options).await
+    }
+
+    /// Opens an image by its id. The image may be in the trash.
+    pub async fn open_by_id(&self, id: &str, options: &OpenOptions) -> Result<Image> {
+        let missing = || Error::not_found(format!("pool `{}` has no image with id `{id}`", self.pool.name()));
+        self.open_entry(self.directory().find_id(id).await?.ok_or_else(missing)?, options).await
+    }
+
+    /// Renames an image within its pool and namespace. Open handles and clones are not affected.
+    pub async fn rename(&self, from: &str, to: &str) -> Result<()> {
+        self.entry(from).await?;
+        self.directory().change(&DirectoryChange::Rename { from: from.to_owned(), to: to.to_owned() }).await
+    }
+
+    async fn open_entry(&self, entry: Entry, options: &OpenOptions) -> Result<Image> {
+        let (location, spec) = (self.location(&entry.id), self.spec(&entry.name));
+        let opened = Box::pin(Image::open_at(&location, spec.clone(), options)).await;
+        opened.map_err(|error| error.context(format!("open `{spec}`")))
+    }
+
+    async fn new_header(&self, size: u64, default_object_size: u64, options: &CreateOptions) -> Result<Header> {
+        let object_size = options.object_size.unwrap_or(default_object_size);
+        let order = ORDERS.into_iter().find(|order| 1 << order == object_size).ok_or_else(|| {
+            Error::invalid(format!("invalid object size {object_size}: expected a power of two from 4 KiB to 32 MiB"))
+        })?;
+        let mut header = Header::new(size, order, wall_clock_milliseconds());
+        header.check()?;
+        if let Some(name) = &options.data_pool {
+            header.data_pool = Some(self.pool.cluster().pool(name).await?.id()).filter(|id| *id != self.pool.id());
+        }
+        Ok(header)
+    }
+
+    /// The name is claimed first, so that whatever a crash leaves behind can be listed and removed.
+    async fn add(&self, name: &str, header: Header) -> Result<()> {
+        check_name("image", name)?;
+        let (images, name, id) = (self.clone(), name.to_owned(), format!("{:016x}", random_number()?));
+        let add = async move {
+            let claim = OpBuilder::new().full_try();
+            let claim = if images.namespace.is_empty() { claim.create() } else { claim };
+            let entry = DirectoryChange::Add { name, id: id.clone() };
+            call(&images.directory().0, claim, "directory_change", &entry).await?;
+            let built = images.build(&id, &header).await;
+            if built.is_err()
+                && let Err(error) = images.remove_id(&id, &|_, _| {}).await
+            {
+                tracing::warn!(image = id, %error, "cannot remove an incompletely created image");
+            }
+            built
+        };
+        Uncancellable::new(&Handle::current(), add).await
+    }
+
+    async fn build(&self, id: &str, header: &Header) -> Result<()> {
+        let location = self.location(id);
+        call(&location.header(), OpBuilder::new().full_try(), "header_create", header).await?;
+        location.map().update().create_exclusive().full_try().run().await?;
+        if let Some(parent) = &header.parent {
+            let link = ChildLink { snapshot: parent.snapshot, child: location.image.clone() };
+            let parent = Location::find(location.cluster(), &parent.image).await?;
+            call(&parent.header(), OpBuilder::new().full_try(), "child_attach", &link).await?;
+        }
+        let ready = async {
+            location.change(&Change::Ready).await?;
+            let removed = || Error::not_found("the image was removed while it was being created");
+            self.directory().find_id(id).await?.ok_or_else(removed).map(drop)
+        };
+        let ready = ready.await;
+        // A concurrent removal may have deleted the header before the link above existed.
+        if ready.is_err()
+            && let Some(parent) = &header.parent
+            && location.try_read().await?.is_none_or(|(header, _)| header.check_ready().is_err())
+        {
+            location.detach_from(parent).await?;
+        }
+        ready
+    }
+
+    async fn entry(&self, name: &str) -> Result<Entry> {
+        check_name("image", name)?;
+        let missing = || Error::not_found(format!("image `{}` does not exist", self.spec(name)));
+        self.directory().find(NAME_PREFIX, name).await?.ok_or_else(missing)
+    }
+
+    fn directory(&self) -> Directory {
+        Directory::of(&self.pool)
+    }
+
+    fn location(&self, id: &str) -> Location {
+        Location::new(&self.pool, &self.namespace, id)
+    }
+
+    fn spec(&self, name: &str) -> ImageSpec {
+        let (pool, namespace) = (self.pool.name().to_owned(), self.namespace.clone());
+        ImageSpec { pool, namespace, image: name.to_owned(), snapshot: None }
+    }
+}

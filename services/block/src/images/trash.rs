@@ -1,0 +1,96 @@
+//! The trash: images without a name that can still be restored.
+
+use std::time::Duration;
+
+use client::{
+    Error, ErrorCode, Result,
+    classes::rbd::{DirectoryChange, Entry, Stage, TRASH_PREFIX},
+};
+use telemetry::clock::wall_clock_milliseconds;
+
+use crate::{Images, Progress, TrashEntry};
+
+impl Images {
+    /// Moves an image to the trash and returns its id. Its snapshots, clones and open handles keep working.
+    ///
+    /// For the duration of `delay`, only a forced [`trash_remove`](Self::trash_remove) removes the image.
+    pub async fn trash_move(&self, name: &str, delay: Duration) -> Result<String> {
+        let id = self.entry(name).await?.id;
+        let deleted_ms = wall_clock_milliseconds();
+        let expires_ms = deleted_ms.saturating_add(u64::try_from(delay.as_millis()).unwrap_or(u64::MAX));
+        self.directory().change(&DirectoryChange::Trash { id: id.clone(), deleted_ms, expires_ms }).await?;
+        Ok(id)
+    }
+
+    /// Lists the trash by image id.
+    pub async fn trash_list(&self) -> Result<Vec<TrashEntry>> {
+        Ok(self.directory().list(TRASH_PREFIX).await?.into_iter().filter_map(describe).collect())
+    }
+
+    /// Restores an image from the trash under its last name, or under `new_name`.
+    pub async fn trash_restore(&self, id: &str, new_name: Option<&str>) -> Result<()> {
+        self.trash_entry(id).await?;
+        self.directory()
+            .change(&DirectoryChange::Restore { id: id.to_owned(), name: new_name.map(str::to_owned) })
+            .await
+    }
+
+    /// Removes an image from the trash, under the conditions of [`remove`](Self::remove). Without `force`, fails with
+    /// [`ErrorCode::Busy`] until the image's delay has expired.
+    pub async fn trash_remove(&self, id: &str, force: bool, progress: Progress<'_>) -> Result<()> {
+        let left_ms = self.trash_entry(id).await?.expires_ms.saturating_sub(wall_clock_milliseconds());
+        if left_ms > 0 && !force {
+            let seconds = left_ms.div_ceil(1000);
+            let message = format!("image `{id}` is protected for another {seconds} s; force the removal to override");
+            return Err(Error::coded(ErrorCode::Busy, message));
+        }
+        let set_removing = |removing| DirectoryChange::SetRemoving { id: id.to_owned(), removing };
+        self.directory().change(&set_removing(true)).await?;
+        let removed = self.remove_id(id, progress).await;
+        if removed.is_err()
+            && self.location(id).try_read().await?.is_some_and(|(header, _)| header.stage == Stage::Ready)
+        {
+            self.directory().change(&set_removing(false)).await?;
+        }
+        removed.map_err(|error| error.context(format!("remove image `{id}` from the trash")))
+    }
+
+    /// Removes every image that expired by `expired_before_ms`, or by now, and returns each with its outcome.
+    /// Progress counts images.
+    pub async fn trash_purge(
+        &self,
+        expired_before_ms: Option<u64>,
+        progress: Progress<'_>,
+    ) -> Result<Vec<(TrashEntry, Result<()>)>> {
+        let limit_ms = expired_before_ms.unwrap_or_else(wall_clock_milliseconds);
+        let mut left = self.trash_list().await?;
+        left.retain(|entry| entry.expires_ms <= limit_ms);
+        let total = left.len() as u64;
+        let mut outcomes = Vec::new();
+        // Removing a clone can make its parent removable, so passes repeat while they achieve something.
+        loop {
+            let (before, mut failed) = (outcomes.len(), Vec::new());
+            for entry in left {
+                match self.trash_remove(&entry.id, true, &|_, _| {}).await {
+                    Ok(()) => outcomes.push((entry, Ok(()))),
+                    Err(error) => failed.push((entry, Err(error))),
+                }
+                progress(outcomes.len() as u64, total);
+            }
+            if failed.is_empty() || outcomes.len() == before {
+                outcomes.extend(failed);
+                return Ok(outcomes);
+            }
+            left = failed.into_iter().map(|(entry, _)| entry).collect();
+        }
+    }
+
+    async fn trash_entry(&self, id: &str) -> Result<TrashEntry> {
+        let missing = || Error::not_found(format!("the trash has no image with id `{id}`"));
+        self.directory().find(TRASH_PREFIX, id).await?.and_then(describe).ok_or_else(missing)
+    }
+}
+
+fn describe(Entry { id, name, trash, .. }: Entry) -> Option<TrashEntry> {
+    trash.map(|trash| TrashEntry { id, name, deleted_ms: trash.deleted_ms, expires_ms: trash.expires_ms })
+}

@@ -1,0 +1,109 @@
+//! Descriptions of images, snapshots and locks. Times are in milliseconds since 1970, and sizes in bytes.
+
+use types::ClientId;
+
+use crate::ImageSpec;
+
+/// Ceph's names of the features that every image has.
+pub const FEATURES: &[&str] = &["layering", "exclusive-lock", "object-map", "fast-diff", "deep-flatten"];
+
+/// A listed image.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ImageEntry {
+    /// The image's name.
+    pub name: String,
+    /// Stays the same across renames.
+    pub id: String,
+}
+
+/// An image in the trash.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TrashEntry {
+    /// Names the image while it is in the trash.
+    pub id: String,
+    /// The image's last name.
+    pub name: String,
+    /// When the image was moved to the trash.
+    pub deleted_ms: u64,
+    /// Until then only a forced removal removes the image.
+    pub expires_ms: u64,
+}
+
+/// The properties of an open image or snapshot.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ImageInfo {
+    /// Stays the same across renames.
+    pub id: String,
+    /// The size of the opened snapshot, or of the live image.
+    pub size: u64,
+    /// Base-2 logarithm of the object size.
+    pub order: u8,
+    /// The size of a full data object.
+    pub object_size: u64,
+    /// The number of data objects of a fully written image.
+    pub objects: u64,
+    /// Data objects are named by this prefix, a dot, and their index as 16 hexadecimal digits.
+    pub block_name_prefix: String,
+    /// The pool of the data objects, if it is not the image's pool.
+    pub data_pool: Option<String>,
+    /// The snapshot that the image is a clone of.
+    pub parent: Option<ParentInfo>,
+    /// The number of snapshots.
+    pub snapshot_count: usize,
+    /// When the image was created.
+    pub created_ms: u64,
+    /// When a client last took the lock in order to change the image.
+    pub modified_ms: u64,
+    /// [`FEATURES`], and `data-pool` if the image has one.
+    pub features: Vec<&'static str>,
+}
+
+/// The parent of a clone.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ParentInfo {
+    /// The parent's current name, with the snapshot.
+    pub spec: ImageSpec,
+    /// The parent's image id.
+    pub id: String,
+    /// Whether the parent image is in the trash.
+    pub in_trash: bool,
+    /// The clone inherits data below this offset.
+    pub overlap: u64,
+}
+
+/// A clone of a snapshot.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ChildInfo {
+    /// The clone's current name.
+    pub spec: ImageSpec,
+    /// The clone's image id.
+    pub id: String,
+    /// Whether the clone is in the trash.
+    pub in_trash: bool,
+}
+
+/// A snapshot of an image.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SnapshotInfo {
+    /// Higher than the ids of the image's earlier snapshots.
+    pub id: u64,
+    /// The snapshot's name.
+    pub name: String,
+    /// The image size at the snapshot.
+    pub size: u64,
+    /// When the snapshot was created.
+    pub created_ms: u64,
+    /// A protected snapshot cannot be removed.
+    pub protected: bool,
+    /// The number of clones.
+    pub children: u32,
+}
+
+/// The owner of an image's exclusive lock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LockOwner {
+    /// The client id of the owner's open image.
+    pub client: ClientId,
+    /// When the owner took the lock.
+    pub since_ms: u64,
+}

@@ -1,0 +1,53 @@
+//! Block images: thin-provisioned virtual disks with snapshots and clones, stored as objects.
+//!
+//! ```
+//! # testing::run(async |pool| {
+//! use block::{CreateOptions, Images, OpenOptions};
+//!
+//! let images = Images::new(pool.cluster(), "demo", "").await?;
+//! images.create("disk", 10 << 30, &CreateOptions::default()).await?;
+//! let disk = images.open("disk", &OpenOptions::default()).await?;
+//! disk.write(4096, "hello".into()).await?;
+//! disk.snapshot_create("first").await?;
+//! disk.discard(0, 1 << 20).await?;
+//! assert_eq!(disk.at_snapshot("first").await?.read(4096, 5).await?, "hello");
+//! disk.close().await
+//! # });
+//! ```
+//!
+//! [`Images`] manages the images of a pool and namespace, and [`Image`] is an open image. The formats and protocols are
+//! described in `docs/internals/block.md`.
+//!
+//! Invariants
+//! 1. A change is acknowledged only when the cluster has stored it durably.
+//! 2. Only the owner of the exclusive lock changes data objects and marks the object map.
+//! 3. The object map may claim that an absent object exists or that an unchanged object changed, never the opposite.
+//! 4. A lock permit is held until every operation that was sent under it has been answered.
+
+mod diff;
+mod directory;
+mod image;
+mod images;
+mod info;
+mod layout;
+mod location;
+mod lock;
+mod maintenance;
+mod object_locks;
+mod object_map;
+mod ownership;
+mod peers;
+mod session;
+mod spec;
+mod tasks;
+mod throttle;
+mod view;
+mod writer;
+
+pub use diff::{DiffExtent, DiffOptions};
+pub use image::{Image, OpenOptions, REQUEST_BYTES_MAX};
+pub use images::{CreateOptions, Images, OBJECT_SIZE_DEFAULT};
+pub use info::{ChildInfo, FEATURES, ImageEntry, ImageInfo, LockOwner, ParentInfo, SnapshotInfo, TrashEntry};
+pub use spec::ImageSpec;
+pub use tasks::Progress;
+pub use types::ClientId;

@@ -1,0 +1,253 @@
+//! The objects of one image, and the header operations that need no open image.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use bytes::Bytes;
+use client::{
+    Cluster, Error, ErrorCode, ErrorKind, Object, OpBuilder, OpFailure, OpSuccess, Pool, Result, SubOpResult,
+    classes::{
+        encode_json,
+        rbd::{self, Change, ChildLink, Header, HeaderChange, ImageRef, Parent},
+    },
+};
+use serde::Serialize;
+use types::{ClientId, PoolId, limits};
+
+use crate::{
+    object_map,
+    peers::Message,
+    throttle::{Limits, QOS_PREFIX},
+};
+
+/// How long a notification waits for a watcher that does not reply.
+pub(crate) const NOTIFY_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const PAGE_KEYS: u32 = 1000;
+const _: () = assert!(PAGE_KEYS as usize <= limits::PAGE_KEYS_MAX);
+
+/// An image's pool, namespace and id.
+#[derive(Debug, Clone)]
+pub(crate) struct Location {
+    /// With the namespace applied.
+    pub pool: Pool,
+    pub image: ImageRef,
+}
+
+impl Location {
+    pub fn new(pool: &Pool, namespace: &str, id: &str) -> Self {
+        let image = ImageRef { pool: pool.id(), namespace: namespace.to_owned(), id: id.to_owned() };
+        Self { pool: pool.namespace(namespace), image }
+    }
+
+    pub async fn find(cluster: &Cluster, image: &ImageRef) -> Result<Self> {
+        Ok(Self::new(&pool_by_id(cluster, image.pool).await?, &image.namespace, &image.id))
+    }
+
+    pub fn cluster(&self) -> &Cluster {
+        self.pool.cluster()
+    }
+
+    pub fn header(&self) -> Object {
+        self.pool.object(format!("rbd_header.{}", self.image.id))
+    }
+
+    pub fn map(&self) -> Object {
+        self.pool.object(format!("rbd_object_map.{}", self.image.id))
+    }
+
+    pub fn data_prefix(&self) -> String {
+        format!("rbd_data.{}", self.image.id)
+    }
+
+    pub fn data_object(&self, data_pool: &Pool, index: u64) -> Object {
+        data_pool.object(format!("rbd_data.{}.{index:016x}", self.image.id))
+    }
+
+    pub async fn data_pool(&self, header: &Header) -> Result<Pool> {
+        match header.data_pool {
+            Some(id) => Ok(pool_by_id(self.cluster(), id).await?.namespace(&self.image.namespace)),
+            None => Ok(self.pool.clone()),
+        }
+    }
+
+    /// `None` if the data pool has been deleted.
+    pub async fn surviving_data_pool(&self, header: &Header) -> Result<Option<Pool>> {
+        match self.data_pool(header).await {
+            Err(error) if error.code() == Some(ErrorCode::NoPool) => Ok(None),
+            outcome => outcome.map(Some),
+        }
+    }
+
+    /// Reads the header and the limits, and applies the header's epoch barrier. `None` if the header does not exist.
+    pub async fn try_read(&self) -> Result<Option<(Header, Limits)>> {
+        let prefix = format!("{}{QOS_PREFIX}", rbd::METADATA_PREFIX);
+        let read = OpBuilder::new().read(0..rbd::HEADER_BYTES_MAX).omap_get("", prefix, PAGE_KEYS);
+        let Some(reply) = if_exists(self.header().operate(read).await)? else { return Ok(None) };
+        let [SubOpResult::Data(bytes), SubOpResult::Omap(settings)] = &reply.results[..] else {
+            return Err(unexpected_reply());
+        };
+        let header = Header::decode(bytes)?;
+        self.cluster().set_epoch_barrier(header.barrier).await?;
+        let mut limits = Limits::default();
+        for (key, value) in &settings.entries {
+            let key = String::from_utf8_lossy(key.get(rbd::METADATA_PREFIX.len()..).unwrap_or_default());
+            if let Err(error) = limits.set(&key, &String::from_utf8_lossy(value)) {
+                tracing::warn!(image = self.image.id, %error, "ignoring an I/O limit");
+            }
+        }
+        Ok(Some((header, limits)))
+    }
+
+    pub async fn read(&self) -> Result<(Header, Limits)> {
+        self.try_read().await?.ok_or_else(|| self.missing())
+    }
+
+    pub fn missing(&self) -> Error {
+        Error::not_found(format!(
+            "the image with id `{}` has no header: it was removed, or its creation or removal was interrupted",
+            self.image.id
+        ))
+    }
+
+    /// Changes the header, whether or not the image is write-protected.
+    pub async fn change(&self, change: &Change) -> Result<()> {
+        self.submit(&HeaderChange { change: change.clone(), overrides_protection: true }).await
+    }
+
+    pub async fn submit(&self, change: &HeaderChange) -> Result<()> {
+        call(&self.header(), reserved(), "header_change", change).await.map(drop)
+    }
+
+    /// Makes every client that has the image open read the header again. Clients that miss this lose their watch or
+    /// catch up with their next periodic refresh, so a failure is not an error of the change.
+    pub async fn announce(&self) {
+        if let Err(error) = self.header().notify(encode_json(&Message::HeaderChanged), NOTIFY_TIMEOUT).await {
+            tracing::debug!(image = self.image.id, %error, "cannot announce a header change");
+        }
+    }
+
+    pub async fn is_watched_by(&self, client: ClientId) -> Result<bool> {
+        Ok(self.header().watchers().await?.iter().any(|watcher| watcher.client == client))
+    }
+
+    /// Fences the lock owner and frees the lock. Fails with `CompareFailed` if the lock has changed hands.
+    pub async fn break_lock(&self, owner: ClientId) -> Result<()> {
+        let barrier = self.cluster().blocklist(owner).await?;
+        self.change(&Change::BreakLock { owner, barrier }).await
+    }
+
+    /// Frees the removed snapshots that have no clones. Every step is idempotent, and any client may run it.
+    pub async fn free_snapshots(&self, header: &Header) -> Result<()> {
+        let garbage: Vec<_> = header.snapshots.iter().filter(|snapshot| snapshot.is_garbage()).collect();
+        if garbage.is_empty() {
+            return Ok(());
+        }
+        let data = self.surviving_data_pool(header).await?;
+        object_map::compact(&self.map(), header).await?;
+        for snapshot in garbage {
+            if let Some(data) = &data {
+                data.self_managed_snapshots().remove(snapshot.id).await?;
+            }
+            self.change(&Change::ForgetSnapshot(snapshot.id)).await?;
+        }
+        Ok(())
+    }
+
+    /// Removes this image from its parent's clones, and frees the parent's snapshot if it was only kept for them.
+    pub async fn detach_from(&self, parent: &Parent) -> Result<()> {
+        let link = ChildLink { snapshot: parent.snapshot, child: self.image.clone() };
+        let detach = async {
+            let parent = Self::find(self.cluster(), &parent.image).await?;
+            call(&parent.header(), reserved(), "child_detach", &link).await?;
+            match parent.free_snapshots(&parent.read().await?.0).await {
+                // A client that may only read the parent leaves this to the parent's next snapshot or image removal.
+                Err(error) if error.kind == ErrorKind::Denied && error.code().is_none() => Ok(()),
+                outcome => outcome,
+            }
+        };
+        ignore_not_found(detach.await)
+    }
+}
+
+pub(crate) async fn pool_by_id(cluster: &Cluster, id: PoolId) -> Result<Pool> {
+    let map = cluster.map();
+    let map = if map.pools.contains_key(&id) { map } else { cluster.refresh_map().await? };
+    let missing = || Error::coded(ErrorCode::NoPool, format!("the pool with id {id} does not exist"));
+    let pool = cluster.pool(&map.pools.get(&id).ok_or_else(missing)?.name).await?;
+    if pool.id() != id {
+        return Err(Error::retry(format!("the pool with id {id} was just renamed")));
+    }
+    Ok(pool)
+}
+
+/// Begins a small operation that must also work on a full cluster.
+pub(crate) fn reserved() -> OpBuilder {
+    OpBuilder::new().use_reserve().full_try()
+}
+
+/// Appends a call of the `rbd` class to `operation`, runs it, and returns the method's output.
+pub(crate) async fn call(object: &Object, operation: OpBuilder, method: &str, input: &impl Serialize) -> Result<Bytes> {
+    let mut reply = object.operate(operation.call(rbd::CLASS, method, encode_json(input))).await.map_err(explain)?;
+    match reply.results.pop() {
+        Some(SubOpResult::Data(output)) => Ok(output),
+        // The OSD answers a retry from its log, which keeps only outputs that are not empty.
+        Some(SubOpResult::Done) => Ok(Bytes::new()),
+        _ => Err(unexpected_reply()),
+    }
+}
+
+fn explain(OpFailure { error, .. }: OpFailure) -> Error {
+    // OSDs without the class predate error codes.
+    if error.kind == ErrorKind::Invalid && error.message.contains("no object class `rbd`") {
+        return Error::coded(ErrorCode::Unsupported, "an OSD does not support block images; upgrade all OSDs first");
+    }
+    error
+}
+
+/// Turns the failure that means "the object does not exist" into `None`.
+///
+/// A removed snapshot or pool is `NotFound` too, but fails the whole operation instead of a sub-operation. It must
+/// stay an error, or its data would read as zeroes.
+pub(crate) fn if_exists(outcome: Result<OpSuccess, OpFailure>) -> Result<Option<OpSuccess>> {
+    match outcome {
+        Ok(reply) => Ok(Some(reply)),
+        Err(failure) if failure.error.kind == ErrorKind::NotFound && failure.step.is_some() => Ok(None),
+        Err(failure) => Err(failure.error),
+    }
+}
+
+pub(crate) fn ignore_not_found(outcome: Result<()>) -> Result<()> {
+    outcome.or_else(|error| if error.kind == ErrorKind::NotFound { Ok(()) } else { Err(error) })
+}
+
+/// All omap entries with a prefix, keyed by the rest of their keys. An absent object has none.
+pub(crate) async fn list_omap(object: &Object, prefix: &str) -> Result<BTreeMap<String, Bytes>> {
+    let (mut entries, mut after) = (BTreeMap::new(), Vec::new());
+    loop {
+        let read = OpBuilder::new().omap_get(after.clone(), prefix, PAGE_KEYS);
+        let Some(mut reply) = if_exists(object.operate(read).await)? else { return Ok(entries) };
+        let Some(SubOpResult::Omap(page)) = reply.results.pop() else { return Err(unexpected_reply()) };
+        for (key, value) in page.entries {
+            entries.insert(String::from_utf8_lossy(key.get(prefix.len()..).unwrap_or_default()).into_owned(), value);
+            after = key;
+        }
+        if !page.more {
+            return Ok(entries);
+        }
+    }
+}
+
+pub(crate) fn unexpected_reply() -> Error {
+    Error::internal("the OSD's reply does not match the request")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reply_of_an_osd_without_the_class_is_explained() {
+        let error = explain(OpFailure { error: Error::invalid("there is no object class `rbd`"), step: Some(0) });
+        assert_eq!(error.code(), Some(ErrorCode::Unsupported));
+        assert!(error.message.contains("upgrade all OSDs"), "{error}");
+    }
+}

@@ -1,0 +1,104 @@
+//! An in-memory copy of a range of the object map. The stored format belongs to the `rbd` class.
+
+use std::{collections::BTreeMap, ops::Range};
+
+use client::{
+    Error, Object, OpBuilder, Result, SnapshotId, SubOpResult,
+    classes::{
+        decode_json,
+        rbd::{Compaction, Header, Mark, OBJECTS_PER_PAGE, Page, page_key, page_number},
+    },
+};
+
+use crate::{
+    layout::intersect,
+    location::{PAGE_KEYS, call, if_exists, reserved, unexpected_reply},
+};
+
+/// The indexes of all objects that an image can have.
+pub(crate) const ALL_OBJECTS: Range<u64> = 0..u64::MAX;
+
+#[derive(Debug, Default)]
+pub(crate) struct ObjectMap {
+    pages: BTreeMap<u64, Page>,
+}
+
+impl ObjectMap {
+    /// Reads the pages that cover `objects`. `None` if the map object does not exist.
+    pub async fn try_read(map: &Object, objects: &Range<u64>) -> Result<Option<Self>> {
+        let Range { mut start, end } = pages_of(objects);
+        let mut pages = BTreeMap::new();
+        while start < end {
+            let count = u32::try_from(end - start).map_or(PAGE_KEYS, |count| count.min(PAGE_KEYS));
+            let read = OpBuilder::new().omap_get_range(page_key(start), page_key(end), count);
+            let Some(reply) = if_exists(map.operate(read).await)? else { return Ok(None) };
+            let [SubOpResult::Omap(stored)] = &reply.results[..] else { return Err(unexpected_reply()) };
+            for (key, bytes) in &stored.entries {
+                let number = page_number(key)?;
+                pages.insert(number, Page::decode(bytes)?);
+                start = number + 1;
+            }
+            if !stored.more {
+                break;
+            }
+        }
+        Ok(Some(Self { pages }))
+    }
+
+    pub async fn read(map: &Object, objects: &Range<u64>) -> Result<Self> {
+        let missing = || Error::not_found(format!("the object map {} does not exist", map.name()));
+        Self::try_read(map, objects).await?.ok_or_else(missing)
+    }
+
+    pub fn mark(&mut self, object: u64, mark: Mark) {
+        self.pages.entry(object / OBJECTS_PER_PAGE).or_default().mark(object, mark);
+    }
+
+    pub fn is_writable(&self, object: u64, generation: u64) -> bool {
+        self.pages.get(&(object / OBJECTS_PER_PAGE)).is_some_and(|page| page.is_writable(object, generation))
+    }
+
+    pub fn may_exist(&self, object: u64, at: SnapshotId) -> bool {
+        self.pages.get(&(object / OBJECTS_PER_PAGE)).is_some_and(|page| page.may_exist(object, at.0))
+    }
+
+    /// The objects of a range that may exist at a snapshot, or at `HEAD`, in order.
+    pub fn existing(&self, objects: &Range<u64>, at: SnapshotId) -> Vec<u64> {
+        self.select(objects, |page, object| page.may_exist(object, at.0))
+    }
+
+    /// The objects of a range that may differ between two snapshots, in order.
+    pub fn differing(&self, objects: &Range<u64>, one: SnapshotId, other: SnapshotId) -> Vec<u64> {
+        self.select(objects, |page, object| page.may_differ(object, one.min(other).0..one.max(other).0))
+    }
+
+    /// Saves memory by keeping only what describes the live image and its current generation.
+    pub fn forget_snapshots(&mut self, generation: u64) {
+        self.pages.values_mut().for_each(|page| page.compact(&[generation], generation));
+    }
+
+    fn select(&self, objects: &Range<u64>, wanted: impl Fn(&Page, u64) -> bool) -> Vec<u64> {
+        let mut selected = Vec::new();
+        for (number, page) in self.pages.range(pages_of(objects)) {
+            let covered = number * OBJECTS_PER_PAGE..(number + 1) * OBJECTS_PER_PAGE;
+            selected.extend(intersect(&covered, objects).filter(|object| wanted(page, *object)));
+        }
+        selected
+    }
+}
+
+fn pages_of(objects: &Range<u64>) -> Range<u64> {
+    objects.start / OBJECTS_PER_PAGE..objects.end.div_ceil(OBJECTS_PER_PAGE)
+}
+
+/// Merges the stored layers that only garbage snapshots separate.
+pub(crate) async fn compact(map: &Object, header: &Header) -> Result<()> {
+    let snapshots = header.snapshots.iter().filter(|snapshot| !snapshot.is_garbage()).map(|snapshot| snapshot.id.0);
+    let mut compaction = Compaction { snapshots: snapshots.collect(), sequence: header.sequence, after: None };
+    loop {
+        compaction.after = decode_json(&call(map, reserved(), "map_compact", &compaction).await?)?;
+        if compaction.after.is_none() {
+            return Ok(());
+        }
+    }
+}

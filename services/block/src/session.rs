@@ -1,0 +1,289 @@
+//! The shared state of one open image: its own client, the cached header, and the changes in flight.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex},
+};
+
+use client::{
+    Error, ErrorCode, ErrorKind, Pool, Result, SnapshotContext, SnapshotId,
+    classes::rbd::{Change, Header, HeaderChange},
+};
+use tokio::{
+    runtime::Handle,
+    sync::{RwLock, watch},
+    task::JoinHandle,
+};
+
+use crate::{
+    OpenOptions,
+    location::Location,
+    lock::Event,
+    object_locks::ObjectLocks,
+    object_map::ObjectMap,
+    ownership::Ownership,
+    peers::{self, Delegated},
+    tasks::locked,
+    throttle::Throttle,
+    view::View,
+};
+
+/// Attempts to load a chain of parents that concurrent flattens keep shortening.
+const LOAD_ATTEMPTS: usize = 3;
+
+/// One revision of the header, and what is derived from it.
+#[derive(Debug)]
+pub(crate) struct State {
+    pub header: Header,
+    /// The data pool with the image's snapshot context.
+    pub data: Pool,
+    /// The live image.
+    pub head: Arc<View>,
+    pub throttle: Arc<Throttle>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Session {
+    pub location: Location,
+    pub overrides_protection: bool,
+    pub runtime: Handle,
+    pub states: watch::Sender<Arc<State>>,
+    /// Why the image can no longer be used.
+    pub ended: watch::Sender<Option<Error>>,
+    pub ownership: Mutex<Ownership>,
+    /// Valid while this client owns the lock.
+    pub object_map: Mutex<ObjectMap>,
+    pub object_locks: ObjectLocks,
+    /// Shared by data changes, and held exclusively by changes of the size, the snapshot context or the parent.
+    pub quiesce: Arc<RwLock<()>>,
+    pub delegated: Mutex<Delegated>,
+    in_flight: watch::Sender<Changes>,
+    /// Serializes refreshes, so that the cached revision never decreases.
+    refreshing: tokio::sync::Mutex<()>,
+    /// Tells the listener to remove the watch and end.
+    pub stop_listening: watch::Sender<bool>,
+    listener: tokio::sync::Mutex<Option<JoinHandle<()>>>,
+}
+
+#[derive(Debug, Default)]
+struct Changes {
+    next: u64,
+    open: BTreeSet<u64>,
+}
+
+/// Marks a change as in flight, for `flush`.
+pub(crate) struct InFlight(Arc<Session>, u64);
+
+impl Drop for InFlight {
+    fn drop(&mut self) {
+        self.0.in_flight.send_if_modified(|changes| changes.open.remove(&self.1));
+    }
+}
+
+impl State {
+    async fn load(location: &Location, previous: Option<&Self>, reuse_parents: bool) -> Result<Self> {
+        let mut attempts = 0;
+        loop {
+            let (header, limits) = location.read().await?;
+            header.check_ready()?;
+            let known = previous.and_then(|previous| previous.head.parent.clone()).filter(|_| reuse_parents);
+            let parent = match header.live_parent() {
+                None => None,
+                Some(_) if known.is_some() => known,
+                Some(link) => match View::of_parent(location.cluster(), link, 1).await {
+                    Ok(parent) => Some(parent),
+                    Err(error) if error.kind == ErrorKind::NotFound && attempts < LOAD_ATTEMPTS => {
+                        attempts += 1;
+                        continue;
+                    }
+                    Err(error) => return Err(error.context("open the parent image")),
+                },
+            };
+            let snapshots = header.snapshots.iter().map(|snapshot| snapshot.id);
+            let context = SnapshotContext::new(SnapshotId(header.sequence), snapshots)?;
+            let data = location.data_pool(&header).await?;
+            let head = Arc::new(View::new(location, &header, &data, parent, SnapshotId::HEAD)?);
+            let throttle = match previous {
+                Some(previous) if previous.throttle.limits == limits => Arc::clone(&previous.throttle),
+                _ => Arc::new(Throttle::new(limits)),
+            };
+            return Ok(Self { header, data: data.with_snapshot_context(&context), head, throttle });
+        }
+    }
+
+    /// The live image for `HEAD`, or else a snapshot.
+    pub fn view(&self, at: SnapshotId) -> Result<Arc<View>> {
+        if at == SnapshotId::HEAD {
+            return Ok(Arc::clone(&self.head));
+        }
+        let data = self.data.with_snapshot_context(&SnapshotContext::default());
+        View::new(&self.head.location, &self.header, &data, self.head.parent.clone(), at).map(Arc::new)
+    }
+}
+
+impl Session {
+    /// Opens an image with a new client id.
+    pub async fn open(image: &Location, options: &OpenOptions) -> Result<Arc<Self>> {
+        let location = Location::find(&image.cluster().connect_again().await?, &image.image).await?;
+        // The watch comes first, so that no change after the read goes unnoticed.
+        let watch = match location.header().watch_with_timeout(options.watch_timeout).await {
+            Ok(watch) => watch,
+            Err(error) if error.kind == ErrorKind::NotFound => return Err(location.missing()),
+            Err(error) => return Err(error),
+        };
+        let state = match State::load(&location, None, false).await {
+            Ok(state) => state,
+            Err(error) => {
+                peers::unwatch(watch).await;
+                return Err(error);
+            }
+        };
+        let session = Arc::new(Self {
+            location,
+            overrides_protection: options.override_write_protection,
+            runtime: Handle::current(),
+            states: watch::Sender::new(Arc::new(state)),
+            ended: watch::Sender::new(None),
+            ownership: Mutex::default(),
+            object_map: Mutex::default(),
+            object_locks: ObjectLocks::default(),
+            quiesce: Arc::default(),
+            delegated: Mutex::default(),
+            in_flight: watch::Sender::default(),
+            refreshing: tokio::sync::Mutex::default(),
+            stop_listening: watch::Sender::new(false),
+            listener: tokio::sync::Mutex::default(),
+        });
+        let mut listener = session.listener.lock().await;
+        *listener = Some(tokio::spawn(Arc::clone(&session).listen(watch, options.watch_timeout)));
+        drop(listener);
+        Ok(session)
+    }
+
+    /// The cached state.
+    pub fn state(&self) -> Arc<State> {
+        Arc::clone(&self.states.borrow())
+    }
+
+    pub fn check_open(&self) -> Result<()> {
+        self.ended.borrow().clone().map_or(Ok(()), Err)
+    }
+
+    /// Waits until the image can no longer be used, and returns the reason.
+    pub async fn end(&self) -> Error {
+        let mut ended = self.ended.subscribe();
+        let reason = ended.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
+        reason.unwrap_or_else(closed)
+    }
+
+    /// Reads the header again.
+    pub async fn refresh(&self) -> Result<Arc<State>> {
+        self.reload(true).await
+    }
+
+    async fn reload(&self, reuse_parents: bool) -> Result<Arc<State>> {
+        let _refreshing = self.refreshing.lock().await;
+        let state = Arc::new(State::load(&self.location, Some(&self.state()), reuse_parents).await?);
+        // The fence normally reports this first, but an operator can remove a blocklist entry.
+        if state.header.owner() != Some(self.location.cluster().client_id())
+            && locked(&self.ownership).machine.is_owner()
+        {
+            return Err(Error::coded(ErrorCode::Blocklisted, "another client has broken the image's lock"));
+        }
+        self.states.send_replace(Arc::clone(&state));
+        Ok(state)
+    }
+
+    /// Makes a header change that needs no lock, and waits until the other clients have seen it.
+    pub async fn change(&self, change: Change) -> Result<Arc<State>> {
+        self.location.submit(&HeaderChange { change, overrides_protection: self.overrides_protection }).await?;
+        self.publish().await
+    }
+
+    /// Brings this client and the other clients up to date after a header change.
+    pub async fn publish(&self) -> Result<Arc<State>> {
+        let state = self.refresh().await?;
+        self.location.announce().await;
+        Ok(state)
+    }
+
+    /// Runs a read of a view. If a snapshot that the read needs has been freed by a concurrent flatten or rollback,
+    /// reads again from a fresh view.
+    pub async fn with_view<T, F>(&self, at: SnapshotId, read: impl Fn(Arc<View>) -> F) -> Result<T>
+    where
+        F: Future<Output = Result<T>>,
+    {
+        let mut view = self.state().view(at)?;
+        loop {
+            let error = match read(Arc::clone(&view)).await {
+                Err(error) if error.kind == ErrorKind::NotFound => error,
+                outcome => return outcome,
+            };
+            let fresh = Box::pin(self.reload(false)).await?.view(at)?;
+            if (fresh.at, fresh.ancestors()) == (view.at, view.ancestors()) {
+                return Err(error);
+            }
+            view = fresh;
+        }
+    }
+
+    pub fn begin_change(self: &Arc<Self>) -> InFlight {
+        let mut number = 0;
+        self.in_flight.send_if_modified(|changes| {
+            number = changes.next;
+            changes.next += 1;
+            changes.open.insert(number);
+            false
+        });
+        InFlight(Arc::clone(self), number)
+    }
+
+    /// Waits for the changes that are in flight now.
+    pub async fn flush(&self) {
+        let mut changes = self.in_flight.subscribe();
+        let next = changes.borrow().next;
+        drop(changes.wait_for(|changes| changes.open.first().is_none_or(|oldest| *oldest >= next)).await);
+    }
+
+    /// Passes on the outcome of a write, and abandons the image if this client is fenced or the outcome is unknown.
+    pub fn check_write<T>(self: &Arc<Self>, outcome: Result<T>) -> Result<T> {
+        if let Err(error) = &outcome
+            && (matches!(error.kind, ErrorKind::Retry | ErrorKind::Closed)
+                || error.code() == Some(ErrorCode::Blocklisted))
+        {
+            self.abandon(error);
+        }
+        outcome
+    }
+
+    /// Ends the use of the image without releasing the lock. The watch goes, so that the next owner fences this client.
+    pub fn abandon(self: &Arc<Self>, cause: &Error) {
+        let error = cause.clone().context("the image must be opened again");
+        if self.set_ended(error.clone()) {
+            tracing::warn!(image = self.location.image.id, error = %cause, "the open image can no longer be used");
+        }
+        self.lock_event(Event::Abandon(error));
+        self.stop_listening.send_replace(true);
+    }
+
+    fn set_ended(&self, reason: Error) -> bool {
+        self.ended.send_if_modified(|ended| ended.is_none() && ended.replace(reason).is_none())
+    }
+
+    pub async fn close(self: Arc<Self>) -> Result<()> {
+        self.set_ended(closed());
+        self.flush().await;
+        let released = self.lock_request(Event::Close).await;
+        self.stop_listening.send_replace(true);
+        let mut listener = self.listener.lock().await;
+        if let Some(listener) = listener.take() {
+            listener.await.map_err(|error| Error::internal(format!("the image's listener failed: {error}")))?;
+        }
+        *locked(&self.delegated) = Delegated::default();
+        released.map(drop)
+    }
+}
+
+fn closed() -> Error {
+    Error::closed("the image is closed")
+}
