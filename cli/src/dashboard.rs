@@ -17,11 +17,8 @@ pub(crate) async fn carry_out(cluster: &Cluster, command: &DashboardCommand, con
             console.show(|| format!("{url}\n"), || json!({ "url": url }))
         }
         DashboardCommand::Password { stdin: true } => {
-            let mut line = String::new();
-            io::stdin()
-                .read_line(&mut line)
-                .map_err(|error| Error::invalid(format!("cannot read the password from standard input: {error}")))?;
-            cluster.set_dashboard_password(&PasswordHash::of(line.trim_end_matches(['\r', '\n']))?).await?;
+            let line = client::read_text_line(io::stdin().lock(), "the password on standard input")?;
+            cluster.set_dashboard_password(&PasswordHash::of(&line)?).await?;
             console.remark("password set; open sessions end within seconds");
             Ok(())
         }

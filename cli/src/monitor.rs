@@ -20,7 +20,7 @@ mod why;
 
 use std::{
     fs,
-    io::{IsTerminal, Read, Write},
+    io::{IsTerminal, Write},
     os::unix::fs::OpenOptionsExt,
     path::Path,
     process::ExitCode,
@@ -43,7 +43,7 @@ pub(crate) async fn carry_out(cluster: &Cluster, command: &MonitorCommand, conso
     if let ["mon", "backup", path] = words[..] {
         return write_backup(cluster, Path::new(path), console).await.map(|()| ExitCode::SUCCESS);
     }
-    let input = command.input.as_deref().map(read_input).transpose()?.unwrap_or_default();
+    let input = command.input.as_deref().map(client::read_input).transpose()?.unwrap_or_default();
     let question = Question::of(&words);
     let reply = match cluster.command_line(&words, input).await {
         Ok(reply) => reply,
@@ -216,16 +216,4 @@ fn is_public(table: &Value, words: &[&str]) -> bool {
     let rows = table.as_array().into_iter().flatten();
     let matching = rows.filter(|row| words.starts_with(&name(row).split(' ').collect::<Vec<_>>()));
     matching.max_by_key(|row| name(row).len()).is_some_and(|row| row["perm"] == "r" || row["perm"] == "rw")
-}
-
-fn read_input(path: &Path) -> Result<Vec<u8>> {
-    if path == Path::new("-") {
-        let mut bytes = Vec::new();
-        let read = std::io::stdin().lock().read_to_end(&mut bytes);
-        return match read {
-            Ok(_) => Ok(bytes),
-            Err(error) => Err(Error::invalid(format!("cannot read standard input: {error}"))),
-        };
-    }
-    fs::read(path).map_err(|error| Error::invalid(format!("cannot read {}: {error}", path.display())))
 }

@@ -10,7 +10,8 @@ use std::{
     process::ExitCode,
 };
 
-use crush::tool::{Files, Output, crush_tool};
+use client::ErrorKind;
+use crush::tool::{Files, Output, TextError, crush_tool};
 use map::tool::osdmap_tool;
 use telemetry::clock::wall_clock_milliseconds;
 
@@ -68,6 +69,13 @@ impl Files for RealFiles {
             return io::stdin().read_to_end(&mut content).map(|_| content).map_err(|error| reason(&error));
         }
         fs::read(path).map_err(|error| reason(&error))
+    }
+
+    fn read_text(&mut self, path: &str) -> Result<String, TextError> {
+        client::read_text_input(Path::new(path)).map_err(|error| match error.kind {
+            ErrorKind::NotFound => TextError::NotFound,
+            _ => TextError::Unreadable(error.message),
+        })
     }
 
     fn write(&mut self, path: &str, content: &[u8]) -> Result<(), String> {

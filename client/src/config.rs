@@ -18,7 +18,7 @@
 //! Unknown fields are ignored, so other tools can keep their own settings in the file.
 
 use std::{
-    env, fmt, fs,
+    env, fmt,
     net::SocketAddr,
     path::{Path, PathBuf},
 };
@@ -124,10 +124,7 @@ impl Config {
 
     /// Reads and parses a configuration file.
     pub fn load(path: &Path) -> Result<Self> {
-        let text = fs::read_to_string(path).map_err(|error| match error.kind() {
-            std::io::ErrorKind::NotFound => Error::not_found(format!("{} does not exist", path.display())),
-            _ => Error::invalid(format!("read {}: {error}", path.display())),
-        })?;
+        let text = crate::read_text_file(path)?;
         let config = Self::parse(&text).map_err(|error| error.context(path.display()))?;
         Ok(Self { folder: path.parent().map(Path::to_owned).unwrap_or_default(), ..config })
     }

@@ -1,10 +1,10 @@
 //! Which key a client proves: one that the program gives, one of a keyring, or the administrator's first.
 
-use std::{fs, io::ErrorKind, os::unix::fs::PermissionsExt, path::Path};
+use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 
 use auth::{Capabilities, EntityKey, Keyring, KeyringEntry};
 use net::Credential;
-use types::{EntityKind, EntityName, Error, Result};
+use types::{EntityKind, EntityName, Error, ErrorKind, Result};
 
 use crate::Config;
 
@@ -14,10 +14,10 @@ const MODE_OTHERS: u32 = 0o007;
 /// Reads the entity's key out of a file; nothing when there is no such file.
 fn read_key(path: &Path, name: &EntityName) -> Result<Option<EntityKey>> {
     let refuse = |error: std::io::Error| Error::invalid(format!("read the keyring {}: {error}", path.display()));
-    let text = match fs::read_to_string(path) {
+    let text = match crate::read_text_file(path) {
         Ok(text) => text,
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(refuse(error)),
+        Err(error) if error.kind == ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(error),
     };
     if fs::metadata(path).map_err(refuse)?.permissions().mode() & MODE_OTHERS != 0 {
         tracing::warn!(path = %path.display(), "the keyring is accessible to all users of this host; restrict it with chmod 600");

@@ -34,6 +34,7 @@ mod deprecated;
 mod driver;
 mod fencing;
 mod file;
+mod input;
 mod join;
 mod keyring;
 mod listing;
@@ -63,6 +64,7 @@ pub use deprecated::{
 };
 pub use fencing::{ClientId, Epoch};
 pub use file::ObjectFile;
+pub use input::{INPUT_BYTES_MAX, read_input, read_text_file, read_text_input, read_text_line};
 pub use listing::Slice;
 pub use object::{Object, ObjectStat};
 pub use operation::{OpBuilder, RESERVE_OPERATION_BYTES_MAX};

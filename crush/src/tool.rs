@@ -29,11 +29,29 @@ pub trait Files {
     /// The reason in the words of the operating system, such as `(2) No such file or directory`.
     fn read(&mut self, path: &str) -> Result<Vec<u8>, String>;
 
+    /// The content of a text file, with LF line ends. The default accepts only UTF-8 and converts nothing.
+    ///
+    /// # Errors
+    /// When the file is missing, unreadable or not text.
+    fn read_text(&mut self, path: &str) -> Result<String, TextError> {
+        let content = self.read(path).map_err(|_| TextError::NotFound)?;
+        String::from_utf8(content).map_err(|error| TextError::Unreadable(format!("{path}: {error}")))
+    }
+
     /// Makes this the content of a file.
     ///
     /// # Errors
     /// The reason in the words of the operating system.
     fn write(&mut self, path: &str, content: &[u8]) -> Result<(), String>;
+}
+
+/// Why a text file cannot be read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TextError {
+    /// The file does not exist.
+    NotFound,
+    /// A message that names the file and the cause.
+    Unreadable(String),
 }
 
 /// What a run of the tool leaves behind.

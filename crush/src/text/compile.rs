@@ -25,6 +25,10 @@ const DEFAULT_SIZES: (u8, u8) = (1, 100);
 /// The first thing that is wrong, with line and column.
 pub fn compile(text: &str) -> Result<CrushMap, Error> {
     let statements = parse(text)?;
+    if statements.is_empty() {
+        let message = "the CRUSH map is empty: expected tunables, devices, types, buckets or rules".to_owned();
+        return Err(Error { line: 1, column: 1, message });
+    }
     let mut compiler = Compiler { used_ids: explicit_ids(&statements)?, ..Compiler::default() };
     for statement in &statements {
         compiler.statement(statement)?;

@@ -132,11 +132,13 @@ impl Run<'_> {
     /// The map to begin with, and whether it is new.
     fn first_map(&mut self, arguments: &Arguments) -> Result<(CrushMap, bool), Stop> {
         if arguments.compile {
-            let Ok(content) = self.files.read(&arguments.source) else {
-                let line = format!("input file {} not found", arguments.source);
-                return self.fail(&line, super::exit_code(2));
+            let text = match self.files.read_text(&arguments.source) {
+                Ok(text) => text,
+                Err(super::TextError::NotFound) => {
+                    return self.fail(&format!("input file {} not found", arguments.source), super::exit_code(2));
+                }
+                Err(super::TextError::Unreadable(message)) => return self.fail(&format!("{NAME}: {message}"), 1),
             };
-            let text = String::from_utf8_lossy(&content);
             return match crate::text::compile(&text) {
                 Ok(map) => Ok((map, true)),
                 Err(error) => {

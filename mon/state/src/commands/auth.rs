@@ -74,8 +74,8 @@ fn input(arguments: &Arguments) -> Result<Option<Keyring>> {
     if arguments.input.len() > KEYRING_BYTES_MAX {
         return Err(Error::invalid(format!("the keyring exceeds the limit of {KEYRING_BYTES_MAX} bytes")));
     }
-    let text = std::str::from_utf8(&arguments.input).map_err(|_| Error::invalid("a keyring is text"))?;
-    Keyring::parse(text).map(Some)
+    let text = types::decode_text(&arguments.input).map_err(|error| error.context("invalid keyring"))?;
+    Keyring::parse(&text).map(Some)
 }
 
 pub(super) fn put(view: &View<'_>, draft: &mut Draft, name: &EntityName, entry: &KeyringEntry) -> Result<()> {

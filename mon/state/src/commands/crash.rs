@@ -69,8 +69,9 @@ pub(crate) fn recent(state: &State) -> impl Iterator<Item = Crash> {
 }
 
 pub(super) fn post(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
-    let mut crash: Crash = serde_json::from_slice(&arguments.input)
-        .map_err(|error| Error::invalid(format!("invalid crash report: {error}")))?;
+    let text = types::decode_text(&arguments.input).map_err(|error| error.context("invalid crash report"))?;
+    let mut crash: Crash =
+        serde_json::from_str(&text).map_err(|error| Error::invalid(format!("invalid crash report: {error}")))?;
     crash.timestamp = timestamp(crash.timestamp_ms);
     crash.crash_id = format!("{}_{}", crash.timestamp, crash.entity_name);
     crash.archived = None;

@@ -350,14 +350,13 @@ pub(super) fn getcrushmap(view: &View<'_>, _: &Arguments) -> Result<CommandAnswe
     })
 }
 
-/// Ceph's binary form, or its text: what is text from its first byte on is no binary map, whose fourth byte is zero.
+/// Reads a CRUSH map in Ceph's binary or text format. Only the binary format starts with a zero byte.
 fn read_hierarchy(input: &[u8]) -> Result<CrushMap> {
-    match std::str::from_utf8(input) {
-        Ok(text) if !input.contains(&0) => {
-            crush::text::compile(text).map_err(|error| Error::invalid(error.to_string()))
-        }
-        _ => CrushMap::decode(input).map_err(from_crush),
+    if input.starts_with(&[0]) {
+        return CrushMap::decode(input).map_err(from_crush);
     }
+    let text = types::decode_text(input).map_err(|error| error.context("invalid CRUSH text"))?;
+    crush::text::compile(&text).map_err(|error| Error::invalid(error.to_string()))
 }
 
 pub(super) fn setcrushmap(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {

@@ -1,0 +1,113 @@
+//! Reads the files that operators supply: with a size limit, and with the file's name in every error.
+
+use std::{
+    fmt::Display,
+    fs::File,
+    io::{self, BufRead, Read},
+    path::Path,
+};
+
+use types::{Error, Result, decode_text};
+
+/// The largest input that is read, in bytes. It equals the largest input of a monitor command.
+pub const INPUT_BYTES_MAX: usize = 16 << 20;
+
+/// Reads a text file in UTF-8, or in UTF-16 with a byte-order mark (BOM). The result has no BOM, and LF line ends.
+///
+/// ```
+/// let error = client::read_text_file("missing.toml".as_ref()).unwrap_err();
+/// assert_eq!(error.kind, client::ErrorKind::NotFound);
+/// ```
+///
+/// # Errors
+/// `NotFound` if the file does not exist. `Invalid` if it is unreadable, is not text, or exceeds [`INPUT_BYTES_MAX`].
+pub fn read_text_file(path: &Path) -> Result<String> {
+    decode(&read_file(path)?, path.display())
+}
+
+/// Reads a text file as [`read_text_file`] does, or standard input if the path is `-`.
+pub fn read_text_input(path: &Path) -> Result<String> {
+    if path == Path::new("-") { decode(&read_input(path)?, "standard input") } else { read_text_file(path) }
+}
+
+/// Reads a file, or standard input if the path is `-`, without decoding it. The limit is [`INPUT_BYTES_MAX`].
+pub fn read_input(path: &Path) -> Result<Vec<u8>> {
+    if path == Path::new("-") { read_bounded(io::stdin().lock(), "standard input") } else { read_file(path) }
+}
+
+/// Reads the first line of a text, without its line end. For UTF-8 it returns as soon as a line feed arrives.
+///
+/// ```
+/// assert_eq!(client::read_text_line(&b"\xef\xbb\xbfsecret\r\nmore"[..], "the password")?, "secret");
+/// # Ok::<(), client::Error>(())
+/// ```
+pub fn read_text_line(mut reader: impl BufRead, name: &str) -> Result<String> {
+    let mut bytes = Vec::new();
+    let read = reader.by_ref().take(INPUT_BYTES_MAX as u64 + 1).read_until(b'\n', &mut bytes);
+    read.map_err(|error| unreadable(name, &error))?;
+    // In UTF-16, a byte 0x0a does not end a character.
+    if matches!(bytes[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
+        bytes = read_bounded(bytes.as_slice().chain(reader), name)?;
+    }
+    check_length(&bytes, name)?;
+    Ok(decode(&bytes, name)?.lines().next().unwrap_or_default().to_owned())
+}
+
+fn read_file(path: &Path) -> Result<Vec<u8>> {
+    let file = File::open(path).map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => Error::not_found(format!("{} does not exist", path.display())),
+        _ => unreadable(path.display(), &error),
+    })?;
+    read_bounded(file, path.display())
+}
+
+fn read_bounded(reader: impl Read, name: impl Display) -> Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    reader.take(INPUT_BYTES_MAX as u64 + 1).read_to_end(&mut bytes).map_err(|error| unreadable(&name, &error))?;
+    check_length(&bytes, name).map(|()| bytes)
+}
+
+fn check_length(bytes: &[u8], name: impl Display) -> Result<()> {
+    if bytes.len() > INPUT_BYTES_MAX {
+        return Err(Error::invalid(format!("{name} is too large: the limit is {} MiB", INPUT_BYTES_MAX >> 20)));
+    }
+    Ok(())
+}
+
+fn decode(bytes: &[u8], name: impl Display) -> Result<String> {
+    decode_text(bytes).map_err(|error| error.context(name))
+}
+
+fn unreadable(name: impl Display, error: &io::Error) -> Error {
+    Error::invalid(format!("read {name}: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use types::ErrorKind;
+
+    use super::*;
+
+    #[test]
+    fn a_line_is_the_same_in_every_encoding() {
+        // U+010A has the byte 0x0a in UTF-16.
+        let text = "\u{feff}pass \u{10a}word\r\nsecond\r\n";
+        let utf16 = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
+        for saved in [text.into(), text.replace('\n', "").into(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
+            assert_eq!(read_text_line(&saved[..], "input").unwrap(), "pass \u{10a}word");
+        }
+        assert!(read_text_line(&b"caf\xe9\n"[..], "the password").unwrap_err().message.starts_with("the password: "));
+    }
+
+    #[test]
+    fn endless_input_is_refused_by_name() {
+        assert_eq!(
+            read_text_file(Path::new("/dev/zero")).unwrap_err().message,
+            "/dev/zero is too large: the limit is 16 MiB"
+        );
+        let endless = io::BufReader::new(io::repeat(b'x'));
+        assert!(read_text_line(endless, "the password").unwrap_err().message.contains("the password is too large"));
+        assert_eq!(read_bounded(io::repeat(0).take(INPUT_BYTES_MAX as u64), "").unwrap().len(), INPUT_BYTES_MAX);
+        assert_eq!(read_text_file(Path::new("/")).unwrap_err().kind, ErrorKind::Invalid);
+    }
+}
