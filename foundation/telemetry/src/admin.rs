@@ -50,12 +50,11 @@ impl Default for AdminDesk {
     /// A desk with the answers that every daemon has: its version, its process, its log.
     fn default() -> Self {
         let desk = Self { answers: Arc::default() };
+        desk.declare(Question { words: "version", also: &[], argument: "", help: "Show the daemon's version" }, |_| {
+            Ok(json!({ "version": env!("CARGO_PKG_VERSION") }))
+        });
         desk.declare(
-            Question { words: "version", also: &[], argument: "", help: "the version of the program that runs" },
-            |_| Ok(json!({ "version": env!("CARGO_PKG_VERSION") })),
-        );
-        desk.declare(
-            Question { words: "process", also: &[], argument: "", help: "processor time, memory and threads" },
+            Question { words: "process", also: &[], argument: "", help: "Show CPU time, memory use and thread count" },
             |_| process(),
         );
         desk.declare(
@@ -63,7 +62,7 @@ impl Default for AdminDesk {
                 words: "log level",
                 also: &[],
                 argument: "[MODULE=]LEVEL|default",
-                help: "what is logged; with an argument it is changed until the daemon ends: `debug`, `net=trace`",
+                help: "Show the log filter, or set it until the daemon exits: `debug`, `net=trace`",
             },
             |wanted| {
                 if !wanted.is_empty() {
@@ -110,13 +109,13 @@ impl AdminDesk {
         };
         let found = spellings.filter_map(|(words, argument, answer)| Some((words, behind(words)?, argument, answer)));
         let Some((words, rest, argument, answer)) = found.max_by_key(|(words, ..)| words.len()) else {
-            return Err(Error::invalid(format!("`{line}` is nothing that this daemon answers; `help` lists it")));
+            return Err(Error::invalid(format!("unknown admin command `{line}`; `help` lists the commands")));
         };
         if argument.is_empty() && !rest.is_empty() {
-            return Err(Error::invalid(format!("`{words}` takes no argument, and `{rest}` stands behind it")));
+            return Err(Error::invalid(format!("`{words}` takes no argument, but `{rest}` was given")));
         }
         if rest.is_empty() && !argument.is_empty() && !argument.starts_with('[') {
-            return Err(Error::invalid(format!("`{words}` needs {argument} behind it")));
+            return Err(Error::invalid(format!("`{words}` requires the argument {argument}")));
         }
         Ok((Arc::clone(answer), rest.to_owned()))
     }
@@ -128,7 +127,7 @@ impl AdminDesk {
             let usage = format!("{} {}", question.words, question.argument);
             lines.insert(usage.trim_end().to_owned(), question.help.into());
         }
-        lines.insert("help".to_owned(), "this list".into());
+        lines.insert("help".to_owned(), "List the admin commands".into());
         Value::Object(lines)
     }
 }
@@ -185,9 +184,9 @@ mod tests {
         let desk = desk();
         for (line, sentence) in [
             ("ops 17", "takes no argument"),
-            ("dump pg", "needs PGID"),
-            ("opsy", "`help` lists it"),
-            ("", "`help` lists it"),
+            ("dump pg", "requires the argument PGID"),
+            ("opsy", "`help` lists the commands"),
+            ("", "`help` lists the commands"),
         ] {
             let error = desk.answer(line).unwrap_err();
             assert!(error.message.contains(sentence), "{line}: {error}");

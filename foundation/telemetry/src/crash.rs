@@ -41,7 +41,7 @@ pub fn report(reason: &str, location: &str) {
     let Some(watched) = WATCHED.get() else { return };
     let report = describe(&watched.entity, reason, location, &Backtrace::force_capture());
     if let Err(error) = write(&watched.folder, &report) {
-        tracing::warn!(%error, "a crash could not be written down");
+        tracing::warn!(%error, "cannot write the crash report");
     }
 }
 

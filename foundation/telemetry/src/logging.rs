@@ -15,7 +15,7 @@ use std::{
     collections::BTreeMap,
     env, io, panic,
     path::PathBuf,
-    sync::{Mutex, Once, OnceLock, PoisonError},
+    sync::{Arc, Mutex, Once, OnceLock, PoisonError},
 };
 
 use tracing_subscriber::{EnvFilter, Registry, fmt, layer::SubscriberExt, reload, util::SubscriberInitExt};
@@ -66,19 +66,28 @@ pub fn start(role: &str, name: &str, destination: Destination, kind: LineKind) -
     let lines = LineFormat::new(format!("{role}.{name}"), kind);
     let layer = fmt::layer().event_format(lines).with_ansi(false).log_internal_errors(false);
     let registry = tracing_subscriber::registry().with(filter);
+    let mut log_file = None;
     let started = match destination {
         Destination::Stderr => registry.with(layer.with_writer(io::stderr)).try_init(),
         Destination::File(path) => {
             let file = RotatingFile::open(&path, LOG_FILE_BYTES_MAX)
                 .map_err(|error| Error::invalid(format!("open log file {}: {error}", path.display())))?;
-            registry.with(layer.with_writer(file)).try_init()
+            registry.with(layer.with_writer(Arc::clone(log_file.insert(Arc::new(file))))).try_init()
         }
     };
-    started.map_err(|_| Error::exists("this process has a log already"))?;
+    started.map_err(|_| Error::exists("logging has already been started"))?;
     // The process has one log, so nobody was here before.
-    drop(CONTROL.set(Control { handle, chosen: Mutex::default() }));
+    drop(CONTROL.set(Control { handle, file: log_file, chosen: Mutex::default() }));
     log_panics();
     Ok(())
+}
+
+/// Reopens the log file by its path, for external log rotation. Does nothing if the process does not log to a file.
+///
+/// # Errors
+/// When the file cannot be opened. Lines then continue to go to the old file.
+pub fn reopen() -> io::Result<()> {
+    CONTROL.get().and_then(|control| control.file.as_ref()).map_or(Ok(()), |file| file.reopen())
 }
 
 /// What changes the log while it runs; set when the log starts.
@@ -89,6 +98,7 @@ const MODULES_CHOSEN_MAX: usize = 32;
 
 struct Control {
     handle: reload::Handle<EnvFilter, Registry>,
+    file: Option<Arc<RotatingFile>>,
     chosen: Mutex<Chosen>,
 }
 
@@ -125,7 +135,7 @@ impl Chosen {
         if !LEVELS.contains(&level) || module.is_some_and(|module| module.is_empty() || !is_name(module)) {
             let levels = LEVELS.join(", ");
             return Err(Error::invalid(format!(
-                "`{wanted}` says nothing to the log; it would be a level ({levels}), a module with one, like net=debug, or default"
+                "invalid log filter `{wanted}`: expected a level ({levels}), MODULE=LEVEL such as net=debug, or default"
             )));
         }
         match module {
@@ -135,7 +145,7 @@ impl Chosen {
             }
             Some(_) => {
                 return Err(Error::invalid(format!(
-                    "{MODULES_CHOSEN_MAX} modules have a level of their own; `default` ends that"
+                    "at most {MODULES_CHOSEN_MAX} modules can have their own log level; `default` resets them"
                 )));
             }
         }
@@ -159,7 +169,7 @@ fn change(change: impl FnOnce(&mut Chosen) -> Result<()>) -> Result<()> {
     let text = chosen.filter(environment.as_deref());
     if text != known.filter(environment.as_deref()) {
         let filter = filter_of(Some(&text))?;
-        control.handle.reload(filter).map_err(|error| Error::internal(format!("change the log's level: {error}")))?;
+        control.handle.reload(filter).map_err(|error| Error::internal(format!("change the log level: {error}")))?;
     }
     *known = chosen;
     Ok(())
@@ -173,7 +183,7 @@ fn change(change: impl FnOnce(&mut Chosen) -> Result<()>) -> Result<()> {
 pub fn set_level(level: &str) -> Result<()> {
     change(|chosen| {
         if !LEVELS.contains(&level) {
-            return Err(Error::invalid(format!("`{level}` is no level of the log; it would be {}", LEVELS.join(", "))));
+            return Err(Error::invalid(format!("invalid log level `{level}`: expected one of {}", LEVELS.join(", "))));
         }
         // What is logged when nothing is chosen is of this level, and leaves more out.
         chosen.level = (level != "info").then(|| level.to_owned());
@@ -198,14 +208,16 @@ pub fn filter() -> String {
 /// [`set_level`] for daemons that follow a setting; a word that is no level leaves the log as it is, which is said there.
 pub fn follow_level(level: &str) {
     if let Err(error) = set_level(level) {
-        tracing::warn!(%error, "the log keeps its level");
+        tracing::warn!(%error, "the log level is unchanged");
     }
 }
 
 fn filter_of(text: Option<&str>) -> Result<EnvFilter> {
     let text = text.unwrap_or(FILTER_DEFAULT);
     EnvFilter::try_new(text).map_err(|error| {
-        Error::invalid(format!("{FILTER_VARIABLE} is `{text}`: {error}; it would be like `info` or `debug,net=warn`"))
+        Error::invalid(format!(
+            "invalid {FILTER_VARIABLE} `{text}`: {error}; expected a filter such as `info` or `debug,net=warn`"
+        ))
     })
 }
 
@@ -215,7 +227,7 @@ fn log_panics() {
     HOOKED.call_once(|| {
         let usual = panic::take_hook();
         panic::set_hook(Box::new(move |panic| {
-            let message = panic.payload_as_str().unwrap_or("a payload that is no text");
+            let message = panic.payload_as_str().unwrap_or("(no message)");
             let location = panic.location().map(ToString::to_string).unwrap_or_default();
             let backtrace = Backtrace::capture();
             tracing::error!(location, %backtrace, "panic: {message}");
@@ -234,7 +246,10 @@ mod tests {
         assert!(filter_of(None).is_ok());
         assert!(filter_of(Some("debug,openraft=warn")).is_ok());
         let error = filter_of(Some("net=loudly")).unwrap_err();
-        assert!(error.message.contains("IKA_LOG is `net=loudly`") && error.message.contains("net=warn"), "{error}");
+        assert!(
+            error.message.contains("invalid IKA_LOG `net=loudly`") && error.message.contains("net=warn"),
+            "{error}"
+        );
     }
 
     #[test]

@@ -65,7 +65,7 @@ fn parse(stat: &str, status: &str, ticks_per_second: u64) -> Result<ProcessStati
             threads: number("Threads")?,
         })
     };
-    parsed().ok_or_else(|| Error::internal("the kernel's statistics of a process are not of the form of proc(5)"))
+    parsed().ok_or_else(|| Error::internal("the process statistics in /proc do not have the format of proc(5)"))
 }
 
 #[cfg(test)]

@@ -60,7 +60,7 @@ impl AdminSocket {
     /// `Exists` when another process answers there; `Invalid` when the socket cannot be made.
     pub fn serve(folder: &Path, name: &str, desk: AdminDesk) -> Result<Self> {
         let path = folder.join(format!("{name}.{SOCKET_SUFFIX}"));
-        let cannot = |error: io::Error| Error::invalid(format!("make the admin socket {}: {error}", path.display()));
+        let cannot = |error: io::Error| Error::invalid(format!("create admin socket {}: {error}", path.display()));
         fs::create_dir_all(folder).map_err(cannot)?;
         let near = Near::of(&path).map_err(cannot)?;
         // A process that was just killed may still be ending.
@@ -71,7 +71,7 @@ impl AdminSocket {
             std::thread::park_timeout(ENDING_PAUSE);
         }
         if UnixStream::connect(near.path()).is_ok() {
-            return Err(Error::exists(format!("another process answers at {}", path.display())));
+            return Err(Error::exists(format!("another process is listening on {}", path.display())));
         }
         let listener = listen(&near).map_err(cannot)?;
         std::thread::Builder::new().name("admin".to_owned()).spawn(move || accept(&listener, &desk)).map_err(cannot)?;
@@ -134,7 +134,7 @@ fn accept(listener: &UnixListener, desk: &AdminDesk) {
             }
             // All files of the process are open, as a rule: whoever waits is answered when some are closed.
             Err(error) => {
-                tracing::warn!(%error, "the admin socket takes nobody for a moment");
+                tracing::warn!(%error, "cannot accept a connection on the admin socket");
                 std::thread::park_timeout(ACCEPT_PAUSE);
             }
         }
@@ -171,7 +171,7 @@ fn read_line(stream: &UnixStream) -> io::Result<Vec<u8>> {
 }
 
 fn understand(request: &[u8]) -> Result<String> {
-    let example = "a question would be like {\"prefix\": \"help\"}";
+    let example = "invalid admin request: expected JSON such as {\"prefix\": \"help\"}";
     let request: Value =
         serde_json::from_slice(request).map_err(|error| Error::invalid(format!("{example}: {error}")))?;
     request["prefix"].as_str().map(str::to_owned).ok_or_else(|| Error::invalid(example))
@@ -185,19 +185,19 @@ pub fn ask(path: &Path, line: &str) -> Result<Value> {
     let near = Near::of(path).and_then(|near| UnixStream::connect(near.path()));
     let stream = near.map_err(|error| match error.kind() {
         ErrorKind::NotFound | ErrorKind::ConnectionRefused => {
-            Error::not_found(format!("no daemon answers at {}; does it run, and on this host?", path.display()))
+            Error::not_found(format!("no daemon is listening on {}; check that it runs on this host", path.display()))
         }
         ErrorKind::PermissionDenied => {
-            Error::denied(format!("{} is for the user alone who runs the daemon", path.display()))
+            Error::denied(format!("only the user that runs the daemon can open {}", path.display()))
         }
         _ => Error::invalid(format!("open {}: {error}", path.display())),
     })?;
     let answer = exchange(&stream, line).map_err(|error| match error.kind() {
-        ErrorKind::WouldBlock | ErrorKind::TimedOut => Error::retry("the daemon does not answer"),
-        _ => Error::closed(format!("the daemon broke off: {error}")),
+        ErrorKind::WouldBlock | ErrorKind::TimedOut => Error::retry("the daemon did not reply in time"),
+        _ => Error::closed(format!("the connection to the daemon failed: {error}")),
     })?;
     let answer: Value = serde_json::from_slice(&answer)
-        .map_err(|error| Error::internal(format!("the daemon's answer cannot be read: {error}")))?;
+        .map_err(|error| Error::internal(format!("cannot parse the daemon's reply: {error}")))?;
     let error = &answer["error"];
     match (error["kind"].as_str().and_then(types::ErrorKind::by_name), error["message"].as_str()) {
         (Some(kind), Some(message)) => Err(Error { kind, message: message.to_owned() }),

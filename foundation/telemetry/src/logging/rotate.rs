@@ -8,7 +8,7 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-use tracing_subscriber::fmt::MakeWriter;
+use nix::sys::stat::{FileStat, fstat};
 
 /// The file and how full it is. Each event's line arrives in one `write`.
 pub(super) struct RotatingFile {
@@ -30,8 +30,25 @@ impl RotatingFile {
     fn rotate(&self, current: &mut Current) -> io::Result<()> {
         let mut predecessor = OsString::from(&self.path);
         predecessor.push(".1");
-        fs::rename(&self.path, predecessor)?;
-        *current = Current::open(&self.path)?;
+        match fs::rename(&self.path, predecessor) {
+            // Another program has already moved the file.
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            _ => self.switch(current),
+        }
+    }
+
+    /// Opens the path again, after another program has renamed or removed the file. On failure the old file stays open.
+    pub(super) fn reopen(&self) -> io::Result<()> {
+        self.switch(&mut self.current.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    fn switch(&self, current: &mut Current) -> io::Result<()> {
+        let previous = std::mem::replace(current, Current::open(&self.path)?);
+        // `ika up` also directs standard error to the log. It must follow, or fatal errors would go to the old file.
+        let identity = |stat: FileStat| (stat.st_dev, stat.st_ino);
+        if fstat(io::stderr()).is_ok_and(|stderr| fstat(&previous.file).map(identity) == Ok(identity(stderr))) {
+            nix::unistd::dup2_stderr(&current.file)?;
+        }
         Ok(())
     }
 }
@@ -62,17 +79,24 @@ impl Write for &RotatingFile {
     }
 }
 
-impl<'a> MakeWriter<'a> for RotatingFile {
-    type Writer = &'a RotatingFile;
-
-    fn make_writer(&'a self) -> Self::Writer {
-        self
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_renamed_file_is_reopened_and_a_failed_reopen_loses_no_line() {
+        let directory = tempfile::tempdir().unwrap();
+        let (path, old) = (directory.path().join("log"), directory.path().join("old"));
+        let file = RotatingFile::open(&path, 1000).unwrap();
+        fs::rename(&path, &old).unwrap();
+        fs::create_dir(&path).unwrap();
+        file.reopen().unwrap_err();
+        (&file).write_all(b"before").unwrap();
+        fs::remove_dir(&path).unwrap();
+        file.reopen().unwrap();
+        (&file).write_all(b"after").unwrap();
+        assert_eq!([old, path].map(|path| fs::read_to_string(path).unwrap()), ["before", "after"]);
+    }
 
     #[test]
     fn a_full_file_becomes_the_predecessor_and_the_bound_holds() {
