@@ -91,6 +91,7 @@ pub(crate) const CODES: &[&str] = &[
     "POOL_APP_NOT_ENABLED",
     "POOL_FAILURE_DOMAIN",
     "POOL_FULL",
+    "POOL_LOW_REDUNDANCY",
     "POOL_TOO_FEW_PGS",
     "POOL_TOO_MANY_PGS",
     "POOL_UNPLACEABLE",
@@ -125,6 +126,7 @@ pub(crate) fn checks(view: &View<'_>) -> Vec<Check> {
         pool_app_not_enabled(view),
         pool_failure_domain(view),
         pool_full(view),
+        pool_low_redundancy(view),
         pool_pg_num(view, "POOL_TOO_FEW_PGS"),
         pool_pg_num(view, "POOL_TOO_MANY_PGS"),
         pool_unplaceable(view),
@@ -254,6 +256,33 @@ fn too_few_osds(view: &View<'_>) -> Option<Check> {
     }
     let summary = format!("OSD count {} < osd_pool_default_size {wanted}", map.osds.len());
     Some(Check::new("TOO_FEW_OSDS", Severity::Warning, summary.clone(), vec![summary]))
+}
+
+/// Warns while the default pool size is below three, as `ika up` sets it for one or two OSDs. A small size that the
+/// operator chose for a single pool is not reported.
+fn pool_low_redundancy(view: &View<'_>) -> Option<Check> {
+    const SAFE_SIZE: u32 = 3;
+    let map = view.map.map();
+    if view.settings.pool_default_size() >= SAFE_SIZE {
+        return None;
+    }
+    let has_osds = map.osds.values().filter(|osd| osd.is_in()).count() >= SAFE_SIZE as usize;
+    let line = |(name, size): (&str, u32)| {
+        let advice = if has_osds {
+            format!(
+                "run `ika up` again on the first host, or `ika osd pool set {name} size 3` and \
+                 `ika config rm global osd_pool_default_size`"
+            )
+        } else {
+            "add OSDs with `ika up --osds 3`, which also adds replicas, or with `ika join`".to_owned()
+        };
+        let risk = if size == 1 { "one failed disk loses" } else { "two failed disks lose" };
+        format!("pool '{name}' has size {size}, so {risk} data; {advice}")
+    };
+    let pools = map.pools.values().filter(|pool| pool.size < SAFE_SIZE);
+    let detail: Vec<String> = pools.map(|pool| line((&pool.name, pool.size))).collect();
+    let summary = format!("{} fewer than 3 replicas", plural(detail.len(), "pool has", "pools have"));
+    (!detail.is_empty()).then(|| Check::new("POOL_LOW_REDUNDANCY", Severity::Warning, summary, detail))
 }
 
 fn osd_full(view: &View<'_>, code: &'static str, severity: Severity) -> Option<Check> {

@@ -87,6 +87,7 @@ pub(crate) const MEANINGS: &[(&str, &str, &str)] = &[
         "ika osd pool set POOL failure_domain host --dry-run",
     ),
     ("POOL_FULL", "the pool has reached its quota, so writes to it block or fail", "ika osd pool get-quota POOL"),
+    ("POOL_LOW_REDUNDANCY", "one or two failed disks lose data of these pools", "ika health detail"),
     ("POOL_TOO_FEW_PGS", "the pool's data is distributed unevenly across OSDs", "ika osd pool autoscale-status"),
     (
         "POOL_TOO_MANY_PGS",
