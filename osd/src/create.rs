@@ -24,7 +24,7 @@ pub fn is_created(data: &Path) -> bool {
 /// Makes an OSD in its folder. A folder in which making was interrupted is made anew: it never held anything.
 pub fn create(settings: &CreateSettings) -> Result<()> {
     if is_created(&settings.data) {
-        bail!("{} holds an OSD already", settings.data.display());
+        bail!("{} already holds an OSD", settings.data.display());
     }
     let data = &settings.data;
     fs::create_dir_all(data).with_context(|| format!("make the folder {}", data.display()))?;

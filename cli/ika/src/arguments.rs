@@ -1,6 +1,7 @@
 //! The command lines of daemons and host commands, one module per family. The `cli` crate has the cluster commands.
 
 pub mod daemon;
+pub mod disk;
 pub mod host;
 pub mod mgr;
 pub mod mon;
@@ -23,6 +24,8 @@ pub enum Own {
     Join(host::Join),
     /// Stop the daemons of a cluster directory
     Down(host::Down),
+    /// List, replace or retire the disks of this host
+    Disk(disk::Disk),
     /// Create or run a monitor
     Mon(mon::Mon),
     /// Create or run an OSD

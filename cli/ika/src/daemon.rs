@@ -16,7 +16,7 @@ use telemetry::{
     admin::{AdminDesk, AdminSocket},
     logging::{Destination, LineKind},
 };
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::arguments::daemon::{Daemon, LogFormat};
 
@@ -50,14 +50,36 @@ impl Admin {
     }
 }
 
-/// Starts the log of a daemon.
+/// Starts the log of a daemon, which SIGHUP reopens. Call it before starting a runtime.
 pub fn start_log(role: &str, id: &str, file: Option<&Path>, format: LogFormat) -> Result<()> {
     let destination = file.map_or(Destination::Stderr, |path| Destination::File(path.to_owned()));
     let kind = match format {
         LogFormat::Text => LineKind::Text,
         LogFormat::Json => LineKind::Json,
     };
+    reopen_log_on_hangup()?;
     telemetry::logging::start(role, id, destination, kind).context("start the log")
+}
+
+/// Installs the SIGHUP handler. From then on the signal no longer ends the process, even if the stream is dropped.
+pub fn hangup_signal() -> Result<Signal> {
+    signal(SignalKind::hangup()).context("install the SIGHUP handler")
+}
+
+/// Handles SIGHUP on a thread of its own, so that it also works while the daemon opens its store or is stalled.
+fn reopen_log_on_hangup() -> Result<()> {
+    let runtime = current_thread()?;
+    let mut hangups = runtime.block_on(async { hangup_signal() })?;
+    let reopen_forever = async move {
+        while hangups.recv().await.is_some() {
+            match telemetry::logging::reopen() {
+                Ok(()) => tracing::info!("received SIGHUP; reopened the log"),
+                Err(error) => tracing::warn!(%error, "received SIGHUP, but cannot reopen the log file"),
+            }
+        }
+    };
+    let thread = std::thread::Builder::new().name("sighup".to_owned());
+    thread.spawn(move || runtime.block_on(reopen_forever)).map(drop).context("start the SIGHUP thread")
 }
 
 fn load_config(path: &Path) -> Result<Config> {

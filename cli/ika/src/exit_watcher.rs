@@ -23,7 +23,7 @@ use crate::{
         daemon::LogFormat,
         osd::{RunOsd, WatchExit},
     },
-    daemon::{current_thread, osd::osd_id, shutdown_signal, start_log},
+    daemon::{current_thread, hangup_signal, osd::osd_id, shutdown_signal, start_log},
 };
 
 /// How long the monitors are tried: after that the OSD's leases have run out, and the others know by themselves.
@@ -79,21 +79,23 @@ impl ExitWatcher {
 
 /// Waits for the end of the process that holds the other end of standard input, and tells the monitors.
 pub fn run(arguments: &WatchExit) -> Result<()> {
-    current_thread()?.block_on(async {
+    let runtime = current_thread()?;
+    runtime.block_on(async {
         // Whoever ends all processes of a service ends this one too early; it ends by itself.
-        let _unheard = shutdown_signal()?;
+        let _ignored = (shutdown_signal()?, hangup_signal()?);
         let pipe = io::stdin().as_fd().try_clone_to_owned().context("duplicate standard input")?;
         let mut pipe = pipe::Receiver::from_owned_fd(pipe)
             .context("standard input is not a pipe; only `ika osd run` starts an exit watcher")?;
-        pipe.read_to_end(&mut Vec::new()).await.context("wait for the OSD to exit")?;
-        tell(arguments).await
-    })
+        pipe.read_to_end(&mut Vec::new()).await.context("wait for the OSD to exit")
+    })?;
+    // Only now, because the OSD may have rotated the log in the meantime.
+    let daemon = &arguments.daemon;
+    start_log("osd", &daemon.id, daemon.log.as_deref(), daemon.log_format)?;
+    runtime.block_on(tell(arguments))
 }
 
 async fn tell(arguments: &WatchExit) -> Result<()> {
-    // Not before: until now both files were the OSD's.
     let daemon = &arguments.daemon;
-    start_log("osd", &daemon.id, daemon.log.as_deref(), daemon.log_format)?;
     let config = Config::load(&daemon.config)?;
     let (osd, nonce) = (osd_id(daemon)?, BootNonce(arguments.nonce));
     let credential = ClusterKey::new(config.cluster_key()?.0).into();

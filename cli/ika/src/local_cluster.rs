@@ -1,29 +1,36 @@
-//! `ika up`, `ika join` and `ika down`: words in, words out.
+//! `ika up`, `ika join` and `ika down`: options, signals and output.
 
 use std::{
-    fs,
-    io::{Read, Write},
+    collections::BTreeMap,
+    fmt::Write as _,
+    io::{self, Write},
+    path::{Path, PathBuf},
+    pin::pin,
+    time::Duration,
 };
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use client::JoinToken;
-use local::{JoinOptions, JoinPlan, PortChoice, Started, UpOptions, WantedOsds};
+use local::{JoinOptions, JoinPlan, PortChoice, RunningProcess, Started, UpOptions, WantedOsds, running_daemons};
+use nix::sys::signal::Signal;
 use telemetry::logging::{Destination, LineKind};
 
 use crate::{
     arguments::host::{Down, Join, Up},
-    daemon::{shutdown_signal, this_host},
+    daemon::{current_thread, hangup_signal, shutdown_signal, this_host},
 };
 
-/// The pool that a fresh cluster comes with.
+/// The pool that a new cluster comes with.
 const DEMO_POOL: &str = "demo";
+/// How often a foreground command checks whether any daemon still runs.
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Brings the cluster up; in the foreground it runs until Ctrl-C.
+/// Starts the cluster. In the foreground it runs until SIGINT or SIGTERM.
 pub fn up(arguments: &Up) -> Result<()> {
     start_log("up")?;
     let options = UpOptions {
         data: arguments.data.clone(),
-        program: std::env::current_exe().context("find this program's own file")?,
+        program: own_program()?,
         mons: arguments.mons,
         osds: arguments.osds,
         hosts: arguments.hosts,
@@ -33,41 +40,25 @@ pub fn up(arguments: &Up) -> Result<()> {
         s3: Some(arguments.s3_port.map_or(PortChoice::Any, PortChoice::Exactly)),
         dashboard: Some(arguments.dashboard_port.map_or(PortChoice::Any, PortChoice::Exactly)),
     };
-    runtime()?.block_on(async {
-        let shutdown = shutdown_signal()?;
-        let starting = local::up(&options, |line| eprintln!("ika: {line}"));
-        tokio::pin!(shutdown);
-        let started = tokio::select! {
-            started = starting => started?,
-            () = &mut shutdown => anyhow::bail!("interrupted; what was started goes on: `ika down --data {}` stops it", options.data.display()),
-        };
-        print_welcome(&started).context("print")?;
-        if arguments.detach {
-            return Ok(());
-        }
-        println!("Ctrl-C stops the cluster; its data stays.");
-        shutdown.await;
-        eprintln!("ika: stopping");
-        started.stop().await?;
-        Ok(())
-    })
+    let foreground = (!arguments.detach).then_some("Ctrl-C stops the cluster; its data is kept.");
+    current_thread()?.block_on(supervise(&arguments.data, local::up(&options, say), cluster_summary, foreground))
 }
 
-/// Adds this host to a cluster; in the foreground its OSDs run until Ctrl-C.
+/// Adds this host to a cluster. In the foreground its OSDs run until SIGINT or SIGTERM.
 pub fn join(arguments: &Join) -> Result<()> {
     start_log("join")?;
     let osds = match (arguments.osds, arguments.device.as_slice()) {
         (Some(count), _) => WantedOsds::Count(count),
         (None, []) => WantedOsds::AsBefore,
         (None, devices) => {
-            // Seen from the OSD's folder a name that begins here would lead nowhere.
-            let absolute = |device| std::path::absolute(device).context("find the device");
+            // The path becomes the target of a link in the OSD's data directory.
+            let absolute = |device| std::path::absolute(device).context("resolve --device");
             WantedOsds::Devices(devices.iter().map(absolute).collect::<Result<_>>()?)
         }
     };
     let options = JoinOptions {
         data: arguments.data.clone(),
-        program: std::env::current_exe().context("find this program's own file")?,
+        program: own_program()?,
         monitors: arguments.mon.clone(),
         token: read_token(arguments)?,
         host: arguments.host.clone().map_or_else(this_host, Ok)?,
@@ -75,112 +66,185 @@ pub fn join(arguments: &Join) -> Result<()> {
         osds,
         osd_size_bytes: arguments.osd_size,
     };
-    runtime()?.block_on(async {
-        let plan = JoinPlan::make(options).await?;
+    current_thread()?.block_on(async {
         if arguments.dry_run {
-            plan.describe().iter().for_each(|line| println!("{line}"));
-            return Ok(());
+            let plan = JoinPlan::make(options).await?;
+            print(&(plan.describe().join("\n") + "\n"))?;
+            return plan.check();
         }
-        let shutdown = shutdown_signal()?;
-        let joining = plan.carry_out(|line| eprintln!("ika: {line}"));
-        tokio::pin!(shutdown);
-        let started = tokio::select! {
-            started = joining => started?,
-            () = &mut shutdown => anyhow::bail!("interrupted; what was started goes on, and the same command completes the rest"),
-        };
-        print_joined(&started).context("print")?;
-        if arguments.detach {
-            return Ok(());
-        }
-        println!("Ctrl-C stops the OSDs of this host; their data stays.");
-        shutdown.await;
-        eprintln!("ika: stopping");
-        started.stop().await?;
-        Ok(())
+        let start = async { JoinPlan::make(options).await?.carry_out(say).await };
+        let foreground = (!arguments.detach).then_some("Ctrl-C stops the OSDs of this host; their data is kept.");
+        supervise(&arguments.data, start, host_summary, foreground).await
     })
 }
 
-fn read_token(arguments: &Join) -> Result<Option<JoinToken>> {
-    let text = match (&arguments.token, &arguments.token_file) {
-        (Some(dash), _) if dash == "-" => {
-            let mut text = String::new();
-            std::io::stdin().lock().read_to_string(&mut text).context("read the token from standard input")?;
-            text
+/// Runs a start and prints its summary. With a `foreground` prompt, it then waits for a signal and stops all daemons.
+/// It fails if any part of the start failed.
+async fn supervise(
+    data: &Path,
+    start: impl Future<Output = Result<Started>>,
+    summary: fn(&Started) -> String,
+    foreground: Option<&str>,
+) -> Result<()> {
+    let (mut shutdown, mut hangups) = (pin!(shutdown_signal()?), hangup_signal()?);
+    let before = running_daemons(data);
+    let own_daemons = || -> BTreeMap<String, RunningProcess> {
+        running_daemons(data).into_iter().filter(|(name, process)| before.get(name) != Some(process)).collect()
+    };
+    let started = tokio::select! {
+        started = start => Some(started?),
+        () = &mut shutdown => None,
+    };
+    let own = own_daemons();
+    let Some(started) = started else {
+        if !own.is_empty() {
+            say("interrupted; stopping the daemons that this command started");
+            local::down_where(data, |name| own.contains_key(name)).await?;
         }
-        (Some(text), _) => text.clone(),
-        (None, Some(path)) => fs::read_to_string(path).with_context(|| format!("read {}", path.display()))?,
+        bail!("interrupted; repeating the command completes the start");
+    };
+    let (text, outcome) = (summary(&started), started.report.check());
+    // Releases the lock, so that `ika down` and `ika disk` work while this command is in the foreground.
+    drop(started);
+    print(&text)?;
+    let Some(prompt) = foreground.filter(|_| !running_daemons(data).is_empty()) else { return outcome };
+    if let Err(error) = &outcome {
+        say(&format!("{error:#}"));
+    }
+    print(&format!("{prompt}\n"))?;
+    let mut watch = tokio::time::interval(WATCH_INTERVAL);
+    loop {
+        tokio::select! {
+            () = &mut shutdown => break,
+            // Only to this command's daemons: one that was already running may be of a release that SIGHUP ends.
+            _ = hangups.recv() => own.values().try_for_each(|process| process.signal(Signal::SIGHUP))?,
+            _ = watch.tick() => if running_daemons(data).is_empty() {
+                say("all daemons have stopped");
+                return outcome;
+            },
+        }
+    }
+    say("stopping");
+    local::down(data).await?;
+    outcome
+}
+
+fn read_token(arguments: &Join) -> Result<Option<JoinToken>> {
+    let (text, source) = match (&arguments.token, &arguments.token_file) {
+        (Some(dash), _) if dash == "-" => (client::read_text_input(Path::new("-"))?, "standard input".to_owned()),
+        (Some(text), _) => (types::decode_text(text.as_bytes())?, "--token".to_owned()),
+        (None, Some(path)) => (client::read_text_input(path)?, path.display().to_string()),
         (None, None) => return Ok(None),
     };
-    Ok(Some(text.parse()?))
+    text.parse().map(Some).context(source)
 }
 
-fn print_joined(started: &Started) -> std::io::Result<()> {
-    let folder = &started.folder;
-    let names: Vec<String> = folder.osds().iter().map(|osd| format!("osd.{osd}")).collect();
-    let mut out = std::io::stdout().lock();
-    writeln!(out, "Host {} is part of the cluster with {}.", folder.joined_as().unwrap_or_default(), names.join(", "))?;
-    if !started.running.is_empty() {
-        writeln!(out, "  ran before   {}", started.running.join(", "))?;
-    }
-    writeln!(out, "  folder       {}", folder.path().display())?;
-    writeln!(out, "  credentials  {} (cluster id and key; keep it private)", folder.config_path().display())?;
-    writeln!(out, "Data moves here in the background; `ika progress` shows it.")?;
-    out.flush()
-}
-
-/// Stops the cluster.
+/// Stops the daemons of a cluster directory.
 pub fn down(arguments: &Down) -> Result<()> {
     start_log("down")?;
-    let stopped = runtime()?.block_on(local::down(&arguments.data))?;
-    if stopped == 0 {
-        println!("nothing ran in {}", arguments.data.display());
-    } else {
-        println!("stopped {stopped} daemons; the data in {} stays", arguments.data.display());
+    let (data, only) = (&arguments.data, &arguments.only);
+    // A daemon that has ever been started has a log.
+    if let Some(unknown) = only.iter().find(|name| !data.join("log").join(format!("{name}.log")).exists()) {
+        bail!("{} has no daemon `{unknown}`; expected a name such as osd.3", data.display());
     }
-    Ok(())
+    let selected = |name: &str| only.is_empty() || only.iter().any(|other| other == name);
+    print(&match current_thread()?.block_on(local::down_where(data, selected))? {
+        0 => format!("no daemon to stop in {}\n", data.display()),
+        stopped => format!("stopped {}; the data in {} is kept\n", counted(stopped, "daemon"), data.display()),
+    })
 }
 
-fn print_welcome(started: &Started) -> std::io::Result<()> {
-    let folder = &started.folder;
-    let topology = folder.topology();
-    let mut out = std::io::stdout().lock();
-    writeln!(out, "A cluster of {} monitors, {} OSDs and a manager serves.", topology.mons, folder.osds().len())?;
-    if !started.running.is_empty() {
-        writeln!(out, "  ran before   {}", started.running.join(", "))?;
+fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+fn row(text: &mut String, name: &str, value: impl std::fmt::Display) {
+    writeln!(text, "  {name:<12} {value}").expect("writing to a string succeeds");
+}
+
+/// The rows that both summaries start with.
+fn common_rows(text: &mut String, started: &Started) {
+    let report = &started.report;
+    if !report.running.is_empty() {
+        row(text, "already up", report.running.join(", "));
     }
-    writeln!(out, "  folder       {}", folder.path().display())?;
+    if !report.failed.is_empty() {
+        row(text, "failed", report.failed.iter().map(|failure| &*failure.subject).collect::<Vec<_>>().join(", "));
+    }
+    row(text, "directory", started.folder.path().display());
+    let config = started.folder.config_path();
+    row(text, "credentials", format_args!("{} (cluster id and key; keep it private)", config.display()));
+}
+
+fn host_summary(started: &Started) -> String {
+    let folder = &started.folder;
+    let names: Vec<String> = folder.osds().iter().map(|osd| format!("osd.{osd}")).collect();
+    let osds = if names.is_empty() { "no OSD".to_owned() } else { names.join(", ") };
+    let mut text = format!("Host {} is part of the cluster with {osds}.\n", folder.joined_as().unwrap_or_default());
+    common_rows(&mut text, started);
+    text + "Data is rebalanced in the background; `ika progress` shows the progress.\n"
+}
+
+fn cluster_summary(started: &Started) -> String {
+    let (folder, is_complete) = (&started.folder, started.report.failed.is_empty());
+    let topology = folder.topology();
+    let mut text = format!(
+        "A cluster of {}, {} and a manager {}.\n",
+        counted(folder.monitors().count(), "monitor"),
+        counted(folder.osds().len(), "OSD"),
+        if is_complete { "is running" } else { "has started only in part" },
+    );
+    common_rows(&mut text, started);
     for (name, address) in folder.monitors() {
-        writeln!(out, "  mon.{name}        {address}")?;
+        row(&mut text, &format!("mon.{name}"), address);
     }
     if let Some(address) = topology.s3 {
-        writeln!(out, "  s3.a         http://{address}")?;
+        row(&mut text, "s3.a", format_args!("http://{address}"));
     }
     if let Some(address) = topology.dashboard {
         let password = folder.dashboard_password_path();
-        writeln!(out, "  dashboard    http://{address}/ (the password is in {})", password.display())?;
+        row(&mut text, "dashboard", format_args!("http://{address}/ (the password is in {})", password.display()));
     }
-    writeln!(out, "  credentials  {} (cluster id and key; keep it private)", folder.config_path().display())?;
-    writeln!(out, "\nTo try:")?;
-    writeln!(out, "  export IKA_CONFIG={}", folder.config_path().display())?;
-    let program = std::env::current_exe().unwrap_or_else(|_| "ika".into());
+    started.warnings.iter().for_each(|warning| row(&mut text, "warning", warning));
+    if !is_complete {
+        return text;
+    }
+    let program = own_program().unwrap_or_else(|_| "ika".into());
     let program = program.display();
-    writeln!(out, "  {program} status")?;
-    writeln!(out, "  {program} object -p {DEMO_POOL} put greeting /etc/hostname")?;
-    writeln!(out, "  {program} object -p {DEMO_POOL} get greeting -")?;
-    writeln!(out, "  {program} object -p {DEMO_POOL} bench 5 write -b 4096 -t 16")?;
-    if topology.s3.is_some() {
-        writeln!(out, "  eval \"$({program} s3 env)\"; aws s3 mb s3://first")?;
-    }
-    out.flush()
+    let mut examples = vec![
+        format!("export IKA_CONFIG={}", folder.config_path().display()),
+        format!("{program} status"),
+        format!("{program} object -p {DEMO_POOL} put greeting /etc/hostname"),
+        format!("{program} object -p {DEMO_POOL} get greeting -"),
+        format!("{program} object -p {DEMO_POOL} bench 5 write -b 4096 -t 16"),
+    ];
+    examples.extend(topology.s3.map(|_| format!("eval \"$({program} s3 env)\"; aws s3 mb s3://first")));
+    format!("{text}\nTo try:\n  {}\n", examples.join("\n  "))
 }
 
-fn start_log(name: &str) -> Result<()> {
+/// Writes to standard output. A reader that has gone away is not an error.
+fn print(text: &str) -> Result<()> {
+    let mut out = io::stdout().lock();
+    match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        written => written.context("write to standard output"),
+    }
+}
+
+/// Writes a line to standard error. Unlike `eprintln!`, it does not panic after the terminal has closed.
+pub fn say(line: &str) {
+    drop(writeln!(io::stderr(), "ika: {line}"));
+}
+
+/// The path of this executable.
+pub fn own_program() -> Result<PathBuf> {
+    std::env::current_exe().context("locate the ika executable")
+}
+
+/// Logs to standard error if `IKA_LOG` is set.
+pub fn start_log(name: &str) -> Result<()> {
     if std::env::var_os(telemetry::logging::FILTER_VARIABLE).is_none() {
         return Ok(());
     }
     telemetry::logging::start("ika", name, Destination::Stderr, LineKind::Text).context("start the log")
-}
-
-fn runtime() -> Result<tokio::runtime::Runtime> {
-    tokio::runtime::Builder::new_current_thread().enable_all().build().context("start the runtime")
 }

@@ -7,6 +7,7 @@ mod allocator;
 mod arguments;
 mod crash_reports;
 mod daemon;
+mod disks;
 mod exit_watcher;
 mod local_cluster;
 mod manual;
@@ -43,6 +44,7 @@ fn main() -> ExitCode {
         Own::Up(options) => local_cluster::up(&options),
         Own::Join(options) => local_cluster::join(&options),
         Own::Down(options) => local_cluster::down(&options),
+        Own::Disk(options) => return disks::run(&options),
         Own::Mon(options) => daemon::mon::execute(&options),
         Own::Osd(options) => daemon::osd::execute(&options),
         Own::Mgr(options) => daemon::mgr::execute(&options),
@@ -59,7 +61,7 @@ fn end(outcome: anyhow::Result<()>) -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("ika: {error:#}");
+            local_cluster::say(&format!("{error:#}"));
             ExitCode::FAILURE
         }
     }

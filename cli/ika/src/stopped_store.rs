@@ -1,4 +1,4 @@
-//! `ika store info|fsck|dump|export|import`: looking after the store of an OSD that does not run.
+//! `ika store label|info|fsck|dump|export|import`: looking after the store of an OSD that does not run.
 //!
 //! Data goes to standard output, everything else to standard error; exit codes are those of the operators' commands.
 
@@ -22,6 +22,8 @@ use types::{ClusterId, Error, ErrorKind, GENERATION_NONE, PgId, Result, ShardId,
 /// What can be done with the store of an OSD that does not run.
 #[derive(Debug, Subcommand)]
 pub enum StoppedStore {
+    /// Show which OSD and cluster a device belongs to; the OSD may be running
+    Label(Place),
     /// Show the store's owner, device layout and placement groups
     Info(Place),
     /// Check the store's consistency; exit with code 8 if it is damaged
@@ -116,7 +118,7 @@ fn parse_cluster(text: &str) -> Result<ClusterId> {
 /// Carries out a command.
 pub fn run(command: &StoppedStore) -> ExitCode {
     let place = match command {
-        StoppedStore::Info(place) => place,
+        StoppedStore::Label(place) | StoppedStore::Info(place) => place,
         StoppedStore::Fsck(fsck) => &fsck.place,
         StoppedStore::Dump(dump) => &dump.place,
         StoppedStore::Export(export) => &export.place,
@@ -125,6 +127,7 @@ pub fn run(command: &StoppedStore) -> ExitCode {
     let console = Console { format: place.format };
     let paths = StorePaths::of(&place.device, place.db.as_deref());
     let outcome = match command {
+        StoppedStore::Label(_) => label(&paths, console),
         StoppedStore::Info(_) => info(&paths, console),
         StoppedStore::Fsck(fsck) => check(&paths, fsck, console),
         StoppedStore::Dump(dump) => describe(&paths, dump, console),
@@ -140,6 +143,22 @@ fn with_store(paths: &StorePaths, work: impl FnOnce(&StoppedOsd) -> Result<()>) 
     let outcome = work(&store);
     let closed = store.close();
     outcome.and(closed).map(|()| ExitCode::SUCCESS)
+}
+
+fn label(paths: &StorePaths, console: Console) -> Result<ExitCode> {
+    let missing = || Error::not_found(format!("{} has no ika label", paths.device.display()));
+    let (identity, generation) = DiskStore::label(&paths.device)?.ok_or_else(missing)?;
+    let plain = || format!("osd.{} of cluster {}, OSD UUID {}", identity.osd, identity.cluster, identity.osd_uuid);
+    let value = || {
+        json!({
+            "whoami": identity.osd.0,
+            "ceph_fsid": identity.cluster.to_string(),
+            "osd_uuid": identity.osd_uuid.to_string(),
+            "store_uuid": identity.store_uuid.to_string(),
+            "generation": generation,
+        })
+    };
+    console.show(plain, value).map(|()| ExitCode::SUCCESS)
 }
 
 fn info(paths: &StorePaths, console: Console) -> Result<ExitCode> {

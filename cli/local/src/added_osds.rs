@@ -1,190 +1,164 @@
-//! OSDs that come to a cluster that exists: which are wanted, on what, and their numbers, which only the monitors know.
+//! OSDs that are added to an existing cluster: their records, and which devices may become one.
 //!
-//! An OSD is written down in the folder before the monitors are asked for its number, by a uuid of its own: whoever is
-//! interrupted asks again and gets the same number.
+//! An OSD is recorded with a UUID before the monitors allocate its id. A command that is interrupted and repeated
+//! therefore receives the same id.
 
-use std::{
-    fs::{self, File, OpenOptions},
-    io::{ErrorKind, Read},
-    os::unix::fs::{FileTypeExt, OpenOptionsExt},
-    path::{Path, PathBuf},
+use std::path::{Path, PathBuf};
+
+use anyhow::{Result, bail};
+use client::PublishedMap;
+use serde::{Deserialize, Serialize};
+use types::{ClusterId, OsdId, Uuid};
+
+use crate::{
+    devices::{Content, Label, check_empty, erase_advice},
+    folder::random_bytes,
 };
 
-use anyhow::{Context, Result, bail};
-use client::{Cluster, CommandArguments};
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
-use types::{OsdId, Uuid};
-
-use crate::{Folder, folder::random_bytes};
-
-/// OSDs of one host: more than servers have devices.
+/// OSDs on one host.
 pub(crate) const OSDS_MAX: u32 = 64;
-/// Bytes at the begin of a device that must be empty: there partition tables, file systems and volumes have their marks.
-const LOOKED_AT_BYTES: usize = 1 << 20;
 
-/// An OSD that was added to a cluster, as the cluster's file has it.
+/// The record of an added OSD in `ika.toml`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddedOsd {
-    /// By which the monitors know it before it has a number.
+    /// Identifies the OSD in the cluster map and in its device label.
     pub uuid: Uuid,
-    /// Its number, once the monitors gave one.
+    /// The id, once the monitors have allocated one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<OsdId>,
-    /// What it stores on.
+    /// The CRUSH host, if the cluster directory simulates several hosts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<String>,
+    /// The OSD that an unfinished `ika disk replace` is replacing with this one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaces: Option<OsdId>,
+    /// The storage.
     #[serde(flatten)]
     pub medium: Medium,
 }
 
-/// What an OSD stores on.
+/// The storage of an OSD.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Medium {
-    /// A device, by the name that the operator gave: names like `/dev/disk/by-id/…` outlive a restart, others may not.
+    /// A device, by the path at which its label was last seen.
     Device(PathBuf),
-    /// A file of so many bytes in the OSD's folder.
+    /// A backing file of this size in the OSD's data directory.
     SizeBytes(u64),
 }
 
-impl AddedOsd {
-    /// One that has no number yet.
-    pub(crate) fn new(medium: Medium) -> Result<Self> {
-        Ok(Self { uuid: Uuid::from_random(random_bytes()?), id: None, medium })
+impl Medium {
+    /// The path, if this is a device.
+    pub fn device(&self) -> Option<&Path> {
+        if let Self::Device(device) = self { Some(device) } else { None }
+    }
+
+    /// Bytes needed on the file system of the cluster directory.
+    pub(crate) fn file_bytes(&self) -> u64 {
+        if let Self::SizeBytes(bytes) = self { *bytes } else { 0 }
+    }
+
+    pub(crate) fn describe(&self) -> String {
+        match self {
+            Self::Device(device) => format!("the empty device {}", device.display()),
+            Self::SizeBytes(bytes) => format!("a new file of {} MiB", bytes >> 20),
+        }
     }
 }
 
-/// What an operator wants OSDs on.
+impl AddedOsd {
+    /// A record without an id.
+    pub(crate) fn new(medium: Medium) -> Result<Self> {
+        Ok(Self { uuid: Uuid::from_random(random_bytes()?), id: None, host: None, replaces: None, medium })
+    }
+}
+
+/// The OSDs that a host should have.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WantedOsds {
-    /// What there is; on a new host one file.
+    /// The existing OSDs; one file-backed OSD on a new host.
     AsBefore,
-    /// At least these devices.
+    /// At least one OSD on each of these devices.
     Devices(Vec<PathBuf>),
-    /// So many, the new ones in files.
+    /// This many OSDs; new ones are backed by files.
     Count(u32),
 }
 
-/// What is missing of what is wanted.
-pub(crate) fn plan_additions(known: &[AddedOsd], wanted: &WantedOsds, size_bytes: u64) -> Result<Vec<Medium>> {
-    let has = u32::try_from(known.len()).unwrap_or(u32::MAX);
-    let missing = match wanted {
-        WantedOsds::Devices(devices) => {
-            let mut missing: Vec<Medium> = Vec::new();
-            for device in devices {
-                let medium = Medium::Device(device.clone());
-                let is_known = known.iter().map(|osd| &osd.medium).chain(&missing).any(|other| is_same(other, &medium));
-                if !is_known {
-                    missing.push(medium);
-                }
-            }
-            missing
-        }
-        WantedOsds::AsBefore | WantedOsds::Count(_) => {
-            let count = if let WantedOsds::Count(count) = wanted { *count } else { has.max(1) };
-            if count < has {
-                bail!("this host has {has} OSDs, and none is taken away here; --osds {count} is too few");
-            }
-            (has..count).map(|_| Medium::SizeBytes(size_bytes)).collect()
-        }
-    };
-    let count = known.len() + missing.len();
-    if !(1..=OSDS_MAX as usize).contains(&count) {
-        bail!("this host would have {count} OSDs; one machine takes 1 to {OSDS_MAX}");
+/// How many OSDs to add so that a host with `has` OSDs has `wanted`.
+pub(crate) fn count_missing(has: u32, wanted: u32) -> Result<u32> {
+    if !(1..=OSDS_MAX).contains(&wanted) {
+        bail!("invalid number of OSDs {wanted}: expected 1 to {OSDS_MAX} on one host");
     }
-    Ok(missing)
+    if wanted < has {
+        bail!("invalid --osds {wanted}: this host already has {has} OSDs; `ika disk retire` removes one");
+    }
+    Ok(wanted - has)
 }
 
-/// Two names may lead to one device.
-fn is_same(one: &Medium, other: &Medium) -> bool {
-    let (Medium::Device(one), Medium::Device(other)) = (one, other) else { return false };
-    let target = |path: &PathBuf| fs::canonicalize(path).unwrap_or_else(|_| path.clone());
-    one == other || target(one) == target(other)
+/// Refuses a device that cannot become a new OSD, and explains what the device holds.
+pub(crate) fn check_new_device(
+    device: &Path,
+    content: &Content,
+    cluster: ClusterId,
+    map: Option<&PublishedMap>,
+) -> Result<()> {
+    match content {
+        Content::Unlabelled => check_empty(device),
+        Content::Unreadable(cause) => bail!("{cause}"),
+        Content::Store(label) if label.cluster != cluster => bail!(
+            "{} holds osd.{} of another cluster, {}. If that cluster no longer needs the data, {}",
+            device.display(),
+            label.osd,
+            label.cluster,
+            erase_advice(device)
+        ),
+        Content::Store(label) => bail!("{}", explain_own_disk(device, label, map)),
+    }
 }
 
-/// Refuses a device that somebody uses, or that holds anything.
-pub(crate) fn check_unused(device: &Path) -> Result<()> {
-    let open = || -> std::io::Result<File> {
-        let is_block_device = fs::metadata(device)?.file_type().is_block_device();
-        // The kernel refuses this for block devices that are mounted or part of another one.
-        let exclusively = if is_block_device { nix::libc::O_EXCL } else { 0 };
-        OpenOptions::new().read(true).write(true).custom_flags(exclusively).open(device)
-    };
-    let mut file = match open() {
-        Err(error) if error.kind() == ErrorKind::ResourceBusy => {
-            bail!("{} is in use: it is mounted, or part of another device; `lsblk` shows of which", device.display())
-        }
-        opened => opened.with_context(|| format!("open the device {}", device.display()))?,
-    };
-    let mut begin = Vec::with_capacity(LOOKED_AT_BYTES);
-    let read = Read::by_ref(&mut file).take(LOOKED_AT_BYTES as u64).read_to_end(&mut begin);
-    read.with_context(|| format!("read the device {}", device.display()))?;
-    if begin.iter().any(|byte| *byte != 0) {
-        bail!(
-            "{0} holds data; if nobody needs it, `dd if=/dev/zero of={0} bs=1M count=1` lets it be used",
-            device.display()
-        );
+fn explain_own_disk(device: &Path, label: &Label, map: Option<&PublishedMap>) -> String {
+    let (path, osd) = (device.display(), label.osd);
+    let state = map.map(|map| map.osds.get(&osd).filter(|state| state.uuid.0 == label.uuid));
+    match state {
+        Some(None) => format!(
+            "{path} holds the former osd.{osd} of this cluster, which has been purged. If `ika status` shows all PGs \
+             active+clean, the data is not needed and {}",
+            erase_advice(device)
+        ),
+        Some(Some(state)) if state.up => format!("{path} holds osd.{osd} of this cluster, which is running"),
+        _ => format!(
+            "{path} holds osd.{osd} of this cluster; do not erase it. To bring osd.{osd} back, run `ika join --data \
+             DIR` with the cluster directory that has its metadata, DIR/osd.{osd}/db. If that directory is lost, the \
+             device alone cannot be read: run `ika disk retire {osd}`, which waits until other OSDs have all replicas"
+        ),
     }
-    Ok(())
-}
-
-/// Asks the monitors for the numbers that are missing.
-pub(crate) async fn provide_numbers(folder: &mut Folder, cluster: &Cluster) -> Result<()> {
-    let missing: Vec<Uuid> = folder.added_osds().iter().filter(|osd| osd.id.is_none()).map(|osd| osd.uuid).collect();
-    for uuid in missing {
-        let arguments = CommandArguments::from([("uuid".to_owned(), uuid.to_string())]);
-        let answer = cluster.command("osd new", arguments, Vec::new()).await.context("get a number for a new OSD")?;
-        let answer: Value = serde_json::from_slice(&answer.output).context("understand the number of a new OSD")?;
-        let id =
-            answer["osdid"].as_u64().and_then(|id| u32::try_from(id).ok()).context("the monitors gave no number")?;
-        folder.set_osd_number(uuid, OsdId(id))?;
-    }
-    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn osd(medium: Medium) -> AddedOsd {
-        AddedOsd::new(medium).expect("randomness")
+    #[test]
+    fn the_count_only_grows_and_is_bounded() {
+        let missing = |has, wanted| count_missing(has, wanted).ok();
+        assert_eq!((missing(1, 3), missing(2, 2), missing(2, 1)), (Some(2), Some(0), None));
+        assert_eq!((missing(0, 64), missing(0, 65), missing(0, 0)), (Some(64), None, None));
     }
 
     #[test]
-    fn nothing_is_made_twice() {
-        let count = |known: &[AddedOsd], wanted| plan_additions(known, &wanted, 7).map(|missing| missing.len()).ok();
-        let file = || osd(Medium::SizeBytes(7));
-        assert_eq!(count(&[], WantedOsds::AsBefore), Some(1), "a new host has one");
-        assert_eq!(count(&[file(), file()], WantedOsds::AsBefore), Some(0));
-        assert_eq!(count(&[file()], WantedOsds::Count(3)), Some(2));
-        assert_eq!(count(&[file(), file()], WantedOsds::Count(1)), None, "none is taken away");
-        assert_eq!((count(&[], WantedOsds::Count(64)), count(&[], WantedOsds::Count(65))), (Some(64), None));
-        assert_eq!(count(&[], WantedOsds::Count(0)), None);
+    fn erasing_is_not_suggested_for_a_disk_that_the_cluster_may_need() {
+        let (own, other) = (ClusterId(Uuid([1; 16])), ClusterId(Uuid([2; 16])));
+        let content = Content::Store(Label { cluster: own, osd: OsdId(3), uuid: Uuid([3; 16]), generation: 5 });
+        let refusal = |cluster| check_new_device(Path::new("sdb"), &content, cluster, None).unwrap_err().to_string();
+        assert!(refusal(own).contains("osd.3 of this cluster") && !refusal(own).contains("dd "), "{}", refusal(own));
+        assert!(refusal(other).contains("osd.3 of another cluster"), "{}", refusal(other));
     }
 
     #[test]
-    fn a_device_is_known_by_each_of_its_names() {
-        let place = tempfile::tempdir().expect("a temporary folder");
-        let (device, link) = (place.path().join("device"), place.path().join("by-id"));
-        fs::write(&device, "").expect("write");
-        std::os::unix::fs::symlink(&device, &link).expect("link");
-        let wanted = WantedOsds::Devices(vec![link.clone(), device.clone()]);
-        let first = plan_additions(&[], &wanted, 7).expect("a plan");
-        assert_eq!(first, [Medium::Device(link)]);
-        let known: Vec<AddedOsd> = first.into_iter().map(osd).collect();
-        assert_eq!(plan_additions(&known, &wanted, 7).expect("a plan"), []);
-    }
-
-    #[test]
-    fn a_device_with_data_is_refused() {
-        let place = tempfile::tempdir().expect("a temporary folder");
-        let device = place.path().join("device");
-        fs::write(&device, vec![0; 2 * LOOKED_AT_BYTES]).expect("write");
-        check_unused(&device).expect("it is empty");
-        let mut bytes = vec![0; 2 * LOOKED_AT_BYTES];
-        bytes[LOOKED_AT_BYTES - 1] = 1;
-        fs::write(&device, bytes).expect("write");
-        let refused = check_unused(&device).expect_err("it holds data");
-        assert!(refused.to_string().contains("dd if=/dev/zero"), "{refused:#}");
-        assert!(check_unused(&place.path().join("none")).is_err());
+    fn a_record_without_the_optional_fields_is_read() {
+        let text = "uuid = \"8f14e45f-ceea-467f-a0e6-d3b0b1a2c3d4\"\nid = 3\ndevice = \"/dev/sdb\"\n";
+        let record: AddedOsd = toml::from_str(text).unwrap();
+        assert_eq!((record.id, record.medium.device()), (Some(OsdId(3)), Some(Path::new("/dev/sdb"))));
+        assert_eq!(toml::to_string(&record).unwrap(), text);
     }
 }

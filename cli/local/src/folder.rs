@@ -1,8 +1,9 @@
-//! The cluster's folder: what lies where, and the file that describes the cluster.
+//! The cluster directory: its layout, its lock, and the file `ika.toml`.
 
 use std::{
+    fmt,
     fs::{self, File, OpenOptions},
-    io::{ErrorKind, Write},
+    io::Write,
     net::{IpAddr, Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
     sync::mpsc::sync_channel,
@@ -10,11 +11,11 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
-use client::{ClusterKey, Config};
+use client::{ClusterKey, Config, ErrorKind};
 use serde::{Deserialize, Serialize};
 use types::{ClusterId, OsdId, Uuid};
 
-use crate::{added_osds::AddedOsd, port::choose_free};
+use crate::{AddedOsd, Daemon, Medium, plan::simulated_host, port::choose_free};
 
 /// How many of what a local cluster has. Stands in the cluster's file under `[local]`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,11 +69,36 @@ struct LocalTable {
     /// This host's name, when it joined a cluster that began elsewhere.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     joined_as: Option<String>,
+    /// Those of the first OSDs, counted by `topology.osds`, that have been removed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    retired: Vec<OsdId>,
+    /// The value to which `ika up` lowered `osd_pool_default_size`, until the cluster has three OSDs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    reduced_pool_size: Option<u32>,
     monitor: Vec<MonitorLine>,
     /// OSDs that came later.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     osd: Vec<AddedOsd>,
 }
+
+impl LocalTable {
+    fn new(topology: Topology) -> Self {
+        let (retired, monitor, osd) = Default::default();
+        Self { is_founded: false, topology, joined_as: None, retired, reduced_pool_size: None, monitor, osd }
+    }
+}
+
+/// The error of opening a cluster directory that another process has locked.
+#[derive(Debug)]
+pub(crate) struct Locked(PathBuf);
+
+impl fmt::Display for Locked {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} is being started or stopped by another process; try again when it has finished", self.0.display())
+    }
+}
+
+impl std::error::Error for Locked {}
 
 /// The cluster's file.
 const CLUSTER_FILE: &str = "ika.toml";
@@ -111,16 +137,10 @@ impl Folder {
     pub(crate) fn make_joined(path: &Path, config: Config, host: &str, topology: Topology) -> Result<Self> {
         let (path, lock) = prepare(path)?;
         if read_file(&path)?.is_some() {
-            bail!("{} was given a cluster meanwhile; look at it, and join again", path.display());
+            bail!("another process has just created a cluster in {}; check it and repeat the command", path.display());
         }
         refuse_strangers(&path)?;
-        let local = LocalTable {
-            is_founded: true,
-            topology,
-            joined_as: Some(host.to_owned()),
-            monitor: Vec::new(),
-            osd: Vec::new(),
-        };
+        let local = LocalTable { is_founded: true, joined_as: Some(host.to_owned()), ..LocalTable::new(topology) };
         let file = ClusterFile { config, local };
         write_file(&path, &file)?;
         Ok(Self { path, file, _lock: lock })
@@ -133,7 +153,7 @@ impl Folder {
 
     /// Opens a folder that holds a cluster.
     pub fn open(path: &Path) -> Result<Self> {
-        let missing = || format!("{} holds no cluster: there is no ika.toml in it", path.display());
+        let missing = || format!("{} holds no cluster: it has no ika.toml", path.display());
         let path = path.canonicalize().with_context(missing)?;
         if !path.is_dir() {
             bail!(missing());
@@ -161,6 +181,15 @@ impl Folder {
     /// The folder of a daemon.
     pub fn data_path(&self, daemon: &str) -> PathBuf {
         self.path.join(daemon)
+    }
+
+    pub(crate) fn osd_path(&self, osd: OsdId) -> PathBuf {
+        self.data_path(&Daemon::osd(osd).name)
+    }
+
+    /// An OSD's backing file, or the link to its device.
+    pub(crate) fn block_path(&self, osd: OsdId) -> PathBuf {
+        self.osd_path(osd).join("block")
     }
 
     /// Where a daemon's process is written down.
@@ -221,31 +250,89 @@ impl Folder {
         self.file.local.joined_as.as_deref()
     }
 
-    /// Numbers of this host's OSDs, as far as they have one.
+    /// The ids of this host's OSDs. An OSD without an id yet is omitted.
     pub fn osds(&self) -> Vec<OsdId> {
-        let founded = (0..self.file.local.topology.osds).map(OsdId);
-        founded.chain(self.file.local.osd.iter().filter_map(|osd| osd.id)).collect()
+        self.first_osds().chain(self.file.local.osd.iter().filter_map(|osd| osd.id)).collect()
     }
 
-    /// How many OSDs this host has, with those that have no number yet.
+    fn first_osds(&self) -> impl Iterator<Item = OsdId> {
+        (0..self.file.local.topology.osds).map(OsdId).filter(|osd| !self.file.local.retired.contains(osd))
+    }
+
+    /// The number of OSDs, including those without an id. An OSD and its replacement count as one.
     pub(crate) fn osd_count(&self) -> u32 {
-        self.file.local.topology.osds + u32::try_from(self.file.local.osd.len()).expect("a host has few OSDs")
+        let added = self.file.local.osd.iter().filter(|osd| osd.replaces.is_none());
+        u32::try_from(self.first_osds().count() + added.count()).expect("a host has few OSDs")
     }
 
-    /// OSDs that came later.
+    /// The records of the OSDs that were added after the cluster was created.
     pub(crate) fn added_osds(&self) -> &[AddedOsd] {
         &self.file.local.osd
     }
 
-    /// Writes down OSDs that are to be made. They get their numbers later.
+    pub(crate) fn added_osd(&self, osd: OsdId) -> Option<&AddedOsd> {
+        self.file.local.osd.iter().find(|record| record.id == Some(osd))
+    }
+
+    pub(crate) fn medium(&self, osd: OsdId) -> Medium {
+        let first = Medium::SizeBytes(self.file.local.topology.osd_size_bytes);
+        self.added_osd(osd).map_or(first, |record| record.medium.clone())
+    }
+
+    /// Records OSDs that are still to be created.
     pub(crate) fn add_osds(&mut self, osds: Vec<AddedOsd>) -> Result<()> {
+        // A restart then writes nothing, so it also works on a full file system.
+        if osds.is_empty() {
+            return Ok(());
+        }
         self.file.local.osd.extend(osds);
         write_file(&self.path, &self.file)
     }
 
-    /// Writes down which number the monitors gave to the OSD of this uuid.
-    pub(crate) fn set_osd_number(&mut self, uuid: Uuid, id: OsdId) -> Result<()> {
-        self.file.local.osd.iter_mut().filter(|osd| osd.uuid == uuid).for_each(|osd| osd.id = Some(id));
+    pub(crate) fn change_osd(&mut self, uuid: Uuid, change: impl FnOnce(&mut AddedOsd)) -> Result<()> {
+        let record = self.file.local.osd.iter_mut().find(|record| record.uuid == uuid);
+        change(record.with_context(|| format!("{CLUSTER_FILE} has no OSD with UUID {uuid}"))?);
+        write_file(&self.path, &self.file)
+    }
+
+    /// Removes the record of an OSD. Its data directory must have been set aside.
+    pub(crate) fn remove_osd(&mut self, osd: OsdId) -> Result<()> {
+        // A simulated host that is not recorded follows from the position in the list, which is about to change.
+        let host = |record: &AddedOsd| record.id.map_or(record.host.clone(), |id| simulated_host(self, id));
+        let hosts: Vec<Option<String>> = self.file.local.osd.iter().map(host).collect();
+        let is_first = self.first_osds().any(|first| first == osd);
+        let local = &mut self.file.local;
+        for (record, host) in local.osd.iter_mut().zip(hosts) {
+            record.host = host;
+            record.replaces = record.replaces.filter(|replaced| *replaced != osd);
+        }
+        local.osd.retain(|record| record.id != Some(osd));
+        local.retired.extend(is_first.then_some(osd));
+        write_file(&self.path, &self.file)
+    }
+
+    /// Moves an OSD's data directory into `removed`, and returns its new path. Returns `None` if there is no directory.
+    pub(crate) fn set_aside(&self, osd: OsdId) -> Result<Option<PathBuf>> {
+        let (data, removed) = (self.osd_path(osd), self.path.join("removed"));
+        if fs::symlink_metadata(&data).is_err() {
+            return Ok(None);
+        }
+        let mut names = (1..).map(|number| removed.join(format!("osd.{osd}-{number}")));
+        let target = names.find(|path| fs::symlink_metadata(path).is_err()).expect("the names never run out");
+        let moved = fs::create_dir_all(&removed).and_then(|()| fs::rename(&data, &target));
+        moved.with_context(|| {
+            format!("move {} to {}; unmount it if it is a mount point", data.display(), target.display())
+        })?;
+        sync_directory(&removed).map(|()| Some(target))
+    }
+
+    /// The value to which `ika up` lowered the default pool size.
+    pub(crate) fn reduced_pool_size(&self) -> Option<u32> {
+        self.file.local.reduced_pool_size
+    }
+
+    pub(crate) fn set_reduced_pool_size(&mut self, size: Option<u32>) -> Result<()> {
+        self.file.local.reduced_pool_size = size;
         write_file(&self.path, &self.file)
     }
 
@@ -267,12 +354,12 @@ pub enum Made {
 
 /// Makes the folder with its parts, unless they are there, and locks it.
 fn prepare(path: &Path) -> Result<(PathBuf, File)> {
-    fs::create_dir_all(path).with_context(|| format!("make the folder {}", path.display()))?;
-    let path = path.canonicalize().with_context(|| format!("find {}", path.display()))?;
+    fs::create_dir_all(path).with_context(|| format!("create directory {}", path.display()))?;
+    let path = path.canonicalize().with_context(|| format!("resolve {}", path.display()))?;
     let lock = lock(&path)?;
     for name in ["run", "log"] {
         let folder = path.join(name);
-        fs::create_dir_all(&folder).with_context(|| format!("make the folder {}", folder.display()))?;
+        fs::create_dir_all(&folder).with_context(|| format!("create directory {}", folder.display()))?;
     }
     Ok((path, lock))
 }
@@ -281,7 +368,7 @@ fn prepare(path: &Path) -> Result<(PathBuf, File)> {
 fn lock(path: &Path) -> Result<File> {
     let name = path.join("lock");
     let file = OpenOptions::new().create(true).truncate(false).write(true).open(&name);
-    let file = file.with_context(|| format!("open {}; is the folder writable?", name.display()))?;
+    let file = file.with_context(|| format!("open {}; is the directory writable?", name.display()))?;
     let (locked, waiting) = sync_channel(1);
     std::thread::spawn(move || {
         // A failed send is a waiter that has given up; the file is dropped, and with it the lock.
@@ -289,20 +376,23 @@ fn lock(path: &Path) -> Result<File> {
     });
     match waiting.recv_timeout(LOCK_WAIT_MAX) {
         Ok(file) => file.with_context(|| format!("lock {}", name.display())),
-        Err(_) => bail!("{} is being started or stopped by another process; wait for that one", path.display()),
+        Err(_) => bail!(Locked(path.to_owned())),
     }
 }
 
 fn read_file(path: &Path) -> Result<Option<ClusterFile>> {
     let name = path.join(CLUSTER_FILE);
-    match fs::read_to_string(&name) {
+    match client::read_text_file(&name) {
         Ok(text) => {
-            let file = toml::from_str(&text)
-                .with_context(|| format!("read {}; it was written by `ika up` and must be whole", name.display()))?;
-            Ok(Some(file))
+            // The parser's full message quotes the offending line, which may hold the cluster key.
+            let refuse = |error: toml::de::Error| {
+                let line = error.span().map_or(1, |span| text[..span.start].matches('\n').count() + 1);
+                anyhow::anyhow!("invalid {}, line {line}: {}", name.display(), error.message())
+            };
+            toml::from_str(&text).map(Some).map_err(refuse)
         }
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error).with_context(|| format!("read {}", name.display())),
+        Err(error) if error.kind == ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error.into()),
     }
 }
 
@@ -313,7 +403,7 @@ fn refuse_strangers(path: &Path) -> Result<()> {
         let name = entry.with_context(|| format!("list {}", path.display()))?.file_name();
         if !ours.iter().any(|known| *known == name) {
             bail!(
-                "{} holds `{}` but no ika.toml; give an empty or new folder with --data",
+                "{} holds `{}` but no ika.toml; specify an empty or new directory with --data",
                 path.display(),
                 name.to_string_lossy()
             );
@@ -328,13 +418,13 @@ fn new_file(topology: &Topology) -> Result<ClusterFile> {
     let monitor = letters.zip(&addresses).map(|(name, address)| MonitorLine { name, address: *address }).collect();
     Ok(ClusterFile {
         config: Config::new(ClusterId(Uuid::from_random(random_bytes()?)), ClusterKey(random_bytes()?), addresses),
-        local: LocalTable { is_founded: false, topology: topology.clone(), joined_as: None, monitor, osd: Vec::new() },
+        local: LocalTable { monitor, ..LocalTable::new(topology.clone()) },
     })
 }
 
 /// Writes beside and renames, so that a reader never sees half a file. It holds the key: nobody else may read it.
 fn write_file(path: &Path, file: &ClusterFile) -> Result<()> {
-    let text = toml::to_string(file).context("write the cluster's file")?;
+    let text = toml::to_string(file).context("serialize ika.toml")?;
     write_private(path, CLUSTER_FILE, &text)
 }
 
@@ -350,13 +440,18 @@ fn write_private(path: &Path, name: &str, text: &str) -> Result<()> {
         .with_context(|| format!("write {}", new.display()))?;
     out.write_all(text.as_bytes()).with_context(|| format!("write {}", new.display()))?;
     out.sync_all().with_context(|| format!("flush {}", new.display()))?;
-    fs::rename(&new, &name).with_context(|| format!("put {} in its place", name.display()))?;
-    File::open(path).and_then(|folder| folder.sync_all()).with_context(|| format!("flush {}", path.display()))
+    fs::rename(&new, &name).with_context(|| format!("replace {}", name.display()))?;
+    sync_directory(path)
+}
+
+/// Makes the creation, removal and renaming of a directory's entries durable.
+pub(crate) fn sync_directory(path: &Path) -> Result<()> {
+    File::open(path).and_then(|directory| directory.sync_all()).with_context(|| format!("flush {}", path.display()))
 }
 
 pub(crate) fn random_bytes<const COUNT: usize>() -> Result<[u8; COUNT]> {
     let mut bytes = [0; COUNT];
-    getrandom::fill(&mut bytes).context("ask the kernel for random bytes")?;
+    getrandom::fill(&mut bytes).context("get random bytes")?;
     Ok(bytes)
 }
 
@@ -404,6 +499,40 @@ mod tests {
         assert!(error.to_string().contains("thesis.txt"), "{error:#}");
         let error = Folder::open(&strange).expect_err("no cluster");
         assert!(error.to_string().contains("holds no cluster"), "{error:#}");
+    }
+
+    #[test]
+    fn removing_an_osd_keeps_its_data_and_the_hosts_of_the_others() {
+        let directory = tempfile::tempdir().unwrap();
+        let (mut folder, _) = Folder::open_or_make(directory.path(), &TOPOLOGY).unwrap();
+        let added = |id| AddedOsd { id: Some(OsdId(id)), ..AddedOsd::new(Medium::SizeBytes(1)).unwrap() };
+        folder.add_osds(vec![added(3), added(7)]).unwrap();
+        let host = simulated_host(&folder, OsdId(7));
+        fs::create_dir(folder.osd_path(OsdId(1))).unwrap();
+        fs::write(folder.block_path(OsdId(1)), "data").unwrap();
+        let kept = folder.set_aside(OsdId(1)).unwrap().unwrap();
+        assert_eq!(fs::read(kept.join("block")).unwrap(), b"data");
+        assert_eq!(folder.set_aside(OsdId(3)).unwrap(), None);
+        folder.remove_osd(OsdId(1)).unwrap();
+        folder.remove_osd(OsdId(3)).unwrap();
+        assert_eq!(crate::plan::least_used_host(&folder).as_deref(), Some("host0"));
+        folder.add_osds(vec![added(1)]).unwrap();
+        drop(folder);
+
+        let mut folder = Folder::open(directory.path()).unwrap();
+        assert_eq!((folder.osds(), folder.osd_count()), ([0, 2, 7, 1].map(OsdId).to_vec(), 4));
+        assert_eq!(simulated_host(&folder, OsdId(7)), host);
+        folder.remove_osd(OsdId(1)).unwrap();
+        assert_eq!((folder.osds(), folder.osd_count()), ([0, 2, 7].map(OsdId).to_vec(), 3));
+    }
+
+    #[test]
+    fn the_cluster_file_is_read_as_an_editor_saved_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = Folder::open_or_make(directory.path(), &TOPOLOGY).unwrap().0.config_path();
+        let text = format!("\u{feff}{}", fs::read_to_string(&path).unwrap().replace('\n', "\r\n"));
+        fs::write(&path, text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>()).unwrap();
+        assert_eq!(Folder::open(directory.path()).unwrap().topology(), TOPOLOGY);
     }
 
     #[test]

@@ -1,206 +1,318 @@
-//! A host with nothing but the binary joins a cluster that runs elsewhere: `ika join`.
+//! `ika join`: adds a host to a running cluster, or starts the OSDs of a host that has joined.
 //!
-//! First a plan, which asks and checks but changes nothing; then the plan is carried out. A token is needed whenever something
-//! new comes to the cluster, not to start again what belongs to it.
+//! Planning checks everything and changes nothing. A token is needed only to add something to the cluster.
 
 use std::{
-    collections::BTreeSet,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
     path::PathBuf,
     time::Duration,
 };
 
 use anyhow::{Context, Result, bail};
-use client::{Cluster, Config, ErrorKind, JoinToken, Options};
-use telemetry::clock::boot_clock_now;
-use types::EntityName;
+use client::{Cluster, Config, ErrorKind, JoinToken, PublishedMap};
+use types::{EntityName, OsdId};
 
 use crate::{
-    Folder, Role, Started, Topology, WantedOsds,
-    added_osds::{AddedOsd, Medium, check_unused, plan_additions, provide_numbers},
-    ready::wait_for_osds,
-    start::{OSD_SIZE_BYTES_DEFAULT, READY_DEADLINE, check_osd_size, check_room, create_osds, start_daemons},
+    Failure, Folder, Report, Started, Topology, WantedOsds,
+    added_osds::{AddedOsd, Medium, check_new_device, count_missing},
+    devices::{Survey, canonical},
+    launch::{Launcher, READY_TIMEOUT},
+    monitor_commands::{REPLY_TIMEOUT, connect},
+    osds::{Location, Locations, is_in_map, locate_all, report_missing, start_existing, start_new},
+    shape::{OSD_SIZE_BYTES_DEFAULT, check_osd_size, check_room},
 };
 
-/// How long monitors may take to answer: an election and some more.
-const ANSWER_DEADLINE: Duration = Duration::from_secs(10);
-/// Bytes of a host's name; as many as the monitors take.
+/// The longest host name that the monitors accept.
 const HOST_BYTES_MAX: usize = 255;
 
-/// What an operator says about a host that is to join.
+/// The options of `ika join`.
 #[derive(Debug, Clone)]
 pub struct JoinOptions {
-    /// The folder.
+    /// The cluster directory of this host.
     pub data: PathBuf,
-    /// The binary that the OSDs run.
+    /// The executable that the OSDs run.
     pub program: PathBuf,
-    /// Monitors of the cluster.
+    /// Monitor addresses.
     pub monitors: Vec<SocketAddr>,
-    /// What an administrator gave this host.
+    /// A token from `ika auth join-token`.
     pub token: Option<JoinToken>,
-    /// This host's name.
+    /// The CRUSH name of this host.
     pub host: String,
-    /// Where its OSDs listen; by default where it reaches the monitors from.
+    /// The address that the OSDs listen on; by default the local address on the route to the monitors.
     pub listen: Option<IpAddr>,
-    /// OSDs that it shall have.
+    /// The OSDs that the host should have.
     pub osds: WantedOsds,
-    /// Bytes of each new OSD that lives in a file; 10 GiB.
+    /// Size of each new backing file; 10 GiB by default.
     pub osd_size_bytes: Option<u64>,
 }
 
-/// What is to be done so that a host belongs to its cluster. Making it changed nothing.
+impl JoinOptions {
+    fn devices(&self) -> &[PathBuf] {
+        if let WantedOsds::Devices(devices) = &self.osds { devices } else { &[] }
+    }
+
+    fn osd_size_bytes(&self) -> u64 {
+        self.osd_size_bytes.unwrap_or(OSD_SIZE_BYTES_DEFAULT)
+    }
+}
+
+/// What `ika join` is going to do.
 #[derive(Debug)]
 pub struct JoinPlan {
     options: JoinOptions,
-    listen: IpAddr,
-    folder: Option<Folder>,
+    host: Host,
     additions: Vec<Medium>,
-    /// The cluster, as the token's holder sees it; where nothing new comes nobody is asked.
+}
+
+#[derive(Debug)]
+enum Host {
+    New { listen: IpAddr, cluster: Cluster },
+    Member(Box<Member>),
+}
+
+/// A host that has joined before. Its OSDs start even if some additions are refused.
+#[derive(Debug)]
+struct Member {
+    folder: Folder,
+    locations: Locations,
+    /// OSDs that have lost their device and have been purged.
+    purged: Vec<OsdId>,
+    /// A connection with the token, if there is anything to add.
     cluster: Option<Cluster>,
+    refused: Vec<Failure>,
 }
 
 impl JoinPlan {
-    /// Looks at this host and asks the cluster.
+    /// Inspects this host and queries the cluster.
     pub async fn make(options: JoinOptions) -> Result<Self> {
-        let size_bytes = options.osd_size_bytes.unwrap_or(OSD_SIZE_BYTES_DEFAULT);
-        check_osd_size(size_bytes)?;
-        let folder = Folder::open_if_made(&options.data)?;
-        if let Some(folder) = &folder {
-            check_belongs(folder, &options)?;
-        }
-        let known = folder.as_ref().map_or(&[][..], Folder::added_osds);
-        let additions = plan_additions(known, &options.osds, size_bytes)?;
-        for medium in &additions {
-            if let Medium::Device(device) = medium {
-                check_unused(device)?;
-            }
-        }
-        let file_bytes = |medium: &Medium| if let Medium::SizeBytes(bytes) = medium { *bytes } else { 0 };
-        check_room(&options.data, additions.iter().map(file_bytes).sum())?;
-        let is_complete = folder.is_some() && additions.is_empty() && known.iter().all(|osd| osd.id.is_some());
-        let cluster = if is_complete { None } else { Some(ask_in(&options).await?) };
-        let listen = match (&folder, options.listen, options.monitors.first()) {
-            (Some(folder), ..) => folder.topology().listen,
-            (None, Some(listen), _) => listen,
-            (None, None, Some(monitor)) => own_address_towards(*monitor)?,
-            (None, None, None) => bail!("--mon is missing: the address of a monitor"),
+        check_osd_size(options.osd_size_bytes())?;
+        let mut survey = Survey::new(&options.program);
+        survey.probe(options.devices()).await;
+        let (host, additions) = match Folder::open_if_made(&options.data)? {
+            Some(folder) => plan_member(folder, &options, &mut survey).await?,
+            None => plan_new_host(&options, &mut survey).await?,
         };
-        if let (None, Some(cluster)) = (&folder, &cluster) {
-            check_host(cluster, &options.host, listen)?;
-        }
-        Ok(Self { options, listen, folder, additions, cluster })
+        Ok(Self { options, host, additions })
     }
 
-    /// What would be done, a line each.
+    /// The steps, one per line.
     pub fn describe(&self) -> Vec<String> {
         let mut lines = Vec::new();
-        if self.folder.is_none() {
-            lines.push(format!("add host {}, whose OSDs listen on {}", self.options.host, self.listen));
-        }
-        lines.extend(self.additions.iter().map(|medium| match medium {
-            Medium::Device(device) => format!("make an OSD on {}, whose begin is empty", device.display()),
-            Medium::SizeBytes(bytes) => {
-                format!("make an OSD in a file of {} MiB in {}", bytes >> 20, self.options.data.display())
+        match &self.host {
+            Host::New { listen, .. } => lines.push(format!("add host {}, listening on {listen}", self.options.host)),
+            Host::Member(member) => {
+                lines.extend(member.purged.iter().map(|osd| format!("forget osd.{osd}, which has been purged")));
+                for (osd, location) in &member.locations {
+                    if let Location::Moved(device) = location {
+                        lines.push(format!("use {} for osd.{osd}, whose label it carries", device.display()));
+                    }
+                }
             }
-        }));
-        lines.push("start every OSD of this host that does not run".to_owned());
+        }
+        lines.extend(self.additions.iter().map(|medium| format!("create an OSD on {}", medium.describe())));
+        lines.push("start every OSD of this host that is not running".to_owned());
         lines
     }
 
-    /// Makes what is missing, starts what does not run, and waits until all OSDs of this host are up.
-    pub async fn carry_out(self, mut tell: impl FnMut(&str)) -> Result<Started> {
-        let Self { options, listen, folder, additions, cluster } = self;
-        let mut folder = match (folder, &cluster) {
-            (Some(folder), _) => folder,
-            (None, Some(cluster)) => {
-                tell("the monitors accept the token");
-                let config = cluster.host_config().await.context("get what the daemons of this host need")?;
-                let osd_size_bytes = options.osd_size_bytes.unwrap_or(OSD_SIZE_BYTES_DEFAULT);
+    /// Fails if the plan already shows that a device or an OSD will fail.
+    pub fn check(&self) -> Result<()> {
+        let Host::Member(member) = &self.host else { return Ok(()) };
+        let mut failed = member.refused.clone();
+        for (osd, location) in member.locations.iter().filter(|(osd, _)| !member.purged.contains(osd)) {
+            if let Location::Missing(cause) = location {
+                failed.push(Failure::new(format!("osd.{osd}"), cause));
+            }
+        }
+        Report { failed, ..Report::default() }.check()
+    }
+
+    /// Creates what is missing, starts every OSD that can start, and waits until those are up.
+    pub async fn carry_out(self, mut progress: impl FnMut(&str) + Send) -> Result<Started> {
+        let Self { options, host, additions } = self;
+        let mut launcher = Launcher::new(&options.program, &mut progress);
+        let Member { mut folder, locations, cluster, refused, .. } = match host {
+            Host::Member(member) => *member,
+            Host::New { listen, cluster } => {
+                launcher.say("the monitors accepted the token");
+                let config = cluster.host_config().await.context("get the cluster configuration")?;
+                let osd_size_bytes = options.osd_size_bytes();
                 let topology =
                     Topology { mons: 0, osds: 0, hosts: 1, osd_size_bytes, listen, s3: None, dashboard: None };
-                Folder::make_joined(&options.data, config, &options.host, topology)?
+                let folder = Folder::make_joined(&options.data, config, &options.host, topology)?;
+                let (locations, purged, refused) = Default::default();
+                Member { folder, locations, purged, cluster: Some(cluster), refused }
             }
-            (None, None) => bail!("a new host joins by asking the cluster, which was left out"),
         };
+        launcher.report.failed = refused;
         folder.add_osds(additions.into_iter().map(AddedOsd::new).collect::<Result<_>>()?)?;
-        if let Some(cluster) = &cluster {
-            provide_numbers(&mut folder, cluster).await?;
+        start_existing(&mut launcher, &mut folder, &locations).await;
+        let cluster = match cluster {
+            Some(cluster) => Ok(cluster),
+            None => connect_as_osd(&folder, READY_TIMEOUT).await,
+        };
+        let map = cluster.as_ref().ok().map(Cluster::map);
+        report_missing(&mut launcher, &mut folder, &locations, map.as_deref())?;
+        let completed = match &cluster {
+            Ok(cluster) => start_new(&mut launcher, &mut folder, cluster).await,
+            Err(error) => Err(anyhow::anyhow!("{error}; the OSDs that started keep trying to reach the monitors")),
+        };
+        if let Err(error) = completed {
+            launcher.fail("cluster", error);
         }
-        create_osds(&folder, &options.program, &mut tell)?;
-        let (started, running) =
-            start_daemons(&folder, &options.program, |daemon| daemon.role == Role::Osd, &mut tell).await?;
-        tell("waiting until the OSDs of this host are up");
-        let deadline = boot_clock_now() + READY_DEADLINE;
-        let osds: BTreeSet<_> = folder.osds().into_iter().collect();
-        // As one of its own daemons: the token may have ended.
-        let name = EntityName::osd(*osds.first().context("this host has no OSD")?);
-        let cluster = Cluster::connect(&Config { name, ..folder.config() }).await.context("connect to the monitors")?;
-        wait_for_osds(&cluster, &osds, deadline).await?;
-        Ok(Started { folder, started, running, cluster })
+        Ok(Started { report: launcher.report, folder, warnings: Vec::new() })
     }
 }
 
-/// Refuses a folder that holds something else than what is asked for.
+/// A new host joins with all its devices or not at all.
+async fn plan_new_host(options: &JoinOptions, survey: &mut Survey) -> Result<(Host, Vec<Medium>)> {
+    let cluster = connect_with_token(options).await?;
+    let map = cluster.map();
+    let additions = match options.osds {
+        WantedOsds::AsBefore => plan_files(options, 0, 1)?,
+        WantedOsds::Count(count) => plan_files(options, 0, count)?,
+        WantedOsds::Devices(_) => distinct(options.devices()).into_iter().map(Medium::Device).collect(),
+    };
+    count_missing(0, u32::try_from(additions.len()).unwrap_or(u32::MAX))?;
+    for device in additions.iter().filter_map(Medium::device) {
+        check_new_device(device, &survey.content(device).await, map.cluster, Some(&map))?;
+    }
+    let listen = options.listen.map_or_else(|| local_address_towards(options.monitors[0]), Ok)?;
+    check_host(&map, &options.host, listen)?;
+    Ok((Host::New { listen, cluster }, additions))
+}
+
+async fn plan_member(folder: Folder, options: &JoinOptions, survey: &mut Survey) -> Result<(Host, Vec<Medium>)> {
+    check_belongs(&folder, options)?;
+    let locations = locate_all(&folder, survey, options.devices()).await?;
+    let missing = locations.iter().filter(|(_, location)| matches!(location, Location::Missing(_)));
+    let missing: Vec<OsdId> = missing.map(|(osd, _)| *osd).collect();
+    let mut unknown = Vec::new();
+    for device in distinct(options.devices()) {
+        let content = survey.content(&device).await;
+        if !content.label().is_some_and(|label| folder.added_osds().iter().any(|osd| osd.uuid == label.uuid)) {
+            unknown.push((device, content));
+        }
+    }
+    // Without a reply from the monitors, nothing counts as purged.
+    let is_routine = missing.is_empty() && unknown.is_empty();
+    let map = if is_routine { None } else { connect_as_osd(&folder, REPLY_TIMEOUT).await.ok().map(|own| own.map()) };
+    let map = map.as_deref();
+    let is_purged = |osd: &OsdId| map.is_some_and(|map| !is_in_map(&folder, map, *osd));
+    let purged: Vec<OsdId> = missing.into_iter().filter(is_purged).collect();
+
+    // A path stays reserved for its OSD until that OSD is purged, or is found on another device.
+    let is_released = |osd: OsdId| purged.contains(&osd) || matches!(locations.get(&osd), Some(Location::Moved(_)));
+    let reserving = folder.added_osds().iter().filter(|record| !record.id.is_some_and(is_released));
+    let reserved: Vec<PathBuf> = reserving.filter_map(|record| record.medium.device()).map(canonical).collect();
+    let (mut additions, mut refused) = (Vec::new(), Vec::new());
+    for (device, content) in unknown.into_iter().filter(|(device, _)| !reserved.contains(&canonical(device))) {
+        match check_new_device(&device, &content, folder.config().cluster, map) {
+            Ok(()) => additions.push(Medium::Device(device)),
+            Err(error) => refused.push(Failure::new("new OSD", error)),
+        }
+    }
+    let has = folder.osd_count().saturating_sub(u32::try_from(purged.len())?);
+    if let WantedOsds::Count(count) = options.osds {
+        additions = plan_files(options, has, count)?;
+    } else if !additions.is_empty() {
+        count_missing(has, has + u32::try_from(additions.len())?)?;
+    }
+    let mut cluster = None;
+    if !additions.is_empty() || folder.added_osds().iter().any(|record| record.id.is_none()) {
+        match connect_with_token(options).await {
+            Ok(connected) => cluster = Some(connected),
+            Err(error) => {
+                additions.clear();
+                refused.push(Failure::new("new OSD", error));
+            }
+        }
+    }
+    Ok((Host::Member(Box::new(Member { folder, locations, purged, cluster, refused })), additions))
+}
+
+fn plan_files(options: &JoinOptions, has: u32, wanted: u32) -> Result<Vec<Medium>> {
+    let missing = count_missing(has, wanted)?;
+    check_room(&options.data, options.osd_size_bytes().saturating_mul(missing.into()))?;
+    Ok((0..missing).map(|_| Medium::SizeBytes(options.osd_size_bytes())).collect())
+}
+
+/// Each device once, by the first of its names.
+fn distinct(devices: &[PathBuf]) -> Vec<PathBuf> {
+    let mut seen = std::collections::BTreeSet::new();
+    devices.iter().filter(|device| seen.insert(canonical(device))).cloned().collect()
+}
+
 fn check_belongs(folder: &Folder, options: &JoinOptions) -> Result<()> {
     let path = folder.path().display();
     if folder.joined_as().is_none() {
-        bail!(
-            "{path} holds a cluster that began here; `ika up` adds OSDs to it, and a host that joins needs another --data"
-        );
+        bail!("{path} holds a cluster created by `ika up`, which also adds OSDs to it; to join, use another --data");
     }
     let cluster = folder.config().cluster;
     if let Some(token) = options.token.as_ref().filter(|token| token.cluster != cluster) {
-        bail!("{path} belongs to cluster {cluster}, and the token is for {}; give another --data", token.cluster);
+        bail!("{path} belongs to cluster {cluster}, but the token is for {}; use another --data", token.cluster);
     }
     Ok(())
 }
 
-/// Connects by the token, which proves it.
-async fn ask_in(options: &JoinOptions) -> Result<Cluster> {
+/// Connects with the cluster key, because the token may have expired.
+async fn connect_as_osd(folder: &Folder, timeout: Duration) -> client::Result<Cluster> {
+    let name = EntityName::osd(folder.osds().first().copied().unwrap_or(OsdId(0)));
+    connect(&Config { name, ..folder.config() }, timeout).await
+}
+
+async fn connect_with_token(options: &JoinOptions) -> Result<Cluster> {
     let Some(token) = &options.token else {
-        bail!("a token is missing: `ika auth join-token` makes one where the cluster runs, --token - reads it");
+        bail!("a join token is required: create one with `ika auth join-token`, and pass it with --token-file");
     };
     if options.monitors.is_empty() {
-        bail!("--mon is missing: the address of a monitor; `ika mon dump` lists them where the cluster runs");
+        bail!("--mon is required: `ika mon dump` lists the monitor addresses");
     }
-    let config = Config::from_token(token, options.monitors.clone());
-    let patience = Options { timeout: Some(ANSWER_DEADLINE), ..Options::default() };
-    Cluster::connect_with(&config, patience).await.map_err(|error| {
+    connect(&Config::from_token(token, options.monitors.clone()), REPLY_TIMEOUT).await.map_err(|error| {
         let advice = match error.kind {
             ErrorKind::Denied => {
-                "the monitors refuse the token: it has ended, was taken back, or is another cluster's; \
-                 `ika auth join-token` makes a new one"
+                "the monitors rejected the token: it has expired, was revoked, or belongs to another cluster; \
+                 `ika auth join-token` creates a new one"
             }
-            _ => "no monitor can be reached; are the addresses of --mon right, and does a firewall let this host pass?",
+            _ => "no monitor can be reached; check the addresses in --mon and the firewall",
         };
         anyhow::Error::new(error).context(advice)
     })
 }
 
-/// The address from which packets to the monitor leave. Nothing is sent.
-fn own_address_towards(monitor: SocketAddr) -> Result<IpAddr> {
+/// The source address of packets to the monitor. Nothing is sent.
+fn local_address_towards(monitor: SocketAddr) -> Result<IpAddr> {
     let any: IpAddr = if monitor.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let find = || {
         let socket = UdpSocket::bind((any, 0))?;
         socket.connect(monitor)?;
         socket.local_addr()
     };
-    let own = find()
-        .with_context(|| format!("find the address from which this host reaches {monitor}; --listen names it"))?;
-    Ok(own.ip())
+    Ok(find().with_context(|| format!("find the local address towards {monitor}; specify it with --listen"))?.ip())
 }
 
-/// Copies on two hosts of one name would count as copies on one host; and a name that is no name keeps OSDs from coming up.
-fn check_host(cluster: &Cluster, host: &str, listen: IpAddr) -> Result<()> {
-    let fits = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
-    if host.is_empty() || host.len() > HOST_BYTES_MAX || !host.bytes().all(fits) {
-        bail!("`{host}` is no name for a host; --host gives one of letters, digits, `-`, `_` and `.`");
+/// Two hosts of one name would count as one failure domain, and the monitors refuse OSDs with an invalid host name.
+fn check_host(map: &PublishedMap, host: &str, listen: IpAddr) -> Result<()> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
+    if host.is_empty() || host.len() > HOST_BYTES_MAX || !host.bytes().all(is_allowed) {
+        bail!("invalid host name `{host}`: expected letters, digits, `-`, `_` and `.`; specify one with --host");
     }
-    let map = cluster.map();
-    let other =
-        map.osds.values().filter(|osd| osd.host == host).filter_map(|osd| osd.address).find(|at| at.ip() != listen);
-    if let Some(other) = other {
-        bail!("there is a host {host} already, at {}; --host gives this one another name", other.ip());
+    let mut addresses = map.osds.values().filter(|osd| osd.host == host).filter_map(|osd| osd.address);
+    if let Some(other) = addresses.find(|address| address.ip() != listen) {
+        bail!("host {host} already exists at {}; specify another name with --host", other.ip());
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_device_counts_once_under_all_its_names() {
+        let directory = tempfile::tempdir().unwrap();
+        let (device, link) = (directory.path().join("device"), directory.path().join("by-id"));
+        std::fs::write(&device, "").unwrap();
+        std::os::unix::fs::symlink(&device, &link).unwrap();
+        assert_eq!(distinct(&[link.clone(), device]), [link]);
+    }
 }

@@ -1,35 +1,47 @@
-//! A whole cluster on one machine, or one host's part of a larger one: separate processes under one folder.
+//! Manages the daemons of one host as separate processes under one cluster directory: a whole cluster (`ika up`), or
+//! this host's part of a larger one (`ika join`).
 //!
-//! Owns: the folder's layout, free ports, starting and stopping the processes, waiting until they serve. Does not
-//! know: what the daemons do; it starts the same binary that an operator would start by hand.
+//! Owns: the directory layout, port selection, starting and stopping processes, finding devices, and replacing disks.
+//! Does not know what the daemons do: it runs the same executable that an operator would run by hand.
 //!
 //! ```text
-//! DIR/ika.toml        the cluster: id, key, monitors; what clients take by --config. Written first, whole or not at all
-//! DIR/mon.a …         a folder for each daemon
+//! DIR/ika.toml        cluster id, key, monitors, and this host's OSDs; always replaced atomically
+//! DIR/mon.a …         one data directory per daemon
 //! DIR/run/NAME        process id and start time of each running daemon
-//! DIR/log/NAME.log    its log
-//! DIR/lock            held by whoever starts or stops the cluster
+//! DIR/log/NAME.log    the daemon's log
+//! DIR/removed/        data directories of purged OSDs that may still hold data
+//! DIR/lock            held while a command starts, stops or changes daemons
 //! ```
 //!
 //! Invariants
-//! 1. Nothing that holds data is ever overwritten: what is there is started, what is missing is made.
-//! 2. A process is only stopped when its id *and* start time are those that were written down.
-//! 3. An interrupted start leaves a folder that the next start completes.
+//! 1. Data is destroyed only after the monitors have purged its OSD without `--force`.
+//! 2. A process is signalled only if both its id and its start time match the record.
+//! 3. Repeating an interrupted command completes it.
+//! 4. A daemon that cannot start does not prevent other daemons from starting.
 
 mod added_osds;
+mod devices;
+mod disks;
 mod folder;
 mod join;
+mod launch;
+mod monitor_commands;
+mod osds;
 mod plan;
 mod port;
 mod process;
 mod ready;
+mod redundancy;
+mod shape;
 mod start;
 mod stop;
 
 pub use added_osds::{AddedOsd, Medium, WantedOsds};
+pub use disks::{DiskOptions, DiskOutcome, DiskPlan, DiskRow, DiskState, Replacement, list_disks};
 pub use folder::{Folder, Topology};
 pub use join::{JoinOptions, JoinPlan};
+pub use launch::{Failure, Report, start_daemon};
 pub use plan::{Daemon, Role};
 pub use process::RunningProcess;
-pub use start::{PortChoice, Started, UpOptions, start_daemon, up};
-pub use stop::{StopOrder, down, kill, stop_daemon};
+pub use start::{PortChoice, Started, UpOptions, up};
+pub use stop::{StopOrder, down, down_where, kill, running_daemons, stop_daemon};

@@ -1,10 +1,14 @@
-//! Which daemons a local cluster has, and the command line of each.
+//! The daemons of a cluster directory, and the command line of each.
+//!
+//! A new kind of daemon needs a [`Role`], an entry in [`daemons`], and its arguments in [`run_arguments`].
 
-use std::ffi::OsString;
+use std::{ffi::OsString, net::SocketAddr};
 
-use crate::{AddedOsd, Folder, Medium};
+use types::OsdId;
 
-/// What a daemon is.
+use crate::{Folder, Medium};
+
+/// A kind of daemon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
     /// A monitor.
@@ -17,123 +21,146 @@ pub enum Role {
     S3,
 }
 
+impl Role {
+    /// The subcommand, which is also the prefix of daemon names.
+    fn name(self) -> &'static str {
+        match self {
+            Self::Mon => "mon",
+            Self::Osd => "osd",
+            Self::Mgr => "mgr",
+            Self::S3 => "s3",
+        }
+    }
+
+    /// Whether the daemon is a client of the cluster. A service has no data directory, starts last and stops first.
+    pub(crate) fn is_service(self) -> bool {
+        !matches!(self, Self::Mon | Self::Osd | Self::Mgr)
+    }
+}
+
 /// One daemon of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Daemon {
-    /// What it is.
+    /// The kind of daemon.
     pub role: Role,
-    /// Its full name: `mon.a`, `osd.0`, `mgr.x`, `s3.a`.
+    /// The full name: `mon.a`, `osd.0`, `mgr.x`, `s3.a`.
     pub name: String,
-    /// The part behind the dot.
+    /// The part of the name after the dot.
     pub id: String,
 }
 
 impl Daemon {
     fn new(role: Role, id: impl Into<String>) -> Self {
-        let word = match role {
-            Role::Mon => "mon",
-            Role::Osd => "osd",
-            Role::Mgr => "mgr",
-            Role::S3 => "s3",
-        };
         let id = id.into();
-        Self { role, name: format!("{word}.{id}"), id }
+        Self { role, name: format!("{}.{id}", role.name()), id }
+    }
+
+    pub(crate) fn osd(osd: OsdId) -> Self {
+        Self::new(Role::Osd, osd.to_string())
     }
 }
 
-/// All daemons of this host, in the order in which they start.
+/// All daemons of this host.
 pub(crate) fn daemons(folder: &Folder) -> Vec<Daemon> {
     let mons = folder.monitors().map(|(name, _)| Daemon::new(Role::Mon, name));
-    let osds = folder.osds().into_iter().map(|id| Daemon::new(Role::Osd, id.to_string()));
-    // A host that joins brings OSDs alone.
+    let osds = folder.osds().into_iter().map(Daemon::osd);
+    // A host that joined has only OSDs.
     let mgr = folder.joined_as().is_none().then(|| Daemon::new(Role::Mgr, "x"));
     let s3 = folder.topology().s3.map(|_| Daemon::new(Role::S3, "a"));
     mons.chain(osds).chain(mgr).chain(s3).collect()
 }
 
+/// The address that a daemon keeps across restarts, if it has one.
+pub(crate) fn fixed_address(folder: &Folder, daemon: &Daemon) -> Option<SocketAddr> {
+    match daemon.role {
+        Role::Mon => folder.monitors().find(|(name, _)| *name == daemon.id).map(|(_, address)| address),
+        Role::Osd => None,
+        Role::Mgr => folder.topology().dashboard,
+        Role::S3 => folder.topology().s3,
+    }
+}
+
+/// `ROLE VERB` and the options that identify the daemon.
+fn arguments_for(folder: &Folder, daemon: &Daemon, verb: &str) -> Vec<OsString> {
+    let mut arguments: Vec<OsString> = vec![daemon.role.name().into(), verb.into()];
+    add(&mut arguments, "--config", folder.config_path());
+    add(&mut arguments, "--id", &daemon.id);
+    if !daemon.role.is_service() {
+        add(&mut arguments, "--data", folder.data_path(&daemon.name));
+    }
+    arguments
+}
+
+fn add(arguments: &mut Vec<OsString>, option: &str, value: impl Into<OsString>) {
+    arguments.extend([option.into(), value.into()]);
+}
+
 /// The arguments that run a daemon.
 pub(crate) fn run_arguments(folder: &Folder, daemon: &Daemon) -> Vec<OsString> {
-    let word = match daemon.role {
-        Role::Mon => "mon",
-        Role::Osd => "osd",
-        Role::Mgr => "mgr",
-        Role::S3 => "s3",
+    let mut arguments = arguments_for(folder, daemon, "run");
+    let address = fixed_address(folder, daemon);
+    add(&mut arguments, "--listen", address.map_or(folder.topology().listen, |address| address.ip()).to_string());
+    add(&mut arguments, "--log", folder.log_path(&daemon.name));
+    let port = address.map(|address| address.port().to_string());
+    let own_option = match daemon.role {
+        Role::Mon => None,
+        Role::Osd => daemon.id.parse().ok().map(|osd| ("--host", host_of(folder, OsdId(osd)))),
+        Role::Mgr => port.map(|port| ("--dashboard-port", port)),
+        Role::S3 => port.map(|port| ("--port", port)),
     };
-    let mut arguments: Vec<OsString> = vec![word.into(), "run".into(), "--config".into()];
-    arguments.push(folder.config_path().into());
-    arguments.extend(["--id".into(), daemon.id.clone().into()]);
-    match folder.topology().s3.filter(|_| daemon.role == Role::S3) {
-        // A gateway keeps nothing of its own.
-        Some(address) => {
-            arguments.extend(["--listen".to_owned(), address.ip().to_string()].map(OsString::from));
-            arguments.extend(["--port".to_owned(), address.port().to_string()].map(OsString::from));
-        }
-        None => {
-            arguments.extend(["--data".into(), folder.data_path(&daemon.name).into()]);
-            arguments.extend(["--listen".to_owned(), folder.topology().listen.to_string()].map(OsString::from));
-        }
-    }
-    if let Some(address) = folder.topology().dashboard.filter(|_| daemon.role == Role::Mgr) {
-        arguments.extend(["--dashboard-port".to_owned(), address.port().to_string()].map(OsString::from));
-    }
-    arguments.push("--log".into());
-    arguments.push(folder.log_path(&daemon.name).into());
-    if daemon.role == Role::Osd {
-        arguments.extend(host_of(folder, daemon).into_iter().flat_map(|host| ["--host".into(), host.into()]));
+    if let Some((option, value)) = own_option {
+        add(&mut arguments, option, value);
     }
     arguments
 }
 
-/// The arguments that make a monitor: the first founds the cluster, the others join it.
-pub(crate) fn create_mon_arguments(folder: &Folder, mon: &Daemon, founds: bool) -> Vec<OsString> {
-    let mut arguments: Vec<OsString> = vec!["mon".into(), "create".into(), "--config".into()];
-    arguments.push(folder.config_path().into());
-    arguments.extend(["--id".into(), mon.id.clone().into(), "--data".into()]);
-    arguments.push(folder.data_path(&mon.name).into());
-    arguments.extend((!founds).then(|| "--join".into()));
+/// The arguments that create a monitor. The first monitor bootstraps the cluster, and the others join it.
+pub(crate) fn create_mon_arguments(folder: &Folder, mon: &Daemon, bootstraps: bool) -> Vec<OsString> {
+    let mut arguments = arguments_for(folder, mon, "create");
+    arguments.extend((!bootstraps).then(|| "--join".into()));
     arguments
 }
 
-/// The OSD's own words in the cluster's file, if it came later than the cluster.
-pub(crate) fn addition<'f>(folder: &'f Folder, osd: &Daemon) -> Option<&'f AddedOsd> {
-    folder.added_osds().iter().find(|added| added.id.is_some_and(|id| id.to_string() == osd.id))
-}
-
-/// The arguments that make an OSD.
-pub(crate) fn create_arguments(folder: &Folder, osd: &Daemon) -> Vec<OsString> {
-    let mut arguments: Vec<OsString> = vec!["osd".into(), "create".into(), "--config".into()];
-    arguments.push(folder.config_path().into());
-    arguments.extend(["--id".into(), osd.id.clone().into(), "--data".into()]);
-    arguments.push(folder.data_path(&osd.name).into());
-    let added = addition(folder, osd);
-    if let Some(added) = added {
-        arguments.extend(["--uuid".to_owned(), added.uuid.to_string()].map(OsString::from));
+/// The arguments that create an OSD.
+pub(crate) fn create_osd_arguments(folder: &Folder, osd: OsdId) -> Vec<OsString> {
+    let mut arguments = arguments_for(folder, &Daemon::osd(osd), "create");
+    if let Some(record) = folder.added_osd(osd) {
+        add(&mut arguments, "--uuid", record.uuid.to_string());
     }
-    if let Some(size_bytes) = file_bytes(folder, osd) {
-        arguments.extend(["--size".to_owned(), size_bytes.to_string()].map(OsString::from));
+    if let Medium::SizeBytes(bytes) = folder.medium(osd) {
+        add(&mut arguments, "--size", bytes.to_string());
     }
     arguments
 }
 
-/// Bytes of the file that the OSD lives in; nothing for one on a device.
-pub(crate) fn file_bytes(folder: &Folder, osd: &Daemon) -> Option<u64> {
-    match addition(folder, osd).map(|added| &added.medium) {
-        None => Some(folder.topology().osd_size_bytes),
-        Some(Medium::SizeBytes(bytes)) => Some(*bytes),
-        Some(Medium::Device(_)) => None,
-    }
+/// The CRUSH host of an OSD.
+pub(crate) fn host_of(folder: &Folder, osd: OsdId) -> String {
+    let real = || nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned();
+    folder.joined_as().map(str::to_owned).or_else(|| simulated_host(folder, osd)).unwrap_or_else(real)
 }
 
-/// The host as CRUSH shall know it; nothing where that is this host's own name.
-fn host_of(folder: &Folder, osd: &Daemon) -> Option<String> {
-    if let Some(host) = folder.joined_as() {
-        return Some(host.to_owned());
-    }
+fn simulates_hosts(folder: &Folder) -> bool {
     let topology = folder.topology();
-    if topology.hosts == 1 && !topology.listen.is_loopback() {
+    folder.joined_as().is_none() && (topology.hosts > 1 || topology.listen.is_loopback())
+}
+
+/// The host of an OSD, if the directory simulates hosts. OSDs without a recorded host are assigned round-robin.
+pub(crate) fn simulated_host(folder: &Folder, osd: OsdId) -> Option<String> {
+    if !simulates_hosts(folder) {
         return None;
     }
-    // By place and not by number: others may have taken numbers in between.
-    let place = folder.osds().iter().position(|id| id.to_string() == osd.id).unwrap_or_default();
-    Some(format!("host{}", place % (topology.hosts.max(1) as usize)))
+    let topology = folder.topology();
+    let added = folder.added_osds().iter().zip(topology.osds..).find(|(record, _)| record.id == Some(osd));
+    let position = added.map_or(osd.0, |(_, position)| position);
+    let recorded = added.and_then(|(record, _)| record.host.clone());
+    Some(recorded.unwrap_or_else(|| format!("host{}", position % topology.hosts.max(1))))
+}
+
+/// The simulated host for a new OSD: the first of those with the fewest OSDs.
+pub(crate) fn least_used_host(folder: &Folder) -> Option<String> {
+    let pending = folder.added_osds().iter().filter(|record| record.id.is_none()).map(|record| record.host.clone());
+    let used: Vec<String> =
+        folder.osds().into_iter().map(|osd| simulated_host(folder, osd)).chain(pending).flatten().collect();
+    let hosts = (0..folder.topology().hosts).map(|number| format!("host{number}"));
+    hosts.min_by_key(|host| used.iter().filter(|other| *other == host).count()).filter(|_| simulates_hosts(folder))
 }

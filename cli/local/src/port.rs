@@ -29,11 +29,11 @@ pub(crate) fn choose_free(listen: IpAddr, count: usize) -> Result<Vec<SocketAddr
         match TcpListener::bind(address) {
             Ok(_) => free.push(address),
             Err(error) if error.kind() == ErrorKind::AddrInUse => {}
-            Err(error) => return Err(error).with_context(|| format!("look for a free port on {listen}")),
+            Err(error) => return Err(error).with_context(|| format!("find a free port on {listen}")),
         }
     }
     if free.len() < count {
-        bail!("{listen} has no {count} free ports among {} to {}", PORTS.start, PORTS.end - 1);
+        bail!("{listen} has fewer than {count} free ports between {} and {}", PORTS.start, PORTS.end - 1);
     }
     Ok(free)
 }
@@ -45,21 +45,21 @@ fn next_port() -> Result<u16> {
         Some(port) => port + 1 - PORTS.start,
         None => {
             let mut bytes = [0; 2];
-            getrandom::fill(&mut bytes).context("ask the kernel for random bytes")?;
+            getrandom::fill(&mut bytes).context("get random bytes")?;
             u16::from_le_bytes(bytes)
         }
     };
     Ok(*last.insert(PORTS.start + offset % (PORTS.end - PORTS.start)))
 }
 
-/// Refuses when somebody listens there already.
-pub(crate) fn check_free(address: SocketAddr, whose: &str) -> Result<()> {
+/// Refuses an address that cannot be bound.
+pub(crate) fn check_free(address: SocketAddr) -> Result<()> {
     match TcpListener::bind(address) {
         Ok(_) => Ok(()),
-        Err(error) => bail!(
-            "{whose} belongs on {address}, and that cannot be listened on: {error}; \
-             stop what uses the port, or start another cluster with its own --data folder"
-        ),
+        Err(error) if error.kind() == ErrorKind::AddrInUse => {
+            bail!("cannot listen on {address}: another process uses the port; `ss -tlnp` shows which")
+        }
+        Err(error) => bail!("cannot listen on {address}: {error}"),
     }
 }
 

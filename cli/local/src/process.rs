@@ -2,11 +2,12 @@
 
 use std::{
     ffi::OsString,
-    fs::{self, File},
-    io::{BufRead, BufReader, ErrorKind},
+    fs::{self, File, OpenOptions},
+    io::{BufRead, BufReader, ErrorKind, Read, Seek, SeekFrom},
     os::{fd::AsFd, unix::process::CommandExt},
-    path::Path,
+    path::{Path, PathBuf},
     process::{Child, ChildStdout, Command, Stdio},
+    time::Duration,
 };
 
 use anyhow::{Context, Result, bail};
@@ -32,8 +33,8 @@ pub struct RunningProcess {
 impl RunningProcess {
     /// The process written down in this file, if it still runs.
     pub fn find(run_path: &Path) -> Result<Option<Self>> {
-        let text = match fs::read_to_string(run_path) {
-            Ok(text) => text,
+        let text = match fs::read(run_path) {
+            Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(error).with_context(|| format!("read {}", run_path.display())),
         };
@@ -88,47 +89,64 @@ fn has_other_threads(pid: i32) -> bool {
     fs::read_dir(format!("/proc/{pid}/task")).is_ok_and(|threads| threads.count() > 1)
 }
 
-/// A daemon that was just started.
+/// A daemon that was spawned and has not reported readiness yet.
 #[derive(Debug)]
 pub(crate) struct Starting {
-    pub name: String,
     child: Child,
+    stdout: ChildStdout,
+    log_path: PathBuf,
+    /// The length of the log before this start.
+    log_start: u64,
 }
 
 impl Starting {
-    /// Starts a daemon, in a process group of its own so that Ctrl-C at the terminal reaches only us,
-    /// and writes it down.
-    pub fn begin(name: &str, program: &Path, arguments: Vec<OsString>, run_path: &Path, stderr: File) -> Result<Self> {
+    /// Spawns a daemon and records its process. It gets its own process group, so that Ctrl-C does not reach it.
+    pub fn spawn(program: &Path, arguments: Vec<OsString>, run_path: &Path, log_path: &Path) -> Result<Self> {
         keep_files_from_children();
-        let child = Command::new(program)
+        let log = OpenOptions::new().create(true).append(true).open(log_path);
+        let log = log.with_context(|| format!("open {}", log_path.display()))?;
+        let log_start = log.metadata().map_or(0, |file| file.len());
+        let mut child = Command::new(program)
             .args(arguments)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
-            .stderr(stderr)
+            .stderr(log)
             .process_group(0)
             .spawn()
-            .with_context(|| format!("start {name} with {}", program.display()))?;
+            .with_context(|| format!("run {}", program.display()))?;
         let pid = i32::try_from(child.id()).context("a process id fits 31 bits")?;
-        if let Some(start_ticks) = start_ticks_of(pid) {
-            fs::write(run_path, format!("{pid} {start_ticks}\n"))
-                .with_context(|| format!("write {}", run_path.display()))?;
+        if let Some(start_ticks) = start_ticks_of(pid)
+            && let Err(error) = fs::write(run_path, format!("{pid} {start_ticks}\n"))
+        {
+            // `ika down` could never stop a process without a record.
+            child.kill().and_then(|()| child.wait()).context("stop a daemon whose process could not be recorded")?;
+            return Err(error).with_context(|| format!("write {}", run_path.display()));
         }
-        Ok(Self { name: name.to_owned(), child })
+        let stdout = child.stdout.take().context("the daemon's standard output is piped")?;
+        Ok(Self { child, stdout, log_path: log_path.to_owned(), log_start })
     }
 
-    /// Waits until it says that it serves, by one line on its standard output. What it said is returned.
-    pub fn wait(mut self, log_path: &Path, deadline: Time) -> Result<(Child, String)> {
-        let stdout = self.child.stdout.take().context("the daemon's standard output is piped")?;
-        if !wait_until_readable(&stdout, deadline).with_context(|| format!("listen to {}", self.name))? {
-            bail!("{} does not say that it serves: {}", self.name, last_words(log_path));
+    /// Waits for the readiness line on the daemon's standard output. A daemon that misses the deadline keeps running.
+    pub async fn ready(self, deadline: Time) -> Result<()> {
+        let mut poll = tokio::time::interval(Duration::from_millis(5));
+        while boot_clock_now() < deadline && wait_until_readable(&self.stdout, Time::ZERO) == Ok(false) {
+            poll.tick().await;
+        }
+        self.ready_blocking(deadline)
+    }
+
+    /// [`Self::ready`] for callers without a runtime.
+    pub fn ready_blocking(mut self, deadline: Time) -> Result<()> {
+        if !wait_until_readable(&self.stdout, deadline).context("wait for the daemon")? {
+            bail!("is running, but is not ready yet; see {}", self.log_path.display());
         }
         let mut line = String::new();
-        BufReader::new(stdout).read_line(&mut line).with_context(|| format!("listen to {}", self.name))?;
+        BufReader::new(self.stdout).read_line(&mut line).context("read the daemon's readiness line")?;
         if line.trim().is_empty() {
-            let status = self.child.wait().with_context(|| format!("wait for {}", self.name))?;
-            bail!("{} did not start ({status}): {}", self.name, last_words(log_path));
+            let status = self.child.wait().context("wait for the daemon to exit")?;
+            bail!("failed to start ({status}): {}", exit_cause(&self.log_path, self.log_start));
         }
-        Ok((self.child, line.trim().to_owned()))
+        Ok(())
     }
 }
 
@@ -156,12 +174,23 @@ fn wait_until_readable(pipe: &ChildStdout, deadline: Time) -> nix::Result<bool> 
     }
 }
 
-/// The last line of a log, for a sentence.
-fn last_words(log_path: &Path) -> String {
-    let text = fs::read(log_path).unwrap_or_default();
-    let text = String::from_utf8_lossy(&text);
-    let last = text.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or("it said nothing");
-    format!("{last} (more in {})", log_path.display())
+/// Why a daemon exited, from the part of its log after `start`: its fatal error, or else its last line.
+pub(crate) fn exit_cause(log_path: &Path, start: u64) -> String {
+    const TAIL_BYTES: u64 = 64 << 10;
+    let read_tail = || -> std::io::Result<Vec<u8>> {
+        let mut log = File::open(log_path)?;
+        let length = log.metadata()?.len();
+        // A log that is shorter than before has been rotated.
+        let start = if start > length { 0 } else { start };
+        log.seek(SeekFrom::Start(start.max(length.saturating_sub(TAIL_BYTES))))?;
+        let mut tail = Vec::new();
+        log.take(TAIL_BYTES).read_to_end(&mut tail).map(|_| tail)
+    };
+    let tail = read_tail().unwrap_or_default();
+    let tail = String::from_utf8_lossy(&tail);
+    let mut lines = tail.lines().rev().filter(|line| !line.trim().is_empty());
+    let fatal = lines.clone().find_map(|line| line.strip_prefix("ika: "));
+    format!("{} (see {})", fatal.or_else(|| lines.next()).unwrap_or("nothing was logged"), log_path.display())
 }
 
 #[cfg(test)]
@@ -178,6 +207,17 @@ mod tests {
         assert!(!has_flag(fcntl(&given, FcntlArg::F_GETFD).expect("its flags")));
         keep_files_from_children();
         assert!(has_flag(fcntl(&given, FcntlArg::F_GETFD).expect("its flags")));
+    }
+
+    #[test]
+    fn the_cause_of_an_exit_is_the_fatal_error_of_this_start() {
+        let directory = tempfile::tempdir().unwrap();
+        let log = directory.path().join("log");
+        let earlier = "ika: an earlier failure\n";
+        fs::write(&log, format!("{earlier}INFO starting\nika: open block: I/O error\nWARN the watcher\n")).unwrap();
+        assert!(exit_cause(&log, 0).starts_with("open block: I/O error (see "));
+        fs::write(&log, format!("{earlier}ERROR panic\n\n")).unwrap();
+        assert!(exit_cause(&log, earlier.len() as u64).starts_with("ERROR panic (see "));
     }
 
     #[test]

@@ -1,82 +1,114 @@
-//! Waiting until a cluster serves: by the maps that the monitors publish, then by its health.
+//! Waits until a cluster serves: first by its map, then by its health.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
-use client::{Cluster, CommandArguments};
+use anyhow::{Result, bail};
+use client::Cluster;
 use serde_json::Value;
-use telemetry::clock::{boot_clock_now, instant_of};
-use types::{OsdId, Time};
+use telemetry::clock::boot_clock_now;
 
-/// How often health is asked for, once the maps say that everything is there: placement groups report to the manager,
-/// and no map tells of that.
-const HEALTH_INTERVAL: Duration = Duration::from_millis(100);
+use crate::{
+    Daemon, Folder, Role, RunningProcess,
+    launch::{Launcher, READY_TIMEOUT},
+    monitor_commands::command,
+    plan::daemons,
+    process::exit_cause,
+};
 
-/// Waits until these OSDs are up. Whether they are in is their operator's choice.
-pub(crate) async fn wait_for_osds(cluster: &Cluster, osds: &BTreeSet<OsdId>, deadline: Time) -> Result<()> {
-    let serving = cluster.wait_for(|map| osds.iter().all(|id| map.osds.get(id).is_some_and(|osd| osd.up)));
-    if is_in_time(serving, deadline).await? {
-        return Ok(());
-    }
-    let map = cluster.map();
-    let serves = |id: &&OsdId| map.osds.get(id).is_some_and(|osd| osd.up);
-    let up: Vec<String> = osds.iter().filter(serves).map(|id| format!("osd.{id}")).collect();
-    bail!("{} of {} OSDs are up ({}); `ika health detail` may say why", up.len(), osds.len(), up.join(", "))
+/// How often a condition without an event is checked, such as a health check or the exit of another process's child.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Health checks that are normal while a cluster starts. All others need an operator, so waiting does not help.
+const TRANSIENT_CHECKS: [&str; 8] = [
+    "MGR_DIGEST_STALE",
+    "MGR_DOWN",
+    "MON_DOWN",
+    "OSD_DOWN",
+    "OSD_HOST_DOWN",
+    "PG_AVAILABILITY",
+    "PG_DEGRADED",
+    "SLOW_OPS",
+];
+
+/// Waits until each running OSD of this host is up or has failed. Whether it is in is the operator's choice.
+pub(crate) async fn wait_for_osds(launcher: &mut Launcher<'_>, folder: &Folder, cluster: &Cluster) -> Result<()> {
+    let osds = folder.osds();
+    let is_up = |daemon: &Daemon| osds.iter().any(|osd| Daemon::osd(*osd) == *daemon && cluster.map().is_up(*osd));
+    wait_for_role(launcher, folder, Role::Osd, is_up).await
 }
 
-/// Waits until a manager is active.
-pub(crate) async fn wait_for_manager(cluster: &Cluster, deadline: Time) -> Result<()> {
-    let serving = cluster.wait_for(|map| map.managers.active.is_some());
-    ensure!(is_in_time(serving, deadline).await?, "no manager is active; its log says why");
+/// Waits until a manager is active, or this host's manager has failed.
+pub(crate) async fn wait_for_manager(launcher: &mut Launcher<'_>, folder: &Folder, cluster: &Cluster) -> Result<()> {
+    wait_for_role(launcher, folder, Role::Mgr, |_| cluster.map().managers.active.is_some()).await
+}
+
+async fn wait_for_role(
+    launcher: &mut Launcher<'_>,
+    folder: &Folder,
+    role: Role,
+    is_in_map: impl Fn(&Daemon) -> bool,
+) -> Result<()> {
+    let deadline = boot_clock_now() + READY_TIMEOUT;
+    let mut poll = tokio::time::interval(POLL_INTERVAL);
+    for daemon in daemons(folder).into_iter().filter(|daemon| daemon.role == role) {
+        let name = &daemon.name;
+        if !launcher.report.started.contains(name) && !launcher.report.running.contains(name) {
+            continue;
+        }
+        let log = folder.log_path(name);
+        while !is_in_map(&daemon) {
+            if RunningProcess::find(&folder.run_path(name))?.is_none() {
+                launcher.fail(name, format!("exited: {}", exit_cause(&log, 0)));
+                break;
+            }
+            if boot_clock_now() >= deadline {
+                launcher
+                    .fail(name, format!("is running, but the monitors do not list it as up; see {}", log.display()));
+                break;
+            }
+            poll.tick().await;
+        }
+    }
     Ok(())
 }
 
-async fn is_in_time<T>(serving: impl Future<Output = client::Result<T>>, deadline: Time) -> Result<bool> {
-    match tokio::time::timeout_at(instant_of(deadline).into(), serving).await {
-        Ok(result) => result.map(|_| true).context("wait for daemons"),
-        Err(_) => Ok(false),
-    }
-}
-
-/// Makes the pool unless it is there.
+/// Creates the pool unless it exists.
 pub(crate) async fn provide_pool(cluster: &Cluster, pool: &str) -> Result<()> {
     if cluster.map().pools.values().any(|known| known.name == pool) {
         return Ok(());
     }
-    let arguments = CommandArguments::from([("pool".to_owned(), pool.to_owned())]);
-    cluster.command("osd pool create", arguments, Vec::new()).await.with_context(|| format!("make pool {pool}"))?;
-    let for_trying = [("pool", pool), ("app", "demo")].map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let enable = cluster.command("osd pool application enable", CommandArguments::from(for_trying), Vec::new());
-    enable.await.with_context(|| format!("say what pool {pool} is for"))?;
-    Ok(())
+    command(cluster, "osd pool create", &[("pool", pool)]).await?;
+    command(cluster, "osd pool application enable", &[("pool", pool), ("app", "demo")]).await.map(drop)
 }
 
-/// What only an operator changes: no reason to wait.
-const LASTING: [&str; 6] =
-    ["OSDMAP_FLAGS", "OSD_FLAGS", "POOL_APP_NOT_ENABLED", "POOL_FAILURE_DOMAIN", "POOL_FULL", "RECENT_CRASH"];
-
-/// Waits until nothing is wrong with the cluster that ends by itself.
-pub(crate) async fn wait_for_health(cluster: &Cluster, deadline: Time) -> Result<()> {
-    let mut again = tokio::time::interval(HEALTH_INTERVAL);
+/// Waits until no transient health check remains.
+pub(crate) async fn wait_for_health(cluster: &Cluster) -> Result<()> {
+    let deadline = boot_clock_now() + READY_TIMEOUT;
+    let mut poll = tokio::time::interval(2 * POLL_INTERVAL);
     loop {
-        again.tick().await;
-        let answer = cluster.command("health", CommandArguments::new(), Vec::new()).await.context("ask for health")?;
-        let health: Value = serde_json::from_slice(&answer.output).context("understand the health that was told")?;
-        let passing = |code: &String| !LASTING.contains(&code.as_str());
-        if health["status"] == "HEALTH_OK"
-            || health["checks"].as_object().is_some_and(|checks| !checks.keys().any(passing))
-        {
+        poll.tick().await;
+        let health = command(cluster, "health", &[]).await?;
+        if !active_checks(&health).any(|(code, _)| TRANSIENT_CHECKS.contains(&code.as_str())) {
             return Ok(());
         }
         if boot_clock_now() >= deadline {
-            bail!("the cluster runs but is not healthy: {}; `ika health detail` says more", summary_of(&health));
+            bail!("running, but not healthy: {}; see `ika health detail`", summaries(&health).join("; "));
         }
     }
 }
 
-fn summary_of(health: &Value) -> String {
-    let checks = health["checks"].as_object().into_iter().flatten();
-    let sentences =
-        checks.map(|(code, check)| format!("{code}: {}", check["summary"]["message"].as_str().unwrap_or("no message")));
-    sentences.collect::<Vec<_>>().join("; ")
+/// One line for each health check that is not muted.
+pub(crate) async fn health_warnings(cluster: &Cluster) -> Result<Vec<String>> {
+    Ok(summaries(&command(cluster, "health", &[]).await?))
+}
+
+fn active_checks(health: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    health["checks"].as_object().into_iter().flatten().filter(|(_, check)| check["muted"] != true)
+}
+
+fn summaries(health: &Value) -> Vec<String> {
+    let line = |(code, check): (&String, &Value)| {
+        format!("{code}: {}", check["summary"]["message"].as_str().unwrap_or_default())
+    };
+    active_checks(health).map(line).collect()
 }

@@ -1,6 +1,6 @@
-//! Stopping: politely first, in an order that lets everyone say farewell.
+//! Stops daemons, in an order that lets each shut down cleanly.
 
-use std::{fs, path::Path, time::Duration};
+use std::{collections::BTreeMap, fs, path::Path, time::Duration};
 
 use anyhow::{Context, Result, bail};
 use nix::sys::signal::Signal;
@@ -22,26 +22,37 @@ pub enum StopOrder {
     AtOnce,
 }
 
-/// Stops every daemon of the cluster in this folder. Says how many ran.
+/// Stops every daemon of a cluster directory. Returns how many were running.
 pub async fn down(path: &Path) -> Result<usize> {
-    let folder = Folder::open(path)?;
-    stop_all(&folder).await
+    down_where(path, |_| true).await
 }
 
-/// Gateways first, while they can still finish their requests; monitors last, while the others say farewell.
-pub(crate) async fn stop_all(folder: &Folder) -> Result<usize> {
-    let of = |wanted: &[Role]| -> Vec<Daemon> {
-        daemons(folder).into_iter().filter(|daemon| wanted.contains(&daemon.role)).collect()
-    };
+/// Stops the daemons whose name is selected. Returns how many were running.
+///
+/// Services stop first, while they can still finish requests. Monitors stop last, to receive the shutdown notices.
+pub async fn down_where(path: &Path, selected: impl Fn(&str) -> bool) -> Result<usize> {
+    let folder = Folder::open(path)?;
+    let stage_of = |role: Role| if role.is_service() { 0 } else { 1 + u8::from(role == Role::Mon) };
     let (mut stopped, mut stubborn) = (0, Vec::new());
-    for group in [of(&[Role::S3]), of(&[Role::Osd, Role::Mgr]), of(&[Role::Mon])] {
-        stopped += stop_group(folder, &group, &mut stubborn).await?;
+    for stage in 0..3 {
+        let mut group = daemons(&folder);
+        group.retain(|daemon| stage_of(daemon.role) == stage && selected(&daemon.name));
+        stopped += stop_group(&folder, &group, &mut stubborn).await?;
     }
-    // Told at the end: one that does not end must not keep the others running.
+    // Reported last, so that a daemon that hangs does not keep the others running.
     if !stubborn.is_empty() {
         bail!("{}", stubborn.join("\n"));
     }
     Ok(stopped)
+}
+
+/// The running daemons of a cluster directory, by name. It takes no lock, and a missing directory has no daemons.
+pub fn running_daemons(path: &Path) -> BTreeMap<String, RunningProcess> {
+    let running = |entry: fs::DirEntry| {
+        let process = RunningProcess::find(&entry.path()).ok()??;
+        Some((entry.file_name().to_string_lossy().into_owned(), process))
+    };
+    fs::read_dir(path.join("run")).into_iter().flatten().flatten().filter_map(running).collect()
 }
 
 async fn stop_group(folder: &Folder, group: &[Daemon], stubborn: &mut Vec<String>) -> Result<usize> {
@@ -64,7 +75,7 @@ async fn stop_group(folder: &Folder, group: &[Daemon], stubborn: &mut Vec<String
 /// Ends one daemon of a folder by name and waits until it has ended.
 pub async fn stop_daemon(path: &Path, name: &str, order: StopOrder) -> Result<()> {
     let run_path = path.join("run").join(name);
-    let Some(process) = RunningProcess::find(&run_path)? else { bail!("{name} does not run") };
+    let Some(process) = RunningProcess::find(&run_path)? else { bail!("{name} is not running") };
     process.signal(match order {
         StopOrder::Politely => Signal::SIGTERM,
         StopOrder::AtOnce => Signal::SIGKILL,
@@ -95,7 +106,7 @@ pub(crate) async fn wait_until_ended(name: &str, process: RunningProcess) -> Res
     let mut look = tokio::time::interval(LOOK_AGAIN_AFTER);
     while process.is_running() {
         if boot_clock_now() >= deadline {
-            bail!("{name} (process {}) does not end; its log says why, `kill -9 {0}` ends it", process.pid);
+            bail!("{name} (process {}) has not exited; check its log, or end it with `kill -9 {0}`", process.pid);
         }
         look.tick().await;
     }

@@ -85,4 +85,7 @@ pub struct Down {
     /// The cluster directory
     #[arg(long, value_name = "DIR", default_value = "ika-data")]
     pub data: PathBuf,
+    /// Stop only these daemons, such as osd.3, separated by commas
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    pub only: Vec<String>,
 }

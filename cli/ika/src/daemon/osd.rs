@@ -1,6 +1,6 @@
 //! Creates and runs an OSD.
 
-use std::net::SocketAddr;
+use std::{cell::Cell, net::SocketAddr};
 
 use anyhow::{Context, Result, anyhow};
 use client::Config;
@@ -67,7 +67,11 @@ fn run_osd(arguments: &RunOsd) -> Result<()> {
         store: StoreOptions { memory_bytes, ..StoreOptions::default() },
         free_space: if arguments.discard { FreeSpace::Discarded } else { FreeSpace::Kept },
     };
-    let serving = |address: SocketAddr| announce_ready(&format!("osd.{} serves on {address}", daemon.id));
+    let has_served = Cell::new(false);
+    let serving = |address: SocketAddr| {
+        has_served.set(true);
+        announce_ready(&format!("osd.{} serves on {address}", daemon.id));
+    };
     let name = format!("osd.{}", daemon.id);
     let watcher = ExitWatcher::start(arguments, settings.nonce);
     let runtime = tokio::runtime::LocalRuntime::new().context("start the runtime")?;
@@ -77,10 +81,12 @@ fn run_osd(arguments: &RunOsd) -> Result<()> {
     });
     // The runtime's tasks own the OSD's sockets.
     drop(runtime);
-    match &ended {
-        Ok(()) => watcher.into_iter().for_each(ExitWatcher::stop),
-        Err(error) if error.is::<osd::DeviceFailed>() => telemetry::crash::report(&error.to_string(), ""),
-        Err(_) => {}
+    // The monitors have never seen an OSD that failed before it served, so there is no death to report.
+    if ended.is_ok() || !has_served.get() {
+        watcher.into_iter().for_each(ExitWatcher::stop);
+    }
+    if let Some(error) = ended.as_ref().err().filter(|error| error.is::<osd::DeviceFailed>()) {
+        telemetry::crash::report(&error.to_string(), "");
     }
     ended
 }

@@ -1,6 +1,9 @@
 //! [`DiskStore`]: an engine, its threads, and the ways to make, open, look at and end it.
 
 use std::{
+    fs::File,
+    io::Read,
+    os::unix::fs::FileTypeExt,
     path::Path,
     sync::{Arc, Condvar, Mutex, MutexGuard},
     thread::JoinHandle,
@@ -17,7 +20,7 @@ use super::{
     pace::Pace,
     replay::{self, EngineMemory},
     state::{Change, State},
-    superblock::{Identity, SUPERBLOCK_OFFSETS, Superblock},
+    superblock::{Identity, SUPERBLOCK_BYTES, SUPERBLOCK_OFFSETS, Superblock},
     warm::warm_reads,
 };
 use crate::{
@@ -159,6 +162,25 @@ impl DiskStore {
             device.write(offset, &zeroes)?;
         }
         device.flush()
+    }
+
+    /// The identity and generation in a device's superblock, or `None` if the device holds no store. It opens the device
+    /// read-only and takes no lock, so the store may be open elsewhere.
+    pub fn label(device: &Path) -> Result<Option<(Identity, u64)>> {
+        let failed = |error: std::io::Error| Error::closed(format!("read device {}: {error}", device.display()));
+        let kind = std::fs::metadata(device).map_err(failed)?.file_type();
+        if !kind.is_file() && !kind.is_block_device() {
+            return Err(Error::invalid(format!("{} is neither a block device nor a file", device.display())));
+        }
+        let mut start = Vec::new();
+        let length = SUPERBLOCK_OFFSETS[1] + SUPERBLOCK_BYTES as u64;
+        File::open(device).and_then(|file| file.take(length).read_to_end(&mut start)).map_err(failed)?;
+        let mut copies = Vec::new();
+        for offset in SUPERBLOCK_OFFSETS {
+            let bytes = usize::try_from(offset).ok().and_then(|offset| start.get(offset..));
+            copies.extend(Superblock::decode(bytes.unwrap_or_default())?);
+        }
+        Ok(copies.into_iter().max_by_key(|copy| copy.writes).map(|newest| (newest.identity, newest.generation)))
     }
 
     /// What the device says of the store on it. Locks the device: the store must not be open.

@@ -1,85 +1,12 @@
 //! A cluster that grows by a host: `ika join` with a token, again and again, and with tokens that are good no more.
 
-use std::{
-    fs,
-    os::unix::fs::PermissionsExt,
-    path::Path,
-    process::{Command, Output},
-    time::Duration,
-};
+use std::{fs, os::unix::fs::PermissionsExt, path::Path, process::Output};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use tests_daemons::{Processes, TestCluster};
-use tokio::time::{Instant, sleep_until};
+use tests_daemons::TestCluster;
 
-/// For what must show within moments, on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
-
-/// A machine that has nothing but the binary.
-struct NewHost<'c> {
-    cluster: &'c TestCluster,
-    name: &'static str,
-    processes: Processes,
-    monitor: String,
-}
-
-impl<'c> NewHost<'c> {
-    fn of(cluster: &'c TestCluster, name: &'static str) -> Result<Self> {
-        let monitor = client::Config::load(&cluster.path().join("ika.toml"))?.monitors[0].to_string();
-        Ok(Self { cluster, name, processes: Processes { folder: cluster.scratch().join(name) }, monitor })
-    }
-
-    fn data(&self) -> &Path {
-        &self.processes.folder
-    }
-
-    fn ika(&self, command: &str, arguments: &[&str]) -> Result<Output> {
-        let mut ika = Command::new(self.cluster.program());
-        ika.arg(command).arg("--data").arg(self.data()).args(arguments);
-        ika.output().with_context(|| format!("run ika {command}"))
-    }
-
-    fn join(&self, arguments: &[&str]) -> Result<Output> {
-        self.ika("join", &[&["--detach", "--host", self.name, "--mon", &self.monitor], arguments].concat())
-    }
-
-    /// Joins, and says what was printed.
-    fn must_join(&self, arguments: &[&str]) -> Result<String> {
-        let output = self.join(arguments)?;
-        ensure!(output.status.success(), "ika join {arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
-        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
-    }
-
-    fn must_not_join(&self, arguments: &[&str], words: &str) -> Result<()> {
-        let output = self.join(arguments)?;
-        let said = String::from_utf8_lossy(&output.stderr);
-        ensure!(!output.status.success() && said.contains(words), "not a word of {words:?}: {said}");
-        ensure!(!self.data().exists(), "nothing is made for a host that may not join");
-        Ok(())
-    }
-}
-
-/// A token, and as whom its holder speaks.
-fn new_token(cluster: &TestCluster, ttl: &str) -> Result<(String, String)> {
-    let made = cluster.ika_json(&["auth", "join-token", "--ttl", ttl])?;
-    let text = |field: &str| made[field].as_str().map(str::to_owned).with_context(|| format!("{field} is there"));
-    Ok((text("token")?, text("entity")?))
-}
-
-async fn wait_for(cluster: &TestCluster, words: &[&str], is_wanted: impl Fn(&Output) -> bool) -> Result<()> {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let output = cluster.ika(words)?;
-        if is_wanted(&output) {
-            return Ok(());
-        }
-        if Instant::now() > deadline {
-            bail!("ika {} says for too long: {}", words.join(" "), String::from_utf8_lossy(&output.stdout));
-        }
-        sleep_until(Instant::now() + Duration::from_millis(100)).await;
-    }
-}
+use crate::new_host::{NewHost, new_token, wait_for};
 
 fn groups_on(osd: &str, output: &Output) -> usize {
     let answer: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
@@ -92,18 +19,18 @@ fn groups_on(osd: &str, output: &Output) -> usize {
 async fn tokens_that_are_good_no_more_let_nobody_in() -> Result<()> {
     let cluster = TestCluster::start(1, 3).await?;
     let host = NewHost::of(&cluster, "other")?;
-    host.must_not_join(&[], "a token is missing")?;
+    host.must_not_join(&[], "a join token is required")?;
     let (token, entity) = new_token(&cluster, "1h")?;
     host.must_not_join(&["--token", &token[..token.len() - 1]], "no whole token")?;
     let unreachable = ["--mon", "127.0.0.1:1", "--token", &token, "--dry-run"];
     let output = host.ika("join", &unreachable)?;
     ensure!(String::from_utf8_lossy(&output.stderr).contains("no monitor can be reached"), "{output:?}");
     ensure!(cluster.ika(&["auth", "rm", &entity])?.status.success());
-    host.must_not_join(&["--token", &token], "it has ended, was taken back")?;
+    host.must_not_join(&["--token", &token], "it has expired, was revoked")?;
 
     let (token, entity) = new_token(&cluster, "1s")?;
     wait_for(&cluster, &["auth", "get", &entity], |output| !output.status.success()).await?;
-    host.must_not_join(&["--token", &token], "it has ended, was taken back")
+    host.must_not_join(&["--token", &token], "it has expired, was revoked")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -140,9 +67,9 @@ async fn a_host_joins_with_one_command_and_takes_its_share() -> Result<()> {
     ensure!(cluster.ika(&["auth", "rm", &entity])?.status.success());
     local::stop_daemon(host.data(), "osd.4", local::StopOrder::AtOnce).await?;
     let said = host.must_join(&["--osds", "2"])?;
-    ensure!(said.contains("ran before   osd.3\n"), "{said}");
+    ensure!(said.contains("already up   osd.3\n"), "{said}");
     let more = host.join(&["--osds", "3"])?;
-    ensure!(String::from_utf8_lossy(&more.stderr).contains("a token is missing"), "{more:?}");
+    ensure!(String::from_utf8_lossy(&more.stderr).contains("a join token is required"), "{more:?}");
     ensure!(cluster.ika_json(&["osd", "ls"])? == json!([0, 1, 2, 3, 4]), "nothing was made twice");
 
     // The first host takes the next free number for its next OSD, not the fourth of its own.

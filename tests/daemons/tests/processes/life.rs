@@ -37,7 +37,7 @@ async fn a_cluster_keeps_its_data_from_start_to_start() -> Result<()> {
 
     let again = ika(&["up", "--detach", "--data", text(&data)])?;
     ensure!(again.status.success(), "a second `up` ends well: {}", String::from_utf8_lossy(&again.stderr));
-    ensure!(String::from_utf8_lossy(&again.stdout).contains("ran before"), "and says that everything ran before");
+    ensure!(String::from_utf8_lossy(&again.stdout).contains("already up"), "and says that everything ran before");
 
     let down = ika(&["down", "--data", text(&data)])?;
     ensure!(String::from_utf8_lossy(&down.stdout).contains("stopped 6 daemons"), "{down:?}");
@@ -45,7 +45,7 @@ async fn a_cluster_keeps_its_data_from_start_to_start() -> Result<()> {
 
     let monitor = client::Config::load(&data.join("ika.toml"))?.monitors[0];
     let taken = TcpListener::bind(monitor).context("take the monitor's port")?;
-    expect_refusal(&["up", "--detach", "--data", text(&data)], "belongs on")?;
+    expect_refusal(&["up", "--detach", "--data", text(&data)], "mon.a: cannot listen on")?;
     drop(taken);
 
     cluster.up().await.context("start again")?;
@@ -79,8 +79,8 @@ fn an_interrupted_start_is_completed_by_the_next() -> Result<()> {
     let mut first = Command::new(program()?).args(arguments).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?;
     let said = first.stderr.take().context("its words are piped")?;
     let second_osd =
-        BufReader::new(said).lines().map_while(|line| line.ok()).find(|line| line.contains("making osd.1"));
-    ensure!(second_osd.is_some(), "it said that it was making osd.1");
+        BufReader::new(said).lines().map_while(|line| line.ok()).find(|line| line.contains("creating osd.1"));
+    ensure!(second_osd.is_some(), "it said that it was creating osd.1");
     first.kill()?;
     first.wait()?;
 
@@ -103,11 +103,11 @@ fn what_cannot_be_is_refused_with_a_sentence() -> Result<()> {
     let file = place.path().join("a-file");
     fs::File::create(&file)?.write_all(b"not a folder")?;
     let inside_a_file = file.join("cluster");
-    expect_refusal(&["up", "--detach", "--data", text(&inside_a_file)], "make the folder")?;
+    expect_refusal(&["up", "--detach", "--data", text(&inside_a_file)], "create directory")?;
     let fresh = place.path().join("fresh");
-    expect_refusal(&["up", "--detach", "--data", text(&fresh), "--osd-size", "100000T"], "give a smaller --osd-size")?;
+    expect_refusal(&["up", "--detach", "--data", text(&fresh), "--osd-size", "100000T"], "use a smaller --osd-size")?;
     // The folder that the attempt left is no hindrance to a better one: this one fails only at its number of hosts.
-    expect_refusal(&["up", "--detach", "--data", text(&fresh), "--osd-size", "1G", "--hosts", "4"], "it is 1 to 3")?;
+    expect_refusal(&["up", "--detach", "--data", text(&fresh), "--osd-size", "1G", "--hosts", "4"], "expected 1 to 3")?;
     expect_refusal(&["up", "--detach", "--data", text(place.path())], "but no ika.toml")?;
     expect_refusal(&["up", "--detach", "--data", text(&fresh), "--mons", "9"], "1 to 7 monitors")?;
     expect_refusal(&["down", "--data", text(&file)], "holds no cluster")?;

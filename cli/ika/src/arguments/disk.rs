@@ -1,0 +1,81 @@
+//! Arguments of `ika disk`.
+
+use std::{path::PathBuf, time::Duration};
+
+use clap::{Args, Subcommand};
+use cli::Format;
+use types::{EntityName, OsdId};
+
+use super::parse_size;
+
+/// `ika disk`
+#[derive(Debug, Args)]
+pub struct Disk {
+    /// The subcommand
+    #[command(subcommand)]
+    pub verb: DiskVerb,
+}
+
+/// Commands for the disks of this host.
+#[derive(Debug, Subcommand)]
+pub enum DiskVerb {
+    /// List this host's OSDs with their devices, and why any of them cannot start
+    Ls(Host),
+    /// Replace the disk of an OSD: add an OSD on the new disk, move the data, then remove the old OSD
+    Replace(Replace),
+    /// Remove the disk of an OSD: move its data to other OSDs, then purge the OSD and erase its label
+    Retire(Retire),
+}
+
+/// Options of every disk command.
+#[derive(Debug, Args)]
+pub struct Host {
+    /// The cluster directory of this host
+    #[arg(long, value_name = "DIR", default_value = "ika-data")]
+    pub data: PathBuf,
+    /// Output format
+    #[arg(long, short = 'f', value_enum, value_name = "FORMAT", default_value = "plain")]
+    pub format: Format,
+}
+
+/// `ika disk retire`
+#[derive(Debug, Args)]
+pub struct Retire {
+    /// The OSD, such as 3 or osd.3
+    #[arg(value_name = "OSD", value_parser = parse_osd)]
+    pub osd: OsdId,
+    /// Options of every disk command
+    #[command(flatten)]
+    pub host: Host,
+    /// Run all checks and show the plan without changing anything
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Stop waiting after a duration such as 2h; repeating the command continues [default: no limit]
+    #[arg(long, value_name = "DURATION", value_parser = types::parse_duration)]
+    pub timeout: Option<Duration>,
+    /// The user that sends the monitor commands [default: client.admin]
+    #[arg(long, short = 'n', value_name = "ENTITY")]
+    pub name: Option<EntityName>,
+    /// That user's keyring [default: NAME.keyring in the cluster directory]
+    #[arg(long, short = 'k', value_name = "FILE")]
+    pub keyring: Option<PathBuf>,
+}
+
+/// `ika disk replace`
+#[derive(Debug, Args)]
+pub struct Replace {
+    /// The OSD to remove
+    #[command(flatten)]
+    pub old: Retire,
+    /// The new, empty device [default: the path of the old device]
+    #[arg(long, value_name = "PATH")]
+    pub device: Option<PathBuf>,
+    /// Use a new backing file of this size [default: the old size, for a file-backed OSD]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size, conflicts_with = "device")]
+    pub osd_size: Option<u64>,
+}
+
+fn parse_osd(text: &str) -> Result<OsdId, String> {
+    let number = text.strip_prefix("osd.").unwrap_or(text).parse();
+    number.map(OsdId).map_err(|_| "expected an OSD such as 3 or osd.3".to_owned())
+}

@@ -1,0 +1,174 @@
+//! Moves the data off an OSD, and waits until the monitors report that the OSD is safe to destroy.
+
+use std::{sync::Arc, time::Duration};
+
+use anyhow::{Context, Result, bail};
+use client::{Cluster, Error, ErrorKind, PublishedMap};
+use serde_json::Value;
+use telemetry::clock::boot_clock_now;
+use types::{OsdId, OsdUuid};
+
+use crate::{launch::Launcher, monitor_commands::command};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The shortest time between two progress lines.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The OSD that is being drained. The UUID distinguishes it from a later OSD with the same id.
+pub(super) struct Drain<'c> {
+    pub cluster: &'c Cluster,
+    pub osd: OsdId,
+    pub uuid: OsdUuid,
+}
+
+impl Drain<'_> {
+    /// Checks that the replacement can take the data, and gives it the old OSD's device class.
+    pub async fn hand_over_to(&self, new: OsdId) -> Result<()> {
+        let map = self.cluster.refresh_map().await.context("get the cluster map")?;
+        if !map.osds.get(&new).is_some_and(|state| state.is_in()) {
+            bail!(Error::exists(format!("osd.{new} is out; run `ika osd in {new}` and repeat the command")));
+        }
+        let class_of = |osd: OsdId| map.crush.class_of(osd.0.cast_signed());
+        if let (Some(class), None) = (class_of(self.osd), class_of(new)) {
+            command(self.cluster, "osd crush set-device-class", &[("class", class), ("ids", &new.to_string())]).await?;
+        }
+        // Draining an OSD that is down cannot reduce redundancy.
+        if map.is_up(self.osd) {
+            check_placement(&*self.cluster.refresh_map().await.context("get the cluster map")?, self.osd)?;
+        }
+        Ok(())
+    }
+
+    /// Starts the data movement. With a CRUSH weight of 0, the later purge moves no data a second time. Marking the OSD
+    /// out also overrides upmap entries.
+    pub async fn begin(&self, launcher: &mut Launcher<'_>) -> Result<()> {
+        let osd = self.osd;
+        let weight = usage_rows(self.cluster).await?.iter().find(|row| row["id"] == osd.0).and_then(crush_weight);
+        if let Some(weight) = weight.filter(|weight| *weight > 0.0) {
+            command(self.cluster, "osd crush reweight", &[("name", &format!("osd.{osd}")), ("weight", "0")]).await?;
+            launcher.say(&format!(
+                "draining osd.{osd}; to cancel, interrupt this command and run `ika osd crush reweight osd.{osd} \
+                 {weight:.5}` and `ika osd in {osd}`"
+            ));
+        }
+        command(self.cluster, "osd out", &[("ids", &osd.to_string())]).await.map(drop)
+    }
+
+    fn exists(&self) -> bool {
+        self.cluster.map().osds.get(&self.osd).is_some_and(|state| state.uuid == self.uuid)
+    }
+
+    pub async fn is_safe(&self) -> Result<bool> {
+        let report = command(self.cluster, "osd safe-to-destroy", &[("ids", &self.osd.to_string())]).await?;
+        Ok(report["is_safe"] == true)
+    }
+
+    /// Waits without a time limit, also through a loss of quorum. Returns false if the OSD has left the cluster map.
+    pub async fn wait_until_safe(&self, launcher: &mut Launcher<'_>) -> Result<bool> {
+        let mut poll = tokio::time::interval(POLL_INTERVAL);
+        poll.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let (mut shown, mut next_line_at) = (String::new(), boot_clock_now());
+        loop {
+            poll.tick().await;
+            let status = self.status().await;
+            if !self.exists() {
+                return Ok(false);
+            }
+            let line = match status {
+                Ok(None) => return Ok(true),
+                Ok(Some(line)) => line,
+                Err(error) if is_transient(&error) => format!("{error:#}; retrying"),
+                Err(error) => return Err(error),
+            };
+            if line != shown && boot_clock_now() >= next_line_at {
+                launcher.say(&line);
+                (shown, next_line_at) = (line, boot_clock_now() + PROGRESS_INTERVAL);
+            }
+        }
+    }
+
+    /// A progress line, or `None` if the OSD is safe to destroy.
+    async fn status(&self) -> Result<Option<String>> {
+        let osd = self.osd;
+        let is_safe = self.is_safe().await;
+        let map = self.cluster.refresh_map().await?;
+        if is_safe? {
+            return Ok(None);
+        }
+        if map.osds.get(&osd).is_some_and(|state| state.is_in()) {
+            bail!(Error::exists(format!("osd.{osd} has been marked in again, so it is not retired")));
+        }
+        let statistics = command(self.cluster, "pg stat", &[]).await?;
+        let states = statistics["pg_summary"]["num_pg_by_state"].as_array().into_iter().flatten();
+        let states: Vec<String> =
+            states.map(|state| format!("{} {}", state["num"], state["name"].as_str().unwrap_or_default())).collect();
+        Ok(Some(format!("waiting: osd.{osd} serves {} PGs; all PGs: {}", pgs_on(&map, osd), states.join(", "))))
+    }
+}
+
+fn is_transient(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<Error>().is_some_and(|error| error.kind == ErrorKind::Retry)
+}
+
+/// The number of PGs whose acting set contains the OSD.
+pub(super) fn pgs_on(map: &PublishedMap, osd: OsdId) -> usize {
+    let mut placer = map.placer();
+    map.pgs().filter(|pg| placer.place(*pg).acting_osds().any(|acting| acting == osd)).count()
+}
+
+/// Refuses if the other OSDs that are up cannot hold all replicas of every PG, because the drain would never finish.
+pub(super) fn check_placement(map: &PublishedMap, osd: OsdId) -> Result<()> {
+    let mut without = map.map().clone();
+    let crush = Arc::make_mut(&mut without.crush);
+    for excluded in map.osds.keys().filter(|other| **other == osd || !map.is_up(**other)) {
+        let item = excluded.0.cast_signed();
+        // An OSD that has never booted is not in the CRUSH hierarchy.
+        if !crush.location_of(item).is_empty() {
+            crush.reweight(item, 0).with_context(|| format!("compute the placement without osd.{excluded}"))?;
+        }
+    }
+    let without = PublishedMap::new(without)?;
+    let mut placer = without.placer();
+    for pool in without.pools.values() {
+        let is_short = |pg: &_| placer.place(*pg).up_osds().filter(|up| *up != osd).count() < pool.size as usize;
+        let short = pool.pgs().filter(is_short).count();
+        if short > 0 {
+            bail!(Error::exists(format!(
+                "without osd.{osd}, the OSDs that are up cannot hold {} replicas of {short} PGs in pool {}; add or \
+                 start an OSD first, or use `ika disk replace {osd}`",
+                pool.size, pool.name
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses if the data would fill the other OSDs beyond the backfillfull ratio even when spread evenly.
+pub(super) async fn check_capacity(cluster: &Cluster, osd: OsdId) -> Result<()> {
+    let (rows, map) = (usage_rows(cluster).await?, cluster.map());
+    let remains = |row: &&Value| {
+        let mut others = map.osds.iter().filter(|(other, state)| **other != osd && state.up && state.is_in());
+        others.any(|(other, _)| row["id"] == other.0)
+    };
+    let used: u64 = rows.iter().filter_map(|row| row["kb_used"].as_u64()).sum();
+    let capacity: u64 = rows.iter().filter(remains).filter_map(|row| row["kb"].as_u64()).sum();
+    let usable = capacity / 1000 * u64::from(map.full_ratios.backfillfull_permille);
+    // A capacity of 0 means that no statistics have arrived yet.
+    if capacity > 0 && used > usable {
+        bail!(Error::full(format!(
+            "the cluster stores {} MiB, and without osd.{osd} it holds only {} MiB below the backfillfull ratio; add \
+             an OSD or delete data first",
+            used >> 10,
+            usable >> 10
+        )));
+    }
+    Ok(())
+}
+
+async fn usage_rows(cluster: &Cluster) -> Result<Vec<Value>> {
+    serde_json::from_value(command(cluster, "osd df", &[]).await?["nodes"].take()).context("parse `osd df`")
+}
+
+fn crush_weight(row: &Value) -> Option<f64> {
+    row["crush_weight"].as_f64()
+}

@@ -1,0 +1,159 @@
+//! Starts daemons and records the outcome for each, so that one failure does not affect the others.
+
+use std::{ffi::OsString, fmt, path::Path, process::Stdio, time::Duration};
+
+use anyhow::{Context, Result, bail};
+use telemetry::clock::boot_clock_now;
+
+use crate::{
+    Daemon, Folder, RunningProcess,
+    plan::{daemons, fixed_address, run_arguments},
+    port::check_free,
+    process::Starting,
+    stop::wait_until_ended,
+};
+
+/// How long daemons may take to become ready. A start takes a few seconds on two busy cores.
+pub(crate) const READY_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// A daemon, device or step that failed while the rest of a start continued.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Failure {
+    /// What failed, such as `osd.3` or `/dev/sdb`.
+    pub subject: String,
+    /// Why it failed.
+    pub cause: String,
+}
+
+impl Failure {
+    pub(crate) fn new(subject: impl fmt::Display, cause: impl fmt::Display) -> Self {
+        Self { subject: subject.to_string(), cause: format!("{cause:#}") }
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.subject, self.cause)
+    }
+}
+
+/// The outcome of a start.
+#[derive(Debug, Clone, Default)]
+pub struct Report {
+    /// Daemons that this call started.
+    pub started: Vec<String>,
+    /// Daemons that were already running.
+    pub running: Vec<String>,
+    /// Everything that failed.
+    pub failed: Vec<Failure>,
+}
+
+impl Report {
+    /// Fails with one line per failure, if there are any.
+    pub fn check(&self) -> Result<()> {
+        match self.failed.as_slice() {
+            [] => Ok(()),
+            [only] => bail!("{only}"),
+            several => {
+                let lines: Vec<String> = several.iter().map(Failure::to_string).collect();
+                bail!("{} failures:\n  {}", lines.len(), lines.join("\n  "))
+            }
+        }
+    }
+
+    pub(crate) fn has_failed(&self, daemon: &str) -> bool {
+        self.failed.iter().any(|failure| failure.subject == daemon)
+    }
+}
+
+/// Receives progress messages, one line at a time.
+pub(crate) type Progress<'p> = &'p mut (dyn FnMut(&str) + Send);
+
+/// Runs the executable on behalf of one command.
+pub(crate) struct Launcher<'l> {
+    pub program: &'l Path,
+    pub report: Report,
+    progress: Progress<'l>,
+}
+
+impl<'l> Launcher<'l> {
+    pub fn new(program: &'l Path, progress: Progress<'l>) -> Self {
+        Self { program, report: Report::default(), progress }
+    }
+
+    pub fn say(&mut self, line: &str) {
+        (self.progress)(line);
+    }
+
+    pub fn fail(&mut self, subject: impl fmt::Display, cause: impl fmt::Display) {
+        let failure = Failure::new(subject, cause);
+        self.report.started.retain(|name| *name != failure.subject);
+        self.report.running.retain(|name| *name != failure.subject);
+        self.report.failed.push(failure);
+    }
+
+    /// Runs a `create` command. The child finishes its work even if this future is dropped.
+    pub async fn create(&mut self, daemon: &Daemon, arguments: Vec<OsString>) -> Result<()> {
+        self.say(&format!("creating {}", daemon.name));
+        let mut command = tokio::process::Command::new(self.program);
+        let output = command.args(arguments).stdin(Stdio::null()).process_group(0).output().await;
+        let output = output.with_context(|| format!("run {}", self.program.display()))?;
+        if !output.status.success() {
+            let message = String::from_utf8_lossy(&output.stderr);
+            bail!("creation failed ({}): {}", output.status, message.trim().trim_start_matches("ika: "));
+        }
+        Ok(())
+    }
+
+    /// Starts the selected daemons that are not running, all at once, and waits until each is ready or has failed.
+    /// Daemons that have already failed in this start are skipped.
+    pub async fn start(&mut self, folder: &Folder, timeout: Duration, selected: impl Fn(&Daemon) -> bool) {
+        let mut starting = Vec::new();
+        for daemon in daemons(folder).into_iter().filter(selected) {
+            if self.report.has_failed(&daemon.name) {
+                continue;
+            }
+            match self.spawn_unless_running(folder, &daemon).await {
+                Ok(Some(process)) => starting.push((daemon.name, process)),
+                Ok(None) => self.report.running.push(daemon.name),
+                Err(error) => self.fail(&daemon.name, error),
+            }
+        }
+        let deadline = boot_clock_now() + timeout;
+        for (name, process) in starting {
+            match process.ready(deadline).await {
+                Ok(()) => self.report.started.push(name),
+                Err(error) => self.fail(name, error),
+            }
+        }
+    }
+
+    async fn spawn_unless_running(&mut self, folder: &Folder, daemon: &Daemon) -> Result<Option<Starting>> {
+        if let Some(process) = RunningProcess::find(&folder.run_path(&daemon.name))? {
+            if !process.is_ending() {
+                return Ok(None);
+            }
+            wait_until_ended(&daemon.name, process).await?;
+        }
+        fixed_address(folder, daemon).map_or(Ok(()), check_free)?;
+        self.say(&format!("starting {}", daemon.name));
+        spawn(folder, self.program, daemon).map(Some)
+    }
+}
+
+fn spawn(folder: &Folder, program: &Path, daemon: &Daemon) -> Result<Starting> {
+    let name = &daemon.name;
+    Starting::spawn(program, run_arguments(folder, daemon), &folder.run_path(name), &folder.log_path(name))
+}
+
+/// Starts one daemon of an existing cluster directory, and blocks until the daemon is ready.
+pub fn start_daemon(path: &Path, program: &Path, name: &str) -> Result<()> {
+    let folder = Folder::open(path)?;
+    let daemon = daemons(&folder).into_iter().find(|daemon| daemon.name == name);
+    let Some(daemon) = daemon else { bail!("{} has no daemon `{name}`", path.display()) };
+    if let Some(process) = RunningProcess::find(&folder.run_path(name))? {
+        bail!("{name} is already running as process {}", process.pid);
+    }
+    let ready = spawn(&folder, program, &daemon)?.ready_blocking(boot_clock_now() + READY_TIMEOUT);
+    ready.with_context(|| format!("start {name}"))
+}

@@ -1,0 +1,26 @@
+//! Sends monitor commands and parses their JSON replies.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use client::{Cluster, CommandArguments, Config, Options};
+use serde_json::Value;
+
+/// How long monitors that are running may take to reply: one election and a margin.
+pub(crate) const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Connects. The timeout also applies to every later command, so that a lost quorum cannot block a caller forever.
+pub(crate) async fn connect(config: &Config, timeout: Duration) -> client::Result<Cluster> {
+    Cluster::connect_with(config, Options { timeout: Some(timeout), ..Options::default() }).await
+}
+
+/// Runs a command. Returns its JSON output, or `null` if it has none.
+pub(crate) async fn command(cluster: &Cluster, prefix: &str, arguments: &[(&str, &str)]) -> Result<Value> {
+    let arguments: CommandArguments =
+        arguments.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+    let reply = cluster.command(prefix, arguments, Vec::new()).await.with_context(|| format!("run `{prefix}`"))?;
+    if reply.output.is_empty() {
+        return Ok(Value::Null);
+    }
+    serde_json::from_slice(&reply.output).with_context(|| format!("parse the reply to `{prefix}`"))
+}

@@ -1,0 +1,298 @@
+//! Brings up the OSDs of a host.
+//!
+//! OSDs that have a store start first, without the monitors. The others need the cluster map: only the map tells a new
+//! OSD from one that lost its data directory, and a failed disk from one whose OSD has been purged.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    io::ErrorKind,
+    os::unix::fs::symlink,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context, Result, bail};
+use client::{Cluster, PublishedMap};
+use types::{Epoch, OsdId, Uuid};
+
+use crate::{
+    AddedOsd, Daemon, Folder, Medium, Role, RunningProcess,
+    added_osds::check_new_device,
+    devices::{Content, Survey, erase_label, kernel_candidates},
+    folder::sync_directory,
+    launch::{Launcher, READY_TIMEOUT},
+    monitor_commands::command,
+    plan::{create_osd_arguments, host_of, simulated_host},
+    ready::{POLL_INTERVAL, wait_for_osds},
+    shape::check_room,
+};
+
+/// Where the device of a stopped OSD is.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Location {
+    /// `block` in the data directory leads to the device.
+    InPlace,
+    /// The OSD's label is on this other device.
+    Moved(PathBuf),
+    /// The cause, which names the device.
+    Missing(String),
+}
+
+/// The locations of this host's OSDs that have a store and are not running.
+pub(crate) type Locations = BTreeMap<OsdId, Location>;
+
+pub(crate) fn is_created(folder: &Folder, osd: OsdId) -> bool {
+    folder.osd_path(osd).join("created").exists()
+}
+
+pub(crate) fn process_of(folder: &Folder, osd: OsdId) -> Result<Option<RunningProcess>> {
+    RunningProcess::find(&folder.run_path(&Daemon::osd(osd).name))
+}
+
+/// Looks for the device of each stopped OSD: at its recorded path, then among this host's other devices and `given`,
+/// then among the kernel's block devices. Changes nothing.
+pub(crate) async fn locate_all(folder: &Folder, survey: &mut Survey, given: &[PathBuf]) -> Result<Locations> {
+    let mut stopped = Vec::new();
+    for osd in folder.osds() {
+        if is_created(folder, osd) && process_of(folder, osd)?.is_none_or(|process| process.is_ending()) {
+            stopped.push(osd);
+        }
+    }
+    let on_device = stopped.iter().filter(|osd| folder.medium(**osd).device().is_some());
+    survey.probe(&on_device.map(|osd| folder.block_path(*osd)).collect::<Vec<_>>()).await;
+    let mut locations = Locations::new();
+    for osd in stopped {
+        locations.insert(osd, locate(folder, survey, given, osd).await);
+    }
+    Ok(locations)
+}
+
+pub(crate) async fn locate(folder: &Folder, survey: &mut Survey, given: &[PathBuf], osd: OsdId) -> Location {
+    let block = folder.block_path(osd);
+    let Some(AddedOsd { uuid, medium: Medium::Device(recorded), .. }) = folder.added_osd(osd) else {
+        let missing = |error| Location::Missing(format!("cannot access device {}: {error}", block.display()));
+        return fs::metadata(&block).map_or_else(missing, |_| Location::InPlace);
+    };
+    let cluster = folder.config().cluster;
+    let linked = fs::read_link(&block).unwrap_or_else(|_| block.clone());
+    let content = survey.content(&block).await;
+    if content.label().is_some_and(|label| (label.cluster, label.uuid) == (cluster, *uuid)) {
+        return Location::InPlace;
+    }
+    let known = folder.added_osds().iter().filter_map(|other| other.medium.device()).map(Path::to_owned);
+    let candidates: Vec<PathBuf> = given.iter().cloned().chain(known).collect();
+    let mut found = survey.find(&candidates, cluster, *uuid).await;
+    if found.is_empty() {
+        found = survey.find(&kernel_candidates(recorded), cluster, *uuid).await;
+    }
+    let linked = linked.display();
+    Location::Missing(match (found.as_slice(), content) {
+        ([only], _) => return Location::Moved(only.clone()),
+        ([first, second, ..], _) => format!(
+            "both {} and {} carry its label; point the link {} at the right one",
+            first.display(),
+            second.display(),
+            block.display()
+        ),
+        // Recreated by hand with a new UUID. The store verifies that the device matches its database.
+        ([], Content::Store(label)) if (label.cluster, label.osd) == (cluster, osd) => return Location::InPlace,
+        ([], Content::Store(label)) => format!(
+            "device {linked} holds osd.{} of cluster {}, and no other device carries the label of osd.{osd}",
+            label.osd, label.cluster
+        ),
+        ([], Content::Unlabelled) => format!("device {linked} has no ika label, and no other device carries its label"),
+        ([], Content::Unreadable(_)) if !block.exists() => {
+            format!("device {linked} does not exist, and no other device carries its label")
+        }
+        ([], Content::Unreadable(cause)) => format!("device {linked} is unreadable: {cause}"),
+    })
+}
+
+/// Starts the OSDs that have a store and whose device was found.
+pub(crate) async fn start_existing(launcher: &mut Launcher<'_>, folder: &mut Folder, locations: &Locations) {
+    for (osd, location) in locations {
+        let Location::Moved(device) = location else { continue };
+        launcher.say(&format!("found the device of osd.{osd} at {}", device.display()));
+        if let Err(error) = relink(folder, *osd, device) {
+            launcher.fail(Daemon::osd(*osd).name, error);
+        }
+    }
+    let is_missing = |osd: &OsdId| matches!(locations.get(osd), Some(Location::Missing(_)));
+    let usable = folder.osds().into_iter().filter(|osd| is_created(folder, *osd) && !is_missing(osd));
+    let usable: Vec<Daemon> = usable.map(Daemon::osd).collect();
+    launcher.start(folder, READY_TIMEOUT, |daemon| usable.contains(daemon)).await;
+}
+
+fn relink(folder: &mut Folder, osd: OsdId, device: &Path) -> Result<()> {
+    let uuid = folder.added_osd(osd).context("only an added OSD has a device")?.uuid;
+    folder.change_osd(uuid, |record| record.medium = Medium::Device(device.to_owned()))?;
+    link_device(folder, osd, device)
+}
+
+/// Points `block` in the OSD's data directory at the device, atomically.
+fn link_device(folder: &Folder, osd: OsdId, device: &Path) -> Result<()> {
+    let (data, block) = (folder.osd_path(osd), folder.block_path(osd));
+    if fs::symlink_metadata(&block).is_ok_and(|file| !file.is_symlink()) {
+        bail!("{} is not a symbolic link; move it away to use {}", block.display(), device.display());
+    }
+    let new = data.join("block.new");
+    let link = || {
+        fs::create_dir_all(&data)?;
+        match fs::remove_file(&new) {
+            Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+        symlink(device, &new)?;
+        fs::rename(&new, &block)
+    };
+    link().with_context(|| format!("link {} to {}", block.display(), device.display()))?;
+    sync_directory(&data)
+}
+
+/// Whether the map's entry for this id is this host's OSD. After a purge, the id may belong to an OSD elsewhere.
+pub(crate) fn is_in_map(folder: &Folder, map: &PublishedMap, osd: OsdId) -> bool {
+    let Some(state) = map.osds.get(&osd) else { return false };
+    // The first OSDs have no recorded UUID, and the map has the host name of their last boot. That name may be stale.
+    let is_simulated = |host: &str| host.strip_prefix("host").is_some_and(|number| number.parse::<u32>().is_ok());
+    folder.added_osd(osd).is_some_and(|record| record.uuid == state.uuid.0)
+        || state.host == host_of(folder, osd)
+        || (simulated_host(folder, osd).is_some() && is_simulated(&state.host))
+        || (state.up && process_of(folder, osd).is_ok_and(|process| process.is_some()))
+}
+
+/// Reports the OSDs whose device is missing. With a map, those that have been purged are forgotten instead.
+pub(crate) fn report_missing(
+    launcher: &mut Launcher<'_>,
+    folder: &mut Folder,
+    locations: &Locations,
+    map: Option<&PublishedMap>,
+) -> Result<()> {
+    for (osd, location) in locations {
+        let Location::Missing(cause) = location else { continue };
+        if map.is_some_and(|map| !is_in_map(folder, map, *osd)) {
+            forget_purged(launcher, folder, *osd)?;
+        } else {
+            let advice = format!("if the disk has failed, run `ika disk replace {osd}` or `ika disk retire {osd}`");
+            launcher.fail(Daemon::osd(*osd).name, format!("{cause}; {advice}"));
+        }
+    }
+    Ok(())
+}
+
+/// Drops the record of an OSD that is no longer in the cluster map. The purge may have been forced, so the device is
+/// left alone and the data directory is kept. Returns the directory's new path, if there was one.
+pub(crate) fn forget_purged(launcher: &mut Launcher<'_>, folder: &mut Folder, osd: OsdId) -> Result<Option<PathBuf>> {
+    let kept = folder.set_aside(osd)?;
+    folder.remove_osd(osd)?;
+    let suffix = kept.as_ref().map(|path| format!("; its data directory is kept as {}", path.display()));
+    launcher.say(&format!("osd.{osd} has been purged from the cluster{}", suffix.unwrap_or_default()));
+    Ok(kept)
+}
+
+/// Creates and starts the OSDs that have no store yet, then waits until every running OSD of this host is up.
+pub(crate) async fn start_new(launcher: &mut Launcher<'_>, folder: &mut Folder, cluster: &Cluster) -> Result<()> {
+    let map = cluster.refresh_map().await.context("get the cluster map")?;
+    let mut new = Vec::new();
+    for osd in folder.osds() {
+        if is_created(folder, osd) {
+            continue;
+        }
+        let state = map.osds.get(&osd);
+        // One of the first OSDs enters the map only when it boots.
+        let is_expected_in_map = state.is_some() || folder.added_osd(osd).is_some();
+        if is_expected_in_map && !is_in_map(folder, &map, osd) {
+            forget_purged(launcher, folder, osd)?;
+        } else if state.is_some_and(|state| state.up_from != Epoch::ZERO) {
+            // An empty store under the same identity would hide the loss from peering.
+            let path = folder.osd_path(osd);
+            let advice = format!("restore or mount the directory, or run `ika disk replace {osd}`");
+            launcher.fail(Daemon::osd(osd).name, format!("{} has no store; {advice}", path.display()));
+        } else {
+            new.push(osd);
+        }
+    }
+    create_and_start(launcher, folder, cluster, &new).await;
+    launcher.say("waiting for the OSDs to come up");
+    // Before any id is allocated: the monitors must know that the ids of the first OSDs are taken.
+    wait_for_osds(launcher, folder, cluster).await?;
+    let pending: Vec<Uuid> = folder.added_osds().iter().filter(|osd| osd.id.is_none()).map(|osd| osd.uuid).collect();
+    let mut new = Vec::new();
+    for uuid in pending {
+        match allocate_id(launcher, folder, cluster, uuid).await {
+            Ok(osd) => new.push(osd),
+            Err(error) => launcher.fail("new OSD", error),
+        }
+    }
+    create_and_start(launcher, folder, cluster, &new).await;
+    wait_for_osds(launcher, folder, cluster).await
+}
+
+pub(crate) async fn allocate_id(
+    launcher: &mut Launcher<'_>,
+    folder: &mut Folder,
+    cluster: &Cluster,
+    uuid: Uuid,
+) -> Result<OsdId> {
+    let reply = command(cluster, "osd new", &[("uuid", &uuid.to_string())]).await?;
+    let osd: OsdId = serde_json::from_value(reply["osdid"].clone()).context("parse the id of the new OSD")?;
+    if folder.osds().contains(&osd) {
+        // The monitors reuse only ids that are not in the map.
+        if process_of(folder, osd)?.is_some() {
+            bail!("the monitors allocated id {osd}, but an osd.{osd} is still running here; stop that process first");
+        }
+        forget_purged(launcher, folder, osd)?;
+        launcher.report.failed.retain(|failure| failure.subject != Daemon::osd(osd).name);
+    }
+    folder.change_osd(uuid, |record| record.id = Some(osd))?;
+    Ok(osd)
+}
+
+pub(crate) async fn create_and_start(launcher: &mut Launcher<'_>, folder: &Folder, cluster: &Cluster, osds: &[OsdId]) {
+    for osd in osds {
+        let created = if is_created(folder, *osd) { Ok(()) } else { create(launcher, folder, cluster, *osd).await };
+        // The child of an interrupted start may have completed the store in the meantime.
+        if let Some(error) = created.err().filter(|_| !is_created(folder, *osd)) {
+            launcher.fail(Daemon::osd(*osd).name, error);
+        }
+    }
+    let selected: Vec<Daemon> = osds.iter().copied().map(Daemon::osd).collect();
+    launcher.start(folder, READY_TIMEOUT, |daemon| daemon.role == Role::Osd && selected.contains(daemon)).await;
+}
+
+async fn create(launcher: &mut Launcher<'_>, folder: &Folder, cluster: &Cluster, osd: OsdId) -> Result<()> {
+    wait_for_earlier_creation(folder, osd).await?;
+    if is_created(folder, osd) {
+        return Ok(());
+    }
+    if let Some(AddedOsd { uuid, medium: Medium::Device(device), .. }) = folder.added_osd(osd) {
+        // Checked again just before formatting: since the device was recorded, a reboot may have renamed the disks.
+        match Survey::new(launcher.program).content(device).await {
+            Content::Store(label) if label.uuid == *uuid && label.is_unused() => erase_label(device)?,
+            content => check_new_device(device, &content, folder.config().cluster, Some(&cluster.map()))?,
+        }
+        link_device(folder, osd, device)?;
+    } else {
+        check_room(folder.path(), unallocated_bytes(folder, osd))?;
+    }
+    launcher.create(&Daemon::osd(osd), create_osd_arguments(folder, osd)).await
+}
+
+/// `ika osd create` locks the data directory, and outlives an interrupted start.
+async fn wait_for_earlier_creation(folder: &Folder, osd: OsdId) -> Result<()> {
+    let path = folder.osd_path(osd);
+    let Ok(directory) = fs::File::open(&path) else { return Ok(()) };
+    let mut retry = tokio::time::interval(POLL_INTERVAL);
+    let unlocked = async {
+        while matches!(directory.try_lock(), Err(fs::TryLockError::WouldBlock)) {
+            retry.tick().await;
+        }
+    };
+    let waited = tokio::time::timeout(READY_TIMEOUT, unlocked).await;
+    waited.with_context(|| format!("another process is creating {}", path.display()))
+}
+
+/// Bytes that the backing file of an OSD without a store still needs.
+pub(crate) fn unallocated_bytes(folder: &Folder, osd: OsdId) -> u64 {
+    let allocated = fs::metadata(folder.block_path(osd)).map_or(0, |file| file.len());
+    folder.medium(osd).file_bytes().saturating_sub(allocated)
+}

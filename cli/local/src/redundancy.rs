@@ -1,0 +1,114 @@
+//! Fits the replica count to a cluster that starts with one or two OSDs, and raises it when the cluster has grown.
+//!
+//! Pools with three replicas on fewer OSDs would never become clean, and PGs that are not clean are neither scrubbed nor
+//! split. A small cluster therefore lowers `osd_pool_default_size`, and the monitors warn with `POOL_LOW_REDUNDANCY`.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context, Result};
+use client::{Cluster, PublishedMap};
+use telemetry::clock::boot_clock_now;
+use types::{OsdId, PgId, PoolId};
+
+use crate::{
+    Folder,
+    launch::{Launcher, READY_TIMEOUT},
+    monitor_commands::command,
+    ready::POLL_INTERVAL,
+};
+
+const OPTION: &str = "osd_pool_default_size";
+/// The default value of [`OPTION`].
+const FULL_SIZE: u32 = 3;
+/// The id of the default CRUSH rule, which puts replicas on different hosts.
+const HOST_RULE: u32 = 0;
+
+fn configured_size(map: &PublishedMap) -> Option<u32> {
+    map.configuration.iter().find(|(option, ..)| *option == OPTION).and_then(|(.., value)| value.parse().ok())
+}
+
+/// Lowers the default pool size to the number of OSDs, in a cluster that has no pools yet.
+pub(crate) async fn fit_new_cluster(folder: &mut Folder, cluster: &Cluster) -> Result<()> {
+    let map = cluster.refresh_map().await.context("get the cluster map")?;
+    let osds = folder.osd_count().max(u32::try_from(map.osds.len()).unwrap_or(u32::MAX));
+    if !map.pools.is_empty() || !(1..FULL_SIZE).contains(&osds) || configured_size(&map).is_some() {
+        return Ok(());
+    }
+    folder.set_reduced_pool_size(Some(osds))?;
+    set_default_size(cluster, osds).await
+}
+
+async fn set_default_size(cluster: &Cluster, size: u32) -> Result<()> {
+    let size_text = size.to_string();
+    let arguments = [("who", "global"), ("name", OPTION), ("value", size_text.as_str())];
+    let (prefix, arguments) =
+        if size == FULL_SIZE { ("config rm", &arguments[..2]) } else { ("config set", &arguments[..]) };
+    command(cluster, prefix, arguments).await.map(drop)
+}
+
+/// Raises the pools that have the lowered size, one replica at a time, as far as the OSDs allow.
+pub(crate) async fn raise(launcher: &mut Launcher<'_>, folder: &mut Folder, cluster: &Cluster) -> Result<()> {
+    while let Some(size) = folder.reduced_pool_size() {
+        let map = cluster.refresh_map().await.context("get the cluster map")?;
+        if configured_size(&map) != Some(size) {
+            // The operator has chosen a size since.
+            return folder.set_reduced_pool_size(None);
+        }
+        let usable = || map.osds.iter().filter(|(_, state)| state.up && state.is_in());
+        let osds: Vec<OsdId> = usable().map(|(osd, _)| *osd).collect();
+        let hosts: BTreeSet<&str> = usable().map(|(_, state)| state.host.as_str()).collect();
+        let next = size + 1;
+        if osds.len() < next as usize {
+            return Ok(());
+        }
+        let pools: Vec<_> = map.pools.values().filter(|pool| pool.size == size).collect();
+        let ids: BTreeSet<PoolId> = pools.iter().map(|pool| pool.id).collect();
+        // The third replica raises min_size to 2, which would block every PG that has only one complete replica.
+        if next == FULL_SIZE && !wait_for_second_replica(cluster, &osds, &ids).await? {
+            launcher.say("the second replicas are not complete yet; run `ika up` again later to add the third");
+            return Ok(());
+        }
+        for pool in pools {
+            launcher.say(&format!("raising pool {} to {next} replicas", pool.name));
+            let lacks_hosts = pool.crush_rule == HOST_RULE && hosts.len() < next as usize;
+            let is_automatic = pool.options.get("failure_domain").is_none_or(|choice| choice == "auto");
+            let next = next.to_string();
+            let settings = match (lacks_hosts, is_automatic) {
+                (true, true) => vec![("failure_domain", "osd"), ("size", &next), ("failure_domain", "auto")],
+                (true, false) => {
+                    launcher.say(&format!("pool {} keeps its size: its failure domain needs more hosts", pool.name));
+                    continue;
+                }
+                (false, _) => vec![("size", next.as_str())],
+            };
+            for (name, value) in settings {
+                command(cluster, "osd pool set", &[("pool", &pool.name), ("var", name), ("val", value)]).await?;
+            }
+        }
+        set_default_size(cluster, next).await?;
+        folder.set_reduced_pool_size((next < FULL_SIZE).then_some(next))?;
+    }
+    Ok(())
+}
+
+/// Waits until the pools would stay available without any one OSD. Returns false on timeout.
+async fn wait_for_second_replica(cluster: &Cluster, osds: &[OsdId], pools: &BTreeSet<PoolId>) -> Result<bool> {
+    let deadline = boot_clock_now() + READY_TIMEOUT;
+    let mut poll = tokio::time::interval(4 * POLL_INTERVAL);
+    for osd in osds {
+        loop {
+            let report = command(cluster, "osd ok-to-stop", &[("ids", &osd.to_string())]).await?;
+            let lists = ["unknown", "bad_already_inactive", "bad_become_inactive"];
+            let at_risk = lists.iter().filter_map(|list| report[list].as_array()).flatten();
+            let mut at_risk = at_risk.filter_map(|pg| pg.as_str()?.parse::<PgId>().ok());
+            if !at_risk.any(|pg| pools.contains(&pg.pool)) {
+                break;
+            }
+            if boot_clock_now() >= deadline {
+                return Ok(false);
+            }
+            poll.tick().await;
+        }
+    }
+    Ok(true)
+}

@@ -1,0 +1,126 @@
+//! Turns the options of `ika up` into the topology of a new or existing cluster directory.
+
+use std::{
+    net::{IpAddr, SocketAddr},
+    path::Path,
+};
+
+use anyhow::{Context, Result, bail};
+
+use crate::{
+    AddedOsd, Folder, Medium, PortChoice, Topology, UpOptions,
+    added_osds::count_missing,
+    folder::listen_default,
+    osds::{is_created, unallocated_bytes},
+    plan::least_used_host,
+    port::choose_free,
+};
+
+/// Bytes that must stay free beside the backing files, for metadata, logs and monitors.
+const SPARE_BYTES: u64 = 1 << 30;
+/// The smallest useful backing file: the journal, the metadata reserve and some data.
+const OSD_SIZE_BYTES_MIN: u64 = 1 << 30;
+pub(crate) const OSD_SIZE_BYTES_DEFAULT: u64 = 10 << 30;
+
+/// Validates the options and returns the topology of a new cluster.
+pub(crate) fn wanted_topology(options: &UpOptions) -> Result<Topology> {
+    let mons = options.mons.unwrap_or(3);
+    let osds = options.osds.unwrap_or(3);
+    let listen = options.listen.unwrap_or_else(listen_default);
+    // No other host can join a loopback cluster, so it simulates one host per OSD.
+    let hosts = options.hosts.unwrap_or(if listen.is_loopback() { osds } else { 1 });
+    let osd_size_bytes = options.osd_size_bytes.unwrap_or(OSD_SIZE_BYTES_DEFAULT);
+    if !(1..=7).contains(&mons) {
+        bail!("invalid --mons {mons}: expected 1 to 7 monitors, preferably an odd number");
+    }
+    count_missing(0, osds)?;
+    if !(1..=osds).contains(&hosts) {
+        bail!("invalid --hosts {hosts}: expected 1 to {osds}, the number of OSDs");
+    }
+    check_osd_size(osd_size_bytes)?;
+    let s3 = choose_address(listen, options.s3, None)?;
+    let dashboard = choose_address(listen, options.dashboard, None)?;
+    Ok(Topology { mons, osds, hosts, osd_size_bytes, listen, s3, dashboard })
+}
+
+pub(crate) fn check_osd_size(bytes: u64) -> Result<()> {
+    if bytes < OSD_SIZE_BYTES_MIN {
+        bail!("invalid --osd-size of {bytes} bytes: expected at least 1G");
+    }
+    Ok(())
+}
+
+/// The address of an optional service. Without a choice, the service stays as it was.
+fn choose_address(listen: IpAddr, port: Option<PortChoice>, before: Option<SocketAddr>) -> Result<Option<SocketAddr>> {
+    match (port, before) {
+        (Some(PortChoice::Exactly(port)), _) => Ok(Some(SocketAddr::from((listen, port)))),
+        (Some(PortChoice::Any), None) => Ok(choose_free(listen, 1)?.pop()),
+        (Some(PortChoice::Any) | None, _) => Ok(before),
+    }
+}
+
+/// Applies the options to a cluster directory. Monitors and OSDs may be added, and services may change their ports.
+pub(crate) fn apply_options(folder: &mut Folder, options: &UpOptions) -> Result<()> {
+    let (has, count) = (folder.topology(), folder.osd_count());
+    let path = folder.path().display();
+    let mons = options.mons.unwrap_or(has.mons);
+    if mons < has.mons {
+        bail!("invalid --mons {mons}: {path} already has {} monitors, and `ika up` removes none", has.mons);
+    }
+    if let Some(listen) = options.listen.filter(|listen| *listen != has.listen) {
+        bail!("invalid --listen {listen}: {path} listens on {}, and monitor addresses cannot change", has.listen);
+    }
+    let missing = options.osds.map_or(Ok(0), |wanted| count_missing(count, wanted))?;
+    let more_hosts = if missing > 0 && has.listen.is_loopback() { count + missing } else { 0 };
+    // The size applies to OSDs that are still to be created, as after a start that found too little space.
+    let osd_size_bytes = options.osd_size_bytes.unwrap_or(has.osd_size_bytes);
+    // Once monitors exist, they allocate the ids, because other hosts may have OSDs too.
+    let (first, added) = if folder.is_founded() { (has.osds, missing) } else { (has.osds + missing, 0) };
+    check_room(folder.path(), osd_size_bytes.saturating_mul(added.into()))?;
+    let topology = Topology {
+        osds: first,
+        hosts: options.hosts.unwrap_or(has.hosts.max(more_hosts)),
+        osd_size_bytes,
+        s3: choose_address(has.listen, options.s3, has.s3)?,
+        dashboard: choose_address(has.listen, options.dashboard, has.dashboard)?,
+        ..has.clone()
+    };
+    if topology != has {
+        folder.set_topology(topology)?;
+    }
+    if mons > has.mons {
+        folder.add_monitors(mons - has.mons)?;
+    }
+    for _ in 0..added {
+        let record = AddedOsd { host: least_used_host(folder), ..AddedOsd::new(Medium::SizeBytes(osd_size_bytes))? };
+        folder.add_osds(vec![record])?;
+    }
+    if !folder.is_founded() {
+        let new = folder.osds().into_iter().filter(|osd| !is_created(folder, *osd));
+        check_room(folder.path(), new.map(|osd| unallocated_bytes(folder, osd)).fold(0, u64::saturating_add))?;
+    }
+    Ok(())
+}
+
+/// Refuses if the file system of a directory, which need not exist yet, has no room for backing files of this size.
+pub(crate) fn check_room(directory: &Path, bytes: u64) -> Result<()> {
+    if bytes == 0 {
+        return Ok(());
+    }
+    let directory = std::path::absolute(directory).with_context(|| format!("resolve {}", directory.display()))?;
+    let existing = directory.ancestors().find(|path| path.exists()).context("a file system has a root")?;
+    let statistics = nix::sys::statvfs::statvfs(existing)
+        .with_context(|| format!("get the free space of {}", existing.display()))?;
+    let available = statistics.blocks_available().saturating_mul(statistics.fragment_size());
+    let needed = bytes.saturating_add(SPARE_BYTES);
+    if needed > available {
+        bail!(
+            "not enough space in {}: new OSDs and a 1 GiB reserve need {} MiB, and {} MiB are free; use a smaller \
+             --osd-size or another --data",
+            directory.display(),
+            needed >> 20,
+            available >> 20
+        );
+    }
+    Ok(())
+}
