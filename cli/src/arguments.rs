@@ -13,6 +13,8 @@ use std::{path::PathBuf, time::Duration};
 use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
 use types::EntityName;
 
+use crate::image::ImageArguments;
+
 pub(crate) use object::{
     BenchArguments, BenchMode, LoadGenArguments, LockCommand, LockKindArgument, ObjectArguments, ObjectCommand,
 };
@@ -126,6 +128,9 @@ pub(crate) enum Command {
     /// Read, write and manage the objects of a pool
     #[command(after_help = AFTER_OBJECT_HELP)]
     Object(ObjectArguments),
+    /// Manage block images: `image create demo/disk --size 10G`, `image snap create demo/disk@monday`, …
+    #[command(visible_alias = "rbd")]
+    Image(Box<ImageArguments>),
     /// Manage the S3 gateway: `s3 env`, `s3 user create ada`, `s3 bucket ls`, …
     S3(S3Arguments),
     /// Manage the dashboard: `dashboard url`, `dashboard password`

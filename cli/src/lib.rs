@@ -26,6 +26,8 @@ mod console;
 mod daemon;
 mod dashboard;
 mod figures;
+mod files;
+mod image;
 mod latency;
 mod monitor;
 mod object;

@@ -9,7 +9,6 @@ mod load_gen;
 mod operations;
 pub(crate) mod pools;
 mod snapshots;
-mod source;
 mod transfer;
 
 use std::path::Path;
@@ -23,9 +22,9 @@ use crate::{
     arguments::{ObjectArguments, ObjectCommand},
     console::Console,
     figures,
+    files::{CHUNK_BYTES, Sink},
     progress::{Progress, Unit},
 };
-use source::{CHUNK_BYTES, Sink};
 use transfer::Form;
 
 /// Small operations that are under way at once, where a command has many.

@@ -10,7 +10,7 @@ use types::{EntityKind, EntityName};
 use crate::{
     arguments::{Arguments, Command, GlobalOptions, Meaning, VerifyArguments, understand},
     console::Console,
-    daemon, dashboard, monitor, object, placement_group, s3_gateway, verify,
+    daemon, dashboard, image, monitor, object, placement_group, s3_gateway, verify,
 };
 
 /// Exit code for a wrong command line; clap's own.
@@ -64,6 +64,9 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
                 Command::Object(object) => in_cluster(&arguments.global, async |cluster, console| {
                     object::carry_out(&cluster, object, console).await.map(|()| ExitCode::SUCCESS)
                 }),
+                Command::Image(image) => connected(&arguments.global, async |cluster, console| {
+                    image::carry_out(cluster, *image, console).await.map(|()| ExitCode::SUCCESS)
+                }),
                 Command::S3(s3) => in_cluster(&arguments.global, async |cluster, console| {
                     s3_gateway::carry_out(cluster, s3, console).await.map(|()| ExitCode::SUCCESS)
                 }),
@@ -87,7 +90,23 @@ fn refuse(error: &clap::Error) -> ExitCode {
     ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(USAGE))
 }
 
+/// Runs `work` on a connection, until it ends or SIGINT arrives.
 fn in_cluster(global: &GlobalOptions, work: impl AsyncFnOnce(Cluster, Console) -> Result<ExitCode>) -> ExitCode {
+    connected(global, async |cluster, console| {
+        tokio::select! {
+            // A command that also waits for SIGINT decides its own outcome.
+            biased;
+            outcome = work(cluster, console) => outcome,
+            interrupted = tokio::signal::ctrl_c() => match interrupted {
+                Ok(()) => Err(Error::closed("interrupted; requests that were already sent may have taken effect")),
+                Err(error) => Err(Error::internal(format!("cannot install the signal handler: {error}"))),
+            },
+        }
+    })
+}
+
+/// Runs `work` on a connection. Signals are left to `work`.
+fn connected(global: &GlobalOptions, work: impl AsyncFnOnce(Cluster, Console) -> Result<ExitCode>) -> ExitCode {
     let console = Console { format: global.format };
     let outcome = start_log().and_then(|()| {
         // One thread: a command is one conversation, and each operation costs no hop between threads.
@@ -109,15 +128,7 @@ fn in_cluster(global: &GlobalOptions, work: impl AsyncFnOnce(Cluster, Console) -
             }
             let options = Options { timeout: global.timeout, ..Options::default() };
             let cluster = Cluster::connect_with(&config, options).await?;
-            tokio::select! {
-                // Who ends by an interrupt ends well, if he says so.
-                biased;
-                outcome = work(cluster, console) => outcome,
-                interrupted = tokio::signal::ctrl_c() => match interrupted {
-                    Ok(()) => Err(Error::closed("interrupted; requests that were already sent may have taken effect")),
-                    Err(error) => Err(Error::internal(format!("cannot install the signal handler: {error}"))),
-                },
-            }
+            work(cluster, console).await
         });
         // A read of standard input cannot be interrupted; the process ends around it.
         runtime.shutdown_background();

@@ -5,6 +5,7 @@ pub mod disk;
 pub mod host;
 pub mod mgr;
 pub mod mon;
+pub mod nbd;
 pub mod osd;
 pub mod s3;
 pub mod store;
@@ -34,6 +35,8 @@ pub enum Own {
     Mgr(mgr::Mgr),
     /// Run an S3 gateway
     S3(s3::S3),
+    /// Run an NBD server for block images
+    Nbd(nbd::Nbd),
     /// Inspect or repair the store of a stopped OSD, or benchmark a store
     Store(store::Store),
     /// Run simulated clusters with injected faults and check their data

@@ -2,6 +2,7 @@
 
 pub mod mgr;
 pub mod mon;
+pub mod nbd;
 pub mod osd;
 pub mod s3;
 

@@ -48,6 +48,7 @@ fn main() -> ExitCode {
         Own::Mon(options) => daemon::mon::execute(&options),
         Own::Osd(options) => daemon::osd::execute(&options),
         Own::Mgr(options) => daemon::mgr::execute(&options),
+        Own::Nbd(options) => daemon::nbd::execute(&options),
         Own::S3(options) => daemon::s3::execute(&options),
         Own::Store(options) => match &options.verb {
             StoreVerb::Stopped(verb) => return stopped_store::run(verb),

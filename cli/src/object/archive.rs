@@ -20,7 +20,7 @@ use client::{Error, ErrorKind, ObjectName, Result};
 use serde::{Deserialize, Serialize};
 use types::limits;
 
-use super::source::Source;
+use crate::files::Source;
 
 const MAGIC: &[u8; 8] = b"ika-pool";
 const VERSION: u32 = 1;

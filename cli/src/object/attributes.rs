@@ -7,7 +7,7 @@ use bytes::Bytes;
 use client::{Error, Object, Pool, Result};
 use serde_json::{Value, json};
 
-use super::source::Sink;
+use crate::files::Sink;
 use crate::{arguments::ObjectCommand, console::Console};
 
 /// Keys in one page of a listing.

@@ -14,10 +14,10 @@ use telemetry::clock::wall_clock_milliseconds;
 use super::{
     OPERATIONS_AT_ONCE,
     archive::{Decoder, Encoder, Record},
-    source::{CHUNK_BYTES, Sink, Source},
 };
 use crate::{
     console::Console,
+    files::{CHUNK_BYTES, Sink, Source},
     progress::{Progress, Unit},
 };
 

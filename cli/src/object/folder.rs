@@ -11,11 +11,11 @@ use serde_json::json;
 
 use super::{
     is_piece,
-    source::Source,
     transfer::{self, Form},
 };
 use crate::{
     console::Console,
+    files::Source,
     progress::{Progress, Unit},
 };
 

@@ -10,10 +10,8 @@ use client::{Error, ErrorKind, ObjectForm, OpBuilder, Pool, Result, StripeLayout
 use futures::{StreamExt, TryStreamExt, stream};
 use types::limits;
 
-use super::{
-    no_such_object,
-    source::{CHUNK_BYTES, Sink, Source},
-};
+use super::no_such_object;
+use crate::files::{CHUNK_BYTES, Sink, Source};
 use crate::progress::{Progress, Unit};
 
 /// Parts of an object that are under way at once.

@@ -22,6 +22,16 @@ pub enum Tool {
     Boto3,
     /// Copies trees between stores.
     Rclone,
+    /// QEMU's disk image tool.
+    QemuImg,
+    /// libnbd's copy tool.
+    Nbdcopy,
+    /// libnbd's inspection tool.
+    Nbdinfo,
+    /// An I/O load generator.
+    Fio,
+    /// Issues certificates.
+    Openssl,
     /// Makes backups.
     Restic,
     /// A browser.
@@ -39,6 +49,11 @@ impl Tool {
             Self::Aws => "aws",
             Self::Boto3 => "python",
             Self::Rclone => "rclone",
+            Self::QemuImg => "qemu-img",
+            Self::Nbdcopy => "nbdcopy",
+            Self::Nbdinfo => "nbdinfo",
+            Self::Fio => "fio",
+            Self::Openssl => "openssl",
             Self::Restic => "restic",
             Self::Chromium => "chromium",
             Self::Chromedriver => "chromedriver",
@@ -49,6 +64,8 @@ impl Tool {
     /// Debian's package that has it.
     fn package(self) -> &'static str {
         match self {
+            Self::QemuImg => "qemu-utils",
+            Self::Nbdcopy | Self::Nbdinfo => "libnbd-bin",
             Self::Chromedriver => "chromium-driver",
             Self::Promtool => "prometheus",
             other => other.program(),

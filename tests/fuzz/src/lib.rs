@@ -15,6 +15,7 @@
 //! past it, and a peer or a disk that errs in a calculated way would be the first to do so.
 
 mod authentication;
+mod block_service;
 mod budget;
 mod cluster_map;
 mod message;

@@ -1,6 +1,6 @@
 //! The targets by name.
 
-use crate::{authentication, budget::Budget, cluster_map, message, placement, session, store_format};
+use crate::{authentication, block_service, budget::Budget, cluster_map, message, placement, session, store_format};
 
 /// One decoder, or a family of them that one byte chooses from.
 pub struct Target {
@@ -13,7 +13,7 @@ pub struct Target {
 }
 
 /// All of them.
-pub const TARGETS: [Target; 13] = [
+pub const TARGETS: [Target; 15] = [
     Target { name: "crush_text", run: placement::text, budget: Budget::PLACEMENT_MAP },
     Target { name: "crush_binary", run: placement::binary, budget: Budget::PLACEMENT_MAP },
     Target { name: "map_full", run: cluster_map::full, budget: Budget::PLACEMENT_MAP },
@@ -27,6 +27,8 @@ pub const TARGETS: [Target; 13] = [
     Target { name: "superblock", run: store_format::superblock, budget: Budget::MESSAGE },
     Target { name: "journal_group", run: store_format::journal_group, budget: Budget::MESSAGE },
     Target { name: "store_value", run: store_format::value, budget: Budget::MESSAGE },
+    Target { name: "nbd_connection", run: block_service::nbd_connection, budget: Budget::MESSAGE },
+    Target { name: "image_stream", run: block_service::image_stream, budget: Budget::MESSAGE },
 ];
 
 /// The target of this name.

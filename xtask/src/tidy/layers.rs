@@ -73,10 +73,22 @@ const TABLE: &[Row] = &[
     row("ika-local", "face", &["ika-types", "ika-client", "ika-telemetry"]),
     row("ika-s3", "face", &["ika-types", "ika-client", "ika-telemetry"]),
     row("ika-block", "face", &["ika-types", "ika-client", "ika-telemetry"]),
+    row("ika-block-transfer", "face", &["ika-client", "ika-block"]),
+    row("ika-nbd", "face", &["ika-client", "ika-telemetry", "ika-block"]),
     row(
         "ika-cli",
         "face",
-        &["ika-types", "ika-crush", "ika-map", "ika-client", "ika-telemetry", "ika-local", "ika-s3"],
+        &[
+            "ika-types",
+            "ika-crush",
+            "ika-map",
+            "ika-client",
+            "ika-telemetry",
+            "ika-local",
+            "ika-s3",
+            "ika-block",
+            "ika-block-transfer",
+        ],
     ),
 ];
 

@@ -1,5 +1,6 @@
 //! The gateway and the dashboard as their users see them, on real processes.
 
+mod block;
 mod dashboard;
 mod gateway;
 mod kill;

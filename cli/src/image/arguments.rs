@@ -1,0 +1,123 @@
+//! The command line of `ika image`, and the options that several of its commands share.
+
+use block::CreateOptions;
+use clap::{Args, Subcommand, builder::PossibleValuesParser};
+use client::Result;
+
+use super::{
+    bench::BenchOptions, inspect::InspectCommand, lifecycle::LifecycleCommand, locks::LockCommand,
+    metadata::MetadataCommand, mirror::MirrorCommand, snapshots::SnapshotCommand, transfer::TransferCommand,
+    trash::TrashCommand,
+};
+
+/// The pool of an image whose name has none.
+const POOL_DEFAULT: &str = "rbd";
+
+/// `ika image`
+#[derive(Debug, Args)]
+#[command(after_help = "IMAGE is [POOL/[NAMESPACE/]]NAME, and SNAPSHOT is IMAGE@NAME.")]
+pub(crate) struct ImageArguments {
+    #[command(flatten)]
+    pub(super) scope: Scope,
+    #[command(subcommand)]
+    pub(super) command: ImageCommand,
+}
+
+/// The options that every image command takes.
+#[derive(Debug, Args)]
+pub(super) struct Scope {
+    /// Use this pool for images that name none
+    #[arg(long, short, global = true, default_value = POOL_DEFAULT)]
+    pub pool: String,
+    /// Use this namespace for images that name none
+    #[arg(long, global = true, default_value = "", hide_default_value = true)]
+    pub namespace: String,
+    /// Use this snapshot if the image names none
+    #[arg(long, global = true, value_name = "NAME")]
+    pub snap: Option<String>,
+    /// Show no progress bar
+    #[arg(long, global = true)]
+    pub no_progress: bool,
+    /// Indent JSON, like `--format json-pretty`
+    #[arg(long, global = true)]
+    pub pretty_format: bool,
+}
+
+#[derive(Debug, Subcommand)]
+pub(super) enum ImageCommand {
+    #[command(flatten)]
+    Lifecycle(LifecycleCommand),
+    #[command(flatten)]
+    Inspect(InspectCommand),
+    #[command(flatten)]
+    Transfer(TransferCommand),
+    /// Manage an image's snapshots
+    #[command(subcommand)]
+    Snap(SnapshotCommand),
+    /// Show or break an image's exclusive lock
+    #[command(subcommand)]
+    Lock(LockCommand),
+    /// Manage images whose removal is deferred
+    #[command(subcommand)]
+    Trash(TrashCommand),
+    /// Manage an image's metadata, which includes its I/O limits
+    #[command(subcommand)]
+    ImageMeta(MetadataCommand),
+    /// Mirror an image to a second cluster
+    #[command(subcommand)]
+    Mirror(MirrorCommand),
+    /// Measure an image's speed; writing destroys its content
+    Bench(BenchOptions),
+}
+
+impl ImageCommand {
+    /// Whether the command runs until it is stopped, so that a signal is its normal end.
+    pub fn is_service(&self) -> bool {
+        matches!(self, Self::Mirror(MirrorCommand::Run(options)) if !options.once)
+    }
+}
+
+/// How a new image is stored.
+#[derive(Debug, Args)]
+pub(super) struct Layout {
+    /// Use objects of this size, a power of two from 4K to 32M [default: 4M, or the source's]
+    #[arg(long, value_name = "SIZE", value_parser = types::parse_size)]
+    object_size: Option<u64>,
+    /// Use objects of 2^N bytes
+    #[arg(long, value_name = "N", conflicts_with = "object_size", value_parser = clap::value_parser!(u8).range(12..=25))]
+    order: Option<u8>,
+    /// Store the data in this pool and only the metadata in the image's pool
+    #[arg(long, value_name = "POOL")]
+    data_pool: Option<String>,
+    /// Accepted for Ceph's scripts; every image has all of these features
+    #[arg(long, value_name = "FEATURE", value_delimiter = ',', value_parser = PossibleValuesParser::new(block::FEATURES))]
+    image_feature: Vec<String>,
+    /// Accepted for Ceph's scripts
+    #[arg(long, value_name = "N", value_parser = ["2"])]
+    image_format: Option<String>,
+}
+
+impl Layout {
+    /// The options for the library; `inherited` is the object size of a source.
+    pub fn options(&self, inherited: Option<u64>) -> CreateOptions {
+        let object_size = self.object_size.or(self.order.map(|order| 1 << order)).or(inherited);
+        CreateOptions { object_size, data_pool: self.data_pool.clone() }
+    }
+}
+
+/// Where a command puts the image that it creates.
+#[derive(Debug, Args)]
+pub(super) struct Destination {
+    /// Use this pool if the new image names none [default: that of --pool]
+    #[arg(long, value_name = "POOL")]
+    pub dest_pool: Option<String>,
+    /// Use this namespace if the new image names none [default: that of --namespace]
+    #[arg(long, value_name = "NAMESPACE")]
+    pub dest_namespace: Option<String>,
+}
+
+/// Parses an image size. As in `rbd`, a number without a unit counts MiB.
+pub(super) fn parse_image_size(text: &str) -> Result<u64> {
+    let has_unit = !text.trim_end().ends_with(|last: char| last.is_ascii_digit());
+    if has_unit { types::parse_size(text) } else { types::parse_size(&format!("{text}M")) }
+}

@@ -1,0 +1,149 @@
+//! What one image command works with: names resolved by its options, and the images that it must close.
+
+use std::{
+    cell::RefCell,
+    sync::{Mutex, PoisonError},
+};
+
+use block::{CreateOptions, Image, ImageSpec, Images, OpenOptions};
+use block_transfer::StagedImage;
+use client::{Cluster, Error, Result};
+
+use super::arguments::{Destination, Scope};
+use crate::{
+    arguments::Format,
+    console::Console,
+    progress::{Progress, Unit},
+};
+
+pub(super) struct Session {
+    pub cluster: Cluster,
+    pub console: Console,
+    scope: Scope,
+    opened: RefCell<Vec<Image>>,
+    staged: RefCell<Option<StagedImage>>,
+}
+
+impl Session {
+    pub fn new(cluster: Cluster, scope: Scope, mut console: Console) -> Self {
+        if scope.pretty_format && console.format.is_json() {
+            console.format = Format::JsonPretty;
+        }
+        Self { cluster, console, scope, opened: RefCell::default(), staged: RefCell::default() }
+    }
+
+    /// Resolves an image or a snapshot.
+    pub fn spec(&self, text: &str) -> Result<ImageSpec> {
+        let spec = ImageSpec::parse_with_defaults(text, &self.scope.pool, &self.scope.namespace)?;
+        Ok(ImageSpec { snapshot: spec.snapshot.or_else(|| self.scope.snap.clone()), ..spec })
+    }
+
+    /// Resolves an image and refuses a snapshot.
+    pub fn image_spec(&self, text: &str) -> Result<ImageSpec> {
+        without_snapshot(self.spec(text)?)
+    }
+
+    /// Resolves a snapshot into its image and its name.
+    pub fn snapshot_spec(&self, text: &str) -> Result<(ImageSpec, String)> {
+        let mut spec = self.spec(text)?;
+        let missing = || Error::invalid(format!("invalid snapshot `{text}`: expected IMAGE@NAME"));
+        spec.snapshot.take().ok_or_else(missing).map(|name| (spec, name))
+    }
+
+    /// Resolves an image that the command creates.
+    pub fn destination_spec(&self, text: &str, destination: &Destination) -> Result<ImageSpec> {
+        let pool = destination.dest_pool.as_ref().unwrap_or(&self.scope.pool);
+        let namespace = destination.dest_namespace.as_ref().unwrap_or(&self.scope.namespace);
+        without_snapshot(ImageSpec::parse_with_defaults(text, pool, namespace)?)
+    }
+
+    /// Resolves `POOL[/NAMESPACE]`.
+    pub fn pool_spec<'a>(&'a self, text: Option<&'a str>) -> (&'a str, &'a str) {
+        let text = text.unwrap_or(&self.scope.pool);
+        text.split_once('/').unwrap_or((text, &self.scope.namespace))
+    }
+
+    /// The images of `POOL[/NAMESPACE]`.
+    pub async fn pool(&self, text: Option<&str>) -> Result<Images> {
+        let (pool, namespace) = self.pool_spec(text);
+        Images::new(&self.cluster, pool, namespace).await
+    }
+
+    /// The images beside the named one.
+    pub async fn images(&self, spec: &ImageSpec) -> Result<Images> {
+        Images::new(&self.cluster, &spec.pool, &spec.namespace).await
+    }
+
+    pub async fn open(&self, spec: &ImageSpec) -> Result<Image> {
+        Ok(self.track(Image::open(&self.cluster, spec, &OpenOptions::default()).await?))
+    }
+
+    pub async fn open_read_only(&self, spec: &ImageSpec) -> Result<Image> {
+        Ok(self.track(Image::open(&self.cluster, spec, &OpenOptions::read_only()).await?))
+    }
+
+    /// Notes an image that [`clean_up`](Self::clean_up) closes.
+    pub fn track(&self, image: Image) -> Image {
+        self.opened.borrow_mut().push(image.clone());
+        image
+    }
+
+    /// Creates an image and fills it. The image gets its name only if `fill` succeeds.
+    pub async fn create_filled(
+        &self,
+        spec: &ImageSpec,
+        size: u64,
+        options: &CreateOptions,
+        fill: impl AsyncFnOnce(&Image) -> Result<()>,
+    ) -> Result<()> {
+        let staged = StagedImage::create(&self.images(spec).await?, &spec.image, size, options).await?;
+        self.staged.replace(Some(staged.clone()));
+        fill(staged.image()).await?;
+        self.staged.take();
+        staged.commit().await
+    }
+
+    /// Removes an incomplete image and closes the open ones. Returns the first failure after trying all.
+    pub async fn clean_up(&self) -> Result<()> {
+        let mut outcome = match self.staged.take() {
+            Some(staged) => staged.abort().await.map_err(|error| error.context("remove the incomplete image")),
+            None => Ok(()),
+        };
+        for image in self.opened.take() {
+            outcome = outcome.and(image.close().await);
+        }
+        outcome
+    }
+
+    /// A callback that draws a progress bar from (done, total). A total of zero means that it is unknown.
+    pub fn progress(&self, unit: Unit) -> impl Fn(u64, u64) + Send + Sync + use<> {
+        let (is_shown, bar) = (!self.scope.no_progress, Mutex::new(None));
+        move |done, total| {
+            if is_shown {
+                let mut bar = bar.lock().unwrap_or_else(PoisonError::into_inner);
+                bar.get_or_insert_with(|| Progress::new(unit, (total > 0).then_some(total))).reach(done);
+            }
+        }
+    }
+
+    /// [`progress`](Self::progress) for the library's long operations, which count objects.
+    pub fn object_progress(&self) -> impl Fn(u64, u64) + Send + Sync + use<> {
+        self.progress(Unit::Things("objects"))
+    }
+}
+
+fn without_snapshot(spec: ImageSpec) -> Result<ImageSpec> {
+    match spec.snapshot {
+        Some(_) => Err(Error::invalid(format!("invalid image `{spec}`: expected an image, not a snapshot"))),
+        None => Ok(spec),
+    }
+}
+
+/// Formats milliseconds since the Unix epoch as `rbd` does, in UTC: `Sun Dec 27 10:20:30 2026`.
+pub(super) fn timestamp(milliseconds: u64) -> String {
+    let format = time::macros::format_description!(
+        "[weekday repr:short] [month repr:short] [day padding:space] [hour]:[minute]:[second] [year]"
+    );
+    let time = time::OffsetDateTime::from_unix_timestamp((milliseconds / 1000).cast_signed());
+    time.ok().and_then(|time| time.format(format).ok()).unwrap_or_else(|| "after the year 9999".to_owned())
+}

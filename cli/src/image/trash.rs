@@ -1,0 +1,162 @@
+//! `ika image trash …`
+
+use std::time::Duration;
+
+use block::TrashEntry;
+use clap::Subcommand;
+use client::{Error, Result};
+use serde_json::json;
+use telemetry::clock::wall_clock_milliseconds;
+use time::{
+    Date, OffsetDateTime, PrimitiveDateTime,
+    format_description::well_known::{Iso8601, Rfc3339},
+};
+
+use super::session::{Session, timestamp};
+use crate::{
+    figures::{Side::Left, table},
+    progress::Unit,
+};
+
+#[derive(Debug, Subcommand)]
+pub(super) enum TrashCommand {
+    /// Move an image to the trash, from where it can be restored
+    #[command(visible_alias = "move")]
+    Mv {
+        /// The image
+        image: String,
+        /// Protect the image from removal until this time: a UTC date and time, or a duration such as 7d
+        #[arg(long, value_name = "TIME", value_parser = parse_time)]
+        expires_at: Option<u64>,
+    },
+    /// List the images in the trash
+    #[command(visible_alias = "list")]
+    Ls {
+        /// Where to look [default: that of --pool and --namespace]
+        #[arg(value_name = "POOL[/NAMESPACE]")]
+        pool_spec: Option<String>,
+        /// Show when each image was deleted and when it expires
+        #[arg(long, short)]
+        long: bool,
+    },
+    /// Restore an image from the trash
+    Restore {
+        /// The image, by the id that `trash ls` shows
+        #[arg(value_name = "[POOL/[NAMESPACE/]]ID")]
+        image_id: String,
+        /// Give the image this name instead of its former one
+        #[arg(long, value_name = "NAME")]
+        image: Option<String>,
+    },
+    /// Remove an image in the trash, with its data
+    #[command(visible_alias = "remove")]
+    Rm {
+        /// The image, by the id that `trash ls` shows
+        #[arg(value_name = "[POOL/[NAMESPACE/]]ID")]
+        image_id: String,
+        /// Remove it even if it has not expired
+        #[arg(long)]
+        force: bool,
+    },
+    /// Remove all expired images in the trash
+    Purge {
+        /// Where to look [default: that of --pool and --namespace]
+        #[arg(value_name = "POOL[/NAMESPACE]")]
+        pool_spec: Option<String>,
+        /// Remove the images that expire before this time instead of now
+        #[arg(long, value_name = "TIME", value_parser = parse_time)]
+        expired_before: Option<u64>,
+    },
+}
+
+pub(super) async fn run(session: &Session, command: TrashCommand) -> Result<()> {
+    let locate = async |text: &str| {
+        let spec = session.image_spec(text)?;
+        session.images(&spec).await.map(|images| (images, spec.image))
+    };
+    match command {
+        TrashCommand::Mv { image, expires_at } => {
+            let (images, name) = locate(&image).await?;
+            let delay = Duration::from_millis(expires_at.unwrap_or(0).saturating_sub(wall_clock_milliseconds()));
+            images.trash_move(&name, delay).await.map(drop)
+        }
+        TrashCommand::Ls { pool_spec, long } => {
+            list(session, &session.pool(pool_spec.as_deref()).await?.trash_list().await?, long)
+        }
+        TrashCommand::Restore { image_id, image } => {
+            let (images, id) = locate(&image_id).await?;
+            images.trash_restore(&id, image.as_deref()).await
+        }
+        TrashCommand::Rm { image_id, force } => {
+            let (images, id) = locate(&image_id).await?;
+            images.trash_remove(&id, force, &session.object_progress()).await
+        }
+        TrashCommand::Purge { pool_spec, expired_before } => {
+            let images = session.pool(pool_spec.as_deref()).await?;
+            let outcomes = images.trash_purge(expired_before, &session.progress(Unit::Things("images"))).await?;
+            let failures: Vec<_> =
+                outcomes.iter().filter_map(|(entry, it)| Some((entry, it.as_ref().err()?))).collect();
+            for (entry, error) in &failures {
+                session.console.remark(&format!("ika: kept image `{}` ({}): {error}", entry.name, entry.id));
+            }
+            failures.first().map_or(Ok(()), |(_, first)| {
+                let message = format!("{} of {} expired images were not removed", failures.len(), outcomes.len());
+                Err(Error { kind: first.kind, message })
+            })
+        }
+    }
+}
+
+fn list(session: &Session, entries: &[TrashEntry], long: bool) -> Result<()> {
+    let status = |entry: &TrashEntry| {
+        let state = if entry.expires_ms > wall_clock_milliseconds() { "protected until" } else { "expired at" };
+        format!("{state} {}", timestamp(entry.expires_ms))
+    };
+    let plain = || match long {
+        false => entries.iter().map(|entry| format!("{} {}\n", entry.id, entry.name)).collect(),
+        true => table(
+            &[("ID", Left), ("NAME", Left), ("SOURCE", Left), ("DELETED_AT", Left), ("STATUS", Left)],
+            (entries.iter())
+                .map(|it| vec![it.id.clone(), it.name.clone(), "USER".into(), timestamp(it.deleted_ms), status(it)]),
+        ),
+    };
+    let value = |entry: &TrashEntry| {
+        let mut value = json!({ "id": entry.id, "name": entry.name });
+        if long {
+            (value["source"], value["deleted_at"]) = ("USER".into(), timestamp(entry.deleted_ms).into());
+            value["status"] = status(entry).into();
+        }
+        value
+    };
+    session.console.show(plain, || entries.iter().map(value).collect())
+}
+
+/// Parses `now`, a duration from now, or an ISO 8601 date with an optional time, into milliseconds since 1970.
+fn parse_time(text: &str) -> Result<u64, String> {
+    let text = text.trim();
+    let delay = if text == "now" { Ok(Duration::ZERO) } else { types::parse_duration(text) };
+    if let Ok(delay) = delay {
+        return Ok(wall_clock_milliseconds().saturating_add(u64::try_from(delay.as_millis()).unwrap_or(u64::MAX)));
+    }
+    let iso = text.replacen(' ', "T", 1);
+    let time = OffsetDateTime::parse(&iso, &Rfc3339)
+        .or_else(|_| PrimitiveDateTime::parse(&iso, &Iso8601::DEFAULT).map(PrimitiveDateTime::assume_utc))
+        .or_else(|_| Date::parse(&iso, &Iso8601::DEFAULT).map(|date| date.midnight().assume_utc()));
+    let milliseconds = time.ok().and_then(|time| u64::try_from(time.unix_timestamp_nanos() / 1_000_000).ok());
+    milliseconds.ok_or_else(|| "expected a time such as `2027-01-31 12:00:00`, or a duration such as 7d".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_parsed_in_utc_and_printed_like_rbd() {
+        for text in ["2027-01-03 12:00:00", "2027-01-03T12:00", "2027-01-03T13:00:00+01:00"] {
+            assert_eq!(parse_time(text).map(timestamp).as_deref(), Ok("Sun Jan  3 12:00:00 2027"), "{text}");
+        }
+        assert_eq!(parse_time("1970-01-02"), Ok(86_400_000));
+        assert!(parse_time("7d").unwrap() > wall_clock_milliseconds() + 6 * 86_400_000);
+        assert!(parse_time("soon").is_err() && parse_time("1960-01-01").is_err());
+    }
+}

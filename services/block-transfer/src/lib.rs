@@ -1,0 +1,20 @@
+//! Moves the content of block images: diff streams, export files, copies and mirrors.
+//!
+//! Every transfer is a sequence of [`Change`]s from a source (an image or a stream) to a target (an image or a
+//! stream). The stream formats are those of Ceph's `rbd`, so images move between the two systems. The manual is
+//! docs/using/block.md.
+
+mod change;
+mod export;
+pub mod format;
+mod import;
+pub mod mirror;
+mod ranges;
+mod staging;
+mod writer;
+
+pub use change::{Change, Progress, changes};
+pub use export::{export_diff, export_image};
+pub use import::{BaseCheck, check_diff, import_diff, import_image_diffs};
+pub use staging::StagedImage;
+pub use writer::{ImageWriter, copy};

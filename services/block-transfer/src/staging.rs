@@ -1,0 +1,88 @@
+//! A new image that gets its name only when it is complete.
+
+use block::{CreateOptions, Image, Images, OpenOptions};
+use client::{Error, ErrorKind, Result};
+
+/// Appended to the name while the image is being filled.
+const SUFFIX: &str = ".incomplete";
+/// Marks an image as staged, so that an operator's image with the same suffix is never removed.
+const MARK_KEY: &str = "ika_incomplete";
+
+/// An image that is being filled under the name `NAME.incomplete`.
+///
+/// After a crash the staged image remains, and the next transfer to the same name removes it.
+#[derive(Debug, Clone)]
+pub struct StagedImage {
+    images: Images,
+    name: String,
+    image: Image,
+}
+
+impl StagedImage {
+    /// Creates an empty staged image for `name`.
+    ///
+    /// # Errors
+    /// `Exists` if `name` is taken, or another transfer to it is running.
+    pub async fn create(images: &Images, name: &str, size: u64, options: &CreateOptions) -> Result<Self> {
+        let staged_name = format!("{name}{SUFFIX}");
+        if let Some(image) = open_if_exists(images, name, &OpenOptions::read_only()).await? {
+            image.close().await?;
+            return Err(Error::exists(format!("image `{}` already exists", image.spec())));
+        }
+        if let Some(leftover) = open_if_exists(images, &staged_name, &OpenOptions::default()).await? {
+            if leftover.metadata_get(MARK_KEY).await?.is_none() || !leftover.watchers().await?.is_empty() {
+                leftover.close().await?;
+                let spec = leftover.spec();
+                return Err(Error::exists(format!("image `{spec}` is in use or does not belong to a transfer")));
+            }
+            remove(images, &leftover).await?;
+        }
+        images.create(&staged_name, size, options).await?;
+        // A mirror protects its image before the image gets its name.
+        let options = OpenOptions { override_write_protection: true, ..OpenOptions::default() };
+        let image = images.open(&staged_name, &options).await?;
+        image.metadata_set(MARK_KEY, name).await?;
+        Ok(Self { images: images.clone(), name: name.to_owned(), image })
+    }
+
+    /// The image to fill.
+    pub fn image(&self) -> &Image {
+        &self.image
+    }
+
+    /// Closes the image and gives it its name.
+    ///
+    /// # Errors
+    /// `Exists` if the name was taken meanwhile; the complete image then keeps the staged name.
+    pub async fn commit(self) -> Result<()> {
+        self.image.metadata_remove(MARK_KEY).await?;
+        self.image.close().await?;
+        self.images.rename(&self.image.spec().image, &self.name).await
+    }
+
+    /// Removes the image with its snapshots.
+    ///
+    /// # Errors
+    /// When the cluster refuses the removal.
+    pub async fn abort(self) -> Result<()> {
+        remove(&self.images, &self.image).await
+    }
+}
+
+pub(crate) async fn open_if_exists(images: &Images, name: &str, options: &OpenOptions) -> Result<Option<Image>> {
+    match images.open(name, options).await {
+        Err(error) if error.kind == ErrorKind::NotFound => Ok(None),
+        opened => opened.map(Some),
+    }
+}
+
+async fn remove(images: &Images, image: &Image) -> Result<()> {
+    for snapshot in image.snapshots().await? {
+        if snapshot.protected {
+            image.snapshot_unprotect(&snapshot.name).await?;
+        }
+        image.snapshot_remove(&snapshot.name).await?;
+    }
+    image.close().await?;
+    images.remove(&image.spec().image, &|_, _| {}).await
+}

@@ -1,0 +1,78 @@
+//! Applies changes to an image, several at once.
+
+use block::{DiffOptions, Image};
+use client::{Error, Result};
+use futures::TryStreamExt;
+use tokio::task::JoinSet;
+
+use crate::change::{Change, Progress, changes};
+
+/// Changes in flight; with 4 MiB each, 64 MiB of memory.
+const WRITES_IN_FLIGHT: usize = 16;
+
+/// Applies changes to an image with the result of applying them in order.
+#[derive(Debug)]
+pub struct ImageWriter {
+    image: Image,
+    in_flight: JoinSet<Result<()>>,
+    /// The end of the last change. Changes in flight lie below it and do not overlap.
+    end: u64,
+}
+
+impl ImageWriter {
+    /// A writer with no change in flight.
+    pub fn new(image: &Image) -> Self {
+        Self { image: image.clone(), in_flight: JoinSet::new(), end: 0 }
+    }
+
+    /// Begins a change. It is durable after [`flush`](Self::flush).
+    ///
+    /// # Errors
+    /// The failure of an earlier change.
+    pub async fn apply(&mut self, change: Change) -> Result<()> {
+        let range = change.range();
+        self.drain_to(if range.start < self.end { 0 } else { WRITES_IN_FLIGHT - 1 }).await?;
+        self.end = range.end;
+        let image = self.image.clone();
+        self.in_flight.spawn(async move {
+            match change {
+                Change::Write { offset, data } => image.write(offset, data).await,
+                Change::Zero(range) => image.discard(range.start, range.end - range.start).await,
+            }
+        });
+        Ok(())
+    }
+
+    /// Waits until every change is durable.
+    ///
+    /// # Errors
+    /// The failure of a change.
+    pub async fn flush(&mut self) -> Result<()> {
+        self.drain_to(0).await
+    }
+
+    async fn drain_to(&mut self, count: usize) -> Result<()> {
+        while self.in_flight.len() > count
+            && let Some(ended) = self.in_flight.join_next().await
+        {
+            ended.map_err(|error| Error::internal(format!("a write did not finish: {error}")))??;
+        }
+        Ok(())
+    }
+}
+
+/// Copies the content of `source` into `target`, which must be empty and at least as large.
+///
+/// # Errors
+/// The failure of a read or a write.
+pub async fn copy(source: &Image, target: &Image, progress: Progress<'_>) -> Result<()> {
+    let (options, mut writer) = (DiffOptions::default(), ImageWriter::new(target));
+    let mut changes = std::pin::pin!(changes(source, 0, &options));
+    while let Some(change) = changes.try_next().await? {
+        progress(change.range().end, source.size());
+        if matches!(change, Change::Write { .. }) {
+            writer.apply(change).await?;
+        }
+    }
+    writer.flush().await
+}

@@ -1,0 +1,131 @@
+//! Finds exports by name, and shares one open image among the connections to it.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use block::{Image, ImageSpec, Images, OpenOptions};
+use client::{Cluster, Error, ErrorCode, ErrorKind, Result};
+use tokio::sync::watch;
+
+/// An open image. It is closed when its last connection and request have ended.
+#[derive(Debug)]
+pub(crate) struct Export {
+    pub image: Image,
+    is_fenced: AtomicBool,
+    /// Held until the image is closed; see [`Exports::wait_until_closed`].
+    open_token: watch::Receiver<()>,
+}
+
+impl Export {
+    /// Stops sharing a fenced image, so that a client that reconnects opens the image again.
+    pub fn note_error(&self, error: &Error) {
+        if error.code() == Some(ErrorCode::Blocklisted) && !self.is_fenced.swap(true, Ordering::Relaxed) {
+            tracing::warn!(image = %self.image.spec(), "another client broke the lock; clients must reconnect");
+        }
+    }
+}
+
+impl Drop for Export {
+    fn drop(&mut self) {
+        let (image, token) = (self.image.clone(), self.open_token.clone());
+        // There is no runtime only while the process exits; the lock then expires with its watch.
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+        runtime.spawn(async move {
+            if let Err(error) = image.close().await {
+                tracing::warn!(image = %image.spec(), %error, "failed to close the image");
+            }
+            drop(token);
+        });
+    }
+}
+
+/// The exports of one server.
+#[derive(Debug)]
+pub(crate) struct Exports {
+    cluster: Cluster,
+    is_read_only: bool,
+    /// The writable exports, by pool and image id.
+    writable: Mutex<BTreeMap<(String, String), Weak<Export>>>,
+    open_tokens: watch::Sender<()>,
+}
+
+impl Exports {
+    pub fn new(cluster: Cluster, is_read_only: bool) -> Self {
+        Self { cluster, is_read_only, writable: Mutex::default(), open_tokens: watch::Sender::new(()) }
+    }
+
+    /// Opens an export: read-only if it is a snapshot, or if the server or its key may not write.
+    ///
+    /// The name is resolved for every connection, because an open image can be renamed and its name reused.
+    pub async fn open(&self, name: &str) -> Result<Arc<Export>> {
+        if name.is_empty() {
+            return Err(Error::not_found("there is no default export: expected POOL/IMAGE[@SNAPSHOT]"));
+        }
+        let spec: ImageSpec = name.parse()?;
+        let options = OpenOptions { read_only: self.is_read_only, ..OpenOptions::default() };
+        let image = match Image::open(&self.cluster, &spec, &options).await {
+            Err(error) if error.kind == ErrorKind::Denied && !self.is_read_only => {
+                Image::open(&self.cluster, &spec, &OpenOptions::read_only()).await?
+            }
+            image => image?,
+        };
+        let key = (spec.pool, image.id().to_owned());
+        let export = Export { image, is_fenced: AtomicBool::new(false), open_token: self.open_tokens.subscribe() };
+        let export = Arc::new(export);
+        if export.image.is_read_only() {
+            return Ok(export);
+        }
+        let mut writable = self.lock();
+        writable.retain(|_, export| export.upgrade().is_some_and(|export| !export.is_fenced.load(Ordering::Relaxed)));
+        if let Some(shared) = writable.get(&key).and_then(Weak::upgrade) {
+            return Ok(shared);
+        }
+        writable.insert(key, Arc::downgrade(&export));
+        Ok(export)
+    }
+
+    /// The names of all images in the pools and namespaces that the server's key may read.
+    pub async fn list(&self) -> Result<Vec<String>> {
+        let mut names = Vec::new();
+        let map = self.cluster.refresh_map().await?;
+        for pool in map.pools.values() {
+            let Some(default) = visible(Images::new(&self.cluster, &pool.name, "").await)? else { continue };
+            let namespaces = visible(default.namespace_list().await)?.unwrap_or_default();
+            for namespace in std::iter::once(String::new()).chain(namespaces) {
+                let listed = async { Images::new(&self.cluster, &pool.name, &namespace).await?.list().await };
+                for entry in visible(listed.await)?.unwrap_or_default() {
+                    let (pool, namespace) = (pool.name.clone(), namespace.clone());
+                    names.push(ImageSpec { pool, namespace, image: entry.name, snapshot: None }.to_string());
+                }
+            }
+        }
+        Ok(names)
+    }
+
+    /// The names of the images that are open for writing.
+    pub fn writable_names(&self) -> Vec<String> {
+        self.lock().values().filter_map(Weak::upgrade).map(|export| export.image.spec().to_string()).collect()
+    }
+
+    /// Waits until every export has been dropped and has released its lock.
+    pub async fn wait_until_closed(&self) {
+        self.open_tokens.closed().await;
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<(String, String), Weak<Export>>> {
+        self.writable.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// `None` for what the server's key may not read, or what was removed during the listing.
+fn visible<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(error) if matches!(error.kind, ErrorKind::Denied | ErrorKind::NotFound) => Ok(None),
+        other => other.map(Some),
+    }
+}

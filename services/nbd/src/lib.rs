@@ -1,0 +1,21 @@
+//! A Network Block Device (NBD) server that exports block images as `POOL/[NAMESPACE/]IMAGE[@SNAPSHOT]`.
+//!
+//! The server has no cache: it acknowledges a write when the cluster has it durable. All connections to one image
+//! share one open image, so they see each other's writes and hold one exclusive lock. The manual is
+//! docs/using/block.md.
+
+mod connection;
+mod exports;
+mod listener;
+mod metrics;
+mod negotiation;
+mod reply;
+mod request;
+mod server;
+mod tls;
+mod transmission;
+pub mod untrusted;
+
+pub use listener::{Listener, PORT_DEFAULT};
+pub use server::{Server, Settings};
+pub use tls::{Tls, TlsFiles};

@@ -1,0 +1,133 @@
+//! Accepts connections and shuts them down in order.
+
+use std::{io, sync::Arc, time::Duration};
+
+use client::Cluster;
+use serde_json::json;
+use telemetry::{
+    admin::{AdminDesk, Question},
+    clock::{boot_clock_now, instant_of},
+};
+use tokio::{
+    sync::watch,
+    task::JoinSet,
+    time::{sleep_until, timeout},
+};
+
+use crate::{
+    connection::negotiate,
+    exports::Exports,
+    listener::{Listener, Stream},
+    metrics::Metrics,
+    tls::Tls,
+    transmission,
+};
+
+/// Open connections; further clients wait to be accepted. Each holds at most 32 MiB of requests.
+const CONNECTIONS_MAX: usize = 256;
+/// Time for a client to select an export.
+const NEGOTIATION_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time for the requests in flight to finish, and for locks to be released, at shutdown.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
+/// Pause after a failed accept, which usually means that the process is out of file descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// What a server offers.
+#[derive(Debug, Clone, Default)]
+pub struct Settings {
+    /// Export every image read-only.
+    pub read_only: bool,
+    /// Require TLS on every connection.
+    pub tls: Option<Tls>,
+}
+
+/// An NBD server for the images that its cluster connection may access.
+#[derive(Debug)]
+pub struct Server {
+    exports: Exports,
+    tls: Option<Tls>,
+    metrics: Arc<Metrics>,
+}
+
+impl Server {
+    /// Creates a server. Images are opened when clients ask for them.
+    pub fn new(cluster: Cluster, settings: Settings) -> Arc<Self> {
+        Arc::new(Self {
+            exports: Exports::new(cluster, settings.read_only),
+            tls: settings.tls,
+            metrics: Arc::default(),
+        })
+    }
+
+    /// Registers the commands of the admin socket; `uri` is reported by `status`.
+    pub fn declare_admin_commands(self: &Arc<Self>, desk: &AdminDesk, uri: String) {
+        let server = Arc::clone(self);
+        let help = "Show the server's URI and the images that are open for writing";
+        desk.declare(Question { words: "status", also: &[], argument: "", help }, move |_| {
+            Ok(json!({ "uri": uri, "writable_images": server.exports.writable_names() }))
+        });
+        let server = Arc::clone(self);
+        let help = "Show the metrics since the start";
+        desk.declare(Question { words: "perf dump", also: &["perf"], argument: "", help }, move |_| {
+            Ok(json!({ "nbd": server.metrics.registry.figures() }))
+        });
+    }
+
+    /// Serves until `shutdown` completes, then answers the requests in flight and releases the images' locks.
+    pub async fn run(self: Arc<Self>, listener: Listener, shutdown: impl Future<Output = ()>) {
+        let stop = watch::Sender::new(());
+        let mut connections = JoinSet::new();
+        tokio::pin!(shutdown);
+        loop {
+            self.metrics.connections.set(connections.len() as f64);
+            tokio::select! {
+                () = &mut shutdown => break,
+                Some(ended) = connections.join_next() => {
+                    if let Err(error) = ended {
+                        tracing::error!(%error, "a connection's task failed");
+                    }
+                }
+                accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
+                    Ok((stream, peer)) => {
+                        connections.spawn(Arc::clone(&self).serve_logged(stream, peer, stop.subscribe()));
+                    }
+                    Err(error) => {
+                        tracing::warn!(%error, "failed to accept a connection");
+                        sleep_until(instant_of(boot_clock_now() + ACCEPT_PAUSE).into()).await;
+                    }
+                },
+            }
+        }
+        drop((listener, stop));
+        let drained = async {
+            while connections.join_next().await.is_some() {}
+            self.exports.wait_until_closed().await;
+        };
+        if timeout(SHUTDOWN_TIMEOUT, drained).await.is_err() {
+            tracing::warn!("shutting down with requests in flight; they were not acknowledged");
+        }
+    }
+
+    async fn serve_logged(self: Arc<Self>, stream: Box<dyn Stream>, peer: String, stop: watch::Receiver<()>) {
+        use io::ErrorKind::{BrokenPipe, ConnectionReset, NotConnected, UnexpectedEof};
+        match self.serve(stream, &peer, stop).await {
+            Ok(()) => {}
+            // Clients may close the socket at any time, and many do so without waiting for the last reply.
+            Err(error) if matches!(error.kind(), BrokenPipe | ConnectionReset | NotConnected | UnexpectedEof) => {
+                tracing::debug!(peer, %error, "the client closed the connection");
+            }
+            Err(error) => tracing::warn!(peer, %error, "closed the connection"),
+        }
+    }
+
+    async fn serve(&self, stream: Box<dyn Stream>, peer: &str, mut stop: watch::Receiver<()>) -> io::Result<()> {
+        let negotiated = tokio::select! {
+            negotiated = timeout(NEGOTIATION_TIMEOUT, negotiate(stream, &self.exports, self.tls.as_ref())) => negotiated,
+            _ = stop.changed() => return Ok(()),
+        };
+        let timed_out = |_| io::Error::other(format!("no export was opened within {NEGOTIATION_TIMEOUT:?}"));
+        let Some(connection) = negotiated.map_err(timed_out)?? else { return Ok(()) };
+        tracing::info!(peer, image = %connection.export.image.spec(), "a client opened an export");
+        transmission::serve(connection, &self.metrics, stop.changed()).await
+    }
+}

@@ -1,0 +1,148 @@
+//! The transmission phase of one connection: requests run concurrently and are answered as they finish.
+//!
+//! Each connection has its own memory budget, so a client that stops reading or sending holds up only itself.
+
+use std::{io, sync::Arc};
+
+use block::DiffOptions;
+use bytes::{BufMut, Bytes, BytesMut};
+use telemetry::clock::boot_clock_now;
+use tokio::{
+    io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader, BufWriter},
+    sync::{OwnedSemaphorePermit, Semaphore, mpsc},
+};
+
+use crate::{
+    connection::Connection,
+    exports::Export,
+    metrics::Metrics,
+    reply::{EXTENTS_MAX, Outcome, Reply},
+    request::{Agreement, Command, Failure, PAYLOAD_BYTES_MAX, REQUEST_HEADER_BYTES, Request},
+};
+
+/// Bytes of the requests of one connection that have been received and not yet answered.
+const BUDGET_BYTES: u32 = PAYLOAD_BYTES_MAX;
+/// Requests of one connection that have been received and not yet answered.
+const REQUESTS_MAX: u32 = 256;
+/// Bytes of the socket buffers, which batch small requests and replies into one system call.
+const BUFFER_BYTES: usize = 64 << 10;
+
+/// A reply, with the part of the budget that is freed once the reply is sent.
+type Pending = (Reply, OwnedSemaphorePermit);
+
+/// Serves requests until the client disconnects or `stop` completes, then answers the requests in flight.
+pub(crate) async fn serve(connection: Connection, metrics: &Arc<Metrics>, stop: impl Future) -> io::Result<()> {
+    let Connection { stream, export, agreement } = connection;
+    let (reader, writer) = tokio::io::split(stream);
+    let (replies, pending) = mpsc::channel(REQUESTS_MAX as usize);
+    let receiving = async move {
+        tokio::select! {
+            received = receive(reader, &export, agreement, metrics, &replies) => received,
+            () = replies.closed() => Ok(()),
+            _ = stop => Ok(()),
+        }
+    };
+    let (received, sent) = tokio::join!(receiving, send(writer, pending));
+    received.and(sent)
+}
+
+async fn receive(
+    reader: impl AsyncRead + Unpin,
+    export: &Arc<Export>,
+    agreement: Agreement,
+    metrics: &Arc<Metrics>,
+    replies: &mpsc::Sender<Pending>,
+) -> io::Result<()> {
+    let mut reader = BufReader::with_capacity(BUFFER_BYTES, reader);
+    let budget = Arc::new(Semaphore::new(BUDGET_BYTES as usize));
+    while !reader.fill_buf().await?.is_empty() {
+        let mut header = [0; REQUEST_HEADER_BYTES];
+        reader.read_exact(&mut header).await?;
+        let request = Request::decode(&header).map_err(io::Error::other)?;
+        if request.is_disconnect() {
+            break;
+        }
+        let cost = request.buffer_bytes().max(BUDGET_BYTES / REQUESTS_MAX);
+        let permit = Arc::clone(&budget).acquire_many_owned(cost).await.expect("the budget is never closed");
+        let payload = read_payload(&mut reader, request.payload_bytes() as usize).await?;
+        let (export, metrics, replies) = (Arc::clone(export), Arc::clone(metrics), replies.clone());
+        // A request that has begun runs to its end even if the connection breaks; the export stays open until then.
+        tokio::spawn(async move {
+            let result = match request.command(&agreement) {
+                Ok(command) => execute_counted(&export, &request, command, payload, &metrics).await,
+                Err(failure) => Err(failure),
+            };
+            if result.is_err() {
+                metrics.errors.increment();
+            }
+            if replies.send((Reply::new(&request, result, &agreement), permit)).await.is_err() {
+                tracing::debug!("the connection closed before a reply");
+            }
+        });
+    }
+    Ok(())
+}
+
+async fn read_payload(reader: &mut (impl AsyncRead + Unpin), length: usize) -> io::Result<Bytes> {
+    let mut payload = BytesMut::with_capacity(length).limit(length);
+    while payload.has_remaining_mut() {
+        if reader.read_buf(&mut payload).await? == 0 {
+            return Err(io::Error::other("the connection closed inside a write request, which was not applied"));
+        }
+    }
+    Ok(payload.into_inner().freeze())
+}
+
+async fn send(writer: impl AsyncWrite + Unpin, mut pending: mpsc::Receiver<Pending>) -> io::Result<()> {
+    let mut writer = BufWriter::with_capacity(BUFFER_BYTES, writer);
+    while let Some((reply, _permit)) = pending.recv().await {
+        writer.write_all(&reply.head).await?;
+        writer.write_all(&reply.data).await?;
+        if pending.is_empty() {
+            writer.flush().await?;
+        }
+    }
+    writer.shutdown().await
+}
+
+async fn execute_counted(
+    export: &Export,
+    request: &Request,
+    command: Command,
+    payload: Bytes,
+    metrics: &Metrics,
+) -> Result<Outcome, Failure> {
+    let begun = boot_clock_now();
+    let result = execute(export, request, command, payload).await;
+    metrics.requests.with(command.name()).increment();
+    metrics.latency.observe(boot_clock_now().since(begun).as_secs_f64());
+    match (&result, command) {
+        (Ok(_), Command::Read) => metrics.read.add(request.length.into()),
+        (Ok(_), Command::Write) => metrics.written.add(request.length.into()),
+        (Ok(_), _) => {}
+        (Err(error), _) => {
+            export.note_error(error);
+            tracing::warn!(image = %export.image.spec(), offset = request.offset, %error, "{} failed", command.name());
+        }
+    }
+    Ok(result?)
+}
+
+async fn execute(export: &Export, request: &Request, command: Command, payload: Bytes) -> client::Result<Outcome> {
+    let (image, offset, length) = (&export.image, request.offset, u64::from(request.length));
+    match command {
+        Command::Read => return image.read(offset, request.length as usize).await.map(Outcome::Data),
+        Command::BlockStatus { only_first } => {
+            let options = DiffOptions { whole_object: true, ..DiffOptions::default() };
+            let allocated = image.diff(offset..offset + length, &options).await?;
+            let allocated = allocated.iter().map(|extent| extent.offset..extent.offset + extent.length);
+            let extents_max = if only_first { 1 } else { EXTENTS_MAX };
+            return Ok(Outcome::block_status(offset..offset + length, allocated, extents_max));
+        }
+        Command::Write => image.write(offset, payload).await?,
+        Command::Flush => image.flush().await?,
+        Command::Trim => image.discard(offset, length).await?,
+        Command::WriteZeroes { keeps_allocation } => image.write_zeroes(offset, length, !keeps_allocation).await?,
+    }
+    Ok(Outcome::Done)
+}

@@ -1,0 +1,75 @@
+//! kill -9 of the NBD server and of OSDs under writes loses no acknowledged write.
+
+use std::{sync::mpsc::sync_channel, thread};
+
+use anyhow::{Result, ensure};
+
+use super::{
+    fixture::{Site, noise},
+    nbd_client::NbdClient,
+};
+
+const WRITERS: usize = 4;
+/// Blocks of one writer. They are spread over many objects, so the object map changes under the crashes too.
+const BLOCKS: usize = 512;
+const BLOCK_BYTES: usize = 4096;
+const STRIDE_BYTES: usize = 64 << 10;
+/// Acknowledged writes between two faults.
+const WRITES_BETWEEN: usize = 60;
+
+fn offset(writer: usize, number: usize) -> usize {
+    (writer * BLOCKS + number % BLOCKS) * STRIDE_BYTES
+}
+
+fn block(writer: usize, number: usize) -> Vec<u8> {
+    noise((number * WRITERS + writer) as u64, BLOCK_BYTES)
+}
+
+#[tokio::test]
+async fn acknowledged_writes_survive_killed_servers_and_osds() -> Result<()> {
+    let site = Site::start().await?;
+    site.image(&format!("create disk --size {}B --object-size 256K", WRITERS * BLOCKS * STRIDE_BYTES))?;
+    // The number of each writer's first write that was not acknowledged.
+    let mut next = [0; WRITERS];
+    for round in 0..tests_kit::count(2, 12) {
+        let server = site.nbd("--port 0")?;
+        let (acknowledged, acknowledgements) = sync_channel(0);
+        let mut writers = Vec::new();
+        for (writer, mut number) in next.into_iter().enumerate() {
+            let (mut client, acknowledged) = (NbdClient::open(server.address(), "test/disk")?, acknowledged.clone());
+            writers.push(thread::spawn(move || {
+                while client.write(offset(writer, number), &block(writer, number)).is_ok() {
+                    number += 1;
+                    // Counts only while the test waits; the writer never stops for it.
+                    acknowledged.try_send(()).unwrap_or_default();
+                }
+                number
+            }));
+        }
+        drop(acknowledged);
+        let wait_for_writes = || (0..WRITES_BETWEEN).try_for_each(|_| acknowledgements.recv());
+        wait_for_writes()?;
+        site.cluster.kill(&format!("osd.{}", round % 3)).await?;
+        wait_for_writes()?;
+        ensure!(!writers.iter().any(thread::JoinHandle::is_finished), "the loss of one OSD failed a write");
+        if round % 2 == 1 {
+            site.cluster.kill_all().await?;
+        }
+        drop(server);
+        for (writer, thread) in writers.into_iter().enumerate() {
+            next[writer] = thread.join().unwrap();
+        }
+        site.cluster.up().await?;
+
+        // `export` reads only what the object map lists, so this also checks the map.
+        let content = site.image("export disk -")?;
+        for (writer, &end) in next.iter().enumerate() {
+            // The write in flight may have replaced the oldest block.
+            for number in (end + 1).saturating_sub(BLOCKS)..end {
+                let found = &content[offset(writer, number)..][..BLOCK_BYTES];
+                ensure!(found == block(writer, number), "round {round}: write {number} of writer {writer} is lost");
+            }
+        }
+    }
+    Ok(())
+}
