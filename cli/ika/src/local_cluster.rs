@@ -38,6 +38,7 @@ pub fn up(arguments: &Up) -> Result<()> {
         listen: arguments.listen,
         pool: Some(DEMO_POOL.to_owned()),
         s3: Some(arguments.s3_port.map_or(PortChoice::Any, PortChoice::Exactly)),
+        nbd: Some(arguments.nbd_port.map_or(PortChoice::Any, PortChoice::Exactly)),
         dashboard: Some(arguments.dashboard_port.map_or(PortChoice::Any, PortChoice::Exactly)),
     };
     let foreground = (!arguments.detach).then_some("Ctrl-C stops the cluster; its data is kept.");
@@ -201,6 +202,9 @@ fn cluster_summary(started: &Started) -> String {
     if let Some(address) = topology.s3 {
         row(&mut text, "s3.a", format_args!("http://{address}"));
     }
+    if let Some(address) = topology.nbd {
+        row(&mut text, "nbd.a", format_args!("nbd://{address}"));
+    }
     if let Some(address) = topology.dashboard {
         let password = folder.dashboard_password_path();
         row(&mut text, "dashboard", format_args!("http://{address}/ (the password is in {})", password.display()));
@@ -219,6 +223,9 @@ fn cluster_summary(started: &Started) -> String {
         format!("{program} object -p {DEMO_POOL} bench 5 write -b 4096 -t 16"),
     ];
     examples.extend(topology.s3.map(|_| format!("eval \"$({program} s3 env)\"; aws s3 mb s3://first")));
+    examples.extend(topology.nbd.map(|address| {
+        format!("{program} image create {DEMO_POOL}/disk --size 1G; qemu-img info nbd://{address}/{DEMO_POOL}/disk")
+    }));
     format!("{text}\nTo try:\n  {}\n", examples.join("\n  "))
 }
 

@@ -37,6 +37,9 @@ pub struct Topology {
     /// Where the manager's dashboard listens; without it there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dashboard: Option<SocketAddr>,
+    /// The address of the NBD server, if there is one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub nbd: Option<SocketAddr>,
 }
 
 /// Nobody else reaches a cluster for trying.
@@ -466,6 +469,7 @@ mod tests {
         osd_size_bytes: 1 << 30,
         listen: IpAddr::V4(Ipv4Addr::LOCALHOST),
         s3: None,
+        nbd: None,
         dashboard: None,
     };
 

@@ -136,8 +136,16 @@ impl JoinPlan {
                 launcher.say("the monitors accepted the token");
                 let config = cluster.host_config().await.context("get the cluster configuration")?;
                 let osd_size_bytes = options.osd_size_bytes();
-                let topology =
-                    Topology { mons: 0, osds: 0, hosts: 1, osd_size_bytes, listen, s3: None, dashboard: None };
+                let topology = Topology {
+                    mons: 0,
+                    osds: 0,
+                    hosts: 1,
+                    osd_size_bytes,
+                    listen,
+                    s3: None,
+                    dashboard: None,
+                    nbd: None,
+                };
                 let folder = Folder::make_joined(&options.data, config, &options.host, topology)?;
                 let (locations, purged, refused) = Default::default();
                 Member { folder, locations, purged, cluster: Some(cluster), refused }

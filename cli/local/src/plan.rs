@@ -19,6 +19,8 @@ pub enum Role {
     Mgr,
     /// An S3 gateway.
     S3,
+    /// An NBD server.
+    Nbd,
 }
 
 impl Role {
@@ -29,6 +31,7 @@ impl Role {
             Self::Osd => "osd",
             Self::Mgr => "mgr",
             Self::S3 => "s3",
+            Self::Nbd => "nbd",
         }
     }
 
@@ -67,7 +70,8 @@ pub(crate) fn daemons(folder: &Folder) -> Vec<Daemon> {
     // A host that joined has only OSDs.
     let mgr = folder.joined_as().is_none().then(|| Daemon::new(Role::Mgr, "x"));
     let s3 = folder.topology().s3.map(|_| Daemon::new(Role::S3, "a"));
-    mons.chain(osds).chain(mgr).chain(s3).collect()
+    let nbd = folder.topology().nbd.map(|_| Daemon::new(Role::Nbd, "a"));
+    mons.chain(osds).chain(mgr).chain(s3).chain(nbd).collect()
 }
 
 /// The address that a daemon keeps across restarts, if it has one.
@@ -77,6 +81,7 @@ pub(crate) fn fixed_address(folder: &Folder, daemon: &Daemon) -> Option<SocketAd
         Role::Osd => None,
         Role::Mgr => folder.topology().dashboard,
         Role::S3 => folder.topology().s3,
+        Role::Nbd => folder.topology().nbd,
     }
 }
 
@@ -106,7 +111,7 @@ pub(crate) fn run_arguments(folder: &Folder, daemon: &Daemon) -> Vec<OsString> {
         Role::Mon => None,
         Role::Osd => daemon.id.parse().ok().map(|osd| ("--host", host_of(folder, OsdId(osd)))),
         Role::Mgr => port.map(|port| ("--dashboard-port", port)),
-        Role::S3 => port.map(|port| ("--port", port)),
+        Role::S3 | Role::Nbd => port.map(|port| ("--port", port)),
     };
     if let Some((option, value)) = own_option {
         add(&mut arguments, option, value);

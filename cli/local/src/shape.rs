@@ -40,7 +40,8 @@ pub(crate) fn wanted_topology(options: &UpOptions) -> Result<Topology> {
     check_osd_size(osd_size_bytes)?;
     let s3 = choose_address(listen, options.s3, None)?;
     let dashboard = choose_address(listen, options.dashboard, None)?;
-    Ok(Topology { mons, osds, hosts, osd_size_bytes, listen, s3, dashboard })
+    let nbd = choose_nbd_address(listen, options.nbd, None)?;
+    Ok(Topology { mons, osds, hosts, osd_size_bytes, listen, s3, dashboard, nbd })
 }
 
 pub(crate) fn check_osd_size(bytes: u64) -> Result<()> {
@@ -56,6 +57,19 @@ fn choose_address(listen: IpAddr, port: Option<PortChoice>, before: Option<Socke
         (Some(PortChoice::Exactly(port)), _) => Ok(Some(SocketAddr::from((listen, port)))),
         (Some(PortChoice::Any), None) => Ok(choose_free(listen, 1)?.pop()),
         (Some(PortChoice::Any) | None, _) => Ok(before),
+    }
+}
+
+/// NBD has no authentication, so the server listens on loopback only. It admits every user of the host, so a cluster
+/// that other hosts can reach gets one only if the operator names a port.
+fn choose_nbd_address(
+    listen: IpAddr,
+    port: Option<PortChoice>,
+    before: Option<SocketAddr>,
+) -> Result<Option<SocketAddr>> {
+    match listen.is_loopback() {
+        true => choose_address(listen, port, before),
+        false => choose_address(listen_default(), port.filter(|port| *port != PortChoice::Any), before),
     }
 }
 
@@ -83,6 +97,7 @@ pub(crate) fn apply_options(folder: &mut Folder, options: &UpOptions) -> Result<
         osd_size_bytes,
         s3: choose_address(has.listen, options.s3, has.s3)?,
         dashboard: choose_address(has.listen, options.dashboard, has.dashboard)?,
+        nbd: choose_nbd_address(has.listen, options.nbd, has.nbd)?,
         ..has.clone()
     };
     if topology != has {

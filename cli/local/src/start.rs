@@ -44,6 +44,8 @@ pub struct UpOptions {
     pub s3: Option<PortChoice>,
     /// The port of the manager's dashboard.
     pub dashboard: Option<PortChoice>,
+    /// The loopback port of an NBD server.
+    pub nbd: Option<PortChoice>,
 }
 
 /// The port of a service on the cluster's address.
@@ -69,6 +71,7 @@ impl UpOptions {
             pool: None,
             s3: None,
             dashboard: None,
+            nbd: None,
         }
     }
 }

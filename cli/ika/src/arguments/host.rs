@@ -30,6 +30,9 @@ pub struct Up {
     /// Port of the S3 gateway [default: a free port, kept across restarts]
     #[arg(long, value_name = "PORT")]
     pub s3_port: Option<u16>,
+    /// Loopback port of the NBD server [default: a free port, kept across restarts; no server with --listen]
+    #[arg(long, value_name = "PORT")]
+    pub nbd_port: Option<u16>,
     /// Port of the dashboard [default: a free port, kept across restarts]
     #[arg(long, value_name = "PORT")]
     pub dashboard_port: Option<u16>,
