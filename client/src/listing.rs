@@ -100,12 +100,25 @@ impl Pool {
             let pool = pool.clone();
             async move {
                 match place {
-                    Some(place) => pool.list_page(pg, place, None).await.map(Some),
+                    Some(place) => pool.list_page(pg, place, None, PAGE_NAMES).await.map(Some),
                     None => Ok(None),
                 }
             }
         });
         pages.map_ok(|names| stream::iter(names.into_iter().map(Ok))).try_flatten().boxed()
+    }
+
+    /// Lists up to `names_max` objects (at most 1,000) from a position in hash order, and returns the position of the
+    /// next page, or `None` at the end of the pool. A page can be empty before the end. `None` as the `namespace`
+    /// selects all namespaces.
+    pub async fn list_from(
+        &self,
+        begin: Cursor,
+        namespace: Option<Vec<u8>>,
+        names_max: u32,
+    ) -> Result<(Vec<ObjectName>, Option<Cursor>)> {
+        let walk = Walk { pool: self.clone(), slice: Slice::ALL, namespace };
+        walk.page(begin.max(walk.place(0)), names_max.clamp(1, PAGE_NAMES)).await
     }
 
     fn list(&self, namespace: Option<Vec<u8>>) -> BoxStream<'static, Result<ObjectName>> {
@@ -124,12 +137,13 @@ impl Pool {
         pg: PgId,
         begin: Cursor,
         namespace: Option<Vec<u8>>,
+        objects_max: u32,
     ) -> Result<(Vec<ObjectName>, Option<Cursor>)> {
         let read = self.snapshot();
         if read != SnapshotId::HEAD {
             self.know_snapshot(read).await?;
         }
-        let list = SubOp::ListObjects { begin, namespace, objects_max: PAGE_NAMES };
+        let list = SubOp::ListObjects { begin, namespace, objects_max };
         let terms = Terms { read, ..Terms::default() };
         let submitter = self.submitter();
         let outcome = submitter.submit(submitter.describe(self.id(), Target::Pg(pg), vec![list], terms)).await;
@@ -157,7 +171,7 @@ impl Walk {
             let walk = self.clone();
             async move {
                 match place {
-                    Some(place) => walk.page(place).await.map(Some),
+                    Some(place) => walk.page(place, PAGE_NAMES).await.map(Some),
                     None => Ok(None),
                 }
             }
@@ -173,13 +187,13 @@ impl Walk {
     }
 
     /// Names from this place on, and where the next page begins.
-    async fn page(&self, begin: Cursor) -> Result<(Vec<ObjectName>, Option<Cursor>)> {
+    async fn page(&self, begin: Cursor, names_max: u32) -> Result<(Vec<ObjectName>, Option<Cursor>)> {
         loop {
             let Cursor::Before(first) = &begin else { return Ok((Vec::new(), None)) };
             let map = self.pool.map();
             let meant = self.pool.in_map(map.map())?;
             let pg = meant.pg_of_hash(first.hash);
-            let page = self.pool.list_page(pg, begin.clone(), self.namespace.clone()).await;
+            let page = self.pool.list_page(pg, begin.clone(), self.namespace.clone(), names_max).await;
             // Also when there is no such group any more: another one has its objects since a merge.
             if self.pool.in_map(self.pool.map().map())?.changed != meant.changed {
                 continue;

@@ -67,6 +67,11 @@ impl Notification {
         &self.notification.payload
     }
 
+    /// The number that identifies the notification in [`SubOp::NotifyAcknowledge`].
+    pub fn id(&self) -> u64 {
+        self.notification.notify
+    }
+
     /// The client that sent the notification.
     pub fn notifier(&self) -> ClientId {
         self.notification.notifier
@@ -122,6 +127,7 @@ pub struct Watch {
     cookie: u64,
     signals: mpsc::Receiver<WatchSignal>,
     heard: VecDeque<u64>,
+    confirmations: watch::Receiver<Instant>,
     keeper: AbortHandle,
 }
 
@@ -150,8 +156,18 @@ impl Object {
 
     /// Watches the object, which must exist, with a timeout between one second and one hour.
     pub async fn watch_with_timeout(&self, timeout: Duration) -> Result<Watch> {
+        self.start_watch(timeout).1.await
+    }
+
+    /// Splits [`Object::watch_with_timeout`] into the cookie of the new watch and the future that registers it.
+    pub fn start_watch(&self, timeout: Duration) -> (u64, impl Future<Output = Result<Watch>> + Send + use<>) {
+        let (object, cookie) = (self.clone(), self.pool().cluster().unique_number());
+        (cookie, async move { object.register_watch(cookie, timeout).await })
+    }
+
+    async fn register_watch(&self, cookie: u64, timeout: Duration) -> Result<Watch> {
         let cluster = self.pool().cluster();
-        let cookie = cluster.unique_number();
+        let (confirmed, confirmations) = watch::channel(Instant::now());
         let (sender, signals) = mpsc::channel(UNTAKEN_MAX);
         self.pool().submitter().driver.listen(cookie, sender.clone());
         // From here on the watch's end is the end of the listening too.
@@ -162,6 +178,7 @@ impl Object {
             maps: cluster.maps(),
             resets: cluster.resets(),
             signals: sender,
+            confirmed,
         };
         let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
         if let Err(error) = self.run_one(SubOp::Watch { cookie, timeout_ms }).await {
@@ -169,7 +186,7 @@ impl Object {
             return Err(error);
         }
         let keeper = tokio::spawn(keeper.run()).abort_handle();
-        Ok(Watch { object: self.clone(), cookie, signals, heard: VecDeque::new(), keeper })
+        Ok(Watch { object: self.clone(), cookie, signals, heard: VecDeque::new(), confirmations, keeper })
     }
 
     /// Notifies all watchers of the object, and waits until all have acknowledged or `timeout` (at most five minutes)
@@ -195,6 +212,11 @@ impl Watch {
     /// The number that identifies this watch among the client's watches.
     pub fn cookie(&self) -> u64 {
         self.cookie
+    }
+
+    /// Follows the time at which the primary last confirmed that the watch is registered.
+    pub fn confirmations(&self) -> watch::Receiver<Instant> {
+        self.confirmations.clone()
     }
 
     /// Waits for the next notification. The notifier waits until it is acknowledged. This method is cancel safe:
@@ -246,6 +268,7 @@ struct Keeper {
     maps: watch::Receiver<std::sync::Arc<PublishedMap>>,
     resets: watch::Receiver<u64>,
     signals: mpsc::Sender<WatchSignal>,
+    confirmed: watch::Sender<Instant>,
 }
 
 impl Keeper {
@@ -254,7 +277,10 @@ impl Keeper {
         loop {
             let members = self.members();
             match self.object.run_one(SubOp::WatchPing { cookie: self.cookie }).await {
-                Ok(_) => heard = Instant::now(),
+                Ok(_) => {
+                    heard = Instant::now();
+                    self.confirmed.send_replace(heard);
+                }
                 // Without an answer the cluster may still count on us.
                 Err(error) if error.kind == ErrorKind::Retry && heard.elapsed() < self.timeout => {}
                 Err(error) => {
