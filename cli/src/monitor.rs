@@ -32,6 +32,7 @@ use serde_json::Value;
 use self::verdict::Question;
 use crate::{arguments::MonitorCommand, console::Console};
 
+pub use log::new_lines;
 pub(crate) use log::watch;
 
 /// Executes a monitor command and prints its reply.
@@ -91,8 +92,14 @@ fn show(words: &[&str], answer: &CommandReply, console: Console) -> Result<()> {
     console.data(&plain(words, &answer.status, &value))
 }
 
-/// The text of an answer.
-fn plain(words: &[&str], status: &str, value: &Value) -> String {
+/// The errno value with which Ceph says no to a yes-or-no command such as `osd ok-to-stop`, given the command's JSON
+/// output. Zero for a yes, and for all other commands.
+pub fn verdict_errno(words: &[&str], output: &[u8]) -> u8 {
+    Question::of(words).map_or(0, |question| question.exit_code(output))
+}
+
+/// Formats the JSON output of the command `words` as plain text.
+pub fn plain(words: &[&str], status: &str, value: &Value) -> String {
     match words {
         ["auth", "ls" | "list"] => auth::list(value),
         ["auth", "get" | "export", ..] => auth::keyring(value),

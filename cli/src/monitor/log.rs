@@ -52,7 +52,7 @@ async fn ask(cluster: &Cluster, words: &str) -> Result<Value> {
 }
 
 /// What the second window shows behind the end of the first: both show the end of one growing log.
-fn new_lines(before: &Value, now: &Value) -> Vec<Value> {
+pub fn new_lines(before: &Value, now: &Value) -> Vec<Value> {
     let lines = |window: &Value| window.as_array().cloned().unwrap_or_default();
     let (before, now) = (lines(before), lines(now));
     let is_overlap = |from: &usize| now.starts_with(&before[*from..]);
