@@ -56,6 +56,7 @@ pub(crate) fn run(root: &Path, tier: Tier, arguments: &[String], program: Option
     if selection.needs_programs {
         let programs = ["--package=ika", "--package=ika-tests-machines", "--bins"];
         steps::cargo(root, &[&["build", "--locked", SHARED_FEATURES], &programs[..]].concat())?;
+        build_libraries(root)?;
     }
     let skips_path = steps::target_folder()?.join(format!("skipped-tests.{}", std::process::id()));
     File::create(&skips_path).with_context(|| format!("create {}", skips_path.display()))?;
@@ -82,6 +83,15 @@ pub(crate) fn run(root: &Path, tier: Tier, arguments: &[String], program: Option
     }
     ensure!(is_success, if counts.failed == 0 { "some tests did not build or run" } else { "some tests failed" });
     ensure!(counts != Counts::default() || selection.is_build_only, "no test matches `{}`", arguments.join(" "));
+    Ok(())
+}
+
+/// Builds the C libraries into `lib` beside the programs.
+fn build_libraries(root: &Path) -> Result<()> {
+    steps::cargo(root, &["build", "--locked", SHARED_FEATURES, "--package=ika-c"])?;
+    let programs = steps::target_folder()?.join("debug");
+    let status = Command::new(root.join("bindings/c/link")).arg(programs.join("libika_c.a")).arg(programs).status();
+    ensure!(status.context("start bindings/c/link")?.success(), "linking the C libraries failed");
     Ok(())
 }
 

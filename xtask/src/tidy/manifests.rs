@@ -130,7 +130,8 @@ fn check_names(member: &Member, file: &str, findings: &mut Findings) {
         findings.refuse(file, "package name", advice);
     }
     let has_library = member.sources.iter().any(|source| source.path == format!("{path}/src/lib.rs"));
-    let library = stem.replace('-', "_");
+    // The archive of a library named `c` would be `libc.a`.
+    let library = if stem == "c" { member.name() } else { stem }.replace('-', "_");
     if has_library && member.text(&["lib", "name"]) != library {
         findings.refuse(file, "library name", format!("write `[lib] name = \"{library}\"`"));
     }

@@ -1,0 +1,123 @@
+//! The thread that runs the program's callbacks, one at a time and in order.
+//!
+//! The thread is not part of the tokio runtime, so a callback may make blocking library calls and wait for completions.
+
+use std::{
+    collections::VecDeque,
+    io,
+    sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
+    thread::{self, JoinHandle, ThreadId},
+};
+
+use nix::sys::signal::{SigSet, Signal};
+use tokio::sync::oneshot;
+
+use crate::export::catch;
+
+type Job = Box<dyn FnOnce() + Send>;
+
+/// Locks a mutex. A caught panic must not disable the handle that the mutex belongs to.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+pub(crate) fn wait_while<'a, T>(
+    changed: &Condvar,
+    guard: MutexGuard<'a, T>,
+    condition: impl FnMut(&mut T) -> bool,
+) -> MutexGuard<'a, T> {
+    changed.wait_while(guard, condition).unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Leaves the delivery of signals to the program's own threads.
+pub(crate) fn block_signals() {
+    let mut signals = SigSet::all();
+    [Signal::SIGSEGV, Signal::SIGBUS, Signal::SIGFPE, Signal::SIGILL]
+        .into_iter()
+        .for_each(|fault| signals.remove(fault));
+    signals.thread_block().expect("the signal set is valid");
+}
+
+#[derive(Default)]
+struct Queue {
+    /// At most one job for each completion of the program, and one for each watch.
+    jobs: VecDeque<Job>,
+    is_closed: bool,
+}
+
+#[derive(Default)]
+struct Shared {
+    queue: Mutex<Queue>,
+    changed: Condvar,
+}
+
+pub(crate) struct Callbacks {
+    shared: Arc<Shared>,
+    thread: Mutex<Option<JoinHandle<()>>>,
+    thread_id: ThreadId,
+}
+
+impl Callbacks {
+    pub fn start() -> io::Result<Self> {
+        let shared = Arc::<Shared>::default();
+        let own = Arc::clone(&shared);
+        // Callbacks are the program's code, which expects the stack size of an ordinary C thread.
+        let thread = thread::Builder::new().name("ika-callbacks".to_owned()).stack_size(8 << 20).spawn(move || {
+            block_signals();
+            while let Some(job) = own.next() {
+                // The panic hook has printed the cause, and the remaining callbacks must still run.
+                let _ = catch(|| {
+                    job();
+                    Ok(())
+                });
+            }
+        })?;
+        Ok(Self { shared, thread_id: thread.thread().id(), thread: Mutex::new(Some(thread)) })
+    }
+
+    /// Queues a job. After [`Callbacks::close`], the job is dropped.
+    pub fn push(&self, job: impl FnOnce() + Send + 'static) {
+        let mut queue = lock(&self.shared.queue);
+        if !queue.is_closed {
+            queue.jobs.push_back(Box::new(job));
+            self.shared.changed.notify_one();
+        }
+    }
+
+    /// Queues a job now. The future resolves when the job has run or was dropped.
+    pub fn run<F: FnOnce() + Send + 'static>(&self, job: F) -> impl Future<Output = ()> + Send + use<F> {
+        let (running, finished) = oneshot::channel::<()>();
+        self.push(move || {
+            job();
+            drop(running);
+        });
+        async move { finished.await.unwrap_or_default() }
+    }
+
+    pub fn is_current_thread(&self) -> bool {
+        thread::current().id() == self.thread_id
+    }
+
+    /// Waits for the jobs that are queued now. In a callback it returns immediately, because waiting would deadlock.
+    pub fn flush(&self) {
+        if !self.is_current_thread() {
+            futures::executor::block_on(self.run(|| ()));
+        }
+    }
+
+    /// Runs the queued jobs and ends the thread.
+    pub fn close(&self) {
+        lock(&self.shared.queue).is_closed = true;
+        self.shared.changed.notify_one();
+        let thread = lock(&self.thread).take();
+        if let Some(thread) = thread.filter(|_| !self.is_current_thread()) {
+            thread.join().expect("the thread catches panics");
+        }
+    }
+}
+
+impl Shared {
+    fn next(&self) -> Option<Job> {
+        wait_while(&self.changed, lock(&self.queue), |queue| queue.jobs.is_empty() && !queue.is_closed).jobs.pop_front()
+    }
+}

@@ -1,0 +1,104 @@
+//! The completion of an asynchronous call: its result, its waiters and its callbacks.
+
+use std::{
+    ffi::c_int,
+    sync::{Arc, Condvar, Mutex},
+};
+
+use crate::{
+    callbacks::{Callbacks, lock, wait_while},
+    errno::{Errno, Result},
+    pointers::{Handle, Opaque},
+};
+
+pub(crate) type Callback = Option<extern "C" fn(Handle<Completion>, Opaque)>;
+
+/// The result of a call.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Outcome {
+    /// The C return value.
+    pub value: c_int,
+    /// The object's version, if an OSD reported one.
+    pub version: Option<u64>,
+}
+
+impl From<Result<c_int>> for Outcome {
+    fn from(result: Result<c_int>) -> Self {
+        Self { value: result.unwrap_or_else(|errno| -errno.0), version: None }
+    }
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct State {
+    /// The executor's number for the call in flight.
+    pub task: Option<u64>,
+    /// Set when the call is complete.
+    pub outcome: Option<Outcome>,
+    /// Callback jobs that are queued or running. There can be two if a callback reuses its completion.
+    callbacks_due: u32,
+}
+
+impl State {
+    pub fn is_complete(&self) -> bool {
+        self.outcome.is_some()
+    }
+
+    pub fn has_called_back(&self) -> bool {
+        self.is_complete() && self.callbacks_due == 0
+    }
+}
+
+pub(crate) struct Completion {
+    /// Called in order. A write is durable when it is complete, so the "safe" callback follows immediately.
+    callbacks: [Callback; 2],
+    argument: Opaque,
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+impl Completion {
+    pub fn new(argument: Opaque, callbacks: [Callback; 2]) -> Self {
+        Self { callbacks, argument, state: Mutex::default(), changed: Condvar::new() }
+    }
+
+    pub fn state(&self) -> State {
+        *lock(&self.state)
+    }
+
+    pub fn wait_until(&self, condition: fn(&State) -> bool) {
+        drop(wait_while(&self.changed, lock(&self.state), |state| !condition(state)));
+    }
+
+    /// Attaches the completion to a call. Fails with `EBUSY` if another call is in flight on it.
+    pub fn begin(&self, task: u64) -> Result<()> {
+        let mut state = lock(&self.state);
+        if state.task.is_some() {
+            return Err(Errno(libc::EBUSY));
+        }
+        (state.task, state.outcome) = (Some(task), None);
+        Ok(())
+    }
+
+    pub fn complete(self: &Arc<Self>, outcome: Outcome, thread: &Callbacks) {
+        let mut state = lock(&self.state);
+        (state.task, state.outcome) = (None, Some(outcome));
+        // Queued under the lock: a thread that sees the outcome and then flushes must wait for the callbacks.
+        if self.callbacks.iter().any(Option::is_some) {
+            state.callbacks_due += 1;
+            let completion = Arc::clone(self);
+            thread.push(move || completion.call_back());
+        }
+        drop(state);
+        self.changed.notify_all();
+    }
+
+    fn call_back(self: Arc<Self>) {
+        // The lock orders this job after `complete`.
+        drop(lock(&self.state));
+        for callback in self.callbacks.into_iter().flatten() {
+            callback(Handle::existing(&self), self.argument);
+        }
+        lock(&self.state).callbacks_due -= 1;
+        self.changed.notify_all();
+    }
+}

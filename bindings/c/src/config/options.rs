@@ -1,0 +1,117 @@
+//! The names, types and defaults of the options.
+
+use std::time::Duration;
+
+use client::{Error, Result};
+use types::Uuid;
+
+const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 86_400);
+const THREADS_MAX: u64 = 24;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Text,
+    Switch,
+    Size,
+    Threads,
+    Timeout,
+    Uuid,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Definition {
+    pub kind: Kind,
+    pub default: Option<&'static str>,
+}
+
+const OPTIONS: &[(&str, Kind, &str)] = &[
+    ("fsid", Kind::Uuid, ""),
+    ("mon_host", Kind::Text, ""),
+    ("mon_host_override", Kind::Text, ""),
+    ("key", Kind::Text, ""),
+    ("keyfile", Kind::Text, ""),
+    (
+        "keyring",
+        Kind::Text,
+        "/etc/ceph/$cluster.$name.keyring,/etc/ceph/$cluster.keyring,/etc/ceph/keyring,/etc/ceph/keyring.bin",
+    ),
+    ("client_mount_timeout", Kind::Timeout, "300"),
+    ("client_notify_timeout", Kind::Timeout, "10"),
+    ("rados_mon_op_timeout", Kind::Timeout, "0"),
+    ("rados_osd_op_timeout", Kind::Timeout, "0"),
+    ("objecter_inflight_ops", Kind::Size, "1024"),
+    ("objecter_inflight_op_bytes", Kind::Size, "104857600"),
+    ("ms_async_op_threads", Kind::Threads, "2"),
+    ("ms_client_mode", Kind::Text, "crc secure"),
+    ("err_to_stderr", Kind::Switch, "true"),
+    // These have no effect. They are listed for their type, or because no family covers them.
+    ("admin_socket", Kind::Text, ""),
+    ("config_file", Kind::Switch, "true"),
+    ("crush_location", Kind::Text, ""),
+    ("log_flush_on_exit", Kind::Switch, "false"),
+    ("log_to_stderr", Kind::Switch, "false"),
+    ("mon_config", Kind::Switch, "true"),
+    ("public_network", Kind::Text, ""),
+    ("rbd_cache", Kind::Switch, "false"),
+    ("run_dir", Kind::Text, "/var/run/ceph"),
+];
+
+/// Prefixes of the options that tune Ceph's client. They are stored and have no effect.
+const CLIENT_FAMILIES: [&str; 9] =
+    ["auth_", "cephx_", "client_", "debug_", "log_", "ms_", "objecter_", "rados_", "rbd_"];
+
+/// Prefixes of the daemons' options. They are stored too, but `--osd-…` on a command line belongs to the program.
+const DAEMON_FAMILIES: [&str; 5] = ["mds_", "mgr_", "mon_", "osd_", "rgw_"];
+
+/// Spaces, dashes and underscores are interchangeable in names.
+pub(super) fn normalize(name: &str) -> String {
+    name.split_whitespace().collect::<Vec<_>>().join("_").replace('-', "_")
+}
+
+pub(super) fn find(name: &str) -> Result<Definition> {
+    find_for_client(name).or_else(|| in_family(name, &DAEMON_FAMILIES)).ok_or_else(|| unknown(name))
+}
+
+pub(super) fn find_for_client(name: &str) -> Option<Definition> {
+    let listed = OPTIONS.iter().find(|(known, ..)| *known == name);
+    listed
+        .map(|&(_, kind, default)| Definition { kind, default: Some(default) })
+        .or_else(|| in_family(name, &CLIENT_FAMILIES))
+}
+
+fn in_family(name: &str, families: &[&str]) -> Option<Definition> {
+    families.iter().any(|family| name.starts_with(family)).then_some(Definition { kind: Kind::Text, default: None })
+}
+
+pub(super) fn unknown(name: &str) -> Error {
+    Error::not_found(format!("unknown option `{name}`"))
+}
+
+pub(super) fn parse_timeout(text: &str) -> Result<Duration> {
+    // C++ and Python programs print small numbers of seconds with an exponent.
+    let seconds = text.parse().ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    Ok(seconds.map_or_else(|| types::parse_duration(text), Ok)?.min(TIMEOUT_MAX))
+}
+
+impl Kind {
+    /// Validates a value, and returns the form in which it is stored.
+    pub fn check(self, value: &str) -> Result<String> {
+        let invalid = |expected: &str| Error::invalid(format!("invalid value `{value}`: expected {expected}"));
+        match self {
+            Self::Text => Ok(value.to_owned()),
+            Self::Switch => match value.to_ascii_lowercase().as_str() {
+                "true" | "yes" | "on" | "1" => Ok("true".to_owned()),
+                "false" | "no" | "off" | "0" => Ok("false".to_owned()),
+                _ => Err(invalid("true or false")),
+            },
+            Self::Size => types::parse_size(value).map(|size| size.to_string()),
+            Self::Threads => match value.parse() {
+                Ok(1..=THREADS_MAX) => Ok(value.to_owned()),
+                _ => Err(invalid(&format!("a number from 1 to {THREADS_MAX}"))),
+            },
+            Self::Timeout => parse_timeout(value).map(|_| value.to_owned()),
+            Self::Uuid if value.is_empty() => Ok(String::new()),
+            Self::Uuid => value.to_ascii_lowercase().parse::<Uuid>().map(|id| id.to_string()),
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! Generates `include/rados/librados.h` from the exported functions. `UPDATE=1` rewrites the file.
+
+use std::{fmt::Write, fs, path::Path};
+
+use crate::rados;
+
+/// An exported function, with its types as they are written in Rust.
+pub(crate) struct Function {
+    pub doc: &'static [&'static str],
+    pub name: &'static str,
+    pub arguments: &'static [(&'static str, &'static str)],
+    pub output: &'static str,
+}
+
+const SECTIONS: &[(&str, &[Function])] = &[
+    ("Cluster handles and configuration", rados::cluster::FUNCTIONS),
+    ("Pools", rados::pools::FUNCTIONS),
+    ("I/O contexts", rados::ioctx::FUNCTIONS),
+    ("Pool applications", rados::applications::FUNCTIONS),
+    ("Objects", rados::objects::FUNCTIONS),
+    ("Asynchronous calls", rados::aio::FUNCTIONS),
+    ("Write operations", rados::write_op::FUNCTIONS),
+    ("Read operations", rados::read_op::FUNCTIONS),
+    ("Iterators over xattrs and omap entries", rados::entries::FUNCTIONS),
+    ("Listing", rados::listing::FUNCTIONS),
+    ("Snapshots", rados::snapshots::FUNCTIONS),
+    ("Locks", rados::locks::FUNCTIONS),
+    ("Watches and notifications", rados::watch::FUNCTIONS),
+    ("Commands", rados::commands::FUNCTIONS),
+    ("The cluster log", rados::cluster_log::FUNCTIONS),
+    ("Unsupported features", rados::unsupported::FUNCTIONS),
+];
+
+/// The lines of the header between which the declarations stand.
+const MARKERS: [&str; 2] = ["/* BEGIN GENERATED FUNCTIONS */\n", "/* END GENERATED FUNCTIONS */\n"];
+
+/// The C form of a type, with the space or star that precedes a name.
+fn c_type(rust: &str) -> String {
+    let inner = |wrapper: &str| rust.strip_prefix(wrapper)?.strip_suffix('>').map(c_type);
+    if let Some(inner) = inner("Out<") {
+        return inner + "*";
+    }
+    if let Some(inner) = inner("Array<") {
+        return if inner.ends_with('*') { inner + "const *" } else { format!("const {inner}*") };
+    }
+    let name = match rust {
+        "Text" | "Input" => return "const char *".to_owned(),
+        "Buffer" => return "char *".to_owned(),
+        "Opaque" => return "void *".to_owned(),
+        "" => "void",
+        "c_int" => "int",
+        "c_uint" => "unsigned int",
+        "usize" => "size_t",
+        "isize" => "ssize_t",
+        "i8" => "int8_t",
+        "u8" => "uint8_t",
+        "u32" => "uint32_t",
+        "u64" => "uint64_t",
+        "i64" => "int64_t",
+        "time_t" => "time_t",
+        "timespec" => "struct timespec",
+        "timeval" => "struct timeval",
+        "Rados" => "rados_t",
+        "Context" => "rados_config_t",
+        "Io" => "rados_ioctx_t",
+        "Aio" => "rados_completion_t",
+        "WriteOp" => "rados_write_op_t",
+        "ReadOp" => "rados_read_op_t",
+        "XattrIterator" => "rados_xattrs_iter_t",
+        "OmapIterator" => "rados_omap_iter_t",
+        "List" => "rados_list_ctx_t",
+        "Position" => "rados_object_list_cursor",
+        "ListItem" => "rados_object_list_item",
+        "SnapId" => "rados_snap_t",
+        "ChecksumType" => "rados_checksum_type_t",
+        "ClusterStat" => "struct rados_cluster_stat_t",
+        "PoolStat" => "struct rados_pool_stat_t",
+        "NotifyAck" => "struct notify_ack_t",
+        "NotifyTimeout" => "struct notify_timeout_t",
+        "Callback" => "rados_callback_t",
+        "SimpleWatchCallback" => "rados_watchcb_t",
+        "WatchCallback" => "rados_watchcb2_t",
+        "WatchErrorCallback" => "rados_watcherrcb_t",
+        "LogCallback" => "rados_log_callback_t",
+        "LogCallback2" => "rados_log_callback2_t",
+        other => panic!("add the C name of `{other}`"),
+    };
+    format!("{name} ")
+}
+
+fn declaration(function: &Function) -> String {
+    let doc: Vec<_> = function.doc.iter().map(|line| line.trim()).collect();
+    let mut text = format!("/* {} */\n", doc.join("\n * "));
+    let mut line = format!("{}{}(", c_type(function.output), function.name);
+    for (index, (name, kind)) in function.arguments.iter().enumerate() {
+        let argument = c_type(&kind.replace(' ', "")) + name.trim_start_matches('_');
+        if index > 0 && line.len() + argument.len() > 115 {
+            writeln!(text, "{line},").unwrap();
+            line = "    ".to_owned();
+        } else if index > 0 {
+            line += ", ";
+        }
+        line += &argument;
+    }
+    text + &line + if function.arguments.is_empty() { "void);\n" } else { ");\n" }
+}
+
+#[test]
+fn the_header_declares_the_exported_functions() {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("include/rados/librados.h");
+    let stored = fs::read_to_string(&path).unwrap();
+    let mut expected = stored.split_once(MARKERS[0]).unwrap().0.to_owned() + MARKERS[0];
+    for (title, functions) in SECTIONS {
+        write!(expected, "\n/* ---- {title} ---- */\n").unwrap();
+        functions.iter().for_each(|function| write!(expected, "\n{}", declaration(function)).unwrap());
+    }
+    expected += &["\n", MARKERS[1], stored.split_once(MARKERS[1]).unwrap().1].concat();
+    if std::env::var_os("UPDATE").is_some() {
+        fs::write(&path, expected).unwrap();
+    } else {
+        assert!(stored == expected, "{} is out of date; run this test with UPDATE=1", path.display());
+    }
+}
+
+#[test]
+fn the_manual_lists_every_unsupported_function() {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/using/c-libraries.md");
+    let manual = fs::read_to_string(path).unwrap();
+    let functions = SECTIONS.iter().flat_map(|(_, functions)| *functions);
+    for function in functions.filter(|function| function.doc.concat().contains("EOPNOTSUPP")) {
+        assert!(manual.contains(&format!("`{}`", function.name)), "{} is missing", function.name);
+    }
+}

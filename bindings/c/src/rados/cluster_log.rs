@@ -1,0 +1,127 @@
+//! Following the cluster log. The library polls the monitors' most recent entries.
+
+use std::{
+    ffi::c_int,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use client::CommandArguments;
+use serde_json::Value;
+use tokio::{task::AbortHandle, time::MissedTickBehavior};
+
+use super::cluster::Rados;
+use crate::{
+    callbacks::lock,
+    connection::Connection,
+    errno::{Errno, Result},
+    pointers::{Opaque, Text, terminated},
+};
+
+/// `rados_log_callback_t`.
+pub(crate) type LogCallback = Option<extern "C" fn(Opaque, Text, Text, u64, u64, u64, Text, Text)>;
+/// `rados_log_callback2_t`.
+pub(crate) type LogCallback2 = Option<extern "C" fn(Opaque, Text, Text, Text, Text, u64, u64, u64, Text, Text)>;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Entries beyond this number within one interval are skipped.
+const COMMAND: &str = "log last 200";
+
+pub(crate) struct Subscription {
+    is_ended: Arc<AtomicBool>,
+    poller: AbortHandle,
+}
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        self.is_ended.store(true, Ordering::SeqCst);
+        self.poller.abort();
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Listener {
+    callbacks: (LogCallback, LogCallback2),
+    argument: Opaque,
+    /// The priorities that the program asked for.
+    priorities: &'static [&'static str],
+}
+
+impl Listener {
+    fn call(self, sequence: u64, entry: &Value) {
+        let text = |key: &str| entry[key].as_str().unwrap_or_default();
+        if !self.priorities.contains(&text("priority")) {
+            return;
+        }
+        let line = cli::format_reply(&["log", "last"], "", &Value::Array(vec![entry.clone()]));
+        let strings = [line.trim_end(), "cluster", "mon", text("priority"), text("message")]
+            .map(|text| terminated(text.as_bytes()));
+        let [line, channel, who, level, message] = strings.each_ref().map(|string| Text::lend(string));
+        let stamp_ms = entry["stamp_ms"].as_u64().unwrap_or(0);
+        let (seconds, nanoseconds) = (stamp_ms / 1000, stamp_ms % 1000 * 1_000_000);
+        if let Some(callback) = self.callbacks.0 {
+            callback(self.argument, line, who, seconds, nanoseconds, sequence, level, message);
+        }
+        if let Some(callback) = self.callbacks.1 {
+            callback(self.argument, line, channel, who, who, seconds, nanoseconds, sequence, level, message);
+        }
+    }
+}
+
+async fn poll(connection: Arc<Connection>, mut known: Value, listener: Listener, is_ended: Arc<AtomicBool>) {
+    let (mut ticks, mut sequence) = (tokio::time::interval(POLL_INTERVAL), 0);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        // The callback has no way to report an error. The next poll returns the same entries.
+        let Ok(latest) = connection.cluster.command_as::<Value>(COMMAND, CommandArguments::new()).await else {
+            continue;
+        };
+        for entry in cli::new_log_entries(&known, &latest) {
+            sequence += 1;
+            let is_ended = Arc::clone(&is_ended);
+            let call = move || {
+                if !is_ended.load(Ordering::SeqCst) {
+                    listener.call(sequence, &entry);
+                }
+            };
+            connection.executor.callbacks.run(call).await;
+        }
+        known = latest;
+    }
+}
+
+fn subscribe(cluster: Rados, level: Text, callbacks: (LogCallback, LogCallback2), argument: Opaque) -> Result<c_int> {
+    let (client, connection) = (cluster.get()?, cluster.connection()?);
+    if matches!(callbacks, (None, None)) {
+        lock(&client.log).take();
+        return Ok(0);
+    }
+    let priorities: &[&str] = match level.text()? {
+        "debug" | "info" => &["[INF]", "[WRN]", "[ERR]"],
+        "sec" | "warn" | "warning" => &["[WRN]", "[ERR]"],
+        "err" | "error" => &["[ERR]"],
+        _ => return Err(Errno::INVALID),
+    };
+    let (known, is_ended) = (connection.query(COMMAND, &[])?, Arc::<AtomicBool>::default());
+    let listener = Listener { callbacks, argument, priorities };
+    let poller = connection.spawn(poll(Arc::clone(&connection), known, listener, Arc::clone(&is_ended)));
+    *lock(&client.log) = Some(Subscription { is_ended, poller });
+    Ok(0)
+}
+
+export!(
+    /// Passes new cluster log entries of at least `level` (`info`, `warn` or `error`) to `callback`, and replaces an
+    /// earlier subscription. A NULL callback unsubscribes.
+    fn rados_monitor_log(cluster: Rados, level: Text, callback: LogCallback, argument: Opaque) -> c_int {
+        subscribe(cluster, level, (callback, None), argument)
+    }
+
+    /// Subscribes like `rados_monitor_log`, with a callback that also receives the channel.
+    fn rados_monitor_log2(cluster: Rados, level: Text, callback: LogCallback2, argument: Opaque) -> c_int {
+        subscribe(cluster, level, (None, callback), argument)
+    }
+);

@@ -1,0 +1,167 @@
+//! Translates between Ceph's JSON for commands and the monitors' requests and replies.
+
+use client::{CommandArguments, CommandReply, Error, Result};
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Format {
+    Plain,
+    Json,
+    JsonPretty,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Request {
+    pub prefix: String,
+    pub arguments: CommandArguments,
+    format: Format,
+}
+
+/// What a command returns to the program.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Response {
+    pub output: Vec<u8>,
+    pub status: String,
+    /// Zero, or the positive errno value of a "no" from a command such as `osd safe-to-destroy`.
+    pub verdict: u8,
+}
+
+impl Request {
+    /// Parses `{"prefix": "osd pool create", "pool": "a", "pg_num": 8}`.
+    pub fn parse(text: &[u8]) -> Result<Self> {
+        let invalid = |error| Error::invalid(format!("invalid command: expected a JSON object: {error}"));
+        let fields: Map<String, Value> = serde_json::from_slice(text).map_err(invalid)?;
+        // `target` routes the command within Ceph, and `width` is the size of the caller's terminal.
+        let given =
+            fields.iter().filter(|(name, value)| !value.is_null() && !matches!(name.as_str(), "target" | "width"));
+        let mut arguments = given
+            .map(|(name, value)| Ok((name.clone(), argument(name, value)?)))
+            .collect::<Result<CommandArguments>>()?;
+        let prefix =
+            arguments.remove("prefix").ok_or_else(|| Error::invalid("invalid command: `prefix` is missing"))?;
+        let format = match arguments.remove("format").as_deref() {
+            None | Some("plain" | "") => Format::Plain,
+            Some("json") => Format::Json,
+            Some("json-pretty") => Format::JsonPretty,
+            Some(other) => {
+                return Err(Error::invalid(format!("invalid format `{other}`: expected plain, json or json-pretty")));
+            }
+        };
+        Ok(Self { prefix, arguments, format })
+    }
+
+    /// Formats a reply as the request asked.
+    pub fn respond(&self, reply: CommandReply) -> Response {
+        let words: Vec<&str> =
+            self.prefix.split_whitespace().chain(self.arguments.values().map(String::as_str)).collect();
+        let (verdict, mut status) = (cli::verdict_errno(&words, &reply.output), reply.status);
+        // A stored value is the user's data, even if it looks like JSON.
+        let value =
+            serde_json::from_slice::<Value>(&reply.output).ok().filter(|_| !words.starts_with(&["config-key", "get"]));
+        let output = match (value, self.format) {
+            (None, _) | (_, Format::Json) => reply.output.into(),
+            (Some(value), Format::JsonPretty) => format!("{value:#}\n").into(),
+            (Some(value), Format::Plain) => {
+                let text = cli::format_reply(&words, &status, &value);
+                if text == status && verdict != 0 {
+                    Vec::new()
+                } else {
+                    if text == status {
+                        status.clear();
+                    }
+                    let end = if text.is_empty() || text.ends_with('\n') { "" } else { "\n" };
+                    (text + end).into()
+                }
+            }
+        };
+        Response { output, status, verdict }
+    }
+}
+
+/// The monitors take every argument as text, and a list as words.
+fn argument(name: &str, value: &Value) -> Result<String> {
+    let scalar = |value: &Value| match value {
+        Value::String(text) => Ok(text.clone()),
+        Value::Number(_) | Value::Bool(_) => Ok(value.to_string()),
+        _ => Err(Error::invalid(format!("invalid `{name}`: expected a string, a number, a boolean or a list of them"))),
+    };
+    let Value::Array(items) = value else { return scalar(value) };
+    let mut words = items.iter().map(scalar).collect::<Result<Vec<_>>>()?;
+    if name == "caps" {
+        words = words.iter().map(|word| format!("\"{}\"", word.replace('\\', "\\\\").replace('"', "\\\""))).collect();
+    }
+    Ok(words.join(" "))
+}
+
+/// A row of the monitors' `get_command_descriptions`.
+#[derive(Deserialize)]
+pub(super) struct Description {
+    prefix: String,
+    help: String,
+    arguments: Vec<ArgumentDescription>,
+    #[serde(default)]
+    module: String,
+    #[serde(default)]
+    perm: String,
+}
+
+#[derive(Deserialize)]
+struct ArgumentDescription {
+    name: String,
+    #[serde(rename = "type")]
+    kind: String,
+    required: bool,
+    #[serde(default)]
+    repeated: bool,
+    #[serde(default)]
+    choices: Vec<String>,
+}
+
+impl Description {
+    /// The row in the form that the `ceph` command parses. The monitors validate the values, so most are strings.
+    pub fn to_ceph(&self) -> Value {
+        let arguments = self.arguments.iter().map(|argument| {
+            let mut row = match argument.kind.as_str() {
+                "integer" => json!({ "type": "CephInt" }),
+                "confirm" => json!({ "type": "CephBool" }),
+                "choice" => json!({ "type": "CephChoices", "strings": argument.choices.join("|") }),
+                _ => json!({ "type": "CephString" }),
+            };
+            (row["name"], row["req"]) = (json!(argument.name), json!(argument.required));
+            if argument.repeated {
+                row["n"] = json!("N");
+            }
+            row
+        });
+        let signature: Vec<Value> = self.prefix.split(' ').map(Value::from).chain(arguments).collect();
+        json!({ "sig": signature, "help": self.help, "module": self.module, "perm": self.perm, "flags": 0 })
+    }
+}
+
+/// The reply to `get_command_descriptions`.
+pub(super) fn descriptions(rows: impl IntoIterator<Item = Value>) -> Response {
+    let table: Map<_, _> = rows.into_iter().enumerate().map(|(index, row)| (format!("cmd{index:03}"), row)).collect();
+    Response { output: Value::Object(table).to_string().into(), ..Response::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn arguments_become_text_and_capabilities_keep_their_spaces() {
+        let text =
+            br#"{"prefix": "p", "n": 8, "yes": true, "ids": ["1", 2], "caps": ["mon", "allow \"a b\""], "x": null}"#;
+        let arguments = Request::parse(text).unwrap().arguments;
+        let pairs: Vec<_> = arguments.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
+        assert_eq!(pairs, [("caps", r#""mon" "allow \"a b\"""#), ("ids", "1 2"), ("n", "8"), ("yes", "true")]);
+    }
+
+    #[test]
+    fn malformed_commands_are_invalid() {
+        for text in ["", "status", "[]", "{}", r#"{"prefix": "a", "b": {}}"#, r#"{"prefix": "a", "format": "xml"}"#] {
+            assert_eq!(Request::parse(text.as_bytes()).unwrap_err().kind, client::ErrorKind::Invalid, "{text}");
+        }
+    }
+}

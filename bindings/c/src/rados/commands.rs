@@ -1,0 +1,209 @@
+//! Commands for the monitors and for placement groups (PGs).
+
+use std::ffi::c_int;
+
+use client::{Cluster, CommandArguments, CommandReply, Error, ErrorCode, PgId, ScrubRequest, UnfoundAction};
+use serde_json::{Value, json};
+
+use super::{
+    cluster::Rados,
+    command_json::{self, Description, Request, Response},
+};
+use crate::{
+    errno::{Errno, Result},
+    pointers::{Buffer, Input, Out, Text},
+};
+
+const DESCRIBE: &str = "get_command_descriptions";
+
+/// The output buffer and the status buffer of a command, each with its length.
+pub(super) type Outputs = [(Out<Buffer>, Out<usize>); 2];
+
+/// Runs a command. The outputs are always set, because programs free them after a failure too.
+fn run(
+    cluster: Rados,
+    (parts, count): (Out<Text>, usize),
+    [output, status]: Outputs,
+    execute: impl AsyncFnOnce(&Cluster, Request) -> client::Result<Response>,
+) -> Result<c_int> {
+    output.0.set_allocated(output.1, &[])?;
+    status.0.set_allocated(status.1, &[])?;
+    let connection = cluster.connection()?;
+    let text = parts.slice(count)?.iter().map(Text::bytes).collect::<Result<Vec<_>>>()?.concat();
+    let executing = async { execute(&connection.cluster, Request::parse(&text)?).await };
+    match connection.block_on(connection.monitor_request(executing))? {
+        Ok(response) => {
+            output.0.set_allocated(output.1, &response.output)?;
+            status.0.set_allocated(status.1, response.status.as_bytes())?;
+            Ok(-c_int::from(response.verdict))
+        }
+        Err(error) => {
+            status.0.set_allocated(status.1, error.message.as_bytes())?;
+            Err(Errno::from_monitor(&error))
+        }
+    }
+}
+
+fn run_on_monitors(
+    cluster: Rados,
+    command: (Out<Text>, usize),
+    input: (Input, usize),
+    outputs: Outputs,
+) -> Result<c_int> {
+    run(cluster, command, outputs, async |cluster, request| {
+        if request.prefix == DESCRIBE {
+            let rows: Vec<Description> = cluster.command_as(DESCRIBE, CommandArguments::new()).await?;
+            return Ok(command_json::descriptions(rows.iter().map(Description::to_ceph)));
+        }
+        let input = input.0.payload(input.1).map_err(|_| Error::invalid("the input is null or too large"))?;
+        Ok(request.respond(cluster.command(&request.prefix, request.arguments.clone(), input).await?))
+    })
+}
+
+/// Refuses a command for one particular daemon. Clients have no channel for those.
+fn refuse_target(cluster: Rados, command: (Out<Text>, usize), outputs: Outputs) -> Result<c_int> {
+    run(cluster, command, outputs, async |_, _| {
+        Err(Error::coded(ErrorCode::Unsupported, "cannot send a command to one daemon; run `ika daemon` on its host"))
+    })
+}
+
+/// The commands of a PG, in the form of `get_command_descriptions`.
+fn pg_descriptions() -> Vec<Value> {
+    let choice = |name: &str, strings: &str| json!({ "name": name, "type": "CephChoices", "strings": strings });
+    let commands = [
+        (vec![choice("cmd", "query")], "Show the detailed state of a PG"),
+        (vec![choice("cmd", "scrub|deep_scrub")], "Request a scrub of a PG"),
+        (
+            vec![choice("cmd", "mark_unfound_lost"), choice("mulcmd", "revert|delete")],
+            "Give up the unfound objects of a PG",
+        ),
+    ];
+    let row = |(arguments, help): (Vec<Value>, &str)| {
+        let signature = [vec![json!("pg"), json!({ "name": "pgid", "type": "CephPgid" })], arguments].concat();
+        json!({ "sig": signature, "help": help, "module": "osd", "perm": "rw", "flags": 0 })
+    };
+    commands.map(row).into()
+}
+
+async fn run_on_pg(cluster: &Cluster, pg: PgId, request: Request) -> client::Result<Response> {
+    let argument = |name: &str| request.arguments.get(name).map(String::as_str);
+    let done = |status: String| Response { status, ..Response::default() };
+    let give_up =
+        async |action| Ok(done(format!("marked {} objects lost", cluster.mark_unfound_lost(pg, action).await?)));
+    let scrub =
+        async |kind| cluster.request_scrub(pg, kind).await.map(|()| done(format!("requested a scrub of pg {pg}")));
+    match (argument("cmd").unwrap_or(&request.prefix), argument("mulcmd")) {
+        (DESCRIBE, _) => Ok(command_json::descriptions(pg_descriptions())),
+        ("query", _) => {
+            Ok(request.respond(CommandReply { status: String::new(), output: cluster.query_pg(pg).await? }))
+        }
+        ("scrub", _) => scrub(ScrubRequest::Scrub).await,
+        ("deep_scrub" | "deep-scrub", _) => scrub(ScrubRequest::DeepScrub).await,
+        ("mark_unfound_lost", Some("revert")) => give_up(UnfoundAction::Revert).await,
+        ("mark_unfound_lost", Some("delete")) => give_up(UnfoundAction::Delete).await,
+        (other, _) => Err(Error::invalid(format!(
+            "invalid PG command `{other}`: expected query, scrub, deep_scrub or mark_unfound_lost revert|delete"
+        ))),
+    }
+}
+
+export!(
+    /// Runs a monitor command. The `count` strings of `command` together form one JSON object with a `prefix`, the
+    /// arguments and an optional `format`. Free `output` and `status` with `rados_buffer_free`, also after a failure.
+    fn rados_mon_command(
+        cluster: Rados,
+        command: Out<Text>,
+        count: usize,
+        input: Input,
+        input_length: usize,
+        output: Out<Buffer>,
+        output_length: Out<usize>,
+        status: Out<Buffer>,
+        status_length: Out<usize>,
+    ) -> c_int {
+        let outputs = [(output, output_length), (status, status_length)];
+        run_on_monitors(cluster, (command, count), (input, input_length), outputs)
+    }
+
+    /// Calls `rados_mon_command`: the monitors also serve the commands that Ceph's manager serves.
+    fn rados_mgr_command(
+        cluster: Rados,
+        command: Out<Text>,
+        count: usize,
+        input: Input,
+        input_length: usize,
+        output: Out<Buffer>,
+        output_length: Out<usize>,
+        status: Out<Buffer>,
+        status_length: Out<usize>,
+    ) -> c_int {
+        let outputs = [(output, output_length), (status, status_length)];
+        run_on_monitors(cluster, (command, count), (input, input_length), outputs)
+    }
+
+    /// Runs `query`, `scrub`, `deep_scrub` or `mark_unfound_lost` on the primary of a PG.
+    fn rados_pg_command(
+        cluster: Rados,
+        pg: Text,
+        command: Out<Text>,
+        count: usize,
+        _input: Input,
+        _input_length: usize,
+        output: Out<Buffer>,
+        output_length: Out<usize>,
+        status: Out<Buffer>,
+        status_length: Out<usize>,
+    ) -> c_int {
+        run(cluster, (command, count), [(output, output_length), (status, status_length)], async |cluster, request| {
+            run_on_pg(cluster, pg.text().unwrap_or_default().parse()?, request).await
+        })
+    }
+
+    /// Not supported: returns -EOPNOTSUPP.
+    fn rados_mon_command_target(
+        cluster: Rados,
+        _name: Text,
+        command: Out<Text>,
+        count: usize,
+        _input: Input,
+        _input_length: usize,
+        output: Out<Buffer>,
+        output_length: Out<usize>,
+        status: Out<Buffer>,
+        status_length: Out<usize>,
+    ) -> c_int {
+        refuse_target(cluster, (command, count), [(output, output_length), (status, status_length)])
+    }
+
+    /// Not supported: returns -EOPNOTSUPP.
+    fn rados_mgr_command_target(
+        cluster: Rados,
+        _name: Text,
+        command: Out<Text>,
+        count: usize,
+        _input: Input,
+        _input_length: usize,
+        output: Out<Buffer>,
+        output_length: Out<usize>,
+        status: Out<Buffer>,
+        status_length: Out<usize>,
+    ) -> c_int {
+        refuse_target(cluster, (command, count), [(output, output_length), (status, status_length)])
+    }
+
+    /// Not supported: returns -EOPNOTSUPP.
+    fn rados_osd_command(
+        cluster: Rados,
+        _osd: c_int,
+        command: Out<Text>,
+        count: usize,
+        _input: Input,
+        _input_length: usize,
+        output: Out<Buffer>,
+        output_length: Out<usize>,
+        status: Out<Buffer>,
+        status_length: Out<usize>,
+    ) -> c_int {
+        refuse_target(cluster, (command, count), [(output, output_length), (status, status_length)])
+    }
+);
