@@ -1,5 +1,6 @@
 //! The command lines of daemons and host commands, one module per family. The `cli` crate has the cluster commands.
 
+pub mod compat;
 pub mod daemon;
 pub mod disk;
 pub mod host;
@@ -39,6 +40,9 @@ pub enum Own {
     Nbd(nbd::Nbd),
     /// Inspect or repair the store of a stopped OSD, or benchmark a store
     Store(store::Store),
+    /// Set up programs that were built for Ceph
+    #[command(subcommand)]
+    Compat(compat::Compat),
     /// Run simulated clusters with injected faults and check their data
     Sim(tools::Sim),
     /// Print the manual page of a command: `ika man osd pool create | man -l -`

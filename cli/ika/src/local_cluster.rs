@@ -42,7 +42,10 @@ pub fn up(arguments: &Up) -> Result<()> {
         dashboard: Some(arguments.dashboard_port.map_or(PortChoice::Any, PortChoice::Exactly)),
     };
     let foreground = (!arguments.detach).then_some("Ctrl-C stops the cluster; its data is kept.");
-    current_thread()?.block_on(supervise(&arguments.data, local::up(&options, say), cluster_summary, foreground))
+    let starting = async {
+        local::up(&options, say).await.inspect(|started| crate::compat::provide_ceph_conf(&started.folder.config()))
+    };
+    current_thread()?.block_on(supervise(&arguments.data, starting, cluster_summary, foreground))
 }
 
 /// Adds this host to a cluster. In the foreground its OSDs run until SIGINT or SIGTERM.

@@ -5,6 +5,7 @@
 
 mod allocator;
 mod arguments;
+mod compat;
 mod crash_reports;
 mod daemon;
 mod disks;
@@ -39,6 +40,7 @@ fn main() -> ExitCode {
     }
     let outcome = match Own::parse_from(arguments) {
         Own::Sim(options) => simulator::run(&options),
+        Own::Compat(arguments::compat::Compat::Env(options)) => compat::print_environment(&options),
         Own::Man(options) => manual::man(&options.words, options.out.as_deref()),
         Own::Completions { shell } => manual::complete(shell),
         Own::Up(options) => local_cluster::up(&options),

@@ -20,6 +20,7 @@
 //! 4. A daemon that cannot start does not prevent other daemons from starting.
 
 mod added_osds;
+mod ceph_conf;
 mod devices;
 mod disks;
 mod folder;
@@ -37,6 +38,7 @@ mod start;
 mod stop;
 
 pub use added_osds::{AddedOsd, Medium, WantedOsds};
+pub use ceph_conf::write_ceph_conf;
 pub use disks::{DiskOptions, DiskOutcome, DiskPlan, DiskRow, DiskState, Replacement, list_disks};
 pub use folder::{Folder, Topology};
 pub use join::{JoinOptions, JoinPlan};
