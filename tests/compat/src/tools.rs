@@ -40,10 +40,22 @@ pub enum Tool {
     Chromedriver,
     /// Judges what Prometheus would read.
     Promtool,
+    /// Ceph's administration command, which is built on `PythonRados`.
+    Ceph,
+    /// An I/O benchmark with a librados engine.
+    Fio,
+    /// Ceph's header file for librados.
+    LibradosHeader,
+    /// Prints the compiler flags of a library.
+    PkgConfig,
+    /// A file of Ceph's Python binding for librados.
+    PythonRados,
+    /// Finds memory errors.
+    Valgrind,
 }
 
 impl Tool {
-    /// Its file's name.
+    /// Its file's name in `PATH`, or an absolute path.
     fn program(self) -> &'static str {
         match self {
             Self::Aws => "aws",
@@ -58,6 +70,12 @@ impl Tool {
             Self::Chromium => "chromium",
             Self::Chromedriver => "chromedriver",
             Self::Promtool => "promtool",
+            Self::Ceph => "ceph",
+            Self::Fio => "fio",
+            Self::LibradosHeader => "/usr/include/rados/librados.h",
+            Self::PkgConfig => "pkg-config",
+            Self::PythonRados => "/usr/share/doc/python3-rados/copyright",
+            Self::Valgrind => "valgrind",
         }
     }
 
@@ -68,6 +86,9 @@ impl Tool {
             Self::Nbdcopy | Self::Nbdinfo => "libnbd-bin",
             Self::Chromedriver => "chromium-driver",
             Self::Promtool => "prometheus",
+            Self::Ceph => "ceph-common",
+            Self::LibradosHeader => "librados-dev",
+            Self::PythonRados => "python3-rados",
             other => other.program(),
         }
     }

@@ -4,6 +4,7 @@ mod block;
 mod dashboard;
 mod gateway;
 mod kill;
+mod librados;
 mod metrics;
 mod programs;
 
