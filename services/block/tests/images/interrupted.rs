@@ -85,6 +85,8 @@ async fn data_beyond_a_crashed_shrink_never_reappears() {
     parent.snapshot_create("s").await.unwrap();
     let image = rig.clone_of("parent@s", "a").await;
     image.snapshot_create("t").await.unwrap();
+    // Otherwise this handle would run the resize for the client that crashes.
+    image.lock_release().await.unwrap();
     crash(&rig, "a", async |image, progress| image.resize(100, true, progress).await).await;
     assert!(header(&rig, image.id()).await.pending.is_some());
     image.resize(SIZE, false, QUIET).await.unwrap();
