@@ -51,6 +51,7 @@ impl Monitors {
     pub async fn ask(&self, request: ControlRequest, deadline: Option<Time>) -> Result<ControlReply> {
         let begun = boot_clock_now();
         let mut warn_at = begun + WARN_AFTER;
+        let mut previous: Option<Error> = None;
         loop {
             let last = match self.ask_once(&request, deadline).await {
                 Ok(reply) => return Ok(reply),
@@ -59,13 +60,16 @@ impl Monitors {
             };
             let now = boot_clock_now();
             if deadline.is_some_and(|deadline| now + PAUSE >= deadline) {
+                // The deadline may have cut the last round short, before a monitor could say why it does not serve.
+                let last = previous.filter(|previous| previous.kind == ErrorKind::Closed).unwrap_or(last);
                 let seconds = now.since(begun).as_secs();
                 let unknown = match request {
                     ControlRequest::Command(_) => ", so the command may or may not have taken effect",
                     _ => "",
                 };
                 return Err(Error::retry(format!(
-                    "no monitor answered for {seconds} s{unknown}; the last try: {last}"
+                    "timed out after {seconds} s waiting for the monitors{unknown}: {}",
+                    last.message
                 )));
             }
             if now >= warn_at {
@@ -74,10 +78,10 @@ impl Monitors {
                 tracing::warn!(
                     seconds = waited.as_secs(),
                     monitors = ?self.control.addresses(),
-                    reason = %last,
-                    "no monitor answers; still trying"
+                    "still waiting for the monitors: {}", last.message
                 );
             }
+            previous = Some(last);
             tokio::time::sleep_until(instant_of(now + PAUSE).into()).await;
         }
     }
@@ -136,8 +140,8 @@ pub(crate) async fn follow_maps(
                         return;
                     }
                 }
-                Ok(_) => tracing::warn!("a monitor answers a question for maps with something else"),
-                Err(error) => tracing::warn!(%error, "ask a monitor for maps"),
+                Ok(_) => tracing::warn!("unexpected reply to a map request"),
+                Err(error) => tracing::warn!(%error, "cannot get maps from the monitors"),
             }
         }
     };

@@ -34,20 +34,11 @@ pub(crate) fn declare(
         let window = window.clone();
         desk.declare(Question { words, also, argument: "", help }, move |_| window.look(answer));
     };
-    declare(
-        "status",
-        &["mon_status"],
-        "whether this monitor leads, follows or finds no majority, and the others",
-        status,
-    );
-    declare("config show", &[], "the settings that are in force here", config);
+    declare("status", &["mon_status"], "Show this monitor's role, the leader and the monitor map", status);
+    declare("config show", &[], "Show the settings in effect on this monitor", config);
     let through = window.clone();
-    let question = Question {
-        words: "perf dump",
-        also: &["perf"],
-        argument: "",
-        help: "figures: what is kept, connections since the start",
-    };
+    let question =
+        Question { words: "perf dump", also: &["perf"], argument: "", help: "Show store and connection counters" };
     desk.declare(question, move |_| {
         let mut figures = through.look(performance)?;
         figures["connections"] = json!(visitors.counts().figures());
@@ -57,7 +48,8 @@ pub(crate) fn declare(
 
 impl Window {
     fn look(&self, answer: fn(&Self, &SharedState) -> Value) -> Result<Value> {
-        let aside = || Error::closed(format!("mon.{} takes no part at present; its log says why", self.name));
+        let aside =
+            || Error::closed(format!("mon.{} is not serving at the moment; see its log for the cause", self.name));
         Ok(answer(self, self.shared.upgrade().ok_or_else(aside)?.as_ref()))
     }
 }

@@ -11,9 +11,15 @@ mod key_values;
 mod log_store;
 mod network;
 mod raft;
+mod replicator;
 mod state_machine;
+mod sync_mark;
+mod wal_check;
 
-use std::{collections::BTreeMap, net::SocketAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+};
 
 use bytes::Bytes;
 use mon_state::{Applied, Members, MembershipStep, Vitals};
@@ -21,8 +27,10 @@ use tokio::sync::watch;
 use types::{MonId, Result};
 
 pub(crate) use alone::Alone;
+pub(crate) use log_store::create_store;
 pub(crate) use raft::{RaftConsensus, RaftSettings, open_store};
-pub(crate) use state_machine::{SharedState, plant};
+pub(crate) use state_machine::{Salvaged, SharedState, plant, salvage};
+pub(crate) use sync_mark::SYNC_MARK_FILE;
 // The simulation stands where the disk is, and looks at every entry as it takes effect.
 #[cfg(test)]
 pub(crate) use {
@@ -43,6 +51,14 @@ pub(crate) struct Standing {
     pub has_stopped: bool,
 }
 
+/// The voting members as one monitor sees them.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Voters {
+    pub all: BTreeSet<MonId>,
+    /// The voters that have not replied to this monitor recently. Meaningful for a leader or a candidate only.
+    pub silent: BTreeSet<MonId>,
+}
+
 /// Agreement: entries become part of one order that every monitor follows.
 #[async_trait::async_trait]
 pub(crate) trait Consensus: Send + Sync + 'static {
@@ -58,6 +74,12 @@ pub(crate) trait Consensus: Send + Sync + 'static {
 
     /// The members as this leader sees them; nobody when it does not lead.
     fn members(&self) -> Members;
+
+    /// The voters, for explaining why there is no quorum.
+    fn voters(&self) -> Voters;
+
+    /// Resolves when the leader reports that this monitor no longer has entries that it acknowledged.
+    async fn lost_entries(&self);
 
     /// Takes a step towards another membership. An error leaves open whether it was taken.
     async fn change_members(&self, step: MembershipStep) -> Result<()>;
@@ -85,5 +107,11 @@ pub(crate) trait Consensus: Send + Sync + 'static {
     async fn stop(&self);
 }
 
+#[cfg(test)]
+mod damage_tests;
+#[cfg(test)]
+mod golden;
+#[cfg(test)]
+mod slow_link_tests;
 #[cfg(test)]
 mod tests;

@@ -4,10 +4,12 @@
 //! monitor.json   cluster, name, address, the folder's own uuid, and, once it has joined, its number in the quorum
 //! lock           locked while a process runs
 //! store/         log, vote and snapshot (RocksDB)
+//! synced         how far the store was synced; see `consensus::sync_mark`
 //! ```
 //!
 //! Owns: making and checking that. A folder is made once, on purpose: were a missing one made anew at a start, a monitor
-//! whose disk was replaced would forget its votes and break its promises (decision 0110).
+//! whose disk was replaced would forget its votes and break its promises (decision 0110). For the same reason the
+//! store is created before the monitor gets its number, and never afterwards.
 //!
 //! What a crash leaves behind: `monitor.json` is replaced whole. Without it the folder was never in use.
 
@@ -22,15 +24,21 @@ use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 use types::{ClusterId, Error, MonGroup, MonId, MonUuid, Result, Uuid};
 
-use crate::{Beginning, CreateSettings, Member, MonSettings, random::random_bytes};
+use crate::{
+    Beginning, CreateSettings, Member, MonSettings,
+    consensus::{SYNC_MARK_FILE, create_store},
+    random::random_bytes,
+};
 
 const IDENTITY_FILE: &str = "monitor.json";
 const IDENTITY_FILE_NEW: &str = "monitor.json.new";
 const LOCK_FILE: &str = "lock";
 const STORE_FOLDER: &str = "store";
 const STORE_FOLDER_NEW: &str = "store.new";
-/// The layout of the folder.
-const VERSION: u32 = 1;
+/// The layout that programs of the first release accept.
+const VERSION_FIRST: u32 = 1;
+/// The same files, in a directory that programs of the first release must not run.
+const VERSION: u32 = 2;
 
 /// A monitor's place in the quorum; given once, never again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,12 +62,15 @@ pub(crate) struct Owner {
     pub founds: Vec<Member>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seat: Option<Seat>,
+    /// Why this member must never run again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    retired: Option<String>,
 }
 
 impl Owner {
     pub fn new(cluster: ClusterId, own: &Member, uuid: MonUuid, seat: Option<Seat>) -> Self {
         let Member { name, address } = own.clone();
-        Self { version: VERSION, cluster, name, address, uuid, founds: Vec::new(), seat }
+        Self { version: VERSION_FIRST, cluster, name, address, uuid, founds: Vec::new(), seat, retired: None }
     }
 }
 
@@ -93,68 +104,117 @@ pub fn create(settings: &CreateSettings) -> Result<()> {
     };
     let own = Member { name: settings.name.clone(), address: settings.address };
     let owner = Owner { founds, ..Owner::new(settings.cluster, &own, MonUuid(random_uuid()?), seat) };
-    DataFolder::create(&settings.data, owner, |_| Ok(())).map(drop)
+    DataFolder::create(&settings.data, owner, |store| if seat.is_some() { create_store(store) } else { Ok(()) })
+        .map(drop)
 }
 
 fn failed(path: &Path, doing: &str, error: &std::io::Error) -> Error {
-    Error::invalid(format!("{doing} {}: {error}", path.display()))
+    Error::invalid(format!("cannot {doing} {}: {error}", path.display()))
 }
 
 fn lock(path: &Path) -> Result<Flock<File>> {
     let options = File::options().create(true).truncate(false).write(true).open(path.join(LOCK_FILE));
     let file = options.map_err(|error| failed(path, "open the lock in", &error))?;
     Flock::lock(file, FlockArg::LockExclusiveNonblock)
-        .map_err(|_| Error::invalid(format!("another monitor uses {} at present", path.display())))
+        .map_err(|_| Error::invalid(format!("{} is in use by a running monitor", path.display())))
+}
+
+fn remove_unfinished(store: &Path) -> Result<()> {
+    if store.exists() {
+        fs::remove_dir_all(store).map_err(|error| failed(store, "remove the incomplete store", &error))?;
+    }
+    Ok(())
 }
 
 impl DataFolder {
     /// Makes a folder; `fill` may make a store at the path that it is given.
     pub fn create(path: &Path, owner: Owner, fill: impl FnOnce(&Path) -> Result<()>) -> Result<Self> {
-        fs::create_dir_all(path).map_err(|error| failed(path, "make the folder", &error))?;
+        fs::create_dir_all(path).map_err(|error| failed(path, "create the directory", &error))?;
         let lock = lock(path)?;
         if is_created(path) {
-            return Err(Error::exists(format!("{} holds a monitor already", path.display())));
+            return Err(Error::exists(format!("{} already contains a monitor", path.display())));
         }
         refuse_foreign(path)?;
         let store = path.join(STORE_FOLDER_NEW);
-        if store.exists() {
-            fs::remove_dir_all(&store).map_err(|error| failed(&store, "remove the unfinished", &error))?;
-        }
+        remove_unfinished(&store)?;
         fill(&store)?;
         let folder = Self { path: path.to_owned(), owner, _lock: lock };
         folder.write()?;
         Ok(folder)
     }
 
-    /// Locks a folder that was made before.
+    /// Locks an existing directory in order to run its monitor.
     pub fn open(settings: &MonSettings) -> Result<Self> {
-        let path = settings.data.clone();
-        if !is_created(&path) {
+        let folder = Self::open_stopped(&settings.data, settings.cluster)?;
+        let Owner { name, cluster, retired, .. } = &folder.owner;
+        if *name != settings.name {
+            let path = folder.path.display();
+            return Err(Error::invalid(format!(
+                "{path} belongs to mon.{name} of cluster {cluster}, not to mon.{}",
+                settings.name
+            )));
+        }
+        match retired {
+            Some(reason) => Err(folder.must_be_replaced(reason)),
+            None => Ok(folder),
+        }
+    }
+
+    /// Locks an existing directory of this cluster, even a retired one.
+    pub fn open_stopped(path: &Path, cluster: ClusterId) -> Result<Self> {
+        if !is_created(path) {
             return Err(Error::not_found(format!(
-                "{} holds no monitor; `ika mon create` makes one, with --join when the cluster exists",
+                "{} contains no monitor; create one with `ika mon create`, adding --join if the cluster exists",
                 path.display()
             )));
         }
-        let lock = lock(&path)?;
-        let owner = read_owner(&path)?;
-        if (owner.cluster, &owner.name) != (settings.cluster, &settings.name) {
+        let lock = lock(path)?;
+        let owner = read_owner(path)?;
+        if owner.cluster != cluster {
             return Err(Error::invalid(format!(
-                "{} belongs to mon.{} of cluster {}, not to mon.{} of cluster {}",
+                "{} belongs to mon.{} of cluster {}, not to cluster {cluster}",
                 path.display(),
                 owner.name,
-                owner.cluster,
-                settings.name,
-                settings.cluster
+                owner.cluster
             )));
         }
-        let new = path.join(STORE_FOLDER_NEW);
-        if new.exists() {
-            // It was made with the folder, and this is the first start.
-            fs::rename(&new, path.join(STORE_FOLDER))
-                .and_then(|()| File::open(&path)?.sync_all())
-                .map_err(|error| failed(&new, "take over", &error))?;
+        let (new, store) = (path.join(STORE_FOLDER_NEW), path.join(STORE_FOLDER));
+        if owner.seat.is_none() && !store.exists() {
+            // A monitor without a number has never voted, so it may start with an empty store.
+            remove_unfinished(&new)?;
+            create_store(&new)?;
         }
-        Ok(Self { path, owner, _lock: lock })
+        if new.exists() {
+            fs::rename(&new, store)
+                .and_then(|()| File::open(path)?.sync_all())
+                .map_err(|error| failed(&new, "rename", &error))?;
+        }
+        Ok(Self { path: path.to_owned(), owner, _lock: lock })
+    }
+
+    /// The error for a member that must not run again, with the way forward.
+    pub fn must_be_replaced(&self, reason: &str) -> Error {
+        Error::damaged(format!(
+            "mon.{} cannot run as the same member: {reason}. Move {} aside and recreate the monitor with \
+             `ika mon create --join`; if the other monitors have no quorum, use `ika mon rebuild`",
+            self.owner.name,
+            self.path.display()
+        ))
+    }
+
+    /// Durably records that this member must never run again.
+    pub fn retire(&mut self, reason: String) -> Result<()> {
+        (self.owner.version, self.owner.retired) = (VERSION, Some(reason));
+        self.write()
+    }
+
+    /// Makes programs of the first release refuse this directory. As a leader, such a program would ignore the gate.
+    pub fn exclude_first_release(&mut self) -> Result<()> {
+        if self.owner.version == VERSION {
+            return Ok(());
+        }
+        self.owner.version = VERSION;
+        self.write()
     }
 
     /// Whose it is.
@@ -183,7 +243,7 @@ impl DataFolder {
             fs::rename(&new, self.path.join(IDENTITY_FILE))?;
             File::open(&self.path)?.sync_all()
         };
-        replace().map_err(|error| failed(&self.path, "write who owns", &error))
+        replace().map_err(|error| failed(&self.path, "write monitor.json in", &error))
     }
 }
 
@@ -194,12 +254,12 @@ pub(crate) fn random_uuid() -> Result<Uuid> {
 fn read_owner(path: &Path) -> Result<Owner> {
     let file = path.join(IDENTITY_FILE);
     let bytes = fs::read(&file).map_err(|error| failed(&file, "read", &error))?;
-    let damaged = |error: serde_json::Error| Error::damaged(format!("read {}: {error}", file.display()));
+    let damaged = |error: serde_json::Error| Error::damaged(format!("cannot parse {}: {error}", file.display()));
     let value: serde_json::Value = serde_json::from_slice(&bytes).map_err(damaged)?;
     let version = value["version"].as_u64().unwrap_or(0);
     if version > u64::from(VERSION) {
         return Err(Error::invalid(format!(
-            "{} has layout {version}, this program knows up to {VERSION}; use a newer one",
+            "{} has layout version {version}, but this program supports up to {VERSION}; upgrade the program",
             path.display()
         )));
     }
@@ -211,9 +271,9 @@ fn refuse_foreign(path: &Path) -> Result<()> {
     let entries = fs::read_dir(path).map_err(|error| failed(path, "read", &error))?;
     for entry in entries {
         let name = entry.map_err(|error| failed(path, "read", &error))?.file_name();
-        if ![LOCK_FILE, IDENTITY_FILE_NEW, STORE_FOLDER_NEW].iter().any(|known| name == *known) {
+        if ![LOCK_FILE, IDENTITY_FILE_NEW, STORE_FOLDER_NEW, SYNC_MARK_FILE].iter().any(|known| name == *known) {
             return Err(Error::invalid(format!(
-                "{} holds `{}` but no {IDENTITY_FILE}, so it is no monitor's folder; name an empty or a new one",
+                "{} contains `{}` but no {IDENTITY_FILE}; use a new or empty directory",
                 path.display(),
                 name.to_string_lossy()
             )));
@@ -247,13 +307,13 @@ mod tests {
         let place = tempfile::tempdir().unwrap();
         let data = place.path().join("deep/mon.a");
         let missing = DataFolder::open(&settings(&data, "a")).unwrap_err();
-        assert!(missing.message.contains("`ika mon create` makes one"), "{missing}");
+        assert!(missing.message.contains("`ika mon create`"), "{missing}");
         let founds = Beginning::Founds(members_in_order(&[SocketAddr::from(([127, 0, 0, 1], 3301))]));
         create(&creation(&data, "a", founds)).unwrap();
         let first = DataFolder::open(&settings(&data, "a")).unwrap();
         assert_eq!(first.owner().seat.unwrap().id, MonId(1));
         let busy = DataFolder::open(&settings(&data, "a")).unwrap_err();
-        assert!(busy.message.starts_with("another monitor uses"), "{busy}");
+        assert!(busy.message.ends_with("is in use by a running monitor"), "{busy}");
         drop(first);
         assert_eq!(create(&creation(&data, "a", Beginning::Joins)).unwrap_err().kind, types::ErrorKind::Exists);
         drop(DataFolder::open(&settings(&data, "a")).unwrap());
@@ -281,6 +341,6 @@ mod tests {
         let foreign = tempfile::tempdir().unwrap();
         fs::write(foreign.path().join("thesis.tex"), "…").unwrap();
         let refused = create(&creation(foreign.path(), "a", Beginning::Joins)).unwrap_err();
-        assert!(refused.message.contains("holds `thesis.tex` but no monitor.json"), "{refused}");
+        assert!(refused.message.contains("contains `thesis.tex` but no monitor.json"), "{refused}");
     }
 }

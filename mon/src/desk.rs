@@ -14,12 +14,14 @@ use std::{
     time::Duration,
 };
 
-use mon_state::{Action, Applied, Checks, Event, Founding, Leader, Quorum, Secrets, Token, Vitals, encode_entry};
+use mon_state::{
+    Action, Applied, Census, Checks, Event, Founding, Leader, Quorum, Secrets, Token, Vitals, encode_entry,
+};
 use tokio::{
     sync::{mpsc, oneshot},
     time,
 };
-use types::{EntityName, Error, ErrorKind, MonId, Result};
+use types::{EntityName, Error, ErrorKind, MonId, Release, Result};
 use wire::{ControlReply, ControlRequest};
 
 use crate::{
@@ -44,6 +46,10 @@ const ASK_HOSTS_EVERY: Duration = Duration::from_secs(10);
 /// A request for the leader. When the sender of the answer is dropped, this monitor does not lead (any more).
 pub(crate) struct Inquiry {
     pub asker: EntityName,
+    /// `None` if a monitor of the first release forwarded the request.
+    pub release: Option<Release>,
+    /// A census that was taken for this request.
+    pub census: Option<Census>,
     pub request: ControlRequest,
     pub answer: oneshot::Sender<ControlReply>,
 }
@@ -168,7 +174,7 @@ impl Desk {
     fn follow_standing(&mut self, standing: Standing) {
         let leads = standing.leader == Some(self.id);
         if let Some(leading) = self.leading.take_if(|leading| !leads || leading.term != standing.term) {
-            tracing::info!(term = leading.term, "this monitor leads no more");
+            tracing::info!(term = leading.term, "this monitor is no longer the leader");
             // Dropping the senders tells everybody who waits to ask the next leader.
         }
         if leads && self.leading.is_none() && self.beginning != Some(standing.term) {
@@ -197,14 +203,17 @@ impl Desk {
         let Some(leading) = &mut self.leading else { return };
         let confirming = leading.confirming.as_ref().map_or(0, Vec::len);
         if leading.waiting.len() + leading.unconfirmed.len() + confirming >= WAITING_MAX {
-            let busy = Error::retry(format!("{WAITING_MAX} requests wait for an answer already; try again"));
+            let busy = Error::retry(format!("the monitor is busy with {WAITING_MAX} requests; try again"));
             let _ = inquiry.answer.send(ControlReply::Failed(busy));
             return;
         }
         self.token_next += 1;
         let token = Token(self.token_next);
         leading.waiting.insert(token, inquiry.answer);
-        self.hear(Event::Request { token, asker: inquiry.asker, request: inquiry.request });
+        if let Some(census) = inquiry.census {
+            self.hear(Event::Census(census));
+        }
+        self.hear(Event::Request { token, asker: inquiry.asker, release: inquiry.release, request: inquiry.request });
     }
 
     fn hear_tick(&mut self) {
@@ -239,7 +248,7 @@ impl Desk {
         let Some(leading) = self.leading.as_mut().filter(|leading| !leading.is_changing_members) else { return };
         let step = self.shared.read().membership_step(&self.consensus.members());
         let Some(step) = step else { return };
-        tracing::info!(?step, "the monitors' membership changes");
+        tracing::info!(?step, "changing the quorum membership");
         leading.is_changing_members = true;
         let (consensus, outcomes, reign) = (Arc::clone(&self.consensus), self.outcome_sender.clone(), leading.reign);
         tokio::spawn(async move {
@@ -255,7 +264,7 @@ impl Desk {
         match outcome {
             Ok(()) => self.follow_members(),
             // The next tick looks again what is missing.
-            Err(error) => tracing::info!(%error, "the monitors' membership did not change for sure"),
+            Err(error) => tracing::info!(%error, "the membership change was not confirmed; retrying"),
         }
     }
 
@@ -274,7 +283,7 @@ impl Desk {
             Outcome::Proposed(reign, outcome) if reigns(reign, &self.leading) => match outcome {
                 Ok(applied) => self.hear(Event::Applied(applied)),
                 Err(error) => {
-                    tracing::warn!(%error, "a proposal is lost");
+                    tracing::warn!(%error, "a proposal was not confirmed");
                     self.hear(Event::ProposalLost);
                 }
             },
@@ -293,7 +302,7 @@ impl Desk {
     }
 
     fn lead(&mut self, term: u64) {
-        tracing::info!(term, "this monitor leads");
+        tracing::info!(term, "this monitor is now the leader");
         let machine = Leader::new(self.host.now(), self.founding.clone(), self.secrets.fork(), Checks::Off);
         self.reign_next += 1;
         self.leading = Some(Leading {

@@ -42,7 +42,7 @@ pub(crate) async fn check_unfounded(client: &dyn Calls, own: SocketAddr, others:
         };
         if belongs {
             return Err(Error::exists(format!(
-                "the monitor at {address} serves this cluster already; make this one with `ika mon create --join`"
+                "this cluster already has a monitor at {address}; recreate this one with `ika mon create --join`"
             )));
         }
     }
@@ -71,11 +71,11 @@ async fn ask_for_seat(client: &dyn Calls, request: CommandRequest) -> Result<Sea
     match client.call(ControlRequest::Command(request), JOIN_TIMEOUT).await? {
         ControlReply::Answer(answer) => {
             let Joined { id, group } = serde_json::from_slice(&answer.output)
-                .map_err(|error| Error::internal(format!("read the answer to `mon join`: {error}")))?;
+                .map_err(|error| Error::internal(format!("invalid reply to `mon join`: {error}")))?;
             Ok(Seat { id, group })
         }
         ControlReply::Failed(error) => Err(error),
-        other => Err(Error::internal(format!("the monitors answer `mon join` with {other:?}"))),
+        other => Err(Error::internal(format!("unexpected reply to `mon join`: {other:?}"))),
     }
 }
 
@@ -93,7 +93,7 @@ pub(crate) async fn join(client: &dyn Calls, owner: &Owner) -> Result<Seat> {
             return Err(error.context("join the quorum"));
         }
         if Instant::now() >= say_at {
-            tracing::warn!(%error, "mon.{} cannot join yet and goes on trying", owner.name);
+            tracing::warn!(%error, "mon.{} cannot join the quorum yet; retrying", owner.name);
             say_at = Instant::now() + SAY_EVERY;
         }
         sleep_until(Instant::now() + PAUSE).await;
@@ -166,7 +166,7 @@ async fn monitors(client: &dyn Calls) -> BTreeMap<MonId, SocketAddr> {
     match map::decode_map(&bytes) {
         Ok(map) => map.monitors.iter().map(|(id, monitor)| (*id, monitor.address)).collect(),
         Err(error) => {
-            tracing::warn!(%error, "a monitor sent a map that cannot be read");
+            tracing::warn!(%error, "received an invalid map from a monitor");
             BTreeMap::new()
         }
     }

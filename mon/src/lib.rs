@@ -17,11 +17,14 @@
 
 mod admin;
 mod calls;
+mod census;
 mod consensus;
 mod data_folder;
 mod desk;
+mod generation;
 mod host;
 mod join;
+mod osd_maps;
 mod random;
 mod rebuild;
 mod run;

@@ -21,7 +21,7 @@ use net::{
 };
 use telemetry::{admin::AdminDesk, clock::wall_clock_milliseconds};
 use tokio::sync::{mpsc, watch};
-use types::{BootNonce, ClusterId, EntityKind, EntityName, MonGroup, MonId, MonUuid};
+use types::{BootNonce, ClusterId, EntityKind, EntityName, ErrorKind, MonGroup, MonId, MonUuid, Release};
 
 use crate::{
     Member, MonSettings, admin,
@@ -29,6 +29,7 @@ use crate::{
     consensus::{Alone, Consensus, RaftConsensus, RaftSettings, SharedState, open_store},
     data_folder::{DataFolder, Owner, Seat, random_uuid},
     desk::{Desk, INQUIRIES_MAX},
+    generation::{find_successor, superseded},
     host::{Host, ThisHost},
     join::{Departure, check_unfounded, departure, join},
     random::random_bytes,
@@ -72,7 +73,7 @@ pub(crate) async fn run_on(
     let mut seat = match own.seat {
         Some(seat) => seat,
         None => {
-            tracing::info!(name = own.name, "the monitor asks the others for its number");
+            tracing::info!(name = own.name, "joining the quorum");
             let client = ControlClient::new(identity.clone(), others(&settings, &own));
             let seat = tokio::select! {
                 seat = join(&client, &own) => seat?,
@@ -87,13 +88,18 @@ pub(crate) async fn run_on(
         let is_full = has_run_out(&settings.data, &free);
         if !is_full {
             let tell = |address| serving.take().into_iter().for_each(|serving| serving(address));
-            let part = Part { settings: &settings, folder: &folder, own: &own, seat, identity: &identity };
+            let part = Part { settings: &settings, folder: &mut folder, own: &own, seat, identity: &identity };
             match part.take(tell, shutdown.as_mut(), &free).await? {
                 Ended::Asked => return Ok(()),
                 Ended::DiskFull => {}
                 Ended::Undecided => continue,
+                Ended::Retired(reason) => {
+                    let error = folder.must_be_replaced(&reason);
+                    folder.retire(reason)?;
+                    return Err(error.into());
+                }
                 Ended::Renumbered(next) => {
-                    tracing::info!(number = next.id.0, "the monitor has another number");
+                    tracing::info!(number = next.id.0, "the monitor was assigned a new rank");
                     folder.take_seat(next)?;
                     seat = next;
                     continue;
@@ -122,12 +128,14 @@ enum Ended {
     Renumbered(Seat),
     /// It takes part again, since nobody can say that it left.
     Undecided,
+    /// It must never run as this member again, for this reason.
+    Retired(String),
 }
 
 /// What a monitor takes part with.
 struct Part<'a> {
     settings: &'a MonSettings,
-    folder: &'a DataFolder,
+    folder: &'a mut DataFolder,
     own: &'a Owner,
     seat: Seat,
     identity: &'a Identity,
@@ -145,7 +153,11 @@ impl Part<'_> {
         let others = others(settings, own);
         // Words of the consensus have a client of their own: they never wait behind a request that is passed on.
         let client: Arc<dyn Calls> = Arc::new(ControlClient::new(identity.clone(), others.clone()));
-        if !own.founds.is_empty() && !folder.store().exists() {
+        let store = open_store(&folder.store()).await.map_err(|error| match error.kind {
+            ErrorKind::Damaged => folder.must_be_replaced(&error.message),
+            _ => error,
+        })?;
+        if !own.founds.is_empty() && store.is_empty()? {
             check_unfounded(&*client, own.address, &others).await?;
         }
         let host: Arc<dyn Host> = Arc::new(ThisHost { store: folder.store(), free: Arc::clone(free) });
@@ -154,23 +166,32 @@ impl Part<'_> {
             founds_at: (!own.founds.is_empty()).then_some(own.address),
             timing: settings.timing,
             entries_per_snapshot: settings.entries_per_snapshot,
-            store: open_store(&folder.store()).await?,
+            store,
             host: Arc::clone(&host),
             client: Arc::clone(&client),
         })
         .await?;
         let consensus: Arc<dyn Consensus> = Arc::new(consensus);
+        if let Some(reason) = find_successor(&client, &shared, own.address, &others).await {
+            consensus.stop().await;
+            return Ok(Ended::Retired(reason));
+        }
         let until = {
-            let consensus = Arc::clone(&consensus);
+            let (consensus, shared) = (Arc::clone(&consensus), Arc::clone(&shared));
             async move {
                 tokio::select! {
                     () = shutdown => Ok(Ended::Asked),
                     () = runs_out(&settings.data, free) => Ok(Ended::DiskFull),
-                    departure = departure(consensus, client, own, seat) => match departure {
+                    () = consensus.lost_entries() => {
+                        Ok(Ended::Retired("its store no longer has log entries that it acknowledged".to_owned()))
+                    }
+                    reason = superseded(&client, &shared, own.address) => Ok(Ended::Retired(reason)),
+                    Err(error) = follow_gate(&shared, folder) => Err(error.into()),
+                    departure = departure(Arc::clone(&consensus), Arc::clone(&client), own, seat) => match departure {
                         Departure::Renumbered(seat) => Ok(Ended::Renumbered(seat)),
                         Departure::Undecided => Ok(Ended::Undecided),
                         Departure::TakenOut => Err(anyhow::anyhow!(
-                            "mon.{} was taken out of the quorum, or replaced; its folder {} is of no use any more",
+                            "mon.{} was removed from the quorum or replaced; its directory {} can be deleted",
                             own.name,
                             settings.data.display()
                         )),
@@ -186,6 +207,17 @@ impl Part<'_> {
         // The disk may have filled faster than anybody looked, and the consensus have stopped for it.
         if ended.is_err() && has_run_out(&settings.data, free) { Ok(Ended::DiskFull) } else { ended }
     }
+}
+
+/// Waits until the upgrade gate is raised, and then locks the first release out of the data directory.
+async fn follow_gate(shared: &SharedState, folder: &mut DataFolder) -> types::Result<()> {
+    let mut epochs = shared.epoch();
+    while !shared.read().map().is_some_and(|map| map.daemons_support(Release::SECOND)) {
+        if epochs.changed().await.is_err() {
+            return Ok(());
+        }
+    }
+    folder.exclude_first_release()
 }
 
 /// Runs the only monitor of a cluster that ends with this call: nothing is kept on any disk. The kernel chooses the port
@@ -246,13 +278,8 @@ async fn serve(
     let Monitor { id, address, identity, key, others, host, admin } = monitor;
     let (name, cluster) = (identity.entity.id.clone(), identity.cluster);
     let (inquiries, heard) = mpsc::channel(INQUIRIES_MAX);
-    let service = Service {
-        id,
-        consensus: Arc::clone(&consensus),
-        shared: Arc::clone(&shared),
-        desk: inquiries,
-        client: Arc::new(ControlClient::new(identity.clone(), others)),
-    };
+    let client = Arc::new(ControlClient::new(identity.clone(), others));
+    let service = Service::new(id, Arc::clone(&consensus), Arc::clone(&shared), inquiries, client);
     let (stop, stopping) = watch::channel(false);
     let stopped = async move {
         let mut stopping = stopping;
@@ -261,7 +288,7 @@ async fn serve(
     };
     let access = ClientAccess::EntityKeys(Arc::<SharedState>::clone(&shared));
     let server = ControlServer::start(address, identity, access, Arc::new(service), stopped)
-        .with_context(|| format!("mon.{name} cannot serve"))?;
+        .with_context(|| format!("cannot start mon.{name}"))?;
     admin::declare(&admin, (id, name.as_str()), consensus.standing(), &shared, server.visitors());
     let founding = found(server.local_address())?;
     let source = SecretSource::new(random_bytes()?);
@@ -275,14 +302,15 @@ async fn serve(
         %cluster,
         address = %server.local_address(),
         version = env!("CARGO_PKG_VERSION"),
-        "the monitor serves"
+        release = Release::CURRENT.0,
+        "the monitor is serving"
     );
     serving(server.local_address());
     let mut standing = consensus.standing();
     let ended = tokio::select! {
         ended = until => ended,
         _ = standing.wait_for(|known| known.has_stopped) => {
-            Err(anyhow::anyhow!("the consensus of mon.{name} stopped; its log says why"))
+            Err(anyhow::anyhow!("the consensus of mon.{name} failed; see its log for the cause"))
         }
     };
     stop.send_replace(true);
@@ -290,7 +318,7 @@ async fn serve(
     server.stopped().await?;
     desk.abort();
     level.abort();
-    tracing::info!(name, "the monitor takes part no longer");
+    tracing::info!(name, "the monitor stopped serving");
     ended
 }
 

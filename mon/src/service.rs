@@ -8,9 +8,15 @@
 //! 2. Every request is such that a repeat does no harm (commands carry numbers), so it may be asked of one leader after
 //!    the other.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    net::SocketAddr,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
 
 use auth::EntityKey;
+use bytes::Bytes;
+use mon_state::{Census, needs_census};
 use net::{
     EntityKeys,
     control::{ControlHandler, ControlPeer},
@@ -19,31 +25,46 @@ use tokio::{
     sync::{mpsc, oneshot, watch},
     time::{Instant, timeout_at},
 };
-use types::{EntityKind, EntityName, Epoch, Error, ErrorKind, MonId, Result};
+use types::{EntityKind, EntityName, Epoch, Error, ErrorKind, MonId, Release, Result};
 use wire::{ControlReply, ControlRequest, MapShare};
 
 use crate::{
     calls::Calls,
-    consensus::{Consensus, SharedState, Standing},
+    census::{CENSUS, Clients, take_census},
+    consensus::{Consensus, SharedState, Standing, Voters},
     desk::Inquiry,
+    generation::{GENERATION, Generation, GenerationFence, is_of_later_generation},
     subscription,
 };
 
-/// How long a request may wait for a leader. Longer than the control client's patience with one monitor (5 s): whoever is
-/// held by a monitor that is cut off goes on to the next one by himself.
+/// How long a request may wait for a known leader to reply.
 const PATIENCE: Duration = Duration::from_secs(8);
+/// How long a request waits while there is no leader. The caller then learns why, and tries the next monitor.
+const NO_LEADER_PATIENCE: Duration = Duration::from_secs(1);
 /// How long one call to another monitor may take. A synced write on a busy disk, and some more.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(4);
 /// Pause before the same leader is asked again.
 const PAUSE: Duration = Duration::from_millis(100);
+/// Minimum interval of the census that lets health report a finished upgrade.
+const UPGRADE_CENSUS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The service of one monitor.
 pub(crate) struct Service {
-    pub id: MonId,
-    pub consensus: Arc<dyn Consensus>,
-    pub shared: Arc<SharedState>,
-    pub desk: mpsc::Sender<Inquiry>,
-    pub client: Arc<dyn Calls>,
+    id: MonId,
+    consensus: Arc<dyn Consensus>,
+    shared: Arc<SharedState>,
+    desk: mpsc::Sender<Inquiry>,
+    client: Arc<dyn Calls>,
+    clients: Clients,
+    next_upgrade_census: Mutex<Instant>,
+    fence: GenerationFence,
+}
+
+/// The original sender of a request.
+struct Asker {
+    entity: EntityName,
+    /// `None` if a monitor of the first release forwarded the request.
+    release: Option<Release>,
 }
 
 /// Why a leader gave no answer.
@@ -53,6 +74,94 @@ enum Unanswered {
 }
 
 impl Service {
+    pub fn new(
+        id: MonId,
+        consensus: Arc<dyn Consensus>,
+        shared: Arc<SharedState>,
+        desk: mpsc::Sender<Inquiry>,
+        client: Arc<dyn Calls>,
+    ) -> Self {
+        let (clients, fence) = Default::default();
+        Self { id, consensus, shared, desk, client, clients, next_upgrade_census: Mutex::new(Instant::now()), fence }
+    }
+
+    /// Takes a census for a command that needs one. During an upgrade, OSD beacons trigger one periodically.
+    async fn census_for(&self, request: &ControlRequest) -> Option<Census> {
+        let is_due = match request {
+            ControlRequest::Command(command) => needs_census(command),
+            ControlRequest::Beacon { .. } => self.is_upgrade_census_due(),
+            _ => false,
+        };
+        if is_due { Some(take_census(self.id, &self.clients, &self.shared, &self.client).await) } else { None }
+    }
+
+    fn is_upgrade_census_due(&self) -> bool {
+        let is_upgrading = self.shared.read().map().is_some_and(|map| !map.daemons_support(Release::CURRENT));
+        let mut next = self.next_upgrade_census.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_due = is_upgrading && *next <= Instant::now();
+        if is_due {
+            *next = Instant::now() + UPGRADE_CENSUS_INTERVAL;
+        }
+        is_due
+    }
+
+    /// Explains why there is no leader. The kind `Closed` sends the caller to the next monitor, which may have one.
+    fn no_quorum(&self) -> Error {
+        let Voters { all, silent } = self.consensus.voters();
+        let map = self.shared.read().map().cloned();
+        let name = |id: &MonId| match map.as_ref().and_then(|map| map.monitors.get(id)) {
+            Some(monitor) => format!("mon.{}", monitor.name),
+            None => format!("monitor {id}"),
+        };
+        let (own, needed) = (name(&self.id), all.len() / 2 + 1);
+        Error::closed(if all.is_empty() {
+            format!("{own} has not joined the quorum yet")
+        } else if all.len() - silent.len() >= needed {
+            format!("the monitors have no quorum yet: {own} is waiting for an election")
+        } else {
+            format!(
+                "the monitors have no quorum: {own} cannot reach {}, and a majority ({needed} of {}) is required; start \
+                 them, or see `ika mon rebuild --help` if they are lost for good",
+                silent.iter().map(name).collect::<Vec<_>>().join(", "),
+                all.len()
+            )
+        })
+    }
+
+    /// Whether this peer may read maps.
+    fn check_reader(&self, peer: &ControlPeer, have: Epoch) -> Result<()> {
+        let state = self.shared.read();
+        state.check_map_access(&peer.entity)?;
+        state.check_release(&peer.entity, peer.release)?;
+        if is_of_later_generation(have, state.epoch()) {
+            return Err(Error::closed(format!(
+                "this monitor is out of date: it has epoch {}, not {have}",
+                state.epoch()
+            )));
+        }
+        Ok(())
+    }
+
+    /// Serves a call from another monitor.
+    async fn answer_monitor(&self, peer: &ControlPeer, method: &str, body: Bytes) -> Result<Bytes> {
+        self.check_monitor(peer)?;
+        let json = match method {
+            CENSUS => serde_json::to_vec(&self.clients.report()),
+            GENERATION => serde_json::to_vec(&Generation::of(&self.shared)),
+            _ => return self.consensus.hear(method, body).await,
+        };
+        json.map(Bytes::from)
+            .map_err(|error| Error::internal(format!("cannot encode the reply to `{method}`: {error}")))
+    }
+
+    /// A monitor below the upgrade gate gets no votes, so it cannot become the leader.
+    fn check_monitor(&self, peer: &ControlPeer) -> Result<()> {
+        if peer.entity.kind != EntityKind::Mon {
+            return Err(Error::denied(format!("{} is not a monitor", peer.entity)));
+        }
+        self.shared.read().check_release(&peer.entity, peer.release)
+    }
+
     fn address_of(&self, id: MonId) -> Option<SocketAddr> {
         let state = self.shared.read();
         let published = state.map().and_then(|map| map.map().monitors.get(&id).map(|monitor| monitor.address));
@@ -63,12 +172,18 @@ impl Service {
     /// Asks this monitor's own desk.
     async fn ask_desk(
         &self,
-        asker: &EntityName,
+        asker: &Asker,
         request: &ControlRequest,
         deadline: Instant,
     ) -> Result<ControlReply, Unanswered> {
+        let epoch = self.shared.read().epoch();
+        if let Err(error) = self.fence.check(&asker.entity, request, epoch) {
+            return Ok(ControlReply::Failed(error));
+        }
+        let census = self.census_for(request).await;
         let (answer, answered) = oneshot::channel();
-        let inquiry = Inquiry { asker: asker.clone(), request: request.clone(), answer };
+        let inquiry =
+            Inquiry { asker: asker.entity.clone(), release: asker.release, census, request: request.clone(), answer };
         let sent = timeout_at(deadline, self.desk.send(inquiry)).await;
         if !matches!(sent, Ok(Ok(()))) {
             return Err(Unanswered::NotLeading);
@@ -83,13 +198,16 @@ impl Service {
     async fn ask_leader(
         &self,
         leader: MonId,
-        asker: &EntityName,
+        asker: &Asker,
         request: &ControlRequest,
         deadline: Instant,
     ) -> Result<ControlReply, Unanswered> {
         let Some(address) = self.address_of(leader) else { return Err(Unanswered::NotLeading) };
-        let forwarded =
-            ControlRequest::Forwarded { asker: asker.clone(), request: Box::new(request.clone()), release: None };
+        let forwarded = ControlRequest::Forwarded {
+            asker: asker.entity.clone(),
+            request: Box::new(request.clone()),
+            release: asker.release.map(|release| release.0),
+        };
         let timeout = FORWARD_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()));
         match self.client.call_at(address, forwarded, timeout).await {
             Ok(ControlReply::Failed(error)) if error.kind == ErrorKind::Closed => Err(Unanswered::NotLeading),
@@ -103,8 +221,9 @@ impl Service {
     }
 
     /// Finds the leader and asks it, until it answers or patience ends.
-    async fn ask(&self, asker: EntityName, request: ControlRequest) -> ControlReply {
+    async fn ask(&self, asker: Asker, request: ControlRequest) -> ControlReply {
         let deadline = Instant::now() + PATIENCE;
+        let no_leader_deadline = Instant::now() + NO_LEADER_PATIENCE;
         let mut standing = self.consensus.standing();
         loop {
             let known = *standing.borrow_and_update();
@@ -116,11 +235,14 @@ impl Service {
             match outcome {
                 Ok(reply) => return reply,
                 Err(Unanswered::NotLeading) => {
-                    if !self.wait_for_leader(known, &mut standing, deadline).await {
-                        return ControlReply::Failed(Error::retry(
-                            "no monitor leads at present; fewer than a majority of them may be up",
-                        ));
+                    let until = if known.leader.is_some() { deadline } else { no_leader_deadline };
+                    if self.wait_for_leader(known, &mut standing, until).await {
+                        continue;
                     }
+                    return ControlReply::Failed(match known.leader {
+                        Some(_) => Error::retry("the leader of the monitors did not reply in time"),
+                        None => self.no_quorum(),
+                    });
                 }
             }
         }
@@ -141,14 +263,16 @@ impl Service {
     }
 
     /// Answers what another monitor passed on, if this one leads.
-    async fn answer_forwarded(&self, peer: &EntityName, asker: &EntityName, request: &ControlRequest) -> ControlReply {
-        if peer.kind != EntityKind::Mon {
-            return ControlReply::Failed(Error::denied(format!("{peer} is no monitor and passes nothing on")));
+    async fn answer_forwarded(&self, peer: &ControlPeer, asker: &Asker, request: &ControlRequest) -> ControlReply {
+        if let Err(error) = self.check_monitor(peer) {
+            // An outdated monitor must not relay a final refusal to a caller that can use another monitor.
+            let is_outdated = peer.entity.kind == EntityKind::Mon;
+            return ControlReply::Failed(if is_outdated { Error::closed(error.message) } else { error });
         }
         let deadline = Instant::now() + FORWARD_TIMEOUT;
         match self.ask_desk(asker, request, deadline).await {
             Ok(reply) => reply,
-            Err(Unanswered::NotLeading) => ControlReply::Failed(Error::closed("this monitor does not lead")),
+            Err(Unanswered::NotLeading) => ControlReply::Failed(Error::closed("this monitor is not the leader")),
         }
     }
 }
@@ -158,7 +282,7 @@ impl EntityKeys for SharedState {
     fn key_of(&self, entity: &EntityName) -> Result<Option<EntityKey>> {
         let state = self.read();
         if state.map().is_none() {
-            return Err(Error::retry("this monitor knows nothing of the cluster yet"));
+            return Err(Error::retry("this monitor has no cluster map yet; it may be waiting for a quorum"));
         }
         Ok(state.entity(entity)?.map(|entry| entry.key))
     }
@@ -167,36 +291,29 @@ impl EntityKeys for SharedState {
 #[async_trait::async_trait]
 impl ControlHandler for Service {
     async fn handle(&self, peer: ControlPeer, request: ControlRequest) -> ControlReply {
-        let peer = peer.entity;
         match request {
-            ControlRequest::GetMaps { have } => {
-                let state = self.shared.read();
-                match state.check_map_access(&peer) {
-                    Ok(()) => ControlReply::Maps(state.share(have)),
-                    Err(error) => ControlReply::Failed(error),
-                }
+            ControlRequest::GetMaps { have } => match self.check_reader(&peer, have) {
+                Ok(()) => ControlReply::Maps(self.shared.read().share_for(have, peer.release)),
+                Err(error) => ControlReply::Failed(error),
+            },
+            ControlRequest::Consensus { method, body } => self
+                .answer_monitor(&peer, &method, body)
+                .await
+                .map_or_else(ControlReply::Failed, ControlReply::Consensus),
+            ControlRequest::Forwarded { asker, request, release } => {
+                self.answer_forwarded(&peer, &Asker { entity: asker, release: release.map(Release) }, &request).await
             }
-            ControlRequest::Consensus { method, body } => {
-                if peer.kind != EntityKind::Mon {
-                    return ControlReply::Failed(Error::denied(format!("{peer} is no monitor")));
-                }
-                match self.consensus.hear(&method, body).await {
-                    Ok(bytes) => ControlReply::Consensus(bytes),
-                    Err(error) => ControlReply::Failed(error),
-                }
-            }
-            ControlRequest::Forwarded { asker, request, .. } => self.answer_forwarded(&peer, &asker, &request).await,
-            request => self.ask(peer, request).await,
+            request => self.ask(Asker { entity: peer.entity, release: Some(peer.release) }, request).await,
         }
     }
 
     async fn subscribe(&self, peer: ControlPeer, have: Epoch) -> mpsc::Receiver<MapShare> {
-        let peer = peer.entity;
-        if let Err(error) = self.shared.read().check_map_access(&peer) {
-            tracing::info!(%error, "a subscription is refused");
-            // The other end is dropped: there is nothing to come.
+        if let Err(error) = self.check_reader(&peer, have) {
+            // Refused peers retry several times a second.
+            tracing::debug!(%error, "refused a map subscription");
             return mpsc::channel(1).1;
         }
-        subscription::subscribe(Arc::clone(&self.shared), self.consensus.standing(), peer, have)
+        let counted = (peer.entity.kind == EntityKind::Client).then(|| self.clients.count(peer.release));
+        subscription::subscribe(Arc::clone(&self.shared), self.consensus.standing(), peer, counted, have)
     }
 }

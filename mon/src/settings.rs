@@ -59,7 +59,7 @@ impl CreateSettings {
         let Beginning::Founds(members) = &self.beginning else { return Ok(()) };
         if members.len() > MONITORS_MAX {
             return Err(Error::invalid(format!(
-                "{} monitors are named; it would be at most {MONITORS_MAX}, and an odd number is best",
+                "invalid number of monitors {}: expected at most {MONITORS_MAX}, preferably an odd number",
                 members.len()
             )));
         }
@@ -136,13 +136,13 @@ impl MonSettings {
             || election_max_ms <= election_min_ms
         {
             return Err(Error::invalid(format!(
-                "heartbeat {heartbeat_ms} ms, election {election_min_ms} to {election_max_ms} ms do not fit; the \
-                 heartbeat would be 10 to 10,000 ms, the least patience two heartbeats or more, the most above the least"
+                "invalid timing (heartbeat {heartbeat_ms} ms, election timeout {election_min_ms} to {election_max_ms} ms): \
+                 expected a heartbeat of 10 to 10000 ms, a minimum timeout of at least two heartbeats, and a larger maximum"
             )));
         }
         if !(1..=1_000_000).contains(&self.entries_per_snapshot) {
             return Err(Error::invalid(format!(
-                "entries_per_snapshot = {} is out of range; it would be from 1 to 1000000",
+                "invalid entries_per_snapshot {}: expected 1 to 1000000",
                 self.entries_per_snapshot
             )));
         }

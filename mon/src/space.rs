@@ -32,7 +32,7 @@ pub(crate) type FreeBytes = Arc<dyn Fn(&Path) -> Result<u64> + Send + Sync>;
 /// What the kernel says.
 pub(crate) fn free_bytes(folder: &Path) -> Result<u64> {
     let statistics = nix::sys::statvfs::statvfs(folder)
-        .map_err(|error| Error::internal(format!("ask how full the disk of {} is: {error}", folder.display())))?;
+        .map_err(|error| Error::internal(format!("cannot get the free space of {}: {error}", folder.display())))?;
     Ok(statistics.blocks_available().saturating_mul(statistics.fragment_size()))
 }
 
@@ -45,7 +45,7 @@ async fn wait_until(folder: &Path, free: &FreeBytes, is_reached: impl Fn(u64) ->
         match free(folder) {
             Ok(bytes) if is_reached(bytes) => return,
             Ok(_) => {}
-            Err(error) => tracing::warn!(%error, "the free space is not known"),
+            Err(error) => tracing::warn!(%error, "cannot get the free disk space"),
         }
     }
 }
@@ -68,7 +68,7 @@ pub(crate) async fn wait_for_room(
     identity: &Identity,
 ) -> Result<()> {
     let sentence = format!(
-        "{} does not take part: the disk of {} is full; it goes on by itself once {} MiB are free",
+        "{} is suspended because the disk of {} is full; it resumes when {} MiB are free",
         identity.entity,
         folder.display(),
         FREE_BYTES_AGAIN >> 20
@@ -83,7 +83,7 @@ pub(crate) async fn wait_for_room(
     wait_until(folder, free, |bytes| bytes >= FREE_BYTES_AGAIN).await;
     drop(stop);
     server.stopped().await?;
-    tracing::info!("there is room on the disk again; the monitor goes on");
+    tracing::info!("disk space is available again; resuming");
     Ok(())
 }
 

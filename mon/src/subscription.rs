@@ -7,14 +7,18 @@
 
 use std::{sync::Arc, time::Duration};
 
+use net::control::ControlPeer;
 use tokio::{
     sync::{mpsc, watch},
     time::{Instant, timeout, timeout_at},
 };
-use types::{EntityName, Epoch};
+use types::Epoch;
 use wire::MapShare;
 
-use crate::consensus::{SharedState, Standing};
+use crate::{
+    census::CountedClient,
+    consensus::{SharedState, Standing},
+};
 
 /// Messages on their way to one subscriber; each holds at most a hundred increments or one map.
 const SHARES_MAX: usize = 8;
@@ -27,13 +31,15 @@ const ADRIFT_AFTER: Duration = Duration::from_secs(6);
 pub(crate) fn subscribe(
     shared: Arc<SharedState>,
     standing: watch::Receiver<Standing>,
-    peer: EntityName,
+    peer: ControlPeer,
+    counted: Option<CountedClient>,
     have: Epoch,
 ) -> mpsc::Receiver<MapShare> {
     let (sender, receiver) = mpsc::channel(SHARES_MAX);
     tokio::spawn(async move {
-        let why = serve(&shared, standing, &sender, have).await;
-        tracing::debug!(%peer, why, "a subscription ends");
+        let why = serve(&shared, standing, &peer, &sender, have).await;
+        drop(counted);
+        tracing::debug!(peer = %peer.entity, why, "a subscription ends");
     });
     receiver
 }
@@ -41,6 +47,7 @@ pub(crate) fn subscribe(
 async fn serve(
     shared: &SharedState,
     mut standing: watch::Receiver<Standing>,
+    peer: &ControlPeer,
     sender: &mpsc::Sender<MapShare>,
     have: Epoch,
 ) -> &'static str {
@@ -49,7 +56,10 @@ async fn serve(
     loop {
         epochs.borrow_and_update();
         loop {
-            let share = shared.read().share(sent);
+            if shared.read().check_release(&peer.entity, peer.release).is_err() {
+                return "the subscriber's release is no longer admitted";
+            }
+            let share = shared.read().share_for(sent, peer.release);
             let reached =
                 share.increments.last().map(|(epoch, _)| *epoch).or(share.full.as_ref().map(|(epoch, _)| *epoch));
             let Some(reached) = reached else { break };

@@ -24,6 +24,8 @@ use wire::{CommandAnswer, CommandId, CommandRequest, ControlReply, ControlReques
 
 use crate::{Beginning, CreateSettings, MonSettings, create, is_created, members_in_order, run, run::run_on};
 
+mod recovery;
+
 /// For one command, elections and restarts included, on a busy machine.
 const COMMAND_DEADLINE: Duration = Duration::from_secs(60);
 
@@ -101,7 +103,7 @@ impl Monitors {
         runtime.spawn(async move {
             let serves = move |address| told.send(address).unwrap();
             if let Err(error) = run(settings, serves, std::future::pending()).await {
-                assert!(error.to_string().contains("was taken out of the quorum"), "{error:#}");
+                assert!(error.to_string().contains("was removed from the quorum"), "{error:#}");
             }
         });
         serving.recv_timeout(Duration::from_secs(30)).unwrap();
@@ -154,7 +156,7 @@ impl Operator {
                 Ok(ControlReply::Failed(error)) | Err(error) => error,
                 Ok(other) => panic!("{}: {other:?}", request.prefix),
             };
-            assert_eq!(error.kind, ErrorKind::Retry, "{}: {error}", request.prefix);
+            assert!(matches!(error.kind, ErrorKind::Retry | ErrorKind::Closed), "{}: {error}", request.prefix);
             assert!(Instant::now() < deadline, "{}: {error}", request.prefix);
         }
     }
@@ -498,7 +500,7 @@ fn a_full_disk_is_told_to_whoever_asks_and_the_monitor_comes_back_when_there_is_
         loop {
             let request = ControlRequest::Command(operator.request("config-key ls"));
             match client.call(request, Duration::from_secs(1)).await {
-                Err(error) if error.message.contains("is full; it goes on by itself once 192 MiB are free") => break,
+                Err(error) if error.message.contains("is full; it resumes when 192 MiB are free") => break,
                 _ => assert!(Instant::now() < deadline, "the monitor steps aside"),
             }
         }

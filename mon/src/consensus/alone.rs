@@ -15,7 +15,7 @@ use mon_state::{Applied, Members, MembershipStep, State, Vitals, decode_entry};
 use tokio::sync::watch;
 use types::{Error, MonId, Result};
 
-use super::{Consensus, SharedState, Standing};
+use super::{Consensus, SharedState, Standing, Voters};
 
 /// Agreement without others.
 pub(crate) struct Alone {
@@ -55,8 +55,16 @@ impl Consensus for Alone {
         Members { voters: own.clone(), answering: own, ..Members::default() }
     }
 
+    fn voters(&self) -> Voters {
+        Voters { all: BTreeSet::from([self.id]), silent: BTreeSet::new() }
+    }
+
+    async fn lost_entries(&self) {
+        std::future::pending().await
+    }
+
     async fn change_members(&self, _: MembershipStep) -> Result<()> {
-        Err(Error::invalid("a monitor in memory takes no others"))
+        Err(Error::invalid("an in-memory monitor cannot have other members"))
     }
 
     async fn vitals(&self) -> BTreeMap<MonId, Vitals> {
@@ -80,7 +88,7 @@ impl Consensus for Alone {
     }
 
     async fn hear(&self, method: &str, _: Bytes) -> Result<Bytes> {
-        Err(Error::invalid(format!("this monitor has no others who could say `{method}`")))
+        Err(Error::invalid(format!("an in-memory monitor does not serve the method `{method}`")))
     }
 
     async fn stop(&self) {

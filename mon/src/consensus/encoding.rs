@@ -16,12 +16,12 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8], what: &str) -> Result<T>
         [VERSION, body @ ..] => {
             let (value, rest) =
                 postcard::take_from_bytes(body).map_err(|error| Error::damaged(format!("decode {what}: {error}")))?;
-            if rest.is_empty() { Ok(value) } else { Err(Error::damaged(format!("decode {what}: bytes follow it"))) }
+            if rest.is_empty() { Ok(value) } else { Err(Error::damaged(format!("decode {what}: trailing bytes"))) }
         }
         [version, ..] => {
-            Err(Error::invalid(format!("decode {what}: it has version {version}, this program knows {VERSION}")))
+            Err(Error::invalid(format!("decode {what}: unsupported version {version}, expected {VERSION}")))
         }
-        [] => Err(Error::damaged(format!("decode {what}: it is empty"))),
+        [] => Err(Error::damaged(format!("decode {what}: the value is empty"))),
     }
 }
 
@@ -37,7 +37,7 @@ mod tests {
         assert!(decode::<(u64, String)>(&[], "pair").is_err());
         assert_eq!(
             decode::<u64>(&[9, 1], "number").unwrap_err().message,
-            "decode number: it has version 9, this program knows 1"
+            "decode number: unsupported version 9, expected 1"
         );
     }
 }

@@ -8,6 +8,7 @@
 //! 2. Writes follow one another in the order in which the library asked; each is awaited.
 //! 3. The log has no hole: what is truncated or purged goes in one batch.
 //! 4. An entry is purged only when a snapshot that covers it is synced.
+//! 5. A snapshot never replaces a newer one, and is read together with its own description.
 //!
 //! After a crash: what was synced is there, perhaps with more entries behind it; the library sorts out which count.
 
@@ -24,7 +25,7 @@ use openraft::{
     storage::{LogFlushed, RaftLogStorage},
 };
 use serde::{Serialize, de::DeserializeOwned};
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use types::{Error, Result};
 
 use super::{
@@ -32,6 +33,7 @@ use super::{
     encoding::{decode, encode},
     key_values::{Change, Durability, Family, KeyValues},
     raft::{LogEntry, Types},
+    state_machine::Meta,
 };
 
 const VOTE: &[u8] = b"vote";
@@ -40,10 +42,10 @@ const PURGED: &[u8] = b"purged";
 /// The newest snapshot's description and its bytes.
 const SNAPSHOT_META: &[u8] = b"snapshot_meta";
 const SNAPSHOT: &[u8] = b"snapshot";
-/// Entries read for a follower at a time, in number and in bytes: with one entry more, which may have 20 MiB at the very
-/// worst (`mon-state` bounds it), a call still fits `CONTROL_MESSAGE_BYTES_MAX`.
+/// Limits of one batch for a follower. The entry that crosses the byte limit is included; `mon-state` bounds it to 20 MiB,
+/// so a call fits `CONTROL_MESSAGE_BYTES_MAX`. A failed call repeats the whole batch, so the limit is small.
 const ENTRIES_READ_MAX: u64 = 32;
-const ENTRIES_READ_BYTES: usize = 16 << 20;
+const ENTRIES_READ_BYTES: usize = 256 << 10;
 
 type StoreResult<T> = std::result::Result<T, StorageError<u64>>;
 
@@ -52,6 +54,9 @@ type StoreResult<T> = std::result::Result<T, StorageError<u64>>;
 pub(crate) struct LogStore {
     disk: Arc<dyn KeyValues>,
     covered: Arc<watch::Sender<Covered>>,
+    /// Held while the snapshot is written or read. The library builds a snapshot in a separate task, which can finish
+    /// after a newer snapshot from the leader was installed.
+    snapshot_lock: Arc<Mutex<()>>,
 }
 
 /// The last index that a synced snapshot covers, or why there will be no more snapshots.
@@ -75,24 +80,39 @@ fn put_snapshot(meta: Vec<u8>, snapshot: Bytes) -> Vec<Change> {
 
 /// Makes a store at this path that holds nothing but a snapshot.
 pub(super) fn plant_snapshot(path: &Path, meta: Vec<u8>, snapshot: Bytes) -> Result<()> {
-    Database::open(path)?.write_now(&put_snapshot(meta, snapshot), Durability::Synced)
+    Database::create(path)?.write_now(&put_snapshot(meta, snapshot), Durability::Synced)
+}
+
+/// Creates an empty store.
+pub(crate) fn create_store(path: &Path) -> Result<()> {
+    Database::create(path).map(drop)
 }
 
 impl LogStore {
-    /// Opens the store in a monitor's folder, and makes it when it is new.
+    /// Opens an existing store. Fails with `Damaged` if it may have lost a vote or an entry.
     pub fn open(path: &Path) -> Result<Self> {
         Ok(Self::new(Arc::new(Database::open(path)?)))
     }
 
     /// A store on this disk.
     pub fn new(disk: Arc<dyn KeyValues>) -> Self {
-        Self { disk, covered: Arc::new(watch::Sender::new(Ok(None))) }
+        Self { disk, covered: Arc::new(watch::Sender::new(Ok(None))), snapshot_lock: Arc::default() }
     }
 
-    /// Replaces the snapshot, whole, by one that covers the log up to this index.
-    pub(super) async fn save_snapshot(&self, through: Option<u64>, meta: Vec<u8>, snapshot: Bytes) -> Result<()> {
-        self.disk.write(put_snapshot(meta, snapshot), Durability::Synced).await?;
-        self.cover(Ok(through));
+    /// Whether this monitor has never voted or received anything.
+    pub fn is_empty(&self) -> Result<bool> {
+        Ok(self.disk.last(Family::Meta)?.is_none() && self.disk.last(Family::Log)?.is_none())
+    }
+
+    /// Replaces the snapshot atomically, unless the stored one is newer.
+    pub(super) async fn save_snapshot(&self, meta: &Meta, snapshot: Bytes) -> Result<()> {
+        let _exclusive = self.snapshot_lock.lock().await;
+        let stored: Option<Meta> = self.get_value(SNAPSHOT_META, "snapshot description")?;
+        if stored.is_some_and(|stored| stored.last_log_id > meta.last_log_id) {
+            return Ok(());
+        }
+        self.disk.write(put_snapshot(encode(meta)?, snapshot), Durability::Synced).await?;
+        self.cover(Ok(meta.last_log_id.map(|id| id.index)));
         Ok(())
     }
 
@@ -106,11 +126,17 @@ impl LogStore {
         });
     }
 
-    /// The newest snapshot's description and its bytes.
-    pub(super) fn snapshot(&self) -> Result<Option<(Vec<u8>, Vec<u8>)>> {
-        let Some(meta) = self.disk.get(Family::Meta, SNAPSHOT_META)? else { return Ok(None) };
+    /// The newest snapshot, while snapshots may be written concurrently.
+    pub(super) async fn current_snapshot(&self) -> Result<Option<(Meta, Vec<u8>)>> {
+        let _exclusive = self.snapshot_lock.lock().await;
+        self.snapshot()
+    }
+
+    /// The newest snapshot. Only for use before the consensus starts.
+    pub(super) fn snapshot(&self) -> Result<Option<(Meta, Vec<u8>)>> {
+        let Some(meta) = self.get_value(SNAPSHOT_META, "snapshot description")? else { return Ok(None) };
         let bytes = self.disk.get(Family::Meta, SNAPSHOT)?;
-        Ok(Some((meta, bytes.ok_or_else(|| Error::damaged("a snapshot's description has no snapshot"))?)))
+        Ok(Some((meta, bytes.ok_or_else(|| Error::damaged("the store has snapshot metadata but no snapshot"))?)))
     }
 
     fn get_value<T: DeserializeOwned>(&self, key: &[u8], what: &str) -> Result<Option<T>> {
@@ -122,11 +148,12 @@ impl LogStore {
     }
 
     /// Entries from `begin` up to before `end`; ends earlier when they have more than so many bytes.
-    fn entries(&self, begin: u64, end: Option<u64>, bytes_max: usize) -> Result<Vec<LogEntry>> {
+    pub(super) fn entries(&self, begin: u64, end: Option<u64>, bytes_max: usize) -> Result<Vec<LogEntry>> {
         let mut bytes = 0;
         let mut entries = Vec::new();
         self.disk.scan(Family::Log, &begin.to_be_bytes(), &mut |key, value| {
-            let key: [u8; 8] = key.try_into().map_err(|_| Error::damaged("read the log: a key has not eight bytes"))?;
+            let key: [u8; 8] =
+                key.try_into().map_err(|_| Error::damaged("invalid key in the Raft log: expected 8 bytes"))?;
             if end.is_some_and(|end| u64::from_be_bytes(key) >= end) {
                 return Ok(ControlFlow::Break(()));
             }

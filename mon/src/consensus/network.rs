@@ -5,6 +5,8 @@
 //! Invariants
 //! 1. A call reaches only the member that it is for: who took over an address, or came back with an empty folder, must
 //!    not answer for what another one promised.
+//! 2. A member that no longer has an entry that it acknowledged is told to stop, and counts as unreachable from then on.
+//!    The library assumes that this never happens.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,13 +17,9 @@ use std::{
 
 use bytes::Bytes;
 use openraft::{
-    BasicNode,
-    error::{InstallSnapshotError, RPCError, RaftError, RemoteError, SnapshotMismatch, Unreachable},
-    network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory},
-    raft::{
-        AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse, VoteRequest,
-        VoteResponse,
-    },
+    BasicNode, LogId, Vote,
+    error::SnapshotMismatch,
+    raft::{AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotResponse},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::time::Instant;
@@ -41,8 +39,7 @@ pub(super) const SNAPSHOT: &str = "snapshot";
 pub(super) const DISMISSED: &str = "dismissed";
 pub(super) const HOST: &str = "host";
 pub(super) const PROSPECT: &str = "prospect";
-/// Pause after a member could not be reached. Shorter than the least patience of an election.
-const PAUSE: Duration = Duration::from_millis(200);
+pub(super) const LOST: &str = "lost";
 
 /// To whom a call is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,7 +56,7 @@ impl Addressee {
             return Ok(call);
         }
         Err(Error::invalid(format!(
-            "this {what} is for monitor {} of line {}; here is monitor {} of line {}",
+            "this {what} is for monitor {} of generation {}, but reached monitor {} of generation {}",
             meant.member, meant.group, self.member, self.group
         )))
     }
@@ -84,11 +81,37 @@ pub(super) struct HostReport {
 pub(super) struct Contacts {
     last: Mutex<BTreeMap<u64, Instant>>,
     led: Mutex<Option<Instant>>,
+    logs: Mutex<BTreeMap<u64, FollowerLog>>,
+}
+
+/// What a leader knows about a follower's log.
+#[derive(Debug, Clone, Copy)]
+enum FollowerLog {
+    /// The follower acknowledged this position to the leader with this vote.
+    Acknowledged(Vote<u64>, Option<LogId<u64>>),
+    /// The follower lost entries that it had acknowledged.
+    Lost,
 }
 
 impl Contacts {
     fn note(&self, member: u64) {
         self.last.lock().unwrap_or_else(PoisonError::into_inner).insert(member, Instant::now());
+    }
+
+    fn log_of(&self, member: u64) -> Option<FollowerLog> {
+        self.logs.lock().unwrap_or_else(PoisonError::into_inner).get(&member).copied()
+    }
+
+    /// Replies can arrive out of order, so an acknowledgement never replaces a later one.
+    fn note_log(&self, member: u64, next: FollowerLog) {
+        let mut logs = self.logs.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = logs.entry(member).or_insert(next);
+        match (*known, next) {
+            (FollowerLog::Lost, _) => {}
+            (FollowerLog::Acknowledged(vote, position), FollowerLog::Acknowledged(next_vote, next_position))
+                if (next_vote, next_position) < (vote, position) => {}
+            _ => *known = next,
+        }
     }
 
     pub fn note_leader(&self) {
@@ -123,18 +146,55 @@ pub(super) struct Connection {
     contacts: Arc<Contacts>,
 }
 
-impl RaftNetworkFactory<Types> for Network {
-    type Network = Connection;
-
-    async fn new_client(&mut self, target: u64, node: &BasicNode) -> Connection {
-        let address =
-            node.addr.parse().map_err(|_| Error::invalid(format!("monitor {target} has no address: `{}`", node.addr)));
+impl Network {
+    pub fn connect(&self, target: u64, node: &BasicNode) -> Connection {
+        let address = node
+            .addr
+            .parse()
+            .map_err(|_| Error::invalid(format!("monitor {target} has an invalid address `{}`", node.addr)));
         let to = Addressee { group: self.group, member: target };
         Connection { to, address, client: Arc::clone(&self.client), contacts: Arc::clone(&self.contacts) }
     }
 }
 
 impl Connection {
+    pub fn member(&self) -> u64 {
+        self.to.member
+    }
+
+    /// Sends entries or a heartbeat, and checks that the follower still has what it acknowledged to this leader.
+    pub async fn append(&self, rpc: &AppendEntriesRequest<Types>, ttl: Duration) -> Result<AppendEntriesResponse<u64>> {
+        let member = self.to.member;
+        // Read before the call: an acknowledgement that arrives meanwhile says nothing about the time of this call.
+        let acknowledged = match self.contacts.log_of(member) {
+            Some(FollowerLog::Lost) => return Err(self.report_loss(ttl).await),
+            Some(FollowerLog::Acknowledged(vote, position)) if vote == rpc.vote => position,
+            _ => None,
+        };
+        let response = self.call(APPEND, rpc, ttl).await?;
+        match response {
+            AppendEntriesResponse::Success => {
+                let position = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
+                self.contacts.note_log(member, FollowerLog::Acknowledged(rpc.vote, position));
+            }
+            AppendEntriesResponse::Conflict if rpc.prev_log_id <= acknowledged => {
+                tracing::error!(member, "a monitor has lost log entries that it acknowledged and must be replaced");
+                self.contacts.note_log(member, FollowerLog::Lost);
+                return Err(self.report_loss(ttl).await);
+            }
+            _ => {}
+        }
+        Ok(response)
+    }
+
+    /// Tells the member to stop. Each later append repeats this, so a failure is only logged.
+    async fn report_loss(&self, ttl: Duration) -> Error {
+        if let Err(error) = self.call::<_, ()>(LOST, &(), ttl).await {
+            tracing::debug!(%error, "cannot tell a monitor that it lost entries");
+        }
+        Error::damaged(format!("monitor {} has lost log entries that it acknowledged", self.to.member))
+    }
+
     /// Asks whether somebody was taken out of the members. Only the leader ever says yes.
     pub async fn is_dismissed(&self, member: u64, ttl: Duration) -> Result<bool> {
         self.call(DISMISSED, &member, ttl).await
@@ -150,60 +210,17 @@ impl Connection {
         self.call(PROSPECT, &asker, ttl).await
     }
 
-    async fn call<Q: Serialize, R: DeserializeOwned>(&self, method: &str, request: &Q, ttl: Duration) -> Result<R> {
+    pub async fn call<Q: Serialize, R: DeserializeOwned>(&self, method: &str, request: &Q, ttl: Duration) -> Result<R> {
         let address = self.address.clone()?;
         let body = Bytes::from(encode(&(self.to, request))?);
         let request = ControlRequest::Consensus { method: method.to_owned(), body };
         match self.client.call_at(address, request, ttl).await? {
             ControlReply::Consensus(body) => {
                 self.contacts.note(self.to.member);
-                decode(&body, "a monitor's answer")
+                decode(&body, "a monitor's reply")
             }
             ControlReply::Failed(error) => Err(error),
-            other => Err(Error::internal(format!("monitor {} answers {other:?}", self.to.member))),
+            other => Err(Error::internal(format!("unexpected reply from monitor {}: {other:?}", self.to.member))),
         }
-    }
-
-    fn failed<E: std::error::Error>(error: &Error) -> RPCError<u64, BasicNode, E> {
-        tracing::debug!(%error, "a call to another monitor failed");
-        // Whatever it was, the next try waits a moment: the library would repeat a `NetworkError` at once.
-        RPCError::Unreachable(Unreachable::new(error))
-    }
-}
-
-impl RaftNetwork<Types> for Connection {
-    async fn append_entries(
-        &mut self,
-        rpc: AppendEntriesRequest<Types>,
-        option: RPCOption,
-    ) -> std::result::Result<AppendEntriesResponse<u64>, RPCError<u64, BasicNode, RaftError<u64>>> {
-        self.call(APPEND, &rpc, option.hard_ttl()).await.map_err(|error| Self::failed(&error))
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        rpc: InstallSnapshotRequest<Types>,
-        option: RPCOption,
-    ) -> std::result::Result<InstallSnapshotResponse<u64>, RPCError<u64, BasicNode, RaftError<u64, InstallSnapshotError>>>
-    {
-        match self.call(SNAPSHOT, &rpc, option.hard_ttl()).await.map_err(|error| Self::failed(&error))? {
-            SnapshotReply::Taken(response) => Ok(response),
-            SnapshotReply::Mismatch(mismatch) => {
-                let error = RaftError::APIError(InstallSnapshotError::SnapshotMismatch(mismatch));
-                Err(RPCError::RemoteError(RemoteError::new(self.to.member, error)))
-            }
-        }
-    }
-
-    async fn vote(
-        &mut self,
-        rpc: VoteRequest<u64>,
-        option: RPCOption,
-    ) -> std::result::Result<VoteResponse<u64>, RPCError<u64, BasicNode, RaftError<u64>>> {
-        self.call(VOTE, &rpc, option.hard_ttl()).await.map_err(|error| Self::failed(&error))
-    }
-
-    fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(PAUSE))
     }
 }

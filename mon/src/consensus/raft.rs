@@ -18,21 +18,24 @@ use openraft::{
     BasicNode, ChangeMembers, Config, EntryPayload, Raft, RaftLogReader, RaftMetrics, SnapshotPolicy, StorageError,
     Vote,
     error::{InstallSnapshotError, RaftError},
-    network::RaftNetworkFactory,
     raft::AppendEntriesResponse,
     storage::{RaftLogStorage, RaftStateMachine},
 };
 use serde::{Deserialize, Serialize};
-use tokio::{sync::watch, task::JoinHandle, time};
-use types::{Epoch, Error, MonId, Result};
+use tokio::{
+    sync::{Notify, watch},
+    task::JoinHandle,
+    time,
+};
+use types::{Epoch, Error, ErrorKind, MonId, Result};
 
 use super::{
-    Consensus, Standing,
+    Consensus, Standing, Voters,
     encoding::encode,
     first_election::{Claim, FirstElection, Prospect},
     log_store::LogStore,
     network::{
-        APPEND, Addressee, Connection, Contacts, DISMISSED, HOST, HostReport, Network, PROSPECT, SNAPSHOT,
+        APPEND, Addressee, Connection, Contacts, DISMISSED, HOST, HostReport, LOST, Network, PROSPECT, SNAPSHOT,
         SnapshotReply, VOTE,
     },
     state_machine::{SharedState, StateMachine},
@@ -42,8 +45,8 @@ use crate::{calls::Calls, data_folder::Seat, host::Host, settings::Timing};
 /// Of the entries between two snapshots, one in so many stays behind the newest one, so that a follower that was away for
 /// a moment needs no snapshot.
 const ENTRIES_KEPT_DIVISOR: u64 = 5;
-/// Bytes of a snapshot in one message; well below `CONTROL_MESSAGE_BYTES_MAX`.
-const SNAPSHOT_CHUNK_BYTES: u64 = 8 << 20;
+/// Bytes of a snapshot in one message. Small enough to cross a slow link within the timeout.
+const SNAPSHOT_CHUNK_BYTES: u64 = 512 << 10;
 /// For one chunk of a snapshot to arrive and be written.
 const SNAPSHOT_TIMEOUT_MS: u64 = 10_000;
 /// Entries in one call to a follower.
@@ -56,6 +59,8 @@ const QUORUM_LOST_AFTER_MS: u64 = 3000;
 const LEADER_LOST_AFTER: Duration = Duration::from_millis(QUORUM_LOST_AFTER_MS);
 /// A member that did not answer for so long counts as down: eight heartbeats.
 const CONTACT_LOST_AFTER: Duration = Duration::from_millis(2000);
+/// A candidate calls the other voters once per election, so it needs longer to call one of them silent.
+const VOTER_SILENT_AFTER: Duration = Duration::from_secs(6);
 
 /// For another member to answer a question that its disk has no part in.
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(2);
@@ -113,6 +118,7 @@ pub(crate) struct RaftConsensus {
     standing: watch::Sender<Standing>,
     watcher: JoinHandle<()>,
     first_election: Arc<FirstElection>,
+    lost_entries: Notify,
 }
 
 impl RaftConsensus {
@@ -138,7 +144,7 @@ impl RaftConsensus {
             ..Config::default()
         };
         let config =
-            config.validate().map_err(|error| Error::invalid(format!("the consensus settings do not fit: {error}")))?;
+            config.validate().map_err(|error| Error::invalid(format!("invalid consensus settings: {error}")))?;
         let contacts = Arc::new(Contacts::default());
         let Seat { id, group } = settings.seat;
         let network = Network { group, client: Arc::clone(&settings.client), contacts: Arc::clone(&contacts) };
@@ -153,15 +159,26 @@ impl RaftConsensus {
             let alone = BTreeMap::from([(id.0, BasicNode { addr: address.to_string() })]);
             raft.initialize(alone)
                 .await
-                .map_err(|error| Error::internal(format!("found the line of monitors: {error}")))?;
+                .map_err(|error| Error::internal(format!("cannot bootstrap the monitor cluster: {error}")))?;
         }
         let standing = watch::Sender::new(Standing::default());
         let watcher = tokio::spawn(watch_standing(id, raft.metrics(), Arc::clone(&contacts), standing.clone()));
         let own = Addressee { group, member: id.0 };
         let (client, host) = (settings.client, settings.host);
-        let consensus = Self { own, id, raft, contacts, client, host, standing, watcher, first_election };
+        let consensus = Self {
+            own,
+            id,
+            raft,
+            contacts,
+            client,
+            host,
+            standing,
+            watcher,
+            first_election,
+            lost_entries: Notify::new(),
+        };
         if founded {
-            consensus.begin_first_election(settings.timing).await;
+            consensus.begin_first_election(settings.timing);
         } else {
             consensus.first_election.end();
         }
@@ -171,13 +188,13 @@ impl RaftConsensus {
 
 impl RaftConsensus {
     /// Stands for election at once if nobody leads, and not at all while the others say that somebody does.
-    async fn begin_first_election(&self, timing: Timing) {
+    fn begin_first_election(&self, timing: Timing) {
         let membership = Arc::clone(&self.raft.metrics().borrow().membership_config);
         let voters = membership.membership().get_joint_config().clone();
         if !membership.voter_ids().any(|voter| voter == self.id.0) {
             return self.first_election.end();
         }
-        let others = self.connections(self.others()).await;
+        let others = self.connections(&self.others());
         let others: BTreeMap<_, _> =
             others.into_iter().filter(|(id, _)| membership.voter_ids().any(|voter| voter == *id)).collect();
         // As long as a follower waits for a leader whom it knows.
@@ -187,7 +204,7 @@ impl RaftConsensus {
         tokio::spawn(async move {
             // An error means that the consensus has ended, which its watcher tells.
             if election.shall_stand(&others, &voters, patience).await && raft.trigger().elect().await.is_ok() {
-                tracing::info!("nobody leads, and this monitor stands for election at once");
+                tracing::info!("no leader found; starting an election");
             }
             election.end();
             raft.runtime_config().elect(true);
@@ -202,14 +219,10 @@ impl RaftConsensus {
         nodes.filter(|(id, _)| **id != self.own.member).map(|(id, node)| (*id, node.clone())).collect()
     }
 
-    async fn connections(&self, members: BTreeMap<u64, BasicNode>) -> Vec<(u64, Connection)> {
+    fn connections(&self, members: &BTreeMap<u64, BasicNode>) -> Vec<(u64, Connection)> {
         let contacts = Arc::clone(&self.contacts);
-        let mut network = Network { group: self.own.group, client: Arc::clone(&self.client), contacts };
-        let mut connections = Vec::new();
-        for (id, node) in members {
-            connections.push((id, network.new_client(id, &node).await));
-        }
-        connections
+        let network = Network { group: self.own.group, client: Arc::clone(&self.client), contacts };
+        members.iter().map(|(id, node)| (*id, network.connect(*id, node))).collect()
     }
 
     /// A leader spoke to this monitor. Whoever waits for one hears of it at once.
@@ -225,7 +238,7 @@ impl RaftConsensus {
     /// cannot be taken back without him, and his disk may be gone for ever.
     async fn check_majority(&self, voters: &BTreeSet<MonId>) -> Result<()> {
         let mut answering = usize::from(voters.contains(&self.id));
-        for (id, connection) in self.connections(self.others()).await {
+        for (id, connection) in self.connections(&self.others()) {
             if answering * 2 > voters.len() {
                 break;
             }
@@ -236,7 +249,7 @@ impl RaftConsensus {
         if answering * 2 > voters.len() {
             return Ok(());
         }
-        Err(Error::retry(format!("only {answering} of the {} monitors that would vote answer", voters.len())))
+        Err(Error::retry(format!("only {answering} of the {} future voters are reachable", voters.len())))
     }
 }
 
@@ -272,7 +285,7 @@ pub(super) async fn forget_departure(
             let EntryPayload::Membership(membership) = &entry.payload else { continue };
             let voted = std::mem::replace(&mut votes, membership.voter_ids().any(|voter| voter == id.0));
             if voted && !votes && Some(entry.log_id) > certain {
-                tracing::info!(position = %entry.log_id, "this monitor takes part until others agree that it leaves");
+                tracing::info!(position = %entry.log_id, "remaining a voter until the removal of this monitor is committed");
                 return store.truncate(entry.log_id).await;
             }
         }
@@ -285,7 +298,7 @@ pub(crate) async fn open_store(path: &Path) -> Result<LogStore> {
     let deadline = time::Instant::now() + OPEN_WITHIN;
     loop {
         match LogStore::open(path) {
-            Err(error) if time::Instant::now() < deadline && error.message.contains("lock") => {
+            Err(error) if time::Instant::now() < deadline && error.kind == ErrorKind::Retry => {
                 time::sleep_until(time::Instant::now() + STANDING_INTERVAL).await;
             }
             outcome => return outcome,
@@ -311,7 +324,7 @@ fn tell_standing(standing: &watch::Sender<Standing>, next: Standing) {
     standing.send_if_modified(|known| {
         let changed = *known != next;
         if changed {
-            tracing::info!(leader = next.leader.map(|leader| leader.0), term = next.term, "who leads has changed");
+            tracing::info!(leader = next.leader.map(|leader| leader.0), term = next.term, "the leader changed");
         }
         *known = next;
         changed
@@ -341,7 +354,7 @@ async fn watch_standing(
 }
 
 fn not_started(error: impl std::fmt::Display) -> Error {
-    Error::damaged(format!("start the consensus: {error}"))
+    Error::damaged(format!("cannot start the consensus: {error}"))
 }
 
 /// Whether the newest membership here is agreed on. One that is not applied may yet be undone.
@@ -350,7 +363,7 @@ fn is_membership_certain(metrics: &RaftMetrics<u64, BasicNode>) -> bool {
 }
 
 fn not_leading(error: &impl std::fmt::Display) -> Error {
-    Error::retry(format!("this monitor could not have it agreed on: {error}"))
+    Error::retry(format!("the quorum did not confirm the request: {error}"))
 }
 
 #[async_trait::async_trait]
@@ -364,6 +377,18 @@ impl Consensus for RaftConsensus {
 
     async fn read_index(&self) -> Result<()> {
         self.raft.ensure_linearizable().await.map(drop).map_err(|error| not_leading(&error))
+    }
+
+    fn voters(&self) -> Voters {
+        let metrics = self.raft.metrics();
+        let all: BTreeSet<MonId> = metrics.borrow().membership_config.voter_ids().map(MonId).collect();
+        let heard = self.contacts.within(VOTER_SILENT_AFTER);
+        let silent = all.iter().copied().filter(|id| *id != self.id && !heard.contains(id)).collect();
+        Voters { all, silent }
+    }
+
+    async fn lost_entries(&self) {
+        self.lost_entries.notified().await;
     }
 
     fn standing(&self) -> watch::Receiver<Standing> {
@@ -419,7 +444,7 @@ impl Consensus for RaftConsensus {
         if let Ok(free_bytes) = self.host.free_bytes() {
             vitals.insert(self.id, Vitals { clock_ahead_ms: 0, free_bytes });
         }
-        for (id, connection) in self.connections(self.others()).await {
+        for (id, connection) in self.connections(&self.others()) {
             let sent = self.host.wall_ms();
             if let Ok(HostReport { wall_ms, free_bytes }) = connection.host(QUESTION_TIMEOUT).await {
                 vitals.insert(MonId(id), Vitals::new(sent, self.host.wall_ms(), wall_ms, free_bytes));
@@ -431,7 +456,7 @@ impl Consensus for RaftConsensus {
     async fn is_dismissed(&self, also: &BTreeMap<MonId, SocketAddr>) -> bool {
         let mut others = self.others();
         others.extend(also.iter().map(|(id, address)| (id.0, BasicNode { addr: address.to_string() })));
-        for (_, connection) in self.connections(others).await {
+        for (_, connection) in self.connections(&others) {
             if let Ok(true) = connection.is_dismissed(self.own.member, QUESTION_TIMEOUT).await {
                 return true;
             }
@@ -458,7 +483,8 @@ impl Consensus for RaftConsensus {
     }
 
     async fn hear(&self, method: &str, body: Bytes) -> Result<Bytes> {
-        let refused = |error: &dyn std::fmt::Display| Error::retry(format!("this monitor cannot answer: {error}"));
+        let refused =
+            |error: &dyn std::fmt::Display| Error::retry(format!("this monitor cannot handle the call: {error}"));
         let reply = match method {
             APPEND => {
                 let request = self.own.open(&body, "append call")?;
@@ -489,7 +515,7 @@ impl Consensus for RaftConsensus {
                 encode(&reply)?
             }
             DISMISSED => {
-                let member: u64 = self.own.open(&body, "question for a member")?;
+                let member: u64 = self.own.open(&body, "membership query")?;
                 // Who hears yes ends for good. A follower may know members of long ago, or none yet.
                 let leads = self.read_index().await.is_ok();
                 let metrics = self.raft.metrics();
@@ -498,23 +524,28 @@ impl Consensus for RaftConsensus {
                 encode(&(leads && !is_member && is_membership_certain(&metrics)))?
             }
             PROSPECT => {
-                let asker: Claim = self.own.open(&body, "question for a leader")?;
+                let asker: Claim = self.own.open(&body, "leader query")?;
                 // Who asks leads no more, whatever was heard of him before.
                 let is_led = self.standing.borrow().leader.is_some_and(|leader| leader.0 != asker.member);
                 encode(&if is_led { Prospect::Led } else { self.first_election.answer(asker) })?
             }
             HOST => {
-                let () = self.own.open(&body, "question for the host")?;
+                let () = self.own.open(&body, "host query")?;
                 encode(&HostReport { wall_ms: self.host.wall_ms(), free_bytes: self.host.free_bytes()? })?
             }
-            other => return Err(Error::invalid(format!("monitors do not call `{other}`"))),
+            LOST => {
+                let () = self.own.open(&body, "report of lost entries")?;
+                self.lost_entries.notify_one();
+                encode(&())?
+            }
+            other => return Err(Error::invalid(format!("unknown monitor method `{other}`"))),
         };
         Ok(reply.into())
     }
 
     async fn stop(&self) {
         if let Err(error) = self.raft.shutdown().await {
-            tracing::warn!(%error, "the consensus task did not end well");
+            tracing::warn!(%error, "the consensus task did not shut down cleanly");
         }
         self.watcher.abort();
         self.first_election.end();

@@ -26,13 +26,14 @@ use tokio::sync::watch;
 use types::{Epoch, MonId, Result};
 
 use super::{
-    encoding::{decode, encode},
+    database::Database,
+    encoding::encode,
     log_store::{LogStore, any, plant_snapshot},
     raft::{LogEntry, Response, Types},
 };
 
 type StoreResult<T> = std::result::Result<T, StorageError<u64>>;
-type Meta = SnapshotMeta<u64, BasicNode>;
+pub(super) type Meta = SnapshotMeta<u64, BasicNode>;
 
 /// The applied state, for everybody in this process to read.
 #[derive(Debug)]
@@ -62,6 +63,12 @@ impl SharedState {
         self.epoch.subscribe()
     }
 
+    /// The addresses of the monitors in the applied map.
+    pub fn monitor_addresses(&self) -> BTreeMap<MonId, SocketAddr> {
+        let state = self.read();
+        state.map().iter().flat_map(|map| &map.monitors).map(|(id, monitor)| (*id, monitor.address)).collect()
+    }
+
     /// Tells who follows the epoch. Called after entries were applied.
     pub(super) fn publish(&self) {
         let epoch = self.read().epoch();
@@ -86,6 +93,29 @@ pub(crate) fn plant(path: &Path, state: &State, id: MonId, address: SocketAddr) 
     plant_snapshot(path, encode(&meta)?, state.snapshot())
 }
 
+/// What the store of a stopped monitor holds.
+pub(crate) struct Salvaged {
+    /// The state after the last entry of the log.
+    pub state: State,
+    /// The position of that entry. Among monitors of one generation, the greatest has every entry that they committed.
+    pub last: Option<LogId<u64>>,
+    /// Whether the store is known to have lost synced writes.
+    pub is_damaged: bool,
+}
+
+/// Reads a stopped monitor's store without changing it. Entries past the commit index are applied too: the leader may have
+/// committed and acknowledged them without having told this monitor yet.
+pub(crate) fn salvage(path: &Path) -> Result<Salvaged> {
+    let (database, is_damaged) = Database::open_for_salvage(path)?;
+    let store = LogStore::new(Arc::new(database));
+    let mut machine = StateMachine::load(store.clone())?;
+    for entry in store.entries(machine.last_applied.map_or(0, |id| id.index + 1), None, usize::MAX)? {
+        machine.apply_entry(entry)?;
+    }
+    let state = machine.shared.read().clone();
+    Ok(Salvaged { state, last: machine.last_applied, is_damaged })
+}
+
 /// The state machine.
 #[derive(Clone)]
 pub(crate) struct StateMachine {
@@ -98,7 +128,7 @@ pub(crate) struct StateMachine {
 impl StateMachine {
     /// The state of the newest snapshot in the store.
     pub fn load(store: LogStore) -> Result<Self> {
-        let Some((meta, bytes)) = read_snapshot(&store)? else {
+        let Some((meta, bytes)) = store.snapshot()? else {
             return Ok(Self {
                 store,
                 shared: Arc::new(SharedState::new(State::new())),
@@ -140,23 +170,14 @@ impl StateMachine {
 
     async fn take_over(&mut self, meta: &Meta, bytes: Bytes) -> Result<()> {
         let state = State::restore(&bytes)?;
-        self.save(meta, bytes.clone()).await?;
+        self.store.save_snapshot(meta, bytes.clone()).await?;
         *self.shared.write() = state;
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         self.shared.publish();
-        tracing::info!(%meta, bytes = bytes.len(), "a snapshot of the leader's state is taken over");
+        tracing::info!(%meta, bytes = bytes.len(), "installed a snapshot from the leader");
         Ok(())
     }
-
-    async fn save(&self, meta: &Meta, bytes: Bytes) -> Result<()> {
-        self.store.save_snapshot(meta.last_log_id.map(|id| id.index), encode(meta)?, bytes).await
-    }
-}
-
-fn read_snapshot(store: &LogStore) -> Result<Option<(Meta, Vec<u8>)>> {
-    let Some((meta, bytes)) = store.snapshot()? else { return Ok(None) };
-    Ok(Some((decode(&meta, "snapshot description")?, bytes)))
 }
 
 impl RaftSnapshotBuilder<Types> for StateMachine {
@@ -171,8 +192,11 @@ impl RaftSnapshotBuilder<Types> for StateMachine {
             last_membership: self.membership.clone(),
             snapshot_id: format!("{position}-{:08x}", bytes.len()),
         };
-        self.save(&meta, bytes.clone()).await.map_err(|error| StorageIOError::write_snapshot(None, any(&error)))?;
-        tracing::info!(position, bytes = bytes.len(), "a snapshot of the monitors' state is made");
+        self.store
+            .save_snapshot(&meta, bytes.clone())
+            .await
+            .map_err(|error| StorageIOError::write_snapshot(None, any(&error)))?;
+        tracing::info!(position, bytes = bytes.len(), "saved a snapshot");
         Ok(Snapshot { meta, snapshot: Box::new(Cursor::new(bytes.to_vec())) })
     }
 }
@@ -193,7 +217,7 @@ impl RaftStateMachine<Types> for StateMachine {
         for entry in entries {
             let log_id = entry.log_id;
             let response = self.apply_entry(entry).map_err(|error| {
-                tracing::error!(%log_id, %error, "this monitor cannot follow the others and stops");
+                tracing::error!(%log_id, %error, "cannot apply a committed entry; the monitor is stopping");
                 self.store.cover(Err(error.clone()));
                 StorageIOError::apply(log_id, any(&error))
             })?;
@@ -222,7 +246,8 @@ impl RaftStateMachine<Types> for StateMachine {
     }
 
     async fn get_current_snapshot(&mut self) -> StoreResult<Option<Snapshot<Types>>> {
-        let found = read_snapshot(&self.store).map_err(|error| StorageIOError::read_snapshot(None, any(&error)))?;
+        let found =
+            self.store.current_snapshot().await.map_err(|error| StorageIOError::read_snapshot(None, any(&error)))?;
         Ok(found.map(|(meta, bytes)| Snapshot { meta, snapshot: Box::new(Cursor::new(bytes)) }))
     }
 }

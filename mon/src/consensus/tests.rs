@@ -14,19 +14,28 @@ use wire::{ControlReply, ControlRequest};
 use super::{
     Consensus, RaftConsensus, RaftSettings,
     encoding::{decode, encode},
-    log_store::LogStore,
+    log_store::{LogStore, create_store},
     network::{APPEND, Addressee, DISMISSED},
     raft::{Types, forget_departure},
     state_machine::StateMachine,
 };
 use crate::{Timing, calls::Calls, data_folder::Seat, host::ThisHost, space::free_bytes};
 
+/// Opens the store in this directory, creating it at the first call.
+fn open(folder: &tempfile::TempDir) -> LogStore {
+    let path = folder.path().join("store");
+    if !path.exists() {
+        create_store(&path).unwrap();
+    }
+    LogStore::open(&path).unwrap()
+}
+
 struct Folders;
 
 impl StoreBuilder<Types, LogStore, StateMachine, tempfile::TempDir> for Folders {
     async fn build(&self) -> std::result::Result<(tempfile::TempDir, LogStore, StateMachine), StorageError<u64>> {
         let folder = tempfile::tempdir().unwrap();
-        let store = LogStore::open(folder.path()).unwrap();
+        let store = open(&folder);
         let machine = StateMachine::load(store.clone()).unwrap();
         // The suite purges without ever having made a snapshot.
         store.cover(Ok(Some(u64::MAX)));
@@ -44,7 +53,7 @@ async fn vote_log_and_snapshot_are_there_after_a_restart() {
     let folder = tempfile::tempdir().unwrap();
     let vote = Vote::new(7, 2);
     {
-        let mut store = LogStore::open(folder.path()).unwrap();
+        let mut store = open(&folder);
         let mut machine = StateMachine::load(store.clone()).unwrap();
         store.save_vote(&vote).await.unwrap();
         let entries: Vec<_> = (0..10).map(|index| blank_ent::<Types>(1, 1, index)).collect();
@@ -54,7 +63,7 @@ async fn vote_log_and_snapshot_are_there_after_a_restart() {
         store.purge(entries[3].log_id).await.unwrap();
         store.truncate(entries[8].log_id).await.unwrap();
     }
-    let mut store = LogStore::open(folder.path()).unwrap();
+    let mut store = open(&folder);
     let mut machine = StateMachine::load(store.clone()).unwrap();
     assert_eq!(store.read_vote().await.unwrap(), Some(vote));
     let state = store.get_log_state().await.unwrap();
@@ -71,7 +80,7 @@ async fn vote_log_and_snapshot_are_there_after_a_restart() {
 #[tokio::test]
 async fn who_ended_while_it_left_comes_back_as_a_voter_until_that_is_agreed_on() {
     let folder = tempfile::tempdir().unwrap();
-    let mut store = LogStore::open(folder.path()).unwrap();
+    let mut store = open(&folder);
     let mut machine = StateMachine::load(store.clone()).unwrap();
     let voters = |groups: &[&[u64]]| {
         let groups = groups.iter().map(|group| group.iter().copied().collect()).collect();
@@ -119,7 +128,7 @@ async fn who_does_not_lead_calls_nobody_dismissed() {
         founds_at: None,
         timing: Timing::default(),
         entries_per_snapshot: 100,
-        store: LogStore::open(folder.path()).unwrap(),
+        store: open(&folder),
         host: Arc::new(ThisHost { store: folder.path().to_owned(), free: Arc::new(free_bytes) }),
         client: Arc::new(Nobody),
     })

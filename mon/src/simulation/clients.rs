@@ -136,7 +136,8 @@ impl Client {
         let until = Instant::now() + PATIENCE;
         while Instant::now() < until {
             match self.telephone.call(request.clone(), CALL_TIMEOUT).await {
-                Ok(ControlReply::Failed(error)) | Err(error) if error.kind == ErrorKind::Retry => {}
+                Ok(ControlReply::Failed(error)) | Err(error)
+                    if matches!(error.kind, ErrorKind::Retry | ErrorKind::Closed) => {}
                 Ok(ControlReply::Failed(error)) | Err(error) => return Some(Err(error)),
                 Ok(reply) => return Some(Ok(reply)),
             }

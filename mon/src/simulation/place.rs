@@ -205,13 +205,8 @@ impl Life {
             Err(error) => return self.world.story.fail(format_args!("{name} cannot take part: {error}")),
         };
         let (inquiries, heard) = mpsc::channel(INQUIRIES_MAX);
-        let service = Service {
-            id: seat.id,
-            consensus: Arc::clone(&consensus),
-            shared: Arc::clone(&shared),
-            desk: inquiries,
-            client: Arc::clone(&client),
-        };
+        let service =
+            Service::new(seat.id, Arc::clone(&consensus), Arc::clone(&shared), inquiries, Arc::clone(&client));
         let host: Arc<dyn Host> = Arc::<SimulatedHost>::clone(&self.place.host);
         let founding = founding(owner.cluster, seat, owner.uuid, &owner.founds, host.wall_ms()).unwrap();
         let mut bytes = [0; 32];
@@ -233,7 +228,10 @@ impl Life {
             _ = standing.wait_for(|known| known.has_stopped) => {
                 self.world.story.fail(format_args!("the consensus of {name} stopped"));
             }
-            departure = departure(consensus, client, &owner, seat) => {
+            () = consensus.lost_entries() => {
+                self.world.story.fail(format_args!("the leader says that {name} lost entries"));
+            }
+            departure = departure(Arc::clone(&consensus), client, &owner, seat) => {
                 self.world.story.tell(format_args!("{name} hears of its {departure:?}"));
                 self.place.end(&self.world);
                 match departure {

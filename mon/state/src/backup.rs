@@ -40,7 +40,7 @@ pub struct Rebuild {
     pub cluster: ClusterId,
     /// What each OSD has.
     pub histories: Vec<MapHistory>,
-    /// A backup, for what only monitors know: keys, mutes, the history of settings. Its map counts if it is the newest.
+    /// A backup or the state of a surviving monitor, for what only monitors know: keys, mutes, the history of settings. Its map counts if it is the newest.
     pub backup: Option<State>,
     /// The new line.
     pub group: MonGroup,
@@ -75,12 +75,10 @@ impl State {
 /// # Errors
 /// `NotFound` when nobody has a map, `Invalid` when the maps are of another cluster.
 pub fn rebuild(from: Rebuild) -> Result<(State, MonId)> {
-    let backup_history = from
-        .backup
-        .as_ref()
-        .and_then(|backup| Some(MapHistory { newest: Arc::clone(backup.map()?), increments: BTreeMap::new() }));
+    let backup_history = from.backup.as_ref().and_then(State::history);
     let histories: Vec<MapHistory> = from.histories.into_iter().chain(backup_history).collect();
-    let newest = histories.iter().max_by_key(|history| history.newest.epoch());
+    // On a tie an OSD's map wins: it was certainly committed, while a survivor's last entry may not have been.
+    let newest = histories.iter().rev().max_by_key(|history| history.newest.epoch());
     let newest = newest.ok_or_else(|| Error::not_found("none of these OSDs stores a cluster map"))?;
     if let Some(other) = histories.iter().find(|history| history.newest.cluster != from.cluster) {
         return Err(Error::invalid(format!(

@@ -36,6 +36,7 @@ mod pg_lists;
 pub(crate) mod pool;
 mod pool_snapshots;
 mod progress;
+mod releases;
 mod status;
 mod suggest;
 mod table;
@@ -47,4 +48,5 @@ pub use descriptions::{ArgumentDescription, ArgumentForm, CommandDescription, co
 pub(crate) use execute::{Executed, execute};
 pub(crate) use families::all;
 pub use mon_members::MONITORS_MAX;
+pub use releases::needs_census;
 pub(crate) use table::Handler;

@@ -21,13 +21,14 @@ use std::{
     time::Duration,
 };
 
-use types::{EntityName, Error, MonId, Time};
+use types::{EntityName, Error, MonId, Release, Time};
 use wire::{CommandId, ControlReply, ControlRequest};
 
 use crate::{
     credentials::{Secrets, first_credentials},
     entry::{Entry, MapStep},
     memory::{ClientBlock, Memory, Quorum, Vitals},
+    releases::Census,
     roster::Founding,
     settings::Settings,
     state::{Applied, Outcome, State},
@@ -60,6 +61,8 @@ pub enum Event {
         token: Token,
         /// Who asks, as proven to the session.
         asker: EntityName,
+        /// The asker's release; `None` if a monitor of the first release forwarded the request.
+        release: Option<Release>,
         /// What.
         request: ControlRequest,
     },
@@ -71,6 +74,8 @@ pub enum Event {
     Quorum(Quorum),
     /// What members say of their hosts.
     Vitals(BTreeMap<MonId, Vitals>),
+    /// The releases of the monitors and of their clients.
+    Census(Census),
     /// The deadline has come.
     Tick,
 }
@@ -102,6 +107,7 @@ pub enum Action {
 pub(crate) struct Work {
     token: Token,
     asker: EntityName,
+    release: Option<Release>,
     request: ControlRequest,
 }
 
@@ -169,13 +175,14 @@ impl Leader {
         self.heard_at = now;
         self.memory.note_epoch(now, state.epoch());
         match event {
-            Event::Request { token, asker, request } => {
-                self.handle_request(now, state, Work { token, asker, request }, actions);
+            Event::Request { token, asker, release, request } => {
+                self.handle_request(now, state, Work { token, asker, release, request }, actions);
             }
             Event::Applied(applied) => self.handle_applied(applied, actions),
             Event::ProposalLost => self.handle_lost(actions),
             Event::Quorum(quorum) => self.memory.quorum = quorum,
             Event::Vitals(vitals) => self.memory.vitals = vitals,
+            Event::Census(census) => self.memory.releases.census = census,
             Event::Tick => {}
         }
         let tick = now >= self.next_tick;

@@ -23,6 +23,7 @@ mod entry;
 mod hierarchy;
 mod leader;
 mod memory;
+mod releases;
 mod roster;
 mod services;
 mod settings;
@@ -30,13 +31,16 @@ mod state;
 
 pub use answers::{ANSWER_BYTES_MAX, ANSWERS_PER_ASKER_MAX, ASKERS_MAX};
 pub use backup::{EPOCHS_AHEAD, Rebuild, rebuild};
-pub use commands::{ArgumentDescription, ArgumentForm, CommandDescription, MONITORS_MAX, command_descriptions};
+pub use commands::{
+    ArgumentDescription, ArgumentForm, CommandDescription, MONITORS_MAX, command_descriptions, needs_census,
+};
 pub use credentials::Secrets;
 pub use entry::{Entry, LogLevel, LogLine, MapStep, decode_entry, encode_entry};
 pub use leader::{
     Action, Checks, Event, Leader, QUEUE_MAX, REQUEST_BYTES_PER_ENTRY_MAX, REQUESTS_PER_ENTRY_MAX, Token,
 };
 pub use memory::{Quorum, Vitals};
+pub use releases::{Census, MonitorReport};
 pub use roster::{Founding, Learner, Members, MembershipStep, Roster};
 pub use state::{Applied, INCREMENTS_BYTES_MAX, INCREMENTS_KEPT_MAX, INCREMENTS_KEPT_MIN, KEYS_MAX, Outcome, State};
 

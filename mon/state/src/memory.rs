@@ -17,7 +17,10 @@ use map::ManagerEntry;
 use types::{BootNonce, ClientId, Epoch, LogVersion, MonId, OsdId, PgId, PoolId, StoreUsage, Time};
 use wire::{ClusterDigest, FailureEvidence};
 
-use crate::services::{failure::Patience, failure_domain::PossibleSince, separation::KeptDown, slow::GoodSince};
+use crate::{
+    releases::Releases,
+    services::{failure::Patience, failure_domain::PossibleSince, separation::KeptDown, slow::GoodSince},
+};
 
 /// Managers known at a time. Real clusters run two or three.
 pub(crate) const MANAGERS_MAX: usize = 64;
@@ -127,6 +130,7 @@ pub(crate) struct Memory {
     pub digest: Option<(Time, Arc<ClusterDigest>)>,
     pub clients: ClientBlock,
     pub quorum: Quorum,
+    pub releases: Releases,
     /// What members last said of their hosts.
     pub vitals: BTreeMap<MonId, Vitals>,
     /// The epoch of the published map, and since when this leader knows it.

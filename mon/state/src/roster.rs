@@ -126,6 +126,11 @@ pub enum MembershipStep {
 }
 
 impl State {
+    /// The generation of monitors that this state belongs to; `None` before the cluster is bootstrapped.
+    pub fn monitor_group(&self) -> Option<MonGroup> {
+        Roster::of(self).ok().map(|roster| roster.group)
+    }
+
     /// The next step from these members to the monitors that the map lists; nothing when all is as it shall be, or when
     /// a step has to wait.
     pub fn membership_step(&self, members: &Members) -> Option<MembershipStep> {

@@ -17,7 +17,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use map::{ClusterMap, PublishedMap};
+use map::{ClusterMap, MapHistory, PublishedMap};
 use serde::{Deserialize, Serialize};
 use types::{Epoch, Error, Result, limits};
 use wire::{CommandAnswer, CommandId, MapShare};
@@ -285,6 +285,11 @@ impl State {
         let increments =
             self.increments.iter().skip(skipped).take(limits::MAP_INCREMENTS_PER_MESSAGE_MAX).cloned().collect();
         MapShare { newest, full: None, increments }
+    }
+
+    /// The map and the increments that are kept.
+    pub(crate) fn history(&self) -> Option<MapHistory> {
+        Some(MapHistory { newest: Arc::clone(self.map()?), increments: self.increments.iter().cloned().collect() })
     }
 
     /// The same without the steps that led to the map, and without remembered answers: whoever waits for one asks no more.

@@ -6,10 +6,12 @@
 mod arguments;
 mod availability;
 mod bytes;
+mod golden;
 mod join;
 mod permissions;
 mod quorum;
 mod random;
+mod releases;
 mod rig;
 mod text;
 

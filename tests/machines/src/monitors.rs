@@ -270,7 +270,10 @@ impl Monitors {
                 };
                 leading.asked.insert(token, (asker, command));
                 let asker = name_of(asker);
-                self.lead(stage, Event::Request { token, asker, request: *request });
+                self.lead(
+                    stage,
+                    Event::Request { token, asker, release: Some(types::Release::CURRENT), request: *request },
+                );
             }
             Letter::Data { .. } | Letter::Answer { .. } | Letter::Maps(_) => {}
         }

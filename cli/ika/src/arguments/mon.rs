@@ -21,7 +21,7 @@ pub enum MonVerb {
     Run(Daemon),
     /// Create the data directory of a cluster's first monitor, or with --join of an additional monitor
     Create(CreateMon),
-    /// Rebuild a monitor from the maps stored on OSDs, after all monitors were lost
+    /// Recover from a lost quorum: create a new first monitor from a surviving monitor, a backup or OSDs
     Rebuild(RebuildMon),
 }
 
@@ -34,15 +34,21 @@ pub struct RebuildMon {
     /// The monitor's id, such as `a` for mon.a
     #[arg(long, value_name = "ID")]
     pub id: String,
-    /// The monitor's data directory
+    /// The data directory to create; it must be new or empty
     #[arg(long, value_name = "DIR")]
     pub data: PathBuf,
     /// Data directories or devices of stopped OSDs; give as many as possible, so that the newest map is found
-    #[arg(long, value_name = "OSD", num_args = 1.., required_unless_present = "from_backup")]
+    #[arg(long, value_name = "OSD", num_args = 1.., required_unless_present_any = ["from_backup", "from_monitor"])]
     pub from_osds: Vec<PathBuf>,
     /// A file from `ika mon backup`, to restore what OSDs do not store: keys, mutes and configuration history
     #[arg(long, value_name = "FILE")]
     pub from_backup: Option<PathBuf>,
+    /// Data directories of stopped surviving monitors; keeps client keys, and retires these directories
+    #[arg(long, value_name = "DIR", num_args = 1.., conflicts_with = "from_backup")]
+    pub from_monitor: Vec<PathBuf>,
+    /// Use the survivor's map even if no OSD confirms that it is the newest
+    #[arg(long, requires = "from_monitor")]
+    pub yes_i_really_mean_it: bool,
 }
 
 /// `ika mon create`

@@ -51,6 +51,8 @@ fn rebuild_mon(arguments: &RebuildMon) -> Result<()> {
         monitors: mon::members_in_order(&config.monitors),
         histories: histories.into_iter().flatten().collect(),
         backup: backup.transpose()?,
+        survivors: arguments.from_monitor.clone(),
+        accept_unconfirmed_map: arguments.yes_i_really_mean_it,
     }))?;
     println!(
         "created mon.{} in {}; the newest map found has epoch {}, and the new monitors continue at epoch {}",
@@ -59,7 +61,13 @@ fn rebuild_mon(arguments: &RebuildMon) -> Result<()> {
         rebuilt.found,
         rebuilt.begins
     );
-    println!("start this monitor, then create the other monitors with `ika mon create --join`");
+    println!("compared with the maps of {} OSD(s)", rebuilt.osds);
+    if rebuilt.survivor_was_behind {
+        eprintln!("warning: the surviving monitor missed recent changes; check `ika auth ls` and `ika config-key ls`");
+    }
+    println!(
+        "start this monitor, then move the other monitors' directories aside and recreate them with `ika mon create --join`"
+    );
     Ok(())
 }
 

@@ -360,6 +360,8 @@ impl ControlClient {
         let mut pause = PAUSE_MIN;
         let (mut failed, mut refused) = (0, 0);
         let mut last: Option<Error> = None;
+        // The reason that a running monitor gave says more than the silence of the others.
+        let mut declined: Option<Error> = None;
         loop {
             let addresses = self.addresses();
             if addresses.is_empty() {
@@ -378,6 +380,9 @@ impl ControlClient {
                 outcome => return outcome,
             };
             tracing::debug!(%error, "a control attempt failed");
+            if error.kind == ErrorKind::Closed {
+                declined = Some(error.clone());
+            }
             // An attempt that the deadline cut short knows less than the one before it.
             let error = last.take().filter(|_| is_cut).unwrap_or(error);
             // Another caller may have moved on already; then this one follows instead of skipping an address.
@@ -385,7 +390,7 @@ impl ControlClient {
             let _ = self.inner.preferred.compare_exchange(index, next, Ordering::Relaxed, Ordering::Relaxed);
             failed += 1;
             if Instant::now() >= deadline || refused >= addresses.len() {
-                return Err(error);
+                return Err(declined.unwrap_or(error));
             }
             last = Some(error);
             if failed >= addresses.len() {

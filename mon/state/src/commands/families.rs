@@ -15,12 +15,14 @@ mod mon;
 mod osd;
 mod pg;
 mod pool;
+pub(super) mod releases;
 mod upmap;
 
 use super::table::CommandSpec;
 
 const FAMILIES: &[&[CommandSpec]] = &[
     cluster::COMMANDS,
+    releases::COMMANDS,
     mon::COMMANDS,
     auth::COMMANDS,
     osd::COMMANDS,

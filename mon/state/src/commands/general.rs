@@ -1,4 +1,4 @@
-//! Commands about the cluster as such: its id, its versions, its log, this table.
+//! Commands about the cluster as such: its id, its log, this table.
 
 use std::collections::BTreeMap;
 
@@ -18,21 +18,6 @@ const LOG_LINES_DEFAULT: u64 = 20;
 
 pub(super) fn fsid(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     Ok(answer_json(&json!({ "fsid": view.map.map().cluster })))
-}
-
-pub(super) fn versions(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
-    let map = view.map.map();
-    // Daemons do not report their versions one by one: the gate says what all of them understand.
-    let version = format!("ika {}", env!("CARGO_PKG_VERSION"));
-    let counts = |count: usize| if count == 0 { json!({}) } else { json!({ version.clone(): count }) };
-    let up = map.osds.values().filter(|osd| osd.up).count();
-    let managers = map.managers.standbys.len() + usize::from(map.managers.active.is_some());
-    Ok(answer_json(&json!({
-        "mon": counts(map.monitors.len()),
-        "mgr": counts(managers),
-        "osd": counts(up),
-        "overall": counts(map.monitors.len() + managers + up),
-    })))
 }
 
 /// What `ika report` gathers: the name in the answer, and the command that says it.
@@ -65,14 +50,6 @@ pub(super) fn report(view: &View<'_>, arguments: &Arguments) -> Result<CommandAn
         report.insert(name.to_owned(), value);
     }
     Ok(answer_json(&Value::Object(report)))
-}
-
-pub(super) fn features(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
-    let map = view.map.map();
-    Ok(answer_json(&json!({
-        "protocol_min": map.protocol_min,
-        "require_osd_release": map.require_osd_release,
-    })))
 }
 
 pub(super) fn log_last(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {

@@ -15,7 +15,7 @@ use types::{PgId, PoolId, Result};
 use wire::{CommandAnswer, PgStateFlags, PgStatistics, SlowOsd};
 
 use super::{
-    Arguments, crash, df, health_mute, mon, osd_state,
+    Arguments, crash, df, health_mute, mon, osd_state, releases,
     view::{View, answer_json, object, pool_name},
 };
 use crate::{
@@ -62,7 +62,7 @@ pub(crate) struct Check {
 }
 
 impl Check {
-    fn new(code: &'static str, severity: Severity, summary: String, detail: Vec<String>) -> Self {
+    pub(super) fn new(code: &'static str, severity: Severity, summary: String, detail: Vec<String>) -> Self {
         let count = u64::try_from(detail.len()).unwrap_or(u64::MAX);
         Self { code, severity, summary, count, detail: detail.into_iter().take(DETAIL_MAX).collect() }
     }
@@ -70,6 +70,7 @@ impl Check {
 
 /// The codes of all checks.
 pub(crate) const CODES: &[&str] = &[
+    "DAEMON_OLD_VERSION",
     "MGR_DIGEST_STALE",
     "MGR_DOWN",
     "MON_CLOCK_SKEW",
@@ -85,6 +86,7 @@ pub(crate) const CODES: &[&str] = &[
     "OSD_NEARFULL",
     "OSD_SCRUB_ERRORS",
     "OSD_SLOW_DEVICE",
+    "OSD_UPGRADE_FINISHED",
     "PG_AVAILABILITY",
     "PG_DAMAGED",
     "PG_DEGRADED",
@@ -131,6 +133,8 @@ pub(crate) fn checks(view: &View<'_>) -> Vec<Check> {
         pool_pg_num(view, "POOL_TOO_MANY_PGS"),
         pool_unplaceable(view),
         recent_crash(view),
+        releases::upgrade_finished(view),
+        releases::old_daemons(view),
     ]
     .into_iter()
     .flatten()

@@ -34,6 +34,7 @@ fn finding(says: impl Into<String>, next: impl Into<String>) -> Finding {
 
 /// What a check means, and what to do about it. Every check of `health` stands here.
 pub(crate) const MEANINGS: &[(&str, &str, &str)] = &[
+    ("DAEMON_OLD_VERSION", "these daemons cannot join until they are upgraded", "ika health detail"),
     (
         "MGR_DIGEST_STALE",
         "PG statistics are stale because no manager is reporting; the cluster map is not affected",
@@ -69,6 +70,7 @@ pub(crate) const MEANINGS: &[(&str, &str, &str)] = &[
     ("OSD_NEARFULL", "these OSDs will soon be full; add capacity or delete data", "ika osd df"),
     ("OSD_SCRUB_ERRORS", "the replicas of some objects differ", "ika pg ls inconsistent"),
     ("OSD_SLOW_DEVICE", "a device is much slower than the other devices of its class", "ika osd perf"),
+    ("OSD_UPGRADE_FINISHED", "new formats stay disabled until the upgrade gate is raised", "ika versions"),
     ("PG_AVAILABILITY", "client I/O to these PGs is blocked", "ika pg dump_stuck inactive"),
     ("PG_DAMAGED", "replicas differ or contain unreadable data", "ika pg ls inconsistent"),
     (

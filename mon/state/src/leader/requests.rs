@@ -12,6 +12,7 @@ use crate::{
     commands::{self, Handler, view::View},
     credentials::{cluster_key, ticket, ticket_keys},
     memory::{Heard, Said},
+    releases::check_release,
     services::{failure, managers, resizing},
     settings::Settings,
     state::State,
@@ -51,6 +52,13 @@ impl Leader {
             return Err(Error::retry("the cluster is still bootstrapping; try again in a moment"));
         };
         let memory = &mut self.memory;
+        let admitted = check_release(map, &work.asker, work.release);
+        match work.release.filter(|_| work.asker.kind != EntityKind::Client) {
+            Some(release) if admitted.is_err() => memory.releases.note_refused(now, &work.asker, release),
+            Some(_) => memory.releases.note_admitted(&work.asker),
+            None => {}
+        }
+        admitted?;
         match &work.request {
             ControlRequest::Command(command) => self.judge_command(now, state, work, command),
             ControlRequest::NewClient(_) => {
@@ -71,6 +79,7 @@ impl Leader {
                 }
                 let said = Some(Said { lowest_needed: *lowest_needed, usage: *usage });
                 memory.osds.insert(*osd, Heard { at: now, nonce: *nonce, said });
+                memory.releases.note_osd(*osd, *nonce, work.release);
                 Ok(Verdict::Now(ControlReply::Done))
             }
             ControlRequest::Failure(report) => {
@@ -86,6 +95,7 @@ impl Leader {
             ControlRequest::ManagerBeacon { name, address, nonce, digest } => {
                 let active = map.map().managers.active.as_ref();
                 managers::note_beacon(now, memory, active, (name.clone(), *address, *nonce), digest.clone())?;
+                memory.releases.note_manager(name, *nonce, work.release, |name| memory.managers.contains_key(name));
                 let heard = memory.managers.get(name).map(|heard| &heard.entry);
                 let published = active.filter(|active| active.name == *name);
                 if published.or_else(|| map.map().managers.standbys.get(name)) != heard {

@@ -21,6 +21,7 @@ use crate::{
     draft::Draft,
     entry::{Entry, LogLevel},
     memory::{ClientBlock, Memory},
+    releases::check_release,
     services::{
         autoscale,
         boot::{self, BootOutcome},
@@ -151,6 +152,8 @@ impl<'a> Round<'a> {
             return Ok(None);
         }
         let (draft, memory) = (&mut self.draft, &mut self.memory);
+        // An earlier request of this round may have raised the gate.
+        check_release(draft.map(), &work.asker, work.release)?;
         let done = Some(Owed::Reply(ControlReply::Done));
         match &work.request {
             ControlRequest::Command(command) => {
@@ -166,7 +169,10 @@ impl<'a> Round<'a> {
                 Ok(Some(Owed::ClientNumber))
             }
             ControlRequest::Boot(boot) => match boot::plan_boot(self.input.now, memory, draft, boot)? {
-                BootOutcome::Up => Ok(done),
+                BootOutcome::Up => {
+                    memory.releases.note_osd(boot.osd, boot.nonce, work.release);
+                    Ok(done)
+                }
                 BootOutcome::Again => Ok(None),
             },
             ControlRequest::Farewell { osd, nonce } => {

@@ -247,7 +247,12 @@ impl World {
             arguments: BTreeMap::new(),
             input: bytes::Bytes::new(),
         };
-        self.hear(Event::Request { token, asker, request: ControlRequest::Command(request) });
+        self.hear(Event::Request {
+            token,
+            asker,
+            release: Some(types::Release::CURRENT),
+            request: ControlRequest::Command(request),
+        });
     }
 
     /// Has what the leader wants agreed on, if enough voters are up.

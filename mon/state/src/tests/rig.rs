@@ -5,13 +5,13 @@ use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 use auth::{EntityKey, SecretSource};
 use map::{ClusterMap, MonitorEntry};
 use types::{
-    BootNonce, ClusterId, EntityKind, EntityName, Epoch, MonGroup, MonId, MonUuid, OsdId, OsdUuid, Time, Uuid,
+    BootNonce, ClusterId, EntityKind, EntityName, Epoch, MonGroup, MonId, MonUuid, OsdId, OsdUuid, Release, Time, Uuid,
 };
 use wire::{CommandId, CommandRequest, ControlReply, ControlRequest, OsdBoot};
 
 use crate::{
-    Action, Applied, Checks, Event, Founding, Leader, Outcome, Quorum, Roster, Secrets, State, Token, decode_entry,
-    encode_entry,
+    Action, Applied, Checks, Event, Founding, Leader, MonitorReport, Outcome, Quorum, Roster, Secrets, State, Token,
+    decode_entry, encode_entry,
 };
 
 pub(super) struct Rig {
@@ -23,6 +23,8 @@ pub(super) struct Rig {
     sequence: u64,
     /// Proposals are held back until `agree`.
     pub held: bool,
+    /// The release that requests are sent with.
+    pub release: Option<Release>,
     proposals: Vec<crate::Entry>,
     pub answers: Vec<(Token, ControlReply)>,
 }
@@ -98,6 +100,20 @@ impl Rig {
         Self::with(founding(&[1, 2, 3], &[1, 2, 3]))
     }
 
+    /// A cluster as the first release bootstrapped it.
+    pub fn of_first_release() -> Self {
+        let mut founding = founding(&[1, 2, 3], &[1, 2, 3]);
+        founding.map.require_osd_release = Release::FIRST.0;
+        Self::with(founding)
+    }
+
+    /// The first monitors report these releases, and each of them so many clients of the first release.
+    pub fn census(&mut self, releases: &[u32], old_clients: u64) {
+        let clients: BTreeMap<_, _> = (old_clients > 0).then_some((Release::FIRST, old_clients)).into_iter().collect();
+        let report = |release: &u32| MonitorReport { release: Release(*release), clients: clients.clone() };
+        self.hear(Event::Census((1..).map(MonId).zip(releases.iter().map(report)).collect()));
+    }
+
     fn with(founding: Founding) -> Self {
         let now = Time::from_milliseconds(1000);
         let mut rig = Self {
@@ -108,6 +124,7 @@ impl Rig {
             token: 0,
             sequence: 0,
             held: false,
+            release: Some(Release::CURRENT),
             proposals: Vec::new(),
             answers: Vec::new(),
         };
@@ -184,7 +201,7 @@ impl Rig {
     pub fn send(&mut self, asker: EntityName, request: ControlRequest) -> Token {
         self.token += 1;
         let token = Token(self.token);
-        self.hear(Event::Request { token, asker, request });
+        self.hear(Event::Request { token, asker, release: self.release, request });
         token
     }
 

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use map::ClusterFlags;
 use serde_json::Value;
 use tests_kit::{Command, run_text_tests};
-use types::{BootNonce, EntityKind, EntityName, Epoch, MonId, OsdId, PgId, PoolId, StoreUsage};
+use types::{BootNonce, EntityKind, EntityName, Epoch, MonId, OsdId, PgId, PoolId, Release, StoreUsage};
 use wire::{
     ClusterDigest, CommandId, ControlReply, ControlRequest, CopyProgress, FailureEvidence, OsdFailure, OsdStatistics,
     PgStateFlags, PgStatistics, SlowOsd,
@@ -30,7 +30,17 @@ fn every_command_has_its_session() {
 }
 
 fn run(rig: &mut Rig, command: &Command) -> String {
+    rig.release = Some(command.optional("release").unwrap_or(Release::CURRENT));
     match command.name.as_str() {
+        "first-release" => {
+            *rig = Rig::of_first_release();
+            String::new()
+        }
+        "census" => {
+            let releases = command.values("of").unwrap_or_default().iter().map(|release| release.parse().unwrap());
+            rig.census(&releases.collect::<Vec<_>>(), command.optional("old_clients").unwrap_or(0));
+            String::new()
+        }
         "ask" => command.input.lines().map(|line| ask(rig, line, command)).collect::<Vec<_>>().join("\n"),
         "repeat" => {
             let request = rig.command_request(&command.input);

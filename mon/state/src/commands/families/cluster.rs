@@ -52,20 +52,12 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         health_mute::unmute,
     ),
     query("fsid", &[], read("fsid"), "Show the cluster ID", general::fsid),
-    query("versions", &[], read("versions"), "Show the versions of the running daemons", general::versions),
     query(
         "report",
         &[],
         read("report"),
         "Show a full report of the cluster state for troubleshooting",
         general::report,
-    ),
-    query(
-        "features",
-        &[],
-        read("features"),
-        "Show the minimum protocol version and release that the cluster requires",
-        general::features,
     ),
     query(
         "df",

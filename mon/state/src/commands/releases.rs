@@ -1,0 +1,186 @@
+//! Commands and health checks of the upgrade gate.
+
+use std::collections::BTreeMap;
+
+use map::Change;
+use serde::Serialize;
+use types::{EntityKind, Error, Release, Result};
+use wire::{CommandAnswer, CommandRequest};
+
+use super::{
+    Arguments,
+    health::{Check, Severity},
+    parse,
+    table::CONFIRM,
+    view::{View, answer_status, reply},
+};
+use crate::{draft::Draft, releases::RunningDaemon};
+
+/// Maximum number of daemons that an error message names.
+const NAMED_MAX: usize = 8;
+
+/// Whether the leader needs a current census of the monitors to execute this command.
+pub fn needs_census(request: &CommandRequest) -> bool {
+    parse(request)
+        .is_ok_and(|(spec, _)| super::families::releases::COMMANDS.iter().any(|own| own.prefix == spec.prefix))
+}
+
+fn version_name(release: Option<Release>) -> String {
+    match release {
+        Some(Release::CURRENT) => format!("ika {} (release {})", env!("CARGO_PKG_VERSION"), Release::CURRENT),
+        Some(release) => format!("ika (release {release})"),
+        None => "unknown".to_owned(),
+    }
+}
+
+/// Counts the daemons of one kind, or of all kinds, by release.
+fn count(daemons: &[RunningDaemon], kind: Option<EntityKind>) -> BTreeMap<Option<Release>, u64> {
+    let mut counts = BTreeMap::new();
+    for daemon in daemons.iter().filter(|daemon| kind.is_none_or(|kind| daemon.name.kind == kind)) {
+        *counts.entry(daemon.release).or_default() += 1;
+    }
+    counts
+}
+
+#[derive(Serialize)]
+struct Versions {
+    mon: BTreeMap<String, u64>,
+    mgr: BTreeMap<String, u64>,
+    osd: BTreeMap<String, u64>,
+    overall: BTreeMap<String, u64>,
+}
+
+pub(super) fn versions(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
+    let daemons = view.memory.releases.running(view.map);
+    let of = |kind| count(&daemons, kind).into_iter().map(|(release, num)| (version_name(release), num)).collect();
+    let (mon, mgr, osd) = (of(Some(EntityKind::Mon)), of(Some(EntityKind::Mgr)), of(Some(EntityKind::Osd)));
+    reply("", &Versions { mon, mgr, osd, overall: of(None) })
+}
+
+#[derive(Serialize)]
+struct ReleaseGroup {
+    /// `null` for daemons that have not reported.
+    release: Option<Release>,
+    num: u64,
+}
+
+#[derive(Serialize)]
+struct Features {
+    protocol_min: u32,
+    require_osd_release: u32,
+    require_min_compat_client: Release,
+    mon: Vec<ReleaseGroup>,
+    mgr: Vec<ReleaseGroup>,
+    osd: Vec<ReleaseGroup>,
+    client: Vec<ReleaseGroup>,
+}
+
+pub(super) fn features(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
+    let daemons = view.memory.releases.running(view.map);
+    let of =
+        |kind| count(&daemons, Some(kind)).into_iter().map(|(release, num)| ReleaseGroup { release, num }).collect();
+    let clients = view.memory.releases.clients().into_iter();
+    let features = Features {
+        protocol_min: view.map.protocol_min,
+        require_osd_release: view.map.require_osd_release,
+        require_min_compat_client: view.map.require_min_compat_client(),
+        mon: of(EntityKind::Mon),
+        mgr: of(EntityKind::Mgr),
+        osd: of(EntityKind::Osd),
+        client: clients.map(|(release, num)| ReleaseGroup { release: Some(release), num }).collect(),
+    };
+    reply("", &features)
+}
+
+/// The names of the selected daemons; `None` if there are none.
+fn names(daemons: &[RunningDaemon], select: impl Fn(&RunningDaemon) -> bool) -> Option<String> {
+    let names: Vec<String> =
+        daemons.iter().filter(|daemon| select(daemon)).map(|daemon| daemon.name.to_string()).collect();
+    match names.len() {
+        0 => None,
+        1..=NAMED_MAX => Some(names.join(", ")),
+        all => Some(format!("{} and {} more", names[..NAMED_MAX].join(", "), all - NAMED_MAX)),
+    }
+}
+
+pub(super) fn require_osd_release(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
+    let wanted: Release = arguments.text("release").parse()?;
+    let present = Release(draft.map().require_osd_release);
+    if wanted == present {
+        return Ok(answer_status(format!("require_osd_release is already {wanted}")));
+    }
+    if wanted < present {
+        return Err(Error::invalid(format!("require_osd_release is {present} and cannot be lowered")));
+    }
+    let daemons = view.memory.releases.running(draft.map());
+    let refusal = |why: String| Error::invalid(format!("cannot require release {wanted}: {why}"));
+    if let Some(older) = names(&daemons, |daemon| daemon.release.is_some_and(|release| release < wanted)) {
+        return Err(refusal(format!("these daemons run an older release: {older}; upgrade them first")));
+    }
+    if let Some(silent) = names(&daemons, |daemon| daemon.release.is_none() && daemon.name.kind != EntityKind::Mon) {
+        return Err(refusal(format!("the release of {silent} is not known yet; try again in a few seconds")));
+    }
+    if let Some(down) = names(&daemons, |daemon| daemon.release.is_none())
+        && !arguments.is_confirmed(CONFIRM.name)
+    {
+        return Err(refusal(format!(
+            "no reply from {down}; start or remove these monitors, or pass --yes-i-really-mean-it and upgrade them \
+             before they start again"
+        )));
+    }
+    draft.change(Change::Gates { protocol_min: draft.map().protocol_min, require_osd_release: wanted.0 })?;
+    let note = match draft.map().osds.values().filter(|osd| !osd.up).count() {
+        0 => String::new(),
+        down => format!("; OSDs that are down ({down}) can boot only with this release or later"),
+    };
+    Ok(answer_status(format!("set require_osd_release to {wanted}{note}")))
+}
+
+pub(super) fn set_min_compat_client(
+    view: &View<'_>,
+    draft: &mut Draft,
+    arguments: &Arguments,
+) -> Result<CommandAnswer> {
+    let wanted: Release = arguments.text("version").parse()?;
+    if wanted == draft.map().require_min_compat_client() {
+        return Ok(answer_status(format!("require_min_compat_client is already {wanted}")));
+    }
+    draft.change(Change::require_min_compat_client(wanted))?;
+    let older: u64 = view.memory.releases.clients().range(..wanted).map(|(_, count)| count).sum();
+    if older > 0 && !arguments.is_confirmed(CONFIRM.name) {
+        return Err(Error::invalid(format!(
+            "cannot set require_min_compat_client to {wanted}: {older} connected client(s) run an older release; \
+             upgrade them, or pass --yes-i-really-mean-it to lock them out"
+        )));
+    }
+    Ok(answer_status(format!("set require_min_compat_client to {wanted}")))
+}
+
+pub(super) fn get_min_compat_client(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
+    reply("", &view.map.require_min_compat_client())
+}
+
+/// All daemons are upgraded, but the gate is still low.
+pub(super) fn upgrade_finished(view: &View<'_>) -> Option<Check> {
+    let current = Release::CURRENT;
+    if view.map.daemons_support(current) {
+        return None;
+    }
+    let daemons = view.memory.releases.running(view.map);
+    daemons.iter().all(|daemon| daemon.release >= Some(current)).then(|| {
+        let summary =
+            format!("all daemons run release {current}, but require_osd_release is {}", view.map.require_osd_release);
+        let detail =
+            format!("run `ika osd require-osd-release {current}` to complete the upgrade; this cannot be undone");
+        Check::new("OSD_UPGRADE_FINISHED", Severity::Warning, summary, vec![detail])
+    })
+}
+
+/// Daemons that try to join with a release below the gate. Programs of the first release do not log the refusal.
+pub(super) fn old_daemons(view: &View<'_>) -> Option<Check> {
+    let required = view.map.require_osd_release;
+    let line = |(name, release)| format!("{name} runs release {release}; upgrade it to release {required} or later");
+    let detail: Vec<String> = view.memory.releases.refused(view.now).map(line).collect();
+    let summary = format!("{} daemon(s) are refused because they are older than require_osd_release", detail.len());
+    (!detail.is_empty()).then(|| Check::new("DAEMON_OLD_VERSION", Severity::Warning, summary, detail))
+}
