@@ -7,6 +7,7 @@ mod kill;
 mod librados;
 mod metrics;
 mod programs;
+mod stored_cluster;
 
 /// Whether the tests shall do their full counts.
 fn is_long() -> bool {

@@ -84,3 +84,41 @@ async fn monitors_are_rebuilt_from_the_disks_of_osds_after_the_loss_of_all() -> 
     ensure!(errors.is_empty(), "unexpected ERROR lines:\n{}", errors.join("\n"));
     Ok(())
 }
+
+/// Two monitors are lost, and the third had already missed the creation of a pool. The OSDs keep running and supply the
+/// newest map; the survivor supplies the client keys.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_quorum_is_recovered_from_one_outdated_survivor() -> Result<()> {
+    let cluster = TestCluster::start_sized(3, 3, 1 << 30).await?;
+    ensure!(cluster.ika(&["auth", "get-or-create", "client.app", "mon", "allow r"])?.status.success());
+    let key = cluster.ika_json(&["auth", "get-key", "client.app"])?;
+    // With mon.c stopped, an entry commits only when mon.a has it and everything before it.
+    cluster.kill("mon.c").await?;
+    ensure!(cluster.ika(&["config-key", "set", "seen", "by mon.a"])?.status.success());
+    cluster.start_daemon("mon.c")?;
+    cluster.kill("mon.a").await?;
+    ensure!(cluster.ika(&["osd", "pool", "create", "second", "8"])?.status.success());
+    let client = cluster.connect().await?;
+    write_objects(&client, "second").await?;
+    cluster.kill("mon.b").await?;
+    let status = cluster.ika(&["--timeout", "12", "status"])?;
+    cluster.kill("mon.c").await?;
+    let said = String::from_utf8_lossy(&status.stderr);
+    ensure!(!status.status.success() && said.contains("no quorum"), "status names the lost quorum: {said}");
+
+    let folder = |name: &str| cluster.path().join(name).to_string_lossy().into_owned();
+    let (data, survivor) = (folder("mon.a"), folder("mon.a.old"));
+    fs::rename(&data, &survivor)?;
+    let rebuilt = cluster.ika(&["mon", "rebuild", "--id", "a", "--data", &data, "--from-monitor", &survivor])?;
+    let said = String::from_utf8_lossy(&rebuilt.stderr);
+    ensure!(rebuilt.status.success() && said.contains("missed recent changes"), "rebuild: {said}");
+    for monitor in ["mon.b", "mon.c"] {
+        fs::remove_dir_all(cluster.path().join(monitor))?;
+    }
+    cluster.up().await.context("become healthy with new monitors")?;
+    ensure!(cluster.ika_json(&["auth", "get-key", "client.app"])? == key, "client keys are kept");
+    for cluster in [client, cluster.connect().await?] {
+        compare_objects(&cluster, "second").await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,68 @@
+//! A cluster that the first release stored opens whole, before and after the upgrade gate is raised.
+
+use std::{path::Path, process::Command, time::Duration};
+
+use anyhow::{Result, ensure};
+use serde_json::{Value, json};
+use tests_compat::{Tool, Tools, run};
+use tests_daemons::{TestCluster, test_in_own_network};
+use tokio::time::{Instant, interval};
+
+const ARCHIVE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/stored/cluster-b48996e.tar.xz");
+const CHECKS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/python/stored_cluster.py");
+const REMINDER: &str = "OSD_UPGRADE_FINISHED";
+
+/// The stored cluster has fixed ports, so it gets a network namespace of its own.
+#[test]
+fn a_cluster_of_the_first_release_opens_whole_below_and_above_the_gate() -> Result<()> {
+    // Installing boto3 needs the real network.
+    let Some(python) = Tools::new()?.find(Tool::Boto3) else { return Ok(()) };
+    let name = "stored_cluster::a_cluster_of_the_first_release_opens_whole_below_and_above_the_gate";
+    test_in_own_network(name, 2, upgrade(&python))
+}
+
+async fn upgrade(python: &Path) -> Result<()> {
+    let cluster = TestCluster::start_from_archive(Path::new(ARCHIVE)).await?;
+    let gates = || -> Result<Value> {
+        let features = cluster.ika_json(&["features"])?;
+        Ok(json!([features["require_osd_release"], features["require_min_compat_client"]]))
+    };
+    ensure!(gates()? == json!([1, 1]), "starting new programs does not raise the gate");
+    check_content(&cluster, python, &[])?;
+    wait_for_reminder(&cluster).await?;
+
+    for command in ["require-osd-release", "set-require-min-compat-client"] {
+        let output = cluster.ika(&["osd", command, "2"])?;
+        ensure!(output.status.success(), "{command}: {}", String::from_utf8_lossy(&output.stderr));
+    }
+    ensure!(cluster.ika_json(&["health"])?["checks"][REMINDER].is_null(), "the reminder is gone");
+    cluster.kill_all().await?;
+    cluster.up().await?;
+    ensure!(gates()? == json!([2, 2]), "the gates survive a restart");
+    check_content(&cluster, python, &["--finish-upload"])?;
+    let errors = cluster.error_lines()?;
+    ensure!(errors.is_empty(), "unexpected ERROR lines:\n{}", errors.join("\n"));
+    Ok(())
+}
+
+fn check_content(cluster: &TestCluster, python: &Path, arguments: &[&str]) -> Result<()> {
+    let mut command = Command::new(python);
+    command.arg(CHECKS).args(arguments).env("HOME", cluster.scratch());
+    let output = run(command.env("IKA", cluster.program()).env("IKA_CONFIG", cluster.path().join("ika.toml")))?;
+    let report = String::from_utf8_lossy(&output.stdout);
+    ensure!(report.lines().filter(|line| line.starts_with("PASS ")).count() == 14, "not all checks ran:\n{report}");
+    Ok(())
+}
+
+async fn wait_for_reminder(cluster: &TestCluster) -> Result<()> {
+    let deadline = Instant::now() + Duration::from_secs(120);
+    let mut pace = interval(Duration::from_millis(250));
+    loop {
+        pace.tick().await;
+        let health = cluster.ika_json(&["health"])?;
+        if !health["checks"][REMINDER].is_null() {
+            return Ok(());
+        }
+        ensure!(Instant::now() < deadline, "health does not remind of the gate: {health}");
+    }
+}
