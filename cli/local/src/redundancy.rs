@@ -47,26 +47,27 @@ async fn set_default_size(cluster: &Cluster, size: u32) -> Result<()> {
 }
 
 /// Raises the pools that have the lowered size, one replica at a time, as far as the OSDs allow.
-pub(crate) async fn raise(launcher: &mut Launcher<'_>, folder: &mut Folder, cluster: &Cluster) -> Result<()> {
+/// Returns whether new replicas are still being written, which can take hours.
+pub(crate) async fn raise(launcher: &mut Launcher<'_>, folder: &mut Folder, cluster: &Cluster) -> Result<bool> {
     while let Some(size) = folder.reduced_pool_size() {
         let map = cluster.refresh_map().await.context("get the cluster map")?;
         if configured_size(&map) != Some(size) {
             // The operator has chosen a size since.
-            return folder.set_reduced_pool_size(None);
+            return folder.set_reduced_pool_size(None).map(|()| false);
         }
         let usable = || map.osds.iter().filter(|(_, state)| state.up && state.is_in());
         let osds: Vec<OsdId> = usable().map(|(osd, _)| *osd).collect();
         let hosts: BTreeSet<&str> = usable().map(|(_, state)| state.host.as_str()).collect();
         let next = size + 1;
         if osds.len() < next as usize {
-            return Ok(());
+            return Ok(false);
         }
         let pools: Vec<_> = map.pools.values().filter(|pool| pool.size == size).collect();
         let ids: BTreeSet<PoolId> = pools.iter().map(|pool| pool.id).collect();
         // The third replica raises min_size to 2, which would block every PG that has only one complete replica.
-        if next == FULL_SIZE && !wait_for_second_replica(cluster, &osds, &ids).await? {
+        if next == FULL_SIZE && !wait_for_redundancy(cluster, &osds, &ids).await? {
             launcher.say("the second replicas are not complete yet; run `ika up` again later to add the third");
-            return Ok(());
+            return Ok(true);
         }
         for pool in pools {
             launcher.say(&format!("raising pool {} to {next} replicas", pool.name));
@@ -87,12 +88,21 @@ pub(crate) async fn raise(launcher: &mut Launcher<'_>, folder: &mut Folder, clus
         }
         set_default_size(cluster, next).await?;
         folder.set_reduced_pool_size((next < FULL_SIZE).then_some(next))?;
+        // Health alone would not show this: right after a change it still reflects the earlier statistics.
+        launcher.say("waiting for the new replicas");
+        if !wait_for_redundancy(cluster, &osds, &ids).await? {
+            launcher.say("the new replicas are still being written; `ika progress` shows the progress");
+            if next < FULL_SIZE && osds.len() > next as usize {
+                launcher.say("run `ika up` again afterwards to add the third replica");
+            }
+            return Ok(true);
+        }
     }
-    Ok(())
+    Ok(false)
 }
 
 /// Waits until the pools would stay available without any one OSD. Returns false on timeout.
-async fn wait_for_second_replica(cluster: &Cluster, osds: &[OsdId], pools: &BTreeSet<PoolId>) -> Result<bool> {
+async fn wait_for_redundancy(cluster: &Cluster, osds: &[OsdId], pools: &BTreeSet<PoolId>) -> Result<bool> {
     let deadline = boot_clock_now() + READY_TIMEOUT;
     let mut poll = tokio::time::interval(4 * POLL_INTERVAL);
     for osd in osds {

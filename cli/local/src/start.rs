@@ -153,10 +153,10 @@ async fn complete(
         provide_pool(cluster, pool).await?;
     }
     if launcher.report.failed.is_empty() {
-        redundancy::raise(launcher, folder, cluster).await?;
+        let is_backfilling = redundancy::raise(launcher, folder, cluster).await?;
         let own = folder.osds();
         // Other hosts may start later, or may be waiting for this one.
-        if cluster.map().osds.keys().all(|osd| own.contains(osd)) {
+        if !is_backfilling && cluster.map().osds.keys().all(|osd| own.contains(osd)) {
             launcher.say("waiting for the cluster to become healthy");
             wait_for_health(cluster).await?;
         }
