@@ -127,8 +127,8 @@ impl Cluster {
         let asker = Asker::new(random_bits()?);
         let monitors = Arc::new(Monitors::new(identity.clone(), config.monitors.clone()));
         let deadline = options.timeout.map(|timeout| boot_clock_now() + timeout);
-        let client = match monitors.ask(ControlRequest::NewClient(asker.next()), deadline).await? {
-            ControlReply::Client(client) => client,
+        let (client, proof) = match monitors.ask(ControlRequest::NewClient(asker.next()), deadline).await? {
+            ControlReply::Client(client, proof) => (client, proof),
             _ => return Err(misfit()),
         };
         let map = first_map(&monitors, config, deadline).await?;
@@ -144,7 +144,8 @@ impl Cluster {
             checks: Checks::Off,
             ..Settings::default()
         };
-        let tickets = Arc::new(Tickets::new(identity, Arc::clone(&monitors)));
+        let claim = proof.map(|proof| wire::ClientClaim { client, proof });
+        let tickets = Arc::new(Tickets::new(identity, claim, Arc::clone(&monitors)));
         let driver = Driver::new(client, settings, tickets, channels);
         let runner = tokio::spawn(Arc::clone(&driver).run(shares_heard)).abort_handle();
         let submitter = Submitter::new(driver, options.timeout);

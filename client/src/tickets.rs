@@ -9,7 +9,7 @@ use net::{Credential, Identity};
 use telemetry::clock::boot_clock_now;
 use tokio::sync::Mutex;
 use types::{Error, ErrorKind, Result, Time};
-use wire::{ControlReply, ControlRequest};
+use wire::{ClientClaim, ControlReply, ControlRequest};
 
 use crate::monitors::Monitors;
 
@@ -24,6 +24,8 @@ struct Held {
 /// The tickets of one client.
 pub(crate) struct Tickets {
     identity: Identity,
+    /// Binds every ticket, also a renewed one, to this connection's client id.
+    claim: Option<ClientClaim>,
     monitors: Arc<Monitors>,
     held: Mutex<Option<Held>>,
 }
@@ -35,8 +37,8 @@ impl std::fmt::Debug for Tickets {
 }
 
 impl Tickets {
-    pub fn new(identity: Identity, monitors: Arc<Monitors>) -> Self {
-        Self { identity, monitors, held: Mutex::default() }
+    pub fn new(identity: Identity, claim: Option<ClientClaim>, monitors: Arc<Monitors>) -> Self {
+        Self { identity, claim, monitors, held: Mutex::default() }
     }
 
     /// Oneself, towards OSDs. Daemons show no tickets.
@@ -69,7 +71,7 @@ impl Tickets {
 
     async fn renew(&self, deadline: Option<Time>) -> Result<Held> {
         let misfit = || Error::internal("the monitor's answer does not fit the question");
-        match self.monitors.ask(ControlRequest::GetTicket, deadline).await? {
+        match self.monitors.ask(ControlRequest::GetTicket(self.claim.clone()), deadline).await? {
             ControlReply::Ticket { ticket, secret, renew_after } => {
                 let secret = EntityKey::new(secret.bytes[..].try_into().map_err(|_| misfit())?);
                 let credential = Credential::Ticket { ticket, secret };

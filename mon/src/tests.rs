@@ -260,7 +260,7 @@ fn no_acknowledged_command_is_lost_when_leaders_die() {
         let client = operator
             .client
             .call(ControlRequest::NewClient(CommandId { asker: 5, sequence: 1 }), Duration::from_secs(20));
-        assert!(matches!(client.await.unwrap(), ControlReply::Client(_)));
+        assert!(matches!(client.await.unwrap(), ControlReply::Client(..)));
     });
 }
 

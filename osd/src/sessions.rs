@@ -92,10 +92,11 @@ impl Sessions {
                 return;
             }
         };
+        let client = peer.rights.as_ref().and_then(|rights| rights.client);
         let ends_with = peer.rights.map(|rights| rights.generation);
         let kind = peer.entity.kind;
         let mut called = peer.entity.osd_id().filter(|_| opener == Opener::This).map(|osd| (osd, peer.nonce));
-        let peer = Peer { entity: peer.entity, nonce: peer.nonce, capabilities };
+        let peer = Peer { entity: peer.entity, nonce: peer.nonce, capabilities, client };
         // A closed queue is a shard that has ended; the session ends with it.
         let tell = |event| events.send(ShardEvent::Session(event));
         if tell(SessionEvent::Opened { session: id, peer, sender, opener }).await.is_err() {

@@ -106,6 +106,8 @@ async fn commands_need_their_right_and_a_key_that_is_gone_opens_nothing() {
 async fn tickets_end_and_clients_go_on_with_new_ones() {
     let memory = cluster_with_two_pools().await;
     let admin = memory.connect().await.unwrap();
+    // From here on OSDs serve only sessions that prove their client id, so renewed tickets must prove it too.
+    admin.command("osd set-require-min-compat-client 2", CommandArguments::new(), "").await.unwrap();
     // The shortest there is: a ticket ends within two seconds and what the OSD takes to hear of it.
     admin.command("config set mon auth_service_ticket_ttl 1s", CommandArguments::new(), "").await.unwrap();
     // An OSD that starts asks for keys as often as that needs; others hear of the change within a minute.

@@ -23,6 +23,13 @@ pub(crate) fn encode(value: &impl Serialize) -> Zeroizing<Vec<u8>> {
     Zeroizing::new(postcard::to_extend(value, head).expect("a vector takes every byte, and no type here refuses"))
 }
 
+/// The bytes of a value whose last fields were added in format `version`. Readers of format 1 skip those fields.
+pub(crate) fn encode_extended(version: u8, value: &impl Serialize) -> Zeroizing<Vec<u8>> {
+    let mut bytes = encode(value);
+    bytes[0] = version;
+    bytes
+}
+
 /// The value of bytes that [`encode`] made, in this or a later version of the program.
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8], what: &str) -> Result<T> {
     let [version, oldest_reader, body @ ..] = bytes else {

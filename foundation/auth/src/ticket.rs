@@ -5,7 +5,7 @@
 //!  1  1  service: 1 mon, 2 osd, 3 mgr
 //!  2  8  generation of the service key, little-endian
 //! 10 24  nonce
-//! 34  …  sealed under the service key: entity, capabilities, the client's secret
+//! 34  …  sealed under the service key: entity, capabilities, the client's secret, and from format 2 the client id
 //!  …  16 seal; it covers the bytes before the nonce, too
 //! ```
 //!
@@ -15,15 +15,17 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use types::EntityName;
+use types::{ClientId, EntityName};
 
 use crate::{
     CAPABILITY_BYTES_MAX, EntityKey, Generation, NONCE_BYTES, SEAL_BYTES, Service, ServiceKeys,
-    encoding::{decode, encode},
+    encoding::{decode, encode, encode_extended},
     open_in_place, seal_in_place,
 };
 
 const VERSION: u8 = 1;
+/// The format of the sealed content from which on it ends with a client id.
+const CONTENT_WITH_CLIENT: u8 = 2;
 const HEAD_BYTES: usize = 1 + 1 + 8;
 const SEALED_AT: usize = HEAD_BYTES + NONCE_BYTES;
 
@@ -39,6 +41,8 @@ pub struct Ticket {
     pub capabilities: String,
     /// What the owner proves to know.
     pub secret: EntityKey,
+    /// The only client id that the owner may use. `None` if the client or the monitor is of the first release.
+    pub client: Option<ClientId>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -88,7 +92,10 @@ impl Ticket {
             capabilities: self.capabilities.clone(),
             secret: *self.secret.expose(),
         };
-        let mut body = encode(&stored);
+        let mut body = match self.client {
+            Some(client) => encode_extended(CONTENT_WITH_CLIENT, &(stored, client.0)),
+            None => encode(&stored),
+        };
         let seal = seal_in_place(key, nonce, &head, &mut body);
         [&head[..], nonce, &body, &seal].concat()
     }
@@ -115,9 +122,14 @@ impl Ticket {
         let (sealed, seal) = bytes[SEALED_AT..].split_last_chunk().ok_or(TicketError::Malformed)?;
         let mut body = zeroize::Zeroizing::new(sealed.to_vec());
         open_in_place(key, nonce, &expected, &mut body, seal).map_err(|_| TicketError::Forged)?;
-        let stored: Stored = decode(&body, "the ticket's content").map_err(|_| TicketError::Malformed)?;
-        let ticket =
-            Self { entity: stored.entity, capabilities: stored.capabilities, secret: EntityKey::new(stored.secret) };
+        let what = "the ticket's content";
+        let content = if body.first().is_some_and(|format| *format >= CONTENT_WITH_CLIENT) {
+            decode::<(Stored, u64)>(&body, what).map(|(stored, client)| (stored, Some(ClientId(client))))
+        } else {
+            decode::<Stored>(&body, what).map(|stored| (stored, None))
+        };
+        let (Stored { entity, capabilities, secret }, client) = content.map_err(|_| TicketError::Malformed)?;
+        let ticket = Self { entity, capabilities, secret: EntityKey::new(secret), client };
         Ok((ticket, generation))
     }
 }
@@ -132,6 +144,7 @@ mod tests {
             entity: "client.a".parse().expect("a name"),
             capabilities: "allow r".to_owned(),
             secret: EntityKey::new([7; 32]),
+            client: None,
         }
     }
 
@@ -145,6 +158,22 @@ mod tests {
         let text: String = keys.encode().iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(text, GOLDEN_KEYS);
         assert_eq!(ServiceKeys::decode(&keys.encode()), Ok(keys));
+    }
+
+    #[test]
+    fn a_bound_ticket_keeps_its_bytes_and_opens_in_the_first_release() {
+        let keys = ServiceKeys::first(&mut SecretSource::new([1; 32]));
+        let bound = Ticket { client: Some(ClientId(4711)), ..ticket() };
+        let bytes = bound.seal(Service::Osd, &keys, &[9; NONCE_BYTES]);
+        assert_eq!(Ticket::open(Service::Osd, &keys, &bytes), Ok((bound, Generation(1))));
+
+        let (sealed, seal) = bytes[SEALED_AT..].split_last_chunk().expect("a seal");
+        let mut content = sealed.to_vec();
+        open_in_place(keys.current().1, &[9; NONCE_BYTES], &bytes[..HEAD_BYTES], &mut content, seal).expect("sealed");
+        let expected = [b"\x02\x01\x08client.a\x07allow r".as_slice(), &[7; 32], b"\xe7\x24"].concat();
+        assert_eq!(content, expected);
+        let old: Stored = decode(&content, "the content").expect("a reader of format 1 skips the client id");
+        assert_eq!(old.capabilities, "allow r");
     }
 
     const GOLDEN_TICKET: &str = "0102010000000000000009090909090909090909090909090909090909090909090953b6a62672dcb185ad7b40977b77514ea25915cf240d43ed8702e15276093e2dc0ee2a884a9c0dbf3f35cf9697cb77ac265d11937e75998da7f19e85d86836bc748455";

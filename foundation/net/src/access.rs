@@ -14,7 +14,7 @@ use std::{
 use auth::{EntityKey, Generation, Service, ServiceKeys, Ticket, TicketError};
 use bytes::Bytes;
 use tokio::sync::Notify;
-use types::{EntityKind, EntityName};
+use types::{ClientId, EntityKind, EntityName};
 
 use crate::{ClusterKey, Identity, Refusal, RefusalReason, greeting::Greeting};
 
@@ -122,6 +122,8 @@ pub struct Rights {
     pub capabilities: String,
     /// With which key its ticket ends.
     pub generation: Generation,
+    /// The client id that its ticket is bound to, if any.
+    pub client: Option<ClientId>,
 }
 
 /// Whom an acceptor is about to let in, if he proves this secret.
@@ -163,7 +165,7 @@ impl ClientAccess {
                     let message = format!("{} shows a ticket of {}", greeting.entity, ticket.entity);
                     return Err(Refusal::new(RefusalReason::WrongKey, message));
                 }
-                let rights = Rights { capabilities: ticket.capabilities, generation };
+                let rights = Rights { capabilities: ticket.capabilities, generation, client: ticket.client };
                 return Ok(Candidate { secret: ticket.secret, rights: Some(rights) });
             }
             _ => return refuse(&format!("offers authentication method {}", greeting.method)),

@@ -101,6 +101,15 @@ impl fmt::Debug for Secret {
     }
 }
 
+/// A client id with the proof that the monitors issued it to this client.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClientClaim {
+    /// The id.
+    pub client: ClientId,
+    /// The proof from [`ControlReply::Client`].
+    pub proof: Secret,
+}
+
 /// What is asked.
 #[derive(Debug, Clone, PartialEq)]
 pub enum ControlRequest {
@@ -203,8 +212,8 @@ pub enum ControlRequest {
         /// The release number of the original sender. Monitors of the first release do not forward it.
         release: Option<u32>,
     },
-    /// A client wants a ticket to show to OSDs.
-    GetTicket,
+    /// Requests a ticket for OSDs, bound to the claimed client id. Clients of the first release send no claim.
+    GetTicket(Option<ClientClaim>),
     /// A daemon wants the keys that open tickets for its service.
     GetTicketKeys,
     /// A host that joins wants the key that its daemons prove.
@@ -218,8 +227,8 @@ pub enum ControlReply {
     Done,
     /// A command's answer.
     Answer(CommandAnswer),
-    /// A client's number.
-    Client(ClientId),
+    /// A new client id, and the proof for its [`ClientClaim`]. Monitors of the first release send no proof.
+    Client(ClientId, Option<Secret>),
     /// Maps.
     Maps(MapShare),
     /// The consensus library's own words.

@@ -257,7 +257,7 @@ impl Client {
     async fn take_number(&mut self) {
         let request = ControlRequest::NewClient(self.next_id());
         let id = match self.ask(request).await {
-            Some(Ok(ControlReply::Client(id))) => id,
+            Some(Ok(ControlReply::Client(id, _))) => id,
             Some(other) => return self.world.story.fail(format_args!("a new client is answered with {other:?}")),
             None => return,
         };

@@ -198,12 +198,15 @@ impl State {
 pub(crate) fn ticket(
     state: &State,
     settings: &Settings,
-    secrets: &mut SecretSource,
+    secrets: &mut Secrets,
     asker: &EntityName,
+    claim: Option<&wire::ClientClaim>,
 ) -> Result<ControlReply> {
+    let client = claim.map(|claim| secrets.verify_claim(asker, claim)).transpose()?;
+    let secrets = &mut secrets.source;
     let entity = state.entity(asker)?.ok_or_else(|| Error::denied(format!("{asker} no longer has a key")))?;
     let capabilities = entity.capabilities.text(Service::Osd).to_owned();
-    let ticket = Ticket { entity: asker.clone(), capabilities, secret: secrets.draw_key() };
+    let ticket = Ticket { entity: asker.clone(), capabilities, secret: secrets.draw_key(), client };
     let nonce = *secrets.draw().first_chunk::<NONCE_BYTES>().expect("a secret is longer than a nonce");
     let sealed = ticket.seal(Service::Osd, &state.service_keys(Service::Osd)?, &nonce);
     Ok(ControlReply::Ticket {

@@ -115,7 +115,7 @@ pub(crate) struct Work {
 #[derive(Debug, Clone, PartialEq)]
 enum Owed {
     Reply(ControlReply),
-    ClientNumber,
+    ClientNumber(EntityName),
 }
 
 #[derive(Debug)]
@@ -228,8 +228,8 @@ impl Leader {
         for (token, owed) in in_flight.owed {
             let reply = match owed {
                 Owed::Reply(reply) => reply,
-                Owed::ClientNumber => match self.memory.clients.take() {
-                    Some(id) => ControlReply::Client(id),
+                Owed::ClientNumber(entity) => match self.memory.clients.take() {
+                    Some(id) => self.secrets.issue_client(&entity, id),
                     None => ControlReply::Failed(Error::retry("client IDs are temporarily exhausted; try again")),
                 },
             };
@@ -271,7 +271,7 @@ impl Leader {
                 for (token, owed) in planned.owed {
                     match owed {
                         Owed::Reply(reply) => actions.push(Action::AnswerIfLeading { token, reply }),
-                        Owed::ClientNumber => actions.push(Action::Answer {
+                        Owed::ClientNumber(entity) => actions.push(Action::Answer {
                             token,
                             reply: ControlReply::Failed(Error::retry("no client ID could be reserved; try again")),
                         }),

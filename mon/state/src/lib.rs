@@ -23,6 +23,7 @@ mod entry;
 mod hierarchy;
 mod leader;
 mod memory;
+mod ownership;
 mod releases;
 mod roster;
 mod services;

@@ -8,6 +8,7 @@ mod availability;
 mod bytes;
 mod golden;
 mod join;
+mod ownership;
 mod permissions;
 mod quorum;
 mod random;

@@ -3,7 +3,7 @@
 use map::PublishedMap;
 use osd_pg::{Event as PgEvent, SessionId};
 use types::{
-    Epoch, Error, ErrorCode, ErrorKind, OsdId, PgId, PgRange, Time,
+    ClientId, Epoch, Error, ErrorCode, ErrorKind, OsdId, PgId, PgRange, Release, Time,
     simulation::{Bug, planted},
 };
 use wire::{
@@ -163,6 +163,9 @@ impl Osd {
     fn check_rights(&mut self, session: SessionId, op: &mut ClientOp) -> Result<(), Error> {
         let Some(map) = self.gate.newest() else { return Ok(()) };
         let Some(Session { peer, rights: Some(rights), .. }) = self.sessions.get_mut(&session) else { return Ok(()) };
+        if peer.client != Some(op.request.client) {
+            check_unproven_id(map, peer, op.request.client)?;
+        }
         op.flags = rights.granted(op.flags);
         rights.check(map, op).map_err(|refusal| refusal.of(&peer.entity))
     }
@@ -206,6 +209,22 @@ impl Osd {
             actions.push(Action::Read { owner: Owner::Osd, ticket, reads });
         }
     }
+}
+
+/// Decides on a request whose client id the session's ticket does not prove (docs/internals/fencing.md).
+#[cold]
+fn check_unproven_id(map: &PublishedMap, peer: &Peer, named: ClientId) -> Result<(), Error> {
+    if peer.client.is_some() || named.is_osd() {
+        return Err(Error::denied(format!("{} does not own client id {named}", peer.entity)));
+    }
+    if map.clients_support(Release::SECOND) {
+        return Err(Error::denied(format!(
+            "{} did not prove its client id, which require_min_compat_client {} demands; upgrade the client and reconnect",
+            peer.entity,
+            map.require_min_compat_client()
+        )));
+    }
+    Ok(())
 }
 
 fn has_pg(map: &PublishedMap, pg: PgId) -> bool {

@@ -18,6 +18,8 @@ pub struct Peer {
     pub nonce: BootNonce,
     /// What a client may do; `None` for daemons, which may do all that is theirs.
     pub capabilities: Option<OsdCapabilities>,
+    /// The client id that its ticket proves. `None` for daemons and for clients of the first release.
+    pub client: Option<types::ClientId>,
 }
 
 /// Whose question to the store it is.

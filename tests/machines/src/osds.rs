@@ -737,7 +737,7 @@ fn peer_of(node: Node, nonce: BootNonce) -> Peer {
         Node::Osd(osd) => EntityName::osd(osd),
         other => EntityName::new(EntityKind::Client, other.to_string()),
     };
-    Peer { entity, nonce, capabilities: None }
+    Peer { entity, nonce, capabilities: None, client: None }
 }
 
 fn read_stored(store: &FaultyStore) -> StoredOsd {

@@ -163,7 +163,12 @@ impl Osd {
 
     pub fn give_ticket_for(&mut self, entity: &str, capabilities: &str) -> Identity {
         let secret = self.secrets.draw_key();
-        let ticket = Ticket { entity: name(entity), capabilities: capabilities.to_owned(), secret: secret.clone() };
+        let ticket = Ticket {
+            entity: name(entity),
+            capabilities: capabilities.to_owned(),
+            secret: secret.clone(),
+            client: None,
+        };
         let ticket = ticket.seal(Service::Osd, &self.keys, &[7; NONCE_BYTES]).into();
         Identity { credential: Credential::Ticket { ticket, secret }, ..identity(entity) }
     }

@@ -9,11 +9,12 @@ use super::{
     stream::{Decoder, Encoder, Shared},
 };
 use crate::{
-    CommandAnswer, CommandId, CommandRequest, ControlReply, ControlRequest, FailureEvidence, MapShare, OsdBoot,
-    OsdFailure, Secret,
+    ClientClaim, CommandAnswer, CommandId, CommandRequest, ControlReply, ControlRequest, FailureEvidence, MapShare,
+    OsdBoot, OsdFailure, Secret,
 };
 
 record!(Secret { 1 bytes });
+record!(ClientClaim { 1 client, 2 proof });
 record!(MapShare { 1 newest, 2 full, 3 increments } check check_map_share);
 record!(CommandId { 1 asker, 2 sequence });
 record!(CommandRequest { 1 id, 2 prefix, 3 arguments, 4 input } check check_command);
@@ -38,7 +39,7 @@ choice!(ControlRequest {
     13 Consensus { 1 method, 2 body },
     14 Forwarded { 1 asker, 2 request, 3 release },
     15 MergeReady { 1 osd, 2 pgs },
-    80 GetTicket,
+    80 GetTicket(1 claim),
     81 GetTicketKeys,
     82 GetClusterKey,
     83 Died { 1 osd, 2 nonce },
@@ -47,7 +48,7 @@ choice!(ControlRequest {
 choice!(ControlReply {
     1 Done,
     2 Answer(1 answer),
-    3 Client(1 client),
+    3 Client(1 client, 2 proof),
     4 Maps(1 share),
     5 Consensus(1 body),
     6 Failed(1 error),

@@ -501,6 +501,7 @@ fn pg_bodies() -> Vec<(&'static str, PgBody)> {
         ("reservation_release", PgBody::ReservationRelease),
         ("clean", PgBody::Clean { info: info() }),
         ("remove_stray", PgBody::RemoveStray),
+        ("space_with_reserve", PgBody::Space { fullness: Fullness::Full, has_reserve: true }),
         ("space", PgBody::Space { fullness: Fullness::Full, has_reserve: false }),
         ("scrub_reserve", PgBody::ScrubReserve),
         ("scrub_reserved", PgBody::ScrubReserved { granted: true }),
@@ -737,7 +738,14 @@ pub fn control_requests() -> Vec<(&'static str, ControlRequest)> {
                 request: Box::new(ControlRequest::Farewell { osd, nonce }),
             },
         ),
-        ("get_ticket", ControlRequest::GetTicket),
+        ("get_ticket", ControlRequest::GetTicket(None)),
+        (
+            "get_bound_ticket",
+            ControlRequest::GetTicket(Some(wire::ClientClaim {
+                client: ClientId(4711),
+                proof: Secret { bytes: small("proof") },
+            })),
+        ),
         ("get_ticket_keys", ControlRequest::GetTicketKeys),
         ("get_cluster_key", ControlRequest::GetClusterKey),
     ]
@@ -748,7 +756,8 @@ pub fn control_replies() -> Vec<(&'static str, ControlReply)> {
     vec![
         ("done", ControlReply::Done),
         ("answer", ControlReply::Answer(CommandAnswer { status: "pool created".into(), output: small("{}") })),
-        ("client", ControlReply::Client(ClientId(4711))),
+        ("client", ControlReply::Client(ClientId(4711), None)),
+        ("client_with_proof", ControlReply::Client(ClientId(4711), Some(Secret { bytes: small("proof") }))),
         ("maps", ControlReply::Maps(map_share())),
         ("consensus", ControlReply::Consensus(small("vote"))),
         ("failed", ControlReply::Failed(Error::denied("it may not"))),

@@ -64,7 +64,7 @@ impl Leader {
             ControlRequest::NewClient(_) => {
                 state.check_map_access(&work.asker)?;
                 Ok(match memory.clients.take() {
-                    Some(id) => Verdict::Now(ControlReply::Client(id)),
+                    Some(id) => Verdict::Now(self.secrets.issue_client(&work.asker, id)),
                     None => Verdict::Queue,
                 })
             }
@@ -103,9 +103,9 @@ impl Leader {
                 }
                 Ok(Verdict::Now(ControlReply::Done))
             }
-            ControlRequest::GetTicket => {
+            ControlRequest::GetTicket(claim) => {
                 let settings = Settings::of(map, self.memory.quorum.leader);
-                let reply = ticket(state, &settings, &mut self.secrets.source, &work.asker);
+                let reply = ticket(state, &settings, &mut self.secrets, &work.asker, claim.as_ref());
                 Ok(Verdict::IfLeading(reply.unwrap_or_else(ControlReply::Failed)))
             }
             ControlRequest::GetTicketKeys => {
@@ -145,7 +145,7 @@ impl Leader {
         if let Err(error) = state.check_access(&work.asker, &access) {
             return Ok(Verdict::IfLeading(ControlReply::Failed(error)));
         }
-        match state.known(command.id) {
+        match state.known(self.secrets.command_key(state, &work.asker, command.id)) {
             Known::New => {}
             Known::Answered(answer) => return Ok(Verdict::IfLeading(ControlReply::Answer(answer))),
             Known::Forgotten => {

@@ -157,16 +157,17 @@ impl<'a> Round<'a> {
         let done = Some(Owed::Reply(ControlReply::Done));
         match &work.request {
             ControlRequest::Command(command) => {
-                if let Known::Answered(answer) = self.input.state.known(command.id) {
+                let key = draft.secrets.command_key(self.input.state, &work.asker, command.id);
+                if let Known::Answered(answer) = self.input.state.known(key) {
                     return Ok(Some(Owed::Reply(ControlReply::Answer(answer))));
                 }
-                self.plan_command(work, command)
+                self.plan_command(work, command, key)
             }
             ControlRequest::NewClient(_) => {
                 if self.clients.is_none() {
                     self.clients = Some(clients::plan_client_block(draft)?);
                 }
-                Ok(Some(Owed::ClientNumber))
+                Ok(Some(Owed::ClientNumber(work.asker.clone())))
             }
             ControlRequest::Boot(boot) => match boot::plan_boot(self.input.now, memory, draft, boot)? {
                 BootOutcome::Up => {
@@ -190,7 +191,12 @@ impl<'a> Round<'a> {
         }
     }
 
-    fn plan_command(&mut self, work: &Work, command: &wire::CommandRequest) -> Result<Option<Owed>> {
+    fn plan_command(
+        &mut self,
+        work: &Work,
+        command: &wire::CommandRequest,
+        key: wire::CommandId,
+    ) -> Result<Option<Owed>> {
         let (spec, arguments) = commands::parse(command)?;
         let view = View {
             now: self.input.now,
@@ -209,7 +215,7 @@ impl<'a> Round<'a> {
             return Err(Error::internal(format!("the reply has {bytes} bytes; the limit is {ANSWER_BYTES_MAX}")));
         }
         self.draft.log(LogLevel::Info, format!("{}: {}: {}", work.asker, spec.prefix, answer.status));
-        self.draft.answers.push((command.id, answer.clone()));
+        self.draft.answers.push((key, answer.clone()));
         Ok(Some(Owed::Reply(ControlReply::Answer(answer))))
     }
 

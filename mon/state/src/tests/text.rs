@@ -195,7 +195,7 @@ fn osd_asks(rig: &mut Rig, osd: u32, request: ControlRequest, command: &Command)
 fn show(reply: &ControlReply, command: &Command) -> String {
     match reply {
         ControlReply::Done => "done".to_owned(),
-        ControlReply::Client(id) => format!("client.{id}"),
+        ControlReply::Client(id, _) => format!("client.{id}"),
         ControlReply::Failed(error) => format!("{}: {}", error.kind, error.message),
         ControlReply::Answer(answer) => {
             let mut lines = Vec::new();

@@ -71,3 +71,47 @@ fn a_new_manager_hears_of_the_osd_at_once() {
     osd.handle(now, Event::Tick, &mut actions);
     assert!(actions.iter().any(reports));
 }
+
+/// The error with which the OSD refuses a request that names one client id on a session that proves another, or none.
+fn refusal(map: &ClusterMap, proven: Option<u64>, named: ClientId) -> Option<types::Error> {
+    let (now, session, mut actions) = (Time::from_milliseconds(1000), SessionId(1), Vec::new());
+    let mut osd = started(BootNonce(1), map, now, &mut actions);
+    let (entity, capabilities) = ("client.vm".parse().unwrap(), Some("allow *".parse().unwrap()));
+    let peer = crate::Peer { entity, nonce: BootNonce(7), capabilities, client: proven.map(ClientId) };
+    osd.handle(now, Event::SessionOpened { session, peer }, &mut actions);
+    let op = wire::ClientOp {
+        request: types::RequestId { client: named, sequence: 1 },
+        lowest_open: 1,
+        epoch: map.epoch,
+        pg: osd.pgs().next().unwrap().id(),
+        target: wire::OpTarget::Pg,
+        snapshot: types::SnapshotId::HEAD,
+        snapshot_context: wire::SnapshotContext::default(),
+        flags: wire::OpFlags::default(),
+        modified_ms: 0,
+        ops: vec![wire::SubOp::QueryPg],
+        may_fail: wire::StepSet::default(),
+    };
+    osd.handle(now, Event::Message { session, message: Message::ClientOp(Box::new(op)) }, &mut actions);
+    actions.into_iter().find_map(|action| match action {
+        Action::Reply { message: Message::ClientReply(reply), .. } => reply.outcome.err().map(|failure| failure.error),
+        _ => None,
+    })
+}
+
+#[test]
+fn a_session_may_use_only_the_client_id_that_it_proved() {
+    let mut map = copies::tests::map().map().clone();
+    map.blocklist.insert(map::BlocklistEntry::Client(ClientId(5)), u64::MAX);
+    let kind = |map: &ClusterMap, proven, named| refusal(map, proven, named).map(|error| error.kind);
+    let denied = Some(types::ErrorKind::Denied);
+    assert_eq!(refusal(&map, Some(5), ClientId(5)).unwrap().code(), Some(types::ErrorCode::Blocklisted));
+    assert_eq!(kind(&map, Some(5), ClientId(6)), denied, "a fenced client cannot take another id");
+    assert_eq!(kind(&map, Some(6), ClientId(6)), None);
+    assert_eq!(kind(&map, None, ClientId(6)), None, "a client of the first release is admitted");
+    assert_eq!(kind(&map, None, ClientId::of_osd(OsdId(1), BootNonce(1))), denied);
+
+    map.apply_change(&Change::require_min_compat_client(types::Release::SECOND)).unwrap();
+    assert_eq!(kind(&map, None, ClientId(6)), denied);
+    assert_eq!(kind(&map, Some(6), ClientId(6)), None);
+}
