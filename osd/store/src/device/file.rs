@@ -3,7 +3,8 @@
 //! Opened with O_DIRECT, so that a write is one device write and memory is not used twice; where the file system
 //! does not know O_DIRECT (tmpfs), through the page cache, which `flush` makes durable all the same.
 //! Locked for as long as it is open: two daemons on one device would destroy it
-//! (docs/internals/invariants.md#device-identity).
+//! (docs/internals/invariants.md#device-identity). A block device is also claimed with O_EXCL, because `mkfs`, `mount`,
+//! LVM and `wipefs` ignore the advisory lock but respect the kernel's claim.
 
 use std::{
     fs::{File, OpenOptions, TryLockError},
@@ -39,6 +40,9 @@ nix::ioctl_write_ptr_bad!(block_discard, nix::request_code_none!(0x12, 119), [u6
 /// How long the lock is waited for: longer than the writes under way of a killed process take, shorter than patience.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(3);
 
+/// The pause between attempts to claim a busy block device.
+const CLAIM_RETRY: Duration = Duration::from_millis(50);
+
 /// A device of the operating system.
 pub struct FileDevice {
     path: Arc<Path>,
@@ -58,7 +62,7 @@ impl FileDevice {
         let failed = |doing: &str, error: &dyn std::fmt::Display| {
             Error::closed(format!("{doing} device {}: {error}", path.display()))
         };
-        let open = |flags: OFlag| OpenOptions::new().read(true).write(true).custom_flags(flags.bits()).open(path);
+        let open = |flags: OFlag| open_exclusively(path, flags);
         let mut file = match open(OFlag::O_DIRECT | OFlag::O_CLOEXEC) {
             Err(error) if error.raw_os_error() == Some(Errno::EINVAL as i32) => open(OFlag::O_CLOEXEC),
             opened => opened,
@@ -95,6 +99,22 @@ impl FileDevice {
     fn failed(&self, doing: &str, error: &std::io::Error) -> Error {
         Error::closed(format!("{doing} device {}: {error}", self.path.display()))
     }
+}
+
+/// Opens a device for reading and writing, and claims it if it is a block device. The claim of a process that was just
+/// killed lasts until the kernel has completed that process's writes, so a busy device is tried again for a while.
+#[expect(clippy::disallowed_methods, reason = "the kernel offers no event for the end of a claim")]
+fn open_exclusively(path: &Path, flags: OFlag) -> std::io::Result<File> {
+    let is_block_device = std::fs::metadata(path)?.file_type().is_block_device();
+    let flags = if is_block_device { flags | OFlag::O_EXCL } else { flags };
+    for _ in 0..LOCK_WAIT_MAX.as_millis() / CLAIM_RETRY.as_millis() {
+        match OpenOptions::new().read(true).write(true).custom_flags(flags.bits()).open(path) {
+            Err(error) if error.kind() == ErrorKind::ResourceBusy => std::thread::sleep(CLAIM_RETRY),
+            opened => return opened,
+        }
+    }
+    let message = "the device is in use: another process has it open, it is mounted, or it is part of another device";
+    Err(std::io::Error::new(ErrorKind::ResourceBusy, message))
 }
 
 fn syncs_writes(file: &File) -> std::io::Result<bool> {

@@ -1,7 +1,7 @@
 //! The real thing: threads, a file with O_DIRECT, RocksDB.
 
 use std::{
-    os::unix::fs::{FileExt, MetadataExt},
+    os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
     process::Command,
     sync::{Arc, mpsc},
@@ -73,6 +73,30 @@ fn answers_alike_on_block_devices_with_blocks_up_to_64_kib() {
         assert_eq!(DiskStore::info(&place.device).expect("info").profile, profile);
         compare_with_the_model(&place, block_bytes as u64);
     }
+}
+
+#[test]
+fn an_open_store_claims_its_block_device() {
+    let file = place(96 << 20);
+    let Some(device) = LoopDevice::over(&file.device, 512) else {
+        return tests_kit::skip("creating a loop device needs root");
+    };
+    let place = Place { device: device.0.clone(), ..file };
+    DiskStore::format(&place.device, &place.db, identity(), &options()).expect("format");
+    // This is how mkfs, mount and wipefs ask for a device.
+    let claim = || std::fs::File::options().write(true).custom_flags(nix::libc::O_EXCL).open(&place.device);
+
+    let store = open(&place);
+    assert_eq!(claim().expect_err("claimed by the store").kind(), std::io::ErrorKind::ResourceBusy);
+    store.close().expect("close");
+    drop(store);
+
+    // The kernel releases the claim once io_uring has let go of the file.
+    let foreign = (0..100_000).find_map(|_| claim().inspect_err(|_| std::thread::yield_now()).ok()).expect("released");
+    let error = DiskStore::info(&place.device).expect_err("offline tools respect a claim");
+    assert!(error.message.contains("the device is in use"), "{error}");
+    drop(foreign);
+    DiskStore::info(&place.device).expect("free again");
 }
 
 /// A file as a block device, for as long as this lives.
