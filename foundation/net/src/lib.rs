@@ -16,7 +16,9 @@ pub mod control;
 pub mod data;
 mod greeting;
 mod identity;
+mod limits;
 mod proof;
+mod slots;
 mod socket;
 #[doc(hidden)]
 pub mod untrusted;
@@ -25,5 +27,6 @@ mod visitors;
 pub use access::{ClientAccess, Credential, EntityKeys, Rights, ServiceTickets};
 pub use greeting::{Refusal, RefusalReason};
 pub use identity::{ClusterKey, Identity, Peer, PeerAddress};
+pub use limits::ConnectionLimits;
 pub use socket::listen;
 pub use visitors::{VisitorCounts, Visitors};

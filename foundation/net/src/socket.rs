@@ -10,9 +10,12 @@ const BACKLOG: u32 = 1024;
 
 /// Listens at the address; port zero lets the kernel choose. Says where. Must be called within the runtime.
 ///
+/// Also raises the process's soft open-file limit to its hard limit, because every connection takes a descriptor.
+///
 /// # Errors
 /// `Exists` when another process listens there, `Invalid` when the address is not this machine's.
 pub fn listen(address: SocketAddr) -> Result<(TcpListener, SocketAddr)> {
+    crate::limits::raise_open_file_limit();
     let bound = || {
         let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
         // A restarted daemon takes its port again although old connections linger.

@@ -107,13 +107,9 @@ fn from_status(address: SocketAddr, status: &Status) -> AttemptError {
             AttemptError::Final(Error::invalid(format!("{address} refuses the message: {}", status.message())))
         }
         _ => {
-            let mut text = status.message().to_owned();
-            let mut source = std::error::Error::source(status);
-            while let Some(error) = source {
-                text = format!("{text}: {error}");
-                source = error.source();
-            }
-            unreachable(address, &text)
+            // Each layer of the RPC library repeats the message of the next; only the innermost names the cause.
+            let causes = std::iter::successors(std::error::Error::source(status), |error| error.source());
+            unreachable(address, &causes.last().map_or_else(|| status.message().to_owned(), ToString::to_string))
         }
     }
 }

@@ -5,10 +5,10 @@
 //! connections at a time.
 
 use std::{
-    io,
+    future, io,
     pin::Pin,
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicBool, Ordering},
     },
     task::{Context, Poll},
@@ -19,13 +19,16 @@ use futures::{Stream, stream::unfold};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf},
     net::{TcpListener, TcpStream},
-    sync::{OwnedSemaphorePermit, Semaphore},
     task::JoinSet,
     time::{Instant, sleep_until, timeout},
 };
 use tonic::transport::server::Connected;
+use types::EntityKind;
 
-use crate::{RefusalReason, Visitors};
+use crate::{
+    Refusal, Visitors,
+    slots::{Slot, Slots},
+};
 
 /// What every HTTP/2 connection begins with.
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -33,28 +36,34 @@ const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const PREFACE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long whoever speaks the protocol may stay before he has proved who he is. Clients do that at once.
 const STRANGER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Connections whose first bytes are waited for; more wait in the kernel's queue.
-const BEGINNING_MAX: usize = 1024;
-/// Connections at once: as many as a large cluster has daemons and clients. Each is a descriptor and some buffers.
-const CONNECTIONS_MAX: usize = 16_384;
 /// How long to leave the kernel alone after it refused us a connection, for want of descriptors as a rule.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// What is known of whoever is at the other end of a connection. The connection and all its requests share it.
+/// The state of a connection's peer, shared by the connection and all its requests.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Guest(Arc<Knowledge>);
 
 #[derive(Debug, Default)]
 struct Knowledge {
-    is_proved: AtomicBool,
+    /// Owned by the connection, so that a request that outlives the socket does not hold the slot.
+    slot: Weak<Slot>,
+    is_admitted: AtomicBool,
     is_counted: AtomicBool,
 }
 
 impl Guest {
-    /// He belongs to a session.
-    pub(super) fn note_proved(&self) {
-        self.0.is_proved.store(true, Ordering::Relaxed);
-        self.note_counted();
+    /// Admits the connection of an authenticated peer, or refuses a client above the limit.
+    pub(super) fn admit(&self, kind: EntityKind) -> Result<(), Refusal> {
+        if !self.is_admitted() {
+            self.note_counted();
+            self.0.slot.upgrade().map_or(Ok(()), |slot| slot.admit(kind))?;
+            self.0.is_admitted.store(true, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    fn is_admitted(&self) -> bool {
+        self.0.is_admitted.load(Ordering::Relaxed)
     }
 
     /// What became of him is among the visitors' counts.
@@ -71,13 +80,16 @@ pub(super) struct Connection {
     guest: Guest,
     begun: Instant,
     visitors: Visitors,
-    _place: OwnedSemaphorePermit,
+    slot: Arc<Slot>,
 }
 
 /// The connections as they come. Dropping the stream closes the port.
-pub(super) fn incoming(listener: TcpListener, visitors: Visitors) -> impl Stream<Item = io::Result<Connection>> {
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let door = Door { listener, places, visitors, beginning: JoinSet::new(), paused_until: None };
+pub(super) fn incoming(
+    listener: TcpListener,
+    slots: Arc<Slots>,
+    visitors: Visitors,
+) -> impl Stream<Item = io::Result<Connection>> {
+    let door = Door { listener, slots, visitors, beginning: JoinSet::new(), paused_until: None };
     unfold(door, |mut door| async move {
         let connection = door.next().await;
         Some((Ok(connection), door))
@@ -86,7 +98,7 @@ pub(super) fn incoming(listener: TcpListener, visitors: Visitors) -> impl Stream
 
 struct Door {
     listener: TcpListener,
-    places: Arc<Semaphore>,
+    slots: Arc<Slots>,
     visitors: Visitors,
     beginning: JoinSet<Option<Connection>>,
     paused_until: Option<Instant>,
@@ -95,7 +107,10 @@ struct Door {
 impl Door {
     async fn next(&mut self) -> Connection {
         loop {
-            let may_accept = self.beginning.len() < BEGINNING_MAX && self.paused_until.is_none();
+            let next = async {
+                self.slots.room().await;
+                self.listener.accept().await
+            };
             tokio::select! {
                 biased;
                 Some(begun) = self.beginning.join_next() => {
@@ -103,14 +118,8 @@ impl Door {
                         return connection;
                     }
                 }
-                accepted = self.listener.accept(), if may_accept => match accepted {
-                    Ok((stream, address)) => match Arc::clone(&self.places).try_acquire_owned() {
-                        Ok(place) => drop(self.beginning.spawn(begin(stream, place, self.visitors.clone()))),
-                        Err(_) => {
-                            self.visitors.note_refused(RefusalReason::Busy);
-                            tracing::warn!(%address, "{CONNECTIONS_MAX} connections are open; one more is refused");
-                        }
-                    },
+                accepted = next, if self.paused_until.is_none() => match accepted {
+                    Ok((stream, _)) => drop(self.beginning.spawn(begin(stream, self.slots.take(), self.visitors.clone()))),
                     Err(error) => {
                         tracing::warn!(%error, "accept a connection");
                         self.paused_until = Some(Instant::now() + ACCEPT_PAUSE);
@@ -125,11 +134,15 @@ impl Door {
 }
 
 /// The connection, if it speaks the protocol in time.
-async fn begin(mut stream: TcpStream, place: OwnedSemaphorePermit, visitors: Visitors) -> Option<Connection> {
+async fn begin(mut stream: TcpStream, slot: Slot, visitors: Visitors) -> Option<Connection> {
     let mut preface = [0; PREFACE.len()];
-    let read = timeout(PREFACE_TIMEOUT, stream.read_exact(&mut preface)).await;
-    if !matches!(read, Ok(Ok(_))) || preface != *PREFACE || stream.set_nodelay(true).is_err() {
-        if read.is_err() {
+    let read = tokio::select! {
+        biased;
+        read = timeout(PREFACE_TIMEOUT, stream.read_exact(&mut preface)) => read.ok(),
+        () = future::poll_fn(|context| slot.poll_evicted(context)) => None,
+    };
+    if !matches!(read, Some(Ok(_))) || preface != *PREFACE || stream.set_nodelay(true).is_err() {
+        if read.is_none() {
             visitors.note_timed_out()
         } else {
             visitors.note_broken()
@@ -137,13 +150,22 @@ async fn begin(mut stream: TcpStream, place: OwnedSemaphorePermit, visitors: Vis
         tracing::debug!(address = ?stream.peer_addr(), "somebody connects and does not speak this protocol");
         return None;
     }
-    Some(Connection { stream, given: 0, guest: Guest::default(), begun: Instant::now(), visitors, _place: place })
+    let slot = Arc::new(slot);
+    let guest = Guest(Arc::new(Knowledge { slot: Arc::downgrade(&slot), ..Knowledge::default() }));
+    Some(Connection { stream, given: 0, guest, begun: Instant::now(), visitors, slot })
 }
 
 impl Connection {
     /// Whether he had his time and did not use it.
     fn is_overdue(&self) -> bool {
-        !self.guest.0.is_proved.load(Ordering::Relaxed) && self.begun.elapsed() > STRANGER_TIMEOUT
+        !self.guest.is_admitted() && self.begun.elapsed() > STRANGER_TIMEOUT
+    }
+
+    /// Fails once an unauthenticated peer is evicted or overdue. The server pings every second, so reads and writes
+    /// call this often enough to notice the deadline.
+    fn check_admission(&self, context: &Context<'_>) -> io::Result<()> {
+        let must_close = !self.guest.is_admitted() && (self.slot.poll_evicted(context).is_ready() || self.is_overdue());
+        if must_close { Err(io::ErrorKind::TimedOut.into()) } else { Ok(()) }
     }
 }
 
@@ -170,10 +192,7 @@ impl AsyncRead for Connection {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        // Everybody is asked each second whether he lives, and goes when he does not answer: this is looked at often enough.
-        if self.is_overdue() {
-            return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
-        }
+        self.check_admission(context)?;
         let left = &PREFACE[self.given..];
         if left.is_empty() {
             return Pin::new(&mut self.stream).poll_read(context, buffer);
@@ -187,6 +206,7 @@ impl AsyncRead for Connection {
 
 impl AsyncWrite for Connection {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.check_admission(context)?;
         Pin::new(&mut self.stream).poll_write(context, bytes)
     }
 
@@ -195,6 +215,7 @@ impl AsyncWrite for Connection {
         context: &mut Context<'_>,
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        self.check_admission(context)?;
         Pin::new(&mut self.stream).poll_write_vectored(context, parts)
     }
 

@@ -26,8 +26,9 @@ use super::{
     sessions::{Doubt, ServerSession, Sessions},
 };
 use crate::{
-    ClientAccess, Identity, Refusal, Visitors,
+    ClientAccess, ConnectionLimits, Identity, Refusal, Visitors,
     greeting::{BLOCK_BYTES, Block, encode_refusal},
+    slots::Slots,
     socket::listen,
 };
 
@@ -65,6 +66,7 @@ pub trait ControlHandler: Send + Sync + 'static {
 pub struct ControlServer {
     local_address: SocketAddr,
     visitors: Visitors,
+    slots: Arc<Slots>,
     task: JoinHandle<()>,
 }
 
@@ -100,13 +102,19 @@ impl ControlServer {
             // Calls and subscriptions under way end too; otherwise a graceful end would wait for them.
             stop.send_replace(true);
         };
-        let connections = incoming(listener, visitors.clone());
+        let slots = Slots::new(ConnectionLimits::of_process());
+        let connections = incoming(listener, slots.clone(), visitors.clone());
         let task = tokio::spawn(async move {
             if let Err(error) = router.serve_with_incoming_shutdown(connections, stopped).await {
                 tracing::error!(%error, "the control plane's server stopped");
             }
         });
-        Ok(Self { local_address, visitors, task })
+        Ok(Self { local_address, visitors, slots, task })
+    }
+
+    /// Replaces the connection limits, which follow the open-file limit by default.
+    pub fn set_connection_limits(&self, limits: ConnectionLimits) {
+        self.slots.set_limits(limits);
     }
 
     /// Where it serves.
@@ -170,7 +178,7 @@ impl ControlService {
         if answer.is_ok() {
             // The control plane always is.
             self.visitors.note_accepted(true);
-            self.guest.note_proved();
+            self.guest.note_counted();
         }
         Ok(Bytes::copy_from_slice(&answer.unwrap_or_else(|refusal| self.refuse(&refusal))))
     }
@@ -179,7 +187,10 @@ impl ControlService {
     fn open(&self, message: Bytes, purpose: Purpose) -> Result<(Arc<ServerSession>, u64, u64, Bytes), Status> {
         match self.sessions.open(message, purpose) {
             Ok(opened) => {
-                self.guest.note_proved();
+                self.guest.admit(opened.0.entity.kind).map_err(|refusal| {
+                    self.refuse(&refusal);
+                    Status::unavailable(refusal.message)
+                })?;
                 Ok(opened)
             }
             Err(Doubt::NoSession(why)) => Err(Status::unauthenticated(why)),

@@ -95,7 +95,10 @@ impl Sessions {
         let mut tables = self.tables.lock().unwrap_or_else(PoisonError::into_inner);
         tables.handshakes.retain(|_, handshake| handshake.begun + HANDSHAKE_TIMEOUT > begun);
         if tables.handshakes.len() >= HANDSHAKES_MAX {
-            return Err(Refusal::new(RefusalReason::Busy, "too many handshakes at once; try again"));
+            // Refusing the new one would let one unauthenticated peer keep all others out.
+            let oldest =
+                tables.handshakes.iter().min_by_key(|(_, handshake)| handshake.begun).map(|(number, _)| *number);
+            oldest.and_then(|number| tables.handshakes.remove(&number));
         }
         let transcript = Transcript { connector: *connector, acceptor, attachment: Bytes::new() };
         tables.handshakes.insert(number, Handshake { transcript, greeting: *greeting, secret, begun });
@@ -225,8 +228,8 @@ mod tests {
         for _ in 0..HANDSHAKES_MAX {
             sessions.hello(&connector).expect("just inside");
         }
-        let refusal = sessions.hello(&connector).expect_err("just outside");
-        assert_eq!(refusal.reason, RefusalReason::Busy);
+        client_session(&sessions);
+        assert!(sessions.tables.lock().expect("not poisoned").handshakes.len() < HANDSHAKES_MAX);
 
         let sessions = Sessions::new(identity("mon.a"), ClientAccess::ClusterKey);
         let (first, first_key) = client_session(&sessions);

@@ -90,7 +90,7 @@ pub async fn connect(identity: &Identity, peer: &PeerAddress) -> Result<Session,
             Ok((proved, stream)) => {
                 let admission = Admission::new(AdmissionLimits::default());
                 // Whom this side called is nobody's visitor.
-                Ok(Session::over(stream, proved, admission, Visitors::default()))
+                Ok(Session::over(stream, proved, admission, Visitors::default(), None))
             }
             Err(HandshakeError::Refused { refusal, by_peer }) => {
                 let who = if by_peer { "the peer refuses" } else { "this side refuses" };

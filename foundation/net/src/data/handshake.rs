@@ -24,6 +24,7 @@ use crate::{
     },
     identity::random_bytes,
     proof::{Prover, SessionKey, Transcript},
+    slots::Slot,
 };
 
 /// Bytes of a refused peer that are read and dropped, so that the refusal reaches it before a reset does.
@@ -185,8 +186,9 @@ pub(super) async fn accept(
     mut stream: Box<dyn Connection>,
     from: Option<SocketAddr>,
     reception: &Reception,
+    slot: &Slot,
 ) -> Result<(Proved, Stream), HandshakeError> {
-    match accept_steps(&mut *stream, from, reception).await {
+    match accept_steps(&mut *stream, from, reception, slot).await {
         Ok(proved) if proved.wants_encryption => {
             let stream = encryption::accept(stream, &proved.key, &reception.tunnels).await?;
             Ok((proved, stream))
@@ -203,6 +205,7 @@ async fn accept_steps(
     stream: &mut dyn Connection,
     from: Option<SocketAddr>,
     reception: &Reception,
+    slot: &Slot,
 ) -> Result<Proved, HandshakeError> {
     let Reception { own, access, encryption, .. } = reception;
     let (greeting, connector) = read_greeting(stream).await?;
@@ -221,6 +224,7 @@ async fn accept_steps(
     if !transcript.is_proof(&secret, Prover::Connector, &proof) {
         return Err(wrong_key(&greeting, own));
     }
+    slot.admit(greeting.entity.kind).map_err(refused)?;
     stream.write_all(&encode_proof(&transcript.prove(&secret, Prover::Acceptor))).await?;
     let peer = Peer { entity: greeting.entity, nonce: greeting.nonce, address: from, rights };
     Ok(Proved::new(own, peer, &transcript, &secret))

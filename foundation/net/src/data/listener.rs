@@ -17,12 +17,14 @@ use super::{
     session::Session,
     stream::Connection,
 };
-use crate::{ClientAccess, Identity, Visitors, socket::listen};
+use crate::{
+    ClientAccess, ConnectionLimits, Identity, Visitors,
+    slots::{Slot, Slots},
+    socket::listen,
+};
 
 /// How long a peer may take for its handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Handshakes at once; more connections wait in the kernel's queue.
-const HANDSHAKES_MAX: usize = 256;
 /// How long to leave the kernel alone after it refused us a connection, for want of descriptors as a rule.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -36,6 +38,7 @@ pub struct Listener {
     reception: Arc<Reception>,
     admission: Arc<Admission>,
     visitors: Visitors,
+    slots: Arc<Slots>,
     handshakes: JoinSet<Option<Session>>,
 }
 
@@ -63,6 +66,7 @@ impl Listener {
             reception: Arc::new(reception),
             admission: Admission::new(limits),
             visitors: Visitors::default(),
+            slots: Slots::new(ConnectionLimits::of_process()),
             handshakes: JoinSet::new(),
         })
     }
@@ -74,6 +78,11 @@ impl Listener {
     pub fn listen_beside(&mut self) -> Result<()> {
         self.local_socket = Some(local::listen_beside(self.local_address)?);
         Ok(())
+    }
+
+    /// Replaces the connection limits, which follow the open-file limit by default.
+    pub fn set_connection_limits(&self, limits: ConnectionLimits) {
+        self.slots.set_limits(limits);
     }
 
     /// Where it listens.
@@ -95,7 +104,10 @@ impl Listener {
     pub async fn accept(&mut self) -> Result<Session> {
         let mut paused_until = None;
         loop {
-            let may_accept = self.handshakes.len() < HANDSHAKES_MAX && paused_until.is_none();
+            let next = async {
+                self.slots.room().await;
+                accept_one(&self.socket, self.local_socket.as_ref()).await
+            };
             tokio::select! {
                 biased;
                 Some(outcome) = self.handshakes.join_next() => match outcome {
@@ -103,10 +115,11 @@ impl Listener {
                     Ok(None) => {}
                     Err(error) => return Err(Error::internal(format!("a handshake stopped: {error}"))),
                 },
-                accepted = accept_one(&self.socket, self.local_socket.as_ref()), if may_accept => match accepted {
+                accepted = next, if paused_until.is_none() => match accepted {
                     Ok((connection, address)) => {
                         let (admission, visitors) = (self.admission.clone(), self.visitors.clone());
-                        self.handshakes.spawn(shake_hands(connection, address, self.reception.clone(), admission, visitors));
+                        let (slot, reception) = (self.slots.take(), self.reception.clone());
+                        self.handshakes.spawn(shake_hands(connection, slot, address, reception, admission, visitors));
                     }
                     Err(error) => {
                         tracing::warn!(%error, "accept a connection");
@@ -147,31 +160,37 @@ async fn accept_one(
 
 async fn shake_hands(
     connection: Box<dyn Connection>,
+    slot: Slot,
     address: Option<SocketAddr>,
     reception: Arc<Reception>,
     admission: Arc<Admission>,
     visitors: Visitors,
 ) -> Option<Session> {
     let from = address.map_or_else(|| "this host".to_owned(), |address| address.to_string());
-    match timeout(HANDSHAKE_TIMEOUT, handshake::accept(connection, address, &reception)).await {
-        Ok(Ok((proved, stream))) => {
+    let outcome = tokio::select! {
+        biased;
+        outcome = timeout(HANDSHAKE_TIMEOUT, handshake::accept(connection, address, &reception, &slot)) => outcome.ok(),
+        () = future::poll_fn(|context| slot.poll_evicted(context)) => None,
+    };
+    match outcome {
+        Some(Ok((proved, stream))) => {
             visitors.note_accepted(stream.is_encrypted);
-            return Some(Session::over(stream, proved, admission, visitors));
+            return Some(Session::over(stream, proved, admission, visitors, Some(slot)));
         }
-        Ok(Err(HandshakeError::Refused { refusal, by_peer })) => {
+        Some(Err(HandshakeError::Refused { refusal, by_peer })) => {
             visitors.note_refused(refusal.reason);
             let who = if by_peer { "a peer refuses" } else { "this side refuses" };
             tracing::warn!(address = from, reason = %refusal, "{who} a connection");
         }
-        Ok(Err(HandshakeError::Io(error))) => {
+        Some(Err(HandshakeError::Io(error))) => {
             visitors.note_broken();
             tracing::debug!(address = from, %error, "a peer broke off its handshake");
         }
-        Ok(Err(HandshakeError::Own(error))) => {
+        Some(Err(HandshakeError::Own(error))) => {
             visitors.note_broken();
             tracing::error!(address = from, %error, "a handshake failed on this side");
         }
-        Err(_) => {
+        None => {
             visitors.note_timed_out();
             tracing::debug!(address = from, "a peer took too long for its handshake");
         }

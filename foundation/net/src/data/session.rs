@@ -9,7 +9,7 @@ use super::{
     sender::{Outgoing, SessionSender, write_frames},
     stream::Stream,
 };
-use crate::{Peer, Visitors};
+use crate::{Peer, Visitors, slots::Slot};
 
 /// A proved connection to a peer. Taking it apart is how it is used: the halves go to different places.
 #[derive(Debug)]
@@ -31,11 +31,22 @@ pub struct Session {
 impl Session {
     /// The session over a stream whose handshake is done. One task writes; whoever owns the receiver reads. What the peer forges is
     /// counted with `visitors`.
-    pub(super) fn over(stream: Stream, proved: Proved, admission: Arc<Admission>, visitors: Visitors) -> Self {
+    pub(super) fn over(
+        stream: Stream,
+        proved: Proved,
+        admission: Arc<Admission>,
+        visitors: Visitors,
+        slot: Option<Slot>,
+    ) -> Self {
         let Stream { incoming, outgoing: writing, is_encrypted } = stream;
         let Proved { peer, key, may_lend, is_two_way, .. } = proved;
         let outgoing = Arc::new(Outgoing::new(SessionPermits::new(admission)));
-        tokio::spawn(write_frames(outgoing.clone(), writing, may_lend));
+        let writer = write_frames(outgoing.clone(), writing, may_lend);
+        tokio::spawn(async move {
+            writer.await;
+            // The writer is the last user of the socket: it may outlive the receiver while the peer does not read.
+            drop(slot);
+        });
         Self {
             peer,
             id: key.session_id(),

@@ -58,13 +58,13 @@ impl ControlHandler for Echo {
     }
 }
 
-struct Running {
-    server: ControlServer,
+pub struct Running {
+    pub server: ControlServer,
     handler: Arc<Echo>,
     stop: oneshot::Sender<()>,
 }
 
-fn start(address: SocketAddr, identity: Identity) -> Running {
+pub fn start(address: SocketAddr, identity: Identity) -> Running {
     let handler = Arc::new(Echo::default());
     let (stop, stopped) = oneshot::channel::<()>();
     let shutdown = async move {
@@ -76,7 +76,7 @@ fn start(address: SocketAddr, identity: Identity) -> Running {
     Running { server, handler, stop }
 }
 
-fn echo(body: Bytes) -> ControlRequest {
+pub fn echo(body: Bytes) -> ControlRequest {
     ControlRequest::Consensus { method: "echo".to_owned(), body }
 }
 

@@ -5,6 +5,7 @@ mod control;
 mod encryption;
 mod handshake;
 mod lending;
+mod limits;
 mod sessions;
 
 use std::{net::SocketAddr, time::Duration};
