@@ -27,6 +27,7 @@ mod movement;
 mod placement;
 mod pool;
 mod published;
+mod removed_snapshots;
 mod safety;
 mod stale;
 pub mod tool;
@@ -57,6 +58,7 @@ pub use movement::{Movement, OsdMovement, Volume, copies_by_osd, movement};
 pub use placement::Placement;
 pub use pool::{Merge, Pool, PoolFlags, PoolKind, PoolOptions, Resizing};
 pub use published::{Placer, PublishedMap};
+pub use removed_snapshots::RemovedSnapshots;
 pub use safety::{DestroyReport, PgCondition, StopReport, ok_to_stop, safe_to_destroy};
 pub use stale::stale_exceptions;
 

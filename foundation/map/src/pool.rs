@@ -108,7 +108,8 @@ pub struct Pool {
     pub snapshot_sequence: u64,
     /// Named pool snapshots by id.
     pub snapshots: BTreeMap<u64, String>,
-    /// Snapshots that were removed. It only grows: placement groups learn from it what to trim, whenever they come back.
+    /// Recently removed snapshots. [`PublishedMap::removed_snapshots`](crate::PublishedMap::removed_snapshots) also has
+    /// the archived ones.
     pub removed_snapshots: SnapshotRanges,
     /// Operator's settings.
     pub options: PoolOptions,

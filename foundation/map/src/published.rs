@@ -18,6 +18,7 @@ use crate::{
     check::check,
     conversion::from_crush,
     encoding::{checksum_of, encode_map},
+    removed_snapshots::{Archives, RemovedSnapshots},
 };
 
 /// Ceph's number of the set of choose arguments that holds for pools without one of their own.
@@ -31,6 +32,7 @@ pub struct PublishedMap {
     hierarchy: Arc<CompiledMap>,
     /// In/out weights by OSD number; those that do not exist are out.
     weights: Vec<u32>,
+    archives: Arc<Archives>,
 }
 
 impl PublishedMap {
@@ -41,7 +43,8 @@ impl PublishedMap {
     pub fn new(map: ClusterMap) -> Result<Arc<Self>> {
         let hierarchy = compile(&map.crush)?;
         let checksum = checksum_within_limit(&map)?;
-        Self::publish(map, checksum, hierarchy)
+        let archives = Arc::new(map.decode_archives()?);
+        Self::publish(map, checksum, hierarchy, archives)
     }
 
     /// The map of the next epoch.
@@ -54,16 +57,23 @@ impl PublishedMap {
         compare_checksums(increment, checksum)?;
         let hierarchy =
             if Arc::ptr_eq(&map.crush, &self.map.crush) { Arc::clone(&self.hierarchy) } else { compile(&map.crush)? };
-        Self::publish(map, checksum, hierarchy)
+        let is_archive_unchanged = map.extensions == self.map.extensions;
+        let archives = if is_archive_unchanged { Arc::clone(&self.archives) } else { Arc::new(map.decode_archives()?) };
+        Self::publish(map, checksum, hierarchy, archives)
     }
 
-    fn publish(map: ClusterMap, checksum: u32, hierarchy: Arc<CompiledMap>) -> Result<Arc<Self>> {
+    fn publish(
+        map: ClusterMap,
+        checksum: u32,
+        hierarchy: Arc<CompiledMap>,
+        archives: Arc<Archives>,
+    ) -> Result<Arc<Self>> {
         check(&map)?;
         let mut weights = vec![0; map.osds.last_key_value().map_or(0, |(last, _)| last.0 as usize + 1)];
         for (osd, state) in &map.osds {
             weights[osd.0 as usize] = state.weight.0;
         }
-        Ok(Arc::new(Self { map, checksum, hierarchy, weights }))
+        Ok(Arc::new(Self { map, checksum, hierarchy, weights, archives }))
     }
 
     /// The map.
@@ -81,12 +91,22 @@ impl PublishedMap {
         self.checksum
     }
 
+    /// All snapshots that were removed from a pool, the archived ones included.
+    #[inline]
+    pub fn removed_snapshots(&self, pool: PoolId) -> RemovedSnapshots<'_> {
+        let recent = self.pools.get(&pool).map(|pool| &pool.removed_snapshots);
+        RemovedSnapshots { recent, archived: self.archives.get(&pool) }
+    }
+
     /// The placement group of an object, and the object's whole placement hash.
     ///
     /// # Errors
     /// `NotFound` when there is no such pool.
     pub fn object_pg(&self, pool: PoolId, name: &ObjectName) -> Result<(PgId, u32)> {
-        let pool = self.pools.get(&pool).ok_or_else(|| Error::not_found(format!("pool {pool} does not exist")))?;
+        let pool = self
+            .pools
+            .get(&pool)
+            .ok_or_else(|| Error::coded(types::ErrorCode::NoPool, format!("pool {pool} does not exist")))?;
         let hash = pool.object_hash_of(name);
         Ok((pool.pg_of_hash(hash), hash))
     }

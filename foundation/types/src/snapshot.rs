@@ -65,6 +65,21 @@ impl SnapshotRanges {
         true
     }
 
+    /// The snapshots that are in either set.
+    #[must_use]
+    pub fn union(&self, other: &Self) -> Self {
+        let mut all: Vec<SnapshotRange> = self.iter().chain(other.iter()).collect();
+        all.sort_by_key(|range| range.first);
+        all.dedup_by(|next, kept| {
+            let touches = next.first.0 <= kept.last().0.saturating_add(1);
+            if touches {
+                kept.count = kept.last().max(next.last()).0 - kept.first.0 + 1;
+            }
+            touches
+        });
+        Self { count: all.iter().map(|range| range.count).fold(0, u64::saturating_add), ranges: all }
+    }
+
     /// The ranges in order.
     pub fn iter(&self) -> impl Iterator<Item = SnapshotRange> + '_ {
         self.ranges.iter().copied()

@@ -14,6 +14,7 @@ mod quorum;
 mod random;
 mod releases;
 mod rig;
+mod snapshots;
 mod text;
 
 pub(crate) use rig::{founded, monitor_uuid, used};

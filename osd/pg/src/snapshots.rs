@@ -75,8 +75,12 @@ impl Pg {
         }
         let context = &op.snapshot_context;
         let newer = context.snapshots.iter().copied().filter(|snapshot| snapshot.0 > since);
-        let snapshots = newer.filter(|snapshot| !pool.removed_snapshots.contains(*snapshot)).collect();
+        let snapshots = newer.filter(|snapshot| !self.is_removed(*snapshot)).collect();
         SnapshotContext { sequence: context.sequence, snapshots }
+    }
+
+    fn is_removed(&self, snapshot: SnapshotId) -> bool {
+        self.map.removed_snapshots(self.pg.pool).contains(snapshot)
     }
 
     /// Whether objects of the pool may have clones.
@@ -87,10 +91,9 @@ impl Pg {
 
     /// Refuses what names a snapshot that was removed: nobody keeps it any more.
     pub(crate) fn check_not_removed(&self, op: &ClientOp) -> Result<()> {
-        let Some(pool) = self.map.pools.get(&self.pg.pool) else { return Ok(()) };
         let named = rollback_of(&op.ops).map(|(_, snapshot)| snapshot).into_iter();
         let mut named = named.chain((op.snapshot != SnapshotId::HEAD).then_some(op.snapshot));
-        match named.find(|snapshot| pool.removed_snapshots.contains(*snapshot)) {
+        match named.find(|snapshot| self.is_removed(*snapshot)) {
             Some(snapshot) => Err(Error::coded(ErrorCode::NoSnapshot, format!("snapshot {snapshot} was removed"))),
             None => Ok(()),
         }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use map::{Change, Pool, PoolFlags};
 use serde_json::json;
-use types::{Epoch, Error, Result, SnapshotId, limits};
+use types::{Epoch, Error, Release, Result, SnapshotId, limits};
 use wire::CommandAnswer;
 
 use super::{
@@ -19,9 +19,10 @@ use crate::draft::Draft;
 /// Bytes of the names of all snapshots of one pool. With [`REMOVED_RANGES_MAX`] a pool's record stays within the map's
 /// bound of 1 MiB.
 const NAMES_BYTES_MAX: usize = 256 << 10;
-/// Ranges of removed snapshots of one pool, at most 24 bytes each. To reach it somebody must keep every other one of
-/// 40,000 snapshots.
+/// Ranges of removed snapshots in one pool's record, at most 24 bytes each. Reached only if they cannot be archived.
 const REMOVED_RANGES_MAX: usize = 20_000;
+/// Above this number the ranges are pruned from the pool's record and moved into the map's archive.
+const REMOVED_RANGES_ARCHIVED_ABOVE: usize = 1024;
 
 pub(super) fn make_named(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let (mut pool, name) = (pool_of(draft, arguments)?, arguments.text("snap"));
@@ -68,9 +69,8 @@ pub(super) fn remove_named(_: &View<'_>, draft: &mut Draft, arguments: &Argument
         )));
     };
     pool.snapshots.remove(&id.0);
-    note_removed(&mut pool, id)?;
     let sentence = format!("removed snapshot '{name}' of pool '{}'", pool.name);
-    publish(draft, pool, id, sentence)
+    publish_removal(draft, pool, id, sentence)
 }
 
 pub(super) fn make_numbered(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
@@ -88,7 +88,7 @@ pub(super) fn make_numbered(_: &View<'_>, draft: &mut Draft, arguments: &Argumen
 }
 
 pub(super) fn remove_numbered(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
-    let (mut pool, id) = (pool_of(draft, arguments)?, SnapshotId(arguments.integer("snapid")));
+    let (pool, id) = (pool_of(draft, arguments)?, SnapshotId(arguments.integer("snapid")));
     if !pool.flags.contains(PoolFlags::SELF_MANAGED_SNAPSHOTS) {
         return Err(Error::invalid(format!("pool '{}' does not use self-managed snapshots", pool.name)));
     }
@@ -96,13 +96,12 @@ pub(super) fn remove_numbered(_: &View<'_>, draft: &mut Draft, arguments: &Argum
         return Err(Error::not_found(format!("pool '{}' never had a snapshot {id}", pool.name)));
     }
     // Whoever died between the removal and its own note of it removes once more.
-    if pool.removed_snapshots.contains(id) {
+    if draft.map().is_snapshot_removed(&pool, id)? {
         let sentence = format!("snapshot {id} of pool '{}' was already removed", pool.name);
         return Ok(answer(pool.changed, &pool, id, sentence));
     }
-    note_removed(&mut pool, id)?;
     let sentence = format!("removed snapshot {id} of pool '{}'", pool.name);
-    publish(draft, pool, id, sentence)
+    publish_removal(draft, pool, id, sentence)
 }
 
 fn pool_of(draft: &Draft, arguments: &Arguments) -> Result<Pool> {
@@ -130,16 +129,29 @@ fn next_number(pool: &mut Pool) -> Result<SnapshotId> {
     Ok(SnapshotId(next))
 }
 
-fn note_removed(pool: &mut Pool, id: SnapshotId) -> Result<()> {
+/// Records a removal, and prunes the pool's record when it has grown large and every daemon reads the archive.
+fn publish_removal(draft: &mut Draft, mut pool: Pool, id: SnapshotId, status: String) -> Result<CommandAnswer> {
     pool.removed_snapshots.insert(id);
-    if pool.removed_snapshots.len() > REMOVED_RANGES_MAX {
+    let ranges = pool.removed_snapshots.len();
+    let is_upgraded = draft.map().daemons_support(Release::SECOND);
+    if is_upgraded
+        && ranges > REMOVED_RANGES_ARCHIVED_ABOVE
+        && let Some(changes) = draft.map().archive_removed_snapshots(&pool)?
+    {
+        changes.into_iter().try_for_each(|change| draft.change(change))?;
+        return Ok(answer(draft.map().epoch, &pool, id, status));
+    }
+    if ranges > REMOVED_RANGES_MAX {
+        let remedy = match is_upgraded {
+            true => "the archive of removed snapshots is full, so first remove a snapshot next to a removed one",
+            false => "run `ika osd require-osd-release 2` to lift this limit",
+        };
         return Err(Error::invalid(format!(
-            "removed snapshots of pool '{}' would be in more than {REMOVED_RANGES_MAX} ranges; first remove one whose \
-             neighbour was removed",
+            "the removed snapshots of pool '{}' would form more than {REMOVED_RANGES_MAX} ranges; {remedy}",
             pool.name
         )));
     }
-    Ok(())
+    publish(draft, pool, id, status)
 }
 
 fn publish(draft: &mut Draft, pool: Pool, id: SnapshotId, sentence: String) -> Result<CommandAnswer> {

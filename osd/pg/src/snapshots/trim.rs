@@ -75,12 +75,11 @@ impl Pg {
         if !self.may_trim() || self.survey.is_due {
             return;
         }
-        let Some(pool) = self.map.pools.get(&self.pg.pool) else { return };
-        let removed = pool.removed_snapshots.count();
-        if self.trim.walked_for != removed {
-            self.trim.walked_for = removed;
+        let removed = self.map.removed_snapshots(self.pg.pool);
+        if self.trim.walked_for != removed.count() {
+            self.trim.walked_for = removed.count();
             self.trim.is_answer_void = self.trim.looking;
-            self.trim.after = pool.removed_snapshots.iter().next().map(|range| index::before_snapshot(range.first));
+            self.trim.after = removed.at_or_after(SnapshotId(0)).map(index::before_snapshot);
         }
         if self.trim.is_busy(self.writes.committed_to) || turn.now < self.trim.pause_until {
             return;
@@ -124,8 +123,7 @@ impl Pg {
                 return;
             }
         };
-        let Some(pool) = self.map.pools.get(&self.pg.pool) else { return };
-        let removed = pool.removed_snapshots.clone();
+        let removed = self.map.removed_snapshots(self.pg.pool);
         let mut next = page.more.then(|| page.entries.last().map(|(key, _)| key.clone())).flatten();
         let (mut clones, mut strangers) = (Vec::new(), Transaction::new());
         let range = self.range();
@@ -140,7 +138,7 @@ impl Pg {
             if !removed.contains(snapshot) {
                 // Between here and the next removed snapshot everything is kept.
                 let behind = removed.at_or_after(SnapshotId(snapshot.0.saturating_add(1)));
-                next = behind.map(|range| index::before_snapshot(range.first));
+                next = behind.map(index::before_snapshot);
                 break;
             }
             if range.contains(&clone) {

@@ -222,6 +222,29 @@ fn trims_take_what_was_removed_and_nothing_else() {
     assert_eq!(stored(&single).len(), 1);
 }
 
+/// The PG never sees the snapshot in the pool's record, like an OSD that was down until after the archiving.
+#[test]
+fn an_archived_removal_is_trimmed_and_still_refused() {
+    let mut single = Single::new();
+    write(&mut single, "old");
+    under(&mut single, 1, &[1]);
+    write(&mut single, "new");
+    let mut pool = map::Pool::clone(&single.monitor.newest().pools[&PG.pool]);
+    pool.removed_snapshots.insert(SnapshotId(1));
+    pool.removed_snapshots.insert(SnapshotId(2));
+    let changes = single.monitor.newest().archive_removed_snapshots(&pool).expect("readable").expect("there is room");
+    single.monitor.publish(changes);
+    single.take_map();
+    single.advance(Duration::from_secs(5));
+    assert_eq!((stored(&single).len(), index_entries(&single)), (1, 0));
+
+    assert_eq!(read_at(&mut single, 1), Err(ErrorKind::NotFound));
+    assert_eq!(single.one(1, SubOp::Rollback(SnapshotId(1))), Err(ErrorKind::NotFound));
+    under(&mut single, 2, &[2, 1]);
+    write(&mut single, "stale context");
+    assert_eq!(stored(&single).len(), 1, "no clone for a removed snapshot");
+}
+
 #[test]
 fn a_group_whose_trims_wait_for_their_turn_says_so() {
     let mut single = with_history();
