@@ -42,7 +42,7 @@ impl Window {
         self.0.push(Completion::Look(Look(Box::new(look))));
         told.recv_timeout(LOOK_TIMEOUT).map_err(|_| {
             let seconds = LOOK_TIMEOUT.as_secs();
-            Error::retry(format!("the thread that serves clients has had no moment for {seconds} seconds: it hangs"))
+            Error::retry(format!("the thread that serves clients has not responded for {seconds} seconds"))
         })
     }
 }
@@ -59,39 +59,34 @@ pub(crate) fn declare(
         let window = window.clone();
         desk.declare(Question { words, also, argument: "", help }, move |_| window.look(answer));
     };
-    declare("config show", &[], "the settings that are in force here", config);
-    declare(
-        "ops",
-        &["ops in-flight", "dump_ops_in_flight"],
-        "operations that have no answer yet, the oldest first",
-        ops,
-    );
+    declare("config show", &[], "Show the settings in effect", config);
+    declare("ops", &["ops in-flight", "dump_ops_in_flight"], "List operations in flight, oldest first", ops);
     declare(
         "ops historic",
         &["dump_historic_ops"],
-        "operations that were answered last, and when they reached which phase; of many at once one each 50 ms",
+        "List recently completed operations with their phases, at most one per 50 ms",
         |osd| answered(osd.answered_operations().latest()),
     );
     declare(
         "ops slowest",
         &["dump_historic_ops_by_duration", "dump_historic_slow_ops"],
-        "operations of the last ten minutes that took longest, and when they reached which phase",
+        "List the slowest operations of the last ten minutes with their phases",
         |osd| answered(osd.answered_operations().slowest()),
     );
-    declare("dump pgs", &[], "placement groups that have a copy here", pgs);
+    declare("dump pgs", &[], "List the placement groups that have a replica on this OSD", pgs);
     let through = window.clone();
     let question = Question {
         words: "status",
         also: &[],
         argument: "",
-        help: "which OSD this is, and whether the map shows it up",
+        help: "Show this OSD's identity and whether the map marks it up",
     };
     desk.declare(question, move |_| through.look(move |osd| status(osd, cluster, uuid)));
     let question = Question {
         words: "flush journal",
         also: &["flush_journal"],
         argument: "",
-        help: "write what the journal holds to its places now; for measurements, since it is durable either way",
+        help: "Checkpoint the journal now; only for benchmarks, since journaled data is already durable",
     };
     let flushed = Arc::clone(&store);
     desk.declare(question, move |_| flushed.settle().map(|()| json!({ "flushed": true })));
@@ -100,7 +95,7 @@ pub(crate) fn declare(
         words: "perf dump",
         also: &["perf"],
         argument: "",
-        help: "figures since the start: operations, device, connections",
+        help: "Show counters since the start: operations, device, connections",
     };
     desk.declare(question, move |_| {
         let mut figures = through.look(performance)?;
@@ -112,7 +107,7 @@ pub(crate) fn declare(
         words: "dump pg",
         also: &["pg query"],
         argument: "PGID",
-        help: "where a placement group stands as this OSD sees it",
+        help: "Show a placement group's state on this OSD",
     };
     desk.declare(question, move |pg| {
         let pg: PgId = pg.parse()?;
@@ -205,8 +200,9 @@ fn pgs(osd: &Osd) -> Value {
 
 fn pg_state(osd: &Osd, wanted: PgId) -> Result<Value> {
     let pg = osd.pgs().find(|pg| pg.id() == wanted);
-    let pg = pg.ok_or_else(|| Error::not_found(format!("placement group {wanted} has no copy here")))?;
-    serde_json::from_slice(&pg.query()?).map_err(|error| Error::internal(format!("read what {wanted} says: {error}")))
+    let pg = pg.ok_or_else(|| Error::not_found(format!("placement group {wanted} has no replica on this OSD")))?;
+    serde_json::from_slice(&pg.query()?)
+        .map_err(|error| Error::internal(format!("decode the state of {wanted}: {error}")))
 }
 
 fn ops(osd: &Osd) -> Value {

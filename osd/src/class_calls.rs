@@ -12,7 +12,7 @@ use crate::shard::{Shard, ShardEvent};
 
 /// What class methods are told that the store answers when it would have to wait; never seen outside of the shard.
 fn would_wait() -> Error {
-    Error::retry("the answer is not in memory")
+    Error::retry("the data is not cached")
 }
 
 impl Shard {
@@ -48,7 +48,7 @@ impl Shard {
                     drop(events.send(event).await);
                 }
                 Err(error) => {
-                    tracing::error!(%error, "a class's method did not end; its operation waits for a restart")
+                    tracing::error!(%error, "a class method did not finish; its operation is blocked until the OSD restarts")
                 }
             }
         });

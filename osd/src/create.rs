@@ -27,7 +27,7 @@ pub fn create(settings: &CreateSettings) -> Result<()> {
         bail!("{} already holds an OSD", settings.data.display());
     }
     let data = &settings.data;
-    fs::create_dir_all(data).with_context(|| format!("make the folder {}", data.display()))?;
+    fs::create_dir_all(data).with_context(|| format!("create the directory {}", data.display()))?;
     // A start that was killed leaves its `create` at work here: it is waited for, and what it made stands.
     let folder = File::open(data).with_context(|| format!("open {}", data.display()))?;
     folder.lock().with_context(|| format!("lock {}", data.display()))?;
@@ -50,7 +50,8 @@ pub fn create(settings: &CreateSettings) -> Result<()> {
     };
     DiskStore::format(&device, &metadata, identity, &settings.store)
         .with_context(|| format!("format {}", device.display()))?;
-    let mark = File::create(data.join(CREATED_MARK)).with_context(|| format!("mark {} as made", data.display()))?;
+    let mark =
+        File::create(data.join(CREATED_MARK)).with_context(|| format!("mark {} as initialized", data.display()))?;
     mark.sync_all().context("flush the mark")?;
     File::open(data).and_then(|folder| folder.sync_all()).with_context(|| format!("flush {}", data.display()))
 }
@@ -58,7 +59,7 @@ pub fn create(settings: &CreateSettings) -> Result<()> {
 /// Reserves the file's space, so that "disk full" is said now and not when data is written.
 fn allocate(device: &Path, size: u64) -> Result<()> {
     let open = OpenOptions::new().create(true).truncate(true).read(true).write(true).open(device);
-    let file = open.with_context(|| format!("make the device file {}", device.display()))?;
+    let file = open.with_context(|| format!("create the device file {}", device.display()))?;
     let length = i64::try_from(size).context("the size of a device file must fit 63 bits")?;
     if let Err(error) = fallocate(&file, FallocateFlags::empty(), 0, length) {
         if error == nix::errno::Errno::EOPNOTSUPP {

@@ -76,7 +76,9 @@ impl Monitors {
     pub async fn farewell(&self, request: ControlRequest) {
         match self.client.call(request, ANSWER_DEADLINE).await {
             Ok(_) => {}
-            Err(error) => tracing::warn!(%error, "no monitor heard the farewell; peers will find out"),
+            Err(error) => {
+                tracing::warn!(%error, "no monitor received the shutdown notice; peers will detect the shutdown")
+            }
         }
     }
 
@@ -104,7 +106,7 @@ impl Monitors {
                         renew_after
                     }
                     Err(error) => {
-                        tracing::warn!(%error, "the monitors' keys for tickets are not understood here");
+                        tracing::warn!(%error, "cannot decode the ticket keys from the monitors");
                         KEYS_AGAIN_AFTER
                     }
                 },

@@ -63,7 +63,7 @@ impl Link {
 
 impl Drop for Link {
     fn drop(&mut self) {
-        self.sender.close("the OSD has given this session up");
+        self.sender.close("the OSD closed this session");
     }
 }
 
@@ -132,8 +132,8 @@ impl Peers {
         if let Some(sender) = self.senders.get(&session)
             && let Err(error) = sender.try_send(message)
         {
-            tracing::info!(%error, session = session.0, "a session takes no answer; it is closed");
-            sender.close(&format!("an answer cannot be sent: {error}"));
+            tracing::info!(%error, session = session.0, "closing a session whose send queue is full or closed");
+            sender.close(&format!("cannot send a reply: {error}"));
             self.closed(session, heard);
         }
     }
@@ -165,7 +165,7 @@ impl Peers {
             // Of a closed one its task is about to tell.
             Ok(()) | Err(SendError::Closed) => {}
             Err(error) => {
-                tracing::info!(%error, osd = %to, "a session takes no more; it is opened anew");
+                tracing::info!(%error, osd = %to, "reopening a session whose send queue is full or closed");
                 if let State::Open(link) = std::mem::replace(&mut peer.state, State::FailedAt(now)) {
                     link.give_up(to, heard);
                 }

@@ -23,7 +23,7 @@ impl OwnReads {
         // SAFETY: a queue owns its descriptor for all its life, and nobody puts another queue in its place.
         let register = |queue| Ok(unsafe { AsyncFd::register_with_interest(queue, Interest::READABLE) }?);
         let queue = ReadQueue::new().and_then(register);
-        Self(queue.inspect_err(|error| tracing::info!(%error, "no io_uring for the shard; other threads read")).ok())
+        Self(queue.inspect_err(|error| tracing::info!(%error, "io_uring is unavailable; using threads for reads")).ok())
     }
 
     fn queue(&mut self) -> Option<&mut ReadQueue> {

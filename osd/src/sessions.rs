@@ -66,7 +66,7 @@ impl Sessions {
                     self.serve(session, opener);
                 }
                 Err(error) => {
-                    tracing::error!(%error, "the listener failed; no new sessions are taken");
+                    tracing::error!(%error, "the listener failed; no new sessions are accepted");
                     return drop(self.events.send(ShardEvent::ListenerFailed(error)).await);
                 }
             }
@@ -88,7 +88,7 @@ impl Sessions {
         let capabilities = match peer.rights.as_ref().map(|rights| rights.capabilities.parse()).transpose() {
             Ok(capabilities) => capabilities,
             Err(error) => {
-                tracing::warn!(%error, peer = %name, "the monitors gave a client capabilities that are not understood here");
+                tracing::warn!(%error, peer = %name, "cannot parse the capabilities in a client's ticket");
                 return;
             }
         };

@@ -92,7 +92,7 @@ async fn serve(
     if settings.local_socket
         && let Err(error) = listener.listen_beside()
     {
-        tracing::warn!(%error, "whoever is on this host has to come over the network");
+        tracing::warn!(%error, "cannot listen on the local socket; local peers will use TCP");
     }
     let (address, visitors) = (listener.local_address(), listener.visitors());
     let door = Door { visitors: visitors.clone(), encryption: listener.encryption() };

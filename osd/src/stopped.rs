@@ -77,7 +77,7 @@ impl ArchiveSubject {
     /// As an archive has it.
     pub fn decode(header: &ArchiveHeader) -> Result<Self> {
         serde_json::from_slice(&header.subject)
-            .map_err(|error| Error::invalid(format!("the archive is of no placement group: {error}")))
+            .map_err(|error| Error::invalid(format!("the archive does not describe a placement group: {error}")))
     }
 }
 
@@ -194,7 +194,7 @@ impl StoppedOsd {
         let (_, map) = self.newest_map()?;
         let stored = read_pg(&self.store, pg)?;
         let epoch = stored.epoch().filter(|_| stored.info().is_some());
-        let epoch = epoch.ok_or_else(|| Error::not_found(format!("the store has no whole copy of {pg}")))?;
+        let epoch = epoch.ok_or_else(|| Error::not_found(format!("the store has no complete replica of {pg}")))?;
         let pool = &map.pools[&pg.pool];
         let subject = ArchiveSubject { pgid: pg, pool: pool.name.clone(), pg_num: pool.pg_num, epoch };
         let subject = serde_json::to_vec(&subject)
@@ -210,7 +210,7 @@ impl StoppedOsd {
         request: &ImportRequest,
         hear: &mut dyn FnMut(&ArchiveSummary),
     ) -> Result<(ArchiveSubject, ImportOutcome)> {
-        input.rewind().map_err(|error| Error::invalid(format!("go back in the archive: {error}")))?;
+        input.rewind().map_err(|error| Error::invalid(format!("seek in the archive: {error}")))?;
         let header = store::read_header(input)?;
         let subject = ArchiveSubject::decode(&header)?;
         self.check_subject(&subject, &header, request)?;
@@ -233,27 +233,28 @@ impl StoppedOsd {
     fn check_subject(&self, subject: &ArchiveSubject, header: &ArchiveHeader, request: &ImportRequest) -> Result<()> {
         let pg = subject.pgid;
         if let Some(wanted) = request.pg.filter(|wanted| *wanted != pg) {
-            return Err(Error::invalid(format!("the archive is of placement group {pg}, not of {wanted}")));
+            return Err(Error::invalid(format!("the archive holds placement group {pg}, not {wanted}")));
         }
         let range = self.range(pg)?;
         let (oldest, map) = self.newest_map()?;
         let pool = &map.pools[&pg.pool];
         if pool.name != subject.pool && request.pool == PoolCheck::SameName {
             return Err(Error::invalid(format!(
-                "pool {} is `{}` here and `{}` in the archive; say that its name does not matter if it was renamed",
+                "pool {} is `{}` here and `{}` in the archive; if the pool was renamed, tell the import to ignore \
+                 its name",
                 pg.pool, pool.name, subject.pool
             )));
         }
         if range != header.range {
             return Err(Error::invalid(format!(
-                "pool `{}` has {} placement groups here and {} in the archive: {pg} is not the same objects",
+                "pool `{}` has {} placement groups here and {} in the archive: {pg} covers different objects",
                 pool.name, pool.pg_num, subject.pg_num
             )));
         }
         if subject.epoch < *oldest || subject.epoch > map.epoch() {
             return Err(Error::invalid(format!(
-                "the archive's copy has seen epoch {}, and this OSD has the maps {oldest} to {}: what happened in between \
-                 would be unknown to it",
+                "the archived replica is at epoch {}, but this OSD has only the maps {oldest} to {}, so its \
+                 history cannot be reconstructed",
                 subject.epoch,
                 map.epoch()
             )));

@@ -33,7 +33,7 @@ pub(crate) fn read_pg(store: &dyn ObjectStore, pg: PgId) -> Result<StoredPg> {
         let StoreReadResult::Omap(page) =
             store.read(&read).map_err(|error| error.context(format!("read placement group {pg}")))?
         else {
-            return Err(Error::internal("the store answered another question than asked"));
+            return Err(Error::internal("the store returned an unexpected result"));
         };
         entries.extend(page.entries);
         if !page.more {

@@ -230,7 +230,7 @@ fn check_page(count: u32) -> Result<()> {
     let limit = limits::PAGE_KEYS_MAX;
     match usize::try_from(count) {
         Ok(count) if (1..=limit).contains(&count) => Ok(()),
-        _ => Err(Error::invalid(format!("a page holds from 1 to {limit} entries, not {count}"))),
+        _ => Err(Error::invalid(format!("invalid page size {count}: expected 1 to {limit} entries"))),
     }
 }
 

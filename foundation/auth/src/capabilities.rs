@@ -70,7 +70,7 @@ impl FromStr for Service {
 
     fn from_str(text: &str) -> Result<Self> {
         let found = Self::ALL.into_iter().find(|service| service.name() == text);
-        found.ok_or_else(|| Error::invalid(format!("`{text}` has no capabilities; mon, osd and mgr have")))
+        found.ok_or_else(|| Error::invalid(format!("invalid capability service `{text}`: expected mon, osd or mgr")))
     }
 }
 

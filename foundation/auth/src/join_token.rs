@@ -66,7 +66,9 @@ impl FromStr for JoinToken {
 
     fn from_str(text: &str) -> Result<Self> {
         let refuse = || {
-            Error::invalid(format!("this is no whole token; one begins with `{HEAD}` and is a single line, to the end"))
+            Error::invalid(format!(
+                "invalid or truncated join token: expected one complete line that begins with `{HEAD}`"
+            ))
         };
         let text = text.trim().strip_prefix(HEAD).ok_or_else(refuse)?;
         let bytes = Zeroizing::new(URL_SAFE_NO_PAD.decode(text).map_err(|_| refuse())?);

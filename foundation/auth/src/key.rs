@@ -58,8 +58,12 @@ impl FromStr for EntityKey {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self> {
-        let refuse =
-            || Error::invalid(format!("a key is {} bytes as base64: 44 letters, digits, + and /", Self::BYTES));
+        let refuse = || {
+            Error::invalid(format!(
+                "invalid key: expected {} bytes in base64 (44 letters, digits, + and /)",
+                Self::BYTES
+            ))
+        };
         let bytes = Zeroizing::new(STANDARD.decode(text).map_err(|_| refuse())?);
         Ok(Self(bytes.as_slice().try_into().map_err(|_| refuse())?))
     }

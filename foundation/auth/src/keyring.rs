@@ -55,10 +55,10 @@ impl Keyring {
                 continue;
             }
             let Some((_, key, capabilities)) = &mut current else {
-                return Err(refuse("an entity comes first, like [client.admin]".to_owned()));
+                return Err(refuse("expected an entity first, such as [client.admin]".to_owned()));
             };
             let Some((field, value)) = line.split_once('=') else {
-                return Err(refuse("a field is like `key = …` or `caps osd = \"allow r\"`".to_owned()));
+                return Err(refuse("expected a field such as `key = …` or `caps osd = \"allow r\"`".to_owned()));
             };
             let value = value.trim();
             let mut words = field.split_whitespace();
@@ -71,7 +71,11 @@ impl Keyring {
                     let value = value.replace("\\\"", "\"");
                     capabilities.set(service, &value).map_err(|error| refuse(error.message))?;
                 }
-                _ => return Err(refuse("a field is `key`, `caps mon`, `caps osd` or `caps mgr`".to_owned())),
+                _ => {
+                    return Err(refuse(
+                        "unknown field: expected `key`, `caps mon`, `caps osd` or `caps mgr`".to_owned(),
+                    ));
+                }
             }
         }
         finish(current)?;
@@ -122,14 +126,14 @@ mod tests {
     #[test]
     fn what_is_wrong_is_said_without_the_key() {
         let cases = [
-            ("key = x", "line 1 of the keyring: an entity comes first"),
+            ("key = x", "line 1 of the keyring: expected an entity first"),
             ("[admin]", "`admin` is not an entity"),
             ("[client.a]\nkey = c2VjcmV0", "line 2 of the keyring: a key is 32 bytes"),
             ("[client.a]\n[client.b]", "no key for client.a"),
-            ("[client.a]\ncaps mds = \"allow\"", "mon, osd and mgr"),
-            ("[client.a]\ncaps osd = \"allow pool=x\"", "says what it allows"),
-            ("[client.a]\nauid = 3", "a field is `key`"),
-            ("[client.a]\nkey", "a field is like"),
+            ("[client.a]\ncaps mds = \"allow\"", "mon, osd or mgr"),
+            ("[client.a]\ncaps osd = \"allow pool=x\"", "needs permissions"),
+            ("[client.a]\nauid = 3", "unknown field"),
+            ("[client.a]\nkey", "expected a field"),
         ];
         for (text, expected) in cases {
             let message = Keyring::parse(text).expect_err(text).message;

@@ -35,7 +35,7 @@ pub fn open_in_place(
     seal: &[u8; SEAL_BYTES],
 ) -> Result<()> {
     let opened = cipher(key).decrypt_inout_detached(nonce.into(), beside, text.into(), seal.into());
-    opened.map_err(|_| Error::damaged("the seal does not hold"))
+    opened.map_err(|_| Error::damaged("message authentication failed"))
 }
 
 #[cfg(test)]

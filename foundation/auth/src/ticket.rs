@@ -68,10 +68,10 @@ pub enum TicketError {
 impl fmt::Display for TicketError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Malformed => "this is no ticket for this service",
-            Self::Expired => "the ticket has expired; a monitor gives a new one",
+            Self::Malformed => "the ticket is malformed or for another service",
+            Self::Expired => "the ticket has expired; request a new one from a monitor",
             Self::KeyUnknown => "the ticket's key is not known here yet",
-            Self::Forged => "the ticket was not made by this cluster's monitors",
+            Self::Forged => "the ticket was not issued by this cluster's monitors",
         })
     }
 }

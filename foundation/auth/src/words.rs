@@ -38,7 +38,7 @@ impl Words {
                 }
                 '"' | '\'' => {
                     let Some((quoted, _)) = rest[1..].split_once(letter) else {
-                        return Err(Error::invalid(format!("`{rest}` begins with a quote that has no end")));
+                        return Err(Error::invalid(format!("`{rest}` has an unterminated quote")));
                     };
                     tokens.push(Token::Quoted(quoted.to_owned()));
                     quoted.len() + 2
@@ -46,7 +46,10 @@ impl Words {
                 _ => {
                     let length = rest.find(|letter| !is_plain(letter)).unwrap_or(rest.len());
                     if length == 0 {
-                        return Err(Error::invalid(format!("`{}` cannot be in a capability", letter.escape_default())));
+                        return Err(Error::invalid(format!(
+                            "`{}` is not allowed in a capability",
+                            letter.escape_default()
+                        )));
                     }
                     tokens.push(Token::Plain(rest[..length].to_owned()));
                     length

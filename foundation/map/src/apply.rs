@@ -253,10 +253,10 @@ impl ClusterMap {
             self.forget_upmaps(|pg| pg.pool == id && present.placement_seed(*pg) != next.placement_seed(*pg));
         } else {
             if id < self.pool_next {
-                return Err(Error::exists(format!("pool number {id} was used before and is never used again")));
+                return Err(Error::exists(format!("pool id {id} was used before and cannot be reused")));
             }
             next.created = self.epoch;
-            let after = id.0.checked_add(1).ok_or_else(|| Error::invalid("there is no pool number after this one"))?;
+            let after = id.0.checked_add(1).ok_or_else(|| Error::invalid("pool ids are exhausted"))?;
             self.pool_next = PoolId(after);
             // The table is bounded before it is filled; `check` names the same limit.
             if next.pg_num > types::limits::POOL_PG_NUM_MAX {

@@ -118,7 +118,7 @@ fn check_general(map: &ClusterMap, list: &mut Breaches) {
     for (name, standby) in &map.managers.standbys {
         let active = map.managers.active.as_ref().is_some_and(|active| active.name == *name);
         list.expect(*name == standby.name && !active, "manager-listed-once", || {
-            format!("manager {name} stands by under another name or is active too")
+            format!("standby manager {name} is listed under another name or is also active")
         });
     }
 }
@@ -177,7 +177,7 @@ fn check_pools(map: &ClusterMap, list: &mut Breaches) {
     let mut names = BTreeMap::new();
     for (id, pool) in &map.pools {
         list.expect(*id == pool.id && id.0 > 0 && *id < map.pool_next, "pool-number-given", || {
-            format!("pool {id} calls itself {}, and the next number is {}", pool.id, map.pool_next)
+            format!("pool {id} records id {}, and the next id is {}", pool.id, map.pool_next)
         });
         let bounded = !pool.name.is_empty() && pool.name.len() <= limits::POOL_NAME_BYTES_MAX;
         list.expect(bounded, "pool-name-in-range", || format!("the name of pool {id} has {} bytes", pool.name.len()));
@@ -201,7 +201,7 @@ fn check_pool(map: &ClusterMap, pool: &Pool, list: &mut Breaches) {
     };
     list.expect(size_fits, "pool-size-in-range", || format!("{} has size {} for {:?}", name(), pool.size, pool.kind));
     list.expect((min_size_least..=pool.size).contains(&pool.min_size), "pool-min-size-in-range", || {
-        format!("{} has min_size {}; it would be {min_size_least} to {}", name(), pool.min_size, pool.size)
+        format!("{} has min_size {}; expected {min_size_least} to {}", name(), pool.min_size, pool.size)
     });
     list.expect((1..=limits::POOL_PG_NUM_MAX).contains(&pool.pg_num), "pool-pg-num-in-range", || {
         format!("{} has {} placement groups", name(), pool.pg_num)
@@ -213,7 +213,7 @@ fn check_pool(map: &ClusterMap, pool: &Pool, list: &mut Breaches) {
     let targets = is_sensible(pool.resizing.pg_num_target, limits::POOL_PG_NUM_MAX)
         && is_sensible(pool.resizing.pgp_num_target, pool.pg_num_target());
     list.expect(targets, "pool-targets-in-range", || {
-        format!("{} is to have pg_num {} and pgp_num {}", name(), pool.pg_num_target(), pool.pgp_num_target())
+        format!("{} has the targets pg_num {} and pgp_num {}", name(), pool.pg_num_target(), pool.pgp_num_target())
     });
     // Only then the last group and the one that takes it in live on the same OSDs.
     list.expect(!pool.resizing.is_merging || pool.pgp_num < pool.pg_num, "pool-merges-in-place", || {
@@ -238,7 +238,7 @@ fn check_pool(map: &ClusterMap, pool: &Pool, list: &mut Breaches) {
     let removed = |id: &u64| pool.removed_snapshots.contains(types::SnapshotId(*id));
     let given = last.is_none_or(|last| last <= pool.snapshot_sequence) && !pool.snapshots.keys().any(removed);
     list.expect(given, "pool-snapshots-given", || {
-        format!("{} has snapshots that were not given, or were removed", name())
+        format!("{} has snapshots that were never created, or were removed", name())
     });
 }
 
@@ -259,16 +259,16 @@ fn check_exceptions(map: &ClusterMap, list: &mut Breaches) {
         let members: BTreeSet<_> = osds.iter().filter(|osd| **osd != HOLE).collect();
         let holes = osds.iter().filter(|osd| **osd == HOLE).count();
         list.expect(members.iter().all(|osd| exists(**osd)), "exception-osds-exist", || {
-            format!("an exception for {pg} names an OSD that does not exist")
+            format!("an override for {pg} names an OSD that does not exist")
         });
         list.expect(members.len() + holes == osds.len(), "exception-osds-distinct", || {
-            format!("an exception for {pg} names an OSD twice")
+            format!("an override for {pg} names an OSD twice")
         });
         list.expect(holes == 0 || !pool.kind.shifts(), "exception-holes-in-erasure-only", || {
-            format!("an exception for {pg} has a hole, but its pool is replicated")
+            format!("an override for {pg} has a hole, but its pool is replicated")
         });
         list.expect(!members.is_empty() && osds.len() <= pool.size as usize, "exception-set-size-in-range", || {
-            format!("an exception for {pg} names {} OSDs; its pool has size {}", members.len(), pool.size)
+            format!("an override for {pg} names {} OSDs; its pool has size {}", members.len(), pool.size)
         });
     }
     for (pg, pairs) in &map.pg_upmap_items {
@@ -284,7 +284,9 @@ fn check_exceptions(map: &ClusterMap, list: &mut Breaches) {
         });
     }
     for (pg, osd) in map.pg_upmap_primary.iter().chain(&map.primary_temp) {
-        list.expect(exists(*osd), "exception-osds-exist", || format!("osd.{osd} should lead {pg} but does not exist"));
+        list.expect(exists(*osd), "exception-osds-exist", || {
+            format!("osd.{osd} is named as primary of {pg} but does not exist")
+        });
     }
 }
 

@@ -103,11 +103,11 @@ pub fn check_compression_option(name: &str, value: &str) -> Result<()> {
         COMPRESSION_MODE if named(&MODES, value).is_none() => MODES.map(|(name, _)| name).join(", "),
         COMPRESSION_ALGORITHM if named(&ALGORITHMS, value).is_none() => ALGORITHMS.map(|(name, _)| name).join(" or "),
         COMPRESSION_REQUIRED_RATIO if permille(value).is_none() => {
-            "a share from 0 to 1 with up to three decimals, as 0.875".to_owned()
+            "a ratio from 0 to 1 with up to three decimals, such as 0.875".to_owned()
         }
         _ => return Ok(()),
     };
-    Err(Error::invalid(format!("{name} is `{value}`; it would be {would_be}")))
+    Err(Error::invalid(format!("invalid {name} `{value}`: expected {would_be}")))
 }
 
 fn named<T: Copy>(table: &[(&str, T)], text: &str) -> Option<T> {
@@ -174,7 +174,7 @@ mod tests {
             (COMPRESSION_REQUIRED_RATIO, "."),
         ] {
             let error = check_compression_option(name, value).expect_err(value);
-            assert!(error.message.contains("it would be"), "{error}");
+            assert!(error.message.contains("expected"), "{error}");
         }
     }
 }

@@ -37,7 +37,8 @@ impl Difference {
             (old_at, new_at) = (old_at + kept, new_at + kept);
             let (old_next, new_next) = next_match(old, new, old_at, new_at, &blocks);
             for length in [kept, old_next - old_at, new_next - new_at] {
-                let length = u32::try_from(length).map_err(|_| Error::invalid("more than 4 GiB are not compared"))?;
+                let length = u32::try_from(length)
+                    .map_err(|_| Error::invalid("cannot compute a difference of more than 4 GiB"))?;
                 difference.lengths.push(length);
             }
             difference.inserted.extend_from_slice(&new[new_at..new_next]);
@@ -51,7 +52,7 @@ impl Difference {
     /// # Errors
     /// `Invalid` when this is not a difference from `old`.
     pub fn apply(&self, old: &[u8]) -> Result<Vec<u8>> {
-        let mismatch = || Error::invalid("the difference was made from other bytes");
+        let mismatch = || Error::invalid("the difference does not match its base");
         let (steps, []) = self.lengths.as_chunks::<3>() else { return Err(mismatch()) };
         let (mut old, mut inserted) = (old, self.inserted.as_slice());
         let mut new = Vec::with_capacity(old.len() + inserted.len());

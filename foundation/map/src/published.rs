@@ -151,7 +151,7 @@ fn compile(hierarchy: &CrushMap) -> Result<Arc<CompiledMap>> {
     let bytes = hierarchy.encode();
     let decoded = CrushMap::decode(&bytes).map_err(from_crush)?;
     if decoded.encode() != bytes {
-        return Err(Error::invalid("the placement hierarchy is not in the form that its own bytes decode to"));
+        return Err(Error::invalid("the CRUSH map is not in canonical form"));
     }
     CompiledMap::new(hierarchy).map(Arc::new).map_err(from_crush)
 }

@@ -166,8 +166,9 @@ mod tests {
     fn arbitrary_chunks_decode_or_are_refused() {
         let mut random = SeededRandom::new(Seed(1));
         for _ in 0..20_000 {
-            let bytes: Bytes =
-                (0..random.below(40)).map(|_| [0, 1, 0x7f, 0xff, 0xff][random.below(5) as usize]).collect();
+            let bytes: Bytes = (0..random.below(40))
+                .map(|_| [0, 1, 0x7f, 0xff, 0xff][usize::try_from(random.below(5)).unwrap()])
+                .collect();
             match decode_chunks(POOL, [(&String::new(), &bytes)].into_iter()) {
                 Ok(set) => assert_eq!(decode_chunks(POOL, encode_chunks(POOL, &set).iter()), Ok(set), "{bytes:?}"),
                 Err(error) => assert_eq!(error.kind, types::ErrorKind::Damaged),

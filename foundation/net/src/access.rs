@@ -141,14 +141,14 @@ impl ClientAccess {
         attachment: &[u8],
     ) -> Result<Candidate, Refusal> {
         let refuse = |what: &str| {
-            let message = format!("{} lets nobody in who {what}; {} did", own.entity, greeting.entity);
+            let message = format!("{} does not accept {what} from {}", own.entity, greeting.entity);
             Err(Refusal::new(RefusalReason::Method, message))
         };
         let is_client = greeting.entity.kind == EntityKind::Client;
         match (greeting.method, self) {
             (METHOD_CLUSTER_KEY, Self::ClusterKey) => {}
             (METHOD_CLUSTER_KEY, _) if !is_client => {}
-            (METHOD_CLUSTER_KEY, _) => return refuse("is a client and offers the cluster key"),
+            (METHOD_CLUSTER_KEY, _) => return refuse("the cluster key"),
             (METHOD_ENTITY_KEY, Self::EntityKeys(keys)) if is_client => {
                 let key =
                     keys.key_of(&greeting.entity).map_err(|error| Refusal::new(RefusalReason::Busy, error.message))?;
@@ -162,17 +162,17 @@ impl ClientAccess {
             (METHOD_TICKET, Self::Tickets(tickets)) if is_client => {
                 let (ticket, generation) = tickets.open(attachment)?;
                 if ticket.entity != greeting.entity {
-                    let message = format!("{} shows a ticket of {}", greeting.entity, ticket.entity);
+                    let message = format!("{} presented the ticket of {}", greeting.entity, ticket.entity);
                     return Err(Refusal::new(RefusalReason::WrongKey, message));
                 }
                 let rights = Rights { capabilities: ticket.capabilities, generation, client: ticket.client };
                 return Ok(Candidate { secret: ticket.secret, rights: Some(rights) });
             }
-            _ => return refuse(&format!("offers authentication method {}", greeting.method)),
+            _ => return refuse(&format!("authentication method {}", greeting.method)),
         }
         match &own.credential {
             Credential::Cluster(key) => Ok(Candidate { secret: key.as_secret(), rights: None }),
-            _ => refuse("expects a daemon, which this is not"),
+            _ => refuse("connections"),
         }
     }
 }

@@ -260,7 +260,7 @@ pub(crate) fn decode_step(block: &Block) -> Result<Step, Refusal> {
         return Err(malformed("the other side does not speak ika's protocol"));
     }
     if crc32fast::hash(&block[..CRC.start]) != u32::from_le_bytes(array(block, CRC)) {
-        return Err(malformed("a step of the handshake fails its checksum"));
+        return Err(malformed("a handshake message fails its checksum"));
     }
     match magic {
         MAGIC_GREETING => Ok(Step::Greeting(Box::new(Greeting::decode(block)?))),
@@ -370,7 +370,7 @@ impl Greeting {
             let text = std::str::from_utf8(&bytes[..length]).ok();
             match text.and_then(|text| text.parse::<EntityName>().ok()) {
                 Some(name) => Ok(Some(name)),
-                None => Err(malformed(format!("`{}` is no entity's name", bytes[..length].escape_ascii()))),
+                None => Err(malformed(format!("invalid entity name `{}`", bytes[..length].escape_ascii()))),
             }
         };
         let nonce = |range: Range<usize>| match u64::from_le_bytes(array(block, range)) {
@@ -414,7 +414,10 @@ impl Greeting {
         if self.cluster != own.cluster {
             return Err(Refusal::new(
                 RefusalReason::WrongCluster,
-                format!("{} is of cluster {}, {} of cluster {}", self.entity, self.cluster, own.entity, own.cluster),
+                format!(
+                    "{} belongs to cluster {}, but {} belongs to cluster {}",
+                    self.entity, self.cluster, own.entity, own.cluster
+                ),
             ));
         }
         if let Some(expected) = self.expected_entity.as_ref().filter(|expected| **expected != own.entity) {
@@ -431,7 +434,7 @@ impl Greeting {
             return Err(Refusal::new(RefusalReason::Feature, message));
         }
         if usize::from(self.attachment_bytes) > TICKET_BYTES_MAX {
-            let message = format!("{} bytes behind a greeting are too many", self.attachment_bytes);
+            let message = format!("a ticket of {} bytes is too large", self.attachment_bytes);
             return Err(Refusal::new(RefusalReason::Malformed, message));
         }
         Ok(())
@@ -441,7 +444,7 @@ impl Greeting {
     /// way gains nothing.
     pub(crate) fn check_expected(&self, own: &Identity, wanted: &PeerAddress) -> Result<(), Refusal> {
         if self.method != own.credential.method() {
-            let message = format!("{} answers by authentication method {}", self.entity, self.method);
+            let message = format!("{} replied with authentication method {}", self.entity, self.method);
             return Err(Refusal::new(RefusalReason::Method, message));
         }
         if let Some(expected) = wanted.entity.as_ref().filter(|expected| **expected != self.entity) {

@@ -225,7 +225,7 @@ impl FromStr for EntityName {
 
     fn from_str(text: &str) -> Result<Self> {
         let refuse =
-            || Error::invalid(format!("`{text}` is not an entity; it would be like osd.3, mon.a or client.admin"));
+            || Error::invalid(format!("invalid entity `{text}`: expected a name such as osd.3, mon.a or client.admin"));
         let (kind, id) = text.split_once('.').ok_or_else(refuse)?;
         let kind = match kind {
             "mon" => EntityKind::Mon,

@@ -40,7 +40,7 @@ impl FromStr for PgId {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self> {
-        let refuse = || Error::invalid(format!("`{text}` is not a placement group; it would be like 3.1f"));
+        let refuse = || Error::invalid(format!("invalid placement group `{text}`: expected POOL.SEED, such as 3.1f"));
         let (pool, seed) = text.split_once('.').ok_or_else(refuse)?;
         let pool = PoolId(pool.parse().map_err(|_| refuse())?);
         let seed = u32::from_str_radix(seed, 16).map_err(|_| refuse())?;

@@ -118,7 +118,7 @@ impl TryFrom<Vec<SnapshotRange>> for SnapshotRanges {
     type Error = &'static str;
 
     fn try_from(ranges: Vec<SnapshotRange>) -> Result<Self, Self::Error> {
-        Self::from_ranges(ranges).ok_or("snapshots are not ascending ranges apart from each other")
+        Self::from_ranges(ranges).ok_or("snapshots are not in ascending, separate ranges")
     }
 }
 

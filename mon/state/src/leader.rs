@@ -271,7 +271,7 @@ impl Leader {
                 for (token, owed) in planned.owed {
                     match owed {
                         Owed::Reply(reply) => actions.push(Action::AnswerIfLeading { token, reply }),
-                        Owed::ClientNumber(entity) => actions.push(Action::Answer {
+                        Owed::ClientNumber(_) => actions.push(Action::Answer {
                             token,
                             reply: ControlReply::Failed(Error::retry("no client ID could be reserved; try again")),
                         }),

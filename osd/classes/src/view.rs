@@ -137,7 +137,7 @@ impl<'s> ObjectView<'s> {
 }
 
 fn misfit() -> Error {
-    Error::internal("the store answered another question than it was asked")
+    Error::internal("the store returned an unexpected result")
 }
 
 #[cfg(test)]

@@ -89,12 +89,10 @@ pub fn copy_of(ops: &[SubOp]) -> Option<CopySource> {
 pub fn check_copy(ops: &[SubOp]) -> Result<()> {
     let copies = ops.iter().filter(|step| matches!(step, SubOp::CopyFrom { .. })).count();
     if copies > 1 {
-        return Err(Error::invalid("an operation copies one object at most"));
+        return Err(Error::invalid("an operation can copy at most one object"));
     }
     if copies == 1 && ops.iter().any(|step| matches!(step, SubOp::Call { .. } | SubOp::Rollback(_))) {
-        return Err(Error::invalid(
-            "an operation that copies an object neither calls a class nor goes back to a snapshot; send two",
-        ));
+        return Err(Error::invalid("a copy cannot be combined with a class method or a rollback; send two operations"));
     }
     Ok(())
 }

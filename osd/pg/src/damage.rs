@@ -50,7 +50,7 @@ impl Pg {
             self.give_damaged_up(object.clone(), version);
             return false;
         }
-        tracing::warn!(pg = %self.pg, %object, %version, "the copy here is damaged; another one takes its place");
+        tracing::warn!(pg = %self.pg, %object, %version, "the local replica is damaged; recovering it from another replica");
         self.info_changed = true;
         self.damage.fetched.insert(object.clone(), version);
         self.forget_pushes(object);
@@ -106,7 +106,7 @@ impl Pg {
             return;
         }
         // ERROR: a person must look. Bytes that were acknowledged cannot be read from any copy.
-        tracing::error!(pg = %self.pg, %object, %version, "every copy is damaged; its intact blocks can still be read");
+        tracing::error!(pg = %self.pg, %object, %version, "every replica is damaged; its intact blocks can still be read");
         let errors = InconsistencyFlags::READ_ERROR;
         let copy = InconsistentCopy { osd: self.config.whoami, errors, digest: None };
         self.note_inconsistent(InconsistentObject { object, version, errors, proven: None, copies: vec![copy] });

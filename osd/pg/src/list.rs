@@ -43,7 +43,7 @@ impl Pg {
             return self.reply(open, Err(OpFailure { error, step: None }), turn);
         }
         if !matches!(open.op.ops.as_slice(), [SubOp::ListObjects { .. }]) {
-            let error = Error::invalid("a placement group is asked for one listing at a time and for nothing else");
+            let error = Error::invalid("a listing must be the only sub-operation of its operation");
             self.reply(open, Err(OpFailure { error, step: None }), turn);
             return;
         }
@@ -83,7 +83,7 @@ impl Pg {
         let page = match results.next() {
             Some(Ok(StoreReadResult::List { objects, next })) => Ok((objects, next)),
             Some(Err(error)) => Err(error),
-            _ => Err(Error::internal("the store did not answer a question for a listing with one")),
+            _ => Err(Error::internal("the store returned an unexpected result for a listing")),
         };
         let (objects, mut next) = match page {
             Ok(page) => page,
@@ -159,7 +159,7 @@ fn held_at<'o>(
     let mut held = BTreeSet::new();
     for (object, result) in looked_at {
         let StoreReadResult::Meta(meta) = result? else {
-            return Err(Error::internal("the store answered another question than it was asked"));
+            return Err(Error::internal("the store returned an unexpected result"));
         };
         if ObjectState::new(meta)?.existing.is_some_and(|existing| holds(object, &existing, snapshot)) {
             held.insert(object.clone());

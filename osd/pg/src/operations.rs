@@ -88,11 +88,11 @@ impl Pg {
             let names: Vec<String> = lacking.map(|osd| osd.to_string()).collect();
             write.open.view(format!("waiting for subops from {}", names.join(",")))
         });
-        let answer = |has_answer: bool| if has_answer { "waits for a read lease" } else { "waits for the store" };
+        let answer = |has_answer: bool| if has_answer { "waiting for a read lease" } else { "waiting for the store" };
         let reads = writes.reads.values().map(|read| (&read.open, read.outcome.is_some()));
         let lists = writes.lists.values().map(|list| (&list.open, list.outcome.is_some()));
         let looking = reads.chain(lists).map(|(open, has_answer)| open.view(answer(has_answer).to_owned()));
-        let notifies = self.watches.open_notifies().map(|open| open.view("waits for watchers".to_owned()));
+        let notifies = self.watches.open_notifies().map(|open| open.view("waiting for watchers".to_owned()));
         unserved.chain(queued).chain(in_flight).chain(looking).chain(notifies).collect()
     }
 
@@ -110,24 +110,24 @@ impl Pg {
     /// Why the operation in front of an object's queue has not begun, or not gone on.
     fn front_waits_for(&self, queue: &ObjectQueue, is_missing: bool) -> &'static str {
         if self.peering.stage != Stage::Active {
-            "waits until the placement group serves"
+            "waiting for the placement group to become active"
         } else if self.map.flags.contains(map::ClusterFlags::PAUSE) {
             "the cluster is paused"
         } else if matches!(queue.copy, CopyStage::Awaited) {
-            "waits for the object that it copies"
+            "waiting for the copy source"
         } else if queue.loading {
-            "waits for the store"
+            "waiting for the store"
         } else if is_missing {
             "waiting for missing object"
         } else if queue.in_flight > 0 || queue.reads > 0 {
             BEHIND_OTHERS
         } else {
-            "waits for space, or for a scrub of the object"
+            "waiting for space, or for a scrub of the object"
         }
     }
 }
 
-const BEHIND_OTHERS: &str = "waits for earlier operations on the object";
+const BEHIND_OTHERS: &str = "waiting for earlier operations on the object";
 
 /// What is asked, the way Ceph's tools say it.
 fn describe(op: &ClientOp) -> String {

@@ -203,7 +203,7 @@ impl Pg {
         if stored.gone {
             return Ok(Self::open_gone(config, pg, map, now, actions));
         }
-        let info = stored.info.ok_or_else(|| Error::damaged("the placement group has no account of itself"))?;
+        let info = stored.info.ok_or_else(|| Error::damaged("the placement group has no PG info"))?;
         // What was granted before the restart is forgotten; a whole grant may be outstanding
         // (docs/internals/invariants.md#read-lease).
         let outstanding = if planted(Bug::LeaseForgottenAtStart) { Duration::ZERO } else { config.prior_lease };
@@ -222,7 +222,7 @@ impl Pg {
         this.survey = Survey::new(stored.survey);
         if this.log.head() != this.info.last_update {
             return Err(Error::damaged(format!(
-                "the log ends at {} and the account of the placement group says {}",
+                "the log ends at {} and the PG info says {}",
                 this.log.head(),
                 this.info.last_update
             )));

@@ -103,7 +103,7 @@ impl Pg {
         });
         serde_json::to_vec(&value)
             .map(Bytes::from)
-            .map_err(|error| Error::internal(format!("write the answer to a query: {error}")))
+            .map_err(|error| Error::internal(format!("encode the query result: {error}")))
     }
 
     /// What the PG waits for, in a sentence.
@@ -113,22 +113,22 @@ impl Pg {
             names.join(", ")
         };
         match self.peering.stage {
-            Stage::Waiting | Stage::Replica => "this member does not lead".to_owned(),
-            Stage::GetInfo => format!("asks {} what they have", osds(numbers(self.peering.queried.keys()))),
+            Stage::Waiting | Stage::Replica => "this OSD is not the primary".to_owned(),
+            Stage::GetInfo => format!("waiting for PG info from {}", osds(numbers(self.peering.queried.keys()))),
             Stage::Down if self.peering.blocked_by.is_empty() => {
-                "nobody who is there knows the past of this placement group".to_owned()
+                "no running OSD knows the past intervals of this placement group".to_owned()
             }
             Stage::Down => format!(
-                "writes may have been accepted that only {} know of: start one of them, or declare them lost",
+                "writes may exist only on {}: start one of them, or mark them lost",
                 osds(numbers(&self.peering.blocked_by))
             ),
-            Stage::Incomplete => "nobody who is there has a whole copy of the newest history".to_owned(),
-            Stage::WaitActing => "waits for the map that lets another set serve".to_owned(),
-            Stage::GetLog => "waits for the authoritative log".to_owned(),
-            Stage::WaitProof => "waits until no earlier primary can serve reads any more".to_owned(),
-            Stage::Activating => "waits until every member has the log on disk".to_owned(),
+            Stage::Incomplete => "no running OSD has a complete replica with the newest history".to_owned(),
+            Stage::WaitActing => "waiting for a map with the new acting set".to_owned(),
+            Stage::GetLog => "waiting for the authoritative log".to_owned(),
+            Stage::WaitProof => "waiting for up_thru and for the previous primary's read lease to expire".to_owned(),
+            Stage::Activating => "waiting for every acting OSD to commit the log".to_owned(),
             Stage::Active => "serves".to_owned(),
-            Stage::Peered => "has fewer members than writes need".to_owned(),
+            Stage::Peered => "the acting set is smaller than min_size".to_owned(),
         }
     }
 }

@@ -53,7 +53,7 @@ pub fn listed_of_name(object: &ObjectId, results: Vec<Result<StoreReadResult>>) 
             Ok(objects.into_iter().filter(|listed| is_whole(listed) && listed.is_of_same_name(object)).collect())
         }
         Some(Err(error)) => Err(error),
-        _ => Err(Error::internal("the store did not answer a question for a listing with one")),
+        _ => Err(Error::internal("the store returned an unexpected result for a listing")),
     }
 }
 

@@ -280,12 +280,12 @@ impl StoredPg {
         }
         for (place, object) in names {
             let entry = missing.remove(&place).ok_or_else(|| {
-                Error::damaged(format!("object {object} is named as missing at {} without an account of it", place.0))
+                Error::damaged(format!("object {object} is listed as missing at {} but has no missing record", place.0))
             })?;
             stored.missing.insert(object, entry);
         }
         if let Some((need, _)) = missing.keys().next() {
-            return Err(Error::damaged(format!("an object is missing at {need} and nothing says which")));
+            return Err(Error::damaged(format!("the missing record at {need} names no object")));
         }
         Ok(stored)
     }

@@ -54,7 +54,7 @@ impl Pg {
             Some(Ok(StoreReadResult::List { objects, next })) => (objects, next),
             other => {
                 // The store is closed; the removal goes on when it is opened again.
-                tracing::warn!(pg = %self.pg, ?other, "cannot list the objects of a copy that is being removed");
+                tracing::warn!(pg = %self.pg, ?other, "cannot list the objects of a replica that is being removed");
                 return;
             }
         };

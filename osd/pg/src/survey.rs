@@ -154,7 +154,7 @@ impl Pg {
         for (object, result) in listed.into_iter().zip(results) {
             let state = match result {
                 Ok(StoreReadResult::Meta(meta)) => ObjectState::new(meta),
-                Ok(_) => Err(types::Error::internal("the store answered another question than it was asked")),
+                Ok(_) => Err(types::Error::internal("the store returned an unexpected result")),
                 Err(error) => Err(error),
             };
             let existing = match state {
@@ -194,7 +194,7 @@ impl Pg {
 
     /// Damage is for scrubs to find and to repair; afterwards the survey succeeds.
     fn put_survey_off(&mut self, reason: &str, turn: &mut Turn<'_>) {
-        tracing::warn!(pg = %self.pg, reason, "the copy cannot be surveyed yet");
+        tracing::warn!(pg = %self.pg, reason, "cannot rescan the replica yet");
         self.survey.run = None;
         self.survey.pause_until = turn.now + self.config.stray_announcement;
     }

@@ -47,7 +47,7 @@ impl Pg {
         if !absent.is_empty() {
             let names: Vec<String> = absent.iter().map(|osd| format!("osd.{osd}")).collect();
             return Err(Error::invalid(format!(
-                "{} may still have what is unfound in {}; start it, or declare it lost first (`ika osd lost`)",
+                "{} may still have the unfound objects of {}; start it, or mark it lost first (`ika osd lost`)",
                 names.join(", "),
                 self.pg
             )));
@@ -88,7 +88,7 @@ impl Pg {
             }
             (UnfoundFate::Revert, None, Some((have, osd))) => {
                 let error = Error::invalid(format!(
-                    "osd.{osd} has version {have} of {object} and this primary has none; let it lead first \
+                    "osd.{osd} has version {have} of {object} and this primary has none; make it the primary first \
                      (`ika osd primary-temp {} {osd}`)",
                     self.pg
                 ));
@@ -110,7 +110,7 @@ impl Pg {
     fn remove_unfound(&mut self, open: OpenOp, object: ObjectId, count: usize, turn: &mut Turn<'_>) {
         let prior = self.missing.get(&object).map_or(LogVersion::ZERO, |missing| missing.need);
         let entry = self.given_up_entry(&open, &object, LogEntryKind::Delete, prior);
-        tracing::warn!(pg = %self.pg, %object, version = %prior, "an operator gives up an object that cannot be found");
+        tracing::warn!(pg = %self.pg, %object, version = %prior, "deleting an unfound object at the operator's request");
         // Its bytes are not known any more; the count of objects is.
         self.info.objects = self.info.objects.saturating_sub(u64::from(!object.is_clone()));
         for peer in self.peers.values_mut() {
@@ -126,7 +126,7 @@ impl Pg {
         let state = match results.into_iter().next() {
             Some(Ok(StoreReadResult::Meta(meta))) => ObjectState::new(meta),
             Some(Err(error)) => Err(error),
-            _ => Err(Error::internal("the store answered another question than it was asked")),
+            _ => Err(Error::internal("the store returned an unexpected result")),
         };
         let outcome = state.and_then(|state| self.revert_unfound(&open, state, turn));
         if let Err(error) = outcome {
@@ -135,7 +135,7 @@ impl Pg {
     }
 
     fn revert_unfound(&mut self, open: &OpenOp, state: ObjectState, turn: &mut Turn<'_>) -> Result<()> {
-        let changed = || Error::retry("what is unfound has changed meanwhile; ask again");
+        let changed = || Error::retry("the set of unfound objects has changed; try again");
         let (object, count) = self.unfound_to_give_up()?.ok_or_else(changed)?;
         let missing = *self.missing.get(&object).ok_or_else(changed)?;
         let existing =
@@ -143,7 +143,7 @@ impl Pg {
         let entry = self.given_up_entry(open, &object, LogEntryKind::Modify, missing.need);
         tracing::warn!(
             pg = %self.pg, %object, lost = %missing.need, reverted_to = %existing.info.version,
-            "an operator lets an object that cannot be found go back"
+            "reverting an unfound object at the operator's request"
         );
         let info = ObjectInfo { version: entry.version, user_version: entry.user_version, ..existing.info };
         let xattrs = XattrMap::from([(OBJECT_INFO_XATTR.to_vec(), encode_object_info(&info))]);

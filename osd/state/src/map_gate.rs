@@ -100,7 +100,10 @@ impl MapGate {
         {
             let map = PublishedMap::new(decode_map(bytes)?)?;
             if map.epoch() != *epoch {
-                return Err(Error::invalid(format!("a map said to be of epoch {epoch} is of epoch {}", map.epoch())));
+                return Err(Error::invalid(format!(
+                    "expected the map of epoch {epoch}, received epoch {}",
+                    map.epoch()
+                )));
             }
             self.increments.clear();
             self.store_full(&map, &mut taken);

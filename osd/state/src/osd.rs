@@ -352,7 +352,7 @@ impl Osd {
             Ok(taken) => taken,
             Err(error) => {
                 // Our copy or the sender's diverged: only the monitors' full map can be trusted now.
-                tracing::error!(%error, epoch = %self.gate.epoch(), "refuse a map, ask the monitors for a full one");
+                tracing::error!(%error, epoch = %self.gate.epoch(), "cannot apply a map; requesting a full map from the monitors");
                 actions.push(Action::AskMonitors(Box::new(ControlRequest::GetMaps { have: Epoch::ZERO })));
                 return;
             }

@@ -194,11 +194,11 @@ pub fn bench(settings: &BenchSettings, mut tell: impl FnMut(&BenchRow)) -> Resul
 fn check(settings: &BenchSettings) -> Result<()> {
     let refuse = |why: String| Err(Error::invalid(why));
     if settings.rounds == 0 || settings.milliseconds == 0 {
-        return refuse("a measurement needs at least one round and some time".to_owned());
+        return refuse("a benchmark needs at least one round and a duration".to_owned());
     }
     if settings.object_bytes == 0 || settings.data_bytes < settings.object_bytes {
         return refuse(format!(
-            "{} bytes of objects of {} bytes each are none at all",
+            "a total of {} bytes is less than one object of {} bytes",
             settings.data_bytes, settings.object_bytes
         ));
     }

@@ -138,7 +138,7 @@ impl FaultyStore {
     /// The device fails a write: all that is pending fails, and everything is refused until [`Self::crash`].
     pub fn fail_writes(&self, reason: &str) {
         let mut state = self.state();
-        let error = Error::closed(format!("the store refuses everything since a write failed: {reason}"));
+        let error = Error::closed(format!("the store rejects all requests because a write failed: {reason}"));
         state.refusal = Some(error.clone());
         let callbacks: Vec<CommitCallback> =
             state.pending.iter_mut().filter_map(|pending| pending.done.take()).collect();

@@ -99,7 +99,7 @@ impl Lookup {
 }
 
 fn disk_not_asked() -> Error {
-    Error::internal("the database did not look on its disk although it was asked to")
+    Error::internal("the database returned no result for a blocking read")
 }
 
 /// How a scan ended.

@@ -188,7 +188,7 @@ pub(crate) fn push_extent(extents: &mut Vec<Extent>, from: u64, until: u64) {
 /// What a read that meets a damaged unit answers.
 pub(crate) fn damaged_error(object: &ObjectId, offset: u64, expected: u32, found: u32) -> Error {
     Error::damaged(format!(
-        "object {object} at offset {offset}: the stored unit should have checksum {expected:08x}, and has {found:08x}"
+        "object {object} at offset {offset}: the block has checksum {found:08x}, expected {expected:08x}"
     ))
 }
 

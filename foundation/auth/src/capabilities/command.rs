@@ -166,8 +166,8 @@ fn permissions(words: &mut Words) -> Option<Permissions> {
 fn parse_grant(words: &mut Words) -> Result<Grant> {
     let not_understood = |words: &Words| {
         Error::invalid(format!(
-            "{} is not understood; a grant for monitors and managers is like `allow r`, `allow service osd rw`, \
-             `allow command \"osd blocklist add\" with client=client.7` or `profile rbd`",
+            "unexpected {}: expected a grant such as `allow r`, `allow service osd rw`, `allow command \"osd \
+             blocklist add\" with client=client.7` or `profile rbd`",
             words.describe_next()
         ))
     };
@@ -176,7 +176,7 @@ fn parse_grant(words: &mut Words) -> Result<Grant> {
         let name = words.word("the profile's name")?;
         let known = profile(&name).ok_or_else(|| {
             let names: Vec<&str> = PROFILES.iter().map(|profile| profile.name).collect();
-            Error::invalid(format!("there is no profile `{name}`; there are {}", names.join(", ")))
+            Error::invalid(format!("unknown profile `{name}`: expected one of {}", names.join(", ")))
         })?;
         return Ok(Grant::Profile(known.name));
     }
@@ -184,26 +184,27 @@ fn parse_grant(words: &mut Words) -> Result<Grant> {
         return Err(not_understood(words));
     }
     if words.accept("service") {
-        let name = words.value("the service's name, like `osd`,")?;
-        let permissions = permissions(words)
-            .ok_or_else(|| Error::invalid(format!("`allow service {name}` goes on with what is allowed, like `rw`")))?;
+        let name = words.value("the service name, such as `osd`,")?;
+        let permissions = permissions(words).ok_or_else(|| {
+            Error::invalid(format!("`allow service {name}` must be followed by permissions, such as `rw`"))
+        })?;
         return Ok(Grant::Service { name, permissions });
     }
     if words.accept("command") {
-        let prefix = words.value("the command's words in quotes")?;
+        let prefix = words.value("the quoted command")?;
         let mut with = Vec::new();
         if words.accept("with") {
             while !words.is_at_end_of_grant() {
                 let name = words.word("an argument's name")?;
                 let condition = if words.accept("prefix") {
-                    Condition::BeginsWith(words.word("the argument's begin")?)
+                    Condition::BeginsWith(words.word("the argument's prefix")?)
                 } else {
                     Condition::Equals(words.value("the argument's value")?)
                 };
                 with.push((name, condition));
             }
             if with.is_empty() {
-                return Err(Error::invalid("`with` goes on with an argument, like `client=client.7`"));
+                return Err(Error::invalid("`with` must be followed by an argument, such as `client=client.7`"));
             }
         }
         return Ok(Grant::Command { prefix, with });
@@ -227,7 +228,7 @@ impl FromStr for CommandCapabilities {
             grants.push(parse_grant(&mut words)?);
             if !words.is_at_end_of_grant() {
                 let found = words.describe_next();
-                return Err(Error::invalid(format!("{found} is too much; the next grant begins behind a comma")));
+                return Err(Error::invalid(format!("unexpected {found}: separate grants with a comma")));
             }
             words.skip_separators();
         }

@@ -95,14 +95,14 @@ impl Place {
             "namespace" => &mut self.namespace,
             "object_prefix" => &mut self.object_prefix,
             _ => {
-                let application = words.word("the application behind `tag`, like `tag rbd kind=images`,")?;
-                let key = words.word("the key behind the tag's application, like `tag rbd kind=images`,")?;
-                let value = words.value("the value behind the tag's key, like `tag rbd kind=images`,")?;
+                let application = words.word("the application after `tag`, as in `tag rbd kind=images`,")?;
+                let key = words.word("the key after the tag's application, as in `tag rbd kind=images`,")?;
+                let value = words.value("the value after the tag's key, as in `tag rbd kind=images`,")?;
                 let is_first = self.tag.replace((application, key, value)).is_none();
                 return if is_first { Ok(()) } else { Err(twice("tag")) };
             }
         };
-        let value = words.value(&format!("the value behind `{keyword}`"))?;
+        let value = words.value(&format!("the value after `{keyword}`"))?;
         if keyword == "pool" && value.is_empty() {
             return Err(Error::invalid("`pool` needs a pool's name"));
         }
@@ -111,7 +111,7 @@ impl Place {
 }
 
 fn twice(keyword: &str) -> Error {
-    Error::invalid(format!("`{keyword}` stands twice in one grant; write two, with a comma between them"))
+    Error::invalid(format!("`{keyword}` appears twice in one grant; write two grants separated by a comma"))
 }
 
 fn parse_grant(words: &mut Words) -> Result<Grant> {
@@ -121,7 +121,7 @@ fn parse_grant(words: &mut Words) -> Result<Grant> {
     if !is_allowed && words.keyword() != Some("profile") {
         let found = words.describe_next();
         return Err(Error::invalid(format!(
-            "a grant begins with `allow` or `profile`, like `allow rw pool=data`, not with {found}"
+            "a grant must begin with `allow` or `profile`, as in `allow rw pool=data`, not with {found}"
         )));
     }
     while !words.is_at_end_of_grant() {
@@ -139,7 +139,7 @@ fn parse_grant(words: &mut Words) -> Result<Grant> {
                 let name = words.word("the profile's name")?;
                 let known = PROFILES.into_iter().find(|known| *known == name);
                 Right::Profile(known.ok_or_else(|| {
-                    Error::invalid(format!("there is no profile `{name}`; there are {}", PROFILES.join(", ")))
+                    Error::invalid(format!("unknown profile `{name}`: expected one of {}", PROFILES.join(", ")))
                 })?)
             }
             "class" => {
@@ -160,19 +160,20 @@ fn parse_grant(words: &mut Words) -> Result<Grant> {
             (Some(Right::Permissions(first)), Right::Permissions(second)) => Right::Permissions(first | second),
             _ => {
                 return Err(Error::invalid(
-                    "a class or a profile stands alone; write two grants, with a comma between",
+                    "a class or profile cannot be combined with other permissions; write two grants separated by a \
+                     comma",
                 ));
             }
         });
     }
-    let right = right.ok_or_else(|| Error::invalid("a grant says what it allows, like `rw`, `*` or `class lock`"))?;
+    let right = right.ok_or_else(|| Error::invalid("a grant needs permissions, such as `rw`, `*` or `class lock`"))?;
     Ok(Grant { right, place })
 }
 
 fn not_understood(words: &Words) -> Error {
     Error::invalid(format!(
-        "{} is not understood; a grant for OSDs is like `allow rwx pool=data namespace=n object_prefix p`, \
-         `allow class-read`, `allow class lock info`, `allow rw tag rbd kind=images` or `profile rbd pool=images`",
+        "unexpected {}: expected a grant such as `allow rwx pool=data namespace=n object_prefix p`, `allow \
+         class-read`, `allow class lock info`, `allow rw tag rbd kind=images` or `profile rbd pool=images`",
         words.describe_next()
     ))
 }

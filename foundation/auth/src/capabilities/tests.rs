@@ -137,26 +137,26 @@ fn commands_are_allowed_by_service_name_and_arguments() {
 #[test]
 fn what_is_not_understood_is_refused_with_what_would_be_right() {
     let cases = [
-        ("r", "a grant begins with `allow` or `profile`"),
-        ("allow", "says what it allows"),
-        ("allow q", "`q` is not understood"),
+        ("r", "a grant must begin with `allow` or `profile`"),
+        ("allow", "needs permissions"),
+        ("allow q", "unexpected `q`"),
         ("allow r pool", "the value behind `pool` is missing"),
-        ("allow r pool=a pool=b", "`pool` stands twice"),
-        ("allow r class lock", "stands alone"),
-        ("allow r tag rbd", "the key behind the tag's application"),
-        ("allow r pool=\"a", "a quote that has no end"),
+        ("allow r pool=a pool=b", "`pool` appears twice"),
+        ("allow r class lock", "cannot be combined"),
+        ("allow r tag rbd", "the key after the tag's application"),
+        ("allow r pool=\"a", "an unterminated quote"),
         ("profile cephfs", "there are rbd"),
-        ("allow r network 10.0.0.0/8", "`network` is not understood"),
+        ("allow r network 10.0.0.0/8", "unexpected `network`"),
     ];
     for (text, expected) in cases {
         let message = text.parse::<OsdCapabilities>().expect_err(text).message;
         assert!(message.contains(expected), "{text}: {message}");
     }
     let cases = [
-        ("r", "`r` is not understood"),
-        ("allow r pool=x", "`pool` is too much"),
-        ("allow service osd", "goes on with what is allowed"),
-        ("allow command \"x\" with", "`with` goes on with an argument"),
+        ("r", "unexpected `r`"),
+        ("allow r pool=x", "unexpected `pool`"),
+        ("allow service osd", "must be followed by permissions"),
+        ("allow command \"x\" with", "`with` must be followed by an argument"),
     ];
     for (text, expected) in cases {
         let message = text.parse::<CommandCapabilities>().expect_err(text).message;

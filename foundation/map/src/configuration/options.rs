@@ -82,21 +82,21 @@ options! {
         "log_level",
         Unit::Choice(&["error", "warn", "info", "debug", "trace"]),
         2,
-        "what a daemon writes into its log: lines of this level and above",
+        "Minimum level of the lines that a daemon logs",
     );
     /// The last net for silent OSDs. Other OSDs notice a death within `osd_heartbeat_grace`, long before.
     OsdReportTimeout = live(
         "mon_osd_report_timeout",
         Unit::Duration { min: SECOND, max: DAY },
         30 * SECOND,
-        "an OSD that told the monitors nothing for so long is down",
+        "Time without a beacon after which the monitors mark an OSD down",
     );
     /// Ceph's default, ten minutes: longer than a restart of the host, shorter than anybody wants to wait for copies.
     OsdDownOutInterval = live(
         "mon_osd_down_out_interval",
         Unit::Duration { min: 0, max: 365 * DAY },
         10 * MINUTE,
-        "a down OSD is marked out after this time, and its data is copied elsewhere",
+        "Time after which a down OSD is marked out and its data is re-replicated",
     );
     /// Four seconds, as long as a read lease: whoever is silent for longer could not serve anyhow
     /// (docs/internals/invariants.md#heartbeats).
@@ -104,168 +104,168 @@ options! {
         "osd_heartbeat_grace",
         Unit::Duration { min: 4 * SECOND, max: 10 * MINUTE },
         4 * SECOND,
-        "how long an OSD may be silent before another one reports it",
+        "Time without a heartbeat after which an OSD reports its peer as failed",
     );
     /// Four: enough to use the devices of a small cluster, few enough to leave them to clients.
     OsdMaxBackfills = live(
         "osd_max_backfills",
         Unit::Count { min: 1, max: 256 },
         4,
-        "placement groups that recover or backfill at once on an OSD, as primary or target",
+        "Maximum number of PGs that recover or backfill at once on an OSD, as primary or target",
     );
     /// Eight: enough to hide the latency of one.
     OsdRecoveryMaxActive = live(
         "osd_recovery_max_active",
         Unit::Count { min: 1, max: 256 },
         8,
-        "objects that a placement group recovers at once",
+        "Maximum number of objects that a PG recovers at once",
     );
     /// What people call slow begins beyond it, and disks with a usual load stay below.
     RecoveryClientP99 = live(
         "recovery.client_p99_ms",
         Unit::Count { min: 1, max: 600_000 },
         100,
-        "copying, scrubs and trims step back when 1 in 100 operations takes clients longer (ms)",
+        "Client p99 latency (ms) above which recovery, scrubs and snapshot trims are throttled",
     );
     /// A day: a disk of 8 TB at its speed, and long before a second one usually fails.
     RecoveryFinishWithin = live(
         "recovery.finish_within_h",
         Unit::Count { min: 1, max: 8760 },
         24,
-        "copying that would take longer (hours) gets more of the devices, whatever clients feel",
+        "Estimated recovery time (hours) above which recovery gets more device time despite client latency",
     );
     /// Two: one reporter alone may itself be the one that is cut off.
     OsdMinDownReporters = live(
         "mon_osd_min_down_reporters",
         Unit::Count { min: 1, max: 100 },
         2,
-        "so many OSDs must report another one before it is down",
+        "Number of OSDs that must report a peer before it is marked down",
     );
     /// A day, as Ceph has it: metadata is little, and a copy that went missing should not stay so for long.
     OsdScrubInterval = live(
         "osd_scrub_min_interval",
         Unit::Duration { min: MINUTE, max: 365 * DAY },
         DAY,
-        "within this time the metadata of all copies is compared",
+        "Interval within which a scrub compares the metadata of all replicas",
     );
     /// Fourteen days: rot that sits for longer may meet a second one, and reading a device once in that time costs it little.
     OsdDeepScrubInterval = live(
         "osd_deep_scrub_interval",
         Unit::Duration { min: MINUTE, max: 365 * DAY },
         14 * DAY,
-        "within this time every stored byte is read again",
+        "Interval within which a deep scrub reads all stored data",
     );
     /// Two: one as primary and one for another primary.
     OsdMaxScrubs = live(
         "osd_max_scrubs",
         Unit::Count { min: 1, max: 64 },
         2,
-        "placement groups that are scrubbed at once on an OSD, as primary or other member",
+        "Maximum number of PGs that scrub at once on an OSD, as primary or replica",
     );
     /// Five, as Ceph has it: more is not rot but a disaster, which a person should see first.
     OsdScrubAutoRepairErrors = live(
         "osd_scrub_auto_repair_num_errors",
         Unit::Count { min: 0, max: 1000 },
         5,
-        "a scrub that finds at most so many bad objects repairs them without being told",
+        "Maximum number of inconsistent objects that a scrub repairs automatically",
     );
     /// Reporters send theirs again while what they saw holds.
     OsdFailureReportLifetime = live(
         "mon_osd_failure_report_lifetime",
         Unit::Duration { min: SECOND, max: DAY },
         30 * SECOND,
-        "for how long a report on another OSD counts",
+        "Time for which a failure report remains valid",
     );
     /// Beyond a quarter of all OSDs it is more likely that the network is broken than that the devices are.
     OsdMinInRatio = live(
         "mon_osd_min_in_ratio",
         Unit::Share,
         750,
-        "nobody is marked out by time when less than this share of all OSDs would stay in",
+        "Minimum ratio of OSDs that stay in when down OSDs are marked out automatically",
     );
     /// Managers send a beacon every second or two.
     MgrBeaconGrace = live(
         "mon_mgr_beacon_grace",
         Unit::Duration { min: SECOND, max: DAY },
         10 * SECOND,
-        "the active manager is replaced when it was silent for so long",
+        "Time without a beacon after which the active manager is replaced",
     );
     /// An hour, as Ceph has it: rights that were taken away end within two of them, and clients ask twice in one.
     ServiceTicketTtl = live(
         "auth_service_ticket_ttl",
         Unit::Duration { min: SECOND, max: 30 * DAY },
         60 * MINUTE,
-        "what a client may do ends at the latest after twice this time, unless it is told again",
+        "Ticket key rotation interval; a ticket expires after at most twice this time",
     );
     /// Not encrypted: most clusters have a network of their own, and encryption costs processors on both sides.
     ServiceMode = live(
         "ms_service_mode",
         TRAFFIC,
         0,
-        "how clients and OSDs talk: crc finds accidents, secure encrypts",
+        "Connection mode between clients and OSDs: crc (checksums) or secure (encryption)",
     );
     /// The same.
     ClusterMode = live(
         "ms_cluster_mode",
         TRAFFIC,
         0,
-        "how OSDs talk to each other: crc finds accidents, secure encrypts",
+        "Connection mode between OSDs: crc (checksums) or secure (encryption)",
     );
     /// Several report intervals.
     StatisticsStaleAfter = live(
         "mon_statistics_stale_after",
         Unit::Duration { min: SECOND, max: DAY },
         30 * SECOND,
-        "statistics older than this are shown as stale, placement group states as unknown",
+        "Age after which statistics are shown as stale and PG states as unknown",
     );
     /// Three copies: one may be lost while another one is being made again.
     PoolDefaultSize = live(
         "osd_pool_default_size",
         Unit::Count { min: 1, max: limits::POOL_SIZE_MAX as u64 },
         3,
-        "copies in a new pool",
+        "Number of replicas in a new pool",
     );
     /// Ceph's default.
     PoolDefaultPgNum = live(
         "osd_pool_default_pg_num",
         Unit::Count { min: 1, max: limits::POOL_PG_NUM_MAX as u64 },
         32,
-        "placement groups in a new pool",
+        "Number of PGs in a new pool",
     );
     /// Ceph's default: each placement group costs memory and messages on each of its OSDs.
     PgsPerOsdMax = live(
         "mon_max_pg_per_osd",
         Unit::Count { min: 1, max: 100_000 },
         250,
-        "copies of placement groups that an OSD should hold at most; bounds new pools",
+        "Maximum number of PG replicas per OSD; limits new pools",
     );
     /// Ceph's default: enough to spread data evenly, and far enough from what is too many.
     PgsPerOsdWanted = live(
         "mon_target_pg_per_osd",
         Unit::Count { min: 1, max: 100_000 },
         100,
-        "copies of placement groups that an OSD should hold; the autoscaler aims at it",
+        "Number of PG replicas per OSD that the autoscaler aims for",
     );
     /// Ceph's default: so little moves at once that clients hardly notice it.
     TargetMaxMisplacedRatio = live(
         "target_max_misplaced_ratio",
         Unit::Share,
         50,
-        "the share of all copies that a change of a pool's pgp_num may leave misplaced at a time",
+        "Maximum ratio of replicas that a pgp_num change leaves misplaced at a time",
     );
     /// Ten minutes: hosts come one after another, and an operator who wants something else sees it in time.
     FailureDomainWidensAfter = live(
         "mon_failure_domain_widens_after",
         Unit::Duration { min: 0, max: 365 * DAY },
         10 * MINUTE,
-        "pools begun on few hosts spread copies over hosts once that was possible for so long; 0: never",
+        "Time with enough hosts after which a pool's failure domain changes from osd to host; 0 disables this",
     );
     /// On, unlike Ceph: removal asks for the name twice and for a confirmation in any case.
     PoolRemovalAllowed = live(
         "mon_allow_pool_delete",
         Unit::Switch,
         1,
-        "whether pools may be removed at all",
+        "Whether pools may be deleted",
     );
 }
 

@@ -153,8 +153,8 @@ impl FromStr for ConfigTarget {
             "client" => Who::Kind(EntityKind::Client),
             other => Who::Entity(other.parse().map_err(|_| {
                 Error::invalid(format!(
-                    "`{text}` names nobody; it would be global, mon, osd, mgr, client, one of them such as osd.3, or \
-                     osd with a mask such as osd/class:ssd, osd/host:a or osd/rack:r1"
+                    "invalid configuration target `{text}`: expected global, mon, osd, mgr, client, one of them \
+                     such as osd.3, or osd with a mask such as osd/class:ssd, osd/host:a or osd/rack:r1"
                 ))
             })?),
         };
@@ -165,7 +165,9 @@ impl FromStr for ConfigTarget {
                 Some(Mask::Place { bucket_type: bucket_type.to_owned(), name: name.to_owned() })
             }
             Some(_) => {
-                return Err(Error::invalid(format!("the mask of `{text}` would be like class:ssd, host:a or rack:r1")));
+                return Err(Error::invalid(format!(
+                    "invalid mask in `{text}`: expected a mask such as class:ssd, host:a or rack:r1"
+                )));
             }
         };
         Ok(Self { who, mask })

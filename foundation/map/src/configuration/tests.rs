@@ -71,7 +71,7 @@ fn targets_have_one_text_form_and_nonsense_is_refused_with_examples() {
     assert_eq!("class:ssd".parse::<ConfigTarget>().unwrap().to_string(), "osd/class:ssd");
     for text in ["", "osd.x", "everybody", "osd/", "osd/class:", "osd/:a", "osd/class", "osd.3/"] {
         let refused = text.parse::<ConfigTarget>().unwrap_err().message;
-        assert!(refused.contains("would be"), "{text}: {refused}");
+        assert!(refused.contains("expected"), "{text}: {refused}");
     }
 }
 

@@ -146,14 +146,11 @@ impl<'a> Reader<'a> {
     pub(super) fn new(kind: Kind, bytes: &'a [u8]) -> Result<Self> {
         let name = kind.name();
         if bytes.len() < HEADER_BYTES {
-            return Err(Error::damaged(format!(
-                "a {name} has at least {HEADER_BYTES} bytes; here are {}",
-                bytes.len()
-            )));
+            return Err(Error::damaged(format!("a {name} has at least {HEADER_BYTES} bytes; found {}", bytes.len())));
         }
         if bytes.len() > CONTROL_MESSAGE_BYTES_MAX {
             return Err(Error::invalid(format!(
-                "a {name} has at most {CONTROL_MESSAGE_BYTES_MAX} bytes; here are {}",
+                "a {name} has at most {CONTROL_MESSAGE_BYTES_MAX} bytes; found {}",
                 bytes.len()
             )));
         }
@@ -169,7 +166,7 @@ impl<'a> Reader<'a> {
         }
         let (found, stated) = (crc_of(bytes), checksum_of(bytes));
         if found != stated {
-            return Err(Error::damaged(format!("the {name} has checksum {found:08x} and says {stated:08x}")));
+            return Err(Error::damaged(format!("the {name} has checksum {found:08x}, expected {stated:08x}")));
         }
         Ok(Self { bytes, position: HEADER_BYTES, version })
     }
@@ -186,7 +183,7 @@ impl<'a> Reader<'a> {
         let key = varint()?;
         let length = varint()?;
         if key & 7 != WIRE_TYPE_LENGTH_DELIMITED {
-            return Err(refuse("a record must say its length"));
+            return Err(refuse("a record has no length"));
         }
         let number = u32::try_from(key >> 3).map_err(|_| refuse("a record's number is too large"))?;
         if length > rest.remaining() {

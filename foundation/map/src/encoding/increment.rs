@@ -290,8 +290,7 @@ fn read_change(record: &Record<'_>) -> Result<Change> {
 fn read_osd_numbers(record: &Record<'_>) -> Result<Change> {
     let message: messages::OsdNumbers = record.message()?;
     let osd = values::osd_id(message.osd).map_err(|error| record.damaged(error))?;
-    let narrow =
-        |value: u64| u32::try_from(value).map_err(|_| record.damaged(format!("{value} is more than 32 bits hold")));
+    let narrow = |value: u64| u32::try_from(value).map_err(|_| record.damaged(format!("{value} does not fit 32 bits")));
     Ok(match record.number {
         record::OSD_DOWN => {
             Change::OsdDown { osd, dead: if message.first == 0 { Death::Possible } else { Death::Proven } }

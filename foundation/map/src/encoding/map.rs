@@ -164,7 +164,7 @@ fn decode_records(bytes: &[u8]) -> Result<ClusterMap> {
             _ => add_record(&mut map, &record)?,
         }
     }
-    map.crush = crush.ok_or_else(|| Error::damaged("the placement hierarchy is missing"))?;
+    map.crush = crush.ok_or_else(|| Error::damaged("the CRUSH map is missing"))?;
     if reader.version > VERSION {
         map.later_fields = Some(LaterFields { version: reader.version, records: later.into() });
     }
@@ -259,7 +259,7 @@ fn add_record(map: &mut ClusterMap, record: &Record<'_>) -> Result<()> {
         record::MANAGERS => map.managers = values::managers(record.message()?).map_err(at)?,
         record::BLOCKLISTED => {
             let (entry, until_ms) = values::blocklisted(record.message()?).map_err(at)?;
-            let until_ms = until_ms.ok_or_else(|| record.damaged("the entry says no time"))?;
+            let until_ms = until_ms.ok_or_else(|| record.damaged("the entry has no expiry time"))?;
             map.blocklist.insert(entry, until_ms);
         }
         record::CONFIGURATION => {

@@ -37,8 +37,7 @@ fn removed_messages(removed: &SnapshotRanges) -> (Vec<u64>, Vec<messages::Snapsh
 fn removed_snapshots(one_by_one: &[u64], ranges: &[messages::SnapshotRange]) -> Result<SnapshotRanges> {
     let ranges = ranges.iter().map(|range| SnapshotRange { first: SnapshotId(range.first), count: range.count });
     let set = SnapshotRanges::from_ranges(ranges.collect());
-    let mut set =
-        set.ok_or_else(|| Error::damaged("removed snapshots are not ascending ranges apart from each other"))?;
+    let mut set = set.ok_or_else(|| Error::damaged("removed snapshots are not in ascending, separate ranges"))?;
     for id in one_by_one {
         if !set.insert(SnapshotId(*id)) {
             return Err(Error::damaged(format!("snapshot {id} was removed twice")));
@@ -53,7 +52,7 @@ pub(crate) fn pool_bytes(pool: &Pool) -> usize {
 }
 
 pub(super) fn uuid(bytes: &[u8]) -> Result<Uuid> {
-    let refuse = |_| Error::damaged(format!("a uuid has 16 bytes; here are {}", bytes.len()));
+    let refuse = |_| Error::damaged(format!("a uuid has 16 bytes; found {}", bytes.len()));
     bytes.try_into().map(Uuid).map_err(refuse)
 }
 
@@ -69,12 +68,12 @@ pub(super) fn address_message(address: SocketAddr) -> messages::Address {
 
 pub(super) fn address(message: &messages::Address) -> Result<SocketAddr> {
     let port =
-        u16::try_from(message.port).map_err(|_| Error::damaged(format!("{} is no port number", message.port)))?;
+        u16::try_from(message.port).map_err(|_| Error::damaged(format!("invalid port number {}", message.port)))?;
     if let Ok(octets) = <[u8; 4]>::try_from(message.ip.as_slice()) {
         return Ok(SocketAddr::new(IpAddr::V4(Ipv4Addr::from(octets)), port));
     }
     let octets = <[u8; 16]>::try_from(message.ip.as_slice())
-        .map_err(|_| Error::damaged(format!("an address has 4 or 16 bytes; here are {}", message.ip.len())))?;
+        .map_err(|_| Error::damaged(format!("an address has 4 or 16 bytes; found {}", message.ip.len())))?;
     Ok(SocketAddr::V6(SocketAddrV6::new(Ipv6Addr::from(octets), port, message.flow, message.scope)))
 }
 
@@ -194,7 +193,7 @@ pub(super) fn pool_message(pool: &Pool) -> messages::Pool {
 pub(super) fn pool(record: &Record<'_>) -> Result<Pool> {
     if record.content.len() > POOL_BYTES_MAX {
         return Err(Error::damaged(format!(
-            "a pool has at most {POOL_BYTES_MAX} bytes; here are {}",
+            "a pool has at most {POOL_BYTES_MAX} bytes; found {}",
             record.content.len()
         )));
     }
@@ -305,7 +304,7 @@ pub(super) fn blocklisted_message(entry: BlocklistEntry, until_ms: Option<u64>) 
 }
 
 pub(super) fn blocklisted(message: messages::Blocklisted) -> Result<(BlocklistEntry, Option<u64>)> {
-    let client = message.client.ok_or_else(|| Error::damaged("a blocklist entry names nobody that is known here"))?;
+    let client = message.client.ok_or_else(|| Error::damaged("a blocklist entry has an unknown type"))?;
     Ok((BlocklistEntry::Client(ClientId(client)), message.until_ms))
 }
 

@@ -97,14 +97,14 @@ enum AttemptError {
 }
 
 fn unreachable(address: SocketAddr, what: &str) -> AttemptError {
-    AttemptError::Unreachable(Error::retry(format!("{address} does not answer: {what}")))
+    AttemptError::Unreachable(Error::retry(format!("cannot reach {address}: {what}")))
 }
 
 fn from_status(address: SocketAddr, status: &Status) -> AttemptError {
     match status.code() {
         Code::Unauthenticated => AttemptError::SessionLost,
         Code::InvalidArgument | Code::Unimplemented | Code::OutOfRange | Code::ResourceExhausted => {
-            AttemptError::Final(Error::invalid(format!("{address} refuses the message: {}", status.message())))
+            AttemptError::Final(Error::invalid(format!("{address} rejected the message: {}", status.message())))
         }
         _ => {
             // Each layer of the RPC library repeats the message of the next; only the innermost names the cause.
@@ -115,7 +115,7 @@ fn from_status(address: SocketAddr, status: &Status) -> AttemptError {
 }
 
 fn from_refusal(address: SocketAddr, refusal: &Refusal, by_peer: bool) -> AttemptError {
-    let who = if by_peer { "the server refuses" } else { "this side refuses" };
+    let who = if by_peer { "the server refused" } else { "refused" };
     tracing::warn!(%address, reason = %refusal, "{who} a control connection");
     match refusal.reason {
         RefusalReason::Busy | RefusalReason::Other => unreachable(address, &refusal.message),
@@ -224,7 +224,7 @@ impl Link {
                 Err(error) => return Err(error),
             }
         }
-        Err(unreachable(self.address, "it forgets sessions at once"))
+        Err(unreachable(self.address, "it keeps dropping the session"))
     }
 
     async fn call(&self, own: &Identity, body: &Bytes) -> Result<ControlReply, AttemptError> {
@@ -233,7 +233,7 @@ impl Link {
         let opened = Sealed::split(answer)
             .filter(|sealed| sealed.session == session.number && sealed.counter == counter)
             .and_then(|sealed| sealed.open(&session.key, Purpose::Reply))
-            .ok_or_else(|| unreachable(self.address, "its answer is not sealed by it"))?;
+            .ok_or_else(|| unreachable(self.address, "its reply failed authentication"))?;
         decode_control_reply(&opened).map_err(AttemptError::Final)
     }
 
@@ -361,7 +361,7 @@ impl ControlClient {
         loop {
             let addresses = self.addresses();
             if addresses.is_empty() {
-                return Err(Error::invalid("no monitor's address is known"));
+                return Err(Error::invalid("no monitor address is configured"));
             }
             let index = self.inner.preferred.load(Ordering::Relaxed) % addresses.len();
             let address = addresses[index];
@@ -405,7 +405,7 @@ fn flatten<T>(address: SocketAddr, outcome: Result<Result<T, AttemptError>, toki
             Err(error)
         }
         Ok(Err(AttemptError::SessionLost)) => Err(Error::retry(format!("{address} lost the session"))),
-        Err(_) => Err(Error::retry(format!("{address} did not answer in time"))),
+        Err(_) => Err(Error::retry(format!("{address} did not reply in time"))),
     }
 }
 
@@ -439,14 +439,14 @@ impl MapStream {
             .filter(|sealed| sealed.session == self.session.number && sealed.counter == self.index)
             .and_then(|sealed| sealed.open(&self.session.key, Purpose::Share(self.counter)));
         let Some(body) = sealed else {
-            tracing::warn!(%address, "maps came that the server did not seal");
+            tracing::warn!(%address, "received maps that failed authentication");
             return None;
         };
         self.index += 1;
         match decode_map_share(&body) {
             Ok(share) => Some(share),
             Err(error) => {
-                tracing::warn!(%address, %error, "maps came that cannot be read");
+                tracing::warn!(%address, %error, "received maps that cannot be decoded");
                 None
             }
         }

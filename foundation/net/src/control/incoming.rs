@@ -121,7 +121,7 @@ impl Door {
                 accepted = next, if self.paused_until.is_none() => match accepted {
                     Ok((stream, _)) => drop(self.beginning.spawn(begin(stream, self.slots.take(), self.visitors.clone()))),
                     Err(error) => {
-                        tracing::warn!(%error, "accept a connection");
+                        tracing::warn!(%error, "cannot accept a connection");
                         self.paused_until = Some(Instant::now() + ACCEPT_PAUSE);
                     }
                 },

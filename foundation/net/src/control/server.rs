@@ -154,14 +154,14 @@ async fn stops(mut stopping: watch::Receiver<bool>) {
 }
 
 fn block(bytes: &[u8]) -> Result<&Block, Status> {
-    bytes.try_into().map_err(|_| Status::invalid_argument(format!("a step of the handshake has {BLOCK_BYTES} bytes")))
+    bytes.try_into().map_err(|_| Status::invalid_argument(format!("a handshake message must have {BLOCK_BYTES} bytes")))
 }
 
 impl ControlService {
     fn refuse(&self, refusal: &Refusal) -> Block {
         self.visitors.note_refused(refusal.reason);
         self.guest.note_counted();
-        tracing::warn!(reason = %refusal, "this side refuses a control connection");
+        tracing::warn!(reason = %refusal, "refused a control connection");
         encode_refusal(refusal)
     }
 
@@ -172,7 +172,7 @@ impl ControlService {
 
     fn prove(&self, message: &Bytes) -> Result<Bytes, Status> {
         let Some((number, proof)) = message.split_first_chunk::<8>() else {
-            return Err(Status::invalid_argument("a proof begins with the number of its handshake"));
+            return Err(Status::invalid_argument("a proof must begin with its handshake number"));
         };
         let answer = self.sessions.prove(u64::from_le_bytes(*number), block(proof)?);
         if answer.is_ok() {
@@ -187,7 +187,7 @@ impl ControlService {
     fn open(&self, message: Bytes, purpose: Purpose) -> Result<(Arc<ServerSession>, u64, u64, Bytes), Status> {
         match self.sessions.open(message, purpose) {
             Ok(opened) => {
-                self.guest.admit(opened.0.entity.kind).map_err(|refusal| {
+                self.guest.admit(opened.0.peer.entity.kind).map_err(|refusal| {
                     self.refuse(&refusal);
                     Status::unavailable(refusal.message)
                 })?;
@@ -196,7 +196,7 @@ impl ControlService {
             Err(Doubt::NoSession(why)) => Err(Status::unauthenticated(why)),
             Err(Doubt::Forged(why)) => {
                 self.visitors.note_forged();
-                tracing::warn!(reason = why, "a control message is not believed");
+                tracing::warn!(reason = why, "a control message failed authentication");
                 Err(Status::unauthenticated(why))
             }
         }
@@ -207,13 +207,13 @@ impl ControlService {
         let reply = match decode_control_request(&body) {
             Ok(request) => tokio::select! {
                 reply = self.handler.handle(session.peer.clone(), request) => reply,
-                () = stops(self.stopping.clone()) => return Err(Status::unavailable("the server stops")),
+                () = stops(self.stopping.clone()) => return Err(Status::unavailable("the server is shutting down")),
             },
             Err(error) => ControlReply::Failed(error),
         };
         let mut body = encode_control_reply(&reply);
         if body.len() > limits::CONTROL_MESSAGE_BYTES_MAX {
-            let message = format!("the answer has {} bytes, more than a message may have", body.len());
+            let message = format!("the reply of {} bytes exceeds the message size limit", body.len());
             body = encode_control_reply(&ControlReply::Failed(Error::internal(message)));
         }
         Ok(seal(&session.key, Purpose::Reply, number, counter, &body))
@@ -222,12 +222,12 @@ impl ControlService {
     async fn subscribe(self, message: Bytes) -> Result<ShareStream, Status> {
         let (session, number, counter, body) = self.open(message, Purpose::Subscribe)?;
         let have: [u8; 4] =
-            body[..].try_into().map_err(|_| Status::invalid_argument("a subscription names one epoch"))?;
+            body[..].try_into().map_err(|_| Status::invalid_argument("a subscription must name one epoch"))?;
         let shares = self.handler.subscribe(session.peer.clone(), Epoch(u32::from_le_bytes(have))).await;
         let sealed = ReceiverStream::new(shares).enumerate().map(move |(index, share)| {
             let body = encode_map_share(&share);
             if body.len() > limits::CONTROL_MESSAGE_BYTES_MAX {
-                return Err(Status::internal(format!("maps of {} bytes are more than a message may have", body.len())));
+                return Err(Status::internal(format!("maps of {} bytes exceed the message size limit", body.len())));
             }
             Ok(seal(&session.key, Purpose::Share(counter), number, index as u64, &body))
         });

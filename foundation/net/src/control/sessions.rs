@@ -84,7 +84,7 @@ impl Sessions {
     /// The first call: the client's greeting for a number and the server's greeting.
     pub(super) fn hello(&self, connector: &Block) -> Result<(u64, Block), Refusal> {
         let Step::Greeting(greeting) = decode_step(connector)? else {
-            return Err(Refusal::new(RefusalReason::Malformed, "a hello carries a greeting"));
+            return Err(Refusal::new(RefusalReason::Malformed, "expected a greeting"));
         };
         greeting.check(&self.identity, Role::Connector)?;
         let secret = self.access.candidate(&self.identity, &greeting, &[])?.secret;
@@ -153,19 +153,19 @@ impl Sessions {
         message: Bytes,
         purpose: Purpose,
     ) -> Result<(Arc<ServerSession>, u64, u64, Bytes), Doubt> {
-        let sealed = Sealed::split(message).ok_or(Doubt::Forged("the message has no seal"))?;
+        let sealed = Sealed::split(message).ok_or(Doubt::Forged("the message has no authentication tag"))?;
         let (number, counter) = (sealed.session, sealed.counter);
         let session = {
             let tables = self.tables.lock().unwrap_or_else(PoisonError::into_inner);
             tables.sessions.get(&number).cloned().ok_or(Doubt::NoSession("the session is not known here"))?
         };
         if !self.is_good(&session) {
-            return Err(Doubt::NoSession("the key of the session is good no more"));
+            return Err(Doubt::NoSession("the session's key is no longer valid"));
         }
-        let body = sealed.open(&session.key, purpose).ok_or(Doubt::Forged("the seal is not of this message"))?;
+        let body = sealed.open(&session.key, purpose).ok_or(Doubt::Forged("the authentication tag does not match"))?;
         // Only now: a forged message must not use up the counter of a true one.
         if !session.counters.lock().unwrap_or_else(PoisonError::into_inner).take(counter) {
-            return Err(Doubt::Forged("the message came before"));
+            return Err(Doubt::Forged("the message is a replay"));
         }
         *session.used.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
         Ok((session, number, counter, body))
@@ -206,7 +206,7 @@ mod tests {
         let (number, key) = client_session(&sessions);
         let message = seal(&key, Purpose::Call, number, 1, b"body");
         let refused = |message: Bytes, purpose| sessions.open(message, purpose).map(drop).expect_err("must not pass");
-        let is_another = Doubt::Forged("the seal is not of this message");
+        let is_another = Doubt::Forged("the authentication tag does not match");
         assert_eq!(refused(message.clone(), Purpose::Subscribe), is_another);
         for index in 8..message.len() {
             let mut changed = message.to_vec();
@@ -215,10 +215,13 @@ mod tests {
         }
         let (session, _, counter, body) = sessions.open(message.clone(), Purpose::Call).expect("believed");
         assert_eq!((session.peer.entity.to_string().as_str(), counter, &body[..]), ("client.admin", 1, &b"body"[..]));
-        assert_eq!(refused(message, Purpose::Call), Doubt::Forged("the message came before"));
+        assert_eq!(refused(message, Purpose::Call), Doubt::Forged("the message is a replay"));
         let stranger = seal(&key, Purpose::Call, number ^ 1, 2, b"body");
         assert_eq!(refused(stranger, Purpose::Call), Doubt::NoSession("the session is not known here"));
-        assert_eq!(refused(Bytes::from_static(&[0; 47]), Purpose::Call), Doubt::Forged("the message has no seal"));
+        assert_eq!(
+            refused(Bytes::from_static(&[0; 47]), Purpose::Call),
+            Doubt::Forged("the message has no authentication tag")
+        );
     }
 
     #[test]

@@ -38,8 +38,8 @@ pub enum ConnectError {
 impl fmt::Display for ConnectError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Refused => f.write_str("nobody listens at the address"),
-            Self::Timeout => write!(f, "no answer within {} seconds", CONNECT_TIMEOUT.as_secs()),
+            Self::Refused => f.write_str("connection refused"),
+            Self::Timeout => write!(f, "no reply within {} seconds", CONNECT_TIMEOUT.as_secs()),
             Self::Mismatch(refusal) => refusal.fmt(f),
             Self::Other(error) => error.fmt(f),
         }
@@ -93,7 +93,7 @@ pub async fn connect(identity: &Identity, peer: &PeerAddress) -> Result<Session,
                 Ok(Session::over(stream, proved, admission, Visitors::default(), None))
             }
             Err(HandshakeError::Refused { refusal, by_peer }) => {
-                let who = if by_peer { "the peer refuses" } else { "this side refuses" };
+                let who = if by_peer { "the peer refused" } else { "refused" };
                 tracing::warn!(address = %peer.address, reason = %refusal, "{who} a connection");
                 Err(ConnectError::Mismatch(refusal))
             }

@@ -86,7 +86,7 @@ pub(super) fn acceptor() -> Result<TlsAcceptor> {
     let set_up = |error| internal("set up TLS", error);
     let key = Ed25519KeyPair::generate_pkcs8(&SystemRandom::new()).map_err(|error| internal("make a key", error))?;
     let key = any_eddsa_type(&PrivatePkcs8KeyDer::from(key.as_ref())).map_err(set_up)?;
-    let public = key.public_key().ok_or_else(|| Error::internal("a key for TLS has no public half"))?;
+    let public = key.public_key().ok_or_else(|| Error::internal("the TLS key has no public key"))?;
     let shown = vec![CertificateDer::from(public.as_ref().to_vec())];
     let shown = AlwaysResolvesServerRawPublicKeys::new(Arc::new(CertifiedKey::new(shown, key)));
     let config = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&rustls::version::TLS13]);
@@ -128,7 +128,7 @@ impl ServerCertVerifier for AnyKey {
         _: &CertificateDer<'_>,
         _: &DigitallySignedStruct,
     ) -> std::result::Result<HandshakeSignatureValid, rustls::Error> {
-        Err(rustls::Error::General("only TLS 1.3 is spoken here".to_owned()))
+        Err(rustls::Error::General("only TLS 1.3 is supported".to_owned()))
     }
 
     fn verify_tls13_signature(
@@ -179,7 +179,7 @@ async fn check(
     if key.is_seal(&[label, &binding(stream)?], &proof) {
         return Ok(());
     }
-    let message = "the encrypted connection does not end at whoever proved itself: somebody is in between";
+    let message = "the TLS connection does not end at the authenticated peer: possible man-in-the-middle attack";
     Err(HandshakeError::Refused { refusal: Refusal::new(RefusalReason::WrongKey, message), by_peer: false })
 }
 

@@ -62,7 +62,7 @@ impl Header {
             sequence: u64::from_le_bytes(*bytes[24..].first_chunk().expect("the header ends at 32")),
         };
         if header.flags & !FLAG_RECEIPT != 0 {
-            return Err(Error::invalid(format!("a frame has flags {:#x} that are not known here", header.flags)));
+            return Err(Error::invalid(format!("a frame has unknown flags {:#x}", header.flags)));
         }
         Ok(header)
     }

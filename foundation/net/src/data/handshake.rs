@@ -79,7 +79,7 @@ async fn read_proof(stream: &mut dyn Connection) -> Result<[u8; 32], HandshakeEr
 }
 
 fn out_of_order() -> HandshakeError {
-    refused(Refusal::new(RefusalReason::Malformed, "the steps of the handshake come out of order"))
+    refused(Refusal::new(RefusalReason::Malformed, "handshake messages arrived out of order"))
 }
 
 fn refused(refusal: Refusal) -> HandshakeError {

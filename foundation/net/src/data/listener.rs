@@ -122,7 +122,7 @@ impl Listener {
                         self.handshakes.spawn(shake_hands(connection, slot, address, reception, admission, visitors));
                     }
                     Err(error) => {
-                        tracing::warn!(%error, "accept a connection");
+                        tracing::warn!(%error, "cannot accept a connection");
                         paused_until = Some(Instant::now() + ACCEPT_PAUSE);
                     }
                 },
@@ -179,7 +179,7 @@ async fn shake_hands(
         }
         Some(Err(HandshakeError::Refused { refusal, by_peer })) => {
             visitors.note_refused(refusal.reason);
-            let who = if by_peer { "a peer refuses" } else { "this side refuses" };
+            let who = if by_peer { "a peer refused" } else { "refused" };
             tracing::warn!(address = from, reason = %refusal, "{who} a connection");
         }
         Some(Err(HandshakeError::Io(error))) => {

@@ -59,12 +59,12 @@ fn read_frame(header: &Header, body: &[u8], payload: Bytes) -> Result<Found> {
     let mut found = match header.kind {
         KIND_KEEP_ALIVE => Found::KeepAlive,
         KIND_RECEIPT => {
-            let sequence = body.try_into().map_err(|_| Error::invalid("a receipt is no number of eight bytes"))?;
+            let sequence = body.try_into().map_err(|_| Error::invalid("invalid receipt: expected eight bytes"))?;
             Found::Receipt(u64::from_le_bytes(sequence))
         }
         KIND_GOODBYE => Found::Goodbye(String::from_utf8_lossy(body).into_owned()),
         kind if kind >= KIND_SESSION_FIRST => {
-            return Err(Error::invalid(format!("a frame of kind {kind:#x} is not known here")));
+            return Err(Error::invalid(format!("unknown frame kind {kind:#x}")));
         }
         kind => Found::Message(decode_message(kind, body, payload)?),
     };
@@ -72,7 +72,7 @@ fn read_frame(header: &Header, body: &[u8], payload: Bytes) -> Result<Found> {
         Found::Message(Message::ClientReply(reply)) if reply.has_unchecked() => {
             reply.check(|data, checksum| is_payload_right && buffers::checksum_of([data]) == checksum);
             if reply.outcome.is_err() {
-                tracing::warn!(request = %reply.request, "bytes that an OSD has not checked fail their checksum");
+                tracing::warn!(request = %reply.request, "data read from an OSD failed its checksum");
             }
         }
         _ if is_payload_right => {}
@@ -223,14 +223,14 @@ impl SessionReceiver {
                 Some(Err(_)) if !self.outgoing.is_open() => return Ok(0),
                 // Of an encrypted one: somebody changed what was sent.
                 Some(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
-                    return Err(Error::invalid(format!("what came cannot be decrypted: {error}")));
+                    return Err(Error::invalid(format!("cannot decrypt received data: {error}")));
                 }
                 Some(Err(error)) => return Err(Error::closed(format!("the connection broke: {error}"))),
                 None => {
                     let deadline = self.heard + DEAD_AFTER;
                     if Instant::now() >= deadline {
                         let seconds = DEAD_AFTER.as_secs();
-                        return Err(Error::closed(format!("the peer said nothing for {seconds} seconds")));
+                        return Err(Error::closed(format!("the peer sent nothing for {seconds} seconds")));
                     }
                     self.alarm.as_mut().reset(deadline);
                 }
@@ -269,7 +269,7 @@ impl SessionReceiver {
         self.sequence += 1;
         if header.sequence != self.sequence {
             let (found, expected) = (header.sequence, self.sequence);
-            return Err(Error::invalid(format!("frame {found} came where {expected} belongs")));
+            return Err(Error::invalid(format!("received frame {found}, expected frame {expected}")));
         }
         if has_own_buffer {
             self.large_until = self.sequence + FRAMES_BETWEEN_LARGE;

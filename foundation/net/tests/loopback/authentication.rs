@@ -97,7 +97,7 @@ fn a_client_proves_its_own_key_and_nothing_else_will_do() {
         // Whoever tries names does not learn which exist.
         assert_eq!(refused(client("client.b", 2)).await, wrong.replace("client.a", "client.b"));
         // The method of daemons is no way around.
-        assert!(refused(identity("client.a")).await.contains("is a client and offers the cluster key"));
+        assert!(refused(identity("client.a")).await.contains("the cluster key"));
         let daemon = refused(client("osd.1", 1)).await;
         assert!(daemon.contains("authentication method 2"), "{daemon}");
     });

@@ -333,7 +333,7 @@ fn what_was_changed_on_the_way_is_believed_by_neither_side() {
         })
         .await;
         let error = call(back).await;
-        assert!(error.message.contains("its answer is not sealed by it"), "{error}");
+        assert!(error.message.contains("its reply failed authentication"), "{error}");
         assert_eq!(calls(), 1);
     });
 }

@@ -117,7 +117,7 @@ fn what_is_changed_repeated_or_left_out_of_an_encrypted_session_ends_it() {
             // Two records long, so that something follows the first.
             client.sender.try_send(&op(1, SubOp::WriteFull(SECRET.repeat(1000).into()))).expect("room");
             let error = server.receiver.next().await.expect("an end").expect_err("with an error");
-            assert!(error.message.contains("cannot be decrypted"), "{what}: {error}");
+            assert!(error.message.contains("cannot decrypt"), "{what}: {error}");
             assert!(server.receiver.next().await.is_none());
         }
         assert_eq!(listener.visitors().counts().forged, 3);

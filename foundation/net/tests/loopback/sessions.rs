@@ -477,7 +477,7 @@ fn an_idle_session_stays_and_a_silent_one_ends() {
             message = idle_server.receiver.next() => panic!("the idle session: {message:?}"),
         };
         let error = end.expect("an end").expect_err("with an error");
-        assert!(error.message.contains("said nothing for 5 seconds"), "{error}");
+        assert!(error.message.contains("sent nothing for 5 seconds"), "{error}");
         idle.sender.try_send(&ping(1)).expect("the idle one is open");
         assert_eq!(next(&mut idle_server).await, ping(1));
         drop((client, from_client));

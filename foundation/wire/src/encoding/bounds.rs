@@ -158,11 +158,11 @@ pub(super) fn check_sub_op(op: &SubOp) -> Result<()> {
         }
         SubOp::Watch { timeout_ms, .. } => check_watch_timeout(*timeout_ms),
         SubOp::Notify { timeout_ms, payload } => {
-            bound_page("notification's time-out in milliseconds", *timeout_ms, limits::NOTIFY_TIMEOUT_MS_MAX as usize)?;
+            bound_page("notification's timeout in milliseconds", *timeout_ms, limits::NOTIFY_TIMEOUT_MS_MAX as usize)?;
             bound("length of a notification", payload.len(), limits::NOTIFY_PAYLOAD_BYTES_MAX)
         }
         SubOp::NotifyAcknowledge { payload, .. } => {
-            bound("length of a watcher's answer", payload.len(), limits::NOTIFY_ANSWER_BYTES_MAX)
+            bound("length of a watcher's reply", payload.len(), limits::NOTIFY_ANSWER_BYTES_MAX)
         }
         SubOp::Unwatch { .. }
         | SubOp::Rollback(_)
@@ -225,14 +225,14 @@ pub(super) fn check_client_op(op: &ClientOp) -> Result<()> {
     let bytes = op.ops.iter().map(sub_op_bytes).fold(0u64, u64::saturating_add);
     if bytes > limits::OPERATION_PAYLOAD_BYTES_MAX as u64 {
         let limit = limits::OPERATION_PAYLOAD_BYTES_MAX;
-        return Err(Error::invalid(format!("the operation brings or asks for {bytes} bytes; the limit is {limit}")));
+        return Err(Error::invalid(format!("the operation carries or requests {bytes} bytes; the limit is {limit}")));
     }
     match op.target {
         OpTarget::Pg if op.ops.len() > 1 || !op.ops.iter().all(SubOp::is_of_pg) => {
-            Err(Error::invalid("an operation on a placement group is not exactly one step that is for such"))
+            Err(Error::invalid("an operation on a placement group must have exactly one PG sub-operation"))
         }
         OpTarget::Object { .. } if op.ops.iter().any(SubOp::is_of_pg) => {
-            Err(Error::invalid("a step for a placement group is asked of an object"))
+            Err(Error::invalid("a PG sub-operation was sent to an object"))
         }
         _ => Ok(()),
     }
@@ -244,7 +244,7 @@ fn check_watch_timeout(timeout_ms: u32) -> Result<()> {
         return Ok(());
     }
     let (least, most) = bounds.into_inner();
-    Err(Error::invalid(format!("a watch's time-out is from {least} to {most} milliseconds, not {timeout_ms}")))
+    Err(Error::invalid(format!("invalid watch timeout {timeout_ms} ms: expected {least} to {most} ms")))
 }
 
 pub(super) fn check_notification(notification: &Notification) -> Result<()> {
@@ -312,10 +312,10 @@ pub(super) fn check_changed_part(changed: &ChangedPart) -> Result<()> {
     }
     if sum != changed.part.data.len() as u64 {
         let brought = changed.part.data.len();
-        return Err(Error::invalid(format!("changed extents of {sum} bytes come with {brought} bytes")));
+        return Err(Error::invalid(format!("changed extents of {sum} bytes carry {brought} bytes")));
     }
     if !changed.part.omap.is_empty() || changed.part.info.is_none() {
-        return Err(Error::invalid("changed extents come with what changes alone never bring, or without the account"));
+        return Err(Error::invalid("a partial push has fields of a full push, or lacks the object info"));
     }
     Ok(())
 }
@@ -330,7 +330,7 @@ pub(super) fn check_pg_body(body: &PgBody) -> Result<()> {
             bound_page("number of objects asked for", *objects_max, limits::SCAN_PAGE_OBJECTS)
         }
         PgBody::ScrubDigests { objects, .. } => {
-            bound("number of objects in a scrub's answer", objects.len(), limits::SCAN_PAGE_OBJECTS)
+            bound("number of objects in a scrub reply", objects.len(), limits::SCAN_PAGE_OBJECTS)
         }
         PgBody::Pull { omap_after, .. } | PgBody::Pushed { omap_after, .. } => check_omap_key(omap_after),
         _ => Ok(()),
@@ -358,7 +358,7 @@ pub(super) fn check_command(command: &CommandRequest) -> Result<()> {
 pub(super) fn check_forwarded(request: &ControlRequest) -> Result<()> {
     match request {
         ControlRequest::Forwarded { request, .. } if matches!(**request, ControlRequest::Forwarded { .. }) => {
-            Err(Error::invalid("a request was passed on twice"))
+            Err(Error::invalid("a request was forwarded twice"))
         }
         _ => Ok(()),
     }

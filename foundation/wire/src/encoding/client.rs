@@ -123,7 +123,7 @@ impl Element for Result<OpSuccess, OpFailure> {
                 _ => return Err(Error::invalid("an outcome is neither success nor failure")),
             };
             if input.next_key()?.is_some() {
-                return Err(Error::invalid("an outcome is two things at once"));
+                return Err(Error::invalid("an outcome is both success and failure"));
             }
             Ok(outcome)
         })

@@ -56,7 +56,7 @@ pub(super) fn check_version(what: &str, input: &mut Decoder<'_>, reader: u8) -> 
     let version = input.raw_byte()?;
     let oldest_reader = input.raw_byte()?;
     if version == 0 || oldest_reader == 0 || oldest_reader > version {
-        return Err(Error::invalid(format!("version {version} with oldest reader {oldest_reader} cannot be")));
+        return Err(Error::invalid(format!("invalid version {version} with oldest reader {oldest_reader}")));
     }
     if oldest_reader > reader {
         return Err(Error::invalid(format!(
@@ -157,7 +157,7 @@ fn decode(kind: u16, body: &[u8], mut payload: Bytes) -> Result<Message> {
         100 => Message::Notification(Box::new(Notification::take_fields(&mut input)?)),
         101 => Message::CopyRequest(Box::new(ClientOp::take_fields(&mut input)?)),
         102 => Message::CopyReply(Box::new(ClientReply::take_fields(&mut input)?)),
-        _ => return Err(Error::invalid("the kind is not known here")),
+        _ => return Err(Error::invalid("unknown message kind")),
     };
     if !shared.payload.is_empty() {
         return Err(Error::invalid(format!("{} payload bytes belong to no field", shared.payload.len())));

@@ -74,7 +74,7 @@ macro_rules! persisted {
 persisted! {
     ObjectInfo OBJECT_INFO 64 "object info" encode_object_info decode_object_info;
     LogEntry LOG_ENTRY 160 "log entry" encode_log_entry decode_log_entry;
-    PgInfo PG_INFO 128 "account of a placement group" encode_pg_info decode_pg_info;
+    PgInfo PG_INFO 128 "PG info" encode_pg_info decode_pg_info;
     PgHistory HISTORY 48 "history of a placement group" encode_history decode_history;
     RequestOutcome REQUEST_OUTCOME 48 "request outcome" encode_request_outcome decode_request_outcome;
     MissingObject MISSING_OBJECT 32 "missing object" encode_missing_object decode_missing_object;

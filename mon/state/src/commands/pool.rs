@@ -183,8 +183,9 @@ pub(super) fn rm(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> R
     if pool.flags.contains(PoolFlags::NO_DELETE) {
         return Err(Error::denied(format!("pool '{name}' has nodelete set; unset it first")));
     }
-    draft.map().drop_snapshot_archive(pool.id).into_iter().try_for_each(|change| draft.change(change))?;
-    draft.change(Change::PoolRemove(pool.id))?;
+    let id = pool.id;
+    draft.map().drop_snapshot_archive(id).into_iter().try_for_each(|change| draft.change(change))?;
+    draft.change(Change::PoolRemove(id))?;
     Ok(answer_status(format!("pool '{name}' removed")))
 }
 

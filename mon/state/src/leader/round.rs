@@ -191,12 +191,7 @@ impl<'a> Round<'a> {
         }
     }
 
-    fn plan_command(
-        &mut self,
-        work: &Work,
-        command: &wire::CommandRequest,
-        key: wire::CommandId,
-    ) -> Result<Option<Owed>> {
+    fn plan_command(&mut self, work: &Work, command: &wire::CommandRequest, key: CommandId) -> Result<Option<Owed>> {
         let (spec, arguments) = commands::parse(command)?;
         let view = View {
             now: self.input.now,

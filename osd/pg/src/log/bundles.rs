@@ -47,7 +47,7 @@ impl StoredLog {
         let all = self.bundles.into_values().flatten().chain(newest);
         let entries: Vec<LogEntry> = all.filter(|entry| entry.version > tail).collect();
         if let Some([one, next]) = entries.array_windows().find(|[one, next]| one.version >= next.version) {
-            return Err(Error::damaged(format!("the stored log has entry {} behind {}", next.version, one.version)));
+            return Err(Error::damaged(format!("the stored log has entry {} after {}", next.version, one.version)));
         }
         Ok((entries, bundles))
     }

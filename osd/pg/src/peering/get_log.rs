@@ -46,7 +46,7 @@ impl Pg {
         let remove = match self.merge_slice(slice) {
             Ok(remove) => remove,
             Err(error) => {
-                tracing::error!(pg = %self.pg, %from, %error, "the authoritative log does not join the log here");
+                tracing::error!(pg = %self.pg, %from, %error, "the authoritative log does not overlap the local log");
                 return;
             }
         };

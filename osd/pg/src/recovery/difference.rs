@@ -102,11 +102,11 @@ impl PlannedPart {
     ) -> Result<ChangedPart> {
         let mut results = results.into_iter();
         let Some(Ok(StoreReadResult::Meta(meta))) = results.next() else {
-            return Err(Error::internal("the store did not answer a question for an object's attributes"));
+            return Err(Error::internal("the store returned no result for an object's attributes"));
         };
         let existing = ObjectState::new(meta)?.existing;
         let Some(existing) = existing.filter(|existing| existing.info.version == self.to) else {
-            return Err(Error::retry("the object is of another version than the log says"));
+            return Err(Error::retry("the object's version differs from the log"));
         };
         let mut pieces = Vec::with_capacity(self.extents.len());
         for (result, extent) in results.zip(&self.extents) {
@@ -116,11 +116,11 @@ impl PlannedPart {
                     let (length, offset) = (data.len(), extent.offset);
                     return Err(Error::internal(format!("{length} bytes at {offset} where the log says more changed")));
                 }
-                _ => return Err(Error::internal("the store answered another question than it was asked")),
+                _ => return Err(Error::internal("the store returned an unexpected result")),
             }
         }
         if pieces.len() != self.extents.len() {
-            return Err(Error::internal("the store left a question open"));
+            return Err(Error::internal("the store returned too few results"));
         }
         let part = PushChunk {
             object: object.clone(),

@@ -80,7 +80,7 @@ impl Pg {
                     self.send(target, PgBody::PushChanges(Box::new(changed)), turn);
                 }
                 Err(error) => {
-                    tracing::info!(pg = %self.pg, %object, %error, "changes alone cannot be given; the object is, whole");
+                    tracing::info!(pg = %self.pg, %object, %error, "cannot push only the changes; pushing the whole object");
                     self.push_whole(object, target, turn);
                 }
             }
@@ -100,7 +100,7 @@ impl Pg {
             }
             Err(error) => {
                 // docs/internals/invariants.md#recovery-safety. The push stays, and is tried again by `retry`.
-                tracing::warn!(pg = %self.pg, %object, %error, "cannot read an object that a member lacks");
+                tracing::warn!(pg = %self.pg, %object, %error, "cannot read an object that a replica is missing");
             }
         }
     }
@@ -206,12 +206,12 @@ impl Pg {
         results: Vec<Result<StoreReadResult>>,
     ) -> Result<Option<PushChunk>> {
         let mut results = results.into_iter();
-        let mut next = || results.next().unwrap_or_else(|| Err(Error::internal("the store left a question open")));
+        let mut next = || results.next().unwrap_or_else(|| Err(Error::internal("the store returned too few results")));
         let (meta, data, omap) = (next()?, next()?, next()?);
         let (StoreReadResult::Meta(meta), StoreReadResult::Data(data), StoreReadResult::Omap(page)) =
             (meta, data, omap)
         else {
-            return Err(Error::internal("the store answered other questions than it was asked"));
+            return Err(Error::internal("the store returned unexpected results"));
         };
         let Some(existing) = ObjectState::new(meta)?.existing else { return Ok(None) };
         let is_first = *position == Position::default();

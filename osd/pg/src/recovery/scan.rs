@@ -74,7 +74,7 @@ impl Pg {
         for (object, result) in objects.into_iter().zip(results) {
             let state = match result {
                 Ok(StoreReadResult::Meta(meta)) => ObjectState::new(meta),
-                Ok(_) => Err(types::Error::internal("the store answered another question than it was asked")),
+                Ok(_) => Err(types::Error::internal("the store returned an unexpected result")),
                 Err(error) => Err(error),
             };
             match state {

@@ -112,7 +112,7 @@ impl Digesting {
                 self.omap_done = !page.more;
             }
             StoreReadResult::Unchecked { .. } | StoreReadResult::Extents(_) | StoreReadResult::List { .. } => {
-                return Err(Error::internal("the store answered another question than it was asked"));
+                return Err(Error::internal("the store returned an unexpected result"));
             }
         }
         Ok(if self.omap_done { Progress::Finished } else { Progress::More })

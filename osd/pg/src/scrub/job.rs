@@ -29,7 +29,7 @@ impl DigestJob {
     fn take(&mut self, result: Result<StoreReadResult>) -> Result<()> {
         if !self.is_listed {
             let StoreReadResult::List { objects, next } = result? else {
-                return Err(types::Error::internal("the store answered another question than it was asked"));
+                return Err(types::Error::internal("the store returned an unexpected result"));
             };
             self.is_listed = true;
             self.objects = objects.into_iter().filter(is_content).collect();

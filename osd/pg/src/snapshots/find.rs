@@ -131,7 +131,7 @@ fn page_of(listed: &[ObjectId], results: Vec<Result<StoreReadResult>>) -> Result
     let mut states = Vec::with_capacity(listed.len());
     for (object, result) in listed.iter().zip(results) {
         let StoreReadResult::Meta(meta) = result? else {
-            return Err(Error::internal("the store answered another question than it was asked"));
+            return Err(Error::internal("the store returned an unexpected result"));
         };
         states.extend(ObjectState::new(meta)?.existing.map(|existing| (object, existing)));
     }

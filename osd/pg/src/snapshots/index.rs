@@ -33,7 +33,7 @@ fn key(snapshot: SnapshotId, cloned_at: LogVersion, clone: &ObjectId) -> Vec<u8>
 
 /// What an entry says: the snapshot, when its clone was made, and which object that is.
 pub fn decode(key: &[u8], value: &Bytes) -> Result<(SnapshotId, LogVersion, ObjectId)> {
-    let refuse = || Error::damaged(format!("the index of snapshots has an unknown key `{}`", key.escape_ascii()));
+    let refuse = || Error::damaged(format!("the snapshot index has an unknown key `{}`", key.escape_ascii()));
     let (snapshot, version) = key.split_first_chunk::<8>().ok_or_else(refuse)?;
     let (epoch, number) = version.split_first_chunk::<4>().ok_or_else(refuse)?;
     let (number, _hash) = number.split_first_chunk::<8>().ok_or_else(refuse)?;

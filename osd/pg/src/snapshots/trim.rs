@@ -118,7 +118,7 @@ impl Pg {
         let page = match results.into_iter().next() {
             Some(Ok(StoreReadResult::Omap(page))) => page,
             other => {
-                tracing::warn!(pg = %self.pg, ?other, "cannot read which clones are to be trimmed");
+                tracing::warn!(pg = %self.pg, ?other, "cannot read the snapshot index for trimming");
                 self.trim.pause_until = turn.now + self.config.retry;
                 return;
             }
@@ -131,7 +131,7 @@ impl Pg {
             let (snapshot, cloned_at, clone) = match index::decode(&key, &value) {
                 Ok(entry) => entry,
                 Err(error) => {
-                    tracing::warn!(pg = %self.pg, %error, "an entry of the index of snapshots is passed over");
+                    tracing::warn!(pg = %self.pg, %error, "skipping an invalid snapshot index entry");
                     continue;
                 }
             };
@@ -209,7 +209,7 @@ impl Pg {
         let mut transaction = Transaction::of(vec![index::leave(self.pg, snapshot, cloned_at, &clone)]);
         let state = match loaded.of_step(0).next() {
             Some(StoreReadResult::Meta(meta)) => ObjectState::new(meta.clone()),
-            _ => Err(types::Error::internal("the store did not answer what a clone is")),
+            _ => Err(types::Error::internal("the store returned no metadata for a clone")),
         };
         let existing = match state {
             Ok(state) => state.existing.filter(|existing| holds(&clone, existing, snapshot)),

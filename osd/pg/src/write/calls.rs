@@ -87,7 +87,7 @@ impl ClassCalls {
         }
         match source(&StoreRead::Meta { object: self.object.clone() })? {
             StoreReadResult::Meta(meta) => ObjectState::new(meta),
-            _ => Err(Error::internal("the store answered another question than it was asked")),
+            _ => Err(Error::internal("the store returned an unexpected result")),
         }
     }
 }

@@ -105,7 +105,7 @@ impl Loaded {
     ) -> Result<Self> {
         let mut loaded = Self { state: known.unwrap_or_default(), calls, ..Self::default() };
         if reads.len() != results.len() {
-            return Err(Error::internal("the store answered another number of questions than it was asked"));
+            return Err(Error::internal("the store returned the wrong number of results"));
         }
         for ((step, _), result) in reads.iter().zip(results) {
             match (step, result?) {
@@ -114,7 +114,7 @@ impl Loaded {
                     let clones = objects.iter().filter(|listed| listed.generation == types::GENERATION_NONE);
                     loaded.newest_clone = clones.map(|clone| clone.snapshot).max();
                 }
-                (None, _) => return Err(Error::internal("the store answered another question than it was asked")),
+                (None, _) => return Err(Error::internal("the store returned an unexpected result")),
                 (Some(step), result) => loaded.steps.push((*step, result)),
             }
         }

@@ -56,7 +56,7 @@ fn a_copy_replaces_everything_and_keeps_its_place_in_the_order() {
     let behind = single.send(1, vec![SubOp::Append(text("!"))]);
     assert!(single.outcome(copying).is_none() && single.outcome(behind).is_none(), "the source is not here yet");
     let states: Vec<String> = single.pg.operations().into_iter().map(|operation| operation.state).collect();
-    assert_eq!(states, ["waits for the object that it copies", "waits for earlier operations on the object"]);
+    assert_eq!(states, ["waiting for the copy source", "waiting for earlier operations on the object"]);
     let long = Duration::from_secs(30);
     assert_eq!((single.pg.count_waiting(single.now, long), single.pg.count_waiting(single.now + long, long)), (0, 2));
     give(&mut single, Ok(source()));

@@ -159,5 +159,5 @@ fn extents_of(store: &dyn ObjectStore, object: &ObjectId) -> Result<Vec<Extent>>
 }
 
 fn another_answer() -> Error {
-    Error::internal("the store answered another question than asked")
+    Error::internal("the store returned an unexpected result")
 }

@@ -174,7 +174,7 @@ impl<'a> ArchiveReader<'a> {
         input.read_exact(&mut start).map_err(|error| failed("read", &error))?;
         let short = |at: usize| u16::from_le_bytes([start[at], start[at + 1]]);
         if &start[..8] != MAGIC {
-            return Err(Error::invalid("the file is no archive of objects"));
+            return Err(Error::invalid("the file is not an object archive"));
         }
         if short(10) > VERSION {
             return Err(Error::invalid(format!(
@@ -185,7 +185,7 @@ impl<'a> ArchiveReader<'a> {
         }
         let length = u32::from_le_bytes([start[12], start[13], start[14], start[15]]);
         if !(4..=HEADER_BYTES_MAX).contains(&length) {
-            return Err(Error::damaged("the archive's header has no sensible length"));
+            return Err(Error::damaged("the archive's header has an invalid length"));
         }
         let mut body = vec![0; length as usize];
         input.read_exact(&mut body).map_err(|error| failed("read", &error))?;
@@ -217,7 +217,7 @@ impl<'a> ArchiveReader<'a> {
         let length = u32::from_le_bytes([head[1], head[2], head[3], head[4]]);
         let damaged = |what: &str| Error::damaged(format!("the archive's record at {at} {what}"));
         if length > RECORD_BYTES_MAX {
-            return Err(damaged("has no sensible length"));
+            return Err(damaged("has an invalid length"));
         }
         let mut body = vec![0; length as usize];
         self.input.read_exact(&mut body).map_err(|error| failed(&format!("read at {at} of"), &error))?;
@@ -232,7 +232,7 @@ impl<'a> ArchiveReader<'a> {
         if let Record::End { digest, .. } = &record
             && *digest != <[u8; 32]>::from(sum.finalize())
         {
-            return Err(Error::damaged("the archive's records are not those that its end tells of"));
+            return Err(Error::damaged("the archive's records do not match its trailer"));
         }
         Ok(record)
     }
@@ -268,10 +268,11 @@ fn decode_body(kind: u8, body: Bytes) -> Result<Record> {
         5 => {
             let (objects, bytes) = (decoder.take_u64()?, decoder.take_u64()?);
             let digest = decoder.rest();
-            let digest = digest.as_ref().try_into().map_err(|_| Error::damaged("the archive's end has no digest"))?;
+            let digest =
+                digest.as_ref().try_into().map_err(|_| Error::damaged("the archive's trailer has no digest"))?;
             return Ok(Record::End { objects, bytes, digest });
         }
-        _ => return Err(Error::invalid(format!("a record of kind {kind} is of no kind that this program knows"))),
+        _ => return Err(Error::invalid(format!("unknown record kind {kind}"))),
     };
-    if decoder.is_empty() { Ok(record) } else { Err(decoder.refuse("something stands behind its end")) }
+    if decoder.is_empty() { Ok(record) } else { Err(decoder.refuse("data follows its trailer")) }
 }

@@ -118,7 +118,7 @@ struct Verified {
 }
 
 fn rewind(input: &mut impl Seek) -> Result<()> {
-    input.seek(SeekFrom::Start(0)).map(drop).map_err(|error| Error::invalid(format!("go back in the archive: {error}")))
+    input.seek(SeekFrom::Start(0)).map(drop).map_err(|error| Error::invalid(format!("seek in the archive: {error}")))
 }
 
 fn verify<Input: Read + Seek>(input: &mut Input) -> Result<Verified> {
@@ -134,20 +134,20 @@ fn verify<Input: Read + Seek>(input: &mut Input) -> Result<Verified> {
                 let inside = object.pool == range.pool
                     && (range.first_reversed_hash..=range.last_reversed_hash).contains(&object.hash.reverse_bits());
                 if !inside || last.as_ref().is_some_and(|last| *last >= object) {
-                    return Err(Error::damaged(format!("object {object} is out of place in the archive")));
+                    return Err(Error::damaged(format!("object {object} is out of order in the archive")));
                 }
                 last = Some(object);
                 found.objects += 1;
             }
             Record::Config { key, .. } => config_keys.push(key),
             Record::Data { .. } | Record::Omap(_) if last.is_none() => {
-                return Err(Error::damaged("the archive has content in front of its first object"));
+                return Err(Error::damaged("the archive has content before its first object"));
             }
             Record::Data { data, .. } => found.bytes += data.len() as u64,
             Record::Omap(_) => {}
             Record::End { objects, bytes, digest } => {
                 if (objects, bytes) != (found.objects, found.bytes) {
-                    return Err(Error::damaged("the archive does not hold as much as its end tells"));
+                    return Err(Error::damaged("the archive holds less than its trailer states"));
                 }
                 let summary = ArchiveSummary { digest, ..found };
                 return Ok(Verified { header: reader.header, summary, config_keys });
@@ -188,8 +188,8 @@ fn make_room(
         }
         if settings.mode == ImportMode::Keep {
             return Err(Error::exists(format!(
-                "the store has {count} objects in the archive's range, and they are not equal to the archive's; say \
-                 that they shall be replaced if nobody needs them"
+                "the store has {count} objects in the archive's range, and they are not equal to the archive's; \
+                 tell the import to replace them if they are not needed"
             )));
         }
     }
@@ -261,7 +261,7 @@ impl<'a> Writer<'a> {
     }
 
     fn wait_for_one(&mut self) -> Result<()> {
-        let bytes = self.durable.recv().map_err(|_| Error::internal("a transaction was never answered"))??;
+        let bytes = self.durable.recv().map_err(|_| Error::internal("a transaction never completed"))??;
         self.open -= 1;
         self.in_flight_bytes -= bytes;
         Ok(())
@@ -294,7 +294,7 @@ impl<'a> Writer<'a> {
 
     fn object(&self) -> Result<ObjectId> {
         let object = self.object.as_ref().map(|(object, _)| object.clone());
-        object.ok_or_else(|| Error::damaged("the archive has content in front of its first object"))
+        object.ok_or_else(|| Error::damaged("the archive has content before its first object"))
     }
 
     fn end_object(&mut self) -> Result<()> {

@@ -47,7 +47,7 @@ pub struct ManyObjects {
 /// Makes so many objects in a new store, opens it again, and looks some of them up.
 pub fn bench_many_objects(settings: &BenchSettings, objects: u64) -> Result<ManyObjects> {
     let BenchMedium::Folder(parent) = &settings.medium else {
-        return Err(Error::invalid("many objects are measured in a folder: in memory there is no budget to keep"));
+        return Err(Error::invalid("the many-objects benchmark needs a directory; it does not run in memory"));
     };
     let folder = make_folder(parent)?;
     let measured = measure(settings, objects, &folder);
@@ -74,7 +74,7 @@ fn measure(settings: &BenchSettings, objects: u64, folder: &Path) -> Result<Many
     let (store, _) = DiskStore::open(&device, &keys, &settings.store)?;
     let any = StoreRead::Meta { object: object(objects / 2) };
     if store.read(&any)? == StoreReadResult::Meta(None) {
-        return Err(Error::internal("an object that was made is not there"));
+        return Err(Error::internal("an object that was created is missing"));
     }
     let opened = now();
     let time = Duration::from_millis(settings.milliseconds);

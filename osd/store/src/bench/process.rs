@@ -18,7 +18,7 @@ pub(super) fn memory_bytes() -> Result<[u64; 2]> {
     let bytes = |name: &str| {
         let line = text.lines().find_map(|line| line.strip_prefix(name)?.trim().strip_suffix(" kB"));
         let kib: Option<u64> = line.and_then(|number| number.trim().parse().ok());
-        kib.map(|kib| kib * 1024).ok_or_else(|| Error::internal(format!("/proc/self/status does not tell {name}")))
+        kib.map(|kib| kib * 1024).ok_or_else(|| Error::internal(format!("/proc/self/status does not report {name}")))
     };
     Ok([bytes("VmRSS:")?, bytes("VmHWM:")?])
 }
@@ -29,5 +29,5 @@ pub(super) fn written_bytes() -> Result<u64> {
     let text = read.map_err(|error| Error::internal(format!("read /proc/self/io: {error}")))?;
     let line = text.lines().find_map(|line| line.strip_prefix("write_bytes: "));
     line.and_then(|number| number.trim().parse().ok())
-        .ok_or_else(|| Error::internal("/proc/self/io does not tell write_bytes"))
+        .ok_or_else(|| Error::internal("/proc/self/io does not report write_bytes"))
 }

@@ -227,7 +227,7 @@ impl Drop for Target<'_> {
             && folder.exists()
             && let Err(error) = std::fs::remove_dir_all(folder)
         {
-            tracing::warn!(folder = %folder.display(), %error, "the measured store's files stay behind");
+            tracing::warn!(folder = %folder.display(), %error, "cannot remove the benchmark store's files");
         }
     }
 }
@@ -236,7 +236,7 @@ impl Drop for Target<'_> {
 pub(super) fn make_folder(parent: &Path) -> Result<PathBuf> {
     let folder = parent.join(format!("store-bench-{}", std::process::id()));
     std::fs::create_dir_all(&folder)
-        .map_err(|error| Error::invalid(format!("make the folder {}: {error}", folder.display())))?;
+        .map_err(|error| Error::invalid(format!("create the directory {}: {error}", folder.display())))?;
     Ok(folder)
 }
 

@@ -73,8 +73,9 @@ impl FileDevice {
         let size_bytes = size - size % DEVICE_ALIGNMENT as u64;
         let file = Arc::new(file);
         let reads = ReadRing::new();
-        let reads =
-            reads.inspect_err(|error| tracing::info!(%error, "no io_uring; reads and writes go one by one")).ok();
+        let reads = reads
+            .inspect_err(|error| tracing::info!(%error, "io_uring is unavailable; using synchronous reads and writes"))
+            .ok();
         let syncs_writes = syncs_writes(&file).map_err(|error| failed("look at", &error))?;
         Ok(Self { path: path.into(), file, size_bytes, syncs_writes, reads, tally: Tally::default() })
     }
@@ -139,7 +140,7 @@ fn lock(file: &File) -> std::io::Result<()> {
     let (locked, waiting) = sync_channel(1);
     std::thread::spawn(move || drop(locked.send(handle.lock())));
     waiting.recv_timeout(LOCK_WAIT_MAX).unwrap_or_else(|_| {
-        Err(std::io::Error::new(ErrorKind::WouldBlock, "another process has it open; stop that one first"))
+        Err(std::io::Error::new(ErrorKind::WouldBlock, "another process has it open; stop that process first"))
     })
 }
 

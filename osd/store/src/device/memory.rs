@@ -77,7 +77,7 @@ impl MemoryDevice {
         let mut state = self.state();
         if let Some(left) = &mut state.operations_until_failure {
             if *left == 0 {
-                return Err(Error::closed(format!("{doing} device {}: it fails as it was told to", self.name())));
+                return Err(Error::closed(format!("{doing} device {}: injected failure", self.name())));
             }
             *left -= 1;
         }

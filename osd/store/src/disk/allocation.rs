@@ -98,7 +98,7 @@ impl Allocation {
         })?;
         let is_whole = fits && header[50..] == crc.finalize().to_le_bytes();
         if !is_whole {
-            tracing::warn!("the saved account of free space is damaged; it is made anew");
+            tracing::warn!("the saved allocation map is damaged; rebuilding it");
         }
         Ok(is_whole.then_some(allocation))
     }
@@ -132,7 +132,7 @@ impl Engine {
         let (moment, packs, parts, groups) = {
             let state = self.state();
             if state.tail_sequence != state.next_sequence || !state.pending_free.is_empty() {
-                return Err(Error::internal("the account of free space is saved while work is under way"));
+                return Err(Error::internal("the allocation map was saved while writes were in progress"));
             }
             let moment = Moment { generation: self.generation, sequence: state.applied_through };
             (moment, state.packs, state.allocator.word_count().div_ceil(PART_WORDS), state.shared.group_numbers())

@@ -48,7 +48,7 @@ impl Changes {
         let mut rest = &decoder.remaining()[..];
         for _ in 0..count {
             match split_change(&mut rest) {
-                None => return Err(decoder.refuse("a change is of no known kind, or ends too early")),
+                None => return Err(decoder.refuse("a change has an unknown kind or is truncated")),
                 Some(KeyChange::DeleteRange { begin, end }) if meets_headers_or_segments(begin, end) => {
                     return Err(decoder.refuse("a change removes a range with headers or segments"));
                 }

@@ -182,7 +182,7 @@ impl Engine {
             }
             left -= count;
             if let Err(error) = self.device.discard(run.first * UNIT_BYTES, count * UNIT_BYTES) {
-                tracing::warn!(device = self.device.name(), %error, "the device takes no discards; it gets none any more");
+                tracing::warn!(device = self.device.name(), %error, "the device rejected a discard; disabling discards");
                 self.state().discards = false;
                 return;
             }

@@ -104,7 +104,7 @@ impl<B: Buf + Deref<Target = [u8]>> Decoder<B> {
 
     pub fn take_varint(&mut self) -> Result<u64> {
         let mut rest = &self.bytes[..];
-        let value = split_varint(&mut rest).ok_or_else(|| self.refuse("an integer ends too early, or never"))?;
+        let value = split_varint(&mut rest).ok_or_else(|| self.refuse("an integer is truncated or too long"))?;
         self.bytes.advance(self.bytes.len() - rest.len());
         Ok(value)
     }
@@ -114,7 +114,7 @@ impl<B: Buf + Deref<Target = [u8]>> Decoder<B> {
         let count = self.take_varint()?;
         match usize::try_from(count) {
             Ok(count) if count <= self.bytes.remaining() => Ok(count),
-            _ => Err(self.refuse("a count exceeds what is there")),
+            _ => Err(self.refuse("a count exceeds the remaining bytes")),
         }
     }
 
@@ -147,6 +147,6 @@ impl Decoder {
 
 impl<'a> Decoder<&'a [u8]> {
     pub fn take_counted(&mut self) -> Result<&'a [u8]> {
-        split_counted(&mut self.bytes).ok_or_else(|| self.refuse("a count exceeds what is there"))
+        split_counted(&mut self.bytes).ok_or_else(|| self.refuse("a count exceeds the remaining bytes"))
     }
 }

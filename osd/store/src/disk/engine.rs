@@ -170,7 +170,7 @@ impl Engine {
     /// Tells that a transaction cannot be carried out; the others go on, unless they build on it.
     fn refuse(&self, error: Error, done: CommitCallback) {
         if self.state().stops_at_refusal {
-            self.fail(&error.context("carry out a transaction that others build on"), vec![done]);
+            self.fail(&error.context("apply a transaction that later ones depend on"), vec![done]);
         } else {
             done(Err(error));
         }
@@ -380,9 +380,9 @@ impl Engine {
         let refusal = match &state.refusal {
             Some(refusal) => refusal.clone(),
             None => {
-                tracing::error!(device = self.device.name(), %error, "the store refuses everything from now on");
+                tracing::error!(device = self.device.name(), %error, "the store has failed and rejects all requests");
                 let message =
-                    format!("the store refuses everything until it is opened again, since it failed to {error}");
+                    format!("the store rejects all requests until it is reopened, because it failed to {error}");
                 state.refusal.insert(Error::closed(message)).clone()
             }
         };
@@ -484,7 +484,7 @@ fn refusal_of(state: &State) -> Option<Error> {
 
 fn full_error(state: &State) -> Error {
     Error::full(format!(
-        "the store is full: {} of its {} units are free, and {} of them are kept so that removals always work",
+        "the store is full: {} of its {} blocks are free, and {} of them are reserved for deletions",
         state.allocator.free_units(),
         state.allocator.unit_count(),
         state.reserve_units

@@ -120,7 +120,7 @@ impl Record {
         let mut decoder = Decoder::new(bytes, "changes of a large journal record");
         let count = decoder.take_u32()? as usize;
         self.changes = Changes::take(&mut decoder, count)?;
-        if decoder.is_empty() { Ok(()) } else { Err(decoder.refuse("more follows than it says")) }
+        if decoder.is_empty() { Ok(()) } else { Err(decoder.refuse("it is longer than its stated length")) }
     }
 
     /// Bytes it takes in the ring, at most.

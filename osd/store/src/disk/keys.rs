@@ -107,7 +107,8 @@ pub(crate) fn meets_headers_or_segments(begin: &[u8], end: &[u8]) -> bool {
 
 /// The object whose header has this key.
 pub(crate) fn decode_header_key(key: &[u8]) -> Result<ObjectId> {
-    let refuse = || Error::damaged(format!("the database has an object key of no known form: {}", key.escape_ascii()));
+    let refuse =
+        || Error::damaged(format!("the database has an object key with an unknown format: {}", key.escape_ascii()));
     let mut rest = key.strip_prefix(&[HEADER]).ok_or_else(refuse)?;
     let pool = u64::from_be_bytes(take_array(&mut rest).ok_or_else(refuse)?);
     let reversed = u32::from_be_bytes(take_array(&mut rest).ok_or_else(refuse)?);
@@ -203,7 +204,8 @@ pub(crate) fn encode_segment_key(number: u64, index: u32, out: &mut Vec<u8>) {
 
 /// The object number and index of the segment with this key.
 pub(crate) fn decode_segment_key(key: &[u8]) -> Result<(u64, u32)> {
-    let refuse = || Error::damaged(format!("the database has a segment key of no known form: {}", key.escape_ascii()));
+    let refuse =
+        || Error::damaged(format!("the database has a segment key with an unknown format: {}", key.escape_ascii()));
     segment_of_key(key).ok_or_else(refuse)
 }
 
@@ -242,8 +244,9 @@ pub(crate) fn omap_of_key(key: &[u8]) -> Option<&OmapPrefix> {
 pub(crate) fn decode_omap_number(key: &[u8]) -> Result<u64> {
     let mut rest = key.strip_prefix(&[OMAP]).unwrap_or_default();
     let number = take_array(&mut rest).map(u64::from_be_bytes);
-    number
-        .ok_or_else(|| Error::damaged(format!("the database has an omap key of no known form: {}", key.escape_ascii())))
+    number.ok_or_else(|| {
+        Error::damaged(format!("the database has an omap key with an unknown format: {}", key.escape_ascii()))
+    })
 }
 
 /// The range of all omap entries of one object.

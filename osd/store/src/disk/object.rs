@@ -405,7 +405,7 @@ impl Segment {
         let algorithm = match decoder.take_varint()? {
             PACKED_LZ4 => CompressionAlgorithm::Lz4,
             PACKED_ZSTD => CompressionAlgorithm::Zstd,
-            _ => return Err(decoder.refuse("data is compressed in no known way")),
+            _ => return Err(decoder.refuse("unknown compression algorithm")),
         };
         let length = take_small(decoder)?;
         let stored_count = length.div_ceil(UNIT_LENGTH);
@@ -416,13 +416,13 @@ impl Segment {
             && members >> count == 0
             && damaged & !members == 0;
         if !sensible {
-            return Err(decoder.refuse("compressed data has no sensible length or place in the object"));
+            return Err(decoder.refuse("compressed data has an invalid length or offset"));
         }
         let mut stored = Vec::with_capacity(stored_count);
         while stored.len() < stored_count {
             let (run, place) = (take_small(decoder)?, decoder.take_varint()?);
             if run == 0 || run > stored_count - stored.len() || !is_sensible(place, run) {
-                return Err(decoder.refuse("compressed data has no sensible place"));
+                return Err(decoder.refuse("compressed data has an invalid location"));
             }
             for place in (place..).take(run) {
                 stored.push(StoredUnit { place, crc: decoder.take_u32()? });
@@ -430,12 +430,12 @@ impl Segment {
         }
         let pack = Pack { first, count, algorithm, length, stored };
         if self.packs.iter().any(|other| other.place() == pack.place()) {
-            return Err(decoder.refuse("two packs have one place"));
+            return Err(decoder.refuse("two compressed extents have the same location"));
         }
         for bit in (0..count).filter(|bit| members >> bit & 1 != 0) {
             let unit = Unit { place: pack.place(), crc: 0, damaged: damaged >> bit & 1 != 0, packed: true };
             if !self.put(first + bit, unit).is_hole() {
-                return Err(decoder.refuse("a unit is in two packs"));
+                return Err(decoder.refuse("a block is in two compressed extents"));
             }
         }
         self.packs.push(Arc::new(pack));
@@ -458,12 +458,12 @@ impl Segment {
             index += gap;
             let is_row = (1..=SEGMENT_UNITS).contains(&length) && index + length <= SEGMENT_UNITS;
             if !is_row || !is_sensible(place, length) {
-                return Err(decoder.refuse("a run of units has no sensible place or length"));
+                return Err(decoder.refuse("a run of blocks has an invalid location or length"));
             }
             for (place, index) in (place..).zip(index..index + length) {
                 let unit = Unit { place, crc: decoder.take_u32()?, damaged, packed: false };
                 if segment.put(index, unit).packed {
-                    return Err(decoder.refuse("a unit has a place of its own and one in a pack"));
+                    return Err(decoder.refuse("a block is stored both compressed and uncompressed"));
                 }
             }
             index += length;

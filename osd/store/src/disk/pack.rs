@@ -79,7 +79,7 @@ impl Pack {
         match decompress(self.algorithm, compressed, &mut data) {
             Ok(length) if length == data.len() => Ok(data.freeze()),
             Ok(length) => Err(Error::damaged(format!("compressed data holds {length} bytes and not {}", data.len()))),
-            Err(error) => Err(Error::damaged(format!("compressed data makes no sense: {error}"))),
+            Err(error) => Err(Error::damaged(format!("cannot decompress data: {error}"))),
         }
     }
 }
@@ -122,7 +122,7 @@ impl Packer {
         let mut again = vec![0; plain.len()];
         let same = decompress(how.algorithm, &bytes[..length], &mut again).is_ok_and(|count| count == plain.len());
         if !same || again != plain {
-            tracing::error!(algorithm = ?how.algorithm, "data does not survive being compressed; it is stored as it is");
+            tracing::error!(algorithm = ?how.algorithm, "compressed data failed verification; storing it uncompressed");
             return None;
         }
         // A compressor may use what lies behind its result as it likes.

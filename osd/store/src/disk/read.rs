@@ -156,7 +156,7 @@ impl Engine {
     pub fn read(&self, read: &StoreRead) -> Result<StoreReadResult> {
         match self.answer(read, ReadTier::Disk)? {
             Answer::Found(result) => Ok(result),
-            Answer::OnDevice(..) | Answer::Waits => Err(Error::internal("a read that may wait found no answer")),
+            Answer::OnDevice(..) | Answer::Waits => Err(Error::internal("a blocking read returned no result")),
         }
     }
 
@@ -609,7 +609,7 @@ fn check_unit(object: &ObjectId, offset: u64, unit: Unit, bytes: &[u8]) -> Resul
     let found = crc32fast::hash(bytes);
     if unit.damaged {
         return Err(Error::damaged(format!(
-            "object {object} at offset {offset}: a part of the unit was overwritten while the rest was damaged \
+            "object {object} at offset {offset}: part of the block was overwritten while the rest was damaged \
              (expected checksum {:08x}, found {found:08x} now); it must be written whole",
             unit.crc
         )));

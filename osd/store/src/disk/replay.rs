@@ -66,7 +66,7 @@ pub(crate) fn encode_identity(identity: &Identity, generation: u64) -> Bytes {
 }
 
 fn decode_identity(bytes: &[u8]) -> Result<(Identity, u64)> {
-    let refuse = || Error::damaged("the database's identity has no known form");
+    let refuse = || Error::damaged("the database's identity has an unknown format");
     let [_, oldest_reader, rest @ ..] = bytes else { return Err(refuse()) };
     if *oldest_reader > IDENTITY_VERSION {
         return Err(Error::invalid(format!("the database needs a program that knows version {oldest_reader}")));
@@ -219,13 +219,13 @@ pub(crate) fn open(device: Arc<dyn BlockDevice>, keys: Arc<dyn KeyValue>, memory
 /// Refuses halves of different stores, and an old copy of one half. Returns how often the database was opened.
 pub(crate) fn check_halves(superblock: &Superblock, keys: &dyn KeyValue) -> Result<u64> {
     let encoded = get(keys, IDENTITY)?
-        .ok_or_else(|| Error::invalid("the database folder belongs to no store: it has no identity in it"))?;
+        .ok_or_else(|| Error::invalid("the database directory belongs to no store: it has no identity record"))?;
     let (identity, generation) = decode_identity(&encoded)?;
     let device = &superblock.identity;
     if identity != *device {
         return Err(Error::invalid(format!(
-            "the device belongs to osd.{} of cluster {} (osd uuid {}, store uuid {}), the database folder to osd.{} of \
-             cluster {} (osd uuid {}, store uuid {}); open the two that belong together",
+            "the device belongs to osd.{} of cluster {} (osd uuid {}, store uuid {}), the database directory to \
+             osd.{} of cluster {} (osd uuid {}, store uuid {}); open the two that belong together",
             device.osd,
             device.cluster,
             device.osd_uuid,
@@ -239,7 +239,7 @@ pub(crate) fn check_halves(superblock: &Superblock, keys: &dyn KeyValue) -> Resu
     // The superblock is renewed first, so a crash in between leaves the database one opening behind.
     if generation != superblock.generation && generation + 1 != superblock.generation {
         return Err(Error::invalid(format!(
-            "the device was opened {} times and the database folder {generation} times; one of them is an old copy",
+            "the device was opened {} times and the database directory {generation} times; one of them is an old copy",
             superblock.generation
         )));
     }
@@ -250,18 +250,18 @@ pub(crate) fn check_halves(superblock: &Superblock, keys: &dyn KeyValue) -> Resu
 pub(crate) fn applied_through(keys: &dyn KeyValue, superblock: &Superblock, last_sequence: u64) -> Result<u64> {
     let applied = get(keys, APPLIED_THROUGH)?
         .and_then(|value| value.first_chunk().map(|bytes| u64::from_le_bytes(*bytes)))
-        .ok_or_else(|| Error::damaged("the database does not say how far it has come"))?;
+        .ok_or_else(|| Error::damaged("the database has no applied sequence number"))?;
     if applied + 1 < superblock.tail_sequence {
         return Err(Error::damaged(format!(
-            "the database has come to {applied}, and the journal begins at {}: what lies between is lost, the database \
-             folder is an old copy",
+            "the database is at sequence {applied}, but the journal begins at {}: the records in between are lost; \
+             the database directory is an old copy",
             superblock.tail_sequence
         )));
     }
     if applied > last_sequence {
         return Err(Error::damaged(format!(
-            "the database has come to {applied}, and the journal ends at {last_sequence}: the device lost what it had \
-             flushed, or is an old copy"
+            "the database is at sequence {applied}, but the journal ends at {last_sequence}: the device lost \
+             flushed writes, or is an old copy"
         )));
     }
     Ok(applied)
@@ -291,7 +291,7 @@ fn walk_metadata(keys: &dyn KeyValue, layout: &Layout, journaled: &mut HashMap<u
             let segment = Segment::decode(value)?;
             if let Some(unit) = segment.stored().find(|unit| !allocation.allocator.contains(unit.place)) {
                 return Err(Error::damaged(format!(
-                    "segment {index} of object number {number} lies at unit {}, outside of the data area",
+                    "segment {index} of object number {number} is at block {}, outside the data area",
                     unit.place
                 )));
             }
@@ -375,7 +375,7 @@ impl Journal<'_> {
         if flushed_through >= sequence {
             return Err(Error::damaged(format!(
                 "the journal is damaged at record {sequence} (ring position {position}), although records up to \
-                 {flushed_through} were flushed; this store must be recovered from the other copies"
+                 {flushed_through} were flushed; this store must be recovered from the other replicas"
             )));
         }
         while let Some(group) = groups.last()
@@ -397,7 +397,7 @@ impl Journal<'_> {
             let Some(outside) = record.outside else { continue };
             let damaged = |why: &str| {
                 Error::damaged(format!(
-                    "the journal is damaged at record {}: {why}; this store must be recovered from the other copies",
+                    "the journal is damaged at record {}: {why}; this store must be recovered from the other replicas",
                     record.sequence
                 ))
             };
@@ -407,13 +407,15 @@ impl Journal<'_> {
                 for (place, crc) in (run.place..).zip(&run.crcs) {
                     self.device.read(place * UNIT_BYTES, &mut unit_bytes)?;
                     if crc32fast::hash(&unit_bytes) != *crc {
-                        return Err(damaged(&format!("unit {place} has not the changes that were written there")));
+                        return Err(damaged(&format!(
+                            "block {place} does not hold the changes that were written to it"
+                        )));
                     }
                     bytes.extend_from_slice(&unit_bytes);
                 }
             }
             let length = usize::try_from(outside.length).ok().filter(|length| *length <= bytes.len());
-            bytes.truncate(length.ok_or_else(|| damaged("its changes are shorter than it says"))?);
+            bytes.truncate(length.ok_or_else(|| damaged("its changes are shorter than their stated length"))?);
             record.decode_outside(bytes.freeze())?;
         }
         Ok(())
@@ -498,7 +500,7 @@ impl Journal<'_> {
             if crc32fast::hash(&bytes) == unit.crc {
                 self.device.write(place * UNIT_BYTES, &bytes)?;
             } else {
-                tracing::warn!(device = self.device.name(), place, "a unit's bytes in the journal are damaged");
+                tracing::warn!(device = self.device.name(), place, "a block in the journal is damaged");
             }
         }
         Ok(())

@@ -224,7 +224,7 @@ impl Sources<'_> {
 
 /// The error for a segment that its header tells of and that is not there.
 pub(crate) fn missing_segment(number: u64, index: u32) -> Error {
-    Error::damaged(format!("the database has no segment {index} of object number {number}, which the header tells of"))
+    Error::damaged(format!("the database has no segment {index} of object number {number}, which the header lists"))
 }
 
 /// What the database has under the key of an object's header, or no bytes if it has nothing: so an empty value must not pass.

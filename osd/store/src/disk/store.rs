@@ -132,7 +132,7 @@ impl DiskStore {
             Err(error) if error.kind == types::ErrorKind::NotFound => {}
             Ok(found) => {
                 return Err(Error::exists(format!(
-                    "device {} holds the store of osd.{} of cluster {}; wipe it first if nobody needs it",
+                    "device {} holds the store of osd.{} of cluster {}; wipe it first if its data is not needed",
                     device.name(),
                     found.identity.osd,
                     found.identity.cluster
@@ -283,7 +283,7 @@ impl DiskStore {
         {
             // Opening writes both superblocks.
             Self::open(device_path, db, &options)?.0.close()?;
-            report.repairs.push("wrote both superblocks anew".to_owned());
+            report.repairs.push("rewrote both superblocks".to_owned());
             report.problems.retain(|problem| !spoiled(problem));
             report.problem_count -= 1;
         }

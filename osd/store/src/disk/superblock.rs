@@ -296,7 +296,7 @@ impl Superblock {
             return Err(refusal);
         }
         let newest = newest.ok_or_else(|| {
-            Error::not_found(format!("device {} holds no ika store: neither superblock is whole", device.name()))
+            Error::not_found(format!("device {} holds no ika store: neither superblock is valid", device.name()))
         })?;
         if newest.layout.device_bytes > device.size_bytes() {
             return Err(Error::damaged(format!(

@@ -159,7 +159,7 @@ impl KeyValue for FilteredKeyValue {
             && let Err(error) = self.go_on(upkeep, count * SCANNED_PER_KEY)
         {
             // What cannot be read concerns those who need it, not this batch.
-            tracing::warn!(%error, "the store cannot list its objects; making new ones is slower until it is opened again");
+            tracing::warn!(%error, "the store cannot list its objects; creating objects is slower until the store is reopened");
             upkeep.complete.iter_mut().for_each(|complete| complete.full_at = usize::MAX);
         }
         if upkeep.census.is_none() {

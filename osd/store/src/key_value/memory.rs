@@ -78,7 +78,7 @@ impl MemoryKeyValue {
 
     fn check_working(&self) -> Result<()> {
         if *self.failing.lock().expect("no holder of this lock panics") {
-            return Err(Error::closed("write to the key-value part in memory: it fails as it was told to"));
+            return Err(Error::closed("write to the key-value part in memory: injected failure"));
         }
         Ok(())
     }

@@ -55,7 +55,7 @@ impl RocksKeyValue {
     pub fn open_read_only(folder: &Path, memory_bytes: usize) -> Result<Self> {
         let options = Self::options(memory_bytes, Existing::Required);
         let db = DB::open_for_read_only(&options, folder, false)
-            .map_err(|error| failed(&format!("open {} to look at it", folder.display()), &error))?;
+            .map_err(|error| failed(&format!("open {} read-only", folder.display()), &error))?;
         Ok(Self::of(db, folder, options))
     }
 

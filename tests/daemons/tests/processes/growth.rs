@@ -21,7 +21,7 @@ async fn tokens_that_are_good_no_more_let_nobody_in() -> Result<()> {
     let host = NewHost::of(&cluster, "other")?;
     host.must_not_join(&[], "a join token is required")?;
     let (token, entity) = new_token(&cluster, "1h")?;
-    host.must_not_join(&["--token", &token[..token.len() - 1]], "no whole token")?;
+    host.must_not_join(&["--token", &token[..token.len() - 1]], "truncated join token")?;
     let unreachable = ["--mon", "127.0.0.1:1", "--token", &token, "--dry-run"];
     let output = host.ika("join", &unreachable)?;
     ensure!(String::from_utf8_lossy(&output.stderr).contains("no monitor can be reached"), "{output:?}");

@@ -32,7 +32,7 @@ async fn a_large_read_of_a_rotten_block_gives_what_was_written_and_mends_the_cop
     for _ in 0..2 {
         ensure!(object.read_all().await? == content, "wrong bytes were read");
         let warnings = cluster.warning_lines()?;
-        let mended = warnings.iter().filter(|line| line.contains("the copy here is damaged")).count();
+        let mended = warnings.iter().filter(|line| line.contains("the local replica is damaged")).count();
         ensure!(mended == 1, "it is mended once:\n{}", warnings.join("\n"));
     }
     Ok(())

@@ -32,7 +32,10 @@ async fn a_stopped_osds_store_is_checked_and_its_placement_groups_go_out_and_in(
     let folder = cluster.path().join("osd.1");
     let store = folder.to_str().context("a plain name")?;
     let running = expect(&cluster, 1, &["store", "fsck", store])?;
-    ensure!(running["error"]["message"].as_str().is_some_and(|text| text.contains("stop that one first")), "{running}");
+    ensure!(
+        running["error"]["message"].as_str().is_some_and(|text| text.contains("stop that process first")),
+        "{running}"
+    );
     cluster.kill("osd.1").await?;
 
     let report = expect(&cluster, 0, &["store", "fsck", store, "--deep"])?;

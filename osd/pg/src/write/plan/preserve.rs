@@ -83,7 +83,7 @@ impl Planner<'_> {
             Some(clone) if clone.is_clone() => {
                 let results = self.loaded.of_step(index).next();
                 let Some(StoreReadResult::Meta(meta)) = results else {
-                    return Err(Error::internal("the store did not answer what a clone is"));
+                    return Err(Error::internal("the store returned no metadata for a clone"));
                 };
                 let state = ObjectState::new(meta.clone())?;
                 state.existing.filter(|existing| holds(clone, existing, snapshot)).map(|existing| (clone, existing))

@@ -190,7 +190,7 @@ impl fmt::Display for UnitPlace {
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Superblock { copy, offset } => write!(f, "superblock {copy} at {offset} is not whole"),
+            Self::Superblock { copy, offset } => write!(f, "superblock {copy} at {offset} is damaged"),
             Self::Unreadable(error) => write!(f, "the store cannot be opened: {error}"),
             Self::Range { what, error } => write!(f, "the {what} cannot be read to their end: {error}"),
             Self::Header { key, error } => write!(f, "the header under {key}: {error}"),
@@ -202,32 +202,34 @@ impl fmt::Display for Problem {
                 write!(f, "the header of object {object} has a wrong copy of its first segment")
             }
             Self::SegmentStray { segment, object: Some(object) } => {
-                write!(f, "object {object} has a segment {} that its header does not tell of", segment.index)
+                write!(f, "object {object} has a segment {} that its header does not list", segment.index)
             }
             Self::SegmentStray { segment, object: None } => {
                 write!(f, "segment {} belongs to object number {}, which does not exist", segment.index, segment.number)
             }
             Self::OmapStray { number } => {
-                write!(f, "omap entries hang on object number {number}, which has none or does not exist")
+                write!(f, "omap entries belong to object number {number}, which has no omap or does not exist")
             }
             Self::UnitPastEnd { unit, size } => write!(f, "{unit}: data past its end {size}"),
-            Self::UnitOutside { unit, place } => write!(f, "{unit}: unit {place} lies outside of the data area"),
+            Self::UnitOutside { unit, place } => write!(f, "{unit}: block {place} is outside the data area"),
             Self::UnitDamaged { unit, expected, found: FoundBytes::Checksum(found) } => {
-                write!(f, "{unit}: the unit should have checksum {expected:08x}, and has {found:08x}")
+                write!(f, "{unit}: the block has checksum {found:08x}, expected {expected:08x}")
             }
             Self::UnitDamaged { unit, found: FoundBytes::Unreadable(error), .. } => write!(f, "{unit}: {error}"),
-            Self::UnitKnownDamaged { unit } => write!(f, "{unit}: marked as damaged; it must come from another copy"),
+            Self::UnitKnownDamaged { unit } => {
+                write!(f, "{unit}: marked as damaged; it must be recovered from another replica")
+            }
             Self::Allocation { unit, is_referred_to: true } => {
-                write!(f, "unit {unit} is referred to and not marked as used")
+                write!(f, "block {unit} is referenced but not marked as used")
             }
             Self::Allocation { unit, is_referred_to: false } => {
-                write!(f, "unit {unit} is marked as used and nothing refers to it")
+                write!(f, "block {unit} is marked as used but not referenced")
             }
             Self::Compressed { found, counted } => {
-                write!(f, "{found} units hold compressed data, and {counted} are counted")
+                write!(f, "{found} blocks hold compressed data, and {counted} are counted")
             }
             Self::References { unit, references, counted } => {
-                write!(f, "unit {unit} has {references} references, and {counted} are counted")
+                write!(f, "block {unit} has {references} references, and {counted} are counted")
             }
         }
     }

@@ -99,18 +99,18 @@ impl Plan {
             let noted = match problem {
                 Problem::SegmentStray { segment, .. } if found.walk.is_complete => {
                     plan.changes.push(KeyChange::Delete { key: segment_key(segment.number, segment.index) });
-                    plan.deeds.push(format!("removed what no read can reach ({problem})"));
+                    plan.deeds.push(format!("removed unreachable metadata ({problem})"));
                     continue;
                 }
                 Problem::OmapStray { number } if found.walk.is_complete => {
                     let (begin, end) = omap_range(*number);
                     plan.changes.push(KeyChange::DeleteRange { begin, end });
-                    plan.deeds.push(format!("removed what no read can reach ({problem})"));
+                    plan.deeds.push(format!("removed unreachable metadata ({problem})"));
                     continue;
                 }
                 Problem::SegmentCopy { object } if found.walk.is_complete => {
                     objects.insert(object);
-                    plan.deeds.push(format!("removed the copy ({problem})"));
+                    plan.deeds.push(format!("removed the cached segment copy ({problem})"));
                     continue;
                 }
                 Problem::UnitPastEnd { unit, .. } => {
@@ -184,7 +184,7 @@ impl Plan {
                     }
                     Fate::DamagedElsewhere => {
                         let runs = allocator.allocate(1).ok_or_else(|| {
-                            Error::full("mark lost data as damaged: no unit is free that could stand for it")
+                            Error::full("mark lost data as damaged: no free block is available for the marker")
                         })?;
                         segment.set(index, Unit { damaged: true, ..Unit::plain(runs[0].first, 0) });
                     }

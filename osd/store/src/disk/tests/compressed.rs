@@ -107,7 +107,7 @@ fn damage_to_compressed_data_is_told_repaired_by_marks_and_healed_by_a_whole_wri
     device.flip_bit(engine.layout.data_start as usize + 100, 3);
     let error = read(&engine, 0, 64 * KIB).expect_err("the first pack is damaged");
     assert_eq!(error.kind, ErrorKind::Damaged);
-    assert!(error.message.contains("object-0") && error.message.contains("should have checksum"), "{error}");
+    assert!(error.message.contains("object-0") && error.message.contains("has checksum"), "{error}");
     // A part of a damaged unit cannot be completed, and the rest of the pack stays as lost as it was.
     submit(&engine, vec![write(0, 4096 + 17, text(0, 10))]);
     assert_eq!(read(&engine, 0, 8 * KIB).expect_err("still").kind, ErrorKind::Damaged);

@@ -95,7 +95,7 @@ fn damage_names_object_offset_expected_and_found_and_heals_by_a_whole_write() {
     let read = StoreRead::Data { object: object(1), extent: Extent { offset: 0, length: 20_000 } };
     let error = engine.read(&read).expect_err("damaged");
     assert_eq!(error.kind, ErrorKind::Damaged);
-    for part in ["object-1", "offset 16384", "should have checksum", "and has"] {
+    for part in ["object-1", "offset 16384", "has checksum", "expected"] {
         assert!(error.message.contains(part), "{error}");
     }
     let before = StoreRead::Data { object: object(1), extent: Extent { offset: 0, length: 16_384 } };
