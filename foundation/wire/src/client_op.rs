@@ -344,6 +344,22 @@ impl SubOp {
         )
     }
 
+    /// Whether the sub-operation is a removal, which runs even on a full OSD.
+    pub fn frees_space(&self) -> bool {
+        matches!(
+            self,
+            Self::Remove
+                | Self::Truncate(_)
+                | Self::RemoveXattr(_)
+                | Self::ClearXattrs
+                | Self::Unwatch { .. }
+                | Self::OmapRemoveKeys(_)
+                | Self::OmapRemoveRange(..)
+                | Self::OmapClear
+                | Self::TrimClone { .. }
+        )
+    }
+
     /// Whether the step may change the object. Whoever does not know the classes counts a call as one that may.
     pub fn is_write(&self) -> bool {
         matches!(

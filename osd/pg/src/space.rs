@@ -68,7 +68,7 @@ enum Demand {
 
 impl Demand {
     fn of(op: &ClientOp) -> Self {
-        let mut growing = op.ops.iter().filter(|step| may_change(step) && !frees_space(step)).peekable();
+        let mut growing = op.ops.iter().filter(|step| may_change(step) && !step.frees_space()).peekable();
         if growing.peek().is_none() {
             return Self::Removal;
         }
@@ -76,21 +76,6 @@ impl Demand {
         let bytes = growing.map(added_bytes).fold(0, usize::saturating_add);
         if is_requested && bytes <= limits::RESERVE_OPERATION_BYTES_MAX { Self::Reserve } else { Self::Ordinary }
     }
-}
-
-fn frees_space(step: &SubOp) -> bool {
-    matches!(
-        step,
-        SubOp::Remove
-            | SubOp::Truncate(_)
-            | SubOp::RemoveXattr(_)
-            | SubOp::ClearXattrs
-            | SubOp::Unwatch { .. }
-            | SubOp::OmapRemoveKeys(_)
-            | SubOp::OmapRemoveRange(..)
-            | SubOp::OmapClear
-            | SubOp::TrimClone { .. }
-    )
 }
 
 /// Watches and locks use the reserve without the flag: a service needs them before it can read or delete.

@@ -4,6 +4,9 @@
 //! An operation takes its permit when the receiver hands it out and gives it back when its answer has been written
 //! to the socket. An operation that is never answered gives it back when the client says, by `lowest_open`, that it no
 //! longer waits for it, or when the session ends. Nothing but clients' operations ever takes a permit.
+//!
+//! On a full cluster, writes that wait for space can hold all of a daemon's permits. Reads and deletions then draw on a
+//! small overflow budget, so that the space can still be freed.
 
 use std::{
     collections::BTreeMap,
@@ -12,7 +15,7 @@ use std::{
 
 use tokio::sync::Notify;
 use types::{RequestId, limits};
-use wire::{ClientOp, SubOp};
+use wire::{ClientOp, OpFlags, SubOp};
 
 /// How many operations of clients may be inside at once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,13 +28,24 @@ pub struct AdmissionLimits {
     pub total_ops: usize,
     /// Bytes of all of them.
     pub total_bytes: usize,
+    /// Further operations of all sessions, if they do not wait for space. Zero disables the overflow budget.
+    pub overflow_ops: usize,
+    /// Bytes of those operations.
+    pub overflow_bytes: usize,
 }
 
 impl Default for AdmissionLimits {
     /// A session: four of the largest operations, or a deep queue of small ones. A daemon: what it may keep in memory
     /// beside its caches on a small machine.
     fn default() -> Self {
-        Self { session_ops: 1024, session_bytes: 128 << 20, total_ops: 16_384, total_bytes: 512 << 20 }
+        Self {
+            session_ops: 1024,
+            session_bytes: 128 << 20,
+            total_ops: 16_384,
+            total_bytes: 512 << 20,
+            overflow_ops: 2048,
+            overflow_bytes: 64 << 20,
+        }
     }
 }
 
@@ -56,6 +70,49 @@ fn cost(op: &ClientOp) -> usize {
         _ => 0,
     };
     op.ops.iter().map(step).fold(OPERATION_BYTES, usize::saturating_add)
+}
+
+/// Whether a full cluster would make the operation wait. Only the OSD knows which class methods write, so a call counts
+/// as a read.
+fn may_wait_for_space(op: &ClientOp) -> bool {
+    let runs_when_full = |step: &SubOp| {
+        !step.is_write() || step.frees_space() || matches!(step, SubOp::Call { .. } | SubOp::Watch { .. })
+    };
+    !(op.flags.contains(OpFlags::FULL_TRY)
+        || op.flags.contains(OpFlags::USE_RESERVE)
+        || op.ops.iter().all(runs_when_full))
+}
+
+/// One operation's share of a daemon's budgets.
+#[derive(Debug, Clone, Copy)]
+struct Permit {
+    bytes: usize,
+    is_overflow: bool,
+}
+
+#[derive(Debug, Default)]
+struct Budgets {
+    main: Used,
+    overflow: Used,
+}
+
+impl Budgets {
+    fn take(&mut self, op: &ClientOp, bytes: usize, limits: &AdmissionLimits) -> Option<Permit> {
+        if self.main.has_room(bytes, limits.total_ops, limits.total_bytes) {
+            self.main.take(bytes);
+            return Some(Permit { bytes, is_overflow: false });
+        }
+        let has_room =
+            limits.overflow_ops > 0 && self.overflow.has_room(bytes, limits.overflow_ops, limits.overflow_bytes);
+        (has_room && !may_wait_for_space(op)).then(|| {
+            self.overflow.take(bytes);
+            Permit { bytes, is_overflow: true }
+        })
+    }
+
+    fn give_back(&mut self, permit: Permit) {
+        if permit.is_overflow { &mut self.overflow } else { &mut self.main }.give_back(permit.bytes);
+    }
 }
 
 #[derive(Debug, Default, Clone, Copy)]
@@ -85,7 +142,7 @@ impl Used {
 #[derive(Debug)]
 pub(super) struct Admission {
     limits: AdmissionLimits,
-    total: Mutex<Used>,
+    total: Mutex<Budgets>,
     freed: Notify,
 }
 
@@ -98,7 +155,7 @@ impl Admission {
 #[derive(Debug, Default)]
 struct Held {
     used: Used,
-    costs: BTreeMap<RequestId, usize>,
+    costs: BTreeMap<RequestId, Permit>,
 }
 
 /// The permits of a session.
@@ -137,7 +194,7 @@ impl SessionPermits {
         let mut is_freed = false;
         while let Some((&request, &cost)) = held.costs.range(first..closed_end).next() {
             held.costs.remove(&request);
-            held.used.give_back(cost);
+            held.used.give_back(cost.bytes);
             total.give_back(cost);
             is_freed = true;
         }
@@ -147,14 +204,13 @@ impl SessionPermits {
         if held.costs.contains_key(&op.request) {
             return true;
         }
-        let has_room = held.used.has_room(cost, limits.session_ops, limits.session_bytes)
-            && total.has_room(cost, limits.total_ops, limits.total_bytes);
-        if has_room {
-            held.costs.insert(op.request, cost);
-            held.used.take(cost);
-            total.take(cost);
+        if !held.used.has_room(cost, limits.session_ops, limits.session_bytes) {
+            return false;
         }
-        has_room
+        let Some(permit) = total.take(op, cost, &limits) else { return false };
+        held.costs.insert(op.request, permit);
+        held.used.take(cost);
+        true
     }
 
     /// Their answers have been written, or there will be none.
@@ -166,7 +222,7 @@ impl SessionPermits {
         let mut total = self.admission.total.lock().unwrap_or_else(PoisonError::into_inner);
         for request in requests {
             if let Some(cost) = held.costs.remove(request) {
-                held.used.give_back(cost);
+                held.used.give_back(cost.bytes);
                 total.give_back(cost);
             }
         }
@@ -184,5 +240,41 @@ impl Drop for SessionPermits {
         }
         drop(total);
         self.admission.freed.notify_waiters();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::{ClientId, Epoch, PgId, PoolId, SnapshotId};
+
+    use super::*;
+
+    fn op(sequence: u64, step: SubOp) -> ClientOp {
+        ClientOp {
+            request: RequestId { client: ClientId(1), sequence },
+            lowest_open: 1,
+            epoch: Epoch(1),
+            pg: PgId { pool: PoolId(1), seed: 0 },
+            target: wire::OpTarget::Pg,
+            snapshot: SnapshotId::HEAD,
+            snapshot_context: wire::SnapshotContext::default(),
+            flags: OpFlags::default(),
+            modified_ms: 0,
+            ops: vec![step],
+            may_fail: wire::StepSet::default(),
+        }
+    }
+
+    #[test]
+    fn waiting_writes_leave_permits_for_reads_and_deletions() {
+        let admission = Admission::new(AdmissionLimits { total_ops: 1, overflow_ops: 2, ..AdmissionLimits::default() });
+        let (writer, cleaner) = (SessionPermits::new(admission.clone()), SessionPermits::new(admission));
+        let write = |sequence| op(sequence, SubOp::Append("data".into()));
+        assert!(writer.try_admit(&write(1)) && !writer.try_admit(&write(2)));
+        assert!(cleaner.try_admit(&op(1, SubOp::Stat)) && cleaner.try_admit(&op(2, SubOp::Remove)));
+        let index_update = ClientOp { flags: OpFlags::USE_RESERVE, ..write(3) };
+        assert!(!cleaner.try_admit(&index_update), "the overflow budget is bounded");
+        cleaner.release(&[op(1, SubOp::Stat).request]);
+        assert!(!writer.try_admit(&write(2)) && cleaner.try_admit(&index_update));
     }
 }

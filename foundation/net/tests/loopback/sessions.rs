@@ -284,7 +284,7 @@ fn a_peer_that_does_not_read_stops_its_senders_and_no_one_else() {
 #[test]
 fn clients_wait_for_permits_and_get_them_back_with_the_answer() {
     run(async {
-        let limits = AdmissionLimits { session_ops: 2, total_ops: 3, ..AdmissionLimits::default() };
+        let limits = AdmissionLimits { session_ops: 2, total_ops: 3, overflow_ops: 0, ..AdmissionLimits::default() };
         let mut listener =
             Listener::bind_with(anywhere(), identity("osd.3"), ClientAccess::ClusterKey, limits).expect("bound");
         let (first, mut first_server) = pair(&mut listener, "client.one").await;
