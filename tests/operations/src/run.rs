@@ -56,7 +56,7 @@ mod tests {
         assert_eq!(uncovered(), [""; 0], "write a row in `table/`, or a function in `alone.rs`");
     }
 
-    /// The page's tables of steps: those whose first column is `step`. Each row as its cells.
+    /// The page's tables of steps: those whose first column is `Sub-operation`. Each row as its cells.
     fn documented() -> Vec<Vec<String>> {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/operations.md");
         let page = fs::read_to_string(path).unwrap();
@@ -66,7 +66,7 @@ mod tests {
             let cells: Vec<String> = line.split('|').map(|cell| cell.trim().to_owned()).collect();
             match cells.get(1).map(String::as_str) {
                 None => columns = None,
-                Some("step") => columns = Some(cells.len()),
+                Some("Sub-operation") => columns = Some(cells.len()),
                 Some(_) if columns.is_some() => {
                     assert_eq!(Some(cells.len()), columns, "a row with other columns than its table: {line}");
                     rows.push(cells);
