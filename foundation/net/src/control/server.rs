@@ -175,10 +175,10 @@ impl ControlService {
             return Err(Status::invalid_argument("a proof must begin with its handshake number"));
         };
         let answer = self.sessions.prove(u64::from_le_bytes(*number), block(proof)?);
+        let answer = answer.and_then(|(proof, kind)| self.guest.admit(kind).map(|()| proof));
         if answer.is_ok() {
-            // The control plane always is.
+            // The control plane is always encrypted.
             self.visitors.note_accepted(true);
-            self.guest.note_counted();
         }
         Ok(Bytes::copy_from_slice(&answer.unwrap_or_else(|refusal| self.refuse(&refusal))))
     }

@@ -106,7 +106,7 @@ impl Sessions {
     }
 
     /// The second call: the client's proof for the server's. Then the number names a session.
-    pub(super) fn prove(&self, number: u64, block: &Block) -> Result<Block, Refusal> {
+    pub(super) fn prove(&self, number: u64, block: &Block) -> Result<(Block, EntityKind), Refusal> {
         let Step::Proof(proof) = decode_step(block)? else {
             return Err(Refusal::new(RefusalReason::Malformed, "a proof is expected"));
         };
@@ -126,6 +126,7 @@ impl Sessions {
             oldest.and_then(|number| tables.sessions.remove(&number));
         }
         let answer = encode_proof(&transcript.prove(&secret, Prover::Acceptor));
+        let kind = greeting.entity.kind;
         let session = ServerSession {
             peer: ControlPeer { entity: greeting.entity, release: greeting.release },
             key: transcript.session_key(&secret),
@@ -134,7 +135,7 @@ impl Sessions {
             used: Mutex::new(Instant::now()),
         };
         tables.sessions.insert(number, Arc::new(session));
-        Ok(answer)
+        Ok((answer, kind))
     }
 
     /// Whether what the session's client proved is still its key: one that was taken away ends its sessions.
