@@ -127,8 +127,8 @@ mod tests {
     fn what_is_wrong_is_said_without_the_key() {
         let cases = [
             ("key = x", "line 1 of the keyring: expected an entity first"),
-            ("[admin]", "`admin` is not an entity"),
-            ("[client.a]\nkey = c2VjcmV0", "line 2 of the keyring: a key is 32 bytes"),
+            ("[admin]", "invalid entity `admin`"),
+            ("[client.a]\nkey = c2VjcmV0", "line 2 of the keyring: invalid key: expected 32 bytes"),
             ("[client.a]\n[client.b]", "no key for client.a"),
             ("[client.a]\ncaps mds = \"allow\"", "mon, osd or mgr"),
             ("[client.a]\ncaps osd = \"allow pool=x\"", "needs permissions"),

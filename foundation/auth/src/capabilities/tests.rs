@@ -140,12 +140,12 @@ fn what_is_not_understood_is_refused_with_what_would_be_right() {
         ("r", "a grant must begin with `allow` or `profile`"),
         ("allow", "needs permissions"),
         ("allow q", "unexpected `q`"),
-        ("allow r pool", "the value behind `pool` is missing"),
+        ("allow r pool", "the value after `pool` is missing"),
         ("allow r pool=a pool=b", "`pool` appears twice"),
         ("allow r class lock", "cannot be combined"),
         ("allow r tag rbd", "the key after the tag's application"),
         ("allow r pool=\"a", "an unterminated quote"),
-        ("profile cephfs", "there are rbd"),
+        ("profile cephfs", "expected one of rbd"),
         ("allow r network 10.0.0.0/8", "unexpected `network`"),
     ];
     for (text, expected) in cases {

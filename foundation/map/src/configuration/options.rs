@@ -258,7 +258,7 @@ options! {
         "mon_failure_domain_widens_after",
         Unit::Duration { min: 0, max: 365 * DAY },
         10 * MINUTE,
-        "Time with enough hosts after which a pool's failure domain changes from osd to host; 0 disables this",
+        "Time with enough hosts after which a pool's failure domain changes to host; 0 disables this",
     );
     /// On, unlike Ceph: removal asks for the name twice and for a confirmation in any case.
     PoolRemovalAllowed = live(

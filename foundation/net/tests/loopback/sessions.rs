@@ -435,7 +435,7 @@ fn damaged_repeated_and_cut_frames_end_the_session() {
         for (what, expected) in [
             ("head", "header or body fails its checksum"),
             ("payload", "payload fails its checksum"),
-            ("repeat", "frame 1 came where 2 belongs"),
+            ("repeat", "received frame 1, expected frame 2"),
             ("cut", "ended inside a frame"),
             ("length", "the limit is"),
         ] {

@@ -23,7 +23,7 @@ use crate::operator::wait_for;
 
 /// Streams of noise to one port at once.
 const STREAMS_AT_ONCE: usize = 16;
-/// Connections to each port that stay and say nothing, or too little: more than an OSD has places for handshakes.
+/// Connections to each port that stay and say nothing, or too little.
 const LINGERING: usize = 300;
 /// For one answer, on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(30);
