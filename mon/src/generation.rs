@@ -131,8 +131,8 @@ mod tests {
         fence.check(&osd, &beacon(41), own).unwrap();
         fence.check(&client, &beacon(41 + EPOCHS_AHEAD), own).expect("a client cannot block the monitors");
         fence.check(&osd, &beacon(41 + EPOCHS_AHEAD), own).unwrap_err();
-        assert_eq!(fence.check(&client, &ControlRequest::GetTicket, own).unwrap_err().kind, ErrorKind::Closed);
+        assert_eq!(fence.check(&client, &ControlRequest::GetTicket(None), own).unwrap_err().kind, ErrorKind::Closed);
         tokio::time::advance(BLOCKED_FOR).await;
-        fence.check(&client, &ControlRequest::GetTicket, own).unwrap();
+        fence.check(&client, &ControlRequest::GetTicket(None), own).unwrap();
     }
 }
