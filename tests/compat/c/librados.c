@@ -333,6 +333,7 @@ static void watches(void) {
     CHECK(ack_count == 1 && !timeout_count && acks[0].cookie == cookie && !memcmp(acks[0].payload, "ping", 4));
     rados_free_notify_response(acks, ack_count, timeouts);
     rados_buffer_free(reply);
+    OK(rados_notify_ack(io, "watched", 0, cookie, NULL, -7));
     EXPECT(-ETIMEDOUT, rados_notify2(io, "watched", NULL, 0, 100, NULL, NULL));
     OK(rados_remove(io, "watched"));
     sem_wait(&event);

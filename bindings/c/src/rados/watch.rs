@@ -84,12 +84,13 @@ async fn receive(connection: Arc<Connection>, mut watch: Watch, listener: Listen
             Err(error) => {
                 let errno = Some(Errno::from(error)).filter(|errno| *errno != Errno::NOT_FOUND);
                 let errno = *status.failure.get_or_init(|| errno.unwrap_or(Errno::NOT_CONNECTED));
-                return callbacks.push(move || match listener {
+                callbacks.push(move || match listener {
                     Listener::Full(_, Some(callback), argument) if !status.is_ended.load(Ordering::SeqCst) => {
                         callback(argument, cookie, -errno.0);
                     }
                     _ => {}
                 });
+                return;
             }
         };
         let (id, notifier, payload) = (notification.id(), notification.notifier().0, notification.payload().to_vec());
@@ -154,6 +155,11 @@ fn unregister(io: Io, cookie: u64) -> Result<impl Future<Output = Outcome> + Sen
     let io = io.get()?;
     let registration = lock(&io.client.watches.0).remove(&cookie).ok_or(Errno::NOT_CONNECTED)?;
     Ok(run_one(&io.connection, registration.object.clone(), SubOp::Unwatch { cookie }))
+}
+
+/// A null pointer is an empty message, whatever the length: python3-rados passes an uninitialized length with it.
+fn message(data: Input, length: c_int) -> Result<Bytes> {
+    if data.is_null() { Ok(Bytes::new()) } else { data.payload(fit(length)?) }
 }
 
 fn notify(
@@ -359,13 +365,12 @@ export!(
         reply: Out<Buffer>,
         reply_length: Out<usize>,
     ) -> c_int {
-        wait(io, notify(io, object, data.payload(fit(length)?)?, timeout_ms, (reply, reply_length))?)
+        wait(io, notify(io, object, message(data, length)?, timeout_ms, (reply, reply_length))?)
     }
 
     /// An older form of `rados_notify2`, which discards the replies.
     fn rados_notify(io: Io, object: Text, _version: u64, data: Input, length: c_int) -> c_int {
-        let payload = if data.is_null() { Bytes::new() } else { data.payload(fit(length)?)? };
-        wait(io, notify(io, object, payload, 0, (Out::NULL, Out::NULL))?)
+        wait(io, notify(io, object, message(data, length)?, 0, (Out::NULL, Out::NULL))?)
     }
 
     /// Starts `rados_notify2`.
@@ -379,12 +384,12 @@ export!(
         reply: Out<Buffer>,
         reply_length: Out<usize>,
     ) -> c_int {
-        start(io, completion, notify(io, object, data.payload(fit(length)?)?, timeout_ms, (reply, reply_length))?)
+        start(io, completion, notify(io, object, message(data, length)?, timeout_ms, (reply, reply_length))?)
     }
 
     /// Submits the acknowledgment of a notification, with a reply of at most 4 KiB, and returns without waiting.
     fn rados_notify_ack(io: Io, object: Text, notify_id: u64, cookie: u64, data: Input, length: c_int) -> c_int {
-        let (io, payload) = (io.get()?, data.payload(fit(length)?)?);
+        let (io, payload) = (io.get()?, message(data, length)?);
         if payload.len() > limits::NOTIFY_ANSWER_BYTES_MAX {
             return Err(Errno::TOO_BIG);
         }
