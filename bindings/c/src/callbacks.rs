@@ -75,13 +75,14 @@ impl Callbacks {
         Ok(Self { shared, thread_id: thread.thread().id(), thread: Mutex::new(Some(thread)) })
     }
 
-    /// Queues a job. After [`Callbacks::close`], the job is dropped.
-    pub fn push(&self, job: impl FnOnce() + Send + 'static) {
+    /// Queues a job. After [`Callbacks::close`], the job is dropped and the result is false.
+    pub fn push(&self, job: impl FnOnce() + Send + 'static) -> bool {
         let mut queue = lock(&self.shared.queue);
         if !queue.is_closed {
             queue.jobs.push_back(Box::new(job));
             self.shared.changed.notify_one();
         }
+        !queue.is_closed
     }
 
     /// Queues a job now. The future resolves when the job has run or was dropped.

@@ -84,9 +84,8 @@ impl Completion {
         (state.task, state.outcome) = (None, Some(outcome));
         // Queued under the lock: a thread that sees the outcome and then flushes must wait for the callbacks.
         if self.callbacks.iter().any(Option::is_some) {
-            state.callbacks_due += 1;
             let completion = Arc::clone(self);
-            thread.push(move || completion.call_back());
+            state.callbacks_due += u32::from(thread.push(move || completion.call_back()));
         }
         drop(state);
         self.changed.notify_all();

@@ -59,6 +59,15 @@ impl Client {
     }
 }
 
+/// Ends the threads of a connection that was established while another thread called `rados_shutdown`.
+impl Drop for Client {
+    fn drop(&mut self) {
+        if let Some(connection) = self.connection.get() {
+            connection.close();
+        }
+    }
+}
+
 impl Rados {
     /// Fails with `ENOTCONN` before `rados_connect`.
     pub fn connection(self) -> Result<Arc<Connection>> {
