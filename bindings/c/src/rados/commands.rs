@@ -2,7 +2,7 @@
 
 use std::ffi::c_int;
 
-use client::{Cluster, CommandArguments, CommandReply, Error, ErrorCode, PgId, ScrubRequest, UnfoundAction};
+use client::{Cluster, CommandArguments, CommandReply, Error, ErrorCode, ErrorKind, PgId, ScrubRequest, UnfoundAction};
 use serde_json::{Value, json};
 
 use super::{
@@ -15,6 +15,13 @@ use crate::{
 };
 
 const DESCRIBE: &str = "get_command_descriptions";
+
+/// The commands `pg VERB PGID`. Ceph's manager serves them; here the client sends them to the PG's primary.
+const SCRUBS: [(&str, ScrubRequest, &str); 3] = [
+    ("scrub", ScrubRequest::Scrub, "Compare the metadata of a PG's replicas"),
+    ("deep-scrub", ScrubRequest::DeepScrub, "Compare the data of a PG's replicas"),
+    ("repair", ScrubRequest::Repair, "Compare the data of a PG's replicas and repair them"),
+];
 
 /// The output buffer and the status buffer of a command, each with its length.
 pub(super) type Outputs = [(Out<Buffer>, Out<usize>); 2];
@@ -53,10 +60,21 @@ fn run_on_monitors(
     run(cluster, command, outputs, async |cluster, request| {
         if request.prefix == DESCRIBE {
             let rows: Vec<Description> = cluster.command_as(DESCRIBE, CommandArguments::new()).await?;
-            return Ok(command_json::descriptions(rows.iter().map(Description::to_ceph)));
+            let rows = rows.iter().map(Description::to_ceph).chain(SCRUBS.iter().map(scrub_description));
+            return Ok(command_json::descriptions(rows));
+        }
+        if let Some((_, kind, _)) = SCRUBS.iter().find(|(verb, ..)| request.prefix.strip_prefix("pg ") == Some(verb)) {
+            return scrub(cluster, request.arguments.get("pgid").map_or("", String::as_str).parse()?, *kind).await;
         }
         let input = input.0.payload(input.1).map_err(|_| Error::invalid("the input is null or too large"))?;
-        Ok(request.respond(cluster.command(&request.prefix, request.arguments.clone(), input).await?))
+        match cluster.command(&request.prefix, request.arguments.clone(), input).await {
+            Ok(reply) => Ok(request.respond(reply)),
+            // The monitors say no to `mon ok-to-stop` and `mon ok-to-rm` with this kind.
+            Err(error) if error.kind == ErrorKind::Exists && request.prefix.starts_with("mon ok-to-") => {
+                Err(Error::coded(ErrorCode::Busy, error))
+            }
+            Err(error) => Err(error),
+        }
     })
 }
 
@@ -65,6 +83,16 @@ fn refuse_target(cluster: Rados, command: (Out<Text>, usize), outputs: Outputs) 
     run(cluster, command, outputs, async |_, _| {
         Err(Error::coded(ErrorCode::Unsupported, "cannot send a command to one daemon; run `ika daemon` on its host"))
     })
+}
+
+fn scrub_description((verb, _, help): &(&str, ScrubRequest, &str)) -> Value {
+    let signature = json!(["pg", verb, { "name": "pgid", "type": "CephPgid" }]);
+    json!({ "sig": signature, "help": help, "module": "pg", "perm": "rw", "flags": 0 })
+}
+
+async fn scrub(cluster: &Cluster, pg: PgId, kind: ScrubRequest) -> client::Result<Response> {
+    cluster.request_scrub(pg, kind).await?;
+    Ok(Response { status: format!("queued the request for pg {pg}"), ..Response::default() })
 }
 
 /// The commands of a PG, in the form of `get_command_descriptions`.
@@ -90,15 +118,13 @@ async fn run_on_pg(cluster: &Cluster, pg: PgId, request: Request) -> client::Res
     let done = |status: String| Response { status, ..Response::default() };
     let give_up =
         async |action| Ok(done(format!("marked {} objects lost", cluster.mark_unfound_lost(pg, action).await?)));
-    let scrub =
-        async |kind| cluster.request_scrub(pg, kind).await.map(|()| done(format!("requested a scrub of pg {pg}")));
     match (argument("cmd").unwrap_or(&request.prefix), argument("mulcmd")) {
         (DESCRIBE, _) => Ok(command_json::descriptions(pg_descriptions())),
         ("query", _) => {
             Ok(request.respond(CommandReply { status: String::new(), output: cluster.query_pg(pg).await? }))
         }
-        ("scrub", _) => scrub(ScrubRequest::Scrub).await,
-        ("deep_scrub" | "deep-scrub", _) => scrub(ScrubRequest::DeepScrub).await,
+        ("scrub", _) => scrub(cluster, pg, ScrubRequest::Scrub).await,
+        ("deep_scrub" | "deep-scrub", _) => scrub(cluster, pg, ScrubRequest::DeepScrub).await,
         ("mark_unfound_lost", Some("revert")) => give_up(UnfoundAction::Revert).await,
         ("mark_unfound_lost", Some("delete")) => give_up(UnfoundAction::Delete).await,
         (other, _) => Err(Error::invalid(format!(

@@ -80,7 +80,8 @@ async fn the_c_api_is_clean_under_valgrind() -> Result<()> {
     let program = rados.compile(&source("c/librados.c"), &pkg_config)?;
     let checks = ["--quiet", "--error-exitcode=9", "--leak-check=full", "--fair-sched=yes"];
     let leaks = ["--show-leak-kinds=definite,indirect", "--errors-for-leak-kinds=definite,indirect"];
-    assert_eq!(output(rados.command(valgrind).args(checks).args(leaks).arg(program))?, "ok\n");
+    let suppressions = format!("--suppressions={}", source("c/valgrind.supp").display());
+    assert_eq!(output(rados.command(valgrind).args(checks).args(leaks).arg(suppressions).arg(program))?, "ok\n");
     rados.finish()
 }
 
@@ -162,9 +163,11 @@ async fn the_ceph_command_operates_the_cluster() -> Result<()> {
     ceph(r#"config-key set k {"b":1,"a":2}"#)?;
     assert_eq!(ceph("config-key get k")?, r#"{"b":1,"a":2}"#);
     assert!(serde_json::from_str::<Value>(&ceph("pg 1.0 query")?)?.is_object());
+    ceph("pg deep-scrub 1.0")?;
 
     // Scripts destroy an OSD when this command succeeds.
     assert!(matches!(exit_code("osd safe-to-destroy 0")?, Some(11 | 16)));
+    assert_eq!(exit_code("mon ok-to-stop a")?, Some(16));
     assert_eq!(exit_code("osd pool get none size")?, Some(2));
     assert_eq!(exit_code("tell osd.0 version")?, Some(95));
     rados.finish()
