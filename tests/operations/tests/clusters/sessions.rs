@@ -88,7 +88,9 @@ impl Session<'_> {
                     && states[0]["count"] == map["num_pgs"]
             });
             let rates = ["read_op_per_sec", "write_op_per_sec", "read_bytes_sec", "write_bytes_sec"];
-            if health == "HEALTH_OK" && is_clean && !rates.into_iter().any(moves) {
+            // The statistics may still describe the previous session's pools. `ok-to-stop` says yes only with current ones.
+            let is_current = || self.run("osd ok-to-stop 0", "").map(|output| output.status.success());
+            if health == "HEALTH_OK" && is_clean && !rates.into_iter().any(moves) && is_current()? {
                 return Ok(());
             }
             ensure!(Instant::now() < deadline, "the cluster does not rest: {status}");
