@@ -39,7 +39,7 @@ impl Question {
         match self {
             Self::ByError => YES,
             Self::OkToStop if report["ok_to_stop"] == true => YES,
-            Self::OkToStop if has("unknown") => EAGAIN,
+            Self::OkToStop if has("unknown") && !has("bad_become_inactive") && !has("bad_already_inactive") => EAGAIN,
             Self::SafeToDestroy if report["is_safe"] == true => YES,
             Self::SafeToDestroy if !has("active") && has("missing_stats") => EAGAIN,
             Self::OkToStop | Self::SafeToDestroy => EBUSY,
@@ -66,6 +66,7 @@ mod tests {
             ("osd ok-to-stop 1", r#"{"ok_to_stop":true,"unknown":[]}"#, 0),
             ("osd ok-to-stop 1", r#"{"ok_to_stop":false,"unknown":[],"bad_become_inactive":["1.0"]}"#, 16),
             ("osd ok-to-stop 1", r#"{"ok_to_stop":false,"unknown":["1.0"]}"#, 11),
+            ("osd ok-to-stop 1", r#"{"ok_to_stop":false,"unknown":["1.0"],"bad_become_inactive":["1.1"]}"#, 16),
             ("osd ok-to-stop 1", "", 16),
             ("osd safe-to-destroy 1", r#"{"is_safe":true}"#, 0),
             ("osd safe-to-destroy 1 2", r#"{"is_safe":false,"active":[1],"missing_stats":[2]}"#, 16),

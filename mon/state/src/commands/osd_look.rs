@@ -1,10 +1,10 @@
 //! Commands that show OSDs and the map.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use map::{ClusterMap, views};
+use map::{ClusterMap, PgCondition, Pool, views};
 use serde_json::{Value, json};
-use types::{Error, OsdId, Result};
+use types::{Error, OsdId, PgId, Result};
 use wire::CommandAnswer;
 
 use super::{
@@ -76,14 +76,36 @@ fn osds_of(view: &View<'_>, arguments: &Arguments) -> Result<BTreeSet<OsdId>> {
     }
 }
 
+/// The known PG conditions, plus those PGs without current statistics for which the map alone answers no.
+///
+/// `is_no` sees the best condition that the map allows. Without this, every no would be "unknown" after a map change.
+fn conditions(view: &View<'_>, is_no: impl Fn(&Pool, &PgCondition) -> bool) -> BTreeMap<PgId, PgCondition> {
+    let mut conditions = pg::conditions(view);
+    let mut placer = view.map.placer();
+    for pool in view.map.map().pools.values() {
+        let unknown: Vec<PgId> = pool.pgs().filter(|pg| !conditions.contains_key(pg)).collect();
+        for pg in unknown {
+            let placement = placer.place(pg);
+            let (acting, up): (BTreeSet<OsdId>, _) = (placement.acting_osds().collect(), placement.up_osds().collect());
+            let best = PgCondition { active: true, clean: false, whole: acting.clone(), acting, up };
+            conditions.extend(is_no(pool, &best).then_some((pg, best)));
+        }
+    }
+    conditions
+}
+
 pub(super) fn ok_to_stop(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
     let osds = osds_of(view, arguments)?;
-    let report = map::ok_to_stop(view.map.map(), &pg::conditions(view), &osds);
+    let is_no = |pool: &Pool, pg: &PgCondition| {
+        !pg.acting.is_disjoint(&osds) && pg.acting.difference(&osds).count() < pool.min_size as usize
+    };
+    let report = map::ok_to_stop(view.map.map(), &conditions(view, is_no), &osds);
+    let inactive = report.num_not_ok_pgs - report.unknown.len();
     let osds = names(&osds);
     let status = if report.ok_to_stop {
         format!("OSD(s) {osds} are ok to stop without reducing availability")
-    } else if report.unknown.is_empty() {
-        format!("unsafe to stop OSD(s) {osds}: {} PGs are or would become inactive", report.num_not_ok_pgs)
+    } else if inactive > 0 {
+        format!("unsafe to stop OSD(s) {osds}: {inactive} PGs are or would become inactive")
     } else {
         format!("unsafe to stop OSD(s) {osds}: the state of {} PGs is unknown; try again later", report.unknown.len())
     };
@@ -94,7 +116,8 @@ pub(super) fn ok_to_stop(view: &View<'_>, arguments: &Arguments) -> Result<Comma
 pub(super) fn destroy_report(view: &View<'_>, osds: &BTreeSet<OsdId>) -> map::DestroyReport {
     let digest = view.settled_digest();
     let stored = digest.iter().flat_map(|digest| &digest.osds).map(|row| (row.osd, u64::from(row.pgs))).collect();
-    map::safe_to_destroy(view.map.map(), &pg::conditions(view), &stored, osds)
+    let is_no = |_: &Pool, pg: &PgCondition| !pg.acting.is_disjoint(osds) || !pg.up.is_disjoint(osds);
+    map::safe_to_destroy(view.map.map(), &conditions(view, is_no), &stored, osds)
 }
 
 /// Why a report says that OSDs are not safe to destroy.

@@ -270,7 +270,9 @@ fn of_pg(view: &View<'_>, pg: PgId) -> Result<Vec<Finding>> {
     )];
     if there < usize::try_from(pool.min_size).unwrap_or(usize::MAX) {
         let says = format!("client I/O is blocked: the PG has fewer acting OSDs than min_size {}", pool.min_size);
-        findings.push(finding(says, "ika osd tree down"));
+        // If CRUSH is the cause, the next finding says so.
+        let next = if availability::mapped(&place) < pool.min_size as usize { "" } else { "ika osd tree down" };
+        findings.push(finding(says, next));
     }
     if availability::mapped(&place) < pool.size as usize {
         findings.extend(of_placement(view, pool, [pg]));
