@@ -29,7 +29,8 @@ They accept -i FILE for input and -o FILE for output.
 `ika PREFIX --help` asks the cluster for matching commands; `ika help PREFIX` and `ika man PREFIX` work offline.
 
 Exit codes: 0 success, 1 failure or differences found, 2 invalid usage, 3 not found, 4 already exists or
-condition not met, 5 permission denied, 6 full, 7 timed out, 8 damaged data.";
+condition not met, 5 permission denied, 6 full, 7 timed out, 8 damaged data.
+Yes/no commands such as `osd safe-to-destroy` use Ceph's codes: 0 yes, 16 no, 11 not known yet, 2 not found.";
 
 const AFTER_OBJECT_HELP: &str = "\
 Scrub results: `list-inconsistent-pg POOL` lists inconsistent PGs, `list-inconsistent-obj PGID` lists their objects.";

@@ -34,8 +34,9 @@ These commands use Ceph's exit codes, also with `--format json`. The two `osd` c
 | `mon ok-to-stop`, `mon ok-to-rm` | the quorum survives | the quorum would be lost | | no such monitor |
 | `config-key exists` | the key exists | | | no such key |
 
-PG states count as unknown for about 10 seconds after each change of the cluster map. Exit code 2 also reports invalid
-arguments. `ika help` lists the exit codes of the other commands.
+PG states count as unknown for about 10 seconds after each change of the cluster map; the exit code is 16 nevertheless if
+the map alone shows that the answer is no. Exit code 2 also reports invalid arguments.
+`ika help` lists the exit codes of the other commands.
 
 ```sh
 while ! ika osd safe-to-destroy 3; do sleep 60; done
