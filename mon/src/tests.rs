@@ -22,8 +22,9 @@ use tokio::{
 use types::{BootNonce, ClusterId, EntityKind, EntityName, Epoch, ErrorKind, Uuid};
 use wire::{CommandAnswer, CommandId, CommandRequest, ControlReply, ControlRequest};
 
-use crate::{Beginning, CreateSettings, MonSettings, create, is_created, members_in_order, run, run::run_on};
+use crate::{Beginning, CreateSettings, MonSettings, Timing, create, is_created, members_in_order, run, run::run_on};
 
+mod old_clients;
 mod recovery;
 
 /// For one command, elections and restarts included, on a busy machine.
@@ -44,15 +45,21 @@ struct Monitors {
     /// How many of the addresses the cluster's file lists.
     first: usize,
     entries_per_snapshot: u64,
+    timing: Timing,
     running: BTreeMap<char, Runtime>,
 }
 
 impl Monitors {
     fn start(count: usize, entries_per_snapshot: u64) -> Self {
+        Self::start_timed(count, entries_per_snapshot, Timing::default())
+    }
+
+    fn start_timed(count: usize, entries_per_snapshot: u64, timing: Timing) -> Self {
         let place = tempfile::tempdir().unwrap();
         // Some more than there are at first, for those that join later.
         let addresses = free_addresses(count + 4);
-        let mut monitors = Self { place, addresses, first: count, entries_per_snapshot, running: BTreeMap::new() };
+        let mut monitors =
+            Self { place, addresses, first: count, entries_per_snapshot, timing, running: BTreeMap::new() };
         for name in monitors.names() {
             monitors.begin(name);
         }
@@ -92,6 +99,7 @@ impl Monitors {
         }
         let mut settings = MonSettings::new(cluster(), ClusterKey::new([3; 32]), name.to_string(), data, first);
         settings.entries_per_snapshot = self.entries_per_snapshot;
+        settings.timing = self.timing;
         settings
     }
 

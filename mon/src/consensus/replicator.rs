@@ -84,6 +84,10 @@ impl Replicator {
             Err(_) => (self.connection.append(&heartbeat, ttl).await, previous),
         };
         Ok(match outcome? {
+            // The library does not accept a partial success that matches nothing.
+            AppendEntriesResponse::Success if matching.is_none() => {
+                return Err(Error::retry("the first entries are still being sent"));
+            }
             AppendEntriesResponse::Success if matching < Some(last) => AppendEntriesResponse::PartialSuccess(matching),
             response => response,
         })

@@ -59,7 +59,9 @@ fn a_monitor_without_its_store_returns_only_as_a_new_member() {
 
 #[test]
 fn the_leader_stops_a_follower_that_was_restored_from_an_old_copy() {
-    let mut monitors = Monitors::start(3, 5000);
+    // Only the leader that received the acknowledgements can notice their loss, so it must stay the leader.
+    let timing = Timing { election_min_ms: 60_000, election_max_ms: 61_000, ..Timing::default() };
+    let mut monitors = Monitors::start_timed(3, 5000, timing);
     let (runtime, mut operator) = (runtime(), operator(&monitors));
     let leader = runtime.block_on(operator.leader());
     let followers: Vec<char> = monitors.names().into_iter().filter(|name| *name != leader).collect();
