@@ -62,7 +62,7 @@ async fn an_old_client_is_counted_until_the_operator_locks_it_out() {
     command("osd set-require-min-compat-client 2 --yes-i-really-mean-it").await.unwrap();
     assert_eq!(timeout(COMMAND_DEADLINE, maps.recv()).await.unwrap(), None, "the subscription ends");
     assert_eq!(command("features").await.unwrap()["client"], serde_json::json!([]));
-    for request in [ControlRequest::GetMaps { have: Epoch::ZERO }, ControlRequest::GetTicket] {
+    for request in [ControlRequest::GetMaps { have: Epoch::ZERO }, ControlRequest::GetTicket(None)] {
         let reply = service.handle(admin(Release::FIRST), request).await;
         assert!(matches!(&reply, ControlReply::Failed(error) if error.kind == ErrorKind::Denied), "{reply:?}");
     }

@@ -42,8 +42,6 @@ pub enum Tool {
     Promtool,
     /// Ceph's administration command, which is built on `PythonRados`.
     Ceph,
-    /// An I/O benchmark with a librados engine.
-    Fio,
     /// Ceph's header file for librados.
     LibradosHeader,
     /// Prints the compiler flags of a library.
@@ -71,7 +69,6 @@ impl Tool {
             Self::Chromedriver => "chromedriver",
             Self::Promtool => "promtool",
             Self::Ceph => "ceph",
-            Self::Fio => "fio",
             Self::LibradosHeader => "/usr/include/rados/librados.h",
             Self::PkgConfig => "pkg-config",
             Self::PythonRados => "/usr/share/doc/python3-rados/copyright",
