@@ -9,6 +9,7 @@
 //! u<key>00<upload, 16 bytes>      Upload    an upload that is neither completed nor aborted
 //! p<upload, 16 bytes><number>     Content   one of its parts; once completed, the object's list of parts
 //! g<sequence, 8 bytes>            Garbage   data that nobody can reach any more, until it is removed
+//! cors                                      the gateway's own record; the class does not use keys that begin with c
 //! ```
 //! Every value begins with the version of its encoding, then postcard. Numbers in keys are big-endian, so that they
 //! sort.
@@ -76,7 +77,8 @@ impl FromStr for Tag {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self> {
-        let refuse = || Error::invalid(format!("`{text}` is no tag; it would be like 1f-2a"));
+        let refuse =
+            || Error::invalid(format!("invalid tag `{text}`: expected two hexadecimal numbers, such as 1f-2a"));
         let (writer, sequence) = text.split_once('-').ok_or_else(refuse)?;
         let number = |digits: &str| u64::from_str_radix(digits, 16).map_err(|_| refuse());
         Ok(Self { writer: number(writer)?, sequence: number(sequence)? })
@@ -362,15 +364,41 @@ pub fn encode<T: Serialize>(value: &T) -> Bytes {
 
 /// A stored value.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
+    decode_with_rest(bytes).map(|(value, _)| value)
+}
+
+/// A stored value and the bytes after it. Later releases extend a record by appending to it, which [`decode`] skips.
+pub fn decode_with_rest<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<(T, &'a [u8])> {
     let Some((version, rest)) = bytes.split_first() else {
-        return Err(Error::damaged("a record of a bucket's index is empty"));
+        return Err(Error::damaged("a bucket index record is empty"));
     };
     if *version != VERSION {
-        let sentence = format!("a record of a bucket's index has version {version}; this release knows {VERSION}");
+        let sentence = format!("a bucket index record has version {version}; this release supports {VERSION}");
         return Err(Error::invalid(sentence));
     }
-    postcard::from_bytes(rest).map_err(|error| Error::damaged(format!("read a record of a bucket's index: {error}")))
+    postcard::take_from_bytes(rest).map_err(|error| Error::damaged(format!("decode a bucket index record: {error}")))
 }
+
+/// The storage class in an entry's attributes, if it is not STANDARD. This is all that the class knows about them.
+pub fn storage_class(attributes: &[u8]) -> Option<&str> {
+    type Text<'a> = Option<&'a str>;
+    let ((_, _, _, class), _) =
+        decode_with_rest::<([Text<'_>; 5], Option<i64>, Text<'_>, Text<'_>)>(attributes).ok()?;
+    class
+}
+
+/// Decodes the reply of [`LIST`]: a page, and by key the storage classes other than STANDARD. OSDs of the first release
+/// send only the page.
+pub fn decode_list_reply(reply: &[u8]) -> Result<(ListPage, BTreeMap<Vec<u8>, String>)> {
+    let (page, rest): (ListPage, _) = decode_with_rest(reply)?;
+    let classes: StorageClasses = if rest.is_empty() { Vec::new() } else { decode(rest)? };
+    let by_key = |(at, class): (usize, String)| Some((page.items.get(at)?.name().to_vec(), class));
+    let classes = classes.into_iter().filter_map(by_key).collect();
+    Ok((page, classes))
+}
+
+/// Positions in a [`ListPage`] with the storage class of the object there.
+type StorageClasses = Vec<(usize, String)>;
 
 /// How the class sees its object: so little that a map in memory can stand for it in tests.
 trait ShardView {
@@ -416,7 +444,11 @@ impl ObjectClass for S3Index {
                 }
                 Ok(encode(&outcomes))
             }
-            LIST => Ok(encode(&list(call, &decode(input)?)?)),
+            LIST => {
+                let mut classes = StorageClasses::new();
+                let page = encode(&list(call, &decode(input)?, &mut classes)?);
+                Ok(if classes.is_empty() { page } else { [page, encode(&classes)].concat().into() })
+            }
             _ => Err(unknown_method(self, method)),
         }
     }
@@ -445,7 +477,7 @@ fn change(view: &mut dyn ShardView, change: Change) -> Result<(Vec<Outcome>, Eff
         }
         return Ok((vec![Outcome::Done], effects));
     }
-    let stored = stored.ok_or_else(|| Error::not_found("there is no such shard of a bucket's index"))?;
+    let stored = stored.ok_or_else(|| Error::not_found("the bucket index shard does not exist"))?;
     let mut work = Work { view, shard: decode(&stored)?, effects: Effects::default() };
     let outcomes = work.carry_out(change)?;
     let Work { shard, mut effects, .. } = work;
@@ -660,9 +692,9 @@ fn refusal(old: Option<&Content>, condition: &Condition) -> Option<Outcome> {
 ///
 /// # Errors
 /// `NotFound` when the shard was never made or is gone.
-fn list(view: &mut dyn ShardView, query: &ListQuery) -> Result<ListPage> {
+fn list(view: &mut dyn ShardView, query: &ListQuery, classes: &mut StorageClasses) -> Result<ListPage> {
     let stored = view.value(SHARD_KEY)?;
-    let stored = stored.ok_or_else(|| Error::not_found("there is no such shard of a bucket's index"))?;
+    let stored = stored.ok_or_else(|| Error::not_found("the bucket index shard does not exist"))?;
     let shard: Shard = decode(&stored)?;
     let mut page = ListPage { items: Vec::new(), more: false, closed: shard.closed };
     let items_max = usize::try_from(query.items_max.min(PAGE_ITEMS_MAX)).expect("a page's items fit usize");
@@ -690,6 +722,7 @@ fn list(view: &mut dyn ShardView, query: &ListQuery) -> Result<ListPage> {
                 }
                 None => {
                     let entry: Content = decode(value)?;
+                    classes.extend(storage_class(&entry.attributes).map(|class| (page.items.len(), class.to_owned())));
                     let Content { size, etag, modified_ms, .. } = entry;
                     page.items.push(Listed::Object { key: key.to_vec(), size, etag, modified_ms });
                 }

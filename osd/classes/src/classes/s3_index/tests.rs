@@ -79,7 +79,7 @@ impl Memory {
 
     fn list(&mut self, prefix: &str, delimiter: &str, after: &str, items_max: u32) -> (Vec<String>, bool) {
         let query = ListQuery { prefix: prefix.into(), delimiter: delimiter.into(), after: after.into(), items_max };
-        let page = list(self, &query).unwrap();
+        let page = list(self, &query, &mut Vec::new()).unwrap();
         let shown = page.items.iter().map(|item| String::from_utf8(item.name().to_vec()).unwrap());
         (shown.collect(), page.more)
     }
@@ -257,7 +257,7 @@ fn pages_of_listings_are_the_plain_rule() {
             let (mut listed, mut after) = (Vec::new(), Vec::new());
             loop {
                 let query = ListQuery { prefix: prefix.into(), delimiter: delimiter.into(), after, items_max: size };
-                let page = list(&mut shard, &query).unwrap();
+                let page = list(&mut shard, &query, &mut Vec::new()).unwrap();
                 assert!(page.items.len() <= size as usize);
                 listed.extend(page.items.iter().map(|item| String::from_utf8(item.name().to_vec()).unwrap()));
                 match page.items.last() {
