@@ -1,11 +1,13 @@
 //! `ika s3 …`: users, keys, buckets and garbage of the S3 gateway.
 
+use std::io::Read;
+
 use client::{Cluster, Error, Result};
-use s3::{Administration, Collection, UserKey};
+use s3::{Administration, Collection, GivenKey, Profile, UserKey};
 use serde_json::{Value, json};
 
 use crate::{
-    arguments::{S3Arguments, S3BucketCommand, S3Command, S3KeyCommand, S3UserCommand},
+    arguments::{S3Arguments, S3BucketCommand, S3Command, S3KeyArguments, S3KeyCommand, S3UserCommand},
     console::Console,
 };
 
@@ -22,8 +24,8 @@ pub(crate) async fn carry_out(cluster: Cluster, arguments: S3Arguments, console:
             let (collected, swept) = s3.collect(what).await?;
             let plain = || {
                 format!(
-                    "removed {} replaced or deleted data of {} bytes; swept behind {} gateways: {} half written removed",
-                    collected.removed, collected.bytes, swept.gateways, swept.removed
+                    "removed {} replaced or deleted objects ({} bytes) and {} orphaned uploads of {} dead gateways",
+                    collected.removed, collected.bytes, swept.removed, swept.gateways
                 )
             };
             let value = || {
@@ -37,11 +39,11 @@ pub(crate) async fn carry_out(cluster: Cluster, arguments: S3Arguments, console:
     }
 }
 
-/// Words for the shell: whoever may run this command may also read the key.
+/// Prints shell exports. A client that may run this command may also read the key.
 async fn environment(s3: &Administration, user: &str, console: Console) -> Result<()> {
     let endpoint = s3.endpoint().await?;
     let endpoint = endpoint
-        .ok_or_else(|| Error::not_found("no S3 gateway has started; `ika up` starts one, `ika s3 run` another"))?;
+        .ok_or_else(|| Error::not_found("no S3 gateway is running; start one with `ika up` or `ika s3 run`"))?;
     let (_, key) = s3.provide_user(user).await?;
     let exports = [
         ("AWS_ACCESS_KEY_ID", key.access),
@@ -49,8 +51,21 @@ async fn environment(s3: &Administration, user: &str, console: Console) -> Resul
         ("AWS_DEFAULT_REGION", s3::REGION_DEFAULT.to_owned()),
         ("AWS_ENDPOINT_URL", endpoint),
     ];
-    let plain = || exports.iter().map(|(name, value)| format!("export {name}='{value}'\n")).collect();
+    let export = |(name, value): &(&str, String)| format!("export {name}='{}'\n", value.replace('\'', r"'\''"));
+    let plain = || exports.iter().map(export).collect();
     console.show(plain, || exports.iter().map(|(name, value)| ((*name).to_owned(), json!(value))).collect())
+}
+
+fn given_key(arguments: S3KeyArguments) -> Result<GivenKey> {
+    // Far more than a valid secret, so a truncated file is refused as too long.
+    const FILE_BYTES_MAX: u64 = 4096;
+    let S3KeyArguments { access_key: access, secret_key: secret, secret_key_file } = arguments;
+    let Some(path) = secret_key_file else { return Ok(GivenKey { access, secret }) };
+    let mut bytes = Vec::new();
+    let read = std::fs::File::open(&path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
+    read.map_err(|error| Error::invalid(format!("cannot read {}: {error}", path.display())))?;
+    let text = types::decode_text(&bytes).map_err(|error| error.context(format!("read {}", path.display())))?;
+    Ok(GivenKey { access, secret: Some(text.trim_end_matches('\n').to_owned()) })
 }
 
 /// A key with its secret: only where it is asked for.
@@ -65,16 +80,25 @@ fn show_key(key: &UserKey, console: Console) -> Result<()> {
 
 async fn user(s3: &Administration, command: S3UserCommand, console: Console) -> Result<()> {
     match command {
-        S3UserCommand::Create { name } => {
-            s3.users().create(&name).await?;
-            show_key(&s3.users().create_key(&name).await?, console)
-        }
+        S3UserCommand::Create { name, display_name, email, key } => show_key(
+            &s3.users().create_with_key(&name, &Profile { display_name, email }, given_key(key)?).await?,
+            console,
+        ),
         S3UserCommand::Ls => {
             let users = s3.users().list().await?;
             let plain = || users.iter().map(|user| format!("{}\n", user.name)).collect();
-            let value =
-                || users.iter().map(|user| json!({ "name": user.name, "created_ms": user.created_ms })).collect();
-            console.show(plain, value)
+            let mut values = Vec::new();
+            for user in &users {
+                let mut value = json!({ "name": user.name, "created_ms": user.created_ms });
+                let Profile { display_name, email } = s3.users().profile(&user.name).await?;
+                for (key, text) in [("display_name", display_name), ("email", email)] {
+                    if let Some(text) = text {
+                        value[key] = text.into();
+                    }
+                }
+                values.push(value);
+            }
+            console.show(plain, || values.into())
         }
         S3UserCommand::Rm { name } => {
             s3.remove_user(&name).await?;
@@ -86,7 +110,7 @@ async fn user(s3: &Administration, command: S3UserCommand, console: Console) -> 
 
 async fn key(s3: &Administration, command: S3KeyCommand, console: Console) -> Result<()> {
     match command {
-        S3KeyCommand::Create { user } => show_key(&s3.users().create_key(&user).await?, console),
+        S3KeyCommand::Create { user, key } => show_key(&s3.users().add_key(&user, given_key(key)?).await?, console),
         S3KeyCommand::Ls { user } => {
             s3.users().user(&user).await?;
             let keys = s3.users().keys(&user).await?;

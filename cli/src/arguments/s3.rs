@@ -1,5 +1,7 @@
 //! `ika s3`: users, keys and buckets of the gateways.
 
+use std::path::PathBuf;
+
 use clap::{Args, Subcommand};
 
 /// `ika s3`
@@ -9,27 +11,27 @@ pub(crate) struct S3Arguments {
     pub command: S3Command,
 }
 
-/// What can be done with S3. Running a gateway is the daemons' command line: `ika s3 run`.
+/// Commands for S3 users, keys and buckets. `ika s3 run` belongs to the daemons' command line.
 #[derive(Debug, Subcommand)]
 pub(crate) enum S3Command {
-    /// Shell exports for a user that is made if it is not there: `eval "$(ika s3 env)"`
+    /// Print shell exports for a user, creating the user if needed: `eval "$(ika s3 env)"`
     Env {
-        /// Who
+        /// The user's name
         #[arg(long, default_value = "demo")]
         user: String,
     },
-    /// Users
+    /// Manage S3 users
     #[command(subcommand)]
     User(S3UserCommand),
-    /// Their keys
+    /// Manage access keys
     #[command(subcommand)]
     Key(S3KeyCommand),
-    /// Buckets
+    /// Inspect buckets
     #[command(subcommand)]
     Bucket(S3BucketCommand),
-    /// Remove replaced and deleted data now; who is still reading it is cut off
+    /// Remove the data of replaced and deleted objects now; running downloads of such data fail
     Gc {
-        /// Also what gateways that died left half written; takes a minute
+        /// Also remove orphaned data of dead gateways; takes a minute
         #[arg(long)]
         half_written: bool,
     },
@@ -38,36 +40,60 @@ pub(crate) enum S3Command {
 /// `ika s3 user`
 #[derive(Debug, Subcommand)]
 pub(crate) enum S3UserCommand {
-    /// Make a user and a key for it, and show the key
+    /// Create a user with an access key, and show the key
     Create {
-        /// Its name
+        /// The user's name
         name: String,
+        /// Name shown as the owner in listings [default: the user's name]
+        #[arg(long, value_name = "TEXT")]
+        display_name: Option<String>,
+        /// The user's e-mail address
+        #[arg(long, value_name = "ADDRESS")]
+        email: Option<String>,
+        #[command(flatten)]
+        key: S3KeyArguments,
     },
-    /// Names of the users
+    /// List the users
     Ls,
     /// Remove a user that owns no bucket, and its keys
     Rm {
-        /// Its name
+        /// The user's name
         name: String,
     },
+}
+
+/// The parts of a new key that are given rather than generated.
+#[derive(Debug, Args)]
+pub(crate) struct S3KeyArguments {
+    /// Use this access key [default: generated]
+    #[arg(long, value_name = "KEY")]
+    pub access_key: Option<String>,
+    /// Use this secret key; other users of the host can see it in the process list [default: generated]
+    #[arg(long, value_name = "SECRET", alias = "secret", allow_hyphen_values = true)]
+    pub secret_key: Option<String>,
+    /// Read the secret key from this file
+    #[arg(long, value_name = "FILE", conflicts_with = "secret_key")]
+    pub secret_key_file: Option<PathBuf>,
 }
 
 /// `ika s3 key`
 #[derive(Debug, Subcommand)]
 pub(crate) enum S3KeyCommand {
-    /// Make a key and show it
+    /// Create an access key and show it
     Create {
-        /// For whom
+        /// The user's name
         user: String,
+        #[command(flatten)]
+        key: S3KeyArguments,
     },
-    /// A user's keys, without their secrets
+    /// List a user's access keys, without their secrets
     Ls {
-        /// Whose
+        /// The user's name
         user: String,
     },
-    /// Remove a key; gateways refuse it within seconds
+    /// Remove an access key; gateways refuse it within 5 seconds
     Rm {
-        /// Its access half
+        /// The access key
         access_key: String,
     },
 }
@@ -75,6 +101,6 @@ pub(crate) enum S3KeyCommand {
 /// `ika s3 bucket`
 #[derive(Debug, Subcommand)]
 pub(crate) enum S3BucketCommand {
-    /// Buckets with their owners, objects and bytes
+    /// List the buckets with their owners, object counts and sizes
     Ls,
 }

@@ -11,12 +11,8 @@ impl Server {
     /// Declares the gateway's answers.
     pub fn declare_answers(&self, desk: &AdminDesk) {
         let gateway = Arc::clone(&self.gateway);
-        let question = Question {
-            words: "status",
-            also: &[],
-            argument: "",
-            help: "which gateway this is, and where clients find it",
-        };
+        let question =
+            Question { words: "status", also: &[], argument: "", help: "Show the gateway's name, endpoint and region" };
         desk.declare(question, move |_| {
             let settings = &gateway.settings;
             Ok(json!({ "name": settings.name, "endpoint": settings.endpoint, "region": settings.region }))
@@ -26,7 +22,7 @@ impl Server {
             words: "perf dump",
             also: &["perf"],
             argument: "",
-            help: "figures since the start, as /metrics names them",
+            help: "Show the metrics since the gateway started",
         };
         desk.declare(question, move |_| Ok(json!({ "s3": gateway.metrics.registry.figures() })));
     }

@@ -66,9 +66,13 @@ impl Administration {
 
     /// The user of that name, made if there is none, with a key.
     pub async fn provide_user(&self, name: &str) -> Result<(User, UserKey)> {
-        let user = match self.users().create(name).await {
-            Err(error) if error.kind == client::ErrorKind::Exists => self.users().user(name).await?,
-            made => made?,
+        // Reading first needs no space, so an existing user is found on a full cluster.
+        let user = match self.users().user(name).await {
+            Err(error) if error.kind == client::ErrorKind::NotFound => match self.users().create(name).await {
+                Err(error) if error.kind == client::ErrorKind::Exists => self.users().user(name).await?,
+                created => created?,
+            },
+            found => found?,
         };
         let key = match self.users().keys(name).await?.into_iter().next() {
             Some(key) => key,
@@ -83,7 +87,7 @@ impl Administration {
         if let Some(bucket) = buckets.first() {
             let (count, bucket) = (buckets.len(), &bucket.name);
             return Err(Error::invalid(format!(
-                "user `{name}` owns {count} buckets, `{bucket}` among them; empty and remove them first"
+                "user `{name}` still owns buckets ({count}, including `{bucket}`); remove them first"
             )));
         }
         self.users().remove(name).await

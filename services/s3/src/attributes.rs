@@ -1,21 +1,40 @@
-//! What is kept with an object, an upload or a part besides its bytes, and how headers show it.
+//! What is stored with an object, an upload or a part besides its data.
+//!
+//! The encoding of these records is fixed. Later fields go into an [`Extension`] that follows the record, which
+//! gateways of the first release skip.
 
 use std::collections::BTreeMap;
 
-use s3s::{S3Error, S3ErrorCode, S3Result};
-use serde::{Deserialize, Serialize};
-
-use client::classes::s3_index::{decode, encode};
+use client::classes::s3_index::{decode_with_rest, encode};
+use s3s::{S3ErrorCode, S3Result, dto::Metadata};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
     checksum::{Algorithm, Checksum, Scope},
-    errors::of_cluster,
+    errors::{invalid_argument, of_cluster, refuse},
+    head::Head,
+    tags::{self, Tags},
+    times::{format_http_date, parse_http_date},
 };
 
-/// Bytes of all names and values of a user's metadata: S3's own bound.
+/// Bytes of all names and values of user metadata, as on AWS.
 const METADATA_BYTES_MAX: usize = 2048;
+/// Bytes of all [`STORED_HEADERS`] of an object.
+const HEADER_BYTES_MAX: usize = 8192;
+const REDIRECT: &str = "x-amz-website-redirect-location";
 
-/// Headers that come back as they were given, and the checksum.
+/// Headers that are stored as text and returned with the object.
+pub(crate) const STORED_HEADERS: [&str; 7] = [
+    "content-type",
+    "content-encoding",
+    "content-language",
+    "content-disposition",
+    "cache-control",
+    "expires",
+    REDIRECT,
+];
+
+/// An object's attributes. The index class reads the fields up to `storage_class`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Attributes {
     pub content_type: Option<String>,
@@ -23,107 +42,146 @@ pub(crate) struct Attributes {
     pub content_language: Option<String>,
     pub content_disposition: Option<String>,
     pub cache_control: Option<String>,
-    /// In milliseconds since 1970.
+    /// The `Expires` header in milliseconds since 1970, if it is a date.
     pub expires_ms: Option<i64>,
     pub website_redirect: Option<String>,
+    /// `None` for STANDARD.
     pub storage_class: Option<String>,
     pub metadata: BTreeMap<String, String>,
     pub checksum: Option<Checksum>,
-    /// Sizes of the parts, of an object made of parts: a GET may ask for one.
+    /// Empty unless the object is a completed multipart upload.
     pub part_sizes: Vec<u64>,
+    #[serde(skip)]
+    pub extension: Extension,
 }
 
-/// What an upload was begun with.
+/// Attributes added in the second release. Stored only when not empty.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(crate) struct Extension {
+    /// The `Expires` header, if `expires_ms` does not reproduce it.
+    pub expires: Option<String>,
+    pub tags: Tags,
+}
+
+/// What CreateMultipartUpload specified.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct UploadAttributes {
     pub object: Attributes,
     pub checksum: Option<(Algorithm, Scope)>,
 }
 
-/// What is kept with a part.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct PartAttributes {
     pub checksum: Option<Checksum>,
 }
 
-impl Attributes {
-    /// As the index keeps them.
+fn encode_extended(record: &impl Serialize, extension: &Extension) -> Vec<u8> {
+    let mut bytes = Vec::from(encode(record));
+    if *extension != Extension::default() {
+        bytes.extend_from_slice(&encode(extension));
+    }
+    bytes
+}
+
+fn decode_extended<T: DeserializeOwned>(bytes: &[u8]) -> S3Result<(T, Extension)> {
+    let (record, rest) = decode_with_rest(bytes).map_err(of_cluster)?;
+    let extension = if rest.is_empty() { Extension::default() } else { decode_with_rest(rest).map_err(of_cluster)?.0 };
+    Ok((record, extension))
+}
+
+impl UploadAttributes {
     pub fn to_bytes(&self) -> Vec<u8> {
-        encode(self).into()
+        encode_extended(self, &self.object.extension)
     }
 
-    /// As the index keeps them.
     pub fn from_bytes(bytes: &[u8]) -> S3Result<Self> {
-        decode(bytes).map_err(of_cluster)
+        let (mut upload, extension): (Self, _) = decode_extended(bytes)?;
+        upload.object.extension = extension;
+        Ok(upload)
+    }
+}
+
+impl Attributes {
+    pub fn to_bytes(&self) -> Vec<u8> {
+        encode_extended(self, &self.extension)
     }
 
-    /// Takes a user's metadata over, within the bound.
-    pub fn set_metadata(&mut self, metadata: Option<s3s::dto::Metadata>) -> S3Result<()> {
-        self.metadata = metadata.into_iter().flatten().collect();
-        let bytes: usize = self.metadata.iter().map(|(name, value)| name.len() + value.len()).sum();
-        if bytes > METADATA_BYTES_MAX {
-            let sentence = "Your metadata headers exceed the maximum allowed metadata size.";
-            return Err(S3Error::with_message(S3ErrorCode::MetadataTooLarge, sentence));
+    pub fn from_bytes(bytes: &[u8]) -> S3Result<Self> {
+        let (attributes, extension): (Self, _) = decode_extended(bytes)?;
+        Ok(Self { extension, ..attributes })
+    }
+
+    /// The attributes that a request gives to a new object. `metadata` is its decoded `x-amz-meta-*` headers.
+    pub fn of_request(head: &Head, metadata: Option<Metadata>) -> S3Result<Self> {
+        let metadata: BTreeMap<String, String> = metadata.into_iter().flatten().collect();
+        if metadata.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() > METADATA_BYTES_MAX {
+            return Err(refuse(S3ErrorCode::MetadataTooLarge, "User metadata may have at most 2048 bytes."));
         }
-        Ok(())
+        if head.headers.contains_key("x-amz-meta-") {
+            return Err(invalid_argument("A metadata header needs a name after `x-amz-meta-`."));
+        }
+        let headers = STORED_HEADERS.map(|name| head.header(name));
+        if headers.iter().flatten().map(String::len).sum::<usize>() > HEADER_BYTES_MAX {
+            let message = "The headers that are stored with an object may have at most 8192 bytes.";
+            return Err(refuse(S3ErrorCode::RequestHeaderSectionTooLarge, message));
+        }
+        let [content_type, encoding, content_language, content_disposition, cache_control, expires, website_redirect] =
+            headers;
+        let expires_at = expires.as_deref().and_then(parse_http_date);
+        let expires = expires.filter(|text| expires_at.and_then(format_http_date).as_ref() != Some(text));
+        Ok(Self {
+            content_type,
+            content_encoding: encoding.and_then(stored_encoding),
+            content_language,
+            content_disposition,
+            cache_control,
+            expires_ms: expires_at.map(|seconds| seconds * 1000),
+            website_redirect,
+            storage_class: storage_class(head)?,
+            metadata,
+            checksum: None,
+            part_sizes: Vec::new(),
+            extension: Extension { expires, tags: tags::of_request(head)? },
+        })
     }
 
-    /// As headers show it.
-    pub fn metadata(&self) -> Option<s3s::dto::Metadata> {
+    /// Names and values of the [`STORED_HEADERS`] that the object has.
+    pub fn headers(&self) -> impl Iterator<Item = (&'static str, String)> {
+        let date = || format_http_date(self.expires_ms?.div_euclid(1000));
+        let values = [
+            self.content_type.clone().or_else(|| Some("binary/octet-stream".to_owned())),
+            self.content_encoding.clone(),
+            self.content_language.clone(),
+            self.content_disposition.clone(),
+            self.cache_control.clone(),
+            self.extension.expires.clone().or_else(date),
+            self.website_redirect.clone(),
+        ];
+        STORED_HEADERS.into_iter().zip(values).filter_map(|(name, value)| Some((name, value?)))
+    }
+
+    pub fn metadata(&self) -> Option<Metadata> {
         let metadata = self.metadata.iter().map(|(name, value)| (name.clone(), value.clone()));
         (!self.metadata.is_empty()).then(|| metadata.collect())
     }
+
+    pub fn storage_class_name(&self) -> String {
+        self.storage_class.clone().unwrap_or_else(|| STANDARD.to_owned())
+    }
 }
 
-/// The attributes of an input that has S3's usual fields.
-macro_rules! attributes_of {
-    ($input:expr) => {{
-        let mut attributes = $crate::attributes::Attributes {
-            content_type: $input.content_type.take(),
-            content_encoding: $crate::attributes::stored_encoding($input.content_encoding.take()),
-            content_language: $input.content_language.take(),
-            content_disposition: $input.content_disposition.take(),
-            cache_control: $input.cache_control.take(),
-            expires_ms: $input.expires.take().map($crate::times::milliseconds),
-            website_redirect: $input.website_redirect_location.take(),
-            storage_class: $crate::attributes::storage_class($input.storage_class.take())?,
-            ..$crate::attributes::Attributes::default()
-        };
-        attributes.set_metadata($input.metadata.take()).map(|()| attributes)
-    }};
+/// Removes `aws-chunked`, which describes the request and not the object.
+fn stored_encoding(encoding: String) -> Option<String> {
+    let is_kept = |coding: &&str| coding.trim() != "aws-chunked";
+    let kept = encoding.split(',').filter(is_kept).collect::<Vec<_>>().join(",");
+    Some(kept.trim().to_owned()).filter(|kept| !kept.is_empty())
 }
 
-/// Puts attributes into an output that has S3's usual fields.
-macro_rules! show_attributes {
-    ($output:expr, $attributes:expr) => {{
-        let attributes: &$crate::attributes::Attributes = $attributes;
-        $output.content_type =
-            Some(attributes.content_type.clone().unwrap_or_else(|| "binary/octet-stream".to_owned()));
-        $output.content_encoding = attributes.content_encoding.clone();
-        $output.content_language = attributes.content_language.clone();
-        $output.content_disposition = attributes.content_disposition.clone();
-        $output.cache_control = attributes.cache_control.clone();
-        $output.expires = attributes.expires_ms.map($crate::times::timestamp_signed);
-        $output.website_redirect_location = attributes.website_redirect.clone();
-        $output.metadata = attributes.metadata();
-        $output.storage_class = attributes.storage_class.clone().map(Into::into);
-    }};
-}
+pub(crate) const STANDARD: &str = "STANDARD";
 
-pub(crate) use {attributes_of, show_attributes};
-
-/// `aws-chunked` is how the body travelled, not what it is.
-pub(crate) fn stored_encoding(encoding: Option<String>) -> Option<String> {
-    let encoding = encoding?;
-    let kept: Vec<&str> = encoding.split(',').map(str::trim).filter(|word| *word != "aws-chunked").collect();
-    let kept = kept.join(",");
-    (!kept.is_empty()).then_some(kept)
-}
-
-/// Storage classes are accepted and shown; all data is kept the same way. The standard one is not shown.
-pub(crate) fn storage_class(class: Option<s3s::dto::StorageClass>) -> S3Result<Option<String>> {
-    const KNOWN: [&str; 8] = [
-        "STANDARD",
+/// A storage class is a label: it is stored and shown, and all data is placed alike.
+fn storage_class(head: &Head) -> S3Result<Option<String>> {
+    const KNOWN: [&str; 7] = [
         "REDUCED_REDUNDANCY",
         "STANDARD_IA",
         "ONEZONE_IA",
@@ -132,14 +190,12 @@ pub(crate) fn storage_class(class: Option<s3s::dto::StorageClass>) -> S3Result<O
         "DEEP_ARCHIVE",
         "GLACIER_IR",
     ];
-    let Some(class) = class else { return Ok(None) };
-    match class.as_str() {
-        "STANDARD" => Ok(None),
-        known if KNOWN.contains(&known) => Ok(Some(known.to_owned())),
-        _ => Err(S3Error::with_message(
+    match head.header("x-amz-storage-class").filter(|class| class != STANDARD) {
+        Some(class) if !KNOWN.contains(&class.as_str()) => Err(refuse(
             S3ErrorCode::InvalidStorageClass,
-            "The storage class you specified is not valid.",
+            format!("Invalid storage class `{class}`: expected {STANDARD}, {}.", KNOWN.join(", ")),
         )),
+        class => Ok(class),
     }
 }
 
@@ -147,22 +203,35 @@ pub(crate) fn storage_class(class: Option<s3s::dto::StorageClass>) -> S3Result<O
 mod tests {
     use super::*;
 
-    #[test]
-    fn metadata_is_bounded() {
-        let mut attributes = Attributes::default();
-        let just = [("k".to_owned(), "v".repeat(METADATA_BYTES_MAX - 1))];
-        attributes.set_metadata(Some(just.into())).unwrap();
-        assert_eq!(Attributes::from_bytes(&attributes.to_bytes()).unwrap(), attributes);
-        let over = [("k".to_owned(), "v".repeat(METADATA_BYTES_MAX))];
-        let refused = attributes.set_metadata(Some(over.into())).unwrap_err();
-        assert_eq!(*refused.code(), S3ErrorCode::MetadataTooLarge);
+    fn returned(name: &str, value: &str) -> Option<String> {
+        let attributes = Attributes::of_request(&Head::for_test("PUT", "/b/k", &[(name, value)]), None).unwrap();
+        let stored = Attributes::from_bytes(&attributes.to_bytes()).unwrap();
+        stored.headers().find(|(other, _)| *other == name).map(|(_, value)| value)
     }
 
     #[test]
-    fn the_way_of_travel_is_not_kept() {
-        let kept = |text: &str| stored_encoding(Some(text.to_owned()));
-        assert_eq!(kept("aws-chunked"), None);
-        assert_eq!(kept("gzip, aws-chunked").as_deref(), Some("gzip"));
-        assert_eq!(kept("gzip").as_deref(), Some("gzip"));
+    fn headers_are_returned_as_they_were_given() {
+        for (name, value) in [
+            ("expires", "0"),
+            ("expires", "Fri, 3 Sep 2027 01:02:03 GMT"),
+            ("expires", "Fri, 03 Sep 2027 01:02:03 GMT"),
+            ("content-disposition", "attachment; filename=\"résumé 日本.pdf\""),
+            ("content-encoding", "deflate, gzip"),
+        ] {
+            assert_eq!(returned(name, value).as_deref(), Some(value));
+        }
+        assert_eq!(returned("content-encoding", "aws-chunked"), None);
+        assert_eq!(returned("content-encoding", "aws-chunked, gzip").as_deref(), Some("gzip"));
+    }
+
+    #[test]
+    fn metadata_and_headers_are_bounded() {
+        let head = Head::for_test("PUT", "/b/k", &[]);
+        let metadata = |bytes: usize| Some([("k".to_owned(), "v".repeat(bytes - 1))].into());
+        assert!(Attributes::of_request(&head, metadata(METADATA_BYTES_MAX)).is_ok());
+        let refused = Attributes::of_request(&head, metadata(METADATA_BYTES_MAX + 1)).unwrap_err();
+        assert_eq!(*refused.code(), S3ErrorCode::MetadataTooLarge);
+        let head = Head::for_test("PUT", "/b/k", &[("expires", &"x".repeat(HEADER_BYTES_MAX + 1))]);
+        assert!(Attributes::of_request(&head, None).is_err());
     }
 }

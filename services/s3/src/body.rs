@@ -1,25 +1,28 @@
-//! A request's body on its way in: cut into pieces, hashed as it passes, compared with what its sender claims.
-
-use std::time::Duration;
+//! The data of an upload or copy: cut into extents, counted, and hashed as it passes.
 
 use bytes::{Bytes, BytesMut};
 use client::Error;
 use futures::{StreamExt, stream::BoxStream};
 use md5::{Digest, Md5};
-use s3s::{S3Error, S3ErrorCode, StdError, dto::StreamingBlob, stream::ByteStream};
-use telemetry::clock::{boot_clock_now, instant_of};
+use s3s::{S3Error, S3ErrorCode, S3Result};
 
-use crate::checksum::{Algorithm, Hasher};
+use crate::{
+    checksum::{Algorithm, Checksum, Claim, Hasher, Scope},
+    errors::refuse,
+    memory::{Budget, Extent, HOLD_MAX, PRIVATE_BYTES},
+    payload::{Payload, incomplete},
+    times::within,
+};
 
-/// How long a client may be silent while its body is awaited. What it holds of the memory budget is given back then.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// Bytes of one PUT, form upload, copy or part, as on AWS.
+pub(crate) const SINGLE_BYTES_MAX: u64 = 5 << 30;
 
-/// Why a body did not become data.
+/// Why a body was not stored.
 #[derive(Debug)]
 pub(crate) enum BodyError {
-    /// It did not come, or is not what its sender signed.
+    /// The client did not send it, or it does not match its signature.
     Refused(S3Error),
-    /// The cluster did not take it.
+    /// A read or write in the cluster failed.
     Cluster(Error),
 }
 
@@ -35,222 +38,173 @@ impl From<S3Error> for BodyError {
     }
 }
 
+enum Source {
+    Request(Payload),
+    Object(BoxStream<'static, client::Result<Bytes>>),
+}
+
 /// A body that is being received.
 pub(crate) struct Body {
-    stream: BoxStream<'static, Result<Bytes, BodyError>>,
-    /// Came in and is not part of a piece yet.
+    source: Source,
+    /// Received, and not yet part of an extent.
     rest: Bytes,
-    /// Bytes that are still to come, when that is known.
-    remaining: Option<u64>,
+    length: Option<u64>,
+    received: u64,
     ended: bool,
     md5: Md5,
     checksum: Option<Hasher>,
-    size: u64,
 }
 
-/// What passed.
+/// The size and hashes of a complete body.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Digests {
     pub size: u64,
     pub md5: [u8; 16],
-    /// In base64.
-    pub checksum: Option<(Algorithm, String)>,
+    pub checksum: Option<Checksum>,
+}
+
+pub(crate) fn too_large() -> S3Error {
+    refuse(S3ErrorCode::EntityTooLarge, "One request may store at most 5 GiB. Use a multipart upload.")
 }
 
 impl Body {
-    /// A body from the network.
-    pub fn of_request(blob: Option<StreamingBlob>, length: Option<u64>, checksum: Option<Algorithm>) -> Self {
-        let Some(blob) = blob else { return Self::new(futures::stream::empty().boxed(), Some(0), checksum) };
-        let exact = blob.remaining_length().exact().map(|bytes| bytes as u64);
-        let stream = blob.map(|chunk| chunk.map_err(|error| BodyError::Refused(refusal(&error))));
-        Self::new(stream.boxed(), length.or(exact), checksum)
+    /// A client's upload.
+    pub fn of_request(payload: Payload, checksum: Option<Algorithm>) -> S3Result<Self> {
+        let length = payload.length();
+        if length.is_some_and(|length| length > SINGLE_BYTES_MAX) {
+            return Err(too_large());
+        }
+        Ok(Self::new(Source::Request(payload), length, checksum))
     }
 
-    /// A body from the cluster.
+    /// The source of a copy.
     pub fn of_object(
         stream: BoxStream<'static, client::Result<Bytes>>,
         length: u64,
         checksum: Option<Algorithm>,
     ) -> Self {
-        Self::new(stream.map(|chunk| chunk.map_err(BodyError::Cluster)).boxed(), Some(length), checksum)
+        Self::new(Source::Object(stream), Some(length), checksum)
     }
 
-    fn new(
-        stream: BoxStream<'static, Result<Bytes, BodyError>>,
-        remaining: Option<u64>,
-        checksum: Option<Algorithm>,
-    ) -> Self {
-        Self {
-            stream,
-            rest: Bytes::new(),
-            remaining,
-            ended: false,
-            md5: Md5::new(),
-            checksum: checksum.map(Hasher::new),
-            size: 0,
-        }
+    fn new(source: Source, length: Option<u64>, checksum: Option<Algorithm>) -> Self {
+        let checksum = checksum.map(Hasher::new);
+        Self { source, rest: Bytes::new(), length, received: 0, ended: false, md5: Md5::new(), checksum }
     }
 
-    /// Bytes that are still to come, when that is known.
-    pub fn remaining(&self) -> Option<u64> {
-        self.remaining
-    }
-
-    /// Whether all of it was handed out and its end was heard.
+    /// Whether every byte has been returned and the end of the body has been verified.
     pub fn is_at_end(&self) -> bool {
         self.rest.is_empty() && self.ended
     }
 
-    /// The next bytes: `limit` of them, fewer only at the end; `None` behind it.
-    pub async fn piece(&mut self, limit: usize) -> Result<Option<Bytes>, BodyError> {
-        let mut piece = self.rest.split_to(self.rest.len().min(limit));
-        let mut gathered: Option<BytesMut> = None;
-        loop {
-            let have = gathered.as_ref().map_or(piece.len(), BytesMut::len);
-            if have > 0 && self.remaining == Some(0) && !self.ended {
-                // Signatures and trailers are checked at the end of the stream, which is still to be heard.
-                self.hear_end().await?;
-            }
-            if have >= limit || self.ended {
-                break;
-            }
-            let Some(mut chunk) = self.next_chunk().await? else { break };
-            let take = chunk.split_to(chunk.len().min(limit - have));
-            self.rest = chunk;
-            if have == 0 {
-                piece = take;
-                continue;
-            }
-            let expected = self.remaining.map_or(limit, |more| {
-                usize::try_from(more).unwrap_or(limit).saturating_add(have + take.len()).min(limit)
-            });
-            let buffer = gathered.get_or_insert_with(|| {
-                let mut buffer = BytesMut::with_capacity(expected);
-                buffer.extend_from_slice(&piece);
-                buffer
-            });
-            buffer.extend_from_slice(&take);
+    /// The next bytes, at most `limit`, or `None` at the end. An extent is shorter than `limit` at the end of the body,
+    /// when `budget` is exhausted, and when the client is slow.
+    pub async fn extent(&mut self, limit: usize, budget: &Budget) -> Result<Option<Extent>, BodyError> {
+        let remaining = self.length.and_then(|length| usize::try_from(length - self.received).ok());
+        let expected = remaining.map_or(limit, |remaining| limit.min(remaining.saturating_add(self.rest.len())));
+        let mut buffer = BytesMut::with_capacity(expected.min(PRIVATE_BYTES));
+        self.fill(&mut buffer, limit.min(PRIVATE_BYTES)).await?;
+        let share = if buffer.len() < expected && !self.is_at_end() { budget.try_take(expected) } else { None };
+        if share.is_some() {
+            buffer.reserve(expected - buffer.len());
+            within(HOLD_MAX, self.fill(&mut buffer, limit)).await.transpose()?;
         }
-        let piece = gathered.map_or(piece, BytesMut::freeze);
-        if piece.is_empty() {
-            return Ok(None);
-        }
-        self.md5.update(&piece);
+        self.md5.update(&buffer);
         if let Some(hasher) = &mut self.checksum {
-            hasher.update(&piece);
+            hasher.update(&buffer);
         }
-        self.size += piece.len() as u64;
-        Ok(Some(piece))
+        Ok((!buffer.is_empty()).then(|| Extent { bytes: buffer.freeze(), share }))
     }
 
-    async fn next_chunk(&mut self) -> Result<Option<Bytes>, BodyError> {
+    /// Appends until `buffer` has `limit` bytes or the body ends. Cancellation-safe.
+    async fn fill(&mut self, buffer: &mut BytesMut, limit: usize) -> Result<(), BodyError> {
         loop {
-            let deadline = instant_of(boot_clock_now() + SILENCE_MAX);
-            let chunk = tokio::time::timeout_at(deadline.into(), self.stream.next()).await;
-            let silent = || S3Error::with_message(S3ErrorCode::RequestTimeout, "The body stopped coming in.");
-            match chunk.map_err(|_| silent())? {
-                None => {
-                    self.ended = true;
-                    if self.remaining.is_some_and(|bytes| bytes > 0) {
-                        return Err(incomplete().into());
-                    }
-                    return Ok(None);
-                }
-                Some(chunk) => {
-                    let chunk = chunk?;
-                    if let Some(remaining) = &mut self.remaining {
-                        *remaining = remaining.checked_sub(chunk.len() as u64).ok_or_else(incomplete)?;
-                    }
-                    if !chunk.is_empty() {
-                        return Ok(Some(chunk));
-                    }
-                }
+            buffer.extend_from_slice(&self.rest.split_to(self.rest.len().min(limit - buffer.len())));
+            // After the last announced byte, the hashes and signatures are still to be verified.
+            let only_end_is_left = self.rest.is_empty() && self.length == Some(self.received);
+            if self.ended || (buffer.len() == limit && !only_end_is_left) {
+                return Ok(());
+            }
+            let chunk = match &mut self.source {
+                Source::Request(payload) => payload.next().await?,
+                Source::Object(stream) => stream.next().await.transpose()?,
+            };
+            self.ended = chunk.is_none();
+            self.rest = chunk.unwrap_or_default();
+            self.received += self.rest.len() as u64;
+            if self.length.is_some_and(|length| self.received > length || (self.ended && self.received < length)) {
+                return Err(incomplete().into());
+            }
+            if self.received > SINGLE_BYTES_MAX {
+                return Err(too_large().into());
             }
         }
     }
 
-    async fn hear_end(&mut self) -> Result<(), BodyError> {
-        match self.next_chunk().await? {
-            None => Ok(()),
-            Some(_) => Err(incomplete().into()),
+    /// Call at the end of the body. Fails if the body does not match `claim`.
+    pub fn finish(self, claim: &Claim) -> S3Result<Digests> {
+        let checksum = (self.checksum).map(|hasher| Checksum {
+            algorithm: hasher.algorithm(),
+            scope: Scope::Whole,
+            value: hasher.finish(),
+        });
+        let digests = Digests { size: self.received, md5: self.md5.finalize().into(), checksum };
+        if let Source::Request(payload) = &self.source {
+            claim.verify(&digests, payload.trailers())?;
         }
+        Ok(digests)
     }
-
-    /// The digests of what passed. Call it at the end.
-    pub fn digests(&mut self) -> Digests {
-        let md5 = std::mem::replace(&mut self.md5, Md5::new()).finalize().into();
-        let checksum = self.checksum.take().map(|hasher| (hasher.algorithm(), hasher.finish()));
-        Digests { size: self.size, md5, checksum }
-    }
-}
-
-fn incomplete() -> S3Error {
-    let sentence = "You did not provide the number of bytes specified by the Content-Length HTTP header.";
-    S3Error::with_message(S3ErrorCode::IncompleteBody, sentence)
-}
-
-/// The library tells what is wrong with a body by errors whose types are its own; their words are what they have.
-fn refusal(error: &StdError) -> S3Error {
-    let text = error.to_string();
-    if text.contains("SignatureMismatch") {
-        return S3Error::new(S3ErrorCode::SignatureDoesNotMatch);
-    }
-    if text.contains("Sha256Mismatch") {
-        let code = S3ErrorCode::Custom("XAmzContentSHA256Mismatch".into());
-        let sentence = "The provided 'x-amz-content-sha256' header does not match what was computed.";
-        let mut refusal = S3Error::with_message(code, sentence);
-        refusal.set_status_code(hyper::StatusCode::BAD_REQUEST);
-        return refusal;
-    }
-    incomplete()
-}
-
-/// Sixteen bytes as S3 shows them.
-pub(crate) fn hexadecimal(bytes: &[u8]) -> String {
-    use std::fmt::Write;
-    bytes.iter().fold(String::with_capacity(2 * bytes.len()), |mut text, byte| {
-        write!(text, "{byte:02x}").expect("writing to a string does not fail");
-        text
-    })
 }
 
 #[cfg(test)]
 mod tests {
+    use futures::stream;
+
     use super::*;
 
-    fn body(chunks: &[&'static [u8]], length: Option<u64>) -> Body {
-        let chunks: Vec<Result<Bytes, BodyError>> = chunks.iter().map(|chunk| Ok(Bytes::from_static(chunk))).collect();
-        Body::new(futures::stream::iter(chunks).boxed(), length, Some(Algorithm::Crc32))
+    const LIMIT: usize = 4 * PRIVATE_BYTES;
+
+    fn chunks(sizes: &[usize]) -> BoxStream<'static, client::Result<Bytes>> {
+        stream::iter(sizes.iter().map(|size| Ok(Bytes::from(vec![7; *size]))).collect::<Vec<_>>()).boxed()
     }
 
-    async fn pieces(mut body: Body, limit: usize) -> Result<(Vec<Bytes>, Digests), BodyError> {
-        let mut pieces = Vec::new();
-        while let Some(piece) = body.piece(limit).await? {
-            pieces.push(piece);
+    async fn extent_sizes(body: &mut Body, budget: &Budget) -> Result<Vec<usize>, BodyError> {
+        let mut sizes = Vec::new();
+        while let Some(extent) = body.extent(LIMIT, budget).await? {
+            sizes.push(extent.bytes.len());
         }
-        Ok((pieces, body.digests()))
+        Ok(sizes)
     }
 
-    #[tokio::test]
-    async fn pieces_are_whole_whatever_the_chunks_are() {
-        for length in [None, Some(9)] {
-            let (found, digests) = pieces(body(&[b"123", b"", b"456", b"789"], length), 4).await.unwrap();
-            assert_eq!(found, ["1234", "5678", "9"]);
-            assert_eq!(digests.size, 9);
-            assert_eq!(hexadecimal(&digests.md5), "25f9e794323b453885f5181f1b624d0b");
-            assert_eq!(digests.checksum, Some((Algorithm::Crc32, "y/Q5Jg==".to_owned())));
+    #[tokio::test(start_paused = true)]
+    async fn extents_are_large_with_a_budget_and_small_without() {
+        let sizes = [3, 0, LIMIT, 2];
+        let mut digests = Vec::new();
+        for length in [None, Some(LIMIT as u64 + 5)] {
+            for (budget, expected) in [(LIMIT, vec![LIMIT, 5]), (0, [[PRIVATE_BYTES; 4].as_slice(), &[5]].concat())] {
+                let mut body = Body::new(Source::Object(chunks(&sizes)), length, Some(Algorithm::Crc32));
+                assert_eq!(extent_sizes(&mut body, &Budget::new(budget)).await.unwrap(), expected);
+                digests.push(body.finish(&Claim::default()).unwrap());
+            }
         }
-        let (found, digests) = pieces(body(&[], Some(0)), 4).await.unwrap();
-        assert!(found.is_empty());
-        assert_eq!(hexadecimal(&digests.md5), "d41d8cd98f00b204e9800998ecf8427e");
-        let (found, _) = pieces(body(&[b"12345678"], Some(8)), 4).await.unwrap();
-        assert_eq!(found, ["1234", "5678"]);
+        assert_eq!(digests[0].md5, <[u8; 16]>::from(Md5::digest(vec![7; LIMIT + 5])));
+        assert!(digests.iter().all(|other| *other == digests[0]));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stalled_client_holds_none_of_the_budget() {
+        let budget = Budget::new(LIMIT);
+        let stalled = chunks(&[PRIVATE_BYTES + 9]).chain(stream::pending()).boxed();
+        let mut body = Body::of_object(stalled, LIMIT as u64, None);
+        assert_eq!(body.extent(LIMIT, &budget).await.unwrap().unwrap().bytes.len(), PRIVATE_BYTES + 9);
+        let mut waiting = std::pin::pin!(body.extent(LIMIT, &budget));
+        assert!(within(10 * HOLD_MAX, &mut waiting).await.is_none());
+        assert!(budget.try_take(LIMIT).is_some());
     }
 
     #[tokio::test]
     async fn a_body_of_another_length_is_refused() {
-        for (chunks, length) in [(&[b"123".as_slice()], 4), (&[b"12345".as_slice()], 4)] {
-            let refused = pieces(body(chunks, Some(length)), 16).await;
+        for size in [3, 5] {
+            let refused = extent_sizes(&mut Body::of_object(chunks(&[size]), 4, None), &Budget::new(0)).await;
             assert!(
                 matches!(&refused, Err(BodyError::Refused(error)) if *error.code() == S3ErrorCode::IncompleteBody),
                 "{refused:?}"

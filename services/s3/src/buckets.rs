@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! b<name>    Bucket     a bucket that exists
+//! l<id>      String     the region that CreateBucket named for a bucket
 //! n<id>      u32        shards that are being made for a bucket that does not exist yet
 //! r<id>      u32        shards of a bucket that was removed, with what garbage is left in them
 //! ```
@@ -24,7 +25,10 @@ use telemetry::clock::{boot_clock_now, instant_of, wall_clock_milliseconds};
 
 use client::classes::s3_index::{Change, Outcome, Tag, decode, encode};
 
-use crate::index::{Index, SHARDS_DEFAULT, Seen};
+use crate::{
+    index::{Index, SHARDS_DEFAULT, Seen},
+    pools::provide_object,
+};
 
 /// How long a removal may take from when somebody waits for it. Closing eleven shards takes some hundredths of a
 /// second.
@@ -91,7 +95,7 @@ fn id_key(letter: u8, id: Tag) -> Vec<u8> {
 
 /// The bucket id in such a key.
 fn id_of_key(key: &[u8]) -> Result<Tag> {
-    let damaged = || Error::damaged("a bucket's record has no bucket's id as its key");
+    let damaged = || Error::damaged("the key of a bucket record is not a bucket id");
     let bytes: [u8; 16] = key.get(1..).and_then(|id| id.try_into().ok()).ok_or_else(damaged)?;
     let number = |half: &[u8]| half.iter().fold(0, |number, byte| number << 8 | u64::from(*byte));
     Ok(Tag { writer: number(&bytes[..8]), sequence: number(&bytes[8..]) })
@@ -99,7 +103,7 @@ fn id_of_key(key: &[u8]) -> Result<Tag> {
 
 impl Buckets {
     pub async fn open(object: Object, index_pool: Pool) -> Result<Self> {
-        object.operate(OpBuilder::new().create()).await.map_err(|failure| failure.error)?;
+        provide_object(&object).await?;
         Ok(Self { object, index_pool, remembered: Mutex::default() })
     }
 
@@ -149,6 +153,17 @@ impl Buckets {
         Ok(found)
     }
 
+    /// The region that CreateBucket named, if any.
+    pub async fn region(&self, bucket: &Bucket) -> Result<Option<String>> {
+        let found = self.object.omap_values([id_key(b'l', bucket.id)]).await?;
+        found.values().next().map(|bytes| decode(bytes)).transpose()
+    }
+
+    /// The regions that CreateBucket named, by bucket id.
+    pub async fn regions(&self) -> Result<BTreeMap<Tag, String>> {
+        self.all(b"l").await?.iter().map(|(key, value)| Ok((id_of_key(key)?, decode(value)?))).collect()
+    }
+
     async fn all(&self, prefix: &[u8]) -> Result<Vec<(Vec<u8>, Bytes)>> {
         let mut found = Vec::new();
         let mut after = Vec::new();
@@ -164,7 +179,7 @@ impl Buckets {
     }
 
     /// Makes a bucket. `id` was never used before.
-    pub async fn create(&self, name: &str, owner: &str, id: Tag) -> Result<Made> {
+    pub async fn create(&self, name: &str, owner: &str, region: Option<&str>, id: Tag) -> Result<Made> {
         if let Some(bucket) = self.look(name).await? {
             return Ok(Made::Before(bucket));
         }
@@ -180,12 +195,16 @@ impl Buckets {
             removal: None,
         };
         // Written down first, so that shards without a bucket are found after a crash.
-        self.object.omap_set(BTreeMap::from([(id_key(b'n', id), encode(&bucket.shards))])).await?;
+        let note = BTreeMap::from([(id_key(b'n', id), encode(&bucket.shards))]);
+        self.object.operate(OpBuilder::new().omap_set(note).full_try()).await?;
         self.index(&bucket).make().await?;
+        let mut records = BTreeMap::from([(bucket_key(name), encode(&bucket))]);
+        records.extend(region.map(|region| (id_key(b'l', id), encode(&region))));
         let operation = OpBuilder::new()
             .compare_omap(bucket_key(name), Comparison::Equal, Bytes::new())
-            .omap_set(BTreeMap::from([(bucket_key(name), encode(&bucket))]))
-            .omap_remove([id_key(b'n', id)]);
+            .omap_set(records)
+            .omap_remove([id_key(b'n', id)])
+            .full_try();
         match self.object.operate(operation).await {
             Ok(_) => {
                 self.remembered().insert(name.to_owned(), bucket.clone());
@@ -194,7 +213,9 @@ impl Buckets {
             Err(failure) if failure.step == Some(0) => {
                 self.forget_making(id, bucket.shards).await?;
                 let other = self.look(name).await?;
-                other.map(Made::Before).ok_or_else(|| Error::retry(format!("bucket `{name}` was made and removed")))
+                other
+                    .map(Made::Before)
+                    .ok_or_else(|| Error::retry(format!("bucket `{name}` was created and removed concurrently")))
             }
             Err(failure) => Err(failure.error),
         }
@@ -225,7 +246,9 @@ impl Buckets {
     async fn replace(&self, old: &Bucket, new: &Bucket) -> Result<bool> {
         let operation = OpBuilder::new()
             .compare_omap(bucket_key(&old.name), Comparison::Equal, encode(old))
-            .omap_set(BTreeMap::from([(bucket_key(&old.name), encode(new))]));
+            .omap_set(BTreeMap::from([(bucket_key(&old.name), encode(new))]))
+            .use_reserve()
+            .full_try();
         self.remembered().remove(&old.name);
         match self.object.operate(operation).await {
             Ok(_) => Ok(true),
@@ -254,7 +277,9 @@ impl Buckets {
         let operation = OpBuilder::new()
             .compare_omap(bucket_key(name), Comparison::Equal, encode(&marked))
             .omap_remove([bucket_key(name)])
-            .omap_set(BTreeMap::from([(id_key(b'r', bucket.id), encode(&bucket.shards))]));
+            .omap_set(BTreeMap::from([(id_key(b'r', bucket.id), encode(&bucket.shards))]))
+            .use_reserve()
+            .full_try();
         self.remembered().remove(name);
         match self.object.operate(operation).await {
             Ok(_) => Ok(Removed::Done),
@@ -300,7 +325,7 @@ impl Buckets {
     /// The garbage of a removed bucket is gone.
     pub async fn forget_removed(&self, id: Tag, shards: u32) -> Result<()> {
         self.remove_shards(id, shards).await?;
-        self.object.omap_remove([id_key(b'r', id)]).await
+        self.object.omap_remove([id_key(b'r', id), id_key(b'l', id)]).await
     }
 
     /// Removes the shards that a gateway which died was making.

@@ -1,10 +1,18 @@
 //! The checksums that clients send and ask for: CRC-32, CRC-32C, CRC-64/NVME, SHA-1, SHA-256, in base64.
 
+use hyper::header::HeaderValue;
 use s3s::{
-    S3Error, S3ErrorCode, S3Result,
+    S3ErrorCode, S3Result,
     crypto::{Checksum as _, Crc32, Crc32c, Crc64Nvme, Sha1, Sha256},
 };
 use serde::{Deserialize, Serialize};
+
+use crate::{
+    body::Digests,
+    errors::{invalid_request, not_implemented, refuse},
+    head::Head,
+    payload::Trailers,
+};
 
 /// A checksum's kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,10 +60,9 @@ impl Algorithm {
     /// The kind of that name.
     pub fn parse(name: &str) -> S3Result<Self> {
         ALL.into_iter().find(|known| known.name().eq_ignore_ascii_case(name)).ok_or_else(|| {
-            let sentence = format!(
-                "`{name}` is no checksum algorithm; it would be one of CRC32, CRC32C, CRC64NVME, SHA1, SHA256."
-            );
-            S3Error::with_message(S3ErrorCode::InvalidRequest, sentence)
+            invalid_request(format!(
+                "Invalid checksum algorithm `{name}`: expected CRC32, CRC32C, CRC64NVME, SHA1 or SHA256."
+            ))
         })
     }
 
@@ -170,67 +177,92 @@ pub(crate) fn of_parts(algorithm: Algorithm, scope: Scope, parts: &[(Option<&Che
     Some(Checksum { algorithm, scope, value })
 }
 
-/// What a client says the checksum is: in a header, or that it comes in a trailer.
+/// What a client states about the hashes of a body.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Claim {
-    /// The kind, when the client names one.
     pub algorithm: Option<Algorithm>,
-    /// In base64; without one it comes behind the body or not at all.
+    /// The checksum in base64, if a header has it.
     pub value: Option<String>,
+    /// Whether a trailer must have the checksum.
+    in_trailer: bool,
+    md5: Option<[u8; 16]>,
 }
 
 impl Claim {
-    /// From the five headers, the algorithm that an SDK names, and the trailer that is announced.
-    pub fn new(
-        headers: [(Algorithm, Option<String>); 5],
-        named: Option<&str>,
-        trailer: Option<&str>,
-    ) -> S3Result<Self> {
-        let mut claims = headers.into_iter().filter_map(|(algorithm, value)| Some((algorithm, value?)));
-        if let Some((algorithm, value)) = claims.next() {
-            if claims.next().is_some() {
-                let sentence = "Expecting a single x-amz-checksum- header. Multiple checksum Types are not allowed.";
-                return Err(S3Error::with_message(S3ErrorCode::InvalidRequest, sentence));
-            }
-            return Ok(Self { algorithm: Some(algorithm), value: Some(value) });
-        }
-        let announced = trailer.and_then(|names| names.split(',').find_map(Algorithm::of_header));
-        let algorithm = match announced {
-            Some(algorithm) => Some(algorithm),
-            None => named.map(Algorithm::parse).transpose()?,
-        };
-        Ok(Self { algorithm, value: None })
+    /// From `Content-MD5` alone.
+    pub fn md5_of(head: &Head) -> S3Result<Self> {
+        let decode = |text: &HeaderValue| <[u8; 16]>::try_from(from_base64(text.to_str().ok()?)?).ok();
+        let invalid = || refuse(S3ErrorCode::InvalidDigest, "The Content-MD5 you specified is not valid.");
+        let md5 = head.headers.get("content-md5").map(|text| decode(text).ok_or_else(invalid)).transpose()?;
+        Ok(Self { md5, ..Self::default() })
     }
 
-    /// Refuses bytes that are not what the client says they are.
-    pub fn verify(&self, computed: Option<&(Algorithm, String)>, trailer: Option<&str>) -> S3Result<()> {
-        let (Some(claimed), Some((algorithm, computed))) = (self.value.as_deref().or(trailer), computed) else {
-            return Ok(());
-        };
-        if claimed == computed {
-            return Ok(());
+    /// From `Content-MD5`, the checksum headers, the announced trailer and the named algorithm.
+    pub fn of(head: &Head) -> S3Result<Self> {
+        let mut stated: Vec<(Algorithm, Option<String>)> = ALL
+            .into_iter()
+            .filter_map(|algorithm| Some((algorithm, Some(head.header(&algorithm.header())?))))
+            .collect();
+        if let Some(name) = head.header("x-amz-trailer") {
+            let unsupported = || not_implemented(format!("The trailer `{name}` is not supported."));
+            stated.push((Algorithm::of_header(&name).ok_or_else(unsupported)?, None));
         }
-        let name = algorithm.name();
-        let sentence = format!("The {name} you specified did not match the calculated checksum.");
-        Err(S3Error::with_message(S3ErrorCode::BadDigest, sentence))
+        if stated.len() > 1 {
+            return Err(invalid_request("A request may have only one x-amz-checksum- header or trailer."));
+        }
+        let named = head.header("x-amz-sdk-checksum-algorithm").or_else(|| head.header("x-amz-checksum-algorithm"));
+        let named = named.as_deref().map(Algorithm::parse).transpose()?;
+        // A checksum takes precedence over the named algorithm, as on AWS.
+        Ok(match stated.pop() {
+            Some((algorithm, value)) => {
+                Self { algorithm: Some(algorithm), in_trailer: value.is_none(), value, ..Self::md5_of(head)? }
+            }
+            None => Self { algorithm: named, ..Self::md5_of(head)? },
+        })
+    }
+
+    /// Refuses a body that does not match. `digests` must have a checksum of the claim's algorithm.
+    pub fn verify(&self, digests: &Digests, trailers: &Trailers) -> S3Result<()> {
+        if self.md5.is_some_and(|md5| md5 != digests.md5) {
+            return Err(refuse(
+                S3ErrorCode::BadDigest,
+                "The Content-MD5 you specified did not match what we received.",
+            ));
+        }
+        let announced = self.algorithm.filter(|_| self.in_trailer).map(Algorithm::header);
+        if !trailers.keys().eq(&announced) {
+            return Err(invalid_request("The body's trailers are not those that x-amz-trailer announces."));
+        }
+        match (self.value.as_ref().or(trailers.values().next()), &digests.checksum) {
+            (Some(claimed), Some(computed)) => computed.verify(claimed),
+            _ => Ok(()),
+        }
     }
 }
 
-/// The claim of an input that has the five fields.
-macro_rules! claim_of {
-    ($input:expr, $named:expr, $trailer:expr) => {
-        $crate::checksum::Claim::new(
-            [
-                ($crate::checksum::Algorithm::Crc32, $input.checksum_crc32.take()),
-                ($crate::checksum::Algorithm::Crc32c, $input.checksum_crc32c.take()),
-                ($crate::checksum::Algorithm::Crc64Nvme, $input.checksum_crc64nvme.take()),
-                ($crate::checksum::Algorithm::Sha1, $input.checksum_sha1.take()),
-                ($crate::checksum::Algorithm::Sha256, $input.checksum_sha256.take()),
-            ],
-            $named,
-            $trailer,
-        )
-    };
+impl Checksum {
+    /// The value without the number of parts.
+    pub fn digest(&self) -> &str {
+        self.value.split('-').next().unwrap_or_default()
+    }
+
+    /// Clients state a composite checksum with or without the number of parts.
+    pub fn verify(&self, claimed: &str) -> S3Result<()> {
+        if claimed == self.value || claimed == self.digest() {
+            return Ok(());
+        }
+        let message = format!("The {} you specified did not match the calculated checksum.", self.algorithm.name());
+        Err(refuse(S3ErrorCode::BadDigest, message))
+    }
+}
+
+impl Scope {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Whole => "FULL_OBJECT",
+            Self::Composite => "COMPOSITE",
+        }
+    }
 }
 
 /// Puts a checksum into an output that has the five fields.
@@ -249,7 +281,7 @@ macro_rules! show_checksum {
     };
 }
 
-pub(crate) use {claim_of, show_checksum};
+pub(crate) use show_checksum;
 
 #[cfg(test)]
 mod tests {
@@ -290,18 +322,18 @@ mod tests {
     }
 
     #[test]
-    fn claims_are_single_and_verified() {
-        let none = || ALL.map(|algorithm| (algorithm, None));
-        let trailer = Claim::new(none(), Some("CRC32"), Some("x-amz-checksum-crc32c")).unwrap();
-        assert_eq!(trailer, Claim { algorithm: Some(Algorithm::Crc32c), value: None });
-        let computed = (Algorithm::Crc32c, "AAAA".to_owned());
-        assert!(trailer.verify(Some(&computed), Some("AAAA")).is_ok());
-        let refused = trailer.verify(Some(&computed), Some("AAAB")).unwrap_err();
-        assert_eq!(*refused.code(), S3ErrorCode::BadDigest);
-        let mut two = none();
-        two[0].1 = Some("AAAA".to_owned());
-        two[1].1 = Some("AAAA".to_owned());
-        assert!(Claim::new(two, None, None).is_err());
-        assert!(Claim::new(none(), Some("MD4"), None).is_err());
+    fn a_stated_checksum_is_always_verified() {
+        let claim = |headers: &[(&str, &str)]| Claim::of(&Head::for_test("PUT", "/b/k", headers));
+        let checksum = Checksum { algorithm: Algorithm::Crc32c, scope: Scope::Whole, value: "AAAA".to_owned() };
+        let digests = Digests { size: 0, md5: [0; 16], checksum: Some(checksum) };
+        let trailers = |value: &str| Trailers::from([("x-amz-checksum-crc32c".to_owned(), value.to_owned())]);
+        let announced = claim(&[("x-amz-trailer", "x-amz-checksum-crc32c")]).unwrap();
+        assert!(announced.verify(&digests, &trailers("AAAA")).is_ok());
+        assert_eq!(*announced.verify(&digests, &trailers("AAAB")).unwrap_err().code(), S3ErrorCode::BadDigest);
+        assert!(announced.verify(&digests, &Trailers::new()).is_err(), "the trailer is missing");
+        assert!(claim(&[]).unwrap().verify(&digests, &trailers("AAAA")).is_err(), "the trailer is not announced");
+        assert!(claim(&[("x-amz-checksum-crc32", "AAAA"), ("x-amz-checksum-sha1", "AAAA")]).is_err());
+        assert!(claim(&[("x-amz-sdk-checksum-algorithm", "MD4")]).is_err());
+        assert!(claim(&[("x-amz-trailer", "x-amz-checksum-md4")]).is_err());
     }
 }

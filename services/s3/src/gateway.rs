@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use client::{Cluster, Error, OpBuilder, Result};
+use client::{Cluster, Error, Result};
 use s3s::S3Result;
 use tokio::task::JoinHandle;
 
@@ -11,12 +11,13 @@ use client::classes::s3_index::{Change, Condition, Content, DELETE_KEYS_MAX, Out
 use crate::{
     blobs::Blobs,
     buckets::{Bucket, Buckets},
+    cors::Rule,
     errors::{no_such_bucket, of_cluster, refuse},
     garbage::{Collected, Collector, Grace},
     index::{Listing, ListingQuery, Seen},
     ledger::Ledger,
     metrics::Metrics,
-    pools::Pools,
+    pools::{Pools, provide_object},
     sweep::{Sweeper, Swept},
     users::Users,
 };
@@ -31,6 +32,9 @@ const GARBAGE_GRACE: Duration = Duration::from_secs(300);
 /// Times that a request begins again because its bucket was removed and made anew, or its object was replaced under
 /// its reader, before it says so.
 pub(crate) const BEGINNINGS_MAX: usize = 8;
+
+/// Bytes of keys in one index operation. An operation that uses the reserve of a full cluster is limited in size.
+const DELETE_BYTES_MAX: usize = 128 << 10;
 
 /// The region that a gateway shows unless told otherwise.
 pub const REGION_DEFAULT: &str = "us-east-1";
@@ -64,7 +68,7 @@ impl Gateway {
     pub async fn open(cluster: Cluster, settings: Settings) -> Result<Arc<Self>> {
         let pools = Pools::open(&cluster).await?;
         let writers = pools.meta.object("writers");
-        writers.operate(OpBuilder::new().create()).await.map_err(|failure| failure.error)?;
+        provide_object(&writers).await?;
         let ledger =
             Arc::new(Ledger::new(writers, settings.name.clone(), settings.endpoint.clone(), cluster.client_id().0));
         Ok(Arc::new(Self {
@@ -78,6 +82,11 @@ impl Gateway {
             cluster,
             pools,
         }))
+    }
+
+    /// Unique among all gateways that ever ran on the cluster.
+    pub fn client_id(&self) -> u64 {
+        self.cluster.client_id().0
     }
 
     /// Gateways that have written themselves down, the newest last.
@@ -107,9 +116,14 @@ impl Gateway {
         interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             interval.tick().await;
+            if !self.ledger.is_renewed() {
+                // An unchanged record proves nothing while records cannot be written.
+                sweeper = self.sweeper(self.settings.name.clone());
+                continue;
+            }
             match sweeper.round(&self.buckets, &self.blobs).await {
                 Ok(swept) => self.metrics.swept.add(swept.removed),
-                Err(error) => tracing::warn!(%error, "the sweep behind dead gateways did not end"),
+                Err(error) => tracing::warn!(%error, "the orphan scan failed"),
             }
         }
     }
@@ -121,7 +135,7 @@ impl Gateway {
             interval.tick().await;
             match self.collect(Grace::After(GARBAGE_GRACE)).await {
                 Ok(_) => {}
-                Err(error) => tracing::warn!(%error, "garbage was not all collected"),
+                Err(error) => tracing::warn!(%error, "garbage collection failed"),
             }
         }
     }
@@ -162,12 +176,29 @@ impl Gateway {
 
     /// A bucket that this user may use.
     pub async fn bucket(&self, name: &str, user: &str) -> S3Result<Bucket> {
-        let bucket = self.buckets.find(name).await.map_err(of_cluster)?;
+        let mut bucket = self.buckets.find(name).await.map_err(of_cluster)?;
+        if bucket.as_ref().is_some_and(|bucket| bucket.owner != user) {
+            // The cached bucket may have been removed, and its name reused, through another gateway.
+            bucket = self.buckets.look(name).await.map_err(of_cluster)?;
+        }
         let bucket = bucket.ok_or_else(no_such_bucket)?;
         if bucket.owner != user {
             return Err(refuse(s3s::S3ErrorCode::AccessDenied, "Access Denied"));
         }
         Ok(bucket)
+    }
+
+    /// A bucket's CORS rules. Empty when the bucket has none or does not exist.
+    pub async fn cors_rules(&self, name: &str) -> Result<Vec<Rule>> {
+        let Some(bucket) = self.buckets.find(name).await? else { return Ok(Vec::new()) };
+        if let Seen::Open(rules) = self.buckets.index(&bucket).cors_rules().await? {
+            return Ok(rules);
+        }
+        let Some(bucket) = self.buckets.look(name).await? else { return Ok(Vec::new()) };
+        match self.buckets.index(&bucket).cors_rules().await? {
+            Seen::Open(rules) => Ok(rules),
+            Seen::Closed(_) | Seen::Gone => Ok(Vec::new()),
+        }
     }
 
     /// Called when a bucket's index is closed or gone. What holds is what the list of buckets says now: this bucket is
@@ -251,7 +282,9 @@ impl Gateway {
             by_shard.entry(index.shard_of(key)).or_default().push(at);
         }
         for (shard, places) in by_shard {
-            for places in places.chunks(DELETE_KEYS_MAX) {
+            let size = |at: &usize| keys[*at].0.len() + keys[*at].1.matches.as_ref().map_or(0, String::len) + 16;
+            let batch = DELETE_BYTES_MAX / places.iter().map(size).max().unwrap_or(1);
+            for places in places.chunks(batch.clamp(1, DELETE_KEYS_MAX)) {
                 let change = Change::Delete { keys: places.iter().map(|at| keys[*at].clone()).collect() };
                 match index.change_shard(shard, change).await.map_err(of_cluster)? {
                     Seen::Open(found) => {
@@ -271,5 +304,5 @@ impl Gateway {
 
 /// The bucket or the object changes faster than the request looks.
 pub(crate) fn busy() -> s3s::S3Error {
-    refuse(s3s::S3ErrorCode::SlowDown, "The bucket or the object is being changed. Please try again.")
+    refuse(s3s::S3ErrorCode::SlowDown, "The bucket or object is being changed concurrently. Try again.")
 }

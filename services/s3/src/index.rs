@@ -2,20 +2,26 @@
 
 mod merge;
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
-use client::{Error, ErrorKind, Object, Pool, Result};
+use client::{Comparison, Error, ErrorKind, Object, OpBuilder, OpSuccess, Pool, Result, SubOpResult};
 use futures::future::try_join_all;
 
 use client::classes::s3_index::{
-    CHANGE, CLASS, Change, Content, GARBAGE_PREFIX, Garbage, Outcome, PAGE_ITEMS_MAX, SHARD_KEY, Shard, Tag,
+    CHANGE, CLASS, Change, Condition, Content, GARBAGE_PREFIX, Garbage, Outcome, PAGE_ITEMS_MAX, SHARD_KEY, Shard, Tag,
     UPLOAD_PREFIX, Upload, decode, encode, entry_key, part_number, part_prefix, upload_key,
 };
 
+use crate::cors::Rule;
 pub(crate) use merge::{Listing, ListingQuery};
 
 /// Shards of a new bucket: several times the OSDs of a small cluster, so that writers to one bucket seldom wait for
 /// each other, and few enough that a listing asks all of them.
 pub(crate) const SHARDS_DEFAULT: u32 = 11;
+
+/// The omap key of a bucket's CORS rules, in its first shard. The index class does not use keys that begin with `c`.
+const CORS_KEY: &[u8] = b"cors";
 
 /// A bucket's index.
 #[derive(Debug, Clone)]
@@ -79,22 +85,62 @@ impl Index {
             Seen::Closed(removal) => return Ok(Seen::Closed(removal)),
             Seen::Gone => return Ok(Seen::Gone),
         };
-        outcomes.pop().map(Seen::Open).ok_or_else(|| Error::internal("the bucket's index answered nothing"))
+        outcomes.pop().map(Seen::Open).ok_or_else(|| Error::internal("the bucket index returned no result"))
     }
 
-    /// Changes a shard.
+    /// Changes a shard. On a full cluster, changes that belong to a deletion succeed and the others fail with `Full`.
     pub async fn change_shard(&self, shard: u32, change: Change) -> Result<Seen<Vec<Outcome>>> {
-        match self.shard(shard).call(CLASS, CHANGE, encode(&change)).await {
-            Ok(output) => {
-                let outcomes: Vec<Outcome> = decode(&output)?;
+        let operation = OpBuilder::new().call(CLASS, CHANGE, encode(&change)).full_try();
+        let operation = match change {
+            Change::Delete { .. } | Change::Abort { .. } | Change::Close(_) | Change::Open(_) => {
+                operation.use_reserve()
+            }
+            Change::Make | Change::Put { .. } | Change::Begin(_) | Change::PutPart { .. } | Change::Complete { .. } => {
+                operation
+            }
+        };
+        match self.shard(shard).operate(operation).await {
+            Ok(success) => {
+                let outcomes = outcomes(&success)?;
                 match outcomes[..] {
                     [Outcome::Closed(removal)] => Ok(Seen::Closed(removal)),
                     _ => Ok(Seen::Open(outcomes)),
                 }
             }
-            Err(error) if error.kind == ErrorKind::NotFound => Ok(Seen::Gone),
-            Err(error) => Err(error),
+            Err(failure) if failure.error.kind == ErrorKind::NotFound => Ok(Seen::Gone),
+            Err(failure) => Err(failure.into()),
         }
+    }
+
+    /// Replaces an entry by one with the same data, if it is still `old` in every field. Otherwise returns `Changed`.
+    pub async fn update(&self, key: &[u8], old: &Content, entry: Content, condition: Condition) -> Result<Outcome> {
+        let change = Change::Put { key: key.to_vec(), entry, condition };
+        let operation = OpBuilder::new().compare_omap(entry_key(key), Comparison::Equal, encode(old));
+        match self.shard(self.shard_of(key)).operate(operation.call(CLASS, CHANGE, encode(&change)).full_try()).await {
+            Ok(success) => {
+                outcomes(&success)?.pop().ok_or_else(|| Error::internal("the bucket index returned no result"))
+            }
+            Err(failure) if failure.step == Some(0) || failure.error.kind == ErrorKind::NotFound => {
+                Ok(Outcome::Changed)
+            }
+            Err(failure) => Err(failure.into()),
+        }
+    }
+
+    pub async fn cors_rules(&self) -> Result<Seen<Vec<Rule>>> {
+        let values = self.values(0, vec![CORS_KEY.to_vec()]).await?;
+        values.and_then(|mut values| values.pop().flatten().map_or_else(|| Ok(Vec::new()), |bytes| decode(&bytes)))
+    }
+
+    /// An empty list removes the rules. `NotFound` when the bucket has been removed.
+    pub async fn set_cors_rules(&self, rules: &[Rule]) -> Result<()> {
+        let operation = OpBuilder::new().assert_exists().full_try();
+        let operation = match rules {
+            [] => operation.omap_remove([CORS_KEY]),
+            rules => operation.omap_set(BTreeMap::from([(CORS_KEY.to_vec(), encode(&rules))])),
+        };
+        self.shard(0).operate(operation).await?;
+        Ok(())
     }
 
     /// Makes all shards.
@@ -167,6 +213,14 @@ impl Index {
             found => found?,
         };
         found.get(SHARD_KEY).map(|record| decode(record)).transpose()
+    }
+}
+
+/// The outcomes of an operation that ends with a call of [`CHANGE`].
+fn outcomes(success: &OpSuccess) -> Result<Vec<Outcome>> {
+    match success.results.last() {
+        Some(SubOpResult::Data(output)) => decode(output),
+        _ => Err(Error::internal("the bucket index returned no result")),
     }
 }
 

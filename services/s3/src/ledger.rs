@@ -18,9 +18,11 @@ use std::{
 };
 
 use bytes::Bytes;
-use client::{Error, ErrorKind, Object, Result};
+use client::{Error, ErrorKind, Object, OpBuilder, Result};
 use serde::{Deserialize, Serialize};
+use telemetry::clock::boot_clock_now;
 use tokio::sync::Notify;
+use types::Time;
 
 use client::classes::s3_index::{Tag, decode, encode};
 
@@ -29,6 +31,9 @@ use client::classes::s3_index::{Tag, decode, encode};
 const RANGE_TAGS: u64 = 1024;
 /// How often the record is renewed, so that others see that the gateway lives.
 pub(crate) const BEAT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// After this long without a reply to a renewal, the gateway reports itself as unhealthy.
+const RENEWAL_AGE_MAX: Duration = Duration::from_secs(20);
 
 /// What a gateway writes down of itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,6 +65,8 @@ pub(crate) struct Ledger {
     writing: tokio::sync::Mutex<u64>,
     /// More tags are wanted soon.
     low: Notify,
+    /// When the cluster last replied to a write of the record, and whether it had space for the record.
+    last_reply: Mutex<(Time, bool)>,
 }
 
 #[derive(Debug, Default)]
@@ -117,6 +124,7 @@ impl Ledger {
             state: Mutex::new(State { next: 1, ranges: BTreeMap::new() }),
             writing: tokio::sync::Mutex::new(0),
             low: Notify::new(),
+            last_reply: Mutex::new((boot_clock_now(), true)),
         }
     }
 
@@ -165,7 +173,23 @@ impl Ledger {
         };
         let record = WriterRecord { name: self.name.clone(), endpoint: self.endpoint.clone(), beat: *beat, ranges };
         let entries = BTreeMap::from([(record_key(self.writer), encode(&record))]);
-        self.object.omap_set(entries).await
+        // A gateway must stay alive on a full cluster, and removing a bucket needs a tag.
+        let written = self.object.operate(OpBuilder::new().omap_set(entries).use_reserve().full_try()).await;
+        let written = written.map(drop).map_err(Error::from);
+        if written.as_ref().err().is_none_or(|error| error.kind == ErrorKind::Full) {
+            *self.last_reply.lock().unwrap_or_else(PoisonError::into_inner) = (boot_clock_now(), written.is_ok());
+        }
+        written
+    }
+
+    /// Whether the cluster has recently replied to this gateway.
+    pub fn reaches_cluster(&self) -> bool {
+        boot_clock_now().since(self.last_reply.lock().unwrap_or_else(PoisonError::into_inner).0) < RENEWAL_AGE_MAX
+    }
+
+    /// Whether this gateway can renew its record. If it cannot, other gateways probably cannot either.
+    pub fn is_renewed(&self) -> bool {
+        self.reaches_cluster() && self.last_reply.lock().unwrap_or_else(PoisonError::into_inner).1
     }
 
     /// Renews the record for as long as the gateway lives. Ends with an error when the cluster refuses this gateway:
@@ -183,7 +207,7 @@ impl Ledger {
             };
             match written {
                 Err(error) if error.kind == ErrorKind::Denied => return error.context("renew the gateway's record"),
-                Err(error) => tracing::warn!(%error, "the gateway's record was not renewed"),
+                Err(error) => tracing::warn!(%error, "cannot renew the gateway's record"),
                 Ok(()) => {}
             }
         }
@@ -227,7 +251,7 @@ impl Lease {
 
 /// A record of another gateway.
 pub(crate) fn decode_record(key: &[u8], value: &Bytes) -> Result<(u64, WriterRecord)> {
-    let writer = key.try_into().map_err(|_| Error::damaged("a gateway's record has no gateway's number as its key"))?;
+    let writer = key.try_into().map_err(|_| Error::damaged("the key of a gateway record is not a client id"))?;
     Ok((u64::from_be_bytes(writer), decode(value)?))
 }
 

@@ -1,23 +1,23 @@
-//! The S3 gateway: buckets and objects of Amazon's protocol on pools of the cluster.
+//! The S3 gateway: serves the Amazon S3 protocol from pools of the cluster.
 //!
 //! ```text
-//! server ── the protocol library ── service ── gateway ┬ buckets, users      .s3.meta
-//!                                                      ├ index              .s3.index
-//!                                                      └ blobs, ledger        .s3.data
+//! server ── pipeline ── the protocol library ── service ── gateway ┬ buckets, users, ledger   .s3.meta
+//!           (auth, form, payload, cors)         (parameters)       ├ index                    .s3.index
+//!                                                                  └ blobs                    .s3.data
 //! ```
-//! A PUT writes its bytes under a tag that nobody else has, and then tells the bucket's index, in one transaction that
-//! also lists the replaced data as garbage. A GET asks the index, then reads. So what is listed is whole, and what
-//! nobody lists is either garbage, which is collected, or was left half written by a gateway that died, which a sweep
-//! finds by the tags that every gateway writes down before it uses them.
+//! A PUT writes its data under a unique tag and then updates the bucket index, in one transaction that also records the
+//! replaced data as garbage. A GET reads the index and then the data. Data that the index does not reference is either
+//! garbage, which is collected, or an orphan of a dead gateway, which is found through the gateway's ledger.
 //!
-//! Owns: S3's rules, where an object's bytes are, users and their keys. Does not know: how the cluster keeps objects.
+//! Owns: the rules of S3, the layout of object data, users and their keys. Does not know: how the cluster stores
+//! objects.
 //!
 //! Invariants
-//! 1. What is listed is there, whole, and equal to what was put.
-//! 2. A request that was answered with success is durable; changes of one key are linearizable, whichever gateway
-//!    makes them.
-//! 3. Memory does not grow with the size of an object.
-//! 4. Secrets are shown by nothing but the commands that exist to show them.
+//! 1. A listed object is complete and equal to what was uploaded.
+//! 2. An acknowledged change is durable. Changes of one key are linearizable across all gateways.
+//! 3. Memory does not grow with the size of an object, and no request waits for memory that another request holds.
+//! 4. Every S3 header and query parameter of a request is either implemented or refused.
+//! 5. Secrets are shown only by the commands that exist to show them.
 
 mod admin;
 mod administration;
@@ -27,16 +27,29 @@ mod blobs;
 mod body;
 mod buckets;
 mod checksum;
+mod cors;
 mod errors;
+mod form;
 mod garbage;
 mod gateway;
+#[cfg(test)]
+mod golden;
+mod head;
 mod index;
 mod ledger;
+mod memory;
 mod metrics;
+#[cfg(test)]
+mod mutations;
+mod parameters;
+mod payload;
+mod pipeline;
 mod pools;
+mod request;
 mod server;
 mod service;
 mod sweep;
+mod tags;
 mod times;
 mod users;
 
@@ -44,6 +57,6 @@ pub use administration::{Administration, BucketUsage, Collection};
 pub use buckets::Bucket;
 pub use garbage::Collected;
 pub use gateway::{REGION_DEFAULT, Settings};
-pub use server::{Server, listen};
+pub use server::{Certificate, HttpOptions, Server, listen};
 pub use sweep::Swept;
-pub use users::{User, UserKey, Users};
+pub use users::{GivenKey, Profile, User, UserKey, Users};

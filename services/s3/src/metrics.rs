@@ -1,6 +1,6 @@
 //! What the gateway counts.
 
-use std::time::Duration;
+use std::{sync::Mutex, time::Duration};
 
 use telemetry::{Counter, CounterBy, Gauge, Histogram, MetricRegistry, exponential_buckets};
 
@@ -18,6 +18,8 @@ pub(crate) struct Metrics {
     pub sent: Counter,
     pub latency: Histogram,
     pub connections: Gauge,
+    /// The value of `connections`.
+    pub open_connections: Mutex<i32>,
     pub broken_connections: Counter,
     pub garbage_removed: Counter,
     pub garbage_waiting: Gauge,
@@ -28,26 +30,31 @@ impl Default for Metrics {
     fn default() -> Self {
         let registry = MetricRegistry::new("ika_s3");
         Self {
-            requests: registry.counter_by("requests", "", "operation", "Requests of known users that were answered."),
-            errors: registry.counter_by("errors", "", "code", "Those that were refused, by S3's error code."),
-            responses: registry.counter_by("responses", "", "status", "All answers by their HTTP status."),
-            received: registry.counter("received", "bytes", "Bytes of objects that came in."),
-            sent: registry.counter("sent", "bytes", "Bytes of objects that answers promised."),
+            requests: registry.counter_by("requests", "", "operation", "Authenticated requests by operation."),
+            errors: registry.counter_by("errors", "", "code", "Authenticated requests that failed, by S3 error code."),
+            responses: registry.counter_by("responses", "", "status", "Responses by HTTP status."),
+            received: registry.counter("received", "bytes", "Bytes of object data received."),
+            sent: registry.counter("sent", "bytes", "Bytes of object data in responses."),
             latency: registry.histogram(
                 "request_latency",
                 "seconds",
                 exponential_buckets(LATENCY_FIRST, 2.0, 18),
-                "Time from a request's head to its answer's head.",
+                "Time from the start of an operation to its response headers.",
             ),
-            connections: registry.gauge("connections", "", "Connections that are open."),
+            connections: registry.gauge("connections", "", "Open connections."),
+            open_connections: Mutex::new(0),
             broken_connections: registry.counter(
                 "broken_connections",
                 "",
-                "Connections whose other side spoke no HTTP, took too long or left in the middle.",
+                "Connections that ended with a protocol error, a timeout or a reset.",
             ),
-            garbage_removed: registry.counter("garbage_removed", "", "Replaced or deleted data that was removed."),
-            garbage_waiting: registry.gauge("garbage_waiting", "", "Replaced or deleted data that is still there."),
-            swept: registry.counter("swept", "", "Half-written data of gateways that died, removed."),
+            garbage_removed: registry.counter(
+                "garbage_removed",
+                "",
+                "Replaced or deleted objects and parts whose data was removed.",
+            ),
+            garbage_waiting: registry.gauge("garbage_waiting", "", "Garbage records waiting for their grace period."),
+            swept: registry.counter("swept", "", "Orphaned uploads of dead gateways that were removed."),
             registry,
         }
     }
@@ -133,7 +140,7 @@ mod tests {
         let older = metrics.render(Format::accepted(Some("text/plain")));
         for line in [
             "# TYPE ika_s3_requests_total counter",
-            "# HELP ika_s3_requests_total Requests of known users that were answered.",
+            "# HELP ika_s3_requests_total Authenticated requests by operation.",
             "ika_s3_requests_total{operation=\"PutObject\"} 1",
             "ika_s3_errors_total{code=\"NoSuchBucket\"} 1",
             "# TYPE ika_s3_request_latency_seconds histogram",

@@ -1,6 +1,6 @@
 //! The three pools that the gateway keeps everything in.
 
-use client::{Cluster, CommandArguments, Pool, Result};
+use client::{Cluster, CommandArguments, ErrorKind, Object, OpBuilder, Pool, Result};
 
 /// Users, buckets, gateways that write.
 const META: &str = ".s3.meta";
@@ -33,6 +33,17 @@ impl Pools {
             index: provide(cluster, INDEX, INDEX_PG_NUM).await?,
             data: provide(cluster, DATA, DATA_PG_NUM).await?,
         })
+    }
+}
+
+/// Creates an object of the meta pool unless it exists. Works on a full cluster.
+pub(crate) async fn provide_object(object: &Object) -> Result<()> {
+    match object.stat().await {
+        Err(error) if error.kind == ErrorKind::NotFound => {
+            object.operate(OpBuilder::new().create().use_reserve().full_try()).await?;
+            Ok(())
+        }
+        found => found.map(drop),
     }
 }
 

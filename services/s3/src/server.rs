@@ -1,181 +1,189 @@
-//! The gateway as a server: connections in, answers out, an orderly end.
+//! The gateway's HTTP server: accepts connections, limits them, and shuts down in order.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+mod socket;
+mod tls;
+
+use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use client::Cluster;
-use futures::{FutureExt, future::BoxFuture};
 use hyper::{Response, body::Incoming, server::conn::http1, service::service_fn};
-use hyper_util::{rt::TokioIo, rt::TokioTimer, server::graceful::GracefulShutdown};
-use s3s::{
-    config::{S3Config, StaticConfigProvider},
-    service::{S3Service, S3ServiceBuilder},
+use hyper_util::{
+    rt::{TokioIo, TokioTimer},
+    server::graceful::{GracefulShutdown, Watcher},
 };
+use s3s::StdError;
 use telemetry::clock::{boot_clock_now, instant_of};
 use tokio::{
+    io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
-    sync::Semaphore,
+    sync::{OwnedSemaphorePermit, Semaphore},
+    task::JoinSet,
 };
 
 use crate::{
-    auth::Keys,
     gateway::{Gateway, Settings},
+    memory::PRIVATE_BYTES,
     metrics::Format,
-    service::Service,
+    pipeline::{Connection, Pipeline},
+    times::within,
 };
+use socket::Socket;
+pub use tls::Certificate;
 
-/// Open connections; more wait to be accepted. Each costs some tens of KiB, and what its request holds of the budgets.
-const CONNECTIONS_MAX: usize = 2048;
-/// Readers of metrics at once; more wait to be accepted. There are a few, and each comes every some seconds.
+/// Concurrent connections for metrics; more wait to be accepted.
 const READERS_MAX: usize = 64;
-/// How long a client may take for the head of a request.
+/// How long a reader of metrics may take to send a request's headers.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long nothing is accepted after an accept that failed, as it does when all files are open.
+/// Headers of one request. 2 KiB of user metadata can take several hundred.
+const HEADERS_MAX: usize = 500;
+/// The pause after a failed accept, which happens when the process has no file descriptor left.
 const ACCEPT_REST: Duration = Duration::from_millis(100);
-/// How long requests under way may take when the gateway ends.
-const FAREWELL_TIMEOUT: Duration = Duration::from_secs(20);
-/// Bytes of a form upload: its body is held in memory.
-const FORM_BYTES_MAX: u64 = 16 << 20;
-/// Bytes of a request's XML: a thousand keys of 1,024 bytes, escaped.
-const XML_BYTES_MAX: usize = 8 << 20;
+/// How long running requests may take when the gateway shuts down.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// How clients reach a gateway.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct HttpOptions {
+    /// With a certificate, the gateway serves HTTPS only.
+    pub certificate: Option<Certificate>,
+    /// Host names of the gateway besides `localhost` and that of its endpoint. `BUCKET.DOMAIN` addresses a bucket.
+    pub domains: Vec<String>,
+    /// Whether `X-Forwarded-Host` replaces the `Host` header.
+    pub behind_proxy: bool,
+    /// How long a client may neither send nor receive before it is disconnected.
+    pub idle_timeout: Duration,
+    /// Open connections; more wait to be accepted.
+    pub connections_max: usize,
+}
+
+impl Default for HttpOptions {
+    fn default() -> Self {
+        Self {
+            certificate: None,
+            domains: Vec::new(),
+            behind_proxy: false,
+            idle_timeout: Duration::from_secs(60),
+            connections_max: 2048,
+        }
+    }
+}
 
 /// A gateway that is connected to its cluster.
 #[derive(Debug, Clone)]
 pub struct Server {
     pub(crate) gateway: Arc<Gateway>,
+    options: Arc<HttpOptions>,
 }
 
 impl Server {
-    /// Makes the pools where they are missing.
+    /// Creates the gateway's pools if they are missing.
     pub async fn open(cluster: Cluster, settings: Settings) -> client::Result<Self> {
-        Ok(Self { gateway: Gateway::open(cluster, settings).await? })
+        Ok(Self { gateway: Gateway::open(cluster, settings).await?, options: Arc::default() })
     }
 
-    /// Serves until `shutdown` ends; then requests under way are finished. Metrics are served where a listener for
-    /// them is given.
+    /// Replaces the default options.
+    #[must_use]
+    pub fn with_options(self, options: HttpOptions) -> Self {
+        Self { options: Arc::new(options), ..self }
+    }
+
+    /// Serves until `shutdown` completes, then finishes the running requests. Serves metrics if given a listener for
+    /// them.
     ///
     /// # Errors
-    /// When the cluster refuses this gateway: another took it for dead.
+    /// `Denied` when another gateway considered this one dead and blocklisted it.
     pub async fn run(
         &self,
         listener: TcpListener,
         metrics: Option<TcpListener>,
         shutdown: impl Future<Output = ()>,
     ) -> client::Result<()> {
-        let service = self.service();
+        let pipeline = Arc::new(Pipeline::new(Arc::clone(&self.gateway), &self.options));
         let graceful = GracefulShutdown::new();
-        let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-        let metrics = metrics.map(|listener| tokio::spawn(serve_metrics(listener, Arc::clone(&self.gateway))));
-        let running = self.gateway.run();
-        tokio::pin!(shutdown, running);
-        let outcome = loop {
+        let slots = Arc::new(Semaphore::new(self.options.connections_max));
+        // Dropping the set ends its tasks.
+        let mut background = JoinSet::new();
+        if let Some(listener) = metrics {
+            background.spawn(serve_metrics(listener, Arc::clone(&self.gateway)));
+        }
+        if let Some(certificate) = self.options.certificate.clone() {
+            background.spawn(certificate.reload_on_change());
+        }
+        let mut running = Box::pin(self.gateway.run());
+        tokio::pin!(shutdown);
+        loop {
             let accepted = async {
-                let place = Arc::clone(&connections).acquire_owned().await;
-                (listener.accept().await, place)
+                let slot = Arc::clone(&slots).acquire_owned().await.expect("the semaphore is never closed");
+                (listener.accept().await, slot)
             };
             tokio::select! {
-                () = &mut shutdown => break Ok(()),
-                error = &mut running => break Err(error),
-                (accepted, place) = accepted => match accepted {
+                () = &mut shutdown => break,
+                error = &mut running => return Err(error),
+                (accepted, slot) = accepted => match accepted {
                     Ok((stream, _)) => {
-                        prepare(&stream);
-                        let connection = connection(stream, service.clone());
-                        let watched = graceful.watch(connection);
-                        let gateway = Arc::clone(&self.gateway);
-                        let open = Arc::clone(&connections);
-                        tokio::spawn(async move {
-                            gateway.note_connections(CONNECTIONS_MAX - open.available_permits());
-                            if let Err(error) = watched.await {
-                                gateway.note_broken(&error);
-                            }
-                            drop(place);
-                            gateway.note_connections(CONNECTIONS_MAX - open.available_permits());
-                        });
+                        tokio::spawn(self.clone().serve(stream, slot, Arc::clone(&pipeline), graceful.watcher()));
                     }
-                    // Too many open files, say: those that are open go on.
                     Err(error) => {
-                        tracing::warn!(%error, "a connection was not accepted");
+                        tracing::warn!(%error, "cannot accept a connection");
                         rest().await;
                     }
                 },
             }
-        };
+        }
         drop(listener);
-        if outcome.is_ok() {
-            let deadline = instant_of(boot_clock_now() + FAREWELL_TIMEOUT);
-            if tokio::time::timeout_at(deadline.into(), graceful.shutdown()).await.is_err() {
-                tracing::warn!("some requests were not finished");
-            }
-            // What is left of the ledger is found by another gateway: a cluster that lets writes wait holds nobody up.
-            match tokio::time::timeout_at(deadline.into(), self.gateway.ledger.close()).await {
-                Ok(closed) => closed?,
-                Err(_) => tracing::warn!("the ledger was not closed: the cluster lets writes wait"),
-            }
+        let deadline = instant_of(boot_clock_now() + SHUTDOWN_TIMEOUT).into();
+        // The heartbeat continues meanwhile. It may hold the ledger's lock, so it must not be left suspended.
+        tokio::select! {
+            error = running => return Err(error),
+            finished = tokio::time::timeout_at(deadline, graceful.shutdown()) => if finished.is_err() {
+                tracing::warn!("shutting down with unfinished requests");
+            },
         }
-        if let Some(metrics) = metrics {
-            metrics.abort();
+        tokio::time::timeout_at(deadline, self.gateway.ledger.close()).await.unwrap_or_else(|_| {
+            tracing::warn!("the gateway's record was not removed in time; another gateway will remove it");
+            Ok(())
+        })
+    }
+
+    async fn serve(self, stream: TcpStream, slot: OwnedSemaphorePermit, pipeline: Arc<Pipeline>, watcher: Watcher) {
+        self.gateway.note_connection(1);
+        let connection = Connection { slot: Arc::new(slot), unread: Arc::default() };
+        let timeout = self.options.idle_timeout;
+        let socket = Socket::new(stream, timeout, Arc::clone(&connection.unread));
+        let outcome = match &self.options.certificate {
+            None => serve_http(socket, connection, pipeline, watcher, timeout).await,
+            Some(certificate) => match within(timeout, certificate.acceptor().accept(socket)).await {
+                Some(Ok(stream)) => serve_http(stream, connection, pipeline, watcher, timeout).await,
+                Some(Err(error)) => Err(error.into()),
+                None => Err("the TLS handshake timed out".into()),
+            },
+        };
+        if let Err(error) = outcome {
+            self.gateway.note_broken(&error);
         }
-        outcome
-    }
-
-    fn service(&self) -> Counted {
-        let keys = Keys::new(self.gateway.users.clone());
-        let mut builder = S3ServiceBuilder::new(Service { gateway: Arc::clone(&self.gateway), keys: keys.clone() });
-        let mut config = S3Config::default();
-        config.post_object_max_file_size = FORM_BYTES_MAX;
-        config.xml_max_body_size = XML_BYTES_MAX;
-        builder.set_config(Arc::new(StaticConfigProvider::new(Arc::new(config))));
-        builder.set_auth(keys);
-        Counted { service: builder.build(), gateway: Arc::clone(&self.gateway) }
+        self.gateway.note_connection(-1);
     }
 }
 
-/// The protocol library, with what it leaves out: a count of all its answers, since it refuses a wrong signature before
-/// any operation hears of it, and the status of a HEAD that asks for a range.
-#[derive(Clone)]
-struct Counted {
-    service: S3Service,
-    gateway: Arc<Gateway>,
+async fn serve_http(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    connection: Connection,
+    pipeline: Arc<Pipeline>,
+    watcher: Watcher,
+    timeout: Duration,
+) -> Result<(), StdError> {
+    let service = service_fn(move |request| {
+        let (pipeline, connection) = (Arc::clone(&pipeline), connection.clone());
+        Box::pin(async move { Ok::<_, Infallible>(pipeline.serve(request, connection).await) })
+    });
+    let mut builder = http1::Builder::new();
+    builder.timer(TokioTimer::new()).header_read_timeout(timeout).max_buf_size(PRIVATE_BYTES).max_headers(HEADERS_MAX);
+    Ok(watcher.watch(builder.serve_connection(TokioIo::new(stream), service)).await?)
 }
 
-impl hyper::service::Service<hyper::Request<Incoming>> for Counted {
-    type Response = s3s::HttpResponse;
-    type Error = s3s::HttpError;
-    type Future = BoxFuture<'static, Result<Self::Response, Self::Error>>;
-
-    fn call(&self, request: hyper::Request<Incoming>) -> Self::Future {
-        let is_head = request.method() == hyper::Method::HEAD;
-        let answer = hyper::service::Service::call(&self.service, request);
-        let gateway = Arc::clone(&self.gateway);
-        async move {
-            let mut answer = answer.await?;
-            if is_head && answer.status().is_success() && answer.headers().contains_key(hyper::header::CONTENT_RANGE) {
-                *answer.status_mut() = hyper::StatusCode::PARTIAL_CONTENT;
-            }
-            gateway.metrics.responses.with(answer.status().as_u16()).increment();
-            Ok(answer)
-        }
-        .boxed()
-    }
-}
-
-type Connection = http1::Connection<TokioIo<TcpStream>, Counted>;
-
-fn connection(stream: TcpStream, service: Counted) -> Connection {
-    http1::Builder::new()
-        .timer(TokioTimer::new())
-        .header_read_timeout(HEAD_TIMEOUT)
-        .serve_connection(TokioIo::new(stream), service)
-}
-
-fn prepare(stream: &TcpStream) {
-    // An answer goes out as it is ready; waiting for more to send with it costs 40 ms at worst.
-    if let Err(error) = stream.set_nodelay(true) {
-        tracing::debug!(%error, "set TCP_NODELAY");
-    }
-}
-
-/// Between a connection that could not be accepted and the next try.
+/// Pauses after a failed accept.
 async fn rest() {
     tokio::time::sleep_until(instant_of(boot_clock_now() + ACCEPT_REST).into()).await;
 }
@@ -187,7 +195,7 @@ async fn serve_metrics(listener: TcpListener, gateway: Arc<Gateway>) {
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => {
-                tracing::warn!(%error, "a reader of metrics was not accepted");
+                tracing::warn!(%error, "cannot accept a connection for metrics");
                 rest().await;
                 continue;
             }
@@ -220,22 +228,23 @@ async fn serve_metrics(listener: TcpListener, gateway: Arc<Gateway>) {
 }
 
 impl Gateway {
-    fn note_connections(&self, open: usize) {
-        #[expect(clippy::cast_precision_loss, reason = "a gauge's value; bounded by the connections' bound")]
-        self.metrics.connections.set(open as f64);
+    fn note_connection(&self, change: i32) {
+        let mut open = self.metrics.open_connections.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        *open += change;
+        self.metrics.connections.set(f64::from(*open));
     }
 
-    fn note_broken(&self, error: &hyper::Error) {
+    fn note_broken(&self, error: &dyn std::fmt::Display) {
         self.metrics.broken_connections.increment();
         tracing::debug!(%error, "a connection ended");
     }
 }
 
-/// Listens there. Must be called within the runtime.
+/// Listens on an address. Must be called within the runtime.
 ///
 /// # Errors
-/// `Exists` when somebody else does, `Invalid` when the address is not this machine's.
+/// `Exists` when the port is in use, `Invalid` when the address does not belong to this host.
 pub fn listen(address: SocketAddr) -> client::Result<TcpListener> {
     let listener = client::listen(address).map(|(listener, _)| listener);
-    listener.map_err(|error| error.context("listen for S3, where --port gives another port"))
+    listener.map_err(|error| error.context("listen for S3 requests (--port selects another port)"))
 }

@@ -1,128 +1,119 @@
-//! The operations of S3, one method each. The protocol library takes requests apart and puts answers together; what
-//! is done stands in the files beside this one.
+//! The operations that the gateway serves. The protocol library replies `NotImplemented` to all others.
 
 mod buckets;
 mod conditions;
 mod copies;
+mod deletions;
 mod listings;
 mod objects;
 mod outgoing;
+mod reads;
+mod tagging;
+mod upload_listings;
 mod uploads;
-mod wishes;
 
 use std::sync::Arc;
 
-use s3s::{S3, S3Error, S3ErrorCode, S3Request, S3Response, S3Result, dto};
+use s3s::{S3, S3Request, S3Response, S3Result, dto};
 use telemetry::clock::boot_clock_now;
 
-use crate::{auth::Keys, gateway::Gateway};
+use crate::{
+    errors::{access_denied, internal_error},
+    gateway::Gateway,
+    parameters::{self, Accepted},
+    request::Request,
+};
 
-/// What answers requests.
 #[derive(Debug, Clone)]
 pub(crate) struct Service {
     pub gateway: Arc<Gateway>,
-    pub keys: Keys,
 }
 
 impl Service {
-    /// Answers a request in a task of its own, so that a client that goes away leaves nothing half done: its body
-    /// breaks off, and the task sees that and takes back what it wrote.
-    async fn answer<I, O, F>(
+    /// Runs an operation in its own task. If the client disconnects, the task sees the body end early and removes what
+    /// it wrote, instead of being cancelled halfway.
+    async fn run<I, O, F>(
         &self,
         operation: &'static str,
-        request: S3Request<I>,
-        answer: impl FnOnce(Self, String, S3Request<I>) -> F + Send + 'static,
+        accepted: &Accepted,
+        mut parsed: S3Request<I>,
+        execute: impl FnOnce(Self, Arc<Request>, I) -> F,
     ) -> S3Result<S3Response<O>>
     where
-        I: Send + 'static,
         O: Send + 'static,
-        F: Future<Output = S3Result<O>> + Send,
+        F: Future<Output = S3Result<O>> + Send + 'static,
     {
-        let begun = boot_clock_now();
-        let service = self.clone();
-        let access = request.credentials.as_ref().map(|credentials| credentials.access_key.clone());
-        let task = tokio::spawn(async move {
-            let user = service.keys.user(access).await?;
-            answer(service, user, request).await
-        });
-        let answered = task.await.unwrap_or_else(|error| {
-            tracing::error!(%error, operation, "a request's task ended");
-            Err(S3Error::new(S3ErrorCode::InternalError))
-        });
-        let latency = boot_clock_now().since(begun);
-        let code = answered.as_ref().err().map(|error| error.code().as_str());
-        self.gateway.metrics.note(operation, latency, code);
-        answered.map(S3Response::new)
+        let started = boot_clock_now();
+        let request: Arc<Request> = parsed.extensions.remove().ok_or_else(|| access_denied("Access Denied"))?;
+        let outcome = match accepted.check(operation, &request.head, &request.user.name) {
+            Err(refusal) => Err(refusal),
+            Ok(()) => {
+                let task = tokio::spawn(execute(self.clone(), request, parsed.input));
+                task.await.unwrap_or_else(|error| {
+                    tracing::error!(%error, operation, "a request's task failed");
+                    Err(internal_error())
+                })
+            }
+        };
+        let code = outcome.as_ref().err().map(|error| error.code().as_str());
+        self.gateway.metrics.note(operation, boot_clock_now().since(started), code);
+        outcome.map(S3Response::new)
     }
 }
 
-/// One operation whose answer needs only the input.
-macro_rules! operation {
-    ($(fn $name:ident($input:ident) -> $output:ident, $title:literal = $method:ident;)*) => {
+/// Each row: the library's method and types, the operation's name, its accepted parameters, and the method that runs
+/// it.
+macro_rules! operations {
+    ($($name:ident($input:ident) -> $output:ident: $title:literal, $accepted:ident, $method:ident;)*) => {
         #[async_trait::async_trait]
         impl S3 for Service {
-            $(async fn $name(&self, request: S3Request<dto::$input>) -> S3Result<S3Response<dto::$output>> {
-                self.answer($title, request, |service, user, request| async move {
-                    service.$method(&user, request.input).await
+            $(async fn $name(&self, parsed: S3Request<dto::$input>) -> S3Result<S3Response<dto::$output>> {
+                self.run($title, &parameters::$accepted, parsed, |service, request, input| async move {
+                    service.$method(&request, input).await
                 })
                 .await
             })*
-
-            async fn put_object(
-                &self,
-                request: S3Request<dto::PutObjectInput>,
-            ) -> S3Result<S3Response<dto::PutObjectOutput>> {
-                self.answer("PutObject", request, |service, user, request| async move {
-                    service.write(&user, request).await
-                })
-                .await
-            }
-
-            async fn upload_part(
-                &self,
-                request: S3Request<dto::UploadPartInput>,
-            ) -> S3Result<S3Response<dto::UploadPartOutput>> {
-                self.answer("UploadPart", request, |service, user, request| async move {
-                    service.write_part(&user, request).await
-                })
-                .await
-            }
-
-            async fn get_bucket_versioning(
-                &self,
-                request: S3Request<dto::GetBucketVersioningInput>,
-            ) -> S3Result<S3Response<dto::GetBucketVersioningOutput>> {
-                self.answer("GetBucketVersioning", request, |service, user, request| async move {
-                    service.gateway.bucket(&request.input.bucket, &user).await?;
-                    Ok(dto::GetBucketVersioningOutput::default())
-                })
-                .await
-            }
         }
     };
 }
 
-operation! {
-    fn list_buckets(ListBucketsInput) -> ListBucketsOutput, "ListBuckets" = all_buckets;
-    fn create_bucket(CreateBucketInput) -> CreateBucketOutput, "CreateBucket" = make_bucket;
-    fn head_bucket(HeadBucketInput) -> HeadBucketOutput, "HeadBucket" = look_at_bucket;
-    fn get_bucket_location(GetBucketLocationInput) -> GetBucketLocationOutput, "GetBucketLocation" = bucket_location;
-    fn delete_bucket(DeleteBucketInput) -> DeleteBucketOutput, "DeleteBucket" = drop_bucket;
-    fn get_object(GetObjectInput) -> GetObjectOutput, "GetObject" = read;
-    fn head_object(HeadObjectInput) -> HeadObjectOutput, "HeadObject" = look;
-    fn delete_object(DeleteObjectInput) -> DeleteObjectOutput, "DeleteObject" = drop_one;
-    fn delete_objects(DeleteObjectsInput) -> DeleteObjectsOutput, "DeleteObjects" = drop_many;
-    fn copy_object(CopyObjectInput) -> CopyObjectOutput, "CopyObject" = copy;
-    fn list_objects(ListObjectsInput) -> ListObjectsOutput, "ListObjects" = list_first;
-    fn list_objects_v2(ListObjectsV2Input) -> ListObjectsV2Output, "ListObjectsV2" = list_second;
-    fn create_multipart_upload(CreateMultipartUploadInput) -> CreateMultipartUploadOutput,
-        "CreateMultipartUpload" = begin_upload;
-    fn upload_part_copy(UploadPartCopyInput) -> UploadPartCopyOutput, "UploadPartCopy" = copy_part;
-    fn complete_multipart_upload(CompleteMultipartUploadInput) -> CompleteMultipartUploadOutput,
-        "CompleteMultipartUpload" = complete_upload;
-    fn abort_multipart_upload(AbortMultipartUploadInput) -> AbortMultipartUploadOutput,
-        "AbortMultipartUpload" = abort_upload;
-    fn list_parts(ListPartsInput) -> ListPartsOutput, "ListParts" = show_parts;
-    fn list_multipart_uploads(ListMultipartUploadsInput) -> ListMultipartUploadsOutput,
-        "ListMultipartUploads" = show_uploads;
+operations! {
+    list_buckets(ListBucketsInput) -> ListBucketsOutput: "ListBuckets", LIST_BUCKETS, all_buckets;
+    create_bucket(CreateBucketInput) -> CreateBucketOutput: "CreateBucket", CREATE_BUCKET, add_bucket;
+    head_bucket(HeadBucketInput) -> HeadBucketOutput: "HeadBucket", BUCKET, stat_bucket;
+    delete_bucket(DeleteBucketInput) -> DeleteBucketOutput: "DeleteBucket", BUCKET, remove_bucket;
+    get_bucket_location(GetBucketLocationInput) -> GetBucketLocationOutput:
+        "GetBucketLocation", BUCKET_LOCATION, bucket_location;
+    get_bucket_versioning(GetBucketVersioningInput) -> GetBucketVersioningOutput:
+        "GetBucketVersioning", BUCKET_VERSIONING, bucket_versioning;
+    get_bucket_cors(GetBucketCorsInput) -> GetBucketCorsOutput: "GetBucketCors", BUCKET_CORS, read_cors;
+    put_bucket_cors(PutBucketCorsInput) -> PutBucketCorsOutput: "PutBucketCors", BUCKET_CORS, write_cors;
+    delete_bucket_cors(DeleteBucketCorsInput) -> DeleteBucketCorsOutput: "DeleteBucketCors", BUCKET_CORS, remove_cors;
+    list_objects(ListObjectsInput) -> ListObjectsOutput: "ListObjects", LIST_OBJECTS, list_v1;
+    list_objects_v2(ListObjectsV2Input) -> ListObjectsV2Output: "ListObjectsV2", LIST_OBJECTS_V2, list_v2;
+    list_object_versions(ListObjectVersionsInput) -> ListObjectVersionsOutput:
+        "ListObjectVersions", LIST_VERSIONS, list_versions;
+    put_object(PutObjectInput) -> PutObjectOutput: "PutObject", PUT_OBJECT, write;
+    get_object(GetObjectInput) -> GetObjectOutput: "GetObject", READ_OBJECT, read;
+    head_object(HeadObjectInput) -> HeadObjectOutput: "HeadObject", READ_OBJECT, stat;
+    get_object_attributes(GetObjectAttributesInput) -> GetObjectAttributesOutput:
+        "GetObjectAttributes", OBJECT_ATTRIBUTES, read_attributes;
+    copy_object(CopyObjectInput) -> CopyObjectOutput: "CopyObject", COPY_OBJECT, copy;
+    delete_object(DeleteObjectInput) -> DeleteObjectOutput: "DeleteObject", DELETE_OBJECT, remove_one;
+    delete_objects(DeleteObjectsInput) -> DeleteObjectsOutput: "DeleteObjects", DELETE_OBJECTS, remove_many;
+    get_object_tagging(GetObjectTaggingInput) -> GetObjectTaggingOutput: "GetObjectTagging", OBJECT_TAGGING, read_tags;
+    put_object_tagging(PutObjectTaggingInput) -> PutObjectTaggingOutput: "PutObjectTagging", OBJECT_TAGGING, write_tags;
+    delete_object_tagging(DeleteObjectTaggingInput) -> DeleteObjectTaggingOutput:
+        "DeleteObjectTagging", OBJECT_TAGGING, remove_tags;
+    create_multipart_upload(CreateMultipartUploadInput) -> CreateMultipartUploadOutput:
+        "CreateMultipartUpload", CREATE_UPLOAD, begin_upload;
+    upload_part(UploadPartInput) -> UploadPartOutput: "UploadPart", UPLOAD_PART, write_part;
+    upload_part_copy(UploadPartCopyInput) -> UploadPartCopyOutput: "UploadPartCopy", COPY_PART, copy_part;
+    complete_multipart_upload(CompleteMultipartUploadInput) -> CompleteMultipartUploadOutput:
+        "CompleteMultipartUpload", COMPLETE_UPLOAD, complete_upload;
+    abort_multipart_upload(AbortMultipartUploadInput) -> AbortMultipartUploadOutput:
+        "AbortMultipartUpload", ABORT_UPLOAD, abort_upload;
+    list_parts(ListPartsInput) -> ListPartsOutput: "ListParts", LIST_PARTS, show_parts;
+    list_multipart_uploads(ListMultipartUploadsInput) -> ListMultipartUploadsOutput:
+        "ListMultipartUploads", LIST_UPLOADS, show_uploads;
 }

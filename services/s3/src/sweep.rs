@@ -106,7 +106,7 @@ impl Sweeper {
         blobs: &Blobs,
         swept: &mut Swept,
     ) -> Result<()> {
-        tracing::info!(writer, name = record.name, "sweeping behind a gateway that died");
+        tracing::info!(writer, name = record.name, "scanning for orphaned data of a dead gateway");
         self.fence(writer).await?;
         // Read again: the fence stands, so this is the last word.
         let found = self.writers.omap_values([record_key(writer)]).await?;
@@ -120,7 +120,7 @@ impl Sweeper {
                 if self.is_named(&owner, tag).await? {
                     swept.kept += 1;
                 } else {
-                    tracing::info!(%tag, shard = owner.shard, "removing half-written data");
+                    tracing::info!(%tag, shard = owner.shard, "removing orphaned data");
                     blobs.remove_half(tag).await?;
                     swept.removed += 1;
                 }

@@ -1,34 +1,58 @@
-//! Times as the index keeps them and as S3 shows them.
+//! Times as the index stores them and as S3 writes them.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
-use s3s::dto::Timestamp;
+use s3s::dto::{Timestamp, TimestampFormat};
+use time::{
+    OffsetDateTime, PrimitiveDateTime,
+    format_description::{BorrowedFormatItem, well_known::Rfc2822},
+    macros::format_description,
+};
 
-/// Milliseconds since 1970 as a time.
+const AMZ_DATE: &[BorrowedFormatItem<'_>] = format_description!("[year][month][day]T[hour][minute][second]Z");
+
+/// From milliseconds since 1970.
 pub(crate) fn timestamp(milliseconds: u64) -> Timestamp {
     (UNIX_EPOCH + Duration::from_millis(milliseconds)).into()
 }
 
-/// The same for times that may lie before 1970.
-pub(crate) fn timestamp_signed(milliseconds: i64) -> Timestamp {
-    let distance = Duration::from_millis(milliseconds.unsigned_abs());
-    let time = if milliseconds < 0 { UNIX_EPOCH.checked_sub(distance) } else { UNIX_EPOCH.checked_add(distance) };
-    time.unwrap_or(UNIX_EPOCH).into()
-}
-
-/// A time in milliseconds since 1970.
+/// Milliseconds since 1970.
 pub(crate) fn milliseconds(time: Timestamp) -> i64 {
-    let time = SystemTime::from(time::OffsetDateTime::from(time));
-    let clipped = |distance: Duration| i64::try_from(distance.as_millis()).unwrap_or(i64::MAX);
-    match time.duration_since(UNIX_EPOCH) {
-        Ok(after) => clipped(after),
-        Err(before) => -clipped(before.duration()),
-    }
+    i64::try_from(OffsetDateTime::from(time).unix_timestamp_nanos() / 1_000_000).unwrap_or(i64::MAX)
 }
 
-/// Whole seconds, which is what times in headers have.
+/// Rounds down to whole seconds, the resolution of HTTP dates.
 pub(crate) fn seconds(milliseconds: u64) -> i64 {
     i64::try_from(milliseconds / 1000).unwrap_or(i64::MAX)
+}
+
+/// `YYYYMMDDTHHMMSSZ` as seconds since 1970.
+pub(crate) fn parse_amz_date(text: &str) -> Option<i64> {
+    Some(PrimitiveDateTime::parse(text, AMZ_DATE).ok()?.assume_utc().unix_timestamp())
+}
+
+pub(crate) fn format_amz_date(seconds: i64) -> Option<String> {
+    OffsetDateTime::from_unix_timestamp(seconds).ok()?.format(AMZ_DATE).ok()
+}
+
+/// A date in one of HTTP's three formats or that of RFC 2822, as seconds since 1970.
+pub(crate) fn parse_http_date(text: &str) -> Option<i64> {
+    let text = text.replace(" UTC", " GMT");
+    let time = OffsetDateTime::parse(&text, &Rfc2822).ok();
+    Some(time.or_else(|| httpdate::parse_http_date(&text).ok().map(OffsetDateTime::from))?.unix_timestamp())
+}
+
+pub(crate) fn format_http_date(seconds: i64) -> Option<String> {
+    let mut text = Vec::new();
+    Timestamp::from(OffsetDateTime::from_unix_timestamp(seconds).ok()?)
+        .format(TimestampFormat::HttpDate, &mut text)
+        .ok()?;
+    String::from_utf8(text).ok()
+}
+
+/// The future's output, or `None` if it takes longer than `limit`.
+pub(crate) async fn within<F: Future>(limit: Duration, future: F) -> Option<F::Output> {
+    tokio::time::timeout(limit, future).await.ok()
 }
 
 #[cfg(test)]
@@ -36,10 +60,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn there_and_back() {
-        for moment in [0, 1, 1_700_000_000_123, -86_400_000] {
-            assert_eq!(milliseconds(timestamp_signed(moment)), moment);
+    fn dates_are_read_as_clients_write_them() {
+        const MOMENT: i64 = 784_111_777;
+        for text in [
+            "Sun, 06 Nov 1994 08:49:37 GMT",
+            "Sun, 6 Nov 1994 09:49:37 +0100",
+            "Sun, 06 Nov 1994 08:49:37 UTC",
+            "Sunday, 06-Nov-94 08:49:37 GMT",
+            "Sun Nov  6 08:49:37 1994",
+        ] {
+            assert_eq!(parse_http_date(text), Some(MOMENT), "{text}");
         }
+        assert_eq!(parse_http_date("0"), None);
+        assert_eq!(format_http_date(MOMENT).unwrap(), "Sun, 06 Nov 1994 08:49:37 GMT");
+        assert_eq!(parse_amz_date("19941106T084937Z"), Some(MOMENT));
+        assert_eq!(format_amz_date(MOMENT).unwrap(), "19941106T084937Z");
         assert_eq!(milliseconds(timestamp(1_700_000_000_123)), 1_700_000_000_123);
     }
 }

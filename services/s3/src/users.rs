@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! u<name>     User
+//! p<name>     Profile
 //! k<access>   Key
 //! ```
 
@@ -22,6 +23,8 @@ const KEYS_MAX: usize = 16;
 const ACCESS_CHARACTERS: usize = 20;
 /// Characters of a secret, as AWS's have: 200 bits and more.
 const SECRET_CHARACTERS: usize = 40;
+/// Characters of a given access key or secret, of a display name and of an e-mail address.
+const GIVEN_CHARACTERS_MAX: usize = 128;
 const PAGE_KEYS: u32 = 1000;
 
 /// Somebody who may own buckets.
@@ -52,6 +55,63 @@ impl std::fmt::Debug for UserKey {
     }
 }
 
+/// Optional details of a user.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Profile {
+    /// Shown as the owner in listings, in place of the user's name.
+    pub display_name: Option<String>,
+    /// For the operator's information.
+    pub email: Option<String>,
+}
+
+impl Profile {
+    fn validate(&self) -> Result<()> {
+        let is_text =
+            |text: &str| (1..=GIVEN_CHARACTERS_MAX).contains(&text.chars().count()) && !text.contains(char::is_control);
+        if let Some(name) = self.display_name.as_deref().filter(|name| !is_text(name)) {
+            return Err(Error::invalid(format!(
+                "invalid display name {name:?}: expected 1 to 128 printable characters"
+            )));
+        }
+        match self.email.as_deref().filter(|email| !is_text(email) || !email.contains('@')) {
+            Some(email) => Err(Error::invalid(format!(
+                "invalid e-mail address {email:?}: expected NAME@DOMAIN, at most 128 characters"
+            ))),
+            None => Ok(()),
+        }
+    }
+}
+
+/// The parts of a key that the operator chooses, for example to migrate from another server. The rest is generated.
+#[derive(Clone, Default)]
+pub struct GivenKey {
+    /// 3 to 128 letters, digits or characters of `-_.@+=`.
+    pub access: Option<String>,
+    /// 8 to 128 printable ASCII characters.
+    pub secret: Option<String>,
+}
+
+impl GivenKey {
+    fn complete(self, user: &str) -> Result<UserKey> {
+        const ACCESS_ALPHABET: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
+        const SECRET_ALPHABET: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+        let access = self.access.map_or_else(|| random_text(ACCESS_CHARACTERS, ACCESS_ALPHABET), Ok)?;
+        let secret = self.secret.map_or_else(|| random_text(SECRET_CHARACTERS, SECRET_ALPHABET), Ok)?;
+        let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "-_.@+=".contains(letter);
+        if !(3..=GIVEN_CHARACTERS_MAX).contains(&access.len()) || !access.chars().all(is_allowed) {
+            return Err(Error::invalid(format!(
+                "invalid access key `{access}`: expected 3 to 128 letters, digits or characters of -_.@+="
+            )));
+        }
+        if !(8..=GIVEN_CHARACTERS_MAX).contains(&secret.len())
+            || !secret.chars().all(|letter| matches!(letter, ' '..='~'))
+        {
+            return Err(Error::invalid("invalid secret key: expected 8 to 128 printable ASCII characters"));
+        }
+        Ok(UserKey { user: user.to_owned(), access, secret, created_ms: wall_clock_milliseconds() })
+    }
+}
+
 /// All users.
 #[derive(Debug, Clone)]
 pub struct Users {
@@ -62,36 +122,70 @@ fn user_key(name: &str) -> Vec<u8> {
     [b"u", name.as_bytes()].concat()
 }
 
+fn profile_key(name: &str) -> Vec<u8> {
+    [b"p", name.as_bytes()].concat()
+}
+
+fn key_exists(key: &UserKey) -> Error {
+    Error::exists(format!("access key `{}` already exists", key.access))
+}
+
 fn access_key(access: &str) -> Vec<u8> {
     [b"k", access.as_bytes()].concat()
 }
 
 impl Users {
     pub(crate) async fn open(object: Object) -> Result<Self> {
-        object.operate(OpBuilder::new().create()).await.map_err(|failure| failure.error)?;
+        crate::pools::provide_object(&object).await?;
         Ok(Self { object })
     }
 
-    /// Makes a user without keys.
+    /// Creates a user without keys.
     ///
     /// # Errors
-    /// `Exists` when there is one of that name, `Invalid` when it cannot be a name.
+    /// `Exists` when the name is in use, `Invalid` for an invalid name.
     pub async fn create(&self, name: &str) -> Result<User> {
-        let fitting = |letter: char| letter.is_ascii_alphanumeric() || "-_.@".contains(letter);
-        if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.chars().all(fitting) {
+        self.insert(name, &Profile::default(), None).await
+    }
+
+    /// Creates a user and its first key, both or neither.
+    ///
+    /// # Errors
+    /// `Exists` when the name or the access key is in use, `Invalid` for an invalid value.
+    pub async fn create_with_key(&self, name: &str, profile: &Profile, given: GivenKey) -> Result<UserKey> {
+        let key = given.complete(name)?;
+        self.insert(name, profile, Some(&key)).await?;
+        Ok(key)
+    }
+
+    async fn insert(&self, name: &str, profile: &Profile, key: Option<&UserKey>) -> Result<User> {
+        let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "-_.@".contains(letter);
+        if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.chars().all(is_allowed) {
             return Err(Error::invalid(format!(
-                "`{name}` is no user's name; it has 1 to {NAME_BYTES_MAX} letters, digits, or characters of -_.@"
+                "invalid user name `{name}`: expected 1 to {NAME_BYTES_MAX} letters, digits or characters of -_.@"
             )));
         }
+        profile.validate()?;
         let user = User { name: name.to_owned(), created_ms: wall_clock_milliseconds() };
-        let operation = OpBuilder::new()
-            .compare_omap(user_key(name), Comparison::Equal, Bytes::new())
-            .omap_set(BTreeMap::from([(user_key(name), encode(&user))]));
-        match self.object.operate(operation).await {
-            Ok(_) => Ok(user),
-            Err(failure) if failure.step == Some(0) => Err(Error::exists(format!("user `{name}` exists"))),
-            Err(failure) => Err(failure.error),
+        let mut records = BTreeMap::from([(user_key(name), encode(&user)), (profile_key(name), encode(profile))]);
+        let mut operation = OpBuilder::new().compare_omap(user_key(name), Comparison::Equal, Bytes::new());
+        if let Some(key) = key {
+            operation = operation.compare_omap(access_key(&key.access), Comparison::Equal, Bytes::new());
+            records.insert(access_key(&key.access), encode(key));
         }
+        // A user who has lost the key needs a new one to delete anything from a full cluster.
+        match (self.object.operate(operation.omap_set(records).use_reserve().full_try()).await, key) {
+            (Ok(_), _) => Ok(user),
+            (Err(failure), _) if failure.step == Some(0) => Err(Error::exists(format!("user `{name}` already exists"))),
+            (Err(failure), Some(key)) if failure.step == Some(1) => Err(key_exists(key)),
+            (Err(failure), _) => Err(failure.error),
+        }
+    }
+
+    /// A user's details. Empty for a user without any, and for an unknown user.
+    pub async fn profile(&self, name: &str) -> Result<Profile> {
+        let found = self.object.omap_values([profile_key(name)]).await?;
+        found.values().next().map_or_else(|| Ok(Profile::default()), |bytes| decode(bytes))
     }
 
     /// All users, by name.
@@ -102,7 +196,7 @@ impl Users {
     /// A user; `NotFound` when there is none of that name.
     pub async fn user(&self, name: &str) -> Result<User> {
         let found = self.object.omap_values([user_key(name)]).await?;
-        let found = found.values().next().ok_or_else(|| Error::not_found(format!("there is no user `{name}`")))?;
+        let found = found.values().next().ok_or_else(|| Error::not_found(format!("user `{name}` does not exist")))?;
         decode(found)
     }
 
@@ -110,33 +204,33 @@ impl Users {
     pub async fn remove(&self, name: &str) -> Result<()> {
         self.user(name).await?;
         let keys = self.keys(name).await?;
-        let gone = keys.iter().map(|key| access_key(&key.access)).chain([user_key(name)]);
+        let gone = keys.iter().map(|key| access_key(&key.access)).chain([user_key(name), profile_key(name)]);
         self.object.omap_remove(gone).await
     }
 
-    /// Makes a key for a user.
+    /// Generates a key for a user.
     pub async fn create_key(&self, name: &str) -> Result<UserKey> {
+        self.add_key(name, GivenKey::default()).await
+    }
+
+    /// Adds a key to a user.
+    ///
+    /// # Errors
+    /// `Exists` when the access key is in use, `Invalid` for an invalid value or a user with too many keys.
+    pub async fn add_key(&self, name: &str, given: GivenKey) -> Result<UserKey> {
         let user = self.user(name).await?;
         if self.keys(name).await?.len() >= KEYS_MAX {
             return Err(Error::invalid(format!("user `{name}` has {KEYS_MAX} keys, which is the limit; remove one")));
         }
-        let key = UserKey {
-            user: name.to_owned(),
-            access: random_text(ACCESS_CHARACTERS, b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567")?,
-            secret: random_text(
-                SECRET_CHARACTERS,
-                b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_",
-            )?,
-            created_ms: wall_clock_milliseconds(),
-        };
-        // Only for a user that is still there, and never in place of another's key.
+        let key = given.complete(name)?;
         let operation = OpBuilder::new()
             .compare_omap(user_key(name), Comparison::Equal, encode(&user))
             .compare_omap(access_key(&key.access), Comparison::Equal, Bytes::new())
             .omap_set(BTreeMap::from([(access_key(&key.access), encode(&key))]));
-        match self.object.operate(operation).await {
+        match self.object.operate(operation.use_reserve().full_try()).await {
             Ok(_) => Ok(key),
-            Err(failure) => Err(failure.error.context("make a key")),
+            Err(failure) if failure.step == Some(1) => Err(key_exists(&key)),
+            Err(failure) => Err(failure.error.context("create a key")),
         }
     }
 
@@ -149,14 +243,14 @@ impl Users {
     /// Removes a key; `NotFound` when there is none.
     pub async fn remove_key(&self, access: &str) -> Result<()> {
         if self.key(access).await?.is_none() {
-            return Err(Error::not_found(format!("there is no key `{access}`")));
+            return Err(Error::not_found(format!("access key `{access}` does not exist")));
         }
         self.object.omap_remove([access_key(access)]).await
     }
 
     /// The key of which this is the access half.
     pub async fn key(&self, access: &str) -> Result<Option<UserKey>> {
-        if access.is_empty() || access.len() > 128 {
+        if access.is_empty() || access.len() > GIVEN_CHARACTERS_MAX {
             return Ok(None);
         }
         let found = self.object.omap_values([access_key(access)]).await?;

@@ -51,7 +51,7 @@ def body(bucket, key, **kwargs):
 
 def check_buckets():
     s3.create_bucket(Bucket="checks")
-    refused("BucketAlreadyOwnedByYou", 409, s3.create_bucket, Bucket="checks")
+    s3.create_bucket(Bucket="checks")
     refused("NoSuchBucket", 404, s3.list_objects_v2, Bucket="nowhere-to-be-found")
     refused("404", 404, s3.head_bucket, Bucket="nowhere-to-be-found")
     refused("NoSuchBucket", 404, s3.put_object, Bucket="nowhere-to-be-found", Key="k", Body=b"")
@@ -416,7 +416,6 @@ def check_ranges():
 def check_wishes():
     """What is not there is refused, not forgotten."""
     put = lambda **kwargs: s3.put_object(Bucket="checks", Key="wish", Body=b"x", **kwargs)
-    refused("NotImplemented", 501, put, Tagging="a=b")
     refused("NotImplemented", 501, put, ServerSideEncryption="AES256")
     refused("NotImplemented", 501, put, ObjectLockMode="GOVERNANCE", ObjectLockRetainUntilDate=2e9)
     refused("AccessControlListNotSupported", 400, put, ACL="public-read")

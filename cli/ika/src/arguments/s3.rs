@@ -1,6 +1,6 @@
 //! Arguments of `ika s3 run`.
 
-use std::{net::IpAddr, path::PathBuf};
+use std::{net::IpAddr, path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand};
 
@@ -51,4 +51,40 @@ pub struct RunS3 {
     /// Serve /metrics on this port of the same address
     #[arg(long, value_name = "PORT")]
     pub metrics_port: Option<u16>,
+    /// Serve HTTPS with this PEM certificate chain; the file is reloaded when it changes
+    #[arg(long, value_name = "FILE")]
+    pub tls_cert: Option<PathBuf>,
+    /// PEM private key of the certificate [default: the certificate's file]
+    #[arg(long, value_name = "FILE", requires = "tls_cert")]
+    pub tls_key: Option<PathBuf>,
+    /// Host name of the gateway, under which BUCKET.NAME addresses a bucket; may be repeated
+    #[arg(long, value_name = "NAME", value_parser = parse_domain)]
+    pub domain: Vec<String>,
+    /// Take the host name from X-Forwarded-Host, for a reverse proxy that rewrites the Host header
+    #[arg(long)]
+    pub behind_proxy: bool,
+    /// Disconnect a client that neither sends nor receives for this long
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = parse_idle_timeout)]
+    pub idle_timeout: Duration,
+    /// Maximum number of open connections; further clients wait
+    #[arg(long, value_name = "COUNT", default_value_t = 2048, value_parser = clap::value_parser!(u16).range(1..))]
+    pub max_connections: u16,
+}
+
+fn parse_domain(text: &str) -> Result<String, String> {
+    let is_label = |label: &str| {
+        !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+    };
+    if text.len() <= 253 && text.split('.').all(is_label) {
+        return Ok(text.to_owned());
+    }
+    Err("expected a host name without a scheme or port, such as s3.example.com".to_owned())
+}
+
+fn parse_idle_timeout(text: &str) -> Result<Duration, String> {
+    let timeout = types::parse_duration(text).map_err(|error| error.to_string())?;
+    if (Duration::from_secs(1)..=Duration::from_secs(86_400)).contains(&timeout) {
+        return Ok(timeout);
+    }
+    Err("expected a duration between 1s and 1d".to_owned())
 }

@@ -11,6 +11,15 @@ pub fn execute(arguments: &S3) -> Result<()> {
     let S3Verb::Run(options) = &arguments.verb;
     start_log("s3", &options.id, options.log.as_deref(), options.log_format)?;
     let config = load_config(&options.config)?;
+    let mut http = s3::HttpOptions::default();
+    if let Some(chain) = &options.tls_cert {
+        http.certificate = Some(s3::Certificate::load(chain, options.tls_key.as_ref().unwrap_or(chain))?);
+    }
+    http.domains.clone_from(&options.domain);
+    http.behind_proxy = options.behind_proxy;
+    http.idle_timeout = options.idle_timeout;
+    http.connections_max = options.max_connections.into();
+    let scheme = if http.certificate.is_some() { "https" } else { "http" };
     let admin = Admin::begin(&config, &format!("s3.{}", options.id));
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context("start the runtime")?;
     runtime.block_on(async {
@@ -23,7 +32,7 @@ pub fn execute(arguments: &S3) -> Result<()> {
         };
         let settings = s3::Settings {
             name: format!("s3.{}", options.id),
-            endpoint: options.endpoint.clone().unwrap_or_else(|| format!("http://{address}")),
+            endpoint: options.endpoint.clone().unwrap_or_else(|| format!("{scheme}://{address}")),
             region: options.region.clone(),
         };
         tokio::pin!(shutdown);
@@ -31,9 +40,9 @@ pub fn execute(arguments: &S3) -> Result<()> {
             let cluster = Cluster::connect(&config).await.context("connect to the monitors")?;
             s3::Server::open(cluster, settings).await.context("open the gateway's pools")
         };
-        // Without a quorum, or with a full cluster, this may take for ever.
+        // Without a quorum, this waits indefinitely.
         let server = tokio::select! {
-            server = opened => server?,
+            server = opened => server?.with_options(http),
             () = &mut shutdown => return Ok(()),
         };
         server.declare_answers(&admin.desk);

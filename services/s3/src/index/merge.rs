@@ -4,13 +4,13 @@
 //! more to say has something in front; so nothing that sorts before it can come later. A prefix that several shards
 //! name is listed once.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use client::{ErrorKind, Result};
 use futures::future::try_join_all;
 
 use super::{Index, Seen};
-use client::classes::s3_index::{CLASS, LIST, ListPage, ListQuery, Listed, PAGE_ITEMS_MAX, Tag, decode, encode};
+use client::classes::s3_index::{CLASS, LIST, ListQuery, Listed, PAGE_ITEMS_MAX, Tag, decode_list_reply, encode};
 
 /// What is asked of each shard beyond its share: keys do not spread evenly, and a second question costs more than a
 /// few keys too many.
@@ -30,6 +30,8 @@ pub(crate) struct ListingQuery {
 pub(crate) struct Listing {
     pub items: Vec<Listed>,
     pub more: bool,
+    /// By key, for the objects whose storage class is not STANDARD.
+    pub storage_classes: BTreeMap<Vec<u8>, String>,
 }
 
 /// The answers of one shard that were not taken yet.
@@ -42,7 +44,8 @@ struct Front {
 }
 
 enum Fetched {
-    Open,
+    /// With the storage classes of the new items.
+    Open(BTreeMap<Vec<u8>, String>),
     Closed(Tag),
     Gone,
 }
@@ -55,9 +58,9 @@ impl Front {
             after: self.position.clone(),
             items_max,
         };
-        let page: ListPage = match index.shard(self.shard).call(CLASS, LIST, encode(&query)).await {
+        let (page, storage_classes) = match index.shard(self.shard).call(CLASS, LIST, encode(&query)).await {
             Err(error) if error.kind == ErrorKind::NotFound => return Ok(Fetched::Gone),
-            page => decode(&page?)?,
+            reply => decode_list_reply(&reply?)?,
         };
         if let Some(removal) = page.closed {
             return Ok(Fetched::Closed(removal));
@@ -67,7 +70,7 @@ impl Front {
         }
         self.more = page.more && !page.items.is_empty();
         self.items.extend(page.items);
-        Ok(Fetched::Open)
+        Ok(Fetched::Open(storage_classes))
     }
 }
 
@@ -85,7 +88,7 @@ impl Index {
             let empty = fronts.iter_mut().filter(|front| front.items.is_empty() && front.more);
             for fetched in try_join_all(empty.map(|front| front.fetch(self, query, share))).await? {
                 match fetched {
-                    Fetched::Open => {}
+                    Fetched::Open(storage_classes) => listing.storage_classes.extend(storage_classes),
                     Fetched::Closed(removal) => return Ok(Seen::Closed(removal)),
                     Fetched::Gone => return Ok(Seen::Gone),
                 }

@@ -1,123 +1,133 @@
-//! Conditional requests.
-
-use s3s::{
-    S3Error, S3ErrorCode, S3Result,
-    dto::{ETag, ETagCondition, Timestamp},
-};
+//! Conditional requests (RFC 9110, section 13).
 
 use client::classes::s3_index::{Condition, Content};
+use s3s::S3Result;
 
 use crate::{
-    errors::{condition_failed, refuse},
-    times::{milliseconds, seconds},
+    errors::{condition_failed, invalid_argument, not_implemented},
+    head::Head,
+    times::{parse_http_date, seconds},
 };
 
-/// What a reader asks of the object.
-#[derive(Debug, Clone, Default)]
-pub(super) struct ReadConditions {
-    pub matches: Option<ETagCondition>,
-    pub none_matches: Option<ETagCondition>,
-    pub modified_since: Option<Timestamp>,
-    pub unmodified_since: Option<Timestamp>,
+/// An entity tag that no object has.
+const NO_ETAG: &str = "none";
+
+/// Whether a list of entity tags, or `*`, matches. Clients often omit the quotes.
+fn matches(list: &str, etag: &str, weak_tags_match: bool) -> bool {
+    list.split(',').map(str::trim).any(|tag| {
+        let tag = tag.strip_prefix("W/").filter(|_| weak_tags_match).unwrap_or(tag);
+        tag == "*" || tag.trim_matches('"') == etag
+    })
 }
 
-/// What a reader is told when a condition does not hold.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Refusal {
-    /// 304 for what is as it was, 412 for everything else: GET and HEAD.
-    OfRead,
-    /// Always 412: the source of a copy.
-    OfCopy,
-}
-
-fn fits(condition: &ETagCondition, entry: &Content) -> bool {
-    condition.as_etag().is_none_or(|etag| etag.value() == entry.etag)
-}
-
-impl ReadConditions {
-    /// RFC 9110, 13.2.2: an ETag condition overrules the time that goes with it.
-    pub fn check(&self, entry: &Content, refusal: Refusal) -> S3Result<()> {
-        let modified = seconds(entry.modified_ms);
-        let second = |time: &Timestamp| milliseconds(time.clone()).div_euclid(1000);
-        match (&self.matches, &self.unmodified_since) {
-            (Some(condition), _) if !fits(condition, entry) => return Err(condition_failed()),
-            (None, Some(time)) if modified > second(time) => return Err(condition_failed()),
-            _ => {}
+/// Evaluates the conditions of a read, whose header names begin with `prefix`. Returns `false` if the client already
+/// has this object. An entity tag condition takes precedence over the corresponding date.
+pub(super) fn is_modified(head: &Head, prefix: &str, entry: &Content) -> S3Result<bool> {
+    let header = |name: &str| head.header(&format!("{prefix}{name}"));
+    let modified = seconds(entry.modified_ms);
+    let holds = match (header("if-match"), header("if-unmodified-since")) {
+        (Some(list), _) => matches(&list, &entry.etag, false),
+        (None, Some(date)) => {
+            let invalid =
+                || invalid_argument(format!("Invalid {prefix}if-unmodified-since `{date}`: expected a date."));
+            modified <= parse_http_date(&date).ok_or_else(invalid)?
         }
-        let unchanged = match (&self.none_matches, &self.modified_since) {
-            (Some(condition), _) => fits(condition, entry),
-            (None, Some(time)) => modified <= second(time),
-            (None, None) => false,
-        };
-        match refusal {
-            _ if !unchanged => Ok(()),
-            Refusal::OfCopy => Err(condition_failed()),
-            Refusal::OfRead => Err(not_modified(entry)),
-        }
+        (None, None) => true,
+    };
+    if !holds {
+        return Err(condition_failed());
     }
+    Ok(match header("if-none-match") {
+        Some(list) => !matches(&list, &entry.etag, true),
+        // HTTP requires an invalid date to count as "modified".
+        None => header("if-modified-since").as_deref().and_then(parse_http_date).is_none_or(|date| modified > date),
+    })
 }
 
-fn not_modified(entry: &Content) -> S3Error {
-    let mut error = S3Error::new(S3ErrorCode::NotModified);
-    let mut headers = hyper::HeaderMap::new();
-    if let Ok(etag) = ETag::Strong(entry.etag.clone()).to_http_header() {
-        headers.insert(hyper::header::ETAG, etag);
-    }
-    error.set_headers(headers);
-    error
+/// Whether `Range` applies. It does not if `If-Range` describes another version of the object.
+pub(super) fn range_applies(head: &Head, entry: &Content) -> bool {
+    head.header("if-range").is_none_or(|validator| {
+        validator.trim_matches('"') == entry.etag || parse_http_date(&validator) == Some(seconds(entry.modified_ms))
+    })
 }
 
-/// What a writer asks of the object that it replaces.
-pub(super) fn write_condition(
-    matches: Option<ETagCondition>,
-    none_matches: Option<ETagCondition>,
-) -> S3Result<Condition> {
-    let text = |condition: ETagCondition| condition.into_etag().map(ETag::into_value).unwrap_or_default();
-    if none_matches.as_ref().is_some_and(|condition| !condition.is_any()) {
-        let sentence = "A write's If-None-Match can only be `*`.";
-        return Err(refuse(S3ErrorCode::NotImplemented, sentence));
+/// An entity tag in the form that the index compares, in which the empty string stands for `*`.
+pub(super) fn index_etag(tag: &str) -> String {
+    match tag.trim_matches('"') {
+        "*" => "",
+        etag if etag.is_empty() || etag.len() > 64 => NO_ETAG,
+        etag => etag,
     }
-    Ok(Condition { matches: matches.map(text), none_matches: none_matches.map(text), same_data: None })
+    .to_owned()
+}
+
+/// The conditions on the object that a write replaces. The index evaluates them together with the change.
+pub(super) fn write_condition(head: &Head) -> S3Result<Condition> {
+    // An empty header must not make the write unconditional.
+    let header = |name: &str| head.headers.contains_key(name).then(|| head.header(name).unwrap_or_default());
+    let (matches, none_matches) = (header("if-match"), header("if-none-match"));
+    if none_matches.as_ref().is_some_and(|tag| tag != "*") {
+        return Err(not_implemented("A write supports If-None-Match only with the value `*`."));
+    }
+    if matches.as_ref().is_some_and(|list| list.contains(',')) {
+        return Err(not_implemented("A write supports If-Match only with a single entity tag."));
+    }
+    let convert = |tag: Option<String>| tag.as_deref().map(index_etag);
+    Ok(Condition { matches: convert(matches), none_matches: convert(none_matches), same_data: None })
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use client::classes::s3_index::Data;
 
-    use crate::times::timestamp;
+    use super::*;
+
+    const SAME: &str = "Thu, 01 Jan 1970 00:00:10 GMT";
+    const EARLIER: &str = "Thu, 01 Jan 1970 00:00:09 GMT";
 
     fn entry() -> Content {
         Content { data: Data::Nothing, size: 0, etag: "abc".to_owned(), modified_ms: 10_500, attributes: Vec::new() }
     }
 
-    fn etag(text: &str) -> Option<ETagCondition> {
-        Some(text.parse().unwrap())
-    }
-
-    fn code(conditions: &ReadConditions, refusal: Refusal) -> Option<S3ErrorCode> {
-        conditions.check(&entry(), refusal).err().map(|error| error.code().clone())
+    fn head(headers: &[(&str, &str)]) -> Head {
+        Head::for_test("GET", "/b/k", headers)
     }
 
     #[test]
-    fn readers_conditions_are_those_of_http() {
-        let none = ReadConditions::default();
-        assert_eq!(code(&none, Refusal::OfRead), None);
-        let matches = |text| ReadConditions { matches: etag(text), ..ReadConditions::default() };
-        assert_eq!(code(&matches("\"abc\""), Refusal::OfRead), None);
-        assert_eq!(code(&matches("*"), Refusal::OfRead), None);
-        assert_eq!(code(&matches("\"abd\""), Refusal::OfRead), Some(S3ErrorCode::PreconditionFailed));
-        let none_matches = |text| ReadConditions { none_matches: etag(text), ..ReadConditions::default() };
-        assert_eq!(code(&none_matches("\"abc\""), Refusal::OfRead), Some(S3ErrorCode::NotModified));
-        assert_eq!(code(&none_matches("\"abc\""), Refusal::OfCopy), Some(S3ErrorCode::PreconditionFailed));
-        assert_eq!(code(&none_matches("\"abd\""), Refusal::OfRead), None);
-        let since = |ms| ReadConditions { modified_since: Some(timestamp(ms)), ..ReadConditions::default() };
-        assert_eq!(code(&since(10_000), Refusal::OfRead), Some(S3ErrorCode::NotModified), "seconds count");
-        assert_eq!(code(&since(9_000), Refusal::OfRead), None);
-        let unmodified = |ms| ReadConditions { unmodified_since: Some(timestamp(ms)), ..ReadConditions::default() };
-        assert_eq!(code(&unmodified(10_000), Refusal::OfRead), None);
-        assert_eq!(code(&unmodified(9_000), Refusal::OfRead), Some(S3ErrorCode::PreconditionFailed));
-        let both = ReadConditions { matches: etag("\"abc\""), ..unmodified(9_000) };
-        assert_eq!(code(&both, Refusal::OfRead), None, "the ETag overrules the time");
+    fn reads_follow_http() {
+        let cases: [(&[(&str, &str)], u16); 14] = [
+            (&[], 200),
+            (&[("if-match", "\"x\", \"abc\"")], 200),
+            (&[("if-match", "*")], 200),
+            (&[("if-match", "W/\"abc\"")], 412),
+            (&[("if-match", "abd")], 412),
+            (&[("if-none-match", "\"x\", W/\"abc\"")], 304),
+            (&[("if-none-match", "\"abd\""), ("if-modified-since", SAME)], 200),
+            (&[("if-modified-since", SAME)], 304),
+            (&[("if-modified-since", EARLIER)], 200),
+            (&[("if-modified-since", "0")], 200),
+            (&[("if-unmodified-since", SAME)], 200),
+            (&[("if-unmodified-since", EARLIER)], 412),
+            (&[("if-unmodified-since", "0")], 400),
+            (&[("if-unmodified-since", EARLIER), ("if-match", "abc")], 200),
+        ];
+        for (headers, expected) in cases {
+            let status = match is_modified(&head(headers), "", &entry()) {
+                Ok(true) => 200,
+                Ok(false) => 304,
+                Err(error) => error.status_code().unwrap().as_u16(),
+            };
+            assert_eq!(status, expected, "{headers:?}");
+        }
+        for (validator, applies) in [("\"abc\"", true), (SAME, true), ("W/\"abc\"", false), (EARLIER, false)] {
+            assert_eq!(range_applies(&head(&[("if-range", validator)]), &entry()), applies, "{validator}");
+        }
+    }
+
+    #[test]
+    fn only_a_star_matches_every_object_in_a_write() {
+        let matches = |tag: &str| write_condition(&head(&[("if-match", tag)])).unwrap().matches.unwrap();
+        assert_eq!([matches("*"), matches("\"abc\""), matches("\"\""), matches("")], ["", "abc", NO_ETAG, NO_ETAG]);
+        assert!(write_condition(&head(&[("if-none-match", "\"abc\"")])).is_err());
     }
 }

@@ -1,56 +1,76 @@
-//! Copies of objects, and parts that are copied.
+//! CopyObject and UploadPartCopy.
 
 use std::ops::Range;
 
+use client::classes::s3_index::{Change, Condition, Content, Outcome};
 use s3s::{
     S3ErrorCode, S3Result,
     dto::{
-        CopyObjectInput, CopyObjectOutput, CopyObjectResult, CopyPartResult, CopySource, ETag, MetadataDirective,
-        UploadPartCopyInput, UploadPartCopyOutput,
+        CopyObjectInput, CopyObjectOutput, CopyObjectResult, CopyPartResult, CopySource, ETag, UploadPartCopyInput,
+        UploadPartCopyOutput,
     },
 };
 use telemetry::clock::wall_clock_milliseconds;
 
 use super::{
     Service,
-    conditions::{ReadConditions, Refusal},
-    listings::argument,
-    objects::{Found, SINGLE_BYTES_MAX, check_key, same_data, shown_scope},
-    wishes::{no_version, only_what_is_there},
+    conditions::{is_modified, write_condition},
+    objects::{check_key, content, refusal_of, shown_scope},
+    reads::Found,
 };
-use client::classes::s3_index::{Change, Condition, Content, encode};
-
 use crate::{
-    attributes::{Attributes, PartAttributes, attributes_of, storage_class},
+    attributes::Attributes,
     blobs::{Owner, Place, Written},
-    body::{Body, Digests, hexadecimal},
-    checksum::{Algorithm, show_checksum},
-    errors::{of_body, refuse},
+    body::{Body, BodyError, Digests, SINGLE_BYTES_MAX, too_large},
+    buckets::Bucket,
+    checksum::{Algorithm, Claim, show_checksum},
+    errors::{condition_failed, invalid_argument, invalid_request, not_implemented, of_body, of_cluster, refuse},
     gateway::{BEGINNINGS_MAX, busy},
+    parameters::{check_acl, check_version},
+    request::Request,
     times::timestamp,
 };
 
-/// What a copy is made of.
-struct Source {
-    bucket: String,
-    key: String,
-    conditions: ReadConditions,
-}
-
-fn named(source: &CopySource) -> S3Result<(String, String)> {
+/// The bucket and key of a copy's source.
+fn source_of(source: &CopySource) -> S3Result<(&str, &str)> {
     match source {
         CopySource::Bucket { bucket, key, version_id } => {
-            no_version(version_id.as_deref())?;
-            Ok((bucket.to_string(), key.to_string()))
+            check_version(version_id.as_deref()).map(|()| (&**bucket, &**key))
         }
         CopySource::AccessPoint { .. } | CopySource::Outpost { .. } => {
-            Err(refuse(S3ErrorCode::NotImplemented, "There are no access points."))
+            Err(not_implemented("Access points are not supported."))
         }
     }
 }
 
+/// Whether a directive header says `REPLACE` rather than `COPY`.
+fn replaces(request: &Request, directive: &str) -> S3Result<bool> {
+    match request.head.header(directive).as_deref() {
+        None | Some("COPY") => Ok(false),
+        Some("REPLACE") => Ok(true),
+        Some(other) => Err(invalid_argument(format!("Invalid {directive} `{other}`: expected COPY or REPLACE."))),
+    }
+}
+
+/// The destination of CopyObject.
+struct Destination<'a> {
+    bucket: Bucket,
+    key: &'a [u8],
+    condition: Condition,
+}
+
 impl Service {
-    /// Copies a range of an object into new data. `None` when the object was replaced meanwhile.
+    /// Looks up the source and evaluates the `x-amz-copy-source-if-*` conditions.
+    async fn find_source(&self, request: &Request, (bucket, key): (&str, &str)) -> S3Result<Found> {
+        let found = self.find(request, bucket, key).await?;
+        if is_modified(&request.head, "x-amz-copy-source-", &found.entry)? {
+            Ok(found)
+        } else {
+            Err(condition_failed())
+        }
+    }
+
+    /// Copies a range of an object into new data. `None` when the source was replaced meanwhile.
     async fn copy_bytes(
         &self,
         found: &Found,
@@ -63,156 +83,137 @@ impl Service {
         let Some(bytes) = self.open(found, key, range).await? else { return Ok(None) };
         let mut body = Body::of_object(bytes, length, checksum);
         match self.gateway.blobs.write(owner, &mut body).await {
-            Ok(written) => Ok(Some((written, body.digests()))),
-            Err(crate::body::BodyError::Cluster(error)) if error.kind == client::ErrorKind::NotFound => Ok(None),
+            Ok(written) => Ok(Some((written, body.finish(&Claim::default())?))),
+            Err(BodyError::Cluster(error)) if error.kind == client::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(of_body(error)),
         }
     }
 
-    pub(super) async fn copy(&self, user: &str, mut input: CopyObjectInput) -> S3Result<CopyObjectOutput> {
+    pub(super) async fn copy(&self, request: &Request, input: CopyObjectInput) -> S3Result<CopyObjectOutput> {
+        let head = &request.head;
         check_key(&input.key)?;
-        only_what_is_there!(input)?;
-        let (bucket, key) = named(&input.copy_source)?;
-        let conditions = ReadConditions {
-            matches: input.copy_source_if_match.take(),
-            none_matches: input.copy_source_if_none_match.take(),
-            modified_since: input.copy_source_if_modified_since.take(),
-            unmodified_since: input.copy_source_if_unmodified_since.take(),
-        };
-        let source = Source { bucket, key, conditions };
-        // Whatever the directive, the storage class is the request's.
-        let is_of_class = input.storage_class.is_some();
-        let class = storage_class(input.storage_class.clone())?;
-        let directive = input.metadata_directive.as_ref().map(MetadataDirective::as_str);
-        let replacement = match directive {
-            None | Some(MetadataDirective::COPY) => None,
-            Some(MetadataDirective::REPLACE) => Some(attributes_of!(input)?),
-            Some(_) => return Err(argument("Unknown metadata directive.")),
-        };
-        let wish = input.checksum_algorithm.as_ref().map(|name| Algorithm::parse(name.as_str())).transpose()?;
+        check_acl(head)?;
+        let source = source_of(&input.copy_source)?;
+        let requested = Attributes::of_request(head, input.metadata)?;
+        let replaces_metadata = replaces(request, "x-amz-metadata-directive")?;
+        let replaces_tags = replaces(request, "x-amz-tagging-directive")?;
+        let algorithm = head.header("x-amz-checksum-algorithm").as_deref().map(Algorithm::parse).transpose()?;
+        let is_onto_itself = source == (input.bucket.as_str(), input.key.as_str());
+        let changes_attributes = replaces_metadata
+            || replaces_tags
+            || algorithm.is_some()
+            || requested.website_redirect.is_some()
+            || head.header("x-amz-storage-class").is_some();
+        let condition = write_condition(head)?;
+        let bucket = self.gateway.bucket(&input.bucket, &request.user.name).await?;
+        let mut destination = Destination { bucket, key: input.key.as_bytes(), condition };
         for _ in 0..BEGINNINGS_MAX {
-            let found = self.find(user, &source.bucket, &source.key, &source.conditions, Refusal::OfCopy).await?;
+            let found = self.find_source(request, source).await?;
             if found.entry.size > SINGLE_BYTES_MAX {
-                let sentence =
-                    "The specified copy source is larger than the maximum allowable size for a copy source: 5368709120";
-                return Err(refuse(S3ErrorCode::InvalidRequest, sentence));
+                return Err(invalid_request("The source is larger than 5 GiB. Copy it in parts, with UploadPartCopy."));
             }
-            let is_same = source.bucket == input.bucket && source.key == input.key;
-            let attributes = replacement
-                .clone()
-                .unwrap_or_else(|| Attributes { storage_class: class.clone(), ..found.attributes.clone() });
-            let copied = if is_same {
-                if replacement.is_none() && !is_of_class {
-                    let sentence = "This copy request is illegal because it is trying to copy an object to itself \
-                                    without changing the object's metadata, storage class, website redirect \
-                                    location or encryption attributes.";
-                    return Err(refuse(S3ErrorCode::InvalidRequest, sentence));
-                }
-                self.copy_in_place(&found, &source.key, attributes).await
-            } else {
-                self.copy_elsewhere(user, &input, &source.key, &found, attributes, wish).await
+            if is_onto_itself && !changes_attributes {
+                return Err(invalid_request(
+                    "A copy of an object onto itself must change its metadata or storage class.",
+                ));
+            }
+            let mut attributes = Attributes {
+                // These two are never inherited from the source.
+                storage_class: requested.storage_class.clone(),
+                website_redirect: requested.website_redirect.clone(),
+                checksum: found.attributes.checksum.clone(),
+                part_sizes: found.attributes.part_sizes.clone(),
+                ..if replaces_metadata { &requested } else { &found.attributes }.clone()
             };
-            if let Some(entry) = copied? {
-                let attributes = Attributes::from_bytes(&entry.attributes)?;
-                let mut result = CopyObjectResult {
-                    e_tag: Some(ETag::Strong(entry.etag)),
-                    last_modified: Some(timestamp(entry.modified_ms)),
-                    checksum_type: shown_scope(attributes.checksum.as_ref()),
-                    ..CopyObjectResult::default()
-                };
-                show_checksum!(result, &attributes.checksum);
-                return Ok(CopyObjectOutput { copy_object_result: Some(result), ..CopyObjectOutput::default() });
-            }
+            attributes
+                .extension
+                .tags
+                .clone_from(&if replaces_tags { &requested } else { &found.attributes }.extension.tags);
+            let inherited = found.attributes.checksum.as_ref().map(|checksum| checksum.algorithm);
+            let algorithm = algorithm.or(inherited);
+            // A copy onto itself must not bring back data that a concurrent request replaced or deleted.
+            destination.condition.same_data = is_onto_itself.then_some(found.entry.data);
+            let copied = if is_onto_itself && algorithm == inherited {
+                self.copy_in_place(&found, &destination, &attributes).await?
+            } else {
+                self.copy_data(&found, source.1, &destination, &mut attributes, algorithm).await?
+            };
+            let Some(entry) = copied else { continue };
+            let mut result = CopyObjectResult {
+                e_tag: Some(ETag::Strong(entry.etag)),
+                last_modified: Some(timestamp(entry.modified_ms)),
+                checksum_type: shown_scope(attributes.checksum.as_ref()),
+                ..CopyObjectResult::default()
+            };
+            show_checksum!(result, &attributes.checksum);
+            return Ok(CopyObjectOutput { copy_object_result: Some(result), ..CopyObjectOutput::default() });
         }
         Err(busy())
     }
 
-    /// The same bytes under the same key with other attributes. `None` when the object was replaced meanwhile.
-    async fn copy_in_place(&self, found: &Found, key: &str, attributes: Attributes) -> S3Result<Option<Content>> {
-        let old = &found.attributes;
-        let attributes =
-            Attributes { checksum: old.checksum.clone(), part_sizes: old.part_sizes.clone(), ..attributes };
+    /// Changes only the attributes. `None` when the object was changed meanwhile.
+    async fn copy_in_place(
+        &self,
+        found: &Found,
+        to: &Destination<'_>,
+        attributes: &Attributes,
+    ) -> S3Result<Option<Content>> {
         let entry = Content {
             modified_ms: wall_clock_milliseconds(),
             attributes: attributes.to_bytes(),
             ..found.entry.clone()
         };
-        let key = key.as_bytes().to_vec();
-        let change = Change::Put { key: key.clone(), entry: entry.clone(), condition: same_data(entry.data) };
-        match self.gateway.change(&found.bucket, &key, &change).await? {
-            client::classes::s3_index::Outcome::Done => Ok(Some(entry)),
-            _ => Ok(None),
+        let index = self.gateway.buckets.index(&found.bucket);
+        match index.update(to.key, &found.entry, entry.clone(), to.condition.clone()).await.map_err(of_cluster)? {
+            Outcome::Done => Ok(Some(entry)),
+            Outcome::Changed => Ok(None),
+            outcome => Err(refusal_of(&outcome)),
         }
     }
 
-    async fn copy_elsewhere(
+    /// Writes a new object, which is not a multipart object even if the source is. Updates `attributes` accordingly.
+    async fn copy_data(
         &self,
-        user: &str,
-        input: &CopyObjectInput,
-        source_key: &str,
         found: &Found,
-        mut attributes: Attributes,
-        wish: Option<Algorithm>,
+        source_key: &str,
+        to: &Destination<'_>,
+        attributes: &mut Attributes,
+        algorithm: Option<Algorithm>,
     ) -> S3Result<Option<Content>> {
-        let bucket = self.gateway.bucket(&input.bucket, user).await?;
-        let index = self.gateway.buckets.index(&bucket);
-        let key = input.key.as_bytes().to_vec();
-        let owner = Owner { shard: index.shard_name(index.shard_of(&key)), place: Place::Entry(key.clone()) };
-        let kept = found.attributes.checksum.as_ref().map(|checksum| checksum.algorithm);
-        let range = 0..found.entry.size;
-        let copied = self.copy_bytes(found, source_key, range, &owner, wish.or(kept)).await?;
+        let owner = self.owner(&to.bucket, to.key, Place::Entry(to.key.to_vec()));
+        let copied = self.copy_bytes(found, source_key, 0..found.entry.size, &owner, algorithm).await?;
         let Some((written, digests)) = copied else { return Ok(None) };
-        // A copy is one object, whatever its source was made of.
-        attributes.checksum = digests.whole_checksum();
-        attributes.part_sizes = Vec::new();
-        let entry = Content {
-            data: written.data,
-            size: digests.size,
-            etag: hexadecimal(&digests.md5),
-            modified_ms: wall_clock_milliseconds(),
-            attributes: attributes.to_bytes(),
-        };
-        let change = Change::Put { key: key.clone(), entry: entry.clone(), condition: Condition::default() };
-        self.commit(&bucket, &key, &change, written).await?;
+        attributes.checksum.clone_from(&digests.checksum);
+        attributes.part_sizes.clear();
+        let entry = content(&written, &digests, attributes.to_bytes());
+        let change = Change::Put { key: to.key.to_vec(), entry: entry.clone(), condition: to.condition.clone() };
+        self.commit(&to.bucket, to.key, &change, written).await?;
         Ok(Some(entry))
     }
 
-    pub(super) async fn copy_part(&self, user: &str, mut input: UploadPartCopyInput) -> S3Result<UploadPartCopyOutput> {
-        let (source_bucket, source_key) = named(&input.copy_source)?;
-        let conditions = ReadConditions {
-            matches: input.copy_source_if_match.take(),
-            none_matches: input.copy_source_if_none_match.take(),
-            modified_since: input.copy_source_if_modified_since.take(),
-            unmodified_since: input.copy_source_if_unmodified_since.take(),
-        };
-        let target = self.part_target(user, &input.bucket, &input.key, &input.upload_id, input.part_number).await?;
+    pub(super) async fn copy_part(
+        &self,
+        request: &Request,
+        input: UploadPartCopyInput,
+    ) -> S3Result<UploadPartCopyOutput> {
+        let source = source_of(&input.copy_source)?;
+        let target = self.part_target(request, &input.bucket, &input.key, &input.upload_id, input.part_number).await?;
         for _ in 0..BEGINNINGS_MAX {
-            let found = self.find(user, &source_bucket, &source_key, &conditions, Refusal::OfCopy).await?;
+            let found = self.find_source(request, source).await?;
             let range = copy_range(input.copy_source_range.as_deref(), found.entry.size)?;
             if range.end - range.start > SINGLE_BYTES_MAX {
-                let sentence = "Your proposed upload exceeds the maximum allowed object size.";
-                return Err(refuse(S3ErrorCode::EntityTooLarge, sentence));
+                return Err(too_large());
             }
             let algorithm = target.attributes.checksum.map(|(algorithm, _)| algorithm);
-            let copied = self.copy_bytes(&found, &source_key, range, &target.owner, algorithm).await?;
+            let copied = self.copy_bytes(&found, source.1, range, &target.owner, algorithm).await?;
             let Some((written, digests)) = copied else { continue };
-            let checksum = digests.whole_checksum();
-            let etag = hexadecimal(&digests.md5);
-            let modified_ms = wall_clock_milliseconds();
-            let part = Content {
-                data: written.data,
-                size: digests.size,
-                etag: etag.clone(),
-                modified_ms,
-                attributes: encode(&PartAttributes { checksum: checksum.clone() }).into(),
-            };
-            self.commit(&target.bucket, &target.key, &target.change(part), written).await?;
+            let part = self.commit_part(&target, written, &digests).await?;
             let mut result = CopyPartResult {
-                e_tag: Some(ETag::Strong(etag)),
-                last_modified: Some(timestamp(modified_ms)),
+                e_tag: Some(ETag::Strong(part.etag)),
+                last_modified: Some(timestamp(part.modified_ms)),
                 ..CopyPartResult::default()
             };
-            show_checksum!(result, &checksum);
+            show_checksum!(result, &digests.checksum);
             return Ok(UploadPartCopyOutput { copy_part_result: Some(result), ..UploadPartCopyOutput::default() });
         }
         Err(busy())
@@ -222,7 +223,7 @@ impl Service {
 /// `bytes=FIRST-LAST`, both within the source.
 fn copy_range(text: Option<&str>, size: u64) -> S3Result<Range<u64>> {
     let Some(text) = text else { return Ok(0..size) };
-    let wrong = || argument("The x-amz-copy-source-range value must be of the form bytes=first-last.");
+    let wrong = || invalid_argument("The x-amz-copy-source-range value must be of the form bytes=first-last.");
     let (first, last) = text.strip_prefix("bytes=").and_then(|range| range.split_once('-')).ok_or_else(wrong)?;
     let number = |digits: &str| digits.parse::<u64>().map_err(|_| wrong());
     let (first, last) = (number(first)?, number(last)?);

@@ -1,20 +1,21 @@
-//! Listings of objects, in both of S3's versions.
+//! ListObjects, ListObjectsV2 and ListObjectVersions.
 
+use client::classes::s3_index::{Listed, PAGE_ITEMS_MAX, behind_all};
 use s3s::{
-    S3Error, S3ErrorCode, S3Result,
+    S3Result,
     dto::{
-        CommonPrefix, EncodingType, ListObjectsInput, ListObjectsOutput, ListObjectsV2Input, ListObjectsV2Output,
-        ObjectStorageClass,
+        CommonPrefix, EncodingType, ListObjectVersionsInput, ListObjectVersionsOutput, ListObjectsInput,
+        ListObjectsOutput, ListObjectsV2Input, ListObjectsV2Output, ObjectVersion,
     },
 };
 
 use super::{Service, buckets::owner};
-use client::classes::s3_index::{Listed, PAGE_ITEMS_MAX, behind_all};
-
 use crate::{
-    body::hexadecimal,
-    errors::refuse,
+    attributes::STANDARD,
+    auth::Identity,
+    errors::{internal_error, invalid_argument},
     index::{Listing, ListingQuery},
+    request::Request,
     times::timestamp,
 };
 
@@ -31,7 +32,7 @@ impl Names {
         match encoding.map(EncodingType::as_str) {
             None => Ok(Self::Plain),
             Some(EncodingType::URL) => Ok(Self::Url),
-            Some(_) => Err(argument("Invalid Encoding Method specified in Request")),
+            Some(_) => Err(invalid_argument("Invalid Encoding Method specified in Request")),
         }
     }
 
@@ -39,7 +40,7 @@ impl Names {
         match self {
             Self::Plain => String::from_utf8(name.to_vec()).map_err(|_| {
                 tracing::error!(name = %name.escape_ascii(), "a key in the index is not UTF-8");
-                S3Error::new(S3ErrorCode::InternalError)
+                internal_error()
             }),
             Self::Url => Ok(percent_encode(name)),
         }
@@ -64,28 +65,37 @@ fn percent_encode(bytes: &[u8]) -> String {
     text
 }
 
-pub(super) fn argument(sentence: &'static str) -> S3Error {
-    refuse(S3ErrorCode::InvalidArgument, sentence)
-}
-
 /// A page's size as the client wishes, within S3's bound.
 pub(super) fn page_size(wish: Option<i32>) -> S3Result<u32> {
-    let wish = u32::try_from(wish.unwrap_or(1000)).map_err(|_| argument("A page's size must not be negative."))?;
+    let wish =
+        u32::try_from(wish.unwrap_or(1000)).map_err(|_| invalid_argument("The page size must not be negative."))?;
     Ok(wish.min(PAGE_ITEMS_MAX))
 }
 
-/// A place in a listing as a word for the client.
-fn token_of(position: &[u8]) -> String {
-    hexadecimal(position)
+/// The position in a continuation token.
+fn position_of(token: &str) -> S3Result<Vec<u8>> {
+    hex::decode(token).map_err(|_| invalid_argument("The continuation token provided is incorrect"))
 }
 
-fn position_of(token: &str) -> S3Result<Vec<u8>> {
-    let refused = || argument("The continuation token provided is incorrect");
-    if !token.is_ascii() || !token.len().is_multiple_of(2) {
-        return Err(refused());
-    }
-    let pairs = (0..token.len()).step_by(2).map(|at| u8::from_str_radix(&token[at..at + 2], 16));
-    pairs.collect::<Result<_, _>>().map_err(|_| refused())
+/// Whether a listing with this prefix and delimiter shows `marker` as a common prefix.
+pub(super) fn is_common_prefix(marker: &str, prefix: Option<&str>, delimiter: Option<&str>) -> bool {
+    let rest = marker.strip_prefix(prefix.unwrap_or_default());
+    let split =
+        rest.zip(delimiter.filter(|delimiter| !delimiter.is_empty())).and_then(|(rest, at)| rest.split_once(at));
+    split.is_some_and(|(_, after)| after.is_empty())
+}
+
+/// The query for the page after `marker`. A marker that is a common prefix stands after every key below it.
+fn marker_query(
+    marker: Option<&str>,
+    prefix: Option<&str>,
+    delimiter: Option<&str>,
+    size: Option<i32>,
+) -> S3Result<ListingQuery> {
+    let bytes = |text: Option<&str>| text.unwrap_or_default().as_bytes().to_vec();
+    let is_prefix = is_common_prefix(marker.unwrap_or_default(), prefix, delimiter);
+    let after = if is_prefix { behind_all(&bytes(marker)) } else { bytes(marker) };
+    Ok(ListingQuery { prefix: bytes(prefix), delimiter: bytes(delimiter), after, items_max: page_size(size)? })
 }
 
 /// What a listing is shown as.
@@ -94,7 +104,7 @@ struct Shown {
     prefixes: Vec<CommonPrefix>,
 }
 
-fn show(listing: &Listing, names: Names, user: Option<&str>) -> S3Result<Shown> {
+fn show(listing: &Listing, names: Names, user: Option<&Identity>) -> S3Result<Shown> {
     let mut shown = Shown { contents: Vec::new(), prefixes: Vec::new() };
     for item in &listing.items {
         let name = names.show(item.name())?;
@@ -106,7 +116,9 @@ fn show(listing: &Listing, names: Names, user: Option<&str>) -> S3Result<Shown> 
                 e_tag: Some(s3s::dto::ETag::Strong(etag.clone())),
                 last_modified: Some(timestamp(*modified_ms)),
                 owner: user.map(owner),
-                storage_class: Some(ObjectStorageClass::from_static(ObjectStorageClass::STANDARD)),
+                storage_class: Some(
+                    listing.storage_classes.get(item.name()).map_or(STANDARD, String::as_str).to_owned().into(),
+                ),
                 ..s3s::dto::Object::default()
             }),
         }
@@ -123,7 +135,7 @@ impl Service {
         self.gateway.list(bucket, user, query).await
     }
 
-    pub(super) async fn list_second(&self, user: &str, input: ListObjectsV2Input) -> S3Result<ListObjectsV2Output> {
+    pub(super) async fn list_v2(&self, request: &Request, input: ListObjectsV2Input) -> S3Result<ListObjectsV2Output> {
         let names = Names::of(input.encoding_type.as_ref())?;
         let after = match (&input.continuation_token, &input.start_after) {
             (Some(token), _) => position_of(token)?,
@@ -136,9 +148,9 @@ impl Service {
             after,
             items_max: page_size(input.max_keys)?,
         };
-        let listing = self.listing(user, &input.bucket, &query).await?;
-        let next = listing.items.last().filter(|_| listing.more).map(|last| token_of(&last.position()));
-        let shown = show(&listing, names, Some(user).filter(|_| input.fetch_owner == Some(true)))?;
+        let listing = self.listing(&request.user.name, &input.bucket, &query).await?;
+        let next = listing.items.last().filter(|_| listing.more).map(|last| hex::encode(last.position()));
+        let shown = show(&listing, names, Some(&request.user).filter(|_| input.fetch_owner == Some(true)))?;
         Ok(ListObjectsV2Output {
             name: Some(input.bucket),
             prefix: names.show_text(Some(input.prefix.unwrap_or_default()))?,
@@ -156,22 +168,14 @@ impl Service {
         })
     }
 
-    pub(super) async fn list_first(&self, user: &str, input: ListObjectsInput) -> S3Result<ListObjectsOutput> {
+    pub(super) async fn list_v1(&self, request: &Request, input: ListObjectsInput) -> S3Result<ListObjectsOutput> {
         let names = Names::of(input.encoding_type.as_ref())?;
-        let prefix = input.prefix.clone().unwrap_or_default().into_bytes();
-        let delimiter = input.delimiter.clone().unwrap_or_default().into_bytes();
-        let marker = input.marker.clone().unwrap_or_default().into_bytes();
-        // A marker that is a listed prefix stands behind everything in it.
-        let is_prefix = !delimiter.is_empty()
-            && marker.len() > prefix.len()
-            && marker.starts_with(&prefix)
-            && marker.ends_with(&delimiter);
-        let after = if is_prefix { behind_all(&marker) } else { marker };
-        let query = ListingQuery { prefix, delimiter, after, items_max: page_size(input.max_keys)? };
-        let listing = self.listing(user, &input.bucket, &query).await?;
+        let query =
+            marker_query(input.marker.as_deref(), input.prefix.as_deref(), input.delimiter.as_deref(), input.max_keys)?;
+        let listing = self.listing(&request.user.name, &input.bucket, &query).await?;
         let last = listing.items.last().filter(|_| listing.more);
         let next_marker = last.map(|last| names.show(last.name())).transpose()?;
-        let shown = show(&listing, names, Some(user))?;
+        let shown = show(&listing, names, Some(&request.user))?;
         Ok(ListObjectsOutput {
             name: Some(input.bucket),
             prefix: names.show_text(Some(input.prefix.unwrap_or_default()))?,
@@ -187,6 +191,53 @@ impl Service {
             ..ListObjectsOutput::default()
         })
     }
+
+    /// Buckets are not versioned, so every object is listed once, as the version `null`.
+    pub(super) async fn list_versions(
+        &self,
+        request: &Request,
+        input: ListObjectVersionsInput,
+    ) -> S3Result<ListObjectVersionsOutput> {
+        let names = Names::of(input.encoding_type.as_ref())?;
+        if let Some(marker) = input.version_id_marker.as_deref().filter(|marker| !matches!(*marker, "" | "null")) {
+            return Err(invalid_argument(format!("Invalid version-id-marker `{marker}`: expected null.")));
+        }
+        let query = marker_query(
+            input.key_marker.as_deref(),
+            input.prefix.as_deref(),
+            input.delimiter.as_deref(),
+            input.max_keys,
+        )?;
+        let listing = self.listing(&request.user.name, &input.bucket, &query).await?;
+        let last = listing.items.last().filter(|_| listing.more);
+        let shown = show(&listing, names, Some(&request.user))?;
+        let version = |object: s3s::dto::Object| ObjectVersion {
+            key: object.key,
+            size: object.size,
+            e_tag: object.e_tag,
+            last_modified: object.last_modified,
+            owner: object.owner,
+            storage_class: object.storage_class.map(|class| class.as_str().to_owned().into()),
+            version_id: Some("null".to_owned()),
+            is_latest: Some(true),
+            ..ObjectVersion::default()
+        };
+        Ok(ListObjectVersionsOutput {
+            name: Some(input.bucket),
+            prefix: names.show_text(Some(input.prefix.unwrap_or_default()))?,
+            key_marker: names.show_text(Some(input.key_marker.unwrap_or_default()))?,
+            version_id_marker: Some(input.version_id_marker.unwrap_or_default()),
+            max_keys: i32::try_from(query.items_max).ok(),
+            is_truncated: Some(listing.more),
+            versions: Some(shown.contents.into_iter().map(version).collect()),
+            common_prefixes: Some(shown.prefixes),
+            next_key_marker: last.map(|last| names.show(last.name())).transpose()?,
+            next_version_id_marker: last.map(|_| "null".to_owned()),
+            delimiter: names.show_text(input.delimiter)?,
+            encoding_type: input.encoding_type,
+            ..ListObjectVersionsOutput::default()
+        })
+    }
 }
 
 #[cfg(test)]
@@ -196,9 +247,9 @@ mod tests {
     #[test]
     fn tokens_come_back() {
         let position = "a/ü\u{10ffff}".as_bytes();
-        assert_eq!(position_of(&token_of(position)).unwrap(), position);
+        assert_eq!(position_of(&hex::encode(position)).unwrap(), position);
         for wrong in ["1", "xx", "ü1", "+1"] {
-            assert!(position_of(wrong).is_err() || wrong == "+1", "{wrong}");
+            assert!(position_of(wrong).is_err(), "{wrong}");
         }
         assert_eq!(percent_encode("a b/ü+".as_bytes()), "a%20b/%C3%BC%2B");
     }

@@ -39,7 +39,7 @@ impl Stream for Outgoing {
             }
             Some(Err(error)) => {
                 // The head of the answer is out: all that is left is to break the connection, which the client sees.
-                tracing::warn!(%error, "an answer was broken off");
+                tracing::warn!(%error, "a download failed after its headers were sent");
                 Some(Err(error.into()))
             }
             None => None,

@@ -1,0 +1,115 @@
+//! The signature and the policy of a form.
+
+use std::ops::RangeInclusive;
+
+use s3s::{
+    S3ErrorCode, S3Result,
+    post_policy::{PostPolicy, PostPolicyCondition},
+};
+
+use super::Fields;
+use crate::{
+    auth::{Identity, Keys, LIFETIME_SECONDS_MAX, SKEW_SECONDS_MAX, expired, sigv2, sigv4},
+    errors::{access_denied, invalid_argument, refuse},
+    times::{milliseconds, parse_amz_date},
+};
+
+/// Fields that need no condition in the policy.
+const EXEMPT: [&str; 5] = ["policy", "x-amz-signature", "signature", "awsaccesskeyid", "submit"];
+
+/// Verifies the form's signature and lifetime. `now` is in seconds since 1970.
+pub(super) async fn authenticate(keys: &Keys, fields: &Fields, now: i64) -> S3Result<(Identity, PostPolicy)> {
+    let is_sigv4 = fields.values.contains_key("x-amz-signature");
+    if !is_sigv4 && !fields.values.contains_key("signature") && !fields.values.contains_key("policy") {
+        return Err(access_denied("The form is not signed. Anonymous access is not supported."));
+    }
+    let text = fields.required("policy")?;
+    let policy = PostPolicy::from_base64(text)
+        .map_err(|error| refuse(S3ErrorCode::InvalidPolicyDocument, format!("The policy is not valid: {error}.")))?;
+    let expires = milliseconds(policy.expiration.clone()).div_euclid(1000);
+    if !is_sigv4 {
+        let signature = fields.required("signature")?;
+        let credentials = keys.credentials(fields.required("awsaccesskeyid")?).await?;
+        sigv2::verify_text(&credentials.secret, text, signature)?;
+        sigv2::check_expiry(expires, now)?;
+        return Ok((credentials.identity, policy));
+    }
+    if fields.required("x-amz-algorithm")? != sigv4::ALGORITHM {
+        return Err(invalid_argument(format!("The x-amz-algorithm field must be {}.", sigv4::ALGORITHM)));
+    }
+    let timestamp = fields.required("x-amz-date")?;
+    let invalid = || invalid_argument(format!("Invalid x-amz-date `{timestamp}`: expected YYYYMMDDTHHMMSSZ."));
+    let signed_at = parse_amz_date(timestamp).ok_or_else(invalid)?;
+    let credential = fields.required("x-amz-credential")?;
+    let credential = sigv4::Credential::parse(credential, timestamp, S3ErrorCode::InvalidArgument)?;
+    let credentials = keys.credentials(&credential.access_key).await?;
+    credential.verify_policy(&credentials.secret, text, fields.required("x-amz-signature")?)?;
+    if signed_at > now + SKEW_SECONDS_MAX {
+        return Err(access_denied("Request is not valid yet"));
+    }
+    if now > expires.min(signed_at + LIFETIME_SECONDS_MAX) {
+        return Err(expired());
+    }
+    Ok((credentials.identity, policy))
+}
+
+/// Checks that every condition holds and that every field has a condition. Returns the permitted sizes of the file.
+pub(super) fn check(policy: &PostPolicy, fields: &Fields) -> S3Result<RangeInclusive<u64>> {
+    let mut sizes = 0..=u64::MAX;
+    let mut covered = EXEMPT.to_vec();
+    for condition in &policy.conditions {
+        let (field, operator, operand) = match condition {
+            PostPolicyCondition::Eq { field, value } => (field, "eq", value),
+            PostPolicyCondition::StartsWith { field, prefix } => (field, "starts-with", prefix),
+            PostPolicyCondition::ContentLengthRange { min, max } => {
+                sizes = *min.max(sizes.start())..=*max.min(sizes.end());
+                continue;
+            }
+        };
+        let holds = |value: &str| match (operator, field.as_str()) {
+            ("eq", _) => value == operand,
+            // Browsers use the last type of a list.
+            (_, "content-type") => value.split(',').all(|kind| kind.trim().starts_with(operand.as_str())),
+            _ => value.starts_with(operand.as_str()),
+        };
+        let value = fields.values.get(field).map_or("", String::as_str);
+        // A signer that puts `${filename}` into a condition permits every file name there.
+        let holds_unexpanded = operand.contains(super::FILENAME) && holds(value);
+        if !holds(&fields.expand(value)) && !holds_unexpanded {
+            return Err(access_denied(format!("The policy condition [{operator}, ${field}, {operand}] failed.")));
+        }
+        covered.push(field);
+    }
+    match fields.values.keys().find(|name| !covered.contains(&name.as_str()) && !name.starts_with("x-ignore-")) {
+        Some(name) => Err(access_denied(format!("The policy has no condition for the field `{name}`."))),
+        None => Ok(sizes),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sizes(conditions: &str, values: &[(&str, &str)]) -> Option<RangeInclusive<u64>> {
+        let policy = format!(r#"{{"expiration": "2030-01-01T00:00:00Z", "conditions": [{conditions}]}}"#);
+        let values = values.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+        check(&PostPolicy::from_json(&policy).unwrap(), &Fields { values, filename: "a.txt".to_owned() }).ok()
+    }
+
+    #[test]
+    fn every_condition_must_hold_and_every_field_needs_one() {
+        let key = [("key", "in/${filename}")];
+        for permitting in
+            [r#"["starts-with", "$key", "in/"]"#, r#"{"key": "in/a.txt"}"#, r#"{"key": "in/${filename}"}"#]
+        {
+            assert_eq!(sizes(permitting, &key), Some(0..=u64::MAX), "{permitting}");
+        }
+        for refusing in ["", r#"["starts-with", "$key", "out/"]"#, r#"["starts-with", "$key", "in/$"]"#] {
+            assert_eq!(sizes(refusing, &key), None, "{refusing}");
+        }
+        let images = r#"["starts-with", "$Content-Type", "image/"]"#;
+        assert!(sizes(images, &[("content-type", "image/png"), ("x-ignore-a", "")]).is_some());
+        assert_eq!(sizes(images, &[("content-type", "image/png, text/html")]), None);
+        assert_eq!(sizes(r#"["content-length-range", 1, 9], ["content-length-range", 5, 20]"#, &[]), Some(5..=9));
+    }
+}

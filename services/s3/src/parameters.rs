@@ -1,0 +1,203 @@
+//! The headers and query parameters that each operation implements. Everything else that S3 defines is refused.
+//!
+//! The lists are allow-lists, so a header that AWS or the protocol library adds later is refused until it is
+//! implemented. This also catches requests that the library routes to the wrong operation: without the check,
+//! `DELETE /bucket/key?acl` would delete the object.
+
+use hyper::Method;
+use s3s::{S3Error, S3ErrorCode, S3Result};
+
+use crate::{
+    errors::{access_denied, not_implemented, refuse},
+    head::Head,
+};
+
+/// What one operation accepts. Names are separated by spaces, and a trailing `*` matches any suffix.
+#[derive(Debug)]
+pub(crate) struct Accepted {
+    headers: &'static [&'static str],
+    query: &'static str,
+}
+
+/// Headers that the request pipeline handles for every operation, or that only describe the client. The bucket's owner
+/// is the only possible requester, so `x-amz-request-payer` always holds.
+const EVERYWHERE: &str = "x-amz-date x-amz-content-sha256 x-amz-decoded-content-length x-amz-trailer x-amz-user-agent \
+    x-amz-api-version x-amz-te x-amz-sdk-checksum-algorithm x-amz-checksum-algorithm x-amz-checksum-crc32 \
+    x-amz-checksum-crc32c x-amz-checksum-crc64nvme x-amz-checksum-sha1 x-amz-checksum-sha256 x-amz-request-payer \
+    x-amz-expected-bucket-owner";
+/// Standard headers that change the meaning of a request. Like `x-amz-*` headers, they must be listed to be accepted.
+const GUARDED: &str = "x-amz-* if-match if-none-match if-modified-since if-unmodified-since if-range content-range";
+const NEW_OBJECT: &str = "x-amz-meta-* x-amz-acl x-amz-storage-class x-amz-tagging x-amz-website-redirect-location";
+const WRITE_CONDITIONS: &str = "if-match if-none-match";
+const COPY_SOURCE: &str = "x-amz-copy-source x-amz-copy-source-if-match x-amz-copy-source-if-none-match \
+    x-amz-copy-source-if-modified-since x-amz-copy-source-if-unmodified-since x-amz-source-expected-bucket-owner";
+/// Its only value asks for the restore status of archived objects, and no object is ever archived.
+const LISTING: &str = "x-amz-optional-object-attributes";
+/// No object has a retention period, so there is nothing to bypass.
+const DELETION: &str = "x-amz-bypass-governance-retention";
+
+const fn accepts(headers: &'static [&'static str], query: &'static str) -> Accepted {
+    Accepted { headers, query }
+}
+
+pub(crate) const LIST_BUCKETS: Accepted = accepts(&[], "bucket-region continuation-token max-buckets prefix");
+pub(crate) const CREATE_BUCKET: Accepted = accepts(&["x-amz-acl x-amz-object-ownership"], "");
+pub(crate) const BUCKET: Accepted = accepts(&[], "");
+pub(crate) const BUCKET_LOCATION: Accepted = accepts(&[], "location");
+pub(crate) const BUCKET_VERSIONING: Accepted = accepts(&[], "versioning");
+pub(crate) const BUCKET_CORS: Accepted = accepts(&[], "cors");
+pub(crate) const LIST_OBJECTS: Accepted = accepts(&[LISTING], "delimiter encoding-type marker max-keys prefix");
+pub(crate) const LIST_OBJECTS_V2: Accepted =
+    accepts(&[LISTING], "list-type continuation-token delimiter encoding-type fetch-owner max-keys prefix start-after");
+pub(crate) const LIST_VERSIONS: Accepted =
+    accepts(&[LISTING], "versions delimiter encoding-type key-marker max-keys prefix version-id-marker");
+pub(crate) const READ_OBJECT: Accepted = accepts(
+    &["if-match if-none-match if-modified-since if-unmodified-since if-range x-amz-checksum-mode"],
+    "partNumber versionId response-cache-control response-content-disposition response-content-encoding \
+     response-content-language response-content-type response-expires",
+);
+pub(crate) const OBJECT_ATTRIBUTES: Accepted =
+    accepts(&["x-amz-object-attributes x-amz-max-parts x-amz-part-number-marker"], "attributes versionId");
+pub(crate) const OBJECT_TAGGING: Accepted = accepts(&[], "tagging versionId");
+pub(crate) const PUT_OBJECT: Accepted = accepts(&[NEW_OBJECT, WRITE_CONDITIONS, "x-amz-checksum-type"], "");
+pub(crate) const COPY_OBJECT: Accepted =
+    accepts(&[NEW_OBJECT, WRITE_CONDITIONS, COPY_SOURCE, "x-amz-metadata-directive x-amz-tagging-directive"], "");
+pub(crate) const DELETE_OBJECT: Accepted = accepts(&[DELETION, "if-match"], "versionId");
+pub(crate) const DELETE_OBJECTS: Accepted = accepts(&[DELETION], "delete");
+pub(crate) const CREATE_UPLOAD: Accepted = accepts(&[NEW_OBJECT, "x-amz-checksum-type"], "uploads");
+pub(crate) const UPLOAD_PART: Accepted = accepts(&["x-amz-checksum-type"], "partNumber uploadId");
+pub(crate) const COPY_PART: Accepted = accepts(&[COPY_SOURCE, "x-amz-copy-source-range"], "partNumber uploadId");
+pub(crate) const COMPLETE_UPLOAD: Accepted =
+    accepts(&[WRITE_CONDITIONS, "x-amz-checksum-type x-amz-mp-object-size"], "uploadId");
+pub(crate) const ABORT_UPLOAD: Accepted = accepts(&["x-amz-if-match-initiated-time"], "uploadId");
+pub(crate) const LIST_PARTS: Accepted = accepts(&[], "uploadId max-parts part-number-marker");
+pub(crate) const LIST_UPLOADS: Accepted =
+    accepts(&[], "uploads delimiter encoding-type key-marker max-uploads prefix upload-id-marker");
+
+/// Query parameters that S3 defines for some operation.
+const S3_PARAMETERS: &str = "abac accelerate acl analytics attributes bucket-region continuation-token cors delete \
+    delimiter encoding-type encryption fetch-owner intelligent-tiering inventory key-marker legal-hold lifecycle \
+    list-type location logging marker max-buckets max-keys max-parts max-uploads metadataConfiguration \
+    metadataInventoryTable metadataJournalTable metadataTable metrics notification object-lock ownershipControls \
+    part-number-marker partNumber policy policyStatus prefix publicAccessBlock renameObject replication requestPayment \
+    response-* restore retention select select-type session start-after tagging torrent upload-id-marker uploadId \
+    uploads version-id-marker versionId versioning versions website x-amz-* X-Amz-*";
+
+fn lists(list: &str, name: &str) -> bool {
+    let is_match = |listed: &str| listed.strip_suffix('*').map_or(listed == name, |prefix| name.starts_with(prefix));
+    list.split_ascii_whitespace().any(is_match)
+}
+
+pub(crate) fn is_s3_parameter(name: &str) -> bool {
+    lists(S3_PARAMETERS, name)
+}
+
+impl Accepted {
+    /// Refuses whatever `operation` would otherwise ignore. `user` is the authenticated user.
+    pub fn check(&self, operation: &str, head: &Head, user: &str) -> S3Result<()> {
+        let is_read = matches!(head.method, Method::GET | Method::HEAD);
+        for (name, value) in &head.headers {
+            let name = name.as_str();
+            let is_guarded = lists(GUARDED, name) || (name == "range" && !is_read);
+            // An empty value asks for nothing, but an empty condition must not make a request unconditional.
+            if !is_guarded || (value.is_empty() && name.starts_with("x-amz-")) {
+                continue;
+            }
+            match name {
+                // Only a bucket's owner can use it, so any other expected owner is wrong.
+                "x-amz-expected-bucket-owner" | "x-amz-source-expected-bucket-owner" if value != user => {
+                    return Err(access_denied(format!("The bucket does not belong to the user that {name} names.")));
+                }
+                "x-amz-bucket-object-lock-enabled" | "x-amz-server-side-encryption-bucket-key-enabled"
+                    if value.as_bytes().eq_ignore_ascii_case(b"false") => {}
+                _ if lists(EVERYWHERE, name) || self.headers.iter().any(|list| lists(list, name)) => {}
+                _ => return Err(unsupported_header(operation, name)),
+            }
+        }
+        // S3 reserves `x-` names for applications. Reads also allow other names, such as those that defeat caches.
+        let is_own = |name: &str| !is_s3_parameter(name) && (is_read || name.starts_with("x-"));
+        match head.query.keys().find(|name| !lists(self.query, name) && !is_own(name)) {
+            Some(name) => Err(not_implemented(format!("{operation} does not support the query parameter `{name}`."))),
+            None => Ok(()),
+        }
+    }
+}
+
+fn unsupported_header(operation: &str, name: &str) -> S3Error {
+    let feature = match name {
+        "x-amz-security-token" => {
+            return refuse(S3ErrorCode::InvalidToken, "Session tokens are not supported. Unset AWS_SESSION_TOKEN.");
+        }
+        _ if name.starts_with("x-amz-grant-") => return acls_not_supported(),
+        _ if name.contains("server-side-encryption") => ": server-side encryption is not implemented",
+        _ if name.contains("object-lock") => ": object lock is not implemented",
+        _ => "",
+    };
+    not_implemented(format!("{operation} does not support the header `{name}`{feature}."))
+}
+
+fn acls_not_supported() -> S3Error {
+    refuse(S3ErrorCode::AccessControlListNotSupported, "The bucket does not allow ACLs.")
+}
+
+/// Accepts only the canned ACLs that already hold, because a bucket and its objects belong to one user.
+pub(crate) fn check_acl(head: &Head) -> S3Result<()> {
+    match head.header("x-amz-acl").as_deref() {
+        None | Some("private" | "bucket-owner-read" | "bucket-owner-full-control") => Ok(()),
+        Some(_) => Err(acls_not_supported()),
+    }
+}
+
+/// Buckets are not versioned, so the only version of an object is `null`.
+pub(crate) fn check_version(version: Option<&str>) -> S3Result<()> {
+    match version {
+        None | Some("null" | "") => Ok(()),
+        Some(_) => Err(refuse(S3ErrorCode::NoSuchVersion, "The specified version does not exist.")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn code(accepted: &Accepted, method: &str, query: &str, headers: &[(&str, &str)]) -> String {
+        let head = Head::for_test(method, &format!("/bucket/key?{query}"), headers);
+        accepted
+            .check("Operation", &head, "ada")
+            .map_or_else(|error| error.code().as_str().to_owned(), |()| String::new())
+    }
+
+    #[test]
+    fn headers_are_implemented_or_refused() {
+        for (name, value, expected) in [
+            ("x-amz-meta-anything", "1", ""),
+            ("user-agent", "any", ""),
+            ("if-none-match", "*", ""),
+            ("x-amz-expected-bucket-owner", "ada", ""),
+            ("x-amz-server-side-encryption", "", ""),
+            ("x-amz-expected-bucket-owner", "other", "AccessDenied"),
+            ("x-amz-grant-read", "id=other", "AccessControlListNotSupported"),
+            ("x-amz-security-token", "token", "InvalidToken"),
+            ("x-amz-server-side-encryption-aws-kms-key-id", "key", "NotImplemented"),
+            ("x-amz-write-offset-bytes", "5", "NotImplemented"),
+            ("x-amz-checksum-sha512", "AAAA", "NotImplemented"),
+            ("x-amz-not-invented-yet", "1", "NotImplemented"),
+            ("if-unmodified-since", "Fri, 24 May 2013 00:00:00 GMT", "NotImplemented"),
+            ("content-range", "bytes 5-9/10", "NotImplemented"),
+            ("range", "bytes=5-9", "NotImplemented"),
+        ] {
+            assert_eq!(code(&PUT_OBJECT, "PUT", "", &[(name, value)]), expected, "{name}: {value}");
+        }
+    }
+
+    #[test]
+    fn a_subresource_is_never_mistaken_for_its_object_or_bucket() {
+        for query in ["acl", "uploadId=1", "renameObject", "notInventedYet"] {
+            assert_eq!(code(&PUT_OBJECT, "PUT", query, &[]), "NotImplemented", "{query}");
+            assert_eq!(code(&BUCKET, "DELETE", query, &[]), "NotImplemented", "{query}");
+        }
+        assert_eq!(code(&LIST_BUCKETS, "GET", "list-type=2", &[]), "NotImplemented");
+        assert_eq!(code(&PUT_OBJECT, "PUT", "x-id=PutObject", &[]), "");
+        assert_eq!(code(&READ_OBJECT, "GET", "v=123&response-expires=0", &[]), "");
+    }
+}

@@ -1,0 +1,112 @@
+//! The gateway's TLS certificate, reloaded when its files change.
+
+use std::{
+    io::Read,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use client::{Error, Result};
+use rustls::{
+    ServerConfig,
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
+};
+use tokio_rustls::TlsAcceptor;
+
+/// How often the files are compared with the certificate in use.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// A certificate chain and its private key in PEM files. TLS 1.2 and 1.3 are offered.
+#[derive(Clone)]
+pub struct Certificate {
+    chain_file: PathBuf,
+    key_file: PathBuf,
+    /// The texts of both files, and the configuration that was built from them.
+    current: Arc<Mutex<([String; 2], TlsAcceptor)>>,
+}
+
+impl std::fmt::Debug for Certificate {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Certificate({})", self.chain_file.display())
+    }
+}
+
+impl Certificate {
+    /// Reads the files, which may be the same file.
+    ///
+    /// # Errors
+    /// `Invalid` when a file cannot be read or parsed, or when the key does not belong to the certificate.
+    pub fn load(chain_file: &Path, key_file: &Path) -> Result<Self> {
+        let texts = [read(chain_file)?, read(key_file)?];
+        let acceptor = acceptor(&texts, chain_file, key_file)?;
+        let current = Arc::new(Mutex::new((texts, acceptor)));
+        Ok(Self { chain_file: chain_file.to_owned(), key_file: key_file.to_owned(), current })
+    }
+
+    pub(super) fn acceptor(&self) -> TlsAcceptor {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner).1.clone()
+    }
+
+    /// Uses the files for new connections whenever they change and are valid. Never returns.
+    pub(super) async fn reload_on_change(self) {
+        let mut interval = tokio::time::interval(RELOAD_INTERVAL);
+        interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut reported = None;
+        loop {
+            interval.tick().await;
+            let certificate = self.clone();
+            let reloaded = tokio::task::spawn_blocking(move || certificate.reload()).await;
+            let failure = reloaded.unwrap_or_else(|error| Err(Error::internal(error.to_string()))).err();
+            let failure = failure.map(|error| error.to_string());
+            if let Some(error) = failure.as_ref().filter(|_| failure != reported) {
+                tracing::warn!(%error, "the TLS certificate was not reloaded; the previous one stays in use");
+            }
+            reported = failure;
+        }
+    }
+
+    fn reload(&self) -> Result<()> {
+        let texts = [read(&self.chain_file)?, read(&self.key_file)?];
+        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        if current.0 != texts {
+            let acceptor = acceptor(&texts, &self.chain_file, &self.key_file)?;
+            *current = (texts, acceptor);
+            tracing::info!(file = %self.chain_file.display(), "reloaded the TLS certificate");
+        }
+        Ok(())
+    }
+}
+
+fn read(path: &Path) -> Result<String> {
+    let failed = |cause: String| Error::invalid(format!("cannot read {}: {cause}", path.display()));
+    let mut bytes = Vec::new();
+    let file = std::fs::File::open(path);
+    let size = file.and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
+    if size.map_err(|error| failed(error.to_string()))? as u64 > FILE_BYTES_MAX {
+        return Err(failed("the file is larger than 1 MiB".to_owned()));
+    }
+    types::decode_text(&bytes).map_err(|error| failed(format!("{}; expected PEM", error.message)))
+}
+
+fn acceptor([chain, key]: &[String; 2], chain_file: &Path, key_file: &Path) -> Result<TlsAcceptor> {
+    let (chain_file, key_file) = (chain_file.display(), key_file.display());
+    let chain = CertificateDer::pem_slice_iter(chain.as_bytes()).collect::<Result<Vec<_>, _>>();
+    let chain = (chain.ok().filter(|chain| !chain.is_empty()))
+        .ok_or_else(|| Error::invalid(format!("invalid TLS certificate {chain_file}: expected PEM certificates")))?;
+    let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
+        .map_err(|_| Error::invalid(format!("invalid TLS key {key_file}: expected an unencrypted PEM private key")))?;
+    #[expect(
+        deprecated,
+        reason = "ring has no post-quantum key exchange, but it is the provider that the cluster uses"
+    )]
+    let builder = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let config = builder.with_safe_default_protocol_versions();
+    let mut config =
+        config.and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key)).map_err(|error| {
+            Error::invalid(format!("cannot use the TLS certificate {chain_file} with the key {key_file}: {error}"))
+        })?;
+    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    Ok(Arc::new(config).into())
+}
