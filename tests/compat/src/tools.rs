@@ -34,6 +34,10 @@ pub enum Tool {
     Openssl,
     /// Makes backups.
     Restic,
+    /// An S3 command line that does not use an AWS SDK.
+    S3cmd,
+    /// Creates certificates.
+    Openssl,
     /// A browser.
     Chromium,
     /// What drives it.
@@ -65,6 +69,8 @@ impl Tool {
             Self::Fio => "fio",
             Self::Openssl => "openssl",
             Self::Restic => "restic",
+            Self::S3cmd => "s3cmd",
+            Self::Openssl => "openssl",
             Self::Chromium => "chromium",
             Self::Chromedriver => "chromedriver",
             Self::Promtool => "promtool",

@@ -13,7 +13,15 @@ pub(crate) struct Gateway {
 
 impl Gateway {
     pub async fn start(osd_size_bytes: u64) -> Result<Self> {
-        let cluster = TestCluster::start_with_s3(3, 3, osd_size_bytes).await?;
+        Self::of(TestCluster::start_with_s3(3, 3, osd_size_bytes).await?)
+    }
+
+    /// With one monitor and OSDs of 1 GiB.
+    pub async fn start_small() -> Result<Self> {
+        Self::of(TestCluster::start_with_s3(1, 3, 1 << 30).await?)
+    }
+
+    fn of(cluster: TestCluster) -> Result<Self> {
         let mut exports = exports_of(&cluster, "tester")?;
         let other = exports_of(&cluster, "other")?;
         for name in ["ACCESS_KEY_ID", "SECRET_ACCESS_KEY"] {

@@ -7,6 +7,7 @@ mod kill;
 mod librados;
 mod metrics;
 mod programs;
+mod protocol;
 mod stored_cluster;
 
 /// Whether the tests shall do their full counts.
