@@ -1,7 +1,5 @@
 //! `ika s3 …`: users, keys, buckets and garbage of the S3 gateway.
 
-use std::io::Read;
-
 use client::{Cluster, Error, Result};
 use s3::{Administration, Collection, GivenKey, Profile, UserKey};
 use serde_json::{Value, json};
@@ -57,14 +55,9 @@ async fn environment(s3: &Administration, user: &str, console: Console) -> Resul
 }
 
 fn given_key(arguments: S3KeyArguments) -> Result<GivenKey> {
-    // Far more than a valid secret, so a truncated file is refused as too long.
-    const FILE_BYTES_MAX: u64 = 4096;
     let S3KeyArguments { access_key: access, secret_key: secret, secret_key_file } = arguments;
     let Some(path) = secret_key_file else { return Ok(GivenKey { access, secret }) };
-    let mut bytes = Vec::new();
-    let read = std::fs::File::open(&path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
-    read.map_err(|error| Error::invalid(format!("cannot read {}: {error}", path.display())))?;
-    let text = types::decode_text(&bytes).map_err(|error| error.context(format!("read {}", path.display())))?;
+    let text = client::read_text_input(&path)?;
     Ok(GivenKey { access, secret: Some(text.trim_end_matches('\n').to_owned()) })
 }
 

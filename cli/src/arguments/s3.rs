@@ -71,7 +71,7 @@ pub(crate) struct S3KeyArguments {
     /// Use this secret key; other users of the host can see it in the process list [default: generated]
     #[arg(long, value_name = "SECRET", alias = "secret", allow_hyphen_values = true)]
     pub secret_key: Option<String>,
-    /// Read the secret key from this file
+    /// Read the secret key from this file, or from standard input if it is -
     #[arg(long, value_name = "FILE", conflicts_with = "secret_key")]
     pub secret_key_file: Option<PathBuf>,
 }

@@ -1,13 +1,12 @@
 //! The gateway's TLS certificate, reloaded when its files change.
 
 use std::{
-    io::Read,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
-use client::{Error, Result};
+use client::{Error, Result, read_text_file};
 use rustls::{
     ServerConfig,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
@@ -16,7 +15,6 @@ use tokio_rustls::TlsAcceptor;
 
 /// How often the files are compared with the certificate in use.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
-const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// A certificate chain and its private key in PEM files. TLS 1.2 and 1.3 are offered.
 #[derive(Clone)]
@@ -37,9 +35,9 @@ impl Certificate {
     /// Reads the files, which may be the same file.
     ///
     /// # Errors
-    /// `Invalid` when a file cannot be read or parsed, or when the key does not belong to the certificate.
+    /// When a file cannot be read or parsed, or when the key does not belong to the certificate.
     pub fn load(chain_file: &Path, key_file: &Path) -> Result<Self> {
-        let texts = [read(chain_file)?, read(key_file)?];
+        let texts = [read_text_file(chain_file)?, read_text_file(key_file)?];
         let acceptor = acceptor(&texts, chain_file, key_file)?;
         let current = Arc::new(Mutex::new((texts, acceptor)));
         Ok(Self { chain_file: chain_file.to_owned(), key_file: key_file.to_owned(), current })
@@ -68,7 +66,7 @@ impl Certificate {
     }
 
     fn reload(&self) -> Result<()> {
-        let texts = [read(&self.chain_file)?, read(&self.key_file)?];
+        let texts = [read_text_file(&self.chain_file)?, read_text_file(&self.key_file)?];
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         if current.0 != texts {
             let acceptor = acceptor(&texts, &self.chain_file, &self.key_file)?;
@@ -77,17 +75,6 @@ impl Certificate {
         }
         Ok(())
     }
-}
-
-fn read(path: &Path) -> Result<String> {
-    let failed = |cause: String| Error::invalid(format!("cannot read {}: {cause}", path.display()));
-    let mut bytes = Vec::new();
-    let file = std::fs::File::open(path);
-    let size = file.and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
-    if size.map_err(|error| failed(error.to_string()))? as u64 > FILE_BYTES_MAX {
-        return Err(failed("the file is larger than 1 MiB".to_owned()));
-    }
-    types::decode_text(&bytes).map_err(|error| failed(format!("{}; expected PEM", error.message)))
 }
 
 fn acceptor([chain, key]: &[String; 2], chain_file: &Path, key_file: &Path) -> Result<TlsAcceptor> {
