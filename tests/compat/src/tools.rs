@@ -36,8 +36,6 @@ pub enum Tool {
     Restic,
     /// An S3 command line that does not use an AWS SDK.
     S3cmd,
-    /// Creates certificates.
-    Openssl,
     /// A browser.
     Chromium,
     /// What drives it.
@@ -70,7 +68,6 @@ impl Tool {
             Self::Openssl => "openssl",
             Self::Restic => "restic",
             Self::S3cmd => "s3cmd",
-            Self::Openssl => "openssl",
             Self::Chromium => "chromium",
             Self::Chromedriver => "chromedriver",
             Self::Promtool => "promtool",
