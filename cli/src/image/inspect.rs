@@ -2,7 +2,7 @@
 
 use block::{DiffOptions, Image, ImageSpec, Images, OpenOptions, ParentInfo};
 use clap::Subcommand;
-use client::{ErrorKind, Result};
+use client::{ErrorCode, ErrorKind, Result};
 use serde_json::{Value, json};
 
 use super::session::{Session, timestamp};
@@ -113,12 +113,18 @@ pub(super) async fn run(session: &Session, command: InspectCommand) -> Result<()
     }
 }
 
-/// Visits every image, one at a time. An image that is removed meanwhile is left out.
-async fn for_each_image(images: &Images, mut visit: impl AsyncFnMut(&Image) -> Result<()>) -> Result<()> {
+/// Visits every image, one at a time. An image that is being created or removed is left out with a remark.
+async fn for_each_image(
+    session: &Session,
+    images: &Images,
+    mut visit: impl AsyncFnMut(&Image) -> Result<()>,
+) -> Result<()> {
     for entry in images.list().await? {
         match images.open(&entry.name, &OpenOptions::read_only()).await {
             Ok(image) => visit(&image).await.and(image.close().await)?,
-            Err(error) if error.kind == ErrorKind::NotFound => {}
+            Err(error) if error.kind == ErrorKind::NotFound || error.code() == Some(ErrorCode::Busy) => {
+                session.console.remark(&format!("ika: skipped image `{}`: {error}", entry.name));
+            }
             Err(error) => return Err(error),
         }
     }
@@ -138,7 +144,7 @@ async fn list_long(session: &Session, images: &Images) -> Result<()> {
         }
         values.push(value);
     };
-    for_each_image(images, async |image| {
+    for_each_image(session, images, async |image| {
         let (name, info, is_locked) = (&image.spec().image, image.info().await?, image.lock_owner().await?.is_some());
         let mut value = json!({ "image": name, "id": info.id });
         if is_locked {
@@ -245,7 +251,7 @@ async fn disk_usage(session: &Session, named: Option<&str>, exact: bool) -> Resu
         }
     } else {
         let add = async |image: &Image| usage(image, exact).await.map(|found| usages.extend(found));
-        for_each_image(&session.pool(None).await?, add).await?;
+        for_each_image(session, &session.pool(None).await?, add).await?;
     }
     let total_used = usages.iter().fold(0u64, |sum, usage| sum.saturating_add(usage.used));
     let live = usages.iter().filter(|usage| usage.snapshot.is_none() || usages.len() == 1);

@@ -77,6 +77,11 @@ pub(super) async fn run(session: &Session, command: SnapshotCommand) -> Result<(
         }
         SnapshotCommand::Rollback { snapshot } => {
             let (image, name) = open(&snapshot).await?;
+            if !image.watchers().await?.is_empty() {
+                session
+                    .console
+                    .remark("ika: another client has the image open; restart it, because its caches are stale");
+            }
             image.snapshot_rollback(&name, &session.object_progress()).await
         }
         SnapshotCommand::Protect { snapshot } => {
