@@ -216,6 +216,7 @@ def check_listings(bucket):
     s3.put_object(Bucket=bucket, Key="b", Body=b"x", StorageClass="STANDARD_IA")
     for listed in (s3.list_objects(Bucket=bucket)["Contents"], s3.list_objects_v2(Bucket=bucket)["Contents"]):
         assert [item["StorageClass"] for item in listed] == ["STANDARD", "STANDARD_IA", "STANDARD"], listed
+    assert "Delimiter" not in s3.list_objects(Bucket=bucket, Delimiter="")
     pages = s3.get_paginator("list_object_versions").paginate(Bucket=bucket, PaginationConfig={"PageSize": 2})
     versions = [(item["Key"], item["VersionId"], item["IsLatest"]) for page in pages for item in page["Versions"]]
     assert versions == [(key, "null", True) for key in "abc"], versions
@@ -267,6 +268,9 @@ def check_parts(bucket):
     assert found["Checksum"] == {"ChecksumCRC32": composite, "ChecksumType": "COMPOSITE"}, found
     assert found["ObjectParts"]["Parts"] == [{"PartNumber": 2, "Size": 3, "ChecksumCRC32": crc32(b"end")}], found
     assert (found["ObjectParts"]["TotalPartsCount"], found["ObjectParts"]["IsTruncated"]) == (2, False)
+    for call in (s3.head_object, s3.get_object):
+        part = call(Bucket=bucket, Key="k", PartNumber=2, ChecksumMode="ENABLED")
+        assert (part["ChecksumCRC32"], part["ChecksumType"]) == (crc32(b"end"), "COMPOSITE"), part
     assert "ETag" not in s3.get_object_attributes(Bucket=bucket, Key="k", ObjectAttributes=["ObjectSize"])
 
 

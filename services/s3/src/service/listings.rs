@@ -161,7 +161,7 @@ impl Service {
             next_continuation_token: next,
             contents: Some(shown.contents),
             common_prefixes: Some(shown.prefixes),
-            delimiter: names.show_text(input.delimiter)?,
+            delimiter: names.show_text(input.delimiter.filter(|delimiter| !delimiter.is_empty()))?,
             encoding_type: input.encoding_type,
             start_after: names.show_text(input.start_after)?,
             ..ListObjectsV2Output::default()
@@ -186,7 +186,7 @@ impl Service {
             common_prefixes: Some(shown.prefixes),
             // S3: only with a delimiter; without one the last key serves.
             next_marker: next_marker.filter(|_| !query.delimiter.is_empty()),
-            delimiter: names.show_text(input.delimiter)?,
+            delimiter: names.show_text(input.delimiter.filter(|delimiter| !delimiter.is_empty()))?,
             encoding_type: input.encoding_type,
             ..ListObjectsOutput::default()
         })
@@ -233,7 +233,7 @@ impl Service {
             common_prefixes: Some(shown.prefixes),
             next_key_marker: last.map(|last| names.show(last.name())).transpose()?,
             next_version_id_marker: last.map(|_| "null".to_owned()),
-            delimiter: names.show_text(input.delimiter)?,
+            delimiter: names.show_text(input.delimiter.filter(|delimiter| !delimiter.is_empty()))?,
             encoding_type: input.encoding_type,
             ..ListObjectVersionsOutput::default()
         })

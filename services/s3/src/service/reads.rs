@@ -55,6 +55,8 @@ struct Section {
     range: Range<u64>,
     content_range: Option<String>,
     parts: Option<i32>,
+    /// The selected part's position in the object, from 0.
+    part: Option<usize>,
 }
 
 impl Wanted {
@@ -79,10 +81,10 @@ impl Wanted {
             let range = start..start + length;
             let parts = (!attributes.part_sizes.is_empty()).then(|| i32::try_from(sizes.len()).unwrap_or(i32::MAX));
             let content_range = (length > 0).then(|| shown(&range));
-            return Ok(Section { range, content_range, parts });
+            return Ok(Section { range, content_range, parts, part: Some(before) });
         }
         match &self.range {
-            None => Ok(Section { range: 0..size, content_range: None, parts: None }),
+            None => Ok(Section { range: 0..size, content_range: None, parts: None, part: None }),
             Some(range) => {
                 let range = range.check(size).map_err(|error| {
                     let mut error = S3Error::from(error);
@@ -92,7 +94,7 @@ impl Wanted {
                 if range.is_empty() {
                     return Err(refuse(S3ErrorCode::InvalidRange, "The requested range is not satisfiable"));
                 }
-                Ok(Section { content_range: Some(shown(&range)), range, parts: None })
+                Ok(Section { content_range: Some(shown(&range)), range, parts: None, part: None })
             }
         }
     }
@@ -148,7 +150,7 @@ impl Service {
                 continue;
             };
             let length = section.range.end - section.range.start;
-            let checksum = shown_checksum(request, &found, &section)?;
+            let checksum = self.shown_checksum(request, &found, &input.key, &section).await?;
             set_headers(request, &found, &section)?;
             self.gateway.metrics.sent.add(length);
             let mut output = GetObjectOutput {
@@ -156,7 +158,7 @@ impl Service {
                 content_length: i64::try_from(length).ok(),
                 content_range: section.content_range,
                 metadata: found.attributes.metadata(),
-                checksum_type: shown_scope(checksum),
+                checksum_type: shown_scope(checksum.as_ref()),
                 ..GetObjectOutput::default()
             };
             show_checksum!(output, checksum);
@@ -169,17 +171,42 @@ impl Service {
         check_version(input.version_id.as_deref())?;
         let found = self.find(request, &input.bucket, &input.key).await?;
         let section = select(request, &found, Wanted { range: input.range, part: input.part_number })?;
-        let checksum = shown_checksum(request, &found, &section)?;
+        let checksum = self.shown_checksum(request, &found, &input.key, &section).await?;
         set_headers(request, &found, &section)?;
         let mut output = HeadObjectOutput {
             content_length: i64::try_from(section.range.end - section.range.start).ok(),
             content_range: section.content_range,
             metadata: found.attributes.metadata(),
-            checksum_type: shown_scope(checksum),
+            checksum_type: shown_scope(checksum.as_ref()),
             ..HeadObjectOutput::default()
         };
         show_checksum!(output, checksum);
         Ok(output)
+    }
+
+    /// The checksum of the reply's bytes, if the client asks for it and they are the whole object or one part.
+    async fn shown_checksum(
+        &self,
+        request: &Request,
+        found: &Found,
+        key: &str,
+        section: &Section,
+    ) -> S3Result<Option<Checksum>> {
+        let Some(mode) = request.head.header("x-amz-checksum-mode") else { return Ok(None) };
+        if !mode.eq_ignore_ascii_case("ENABLED") {
+            return Err(invalid_argument(format!("Invalid x-amz-checksum-mode `{mode}`: expected ENABLED.")));
+        }
+        let Some(object) = &found.attributes.checksum else { return Ok(None) };
+        let (Data::Parts { upload, count }, Some(position)) = (found.entry.data, section.part) else {
+            return Ok((section.range == (0..found.entry.size)).then(|| object.clone()));
+        };
+        let parts =
+            self.gateway.buckets.index(&found.bucket).all_parts(key.as_bytes(), upload).await.map_err(of_cluster)?;
+        // Parts are missing if the object has been replaced and collected meanwhile.
+        let (_, part) = parts.get(position).filter(|_| parts.len() == usize::from(count)).ok_or_else(busy)?;
+        let PartAttributes { checksum } = decode(&part.attributes).map_err(of_cluster)?;
+        // The checksum type describes the object, also in a reply for one part.
+        Ok(checksum.map(|checksum| Checksum { scope: object.scope, ..checksum }))
     }
 
     pub(super) async fn read_attributes(
@@ -291,17 +318,6 @@ fn set_headers(request: &Request, found: &Found, section: &Section) -> S3Result<
     // The stored headers would also describe the error document if a `response-*` value were invalid.
     let outcome = headers.iter().try_for_each(|(name, value)| request.set_reply_header(name, value));
     outcome.and_then(|()| set_cache_headers(request, found)).inspect_err(|_| drop(request.take_reply_headers()))
-}
-
-/// The object's checksum, if the client asks for it and it describes the bytes of the reply.
-fn shown_checksum<'a>(request: &Request, found: &'a Found, section: &Section) -> S3Result<Option<&'a Checksum>> {
-    match request.head.header("x-amz-checksum-mode") {
-        Some(mode) if mode.eq_ignore_ascii_case("ENABLED") => {
-            Ok(found.attributes.checksum.as_ref().filter(|_| section.range == (0..found.entry.size)))
-        }
-        Some(mode) => Err(invalid_argument(format!("Invalid x-amz-checksum-mode `{mode}`: expected ENABLED."))),
-        None => Ok(None),
-    }
 }
 
 #[cfg(test)]
