@@ -131,8 +131,11 @@ impl Config {
 
     /// Parses the text of a configuration file.
     pub fn parse(text: &str) -> Result<Self> {
-        let config: Self =
-            toml::from_str(text).map_err(|error| Error::invalid(error.to_string().trim_end().replace('\n', "; ")))?;
+        // The parser's full message quotes the offending line, which may hold the cluster key.
+        let config: Self = toml::from_str(text).map_err(|error: toml::de::Error| {
+            let line = error.span().map_or(1, |span| text[..span.start].matches('\n').count() + 1);
+            Error::invalid(format!("line {line}: {}", error.message()))
+        })?;
         if config.monitors.is_empty() {
             return Err(Error::invalid("`monitors` is empty: expected at least one address, such as 127.0.0.1:41001"));
         }
@@ -192,6 +195,8 @@ mod tests {
     fn says_what_is_wrong() {
         let wrong = |from: &str, to: &str| Config::parse(&TEXT.replace(from, to)).unwrap_err().message;
         assert!(wrong("ddeeff\"", "\"").contains("64 hexadecimal digits"));
+        let unterminated = wrong("ddeeff\"", "ddeeff");
+        assert!(unterminated.starts_with("line 3: ") && !unterminated.contains("0011"), "{unterminated}");
         assert!(wrong("8f14", "xyzw").contains("uuid"));
         assert!(wrong("\"127.0.0.1:41001\", \"[::1]:41002\"", "").contains("at least one address"));
         assert!(wrong("monitors", "minotaurs").contains("monitors"));
