@@ -5,7 +5,7 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 use axum::{
     Router,
     body::Bytes,
-    extract::{DefaultBodyLimit, State},
+    extract::{DefaultBodyLimit, FromRequest, Request, State},
     http::{HeaderMap, HeaderValue, StatusCode, header},
     middleware::map_response,
     response::{
@@ -34,6 +34,8 @@ use crate::{
 const PAGES_MAX: usize = 64;
 /// Bytes of a request's body: a password.
 const BODY_BYTES_MAX: usize = 4096;
+/// How long a client may take to send a request body.
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Passwords that wait to be compared, one after another; more are sent away.
 const LOGINS_MAX: usize = 8;
 /// How long a wrong password holds up the next one, so that guessing is slow from wherever it comes.
@@ -165,11 +167,16 @@ struct Login {
     password: String,
 }
 
-async fn login(State(site): State<Arc<Site>>, headers: HeaderMap, body: Bytes) -> Response {
+async fn login(State(site): State<Arc<Site>>, request: Request) -> Response {
     // A form of another site cannot send this type.
-    if headers.get(header::CONTENT_TYPE).is_none_or(|kind| kind != "application/json") {
+    if request.headers().get(header::CONTENT_TYPE).is_none_or(|kind| kind != "application/json") {
         return say(StatusCode::UNSUPPORTED_MEDIA_TYPE, "expected a JSON body: {\"password\": \"…\"}");
     }
+    let body = match tokio::time::timeout(BODY_TIMEOUT, Bytes::from_request(request, &())).await {
+        Ok(Ok(body)) => body,
+        Ok(Err(rejection)) => return rejection.into_response(),
+        Err(_) => return say(StatusCode::REQUEST_TIMEOUT, "the request body did not arrive in time"),
+    };
     let Ok(Login { password }) = serde_json::from_slice(&body) else {
         return say(StatusCode::BAD_REQUEST, "expected a JSON body: {\"password\": \"…\"}");
     };

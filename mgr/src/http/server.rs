@@ -8,6 +8,7 @@ use hyper_util::{
     rt::{TokioIo, TokioTimer},
     service::TowerToHyperService,
 };
+use socket2::SockRef;
 use telemetry::{
     Counter,
     clock::{boot_clock_now, instant_of},
@@ -18,6 +19,8 @@ use tokio::{net::TcpListener, sync::Semaphore, task::JoinSet};
 const CONNECTIONS_MAX: usize = 256;
 /// How long a client may take for the head of a request.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a client may leave sent data unread before the kernel closes its connection.
+const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long nothing is accepted when the system refuses, for want of open files say.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -37,8 +40,10 @@ pub(crate) async fn serve(listener: TcpListener, router: Router, broken: Counter
             }
         };
         // An event goes out when it is ready.
-        if let Err(error) = stream.set_nodelay(true) {
-            tracing::debug!(%error, "set TCP_NODELAY");
+        if let Err(error) =
+            stream.set_nodelay(true).and(SockRef::from(&stream).set_tcp_user_timeout(Some(SEND_TIMEOUT)))
+        {
+            tracing::debug!(%error, "cannot set a socket option");
         }
         let (service, broken) = (TowerToHyperService::new(router.clone()), broken.clone());
         connections.spawn(async move {
