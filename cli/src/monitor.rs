@@ -116,6 +116,7 @@ pub fn plain(words: &[&str], status: &str, value: &Value) -> String {
         ["df", ..] => pool::df(value),
         ["osd", "tree", ..] => osd::tree(value),
         ["osd", "df", ..] => osd::df(value),
+        ["osd", "blocklist", "ls"] => osd::blocklist(value) + status,
         ["osd", "perf"] => osd::perf(value),
         ["osd", "pool", "ls", "detail" | "--detail"] => pool::detail(value),
         ["osd", "pool", "get", ..] => pool::settings(value),

@@ -52,7 +52,8 @@ pub fn commands() -> Command {
     }
     let filled = command_descriptions()
         .fold(all, |all, described| with_command(all, described.words, &|command| fill(command, &described)));
-    with_contents(filled)
+    // Each source numbers its commands from zero, so only the names give a common order.
+    with_contents(filled.mut_subcommands(|family| family.display_order(0)))
 }
 
 /// Whoever only leads to others says to which.
@@ -60,7 +61,7 @@ fn with_contents(command: Command) -> Command {
     let contents: Vec<&str> = command.get_subcommands().map(Command::get_name).collect();
     // clap would add another `help` beside that of `config`, and not find its way among the two.
     let has_help = contents.contains(&"help");
-    let contents = contents.join(", ");
+    let contents = format!("Subcommands: {}", contents.join(", "));
     let command = if command.get_about().is_none() { command.about(contents) } else { command };
     command.disable_help_subcommand(has_help).mut_subcommands(with_contents)
 }

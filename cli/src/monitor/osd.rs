@@ -1,4 +1,4 @@
-//! `osd tree` and `osd df`, in the shape of Ceph's.
+//! `osd tree`, `osd df` and `osd blocklist ls`, in the shape of Ceph's.
 
 use std::collections::BTreeMap;
 
@@ -7,8 +7,14 @@ use serde_json::Value;
 use super::{number, scalar};
 use crate::figures::{
     Side::{Left, Right},
-    bytes, table,
+    bytes, table, time,
 };
+
+/// One line per entry: the client and when its entry expires.
+pub(super) fn blocklist(value: &Value) -> String {
+    let line = |entry: &Value| format!("{} {}\n", scalar(&entry["addr"]), time(number(&entry["until_ms"])));
+    value.as_array().into_iter().flatten().map(line).collect()
+}
 
 pub(super) fn tree(value: &Value) -> String {
     let nodes = || value["nodes"].as_array().into_iter().flatten();
