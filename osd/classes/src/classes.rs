@@ -3,6 +3,7 @@
 mod by_time;
 pub mod cmpomap;
 pub mod hello;
+pub mod index;
 pub mod lock;
 pub mod log;
 pub mod numeric;
@@ -22,6 +23,7 @@ pub(crate) fn all() -> Vec<Box<dyn ObjectClass>> {
     vec![
         Box::new(cmpomap::CompareOmap),
         Box::new(hello::Hello),
+        Box::new(index::Index),
         Box::new(lock::Lock),
         Box::new(log::Log),
         Box::new(numeric::Numeric),

@@ -26,7 +26,7 @@ mod view;
 
 pub use call::{Call, Circumstances, Outcome};
 pub use class::{Access, Method, ObjectClass, decode_json, encode_json, unknown_method};
-pub use classes::{cmpomap, hello, lock, log, numeric, queue, rbd, refcount, s3_index, timeindex, version};
+pub use classes::{cmpomap, hello, index, lock, log, numeric, queue, rbd, refcount, s3_index, timeindex, version};
 pub use effect::Effect;
 pub use payload::Payload;
 pub use registry::Registry;

@@ -72,6 +72,7 @@ const TABLE: &[Row] = &[
     row("ika-mgr", "shell", &["ika-types", "ika-map", "ika-wire", "ika-net", "ika-client", "ika-telemetry"]),
     row("ika-c", "face", &["ika-types", "ika-client", "ika-cli"]),
     row("ika-local", "face", &["ika-types", "ika-client", "ika-telemetry"]),
+    row("ika-index", "face", &["ika-types", "ika-client"]),
     row("ika-s3", "face", &["ika-types", "ika-client", "ika-telemetry"]),
     row("ika-block", "face", &["ika-types", "ika-client", "ika-telemetry"]),
     row("ika-block-transfer", "face", &["ika-client", "ika-block"]),

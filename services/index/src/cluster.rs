@@ -1,0 +1,34 @@
+//! The transport over a pool of a cluster.
+
+use bytes::Bytes;
+use client::{
+    OpBuilder, Pool, SubOpResult,
+    classes::index::{CLASS, Settings},
+};
+use types::{Error, Result};
+
+use crate::{Index, Request, Transport};
+
+impl Transport for Pool {
+    async fn call(&self, request: Request) -> Result<Bytes> {
+        // A write that waited for space would hold up this client's deletions in the same leaf.
+        let mut operation = OpBuilder::new().full_try();
+        if request.use_reserve {
+            operation = operation.use_reserve();
+        }
+        let operation = operation.call(CLASS, request.method, request.input);
+        match self.object(&request.object).operate(operation).await?.results.pop() {
+            Some(SubOpResult::Data(output)) => Ok(output),
+            _ => Err(Error::internal(format!("the OSD returned no output for `{CLASS}.{}`", request.method))),
+        }
+    }
+}
+
+impl Index<Pool> {
+    /// Creates an empty index in the pool's namespace. Fails with `Exists` if the name is taken.
+    pub async fn create(pool: Pool, name: &str, settings: Settings) -> Result<Self> {
+        let instance =
+            getrandom::u64().map_err(|error| Error::internal(format!("cannot generate an index id: {error}")))?;
+        Self::create_instance(pool, name, settings, instance).await
+    }
+}
