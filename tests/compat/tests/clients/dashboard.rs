@@ -53,6 +53,20 @@ async fn the_dashboard_lives_in_a_browser() -> Result<()> {
     Ok(())
 }
 
+#[tokio::test]
+async fn a_stalled_request_body_times_out() -> Result<()> {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    let cluster = TestCluster::start_with_s3(1, 1, OSD_BYTES).await?;
+    let url = url_of(&cluster.connect().await?).await?;
+    let mut stream = tokio::net::TcpStream::connect(url.trim_start_matches("http://").trim_end_matches('/')).await?;
+    let head = "POST /api/login HTTP/1.1\r\nhost: a\r\ncontent-type: application/json\r\ncontent-length: 9\r\n\r\n{";
+    stream.write_all(head.as_bytes()).await?;
+    let mut reply = String::new();
+    stream.read_to_string(&mut reply).await?;
+    ensure!(reply.starts_with("HTTP/1.1 408"), "{reply}");
+    Ok(())
+}
+
 /// The address of the dashboard, once a manager has told it.
 async fn url_of(client: &Cluster) -> Result<String> {
     let begun = telemetry::clock::boot_clock_now();
