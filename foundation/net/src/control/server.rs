@@ -26,7 +26,7 @@ use super::{
     sessions::{Doubt, ServerSession, Sessions},
 };
 use crate::{
-    ClientAccess, ConnectionLimits, Identity, Refusal, Visitors,
+    ClientAccess, ConnectionLimits, Identity, Refusal, RefusalReason, Visitors,
     greeting::{BLOCK_BYTES, Block, encode_refusal},
     slots::Slots,
     socket::listen,
@@ -161,7 +161,11 @@ impl ControlService {
     fn refuse(&self, refusal: &Refusal) -> Block {
         self.visitors.note_refused(refusal.reason);
         self.guest.note_counted();
-        tracing::warn!(reason = %refusal, "refused a control connection");
+        match refusal.reason {
+            // Normal while a monitor starts; the peer tries again.
+            RefusalReason::Busy => tracing::info!(reason = %refusal, "deferred a control connection"),
+            _ => tracing::warn!(reason = %refusal, "refused a control connection"),
+        }
         encode_refusal(refusal)
     }
 
