@@ -283,7 +283,7 @@ impl State {
                 let Some(listener) = self.listeners.get(&notification.cookie) else { return };
                 if listener.try_send(WatchSignal::Notification(notification)).is_err() {
                     // Its notifier hears that this watch missed it.
-                    tracing::warn!("a watch has too many notifications that nobody took; one is dropped");
+                    tracing::warn!("dropped a notification, because its watch has too many unread ones");
                 }
             }
             Message::VerifyPage(page) => {

@@ -477,7 +477,7 @@ mod tests {
         let text = fsck_text(&report, RepairMode::DryRun);
         let lines: Vec<&str> = text.lines().collect();
         assert_eq!(lines[0], "would repair: removed it");
-        assert_eq!(lines[1], "problem: omap entries hang on object number 7, which has none or does not exist");
+        assert_eq!(lines[1], "problem: omap entries belong to object number 7, which has no omap or does not exist");
         assert!(lines[2].starts_with("2 objects, ") && lines[3] == "1 problems");
         let value = fsck_json(&report, RepairMode::Apply);
         assert_eq!((&value["problems"][0]["kind"], &value["repair"]), (&json!("omap_stray"), &json!("applied")));

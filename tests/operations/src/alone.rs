@@ -257,7 +257,7 @@ async fn a_comparison_names_the_first_byte_that_differs(cluster: Cluster) -> Res
     object.write_full("0123456789").await?;
     let compare = OpBuilder::new().compare_extent(2, "234x");
     let Err(failure) = object.operate(compare).await else { bail!("other bytes are equal") };
-    ensure!(failure.error.message.contains("from 5 on"), "{}", failure.error);
+    ensure!(failure.error.message.contains("at offset 5 "), "{}", failure.error);
     Ok(())
 }
 
