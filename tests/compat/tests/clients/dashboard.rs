@@ -62,7 +62,7 @@ async fn a_stalled_request_body_times_out() -> Result<()> {
     let head = "POST /api/login HTTP/1.1\r\nhost: a\r\ncontent-type: application/json\r\ncontent-length: 9\r\n\r\n{";
     stream.write_all(head.as_bytes()).await?;
     let mut reply = String::new();
-    tokio::time::timeout(std::time::Duration::from_secs(120), stream.read_to_string(&mut reply)).await??;
+    tokio::time::timeout(Duration::from_secs(120), stream.read_to_string(&mut reply)).await??;
     ensure!(reply.starts_with("HTTP/1.1 408"), "{reply}");
     Ok(())
 }
