@@ -11,7 +11,7 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 use client::JoinToken;
-use local::{JoinOptions, JoinPlan, PortChoice, RunningProcess, Started, UpOptions, WantedOsds, running_daemons};
+use local::{JoinOptions, JoinPlan, Launched, PortChoice, RunningProcess, UpOptions, WantedOsds, running_daemons};
 use nix::sys::signal::Signal;
 use telemetry::logging::{Destination, LineKind};
 
@@ -43,7 +43,7 @@ pub fn up(arguments: &Up) -> Result<()> {
     };
     let foreground = (!arguments.detach).then_some("Ctrl-C stops the cluster; its data is kept.");
     let starting = async {
-        local::up(&options, say).await.inspect(|started| crate::compat::provide_ceph_conf(&started.folder.config()))
+        local::launch(&options, say).await.inspect(|started| crate::compat::provide_ceph_conf(&started.folder.config()))
     };
     current_thread()?.block_on(supervise(&arguments.data, starting, cluster_summary, foreground))
 }
@@ -76,7 +76,7 @@ pub fn join(arguments: &Join) -> Result<()> {
             print(&(plan.describe().join("\n") + "\n"))?;
             return plan.check();
         }
-        let start = async { JoinPlan::make(options).await?.carry_out(say).await };
+        let start = async { JoinPlan::make(options).await?.launch(say).await };
         let foreground = (!arguments.detach).then_some("Ctrl-C stops the OSDs of this host; their data is kept.");
         supervise(&arguments.data, start, host_summary, foreground).await
     })
@@ -86,8 +86,8 @@ pub fn join(arguments: &Join) -> Result<()> {
 /// It fails if any part of the start failed.
 async fn supervise(
     data: &Path,
-    start: impl Future<Output = Result<Started>>,
-    summary: fn(&Started) -> String,
+    start: impl Future<Output = Result<Launched>>,
+    summary: fn(&Launched) -> String,
     foreground: Option<&str>,
 ) -> Result<()> {
     let (mut shutdown, mut hangups) = (pin!(shutdown_signal()?), hangup_signal()?);
@@ -167,7 +167,7 @@ fn row(text: &mut String, name: &str, value: impl std::fmt::Display) {
 }
 
 /// The rows that both summaries start with.
-fn common_rows(text: &mut String, started: &Started) {
+fn common_rows(text: &mut String, started: &Launched) {
     let report = &started.report;
     if !report.running.is_empty() {
         row(text, "already up", report.running.join(", "));
@@ -180,7 +180,7 @@ fn common_rows(text: &mut String, started: &Started) {
     row(text, "credentials", format_args!("{} (cluster id and key; keep it private)", config.display()));
 }
 
-fn host_summary(started: &Started) -> String {
+fn host_summary(started: &Launched) -> String {
     let folder = &started.folder;
     let names: Vec<String> = folder.osds().iter().map(|osd| format!("osd.{osd}")).collect();
     let osds = if names.is_empty() { "no OSD".to_owned() } else { names.join(", ") };
@@ -189,7 +189,7 @@ fn host_summary(started: &Started) -> String {
     text + "Data is rebalanced in the background; `ika progress` shows the progress.\n"
 }
 
-fn cluster_summary(started: &Started) -> String {
+fn cluster_summary(started: &Launched) -> String {
     let (folder, is_complete) = (&started.folder, started.report.failed.is_empty());
     let topology = folder.topology();
     let mut text = format!(

@@ -13,7 +13,7 @@ use client::{Cluster, Config, ErrorKind, JoinToken, PublishedMap};
 use types::{EntityName, OsdId};
 
 use crate::{
-    Failure, Folder, Report, Started, Topology, WantedOsds,
+    Failure, Folder, Launched, Report, Topology, WantedOsds,
     added_osds::{AddedOsd, Medium, check_new_device, count_missing},
     devices::{Survey, canonical},
     launch::{Launcher, READY_TIMEOUT},
@@ -127,7 +127,7 @@ impl JoinPlan {
     }
 
     /// Creates what is missing, starts every OSD that can start, and waits until those are up.
-    pub async fn carry_out(self, mut progress: impl FnMut(&str) + Send) -> Result<Started> {
+    pub async fn launch(self, mut progress: impl FnMut(&str) + Send) -> Result<Launched> {
         let Self { options, host, additions } = self;
         let mut launcher = Launcher::new(&options.program, &mut progress);
         let Member { mut folder, locations, cluster, refused, .. } = match host {
@@ -167,7 +167,7 @@ impl JoinPlan {
         if let Err(error) = completed {
             launcher.fail("cluster", error);
         }
-        Ok(Started { report: launcher.report, folder, warnings: Vec::new() })
+        Ok(Launched { report: launcher.report, folder, warnings: Vec::new() })
     }
 }
 
@@ -263,7 +263,7 @@ fn check_belongs(folder: &Folder, options: &JoinOptions) -> Result<()> {
 }
 
 /// Connects with the cluster key, because the token may have expired.
-async fn connect_as_osd(folder: &Folder, timeout: Duration) -> client::Result<Cluster> {
+pub(crate) async fn connect_as_osd(folder: &Folder, timeout: Duration) -> client::Result<Cluster> {
     let name = EntityName::osd(folder.osds().first().copied().unwrap_or(OsdId(0)));
     connect(&Config { name, ..folder.config() }, timeout).await
 }

@@ -35,6 +35,7 @@ mod ready;
 mod redundancy;
 mod shape;
 mod start;
+mod started;
 mod stop;
 
 pub use added_osds::{AddedOsd, Medium, WantedOsds};
@@ -45,5 +46,6 @@ pub use join::{JoinOptions, JoinPlan};
 pub use launch::{Failure, Report, start_daemon};
 pub use plan::{Daemon, Role};
 pub use process::RunningProcess;
-pub use start::{PortChoice, Started, UpOptions, up};
+pub use start::{Launched, PortChoice, UpOptions, launch};
+pub use started::{Started, up};
 pub use stop::{StopOrder, down, down_where, kill, running_daemons, stop_daemon};

@@ -80,7 +80,7 @@ impl UpOptions {
 /// stops nothing.
 #[derive(Debug)]
 #[must_use = "the report may contain failures"]
-pub struct Started {
+pub struct Launched {
     /// The cluster directory.
     pub folder: Folder,
     /// What started and what failed.
@@ -91,7 +91,7 @@ pub struct Started {
 
 /// Starts every daemon that can start. If all did and no other host has joined, it also waits until the cluster is
 /// healthy. An error means that the options or the directory are unusable; other failures are in the report.
-pub async fn up(options: &UpOptions, mut progress: impl FnMut(&str) + Send) -> Result<Started> {
+pub async fn launch(options: &UpOptions, mut progress: impl FnMut(&str) + Send) -> Result<Launched> {
     let (mut folder, _) = Folder::open_or_make(&options.data, &wanted_topology(options)?)?;
     if let Some(host) = folder.joined_as() {
         bail!("{} belongs to host {host}, which joined a cluster; start it with `ika join`", options.data.display());
@@ -112,7 +112,7 @@ pub async fn up(options: &UpOptions, mut progress: impl FnMut(&str) + Send) -> R
         Err(error) => {
             report_missing(&mut launcher, &mut folder, &locations, None)?;
             launcher.fail("monitors", format!("{error}; the manager and the services were not started"));
-            return Ok(Started { report: launcher.report, folder, warnings: Vec::new() });
+            return Ok(Launched { report: launcher.report, folder, warnings: Vec::new() });
         }
     };
     report_missing(&mut launcher, &mut folder, &locations, Some(&cluster.map()))?;
@@ -120,7 +120,7 @@ pub async fn up(options: &UpOptions, mut progress: impl FnMut(&str) + Send) -> R
         launcher.fail("cluster", error);
         Vec::new()
     });
-    Ok(Started { report: launcher.report, folder, warnings })
+    Ok(Launched { report: launcher.report, folder, warnings })
 }
 
 /// The steps that need a quorum. Returns the remaining health warnings.

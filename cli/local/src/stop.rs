@@ -31,13 +31,16 @@ pub async fn down(path: &Path) -> Result<usize> {
 ///
 /// Services stop first, while they can still finish requests. Monitors stop last, to receive the shutdown notices.
 pub async fn down_where(path: &Path, selected: impl Fn(&str) -> bool) -> Result<usize> {
-    let folder = Folder::open(path)?;
+    stop_selected(&Folder::open(path)?, selected).await
+}
+
+pub(crate) async fn stop_selected(folder: &Folder, selected: impl Fn(&str) -> bool) -> Result<usize> {
     let stage_of = |role: Role| if role.is_service() { 0 } else { 1 + u8::from(role == Role::Mon) };
     let (mut stopped, mut stubborn) = (0, Vec::new());
     for stage in 0..3 {
-        let mut group = daemons(&folder);
+        let mut group = daemons(folder);
         group.retain(|daemon| stage_of(daemon.role) == stage && selected(&daemon.name));
-        stopped += stop_group(&folder, &group, &mut stubborn).await?;
+        stopped += stop_group(folder, &group, &mut stubborn).await?;
     }
     // Reported last, so that a daemon that hangs does not keep the others running.
     if !stubborn.is_empty() {

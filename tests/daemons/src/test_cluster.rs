@@ -126,7 +126,7 @@ impl TestCluster {
         if self.path().join("ika.toml").exists() {
             (options.mons, options.osds) = (None, None);
         }
-        local::up(&options, |_| {}).await?.report.check()
+        local::launch(&options, |_| {}).await?.report.check()
     }
 
     /// The cluster's folder.

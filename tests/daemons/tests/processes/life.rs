@@ -114,3 +114,14 @@ fn what_cannot_be_is_refused_with_a_sentence() -> Result<()> {
     ensure!(fs::read(&file)? == b"not a folder", "what was there is untouched");
     Ok(())
 }
+
+#[tokio::test]
+async fn a_program_starts_uses_and_stops_a_cluster() -> Result<()> {
+    let cluster = TestCluster::start_sized(1, 1, 1 << 30).await?;
+    cluster.stop("osd.0").await?;
+    let started = local::up(&local::UpOptions::new(cluster.path(), cluster.program()), |_| {}).await?;
+    ensure!(started.started == ["osd.0"] && started.running.len() == 2, "{started:?}");
+    started.cluster.pool("test").await?.object("written").write_full("by the returned client").await?;
+    ensure!(started.stop().await? == 3);
+    Ok(())
+}
