@@ -17,8 +17,10 @@ impl Release {
     pub const FIRST: Self = Self(1);
     /// Adds release reporting, map extensions and client ids that are bound to the session.
     pub const SECOND: Self = Self(2);
+    /// Adds erasure-coded pools and the file system.
+    pub const THIRD: Self = Self(3);
     /// The release of this program.
-    pub const CURRENT: Self = Self::SECOND;
+    pub const CURRENT: Self = Self::THIRD;
 }
 
 impl fmt::Display for Release {

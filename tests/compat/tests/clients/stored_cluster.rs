@@ -32,13 +32,13 @@ async fn upgrade(python: &Path) -> Result<()> {
     wait_for_reminder(&cluster).await?;
 
     for command in ["require-osd-release", "set-require-min-compat-client"] {
-        let output = cluster.ika(&["osd", command, "2"])?;
+        let output = cluster.ika(&["osd", command, "3"])?;
         ensure!(output.status.success(), "{command}: {}", String::from_utf8_lossy(&output.stderr));
     }
     ensure!(cluster.ika_json(&["health"])?["checks"][REMINDER].is_null(), "the reminder is gone");
     cluster.kill_all().await?;
     cluster.up().await?;
-    ensure!(gates()? == json!([2, 2]), "the gates survive a restart");
+    ensure!(gates()? == json!([3, 3]), "the gates survive a restart");
     check_content(&cluster, python, &["--finish-upload"])?;
     let errors = cluster.error_lines()?;
     ensure!(errors.is_empty(), "unexpected ERROR lines:\n{}", errors.join("\n"));
