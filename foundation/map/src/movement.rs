@@ -150,7 +150,7 @@ fn shares(map: &ClusterMap, pool: &Pool) -> BTreeMap<OsdId, u128> {
 }
 
 /// The weight of each OSD that a rule can choose: what the hierarchy says times how much of it is in.
-pub(crate) fn rule_weights(map: &ClusterMap, rule: u32) -> BTreeMap<OsdId, u64> {
+pub fn rule_weights(map: &ClusterMap, rule: u32) -> BTreeMap<OsdId, u64> {
     let mut weights = BTreeMap::new();
     let Some(rule) = map.crush.rule(rule) else { return weights };
     for step in &rule.steps {

@@ -51,9 +51,8 @@ fn planned_replacements_reach_the_goal_and_keep_hosts_apart() {
         for ((pg, before), (_, after)) in before.iter().zip(mapping.places()) {
             assert_eq!(before.up.len(), after.up.len(), "{pg}");
         }
-        let domains = |map: &PublishedMap, pool: u64| Domains::of(map, &map.pools[&PoolId(pool)]).unwrap();
-        let both = BTreeMap::from([(PoolId(1), domains(&next, 1)), (PoolId(2), domains(&next, 2))]);
-        assert!(Search::new(&mapping, both).furthest() <= 2 * COPY, "near the shares");
+        let both = BTreeSet::from([PoolId(1), PoolId(2)]);
+        assert!(Search::new(&mapping, &both).furthest() <= 2 * COPY, "near the shares");
         assert_eq!(crate::stale_exceptions(&next), [], "every replacement does something");
         assert!(balance(&mapping, &goal).len() <= 1, "what was planned was all that there was to do");
     });
