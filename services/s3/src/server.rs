@@ -1,7 +1,6 @@
 //! The gateway's HTTP server: accepts connections, limits them, and shuts down in order.
 
 mod socket;
-mod tls;
 
 use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
 

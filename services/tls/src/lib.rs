@@ -1,4 +1,4 @@
-//! The gateway's TLS certificate, reloaded when its files change.
+//! TLS for the servers that outside clients reach: the S3 gateway, the NBD server and the dashboard.
 
 use std::{
     path::{Path, PathBuf},
@@ -8,8 +8,9 @@ use std::{
 
 use client::{Error, Result, read_text_file};
 use rustls::{
-    ServerConfig,
+    RootCertStore, ServerConfig,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
+    server::WebPkiClientVerifier,
 };
 use tokio_rustls::TlsAcceptor;
 
@@ -43,12 +44,13 @@ impl Certificate {
         Ok(Self { chain_file: chain_file.to_owned(), key_file: key_file.to_owned(), current })
     }
 
-    pub(super) fn acceptor(&self) -> TlsAcceptor {
+    /// An acceptor for one new HTTP connection.
+    pub fn acceptor(&self) -> TlsAcceptor {
         self.current.lock().unwrap_or_else(PoisonError::into_inner).1.clone()
     }
 
     /// Uses the files for new connections whenever they change and are valid. Never returns.
-    pub(super) async fn reload_on_change(self) {
+    pub async fn reload_on_change(self) {
         let mut interval = tokio::time::interval(RELOAD_INTERVAL);
         interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut reported = None;
@@ -77,23 +79,56 @@ impl Certificate {
     }
 }
 
-fn acceptor([chain, key]: &[String; 2], chain_file: &Path, key_file: &Path) -> Result<TlsAcceptor> {
-    let (chain_file, key_file) = (chain_file.display(), key_file.display());
-    let chain = CertificateDer::pem_slice_iter(chain.as_bytes()).collect::<Result<Vec<_>, _>>();
-    let chain = (chain.ok().filter(|chain| !chain.is_empty()))
-        .ok_or_else(|| Error::invalid(format!("invalid TLS certificate {chain_file}: expected PEM certificates")))?;
-    let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
-        .map_err(|_| Error::invalid(format!("invalid TLS key {key_file}: expected an unencrypted PEM private key")))?;
-    #[expect(
-        deprecated,
-        reason = "ring has no post-quantum key exchange, but it is the provider that the cluster uses"
-    )]
-    let builder = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
-    let config = builder.with_safe_default_protocol_versions();
-    let mut config =
-        config.and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key)).map_err(|error| {
-            Error::invalid(format!("cannot use the TLS certificate {chain_file} with the key {key_file}: {error}"))
-        })?;
+fn acceptor(texts: &[String; 2], chain_file: &Path, key_file: &Path) -> Result<TlsAcceptor> {
+    let mut config = server_config(texts, chain_file, key_file, None)?;
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     Ok(Arc::new(config).into())
+}
+
+/// Reads PEM files once. With `client_authorities`, every client must present a certificate that one of them signed.
+///
+/// # Errors
+/// `Invalid`, naming the file, when one cannot be read or the key does not belong to the certificate.
+pub fn load_acceptor(chain_file: &Path, key_file: &Path, client_authorities: Option<&Path>) -> Result<TlsAcceptor> {
+    let texts = [read_text_file(chain_file)?, read_text_file(key_file)?];
+    Ok(Arc::new(server_config(&texts, chain_file, key_file, client_authorities)?).into())
+}
+
+fn server_config(
+    [chain, key]: &[String; 2],
+    chain_file: &Path,
+    key_file: &Path,
+    client_authorities: Option<&Path>,
+) -> Result<ServerConfig> {
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange: decision 0122")]
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let builder = ServerConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions();
+    let builder = builder.map_err(|error| Error::internal(format!("cannot set up TLS: {error}")))?;
+    let builder = match client_authorities {
+        None => builder.with_no_client_auth(),
+        Some(file) => {
+            let mut roots = RootCertStore::empty();
+            for certificate in certificates(&read_text_file(file)?, file)? {
+                roots.add(certificate).map_err(|error| invalid_certificate(file, error))?;
+            }
+            let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build();
+            builder.with_client_cert_verifier(verifier.map_err(|error| invalid_certificate(file, error))?)
+        }
+    };
+    let chain = certificates(chain, chain_file)?;
+    let (chain_file, key_file) = (chain_file.display(), key_file.display());
+    let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
+        .map_err(|_| Error::invalid(format!("invalid TLS key {key_file}: expected an unencrypted PEM private key")))?;
+    builder.with_single_cert(chain, key).map_err(|error| {
+        Error::invalid(format!("cannot use the TLS certificate {chain_file} with the key {key_file}: {error}"))
+    })
+}
+
+fn certificates(text: &str, file: &Path) -> Result<Vec<CertificateDer<'static>>> {
+    let found = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
+    found.ok().filter(|found| !found.is_empty()).ok_or_else(|| invalid_certificate(file, "expected PEM certificates"))
+}
+
+fn invalid_certificate(file: &Path, cause: impl std::fmt::Display) -> Error {
+    Error::invalid(format!("invalid TLS certificate {}: {cause}", file.display()))
 }
