@@ -4,9 +4,13 @@
 //! the password only a salted, slow hash is kept:
 //!
 //! ```text
-//! mgr/dashboard/password   pbkdf2-sha256$ROUNDS$SALT$HASH   salt and hash in hexadecimal digits
-//! mgr/dashboard/url        http://HOST:PORT/                of the manager that works
+//! mgr/dashboard/password        pbkdf2-sha256$ROUNDS$SALT$HASH   of the user `admin`; salt and hash are hexadecimal
+//! mgr/dashboard/password/NAME   pbkdf2-sha256$ROUNDS$SALT$HASH   of any other user
+//! mgr/dashboard/role/NAME       admin                            with another value or none, the user is read-only
+//! mgr/dashboard/url             http://HOST:PORT/                of the active manager
 //! ```
+
+mod users;
 
 use std::fmt;
 
@@ -14,6 +18,8 @@ use bytes::Bytes;
 use types::{Error, ErrorKind, Result};
 
 use crate::{Cluster, CommandArguments};
+
+pub use users::{DashboardRole, DashboardUser};
 
 const PASSWORD_KEY: &str = "mgr/dashboard/password";
 const URL_KEY: &str = "mgr/dashboard/url";
@@ -120,12 +126,12 @@ pub fn generate_password() -> Result<String> {
 }
 
 impl Cluster {
-    /// The hash of the dashboard password, or `None` if no password is set.
+    /// The password hash of the dashboard user `admin`, or `None` if no password is set.
     pub async fn dashboard_password(&self) -> Result<Option<PasswordHash>> {
         self.key_value(PASSWORD_KEY).await?.map(|text| PasswordHash::parse(&text)).transpose()
     }
 
-    /// Sets the dashboard password. Sessions that were opened with the previous password end within seconds.
+    /// Sets the password of the user `admin`. Sessions that were opened with the previous password end within seconds.
     pub async fn set_dashboard_password(&self, hash: &PasswordHash) -> Result<()> {
         self.set_key_value(PASSWORD_KEY, hash.to_text()).await
     }
@@ -140,7 +146,8 @@ impl Cluster {
         self.set_key_value(URL_KEY, url.to_owned()).await
     }
 
-    async fn key_value(&self, key: &str) -> Result<Option<String>> {
+    /// The text under a key of the monitors' key-value store (`config-key`), or `None` if the key does not exist.
+    pub async fn key_value(&self, key: &str) -> Result<Option<String>> {
         let arguments = CommandArguments::from([("key".to_owned(), key.to_owned())]);
         match self.command("config-key get", arguments, Bytes::new()).await {
             Ok(answer) => {
@@ -152,7 +159,8 @@ impl Cluster {
         }
     }
 
-    async fn set_key_value(&self, key: &str, value: String) -> Result<()> {
+    /// Stores text under a key of the monitors' key-value store (`config-key`).
+    pub async fn set_key_value(&self, key: &str, value: String) -> Result<()> {
         let arguments = CommandArguments::from([("key".to_owned(), key.to_owned()), ("val".to_owned(), value)]);
         self.command("config-key set", arguments, Bytes::new()).await.map(drop)
     }

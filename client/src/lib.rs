@@ -56,7 +56,7 @@ mod watch;
 pub use cluster::{Cluster, Options};
 pub use commands::CommandArguments;
 pub use config::{CONFIG_PATH_DEFAULT, CONFIG_VARIABLE, ClusterKey, Config};
-pub use dashboard::{PasswordHash, generate_password};
+pub use dashboard::{DashboardRole, DashboardUser, PasswordHash, generate_password};
 #[expect(deprecated, reason = "existing programs import these names from the crate root")]
 pub use deprecated::{
     CommandAnswer, InconsistentCopy, Notified, NotifyAnswer, PieceExtent, PieceStore, RecoveryOrder, ScrubOrder,
