@@ -16,7 +16,7 @@ use std::{
 
 use auth::EntityKey;
 use bytes::Bytes;
-use mon_state::{Census, needs_census};
+use mon_state::{Census, manager_request, needs_census};
 use net::{
     EntityKeys,
     control::{ControlHandler, ControlPeer},
@@ -221,15 +221,15 @@ impl Service {
     }
 
     /// Finds the leader and asks it, until it answers or patience ends.
-    async fn ask(&self, asker: Asker, request: ControlRequest) -> ControlReply {
+    async fn ask(&self, asker: Asker, request: &ControlRequest) -> ControlReply {
         let deadline = Instant::now() + PATIENCE;
         let no_leader_deadline = Instant::now() + NO_LEADER_PATIENCE;
         let mut standing = self.consensus.standing();
         loop {
             let known = *standing.borrow_and_update();
             let outcome = match known.leader {
-                Some(leader) if leader == self.id => self.ask_desk(&asker, &request, deadline).await,
-                Some(leader) => self.ask_leader(leader, &asker, &request, deadline).await,
+                Some(leader) if leader == self.id => self.ask_desk(&asker, request, deadline).await,
+                Some(leader) => self.ask_leader(leader, &asker, request, deadline).await,
                 None => Err(Unanswered::NotLeading),
             };
             match outcome {
@@ -246,6 +246,16 @@ impl Service {
                 }
             }
         }
+    }
+
+    /// Passes a manager command that the leader approved to the active manager. Other replies are returned unchanged.
+    async fn relay_to_manager(&self, request: &ControlRequest, reply: ControlReply) -> ControlReply {
+        let (ControlRequest::Command(command), ControlReply::Answer(approval)) = (request, &reply) else {
+            return reply;
+        };
+        let Some((address, command)) = manager_request(command, approval) else { return reply };
+        let reply = self.client.call_at(address, ControlRequest::Command(command), PATIENCE).await;
+        reply.unwrap_or_else(|error| ControlReply::Failed(error.context("ask the active manager")))
     }
 
     /// Waits for another standing, or for a moment when there is a leader that did not answer. Says whether there is
@@ -303,7 +313,10 @@ impl ControlHandler for Service {
             ControlRequest::Forwarded { asker, request, release } => {
                 self.answer_forwarded(&peer, &Asker { entity: asker, release: release.map(Release) }, &request).await
             }
-            request => self.ask(Asker { entity: peer.entity, release: Some(peer.release) }, request).await,
+            request => {
+                let reply = self.ask(Asker { entity: peer.entity, release: Some(peer.release) }, &request).await;
+                self.relay_to_manager(&request, reply).await
+            }
         }
     }
 

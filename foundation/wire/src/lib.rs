@@ -53,6 +53,7 @@ pub use scrub::{
     InconsistencyFlags, InconsistentCopy, InconsistentObject, ScrubDepth, ScrubOrder, ScrubRecord, UnfoundFate,
 };
 pub use statistics::{
-    ClusterDigest, CopyProgress, IoCounters, OsdStatistics, PgStateFlags, PgStatistics, SlowOsd, StatisticsReport,
+    ClusterDigest, CopyProgress, IoCounters, OsdStatistics, OverduePgs, PgStateFlags, PgStatistics, SlowOsd,
+    StatisticsReport,
 };
 pub use verify::{ObjectDigest, VerifyPage, VerifyRequest};

@@ -219,6 +219,15 @@ pub struct SlowOsd {
     pub usual_microseconds: u64,
 }
 
+/// PGs whose scrub is overdue.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct OverduePgs {
+    /// The number of such PGs.
+    pub count: u64,
+    /// The first of them, each with the time of its last scrub in milliseconds since 1970, or zero if it had none.
+    pub listed: Vec<(PgId, u64)>,
+}
+
 /// How far copying is, over all placement groups.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CopyProgress {
@@ -257,4 +266,8 @@ pub struct ClusterDigest {
     pub copying: Option<CopyProgress>,
     /// Far slower than their like, and for some time.
     pub slow_osds: Vec<SlowOsd>,
+    /// PGs whose scrub is overdue.
+    pub not_scrubbed: OverduePgs,
+    /// PGs whose deep scrub is overdue.
+    pub not_deep_scrubbed: OverduePgs,
 }

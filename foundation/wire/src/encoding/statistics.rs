@@ -2,7 +2,8 @@
 
 use super::field::{newtype, record};
 use crate::{
-    ClusterDigest, CopyProgress, IoCounters, OsdStatistics, PgStateFlags, PgStatistics, SlowOsd, StatisticsReport,
+    ClusterDigest, CopyProgress, IoCounters, OsdStatistics, OverduePgs, PgStateFlags, PgStatistics, SlowOsd,
+    StatisticsReport,
 };
 
 newtype!(PgStateFlags);
@@ -19,8 +20,9 @@ record!(OsdStatistics {
 });
 record!(StatisticsReport { 1 osd, 2 pgs, 3 store });
 record!(SlowOsd { 1 osd, 2 cost_microseconds, 3 usual_microseconds });
+record!(OverduePgs { 1 count, 2 listed });
 record!(CopyProgress { 1 left_bytes, 2 copied_bytes, 3 seconds });
 record!(ClusterDigest {
     1 osds, 2 pools, 3 pg_states, 4 pgs_not_clean, 5 rates, 6 degraded_copies, 7 misplaced_copies, 8 copies,
-    9 unfound_objects, 60 scrub_errors, 80 copying, 81 slow_osds,
+    9 unfound_objects, 60 scrub_errors, 80 copying, 81 slow_osds, 130 not_scrubbed, 131 not_deep_scrubbed,
 });

@@ -687,6 +687,7 @@ pub fn control_requests() -> Vec<(&'static str, ControlRequest)> {
         scrub_errors: 0,
         copying: Some(CopyProgress { left_bytes: 1, copied_bytes: 2, seconds: 3 }),
         slow_osds: vec![SlowOsd { osd: OsdId(2), cost_microseconds: 70_000, usual_microseconds: 900 }],
+        ..ClusterDigest::default()
     };
     vec![
         ("command", command("osd pool create".into(), "demo".into())),

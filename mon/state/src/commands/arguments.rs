@@ -297,6 +297,11 @@ impl Arguments {
         self.texts.get(name).map(String::as_str)
     }
 
+    /// Every argument as it was written, by name.
+    pub fn all_given(&self) -> BTreeMap<String, String> {
+        self.texts.iter().map(|(name, text)| ((*name).to_owned(), text.clone())).collect()
+    }
+
     /// A text that is there for sure: the table says that it is required.
     pub fn text(&self, name: &str) -> &str {
         self.text_if(name).expect("the table declares this argument as a required text")

@@ -1,5 +1,6 @@
 //! The key/value store of small settings: Ceph's `config-key`.
 
+use auth::Permissions;
 use bytes::Bytes;
 use serde_json::{Value, json};
 use types::{Error, Result};
@@ -7,12 +8,23 @@ use wire::CommandAnswer;
 
 use super::{
     Arguments,
+    table::CommandSpec,
     view::{View, answer_json, answer_status},
 };
 use crate::{
     draft::Draft,
     state::{KEY_VALUE_BYTES_MAX, KEYS_MAX, KEYS_SUM_BYTES_MAX, reserved},
 };
+
+/// Keys that decide who can sign in to the dashboard, and with which role.
+const DASHBOARD_ACCOUNT_PREFIXES: [&str; 2] = ["mgr/dashboard/password", "mgr/dashboard/role"];
+
+/// The permissions that a command requires with these arguments. Dashboard accounts also require `x`, like other secrets.
+pub(crate) fn required_permissions(spec: &CommandSpec, arguments: &Arguments) -> Permissions {
+    let key = arguments.given("key").filter(|_| spec.permission.service == "config-key");
+    let is_account = key.is_some_and(|key| DASHBOARD_ACCOUNT_PREFIXES.iter().any(|prefix| key.starts_with(prefix)));
+    if is_account { spec.permission.needs.with(Permissions::EXECUTE) } else { spec.permission.needs }
+}
 
 pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let key = arguments.text("key");

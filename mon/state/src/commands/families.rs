@@ -11,6 +11,7 @@ mod cluster;
 mod config;
 mod crash;
 mod crush;
+pub(super) mod manager;
 mod mon;
 mod osd;
 mod pg;
@@ -24,6 +25,8 @@ const FAMILIES: &[&[CommandSpec]] = &[
     cluster::COMMANDS,
     releases::COMMANDS,
     mon::COMMANDS,
+    manager::COMMANDS,
+    manager::RELAYED,
     auth::COMMANDS,
     osd::COMMANDS,
     pool::COMMANDS,

@@ -15,7 +15,7 @@ use types::{PgId, PoolId, Result};
 use wire::{CommandAnswer, PgStateFlags, PgStatistics, SlowOsd};
 
 use super::{
-    Arguments, crash, df, health_mute, mon, osd_state, releases,
+    Arguments, crash, df, health_mute, health_space, mon, osd_state, releases,
     view::{View, answer_json, object, pool_name},
 };
 use crate::{
@@ -32,8 +32,6 @@ const DETAIL_MAX: usize = 50;
 
 /// Ceph's `mon_clock_drift_allowed`.
 const CLOCK_SKEW_MAX: Duration = Duration::from_millis(50);
-/// Free bytes on a monitor's disk below which somebody should make room: four times what it needs to take part.
-const MON_FREE_BYTES_LOW: u64 = 512 << 20;
 
 /// How bad it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -74,6 +72,7 @@ pub(crate) const CODES: &[&str] = &[
     "MGR_DIGEST_STALE",
     "MGR_DOWN",
     "MON_CLOCK_SKEW",
+    "MON_DISK_CRIT",
     "MON_DISK_LOW",
     "MON_DOWN",
     "OBJECT_UNFOUND",
@@ -88,18 +87,25 @@ pub(crate) const CODES: &[&str] = &[
     "OSD_SLOW_DEVICE",
     "OSD_UPGRADE_FINISHED",
     "PG_AVAILABILITY",
+    "PG_BACKFILL_FULL",
     "PG_DAMAGED",
     "PG_DEGRADED",
+    "PG_NOT_DEEP_SCRUBBED",
+    "PG_NOT_SCRUBBED",
+    "PG_RECOVERY_FULL",
     "POOL_APP_NOT_ENABLED",
+    "POOL_BACKFILLFULL",
     "POOL_FAILURE_DOMAIN",
     "POOL_FULL",
     "POOL_LOW_REDUNDANCY",
+    "POOL_NEAR_FULL",
     "POOL_TOO_FEW_PGS",
     "POOL_TOO_MANY_PGS",
     "POOL_UNPLACEABLE",
     "RECENT_CRASH",
     "SLOW_OPS",
     "TOO_FEW_OSDS",
+    "TOO_MANY_PGS",
 ];
 
 /// Everything that is wrong, in order of codes.
@@ -107,7 +113,6 @@ pub(crate) fn checks(view: &View<'_>) -> Vec<Check> {
     let mut checks: Vec<Check> = [
         mon_down(view),
         mon_clock_skew(view),
-        mon_disk_low(view),
         mgr_down(view),
         osd_down(view),
         osd_host_down(view),
@@ -137,6 +142,7 @@ pub(crate) fn checks(view: &View<'_>) -> Vec<Check> {
         releases::old_daemons(view),
     ]
     .into_iter()
+    .chain(health_space::checks(view))
     .flatten()
     .collect();
     checks.sort_by_key(|check| check.code);
@@ -175,21 +181,6 @@ fn mon_clock_skew(view: &View<'_>) -> Option<Check> {
     });
     let summary = format!("clock skew detected on {}", names.join(", "));
     (!names.is_empty()).then(|| Check::new("MON_CLOCK_SKEW", Severity::Warning, summary, detail.collect()))
-}
-
-fn mon_disk_low(view: &View<'_>) -> Option<Check> {
-    let low: Vec<_> = view.memory.vitals.iter().filter(|(_, vitals)| vitals.free_bytes < MON_FREE_BYTES_LOW).collect();
-    let detail = low.iter().map(|(id, vitals)| {
-        format!(
-            "mon.{} has {} MiB free; it leaves the quorum below 128 MiB",
-            mon::name_of(view, **id),
-            vitals.free_bytes >> 20
-        )
-    });
-    let names: Vec<String> = low.iter().map(|(id, _)| mon::name_of(view, **id)).collect();
-    let verb = if names.len() == 1 { "is" } else { "are" };
-    let summary = format!("mon {} {verb} low on available space", names.join(","));
-    (!low.is_empty()).then(|| Check::new("MON_DISK_LOW", Severity::Warning, summary, detail.collect()))
 }
 
 fn mgr_down(view: &View<'_>) -> Option<Check> {
@@ -367,7 +358,7 @@ fn pg_statistics_stale(view: &View<'_>) -> Option<Check> {
     Some(Check::new("MGR_DIGEST_STALE", Severity::Warning, summary, vec![sentence]))
 }
 
-fn describe(view: &View<'_>, row: &PgStatistics) -> String {
+pub(super) fn describe(view: &View<'_>, row: &PgStatistics) -> String {
     let acting: Vec<String> = row.acting.iter().map(ToString::to_string).collect();
     format!(
         "pg {} of pool '{}' is {}, acting [{}]",
@@ -379,7 +370,7 @@ fn describe(view: &View<'_>, row: &PgStatistics) -> String {
 }
 
 /// One check over the groups for whose state `is` holds; the states' counts decide, the listed groups are the detail.
-fn pg_check(
+pub(super) fn pg_check(
     view: &View<'_>,
     code: &'static str,
     severity: Severity,

@@ -46,6 +46,7 @@ pub(crate) const MEANINGS: &[(&str, &str, &str)] = &[
         "log timestamps of different monitors will disagree; data consistency is not affected",
         "ika health detail",
     ),
+    ("MON_DISK_CRIT", "a monitor is about to leave the quorum; free space on its disk", "ika mon stat"),
     ("MON_DISK_LOW", "a monitor leaves the quorum when its disk is full", "ika mon stat"),
     (
         "MON_DOWN",
@@ -72,17 +73,22 @@ pub(crate) const MEANINGS: &[(&str, &str, &str)] = &[
     ("OSD_SLOW_DEVICE", "a device is much slower than the other devices of its class", "ika osd perf"),
     ("OSD_UPGRADE_FINISHED", "new formats stay disabled until the upgrade gate is raised", "ika versions"),
     ("PG_AVAILABILITY", "client I/O to these PGs is blocked", "ika pg dump_stuck inactive"),
+    ("PG_BACKFILL_FULL", "backfill waits for space on its targets; add capacity or delete data", "ika osd df"),
     ("PG_DAMAGED", "replicas differ or contain unreadable data", "ika pg ls inconsistent"),
     (
         "PG_DEGRADED",
         "some objects have too few replicas; recovery restores them if enough OSDs are available",
         "ika progress",
     ),
+    ("PG_NOT_DEEP_SCRUBBED", "damaged data in these PGs would go unnoticed", "ika pg deep-scrub PGID"),
+    ("PG_NOT_SCRUBBED", "differences between replicas of these PGs would go unnoticed", "ika pg scrub PGID"),
+    ("PG_RECOVERY_FULL", "recovery needs space on full OSDs; add capacity or delete data", "ika osd df"),
     (
         "POOL_APP_NOT_ENABLED",
         "the pool is in use but is not tagged with an application",
         "ika osd pool application enable POOL APP",
     ),
+    ("POOL_BACKFILLFULL", "these pools cannot move data to some of their OSDs", "ika osd df"),
     (
         "POOL_FAILURE_DOMAIN",
         "replicas can share a host, so the loss of one host can lose all replicas of an object",
@@ -90,6 +96,7 @@ pub(crate) const MEANINGS: &[(&str, &str, &str)] = &[
     ),
     ("POOL_FULL", "the pool has reached its quota, so writes to it block or fail", "ika osd pool get-quota POOL"),
     ("POOL_LOW_REDUNDANCY", "one or two failed disks lose data of these pools", "ika health detail"),
+    ("POOL_NEAR_FULL", "these pools will soon stop accepting writes", "ika forecast"),
     ("POOL_TOO_FEW_PGS", "the pool's data is distributed unevenly across OSDs", "ika osd pool autoscale-status"),
     (
         "POOL_TOO_MANY_PGS",
@@ -104,6 +111,7 @@ pub(crate) const MEANINGS: &[(&str, &str, &str)] = &[
     ("RECENT_CRASH", "a daemon crashed; its crash report shows where", "ika crash ls-new"),
     ("SLOW_OPS", "client operations have been blocked for more than 30 seconds", "ika why slow"),
     ("TOO_FEW_OSDS", "the cluster has fewer OSDs than a pool has replicas", "ika osd tree"),
+    ("TOO_MANY_PGS", "each PG costs its OSDs memory and peering time", "ika osd pool autoscale-status"),
 ];
 
 fn of_health(view: &View<'_>) -> Vec<Finding> {

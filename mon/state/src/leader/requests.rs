@@ -140,7 +140,7 @@ impl Leader {
             family: spec.permission.service,
             prefix: spec.prefix,
             argument: &argument,
-            needs: spec.permission.needs,
+            needs: commands::required_permissions(spec, &arguments),
         };
         if let Err(error) = state.check_access(&work.asker, &access) {
             return Ok(Verdict::IfLeading(ControlReply::Failed(error)));

@@ -22,14 +22,21 @@ fn ask(rig: &mut Rig, client: &EntityName, line: &str) -> ControlReply {
 #[test]
 fn each_kind_of_permission_is_enforced() {
     let mut rig = Rig::new();
-    let lines = ["osd tree", "osd set noout", "mon backup", "auth join-token"];
+    let lines = [
+        "osd tree",
+        "osd set noout",
+        "mon backup",
+        "auth join-token",
+        "config-key get mgr/dashboard/password",
+        "config-key set mgr/dashboard/role/ada admin",
+    ];
     for (id, capabilities, expected) in [
-        ("r", "allow r", [true, false, false, false]),
-        ("rw", "allow rw", [true, true, false, false]),
-        ("rx", "allow rx", [true, false, true, false]),
-        ("rwx", "allow rwx", [true, true, true, true]),
-        ("osd", "allow service osd rwx", [true, true, false, false]),
-        ("auth", "allow service auth rwx", [false, false, false, true]),
+        ("r", "allow r", [true, false, false, false, false, false]),
+        ("rw", "allow rw", [true, true, false, false, false, false]),
+        ("rx", "allow rx", [true, false, true, false, true, false]),
+        ("rwx", "allow rwx", [true, true, true, true, true, true]),
+        ("osd", "allow service osd rwx", [true, true, false, false, false, false]),
+        ("auth", "allow service auth rwx", [false, false, false, true, false, false]),
     ] {
         let client = client(&mut rig, id, capabilities);
         let is_allowed = |line| !matches!(ask(&mut rig, &client, line), ControlReply::Failed(error) if error.kind == ErrorKind::Denied);

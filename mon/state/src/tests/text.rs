@@ -329,6 +329,15 @@ fn manager(rig: &mut Rig, command: &Command) -> String {
         recovered_bytes: 0,
         refused_connections: 0,
     }];
+    if let Some(pg) = command.optional::<PgId>("not_scrubbed") {
+        digest.not_scrubbed = wire::OverduePgs { count: 3, listed: vec![(pg, 1_700_000_000_000)] };
+        digest.not_deep_scrubbed = wire::OverduePgs { count: 1, listed: vec![(pg, 0)] };
+    }
+    if let Some(pg) = command.optional::<PgId>("no_space") {
+        let state = PgStateFlags::ACTIVE.with(PgStateFlags::RECOVERY_WAIT).with(PgStateFlags::BACKFILL_TOOFULL);
+        digest.pg_states.push((state, 1));
+        digest.pgs_not_clean.push(PgStatistics { state, acting: vec![OsdId(1)], ..lost_pg(pg) });
+    }
     let has_figures = clean + degraded > 0;
     let request = manager_beacon(&name, command.optional("nonce").unwrap_or(1), has_figures.then(|| Box::new(digest)));
     let reply = rig.ask(EntityName::new(EntityKind::Mgr, name), request);
