@@ -151,7 +151,7 @@ impl Domains {
                     *place = Some(item);
                 }
             }
-            let weighted = bucket.weighted_items().filter(|(_, weight)| *weight > 0);
+            let weighted = bucket.weighted_items().into_iter().filter(|(_, weight)| *weight > 0);
             pending.extend(weighted.map(|(item, _)| (item, above.clone())));
         }
         Some(Self { buckets, last_is_bucket })
