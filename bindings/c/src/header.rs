@@ -1,4 +1,4 @@
-//! Generates `include/rados/librados.h` from the exported functions. `UPDATE=1` rewrites the file.
+//! Generates the declarations in `include/` from the exported functions. `UPDATE=1` rewrites the files.
 
 use std::{fmt::Write, fs, path::Path};
 
@@ -12,24 +12,16 @@ pub(crate) struct Function {
     pub output: &'static str,
 }
 
-const SECTIONS: &[(&str, &[Function])] = &[
-    ("Cluster handles and configuration", rados::cluster::FUNCTIONS),
-    ("Pools", rados::pools::FUNCTIONS),
-    ("I/O contexts", rados::ioctx::FUNCTIONS),
-    ("Pool applications", rados::applications::FUNCTIONS),
-    ("Objects", rados::objects::FUNCTIONS),
-    ("Asynchronous calls", rados::aio::FUNCTIONS),
-    ("Write operations", rados::write_op::FUNCTIONS),
-    ("Read operations", rados::read_op::FUNCTIONS),
-    ("Iterators over xattrs and omap entries", rados::entries::FUNCTIONS),
-    ("Listing", rados::listing::FUNCTIONS),
-    ("Snapshots", rados::snapshots::FUNCTIONS),
-    ("Locks", rados::locks::FUNCTIONS),
-    ("Watches and notifications", rados::watch::FUNCTIONS),
-    ("Commands", rados::commands::FUNCTIONS),
-    ("The cluster log", rados::cluster_log::FUNCTIONS),
-    ("Unsupported features", rados::unsupported::FUNCTIONS),
-];
+/// A header file.
+pub(crate) struct Header {
+    /// Below `include/`.
+    pub path: &'static str,
+    pub sections: &'static [(&'static str, &'static [Function])],
+    /// The Rust and the C name of each type that the header defines.
+    pub types: &'static [(&'static str, &'static str)],
+}
+
+const HEADERS: &[Header] = &[rados::header::HEADER];
 
 /// The lines of the header between which the declarations stand.
 const MARKERS: [&str; 2] = ["/* BEGIN GENERATED FUNCTIONS */\n", "/* END GENERATED FUNCTIONS */\n"];
@@ -48,6 +40,8 @@ fn c_type(rust: &str) -> String {
         "Buffer" => return "char *".to_owned(),
         "Opaque" => return "void *".to_owned(),
         "" => "void",
+        "bool" => "bool",
+        "f32" => "float",
         "c_int" => "int",
         "c_uint" => "unsigned int",
         "usize" => "size_t",
@@ -59,31 +53,12 @@ fn c_type(rust: &str) -> String {
         "i64" => "int64_t",
         "time_t" => "time_t",
         "timespec" => "struct timespec",
+        "iovec" => "struct iovec",
         "timeval" => "struct timeval",
-        "Rados" => "rados_t",
-        "Context" => "rados_config_t",
-        "Io" => "rados_ioctx_t",
-        "Aio" => "rados_completion_t",
-        "WriteOp" => "rados_write_op_t",
-        "ReadOp" => "rados_read_op_t",
-        "XattrIterator" => "rados_xattrs_iter_t",
-        "OmapIterator" => "rados_omap_iter_t",
-        "List" => "rados_list_ctx_t",
-        "Position" => "rados_object_list_cursor",
-        "ListItem" => "rados_object_list_item",
-        "SnapId" => "rados_snap_t",
-        "ChecksumType" => "rados_checksum_type_t",
-        "ClusterStat" => "struct rados_cluster_stat_t",
-        "PoolStat" => "struct rados_pool_stat_t",
-        "NotifyAck" => "struct notify_ack_t",
-        "NotifyTimeout" => "struct notify_timeout_t",
-        "Callback" => "rados_callback_t",
-        "SimpleWatchCallback" => "rados_watchcb_t",
-        "WatchCallback" => "rados_watchcb2_t",
-        "WatchErrorCallback" => "rados_watcherrcb_t",
-        "LogCallback" => "rados_log_callback_t",
-        "LogCallback2" => "rados_log_callback2_t",
-        other => panic!("add the C name of `{other}`"),
+        other => {
+            let found = HEADERS.iter().flat_map(|header| header.types).find(|(name, _)| *name == other);
+            found.unwrap_or_else(|| panic!("add the C name of `{other}`")).1
+        }
     };
     format!("{name} ")
 }
@@ -106,11 +81,15 @@ fn declaration(function: &Function) -> String {
 }
 
 #[test]
-fn the_header_declares_the_exported_functions() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("include/rados/librados.h");
+fn the_headers_declare_the_exported_functions() {
+    HEADERS.iter().for_each(check);
+}
+
+fn check(header: &Header) {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("include").join(header.path);
     let stored = fs::read_to_string(&path).unwrap();
     let mut expected = stored.split_once(MARKERS[0]).unwrap().0.to_owned() + MARKERS[0];
-    for (title, functions) in SECTIONS {
+    for (title, functions) in header.sections {
         write!(expected, "\n/* ---- {title} ---- */\n").unwrap();
         functions.iter().for_each(|function| write!(expected, "\n{}", declaration(function)).unwrap());
     }
@@ -126,7 +105,7 @@ fn the_header_declares_the_exported_functions() {
 fn the_manual_lists_every_unsupported_function() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/using/c-libraries.md");
     let manual = fs::read_to_string(path).unwrap();
-    let functions = SECTIONS.iter().flat_map(|(_, functions)| *functions);
+    let functions = HEADERS.iter().flat_map(|header| header.sections).flat_map(|(_, functions)| *functions);
     for function in functions.filter(|function| function.doc.concat().contains("EOPNOTSUPP")) {
         assert!(manual.contains(&format!("`{}`", function.name)), "{} is missing", function.name);
     }

@@ -7,6 +7,8 @@ pub(crate) mod cluster_log;
 mod command_json;
 pub(crate) mod commands;
 pub(crate) mod entries;
+#[cfg(test)]
+pub(crate) mod header;
 pub(crate) mod ioctx;
 pub(crate) mod listing;
 pub(crate) mod locks;
