@@ -6,6 +6,7 @@
 mod auth;
 mod config;
 mod crash;
+mod fs;
 mod health;
 mod log;
 mod osd;
@@ -19,7 +20,6 @@ mod verdict;
 mod why;
 
 use std::{
-    fs,
     io::{IsTerminal, Write},
     os::unix::fs::OpenOptionsExt,
     path::Path,
@@ -103,8 +103,11 @@ pub fn plain(words: &[&str], status: &str, value: &Value) -> String {
     match words {
         ["auth", "ls" | "list"] => auth::list(value),
         ["auth", "get" | "export", ..] => auth::keyring(value),
-        ["auth", "get-or-create" | "rotate", ..] => auth::key_only(value),
+        ["auth", "get-or-create" | "rotate", ..] | ["fs", "authorize", ..] => auth::key_only(value),
         ["auth", "join-token", ..] => scalar(&value["token"]),
+        ["fs", "ls"] => fs::list(value),
+        ["fs", "status", ..] => fs::status(value),
+        ["mds", "stat"] => fs::summary(&value["fsmap"]).unwrap_or_else(|| "no daemons".to_owned()),
         ["fsid"] => scalar(&value["fsid"]),
         ["osd", "new", ..] => scalar(&value["osdid"]),
         ["auth", "get-key" | "print-key" | "get-or-create-key", ..] => scalar(&value["key"]),
@@ -186,7 +189,7 @@ async fn help(cluster: &Cluster, words: &[String], console: Console) -> Result<(
 async fn write_backup(cluster: &Cluster, path: &Path, console: Console) -> Result<()> {
     let answer = cluster.command("mon backup", CommandArguments::new(), Vec::new()).await?;
     let write = || {
-        let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+        let mut file = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
         file.write_all(&answer.output)?;
         file.sync_all()
     };
@@ -208,13 +211,16 @@ async fn write_reply(
     }
     let bytes = match (words, serde_json::from_slice::<Value>(&reply.output)) {
         // The file is a keyring, a key or a token unless JSON was requested.
-        (["auth", ..], Ok(value)) if !console.format.is_json() => plain(words, "", &value).into_bytes(),
+        (["auth", ..] | ["fs", "authorize", ..], Ok(value)) if !console.format.is_json() => {
+            plain(words, "", &value).into_bytes()
+        }
         (["auth", ..], Ok(value)) => format!("{value}\n").into_bytes(),
         _ => reply.output.to_vec(),
     };
     // A client may lack the permission to list commands; its file is private, too.
     let table = cluster.command_as("get_command_descriptions", CommandArguments::new()).await.unwrap_or_default();
-    let written = if is_public(&table, words) { fs::write(path, bytes) } else { auth::write_private(path, &bytes) };
+    let written =
+        if is_public(&table, words) { std::fs::write(path, bytes) } else { auth::write_private(path, &bytes) };
     written.map_err(|error| Error::invalid(format!("cannot write {}: {error}", path.display())))
 }
 

@@ -85,6 +85,8 @@ pub struct Cluster {
 #[derive(Debug)]
 struct Shared {
     client: ClientId,
+    /// The proof that the client id belongs to this connection.
+    claim: Option<wire::ClientClaim>,
     monitors: Arc<Monitors>,
     submitter: Submitter,
     maps: watch::Receiver<Arc<PublishedMap>>,
@@ -145,7 +147,7 @@ impl Cluster {
             ..Settings::default()
         };
         let claim = proof.map(|proof| wire::ClientClaim { client, proof });
-        let tickets = Arc::new(Tickets::new(identity, claim, Arc::clone(&monitors)));
+        let tickets = Arc::new(Tickets::new(identity, claim.clone(), Arc::clone(&monitors)));
         let driver = Driver::new(client, settings, tickets, channels);
         let runner = tokio::spawn(Arc::clone(&driver).run(shares_heard)).abort_handle();
         let submitter = Submitter::new(driver, options.timeout);
@@ -153,6 +155,7 @@ impl Cluster {
         let follower = tokio::spawn(follower).abort_handle();
         let shared = Shared {
             client,
+            claim,
             monitors,
             submitter,
             maps: maps_seen,
@@ -245,6 +248,14 @@ impl Cluster {
 
     pub(crate) fn barrier(&self) -> &AtomicU32 {
         &self.shared.barrier
+    }
+
+    pub(crate) fn claim(&self) -> Option<&wire::ClientClaim> {
+        self.shared.claim.as_ref()
+    }
+
+    pub(crate) fn monitors(&self) -> &Monitors {
+        &self.shared.monitors
     }
 
     pub(crate) fn asker(&self) -> &Asker {

@@ -39,6 +39,8 @@ mod join;
 mod keyring;
 mod listing;
 mod lock;
+#[doc(hidden)]
+pub mod mds;
 mod monitors;
 mod object;
 mod operation;

@@ -90,7 +90,8 @@ fn services(status: &Value) -> Vec<String> {
     if number(&map["num_remapped_pgs"]) > 0 {
         osd += &format!("; {} remapped pgs", number(&map["num_remapped_pgs"]));
     }
-    vec![mon, mgr, osd]
+    let mds = super::fs::summary(&status["fsmap"]).map(|summary| format!("mds: {summary}"));
+    [Some(mon), Some(mgr), mds, Some(osd)].into_iter().flatten().collect()
 }
 
 fn placement_groups(map: &Value) -> Vec<String> {

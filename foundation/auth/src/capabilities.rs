@@ -1,6 +1,7 @@
 //! What an entity may do, in Ceph's grammar: one text for each service.
 
 mod command;
+mod mds;
 mod osd;
 
 use std::{collections::BTreeMap, fmt, ops, str::FromStr};
@@ -9,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use types::{EntityKind, Error, Result};
 
 pub use command::{CommandAccess, CommandCapabilities};
+pub use mds::{MdsCapabilities, VolumeAccess};
 pub use osd::{OsdCapabilities, PoolRights};
 
 /// Bytes of the capabilities for one service: some dozens of pools. They are part of each ticket.
@@ -24,11 +26,13 @@ pub enum Service {
     Osd,
     /// The managers.
     Mgr,
+    /// The metadata servers.
+    Mds,
 }
 
 impl Service {
     /// All of them.
-    pub const ALL: [Self; 3] = [Self::Mon, Self::Osd, Self::Mgr];
+    pub const ALL: [Self; 4] = [Self::Mon, Self::Osd, Self::Mgr, Self::Mds];
 
     /// The word in front of its capabilities.
     pub fn name(self) -> &'static str {
@@ -36,6 +40,7 @@ impl Service {
             Self::Mon => "mon",
             Self::Osd => "osd",
             Self::Mgr => "mgr",
+            Self::Mds => "mds",
         }
     }
 
@@ -45,6 +50,7 @@ impl Service {
             Self::Mon => 1,
             Self::Osd => 2,
             Self::Mgr => 3,
+            Self::Mds => 4,
         }
     }
 
@@ -54,6 +60,7 @@ impl Service {
             EntityKind::Mon => Some(Self::Mon),
             EntityKind::Osd => Some(Self::Osd),
             EntityKind::Mgr => Some(Self::Mgr),
+            EntityKind::Mds => Some(Self::Mds),
             EntityKind::Client => None,
         }
     }
@@ -70,7 +77,9 @@ impl FromStr for Service {
 
     fn from_str(text: &str) -> Result<Self> {
         let found = Self::ALL.into_iter().find(|service| service.name() == text);
-        found.ok_or_else(|| Error::invalid(format!("invalid capability service `{text}`: expected mon, osd or mgr")))
+        found.ok_or_else(|| {
+            Error::invalid(format!("invalid capability service `{text}`: expected mon, osd, mgr or mds"))
+        })
     }
 }
 
@@ -175,9 +184,9 @@ impl Refusal {
 pub struct Capabilities(BTreeMap<Service, String>);
 
 impl Capabilities {
-    /// Every right there is.
+    /// Every right there is. No MDS capability is listed: `osd 'allow *'` implies it, and earlier releases cannot read it.
     pub fn everything() -> Self {
-        Self(Service::ALL.into_iter().map(|service| (service, "allow *".to_owned())).collect())
+        Self([Service::Mon, Service::Osd, Service::Mgr].map(|service| (service, "allow *".to_owned())).into())
     }
 
     /// Adds a service's capabilities. An empty text takes them away.
@@ -192,6 +201,7 @@ impl Capabilities {
         }
         let checked = match service {
             Service::Osd => text.parse::<OsdCapabilities>().map(drop),
+            Service::Mds => text.parse::<MdsCapabilities>().map(drop),
             Service::Mon | Service::Mgr => text.parse::<CommandCapabilities>().map(drop),
         };
         checked.map_err(|error| error.context(format!("{service} '{text}'")))?;

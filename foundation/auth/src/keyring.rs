@@ -130,7 +130,7 @@ mod tests {
             ("[admin]", "invalid entity `admin`"),
             ("[client.a]\nkey = c2VjcmV0", "line 2 of the keyring: invalid key: expected 32 bytes"),
             ("[client.a]\n[client.b]", "no key for client.a"),
-            ("[client.a]\ncaps mds = \"allow\"", "mon, osd or mgr"),
+            ("[client.a]\ncaps rgw = \"allow\"", "mon, osd, mgr or mds"),
             ("[client.a]\ncaps osd = \"allow pool=x\"", "needs permissions"),
             ("[client.a]\nauid = 3", "unknown field"),
             ("[client.a]\nkey", "expected a field"),

@@ -24,8 +24,8 @@ mod ticket;
 mod words;
 
 pub use capabilities::{
-    CAPABILITY_BYTES_MAX, Capabilities, CommandAccess, CommandCapabilities, OsdCapabilities, Permissions, PoolRights,
-    Refusal, Service,
+    CAPABILITY_BYTES_MAX, Capabilities, CommandAccess, CommandCapabilities, MdsCapabilities, OsdCapabilities,
+    Permissions, PoolRights, Refusal, Service, VolumeAccess,
 };
 pub use join_token::JoinToken;
 pub use key::EntityKey;

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  0  1  version of the layout: 1
-//!  1  1  service: 1 mon, 2 osd, 3 mgr
+//!  1  1  service: 1 mon, 2 osd, 3 mgr, 4 mds
 //!  2  8  generation of the service key, little-endian
 //! 10 24  nonce
 //! 34  …  sealed under the service key: entity, capabilities, the client's secret, and from format 2 the client id

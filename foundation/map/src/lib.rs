@@ -19,6 +19,7 @@ mod conversion;
 mod difference;
 mod encoding;
 mod first;
+pub mod fs;
 mod gate;
 mod history;
 mod increment;

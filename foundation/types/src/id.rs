@@ -28,6 +28,8 @@ integer_id! {
     MonId(u64);
     /// A pool's number. Never reused.
     PoolId(u64);
+    /// A volume of a file system. Never reused.
+    VolumeId(u64);
     /// A client's number, given by the monitors, never reused. Zero is nobody.
     ClientId(u64);
     /// A snapshot's number within a pool.
@@ -173,6 +175,8 @@ pub enum EntityKind {
     Mgr,
     /// Anything that is no daemon of the cluster.
     Client,
+    /// A metadata server.
+    Mds,
 }
 
 impl EntityKind {
@@ -183,6 +187,7 @@ impl EntityKind {
             Self::Osd => "osd",
             Self::Mgr => "mgr",
             Self::Client => "client",
+            Self::Mds => "mds",
         }
     }
 }
@@ -232,6 +237,7 @@ impl FromStr for EntityName {
             "osd" => EntityKind::Osd,
             "mgr" => EntityKind::Mgr,
             "client" => EntityKind::Client,
+            "mds" => EntityKind::Mds,
             _ => return Err(refuse()),
         };
         let valid = !id.is_empty() && id.len() <= 64 && id.bytes().all(|byte| byte.is_ascii_graphic());

@@ -32,7 +32,7 @@ pub use error::{Error, ErrorKind, Result};
 pub use error_code::ErrorCode;
 pub use id::{
     BootNonce, ClientId, ClusterId, EntityKind, EntityName, MonGroup, MonId, MonUuid, OsdId, OsdUuid, PoolId,
-    RequestId, SnapshotId, StoreUuid, Uuid,
+    RequestId, SnapshotId, StoreUuid, Uuid, VolumeId,
 };
 pub use object::{Cursor, GENERATION_NONE, ObjectId, ObjectName, ShardId};
 pub use pg::{PgId, PgRange, stable_modulo};

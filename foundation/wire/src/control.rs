@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, fmt, net::SocketAddr, time::Duration};
 use bytes::Bytes;
 use types::{BootNonce, ClientId, Epoch, Error, LogVersion, OsdId, OsdUuid, PgId, StoreUsage};
 
-use crate::{ClusterDigest, MapShare, StatisticsReport};
+use crate::{ClusterDigest, MapShare, MdsBeacon, StatisticsReport};
 
 /// Names a command once and for ever, so that a repeat gets the first answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -218,6 +218,10 @@ pub enum ControlRequest {
     GetTicketKeys,
     /// A host that joins wants the key that its daemons prove.
     GetClusterKey,
+    /// A metadata server is alive.
+    MdsBeacon(MdsBeacon),
+    /// Requests a ticket for metadata servers, bound to the claimed client id.
+    GetMdsTicket(ClientClaim),
 }
 
 /// What is answered.

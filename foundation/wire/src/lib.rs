@@ -14,6 +14,7 @@ mod control;
 mod encoding;
 mod heartbeat;
 mod map_share;
+mod mds;
 mod message;
 mod pg_message;
 mod pg_state;
@@ -40,6 +41,7 @@ pub use encoding::{
 };
 pub use heartbeat::{NetworkStack, Ping, Pong};
 pub use map_share::MapShare;
+pub use mds::{MdsBeacon, VolumeReport, VolumeState};
 pub use message::Message;
 pub use pg_message::{
     ActivatePg, BackfillPage, ChangedPart, Fullness, PgBody, PgLogSlice, PgMessage, PushChunk, PushSource, Replicate,

@@ -21,6 +21,7 @@ mod dry_run;
 mod exceptions;
 mod execute;
 mod families;
+mod fs;
 mod general;
 pub(crate) mod health;
 pub(crate) mod health_mute;
@@ -46,6 +47,7 @@ pub(crate) mod view;
 mod why;
 
 pub(crate) use arguments::{Arguments, parse};
+pub(crate) use blocklist::PERMANENT_UNTIL_MS;
 pub(crate) use config_key::required_permissions;
 pub use descriptions::{ArgumentDescription, ArgumentForm, CommandDescription, command_descriptions};
 pub(crate) use execute::{Executed, execute};

@@ -23,7 +23,8 @@ use crate::{
     state::{State, reserved},
 };
 
-/// Services that clients show tickets to. Managers answer no clients on their control plane.
+/// Services with rotating keys. Managers serve no clients on their control plane. Metadata servers use the keys of the
+/// OSDs; the seal covers the service, so a ticket for one is refused by the other.
 const SERVICES: [Service; 1] = [Service::Osd];
 
 /// How old the keys that a daemon has may be: a minute after `auth wipe-rotating-service-keys` no ticket is good. Ten
@@ -151,7 +152,8 @@ impl State {
 
     /// The keys under which tickets for the service are sealed.
     fn service_keys(&self, service: Service) -> Result<ServiceKeys> {
-        let keys = RotatingKeys::of(self)?.and_then(|mut keys| keys.services.remove(&service));
+        let holder = if service == Service::Mds { Service::Osd } else { service };
+        let keys = RotatingKeys::of(self)?.and_then(|mut keys| keys.services.remove(&holder));
         keys.ok_or_else(|| {
             Error::retry(format!("the ticket keys for {service} have not been generated yet; try again in a moment"))
         })
@@ -194,21 +196,26 @@ impl State {
     }
 }
 
-/// A ticket that a client shows to OSDs: what the state says of it now.
+/// A ticket that a client shows to OSDs or metadata servers: what the state says of it now.
 pub(crate) fn ticket(
     state: &State,
     settings: &Settings,
     secrets: &mut Secrets,
     asker: &EntityName,
+    service: Service,
     claim: Option<&wire::ClientClaim>,
 ) -> Result<ControlReply> {
     let client = claim.map(|claim| secrets.verify_claim(asker, claim)).transpose()?;
     let secrets = &mut secrets.source;
     let entity = state.entity(asker)?.ok_or_else(|| Error::denied(format!("{asker} no longer has a key")))?;
-    let capabilities = entity.capabilities.text(Service::Osd).to_owned();
+    let held = &entity.capabilities;
+    // An entity that can write the metadata pools directly gains nothing from an MDS.
+    let is_implied =
+        service == Service::Mds && held.text(Service::Osd).parse::<auth::OsdCapabilities>()?.may_do_everything();
+    let capabilities = if is_implied { "allow *" } else { held.text(service) }.to_owned();
     let ticket = Ticket { entity: asker.clone(), capabilities, secret: secrets.draw_key(), client };
     let nonce = *secrets.draw().first_chunk::<NONCE_BYTES>().expect("a secret is longer than a nonce");
-    let sealed = ticket.seal(Service::Osd, &state.service_keys(Service::Osd)?, &nonce);
+    let sealed = ticket.seal(service, &state.service_keys(service)?, &nonce);
     Ok(ControlReply::Ticket {
         ticket: sealed.into(),
         secret: Secret { bytes: Bytes::copy_from_slice(ticket.secret.expose()) },

@@ -19,7 +19,7 @@ use wire::{ClusterDigest, FailureEvidence};
 
 use crate::{
     releases::Releases,
-    services::{failure::Patience, failure_domain::PossibleSince, separation::KeptDown, slow::GoodSince},
+    services::{failure::Patience, failure_domain::PossibleSince, mds::Beacons, separation::KeptDown, slow::GoodSince},
 };
 
 /// Managers known at a time. Real clusters run two or three.
@@ -127,6 +127,7 @@ pub(crate) struct Memory {
     /// Processes that another process of the same OSD replaced, oldest first.
     pub replaced: BTreeMap<OsdId, Vec<BootNonce>>,
     pub managers: BTreeMap<String, ManagerHeard>,
+    pub mds: Beacons,
     pub digest: Option<(Time, Arc<ClusterDigest>)>,
     pub clients: ClientBlock,
     pub quorum: Quorum,
@@ -185,6 +186,7 @@ impl Memory {
         for manager in self.managers.values_mut() {
             manager.at = now;
         }
+        self.mds.forgive_silence(now);
         self.failures.clear();
     }
 }

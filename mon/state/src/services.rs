@@ -12,6 +12,7 @@ pub(crate) mod failure_domain;
 pub(crate) mod health;
 pub(crate) mod history;
 pub(crate) mod managers;
+pub(crate) mod mds;
 pub(crate) mod out;
 pub(crate) mod placement_requests;
 pub(crate) mod quotas;

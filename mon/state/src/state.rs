@@ -60,6 +60,10 @@ pub(crate) mod reserved {
     pub(crate) const CRASH_PREFIX: &str = "crash/";
     /// Mutes; the check's code follows.
     pub(crate) const MUTE_PREFIX: &str = "health/mute/";
+    /// NFS exports; the export id follows in five digits.
+    pub(crate) const NFS_EXPORT_PREFIX: &str = "monitors/nfs/export/";
+    /// The id of the newest NFS export.
+    pub(crate) const NFS_LAST_ID_KEY: &str = "monitors/nfs/last-id";
 
     /// Keys and capabilities; the entity's name follows.
     pub(crate) const ENTITY_PREFIX: &str = "auth/entity/";
@@ -83,6 +87,8 @@ pub(crate) mod reserved {
             Some("crash ls")
         } else if key.starts_with("health/") {
             Some("health detail")
+        } else if key.starts_with("monitors/nfs/") {
+            Some("nfs export ls")
         } else if key.starts_with("monitors/") {
             Some("mon dump")
         } else {

@@ -259,6 +259,25 @@ impl OsdCapabilities {
         self.grants.iter().any(|grant| grant.place == Place::default() && reads(&grant.right))
     }
 
+    /// Whether they allow everything in every pool, which includes the metadata of every file system.
+    pub fn may_do_everything(&self) -> bool {
+        let everything = Right::Permissions(Permissions::ALL);
+        self.grants.iter().any(|grant| grant.place == Place::default() && grant.right == everything)
+    }
+
+    /// Adds the grants of `other`.
+    pub fn append(&mut self, other: Self) {
+        self.grants.extend(other.grants);
+    }
+
+    /// Removes the grants that have this tag (application, key and value) and a namespace that `is_selected` accepts.
+    pub fn revoke_tagged(&mut self, tag: (&str, &str, &str), is_selected: impl Fn(Option<&str>) -> bool) {
+        self.grants.retain(|Grant { place, .. }| {
+            let has_tag = place.tag.as_ref().is_some_and(|(name, key, value)| (&**name, &**key, &**value) == tag);
+            !(has_tag && is_selected(place.namespace.as_deref()))
+        });
+    }
+
     /// What they mean in a pool of this name, with these applications.
     pub fn in_pool(&self, pool: &str, applications: &BTreeMap<String, BTreeMap<String, String>>) -> PoolRights {
         let mut rights = PoolRights { pool: pool.to_owned(), everywhere: Permissions::NONE, grants: Vec::new() };

@@ -1,16 +1,16 @@
 //! Tags of the control plane, and its public encodings: one body without a payload.
 
 use bytes::Bytes;
-use types::{Error, Result, limits};
+use types::{Error, Result, VolumeId, limits};
 
 use super::{
     bounds::{check_command, check_forwarded, check_map_share},
-    field::{Record, choice, record},
+    field::{Record, choice, enumeration, newtype, record},
     stream::{Decoder, Encoder, Shared},
 };
 use crate::{
     ClientClaim, CommandAnswer, CommandId, CommandRequest, ControlReply, ControlRequest, FailureEvidence, MapShare,
-    OsdBoot, OsdFailure, Secret,
+    MdsBeacon, OsdBoot, OsdFailure, Secret, VolumeReport, VolumeState,
 };
 
 record!(Secret { 1 bytes });
@@ -22,6 +22,10 @@ record!(CommandAnswer { 1 status, 2 output });
 record!(OsdBoot { 1 osd, 2 uuid, 3 nonce, 4 address, 5 host, 6 total_bytes, 7 newest_map });
 choice!(FailureEvidence { 1 Silent(1 duration), 2 Refused, 3 Recovered, 80 Closed });
 record!(OsdFailure { 1 reporter, 2 target, 3 nonce, 4 evidence });
+newtype!(VolumeId);
+enumeration!(VolumeState { 1 Replay, 2 Reconnect, 3 Active, 4 Damaged, 5 Purging, 6 Purged });
+record!(VolumeReport { 1 volume, 2 state, 3 clients, 4 inodes, 5 used_bytes, 6 snapshots, 7 requests, 8 message });
+record!(MdsBeacon { 1 name, 2 address, 3 client, 4 is_stopping, 5 volumes });
 
 choice!(ControlRequest {
     1 Command(1 command),
@@ -39,6 +43,8 @@ choice!(ControlRequest {
     13 Consensus { 1 method, 2 body },
     14 Forwarded { 1 asker, 2 request, 3 release },
     15 MergeReady { 1 osd, 2 pgs },
+    16 MdsBeacon(1 beacon),
+    17 GetMdsTicket(1 claim),
     80 GetTicket(1 claim),
     81 GetTicketKeys,
     82 GetClusterKey,

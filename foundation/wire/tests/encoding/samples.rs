@@ -749,6 +749,32 @@ pub fn control_requests() -> Vec<(&'static str, ControlRequest)> {
         ),
         ("get_ticket_keys", ControlRequest::GetTicketKeys),
         ("get_cluster_key", ControlRequest::GetClusterKey),
+        (
+            "mds_beacon",
+            ControlRequest::MdsBeacon(wire::MdsBeacon {
+                name: "a".into(),
+                address: "[::1]:7000".parse().expect("an address"),
+                client: ClientId(4711),
+                is_stopping: true,
+                volumes: vec![wire::VolumeReport {
+                    volume: types::VolumeId(2),
+                    state: wire::VolumeState::Damaged,
+                    clients: 3,
+                    inodes: 4,
+                    used_bytes: 5,
+                    snapshots: 6,
+                    requests: 7,
+                    message: "why".into(),
+                }],
+            }),
+        ),
+        (
+            "get_mds_ticket",
+            ControlRequest::GetMdsTicket(wire::ClientClaim {
+                client: ClientId(4711),
+                proof: Secret { bytes: small("proof") },
+            }),
+        ),
     ]
 }
 

@@ -20,14 +20,14 @@ use crate::{
 /// Bytes of a keyring that is taken in.
 const KEYRING_BYTES_MAX: usize = 1 << 20;
 
-fn describe(name: &EntityName, entry: &KeyringEntry) -> Value {
+pub(super) fn describe(name: &EntityName, entry: &KeyringEntry) -> Value {
     let capabilities: serde_json::Map<String, Value> =
         entry.capabilities.iter().map(|(service, text)| (service.to_string(), json!(text))).collect();
     json!({ "entity": name.to_string(), "key": *entry.key.to_base64(), "caps": capabilities })
 }
 
 /// The entity as it would be with what this entry has planned already.
-fn planned(view: &View<'_>, draft: &Draft, name: &EntityName) -> Result<Option<KeyringEntry>> {
+pub(super) fn planned(view: &View<'_>, draft: &Draft, name: &EntityName) -> Result<Option<KeyringEntry>> {
     draft.key(view.state, &entity_state_key(name)).map(|stored| decode_entity(stored)).transpose()
 }
 
@@ -40,7 +40,7 @@ fn existing(view: &View<'_>, name: &EntityName) -> Result<KeyringEntry> {
 }
 
 /// Daemons prove the cluster key; a key of its own would let a client speak for one.
-fn check_is_client(name: &EntityName) -> Result<()> {
+pub(super) fn check_is_client(name: &EntityName) -> Result<()> {
     if name.kind == EntityKind::Client {
         return Ok(());
     }
@@ -79,6 +79,9 @@ fn input(arguments: &Arguments) -> Result<Option<Keyring>> {
 }
 
 pub(super) fn put(view: &View<'_>, draft: &mut Draft, name: &EntityName, entry: &KeyringEntry) -> Result<()> {
+    if !entry.capabilities.text(Service::Mds).is_empty() {
+        super::fs::check_gate(draft.map())?;
+    }
     let (key, value) = (entity_state_key(name), encode_entity(entry));
     config_key::check_room(view, draft, &key, value.len())?;
     draft.set_key(key, Some(value));

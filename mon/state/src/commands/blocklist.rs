@@ -15,7 +15,7 @@ use crate::draft::Draft;
 const EXPIRE_DEFAULT_SECONDS: u64 = 3600;
 
 /// The expiry of a permanent entry: the last second of the year 9999. Every release can store and print it.
-const PERMANENT_UNTIL_MS: u64 = 253_402_300_799_000;
+pub(crate) const PERMANENT_UNTIL_MS: u64 = 253_402_300_799_000;
 /// Entries in the blocklist. Each takes about 20 bytes of every full map.
 const ENTRIES_MAX: usize = 100_000;
 

@@ -222,6 +222,10 @@ fn check_entity(map: &map::ClusterMap, entity: &EntityName) -> Result<()> {
         types::EntityKind::Mon => map.monitors.values().any(|monitor| monitor.name == entity.id),
         // Managers and clients come and go.
         types::EntityKind::Mgr | types::EntityKind::Client => true,
+        // Clients of earlier releases could not decode a map that names an MDS.
+        types::EntityKind::Mds => {
+            return Err(Error::invalid(format!("{entity} takes its settings as flags of `ika mds run`")));
+        }
     };
     if exists { Ok(()) } else { Err(Error::not_found(format!("{entity} does not exist"))) }
 }

@@ -11,6 +11,7 @@ mod cluster;
 mod config;
 mod crash;
 mod crush;
+mod fs;
 pub(super) mod manager;
 mod mon;
 mod osd;
@@ -36,6 +37,7 @@ const FAMILIES: &[&[CommandSpec]] = &[
     pg::COMMANDS,
     config::COMMANDS,
     crash::COMMANDS,
+    fs::COMMANDS,
 ];
 
 /// Every command, family by family.

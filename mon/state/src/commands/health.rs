@@ -69,6 +69,11 @@ impl Check {
 /// The codes of all checks.
 pub(crate) const CODES: &[&str] = &[
     "DAEMON_OLD_VERSION",
+    "FS_DEGRADED",
+    "FS_VOLUME_FULL",
+    "MDS_ALL_DOWN",
+    "MDS_DAMAGE",
+    "MDS_INSUFFICIENT_STANDBY",
     "MGR_DIGEST_STALE",
     "MGR_DOWN",
     "MON_CLOCK_SKEW",
@@ -144,6 +149,7 @@ pub(crate) fn checks(view: &View<'_>) -> Vec<Check> {
     .into_iter()
     .chain(health_space::checks(view))
     .flatten()
+    .chain(super::fs::health::checks(view))
     .collect();
     checks.sort_by_key(|check| check.code);
     checks

@@ -184,6 +184,7 @@ pub(super) fn rm(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> R
         return Err(Error::denied(format!("pool '{name}' has nodelete set; unset it first")));
     }
     let id = pool.id;
+    super::fs::check_pool_unused(draft.map(), id)?;
     draft.map().drop_snapshot_archive(id).into_iter().try_for_each(|change| draft.change(change))?;
     draft.change(Change::PoolRemove(id))?;
     Ok(answer_status(format!("pool '{name}' removed")))

@@ -31,7 +31,7 @@ pub(super) fn status(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
             "num_remapped_pgs": map.pg_temp.len(),
         },
         "pgmap": pgmap(view),
-        "fsmap": { "epoch": 0, "by_rank": [], "up:standby": 0 },
+        "fsmap": super::fs::status::summary(view)?,
         "mgrmap": {
             "available": managers.active.is_some(),
             "active_name": managers.active.as_ref().map(|active| active.name.as_str()),

@@ -35,6 +35,11 @@ fn finding(says: impl Into<String>, next: impl Into<String>) -> Finding {
 /// What a check means, and what to do about it. Every check of `health` stands here.
 pub(crate) const MEANINGS: &[(&str, &str, &str)] = &[
     ("DAEMON_OLD_VERSION", "these daemons cannot join until they are upgraded", "ika health detail"),
+    ("FS_DEGRADED", "requests wait while a metadata server replays the journal and clients reconnect", "ika fs status"),
+    ("FS_VOLUME_FULL", "files in these volumes cannot grow", "ika fs subvolume resize FS SUBVOLUME SIZE"),
+    ("MDS_ALL_DOWN", "access to these volumes blocks until a metadata server runs", "ika mds run"),
+    ("MDS_DAMAGE", "a metadata server cannot read the metadata of these volumes", "ika health detail"),
+    ("MDS_INSUFFICIENT_STANDBY", "the failure of a metadata server may take volumes offline", "ika mds run"),
     (
         "MGR_DIGEST_STALE",
         "PG statistics are stale because no manager is reporting; the cluster map is not affected",
@@ -128,7 +133,9 @@ fn of_health(view: &View<'_>) -> Vec<Finding> {
 }
 
 fn of_slow(view: &View<'_>) -> Vec<Finding> {
-    const SLOW: [&str; 8] = [
+    const SLOW: [&str; 10] = [
+        "MDS_ALL_DOWN",
+        "FS_DEGRADED",
         "POOL_UNPLACEABLE",
         "SLOW_OPS",
         "OSD_SLOW_DEVICE",

@@ -103,9 +103,18 @@ impl Leader {
                 }
                 Ok(Verdict::Now(ControlReply::Done))
             }
+            ControlRequest::MdsBeacon(beacon) => {
+                self.attention |= memory.mds.note(now, map, beacon)?;
+                Ok(Verdict::Now(ControlReply::Done))
+            }
             ControlRequest::GetTicket(claim) => {
                 let settings = Settings::of(map, self.memory.quorum.leader);
-                let reply = ticket(state, &settings, &mut self.secrets, &work.asker, claim.as_ref());
+                let reply = ticket(state, &settings, &mut self.secrets, &work.asker, Service::Osd, claim.as_ref());
+                Ok(Verdict::IfLeading(reply.unwrap_or_else(ControlReply::Failed)))
+            }
+            ControlRequest::GetMdsTicket(claim) => {
+                let settings = Settings::of(map, self.memory.quorum.leader);
+                let reply = ticket(state, &settings, &mut self.secrets, &work.asker, Service::Mds, Some(claim));
                 Ok(Verdict::IfLeading(reply.unwrap_or_else(ControlReply::Failed)))
             }
             ControlRequest::GetTicketKeys => {
@@ -182,6 +191,7 @@ fn check_identity(asker: &EntityName, request: &ControlRequest) -> Result<()> {
         | ControlRequest::PgTemp { osd, .. }
         | ControlRequest::MergeReady { osd, .. } => EntityName::osd(*osd),
         ControlRequest::ManagerBeacon { name, .. } => EntityName::new(EntityKind::Mgr, name.clone()),
+        ControlRequest::MdsBeacon(beacon) => EntityName::new(EntityKind::Mds, beacon.name.clone()),
         ControlRequest::PgCreated { .. } if asker.kind != EntityKind::Osd => {
             return Err(Error::denied(format!("{asker} is not an OSD and cannot report PGs")));
         }

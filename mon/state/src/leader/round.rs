@@ -25,7 +25,7 @@ use crate::{
     services::{
         autoscale,
         boot::{self, BootOutcome},
-        clients, credentials, failure, failure_domain, health, history, managers, out, placement_requests, quotas,
+        clients, credentials, failure, failure_domain, health, history, managers, mds, out, placement_requests, quotas,
         resizing, slow,
     },
     settings::Settings,
@@ -220,6 +220,7 @@ impl<'a> Round<'a> {
         self.run_service("failure", |memory, draft| failure::plan_failures(now, settings, memory, draft));
         self.run_service("out", |memory, draft| out::plan_out(now, settings, memory, draft));
         self.run_service("managers", |memory, draft| managers::plan_managers(now, settings, memory, draft));
+        self.run_service("mds", |memory, draft| mds::plan_mds(now, &mut memory.mds, draft));
         self.run_service("resizing", |memory, draft| resizing::plan_resizing(now, settings, memory, draft));
         let state = self.input.state;
         self.run_service("credentials", |_, draft| credentials::plan_credentials(settings, state, draft));

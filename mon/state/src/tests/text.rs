@@ -112,6 +112,7 @@ fn run(rig: &mut Rig, command: &Command) -> String {
             format!("{reply}, {} left", rig.map().creating_pgs.len())
         }
         "manager" => manager(rig, command),
+        "mds" => mds(rig, command),
         "client" => {
             let reply = rig.ask(admin(), ControlRequest::NewClient(CommandId { asker: 9, sequence: 1 }));
             show(&reply, command)
@@ -264,6 +265,33 @@ fn wait(rig: &mut Rig, command: &Command) -> String {
 
 fn manager_beacon(name: &str, nonce: u64, digest: Option<Box<ClusterDigest>>) -> ControlRequest {
     ControlRequest::ManagerBeacon { name: name.to_owned(), address: address(7000), nonce: BootNonce(nonce), digest }
+}
+
+/// `mds name=a client=7 port=1 stopping active=(1,2) snapshots=1`: a beacon with reports on volumes, by state.
+fn mds(rig: &mut Rig, command: &Command) -> String {
+    use wire::VolumeState::{Active, Damaged, Purged};
+    let name: String = command.required("name");
+    let reports = [Active, Damaged, Purged].into_iter().flat_map(|state| {
+        command.values(state.name()).unwrap_or_default().iter().map(move |id| wire::VolumeReport {
+            volume: map::fs::VolumeId(id.parse().unwrap()),
+            state,
+            clients: 1,
+            inodes: 10,
+            used_bytes: 4096,
+            snapshots: command.optional("snapshots").unwrap_or(0),
+            requests: 100,
+            message: if state == Damaged { "the journal is unreadable".to_owned() } else { String::new() },
+        })
+    });
+    let beacon = wire::MdsBeacon {
+        name: name.clone(),
+        address: address(command.optional("port").unwrap_or(6900)),
+        client: types::ClientId(command.required("client")),
+        is_stopping: command.has("stopping"),
+        volumes: reports.collect(),
+    };
+    let reply = rig.ask(EntityName::new(EntityKind::Mds, name), ControlRequest::MdsBeacon(beacon));
+    show(&reply, command)
 }
 
 /// A placement group that nobody can lead.

@@ -1,0 +1,217 @@
+//! NFS exports. The monitors store them, and each `ika nfs run` serves those of one cluster id.
+//!
+//! Every export has an entity of its own, which can access only the exported volume.
+
+use std::{collections::BTreeSet, net::IpAddr};
+
+use auth::VolumeAccess;
+use map::fs::FsMap;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use types::{EntityKind, EntityName, Error, Result};
+use wire::CommandAnswer;
+
+use super::{access, check_name};
+use crate::{
+    commands::{
+        Arguments, config_key,
+        view::{View, answer_json, answer_status, answer_value, reply},
+    },
+    credentials::entity_state_key,
+    draft::Draft,
+    entry::{decode_versioned, encode_versioned},
+    state::reserved::{NFS_EXPORT_PREFIX, NFS_LAST_ID_KEY},
+};
+
+/// Maximum number of exports of all cluster ids together.
+const EXPORTS_MAX: usize = 1024;
+/// Maximum number of addresses and networks of one export.
+const CLIENTS_MAX: usize = 256;
+/// An export is closed to other hosts until the operator names them.
+const CLIENTS_DEFAULT: [&str; 2] = ["127.0.0.0/8", "::1"];
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Export {
+    /// Part of every file handle, so an id is reused only after all 65,535 have been used.
+    id: u16,
+    cluster_id: String,
+    pseudo: String,
+    file_system: String,
+    path: String,
+    is_read_only: bool,
+    squash: String,
+    clients: Vec<String>,
+}
+
+impl Export {
+    fn key(&self) -> String {
+        format!("{NFS_EXPORT_PREFIX}{:05}", self.id)
+    }
+
+    fn entity(&self) -> EntityName {
+        EntityName::new(EntityKind::Client, format!("nfs-export.{}", self.id))
+    }
+
+    fn mode(&self) -> &'static str {
+        if self.is_read_only { "RO" } else { "RW" }
+    }
+
+    /// The form of Ceph's `nfs export info`.
+    fn describe(&self) -> Value {
+        json!({
+            "export_id": self.id,
+            "cluster_id": self.cluster_id,
+            "pseudo": self.pseudo,
+            "path": self.path,
+            "access_type": "none",
+            "squash": self.squash,
+            "protocols": [3, 4],
+            "transports": ["TCP"],
+            "fsal": { "name": "CEPH", "user_id": self.entity().id, "fs_name": self.file_system },
+            "clients": [{ "addresses": self.clients, "access_type": self.mode(), "squash": self.squash }],
+        })
+    }
+}
+
+/// All exports, including those that the draft adds and without those that it removes.
+fn exports(view: &View<'_>, draft: Option<&Draft>) -> Result<Vec<Export>> {
+    let stored = view.state.keys().range(NFS_EXPORT_PREFIX.to_owned()..).map(|(key, _)| key);
+    let stored = stored.take_while(|key| key.starts_with(NFS_EXPORT_PREFIX));
+    let planned = draft.into_iter().flat_map(|draft| draft.planned_keys().keys());
+    let keys: BTreeSet<&String> = stored.chain(planned.filter(|key| key.starts_with(NFS_EXPORT_PREFIX))).collect();
+    let value = |key: &String| draft.map_or(view.state.keys().get(key), |draft| draft.key(view.state, key));
+    keys.into_iter().filter_map(value).map(|bytes| decode_versioned(bytes, "an NFS export")).collect()
+}
+
+/// A normalized absolute path that can stand between quotes in Ganesha's configuration.
+fn parse_path(what: &str, text: &str) -> Result<String> {
+    let names: Vec<&str> = text.split('/').filter(|name| !name.is_empty()).collect();
+    let is_unsafe = |letter: char| letter.is_control() || "\"\\".contains(letter);
+    if !text.starts_with('/') || text.contains(is_unsafe) || names.iter().any(|name| matches!(*name, "." | "..")) {
+        return Err(Error::invalid(format!(
+            "invalid {what} `{text}`: expected an absolute path without `.`, `..`, quotes or backslashes"
+        )));
+    }
+    Ok(format!("/{}", names.join("/")))
+}
+
+fn parse_clients(words: &[String]) -> Result<Vec<String>> {
+    let is_valid = |text: &str| {
+        let (address, prefix) = text.split_once('/').unwrap_or((text, "1"));
+        let bits = address.parse::<IpAddr>().map(|address| if address.is_ipv4() { 32 } else { 128 });
+        let is_number = prefix.bytes().all(|byte| byte.is_ascii_digit());
+        text == "*" || is_number && bits.is_ok_and(|bits| prefix.parse().is_ok_and(|prefix: u8| prefix <= bits))
+    };
+    let given: Vec<&str> = words.iter().flat_map(|word| word.split(',')).filter(|text| !text.is_empty()).collect();
+    if let Some(wrong) = given.iter().find(|text| !is_valid(text)) {
+        return Err(Error::invalid(format!(
+            "invalid client address `{wrong}`: expected an IP address, a network such as 192.0.2.0/24, or *"
+        )));
+    }
+    if given.len() > CLIENTS_MAX {
+        return Err(Error::invalid(format!("an export can have at most {CLIENTS_MAX} client addresses")));
+    }
+    Ok(if given.is_empty() { &CLIENTS_DEFAULT[..] } else { &given }.iter().map(ToString::to_string).collect())
+}
+
+pub(crate) fn create(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
+    check_name("NFS cluster", arguments.text("cluster_id"))?;
+    let mut export = Export {
+        id: 0,
+        cluster_id: arguments.text("cluster_id").to_owned(),
+        pseudo: parse_path("pseudo path", arguments.text("pseudo_path"))?,
+        file_system: arguments.text("fsname").to_owned(),
+        path: parse_path("path", arguments.text_if("path").unwrap_or("/"))?,
+        is_read_only: arguments.is_confirmed("readonly"),
+        squash: arguments.text_if("squash").unwrap_or("root_squash").replace("none", "no_root_squash"),
+        clients: parse_clients(arguments.words("client_addr"))?,
+    };
+    if export.pseudo == "/" {
+        return Err(Error::invalid("invalid pseudo path `/`: expected a path with a name, such as /home"));
+    }
+    let (fs_map, known) = (FsMap::of(draft.map())?, exports(view, Some(draft))?);
+    let (volume, _) = fs_map.resolve(&export.file_system, &export.path)?;
+    match known.iter().find(|other| other.cluster_id == export.cluster_id && other.pseudo == export.pseudo) {
+        Some(other) if *other == (Export { id: other.id, ..export.clone() }) => export.id = other.id,
+        Some(_) => return Err(Error::exists(format!("the export {} exists with other settings", export.pseudo))),
+        None if known.len() >= EXPORTS_MAX => {
+            return Err(Error::full(format!("the limit of {EXPORTS_MAX} NFS exports is reached")));
+        }
+        None => {
+            let last = draft.key(view.state, NFS_LAST_ID_KEY).map(|bytes| decode_versioned(bytes, "an NFS export id"));
+            export.id = last.transpose()?.unwrap_or(0);
+            loop {
+                export.id = export.id.checked_add(1).unwrap_or(1);
+                let has_entity = draft.key(view.state, &entity_state_key(&export.entity())).is_some();
+                if !has_entity && known.iter().all(|other| other.id != export.id) {
+                    break;
+                }
+            }
+            draft.set_key(NFS_LAST_ID_KEY.to_owned(), Some(encode_versioned(&export.id).into()));
+        }
+    }
+    let access = VolumeAccess { read: true, write: !export.is_read_only, snapshots: false };
+    access::grant(view, draft, &export.entity(), &[(volume, access)])?;
+    let stored = encode_versioned(&export);
+    config_key::check_room(view, draft, &export.key(), stored.len())?;
+    draft.set_key(export.key(), Some(stored.into()));
+    let Export { file_system, path, pseudo, cluster_id, clients, .. } = &export;
+    reply(
+        format!("exported {file_system}:{path} as {pseudo} to {}", clients.join(", ")),
+        &json!({ "bind": pseudo, "fs": file_system, "path": path, "cluster": cluster_id, "mode": export.mode() }),
+    )
+}
+
+fn named(exports: Vec<Export>, arguments: &Arguments) -> Result<Option<Export>> {
+    let pseudo = parse_path("pseudo path", arguments.text("pseudo_path"))?;
+    Ok(exports.into_iter().find(|export| export.cluster_id == arguments.text("cluster_id") && export.pseudo == pseudo))
+}
+
+pub(crate) fn rm(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
+    let Some(export) = named(exports(view, Some(draft))?, arguments)? else {
+        return Ok(answer_status(format!("the export {} does not exist", arguments.text("pseudo_path"))));
+    };
+    draft.set_key(export.key(), None);
+    draft.set_key(entity_state_key(&export.entity()), None);
+    Ok(answer_status(format!("removed the export {}", export.pseudo)))
+}
+
+pub(crate) fn info(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
+    let missing = || Error::not_found(format!("the export {} does not exist", arguments.text("pseudo_path")));
+    Ok(answer_json(&named(exports(view, None)?, arguments)?.ok_or_else(missing)?.describe()))
+}
+
+pub(crate) fn ls(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
+    let describe = |export: &Export| match arguments.is_confirmed("detailed") {
+        true => export.describe(),
+        false => json!(export.pseudo),
+    };
+    let exports = exports(view, None)?;
+    let selected = exports.iter().filter(|export| export.cluster_id == arguments.text("cluster_id"));
+    answer_value(&selected.map(describe).collect::<Vec<_>>())
+}
+
+pub(crate) fn cluster_ls(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
+    answer_value(&exports(view, None)?.into_iter().map(|export| export.cluster_id).collect::<BTreeSet<_>>())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stored_bytes_are_fixed() {
+        let [cluster_id, pseudo, file_system, path, squash] = ["c", "/p", "f", "/", "s"].map(str::to_owned);
+        let export = Export {
+            id: 7,
+            cluster_id,
+            pseudo,
+            file_system,
+            path,
+            is_read_only: true,
+            squash,
+            clients: vec!["*".into()],
+        };
+        assert_eq!(encode_versioned(&export), b"\x01\x01\x07\x01c\x02/p\x01f\x01/\x01\x01s\x01\x01*");
+    }
+}

@@ -1,0 +1,167 @@
+//! The state of file systems, volumes and metadata servers, from the map and the latest beacons.
+
+use std::collections::BTreeMap;
+
+use map::fs::{FsMap, MdsEntry, Volume, VolumeId};
+use serde_json::{Value, json};
+use types::{PoolId, Result};
+use wire::{CommandAnswer, VolumeReport, VolumeState};
+
+use crate::commands::{
+    Arguments, df,
+    view::{View, answer_json, pool_name},
+};
+
+/// The file system map together with what the MDS report.
+pub(super) struct Overview<'v> {
+    view: &'v View<'v>,
+    pub fs_map: FsMap,
+    pub reports: BTreeMap<VolumeId, &'v VolumeReport>,
+    pub standbys: Vec<&'v str>,
+}
+
+impl<'v> Overview<'v> {
+    pub fn of(view: &'v View<'v>) -> Result<Self> {
+        let fs_map = FsMap::of(view.map.map())?;
+        let alive = view.memory.mds.alive(view.now, view.map.map()).map(|beacon| beacon.name.as_str());
+        let standbys = alive.filter(|name| !fs_map.daemons.contains_key(*name)).collect();
+        Ok(Self { view, reports: view.memory.mds.reports(&fs_map), fs_map, standbys })
+    }
+
+    /// `failed` without an owner, `laggy` with a silent one, `unknown` just after a monitor election.
+    pub fn state(&self, volume: &Volume) -> &'static str {
+        let beacons = &self.view.memory.mds;
+        match (&volume.owner, self.reports.get(&volume.id)) {
+            (None, _) => "failed",
+            (Some(owner), _) if beacons.is_silent(self.view.now, owner) => "laggy",
+            (Some(owner), _) if beacons.is_awaited(owner) => "unknown",
+            (_, Some(report)) => report.state.name(),
+            (_, None) => VolumeState::Replay.name(),
+        }
+    }
+
+    /// The active MDS of a file system in order of names, each with its volumes. The position is its rank.
+    fn ranks(&self, file_system: &str) -> Vec<(&MdsEntry, Vec<&Volume>)> {
+        let of_daemon = |daemon| {
+            let volumes = self.fs_map.volumes_of(file_system);
+            (daemon, volumes.filter(|volume| self.fs_map.owner(volume) == Some(daemon)).collect::<Vec<_>>())
+        };
+        self.fs_map.daemons.values().map(of_daemon).filter(|(_, volumes)| !volumes.is_empty()).collect()
+    }
+
+    fn rank_state(&self, volumes: &[&Volume]) -> &'static str {
+        let states = volumes.iter().filter(|volume| !volume.is_removed).map(|volume| self.state(volume));
+        states.into_iter().find(|state| *state != "active").unwrap_or("active")
+    }
+
+    fn sum(&self, volumes: &[&Volume], of: impl Fn(&VolumeReport) -> u64) -> u64 {
+        let reports = volumes.iter().filter_map(|volume| self.reports.get(&volume.id));
+        reports.fold(0, |sum, report| sum.saturating_add(of(report)))
+    }
+}
+
+/// The `fsmap` of `status`.
+pub(crate) fn summary(view: &View<'_>) -> Result<Value> {
+    let overview = Overview::of(view)?;
+    let mut by_rank = Vec::new();
+    for entry in overview.fs_map.file_systems.values() {
+        for (rank, (daemon, volumes)) in overview.ranks(&entry.name).into_iter().enumerate() {
+            by_rank.push(json!({
+                "filesystem_id": entry.root,
+                "rank": rank,
+                "name": daemon.name,
+                "status": format!("up:{}", overview.rank_state(&volumes)),
+                "gid": daemon.client,
+            }));
+        }
+    }
+    let volumes: Vec<&Volume> = overview.fs_map.volumes.values().filter(|volume| !volume.is_removed).collect();
+    let epoch = if volumes.is_empty() { 0 } else { view.map.epoch().0 };
+    let mut summary = json!({ "epoch": epoch, "by_rank": by_rank, "up:standby": overview.standbys.len() });
+    if !volumes.is_empty() {
+        summary["num_volumes"] = json!(volumes.len());
+        summary["num_active_volumes"] =
+            json!(volumes.iter().filter(|volume| overview.state(volume) == "active").count());
+    }
+    Ok(summary)
+}
+
+pub(crate) fn mds_stat(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
+    Ok(answer_json(&json!({ "fsmap": summary(view)? })))
+}
+
+pub(crate) fn status(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
+    let (overview, map) = (Overview::of(view)?, view.map.map());
+    let entries = match arguments.text_if("fs") {
+        Some(name) => vec![overview.fs_map.file_system(name)?],
+        None => overview.fs_map.file_systems.values().collect(),
+    };
+    let (sums, available) = (df::pool_sums(view), df::Usage::of(view).available_bytes());
+    let (mut clients, mut mdsmap, mut pools, mut volumes) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    for entry in entries {
+        let all: Vec<&Volume> = overview.fs_map.volumes_of(&entry.name).collect();
+        clients.push(json!({ "fs": entry.name, "clients": overview.sum(&all, |report| report.clients) }));
+        for (rank, (daemon, owned)) in overview.ranks(&entry.name).into_iter().enumerate() {
+            mdsmap.push(json!({
+                "fs": entry.name,
+                "rank": rank,
+                "name": daemon.name,
+                "addr": daemon.address,
+                "state": overview.rank_state(&owned),
+                "volumes": owned.len(),
+                "inos": overview.sum(&owned, |report| report.inodes),
+                "requests": overview.sum(&owned, |report| report.requests),
+            }));
+        }
+        let describe_pool = |(id, kind): (&PoolId, &str)| {
+            let size = map.pools.get(id).map_or(1, |pool| u64::from(pool.size.max(1)));
+            let used = sums.get(id).map_or(0, |(_, stored)| stored.saturating_mul(size));
+            json!({ "fs": entry.name, "id": id, "name": pool_name(map, *id), "type": kind, "used": used, "avail": available / size })
+        };
+        let data = entry.data_pools.iter().map(|id| (id, "data"));
+        pools.extend(std::iter::once((&entry.metadata_pool, "metadata")).chain(data).map(describe_pool));
+        volumes.extend(all.into_iter().map(|volume| {
+            let report = overview.reports.get(&volume.id);
+            json!({
+                "fs": entry.name,
+                "id": volume.id,
+                "path": volume.path(),
+                "removed": volume.is_removed,
+                "state": overview.state(volume),
+                "mds": volume.owner,
+                "bytes_quota": volume.quota_bytes,
+                "bytes_used": report.map(|report| report.used_bytes),
+                "inodes": report.map(|report| report.inodes),
+                "clients": report.map(|report| report.clients),
+                "snapshots": report.map(|report| report.snapshots),
+                "requests": report.map(|report| report.requests),
+            })
+        }));
+    }
+    mdsmap.extend(overview.standbys.iter().map(|name| json!({ "name": name, "state": "standby" })));
+    Ok(answer_json(&json!({ "clients": clients, "mdsmap": mdsmap, "pools": pools, "volumes": volumes })))
+}
+
+pub(crate) fn get(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
+    let overview = Overview::of(view)?;
+    let entry = overview.fs_map.file_system(arguments.text("fs_name"))?;
+    let info = overview.ranks(&entry.name).into_iter().enumerate().map(|(rank, (daemon, volumes))| {
+        let state = format!("up:{}", overview.rank_state(&volumes));
+        let info =
+            json!({ "gid": daemon.client, "name": daemon.name, "rank": rank, "state": state, "addr": daemon.address });
+        (format!("gid_{}", daemon.client), info)
+    });
+    Ok(answer_json(&json!({
+        "id": entry.root,
+        "mdsmap": {
+            "epoch": view.map.epoch(),
+            "fs_name": entry.name,
+            "created": map::views::timestamp(entry.created_ms),
+            "max_mds": entry.max_mds,
+            "standby_count_wanted": entry.standby_count_wanted,
+            "metadata_pool": entry.metadata_pool,
+            "data_pools": entry.data_pools,
+            "info": info.collect::<serde_json::Map<_, _>>(),
+        },
+    })))
+}

@@ -1,0 +1,158 @@
+//! Subvolumes: volumes with their own quota, snapshots, RADOS namespace and owner.
+
+use map::fs::{FsMap, Volume};
+use serde_json::{Value, json};
+use types::{Error, ErrorCode, ErrorKind, Result, parse_size};
+use wire::{CommandAnswer, VolumeReport, VolumeState};
+
+use super::{access, add_volume, check_name};
+use crate::{
+    commands::{
+        Arguments,
+        view::{View, answer_json, answer_status, pool_by_name, pool_name},
+    },
+    draft::Draft,
+    services::mds,
+};
+
+/// A size, or `inf` for no limit, which is stored as zero.
+pub(super) fn parse_quota(text: &str) -> Result<u64> {
+    if matches!(text, "inf" | "infinite") { Ok(0) } else { parse_size(text) }
+}
+
+fn named<'m>(fs_map: &'m FsMap, arguments: &Arguments) -> Result<&'m Volume> {
+    fs_map.subvolume(arguments.text("vol_name"), arguments.text("sub_name"))
+}
+
+/// The owner's report, if the statistics in it are complete.
+fn active_report<'v>(view: &View<'v>, fs_map: &FsMap, volume: &Volume) -> Option<&'v VolumeReport> {
+    view.memory.mds.reports(fs_map).remove(&volume.id).filter(|report| report.state == VolumeState::Active)
+}
+
+fn quota_json(volume: &Volume) -> Value {
+    if volume.quota_bytes == 0 { json!("infinite") } else { json!(volume.quota_bytes) }
+}
+
+fn percent(volume: &Volume, used_bytes: Option<u64>) -> String {
+    let hundredths = used_bytes.and_then(|used| (u128::from(used) * 10_000).checked_div(volume.quota_bytes.into()));
+    hundredths.map_or_else(|| "undefined".to_owned(), |share| format!("{}.{:02}", share / 100, share % 100))
+}
+
+pub(crate) fn create(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
+    let (file_system, name) = (arguments.text("vol_name"), arguments.text("sub_name"));
+    check_name("subvolume", name)?;
+    let mut fs_map = FsMap::of(draft.map())?;
+    let data_pools = fs_map.file_system(file_system)?.data_pools.clone();
+    if fs_map.subvolume(file_system, name).is_ok() {
+        return Ok(answer_status(format!("subvolume '{name}' already exists; its settings are unchanged")));
+    }
+    let volume = add_volume(&mut fs_map, file_system, draft.time_ms)?;
+    volume.subvolume = Some(name.to_owned());
+    volume.quota_bytes = arguments.text_if("size").map_or(Ok(0), parse_quota)?;
+    volume.uid = arguments.small_integer_if("uid").unwrap_or(0);
+    volume.gid = arguments.small_integer_if("gid").unwrap_or(0);
+    if let Some(text) = arguments.text_if("mode") {
+        volume.mode = u32::from_str_radix(text, 8)
+            .ok()
+            .filter(|mode| *mode <= 0o7777)
+            .ok_or_else(|| Error::invalid(format!("invalid mode `{text}`: expected octal digits such as 755")))?;
+    }
+    if let Some(pool) = arguments.text_if("pool_layout") {
+        volume.data_pool = pool_by_name(draft.map(), pool)?.id;
+        if !data_pools.contains(&volume.data_pool) {
+            return Err(Error::invalid(format!(
+                "pool '{pool}' is not a data pool of '{file_system}'; run `ika fs add_data_pool {file_system} {pool}`"
+            )));
+        }
+    }
+    mds::store(fs_map, draft)?;
+    Ok(answer_status(format!("subvolume '{name}' created")))
+}
+
+pub(crate) fn rm(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
+    let name = arguments.text("sub_name");
+    let mut fs_map = FsMap::of(draft.map())?;
+    let volume = match named(&fs_map, arguments) {
+        Err(error) if error.kind == ErrorKind::NotFound && arguments.is_confirmed("force") => {
+            return Ok(answer_status(format!("subvolume '{name}' does not exist")));
+        }
+        found => found?.clone(),
+    };
+    let was_ever_served = volume.barrier.0 > 0;
+    if was_ever_served && !arguments.is_confirmed("yes_i_really_mean_it") {
+        let advice = "add --yes-i-really-mean-it to remove it with all its snapshots";
+        match active_report(view, &fs_map, &volume).map(|report| report.snapshots) {
+            Some(0) => {}
+            Some(_) => {
+                return Err(Error::coded(ErrorCode::NotEmpty, format!("subvolume '{name}' has snapshots; {advice}")));
+            }
+            None => {
+                return Err(Error::invalid(format!(
+                    "subvolume '{name}' is not active, so it is unknown whether it has snapshots; try again, or {advice}"
+                )));
+            }
+        }
+    }
+    access::revoke_from_all(view, draft, &volume.file_system, Some(&volume))?;
+    if was_ever_served {
+        fs_map.volumes.insert(volume.id, Volume { is_removed: true, ..volume });
+    } else {
+        fs_map.volumes.remove(&volume.id);
+    }
+    mds::store(fs_map, draft)?;
+    Ok(answer_status(format!("subvolume '{name}' removed; its objects are deleted in the background")))
+}
+
+pub(crate) fn resize(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
+    let mut fs_map = FsMap::of(draft.map())?;
+    let volume = Volume { quota_bytes: parse_quota(arguments.text("new_size"))?, ..named(&fs_map, arguments)?.clone() };
+    let used = active_report(view, &fs_map, &volume).map(|report| report.used_bytes);
+    if arguments.is_confirmed("no_shrink") && volume.quota_bytes > 0 {
+        let used = used.ok_or_else(|| Error::invalid("the subvolume is not active, so its usage is unknown"))?;
+        if volume.quota_bytes < used {
+            let size = volume.quota_bytes;
+            return Err(Error::invalid(format!("the new size of {size} bytes is less than the {used} bytes in use")));
+        }
+    }
+    let reply = json!([
+        { "bytes_used": used },
+        { "bytes_quota": volume.quota_bytes },
+        { "bytes_pcent": percent(&volume, used) },
+    ]);
+    fs_map.volumes.insert(volume.id, volume);
+    mds::store(fs_map, draft)?;
+    Ok(answer_json(&reply))
+}
+
+pub(crate) fn ls(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
+    let fs_map = FsMap::of(view.map.map())?;
+    let volumes = fs_map.volumes_of(&fs_map.file_system(arguments.text("vol_name"))?.name);
+    let mut names: Vec<&String> =
+        volumes.filter(|volume| !volume.is_removed).filter_map(|volume| volume.subvolume.as_ref()).collect();
+    names.sort();
+    Ok(answer_json(&names.into_iter().map(|name| json!({ "name": name })).collect()))
+}
+
+pub(crate) fn getpath(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
+    Ok(answer_json(&json!(named(&FsMap::of(view.map.map())?, arguments)?.path())))
+}
+
+pub(crate) fn info(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
+    let map = view.map.map();
+    let fs_map = FsMap::of(map)?;
+    let volume = named(&fs_map, arguments)?;
+    let used = active_report(view, &fs_map, volume).map(|report| report.used_bytes);
+    Ok(answer_json(&json!({
+        "type": "subvolume",
+        "state": "complete",
+        "path": volume.path(),
+        "created_at": map::views::timestamp(volume.created_ms),
+        "bytes_used": used,
+        "bytes_quota": quota_json(volume),
+        "bytes_pcent": percent(volume, used),
+        "data_pool": pool_name(map, volume.data_pool),
+        "pool_namespace": volume.namespace(),
+        "mon_addrs": map.monitor_addresses().collect::<Vec<_>>(),
+        "mds": volume.owner,
+    })))
+}
