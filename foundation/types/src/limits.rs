@@ -3,6 +3,8 @@
 //! A request just inside a bound passes, one just outside is refused with kind `Invalid`; both sides are tested
 //! where the bound is enforced. Larger things are striped over objects by the client library.
 
+use std::ops::RangeInclusive;
+
 /// Bytes in one object. Recovery moves objects whole at worst; 128 MiB keeps one move under a second on 1 GbE.
 pub const OBJECT_BYTES_MAX: u64 = 128 << 20;
 /// Payload bytes in one operation: those that it brings, those that it answers, and those that it writes, with what class
@@ -40,6 +42,15 @@ pub const PAGE_KEYS_MAX: usize = 1000;
 pub const POOL_NAME_BYTES_MAX: usize = 256;
 /// Replicas of a pool.
 pub const POOL_SIZE_MAX: u32 = 10;
+
+/// Data shards (k) of an erasure-coded pool. Rebuilding one shard reads k others, so wider codes repair too slowly.
+pub const ERASURE_DATA_SHARDS: RangeInclusive<u32> = 2..=16;
+
+/// Parity shards (m) of an erasure-coded pool. Every overwrite changes all of them.
+pub const ERASURE_PARITY_SHARDS: RangeInclusive<u32> = 1..=4;
+
+/// Bytes in a stripe unit; a multiple of the least value, which is the store's block.
+pub const ERASURE_STRIPE_UNIT_BYTES: RangeInclusive<u32> = 4 << 10..=1 << 20;
 /// Bytes in the name of an object class or of one of its methods.
 pub const CLASS_NAME_BYTES_MAX: usize = 64;
 /// Changes that one call of a class's method may make. Each is one change of the store's transaction.
