@@ -98,7 +98,7 @@ fn interval_of(map: &PublishedMap, pg: PgId) -> Interval {
         up: placement.up,
         up_primary: placement.up_primary,
         size: pool.size,
-        min_size: pool.min_size,
+        min_size: pool.write_min_size(),
         range: PgRange::of(pg, pool.pg_num),
     }
 }

@@ -203,6 +203,9 @@ fn check_pool(map: &ClusterMap, pool: &Pool, list: &mut Breaches) {
     list.expect((min_size_least..=pool.size).contains(&pool.min_size), "pool-min-size-in-range", || {
         format!("{} has min_size {}; expected {min_size_least} to {}", name(), pool.min_size, pool.size)
     });
+    list.expect(pool.has_valid_layout(), "pool-erasure-layout-valid", || {
+        format!("{} has an unsupported erasure code or stripe unit", name())
+    });
     list.expect((1..=limits::POOL_PG_NUM_MAX).contains(&pool.pg_num), "pool-pg-num-in-range", || {
         format!("{} has {} placement groups", name(), pool.pg_num)
     });

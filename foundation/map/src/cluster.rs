@@ -215,6 +215,7 @@ pub struct ClusterMap {
     /// Exceptions: who leads.
     pub pg_upmap_primary: BTreeMap<PgId, OsdId>,
     /// Who serves while the up set fills; the OSDs asked for it. In erasure-coded pools [`HOLE`] keeps a position empty.
+    /// [`ClusterMap::pg_temp_of`] also has the positions that repeat an OSD.
     pub pg_temp: BTreeMap<PgId, Vec<OsdId>>,
     /// Who leads while the up primary fills.
     pub primary_temp: BTreeMap<PgId, OsdId>,

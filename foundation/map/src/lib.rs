@@ -18,6 +18,7 @@ mod configuration;
 mod conversion;
 mod difference;
 mod encoding;
+mod erasure;
 mod first;
 pub mod fs;
 mod gate;
@@ -25,6 +26,7 @@ mod history;
 mod increment;
 mod mapping;
 mod movement;
+mod pg_temp;
 mod placement;
 mod pool;
 mod published;
@@ -52,6 +54,7 @@ pub use difference::Difference;
 pub use encoding::{
     CHANGES_MAX, LaterFields, decode_increment, decode_map, encode_increment, encode_map, increment_release,
 };
+pub use erasure::{ERASURE_MATRIX, ErasureLayout, STRIPE_UNIT_DEFAULT};
 pub use gate::{EXTENSION_NAME_BYTES_MAX, EXTENSION_VALUE_BYTES_MAX, EXTENSIONS_MAX};
 pub use history::MapHistory;
 pub use increment::{Change, Death, Increment};

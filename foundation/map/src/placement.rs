@@ -10,6 +10,7 @@
 //!    are shards: what is missing leaves a hole.
 //! 2. Each OSD of `up` exists and is up. So does each of `acting`; only `acting_primary` may name an OSD that is down, when a
 //!    `primary_temp` exception outlived it.
+//! 3. Unlike in Ceph, the primary of an erasure-coded pool that has a profile holds the omap whenever such an OSD is up.
 
 use crush::hash::{hash32_2, string_hash_linux, string_hash_rjenkins};
 use types::{ObjectName, OsdId, PgId, stable_modulo};
@@ -92,6 +93,11 @@ impl Pool {
         if self.flags.contains(PoolFlags::HASHPSPOOL) { hash32_2(folded, pool) } else { folded.wrapping_add(pool) }
     }
 
+    /// Whether the choice of the primary is restricted. Pools of offline tools have no profile and are placed as in Ceph.
+    fn primary_needs_omap(&self) -> bool {
+        !self.kind.shifts() && self.erasure_profile().is_some()
+    }
+
     /// Every placement group of the pool.
     pub fn pgs(&self) -> impl Iterator<Item = PgId> + use<> {
         let pool = self.id;
@@ -113,16 +119,21 @@ impl ClusterMap {
     /// From the raw set to who serves.
     pub(crate) fn finish_placement(&self, pool: &Pool, pg: PgId, raw: Vec<Option<OsdId>>) -> Placement {
         let mut mapped = raw.clone();
-        self.apply_upmap(pg, &mut mapped);
+        self.apply_upmap(pool, pg, &mut mapped);
         let mut up = self.drop_down(pool, mapped);
         let mut up_primary = first_osd(&up);
         self.apply_primary_affinity(pool, pg, &mut up, &mut up_primary);
         let mut acting = self.temporary_set(pool, pg);
-        let mut acting_primary = self.primary_temp.get(&pg).copied().or_else(|| first_osd(&acting));
-        if acting.is_empty() {
+        let mut default_primary = first_osd(&acting);
+        if acting.is_empty() || default_primary.is_none() && pool.primary_needs_omap() {
             acting.clone_from(&up);
-            acting_primary = acting_primary.or(up_primary);
+            default_primary = up_primary;
         }
+        let may_lead = |osd: &OsdId| {
+            let position = || acting.iter().position(|member| *member == Some(*osd));
+            !pool.primary_needs_omap() || position().is_some_and(|position| pool.holds_omap(position))
+        };
+        let acting_primary = self.primary_temp.get(&pg).copied().filter(may_lead).or(default_primary);
         Placement { raw, up, up_primary, acting, acting_primary }
     }
 
@@ -130,7 +141,7 @@ impl ClusterMap {
     ///
     /// Ceph: an exception whose target is out is ignored, and a whole-set exception that is ignored also switches off the
     /// group's single replacements.
-    fn apply_upmap(&self, pg: PgId, mapped: &mut Vec<Option<OsdId>>) {
+    fn apply_upmap(&self, pool: &Pool, pg: PgId, mapped: &mut Vec<Option<OsdId>>) {
         let is_out = |osd: OsdId| self.weight_of(osd) == Weight::ZERO;
         if let Some(targets) = self.pg_upmap.get(&pg) {
             if targets.iter().any(|target| *target != HOLE && is_out(*target)) {
@@ -149,6 +160,7 @@ impl ClusterMap {
         }
         if let Some(primary) = self.pg_upmap_primary.get(&pg).copied()
             && !is_out(primary)
+            && !pool.primary_needs_omap()
             && let Some(position) = mapped.iter().position(|place| *place == Some(primary))
         {
             mapped.swap(0, position);
@@ -184,9 +196,9 @@ impl ClusterMap {
             affinity >= Weight::ONE || hash32_2(seed, osd.0) >> 16 < affinity.0
         };
         let present = || members.iter().enumerate().filter_map(|(position, member)| Some((position, (*member)?)));
-        let Some((position, chosen)) = present().find(|(_, osd)| accepts(*osd)).or_else(|| present().next()) else {
-            return;
-        };
+        let may_lead = |position: usize| pool.holds_omap(position) || !pool.primary_needs_omap();
+        let preferred = present().find(|(position, osd)| may_lead(*position) && accepts(*osd));
+        let Some((position, chosen)) = preferred.or_else(|| present().next()) else { return };
         *primary = Some(chosen);
         if pool.kind.shifts() {
             members[..=position].rotate_right(1);
@@ -195,7 +207,7 @@ impl ClusterMap {
 
     /// Who serves while the up set fills; empty when nothing was asked for or nobody of it is up.
     fn temporary_set(&self, pool: &Pool, pg: PgId) -> Vec<Option<OsdId>> {
-        let Some(members) = self.pg_temp.get(&pg) else { return Vec::new() };
+        let Some(members) = self.pg_temp_of(pg) else { return Vec::new() };
         self.drop_down(pool, members.iter().map(|member| present(*member)).collect())
     }
 }

@@ -65,7 +65,7 @@ pub fn ok_to_stop(map: &ClusterMap, conditions: &BTreeMap<PgId, PgCondition>, os
             }
             let left = condition.whole.difference(osds).count();
             let inactive_now = !condition.active;
-            let inactive_then = left < pool.min_size as usize;
+            let inactive_then = left < pool.write_min_size() as usize;
             if inactive_now {
                 report.bad_already_inactive.push(pg);
             }

@@ -17,7 +17,8 @@ use crate::{Change, ClusterMap, Placement, Placer, PublishedMap, Weight};
 pub fn stale_exceptions(map: &PublishedMap) -> Vec<Change> {
     let mut placer = map.placer();
     let mut changes = Vec::new();
-    for (pg, members) in &map.pg_temp {
+    for pg in map.pg_temp.keys() {
+        let members = map.pg_temp_of(*pg).unwrap_or_default();
         let place = placer.place(*pg);
         let someone_up = members.iter().any(|osd| map.is_up(*osd));
         let asked: Vec<_> = members.iter().map(|osd| (*osd != crate::HOLE).then_some(*osd)).collect();
@@ -25,6 +26,7 @@ pub fn stale_exceptions(map: &PublishedMap) -> Vec<Change> {
             changes.push(Change::PgTemp(*pg, None));
         }
     }
+    changes.extend(map.prune_repeats());
     for (pg, primary) in &map.primary_temp {
         let mut redundant = || !map.pg_temp.contains_key(pg) && placer.place(*pg).up_primary == Some(*primary);
         if !map.is_up(*primary) || redundant() {

@@ -228,7 +228,7 @@ pub fn osd_dump(map: &ClusterMap) -> OsdDump {
         pg_upmap: pg_osds(&map.pg_upmap),
         pg_upmap_items: replacements.collect(),
         pg_upmap_primaries: primaries.collect(),
-        pg_temp: pg_osds(&map.pg_temp),
+        pg_temp: pg_osds(&map.pg_temp.keys().filter_map(|pg| Some((*pg, map.pg_temp_of(*pg)?))).collect()),
         primary_temp: map.primary_temp.iter().flat_map(|(pg, osd)| [PgOrOsd::Pg(*pg), PgOrOsd::Osd(osd.0)]).collect(),
         blocklist: blocklist.collect(),
         creating_pgs: map.creating_pgs.iter().copied().collect(),

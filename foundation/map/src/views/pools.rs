@@ -79,8 +79,17 @@ pub struct PoolView {
     pub quota_max_bytes: u64,
     /// Most objects; zero is no quota.
     pub quota_max_objects: u64,
-    /// For erasure-coded pools the numbers of data and parity shards, as `k=2 m=1`; otherwise empty.
+    /// The profile of an erasure-coded pool or, if it has none, its code as `k=2 m=1`. Empty for a replicated pool.
     pub erasure_code_profile: String,
+    /// k, in an erasure-coded pool.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ec_data_shard_count: Option<u32>,
+    /// m, in an erasure-coded pool.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ec_coding_shard_count: Option<u32>,
+    /// Bytes of an object in one stripe, in an erasure-coded pool.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stripe_width: Option<u64>,
     /// The operator's settings.
     pub options: BTreeMap<String, String>,
     /// Application tags with their values.
@@ -106,11 +115,14 @@ pub fn pools(map: &ClusterMap) -> Vec<PoolView> {
 fn pool_view(pool: &Pool) -> PoolView {
     let (kind, erasure_code_profile) = match pool.kind {
         PoolKind::Replicated => (1, String::new()),
-        PoolKind::Erasure { data_shards, parity_shards } => (3, format!("k={data_shards} m={parity_shards}")),
+        PoolKind::Erasure { data_shards, parity_shards } => {
+            (3, pool.erasure_profile().map_or_else(|| format!("k={data_shards} m={parity_shards}"), str::to_owned))
+        }
     };
     let flags: Vec<_> =
         FLAG_NAMES.iter().filter(|(bit, _)| pool.flags.0 >> bit & 1 == 1).map(|(_, name)| *name).collect();
     let snapshots = pool.snapshots.iter().map(|(id, name)| PoolSnapshotView { snapid: *id, name: name.clone() });
+    let layout = pool.erasure();
     PoolView {
         pool: pool.id.0,
         pool_id: pool.id.0,
@@ -119,7 +131,7 @@ fn pool_view(pool: &Pool) -> PoolView {
         flags_names: flags.join(","),
         kind,
         size: pool.size,
-        min_size: pool.min_size,
+        min_size: pool.write_min_size(),
         crush_rule: pool.crush_rule,
         object_hash: pool.object_hash,
         pg_autoscale_mode: pool.options.get("pg_autoscale_mode").cloned().unwrap_or_else(|| "on".to_owned()),
@@ -140,7 +152,10 @@ fn pool_view(pool: &Pool) -> PoolView {
         quota_max_bytes: pool.quota_bytes,
         quota_max_objects: pool.quota_objects,
         erasure_code_profile,
-        options: pool.options.clone(),
+        ec_data_shard_count: layout.map(|layout| layout.data_shards),
+        ec_coding_shard_count: layout.map(|layout| layout.parity_shards),
+        stripe_width: layout.map(|layout| u64::from(layout.data_shards) * u64::from(layout.stripe_unit)),
+        options: pool.options.clone().into_iter().filter(|(name, _)| !Pool::is_erasure_option(name)).collect(),
         application_metadata: pool.applications.clone(),
         created: pool.created.0,
     }

@@ -107,8 +107,8 @@ fn write_dump(map: &ClusterMap, text: &mut String) -> std::fmt::Result {
     for (pg, osd) in &map.pg_upmap_primary {
         writeln!(text, "pg_upmap_primary {pg} {osd}")?;
     }
-    for (pg, osds) in &map.pg_temp {
-        writeln!(text, "pg_temp {pg} [{}]", list(osds))?;
+    for pg in map.pg_temp.keys() {
+        writeln!(text, "pg_temp {pg} [{}]", list(&map.pg_temp_of(*pg).unwrap_or_default()))?;
     }
     for (pg, osd) in &map.primary_temp {
         writeln!(text, "primary_temp {pg} {osd}")?;

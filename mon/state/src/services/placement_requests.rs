@@ -49,28 +49,24 @@ pub(crate) fn plan_pg_temp(draft: &mut Draft, osd: OsdId, sets: &[(PgId, Vec<Osd
         if place.acting_primary != Some(osd) && place.up_primary != Some(osd) {
             continue;
         }
-        let up: Vec<OsdId> = place.up.iter().flatten().copied().collect();
+        let up: Vec<OsdId> = place.up.iter().map(|osd| osd.unwrap_or(HOLE)).collect();
         if !is_usable(draft.map(), *pg, set) || set.is_empty() && planted(Bug::TemporarySetsStay) {
             continue;
         }
-        let wanted = if set.is_empty() || *set == up { None } else { Some(set.clone()) };
-        if draft.map().pg_temp.get(pg) != wanted.as_ref() {
-            draft.change(Change::PgTemp(*pg, wanted))?;
-        }
+        let wanted = if *set == up { &[] } else { &set[..] };
+        draft.map().pg_temp_changes(*pg, wanted).into_iter().try_for_each(|change| draft.change(change))?;
     }
     Ok(())
 }
 
-/// Whether a temporary set may be published: not more OSDs than the pool has copies, none twice, all of them up.
+/// Whether a temporary set may be published: it fits the pool's size and all its OSDs are up. Only erasure-coded pools
+/// can have holes and repeated OSDs.
 fn is_usable(map: &ClusterMap, pg: PgId, set: &[OsdId]) -> bool {
     let Some(pool) = map.pools.get(&pg.pool) else { return false };
-    let holes_allowed = !pool.kind.shifts();
     let members: BTreeSet<&OsdId> = set.iter().filter(|osd| **osd != HOLE).collect();
-    let holes = set.iter().filter(|osd| **osd == HOLE).count();
     let alive = members.iter().all(|member| map.osds.get(member).is_some_and(|state| state.up));
     set.len() <= pool.size as usize
-        && members.len() + holes == set.len()
-        && (holes == 0 || holes_allowed)
+        && (members.len() == set.len() || !pool.kind.shifts())
         && (set.is_empty() || !members.is_empty())
         && alive
 }
