@@ -123,6 +123,7 @@ pub fn plain(words: &[&str], status: &str, value: &Value) -> String {
         ["osd", "perf"] => osd::perf(value),
         ["osd", "pool", "ls", "detail" | "--detail"] => pool::detail(value),
         ["osd", "pool", "get", ..] => pool::settings(value),
+        ["osd", "erasure-code-profile", "get", ..] => pool::profile(value),
         ["osd", "pool", "autoscale-status"] => pool::autoscale(value),
         ["config", "dump"] | ["config", "get", _] => config::dump(value),
         ["config", "show", _] => config::show(value),

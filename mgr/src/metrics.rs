@@ -305,7 +305,7 @@ fn pools(text: &mut Exposition, map: &ClusterMap, figures: &Figures) {
         family.sample(&labels, 1);
     }
     type Of<'a> = &'a dyn Fn(&map::Pool, &PoolFigures) -> u64;
-    let raw = |pool: &map::Pool, own: &PoolFigures| own.bytes.saturating_mul(u64::from(pool.size));
+    let raw = |pool: &map::Pool, own: &PoolFigures| pool.raw_bytes(own.bytes);
     let rows: [(&str, Kind, &str, Of<'_>); 17] = [
         ("stored", Kind::Gauge, "Bytes of user data, before replication", &|_, own| own.bytes),
         ("stored_raw", Kind::Gauge, "Bytes of user data, including all replicas", &raw),
@@ -315,7 +315,7 @@ fn pools(text: &mut Exposition, map: &ClusterMap, figures: &Figures) {
             "max_avail",
             Kind::Gauge,
             "Bytes of user data that can still be stored, assuming that OSDs fill evenly",
-            &|pool, _| free / u64::from(pool.size.max(1)),
+            &|pool, _| pool.stored_bytes(free),
         ),
         ("avail_raw", Kind::Gauge, "Raw bytes available, for all replicas", &|_, _| free),
         ("quota_bytes", Kind::Gauge, "Quota in bytes; 0 means no quota", &|pool, _| pool.quota_bytes),

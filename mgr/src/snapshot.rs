@@ -109,6 +109,9 @@ struct PoolRow<'a> {
     name: &'a str,
     size: u32,
     min_size: u32,
+    /// The erasure code as `4+2`; absent for a replicated pool.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    erasure: Option<String>,
     pg_num: u32,
     rule: &'a str,
     objects: u64,
@@ -147,7 +150,8 @@ struct StateRow {
 struct UncleanRow {
     pg: String,
     state: String,
-    acting: Vec<u32>,
+    /// By shard in an erasure-coded pool, with `None` for a missing shard.
+    acting: Vec<Option<u32>>,
     objects: u64,
     degraded: u64,
     misplaced: u64,
@@ -292,13 +296,14 @@ fn pools<'a>(map: &'a PublishedMap, figures: &Figures, capacity: Capacity) -> Ve
             id: id.0,
             name: &pool.name,
             size: pool.size,
-            min_size: pool.min_size,
+            min_size: pool.write_min_size(),
+            erasure: pool.erasure().map(|layout| format!("{}+{}", layout.data_shards, layout.parity_shards)),
             pg_num: pool.pg_num,
             rule: map.map().crush.rule_name(pool.crush_rule).unwrap_or_default(),
             objects: own.objects,
             stored: own.bytes,
-            used: own.bytes.saturating_mul(u64::from(pool.size)),
-            available: capacity.total.saturating_sub(capacity.used) / u64::from(pool.size.max(1)),
+            used: pool.raw_bytes(own.bytes),
+            available: pool.stored_bytes(capacity.total.saturating_sub(capacity.used)),
             rates: own.rates.into(),
             unclean: own.states.iter().filter(|state| !state.is_healthy()).count(),
         }
@@ -322,7 +327,7 @@ fn unclean(figures: &Figures) -> Vec<UncleanRow> {
     rows.map(|pg| UncleanRow {
         pg: pg.pg.to_string(),
         state: pg.state.to_string(),
-        acting: pg.acting.iter().map(|osd| osd.0).collect(),
+        acting: pg.acting.iter().map(|osd| (*osd != map::HOLE).then_some(osd.0)).collect(),
         objects: pg.objects,
         degraded: pg.degraded_copies,
         misplaced: pg.misplaced_copies,

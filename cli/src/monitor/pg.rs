@@ -10,7 +10,8 @@ use crate::figures::{
 
 pub(super) fn dump(rows: &Value) -> String {
     let set = |value: &Value| {
-        let members: Vec<String> = value.as_array().into_iter().flatten().map(scalar).collect();
+        let member = |osd: &Value| if *osd == map::HOLE.0 { "NONE".to_owned() } else { scalar(osd) };
+        let members: Vec<String> = value.as_array().into_iter().flatten().map(member).collect();
         format!("[{}]", members.join(","))
     };
     let optional = |value: &Value| if value.is_null() { "-".to_owned() } else { scalar(value) };

@@ -53,7 +53,10 @@ pub(super) fn df(value: &Value) -> String {
 
 pub(super) fn detail(value: &Value) -> String {
     let line = |pool: &Value| {
-        let kind = if number(&pool["type"]) == 3 { "erasure" } else { "replicated" };
+        let kind = match number(&pool["type"]) {
+            3 => format!("erasure profile {}", scalar(&pool["erasure_code_profile"])),
+            _ => "replicated".to_owned(),
+        };
         format!(
             "pool {} '{}' {kind} size {} min_size {} crush_rule {} pg_num {} pgp_num {} flags {} last_change {}\n",
             scalar(&pool["pool_id"]),
@@ -75,6 +78,11 @@ pub(super) fn settings(value: &Value) -> String {
     let is_setting = |(name, _): &(&String, &Value)| !matches!(name.as_str(), "pool" | "pool_id");
     let settings = value.as_object().into_iter().flatten().filter(is_setting);
     settings.map(|(name, value)| format!("{name}: {}\n", scalar(value))).collect()
+}
+
+/// An erasure code profile, as `KEY=VALUE` lines.
+pub(super) fn profile(value: &Value) -> String {
+    value.as_object().into_iter().flatten().map(|(key, value)| format!("{key}={}\n", scalar(value))).collect()
 }
 
 /// Ceph's columns. What is not wished for, and what would not change, is left out.

@@ -35,7 +35,7 @@ export function Groups({ snapshot }) {
               <tbody>
                 {snapshot.unclean.map((row) => (
                   <tr key={row.pg}>
-                    <td>{row.pg}</td><td>{row.state}</td><td>{row.acting.join(", ")}</td>
+                    <td>{row.pg}</td><td>{row.state}</td><td>{row.acting.map((osd) => osd ?? "none").join(", ")}</td>
                     <td class="number">{count(row.degraded)}</td><td class="number">{count(row.misplaced)}</td>
                   </tr>
                 ))}

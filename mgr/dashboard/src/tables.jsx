@@ -45,7 +45,7 @@ export function Pools({ rows }) {
         <table>
           <thead>
             <tr>
-              <th>Name</th><th>Replicas</th><th class="number">PGs</th><th class="number">Objects</th><th class="number">Stored</th>
+              <th>Name</th><th>Redundancy</th><th class="number">PGs</th><th class="number">Objects</th><th class="number">Stored</th>
               <th class="fill">Used</th><th class="number">Write</th><th class="number">Read</th><th class="number">Ops</th>
             </tr>
           </thead>
@@ -53,7 +53,7 @@ export function Pools({ rows }) {
             {rows.map((pool) => (
               <tr key={pool.id}>
                 <td><i class={`dot ${pool.unclean > 0 ? "degraded" : "clean"}`} title={pool.unclean > 0 ? `${pool.unclean} PGs are not clean` : "all PGs are clean"} />{pool.name}</td>
-                <td>{pool.size} <em>min {pool.min_size}</em></td>
+                <td title={`${bytes(pool.used)} raw`}>{pool.erasure ? `EC ${pool.erasure}` : `${pool.size} replicas`} <em>min {pool.min_size}</em></td>
                 <td class="number">{count(pool.pg_num)}</td>
                 <td class="number">{count(pool.objects)}</td>
                 <td class="number">{bytes(pool.stored)}</td>

@@ -54,13 +54,14 @@ pub(crate) fn outages(
     let mut outages = Vec::new();
     for pgs in affected.chunk_by(|left, right| left.pool == right.pool) {
         let Some(pool) = after.pools.get(&pgs[0].pool) else { continue };
-        let min_size = pool.min_size as usize;
+        let min_size = pool.write_min_size() as usize;
         let mut lost = pgs.iter().filter_map(|pg| {
             let placement = new_placer.place(*pg);
             let is_lost = match before.pools.get(&pool.id) {
                 Some(was) => {
                     let missing = min_size.saturating_sub(serving(&placement));
-                    missing > 0 && missing > (was.min_size as usize).saturating_sub(serving(&old_placer.place(*pg)))
+                    missing > 0
+                        && missing > (was.write_min_size() as usize).saturating_sub(serving(&old_placer.place(*pg)))
                 }
                 // A new pool has no data yet, so OSDs that are only down are no reason to refuse it.
                 None => mapped(&placement) < min_size.min(osds_expected),

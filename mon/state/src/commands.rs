@@ -18,6 +18,8 @@ mod crush_weight_sets;
 mod descriptions;
 pub(crate) mod df;
 mod dry_run;
+mod erasure_pools;
+mod erasure_profiles;
 mod exceptions;
 mod execute;
 mod families;

@@ -144,6 +144,7 @@ fn named_words(spec: &'static CommandSpec, words: &[Word<'_>]) -> Result<BTreeMa
     let has_exact_words = words.iter().any(|word| word.is_exact);
     let mut words = words.iter();
     let mut is_after_dashes = false;
+    let mut positional = spec.arguments;
     while let Some(word) = words.next() {
         if word.is_exact && word.text == "--" && !is_after_dashes {
             is_after_dashes = true;
@@ -174,7 +175,8 @@ fn named_words(spec: &'static CommandSpec, words: &[Word<'_>]) -> Result<BTreeMa
             texts.insert(argument.name, text.to_owned());
             continue;
         }
-        let open = spec.arguments.iter().find(|argument| {
+        positional = skip_optional_numbers(positional, &texts, word.text);
+        let open = positional.iter().find(|argument| {
             argument.kind != ArgumentKind::Confirm
                 && (argument.kind.is_repeated() || !texts.contains_key(argument.name))
         });
@@ -198,6 +200,24 @@ fn named_words(spec: &'static CommandSpec, words: &[Word<'_>]) -> Result<BTreeMa
         }
     }
     Ok(texts)
+}
+
+/// Ceph: optional numbers can be left out in front of a keyword, as in `osd pool create NAME erasure`. Returns the
+/// arguments from that keyword on, or all of them if `word` is no such keyword.
+fn skip_optional_numbers(
+    arguments: &'static [ArgumentSpec],
+    given: &BTreeMap<&'static str, String>,
+    word: &str,
+) -> &'static [ArgumentSpec] {
+    let is_passed = |argument: &ArgumentSpec| {
+        let is_number = argument.need == Need::Optional && matches!(argument.kind, ArgumentKind::Integer { .. });
+        is_number || given.contains_key(argument.name) && !argument.kind.is_repeated()
+    };
+    let rest = &arguments[arguments.iter().take_while(|argument| is_passed(argument)).count()..];
+    match rest.first().map(|argument| argument.kind) {
+        Some(ArgumentKind::Choice(keywords)) if keywords.contains(&word) => rest,
+        _ => arguments,
+    }
 }
 
 fn parse_value(spec: &CommandSpec, argument: &ArgumentSpec, text: &str) -> Result<Option<Argument>> {

@@ -18,7 +18,7 @@ pub(super) fn status(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
 fn row(view: &View<'_>, proposal: &Proposal) -> Option<Value> {
     let pool = view.map.map().pools.get(&proposal.pool)?;
     let wishes = proposal.wishes;
-    let raw = |bytes: u64| bytes.saturating_mul(u64::from(pool.size));
+    let raw = |bytes: u64| pool.raw_bytes(bytes);
     Some(json!({
         "pool_id": pool.id,
         "pool_name": pool.name,
@@ -27,7 +27,7 @@ fn row(view: &View<'_>, proposal: &Proposal) -> Option<Value> {
         "bias": decimal_of(wishes.bias_permille, 1000),
         "logical_used": proposal.stored_bytes,
         "target_bytes": wishes.target_bytes,
-        "raw_used_rate": decimal_of(u64::from(pool.size), 1),
+        "raw_used_rate": decimal_of(pool.size.into(), pool.data_shards().into()),
         "subtree_capacity": proposal.capacity_bytes,
         "actual_raw_used": raw(proposal.stored_bytes),
         "raw_used": raw(proposal.stored_bytes.max(wishes.target_bytes)),

@@ -11,6 +11,7 @@ use wire::CommandAnswer;
 
 use super::{
     Arguments,
+    erasure_profiles::{self, Profile},
     suggest::nearest,
     view::{View, answer_json, answer_status, decimal},
 };
@@ -195,13 +196,8 @@ pub(super) fn rule_create_erasure(_: &View<'_>, draft: &mut Draft, arguments: &A
     if draft.map().crush.rule_by_name(name).is_some() {
         return Ok(answer_status(format!("rule {name} already exists")));
     }
-    if let Some(profile) = arguments.text_if("profile").filter(|profile| *profile != "default") {
-        return Err(Error::not_found(format!(
-            "erasure code profile `{profile}` does not exist; the only profile is `default`"
-        )));
-    }
-    let root = hierarchy::ROOT;
-    edit(draft, |crush| crush.create_simple_rule(name, root, "host", Mode::Indep, None).map(drop).map_err(from_crush))?;
+    let profile = Profile::by_name(draft.map(), arguments.text_if("profile").unwrap_or(erasure_profiles::DEFAULT))?;
+    edit(draft, |crush| profile.create_rule(crush, name).map(drop))?;
     Ok(rule_created(draft.map(), name))
 }
 

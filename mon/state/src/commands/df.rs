@@ -79,9 +79,9 @@ pub(super) fn df(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer
         .iter()
         .map(|(id, pool)| {
             let (objects, stored) = sums.get(id).copied().unwrap_or_default();
-            let raw = stored.saturating_mul(u64::from(pool.size));
+            let raw = pool.raw_bytes(stored);
             // What fits if all OSDs fill alike; one that is fuller than the others makes it less.
-            let max_avail = usage.available_bytes() / u64::from(pool.size.max(1));
+            let max_avail = pool.stored_bytes(usage.available_bytes());
             json!({
                 "name": pool.name,
                 "id": id,

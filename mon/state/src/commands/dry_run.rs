@@ -54,10 +54,11 @@ fn copies(mapping: &Mapping) -> u64 {
     copies_by_osd(mapping).values().flat_map(BTreeMap::values).sum()
 }
 
-/// Groups of a pool have about the same size; the digest knows the sum.
+/// The bytes in one replica or shard of a PG. The PGs of a pool have about the same size; the digest knows the sum.
 fn bytes_per_group(view: &View<'_>) -> BTreeMap<PoolId, u64> {
     let pools = view.digest().map(|digest| digest.pools.as_slice()).unwrap_or_default();
-    let groups = |pool: &PoolId| view.map.map().pools.get(pool).map_or(1, |pool| u64::from(pool.pg_num).max(1));
+    let parts = |pool: &map::Pool| u64::from(pool.pg_num).max(1) * u64::from(pool.data_shards());
+    let groups = |pool: &PoolId| view.map.map().pools.get(pool).map_or(1, |pool| parts(pool));
     pools.iter().map(|(pool, _, bytes)| (*pool, bytes / groups(pool))).collect()
 }
 

@@ -50,16 +50,30 @@ pub(super) fn pg_temp(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) ->
     if osds.len() > usize::try_from(pool.size).unwrap_or(usize::MAX) {
         return Err(Error::invalid(format!("{} OSDs were given, but the pool size is {}", osds.len(), pool.size)));
     }
+    if pool.erasure().is_some() && !osds.is_empty() && osds.len() != pool.size as usize {
+        return Err(Error::invalid(format!(
+            "{} OSDs were given: expected one for each of {} shards",
+            osds.len(),
+            pool.size
+        )));
+    }
     check_osds(draft.map(), osds)?;
     check_distinct(osds)?;
-    draft.change(Change::PgTemp(pg, (!osds.is_empty()).then(|| osds.to_vec())))?;
+    draft.map().pg_temp_changes(pg, osds).into_iter().try_for_each(|change| draft.change(change))?;
     Ok(answer_status(format!("set {pg} pg_temp mapping to {}", list(osds))))
 }
 
-pub(super) fn primary_temp(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
+pub(super) fn primary_temp(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let (pg, osd) = (arguments.pg("pgid"), arguments.osd("id"));
-    pool_of(draft.map(), pg)?;
+    let pool = pool_of(draft.map(), pg)?;
     check_osds(draft.map(), &[osd])?;
+    let position = || view.map.place(pg).acting.iter().position(|member| *member == Some(osd));
+    if let Some(layout) = pool.erasure().filter(|_| !position().is_some_and(|position| pool.holds_omap(position))) {
+        return Err(Error::invalid(format!(
+            "osd.{osd} cannot be the primary of {pg}: only the OSDs of shards 0 to {} store the omap",
+            layout.parity_shards
+        )));
+    }
     draft.change(Change::PrimaryTemp(pg, Some(osd)))?;
     Ok(answer_status(format!("set {pg} primary_temp mapping to {osd}")))
 }
@@ -130,7 +144,11 @@ pub(super) fn rm_pg_upmap_items(_: &View<'_>, draft: &mut Draft, arguments: &Arg
 
 pub(super) fn pg_upmap_primary(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let (pg, osd) = (arguments.pg("pgid"), arguments.osd("id"));
-    pool_of(draft.map(), pg)?;
+    if pool_of(draft.map(), pg)?.erasure().is_some() {
+        return Err(Error::invalid(format!(
+            "pg {pg} is erasure-coded; pg-upmap-primary supports only replicated pools"
+        )));
+    }
     check_osds(draft.map(), &[osd])?;
     if !view.map.place(pg).up.contains(&Some(osd)) {
         return Err(Error::invalid(format!("osd.{osd} is not in the up set of {pg}")));

@@ -11,6 +11,7 @@ mod cluster;
 mod config;
 mod crash;
 mod crush;
+mod erasure;
 mod fs;
 pub(super) mod manager;
 mod mon;
@@ -31,6 +32,7 @@ const FAMILIES: &[&[CommandSpec]] = &[
     auth::COMMANDS,
     osd::COMMANDS,
     pool::COMMANDS,
+    erasure::COMMANDS,
     crush::COMMANDS,
     upmap::COMMANDS,
     blocklist::COMMANDS,

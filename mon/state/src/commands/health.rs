@@ -365,7 +365,8 @@ fn pg_statistics_stale(view: &View<'_>) -> Option<Check> {
 }
 
 pub(super) fn describe(view: &View<'_>, row: &PgStatistics) -> String {
-    let acting: Vec<String> = row.acting.iter().map(ToString::to_string).collect();
+    let acting: Vec<String> =
+        row.acting.iter().map(|osd| if *osd == map::HOLE { "NONE".to_owned() } else { osd.to_string() }).collect();
     format!(
         "pg {} of pool '{}' is {}, acting [{}]",
         row.pg,
@@ -490,8 +491,8 @@ fn pool_unplaceable(view: &View<'_>) -> Option<Check> {
         return None;
     }
     let line = |pool: &map::Pool| {
-        let cause = availability::shortage(view.map, pool, pool.min_size, inactive_pgs(view))?;
-        Some(format!("pool '{}' has PGs with fewer OSDs than min_size {}: {cause}", pool.name, pool.min_size))
+        let cause = availability::shortage(view.map, pool, pool.write_min_size(), inactive_pgs(view))?;
+        Some(format!("pool '{}' has PGs with fewer OSDs than min_size {}: {cause}", pool.name, pool.write_min_size()))
     };
     let detail: Vec<String> = map.pools.values().filter_map(|pool| line(pool)).collect();
     let summary = format!("{} pool(s) cannot be placed by CRUSH", detail.len());

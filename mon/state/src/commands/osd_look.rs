@@ -97,7 +97,7 @@ fn conditions(view: &View<'_>, is_no: impl Fn(&Pool, &PgCondition) -> bool) -> B
 pub(super) fn ok_to_stop(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
     let osds = osds_of(view, arguments)?;
     let is_no = |pool: &Pool, pg: &PgCondition| {
-        !pg.acting.is_disjoint(&osds) && pg.acting.difference(&osds).count() < pool.min_size as usize
+        !pg.acting.is_disjoint(&osds) && pg.acting.difference(&osds).count() < pool.write_min_size() as usize
     };
     let report = map::ok_to_stop(view.map.map(), &conditions(view, is_no), &osds);
     let inactive = report.num_not_ok_pgs - report.unknown.len();

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use map::{Change, ClusterMap, PgCondition, Placement, Pool};
+use map::{Change, ClusterMap, HOLE, PgCondition, Placement, Pool};
 use serde_json::{Value, json};
 use types::{Error, ObjectName, OsdId, PgId, Result, limits};
 use wire::{CommandAnswer, PgStateFlags, PgStatistics};
@@ -229,15 +229,20 @@ pub(super) fn conditions(view: &View<'_>) -> BTreeMap<PgId, PgCondition> {
     let mut conditions = BTreeMap::new();
     for pg in view.map.map().pgs() {
         if let Some(row) = reported.get(&pg) {
-            let acting: BTreeSet<OsdId> = row.acting.iter().copied().collect();
-            // Which copies of a degraded group are whole is not in its report: only the primary's is taken for it.
-            let degraded = row.state.contains(PgStateFlags::DEGRADED);
-            let whole = if degraded { row.acting.first().copied().into_iter().collect() } else { acting.clone() };
+            let osds = |set: &[OsdId]| set.iter().copied().filter(|osd| *osd != HOLE).collect::<BTreeSet<_>>();
+            let acting = osds(&row.acting);
+            // The report does not say which replicas of a degraded PG are complete, so only the primary's counts. The
+            // exception is an erasure-coded PG whose holes account for all that is degraded.
+            let holes = row.acting.iter().filter(|osd| **osd == HOLE).count() as u64;
+            let is_only_undersized = holes > 0 && row.degraded_copies == holes.saturating_mul(row.objects);
+            let lacks_objects = row.state.contains(PgStateFlags::DEGRADED) && !is_only_undersized;
+            let primary = row.acting.iter().copied().find(|osd| *osd != HOLE);
+            let whole = if lacks_objects { primary.into_iter().collect() } else { acting.clone() };
             let condition = PgCondition {
                 active: row.state.contains(PgStateFlags::ACTIVE),
                 clean: row.state.contains(PgStateFlags::CLEAN),
                 acting,
-                up: row.up.iter().copied().collect(),
+                up: osds(&row.up),
                 whole,
             };
             conditions.insert(pg, condition);

@@ -14,7 +14,7 @@ use types::{Error, Result, limits, parse_size};
 use wire::CommandAnswer;
 
 use super::{
-    Arguments,
+    Arguments, erasure_pools,
     suggest::nearest,
     view::{View, answer_json, answer_status, answer_value, pool_by_name},
 };
@@ -70,9 +70,6 @@ pub(super) fn create(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) 
     if draft.map().pools.values().any(|pool| pool.name == name) {
         return Ok(answer_status(format!("pool '{name}' already exists")));
     }
-    if arguments.text_if("pool_type") == Some("erasure") {
-        return Err(Error::invalid("erasure-coded pools are not supported yet; create a replicated pool"));
-    }
     let settings = view.settings;
     let size = arguments.small_integer_if("size").unwrap_or(settings.pool_default_size());
     let pg_num = arguments.small_integer_if("pg_num").unwrap_or(settings.pool_default_pg_num());
@@ -80,19 +77,8 @@ pub(super) fn create(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) 
     if pgp_num > pg_num {
         return Err(Error::invalid(format!("invalid pgp_num `{pgp_num}`: expected at most pg_num, which is {pg_num}")));
     }
-    // Ceph: for a replicated pool the word behind the type is the rule.
-    let rule_name = arguments.text_if("rule").or_else(|| arguments.text_if("erasure_code_profile"));
-    check_pgs_per_osd(settings, draft.map(), u64::from(pg_num) * u64::from(size))?;
     let mode = arguments.text_if("autoscale_mode").map(|mode| (autoscale::MODE.to_owned(), mode.to_owned()));
-    let mut options: PoolOptions = mode.into_iter().collect();
-    let crush_rule = match (rule_name, failure_domain::of_new_pool(draft.map(), size)) {
-        (Some(rule), _) => rule_by_name(draft.map(), rule)?,
-        (None, Domain::Host) => DEFAULT_RULE,
-        (None, Domain::Osd) => {
-            options.insert(failure_domain::OPTION.to_owned(), Wish::Auto.name().to_owned());
-            failure_domain::provide_rule(draft, Domain::Osd)?
-        }
-    };
+    let options: PoolOptions = mode.into_iter().collect();
     let map = draft.map();
     let pool = Pool {
         id: map.pool_next,
@@ -100,7 +86,7 @@ pub(super) fn create(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) 
         kind: PoolKind::Replicated,
         size,
         min_size: min_size_of(size),
-        crush_rule,
+        crush_rule: DEFAULT_RULE,
         object_hash: OBJECT_HASH_RJENKINS,
         pg_num,
         pgp_num,
@@ -116,8 +102,27 @@ pub(super) fn create(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) 
         created: map.epoch,
         changed: map.epoch,
     };
-    draft.change(Change::PoolSet(Arc::new(pool)))?;
-    Ok(answer_status(format!("pool '{name}' created")))
+    let is_erasure = arguments.text_if("pool_type") == Some("erasure");
+    let prepare = if is_erasure { erasure_pools::prepare } else { with_replicated_rule };
+    let pool = Arc::new(prepare(draft, pool, arguments)?);
+    check_pgs_per_osd(settings, draft.map(), u64::from(pg_num) * u64::from(pool.size))?;
+    draft.change(Change::PoolSet(Arc::clone(&pool)))?;
+    let notes = if is_erasure { erasure_pools::review(draft.map(), &pool, arguments)? } else { String::new() };
+    Ok(answer_status(format!("pool '{name}' created{notes}")))
+}
+
+fn with_replicated_rule(draft: &mut Draft, mut pool: Pool, arguments: &Arguments) -> Result<Pool> {
+    // Ceph: for a replicated pool the word behind the type is the rule.
+    let rule_name = arguments.text_if("rule").or_else(|| arguments.text_if("erasure_code_profile"));
+    pool.crush_rule = match (rule_name, failure_domain::of_new_pool(draft.map(), pool.size)) {
+        (Some(rule), _) => rule_by_name(draft.map(), rule)?,
+        (None, Domain::Host) => DEFAULT_RULE,
+        (None, Domain::Osd) => {
+            pool.options.insert(failure_domain::OPTION.to_owned(), Wish::Auto.name().to_owned());
+            failure_domain::provide_rule(draft, Domain::Osd)?
+        }
+    };
+    Ok(pool)
 }
 
 fn check_name(name: &str) -> Result<()> {
@@ -132,7 +137,7 @@ fn check_name(name: &str) -> Result<()> {
     Ok(())
 }
 
-fn rule_by_name(map: &ClusterMap, name: &str) -> Result<u32> {
+pub(super) fn rule_by_name(map: &ClusterMap, name: &str) -> Result<u32> {
     map.crush.rule_by_name(name).ok_or_else(|| {
         let names: Vec<&str> = map.crush.rules().filter_map(|(id, _)| map.crush.rule_name(id)).collect();
         Error::not_found(format!("CRUSH rule `{name}` does not exist; the rules are {}", names.join(", ")))
@@ -183,10 +188,11 @@ pub(super) fn rm(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> R
     if pool.flags.contains(PoolFlags::NO_DELETE) {
         return Err(Error::denied(format!("pool '{name}' has nodelete set; unset it first")));
     }
-    let id = pool.id;
-    super::fs::check_pool_unused(draft.map(), id)?;
-    draft.map().drop_snapshot_archive(id).into_iter().try_for_each(|change| draft.change(change))?;
-    draft.change(Change::PoolRemove(id))?;
+    super::fs::check_pool_unused(draft.map(), pool.id)?;
+    let pool = Arc::clone(pool);
+    draft.map().drop_snapshot_archive(pool.id).into_iter().try_for_each(|change| draft.change(change))?;
+    draft.change(Change::PoolRemove(pool.id))?;
+    erasure_pools::remove_rule(draft, &pool)?;
     Ok(answer_status(format!("pool '{name}' removed")))
 }
 
@@ -205,7 +211,9 @@ pub(super) fn rename(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
 fn setting(map: &ClusterMap, pool: &Pool, name: &str) -> Option<Value> {
     Some(match name {
         "size" => json!(pool.size),
-        "min_size" => json!(pool.min_size),
+        "min_size" => json!(pool.write_min_size()),
+        erasure_pools::PROFILE => json!(pool.erasure_profile()?),
+        _ if erasure_pools::ALWAYS_ON.contains(&name) => json!(pool.erasure().is_some().then_some(true)?),
         "pg_num" => json!(pool.pg_num),
         "pgp_num" => json!(pool.pgp_num),
         "crush_rule" => json!(map.crush.rule_name(pool.crush_rule)),
@@ -223,7 +231,14 @@ fn setting(map: &ClusterMap, pool: &Pool, name: &str) -> Option<Value> {
     })
 }
 
+fn erasure_settings() -> impl Iterator<Item = &'static str> {
+    [erasure_pools::PROFILE].into_iter().chain(erasure_pools::ALWAYS_ON)
+}
+
 fn unknown_setting(name: &str) -> Error {
+    if erasure_settings().any(|setting| setting == name) {
+        return Error::invalid(format!("{name} applies only to erasure-coded pools"));
+    }
     match nearest(name, SETTINGS.iter().copied()) {
         Some(other) => Error::invalid(format!("unknown pool setting `{name}`; did you mean `{other}`?")),
         None => Error::invalid(format!("unknown pool setting `{name}`: expected one of {}", SETTINGS.join(", "))),
@@ -234,7 +249,8 @@ pub(super) fn get(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswe
     let map = view.map.map();
     let pool = pool_by_name(map, arguments.text("pool"))?;
     let wanted = arguments.text("var");
-    let names: Vec<&str> = if wanted == "all" { SETTINGS.to_vec() } else { vec![wanted] };
+    let all = SETTINGS.iter().copied().chain(erasure_settings().filter(|_| pool.erasure().is_some()));
+    let names: Vec<&str> = if wanted == "all" { all.collect() } else { vec![wanted] };
     let mut answer = json!({ "pool": pool.name, "pool_id": pool.id });
     for name in names {
         answer[name] = setting(map, pool, name).ok_or_else(|| unknown_setting(name))?;
@@ -245,12 +261,24 @@ pub(super) fn get(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswe
 pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let mut pool = Pool::clone(pool_by_name(draft.map(), arguments.text("pool"))?);
     let (name, value) = (arguments.text("var"), arguments.text("val"));
+    let (is_erasure, mut note) = (pool.erasure().is_some(), "");
     match name {
+        "size" | failure_domain::OPTION | erasure_pools::PROFILE if is_erasure => {
+            return Err(erasure_pools::fixed(&pool, name));
+        }
+        _ if is_erasure && erasure_pools::ALWAYS_ON.contains(&name) => {
+            if !switch(name, value)? {
+                return Err(erasure_pools::fixed(&pool, name));
+            }
+        }
         "size" => return set_size(view, draft, pool, arguments),
         "min_size" => {
-            let size = pool.size;
-            pool.min_size = number(name, value, 1, size)?;
+            pool.set_write_min_size(number(name, value, pool.data_shards(), pool.size)?);
+            if is_erasure && pool.write_min_size() == pool.data_shards() {
+                note = "; writes are now accepted without redundancy, so one more failure can lose them";
+            }
         }
+        "crush_rule" if is_erasure => pool.crush_rule = erasure_pools::positional_rule(draft.map(), value)?,
         "crush_rule" => {
             pool.crush_rule = rule_by_name(draft.map(), value)?;
             // Who chooses a rule leaves nothing to the monitors.
@@ -304,7 +332,7 @@ pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
         }
         other => return Err(unknown_setting(other)),
     }
-    let sentence = format!("set pool {} {name} to {value}", pool.id);
+    let sentence = format!("set pool {} {name} to {value}{note}", pool.id);
     draft.change(Change::PoolSet(Arc::new(pool)))?;
     Ok(answer_status(sentence))
 }

@@ -262,10 +262,9 @@ const STATES: [(PgStateFlags, &str, &str); 12] = [
 /// Why CRUSH yields too few OSDs for the pool, if it does.
 fn of_placement(view: &View<'_>, pool: &Pool, pgs: impl IntoIterator<Item = PgId> + Clone) -> Option<Finding> {
     let shortage = |needed| availability::shortage(view.map, pool, needed, pgs.clone());
-    let says = match shortage(pool.min_size) {
-        Some(cause) => {
-            format!("client I/O blocks because PGs have fewer OSDs than min_size {}: {cause}", pool.min_size)
-        }
+    let min_size = pool.write_min_size();
+    let says = match shortage(min_size) {
+        Some(cause) => format!("client I/O blocks because PGs have fewer OSDs than min_size {min_size}: {cause}"),
         None => format!("PGs have fewer OSDs than the pool size {}: {}", pool.size, shortage(pool.size)?),
     };
     let rule = view.map.map().crush.rule_name(pool.crush_rule).unwrap_or_default();
@@ -278,15 +277,24 @@ fn of_pg(view: &View<'_>, pg: PgId) -> Result<Vec<Finding>> {
     let pool = pool.ok_or_else(|| Error::not_found(format!("pg {pg} does not exist")))?;
     let place = view.map.place(pg);
     let there = place.acting_osds().count();
-    let names: Vec<String> = place.acting_osds().map(|osd| format!("osd.{osd}")).collect();
+    let name = |osd: &Option<OsdId>| osd.map_or_else(|| "none".to_owned(), |osd| format!("osd.{osd}"));
+    let names: Vec<String> = place.acting.iter().map(name).collect();
+    let members = if pool.erasure().is_some() { "shards" } else { "replicas" };
     let mut findings = vec![finding(
-        format!("the acting set of pg {pg} is [{}] ({there} of {} replicas)", names.join(", "), pool.size),
+        format!("the acting set of pg {pg} is [{}] ({there} of {} {members})", names.join(", "), pool.size),
         "",
     )];
-    if there < usize::try_from(pool.min_size).unwrap_or(usize::MAX) {
-        let says = format!("client I/O is blocked: the PG has fewer acting OSDs than min_size {}", pool.min_size);
+    let (min_size, k) = (pool.write_min_size(), pool.data_shards());
+    if there < min_size as usize {
+        let says = match pool.erasure() {
+            None => format!("client I/O is blocked: the PG has fewer acting OSDs than min_size {min_size}"),
+            Some(_) if there < k as usize => format!("client I/O is blocked: decoding needs {k} shards"),
+            Some(_) => {
+                format!("writes are blocked, but reads are served: the PG has fewer shards than min_size {min_size}")
+            }
+        };
         // If CRUSH is the cause, the next finding says so.
-        let next = if availability::mapped(&place) < pool.min_size as usize { "" } else { "ika osd tree down" };
+        let next = if availability::mapped(&place) < min_size as usize { "" } else { "ika osd tree down" };
         findings.push(finding(says, next));
     }
     if availability::mapped(&place) < pool.size as usize {

@@ -182,7 +182,7 @@ pub(crate) fn propose(
             let capacity_bytes = devices(map, usages, root).map(|usage| usage.total_bytes).sum();
             let wishes = Wishes::of(&pool.options);
             let stored_bytes = stored.get(&pool.id).map_or(0, |(_, bytes)| *bytes);
-            let taken = share_of(stored_bytes.max(wishes.target_bytes), pool.size, capacity_bytes)?;
+            let taken = share_of(pool.raw_bytes(stored_bytes.max(wishes.target_bytes)), capacity_bytes)?;
             let (id, pg_num) = (pool.id, pool.pg_num_target());
             let (target, ideal, is_due) = (0, 0, false);
             Some(Proposal {
@@ -229,8 +229,8 @@ fn target_of(proposals: &[Proposal], index: usize) -> u64 {
     WHOLE.saturating_sub(taken).saturating_mul(own.wishes.target_permille) / wished
 }
 
-fn share_of(bytes: u64, size: u32, capacity_bytes: u64) -> Option<u64> {
-    let raw = u128::from(bytes) * u128::from(size) * u128::from(WHOLE);
+fn share_of(raw_bytes: u64, capacity_bytes: u64) -> Option<u64> {
+    let raw = u128::from(raw_bytes) * u128::from(WHOLE);
     Some(u64::try_from(raw.checked_div(u128::from(capacity_bytes))?).unwrap_or(u64::MAX).min(WHOLE))
 }
 

@@ -115,6 +115,11 @@ fn hosts(map: &ClusterMap) -> Vec<Vec<OsdId>> {
     hosts
 }
 
+/// Whether all OSDs that receive data are on one host.
+pub(crate) fn is_single_host(map: &ClusterMap) -> bool {
+    hosts(map).len() == 1
+}
+
 /// What a new pool begins with: hosts, unless there are too few for its copies and more OSDs than hosts.
 pub(crate) fn of_new_pool(map: &ClusterMap, size: u32) -> Domain {
     let hosts = hosts(map);

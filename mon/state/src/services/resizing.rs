@@ -121,7 +121,7 @@ fn may_merge(now: Time, memory: &Memory, draft: &mut Draft, digest: &ClusterDige
     }
     let is_clean = |pg: PgId| !digest.pgs_not_clean.iter().any(|group| group.pg == pg);
     let (one, other) = (draft.base().place(source), draft.base().place(target));
-    let is_whole = one.up.len() == pool.size as usize && one.up == one.acting;
+    let is_whole = one.up_osds().count() == pool.size as usize && one.up == one.acting;
     Ok(is_whole && one.up == other.up && other.up == other.acting && is_clean(source) && is_clean(target))
 }
 

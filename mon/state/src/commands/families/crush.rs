@@ -178,7 +178,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         &[need("name", TEXT), may("profile", TEXT)],
         write("osd"),
         DryRun::Placement,
-        "Create a rule that places each shard on a different host",
+        "Create a rule that places shards as an erasure code profile says",
         crush_tree::rule_create_erasure,
     ),
     query(

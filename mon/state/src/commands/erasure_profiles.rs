@@ -1,0 +1,252 @@
+//! Erasure code profiles: named templates for the code and the placement of new erasure-coded pools.
+//!
+//! The profiles are stored as one JSON object in the map extension `erasure_code_profiles.1`. A pool copies what it
+//! needs at creation, so a later change of its profile never affects stored data. The profile `default` always exists.
+
+use std::collections::BTreeMap;
+
+use crush::{CrushMap, Mode};
+use map::{Change, ClusterMap, ERASURE_MATRIX, EXTENSION_VALUE_BYTES_MAX, ErasureLayout, STRIPE_UNIT_DEFAULT};
+use serde::{Deserialize, Serialize};
+use types::{Error, Release, Result, parse_size};
+use wire::CommandAnswer;
+
+use super::{
+    Arguments,
+    suggest::nearest,
+    table::{CONFIRM, FORCE},
+    view::{View, answer_status, reply},
+};
+use crate::{
+    availability,
+    draft::Draft,
+    hierarchy::{self, from_crush},
+    services::failure_domain,
+};
+
+const EXTENSION: &str = "erasure_code_profiles.1";
+pub(super) const DEFAULT: &str = "default";
+
+const FAILURE_DOMAIN: &str = "crush-failure-domain";
+const KEYS: [&str; 6] = ["k", "m", "stripe_unit", FAILURE_DOMAIN, "crush-device-class", "crush-root"];
+/// Keys of Ceph's profiles that select an implementation of Reed-Solomon, with the values that are accepted. They are
+/// recorded, but have no effect. An empty list accepts any value.
+const INERT_KEYS: [(&str, &[&str]); 9] = [
+    ("plugin", &["jerasure", "isa"]),
+    (
+        "technique",
+        &[
+            "reed_sol_van",
+            "reed_sol_r6_op",
+            "cauchy",
+            "cauchy_orig",
+            "cauchy_good",
+            "liberation",
+            "blaum_roth",
+            "liber8tion",
+        ],
+    ),
+    ("w", &[]),
+    ("packetsize", &[]),
+    ("directory", &[]),
+    ("jerasure-per-chunk-alignment", &[]),
+    ("crush-num-failure-domains", &["0"]),
+    ("crush-osds-per-failure-domain", &["0"]),
+    ("matrix", &[ERASURE_MATRIX]),
+];
+
+/// A profile's settings as text, like Ceph's. Every key of [`KEYS`] is present.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(super) struct Profile(BTreeMap<String, String>);
+
+impl Profile {
+    /// 2+2 across hosts, as in Ceph. A cluster with a single host can only spread shards across OSDs.
+    fn defaults(map: &ClusterMap) -> Self {
+        let domain = if failure_domain::is_single_host(map) { "osd" } else { "host" };
+        let values = ["2", "2", &STRIPE_UNIT_DEFAULT.to_string(), domain, "", hierarchy::ROOT];
+        let settings = KEYS.into_iter().zip(values).chain([("matrix", ERASURE_MATRIX)]);
+        Self(settings.map(|(key, value)| (key.to_owned(), value.to_owned())).collect())
+    }
+
+    pub fn by_name(map: &ClusterMap, name: &str) -> Result<Self> {
+        let mut all = all(map)?;
+        all.remove(name).ok_or_else(|| {
+            let names: Vec<&str> = all.keys().map(String::as_str).collect();
+            Error::not_found(format!(
+                "erasure code profile `{name}` does not exist; the profiles are {}",
+                names.join(", ")
+            ))
+        })
+    }
+
+    fn value(&self, key: &str) -> &str {
+        self.0.get(key).map_or("", String::as_str)
+    }
+
+    fn set(&mut self, setting: &str) -> Result<()> {
+        let (key, value) = setting.split_once('=').ok_or_else(|| {
+            Error::invalid(format!("invalid profile setting `{setting}`: expected KEY=VALUE, such as k=4"))
+        })?;
+        let value = match INERT_KEYS.iter().find(|(inert, _)| *inert == key) {
+            Some((_, accepted)) if !accepted.is_empty() && !accepted.contains(&value) => {
+                return Err(Error::invalid(format!("unsupported {key} `{value}`: expected {}", accepted.join(" or "))));
+            }
+            None if key == "stripe_unit" => parse_size(value)?.to_string(),
+            None if !KEYS.contains(&key) => {
+                return Err(Error::invalid(match nearest(key, KEYS.into_iter()) {
+                    Some(other) => format!("unknown profile setting `{key}`; did you mean `{other}`?"),
+                    None => format!("unknown profile setting `{key}`: expected one of {}", KEYS.join(", ")),
+                }));
+            }
+            _ => value.to_owned(),
+        };
+        self.0.insert(key.to_owned(), value);
+        Ok(())
+    }
+
+    pub fn layout(&self) -> Result<ErasureLayout> {
+        let number = |key: &str| {
+            let text = self.value(key);
+            text.parse()
+                .map_err(|_| Error::invalid(format!("invalid {key} `{text}`: expected a small positive integer")))
+        };
+        let layout = ErasureLayout {
+            data_shards: number("k")?,
+            parity_shards: number("m")?,
+            stripe_unit: number("stripe_unit")?,
+        };
+        layout.check().map(|()| layout)
+    }
+
+    /// Adds the rule that this profile describes.
+    pub fn create_rule(&self, crush: &mut CrushMap, name: &str) -> Result<u32> {
+        let class = Some(self.value("crush-device-class")).filter(|class| !class.is_empty());
+        let (root, domain) = (self.value("crush-root"), self.value(FAILURE_DOMAIN));
+        crush.create_simple_rule(name, root, domain, Mode::Indep, class).map_err(from_crush)
+    }
+
+    /// Why the cluster cannot place all shards of this profile today, if it cannot.
+    fn defect(&self, map: &ClusterMap, name: &str, shards: u32) -> Option<String> {
+        let mut crush = CrushMap::clone(&map.crush);
+        if let Some(namesake) = crush.rule_by_name(name) {
+            crush.remove_rule(namesake).ok()?;
+        }
+        match self.create_rule(&mut crush, name) {
+            Ok(rule) => {
+                availability::rule_defect(&ClusterMap { crush: crush.into(), ..map.clone() }, rule, shards as usize)
+            }
+            Err(error) => Some(error.message),
+        }
+    }
+}
+
+/// Refuses erasure coding while a daemon of an older release may take part.
+pub(super) fn check_gate(map: &ClusterMap) -> Result<()> {
+    if map.daemons_support(Release::THIRD) {
+        return Ok(());
+    }
+    Err(Error::invalid(format!(
+        "erasure coding needs release 3 on all daemons, but require_osd_release is {}; upgrade them and run \
+         `ika osd require-osd-release 3`",
+        map.require_osd_release
+    )))
+}
+
+fn stored(map: &ClusterMap) -> Result<BTreeMap<String, Profile>> {
+    let Some(bytes) = map.extensions.get(EXTENSION) else { return Ok(BTreeMap::new()) };
+    serde_json::from_slice(bytes)
+        .map_err(|error| Error::damaged(format!("the erasure code profiles in the map are malformed: {error}")))
+}
+
+fn all(map: &ClusterMap) -> Result<BTreeMap<String, Profile>> {
+    let mut profiles = stored(map)?;
+    profiles.entry(DEFAULT.to_owned()).or_insert_with(|| Profile::defaults(map));
+    Ok(profiles)
+}
+
+/// Stores or removes one profile.
+pub(super) fn store(draft: &mut Draft, name: &str, profile: Option<Profile>) -> Result<()> {
+    let mut profiles = stored(draft.map())?;
+    if profiles.get(name) == profile.as_ref() {
+        return Ok(());
+    }
+    profiles.remove(name);
+    profiles.extend(profile.map(|profile| (name.to_owned(), profile)));
+    let bytes = serde_json::to_vec(&profiles).map_err(|error| Error::internal(error.to_string()))?;
+    if bytes.len() > EXTENSION_VALUE_BYTES_MAX {
+        return Err(Error::invalid(format!(
+            "the erasure code profiles would have {} bytes; the limit is {EXTENSION_VALUE_BYTES_MAX}",
+            bytes.len()
+        )));
+    }
+    draft.change(Change::Extension { name: EXTENSION.to_owned(), value: (!profiles.is_empty()).then(|| bytes.into()) })
+}
+
+fn user<'m>(map: &'m ClusterMap, name: &str) -> Option<&'m str> {
+    map.pools.values().find(|pool| pool.erasure_profile() == Some(name)).map(|pool| pool.name.as_str())
+}
+
+pub(super) fn set(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
+    let (map, name) = (draft.map(), arguments.text("name"));
+    check_gate(map)?;
+    hierarchy::check_bucket_name(name).map_err(|_| {
+        Error::invalid(format!("invalid profile name `{name}`: expected letters, digits, `-`, `_` and `.`"))
+    })?;
+    let existing = all(map)?.remove(name);
+    let mut profile = Profile::defaults(map);
+    // The default depends on the number of hosts, but repeating a command must not conflict with its first run.
+    profile.0.extend(existing.iter().map(|old| (FAILURE_DOMAIN.to_owned(), old.value(FAILURE_DOMAIN).to_owned())));
+    arguments.words("profile").iter().try_for_each(|setting| profile.set(setting))?;
+    let layout = profile.layout()?;
+    if map.crush.type_by_name(profile.value(FAILURE_DOMAIN)).is_none() {
+        let types: Vec<&str> = map.crush.types().values().map(String::as_str).collect();
+        let value = profile.value(FAILURE_DOMAIN);
+        return Err(Error::invalid(format!(
+            "invalid {FAILURE_DOMAIN} `{value}`: expected one of {}",
+            types.join(", ")
+        )));
+    }
+    if existing.is_some_and(|existing| existing != profile) {
+        if !arguments.is_confirmed(FORCE.name) {
+            return Err(Error::exists(format!(
+                "erasure code profile `{name}` exists with other settings; add --force to replace it"
+            )));
+        }
+        if let Some(pool) = user(map, name).filter(|_| !arguments.is_confirmed(CONFIRM.name)) {
+            return Err(Error::invalid(format!(
+                "pool '{pool}' was created from profile `{name}` and keeps its code and rule, so the profile would no \
+                 longer describe it; add --yes-i-really-mean-it"
+            )));
+        }
+    }
+    let defect = profile.defect(map, name, layout.data_shards + layout.parity_shards);
+    let warning = defect.map(|defect| format!("; warning: the cluster cannot place it yet: {defect}"));
+    store(draft, name, Some(profile))?;
+    Ok(answer_status(format!("set erasure code profile {name}{}", warning.unwrap_or_default())))
+}
+
+pub(super) fn get(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
+    reply("", &Profile::by_name(view.map, arguments.text("name"))?)
+}
+
+pub(super) fn ls(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
+    reply("", &all(view.map)?.into_keys().collect::<Vec<_>>())
+}
+
+pub(super) fn rm(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
+    let name = arguments.text("name");
+    if let Some(pool) = user(draft.map(), name) {
+        return Err(Error::coded(
+            types::ErrorCode::Busy,
+            format!("erasure code profile `{name}` is in use by pool '{pool}'"),
+        ));
+    }
+    let status = match (name, stored(draft.map())?.contains_key(name)) {
+        (DEFAULT, _) => format!("reset erasure code profile {name}"),
+        (_, true) => format!("removed erasure code profile {name}"),
+        (_, false) => format!("erasure code profile {name} does not exist"),
+    };
+    store(draft, name, None)?;
+    Ok(answer_status(status))
+}
