@@ -35,7 +35,7 @@ pub use id::{
     RequestId, SnapshotId, StoreUuid, Uuid, VolumeId,
 };
 pub use object::{Cursor, GENERATION_NONE, ObjectId, ObjectName, ShardId};
-pub use pg::{PgId, PgRange, stable_modulo};
+pub use pg::{PgId, PgRange, ShardedPgId, stable_modulo};
 pub use release::Release;
 pub use snapshot::{SnapshotRange, SnapshotRanges};
 pub use store::{

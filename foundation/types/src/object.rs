@@ -79,6 +79,16 @@ pub struct ShardId(pub i8);
 impl ShardId {
     /// A whole copy, as replicated pools keep.
     pub const WHOLE: Self = Self(-1);
+
+    /// The shard at this position of an acting set. Panics above 127; a pool has at most 20 shards.
+    pub fn at(position: usize) -> Self {
+        Self(i8::try_from(position).expect("a pool has at most 128 shards"))
+    }
+
+    /// The shard's position in an acting set; `None` for a whole copy.
+    pub fn position(self) -> Option<usize> {
+        usize::try_from(self.0).ok()
+    }
 }
 
 /// The generation of everything but rollback copies of erasure-coded shards.

@@ -4,7 +4,7 @@ use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Cursor, Error, ObjectId, PoolId, Result};
+use crate::{Cursor, Error, ObjectId, PoolId, Result, ShardId};
 
 /// A placement group: a pool and a number below its `pg_num`. Text form as Ceph's: `3.1f` (number in hexadecimal).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -57,6 +57,76 @@ impl Serialize for PgId {
 impl<'de> Deserialize<'de> for PgId {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> std::result::Result<Self, D::Error> {
         String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
+    }
+}
+
+/// The part of a placement group that one OSD stores: a replica, or one shard of an erasure-coded PG. Ceph calls it
+/// `spg_t`. Text form: `3.1f` for a replica, `3.1fs2` for shard 2.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct ShardedPgId {
+    /// The placement group.
+    pub pg: PgId,
+    /// The position in the acting set; [`ShardId::WHOLE`] in replicated pools.
+    pub shard: ShardId,
+}
+
+impl ShardedPgId {
+    /// The id under which the store keeps this part's objects and metadata. See [`PoolId::of_shard`].
+    pub fn stored(self) -> PgId {
+        PgId { pool: self.pg.pool.of_shard(self.shard), ..self.pg }
+    }
+
+    /// The same shard of another placement group.
+    #[must_use]
+    pub fn with_pg(self, pg: PgId) -> Self {
+        Self { pg, ..self }
+    }
+}
+
+impl From<PgId> for ShardedPgId {
+    fn from(pg: PgId) -> Self {
+        Self { pg, shard: ShardId::WHOLE }
+    }
+}
+
+impl fmt::Display for ShardedPgId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.shard.position() {
+            Some(position) => write!(f, "{}s{position}", self.pg),
+            None => self.pg.fmt(f),
+        }
+    }
+}
+
+impl FromStr for ShardedPgId {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self> {
+        let Some((pg, shard)) = text.split_once('s') else { return text.parse::<PgId>().map(Self::from) };
+        match (pg.parse(), shard.parse()) {
+            (Ok(pg), Ok(shard @ 0..)) => Ok(Self { pg, shard: ShardId(shard) }),
+            _ => Err(Error::invalid(format!(
+                "invalid placement group `{text}`: expected POOL.SEED or POOL.SEEDsSHARD, such as 3.1f or 3.1fs2"
+            ))),
+        }
+    }
+}
+
+/// Bits of a stored pool id below the shard. Pools are numbered from one upwards, so no pool id needs more.
+const POOL_BITS: u32 = 56;
+
+impl PoolId {
+    /// The pool id in the store's keys for one shard of this pool. Every shard has a key range of its own, so two shards
+    /// of one PG on one OSD never meet in a listing or a removal. [`ShardId::WHOLE`] leaves the id unchanged.
+    #[must_use]
+    pub fn of_shard(self, shard: ShardId) -> Self {
+        Self(self.0 | u64::from(shard.0.cast_unsigned().wrapping_add(1)) << POOL_BITS)
+    }
+
+    /// The pool and the shard of a stored pool id: the inverse of [`Self::of_shard`].
+    pub fn split_shard(self) -> (Self, ShardId) {
+        let shard = self.0.to_be_bytes()[0].wrapping_sub(1).cast_signed();
+        (Self(self.0 & ((1 << POOL_BITS) - 1)), ShardId(shard))
     }
 }
 
@@ -129,6 +199,18 @@ impl PgRange {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_shard_has_its_own_text_and_stored_pool_and_a_replica_has_neither() {
+        for (text, shard, stored) in [("3.1f", -1, 3), ("3.1fs0", 0, 1 << 56 | 3), ("3.1fs19", 19, 20 << 56 | 3)] {
+            let id: ShardedPgId = text.parse().expect("a valid id");
+            assert_eq!((id.to_string().as_str(), id.shard, id.stored().pool), (text, ShardId(shard), PoolId(stored)));
+            assert_eq!(id.stored().pool.split_shard(), (PoolId(3), id.shard));
+        }
+        for text in ["3.1fs", "3.1fs-1", "3.1fs128", "s1", "3s1"] {
+            assert!(text.parse::<ShardedPgId>().is_err(), "{text}");
+        }
+    }
 
     #[test]
     fn every_hash_is_in_exactly_the_range_of_its_pg() {
