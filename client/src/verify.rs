@@ -120,7 +120,14 @@ impl Cluster {
         let mut begin = Some(Cursor::Start);
         while let Some(cursor) = begin {
             let objects_max = u32::try_from(limits::SCAN_PAGE_OBJECTS).unwrap_or(u32::MAX);
-            let request = VerifyRequest { sequence: 0, epoch: self.map().epoch(), pg, begin: cursor, objects_max };
+            let request = VerifyRequest {
+                sequence: 0,
+                epoch: self.map().epoch(),
+                pg,
+                begin: cursor,
+                objects_max,
+                shard: types::ShardId::WHOLE,
+            };
             let page = self.submitter().driver.verify(osd, request).await;
             let page = page.map_err(|_| closed())??;
             copy.present = page.present;

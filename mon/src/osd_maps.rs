@@ -51,7 +51,8 @@ async fn fetch_history(identity: &Identity, peer: &PeerAddress, known: Epoch) ->
 async fn fetch_since(identity: &Identity, peer: &PeerAddress, epoch: Epoch) -> Result<MapShare> {
     let mut session = data::connect(identity, peer).await?;
     let pg = PgId { pool: PoolId(0), seed: 0 };
-    let request = VerifyRequest { sequence: 1, epoch, pg, begin: Cursor::Start, objects_max: 1 };
+    let request =
+        VerifyRequest { sequence: 1, epoch, pg, begin: Cursor::Start, objects_max: 1, shard: types::ShardId::WHOLE };
     let sent = session.sender.send(&Message::VerifyRequest(Box::new(request))).await;
     sent.map_err(|error| Error::retry(format!("cannot send the request: {error:?}")))?;
     match session.receiver.next().await.transpose()? {

@@ -142,11 +142,11 @@ impl StoppedOsd {
 
     /// Its placement groups.
     pub fn pgs(&self) -> Result<Vec<StoppedPg>> {
-        let look = |pg| {
+        let look = |pg: types::ShardedPgId| {
             let stored = read_pg(&self.store, pg)?;
             let info = stored.info();
             Ok(StoppedPg {
-                pg,
+                pg: pg.pg,
                 epoch: stored.epoch(),
                 last_update: info.map(|info| info.last_update),
                 objects: info.map_or(0, |info| info.objects),
@@ -192,14 +192,14 @@ impl StoppedOsd {
     ) -> Result<ArchiveSummary> {
         let range = self.range(pg)?;
         let (_, map) = self.newest_map()?;
-        let stored = read_pg(&self.store, pg)?;
+        let stored = read_pg(&self.store, pg.into())?;
         let epoch = stored.epoch().filter(|_| stored.info().is_some());
         let epoch = epoch.ok_or_else(|| Error::not_found(format!("the store has no complete replica of {pg}")))?;
         let pool = &map.pools[&pg.pool];
         let subject = ArchiveSubject { pgid: pg, pool: pool.name.clone(), pg_num: pool.pg_num, epoch };
         let subject = serde_json::to_vec(&subject)
             .map_err(|error| Error::internal(format!("describe the placement group: {error}")))?;
-        let contents = ArchiveContents { range, config_keys: vec![pg_key(pg)], subject };
+        let contents = ArchiveContents { range, config_keys: vec![pg_key(pg.into())], subject };
         store::export(&self.store, self.identity, &contents, out, hear)
     }
 

@@ -3,7 +3,7 @@
 use osd_pg::StoredPg;
 use osd_state::{PG_KEY_PREFIX, StoredOsd, map_key_range};
 use store::ObjectStore;
-use types::{Error, ObjectId, PgId, Result, StoreRead, StoreReadResult, limits};
+use types::{Error, ObjectId, Result, ShardedPgId, StoreRead, StoreReadResult, limits};
 
 /// Everything that the machine must know of the store before it starts.
 pub(crate) fn read_stored(store: &dyn ObjectStore) -> Result<StoredOsd> {
@@ -16,16 +16,16 @@ pub(crate) fn read_stored(store: &dyn ObjectStore) -> Result<StoredOsd> {
 }
 
 /// The placement groups that may have a copy here.
-pub(crate) fn list_pgs(store: &dyn ObjectStore) -> Result<Vec<PgId>> {
+pub(crate) fn list_pgs(store: &dyn ObjectStore) -> Result<Vec<ShardedPgId>> {
     store.list_config(PG_KEY_PREFIX)?.iter().map(|(key, _)| StoredOsd::pg_of_key(key)).collect()
 }
 
 /// What a placement group keeps of itself.
-pub(crate) fn read_pg(store: &dyn ObjectStore, pg: PgId) -> Result<StoredPg> {
+pub(crate) fn read_pg(store: &dyn ObjectStore, pg: ShardedPgId) -> Result<StoredPg> {
     let mut entries = Vec::new();
     loop {
         let read = StoreRead::Omap {
-            object: ObjectId::pg_meta(pg),
+            object: ObjectId::pg_meta(pg.stored()),
             after: entries.last().map(|(key, _): &(Vec<u8>, _)| key.clone()).unwrap_or_default(),
             prefix: Vec::new(),
             keys_max: limits::PAGE_KEYS_MAX,

@@ -71,6 +71,12 @@ bugs! {
     LongestLogRules: "osd/pg/src/peering/authority.rs", "Of all whole copies the one whose log reaches back furthest rules, however old it is.";
     OwnLogRules: "osd/pg/src/peering/authority.rs", "A primary whose copy is whole goes by its own log, however old that is.";
     PartialCopyRules: "osd/pg/src/peering/authority.rs", "A copy that is being filled counts as whole.";
+    NewestShardRules: "osd/pg/src/peering/shards.rs", "The newest log of an erasure-coded PG rules, although fewer than k shards may have its writes.";
+    WriteHoleLeftOpen: "osd/pg/src/erasure/undo.rs", "A shard discards its undo records when it restarts, so an interrupted write cannot be rolled back.";
+    UndoDroppedEarly: "osd/pg/src/erasure/undo.rs", "A shard discards an undo record before every shard has committed the write.";
+    RollbackSkipsData: "osd/pg/src/erasure/inverse.rs", "A rollback restores an object's metadata but not its data.";
+    DeltaAppliedTwice: "osd/pg/src/erasure/write.rs", "A parity delta is applied twice.";
+    ShardVersionIgnored: "osd/pg/src/erasure/serve.rs", "A shard serves a read from another version of the object.";
     MinSizeIgnored: "osd/pg/src/peering/activate.rs", "A group serves with fewer members than the pool demands.";
     OldCursorKept: "osd/pg/src/peering/activate.rs", "A copy that the log does not reach is filled from where it had stood, not from the start.";
     ActivatedWithoutAll: "osd/pg/src/peering/activate.rs", "A primary serves before all members have the log on disk.";

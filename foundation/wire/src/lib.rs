@@ -35,9 +35,10 @@ pub use encoding::{
     EncodedMessage, LogBundle, decode_control_reply, decode_control_request, decode_history,
     decode_inconsistent_object, decode_log_bundle, decode_log_entry, decode_map_share, decode_message,
     decode_missing_object, decode_object_info, decode_past_intervals, decode_pg_info, decode_request_outcome,
-    decode_scrub_record, encode_control_reply, encode_control_request, encode_history, encode_inconsistent_object,
-    encode_log_entry, encode_map_share, encode_message, encode_missing_object, encode_object_info,
-    encode_past_intervals, encode_pg_info, encode_request_outcome, encode_scrub_record,
+    decode_scrub_record, decode_undo, encode_control_reply, encode_control_request, encode_history,
+    encode_inconsistent_object, encode_log_entry, encode_map_share, encode_message, encode_missing_object,
+    encode_object_info, encode_past_intervals, encode_pg_info, encode_request_outcome, encode_scrub_record,
+    encode_undo,
 };
 pub use heartbeat::{NetworkStack, Ping, Pong};
 pub use map_share::MapShare;
@@ -45,11 +46,11 @@ pub use mds::{MdsBeacon, VolumeReport, VolumeState};
 pub use message::Message;
 pub use pg_message::{
     ActivatePg, BackfillPage, ChangedPart, Fullness, PgBody, PgLogSlice, PgMessage, PushChunk, PushSource, Replicate,
-    Urgency,
+    ShardRead, ShardReply, Urgency,
 };
 pub use pg_state::{
     LogEntry, LogEntryKind, MissingObject, MissingSet, ObjectInfo, Overlap, PastInterval, PgHistory, PgInfo,
-    RequestOutcome,
+    RequestOutcome, Undo,
 };
 pub use scrub::{
     InconsistencyFlags, InconsistentCopy, InconsistentObject, ScrubDepth, ScrubOrder, ScrubRecord, UnfoundFate,

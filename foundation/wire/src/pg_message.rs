@@ -7,10 +7,10 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use types::{Cursor, Epoch, Extent, LogVersion, ObjectId, PgId, Transaction, XattrMap};
+use types::{Cursor, Epoch, Extent, LogVersion, ObjectId, PgId, ShardId, Transaction, XattrMap};
 
 use crate::{
-    LogEntry, MissingSet, ObjectDigest, ObjectInfo, PastInterval, PgInfo, RequestOutcome, ScrubDepth, ScrubRecord,
+    LogEntry, MissingSet, ObjectDigest, ObjectInfo, PastInterval, PgInfo, RequestOutcome, ScrubDepth, ScrubRecord, Undo,
 };
 
 /// A message between two members of one PG.
@@ -24,6 +24,10 @@ pub struct PgMessage {
     pub interval: Epoch,
     /// What is said.
     pub body: PgBody,
+    /// The sender's shard; [`ShardId::WHOLE`] in replicated pools.
+    pub from_shard: ShardId,
+    /// The receiver's shard; [`ShardId::WHOLE`] in replicated pools.
+    pub to_shard: ShardId,
 }
 
 /// A part of a log: entries newer than `tail`, in order.
@@ -71,6 +75,36 @@ pub struct Replicate {
     pub objects: u64,
     /// Bytes of user data in them.
     pub bytes: u64,
+    /// Erasure-coded pools: how this shard reverses `transaction`, one record per changed object.
+    pub undo: Vec<Undo>,
+}
+
+/// The primary's request for a range of one shard of an object.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ShardRead {
+    /// Identifies the request within the primary's interval; the reply echoes it.
+    pub number: u64,
+    /// The object.
+    pub object: ObjectId,
+    /// The only version from which the shard may reply.
+    pub version: LogVersion,
+    /// The range, in offsets within the shard.
+    pub extent: Extent,
+    /// Reply with the allocated extents of the range instead of its bytes.
+    pub extents_only: bool,
+}
+
+/// A shard's reply to a [`ShardRead`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ShardReply {
+    /// The bytes of the whole range.
+    Data(Bytes),
+    /// The allocated extents of the range.
+    Extents(Vec<Extent>),
+    /// The shard does not have this version of the object.
+    Absent,
+    /// The shard cannot read the range.
+    Damaged,
 }
 
 /// How full an OSD is, by the map's ratios.
@@ -332,6 +366,8 @@ pub enum PgBody {
         end: Cursor,
         /// In object order.
         objects: Vec<ObjectDigest>,
+        /// Deep scrub of an erasure-coded PG: the parity digest of each object, in the same order. Otherwise empty.
+        parity_digests: Vec<Vec<u8>>,
     },
     /// Primary: your copy of this object is not what others prove it to be at this version. It counts as missing now.
     ScrubMark {
@@ -360,4 +396,15 @@ pub enum PgBody {
         /// With `Full`: the deletion reserve is not used up. An OSD that predates the reserve leaves this unset.
         has_reserve: bool,
     },
+    /// Primary: read a range of your shard.
+    ShardRead(ShardRead),
+    /// The reply to [`Self::ShardRead`].
+    ShardReply {
+        /// The request's number.
+        number: u64,
+        /// The result.
+        reply: ShardReply,
+    },
+    /// Primary to a stray shard: roll back the entries that this authoritative log does not have.
+    Rewind(PgLogSlice),
 }

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use types::{Cursor, Epoch, ErrorKind, Extent, LogVersion, ObjectId, OsdId, PgId, RequestId, SnapshotId};
+use types::{Cursor, Epoch, ErrorKind, Extent, LogVersion, ObjectId, OsdId, PgId, RequestId, SnapshotId, Transaction};
 
 use crate::{AllocationHint, OpFailure, SnapshotContext, Watcher};
 
@@ -178,6 +178,8 @@ pub struct PgInfo {
     pub bytes: u64,
     /// The common past.
     pub history: PgHistory,
+    /// Erasure-coded pools: every shard has committed the entries up to here, so peering must not roll them back.
+    pub commit_floor: Option<LogVersion>,
 }
 
 impl PgInfo {
@@ -195,6 +197,7 @@ impl PgInfo {
             objects: 0,
             bytes: 0,
             history: PgHistory::default(),
+            commit_floor: None,
         }
     }
 
@@ -219,6 +222,8 @@ pub struct PastInterval {
     pub primary: Option<OsdId>,
     /// Whether writes may have been accepted: enough members, and the primary's `up_thru` proves it could serve.
     pub maybe_wrote: bool,
+    /// Erasure-coded pools: the acting set was below `min_size`. With `maybe_wrote`, the interval may have served reads.
+    pub read_only: bool,
 }
 
 /// An object that a member should have and has not.
@@ -234,3 +239,16 @@ pub struct MissingObject {
 
 /// Objects that a member should have and has not.
 pub type MissingSet = BTreeMap<ObjectId, MissingObject>;
+
+/// How one shard of an erasure-coded PG reverses one log entry. The shard keeps it until all shards have the entry.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Undo {
+    /// The log entry.
+    pub version: LogVersion,
+    /// The object that the entry changed.
+    pub object: ObjectId,
+    /// Restores the object's previous version, when applied on top of the entry.
+    pub restore: Transaction,
+    /// The object that holds the replaced data, if any data was replaced. It is removed with this record.
+    pub stash: Option<ObjectId>,
+}

@@ -1,6 +1,6 @@
 //! The question behind `ika osd verify`: digests of what one OSD stores of one placement group.
 
-use types::{Cursor, Epoch, Error, LogVersion, ObjectId, PgId};
+use types::{Cursor, Epoch, Error, LogVersion, ObjectId, PgId, ShardId};
 
 /// Digests of a page of objects, please.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -15,6 +15,8 @@ pub struct VerifyRequest {
     pub begin: Cursor,
     /// Most objects, at most `SCAN_PAGE_OBJECTS`.
     pub objects_max: u32,
+    /// The shard to read; [`ShardId::WHOLE`] in replicated pools.
+    pub shard: ShardId,
 }
 
 /// What one copy of an object is.
@@ -51,12 +53,22 @@ pub struct VerifyPage {
     pub next: Option<Cursor>,
     /// Why there is nothing, when the asker may not know.
     pub refusal: Option<Error>,
+    /// Erasure-coded pools: the parity digest of each object, in the order of `objects`. Otherwise empty.
+    pub parity_digests: Vec<Vec<u8>>,
 }
 
 impl VerifyPage {
     /// There is no copy here.
     pub fn absent(sequence: u64) -> Self {
         let last_update = LogVersion::ZERO;
-        Self { sequence, last_update, present: false, objects: Vec::new(), next: None, refusal: None }
+        Self {
+            sequence,
+            last_update,
+            present: false,
+            objects: Vec::new(),
+            next: None,
+            refusal: None,
+            parity_digests: Vec::new(),
+        }
     }
 }

@@ -108,7 +108,7 @@ impl Pg {
         // ERROR: a person must look. Bytes that were acknowledged cannot be read from any copy.
         tracing::error!(pg = %self.pg, %object, %version, "every replica is damaged; its intact blocks can still be read");
         let errors = InconsistencyFlags::READ_ERROR;
-        let copy = InconsistentCopy { osd: self.config.whoami, errors, digest: None };
+        let copy = InconsistentCopy { osd: self.me.osd, errors, digest: None };
         self.note_inconsistent(InconsistentObject { object, version, errors, proven: None, copies: vec![copy] });
     }
 

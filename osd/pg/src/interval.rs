@@ -11,8 +11,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use map::{ClusterMap, PublishedMap};
-use types::{Epoch, OsdId, PgId, PgRange};
+use types::{Epoch, OsdId, PgId, PgRange, ShardId};
 use wire::{PastInterval, PgInfo};
+
+use crate::PeerId;
 
 /// Past intervals that are kept even when they cannot matter for writes any more; more are dropped from the oldest on.
 const PAST_INTERVALS_MAX: usize = 1000;
@@ -27,15 +29,17 @@ pub struct Interval {
     /// Who serves it.
     pub acting: Vec<Option<OsdId>>,
     /// The acting set without holes, then the rest of the up set. Kept, since every write goes through it many times.
-    pub members: Vec<OsdId>,
+    pub members: Vec<PeerId>,
     /// Who leads it.
-    pub primary: Option<OsdId>,
+    pub primary: Option<PeerId>,
     /// Who should lead it.
-    pub up_primary: Option<OsdId>,
+    pub up_primary: Option<PeerId>,
     /// Copies that the pool wants.
     pub size: u32,
     /// Copies without which no write is taken.
     pub min_size: u32,
+    /// What an erasure-coded pool needs instead; `None` in replicated pools.
+    pub shards: Option<ShardQuorum>,
     /// Which objects belong to the group.
     pub range: PgRange,
     /// Placement groups of the pool, by its last map. More or fewer of them concern only those that split or merge.
@@ -44,22 +48,50 @@ pub struct Interval {
     pub lives: BTreeMap<OsdId, Epoch>,
 }
 
+/// How many shards of an erasure-coded PG must be in the acting set.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ShardQuorum {
+    /// To serve reads and to recover: k.
+    pub read: usize,
+    /// To accept writes.
+    pub write: usize,
+}
+
+/// The peers of an up or acting set. Where `sharded`, each position is a shard.
+pub fn peers_of(set: &[Option<OsdId>], sharded: bool) -> impl Iterator<Item = PeerId> + '_ {
+    set.iter().enumerate().filter_map(move |(position, osd)| {
+        Some(PeerId { osd: (*osd)?, shard: if sharded { ShardId::at(position) } else { ShardId::WHOLE } })
+    })
+}
+
 impl Interval {
     /// The interval that begins with this map; `None` when the map has no such PG.
     pub fn of(map: &PublishedMap, pg: PgId) -> Option<Self> {
         let pool = map.pools.get(&pg.pool).filter(|pool| pg.seed < pool.pg_num)?;
         let placement = map.place(pg);
-        let not_acting = placement.up_osds().filter(|osd| !placement.acting.contains(&Some(*osd)));
-        let members: Vec<OsdId> = placement.acting_osds().chain(not_acting).collect();
-        let lives = members.iter().filter_map(|osd| Some((*osd, map.osds.get(osd)?.up_from))).collect();
+        let count = |count: u32| usize::try_from(count).unwrap_or(usize::MAX);
+        let shards =
+            (!pool.kind.shifts()).then(|| ShardQuorum { read: count(pool.min_size - 1), write: count(pool.min_size) });
+        let peers = |set| peers_of(set, shards.is_some());
+        let not_acting = peers(&placement.up).filter(|peer| peers(&placement.acting).all(|acting| acting != *peer));
+        let members: Vec<PeerId> = peers(&placement.acting).chain(not_acting).collect();
+        let lives = members.iter().filter_map(|peer| Some((peer.osd, map.osds.get(&peer.osd)?.up_from))).collect();
+        // An OSD that holds two shards is primary with the first. A replicated PG's primary may be outside its set.
+        let peer_of = |set, osd: Option<OsdId>| match shards {
+            Some(_) => peers(set).find(|peer| Some(peer.osd) == osd),
+            None => osd.map(PeerId::from),
+        };
+        let primary = peer_of(&placement.acting, placement.acting_primary);
+        let up_primary = peer_of(&placement.up, placement.up_primary);
         Some(Self {
+            shards,
             members,
             lives,
             since: map.epoch(),
             up: placement.up,
             acting: placement.acting,
-            primary: placement.acting_primary,
-            up_primary: placement.up_primary,
+            primary,
+            up_primary,
             size: pool.size,
             min_size: pool.min_size,
             range: PgRange::of(pg, pool.pg_num),
@@ -79,27 +111,43 @@ impl Interval {
 
     /// Whether a client sees no difference: it knows the sets, not who was restarted. Ceph's rule as it stands.
     pub fn same_for_clients(&self, other: &Self) -> bool {
-        Self { lives: other.lives.clone(), ..self.clone() }.same_as(other)
+        Self { lives: other.lives.clone(), shards: other.shards, ..self.clone() }.same_as(other)
     }
 
     /// The acting set without holes.
-    pub fn acting_osds(&self) -> impl Iterator<Item = OsdId> + '_ {
-        self.acting.iter().flatten().copied()
+    pub fn acting_peers(&self) -> impl Iterator<Item = PeerId> + '_ {
+        peers_of(&self.acting, self.shards.is_some())
     }
 
     /// The up set without holes.
-    pub fn up_osds(&self) -> impl Iterator<Item = OsdId> + '_ {
-        self.up.iter().flatten().copied()
+    pub fn up_peers(&self) -> impl Iterator<Item = PeerId> + '_ {
+        peers_of(&self.up, self.shards.is_some())
+    }
+
+    /// The acting set of a past interval of the same PG, without holes.
+    pub fn acting_in<'p>(&self, past: &'p PastInterval) -> impl Iterator<Item = PeerId> + use<'p> {
+        peers_of(&past.acting, self.shards.is_some())
+    }
+
+    /// Whether the acting set is large enough to serve reads.
+    pub fn may_serve(&self) -> bool {
+        let needed = self.shards.map_or(usize::try_from(self.min_size).unwrap_or(usize::MAX), |shards| shards.read);
+        self.acting_peers().count() >= needed
+    }
+
+    /// Whether an erasure-coded PG has too few shards to accept writes.
+    pub fn is_read_only(&self) -> bool {
+        self.shards.is_some_and(|shards| self.acting_peers().count() < shards.write)
     }
 
     /// Whether the OSD serves.
-    pub fn is_acting(&self, osd: OsdId) -> bool {
-        self.acting.contains(&Some(osd))
+    pub fn is_acting(&self, peer: PeerId) -> bool {
+        self.acting_peers().any(|acting| acting == peer)
     }
 
     /// Whether the OSD serves or should.
-    pub fn is_member(&self, osd: OsdId) -> bool {
-        self.members.contains(&osd)
+    pub fn is_member(&self, peer: PeerId) -> bool {
+        self.members.contains(&peer)
     }
 
     /// The past interval that this one becomes when `last_map` was its last map.
@@ -107,16 +155,17 @@ impl Interval {
     /// Ceph: an interval may have gone read-write when enough OSDs acted, a primary led, and the primary's `up_thru`
     /// reached its first epoch while it lasted.
     pub fn into_past(self, last_map: &ClusterMap, proof: UpThru) -> PastInterval {
-        let up_thru = self.primary.and_then(|osd| last_map.osds.get(&osd)).map(|state| state.up_thru);
-        let enough = u32::try_from(self.acting_osds().count()).unwrap_or(u32::MAX) >= self.min_size;
+        let up_thru = self.primary.and_then(|peer| last_map.osds.get(&peer.osd)).map(|state| state.up_thru);
+        let enough = self.may_serve();
         let proven = up_thru.is_some_and(|epoch| epoch >= self.since);
         PastInterval {
             first: self.since,
             last: last_map.epoch,
             maybe_wrote: enough && proven && proof == UpThru::Believed,
+            read_only: self.is_read_only(),
             up: self.up,
             acting: self.acting,
-            primary: self.primary,
+            primary: self.primary.map(|peer| peer.osd),
         }
     }
 }
@@ -210,7 +259,7 @@ pub fn testimony(info: &PgInfo, interval: &PastInterval) -> Testimony {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Prior {
     /// Members of the present and of past intervals that are up.
-    pub probe: BTreeSet<OsdId>,
+    pub probe: BTreeSet<PeerId>,
     /// OSDs of which at least one must come back, or be declared lost, before the PG can be led.
     pub blocked_by: BTreeSet<OsdId>,
 }
@@ -228,27 +277,28 @@ impl Prior {
         map: &ClusterMap,
         last_epoch_started: Epoch,
         activated: Epoch,
-        testimony: impl Fn(OsdId, &PastInterval) -> Testimony,
+        testimony: impl Fn(PeerId, &PastInterval) -> Testimony,
     ) -> Self {
         let mut prior = Self::default();
-        prior.probe.extend(present.acting_osds().chain(present.up_osds()));
+        prior.probe.extend(present.members.iter().copied());
         for interval in past.that_matter(last_epoch_started) {
-            let (mut heard, mut silent) = (interval.last < activated, BTreeSet::new());
-            for osd in interval.acting.iter().flatten().copied() {
-                let Some(state) = map.osds.get(&osd) else { continue };
+            // Any one member has every acknowledged write. An erasure-coded PG must also be able to decode the writes
+            // that it keeps, so it needs k members of an interval that may have written.
+            let needed = present.shards.filter(|_| !interval.read_only).map_or(1, |shards| shards.read);
+            let (mut heard, mut silent) = (0, BTreeSet::new());
+            for peer in present.acting_in(interval) {
+                let Some(state) = map.osds.get(&peer.osd) else { continue };
                 if state.up {
-                    prior.probe.insert(osd);
+                    prior.probe.insert(peer);
                 }
-                let lost = state.lost_at > interval.first;
-                match (state.up, testimony(osd, interval)) {
-                    (true, Testimony::Witness | Testimony::Awaited) => heard = true,
-                    _ if lost => heard = true,
-                    _ => {
-                        silent.insert(osd);
-                    }
+                let is_witness = state.up && testimony(peer, interval) != Testimony::Absent;
+                if is_witness || state.lost_at > interval.first {
+                    heard += 1;
+                } else {
+                    silent.insert(peer.osd);
                 }
             }
-            if !heard {
+            if heard < needed && interval.last >= activated {
                 prior.blocked_by.extend(silent);
             }
         }

@@ -59,13 +59,12 @@ impl Pg {
         if stage >= Stage::Activating {
             assert!(self.peering.interval_stored, "peering.stored: the interval's beginning is on disk");
             assert!(self.info.backfill == Cursor::End, "peering.whole: a primary's copy is whole");
-            let state = self.map.osds.get(&self.config.whoami);
+            let state = self.map.osds.get(&self.me.osd);
             let proven = state.is_some_and(|state| state.up_thru >= self.interval.since);
             assert!(proven, "peering.proven: the map proves that the primary may serve");
         }
         if stage == Stage::Active {
-            let acting = u32::try_from(self.interval.acting_osds().count()).unwrap_or(u32::MAX);
-            assert!(acting >= self.interval.min_size, "peering.enough: {acting} members act");
+            assert!(self.interval.may_serve(), "peering.enough: {:?} act", self.interval.acting);
             assert!(!self.is_creating(), "peering.created: the map says that the PG exists");
         }
         if stage.is_serving() {

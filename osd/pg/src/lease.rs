@@ -8,12 +8,12 @@
 use std::time::Duration;
 
 use types::{
-    OsdId, Time,
+    Time,
     simulation::{Bug, planted},
 };
 use wire::PgBody;
 
-use crate::{config::with_margin, peering::Stage, pg::Pg, turn::Turn};
+use crate::{PeerId, config::with_margin, peering::Stage, pg::Pg, turn::Turn};
 
 /// Grants.
 #[derive(Debug)]
@@ -59,13 +59,13 @@ impl Pg {
 
     pub(crate) fn request_leases(&mut self, turn: &mut Turn<'_>) {
         self.leases.renew_at = Some(turn.now.next_beat(self.config.lease_renewal));
-        let others: Vec<OsdId> = self.others_acting().collect();
+        let others: Vec<PeerId> = self.others_acting().collect();
         for osd in others {
             self.request_lease(osd, turn);
         }
     }
 
-    pub(crate) fn request_lease(&self, osd: OsdId, turn: &mut Turn<'_>) {
+    pub(crate) fn request_lease(&self, osd: PeerId, turn: &mut Turn<'_>) {
         let body = PgBody::LeaseRequest {
             sent_nanoseconds: turn.now.as_nanoseconds(),
             duration: self.config.lease,
@@ -75,7 +75,7 @@ impl Pg {
     }
 
     /// A member answers the primary, once it serves under it.
-    pub(crate) fn grant_lease(&mut self, from: OsdId, sent_nanoseconds: u64, duration: Duration, turn: &mut Turn<'_>) {
+    pub(crate) fn grant_lease(&mut self, from: PeerId, sent_nanoseconds: u64, duration: Duration, turn: &mut Turn<'_>) {
         if !self.peering.is_replica() {
             return;
         }
@@ -91,7 +91,7 @@ impl Pg {
     }
 
     /// The primary hears a grant: reads that waited for it go on.
-    pub(crate) fn hear_grant(&mut self, from: OsdId, sent: Time, duration: Duration, turn: &mut Turn<'_>) {
+    pub(crate) fn hear_grant(&mut self, from: PeerId, sent: Time, duration: Duration, turn: &mut Turn<'_>) {
         // A request that this primary cannot have sent yet is somebody's nonsense.
         if sent > turn.now {
             return;

@@ -6,6 +6,7 @@
 //! The invariants that the machine asserts are named in `pg.rs`. After a crash everything is rebuilt from what the
 //! store holds; nothing in flight survives.
 
+mod boundary;
 mod config;
 mod copy;
 mod damage;
@@ -45,11 +46,13 @@ mod visit;
 mod watch;
 mod write;
 
+pub use boundary::{plain_results, store_reads};
 pub use config::{Checks, PgConfig, ScrubConfig, ScrubGoals};
 pub use copy::{CopiedObject, CopySource};
 pub use event::{Action, AfterCommit, Event, RecoverySide, ScrubPlace, SessionId, Ticket};
 pub use fence::check_blocklist;
 pub use operations::{DONE, OperationView, Stamps};
+use peer::PeerId;
 pub use pg::Pg;
 pub use pieces::{Background, WorkClass};
 pub use recovery::TEMPORARY_GENERATION;

@@ -8,18 +8,25 @@ use types::{
 };
 use wire::{PgBody, PgMessage};
 
-use crate::{Action, pg::Pg, recovery::Arrival, turn::Turn};
+use crate::{Action, AfterCommit, PeerId, pg::Pg, recovery::Arrival, turn::Turn};
 
 impl Pg {
-    pub(crate) fn message(&self, body: PgBody) -> Box<PgMessage> {
-        Box::new(PgMessage { pg: self.pg, epoch: self.map.epoch(), interval: self.interval.since, body })
+    fn message(&self, to: PeerId, body: PgBody) -> Box<PgMessage> {
+        let (epoch, interval) = (self.map.epoch(), self.interval.since);
+        Box::new(PgMessage { pg: self.pg, epoch, interval, body, from_shard: self.me.shard, to_shard: to.shard })
     }
 
-    pub(crate) fn send(&self, to: OsdId, body: PgBody, turn: &mut Turn<'_>) {
-        turn.act(Action::Send { to, message: self.message(body) });
+    /// A message that leaves once the commit that carries it is durable.
+    pub(crate) fn after_commit(&self, to: PeerId, body: PgBody) -> AfterCommit {
+        AfterCommit::Send { to: to.osd, message: self.message(to, body) }
+    }
+
+    pub(crate) fn send(&self, to: PeerId, body: PgBody, turn: &mut Turn<'_>) {
+        turn.act(Action::Send { to: to.osd, message: self.message(to, body) });
     }
 
     pub(crate) fn handle_peer(&mut self, from: OsdId, message: PgMessage, turn: &mut Turn<'_>) {
+        let from = PeerId { osd: from, shard: message.from_shard };
         // The sets did not change since the sender's map, or the message is of an interval that has ended.
         let is_old = message.epoch < self.interval.since && !planted(Bug::OldMessagesHeard);
         let is_current = !is_old && message.epoch <= self.map.epoch();
@@ -29,7 +36,7 @@ impl Pg {
             }
             return;
         }
-        if !is_current || !self.map.is_up(from) || !self.is_booted() {
+        if !is_current || !self.map.is_up(from.osd) || !self.is_booted() {
             return;
         }
         if self.is_primary() {
@@ -40,7 +47,7 @@ impl Pg {
     }
 
     /// To the primary.
-    fn handle_from_member(&mut self, from: OsdId, body: PgBody, turn: &mut Turn<'_>) {
+    fn handle_from_member(&mut self, from: PeerId, body: PgBody, turn: &mut Turn<'_>) {
         match body {
             PgBody::Info { info, past_intervals, lease_remaining } => {
                 self.hear_info(from, info, &past_intervals, lease_remaining, turn);
@@ -66,7 +73,8 @@ impl Pg {
             PgBody::BackfillProgressed { cursor } => self.hear_progressed(from, &cursor),
             PgBody::ReservationGrant => self.hear_reservation_grant(from, turn),
             PgBody::ScrubReserved { granted } => self.hear_scrub_reserved(from, granted, turn),
-            PgBody::ScrubDigests { number, end, objects } => self.hear_scrub_digests(from, number, end, objects),
+            PgBody::ShardReply { .. } => {}
+            PgBody::ScrubDigests { number, end, objects, .. } => self.hear_scrub_digests(from, number, end, objects),
             PgBody::ScrubMarked { object, version, taken } => self.hear_scrub_marked(from, &object, version, taken),
             PgBody::ScrubNote(record) => self.hear_scrub_record(record),
             // Only a primary says these; the sender's view of who leads is not ours and will be corrected by its map.
@@ -85,12 +93,14 @@ impl Pg {
             | PgBody::ScrubRelease
             | PgBody::ScrubChunk { .. }
             | PgBody::ScrubMark { .. }
+            | PgBody::ShardRead(_)
+            | PgBody::Rewind(_)
             | PgBody::RemoveStray => {}
         }
     }
 
     /// From the primary.
-    fn handle_from_primary(&mut self, from: OsdId, body: PgBody, turn: &mut Turn<'_>) {
+    fn handle_from_primary(&mut self, from: PeerId, body: PgBody, turn: &mut Turn<'_>) {
         match body {
             PgBody::QueryInfo => self.answer_info(from, turn),
             PgBody::QueryLog { since } => self.answer_log(from, since, turn),
@@ -138,14 +148,31 @@ impl Pg {
             | PgBody::ScrubReserved { .. }
             | PgBody::ScrubDigests { .. }
             | PgBody::ScrubMarked { .. }
+            | PgBody::ShardRead(_)
+            | PgBody::Rewind(_)
+            | PgBody::ShardReply { .. }
             | PgBody::ReservationGrant => {}
         }
     }
 
+    /// The replica, or the shards, with which this primary may be talking on one OSD.
+    fn peers_on(&self, osd: OsdId) -> Vec<PeerId> {
+        if self.interval.shards.is_none() {
+            return vec![osd.into()];
+        }
+        let known = self.peers.keys().chain(self.peering.queried.keys());
+        known.copied().filter(|peer| peer.osd == osd).collect()
+    }
+
     pub(crate) fn handle_peer_reset(&mut self, osd: OsdId, turn: &mut Turn<'_>) {
         if self.is_primary() {
-            self.repeat_to(osd, turn);
-        } else if self.removal.is_none() && self.interval.primary == Some(osd) && !self.peering.is_replica() {
+            for peer in self.peers_on(osd) {
+                self.repeat_to(peer, turn);
+            }
+        } else if self.removal.is_none()
+            && self.interval.primary.is_some_and(|primary| primary.osd == osd)
+            && !self.peering.is_replica()
+        {
             self.announce(turn);
         }
     }

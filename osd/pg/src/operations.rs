@@ -6,11 +6,11 @@
 
 use std::time::Duration;
 
-use types::{OsdId, RequestId, Time};
+use types::{RequestId, Time};
 use wire::{ClientOp, OpTarget, SubOp};
 
 use crate::{
-    SessionId,
+    PeerId, SessionId,
     peering::Stage,
     pg::Pg,
     write::{CopyStage, ObjectQueue, OpenOp, writes},
@@ -82,8 +82,8 @@ impl Pg {
         });
         let in_flight = writes.in_flight.iter().map(|write| {
             let version = write.replicate.version;
-            let lacks = |osd: &OsdId| self.peers.get(osd).is_none_or(|peer| peer.committed < version);
-            let own = (writes.own_committed < version).then_some(self.config.whoami);
+            let lacks = |osd: &PeerId| self.peers.get(osd).is_none_or(|peer| peer.committed < version);
+            let own = (writes.own_committed < version).then_some(self.me);
             let lacking = own.into_iter().chain(self.write_members().into_iter().filter(lacks));
             let names: Vec<String> = lacking.map(|osd| osd.to_string()).collect();
             write.open.view(format!("waiting for subops from {}", names.join(",")))

@@ -1,11 +1,42 @@
 //! What the primary knows of another member.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, fmt};
 
-use types::{LogVersion, OsdId, Time};
+use types::{LogVersion, OsdId, ShardId, Time};
 use wire::{MissingSet, PgInfo};
 
 use crate::Fullness;
+
+/// One replica or shard of a PG on one OSD. During a remap, one OSD can hold two shards. Ceph calls it `pg_shard_t`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PeerId {
+    pub osd: OsdId,
+    pub shard: ShardId,
+}
+
+impl PeerId {
+    /// Sorts before every peer.
+    pub const FIRST: Self = Self { osd: OsdId(0), shard: ShardId(i8::MIN) };
+    /// Sorts after every peer.
+    pub const LAST: Self = Self { osd: OsdId(u32::MAX), shard: ShardId(i8::MAX) };
+}
+
+/// A replica.
+impl From<OsdId> for PeerId {
+    fn from(osd: OsdId) -> Self {
+        Self { osd, shard: ShardId::WHOLE }
+    }
+}
+
+/// As Ceph prints it: `3` for a replica, `3(1)` for shard 1 on osd.3.
+impl fmt::Display for PeerId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.shard.position() {
+            Some(position) => write!(f, "{}({position})", self.osd),
+            None => self.osd.fmt(f),
+        }
+    }
+}
 
 /// A member, or a stray, that has answered in this interval.
 #[derive(Debug, Clone)]
@@ -45,4 +76,4 @@ impl Peer {
 }
 
 /// Everyone who has answered.
-pub type Peers = BTreeMap<OsdId, Peer>;
+pub type Peers = BTreeMap<PeerId, Peer>;

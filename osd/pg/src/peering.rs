@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use types::{Epoch, OsdId, Time};
 
-use crate::{pg::Pg, turn::Turn};
+use crate::{PeerId, pg::Pg, turn::Turn};
 
 /// Where a member stands in the present interval.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -68,13 +68,13 @@ pub struct Peering {
     /// Whether the interval's beginning is on disk here.
     pub interval_stored: bool,
     /// Primary: who was asked for its account, and when.
-    pub queried: BTreeMap<OsdId, Time>,
+    pub queried: BTreeMap<PeerId, Time>,
     /// Primary: OSDs whose return would unblock.
     pub blocked_by: BTreeSet<OsdId>,
     /// Primary: the acting set that is wished for.
     pub acting_wanted: Option<Vec<OsdId>>,
     /// Primary: whose log is asked for, and when.
-    pub log_from: Option<(OsdId, Time)>,
+    pub log_from: Option<(PeerId, Time)>,
     /// Primary: when reads by earlier primaries have ended.
     pub readable_after: Option<Time>,
     /// Primary: whether its own activation is on disk. Others: the same.
@@ -127,15 +127,16 @@ impl Pg {
     /// A map that changes nothing about the sets may still take away who was heard, or bring somebody back.
     pub(crate) fn note_map_of_same_interval(&mut self, turn: &mut Turn<'_>) {
         let map = self.map.clone();
-        let is_member = |osd: OsdId| self.interval.is_member(osd);
-        let gone: Vec<OsdId> = self.peers.keys().copied().filter(|osd| !is_member(*osd) && !map.is_up(*osd)).collect();
+        let is_member = |osd: PeerId| self.interval.is_member(osd);
+        let gone: Vec<PeerId> =
+            self.peers.keys().copied().filter(|osd| !is_member(*osd) && !map.is_up(osd.osd)).collect();
         for osd in gone {
             self.peers.remove(&osd);
             self.forget_source(osd);
         }
-        self.peering.queried.retain(|osd, _| map.is_up(*osd));
+        self.peering.queried.retain(|osd, _| map.is_up(osd.osd));
         if let Some((from, _)) = self.peering.log_from
-            && !self.map.is_up(from)
+            && !self.map.is_up(from.osd)
         {
             self.peering.log_from = None;
             self.peering.stage = Stage::GetInfo;

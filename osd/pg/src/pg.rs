@@ -19,13 +19,15 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use map::PublishedMap;
 use types::{
-    Cursor, Epoch, Error, LogVersion, ObjectId, OsdId, PgId, PgRange, Result, StoreOp, StoreRead, Time, Transaction,
+    Cursor, Epoch, Error, LogVersion, ObjectId, OsdId, PgId, PgRange, Result, ShardId, ShardedPgId, StoreOp, StoreRead,
+    Time, Transaction,
     simulation::{Bug, planted, visit},
 };
 use wire::PgInfo;
 
 use crate::{
-    Action, AfterCommit, CallOutcomes, Checks, ClassCalls, Event, Fullness, PgConfig, SessionId, StoredPg, Ticket,
+    Action, AfterCommit, CallOutcomes, Checks, ClassCalls, Event, Fullness, PeerId, PgConfig, SessionId, StoredPg,
+    Ticket, boundary,
     damage::Damage,
     interval::{Interval, PastIntervals, UpThru},
     lease::Leases,
@@ -67,7 +69,7 @@ pub(crate) enum Pending {
     /// A page of a listing, by the operation's arrival.
     ListLoad(u64),
     /// A part of an object to push.
-    PushLoad(ObjectId, OsdId),
+    PushLoad(ObjectId, PeerId),
     /// A part of an object that somebody pulls.
     PullLoad(Box<crate::recovery::PullRequest>),
     /// A pulled part is durable.
@@ -111,6 +113,8 @@ pub(crate) enum Pending {
 pub struct Pg {
     pub(crate) config: PgConfig,
     pub(crate) pg: PgId,
+    /// This OSD, with the shard that this member holds.
+    pub(crate) me: PeerId,
     pub(crate) map: Arc<PublishedMap>,
     pub(crate) interval: Interval,
     pub(crate) interval_began: Time,
@@ -168,18 +172,19 @@ impl Pg {
     /// client may have chosen, and nothing that it sent then has been turned away here.
     pub fn create(
         config: PgConfig,
-        pg: PgId,
+        id: ShardedPgId,
         map: Arc<PublishedMap>,
         before: Epoch,
         now: Time,
         actions: &mut Vec<Action>,
     ) -> Self {
+        let pg = id.pg;
         let mut info = PgInfo::empty(pg);
         // The epoch this copy was made in, until the first activation puts the PG's own there: it tells since when the
         // copy can testify (see `interval::testimony`).
         info.history.epoch_created = map.epoch();
         let grants_end = now;
-        let mut this = Self::bare(config, pg, map.clone(), info, now, grants_end);
+        let mut this = Self::bare(config, id, map.clone(), info, now, grants_end);
         let mut turn = Turn { now, actions };
         match Interval::of(&map, pg) {
             Some(interval) => this.begin_interval(interval, Transaction::new(), &mut turn),
@@ -194,21 +199,22 @@ impl Pg {
     /// follows in order as [`Event::NewMap`].
     pub fn open(
         config: PgConfig,
-        pg: PgId,
+        id: ShardedPgId,
         stored: StoredPg,
         map: Arc<PublishedMap>,
         now: Time,
         actions: &mut Vec<Action>,
     ) -> Result<Self> {
+        let pg = id.pg;
         if stored.gone {
-            return Ok(Self::open_gone(config, pg, map, now, actions));
+            return Ok(Self::open_gone(config, id, map, now, actions));
         }
         let info = stored.info.ok_or_else(|| Error::damaged("the placement group has no PG info"))?;
         // What was granted before the restart is forgotten; a whole grant may be outstanding
         // (docs/internals/invariants.md#read-lease).
         let outstanding = if planted(Bug::LeaseForgottenAtStart) { Duration::ZERO } else { config.prior_lease };
         let grants_end = now + outstanding;
-        let mut this = Self::bare(config, pg, map.clone(), info, now, grants_end);
+        let mut this = Self::bare(config, id, map.clone(), info, now, grants_end);
         this.past = PastIntervals::new(if planted(Bug::PastForgottenAtStart) { Vec::new() } else { stored.past });
         this.log = PgLog::open(this.info.log_tail, stored.log)?;
         if !planted(Bug::MissingForgottenAtStart) {
@@ -246,12 +252,13 @@ impl Pg {
     /// The removal of a copy goes on.
     pub(crate) fn open_gone(
         config: PgConfig,
-        pg: PgId,
+        id: ShardedPgId,
         map: Arc<PublishedMap>,
         now: Time,
         actions: &mut Vec<Action>,
     ) -> Self {
-        let mut this = Self::bare(config, pg, map.clone(), PgInfo::empty(pg), now, now);
+        let pg = id.pg;
+        let mut this = Self::bare(config, id, map.clone(), PgInfo::empty(pg), now, now);
         if let Some(interval) = Interval::of(&map, pg) {
             this.interval = interval;
         }
@@ -263,13 +270,13 @@ impl Pg {
 
     pub(crate) fn bare(
         config: PgConfig,
-        pg: PgId,
+        id: ShardedPgId,
         map: Arc<PublishedMap>,
         info: PgInfo,
         now: Time,
         grants_end: Time,
     ) -> Self {
-        let first_epoch = map.epoch();
+        let (pg, first_epoch) = (id.pg, map.epoch());
         let interval = Interval {
             since: first_epoch,
             up: Vec::new(),
@@ -279,12 +286,14 @@ impl Pg {
             up_primary: None,
             size: 0,
             min_size: 0,
+            shards: None,
             range: PgRange::of(pg, pg.seed + 1),
             pg_num: pg.seed + 1,
             lives: BTreeMap::new(),
         };
         Self {
             pg,
+            me: PeerId { osd: config.whoami, shard: id.shard },
             map,
             interval,
             interval_began: now,
@@ -390,12 +399,12 @@ impl Pg {
 
     /// Whether this member leads by the newest map.
     pub fn is_primary(&self) -> bool {
-        self.removal.is_none() && self.interval.primary == Some(self.config.whoami) && self.is_booted()
+        self.removal.is_none() && self.interval.primary == Some(self.me) && self.is_booted()
     }
 
     /// Whether the map shows this life of the process as up; before that others count on the life before.
     pub(crate) fn is_booted(&self) -> bool {
-        let state = self.map.osds.get(&self.config.whoami);
+        let state = self.map.osds.get(&self.me.osd);
         let is_this_life = |nonce| self.config.nonce.is_none_or(|own| own == nonce) || planted(Bug::UnbootedTakesPart);
         state.is_some_and(|state| state.up && is_this_life(state.nonce))
     }
@@ -417,7 +426,27 @@ impl Pg {
 
     /// Who serves, as far as this member knows.
     pub fn acting(&self) -> impl Iterator<Item = OsdId> + '_ {
-        self.interval.acting_osds()
+        self.interval.acting_peers().map(|peer| peer.osd)
+    }
+
+    /// The acting set with the shard that each OSD holds.
+    pub fn acting_shards(&self) -> impl Iterator<Item = (OsdId, ShardId)> + '_ {
+        self.interval.acting_peers().map(|peer| (peer.osd, peer.shard))
+    }
+
+    /// The shard that this member holds; [`ShardId::WHOLE`] in replicated pools.
+    pub fn shard(&self) -> ShardId {
+        self.me.shard
+    }
+
+    /// The PG together with this member's shard.
+    pub fn sharded_id(&self) -> ShardedPgId {
+        ShardedPgId { pg: self.pg, shard: self.me.shard }
+    }
+
+    /// The OSDs of the other members that commit this PG's writes.
+    pub fn other_osds(&self) -> impl Iterator<Item = OsdId> + '_ {
+        self.members().map(|peer| peer.osd)
     }
 
     /// As primary: up to which version everybody who must has everything on disk.
@@ -545,12 +574,12 @@ impl Pg {
         self.note_epoch();
         // An account is given only of what is durable: nobody may build on what a crash here could take away.
         let then = match self.interval.primary {
-            Some(primary) if primary != self.config.whoami && self.is_booted() => {
+            Some(primary) if primary != self.me && self.is_booted() => {
                 let body = self.own_account(turn.now);
                 if planted(Bug::AccountBeforeCommit) {
                     self.send(primary, body.clone(), turn);
                 }
-                vec![AfterCommit::Send { to: primary, message: self.message(body) }]
+                vec![self.after_commit(primary, body)]
             }
             _ => Vec::new(),
         };
@@ -576,6 +605,18 @@ impl Pg {
         turn: &mut Turn<'_>,
     ) {
         self.write_changes(&mut transaction);
+        self.commit_alone(transaction, pending, then, turn);
+    }
+
+    /// Commits a transaction without this member's pending metadata changes.
+    pub(crate) fn commit_alone(
+        &mut self,
+        mut transaction: Transaction,
+        pending: Pending,
+        then: Vec<AfterCommit>,
+        turn: &mut Turn<'_>,
+    ) {
+        boundary::store_transaction(self.me.shard, &mut transaction);
         let ticket = self.ticket(pending);
         turn.act(Action::Commit { ticket, transaction, then });
     }
@@ -592,18 +633,18 @@ impl Pg {
     }
 
     pub(crate) fn read(&mut self, reads: Vec<StoreRead>, pending: Pending, turn: &mut Turn<'_>) {
-        let ticket = self.ticket(pending);
-        turn.act(Action::Read { ticket, reads });
+        self.read_and_call(reads, None, pending, turn);
     }
 
     /// Asks for what an operation must look at: the store's answers, and its class methods run beside the object.
     pub(crate) fn read_and_call(
         &mut self,
-        reads: Vec<StoreRead>,
+        mut reads: Vec<StoreRead>,
         calls: Option<Box<ClassCalls>>,
         pending: Pending,
         turn: &mut Turn<'_>,
     ) {
+        boundary::store_reads(self.me.shard, &mut reads);
         let ticket = self.ticket(pending);
         turn.act(match calls {
             Some(calls) => Action::Call { ticket, reads, calls },
@@ -649,11 +690,23 @@ impl Pg {
     fn handle_read_done(
         &mut self,
         ticket: Ticket,
-        results: Vec<Result<types::StoreReadResult>>,
+        mut results: Vec<Result<types::StoreReadResult>>,
         outcomes: CallOutcomes,
         turn: &mut Turn<'_>,
     ) {
         let Some(pending) = self.tickets.remove(&ticket) else { return };
+        boundary::plain_results(self.me.shard, &mut results);
+        self.continue_pending(pending, results, outcomes, turn);
+    }
+
+    /// Gives the results of reads to the work that waits for them.
+    pub(crate) fn continue_pending(
+        &mut self,
+        pending: Pending,
+        results: Vec<Result<types::StoreReadResult>>,
+        outcomes: CallOutcomes,
+        turn: &mut Turn<'_>,
+    ) {
         match pending {
             Pending::WriteLoad(object) => self.continue_write(&object, results, outcomes, turn),
             Pending::ReadLoad(arrival) => self.continue_read(arrival, results, outcomes, turn),
@@ -758,22 +811,22 @@ impl Pg {
         self.info.backfill == Cursor::End || self.info.backfill.is_past(object)
     }
 
-    pub(crate) fn others_acting(&self) -> impl Iterator<Item = OsdId> + '_ {
-        self.interval.acting_osds().filter(|osd| *osd != self.config.whoami)
+    pub(crate) fn others_acting(&self) -> impl Iterator<Item = PeerId> + '_ {
+        self.interval.acting_peers().filter(|osd| *osd != self.me)
     }
 
     /// Those of the up set that do not act: they are filled by scanning.
-    pub(crate) fn backfill_targets(&self) -> impl Iterator<Item = OsdId> + '_ {
-        self.interval.up_osds().filter(|osd| *osd != self.config.whoami && !self.interval.is_acting(*osd))
+    pub(crate) fn backfill_targets(&self) -> impl Iterator<Item = PeerId> + '_ {
+        self.interval.up_peers().filter(|osd| *osd != self.me && !self.interval.is_acting(*osd))
     }
 
     /// Everyone who must commit a write besides the primary.
-    pub(crate) fn members(&self) -> impl Iterator<Item = OsdId> + '_ {
-        self.interval.members.iter().copied().filter(|osd| *osd != self.config.whoami)
+    pub(crate) fn members(&self) -> impl Iterator<Item = PeerId> + '_ {
+        self.interval.members.iter().copied().filter(|osd| *osd != self.me)
     }
 
     /// The same as a list of its own.
-    pub fn write_members(&self) -> Vec<OsdId> {
+    pub(crate) fn write_members(&self) -> Vec<PeerId> {
         self.members().collect()
     }
 }

@@ -57,7 +57,10 @@ impl Pg {
             .iter()
             .map(|(osd, peer)| {
                 let mut value = info(&peer.info);
-                value["peer"] = json!(osd.0);
+                value["peer"] = json!(osd.osd.0);
+                if let Some(position) = osd.shard.position() {
+                    value["shard"] = json!(position);
+                }
                 value["num_missing"] = json!(peer.missing.len());
                 value
             })
@@ -83,7 +86,7 @@ impl Pg {
             "recovery_state": [{
                 "name": format!("{:?}", self.peering.stage),
                 "comment": self.stage_sentence(),
-                "probing_osds": numbers(self.peering.queried.keys()),
+                "probing_osds": numbers(self.peering.queried.keys().map(|peer| &peer.osd)),
                 "blocked_by": numbers(&self.peering.blocked_by),
                 "past_intervals": past,
                 "might_have_unfound": numbers(&self.absent_witnesses()),
@@ -114,7 +117,9 @@ impl Pg {
         };
         match self.peering.stage {
             Stage::Waiting | Stage::Replica => "this OSD is not the primary".to_owned(),
-            Stage::GetInfo => format!("waiting for PG info from {}", osds(numbers(self.peering.queried.keys()))),
+            Stage::GetInfo => {
+                format!("waiting for PG info from {}", osds(numbers(self.peering.queried.keys().map(|peer| &peer.osd))))
+            }
             Stage::Down if self.peering.blocked_by.is_empty() => {
                 "no running OSD knows the past intervals of this placement group".to_owned()
             }

@@ -27,10 +27,10 @@ mod schedule;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use types::{Cursor, LogVersion, ObjectId, OsdId, StoreOp, Time, Transaction};
+use types::{Cursor, LogVersion, ObjectId, StoreOp, Time, Transaction};
 use wire::PushSource;
 
-use crate::{Action, RecoverySide, pg::Pg, turn::Turn};
+use crate::{Action, PeerId, RecoverySide, pg::Pg, turn::Turn};
 
 pub use backfill::Backfill;
 pub use difference::{Difference, PlannedPart};
@@ -54,7 +54,7 @@ pub struct Position {
 #[derive(Debug, Clone)]
 pub struct Pull {
     /// From whom.
-    pub from: OsdId,
+    pub from: PeerId,
     /// Which version.
     pub version: LogVersion,
     /// The version here that changes may build upon; `None` once the object is fetched whole.
@@ -95,7 +95,7 @@ pub struct Receiving {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PullRequest {
     /// Who.
-    pub to: OsdId,
+    pub to: PeerId,
     /// Which object.
     pub object: ObjectId,
     /// Which version.
@@ -114,13 +114,13 @@ pub struct Recovery {
     /// To the primary.
     pub pulls: BTreeMap<ObjectId, Pull>,
     /// From the primary.
-    pub pushes: BTreeMap<(ObjectId, OsdId), Push>,
+    pub pushes: BTreeMap<(ObjectId, PeerId), Push>,
     /// Put in their place here by commits that are under way.
     pub settling: BTreeSet<ObjectId>,
     /// Gathering here.
     pub receiving: BTreeMap<ObjectId, Receiving>,
     /// Who was asked for an object and has not got it.
-    pub failed_sources: BTreeMap<ObjectId, BTreeSet<OsdId>>,
+    pub failed_sources: BTreeMap<ObjectId, BTreeSet<PeerId>>,
     /// Parts that a life of the process before this one gathered.
     pub forgotten_parts: Vec<(LogVersion, ObjectId)>,
     /// As primary: places for this work.
@@ -128,7 +128,7 @@ pub struct Recovery {
     /// As a member: a place for the primary's work.
     pub given: Given,
     /// As primary: scans, by target.
-    pub backfills: BTreeMap<OsdId, Backfill>,
+    pub backfills: BTreeMap<PeerId, Backfill>,
     /// Objects listed in scans whose versions are being read.
     pub listed: BTreeMap<ScanOwner, (Vec<ObjectId>, Cursor)>,
 }

@@ -3,14 +3,14 @@
 
 use std::time::Duration;
 
-use types::{OsdId, Time};
+use types::Time;
 use wire::PgBody;
 
-use crate::{Action, peering::Stage, pg::Pg, turn::Turn};
+use crate::{Action, PeerId, peering::Stage, pg::Pg, turn::Turn};
 
 impl Pg {
     /// What was sent to this OSD may be lost.
-    pub(crate) fn repeat_to(&mut self, osd: OsdId, turn: &mut Turn<'_>) {
+    pub(crate) fn repeat_to(&mut self, osd: PeerId, turn: &mut Turn<'_>) {
         if let Some(asked_at) = self.peering.queried.get_mut(&osd) {
             *asked_at = turn.now;
             self.send(osd, PgBody::QueryInfo, turn);
@@ -47,7 +47,7 @@ impl Pg {
         match self.peering.stage {
             Stage::Waiting | Stage::Replica | Stage::Incomplete => {}
             Stage::GetInfo | Stage::Down => {
-                let asked: Vec<OsdId> = self.peering.queried.keys().copied().collect();
+                let asked: Vec<PeerId> = self.peering.queried.keys().copied().collect();
                 for osd in asked {
                     self.send(osd, PgBody::QueryInfo, turn);
                 }
@@ -76,7 +76,7 @@ impl Pg {
                 self.repeat_oldest_write(turn);
                 // Megabytes on their way to a busy disk are not lost: sent again they would make it busier.
                 self.repeat_copies(None, very_late, turn);
-                let targets: Vec<OsdId> = self.recovery.backfills.keys().copied().collect();
+                let targets: Vec<PeerId> = self.recovery.backfills.keys().copied().collect();
                 for osd in targets {
                     self.repeat_backfill(osd, late, turn);
                 }
@@ -94,8 +94,8 @@ impl Pg {
     }
 
     /// Pulls and pushes of one OSD, or of all, that were sent at or before a time.
-    fn repeat_copies(&mut self, of: Option<OsdId>, sent_before: Time, turn: &mut Turn<'_>) {
-        let is_meant = |osd: OsdId| of.is_none_or(|of| of == osd);
+    fn repeat_copies(&mut self, of: Option<PeerId>, sent_before: Time, turn: &mut Turn<'_>) {
+        let is_meant = |osd: PeerId| of.is_none_or(|of| of == osd);
         let pulls = self.recovery.pulls.iter();
         let pulls: Vec<_> = pulls
             .filter(|(_, pull)| is_meant(pull.from) && pull.asked_at <= sent_before)

@@ -28,10 +28,10 @@ mod schedule;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use types::{Cursor, LogVersion, ObjectId, OsdId, SnapshotId, Time, Transaction};
+use types::{Cursor, LogVersion, ObjectId, SnapshotId, Time, Transaction};
 use wire::{InconsistentObject, ObjectDigest, PgBody, ScrubDepth, ScrubOrder, ScrubRecord};
 
-use crate::{Action, pg::Pg, turn::Turn};
+use crate::{Action, PeerId, pg::Pg, turn::Turn};
 
 pub use digest::{Digesting, Progress};
 use job::DigestJob;
@@ -75,7 +75,7 @@ pub(crate) struct Scrub {
     /// This OSD's place.
     place: Place,
     /// As a member: for whom the place is held, and until when without a word from it.
-    place_for: Option<(OsdId, Time)>,
+    place_for: Option<(PeerId, Time)>,
     /// When the schedule is looked at again.
     look_at: Time,
     /// No place was to be had; nothing begins before this.
@@ -95,7 +95,7 @@ pub(crate) struct Run {
     stamp_ms: u64,
     version: LogVersion,
     /// Members that were asked for a place, and whether they gave it.
-    places: BTreeMap<OsdId, Place>,
+    places: BTreeMap<PeerId, Place>,
     position: Cursor,
     targets: VecDeque<ObjectId>,
     suspects: BTreeSet<ObjectId>,
@@ -121,7 +121,7 @@ struct Chunk {
     depth: ScrubDepth,
     step: Step,
     own: Option<Digests>,
-    theirs: BTreeMap<OsdId, Option<Digests>>,
+    theirs: BTreeMap<PeerId, Option<Digests>>,
     asked_at: Time,
 }
 
@@ -143,8 +143,8 @@ struct Marking {
     version: LogVersion,
     deleted: bool,
     own: bool,
-    awaited: BTreeSet<OsdId>,
-    taken: BTreeSet<OsdId>,
+    awaited: BTreeSet<PeerId>,
+    taken: BTreeSet<PeerId>,
 }
 
 /// A member's answer.
@@ -222,14 +222,14 @@ impl Pg {
     fn publish_scrub_record(&mut self, turn: &mut Turn<'_>) {
         self.scrub.record.number += 1;
         self.changes.put_scrub_record(&self.scrub.record);
-        let members: Vec<OsdId> = self.write_members();
+        let members: Vec<PeerId> = self.write_members();
         for osd in members {
             self.tell_scrub_record(osd, turn);
         }
     }
 
     /// Nobody needs to answer: who misses it scrubs earlier than it must.
-    pub(crate) fn tell_scrub_record(&self, osd: OsdId, turn: &mut Turn<'_>) {
+    pub(crate) fn tell_scrub_record(&self, osd: PeerId, turn: &mut Turn<'_>) {
         if self.scrub.record.number > 0 {
             self.send(osd, PgBody::ScrubNote(self.scrub.record.clone()), turn);
         }

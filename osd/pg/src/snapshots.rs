@@ -114,7 +114,7 @@ impl Pg {
         for peer in self.write_members().iter().filter_map(|osd| self.peers.get(osd)) {
             names.extend(peer.missing.range(first.clone()..=head.clone()).map(|(missing, _)| missing.clone()));
         }
-        let pushed = (first, types::OsdId(0))..=(head.clone(), types::OsdId(u32::MAX));
+        let pushed = (first, crate::PeerId::FIRST)..=(head.clone(), crate::PeerId::LAST);
         names.extend(self.recovery.pushes.range(pushed).map(|((object, _), _)| object.clone()));
         if !self.is_writable(&head) {
             names.insert(head);

@@ -7,11 +7,11 @@
 //! 1. No write except a removal starts while an OSD that must commit it is known to be [`Fullness::Exhausted`].
 //! 2. A write that waits for space delays only the later operations of its own client.
 
-use types::{Error, ErrorCode, ObjectId, OsdId, limits};
+use types::{Error, ErrorCode, ObjectId, limits};
 use wire::{ClientOp, OpFailure, OpFlags, PgBody, SubOp};
 
 use crate::{
-    SessionId,
+    PeerId, SessionId,
     pg::Pg,
     turn::Turn,
     write::{CopyStage, OpenOp, may_change, writes},
@@ -212,7 +212,7 @@ impl Pg {
     }
 
     /// Handles a replica's report of its fullness.
-    pub(crate) fn hear_space(&mut self, from: OsdId, fullness: Fullness, turn: &mut Turn<'_>) {
+    pub(crate) fn hear_space(&mut self, from: PeerId, fullness: Fullness, turn: &mut Turn<'_>) {
         let Some(peer) = self.peers.get_mut(&from) else { return };
         let before = std::mem::replace(&mut peer.fullness, fullness);
         if before >= Fullness::Full && fullness < before {

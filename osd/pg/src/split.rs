@@ -106,8 +106,7 @@ impl Pg {
             let mut transaction = child.whole_on_disk();
             // What an attempt before a crash has left is replaced.
             transaction.ops.insert(0, StoreOp::Remove { object: ObjectId::pg_meta(child.pg) });
-            let ticket = self.ticket(Pending::Logged(self.log.head()));
-            turn.act(Action::Commit { ticket, transaction, then: Vec::new() });
+            self.commit_alone(transaction, Pending::Logged(self.log.head()), Vec::new(), &mut turn);
             let mut mark = Changes::default();
             mark.put_epoch(self.map.epoch());
             mark.write_into(child.pg, &mut marks);
@@ -124,7 +123,14 @@ impl Pg {
         let range = PgRange::of(pg, next.pg_num);
         let mut info = account_within(&self.info, pg, &range, parts);
         info.history.same_interval_since = next.since;
-        let mut part = Self::bare(self.config.clone(), pg, self.map.clone(), info, turn.now, self.leases.granted_until);
+        let mut part = Self::bare(
+            self.config.clone(),
+            self.sharded_id().with_pg(pg),
+            self.map.clone(),
+            info,
+            turn.now,
+            self.leases.granted_until,
+        );
         part.interval = self.interval.clone();
         part.fullness = self.fullness;
         part.is_space_told = self.is_space_told;
@@ -207,7 +213,13 @@ impl Pg {
         self.finish_event(turn);
         let part = |child: &PgId| {
             let mut actions = Vec::new();
-            let pg = Self::open_gone(self.config.clone(), *child, self.map.clone(), turn.now, &mut actions);
+            let pg = Self::open_gone(
+                self.config.clone(),
+                self.sharded_id().with_pg(*child),
+                self.map.clone(),
+                turn.now,
+                &mut actions,
+            );
             Born { pg, actions }
         };
         children.iter().map(part).collect()

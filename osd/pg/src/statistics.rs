@@ -3,7 +3,7 @@
 use types::{Cursor, OsdId};
 use wire::{IoCounters, PgStateFlags, PgStatistics, PushSource, ScrubDepth, ScrubOrder, SubOpResult};
 
-use crate::{Fullness, peering::Stage, pg::Pg};
+use crate::{Fullness, PeerId, peering::Stage, pg::Pg};
 
 /// What was done since this member leads.
 #[derive(Debug, Clone, Default)]
@@ -39,7 +39,7 @@ impl Pg {
     pub fn statistics(&self) -> PgStatistics {
         let objects = self.info.objects;
         let lacking: usize = self.peers.values().map(|peer| peer.missing.len()).sum::<usize>() + self.missing.len();
-        let acting = self.interval.acting_osds().count() as u64;
+        let acting = self.interval.acting_peers().count() as u64;
         let absent = u64::from(self.interval.size).saturating_sub(acting);
         let scans = self.recovery.backfills.len() as u64;
         let is_degraded_scan = absent > 0;
@@ -48,8 +48,8 @@ impl Pg {
             state: self.state_flags(),
             epoch: self.map.epoch(),
             last_update: self.log.head(),
-            up: self.interval.up_osds().collect(),
-            acting: self.interval.acting_osds().collect::<Vec<OsdId>>(),
+            up: self.reported(&self.interval.up),
+            acting: self.reported(&self.interval.acting),
             objects,
             bytes: self.info.bytes,
             degraded_copies: lacking as u64 + objects * absent,
@@ -62,6 +62,12 @@ impl Pg {
         }
     }
 
+    /// An up or acting set for reports. In an erasure-coded pool the positions are shards, so holes stay.
+    fn reported(&self, set: &[Option<OsdId>]) -> Vec<OsdId> {
+        let hole = self.interval.shards.map(|_| map::HOLE);
+        set.iter().filter_map(|osd| osd.or(hole)).collect()
+    }
+
     fn state_flags(&self) -> PgStateFlags {
         let mut flags = self.stage_flags();
         let mut set = |flag, holds: bool| {
@@ -70,9 +76,9 @@ impl Pg {
             }
         };
         let size = usize::try_from(self.interval.size).unwrap_or(usize::MAX);
-        let acting = self.interval.acting_osds().count();
+        let acting = self.interval.acting_peers().count();
         set(PgStateFlags::CREATING, self.is_creating());
-        set(PgStateFlags::REMAPPED, !self.interval.up_osds().eq(self.interval.acting_osds()));
+        set(PgStateFlags::REMAPPED, !self.interval.up_peers().eq(self.interval.acting_peers()));
         set(PgStateFlags::UNDERSIZED, acting < size);
         if self.peering.stage.is_serving() {
             let lacking = !self.missing.is_empty() || self.peers.values().any(|peer| !peer.missing.is_empty());
@@ -95,7 +101,7 @@ impl Pg {
             }
             set(PgStateFlags::FORCED_RECOVERY, self.forced.recovery);
             set(PgStateFlags::FORCED_BACKFILL, self.forced.backfill);
-            let is_full = |osd: &OsdId| self.peers.get(osd).is_some_and(|peer| peer.fullness != Fullness::Room);
+            let is_full = |osd: &PeerId| self.peers.get(osd).is_some_and(|peer| peer.fullness != Fullness::Room);
             set(PgStateFlags::BACKFILL_TOOFULL, self.recovery.backfills.keys().any(is_full));
             let is_clean = self.peering.clean && self.peering.stage == Stage::Active && self.is_all_there();
             set(PgStateFlags::CLEAN, is_clean);

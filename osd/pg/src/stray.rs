@@ -19,7 +19,7 @@ pub struct Removal {
 impl Pg {
     /// The primary says that the PG is clean without this copy.
     pub(crate) fn handle_remove_stray(&mut self, turn: &mut Turn<'_>) {
-        if !self.interval.is_member(self.config.whoami) && self.peering.interval_stored {
+        if !self.interval.is_member(self.me) && self.peering.interval_stored {
             self.begin_removal(Transaction::new(), turn);
         }
     }

@@ -55,7 +55,7 @@ impl Pg {
             Event::ClientOp { .. } => "ClientRead".to_owned(),
             other => first_word(other),
         };
-        Visit { whose: format!("osd.{} {}", self.config.whoami, self.pg), state: self.state_name(), event }
+        Visit { whose: format!("osd.{} {}", self.me, self.pg), state: self.state_name(), event }
     }
 }
 

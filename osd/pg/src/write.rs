@@ -22,10 +22,10 @@ use std::{
     sync::Arc,
 };
 
-use types::{ClientId, LogVersion, ObjectId, OsdId, RequestId, StoreRead, Time};
+use types::{ClientId, LogVersion, ObjectId, RequestId, StoreRead, Time};
 use wire::{ClientOp, OpFailure, Replicate, SubOpResult};
 
-use crate::{CopiedObject, SessionId, Stamps, snapshots::Candidates};
+use crate::{CopiedObject, PeerId, SessionId, Stamps, snapshots::Candidates};
 
 pub use calls::{CallOutcomes, ClassCalls};
 pub(crate) use calls::{may_change, writes};
@@ -110,7 +110,7 @@ pub struct InFlight {
     /// What is sent to members.
     pub replicate: Arc<Replicate>,
     /// Backfill targets that got the log entry only; a repeat must not bring more than the first time did.
-    pub log_only: Vec<OsdId>,
+    pub log_only: Vec<PeerId>,
     /// The answer.
     pub outcome: Result<Vec<SubOpResult>, OpFailure>,
     /// The object's version as users see it.

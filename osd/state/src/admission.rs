@@ -3,14 +3,18 @@
 use map::PublishedMap;
 use osd_pg::{Event as PgEvent, SessionId};
 use types::{
-    ClientId, Epoch, Error, ErrorCode, ErrorKind, OsdId, PgId, PgRange, Release, Time,
+    ClientId, Epoch, Error, ErrorCode, ErrorKind, OsdId, PgId, PgRange, Release, ShardedPgId, Time,
     simulation::{Bug, planted},
 };
 use wire::{
     ClientOp, ClientReply, Message, OpFailure, OpTarget, PgBody, PgInfo, PgMessage, Pong, VerifyPage, VerifyRequest,
 };
 
-use crate::{Action, Event, Osd, Owner, Peer, rights::ClientRights};
+use crate::{
+    Action, Event, Osd, Owner, Peer,
+    groups::{primary_shard, shards_of},
+    rights::ClientRights,
+};
 
 /// A session that somebody opened to this OSD.
 #[derive(Debug)]
@@ -134,8 +138,11 @@ impl Osd {
             };
             return self.answer(session, Box::new(reply), actions);
         }
-        let pg = op.pg;
-        self.deliver(now, pg, PgEvent::ClientOp { session, op }, actions);
+        // A shard that is not the primary redirects the client.
+        let any = || shards_of(&self.groups, op.pg).next().map(osd_pg::Pg::sharded_id);
+        if let Some(pg) = primary_shard(&self.groups, op.pg).or_else(any) {
+            self.deliver(now, pg, PgEvent::ClientOp { session, op }, actions);
+        }
     }
 
     fn check_client_op(&self, op: &ClientOp) -> Result<(), Error> {
@@ -156,7 +163,7 @@ impl Osd {
                 return Err(wrong_target(map, op.pg));
             }
         }
-        if self.groups.contains_key(&op.pg) { Ok(()) } else { Err(wrong_target(map, op.pg)) }
+        if shards_of(&self.groups, op.pg).next().is_some() { Ok(()) } else { Err(wrong_target(map, op.pg)) }
     }
 
     /// Whether the session's client may do this. Wishes that it has no right to are taken out.
@@ -170,10 +177,16 @@ impl Osd {
         rights.check(map, op).map_err(|refusal| refusal.of(&peer.entity))
     }
 
-    fn admit_pg_message(&mut self, now: Time, from: OsdId, message: Box<PgMessage>, actions: &mut Vec<Action>) {
-        let pg = message.pg;
-        if self.groups.contains_key(&pg) {
-            self.deliver(now, pg, PgEvent::Peer { from, message }, actions);
+    pub(crate) fn admit_pg_message(
+        &mut self,
+        now: Time,
+        from: OsdId,
+        message: Box<PgMessage>,
+        actions: &mut Vec<Action>,
+    ) {
+        let (pg, id) = (message.pg, ShardedPgId { pg: message.pg, shard: message.to_shard });
+        if self.groups.contains_key(&id) {
+            self.deliver(now, id, PgEvent::Peer { from, message }, actions);
             return;
         }
         // Whoever asks what is here gets an honest "nothing"; the rest is for a copy that no longer exists.
@@ -183,7 +196,14 @@ impl Osd {
                 past_intervals: Vec::new(),
                 lease_remaining: self.restart_lease(now),
             };
-            let answer = PgMessage { pg, epoch: self.gate.epoch(), interval: message.interval, body };
+            let answer = PgMessage {
+                pg,
+                epoch: self.gate.epoch(),
+                interval: message.interval,
+                body,
+                from_shard: message.to_shard,
+                to_shard: message.from_shard,
+            };
             self.send(from, Message::Pg(Box::new(answer)), actions);
         }
     }
@@ -196,7 +216,7 @@ impl Osd {
             let page = VerifyPage { refusal: Some(refusal.of(&peer.entity)), ..VerifyPage::absent(request.sequence) };
             return actions.push(Action::Reply { session, message: Message::VerifyPage(Box::new(page)) });
         }
-        let group = self.groups.get(&request.pg);
+        let group = self.groups.get(&ShardedPgId { pg: request.pg, shard: request.shard });
         let pool = self.gate.newest().and_then(|map| map.pools.get(&request.pg.pool).cloned());
         let (Some(group), Some(pool)) = (group, pool.filter(|pool| request.pg.seed < pool.pg_num)) else {
             let page = VerifyPage::absent(request.sequence);

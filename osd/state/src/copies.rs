@@ -14,7 +14,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use map::{Placement, PublishedMap};
 use osd_pg::{CopiedObject, CopySource, Event as PgEvent, SessionId, Ticket};
-use types::{ClientId, Error, ErrorCode, ErrorKind, Extent, OsdId, PgId, RequestId, Time, limits};
+use types::{ClientId, Error, ErrorCode, ErrorKind, Extent, OsdId, PgId, RequestId, ShardedPgId, Time, limits};
 use wire::{
     ClientOp, ClientReply, Message, OpFailure, OpFlags, OpSuccess, OpTarget, SnapshotContext, StepSet, SubOp,
     SubOpResult,
@@ -45,7 +45,7 @@ enum Stage {
 
 #[derive(Debug)]
 struct Copy {
-    pg: PgId,
+    pg: ShardedPgId,
     ticket: Ticket,
     source: CopySource,
     stage: Stage,
@@ -143,7 +143,7 @@ fn misfit() -> Error {
 
 /// A copy that is over.
 struct Finished {
-    pg: PgId,
+    pg: ShardedPgId,
     ticket: Ticket,
     copied: types::Result<Box<CopiedObject>>,
 }
@@ -170,7 +170,7 @@ impl Copies {
     }
 
     /// A placement group wants an object.
-    pub fn begin(&mut self, now: Time, pg: PgId, ticket: Ticket, source: CopySource) {
+    pub fn begin(&mut self, now: Time, pg: ShardedPgId, ticket: Ticket, source: CopySource) {
         let question = self.next_question();
         let copy = Copy {
             pg,
@@ -190,7 +190,7 @@ impl Copies {
     }
 
     /// The placement group no longer waits for any.
-    pub fn forget_pg(&mut self, pg: PgId) {
+    pub fn forget_pg(&mut self, pg: ShardedPgId) {
         self.open.retain(|_, copy| copy.pg != pg);
     }
 
@@ -297,7 +297,7 @@ impl Copies {
 
 /// Who serves the source's placement group, which that is, and the name's hash.
 fn located(map: &PublishedMap, copy: &Copy) -> types::Result<(Placement, PgId, u32)> {
-    let (pg, hash) = map.object_pg(copy.pg.pool, &copy.source.name)?;
+    let (pg, hash) = map.object_pg(copy.pg.pg.pool, &copy.source.name)?;
     Ok((map.place(pg), pg, hash))
 }
 

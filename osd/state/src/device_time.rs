@@ -24,7 +24,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use map::{ConfigOption, EffectiveSettings};
 use osd_pg::{Background, WorkClass};
-use types::{PgId, Time};
+use types::{ShardedPgId, Time};
 
 const CLASSES: usize = WorkClass::ALL.len();
 /// A whole: no limit.
@@ -99,7 +99,7 @@ struct Copying {
 #[derive(Debug)]
 pub(crate) struct DeviceTime {
     goals: RecoveryGoals,
-    groups: BTreeMap<PgId, Group>,
+    groups: BTreeMap<ShardedPgId, Group>,
     permissions: u64,
     permitted_at: Time,
     running: [u64; CLASSES],
@@ -159,7 +159,7 @@ impl DeviceTime {
     }
 
     /// Groups that do or want something.
-    pub fn groups(&self) -> impl Iterator<Item = PgId> + '_ {
+    pub fn groups(&self) -> impl Iterator<Item = ShardedPgId> + '_ {
         self.groups.keys().copied()
     }
 
@@ -171,7 +171,7 @@ impl DeviceTime {
     }
 
     /// What a group does and wants now.
-    pub fn note_group(&mut self, now: Time, pg: PgId, background: Background) {
+    pub fn note_group(&mut self, now: Time, pg: ShardedPgId, background: Background) {
         let before = self.groups.get(&pg).copied().unwrap_or_default();
         if before.background == background {
             return;
@@ -221,7 +221,7 @@ impl DeviceTime {
     }
 
     /// Who may begin a piece now. Asked again and again until nobody may.
-    pub fn permit(&mut self, now: Time) -> Option<(PgId, WorkClass)> {
+    pub fn permit(&mut self, now: Time) -> Option<(ShardedPgId, WorkClass)> {
         let classes = (0..CLASSES).filter(|class| self.is_wanted(*class));
         let class = classes.min_by_key(|class| self.used[*class])?;
         self.pass(now);

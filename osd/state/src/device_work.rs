@@ -10,7 +10,7 @@ use std::{collections::VecDeque, time::Duration};
 
 use osd_pg::Ticket;
 use rustc_hash::FxHashMap;
-use types::{PgId, StoreRead, Time};
+use types::{ShardedPgId, StoreRead, Time};
 
 /// Bytes that count as much as asking at all.
 const BYTES_PER_UNIT: u64 = 64 << 10;
@@ -35,7 +35,7 @@ struct Commit {
 #[derive(Debug)]
 pub(crate) struct DeviceWork {
     commits: VecDeque<Commit>,
-    reads: FxHashMap<(PgId, Ticket), (Time, u64)>,
+    reads: FxHashMap<(ShardedPgId, Ticket), (Time, u64)>,
     /// When a commit last became durable, or the first was asked for.
     progress: Time,
     latencies: Duration,
@@ -83,7 +83,7 @@ impl DeviceWork {
     }
 
     /// A group asks for something.
-    pub fn begin_read(&mut self, now: Time, pg: PgId, ticket: Ticket, reads: &[StoreRead]) {
+    pub fn begin_read(&mut self, now: Time, pg: ShardedPgId, ticket: Ticket, reads: &[StoreRead]) {
         self.pass(now);
         let bytes = |read: &StoreRead| match read {
             StoreRead::Data { extent, .. } | StoreRead::Stored { extent, .. } | StoreRead::Unchecked { extent, .. } => {
@@ -95,7 +95,7 @@ impl DeviceWork {
     }
 
     /// It was answered. What was answered at once came from memory, and says nothing of the device.
-    pub fn end_read(&mut self, now: Time, pg: PgId, ticket: Ticket) {
+    pub fn end_read(&mut self, now: Time, pg: ShardedPgId, ticket: Ticket) {
         self.pass(now);
         if let Some((_, bytes)) = self.reads.remove(&(pg, ticket)).filter(|(began, _)| *began < now) {
             self.units += 1 + bytes / BYTES_PER_UNIT;
@@ -180,8 +180,11 @@ mod tests {
 
     #[test]
     fn what_is_answered_from_memory_tells_nothing() {
-        let pg = PgId { pool: PoolId(1), seed: 0 };
-        let read = |offset| StoreRead::Data { object: ObjectId::pg_meta(pg), extent: Extent { offset, length: 4096 } };
+        let pg = ShardedPgId::from(types::PgId { pool: PoolId(1), seed: 0 });
+        let read = |offset| StoreRead::Data {
+            object: ObjectId::pg_meta(pg.stored()),
+            extent: Extent { offset, length: 4096 },
+        };
         let mut work = DeviceWork::new(at(0));
         work.begin_read(at(10), pg, Ticket(1), &[read(0)]);
         work.end_read(at(10), pg, Ticket(1));

@@ -6,7 +6,7 @@ use auth::OsdCapabilities;
 use bytes::Bytes;
 use map::EffectiveSettings;
 use osd_pg::{CallOutcomes, ClassCalls, SessionId, Ticket};
-use types::{BootNonce, EntityName, OsdId, PgId, Result, StoreRead, StoreReadResult, StoreUsage, Transaction};
+use types::{BootNonce, EntityName, OsdId, Result, ShardedPgId, StoreRead, StoreReadResult, StoreUsage, Transaction};
 use wire::{ControlReply, ControlRequest, MapShare, Message, StatisticsReport};
 
 /// Who is at the other end of a session that was opened to this OSD.
@@ -26,7 +26,7 @@ pub struct Peer {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Owner {
     /// A placement group's.
-    Pg(PgId),
+    Pg(ShardedPgId),
     /// The OSD's own.
     Osd,
 }
@@ -80,7 +80,7 @@ pub enum Event {
     /// The answers to [`Action::Call`].
     Called {
         /// Whose.
-        pg: PgId,
+        pg: ShardedPgId,
         /// To which question.
         ticket: Ticket,
         /// The store's, one for each question.
@@ -145,7 +145,7 @@ pub enum Action {
     /// Questions to the store, and class methods to be run on the answers of the same moment.
     Call {
         /// Whose.
-        pg: PgId,
+        pg: ShardedPgId,
         /// Which.
         ticket: Ticket,
         /// The questions.

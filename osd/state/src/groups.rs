@@ -9,7 +9,7 @@ use bytes::Bytes;
 use map::{Mapping, PublishedMap};
 use osd_pg::{Action as PgAction, AfterCommit, Background, Born, Event as PgEvent, Fullness, Pg, Ticket};
 use types::{
-    Epoch, OsdId, PgId, PgRange, Time,
+    Epoch, OsdId, PgId, PgRange, ShardId, ShardedPgId, Time,
     simulation::{Bug, planted},
 };
 use wire::{Message, PgBody};
@@ -33,10 +33,31 @@ impl Group {
     }
 }
 
+/// This OSD's replica of a PG, or its shards.
+pub(crate) fn shards_of(groups: &BTreeMap<ShardedPgId, Group>, pg: PgId) -> impl Iterator<Item = &Pg> {
+    groups.range(ShardedPgId::from(pg)..=ShardedPgId { pg, shard: ShardId(i8::MAX) }).map(|(_, group)| &group.pg)
+}
+
+/// The replica or shard that is the PG's primary, if it is on this OSD.
+pub(crate) fn primary_shard(groups: &BTreeMap<ShardedPgId, Group>, pg: PgId) -> Option<ShardedPgId> {
+    shards_of(groups, pg).find(|shard| shard.is_primary()).map(Pg::sharded_id)
+}
+
+/// The replica, or the shards, of a PG that its up and acting sets assign to an OSD.
+fn assigned(map: &PublishedMap, places: &Mapping, pg: PgId, osd: OsdId) -> BTreeSet<ShardedPgId> {
+    let (placement, is_replicated) = (places.place(pg), map.pools[&pg.pool].kind.shifts());
+    let positions = placement.up.iter().enumerate().chain(placement.acting.iter().enumerate());
+    let shard = |position| if is_replicated { ShardId::WHOLE } else { ShardId::at(position) };
+    positions
+        .filter(|(_, named)| **named == Some(osd))
+        .map(|(position, _)| ShardedPgId { pg, shard: shard(position) })
+        .collect()
+}
+
 impl Osd {
     /// Gives a placement group an event and carries out what it answers. Events for groups that are gone are dropped:
     /// whoever sent them sends again or hears of the map that removed the group.
-    pub(crate) fn deliver(&mut self, now: Time, pg: PgId, event: PgEvent, actions: &mut Vec<Action>) {
+    pub(crate) fn deliver(&mut self, now: Time, pg: ShardedPgId, event: PgEvent, actions: &mut Vec<Action>) {
         let Some(group) = self.groups.get_mut(&pg) else { return };
         let mut wanted = std::mem::take(&mut self.pg_actions);
         group.pg.handle(now, event, &mut wanted);
@@ -45,7 +66,13 @@ impl Osd {
     }
 
     /// Carries out what a placement group wants, and notes when it wants to be woken.
-    pub(crate) fn carry_out(&mut self, now: Time, pg: PgId, wanted: &mut Vec<PgAction>, actions: &mut Vec<Action>) {
+    pub(crate) fn carry_out(
+        &mut self,
+        now: Time,
+        pg: ShardedPgId,
+        wanted: &mut Vec<PgAction>,
+        actions: &mut Vec<Action>,
+    ) {
         for action in wanted.drain(..) {
             match action {
                 PgAction::Send { to, message } => self.send(to, Message::Pg(message), actions),
@@ -77,9 +104,9 @@ impl Osd {
                 PgAction::Copy { ticket, source } => self.copies.begin(now, pg, ticket, *source),
                 PgAction::ForgetCopies => self.copies.forget_pg(pg),
                 PgAction::WantUpThru(epoch) => self.requests.want_up_thru(epoch),
-                PgAction::WantPgTemp(osds) => self.requests.want_pg_temp(pg, osds),
-                PgAction::Created => self.requests.want_created(pg),
-                PgAction::MergeReady(epoch, version) => self.requests.want_merge(pg, epoch, version),
+                PgAction::WantPgTemp(osds) => self.requests.want_pg_temp(pg.pg, osds),
+                PgAction::Created => self.requests.want_created(pg.pg),
+                PgAction::MergeReady(epoch, version) => self.requests.want_merge(pg.pg, epoch, version),
                 PgAction::RequestRecoveryPlace(side, urgency) => self.reservations.request(side, pg, urgency),
                 PgAction::ReleaseRecoveryPlace(_) if planted(Bug::PlacesNotGivenBack) => {}
                 PgAction::ReleaseRecoveryPlace(side) => self.reservations.release(side, pg),
@@ -92,7 +119,7 @@ impl Osd {
     }
 
     /// Takes note of what a group does in the background, when it wants to be woken, and whether it is waited for.
-    fn note_group(&mut self, now: Time, pg: PgId) {
+    fn note_group(&mut self, now: Time, pg: ShardedPgId) {
         let Some(group) = self.groups.get_mut(&pg) else { return };
         self.device_time.note_group(now, pg, group.pg.background());
         let deadline = group.pg.deadline().map(|deadline| deadline.max(now));
@@ -113,7 +140,7 @@ impl Osd {
     }
 
     /// When the last group that was waited for serves, the manager hears of it at once.
-    fn note_served(&mut self, now: Time, pg: PgId) {
+    fn note_served(&mut self, now: Time, pg: ShardedPgId) {
         if self.peering.remove(&pg) && self.peering.is_empty() {
             self.statistics_next = now;
         }
@@ -121,7 +148,7 @@ impl Osd {
 
     /// Wakes every placement group whose time has come.
     pub(crate) fn wake_groups(&mut self, now: Time, actions: &mut Vec<Action>) {
-        let due: Vec<PgId> = self.timers.iter().take_while(|(at, _)| *at <= now).map(|(_, pg)| *pg).collect();
+        let due: Vec<ShardedPgId> = self.timers.iter().take_while(|(at, _)| *at <= now).map(|(_, pg)| *pg).collect();
         for pg in due {
             if let Some(group) = self.groups.get_mut(&pg)
                 && let Some(at) = group.deadline.take()
@@ -134,6 +161,14 @@ impl Osd {
 
     /// Gives places that are free and forgets groups that removed themselves, until nothing more follows.
     pub(crate) fn settle_groups(&mut self, now: Time, actions: &mut Vec<Action>) {
+        self.settle_once(now, actions);
+        while let Some(message) = self.local_messages.pop_front() {
+            self.admit_pg_message(now, self.config.whoami, Box::new(message), actions);
+            self.settle_once(now, actions);
+        }
+    }
+
+    fn settle_once(&mut self, now: Time, actions: &mut Vec<Action>) {
         while let Some((side, pg)) = self.reservations.grant() {
             if self.groups.contains_key(&pg) {
                 self.deliver(now, pg, PgEvent::RecoveryPlace(side), actions);
@@ -162,16 +197,19 @@ impl Osd {
         }
     }
 
-    fn forget_group(&mut self, now: Time, pg: PgId) {
+    fn forget_group(&mut self, now: Time, pg: ShardedPgId) {
         drop(self.take_group(now, pg));
         self.reservations.forget(pg);
         self.scrub_places.release(pg);
         self.device_time.note_group(now, pg, Background::default());
-        self.requests.forget_pg(pg);
+        if primary_shard(&self.groups, pg.pg).is_none() {
+            self.requests.forget_pg(pg.pg);
+        }
+        self.requests.note_made(pg);
         self.copies.forget_pg(pg);
     }
 
-    fn take_group(&mut self, now: Time, pg: PgId) -> Option<Group> {
+    fn take_group(&mut self, now: Time, pg: ShardedPgId) -> Option<Group> {
         let group = self.groups.remove(&pg)?;
         self.note_served(now, pg);
         if let Some(at) = group.deadline {
@@ -190,7 +228,7 @@ impl Osd {
     }
 
     /// The groups that have not heard of a map.
-    fn groups_behind(&self, map: &PublishedMap) -> Vec<PgId> {
+    fn groups_behind(&self, map: &PublishedMap) -> Vec<ShardedPgId> {
         self.groups.iter().filter(|(_, group)| group.pg.epoch() < map.epoch()).map(|(pg, _)| *pg).collect()
     }
 
@@ -206,7 +244,7 @@ impl Osd {
     pub(crate) fn merge_groups(&mut self, now: Time, map: &Arc<PublishedMap>, actions: &mut Vec<Action>) {
         for pg in self.groups_behind(map) {
             let Some(group) = self.groups.get(&pg) else { continue };
-            let parts = group.pg.merges_with(map);
+            let parts: Vec<_> = group.pg.merges_with(map).into_iter().map(|part| pg.with_pg(part)).collect();
             if parts.is_empty() {
                 continue;
             }
@@ -230,7 +268,7 @@ impl Osd {
     pub(crate) fn split_groups(&mut self, now: Time, map: &Arc<PublishedMap>, actions: &mut Vec<Action>) {
         for pg in self.groups_behind(map) {
             let Some(group) = self.groups.get_mut(&pg) else { continue };
-            let parts = group.pg.splits_with(map);
+            let parts: Vec<_> = group.pg.splits_with(map).into_iter().map(|part| pg.with_pg(part)).collect();
             if parts.is_empty() {
                 continue;
             }
@@ -241,7 +279,7 @@ impl Osd {
             self.carry_out(now, pg, &mut wanted, actions);
             self.pg_actions = wanted;
             for Born { pg: part, actions: mut wanted } in born {
-                let id = part.id();
+                let id = part.sharded_id();
                 self.groups.insert(id, Group::new(part));
                 self.carry_out(now, id, &mut wanted, actions);
             }
@@ -249,10 +287,9 @@ impl Osd {
     }
 
     pub(crate) fn make_groups(&mut self, now: Time, map: &Arc<PublishedMap>, actions: &mut Vec<Action>) {
-        let me = Some(self.config.whoami);
         let before = self.places.as_ref().map_or(Epoch::ZERO, |places| places.map().epoch());
         let groups = &self.groups;
-        let absent = map.pgs().filter(|pg| !groups.contains_key(pg));
+
         let places = match &mut self.places {
             Some(places) => {
                 places.follow(map);
@@ -265,18 +302,17 @@ impl Osd {
         if !is_booted(&self.config, Some(map.map())) {
             return;
         }
-        let is_named = |pg: &PgId| {
-            let placement = places.place(*pg);
-            placement.up.contains(&me) || placement.acting.contains(&me)
-        };
+        let unknown = map.pgs().filter(|pg| !groups.contains_key(&ShardedPgId::from(*pg)));
+        let named = unknown.flat_map(|pg| assigned(map, places, pg, self.config.whoami));
         // Where an old copy of other groups is being removed that had some of its objects, a new group waits for the end.
-        let removals: Vec<PgRange> =
-            groups.values().filter(|group| group.pg.is_being_removed()).map(|group| group.pg.range()).collect();
-        let is_free = |pg: &PgId| {
-            let range = PgRange::of(*pg, map.pools[&pg.pool].pg_num);
-            !removals.iter().any(|removal| removal.overlaps(&range))
+        let removed = groups.values().map(|group| &group.pg).filter(|pg| pg.is_being_removed());
+        let removals: Vec<(ShardId, PgRange)> = removed.map(|pg| (pg.shard(), pg.range())).collect();
+        let is_free = |id: &ShardedPgId| {
+            let range = PgRange::of(id.pg, map.pools[&id.pg.pool].pg_num);
+            !groups.contains_key(id)
+                && !removals.iter().any(|(shard, removal)| *shard == id.shard && removal.overlaps(&range))
         };
-        let made: Vec<PgId> = absent.filter(is_named).filter(is_free).collect();
+        let made: Vec<ShardedPgId> = named.filter(is_free).collect();
         if made.is_empty() {
             return;
         }
@@ -301,7 +337,7 @@ impl Osd {
     /// The others that take part in what groups here do in the background.
     pub(crate) fn background_members(&self) -> BTreeSet<OsdId> {
         let groups = self.device_time.groups().filter_map(|pg| self.groups.get(&pg));
-        groups.flat_map(|group| group.pg.write_members()).collect()
+        groups.flat_map(|group| group.pg.other_osds()).collect()
     }
 
     /// The OSDs that share a placement group with this one, by the newest map.
@@ -309,7 +345,7 @@ impl Osd {
         let mut partners = BTreeSet::new();
         // `make_groups` has brought the places to this map, unless this OSD has just been opened without one.
         let places = self.places.as_ref().filter(|places| places.map().epoch() == map.epoch());
-        for pg in self.groups.keys().filter(|pg| map.pools.contains_key(&pg.pool)) {
+        for pg in self.groups.keys().map(|id| &id.pg).filter(|pg| map.pools.contains_key(&pg.pool)) {
             let placement = places.map_or_else(|| map.place(*pg), |places| places.place(*pg));
             partners.extend(placement.up.into_iter().chain(placement.acting).flatten());
         }

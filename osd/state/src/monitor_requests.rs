@@ -10,7 +10,7 @@ use std::{
 
 use map::{ClusterMap, OsdState};
 use types::{
-    Epoch, LogVersion, OsdId, PgId, Time,
+    Epoch, LogVersion, OsdId, PgId, ShardedPgId, Time,
     simulation::{Bug, planted},
 };
 use wire::{ControlRequest, OsdBoot};
@@ -26,7 +26,7 @@ pub(crate) struct MonitorRequests {
     pg_temp: BTreeMap<PgId, Vec<OsdId>>,
     created: BTreeSet<PgId>,
     /// Groups that were made here and are not on disk yet.
-    making: BTreeSet<PgId>,
+    making: BTreeSet<ShardedPgId>,
     merge_ready: BTreeMap<PgId, (Epoch, LogVersion)>,
 }
 
@@ -75,17 +75,16 @@ impl MonitorRequests {
         self.pg_temp.remove(&pg);
         self.created.remove(&pg);
         self.merge_ready.remove(&pg);
-        self.note_made(pg);
     }
 
     /// A group is being made here. The monitors' proof that this OSD served since an epoch counts for every group that it leads
     /// then; so it is not asked for before each of them would be there after a crash, to testify.
-    pub fn note_making(&mut self, pg: PgId) {
+    pub fn note_making(&mut self, pg: ShardedPgId) {
         self.making.insert(pg);
     }
 
     /// The group is on disk, or no more.
-    pub fn note_made(&mut self, pg: PgId) {
+    pub fn note_made(&mut self, pg: ShardedPgId) {
         if self.making.remove(&pg) && self.making.is_empty() && self.up_thru > Epoch::ZERO {
             self.hasten();
         }

@@ -1,7 +1,7 @@
 //! The OSD as a whole: one way in, one way out.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     net::SocketAddr,
     sync::Arc,
     time::Duration,
@@ -10,11 +10,11 @@ use std::{
 use map::{Mapping, PublishedMap};
 use osd_pg::{Action as PgAction, AfterCommit, Event as PgEvent, Fullness, Pg, SessionId, Ticket};
 use types::{
-    BootNonce, ClientId, Epoch, OsdId, PgId, Result, StoreOp, StoreUsage, Time, Transaction,
+    BootNonce, ClientId, Epoch, OsdId, PgId, Result, ShardedPgId, StoreOp, StoreUsage, Time, Transaction,
     simulation::{Bug, planted},
 };
 use wire::{
-    ControlReply, ControlRequest, FailureEvidence, MapShare, Message, OsdFailure, OsdStatistics, Ping, Pong,
+    ControlReply, ControlRequest, FailureEvidence, MapShare, Message, OsdFailure, OsdStatistics, PgMessage, Ping, Pong,
     StatisticsReport,
 };
 
@@ -25,7 +25,7 @@ use crate::{
     copies::Copies,
     device_time::{DeviceTime, SHARE_FULL},
     device_work::{CommitFor, DeviceWork},
-    groups::Group,
+    groups::{Group, primary_shard},
     heartbeat::{Heartbeats, NEIGHBOURS},
     map_gate::MapGate,
     monitor_requests::{MonitorRequests, is_booted},
@@ -43,8 +43,8 @@ const SLOW_AFTER: Duration = Duration::from_secs(30);
 pub struct Osd {
     pub(crate) config: OsdConfig,
     pub(crate) gate: MapGate,
-    pub(crate) groups: BTreeMap<PgId, Group>,
-    pub(crate) timers: BTreeSet<(Time, PgId)>,
+    pub(crate) groups: BTreeMap<ShardedPgId, Group>,
+    pub(crate) timers: BTreeSet<(Time, ShardedPgId)>,
     pub(crate) sessions: BTreeMap<SessionId, Session>,
     pub(crate) heartbeats: Heartbeats,
     pub(crate) requests: MonitorRequests,
@@ -56,7 +56,9 @@ pub struct Osd {
     pub(crate) answered: AnsweredOperations,
     slow_operations: u32,
     /// Groups that removed themselves during this event.
-    pub(crate) removed: Vec<PgId>,
+    pub(crate) removed: Vec<ShardedPgId>,
+    /// Messages between two shards of one PG that are both on this OSD.
+    pub(crate) local_messages: VecDeque<PgMessage>,
     /// Reused between events.
     pub(crate) pg_actions: Vec<PgAction>,
     /// The newest epoch that a peer was asked for.
@@ -74,7 +76,7 @@ pub struct Osd {
     /// The manager that the newest map names.
     manager: Option<BootNonce>,
     /// Groups that this OSD leads and that do not serve yet.
-    pub(crate) peering: BTreeSet<PgId>,
+    pub(crate) peering: BTreeSet<ShardedPgId>,
     pub(crate) device_work: DeviceWork,
     pub(crate) device_time: DeviceTime,
     usage: StoreUsage,
@@ -104,6 +106,7 @@ impl Osd {
             scrub_places: ScrubPlaces::new(config.scrubs_max),
             verifies: Verifies::default(),
             removed: Vec::new(),
+            local_messages: VecDeque::new(),
             pg_actions: Vec::new(),
             map_wanted: Epoch::ZERO,
             refused_messages: 0,
@@ -187,7 +190,7 @@ impl Osd {
             Event::Message { session, message } => self.receive(now, session, message, actions),
             Event::PeerReset(osd) => {
                 self.copies.forget_answers_of(now, osd);
-                let pgs: Vec<PgId> = self.groups.keys().copied().collect();
+                let pgs: Vec<ShardedPgId> = self.groups.keys().copied().collect();
                 for pg in pgs {
                     self.deliver(now, pg, PgEvent::PeerReset(osd), actions);
                 }
@@ -286,7 +289,7 @@ impl Osd {
     /// when they are told to ([`osd_pg::Checks`]).
     pub fn assert_invariants(&self) {
         for (pg, group) in &self.groups {
-            assert_eq!(*pg, group.pg.info().pg, "a group is kept under its own id");
+            assert_eq!(*pg, group.pg.sharded_id(), "a group is kept under its own id");
             if let Some(at) = group.deadline {
                 assert!(self.timers.contains(&(at, *pg)), "a group that wants to be woken has a timer");
             }
@@ -294,6 +297,10 @@ impl Osd {
     }
 
     pub(crate) fn send(&mut self, to: OsdId, message: Message, actions: &mut Vec<Action>) {
+        let message = match message {
+            Message::Pg(message) if to == self.config.whoami => return self.local_messages.push_back(*message),
+            message => message,
+        };
         // To an OSD that is down nothing is sent: the map that says so has told every group, or will.
         let Some((address, nonce)) = self.peer_address(to) else { return };
         actions.push(Action::Send { to, address, nonce, message });
@@ -309,7 +316,7 @@ impl Osd {
     pub(crate) fn commit(
         &mut self,
         now: Time,
-        pg: PgId,
+        pg: ShardedPgId,
         ticket: Ticket,
         change: Transaction,
         whose: CommitFor,
@@ -389,7 +396,7 @@ impl Osd {
         self.copies.note_map(now, map);
         let whoami = self.config.whoami;
         let groups = &self.groups;
-        let leads = |pg: PgId| groups.get(&pg).is_some_and(|group| group.pg.is_primary());
+        let leads = |pg: PgId| primary_shard(groups, pg).is_some();
         self.requests.note_map(map.map(), whoami, leads);
         let mut watch = self.partners(map);
         watch.extend(self.peers.range(OsdId(whoami.0.saturating_add(1))..).take(NEIGHBOURS).map(|(osd, _)| *osd));
@@ -431,7 +438,7 @@ impl Osd {
         self.sessions.remove(&session);
         self.gate.forget_session(session);
         self.verifies.forget_session(session);
-        let pgs: Vec<PgId> = self.groups.keys().copied().collect();
+        let pgs: Vec<ShardedPgId> = self.groups.keys().copied().collect();
         for pg in pgs {
             self.deliver(now, pg, PgEvent::SessionClosed(session), actions);
         }
@@ -583,7 +590,7 @@ impl Osd {
             return;
         }
         self.fullness = fullness;
-        let pgs: Vec<PgId> = self.groups.keys().copied().collect();
+        let pgs: Vec<ShardedPgId> = self.groups.keys().copied().collect();
         for pg in pgs {
             self.deliver(now, pg, PgEvent::Fullness(fullness), actions);
         }

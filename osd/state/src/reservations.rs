@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use osd_pg::RecoverySide;
-use types::PgId;
+use types::ShardedPgId;
 use wire::Urgency;
 
 const SIDES: [RecoverySide; 2] = [RecoverySide::Leading, RecoverySide::Receiving];
@@ -22,9 +22,9 @@ pub(crate) struct Reservations {
 
 #[derive(Debug, Default)]
 struct Side {
-    held: BTreeSet<PgId>,
+    held: BTreeSet<ShardedPgId>,
     /// How urgent it is, and the count of those who asked before.
-    waiting: BTreeMap<PgId, (Urgency, u64)>,
+    waiting: BTreeMap<ShardedPgId, (Urgency, u64)>,
     asked: u64,
 }
 
@@ -48,33 +48,33 @@ impl Reservations {
     }
 
     /// Asks for a place, or says how urgent it is by now. A holder that asks is told again by `grant`.
-    pub fn request(&mut self, side: RecoverySide, pg: PgId, urgency: Urgency) {
+    pub fn request(&mut self, side: RecoverySide, pg: ShardedPgId, urgency: Urgency) {
         let side = self.side(side);
         side.asked += 1;
         side.waiting.entry(pg).or_insert((urgency, side.asked)).0 = urgency;
     }
 
     /// Gives a place back, or stops waiting.
-    pub fn release(&mut self, side: RecoverySide, pg: PgId) {
+    pub fn release(&mut self, side: RecoverySide, pg: ShardedPgId) {
         let side = self.side(side);
         side.held.remove(&pg);
         side.waiting.remove(&pg);
     }
 
     /// The group is gone.
-    pub fn forget(&mut self, pg: PgId) {
+    pub fn forget(&mut self, pg: ShardedPgId) {
         SIDES.into_iter().for_each(|side| self.release(side, pg));
     }
 
     /// The next one that has a place now.
-    pub fn grant(&mut self) -> Option<(RecoverySide, PgId)> {
+    pub fn grant(&mut self) -> Option<(RecoverySide, ShardedPgId)> {
         let places_max = self.places_max;
         SIDES.into_iter().find_map(|side| Some((side, self.side(side).grant(places_max)?)))
     }
 }
 
 impl Side {
-    fn grant(&mut self, places_max: usize) -> Option<PgId> {
+    fn grant(&mut self, places_max: usize) -> Option<ShardedPgId> {
         // This is asked after every event of the OSD, while most groups may wait: they are looked at only for a free place.
         let told_again = self.held.iter().find(|pg| self.waiting.contains_key(pg)).copied();
         let next = || {
@@ -98,8 +98,8 @@ mod tests {
 
     use super::*;
 
-    fn pg(seed: u32) -> PgId {
-        PgId { pool: PoolId(1), seed }
+    fn pg(seed: u32) -> ShardedPgId {
+        ShardedPgId::from(types::PgId { pool: PoolId(1), seed })
     }
 
     #[test]

@@ -6,14 +6,14 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use osd_pg::ScrubPlace;
-use types::PgId;
+use types::ShardedPgId;
 
 /// Who has a place, and who has not been answered.
 #[derive(Debug)]
 pub(crate) struct ScrubPlaces {
     places_max: usize,
-    held: BTreeSet<PgId>,
-    asked: VecDeque<PgId>,
+    held: BTreeSet<ShardedPgId>,
+    asked: VecDeque<ShardedPgId>,
 }
 
 impl ScrubPlaces {
@@ -29,18 +29,18 @@ impl ScrubPlaces {
     }
 
     /// Asks for a place; the answer comes before the event ends.
-    pub fn request(&mut self, pg: PgId) {
+    pub fn request(&mut self, pg: ShardedPgId) {
         self.asked.push_back(pg);
     }
 
     /// Gives a place back.
-    pub fn release(&mut self, pg: PgId) {
+    pub fn release(&mut self, pg: ShardedPgId) {
         self.held.remove(&pg);
         self.asked.retain(|asked| *asked != pg);
     }
 
     /// The next answer.
-    pub fn answer(&mut self) -> Option<(PgId, ScrubPlace)> {
+    pub fn answer(&mut self) -> Option<(ShardedPgId, ScrubPlace)> {
         let pg = self.asked.pop_front()?;
         if self.held.contains(&pg) || self.held.len() < self.places_max {
             self.held.insert(pg);
@@ -58,7 +58,7 @@ mod tests {
 
     #[test]
     fn places_are_bounded_and_nobody_waits() {
-        let pg = |seed| PgId { pool: PoolId(1), seed };
+        let pg = |seed| ShardedPgId::from(types::PgId { pool: PoolId(1), seed });
         let mut places = ScrubPlaces::new(2);
         for seed in [0, 1, 2, 0] {
             places.request(pg(seed));

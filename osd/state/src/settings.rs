@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use map::{ConfigOption, Configuration, EffectiveSettings, PublishedMap};
 use osd_pg::Event as PgEvent;
-use types::{PgId, Time};
+use types::{ShardedPgId, Time};
 
 use crate::{Action, RecoveryGoals, osd::Osd};
 
@@ -46,7 +46,7 @@ impl Osd {
         self.config.recovery = RecoveryGoals::chosen(&effective);
         self.device_time.set_goals(self.config.recovery);
         let effective = Arc::new(effective);
-        let pgs: Vec<PgId> = self.groups.keys().copied().collect();
+        let pgs: Vec<ShardedPgId> = self.groups.keys().copied().collect();
         for pg in pgs {
             self.deliver(now, pg, PgEvent::Settings(effective.clone()), actions);
         }

@@ -12,7 +12,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use bytes::Bytes;
 use map::PublishedMap;
 use osd_pg::StoredPg;
-use types::{Epoch, Error, PgId, Result};
+use types::{Epoch, Error, Result, ShardedPgId};
 
 use crate::map_gate::MapGate;
 
@@ -28,7 +28,7 @@ pub fn map_key_range() -> &'static [u8] {
 }
 
 /// The key that remembers a placement group.
-pub fn pg_key(pg: PgId) -> Vec<u8> {
+pub fn pg_key(pg: ShardedPgId) -> Vec<u8> {
     format!("pg/{pg}").into_bytes()
 }
 
@@ -50,12 +50,12 @@ pub(crate) fn increment_key(epoch: Epoch) -> Vec<u8> {
 pub struct StoredOsd {
     pub(crate) full_maps: BTreeMap<Epoch, Bytes>,
     pub(crate) increments: BTreeMap<Epoch, Bytes>,
-    pub(crate) pgs: Vec<(PgId, StoredPg)>,
+    pub(crate) pgs: Vec<(ShardedPgId, StoredPg)>,
 }
 
 impl StoredOsd {
     /// From the listing of the keys under [`map_key_range`] and the placement groups read one by one.
-    pub fn new(map_entries: Vec<(Vec<u8>, Bytes)>, pgs: Vec<(PgId, StoredPg)>) -> Result<Self> {
+    pub fn new(map_entries: Vec<(Vec<u8>, Bytes)>, pgs: Vec<(ShardedPgId, StoredPg)>) -> Result<Self> {
         let mut stored = Self { pgs, ..Self::default() };
         for (key, value) in map_entries {
             let text = String::from_utf8_lossy(&key).into_owned();
@@ -84,7 +84,7 @@ impl StoredOsd {
     }
 
     /// The placement group that a key names.
-    pub fn pg_of_key(key: &[u8]) -> Result<PgId> {
+    pub fn pg_of_key(key: &[u8]) -> Result<ShardedPgId> {
         std::str::from_utf8(key)
             .ok()
             .and_then(|text| text.strip_prefix("pg/"))

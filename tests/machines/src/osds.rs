@@ -745,8 +745,12 @@ fn read_stored(store: &FaultyStore) -> StoredOsd {
     let keys = store.list_config(PG_KEY_PREFIX).expect("a reopened store answers");
     let pgs = keys.into_iter().map(|(key, _)| {
         let pg = StoredOsd::pg_of_key(&key).expect("the OSD wrote this key");
-        let read =
-            StoreRead::Omap { object: ObjectId::pg_meta(pg), after: vec![], prefix: vec![], keys_max: usize::MAX };
+        let read = StoreRead::Omap {
+            object: ObjectId::pg_meta(pg.stored()),
+            after: vec![],
+            prefix: vec![],
+            keys_max: usize::MAX,
+        };
         let Ok(StoreReadResult::Omap(page)) = store.read(&read) else { panic!("an omap is read as an omap") };
         (pg, StoredPg::decode(page.entries).expect("what the group wrote can be read"))
     });

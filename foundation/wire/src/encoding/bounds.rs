@@ -337,6 +337,10 @@ pub(super) fn check_pg_body(body: &PgBody) -> Result<()> {
     }
 }
 
+pub(super) fn check_shard_read(read: &crate::ShardRead) -> Result<()> {
+    check_object_end(read.extent.offset, read.extent.length)
+}
+
 pub(super) fn check_verify_request(request: &VerifyRequest) -> Result<()> {
     bound_page("number of objects asked for", request.objects_max, limits::SCAN_PAGE_OBJECTS)
 }

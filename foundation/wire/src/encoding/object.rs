@@ -103,6 +103,24 @@ impl Record for ObjectId {
 record_field!(ObjectId);
 impl Listed for ObjectId {}
 
+/// Left out for a whole copy, so that messages of replicated pools do not carry it.
+impl Field for ShardId {
+    fn put(&self, tag: u32, out: &mut Encoder) {
+        if *self != Self::WHOLE {
+            out.integer(tag, zigzag(self.0));
+        }
+    }
+
+    fn take(slot: &mut Option<Self>, wire: WireType, input: &mut Decoder<'_>) -> Result<()> {
+        *slot = Some(Self(unzigzag(input.integer(wire)?)?));
+        Ok(())
+    }
+
+    fn absent() -> Option<Self> {
+        Some(Self::WHOLE)
+    }
+}
+
 /// 0, -1, 1, -2, … become 0, 1, 2, 3, …
 fn zigzag(value: i8) -> u64 {
     let value = i64::from(value);

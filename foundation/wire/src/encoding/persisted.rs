@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     InconsistentObject, LogEntry, MissingObject, ObjectInfo, PastInterval, PgHistory, PgInfo, RequestOutcome,
-    ScrubRecord,
+    ScrubRecord, Undo,
 };
 
 /// A list of intervals as one value.
@@ -39,6 +39,7 @@ const REQUEST_OUTCOME: (u8, u8) = (1, 1);
 const PAST_INTERVALS: (u8, u8) = (1, 1);
 const MISSING_OBJECT: (u8, u8) = (1, 1);
 const SCRUB_RECORD: (u8, u8) = (1, 1);
+const UNDO: (u8, u8) = (1, 1);
 const INCONSISTENT_OBJECT: (u8, u8) = (1, 1);
 
 fn encode((version, oldest_reader): (u8, u8), capacity: usize, value: &impl Record) -> Bytes {
@@ -80,6 +81,7 @@ persisted! {
     MissingObject MISSING_OBJECT 32 "missing object" encode_missing_object decode_missing_object;
     ScrubRecord SCRUB_RECORD 96 "record of scrubs" encode_scrub_record decode_scrub_record;
     InconsistentObject INCONSISTENT_OBJECT 256 "inconsistent object" encode_inconsistent_object decode_inconsistent_object;
+    Undo UNDO 384 "undo record" encode_undo decode_undo;
 }
 
 /// The bytes of a stored list of past intervals.

@@ -2,7 +2,7 @@
 
 use super::{
     bounds::{
-        check_backfill_page, check_changed_part, check_pg_body, check_push_chunk, check_verify_page,
+        check_backfill_page, check_changed_part, check_pg_body, check_push_chunk, check_shard_read, check_verify_page,
         check_verify_request,
     },
     field::{choice, enumeration, newtype, record},
@@ -10,7 +10,7 @@ use super::{
 use crate::{
     ActivatePg, BackfillPage, ChangedPart, Fullness, LogEntry, LogEntryKind, MissingObject, ObjectDigest, ObjectInfo,
     Overlap, PastInterval, PgBody, PgHistory, PgInfo, PgLogSlice, PgMessage, PushChunk, PushSource, Replicate,
-    RequestOutcome, Urgency, VerifyPage, VerifyRequest,
+    RequestOutcome, ShardRead, ShardReply, Undo, Urgency, VerifyPage, VerifyRequest,
 };
 
 record!(ObjectInfo {
@@ -60,17 +60,20 @@ record!(PgHistory {
 });
 record!(PgInfo {
     1 pg, 2 last_update, 3 last_complete, 4 log_tail, 5 last_user_version, 6 backfill, 7 last_epoch_started,
-    8 last_interval_started, 9 objects, 10 bytes, 11 history,
+    8 last_interval_started, 9 objects, 10 bytes, 11 history, 12 commit_floor,
 });
-record!(PastInterval { 1 first, 2 last, 3 up, 4 acting, 5 primary, 6 maybe_wrote });
+record!(PastInterval { 1 first, 2 last, 3 up, 4 acting, 5 primary, 6 maybe_wrote, 7 read_only });
 record!(MissingObject { 1 need, 2 have, 3 deleted });
 
-record!(PgMessage { 1 pg, 2 epoch, 3 interval, 4 body });
+record!(PgMessage { 1 pg, 2 epoch, 3 interval, 4 body, 5 from_shard, 6 to_shard });
+record!(Undo { 1 version, 2 object, 3 restore, 4 stash });
+record!(ShardRead { 1 number, 2 object, 3 version, 4 extent, 5 extents_only } check check_shard_read);
+choice!(ShardReply { 1 Data(1 data), 2 Extents(1 extents), 3 Absent, 4 Damaged });
 record!(PgLogSlice { 1 tail, 2 entries, 3 requests });
 record!(ActivatePg { 1 info, 2 log, 3 past_intervals, 4 backfill });
 record!(Replicate {
-    1 version, 2 previous, 3 entries, 4 transaction, 5 trim_to, 6 committed_to, 7 lowest_open, 8 objects,
-    9 bytes,
+    1 version, 2 previous, 3 entries, 4 transaction, 5 trim_to, 6 committed_to, 7 lowest_open, 8 objects, 9 bytes,
+    10 undo,
 });
 enumeration!(PushSource { 1 Recovery, 2 Backfill });
 newtype!(Urgency);
@@ -112,14 +115,19 @@ choice!(PgBody {
     61 ScrubReserved { 1 granted },
     62 ScrubRelease,
     63 ScrubChunk { 1 number, 2 begin, 3 end, 4 depth },
-    64 ScrubDigests { 1 number, 2 end, 3 objects },
+    64 ScrubDigests { 1 number, 2 end, 3 objects, 4 parity_digests },
     65 ScrubMark { 1 object, 2 version, 3 deleted },
     66 ScrubMarked { 1 object, 2 version, 3 taken },
     67 ScrubNote(1 record),
     80 PushChanges(1 changed),
     81 ChangesUnusable { 1 object, 2 version },
+    90 ShardRead(1 read),
+    91 ShardReply { 1 number, 2 reply },
+    92 Rewind(1 log),
 } check check_pg_body);
 
-record!(VerifyRequest { 1 sequence, 2 epoch, 3 pg, 4 begin, 5 objects_max } check check_verify_request);
+record!(VerifyRequest { 1 sequence, 2 epoch, 3 pg, 4 begin, 5 objects_max, 6 shard } check check_verify_request);
 record!(ObjectDigest { 1 object, 2 version, 3 size, 4 data_crc, 5 xattrs_crc, 6 omap_crc, 7 damage });
-record!(VerifyPage { 1 sequence, 2 last_update, 3 present, 4 objects, 5 next, 80 refusal } check check_verify_page);
+record!(VerifyPage {
+    1 sequence, 2 last_update, 3 present, 4 objects, 5 next, 6 parity_digests, 80 refusal,
+} check check_verify_page);

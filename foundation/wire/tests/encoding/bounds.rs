@@ -220,6 +220,7 @@ fn both_sides_of_every_bound_between_members() {
             lowest_open: 0,
             objects: 0,
             bytes: 0,
+            undo: Vec::new(),
         })))
     };
     let object = samples::object_id;

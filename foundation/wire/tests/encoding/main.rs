@@ -163,6 +163,7 @@ fn bytes_of_persisted_values_are_fixed() {
         ("object_info", hex(encode_object_info(&samples::object_info()))),
         ("log_entry", hex(encode_log_entry(&samples::log_entry()))),
         ("log_entry failed", hex(encode_log_entry(&samples::failed_entry()))),
+        ("undo", hex(wire::encode_undo(&samples::undo()))),
         ("pg_info", hex(encode_pg_info(&samples::info()))),
         ("history", hex(encode_history(&samples::history()))),
         ("request_outcome", hex(encode_request_outcome(&samples::request_outcome()))),
@@ -185,6 +186,7 @@ fn bytes_of_persisted_values_are_fixed() {
     check_persisted(&golden, "log_entry failed", &samples::failed_entry(), decode_log_entry);
     check_persisted(&golden, "log_bundle", &bundled, decode_log_bundle);
     assert_eq!(decode_log_bundle(&from_hexadecimal(&golden["log_entry"])), Ok(vec![samples::log_entry()]));
+    check_persisted(&golden, "undo", &samples::undo(), wire::decode_undo);
     check_persisted(&golden, "pg_info", &samples::info(), decode_pg_info);
     check_persisted(&golden, "history", &samples::history(), decode_history);
     check_persisted(&golden, "request_outcome", &samples::request_outcome(), decode_request_outcome);

@@ -154,6 +154,7 @@ pub fn info() -> PgInfo {
         objects: 1000,
         bytes: 4_096_000,
         history: history(),
+        commit_floor: None,
     }
 }
 
@@ -177,6 +178,7 @@ pub fn past_intervals() -> Vec<PastInterval> {
             acting: vec![None],
             primary: Some(OsdId(0)),
             maybe_wrote: true,
+            read_only: false,
         },
         PastInterval {
             first: Epoch(10),
@@ -185,6 +187,7 @@ pub fn past_intervals() -> Vec<PastInterval> {
             acting: Vec::new(),
             primary: None,
             maybe_wrote: false,
+            read_only: false,
         },
     ]
 }
@@ -395,7 +398,14 @@ pub fn changed_part() -> ChangedPart {
 }
 
 pub fn pg_message(body: PgBody) -> Message {
-    Message::Pg(Box::new(PgMessage { pg: pg(), epoch: Epoch(17), interval: Epoch(15), body }))
+    Message::Pg(Box::new(PgMessage {
+        pg: pg(),
+        epoch: Epoch(17),
+        interval: Epoch(15),
+        body,
+        from_shard: ShardId::WHOLE,
+        to_shard: ShardId::WHOLE,
+    }))
 }
 
 fn pg_bodies() -> Vec<(&'static str, PgBody)> {
@@ -427,6 +437,7 @@ fn pg_bodies() -> Vec<(&'static str, PgBody)> {
                 lowest_open: 90,
                 objects: 3,
                 bytes: 70_000,
+                undo: Vec::new(),
             })),
         ),
         (
@@ -445,6 +456,7 @@ fn pg_bodies() -> Vec<(&'static str, PgBody)> {
                 lowest_open: 90,
                 objects: 3,
                 bytes: 70_000,
+                undo: Vec::new(),
             })),
         ),
         ("replicated", PgBody::Replicated { version: version(10) }),
@@ -510,7 +522,10 @@ fn pg_bodies() -> Vec<(&'static str, PgBody)> {
             "scrub_chunk",
             PgBody::ScrubChunk { number: 7, begin: Cursor::Start, end: Cursor::End, depth: ScrubDepth::Metadata },
         ),
-        ("scrub_digests", PgBody::ScrubDigests { number: 7, end: Cursor::End, objects: vec![digest()] }),
+        (
+            "scrub_digests",
+            PgBody::ScrubDigests { number: 7, end: Cursor::End, objects: vec![digest()], parity_digests: Vec::new() },
+        ),
         ("scrub_mark", PgBody::ScrubMark { object: object_id(), version: version(10), deleted: true }),
         ("scrub_marked", PgBody::ScrubMarked { object: object_id(), version: version(10), taken: true }),
         ("scrub_note", PgBody::ScrubNote(scrub_record())),
@@ -635,6 +650,7 @@ pub fn messages() -> Vec<(String, Message)> {
                 pg: pg(),
                 begin: Cursor::Start,
                 objects_max: 256,
+                shard: ShardId::WHOLE,
             })),
         ),
         (
@@ -646,10 +662,70 @@ pub fn messages() -> Vec<(String, Message)> {
                 objects: vec![digest()],
                 next: Some(Cursor::Before(shard_id())),
                 refusal: None,
+                parity_digests: Vec::new(),
             })),
         ),
     ]);
+    all.extend(shard_bodies().into_iter().map(|(name, body)| {
+        let (from_shard, to_shard) = (ShardId(0), ShardId(3));
+        let message = PgMessage { pg: pg(), epoch: Epoch(17), interval: Epoch(15), body, from_shard, to_shard };
+        (format!("shard {name}"), Message::Pg(Box::new(message)))
+    }));
     all
+}
+
+pub fn undo() -> wire::Undo {
+    let restore = Transaction::of(vec![StoreOp::Truncate { object: object_id(), size: 5000 }]);
+    wire::Undo { version: version(10), object: object_id(), restore, stash: Some(ObjectId::pg_meta(pg())) }
+}
+
+/// The messages that only erasure-coded PGs send.
+fn shard_bodies() -> Vec<(&'static str, PgBody)> {
+    use wire::{ShardRead, ShardReply};
+    let extent = Extent { offset: 4096, length: 8192 };
+    let reply = |reply| PgBody::ShardReply { number: 7, reply };
+    let write = Replicate {
+        version: version(10),
+        previous: version(9),
+        entries: vec![Arc::new(log_entry())],
+        transaction: Transaction::new(),
+        trim_to: version(1),
+        committed_to: version(8),
+        lowest_open: 90,
+        objects: 3,
+        bytes: 70_000,
+        undo: vec![undo()],
+    };
+    let info = PgInfo { commit_floor: Some(version(8)), ..info() };
+    let past_intervals = past_intervals().into_iter().map(|past| PastInterval { read_only: true, ..past }).collect();
+    vec![
+        ("info", PgBody::Info { info, past_intervals, lease_remaining: Duration::ZERO }),
+        ("replicate", PgBody::Replicate(Arc::new(write))),
+        (
+            "read",
+            PgBody::ShardRead(ShardRead {
+                number: 7,
+                object: object_id(),
+                version: version(10),
+                extent,
+                extents_only: true,
+            }),
+        ),
+        ("data", reply(ShardReply::Data(small("data")))),
+        ("extents", reply(ShardReply::Extents(vec![extent]))),
+        ("absent", reply(ShardReply::Absent)),
+        ("damaged", reply(ShardReply::Damaged)),
+        ("rewind", PgBody::Rewind(PgLogSlice { tail: version(9), entries: Vec::new(), requests: Vec::new() })),
+        (
+            "digests",
+            PgBody::ScrubDigests {
+                number: 7,
+                end: Cursor::End,
+                objects: vec![digest()],
+                parity_digests: vec![vec![7; 16]],
+            },
+        ),
+    ]
 }
 
 pub fn command(prefix: String, value: String) -> ControlRequest {

@@ -16,17 +16,19 @@ fn past(first: u32, last: u32, acting: &[u32], maybe_wrote: bool) -> PastInterva
         acting: osds(acting),
         primary: acting.first().map(|number| OsdId(*number)),
         maybe_wrote,
+        read_only: false,
     }
 }
 
 fn present(since: u32, acting: &[u32]) -> Interval {
     Interval {
-        members: acting.iter().copied().map(OsdId).collect(),
+        shards: None,
+        members: acting.iter().map(|number| OsdId(*number).into()).collect(),
         since: Epoch(since),
         up: osds(acting),
         acting: osds(acting),
-        primary: acting.first().map(|number| OsdId(*number)),
-        up_primary: acting.first().map(|number| OsdId(*number)),
+        primary: acting.first().map(|number| OsdId(*number).into()),
+        up_primary: acting.first().map(|number| OsdId(*number).into()),
         size: 3,
         min_size: 2,
         range: PgRange::of(PgId { pool: PoolId(1), seed: 0 }, 1),
@@ -102,7 +104,11 @@ fn an_activated_copy_speaks_for_the_intervals_before_its_own_and_for_no_other() 
     };
     assert_eq!(prior(&[3], 9).blocked_by, [0, 1, 2].map(OsdId).into());
     assert_eq!(prior(&[3], 10).blocked_by, [OsdId(2)].into());
-    assert_eq!(prior(&[1, 3], 10).probe, [1, 3].map(OsdId).into(), "it may have objects that the copy lacks");
+    assert_eq!(
+        prior(&[1, 3], 10).probe,
+        [1, 3].map(|osd| OsdId(osd).into()).into(),
+        "it may have objects that the copy lacks"
+    );
 }
 
 #[test]

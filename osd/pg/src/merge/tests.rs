@@ -39,7 +39,7 @@ fn copy(seed: u32, entries: Vec<LogEntry>) -> Pg {
     let map = map::ClusterMap::first(ClusterId(Uuid([1; 16])), monitors, 0).and_then(PublishedMap::new);
     let map = map.expect("a first map is sound");
     let now = Time::from_milliseconds(1_000);
-    let mut copy = Pg::bare(PgConfig::new(OsdId(0)), pg(seed), map, wire::PgInfo::empty(pg(seed)), now, now);
+    let mut copy = Pg::bare(PgConfig::new(OsdId(0)), pg(seed).into(), map, wire::PgInfo::empty(pg(seed)), now, now);
     copy.log = crate::log::PgLog::new(LogVersion::ZERO, entries);
     copy.info.backfill = Cursor::End;
     copy

@@ -1,14 +1,14 @@
 //! The primary gives everybody the authoritative log and begins to serve once all have it on disk.
 
 use types::{
-    Cursor, Epoch, LogVersion, OsdId,
+    Cursor, Epoch, LogVersion,
     simulation::{Bug, planted},
 };
 use wire::{ActivatePg, MissingSet, PgBody, PgInfo};
 
 use super::{Stage, authority::is_reached};
 use crate::{
-    Action,
+    Action, PeerId,
     pg::{Pending, Pg},
     turn::Turn,
 };
@@ -62,7 +62,7 @@ impl Pg {
         }
     }
 
-    fn order_activation(&mut self, osd: OsdId, turn: &mut Turn<'_>) {
+    fn order_activation(&mut self, osd: PeerId, turn: &mut Turn<'_>) {
         let Some(peer) = self.peers.get(&osd) else { return };
         let backfill = self.scan_start(&peer.info);
         // Whole even for a copy that is filled from the start: should this history be overruled, the entries tell what to undo,
@@ -80,14 +80,14 @@ impl Pg {
         }
     }
 
-    pub(crate) fn repeat_activation(&mut self, osd: OsdId, turn: &mut Turn<'_>) {
+    pub(crate) fn repeat_activation(&mut self, osd: PeerId, turn: &mut Turn<'_>) {
         if self.peers.get(&osd).is_some_and(|peer| !peer.activated) && self.write_members().contains(&osd) {
             self.order_activation(osd, turn);
         }
     }
 
     /// A member has the log on disk.
-    pub(crate) fn hear_activated(&mut self, from: OsdId, info: PgInfo, missing: MissingSet, turn: &mut Turn<'_>) {
+    pub(crate) fn hear_activated(&mut self, from: PeerId, info: PgInfo, missing: MissingSet, turn: &mut Turn<'_>) {
         if self.peering.stage != Stage::Activating || info.last_epoch_started != self.info.last_epoch_started {
             return;
         }
@@ -109,7 +109,7 @@ impl Pg {
 
     pub(crate) fn progress_activating(&mut self, turn: &mut Turn<'_>) {
         let is_activated =
-            |osd: &OsdId| self.peers.get(osd).is_some_and(|peer| peer.activated) || planted(Bug::ActivatedWithoutAll);
+            |osd: &PeerId| self.peers.get(osd).is_some_and(|peer| peer.activated) || planted(Bug::ActivatedWithoutAll);
         if !self.peering.activation_stored || !self.write_members().iter().all(is_activated) {
             return;
         }
@@ -124,8 +124,7 @@ impl Pg {
         self.info.history.last_interval_started = self.info.last_interval_started;
         self.info_changed = true;
         self.writes.committed_to = self.log.head();
-        let acting = u32::try_from(self.interval.acting_osds().count()).unwrap_or(u32::MAX);
-        let is_enough = acting >= self.interval.min_size || planted(Bug::MinSizeIgnored);
+        let is_enough = self.interval.may_serve() || planted(Bug::MinSizeIgnored);
         self.peering.stage = if is_enough { Stage::Active } else { Stage::Peered };
         self.begin_recovery();
         self.request_leases(turn);

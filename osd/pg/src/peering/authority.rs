@@ -7,7 +7,7 @@ use types::{
 use wire::PgInfo;
 
 use super::Stage;
-use crate::{Action, pg::Pg, turn::Turn};
+use crate::{Action, PeerId, pg::Pg, turn::Turn};
 
 /// What one choice came to.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -15,7 +15,7 @@ pub enum Choice {
     /// Nobody has a whole copy of the newest history.
     Nobody,
     /// This OSD's log rules.
-    Authority(OsdId),
+    Authority(PeerId),
 }
 
 /// The epoch of the newest activation of which a whole copy tells, or that anybody knows all members to have carried out.
@@ -29,7 +29,7 @@ pub fn newest_activation<'a>(infos: impl IntoIterator<Item = &'a PgInfo>) -> Epo
 
 /// Ceph (`find_best_info`): the newest activation bounds from below what may have been acknowledged; whoever has a whole
 /// copy and took part in it has at least that. Of those: the newest update, then the longer log, then oneself.
-pub fn choose(infos: &[(OsdId, &PgInfo)], own: OsdId) -> Choice {
+pub fn choose(infos: &[(PeerId, &PgInfo)], own: PeerId) -> Choice {
     let started = newest_activation(infos.iter().map(|(_, info)| *info));
     let is_any_good = planted(Bug::LongestLogRules) || planted(Bug::OwnLogRules);
     let took_part = |info: &PgInfo| info.last_epoch_started >= started || is_any_good;
@@ -55,14 +55,14 @@ pub fn choose(infos: &[(OsdId, &PgInfo)], own: OsdId) -> Choice {
 /// set that the log reaches; then, up to the pool's size, others that it reaches. The rest of the up set is filled by
 /// scanning while these serve.
 pub fn acting_for(
-    up_primary: Option<OsdId>,
-    up: &[OsdId],
-    acting: &[OsdId],
-    others: &[OsdId],
+    up_primary: Option<PeerId>,
+    up: &[PeerId],
+    acting: &[PeerId],
+    others: &[PeerId],
     size: usize,
-    authority: OsdId,
-    reaches: impl Fn(OsdId) -> bool,
-) -> Vec<OsdId> {
+    authority: PeerId,
+    reaches: impl Fn(PeerId) -> bool,
+) -> Vec<PeerId> {
     let primary = up_primary.filter(|osd| reaches(*osd)).unwrap_or(authority);
     let mut wanted = vec![primary];
     for osd in up.iter().copied().filter(|osd| reaches(*osd)) {
@@ -87,38 +87,42 @@ pub fn is_reached(info: &PgInfo, tail: LogVersion, head: LogVersion) -> bool {
 
 impl Pg {
     /// The account of a member that has answered, or of this one.
-    pub(crate) fn info_of(&self, osd: OsdId) -> Option<&PgInfo> {
-        if osd == self.config.whoami { Some(&self.info) } else { self.peers.get(&osd).map(|peer| &peer.info) }
+    pub(crate) fn info_of(&self, osd: PeerId) -> Option<&PgInfo> {
+        if osd == self.me { Some(&self.info) } else { self.peers.get(&osd).map(|peer| &peer.info) }
     }
 
     /// The temporary acting set to ask for when that log rules, if it is another one than what acts; empty for the up set.
-    pub(crate) fn acting_wish(&self, authority: OsdId) -> Option<Vec<OsdId>> {
+    pub(crate) fn acting_wish(&self, authority: PeerId) -> Option<Vec<OsdId>> {
         let ruling = self.info_of(authority);
         let (tail, head) =
             ruling.map_or((LogVersion::ZERO, LogVersion::ZERO), |info| (info.log_tail, info.last_update));
-        let reaches = |osd: OsdId| {
+        let reaches = |osd: PeerId| {
             let reached = |info: &PgInfo| info.is_whole() && is_reached(info, tail, head);
-            osd == authority || self.map.is_up(osd) && self.info_of(osd).is_some_and(reached)
+            osd == authority || self.map.is_up(osd.osd) && self.info_of(osd).is_some_and(reached)
         };
-        let up: Vec<OsdId> = self.interval.up_osds().collect();
-        let acting: Vec<OsdId> = self.interval.acting_osds().collect();
-        let others: Vec<OsdId> = self.peers.keys().copied().collect();
+        let up: Vec<PeerId> = self.interval.up_peers().collect();
+        let acting: Vec<PeerId> = self.interval.acting_peers().collect();
+        let others: Vec<PeerId> = self.peers.keys().copied().collect();
         let size = usize::try_from(self.interval.size).unwrap_or(usize::MAX);
         let wanted = acting_for(self.interval.up_primary, &up, &acting, &others, size, authority, reaches);
         if is_same_set(&wanted, &acting, self.interval.primary) {
             return None;
         }
-        Some(if is_same_set(&wanted, &up, self.interval.up_primary) { Vec::new() } else { wanted })
+        Some(if is_same_set(&wanted, &up, self.interval.up_primary) {
+            Vec::new()
+        } else {
+            wanted.iter().map(|peer| peer.osd).collect()
+        })
     }
 
     /// Decides whose log rules and whether the acting set can serve; asks for another one when it cannot.
     pub(crate) fn choose_authority(&mut self, turn: &mut Turn<'_>) {
         self.info.last_update = self.log.head();
         self.info.log_tail = self.log.tail();
-        let infos: Vec<(OsdId, &PgInfo)> = std::iter::once((self.config.whoami, &self.info))
+        let infos: Vec<(PeerId, &PgInfo)> = std::iter::once((self.me, &self.info))
             .chain(self.peers.iter().map(|(osd, peer)| (*osd, &peer.info)))
             .collect();
-        let authority = match choose(&infos, self.config.whoami) {
+        let authority = match choose(&infos, self.me) {
             Choice::Authority(osd) => osd,
             Choice::Nobody => {
                 self.peering.stage = Stage::Incomplete;
@@ -137,7 +141,7 @@ impl Pg {
         let (head, tail) = self
             .info_of(authority)
             .map_or((LogVersion::ZERO, LogVersion::ZERO), |info| (info.last_update, info.log_tail));
-        if authority != self.config.whoami && (head, tail) != (self.log.head(), self.log.tail()) {
+        if authority != self.me && (head, tail) != (self.log.head(), self.log.tail()) {
             self.peering.log_from = Some((authority, turn.now));
             self.ask_log(authority, turn);
             self.peering.stage = Stage::GetLog;
@@ -148,7 +152,7 @@ impl Pg {
 }
 
 /// Whether these are the same OSDs under the same primary; the order of the others means nothing in a replicated pool.
-fn is_same_set(wanted: &[OsdId], set: &[OsdId], primary: Option<OsdId>) -> bool {
+fn is_same_set(wanted: &[PeerId], set: &[PeerId], primary: Option<PeerId>) -> bool {
     wanted.first().copied() == primary && wanted.len() == set.len() && wanted.iter().all(|osd| set.contains(osd))
 }
 

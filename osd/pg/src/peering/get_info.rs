@@ -3,13 +3,14 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use types::{
-    Epoch, OsdId, Time,
+    Epoch, Time,
     simulation::{Bug, planted},
 };
 use wire::{PastInterval, PgBody, PgInfo};
 
 use super::{Stage, authority::newest_activation};
 use crate::{
+    PeerId,
     interval::{Prior, Testimony, testimony},
     peer::Peer,
     pg::Pg,
@@ -37,7 +38,7 @@ impl Pg {
     /// A stray, or a member that was not asked yet, tells the primary what it has.
     pub(crate) fn announce(&mut self, turn: &mut Turn<'_>) {
         if let Some(primary) = self.interval.primary
-            && primary != self.config.whoami
+            && primary != self.me
             && self.peering.interval_stored
             && self.is_booted()
         {
@@ -45,7 +46,7 @@ impl Pg {
         }
     }
 
-    pub(crate) fn answer_info(&mut self, to: OsdId, turn: &mut Turn<'_>) {
+    pub(crate) fn answer_info(&mut self, to: PeerId, turn: &mut Turn<'_>) {
         // Before that is durable, the account waits for it: it leaves with the commit of the interval.
         if self.peering.interval_stored {
             let body = self.own_account(turn.now);
@@ -56,7 +57,7 @@ impl Pg {
     /// The primary hears an account.
     pub(crate) fn hear_info(
         &mut self,
-        from: OsdId,
+        from: PeerId,
         info: PgInfo,
         past_intervals: &[PastInterval],
         lease_remaining: Duration,
@@ -88,8 +89,8 @@ impl Pg {
         of_peers.max().unwrap_or(Epoch::ZERO).max(self.info.last_interval_started)
     }
 
-    fn testimony_of(&self, osd: OsdId, interval: &PastInterval) -> Testimony {
-        if osd == self.config.whoami {
+    fn testimony_of(&self, osd: PeerId, interval: &PastInterval) -> Testimony {
+        if osd == self.me {
             return testimony(&self.info, interval);
         }
         self.peers.get(&osd).map_or(Testimony::Awaited, |peer| testimony(&peer.info, interval))
@@ -101,12 +102,8 @@ impl Pg {
         let prior = Prior::build(&self.past, &self.interval, &self.map, started, activated, |osd, interval| {
             self.testimony_of(osd, interval)
         });
-        let unheard: BTreeSet<OsdId> = prior
-            .probe
-            .iter()
-            .copied()
-            .filter(|osd| *osd != self.config.whoami && !self.peers.contains_key(osd))
-            .collect();
+        let unheard: BTreeSet<PeerId> =
+            prior.probe.iter().copied().filter(|osd| *osd != self.me && !self.peers.contains_key(osd)).collect();
         for osd in &unheard {
             if !self.peering.queried.contains_key(osd) {
                 self.peering.queried.insert(*osd, turn.now);

@@ -1,26 +1,27 @@
 //! The primary takes over the authoritative log when its own is another one.
 
 use types::{
-    LogVersion, OsdId,
+    LogVersion,
     simulation::{Bug, planted},
 };
 use wire::{MissingSet, PgBody, PgInfo, PgLogSlice};
 
 use super::Stage;
 use crate::{
+    PeerId,
     missing::{Divergence, merge},
     pg::{Pending, Pg, remove_ops},
     turn::Turn,
 };
 
 impl Pg {
-    pub(crate) fn ask_log(&self, from: OsdId, turn: &mut Turn<'_>) {
+    pub(crate) fn ask_log(&self, from: PeerId, turn: &mut Turn<'_>) {
         // The whole log: only the entries themselves tell where the two logs part.
         self.send(from, PgBody::QueryLog { since: LogVersion::ZERO }, turn);
     }
 
     /// Asked by a primary.
-    pub(crate) fn answer_log(&mut self, from: OsdId, since: LogVersion, turn: &mut Turn<'_>) {
+    pub(crate) fn answer_log(&mut self, from: PeerId, since: LogVersion, turn: &mut Turn<'_>) {
         if !self.peering.interval_stored {
             return;
         }
@@ -33,7 +34,7 @@ impl Pg {
     /// The authoritative log has come.
     pub(crate) fn hear_log(
         &mut self,
-        from: OsdId,
+        from: PeerId,
         info: PgInfo,
         slice: &PgLogSlice,
         missing: MissingSet,

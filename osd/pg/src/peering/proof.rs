@@ -2,17 +2,17 @@
 //! earlier primaries.
 
 use types::{
-    OsdId, Time,
+    Time,
     simulation::{Bug, planted},
 };
 use wire::PastInterval;
 
 use super::Stage;
-use crate::{Action, pg::Pg, turn::Turn};
+use crate::{Action, PeerId, pg::Pg, turn::Turn};
 
 impl Pg {
     pub(crate) fn is_proven(&self) -> bool {
-        let state = self.map.osds.get(&self.config.whoami);
+        let state = self.map.osds.get(&self.me.osd);
         state.is_some_and(|state| state.up_thru >= self.interval.since || planted(Bug::ProofIgnored))
     }
 
@@ -45,21 +45,22 @@ impl Pg {
     /// that came up again since, or that is proven dead. Otherwise the grant of any one acting member bounds what it
     /// may read by.
     fn reads_of_interval_end(&self, past: &PastInterval) -> Time {
-        let Some(primary) = past.primary.filter(|osd| *osd != self.config.whoami) else { return Time::ZERO };
+        let Some(primary) = past.primary.filter(|osd| *osd != self.me.osd) else { return Time::ZERO };
         if let Some(state) = self.map.osds.get(&primary) {
-            let has_seen_the_end = state.up && (self.peers.contains_key(&primary) || state.up_from > past.last);
+            let has_seen_the_end =
+                state.up && (self.peers.keys().any(|peer| peer.osd == primary) || state.up_from > past.last);
             if has_seen_the_end || state.dead_epoch > past.last {
                 return Time::ZERO;
             }
         }
-        let grant_end = |osd: OsdId| {
-            if osd == self.config.whoami {
+        let grant_end = |osd: PeerId| {
+            if osd == self.me {
                 Some(self.leases.granted_until)
             } else {
                 self.peers.get(&osd).map(|peer| peer.earlier_grants_end)
             }
         };
-        let ends = past.acting.iter().flatten().copied().filter(|osd| *osd != primary).filter_map(grant_end);
+        let ends = self.interval.acting_in(past).filter(|peer| peer.osd != primary).filter_map(grant_end);
         ends.min().unwrap_or(self.interval_began + self.config.prior_lease)
     }
 

@@ -1,22 +1,22 @@
 //! What a member does that is told to serve.
 
 use types::{
-    Cursor, OsdId,
+    Cursor,
     simulation::{Bug, planted},
 };
 use wire::{ActivatePg, PgBody, PgInfo};
 
 use super::Stage;
 use crate::{
-    AfterCommit,
+    PeerId,
     pg::{Pending, Pg, remove_ops},
     turn::Turn,
 };
 
 impl Pg {
     /// The primary's order to serve. Carried out once for each activation; a repeat is answered again.
-    pub(crate) fn handle_activate(&mut self, from: OsdId, order: ActivatePg, turn: &mut Turn<'_>) {
-        if !self.peering.interval_stored || !self.interval.is_member(self.config.whoami) {
+    pub(crate) fn handle_activate(&mut self, from: PeerId, order: ActivatePg, turn: &mut Turn<'_>) {
+        if !self.peering.interval_stored || !self.interval.is_member(self.me) {
             return;
         }
         let epoch = order.info.last_epoch_started;
@@ -63,10 +63,9 @@ impl Pg {
         if planted(Bug::ActivationAnsweredBeforeCommit) {
             self.send(from, body.clone(), turn);
         }
-        let mut then = vec![AfterCommit::Send { to: from, message: self.message(body) }];
+        let mut then = vec![self.after_commit(from, body)];
         if self.scrub.record.number > 0 {
-            let note = self.message(PgBody::ScrubNote(self.scrub.record.clone()));
-            then.push(AfterCommit::Send { to: from, message: note });
+            then.push(self.after_commit(from, PgBody::ScrubNote(self.scrub.record.clone())));
         }
         self.commit(remove_ops(remove), Pending::Activation, then, turn);
     }

@@ -11,14 +11,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use types::{
-    Cursor, LogVersion, ObjectId, OsdId, Time,
+    Cursor, LogVersion, ObjectId, Time,
     simulation::{Bug, planted},
 };
 use wire::{BackfillPage, LogEntry, LogEntryKind, PgBody, PushSource};
 
 use super::ScanOwner;
 use crate::{
-    AfterCommit, WorkClass,
+    PeerId, WorkClass,
     missing::Missing,
     pg::{Pending, Pg},
     snapshots::before_name,
@@ -186,7 +186,7 @@ impl Pg {
     }
 
     /// Goes on with a target as far as pages and places for objects allow.
-    pub(crate) fn advance_backfill(&mut self, target: OsdId, turn: &mut Turn<'_>) {
+    pub(crate) fn advance_backfill(&mut self, target: PeerId, turn: &mut Turn<'_>) {
         self.push_held(target, turn);
         self.push_again(target, turn);
         loop {
@@ -208,7 +208,7 @@ impl Pg {
     }
 
     /// What the scan has passed and is missing here cannot be compared.
-    fn hold_missing(&mut self, target: OsdId) {
+    fn hold_missing(&mut self, target: PeerId) {
         let Some(backfill) = self.recovery.backfills.get_mut(&target) else { return };
         let (passed, told) = (&backfill.passed, &backfill.told);
         let missing = self.missing.objects().keys().filter(|object| passed.is_past(object) && !told.is_past(object));
@@ -216,7 +216,7 @@ impl Pg {
     }
 
     /// What was held and is no longer missing here follows now.
-    fn push_held(&mut self, target: OsdId, turn: &mut Turn<'_>) {
+    fn push_held(&mut self, target: PeerId, turn: &mut Turn<'_>) {
         let Some(backfill) = self.recovery.backfills.get_mut(&target) else { return };
         let found: Vec<ObjectId> = backfill.held.extract_if(.., |object| !self.missing.contains(object)).collect();
         backfill.in_flight.extend(found.iter().cloned());
@@ -226,7 +226,7 @@ impl Pg {
     }
 
     /// What was on its way when the copy here was found damaged; a good one is in its place now.
-    fn push_again(&mut self, target: OsdId, turn: &mut Turn<'_>) {
+    fn push_again(&mut self, target: PeerId, turn: &mut Turn<'_>) {
         let Some(backfill) = self.recovery.backfills.get(&target) else { return };
         let is_pushed = |object: &&ObjectId| self.recovery.pushes.contains_key(&((*object).clone(), target));
         let halted: Vec<ObjectId> = backfill.in_flight.iter().filter(|object| !is_pushed(object)).cloned().collect();
@@ -235,7 +235,7 @@ impl Pg {
         }
     }
 
-    fn want_pages(&mut self, target: OsdId, turn: &mut Turn<'_>) {
+    fn want_pages(&mut self, target: PeerId, turn: &mut Turn<'_>) {
         let Some(backfill) = self.recovery.backfills.get_mut(&target) else { return };
         if backfill.passed == Cursor::End {
             return;
@@ -258,12 +258,12 @@ impl Pg {
         }
     }
 
-    fn ask_scan(&self, target: OsdId, begin: Cursor, turn: &mut Turn<'_>) {
+    fn ask_scan(&self, target: PeerId, begin: Cursor, turn: &mut Turn<'_>) {
         let objects_max = u32::try_from(self.config.scan_page_objects).unwrap_or(u32::MAX);
         self.send(target, PgBody::BackfillScan { begin, objects_max }, turn);
     }
 
-    fn next_step(&mut self, target: OsdId) -> Step {
+    fn next_step(&mut self, target: PeerId) -> Step {
         let limit = self.config.recovery_objects_in_flight;
         let Some(backfill) = self.recovery.backfills.get_mut(&target) else { return Step::Wait };
         if backfill.in_flight.len() >= limit || backfill.passed == Cursor::End {
@@ -295,7 +295,7 @@ impl Pg {
 
     fn compare(
         &mut self,
-        target: OsdId,
+        target: PeerId,
         object: &ObjectId,
         own: Option<LogVersion>,
         theirs: Option<LogVersion>,
@@ -312,7 +312,7 @@ impl Pg {
         self.begin_push(object, target, PushSource::Backfill, removes, turn);
     }
 
-    pub(crate) fn take_own_page(&mut self, target: OsdId, objects: Vec<(ObjectId, LogVersion)>, end: Cursor) {
+    pub(crate) fn take_own_page(&mut self, target: PeerId, objects: Vec<(ObjectId, LogVersion)>, end: Cursor) {
         let Some(backfill) = self.recovery.backfills.get_mut(&target) else { return };
         let Some(changed) = backfill.own_listing.take() else { return };
         if std::mem::take(&mut backfill.own_listing_void) {
@@ -337,7 +337,7 @@ impl Pg {
     }
 
     /// The target's page.
-    pub(crate) fn hear_scanned(&mut self, from: OsdId, page: BackfillPage) {
+    pub(crate) fn hear_scanned(&mut self, from: PeerId, page: BackfillPage) {
         let Some(backfill) = self.recovery.backfills.get_mut(&from) else { return };
         if backfill.asked.as_ref().is_some_and(|(begin, _)| *begin == page.begin) {
             backfill.asked = None;
@@ -345,7 +345,7 @@ impl Pg {
         }
     }
 
-    fn tell_progress(&mut self, target: OsdId, turn: &mut Turn<'_>) {
+    fn tell_progress(&mut self, target: PeerId, turn: &mut Turn<'_>) {
         let Some(backfill) = self.recovery.backfills.get_mut(&target) else { return };
         let good_to = backfill.good_to();
         let is_due = backfill.passed == Cursor::End || backfill.since_told >= OBJECTS_PER_CURSOR;
@@ -356,7 +356,7 @@ impl Pg {
         }
     }
 
-    fn say_progress(&mut self, target: OsdId, turn: &mut Turn<'_>) {
+    fn say_progress(&mut self, target: PeerId, turn: &mut Turn<'_>) {
         let Some(backfill) = self.recovery.backfills.get_mut(&target) else { return };
         backfill.told_at = turn.now;
         let cursor = backfill.told.clone();
@@ -365,7 +365,7 @@ impl Pg {
     }
 
     /// The target has stored its cursor.
-    pub(crate) fn hear_progressed(&mut self, from: OsdId, cursor: &Cursor) {
+    pub(crate) fn hear_progressed(&mut self, from: PeerId, cursor: &Cursor) {
         let Some(backfill) = self.recovery.backfills.get_mut(&from) else { return };
         if *cursor > backfill.told || *cursor <= backfill.stored {
             return;
@@ -380,7 +380,7 @@ impl Pg {
     }
 
     /// On the target: the copy is good up to here.
-    pub(crate) fn handle_backfill_progress(&mut self, from: OsdId, cursor: Cursor, turn: &mut Turn<'_>) {
+    pub(crate) fn handle_backfill_progress(&mut self, from: PeerId, cursor: Cursor, turn: &mut Turn<'_>) {
         if !self.peering.is_replica() || !self.peering.activation_stored {
             return;
         }
@@ -389,12 +389,12 @@ impl Pg {
             self.info_changed = true;
         }
         let body = PgBody::BackfillProgressed { cursor: self.info.backfill.clone() };
-        let then = vec![AfterCommit::Send { to: from, message: self.message(body) }];
+        let then = vec![self.after_commit(from, body)];
         self.commit(types::Transaction::new(), Pending::Logged(self.log.head()), then, turn);
     }
 
     /// Sends again what the target has not answered for this long.
-    pub(crate) fn repeat_backfill(&mut self, target: OsdId, sent_before: Time, turn: &mut Turn<'_>) {
+    pub(crate) fn repeat_backfill(&mut self, target: PeerId, sent_before: Time, turn: &mut Turn<'_>) {
         let Some(backfill) = self.recovery.backfills.get_mut(&target) else { return };
         if let Some((begin, asked_at)) = &mut backfill.asked
             && *asked_at <= sent_before

@@ -1,13 +1,14 @@
 //! The primary fetches what it lacks; whoever is asked gives exactly the version asked for, or says that it cannot.
 
 use types::{
-    Epoch, LogVersion, ObjectId, OsdId, StoreReadResult,
+    Epoch, LogVersion, ObjectId, StoreReadResult,
     simulation::{Bug, planted},
 };
 use wire::{PgBody, PushSource};
 
 use super::{Difference, Position, Pull, PullRequest};
 use crate::{
+    PeerId,
     pg::{Pending, Pg},
     turn::Turn,
 };
@@ -16,14 +17,14 @@ impl Pg {
     /// Who may have the version that is missing here: members that have it by their own account, then strays that do,
     /// then anybody with a copy. What is asked for is one version, and nobody gives another; so to ask in vain costs a
     /// message. A copy that is to be filled from the start may still hold the last good version of an object.
-    pub(crate) fn source_of(&self, object: &ObjectId) -> Option<OsdId> {
+    pub(crate) fn source_of(&self, object: &ObjectId) -> Option<PeerId> {
         let need = self.missing.get(object)?.need;
         let failed = self.recovery.failed_sources.get(object);
-        let may_be_asked = |osd: &OsdId| {
+        let may_be_asked = |osd: &PeerId| {
             let has_copy = self.peers.get(osd).is_some_and(|peer| peer.info.history.epoch_created > Epoch::ZERO);
-            has_copy && self.map.is_up(*osd) && !failed.is_some_and(|failed| failed.contains(osd))
+            has_copy && self.map.is_up(osd.osd) && !failed.is_some_and(|failed| failed.contains(osd))
         };
-        let should_have = |osd: &OsdId| {
+        let should_have = |osd: &PeerId| {
             self.peers.get(osd).is_some_and(|peer| {
                 peer.info.last_update >= need
                     && !peer.missing.contains_key(object)
@@ -31,7 +32,7 @@ impl Pg {
             })
         };
         let members = self.others_acting().chain(self.backfill_targets());
-        let candidates: Vec<OsdId> = members.chain(self.peers.keys().copied()).filter(may_be_asked).collect();
+        let candidates: Vec<PeerId> = members.chain(self.peers.keys().copied()).filter(may_be_asked).collect();
         candidates.iter().find(|osd| should_have(osd)).or(candidates.first()).copied()
     }
 
@@ -74,7 +75,7 @@ impl Pg {
     #[expect(clippy::too_many_arguments, reason = "the fields of one message")]
     pub(crate) fn handle_pull(
         &mut self,
-        from: OsdId,
+        from: PeerId,
         object: ObjectId,
         version: LogVersion,
         data_offset: u64,
@@ -133,7 +134,7 @@ impl Pg {
 
     pub(crate) fn hear_pull_failed(
         &mut self,
-        from: OsdId,
+        from: PeerId,
         object: &ObjectId,
         version: LogVersion,
         turn: &mut Turn<'_>,
@@ -153,7 +154,7 @@ impl Pg {
     }
 
     /// The OSD may have what it had not before, or is gone: it is asked anew, or no longer.
-    pub(crate) fn forget_source(&mut self, osd: OsdId) {
+    pub(crate) fn forget_source(&mut self, osd: PeerId) {
         self.recovery.failed_sources.retain(|_, failed| {
             failed.remove(&osd);
             !failed.is_empty()

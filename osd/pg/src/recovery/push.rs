@@ -1,10 +1,11 @@
 //! The primary gives a member what it lacks, part by part, each read anew from the store.
 
-use types::{Error, Extent, LogVersion, ObjectId, OsdId, Result, StoreRead, StoreReadResult, XattrMap, limits};
+use types::{Error, Extent, LogVersion, ObjectId, Result, StoreRead, StoreReadResult, XattrMap, limits};
 use wire::{PgBody, PushChunk, PushSource};
 
 use super::{Position, Push};
 use crate::{
+    PeerId,
     damage::is_damaged,
     pg::{Pending, Pg},
     turn::Turn,
@@ -19,7 +20,7 @@ impl Pg {
     pub(crate) fn begin_push(
         &mut self,
         object: &ObjectId,
-        target: OsdId,
+        target: PeerId,
         source: PushSource,
         removes: Option<LogVersion>,
         turn: &mut Turn<'_>,
@@ -34,7 +35,7 @@ impl Pg {
     }
 
     /// Sends the part at the push's position.
-    pub(crate) fn send_part(&mut self, object: &ObjectId, target: OsdId, turn: &mut Turn<'_>) {
+    pub(crate) fn send_part(&mut self, object: &ObjectId, target: PeerId, turn: &mut Turn<'_>) {
         let Some(push) = self.recovery.pushes.get_mut(&(object.clone(), target)) else { return };
         push.sent_at = turn.now;
         if let Some(version) = push.removes {
@@ -56,7 +57,7 @@ impl Pg {
     pub(crate) fn continue_push(
         &mut self,
         object: &ObjectId,
-        target: OsdId,
+        target: PeerId,
         results: Vec<Result<StoreReadResult>>,
         turn: &mut Turn<'_>,
     ) {
@@ -106,7 +107,7 @@ impl Pg {
     }
 
     /// Begins the push anew, with the whole object.
-    fn push_whole(&mut self, object: &ObjectId, target: OsdId, turn: &mut Turn<'_>) {
+    fn push_whole(&mut self, object: &ObjectId, target: PeerId, turn: &mut Turn<'_>) {
         if let Some(push) = self.recovery.pushes.get_mut(&(object.clone(), target)) {
             push.difference = None;
             push.position = Position::default();
@@ -118,7 +119,7 @@ impl Pg {
     /// The member has not what the changes build upon.
     pub(crate) fn hear_changes_unusable(
         &mut self,
-        from: OsdId,
+        from: PeerId,
         object: &ObjectId,
         version: LogVersion,
         turn: &mut Turn<'_>,
@@ -133,7 +134,7 @@ impl Pg {
     #[expect(clippy::too_many_arguments, reason = "the fields of one message")]
     pub(crate) fn hear_pushed(
         &mut self,
-        from: OsdId,
+        from: PeerId,
         object: &ObjectId,
         version: LogVersion,
         data_offset: u64,
@@ -164,7 +165,7 @@ impl Pg {
         self.send_part(object, from, turn);
     }
 
-    fn finish_push(&mut self, object: &ObjectId, target: OsdId, source: PushSource, turn: &mut Turn<'_>) {
+    fn finish_push(&mut self, object: &ObjectId, target: PeerId, source: PushSource, turn: &mut Turn<'_>) {
         self.counters.recovered_objects += 1;
         match source {
             PushSource::Recovery => {

@@ -4,14 +4,14 @@
 //! together with the last; a key in the PG's own omap says so, that a restarted member may throw them away.
 
 use types::{
-    Extent, LogVersion, ObjectId, OsdId, StoreOp, Transaction, XattrMap,
+    Extent, LogVersion, ObjectId, StoreOp, Transaction, XattrMap,
     simulation::{Bug, planted},
 };
 use wire::{ChangedPart, PgBody, PushChunk, PushSource, encode_object_info};
 
 use super::{Position, Receiving, temporary_of};
 use crate::{
-    AfterCommit,
+    PeerId,
     pg::{Pending, Pg},
     snapshots::index,
     turn::Turn,
@@ -83,7 +83,7 @@ enum Welcome {
 }
 
 impl Pg {
-    pub(crate) fn hear_push(&mut self, from: OsdId, arrival: Arrival, turn: &mut Turn<'_>) {
+    pub(crate) fn hear_push(&mut self, from: PeerId, arrival: Arrival, turn: &mut Turn<'_>) {
         if self.is_primary() {
             self.receive_pulled(from, &arrival, turn);
         } else if self.peering.is_replica() && self.peering.activation_stored {
@@ -91,7 +91,7 @@ impl Pg {
         }
     }
 
-    fn receive_pulled(&mut self, from: OsdId, arrival: &Arrival, turn: &mut Turn<'_>) {
+    fn receive_pulled(&mut self, from: PeerId, arrival: &Arrival, turn: &mut Turn<'_>) {
         let chunk = &arrival.chunk;
         let object = chunk.object.clone();
         let Some(pull) = self.recovery.pulls.get_mut(&object) else { return };
@@ -126,14 +126,14 @@ impl Pg {
         self.pump(&object, turn);
     }
 
-    fn receive_pushed(&mut self, from: OsdId, arrival: &Arrival, turn: &mut Turn<'_>) {
+    fn receive_pushed(&mut self, from: PeerId, arrival: &Arrival, turn: &mut Turn<'_>) {
         let chunk = &arrival.chunk;
         match self.welcome(chunk) {
             Welcome::Stale => return,
             // Behind the commit that put it there, which may still be under way.
             Welcome::Had => {
                 let body = pushed(chunk, Position::default(), Completeness::Whole);
-                let then = vec![AfterCommit::Send { to: from, message: self.message(body) }];
+                let then = vec![self.after_commit(from, body)];
                 self.commit(Transaction::new(), Pending::Logged(self.log.head()), then, turn);
                 return;
             }
@@ -164,7 +164,7 @@ impl Pg {
         if planted(Bug::PushAnsweredBeforeCommit) {
             self.send(from, body.clone(), turn);
         }
-        let then = vec![AfterCommit::Send { to: from, message: self.message(body) }];
+        let then = vec![self.after_commit(from, body)];
         self.commit(transaction, Pending::Logged(self.log.head()), then, turn);
     }
 

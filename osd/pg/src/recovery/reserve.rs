@@ -8,10 +8,9 @@
 use std::collections::BTreeMap;
 
 use map::ClusterFlags;
-use types::OsdId;
 use wire::{PgBody, PushSource, RecoveryOrder, Urgency};
 
-use crate::{Action, Fullness, RecoverySide, pg::Pg, turn::Turn};
+use crate::{Action, Fullness, PeerId, RecoverySide, pg::Pg, turn::Turn};
 
 /// A place at an OSD.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -32,13 +31,13 @@ pub struct Reservation {
     pub work: Option<PushSource>,
     urgency: Urgency,
     local: Place,
-    remote: BTreeMap<OsdId, Place>,
+    remote: BTreeMap<PeerId, Place>,
 }
 
 /// As a member: what the primary asked for.
 #[derive(Debug, Default)]
 pub struct Given {
-    to: Option<OsdId>,
+    to: Option<PeerId>,
     wish: Option<(PushSource, Urgency)>,
     place: Place,
 }
@@ -82,7 +81,7 @@ impl Pg {
         if self.has_recoverable() {
             return (!flags.contains(ClusterFlags::NORECOVER)).then_some(PushSource::Recovery);
         }
-        let acting = u32::try_from(self.interval.acting_osds().count()).unwrap_or(u32::MAX);
+        let acting = u32::try_from(self.interval.acting_peers().count()).unwrap_or(u32::MAX);
         let is_misplaced_only = acting >= self.interval.size;
         let held_back =
             flags.contains(ClusterFlags::NOBACKFILL) || flags.contains(ClusterFlags::NOREBALANCE) && is_misplaced_only;
@@ -92,17 +91,17 @@ impl Pg {
 
     /// Those that get copies by this work now, by their numbers. A scan waits, without a place, for a device that is too
     /// full, and for objects that cannot be found when it has passed everything else.
-    pub(crate) fn receivers(&self, work: PushSource) -> Vec<OsdId> {
+    pub(crate) fn receivers(&self, work: PushSource) -> Vec<PeerId> {
         match work {
             PushSource::Backfill => {
-                let has_room = |osd: &OsdId| self.peers.get(osd).is_some_and(|peer| peer.fullness == Fullness::Room);
+                let has_room = |osd: &PeerId| self.peers.get(osd).is_some_and(|peer| peer.fullness == Fullness::Room);
                 let scans = self.recovery.backfills.iter();
                 let at_work = scans.filter(|(_, scan)| !scan.waits_for_unfound(&self.missing)).map(|(osd, _)| *osd);
                 at_work.filter(has_room).collect()
             }
             PushSource::Recovery => {
-                let lacks = |osd: &OsdId| self.peers.get(osd).is_some_and(|peer| !peer.missing.is_empty());
-                let mut lacking: Vec<OsdId> = self.write_members().into_iter().filter(lacks).collect();
+                let lacks = |osd: &PeerId| self.peers.get(osd).is_some_and(|peer| !peer.missing.is_empty());
+                let mut lacking: Vec<PeerId> = self.write_members().into_iter().filter(lacks).collect();
                 lacking.sort_unstable();
                 lacking
             }
@@ -114,7 +113,7 @@ impl Pg {
     /// are not in this order: they need no place.
     fn urgency_of(&self, work: PushSource) -> Urgency {
         const FORCED: u32 = 1 << 16;
-        let is_whole = |osd: &OsdId| self.peers.get(osd).is_some_and(|peer| peer.missing.is_empty());
+        let is_whole = |osd: &PeerId| self.peers.get(osd).is_some_and(|peer| peer.missing.is_empty());
         let whole = usize::from(self.missing.is_empty()) + self.others_acting().filter(is_whole).count();
         let lacking = self.interval.size.saturating_sub(u32::try_from(whole).unwrap_or(u32::MAX));
         let forced = if self.forced.is_forced(work) { FORCED } else { 0 };
@@ -158,12 +157,13 @@ impl Pg {
     fn ask_next_receiver(&mut self, work: PushSource, turn: &mut Turn<'_>) {
         let receivers = self.receivers(work);
         let reservation = &mut self.recovery.reservation;
-        let is_granted = |osd: &&OsdId| reservation.remote.get(*osd) == Some(&Place::Granted);
+        let is_granted = |osd: &&PeerId| reservation.remote.get(*osd) == Some(&Place::Granted);
         let Some(next) = receivers.iter().find(|osd| !is_granted(osd)).copied() else { return };
-        let behind = reservation.remote.split_off(&OsdId(next.0.saturating_add(1)));
+        let behind: Vec<PeerId> =
+            reservation.remote.extract_if(.., |peer, _| *peer > next).map(|(peer, _)| peer).collect();
         let is_asked = reservation.remote.insert(next, Place::Asked).is_some();
         let urgency = reservation.urgency;
-        for osd in behind.into_keys() {
+        for osd in behind {
             self.send(osd, PgBody::ReservationRelease, turn);
         }
         if !is_asked {
@@ -185,7 +185,7 @@ impl Pg {
     pub(crate) fn reserved_work(&self) -> Option<PushSource> {
         let reservation = &self.recovery.reservation;
         let work = reservation.work?;
-        let has = |osd: &OsdId| reservation.remote.get(osd) == Some(&Place::Granted);
+        let has = |osd: &PeerId| reservation.remote.get(osd) == Some(&Place::Granted);
         (reservation.local == Place::Granted && self.receivers(work).iter().all(has)).then_some(work)
     }
 
@@ -205,7 +205,7 @@ impl Pg {
         }
     }
 
-    pub(crate) fn hear_reservation_grant(&mut self, from: OsdId, turn: &mut Turn<'_>) {
+    pub(crate) fn hear_reservation_grant(&mut self, from: PeerId, turn: &mut Turn<'_>) {
         match self.recovery.reservation.remote.get_mut(&from) {
             Some(place) => *place = Place::Granted,
             // It was given back, and that got lost.
@@ -223,7 +223,12 @@ impl Pg {
     }
 
     /// On a member.
-    pub(crate) fn handle_reservation_request(&mut self, from: OsdId, wish: (PushSource, Urgency), turn: &mut Turn<'_>) {
+    pub(crate) fn handle_reservation_request(
+        &mut self,
+        from: PeerId,
+        wish: (PushSource, Urgency),
+        turn: &mut Turn<'_>,
+    ) {
         if !self.peering.is_replica() {
             return;
         }
@@ -261,7 +266,7 @@ impl Pg {
     pub(crate) fn repeat_reservation(&mut self, turn: &mut Turn<'_>) {
         let Some(work) = self.recovery.reservation.work else { return };
         let urgency = self.recovery.reservation.urgency;
-        let asked: Vec<OsdId> = self
+        let asked: Vec<PeerId> = self
             .recovery
             .reservation
             .remote

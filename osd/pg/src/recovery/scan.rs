@@ -1,10 +1,11 @@
 //! A page of objects with their versions, read from the store here: for the primary's own side of a scan, and for a primary
 //! that asks.
 
-use types::{Cursor, GENERATION_NONE, LogVersion, ObjectId, OsdId, StoreRead, StoreReadResult, limits};
+use types::{Cursor, GENERATION_NONE, LogVersion, ObjectId, StoreRead, StoreReadResult, limits};
 use wire::{BackfillPage, PgBody};
 
 use crate::{
+    PeerId,
     pg::{Pending, Pg},
     turn::Turn,
     write::ObjectState,
@@ -14,14 +15,14 @@ use crate::{
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ScanOwner {
     /// The scan of this target, on the primary.
-    Own(OsdId),
+    Own(PeerId),
     /// The primary, on a target; the page begins here.
-    Asked(OsdId, Cursor),
+    Asked(PeerId, Cursor),
 }
 
 impl Pg {
     /// Asked by the primary.
-    pub(crate) fn handle_scan(&mut self, from: OsdId, begin: Cursor, objects_max: u32, turn: &mut Turn<'_>) {
+    pub(crate) fn handle_scan(&mut self, from: PeerId, begin: Cursor, objects_max: u32, turn: &mut Turn<'_>) {
         if self.peering.is_replica() {
             let objects_max = usize::try_from(objects_max).unwrap_or(usize::MAX);
             self.begin_scan(ScanOwner::Asked(from, begin.clone()), begin, objects_max, turn);

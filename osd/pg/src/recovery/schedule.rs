@@ -2,13 +2,13 @@
 //! the scan.
 
 use types::{
-    ObjectId, OsdId,
+    ObjectId,
     simulation::{Bug, planted},
 };
 use wire::{PgBody, PushSource};
 
 use super::{Backfill, Forced};
-use crate::{Action, WorkClass, peering::Stage, pg::Pg, turn::Turn};
+use crate::{Action, PeerId, WorkClass, peering::Stage, pg::Pg, turn::Turn};
 
 /// How many times the usual number of objects may be in flight for clients that wait: they do not queue behind the rest.
 const WANTED_IN_FLIGHT_FACTOR: usize = 4;
@@ -16,7 +16,7 @@ const WANTED_IN_FLIGHT_FACTOR: usize = 4;
 impl Pg {
     /// The interval begins to serve.
     pub(crate) fn begin_recovery(&mut self) {
-        let targets: Vec<OsdId> = self.backfill_targets().collect();
+        let targets: Vec<PeerId> = self.backfill_targets().collect();
         for osd in targets {
             if let Some(peer) = self.peers.get(&osd)
                 && !peer.info.is_whole()
@@ -35,17 +35,17 @@ impl Pg {
 
     pub(crate) fn is_on_its_way(&self, object: &ObjectId) -> bool {
         let pushes = &self.recovery.pushes;
-        let first = || (object.clone(), OsdId(0));
-        let last = || (object.clone(), OsdId(u32::MAX));
+        let first = || (object.clone(), PeerId::FIRST);
+        let last = || (object.clone(), PeerId::LAST);
         !pushes.is_empty() && pushes.range(first()..=last()).next().is_some()
     }
 
-    pub(crate) fn lacks(&self, osd: OsdId, object: &ObjectId) -> bool {
+    pub(crate) fn lacks(&self, osd: PeerId, object: &ObjectId) -> bool {
         self.peers.get(&osd).is_some_and(|peer| peer.missing.contains_key(object))
     }
 
     /// Whether a member gets writes of the object whole: the scan has passed it, or there is no scan.
-    pub(crate) fn has_passed(&self, osd: OsdId, object: &ObjectId) -> bool {
+    pub(crate) fn has_passed(&self, osd: PeerId, object: &ObjectId) -> bool {
         match self.recovery.backfills.get(&osd) {
             Some(_) if planted(Bug::BackfillTargetForgotten) => false,
             Some(backfill) => backfill.passed.is_past(object) && !backfill.held.contains(object),
@@ -160,9 +160,9 @@ impl Pg {
         if self.interval.up != self.interval.acting || self.interval.up_primary != self.interval.primary {
             let acts_as_up = self.interval.up_primary == self.interval.primary
                 && self.interval.up.len() == self.interval.acting.len()
-                && self.interval.up_osds().all(|osd| self.interval.is_acting(osd));
-            let wish = self.acting_wish(self.config.whoami).or_else(|| acts_as_up.then(Vec::new));
-            if let Some(wish) = wish.filter(|_| self.interval.up_osds().next().is_some()) {
+                && self.interval.up_peers().all(|osd| self.interval.is_acting(osd));
+            let wish = self.acting_wish(self.me).or_else(|| acts_as_up.then(Vec::new));
+            if let Some(wish) = wish.filter(|_| self.interval.up_peers().next().is_some()) {
                 if self.peering.acting_wanted.as_ref() != Some(&wish) {
                     self.peering.acting_wanted = Some(wish.clone());
                     turn.act(Action::WantPgTemp(wish));
@@ -170,7 +170,7 @@ impl Pg {
                 return;
             }
         }
-        let acting = u32::try_from(self.interval.acting_osds().count()).unwrap_or(u32::MAX);
+        let acting = u32::try_from(self.interval.acting_peers().count()).unwrap_or(u32::MAX);
         if self.peering.stage != Stage::Active || acting < self.interval.size {
             return;
         }
@@ -193,14 +193,14 @@ impl Pg {
         }
     }
 
-    pub(crate) fn say_clean(&self, osd: OsdId, turn: &mut Turn<'_>) {
+    pub(crate) fn say_clean(&self, osd: PeerId, turn: &mut Turn<'_>) {
         self.send(osd, PgBody::Clean { info: self.info.clone() }, turn);
         self.tell_scrub_record(osd, turn);
     }
 
     /// Whoever has a copy and is not needed for it may remove it.
     fn remove_strays(&mut self, turn: &mut Turn<'_>) {
-        let strays: Vec<OsdId> = self.peers.keys().copied().filter(|osd| !self.interval.is_member(*osd)).collect();
+        let strays: Vec<PeerId> = self.peers.keys().copied().filter(|osd| !self.interval.is_member(*osd)).collect();
         for osd in strays {
             // It announces itself again if this gets lost.
             self.peers.remove(&osd);

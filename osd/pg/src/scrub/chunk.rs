@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use types::{Cursor, ObjectId, OsdId, Result, StoreRead, StoreReadResult, Time};
+use types::{Cursor, ObjectId, Result, StoreRead, StoreReadResult, Time};
 use wire::{ObjectDigest, PgBody, ScrubDepth};
 
 use super::{
@@ -11,6 +11,7 @@ use super::{
     name_range, past_name,
 };
 use crate::{
+    PeerId,
     pg::{Pending, Pg},
     turn::Turn,
 };
@@ -111,7 +112,7 @@ impl Pg {
     }
 
     /// A member's digests.
-    pub(crate) fn hear_scrub_digests(&mut self, from: OsdId, number: u64, end: Cursor, objects: Vec<ObjectDigest>) {
+    pub(crate) fn hear_scrub_digests(&mut self, from: PeerId, number: u64, end: Cursor, objects: Vec<ObjectDigest>) {
         if let Some(chunk) = self.chunk().filter(|chunk| chunk.number == number)
             && let Some(slot) = chunk.theirs.get_mut(&from)
             && slot.is_none()
@@ -143,7 +144,7 @@ impl Pg {
     fn judge_chunk(&self) -> Option<(Vec<Verdict>, Cursor)> {
         let chunk = self.scrub.run.as_ref()?.chunk.as_ref()?;
         let own = chunk.own.as_ref()?;
-        let mut answers = vec![(self.config.whoami, own)];
+        let mut answers = vec![(self.me, own)];
         for (osd, digests) in &chunk.theirs {
             answers.push((*osd, digests.as_ref()?));
         }
@@ -196,11 +197,11 @@ impl Pg {
         true
     }
 
-    pub(super) fn repeat_chunk(&mut self, of: Option<OsdId>, asked_before: Time, turn: &mut Turn<'_>) {
+    pub(super) fn repeat_chunk(&mut self, of: Option<PeerId>, asked_before: Time, turn: &mut Turn<'_>) {
         let Some(chunk) = self.chunk().filter(|chunk| chunk.asked_at <= asked_before) else { return };
         chunk.asked_at = turn.now;
-        let is_meant = |osd: &OsdId| of.is_none_or(|of| of == *osd);
-        let (osds, body): (Vec<OsdId>, PgBody) = match &chunk.step {
+        let is_meant = |osd: &PeerId| of.is_none_or(|of| of == *osd);
+        let (osds, body): (Vec<PeerId>, PgBody) = match &chunk.step {
             Step::Listing | Step::Quieting => return,
             Step::Comparing => {
                 let silent = chunk.theirs.iter().filter(|(_, digests)| digests.is_none()).map(|(osd, _)| *osd);

@@ -7,11 +7,13 @@
 //! An object that the log says was removed is proven not to exist. Without that entry a copy that some lack is
 //! believed: bringing back what was removed is a smaller evil than losing what was acknowledged.
 
-use types::{LogVersion, ObjectId, OsdId};
+use types::{LogVersion, ObjectId};
 use wire::{InconsistencyFlags, InconsistentCopy, InconsistentObject, LogEntry, LogEntryKind, ObjectDigest};
 
+use crate::PeerId;
+
 /// One member's copy.
-pub type Copy<'a> = (OsdId, Option<&'a ObjectDigest>);
+pub type Copy<'a> = (PeerId, Option<&'a ObjectDigest>);
 
 /// What is wrong and what would be right.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,7 +28,7 @@ pub struct Verdict {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cure {
     /// Members whose copies are wrong.
-    pub bad: Vec<OsdId>,
+    pub bad: Vec<PeerId>,
     /// The version they should have.
     pub version: LogVersion,
     /// Whether they should have none.
@@ -45,7 +47,7 @@ pub fn compare(object: &ObjectId, newest: Option<&LogEntry>, copies: &[Copy<'_>]
         Some(entry) => Some(entry.version),
         None => intact.clone().map(|(_, digest)| digest.version).max(),
     };
-    let good: Vec<(OsdId, &ObjectDigest)> = intact.filter(|(_, digest)| Some(digest.version) == expected).collect();
+    let good: Vec<(PeerId, &ObjectDigest)> = intact.filter(|(_, digest)| Some(digest.version) == expected).collect();
     let agree = good.windows(2).all(|pair| same_content(pair[0].1, pair[1].1));
     if good.len() == copies.len() && agree {
         return None;
@@ -53,26 +55,29 @@ pub fn compare(object: &ObjectId, newest: Option<&LogEntry>, copies: &[Copy<'_>]
     let proven = good.first().filter(|_| agree);
     let mut errors = InconsistencyFlags::default();
     let reference = proven.or(good.first()).map(|(_, digest)| *digest);
-    let copies: Vec<InconsistentCopy> = copies
+    let listed: Vec<InconsistentCopy> = copies
         .iter()
         .map(|(osd, digest)| {
             let wrong = describe(*digest, reference);
             errors = errors.with(differences(*digest, reference));
-            InconsistentCopy { osd: *osd, errors: wrong, digest: digest.cloned() }
+            InconsistentCopy { osd: osd.osd, errors: wrong, digest: digest.cloned() }
         })
         .collect();
     let version = expected.unwrap_or(LogVersion::ZERO);
     let cure = proven.map(|_| {
-        let is_good = |copy: &&InconsistentCopy| !good.iter().any(|(osd, _)| *osd == copy.osd);
-        let bad = copies.iter().filter(is_good).map(|copy| copy.osd).collect();
+        let bad =
+            copies.iter().map(|(peer, _)| *peer).filter(|peer| good.iter().all(|(good, _)| good != peer)).collect();
         Cure { bad, version, deleted: false }
     });
-    let proven = proven.map(|(osd, _)| *osd);
-    Some(Verdict { found: InconsistentObject { object: object.clone(), version, errors, proven, copies }, cure })
+    let proven = proven.map(|(peer, _)| peer.osd);
+    Some(Verdict {
+        found: InconsistentObject { object: object.clone(), version, errors, proven, copies: listed },
+        cure,
+    })
 }
 
 fn compare_removed(object: &ObjectId, version: LogVersion, copies: &[Copy<'_>]) -> Option<Verdict> {
-    let bad: Vec<OsdId> = copies.iter().filter(|(_, digest)| digest.is_some()).map(|(osd, _)| *osd).collect();
+    let bad: Vec<PeerId> = copies.iter().filter(|(_, digest)| digest.is_some()).map(|(osd, _)| *osd).collect();
     if bad.is_empty() {
         return None;
     }
@@ -82,7 +87,7 @@ fn compare_removed(object: &ObjectId, version: LogVersion, copies: &[Copy<'_>]) 
     };
     let listed = copies
         .iter()
-        .map(|(osd, digest)| InconsistentCopy { osd: *osd, errors: flag(digest), digest: digest.cloned() })
+        .map(|(osd, digest)| InconsistentCopy { osd: osd.osd, errors: flag(digest), digest: digest.cloned() })
         .collect();
     let found = InconsistentObject {
         object: object.clone(),

@@ -2,11 +2,12 @@
 
 use std::collections::VecDeque;
 
-use types::{Cursor, GENERATION_NONE, ObjectId, OsdId, Result, StoreRead, StoreReadResult, limits};
+use types::{Cursor, GENERATION_NONE, ObjectId, Result, StoreRead, StoreReadResult, limits};
 use wire::{ObjectDigest, PgBody, ScrubDepth};
 
 use super::{Digesting, Digests, Progress};
 use crate::{
+    PeerId,
     pg::{Pending, Pg},
     turn::Turn,
 };
@@ -16,7 +17,7 @@ use crate::{
 pub(super) struct DigestJob {
     pub number: u64,
     /// Who asked; nobody did when it is the primary's own.
-    pub to: Option<OsdId>,
+    pub to: Option<PeerId>,
     depth: ScrubDepth,
     end: Cursor,
     is_listed: bool,
@@ -64,7 +65,7 @@ impl Pg {
     pub(super) fn begin_digests(
         &mut self,
         number: u64,
-        to: Option<OsdId>,
+        to: Option<PeerId>,
         begin: &Cursor,
         end: &Cursor,
         depth: ScrubDepth,
@@ -105,7 +106,8 @@ impl Pg {
         let Some(job) = self.scrub.job.take() else { return };
         match job.to {
             Some(to) => {
-                let body = PgBody::ScrubDigests { number, end: job.end, objects: job.digests };
+                let body =
+                    PgBody::ScrubDigests { number, end: job.end, objects: job.digests, parity_digests: Vec::new() };
                 self.send(to, body, turn);
             }
             None => self.take_own_digests(number, Digests::new(job.end, job.digests)),

@@ -1,18 +1,18 @@
 //! A member's part: a place, digests, and marks on its own copies.
 
-use types::{LogVersion, ObjectId, OsdId, Transaction};
+use types::{LogVersion, ObjectId, Transaction};
 use wire::{LogEntryKind, MissingObject, PgBody, ScrubDepth};
 
 use super::Place;
 use crate::{
-    Action, AfterCommit, ScrubPlace,
+    Action, PeerId, ScrubPlace,
     pg::{Pending, Pg, remove_ops},
     turn::Turn,
 };
 
 impl Pg {
     /// Asked by the primary for a place.
-    pub(crate) fn handle_scrub_reserve(&mut self, from: OsdId, turn: &mut Turn<'_>) {
+    pub(crate) fn handle_scrub_reserve(&mut self, from: PeerId, turn: &mut Turn<'_>) {
         if !self.peering.is_replica() {
             return;
         }
@@ -64,7 +64,7 @@ impl Pg {
     /// Asked by the primary what is here.
     pub(crate) fn handle_scrub_chunk(
         &mut self,
-        from: OsdId,
+        from: PeerId,
         number: u64,
         begin: &types::Cursor,
         end: &types::Cursor,
@@ -87,7 +87,7 @@ impl Pg {
     /// The primary says that the copy here is not what others prove it to be.
     pub(crate) fn handle_scrub_mark(
         &mut self,
-        from: OsdId,
+        from: PeerId,
         object: ObjectId,
         version: LogVersion,
         deleted: bool,
@@ -111,7 +111,7 @@ impl Pg {
             self.info_changed = true;
         }
         let body = PgBody::ScrubMarked { object, version, taken };
-        let then = vec![AfterCommit::Send { to: from, message: self.message(body) }];
+        let then = vec![self.after_commit(from, body)];
         self.commit(transaction, Pending::Logged(self.log.head()), then, turn);
     }
 }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use types::{LogVersion, ObjectId, OsdId, limits};
+use types::{LogVersion, ObjectId, limits};
 use wire::{MissingObject, PgBody};
 
 use super::{
@@ -13,6 +13,7 @@ use super::{
     compare::{Cure, Verdict},
 };
 use crate::{
+    PeerId,
     pg::{Pg, remove_ops},
     turn::Turn,
 };
@@ -61,7 +62,7 @@ impl Pg {
     }
 
     fn begin_marking(&self, object: &ObjectId, cure: &Cure) -> Marking {
-        let whoami = self.config.whoami;
+        let whoami = self.me;
         Marking {
             object: object.clone(),
             version: cure.version,
@@ -84,7 +85,7 @@ impl Pg {
     }
 
     /// A member's answer.
-    pub(crate) fn hear_scrub_marked(&mut self, from: OsdId, object: &ObjectId, version: LogVersion, taken: bool) {
+    pub(crate) fn hear_scrub_marked(&mut self, from: PeerId, object: &ObjectId, version: LogVersion, taken: bool) {
         let chunk = self.scrub.run.as_mut().and_then(|run| run.chunk.as_mut());
         let Some(Chunk { step: Step::Marking(marking), .. }) = chunk else { return };
         if marking.object == *object && marking.version == version && marking.awaited.remove(&from) && taken {

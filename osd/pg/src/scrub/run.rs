@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use types::{Cursor, OsdId, Time, limits};
+use types::{Cursor, Time, limits};
 use wire::{PgBody, ScrubDepth, ScrubOrder};
 
 use super::{Phase, Place, Run};
-use crate::{Action, WorkClass, pg::Pg, turn::Turn};
+use crate::{Action, PeerId, WorkClass, pg::Pg, turn::Turn};
 
 impl Pg {
     /// Called after every event of a primary that serves.
@@ -105,7 +105,7 @@ impl Pg {
         if self.scrub.place != Place::Held {
             return false;
         }
-        let others: Vec<OsdId> = self.write_members();
+        let others: Vec<PeerId> = self.write_members();
         let Some(run) = &mut self.scrub.run else { return false };
         let mut ask = Vec::new();
         for osd in &others {
@@ -130,7 +130,7 @@ impl Pg {
     }
 
     /// A member's answer.
-    pub(crate) fn hear_scrub_reserved(&mut self, from: OsdId, granted: bool, turn: &mut Turn<'_>) {
+    pub(crate) fn hear_scrub_reserved(&mut self, from: PeerId, granted: bool, turn: &mut Turn<'_>) {
         let Some(run) = self.scrub.run.as_mut().filter(|run| run.phase == Phase::Places) else { return };
         if granted {
             run.places.insert(from, Place::Held);
@@ -270,9 +270,9 @@ impl Pg {
     }
 
     /// Asks again what has not been answered; of one OSD, or of all that were asked at or before a time.
-    pub(crate) fn repeat_scrub(&mut self, of: Option<OsdId>, asked_before: Time, turn: &mut Turn<'_>) {
+    pub(crate) fn repeat_scrub(&mut self, of: Option<PeerId>, asked_before: Time, turn: &mut Turn<'_>) {
         let Some(run) = &self.scrub.run else { return };
-        let is_meant = |osd: &OsdId| of.is_none_or(|of| of == *osd);
+        let is_meant = |osd: &PeerId| of.is_none_or(|of| of == *osd);
         if run.phase == Phase::Places {
             let unanswered = run.places.iter().filter(|(osd, place)| is_meant(osd) && **place == Place::Asked);
             for osd in unanswered.map(|(osd, _)| *osd).collect::<Vec<_>>() {

@@ -276,7 +276,7 @@ impl Pg {
         if is_absent && self.has_snapshots(&front.op) {
             asked.push((None, newer_clones(object, self.context_of(&front.op, 0).sequence)));
         }
-        let calls = ClassCalls::of(object, &front.op, queue.state.as_ref());
+        let calls = ClassCalls::of(object, self.me.shard, &front.op, queue.state.as_ref());
         if !asked.is_empty() || calls.is_some() {
             let reads = asked.iter().map(|(_, read)| read.clone()).collect();
             if let Some(queue) = self.writes.objects.get_mut(object) {
@@ -343,7 +343,7 @@ impl Pg {
         let Some(read) = self.writes.reads.get(&arrival) else { return };
         let reads = reads_of(&read.source, &read.open.op, false, &Candidates::new());
         let reads = reads.into_iter().map(|(_, read)| read).collect();
-        let calls = ClassCalls::of(&read.source, &read.open.op, None);
+        let calls = ClassCalls::of(&read.source, self.me.shard, &read.open.op, None);
         self.read_and_call(reads, calls, Pending::ReadLoad(arrival), turn);
     }
 

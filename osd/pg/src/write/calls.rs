@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use osd_classes::{Access, Circumstances, Effect, ObjectView, Outcome, Registry, Source};
-use types::{Error, Extent, ObjectId, RequestId, Result, StoreRead, StoreReadResult, limits};
+use types::{Error, Extent, ObjectId, RequestId, Result, ShardId, StoreRead, StoreReadResult, limits};
 use wire::{ClientOp, SubOp};
 
 use super::ObjectState;
@@ -40,10 +40,16 @@ pub struct ClassCalls {
 
 impl ClassCalls {
     /// The operation's calls; `None` when it has none. `known` is the object where the machine knows it.
-    pub(crate) fn of(object: &ObjectId, op: &ClientOp, known: Option<&ObjectState>) -> Option<Box<Self>> {
+    pub(crate) fn of(
+        object: &ObjectId,
+        shard: ShardId,
+        op: &ClientOp,
+        known: Option<&ObjectState>,
+    ) -> Option<Box<Self>> {
         let calls = op.ops.iter().any(|step| matches!(step, SubOp::Call { .. }));
         calls.then(|| {
-            Box::new(Self { object: object.clone(), known: known.cloned(), request: op.request, ops: op.ops.clone() })
+            let object = ObjectId { pool: object.pool.of_shard(shard), ..object.clone() };
+            Box::new(Self { object, known: known.cloned(), request: op.request, ops: op.ops.clone() })
         })
     }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use map::PoolCompression;
 use smallvec::SmallVec;
 use types::{
-    Compression, LogVersion, ObjectId, OsdId, Time, Transaction,
+    Compression, LogVersion, ObjectId, Time, Transaction,
     simulation::{Bug, planted},
 };
 use wire::{LogEntry, LogEntryKind, ObjectInfo, OpFailure, OpSuccess, PgBody, Replicate, SubOpResult};
@@ -18,7 +18,7 @@ use super::{
     plan::{NewClone, Numbers},
 };
 use crate::{
-    AfterCommit, SessionId,
+    PeerId, SessionId,
     pg::{Pending, Pg},
     snapshots::is_trim,
     turn::Turn,
@@ -176,9 +176,10 @@ impl Pg {
             lowest_open: open.op.lowest_open,
             objects: self.info.objects,
             bytes: self.info.bytes,
+            undo: Vec::new(),
         };
         self.take_entries(&replicate);
-        let log_only: Vec<OsdId> = self.backfill_targets().filter(|osd| !self.has_passed(*osd, &object)).collect();
+        let log_only: Vec<PeerId> = self.backfill_targets().filter(|osd| !self.has_passed(*osd, &object)).collect();
         if open.session != SessionId::OWN {
             self.writes.in_flight_requests.insert(open.op.request, version);
         }
@@ -203,7 +204,7 @@ impl Pg {
         self.commit(transaction, Pending::Logged(version), Vec::new(), turn);
     }
 
-    fn send_write(&self, osd: OsdId, write: &InFlight, turn: &mut Turn<'_>) {
+    fn send_write(&self, osd: PeerId, write: &InFlight, turn: &mut Turn<'_>) {
         let mut replicate = Arc::clone(&write.replicate);
         if write.log_only.contains(&osd) {
             Arc::make_mut(&mut replicate).transaction = Transaction::new();
@@ -235,7 +236,7 @@ impl Pg {
     }
 
     /// A member gets a write. It takes them in order; a repeat is answered again once it is on disk.
-    pub(crate) fn handle_replicate(&mut self, from: OsdId, write: Replicate, turn: &mut Turn<'_>) {
+    pub(crate) fn handle_replicate(&mut self, from: PeerId, write: Replicate, turn: &mut Turn<'_>) {
         if !self.peering.is_replica() || !self.peering.activation_stored {
             return;
         }
@@ -255,7 +256,7 @@ impl Pg {
         if planted(Bug::MemberAnswersBeforeCommit) {
             self.send(from, body.clone(), turn);
         }
-        let then = vec![AfterCommit::Send { to: from, message: self.message(body) }];
+        let then = vec![self.after_commit(from, body)];
         self.commit(write.transaction, Pending::Logged(write.version), then, turn);
     }
 
@@ -270,7 +271,7 @@ impl Pg {
         self.answer_committed(turn);
     }
 
-    pub(crate) fn hear_replicated(&mut self, from: OsdId, version: LogVersion, turn: &mut Turn<'_>) {
+    pub(crate) fn hear_replicated(&mut self, from: PeerId, version: LogVersion, turn: &mut Turn<'_>) {
         if let Some(peer) = self.peers.get_mut(&from).filter(|peer| peer.activated) {
             peer.committed = peer.committed.max(version.min(self.log.head()));
             peer.info.last_update = peer.info.last_update.max(peer.committed);
@@ -318,7 +319,7 @@ impl Pg {
     }
 
     /// A member lacks what comes after this version.
-    pub(crate) fn resend_writes(&mut self, to: OsdId, have: LogVersion, turn: &mut Turn<'_>) {
+    pub(crate) fn resend_writes(&mut self, to: PeerId, have: LogVersion, turn: &mut Turn<'_>) {
         if !self.peering.stage.is_serving() || !self.members().any(|osd| osd == to) {
             return;
         }
@@ -336,7 +337,7 @@ impl Pg {
         let is_due = |sent_at: Time| turn.now >= sent_at + self.config.replicate_retry;
         let Some(oldest) = self.writes.in_flight.front().filter(|write| is_due(write.sent_at)) else { return };
         let version = oldest.replicate.version;
-        let lacks = |osd: &OsdId| self.peers.get(osd).is_some_and(|peer| peer.committed < version);
+        let lacks = |osd: &PeerId| self.peers.get(osd).is_some_and(|peer| peer.committed < version);
         for osd in self.write_members().into_iter().filter(lacks) {
             self.send_write(osd, oldest, turn);
         }

@@ -43,7 +43,7 @@ impl Single {
         let mut actions = Vec::new();
         let config = PgConfig { checks, ..PgConfig::new(OsdId(0)) };
         let now = Time::from_milliseconds(1_000);
-        let pg = Pg::create(config, PG, monitor.newest().clone(), Epoch::ZERO, now, &mut actions);
+        let pg = Pg::create(config, PG.into(), monitor.newest().clone(), Epoch::ZERO, now, &mut actions);
         let mut single = Self {
             pg,
             store: MemoryStore::new(),
@@ -297,7 +297,7 @@ fn a_watch_survives_the_primary_and_its_silence_is_counted_anew() {
     let config = PgConfig { checks: Checks::EveryEvent, ..PgConfig::new(OsdId(0)) };
     let seen = stored.epoch().expect("was stored");
     let map = single.monitor.map_of(seen);
-    single.pg = Pg::open(config, PG, stored, map, single.now, &mut actions).expect("opens");
+    single.pg = Pg::open(config, PG.into(), stored, map, single.now, &mut actions).expect("opens");
     single.carry_out(actions);
     for map in single.monitor.maps.clone().into_iter().filter(|map| map.epoch() > seen) {
         single.hear(Event::NewMap(map));

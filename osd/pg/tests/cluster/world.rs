@@ -360,7 +360,7 @@ impl World {
         if member.runs && member.pg.is_none() && named && map.pools.contains_key(&PG.pool) {
             let before = Epoch(member.epoch.0 - 1);
             let mut actions = Vec::new();
-            member.pg = Some(Pg::create(member.config(), PG, map, before, now, &mut actions));
+            member.pg = Some(Pg::create(member.config(), PG.into(), map, before, now, &mut actions));
             self.carry_out(osd, actions);
         }
     }
@@ -386,7 +386,14 @@ impl World {
             let lease_remaining = member.restart_lease_end.since(self.queue.now());
             let body = PgBody::Info { info: PgInfo::empty(PG), past_intervals: Vec::new(), lease_remaining };
             let epoch = member.epoch;
-            let message = PgMessage { pg: PG, epoch, interval: epoch, body };
+            let message = PgMessage {
+                pg: PG,
+                epoch,
+                interval: epoch,
+                body,
+                from_shard: types::ShardId::WHOLE,
+                to_shard: types::ShardId::WHOLE,
+            };
             self.post(Node::Osd(osd), Node::Osd(from), Message::Pg(Box::new(message)));
         }
     }

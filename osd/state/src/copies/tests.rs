@@ -70,7 +70,7 @@ impl Bench {
 
     fn begin(&mut self, ticket: u64, version: Option<u64>) {
         let source = CopySource { name: ObjectName::new("source"), snapshot: SnapshotId::HEAD, version };
-        self.copies.begin(self.now, PG, Ticket(ticket), source);
+        self.copies.begin(self.now, PG.into(), Ticket(ticket), source);
     }
 
     /// What is asked now.
@@ -134,7 +134,7 @@ fn all_parts_are_of_one_version() {
     assert!(bench.answer(&first, Ok((4, first_part(true)))).is_none());
     let second = bench.one_asked();
     let finished = bench.answer(&second, Ok((4, vec![SubOpResult::Done, page("b", false)]))).expect("is over");
-    assert_eq!((finished.pg, finished.ticket), (PG, Ticket(5)));
+    assert_eq!((finished.pg, finished.ticket), (PG.into(), Ticket(5)));
     let copied = finished.copied.expect("is whole");
     assert_eq!(copied.data, [(0, Bytes::from_static(b"ab")), (4, Bytes::from_static(b"c"))]);
     assert_eq!((copied.size, copied.omap.len()), (5, 2));
@@ -159,7 +159,7 @@ fn both_sides_of_the_largest_source() {
     let largest = limits::OPERATION_PAYLOAD_BYTES_MAX as u64;
     bench.begin(1, None);
     assert!(bench.look(1, largest).is_none());
-    bench.copies.forget_pg(PG);
+    bench.copies.forget_pg(PG.into());
     bench.begin(2, None);
     assert_eq!(error_of(bench.look(1, largest + 1)), ErrorKind::Invalid);
 }

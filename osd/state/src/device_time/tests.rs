@@ -14,15 +14,15 @@ const STEP: Duration = Duration::from_millis(1);
 struct Bench {
     time: DeviceTime,
     now: Time,
-    wishes: BTreeMap<PgId, WorkClass>,
-    running: VecDeque<(Time, PgId)>,
-    begun: BTreeMap<PgId, u64>,
+    wishes: BTreeMap<ShardedPgId, WorkClass>,
+    running: VecDeque<(Time, ShardedPgId)>,
+    begun: BTreeMap<ShardedPgId, u64>,
 }
 
 impl Bench {
     fn new(wishes: &[(u32, WorkClass)]) -> Self {
         let now = Time::from_milliseconds(5_000);
-        let pg = |seed| PgId { pool: PoolId(1), seed };
+        let pg = |seed| ShardedPgId::from(types::PgId { pool: PoolId(1), seed });
         let wishes = wishes.iter().map(|(seed, class)| (pg(*seed), *class)).collect();
         let mut bench =
             Self { time: DeviceTime::new(now, GOALS), now, wishes, running: VecDeque::new(), begun: BTreeMap::new() };
@@ -263,7 +263,11 @@ fn the_deadline_is_when_the_next_piece_may_begin() {
             bench.say();
         }
     }
-    bench.time.note_group(bench.now, PgId { pool: PoolId(1), seed: 0 }, Background::default());
+    bench.time.note_group(
+        bench.now,
+        ShardedPgId::from(types::PgId { pool: PoolId(1), seed: 0 }),
+        Background::default(),
+    );
     assert_eq!(bench.time.deadline(), Time::FAR_FUTURE);
 }
 

@@ -3,6 +3,7 @@
 use types::{Epoch, ObjectName, PoolId};
 
 use super::*;
+use types::OsdId;
 
 fn object() -> ObjectId {
     ObjectId::head(PoolId(1), 7, ObjectName::new("o"))
@@ -33,7 +34,7 @@ fn entry(kind: LogEntryKind, number: u64) -> LogEntry {
 }
 
 fn judge(newest: Option<LogEntry>, copies: &[Option<ObjectDigest>]) -> Option<Verdict> {
-    let copies: Vec<Copy<'_>> = (0..).map(OsdId).zip(copies.iter().map(Option::as_ref)).collect();
+    let copies: Vec<Copy<'_>> = (0..).map(|osd| OsdId(osd).into()).zip(copies.iter().map(Option::as_ref)).collect();
     compare(&object(), newest.as_ref(), &copies)
 }
 
@@ -47,7 +48,7 @@ fn equal_intact_copies_are_consistent() {
 fn a_copy_that_cannot_be_read_is_the_bad_one_even_when_most_are() {
     let verdict = judge(None, &[Some(damaged(5)), Some(digest(5, 9)), Some(damaged(5))]).expect("inconsistent");
     assert_eq!(verdict.found.proven, Some(OsdId(1)));
-    assert_eq!(verdict.cure.expect("curable").bad, [OsdId(0), OsdId(2)]);
+    assert_eq!(verdict.cure.expect("curable").bad, [OsdId(0).into(), OsdId(2).into()]);
     assert_eq!(verdict.found.copies[0].errors, InconsistencyFlags::READ_ERROR);
     assert!(verdict.found.copies[1].errors.is_empty());
 }
@@ -73,7 +74,7 @@ fn the_log_tells_which_version_is_right() {
     assert_eq!(verdict.found.proven, Some(OsdId(1)));
     assert_eq!(
         verdict.cure.expect("curable"),
-        Cure { bad: vec![OsdId(0), OsdId(2)], version: version(5), deleted: false }
+        Cure { bad: vec![OsdId(0).into(), OsdId(2).into()], version: version(5), deleted: false }
     );
     // Without the entry the newest is.
     let verdict = judge(None, &copies).expect("inconsistent");
@@ -84,8 +85,8 @@ fn the_log_tells_which_version_is_right() {
 fn a_lost_copy_is_made_anew_and_one_that_was_removed_goes() {
     let verdict = judge(None, &[None, None, Some(digest(5, 9))]).expect("inconsistent");
     assert_eq!(verdict.found.copies[0].errors, InconsistencyFlags::MISSING);
-    assert_eq!(verdict.cure.expect("curable").bad, [OsdId(0), OsdId(1)]);
+    assert_eq!(verdict.cure.expect("curable").bad, [OsdId(0).into(), OsdId(1).into()]);
     let verdict = judge(Some(entry(LogEntryKind::Delete, 6)), &[None, None, Some(digest(5, 9))]).expect("inconsistent");
-    assert_eq!(verdict.cure.expect("curable"), Cure { bad: vec![OsdId(2)], version: version(6), deleted: true });
+    assert_eq!(verdict.cure.expect("curable"), Cure { bad: vec![OsdId(2).into()], version: version(6), deleted: true });
     assert_eq!(judge(Some(entry(LogEntryKind::Delete, 6)), &[None, None]), None);
 }

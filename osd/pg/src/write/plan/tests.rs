@@ -329,7 +329,8 @@ fn an_allocation_hint_is_kept_until_the_object_goes() {
 fn called(ops: Vec<SubOp>, loaded: &Loaded) -> Result<Plan, OpFailure> {
     let op = operation(ops);
     let source = |_: &types::StoreRead| Ok(StoreReadResult::Omap(OmapPage::default()));
-    let calls = super::super::calls::ClassCalls::of(&object(), &op, Some(&loaded.state)).expect("has calls");
+    let calls = super::super::calls::ClassCalls::of(&object(), types::ShardId::WHOLE, &op, Some(&loaded.state))
+        .expect("has calls");
     let loaded = Loaded { calls: calls.run(1_000, &source), ..loaded.clone() };
     plan(&object(), &op, &loaded, numbers())
 }

@@ -118,7 +118,8 @@ impl World {
         if let Some(epoch) = stored.epoch() {
             let mut actions = Vec::new();
             let map = self.monitor.map_of(epoch);
-            let pg = Pg::open(member.config(), PG, stored, map, now, &mut actions).expect("open what was stored");
+            let pg =
+                Pg::open(member.config(), PG.into(), stored, map, now, &mut actions).expect("open what was stored");
             member.pg = Some(pg);
             let newest = member.epoch;
             self.carry_out(osd, actions);
