@@ -95,12 +95,13 @@ impl Pg {
             return;
         }
         self.missing.remove(object, &mut self.changes);
+        self.erasure.undecodable.remove(object);
         self.info_changed = true;
         self.give_damaged_up(object.clone(), version);
         self.pump(object, turn);
     }
 
-    fn give_damaged_up(&mut self, object: ObjectId, version: LogVersion) {
+    pub(crate) fn give_damaged_up(&mut self, object: ObjectId, version: LogVersion) {
         self.damage.fetched.remove(&object);
         if !self.damage.hopeless.insert(object.clone()) {
             return;

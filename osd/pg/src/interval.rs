@@ -70,8 +70,8 @@ impl Interval {
         let pool = map.pools.get(&pg.pool).filter(|pool| pg.seed < pool.pg_num)?;
         let placement = map.place(pg);
         let count = |count: u32| usize::try_from(count).unwrap_or(usize::MAX);
-        let shards =
-            (!pool.kind.shifts()).then(|| ShardQuorum { read: count(pool.min_size - 1), write: count(pool.min_size) });
+        let shards = (!pool.kind.shifts())
+            .then(|| ShardQuorum { read: count(pool.read_min_size()), write: count(pool.write_min_size()) });
         let peers = |set| peers_of(set, shards.is_some());
         let not_acting = peers(&placement.up).filter(|peer| peers(&placement.acting).all(|acting| acting != *peer));
         let members: Vec<PeerId> = peers(&placement.acting).chain(not_acting).collect();
@@ -127,6 +127,16 @@ impl Interval {
     /// The acting set of a past interval of the same PG, without holes.
     pub fn acting_in<'p>(&self, past: &'p PastInterval) -> impl Iterator<Item = PeerId> + use<'p> {
         peers_of(&past.acting, self.shards.is_some())
+    }
+
+    /// Whether a pg_temp that is in force has no purpose, because the up set would serve just as well.
+    pub fn acts_as_up(&self) -> bool {
+        if self.shards.is_some() {
+            return self.up_peers().eq(self.acting_peers());
+        }
+        self.up_primary == self.primary
+            && self.up.len() == self.acting.len()
+            && self.up_peers().all(|peer| self.is_acting(peer))
     }
 
     /// Whether the acting set is large enough to serve reads.

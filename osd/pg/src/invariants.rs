@@ -32,6 +32,9 @@ impl Pg {
             self.log.tail(),
             self.log.head()
         );
+        let (undone, floor) = (self.erasure.undo.newest(), self.info.commit_floor);
+        assert!(undone.is_none_or(|newest| self.log.knows(newest)), "undo.logged: the log lacks {undone:?}");
+        assert!(floor <= Some(self.log.head()), "undo.floor: the log was rolled back below {floor:?}");
         for (object, missing) in self.missing.objects() {
             assert!(
                 missing.need <= self.log.head(),

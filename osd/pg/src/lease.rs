@@ -59,6 +59,7 @@ impl Pg {
 
     pub(crate) fn request_leases(&mut self, turn: &mut Turn<'_>) {
         self.leases.renew_at = Some(turn.now.next_beat(self.config.lease_renewal));
+        self.raise_commit_floor(self.writes.committed_to);
         let others: Vec<PeerId> = self.others_acting().collect();
         for osd in others {
             self.request_lease(osd, turn);

@@ -6,10 +6,12 @@
 //! The invariants that the machine asserts are named in `pg.rs`. After a crash everything is rebuilt from what the
 //! store holds; nothing in flight survives.
 
+mod backend;
 mod boundary;
 mod config;
 mod copy;
 mod damage;
+mod erasure;
 mod event;
 mod fence;
 mod interval;
@@ -46,9 +48,11 @@ mod visit;
 mod watch;
 mod write;
 
+pub use backend::Digester;
 pub use boundary::{plain_results, store_reads};
 pub use config::{Checks, PgConfig, ScrubConfig, ScrubGoals};
 pub use copy::{CopiedObject, CopySource};
+pub use erasure::ShardCounters;
 pub use event::{Action, AfterCommit, Event, RecoverySide, ScrubPlace, SessionId, Ticket};
 pub use fence::check_blocklist;
 pub use operations::{DONE, OperationView, Stamps};

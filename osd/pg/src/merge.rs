@@ -111,6 +111,8 @@ impl Pg {
             [source] if is_next && self.fits(source) => self.take_in(source),
             _ => self.count_as_empty(),
         }
+        // Both parts had committed everything on all shards, and a copy that does not fit is backfilled.
+        self.erasure.undo.clear(&mut self.changes);
         self.survey.is_due = true;
         self.changes.put_survey(true);
         self.begin_interval(next, transaction, &mut turn);
@@ -128,6 +130,7 @@ impl Pg {
         // What the OSD gave it for its work, the OSD takes back when it forgets the group.
         let mut forgotten = Vec::new();
         self.abandon_recovery(transaction, &mut Turn { now: turn.now, actions: &mut forgotten });
+        transaction.ops.extend(self.erasure.undo.stashes().map(|stash| StoreOp::Remove { object: stash.clone() }));
         transaction.push(StoreOp::Remove { object: ObjectId::pg_meta(self.pg) });
         transaction.push(StoreOp::Remove { object: ObjectId::snapshot_index(self.pg) });
     }

@@ -8,7 +8,7 @@ use types::{
 };
 use wire::{PgBody, PgMessage};
 
-use crate::{Action, AfterCommit, PeerId, pg::Pg, recovery::Arrival, turn::Turn};
+use crate::{Action, AfterCommit, PeerId, pg::Pg, recovery::Arrival, scrub::Digests, turn::Turn};
 
 impl Pg {
     fn message(&self, to: PeerId, body: PgBody) -> Box<PgMessage> {
@@ -73,8 +73,10 @@ impl Pg {
             PgBody::BackfillProgressed { cursor } => self.hear_progressed(from, &cursor),
             PgBody::ReservationGrant => self.hear_reservation_grant(from, turn),
             PgBody::ScrubReserved { granted } => self.hear_scrub_reserved(from, granted, turn),
-            PgBody::ShardReply { .. } => {}
-            PgBody::ScrubDigests { number, end, objects, .. } => self.hear_scrub_digests(from, number, end, objects),
+            PgBody::ShardReply { number, reply } => self.hear_shard_reply(from, number, reply, turn),
+            PgBody::ScrubDigests { number, end, objects, parity_digests } => {
+                self.hear_scrub_digests(from, number, Digests::new(end, objects, parity_digests));
+            }
             PgBody::ScrubMarked { object, version, taken } => self.hear_scrub_marked(from, &object, version, taken),
             PgBody::ScrubNote(record) => self.hear_scrub_record(record),
             // Only a primary says these; the sender's view of who leads is not ours and will be corrected by its map.
@@ -106,7 +108,10 @@ impl Pg {
             PgBody::QueryLog { since } => self.answer_log(from, since, turn),
             PgBody::Activate(order) => self.handle_activate(from, *order, turn),
             PgBody::Replicate(write) => self.handle_replicate(from, Arc::unwrap_or_clone(write), turn),
-            PgBody::LeaseRequest { sent_nanoseconds, duration, .. } => {
+            PgBody::LeaseRequest { sent_nanoseconds, duration, committed_to } => {
+                if self.peering.is_replica() {
+                    self.raise_commit_floor(committed_to);
+                }
                 self.grant_lease(from, sent_nanoseconds, duration, turn);
             }
             PgBody::Pull { object, version, data_offset, omap_after, have } => {
@@ -123,6 +128,8 @@ impl Pg {
             PgBody::ReservationRelease => self.handle_reservation_release(turn),
             PgBody::Clean { info } => self.handle_clean(&info),
             PgBody::RemoveStray => self.handle_remove_stray(turn),
+            PgBody::ShardRead(read) => self.handle_shard_read(from, read, turn),
+            PgBody::Rewind(log) => self.handle_rewind(from, log, turn),
             PgBody::ScrubReserve => self.handle_scrub_reserve(from, turn),
             PgBody::ScrubRelease => self.release_scrub_place(turn),
             PgBody::ScrubChunk { number, begin, end, depth } => {
@@ -148,8 +155,6 @@ impl Pg {
             | PgBody::ScrubReserved { .. }
             | PgBody::ScrubDigests { .. }
             | PgBody::ScrubMarked { .. }
-            | PgBody::ShardRead(_)
-            | PgBody::Rewind(_)
             | PgBody::ShardReply { .. }
             | PgBody::ReservationGrant => {}
         }

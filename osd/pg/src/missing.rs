@@ -114,9 +114,9 @@ impl Missing {
 
 /// Whether divergent entries are undone; only a planted bug keeps them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Divergence {
-    /// They are.
-    Undone,
+pub enum Divergence<'a> {
+    /// They are. The caller has already restored these objects from undo records.
+    Undone(&'a BTreeSet<ObjectId>),
     /// A test wants to see what happens when they are not.
     Kept,
 }
@@ -131,7 +131,7 @@ pub fn merge(
     missing: &mut Missing,
     cursor: &Cursor,
     slice: &PgLogSlice,
-    divergence: Divergence,
+    divergence: Divergence<'_>,
     changes: &mut Changes,
 ) -> Result<BTreeSet<ObjectId>> {
     let common = newest_common(log, slice).ok_or_else(|| {
@@ -147,11 +147,11 @@ pub fn merge(
     let mut remove = BTreeSet::new();
     // Content that is neither of the authoritative log nor of the version before: no part of it may be built upon.
     let mut spoilt = BTreeSet::new();
-    if divergence == Divergence::Undone {
+    if let Divergence::Undone(restored) = divergence {
         let written_again: BTreeSet<&ObjectId> =
             new.iter().filter(|entry| entry.kind.changes_object()).map(|entry| &entry.object).collect();
         for (object, prior) in first_priors(&divergent) {
-            if !cursor.is_past(&object) {
+            if !cursor.is_past(&object) || restored.contains(&object) {
                 continue;
             }
             if written_again.contains(&object) {
@@ -171,7 +171,7 @@ pub fn merge(
 }
 
 /// The newest version that both have. Versions are unique, so one that both have means the same history up to it.
-fn newest_common(log: &PgLog, slice: &PgLogSlice) -> Option<LogVersion> {
+pub fn newest_common(log: &PgLog, slice: &PgLogSlice) -> Option<LogVersion> {
     let in_slice = |version: LogVersion| {
         version == slice.tail || slice.entries.binary_search_by_key(&version, |entry| entry.version).is_ok()
     };

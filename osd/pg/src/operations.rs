@@ -117,6 +117,8 @@ impl Pg {
             "waiting for the copy source"
         } else if queue.loading {
             "waiting for the store"
+        } else if self.interval.is_read_only() && queue.waiting.front().is_some_and(|open| writes(&open.op)) {
+            "waiting for the acting set to reach min_size"
         } else if is_missing {
             "waiting for missing object"
         } else if queue.in_flight > 0 || queue.reads > 0 {

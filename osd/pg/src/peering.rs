@@ -18,12 +18,16 @@ mod get_info;
 mod get_log;
 mod proof;
 mod replica;
+mod shards;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use types::{Epoch, OsdId, Time};
 
 use crate::{PeerId, pg::Pg, turn::Turn};
+
+pub use authority::{Choice, Wish, choose as choose_among_replicas};
+pub use shards::choose as choose_among_shards;
 
 /// Where a member stands in the present interval.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]

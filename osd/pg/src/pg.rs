@@ -23,12 +23,15 @@ use types::{
     Time, Transaction,
     simulation::{Bug, planted, visit},
 };
-use wire::PgInfo;
+use wire::{PgInfo, ShardRead};
 
 use crate::{
     Action, AfterCommit, CallOutcomes, Checks, ClassCalls, Event, Fullness, PeerId, PgConfig, SessionId, StoredPg,
-    Ticket, boundary,
+    Ticket,
+    backend::Backend,
+    boundary,
     damage::Damage,
+    erasure::{Erasure, UndoLog},
     interval::{Interval, PastIntervals, UpThru},
     lease::Leases,
     log::PgLog,
@@ -76,6 +79,12 @@ pub(crate) enum Pending {
     PulledPart(ObjectId),
     /// The last one is, and the log up to this version.
     Pulled(ObjectId, LogVersion),
+    /// The local part of a read from shards, by the load's number.
+    Load(u64),
+    /// The version of an object that the primary wants to read from this shard.
+    ShardVersion(PeerId, Box<ShardRead>),
+    /// The range that it wants.
+    ShardRange(PeerId, Box<ShardRead>),
     /// Objects of a scan's page.
     ScanList(crate::recovery::ScanOwner),
     /// Their versions.
@@ -115,6 +124,7 @@ pub struct Pg {
     pub(crate) pg: PgId,
     /// This OSD, with the shard that this member holds.
     pub(crate) me: PeerId,
+    pub(crate) backend: Backend,
     pub(crate) map: Arc<PublishedMap>,
     pub(crate) interval: Interval,
     pub(crate) interval_began: Time,
@@ -151,6 +161,7 @@ pub struct Pg {
     // Partly durable, partly of this interval.
     pub(crate) scrub: Scrub,
     pub(crate) survey: Survey,
+    pub(crate) erasure: Erasure,
 
     // Of this life of the process.
     pub(crate) fullness: Fullness,
@@ -226,6 +237,7 @@ impl Pg {
         this.recovery.forgotten_parts = stored.temporary;
         this.scrub = Scrub::new(stored.scrub, stored.inconsistent);
         this.survey = Survey::new(stored.survey);
+        this.erasure.undo = UndoLog::new(stored.undo);
         if this.log.head() != this.info.last_update {
             return Err(Error::damaged(format!(
                 "the log ends at {} and the PG info says {}",
@@ -294,6 +306,8 @@ impl Pg {
         Self {
             pg,
             me: PeerId { osd: config.whoami, shard: id.shard },
+            backend: Backend::of(&map, pg.pool),
+            erasure: Erasure::default(),
             map,
             interval,
             interval_began: now,
@@ -567,6 +581,7 @@ impl Pg {
         }
         self.abandon_recovery(&mut transaction, turn);
         self.damage = Damage::default();
+        self.erasure.end_interval();
         self.end_scrub_interval(turn);
         self.place_open_ops(open_ops, turn);
         self.changes.put_past(self.past.list());
@@ -671,6 +686,9 @@ impl Pg {
             | Pending::ListLoad(_)
             | Pending::PushLoad(..)
             | Pending::PullLoad(_)
+            | Pending::Load(_)
+            | Pending::ShardVersion(..)
+            | Pending::ShardRange(..)
             | Pending::ScanList(_)
             | Pending::ScanMeta(_)
             | Pending::RevertLoad(_)
@@ -713,6 +731,9 @@ impl Pg {
             Pending::ListLoad(arrival) => self.continue_list(arrival, results, turn),
             Pending::PushLoad(object, target) => self.continue_push(&object, target, results, turn),
             Pending::PullLoad(request) => self.answer_pull(*request, results, turn),
+            Pending::Load(number) => self.continue_load(number, results, outcomes, turn),
+            Pending::ShardVersion(to, read) => self.check_shard_version(to, *read, results, turn),
+            Pending::ShardRange(to, read) => self.finish_shard_read(to, &read, results, turn),
             Pending::ScanList(owner) => self.continue_scan(owner, results, turn),
             Pending::ScanMeta(owner) => self.finish_scan(owner, results, turn),
             Pending::RemovalList => self.remove_listed(results, turn),

@@ -76,7 +76,7 @@ impl Pg {
                 })
             })
             .collect();
-        let value = json!({
+        let mut value = json!({
             "state": statistics.state.to_string(),
             "epoch": self.map.epoch().0,
             "up": set(&self.interval.up),
@@ -104,6 +104,18 @@ impl Pg {
                 "num_objects_repaired": record.repaired,
             },
         });
+        if let Some(counters) = self.shard_counters() {
+            value["erasure"] = json!({
+                "shard": self.me.shard.position(),
+                "commit_floor": self.info.commit_floor.unwrap_or_default().to_string(),
+                "shard_reads": counters.shard_reads,
+                "shard_read_bytes": counters.shard_read_bytes,
+                "decoded_reads": counters.decoded_reads,
+                "shard_writes": counters.shard_writes,
+                "shard_write_bytes": counters.shard_write_bytes,
+                "rolled_back_entries": counters.rolled_back_entries,
+            });
+        }
         serde_json::to_vec(&value)
             .map(Bytes::from)
             .map_err(|error| Error::internal(format!("encode the query result: {error}")))
@@ -127,11 +139,17 @@ impl Pg {
                 "writes may exist only on {}: start one of them, or mark them lost",
                 osds(numbers(&self.peering.blocked_by))
             ),
+            Stage::Incomplete if self.interval.shards.is_some() => {
+                "the running OSDs have too few complete shards with the newest history".to_owned()
+            }
             Stage::Incomplete => "no running OSD has a complete replica with the newest history".to_owned(),
             Stage::WaitActing => "waiting for a map with the new acting set".to_owned(),
             Stage::GetLog => "waiting for the authoritative log".to_owned(),
             Stage::WaitProof => "waiting for up_thru and for the previous primary's read lease to expire".to_owned(),
             Stage::Activating => "waiting for every acting OSD to commit the log".to_owned(),
+            Stage::Active if self.interval.is_read_only() => {
+                "serves reads; writes wait because the acting set is smaller than min_size".to_owned()
+            }
             Stage::Active => "serves".to_owned(),
             Stage::Peered => "the acting set is smaller than min_size".to_owned(),
         }

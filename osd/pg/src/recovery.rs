@@ -33,7 +33,7 @@ use wire::PushSource;
 use crate::{Action, PeerId, RecoverySide, pg::Pg, turn::Turn};
 
 pub use backfill::Backfill;
-pub use difference::{Difference, PlannedPart};
+pub use difference::{Difference, PlannedPart, union};
 pub use receive::Arrival;
 pub use reserve::{Forced, Given, Reservation};
 pub use scan::ScanOwner;

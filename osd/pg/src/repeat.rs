@@ -39,6 +39,7 @@ impl Pg {
             self.repeat_scrub(Some(osd), turn.now, turn);
         }
         self.repeat_copies(Some(osd), turn.now, turn);
+        self.repeat_loads(Some(osd), (turn.now, turn.now), turn);
         self.repeat_reservation(turn);
     }
 
@@ -76,6 +77,7 @@ impl Pg {
                 self.repeat_oldest_write(turn);
                 // Megabytes on their way to a busy disk are not lost: sent again they would make it busier.
                 self.repeat_copies(None, very_late, turn);
+                self.repeat_loads(None, (late, very_late), turn);
                 let targets: Vec<PeerId> = self.recovery.backfills.keys().copied().collect();
                 for osd in targets {
                     self.repeat_backfill(osd, late, turn);

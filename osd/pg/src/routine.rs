@@ -24,7 +24,9 @@ impl Event {
 impl Pg {
     /// Whether this member leads a clean group in which nothing is copied, scrubbed, surveyed, trimmed or merged, nor about to be.
     pub(crate) fn has_only_routine(&self) -> bool {
-        self.may_trim()
+        // A read from shards can find damage, which is other work.
+        self.interval.shards.is_none()
+            && self.may_trim()
             && self.interval.up == self.interval.acting
             && self.recovery.wanted.is_empty()
             && self.recovery.settling.is_empty()

@@ -25,6 +25,7 @@ mod orders;
 mod repair;
 mod run;
 mod schedule;
+mod shards;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -33,8 +34,10 @@ use wire::{InconsistentObject, ObjectDigest, PgBody, ScrubDepth, ScrubOrder, Scr
 
 use crate::{Action, PeerId, pg::Pg, turn::Turn};
 
+pub(crate) use compare::{Copy, Verdict, compare as compare_replicas};
 pub use digest::{Digesting, Progress};
 use job::DigestJob;
+pub(crate) use shards::compare as compare_shards;
 
 /// This OSD's place for a scrub of this PG.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -149,14 +152,16 @@ struct Marking {
 
 /// A member's answer.
 #[derive(Debug)]
-struct Digests {
+pub(crate) struct Digests {
     end: Cursor,
     objects: BTreeMap<ObjectId, ObjectDigest>,
+    parity: BTreeMap<ObjectId, Vec<u8>>,
 }
 
 impl Digests {
-    fn new(end: Cursor, objects: Vec<ObjectDigest>) -> Self {
-        Self { end, objects: objects.into_iter().map(|digest| (digest.object.clone(), digest)).collect() }
+    pub fn new(end: Cursor, objects: Vec<ObjectDigest>, parity: Vec<Vec<u8>>) -> Self {
+        let parity = objects.iter().map(|digest| digest.object.clone()).zip(parity).collect();
+        Self { end, parity, objects: objects.into_iter().map(|digest| (digest.object.clone(), digest)).collect() }
     }
 }
 
@@ -182,6 +187,14 @@ impl Scrub {
     /// From what was stored.
     pub fn new(record: ScrubRecord, found: Vec<InconsistentObject>) -> Self {
         Self { record, found, ..Self::default() }
+    }
+
+    /// A read met a damaged shard. A deep scrub checks the other shards before it rebuilds that one.
+    pub fn note_damage(&mut self, object: &ObjectId) {
+        let is_known = self.found.iter().any(|found| found.object == *object);
+        if !is_known && self.run.is_none() && self.ordered.is_none() {
+            self.ordered = Some(ScrubOrder::DeepScrub);
+        }
     }
 
     /// Whether a chunk is under way.

@@ -116,6 +116,7 @@ impl Pg {
         }
         let pushed = (first, crate::PeerId::FIRST)..=(head.clone(), crate::PeerId::LAST);
         names.extend(self.recovery.pushes.range(pushed).map(|((object, _), _)| object.clone()));
+        names.extend(self.erasure.undecodable.objects().filter(|other| other.is_of_same_name(object)).cloned());
         if !self.is_writable(&head) {
             names.insert(head);
         }

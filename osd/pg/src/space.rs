@@ -180,19 +180,23 @@ impl Pg {
         bytes >= limits::RESERVE_OPERATION_BYTES_MAX && self.worst_fullness() >= Fullness::Full
     }
 
-    /// Moves to the front of the queue the first operation that does not wait for space and whose client has no earlier
+    /// Moves to the front of the queue the first operation that does not wait for space or shards, and whose client has no earlier
     /// operation in the queue. Otherwise one waiting write would block every read and deletion of its object.
-    fn promote_unblocked(&mut self, object: &ObjectId) -> bool {
+    pub(crate) fn promote_unblocked(&mut self, object: &ObjectId) -> bool {
         let Some(queue) = self.writes.objects.get(object) else { return false };
         let mut blocked = std::collections::BTreeSet::new();
+        let is_read_only = self.interval.is_read_only();
         let may_pass = |open: &OpenOp| {
             let op = &open.op;
             let must_wait = if writes(op) {
-                !op.flags.contains(OpFlags::FULL_TRY) && self.shortage(op).is_some()
+                is_read_only || !op.flags.contains(OpFlags::FULL_TRY) && self.shortage(op).is_some()
             } else {
                 op.flags.contains(OpFlags::ORDER_READS_WRITES)
             };
-            open.session == SessionId::OWN || blocked.insert(op.request.client) && !must_wait
+            if open.session == SessionId::OWN {
+                return !is_read_only;
+            }
+            blocked.insert(op.request.client) && !must_wait
         };
         let Some(index) = queue.waiting.iter().position(may_pass).filter(|index| *index > 0) else { return false };
         let Some(queue) = self.writes.objects.get_mut(object) else { return false };

@@ -6,6 +6,7 @@
 //! ```text
 //! log               entries of objects elsewhere keep their places only, so that logs of members join as before
 //! missing set       by object
+//! undo records      by object; their stashes lie in the object's range
 //! answers           copied to every part: they do not say of which object they are
 //! past intervals    copied: whoever served the group served all of it
 //! cursor of a copy  cut to the part
@@ -143,6 +144,8 @@ impl Pg {
             part.missing = self.missing.clone();
         }
         part.missing.narrow(&range, &mut part.changes);
+        part.erasure.undo = self.erasure.undo.clone();
+        part.erasure.undo.narrow(&range, &mut part.changes);
         if !planted(Bug::SplitForgetsAnswers) {
             part.remembered = self.remembered.clone();
         }
@@ -160,6 +163,7 @@ impl Pg {
         changes.put_past(self.past.list());
         self.log.put_all(&mut changes);
         self.missing.put_all(&mut changes);
+        self.erasure.undo.put_all(&mut changes);
         self.remembered.put_all(&mut changes);
         changes.put_scrub_record(&self.scrub.record);
         changes.put_inconsistent_objects(0, &self.scrub.found);
@@ -180,6 +184,7 @@ impl Pg {
         self.info_changed = true;
         self.log.narrow(self.pg, &range, &mut self.changes);
         self.missing.narrow(&range, &mut self.changes);
+        self.erasure.undo.narrow(&range, &mut self.changes);
         self.watches.narrow(&range);
         let (record, found) = scrubs_within(&self.scrub.record, &self.scrub.found, &range);
         self.changes.put_scrub_record(&record);

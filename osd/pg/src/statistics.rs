@@ -125,6 +125,8 @@ impl Pg {
             Stage::WaitProof => PgStateFlags::PEERING.with(PgStateFlags::WAIT),
             Stage::Down => PgStateFlags::PEERING.with(PgStateFlags::DOWN),
             Stage::Incomplete => PgStateFlags::PEERING.with(PgStateFlags::INCOMPLETE),
+            // Reads are served, but operators and health checks must see that writes wait.
+            Stage::Active if self.interval.is_read_only() => PgStateFlags::PEERED,
             Stage::Active => PgStateFlags::ACTIVE,
             Stage::Peered => PgStateFlags::PEERED,
         }

@@ -14,6 +14,7 @@
 //! scrub                                    ScrubRecord
 //! inc/<index, 4 bytes>                     InconsistentObject, as the last scrub here has listed them
 //! tmp/<epoch, 4><number, 8><hash, 4 bytes> the object that is being received beside its place, at this version
+//! undo/<epoch, 4 bytes><number, 8 bytes>   Undo: how a shard reverses that entry (`erasure/undo.rs`)
 //! survey                                   empty: see `survey.rs`
 //! ```
 //! A version and a placement hash belong to one object, so they name missing and half-received objects in fewer bytes than
@@ -29,10 +30,10 @@ use bytes::Bytes;
 use types::{Epoch, Error, LogVersion, ObjectId, PgId, RequestId, Result, StoreOp, Transaction};
 use wire::{
     InconsistentObject, LogEntry, LogEntryKind, MissingObject, MissingSet, PastInterval, PgInfo, RequestOutcome,
-    ScrubRecord, decode_inconsistent_object, decode_log_bundle, decode_log_entry, decode_missing_object,
-    decode_past_intervals, decode_pg_info, decode_request_outcome, decode_scrub_record, encode_inconsistent_object,
-    encode_log_entry, encode_missing_object, encode_past_intervals, encode_pg_info, encode_request_outcome,
-    encode_scrub_record,
+    ScrubRecord, Undo, decode_inconsistent_object, decode_log_bundle, decode_log_entry, decode_missing_object,
+    decode_past_intervals, decode_pg_info, decode_request_outcome, decode_scrub_record, decode_undo,
+    encode_inconsistent_object, encode_log_entry, encode_missing_object, encode_past_intervals, encode_pg_info,
+    encode_request_outcome, encode_scrub_record, encode_undo,
 };
 
 use crate::log::StoredLog;
@@ -50,6 +51,7 @@ const MISSING_NAME: &[u8] = b"min/";
 const TEMPORARY: &[u8] = b"tmp/";
 const SCRUB: &[u8] = b"scrub";
 const INCONSISTENT: &[u8] = b"inc/";
+const UNDO: &[u8] = b"undo/";
 const SURVEY: &[u8] = b"survey";
 
 fn inconsistent_key(index: usize) -> Vec<u8> {
@@ -92,12 +94,14 @@ pub struct Changes {
     entries: BTreeMap<Vec<u8>, Bytes>,
     /// Removed before the entries are set, so a key that was set again may stay here.
     removed: Vec<Vec<u8>>,
+    /// Objects that go together with the keys that name them.
+    removed_objects: Vec<ObjectId>,
 }
 
 impl Changes {
     /// Whether there is nothing to write.
     pub fn is_empty(&self) -> bool {
-        self.entries.is_empty() && self.removed.is_empty()
+        self.entries.is_empty() && self.removed.is_empty() && self.removed_objects.is_empty()
     }
 
     fn put(&mut self, key: Vec<u8>, value: Bytes) {
@@ -187,6 +191,21 @@ impl Changes {
         if is_due { self.put(SURVEY.to_vec(), Bytes::new()) } else { self.remove(SURVEY.to_vec()) }
     }
 
+    /// Stores an undo record.
+    pub fn put_undo(&mut self, undo: &Undo) {
+        self.put(version_key(UNDO, undo.version), encode_undo(undo));
+    }
+
+    /// Removes an undo record.
+    pub fn remove_undo(&mut self, version: LogVersion) {
+        self.remove(version_key(UNDO, version));
+    }
+
+    /// Removes an object, after the other changes of the transaction.
+    pub fn remove_object(&mut self, object: ObjectId) {
+        self.removed_objects.push(object);
+    }
+
     /// The record of scrubs.
     pub fn put_scrub_record(&mut self, record: &ScrubRecord) {
         self.put(SCRUB.to_vec(), encode_scrub_record(record));
@@ -205,7 +224,8 @@ impl Changes {
     /// Moves the changes into a transaction.
     pub fn write_into(&mut self, pg: PgId, transaction: &mut Transaction) {
         let meta = ObjectId::pg_meta(pg);
-        let Self { entries, removed: keys } = std::mem::take(self);
+        let Self { entries, removed: keys, removed_objects } = std::mem::take(self);
+        transaction.ops.extend(removed_objects.into_iter().map(|object| StoreOp::Remove { object }));
         if !keys.is_empty() {
             transaction.push(StoreOp::OmapRemove { object: meta.clone(), keys });
         }
@@ -229,6 +249,7 @@ pub struct StoredPg {
     pub(crate) scrub: ScrubRecord,
     pub(crate) inconsistent: Vec<InconsistentObject>,
     pub(crate) survey: bool,
+    pub(crate) undo: Vec<Undo>,
 }
 
 impl StoredPg {
@@ -268,6 +289,8 @@ impl StoredPg {
                 names.insert(named(digits)?, decode_log_entry(&value)?.object);
             } else if let Some(digits) = key.strip_prefix(TEMPORARY) {
                 stored.temporary.push((named(digits)?.0, decode_log_entry(&value)?.object));
+            } else if key.starts_with(UNDO) {
+                stored.undo.push(decode_undo(&value)?);
             } else if key == SURVEY {
                 stored.survey = true;
             } else if key == SCRUB {

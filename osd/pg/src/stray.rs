@@ -28,6 +28,7 @@ impl Pg {
     pub(crate) fn begin_removal(&mut self, mut transaction: Transaction, turn: &mut Turn<'_>) {
         self.tickets.clear();
         self.peers.clear();
+        self.erasure = crate::erasure::Erasure::default();
         self.peering = crate::peering::Peering::default();
         let open_ops = self.writes.take_open_ops();
         self.removal = Some(Removal { next: self.range().begin() });

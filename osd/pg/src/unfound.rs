@@ -52,6 +52,11 @@ impl Pg {
                 self.pg
             )));
         }
+        // An object that cannot be decoded is not missing here, so operations on it may have begun.
+        let queue = self.writes.objects.get(&first.head_of_name());
+        if !self.missing.contains(&first) && queue.is_some_and(|queue| queue.loading || queue.reads > 0) {
+            return Err(Error::retry(format!("an operation on the unfound object {first} is in progress; try again")));
+        }
         Ok(Some((first, 1 + unfound.count())))
     }
 
@@ -73,6 +78,11 @@ impl Pg {
                 return;
             }
         };
+        if fate == UnfoundFate::Revert && self.interval.shards.is_some() {
+            let error =
+                Error::invalid("an erasure-coded pool cannot revert unfound objects; use `mark_unfound_lost delete`");
+            return self.reply(open, Err(OpFailure { error, step: None }), turn);
+        }
         let own = self.missing.get(&object).and_then(|missing| missing.have);
         let elsewhere = self.peers.iter().filter_map(|(osd, peer)| {
             peer.missing.get(&object).and_then(|missing| missing.have).map(|have| (have, *osd))
@@ -108,7 +118,11 @@ impl Pg {
     }
 
     fn remove_unfound(&mut self, open: OpenOp, object: ObjectId, count: usize, turn: &mut Turn<'_>) {
-        let prior = self.missing.get(&object).map_or(LogVersion::ZERO, |missing| missing.need);
+        let undecodable = self.erasure.undecodable.remove(&object);
+        let prior = self.missing.get(&object).map(|missing| missing.need).or(undecodable).unwrap_or_default();
+        if let Some(queue) = self.writes.objects.get_mut(&object) {
+            queue.state = None;
+        }
         let entry = self.given_up_entry(&open, &object, LogEntryKind::Delete, prior);
         tracing::warn!(pg = %self.pg, %object, version = %prior, "deleting an unfound object at the operator's request");
         // Its bytes are not known any more; the count of objects is.

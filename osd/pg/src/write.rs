@@ -109,6 +109,8 @@ pub struct InFlight {
     pub object: ObjectId,
     /// What is sent to members.
     pub replicate: Arc<Replicate>,
+    /// Erasure-coded pools: what is sent to each shard instead, by position.
+    pub shards: Vec<Arc<Replicate>>,
     /// Backfill targets that got the log entry only; a repeat must not bring more than the first time did.
     pub log_only: Vec<PeerId>,
     /// The answer.

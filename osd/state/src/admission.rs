@@ -224,8 +224,8 @@ impl Osd {
             return;
         };
         let range = PgRange::of(request.pg, pool.pg_num);
-        let last_update = group.pg.info().last_update;
-        if let Some((ticket, reads)) = self.verifies.begin(session, request, last_update, range) {
+
+        if let Some((ticket, reads)) = self.verifies.begin(session, request, &group.pg, range) {
             actions.push(Action::Read { owner: Owner::Osd, ticket, reads });
         }
     }

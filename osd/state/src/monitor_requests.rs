@@ -108,8 +108,8 @@ impl MonitorRequests {
         if map.osds.get(&whoami).is_some_and(|state| state.up_thru >= self.up_thru) {
             self.up_thru = Epoch::ZERO;
         }
-        let none = Vec::new();
-        self.pg_temp.retain(|pg, wanted| map.pg_temp.get(pg).unwrap_or(&none) != wanted && leads(*pg));
+
+        self.pg_temp.retain(|pg, wanted| map.pg_temp_of(*pg).unwrap_or_default() != *wanted && leads(*pg));
         self.created.retain(|pg| map.creating_pgs.contains(pg));
         self.merge_ready.retain(|pg, _| {
             let pair = map.pools.get(&pg.pool).and_then(|pool| pool.merging_groups());

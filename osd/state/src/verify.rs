@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use osd_pg::{Digesting, Progress, SessionId, Ticket};
-use types::{Cursor, GENERATION_NONE, LogVersion, ObjectId, PgRange, Result, StoreRead, StoreReadResult, limits};
+use osd_pg::{Digester, Digesting, Pg, Progress, SessionId, Ticket, plain_results, store_reads};
+use types::{Cursor, GENERATION_NONE, ObjectId, PgRange, Result, ShardId, StoreRead, StoreReadResult, limits};
 use wire::{ScrubDepth, VerifyPage, VerifyRequest};
 
 /// A page ends early after so many bytes, so that the asker hears something within seconds.
@@ -35,6 +35,8 @@ pub(crate) struct Verifies {
 #[derive(Debug)]
 struct Job {
     session: SessionId,
+    shard: ShardId,
+    digester: Digester,
     page: VerifyPage,
     listed: bool,
     end: Cursor,
@@ -50,18 +52,24 @@ impl Verifies {
         &mut self,
         session: SessionId,
         request: &VerifyRequest,
-        last_update: LogVersion,
+        pg: &Pg,
         range: PgRange,
     ) -> Option<(Ticket, Vec<StoreRead>)> {
         if self.jobs.len() >= JOBS_MAX {
             return None;
         }
-        let begin = request.begin.clone().max(range.begin());
+        let begin = request.begin.clone().clamp(range.begin(), range.end());
         let objects_max =
             usize::try_from(request.objects_max).unwrap_or(usize::MAX).clamp(1, limits::SCAN_PAGE_OBJECTS);
         let job = Job {
             session,
-            page: VerifyPage { last_update, present: true, ..VerifyPage::absent(request.sequence) },
+            shard: pg.shard(),
+            digester: pg.digester(),
+            page: VerifyPage {
+                last_update: pg.info().last_update,
+                present: true,
+                ..VerifyPage::absent(request.sequence)
+            },
             listed: false,
             end: range.end(),
             objects: VecDeque::new(),
@@ -69,7 +77,8 @@ impl Verifies {
             current: None,
             bytes: 0,
         };
-        let reads = vec![StoreRead::List { begin, end: range.end(), objects_max }];
+        let mut reads = vec![StoreRead::List { begin, end: range.end(), objects_max }];
+        store_reads(job.shard, &mut reads);
         self.ticket_next += 1;
         let ticket = Ticket(self.ticket_next);
         self.jobs.insert(ticket, job);
@@ -77,11 +86,13 @@ impl Verifies {
     }
 
     /// The answers to a job's last questions.
-    pub fn answered(&mut self, ticket: Ticket, results: Vec<Result<StoreReadResult>>) -> Option<Step> {
+    pub fn answered(&mut self, ticket: Ticket, mut results: Vec<Result<StoreReadResult>>) -> Option<Step> {
         let job = self.jobs.get_mut(&ticket)?;
-        let step = job.step(results);
-        if matches!(step, Step::Finished(..)) {
-            self.jobs.remove(&ticket);
+        plain_results(job.shard, &mut results);
+        let mut step = job.step(results);
+        match &mut step {
+            Step::Read(reads) => store_reads(job.shard, reads),
+            Step::Finished(..) => drop(self.jobs.remove(&ticket)),
         }
         Some(step)
     }
@@ -108,7 +119,7 @@ impl Job {
         }
         match self.objects.pop_front() {
             Some(object) => {
-                let digesting = Digesting::new(object, ScrubDepth::Data);
+                let digesting = Digesting::new(self.digester, object, ScrubDepth::Data);
                 let questions = digesting.questions();
                 self.current = Some(digesting);
                 Step::Read(questions)
@@ -139,7 +150,11 @@ impl Job {
         let Some(current) = &mut self.current else { return };
         match current.take(result, &mut self.bytes) {
             Progress::More => {}
-            Progress::Finished => self.page.objects.extend(self.current.take().map(Digesting::finish)),
+            Progress::Finished => {
+                let (digest, parity) = self.current.take().map(Digesting::finish).unzip();
+                self.page.objects.extend(digest);
+                self.page.parity_digests.extend(parity.flatten());
+            }
             Progress::Gone => self.current = None,
         }
     }

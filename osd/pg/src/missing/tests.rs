@@ -53,7 +53,8 @@ fn outcome(case: &Case) -> (Vec<String>, Vec<Lacking>) {
     let head = entries.last().map_or(LogVersion::ZERO, |entry| entry.version);
     let slice = PgLogSlice { tail: LogVersion::ZERO, entries, requests: Vec::new() };
     let remove =
-        merge(&mut log, &mut missing, &case.cursor, &slice, Divergence::Undone, &mut changes).expect("the logs join");
+        merge(&mut log, &mut missing, &case.cursor, &slice, Divergence::Undone(&BTreeSet::new()), &mut changes)
+            .expect("the logs join");
     log.assert_invariants();
     assert_eq!(log.head(), head);
     let text = |object: &ObjectId| object.name.to_string();
@@ -144,7 +145,8 @@ fn logs_that_share_nothing_are_refused() {
     let slice =
         PgLogSlice { tail: version("3'9"), entries: vec![Arc::new(entry("3'10 m a 0'0"))], requests: Vec::new() };
     let cursor = Cursor::End;
-    let merged = merge(&mut log, &mut Missing::default(), &cursor, &slice, Divergence::Undone, &mut changes);
+    let merged =
+        merge(&mut log, &mut Missing::default(), &cursor, &slice, Divergence::Undone(&BTreeSet::new()), &mut changes);
     assert_eq!(merged.expect_err("must refuse").kind, types::ErrorKind::Internal);
     assert_eq!(log.head(), version("1'6"));
 }

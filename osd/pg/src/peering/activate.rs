@@ -126,6 +126,7 @@ impl Pg {
         self.writes.committed_to = self.log.head();
         let is_enough = self.interval.may_serve() || planted(Bug::MinSizeIgnored);
         self.peering.stage = if is_enough { Stage::Active } else { Stage::Peered };
+        self.peers.keys().for_each(|peer| self.rewind_stray(*peer, turn));
         self.begin_recovery();
         self.request_leases(turn);
         self.admit_waiting(turn);

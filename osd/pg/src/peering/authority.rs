@@ -18,6 +18,17 @@ pub enum Choice {
     Authority(PeerId),
 }
 
+/// What the primary wants of the acting set.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Wish {
+    /// The acting set can serve.
+    Keep,
+    /// Request this pg_temp; an empty one returns to the up set.
+    Change(Vec<OsdId>),
+    /// No set of the known peers can serve.
+    Impossible,
+}
+
 /// The epoch of the newest activation of which a whole copy tells, or that anybody knows all members to have carried out.
 pub fn newest_activation<'a>(infos: impl IntoIterator<Item = &'a PgInfo>) -> Epoch {
     let started = |info: &PgInfo| {
@@ -91,24 +102,29 @@ impl Pg {
         if osd == self.me { Some(&self.info) } else { self.peers.get(&osd).map(|peer| &peer.info) }
     }
 
-    /// The temporary acting set to ask for when that log rules, if it is another one than what acts; empty for the up set.
-    pub(crate) fn acting_wish(&self, authority: PeerId) -> Option<Vec<OsdId>> {
+    /// Tells whether a peer is complete and can be brought up to date by the authority's log.
+    pub(super) fn reached_by(&self, authority: PeerId) -> impl Fn(PeerId) -> bool + '_ {
         let ruling = self.info_of(authority);
         let (tail, head) =
             ruling.map_or((LogVersion::ZERO, LogVersion::ZERO), |info| (info.log_tail, info.last_update));
-        let reaches = |osd: PeerId| {
+        move |peer: PeerId| {
             let reached = |info: &PgInfo| info.is_whole() && is_reached(info, tail, head);
-            osd == authority || self.map.is_up(osd.osd) && self.info_of(osd).is_some_and(reached)
-        };
+            peer == authority || self.map.is_up(peer.osd) && self.info_of(peer).is_some_and(reached)
+        }
+    }
+
+    /// The acting set of a replicated PG when that log rules.
+    pub(crate) fn wanted_replicas(&self, authority: PeerId) -> Wish {
+        let reaches = self.reached_by(authority);
         let up: Vec<PeerId> = self.interval.up_peers().collect();
         let acting: Vec<PeerId> = self.interval.acting_peers().collect();
         let others: Vec<PeerId> = self.peers.keys().copied().collect();
         let size = usize::try_from(self.interval.size).unwrap_or(usize::MAX);
         let wanted = acting_for(self.interval.up_primary, &up, &acting, &others, size, authority, reaches);
         if is_same_set(&wanted, &acting, self.interval.primary) {
-            return None;
+            return Wish::Keep;
         }
-        Some(if is_same_set(&wanted, &up, self.interval.up_primary) {
+        Wish::Change(if is_same_set(&wanted, &up, self.interval.up_primary) {
             Vec::new()
         } else {
             wanted.iter().map(|peer| peer.osd).collect()
@@ -122,14 +138,19 @@ impl Pg {
         let infos: Vec<(PeerId, &PgInfo)> = std::iter::once((self.me, &self.info))
             .chain(self.peers.iter().map(|(osd, peer)| (*osd, &peer.info)))
             .collect();
-        let authority = match choose(&infos, self.me) {
+        let authority = match self.backend.choose_log(&infos, self.me) {
             Choice::Authority(osd) => osd,
             Choice::Nobody => {
                 self.peering.stage = Stage::Incomplete;
                 return;
             }
         };
-        if let Some(wish) = self.acting_wish(authority) {
+        let wish = self.wanted_acting(authority);
+        if wish == Wish::Impossible {
+            self.peering.stage = Stage::Incomplete;
+            return;
+        }
+        if let Wish::Change(wish) = wish {
             if self.peering.acting_wanted.as_ref() != Some(&wish) {
                 self.peering.acting_wanted = Some(wish.clone());
                 turn.act(Action::WantPgTemp(wish));

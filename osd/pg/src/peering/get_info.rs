@@ -75,6 +75,7 @@ impl Pg {
         self.peering.queried.remove(&from);
         // It may be the one that has what nobody else has.
         self.forget_source(from);
+        self.rewind_stray(from, turn);
     }
 
     /// The newest activation on all members that anybody has heard of.

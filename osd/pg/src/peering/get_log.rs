@@ -44,8 +44,8 @@ impl Pg {
         if !awaited {
             return;
         }
-        let remove = match self.merge_slice(slice) {
-            Ok(remove) => remove,
+        let transaction = match self.merge_slice(slice) {
+            Ok(transaction) => transaction,
             Err(error) => {
                 tracing::error!(pg = %self.pg, %from, %error, "the authoritative log does not overlap the local log");
                 return;
@@ -55,7 +55,7 @@ impl Pg {
         self.info.last_user_version = self.info.last_user_version.max(info.last_user_version);
         self.info.objects = info.objects;
         self.info.bytes = info.bytes;
-        self.commit(remove_ops(remove), Pending::Logged(self.log.head()), Vec::new(), turn);
+        self.commit(transaction, Pending::Logged(self.log.head()), Vec::new(), turn);
         if let Some(peer) = self.peers.get_mut(&from) {
             peer.info = info;
             peer.missing = missing;
@@ -64,18 +64,18 @@ impl Pg {
         self.begin_proof(turn);
     }
 
-    /// Merges log, missing set and remembered requests; says which objects must go from the store.
-    pub(crate) fn merge_slice(
-        &mut self,
-        slice: &PgLogSlice,
-    ) -> types::Result<std::collections::BTreeSet<types::ObjectId>> {
-        let divergence = if planted(Bug::DivergentEntriesKept) { Divergence::Kept } else { Divergence::Undone };
+    /// Merges log, missing set and remembered requests; returns the changes to objects that must be committed with them.
+    pub(crate) fn merge_slice(&mut self, slice: &PgLogSlice) -> types::Result<types::Transaction> {
+        let (mut transaction, restored) = self.roll_back(slice);
+        let divergence =
+            if planted(Bug::DivergentEntriesKept) { Divergence::Kept } else { Divergence::Undone(&restored) };
         let cursor = self.info.backfill.clone();
         let remove = merge(&mut self.log, &mut self.missing, &cursor, slice, divergence, &mut self.changes)?;
         self.take_answers(slice);
         self.info_changed = true;
         self.info.last_update = self.log.head();
-        Ok(remove)
+        transaction.append(remove_ops(remove));
+        Ok(transaction)
     }
 
     /// The answers that the giver remembers beyond its log. A copy that the log reaches has seen those writes itself; one that is

@@ -9,7 +9,7 @@ use wire::{ActivatePg, PgBody, PgInfo};
 use super::Stage;
 use crate::{
     PeerId,
-    pg::{Pending, Pg, remove_ops},
+    pg::{Pending, Pg},
     turn::Turn,
 };
 
@@ -27,10 +27,11 @@ impl Pg {
             }
             return;
         }
-        let remove = match &order.backfill {
+        let merged = match &order.backfill {
             Some(Cursor::Start) => {
                 self.log.replace(&order.log, &mut self.changes);
                 self.missing.clear(&mut self.changes);
+                self.erasure.undo.clear(&mut self.changes);
                 self.take_answers(&order.log);
                 self.info.backfill = Cursor::Start;
                 Ok(Default::default())
@@ -44,8 +45,8 @@ impl Pg {
                 self.merge_slice(&order.log)
             }
         };
-        let remove = match remove {
-            Ok(remove) => remove,
+        let transaction = match merged {
+            Ok(transaction) => transaction,
             Err(error) => {
                 tracing::error!(pg = %self.pg, %from, %error, "the authoritative log does not overlap the local log");
                 return;
@@ -67,7 +68,7 @@ impl Pg {
         if self.scrub.record.number > 0 {
             then.push(self.after_commit(from, PgBody::ScrubNote(self.scrub.record.clone())));
         }
-        self.commit(remove_ops(remove), Pending::Activation, then, turn);
+        self.commit(transaction, Pending::Activation, then, turn);
     }
 
     fn activated_account(&self) -> PgBody {

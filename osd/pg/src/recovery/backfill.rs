@@ -19,7 +19,6 @@ use wire::{BackfillPage, LogEntry, LogEntryKind, PgBody, PushSource};
 use super::ScanOwner;
 use crate::{
     PeerId, WorkClass,
-    missing::Missing,
     pg::{Pending, Pg},
     snapshots::before_name,
     turn::Turn,
@@ -79,9 +78,9 @@ impl Backfill {
     }
 
     /// Whether nothing is left to do until an object is found or given up.
-    pub fn waits_for_unfound(&self, missing: &Missing) -> bool {
+    pub fn waits_for_unfound(&self, is_unavailable: impl Fn(&ObjectId) -> bool) -> bool {
         let is_done_but_for_them = self.passed == Cursor::End && self.in_flight.is_empty() && self.told == self.stored;
-        is_done_but_for_them && !self.held.is_empty() && self.held.iter().all(|object| missing.contains(object))
+        is_done_but_for_them && !self.held.is_empty() && self.held.iter().all(is_unavailable)
     }
 
     /// Up to where the target's copy is good.
@@ -211,14 +210,18 @@ impl Pg {
     fn hold_missing(&mut self, target: PeerId) {
         let Some(backfill) = self.recovery.backfills.get_mut(&target) else { return };
         let (passed, told) = (&backfill.passed, &backfill.told);
-        let missing = self.missing.objects().keys().filter(|object| passed.is_past(object) && !told.is_past(object));
+        let missing = self.missing.objects().keys().chain(self.erasure.undecodable.objects());
+        let missing = missing.filter(|object| passed.is_past(object) && !told.is_past(object));
         backfill.held.extend(missing.cloned());
     }
 
     /// What was held and is no longer missing here follows now.
     fn push_held(&mut self, target: PeerId, turn: &mut Turn<'_>) {
         let Some(backfill) = self.recovery.backfills.get_mut(&target) else { return };
-        let found: Vec<ObjectId> = backfill.held.extract_if(.., |object| !self.missing.contains(object)).collect();
+        let found: Vec<ObjectId> = backfill
+            .held
+            .extract_if(.., |object| !self.missing.contains(object) && !self.erasure.undecodable.contains(object))
+            .collect();
         backfill.in_flight.extend(found.iter().cloned());
         for object in found {
             self.begin_push(&object, target, PushSource::Backfill, None, turn);
@@ -304,7 +307,11 @@ impl Pg {
         let Some(backfill) = self.recovery.backfills.get_mut(&target) else { return };
         backfill.passed = Cursor::after(object);
         backfill.since_told += 1;
-        if self.missing.contains(object) || own == theirs || own.is_none() && planted(Bug::ScanKeepsRemoved) {
+        if self.missing.contains(object)
+            || self.erasure.undecodable.contains(object)
+            || own == theirs
+            || own.is_none() && planted(Bug::ScanKeepsRemoved)
+        {
             return;
         }
         backfill.in_flight.insert(object.clone());

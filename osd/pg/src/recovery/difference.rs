@@ -72,7 +72,7 @@ impl Difference {
 }
 
 /// Sorted, with what overlaps or touches made one.
-fn union(mut extents: Vec<Extent>) -> Vec<Extent> {
+pub fn union(mut extents: Vec<Extent>) -> Vec<Extent> {
     extents.sort_by_key(|extent| extent.offset);
     let mut all: Vec<Extent> = Vec::with_capacity(extents.len());
     for extent in extents {

@@ -18,11 +18,14 @@ impl Pg {
     /// then anybody with a copy. What is asked for is one version, and nobody gives another; so to ask in vain costs a
     /// message. A copy that is to be filled from the start may still hold the last good version of an object.
     pub(crate) fn source_of(&self, object: &ObjectId) -> Option<PeerId> {
-        let need = self.missing.get(object)?.need;
+        let need = self.missing.get(object).filter(|_| !self.erasure.undecodable.contains(object))?.need;
         let failed = self.recovery.failed_sources.get(object);
         let may_be_asked = |osd: &PeerId| {
             let has_copy = self.peers.get(osd).is_some_and(|peer| peer.info.history.epoch_created > Epoch::ZERO);
-            has_copy && self.map.is_up(osd.osd) && !failed.is_some_and(|failed| failed.contains(osd))
+            has_copy
+                && self.backend.holds_omap(osd.shard)
+                && self.map.is_up(osd.osd)
+                && !failed.is_some_and(|failed| failed.contains(osd))
         };
         let should_have = |osd: &PeerId| {
             self.peers.get(osd).is_some_and(|peer| {
@@ -41,7 +44,7 @@ impl Pg {
             return;
         }
         let (Some(from), Some(missing)) = (self.source_of(object), self.missing.get(object)) else { return };
-        let (version, have) = (missing.need, missing.have);
+        let (version, have) = (missing.need, missing.have.filter(|_| self.backend.recovers_changes()));
         let pull = Pull { from, version, have, position: Position::default(), asked_at: turn.now };
         self.recovery.pulls.insert(object.clone(), pull);
         self.ask_part(object, turn);
@@ -98,7 +101,8 @@ impl Pg {
         }
         let reads = match &changes {
             Some(part) => part.reads(&object),
-            None => self.part_reads(&object, &position),
+            // Another shard's data is of no use to the primary, which decodes its own.
+            None => self.part_reads(&object, &position, self.interval.shards.is_none()),
         };
         let request = PullRequest { to: from, object, version, position, changes };
         self.read(reads, Pending::PullLoad(Box::new(request)), turn);
@@ -118,7 +122,7 @@ impl Pg {
             self.send(request.to, body, turn);
             return;
         }
-        let chunk = Self::part(&request.object, &request.position, PushSource::Recovery, results);
+        let chunk = self.part(&request.object, request.to, &request.position, PushSource::Recovery, results);
         let body = match chunk {
             Ok(Some(chunk)) if chunk.version == request.version => PgBody::Push(Box::new(chunk)),
             Ok(Some(mut chunk)) if planted(Bug::AnyVersionGiven) => {
@@ -155,6 +159,7 @@ impl Pg {
 
     /// The OSD may have what it had not before, or is gone: it is asked anew, or no longer.
     pub(crate) fn forget_source(&mut self, osd: PeerId) {
+        self.erasure.undecodable.clear();
         self.recovery.failed_sources.retain(|_, failed| {
             failed.remove(&osd);
             !failed.is_empty()

@@ -4,13 +4,7 @@ use types::{Error, Extent, LogVersion, ObjectId, Result, StoreRead, StoreReadRes
 use wire::{PgBody, PushChunk, PushSource};
 
 use super::{Position, Push};
-use crate::{
-    PeerId,
-    damage::is_damaged,
-    pg::{Pending, Pg},
-    turn::Turn,
-    write::ObjectState,
-};
+use crate::{PeerId, damage::is_damaged, pg::Pg, turn::Turn, write::ObjectState};
 
 /// Omap keys asked for one part; a part carries as many of them as fit `OMAP_BATCH_BYTES_MAX`.
 const PART_KEYS: usize = 256;
@@ -47,9 +41,9 @@ impl Pg {
             let bytes_max = self.config.recovery_chunk_bytes;
             let reads = match &push.difference {
                 Some(difference) => difference.part(&position, bytes_max).reads(object),
-                None => self.part_reads(object, &position),
+                None => self.part_reads(object, &position, true),
             };
-            self.read(reads, Pending::PushLoad(object.clone(), target), turn);
+            self.load_part(object, target, reads, turn);
         }
     }
 
@@ -87,7 +81,8 @@ impl Pg {
             }
             return;
         }
-        let chunk = Self::part(object, &push.position, push.source, results);
+        let (position, source) = (push.position.clone(), push.source);
+        let chunk = self.part(object, target, &position, source, results);
         match chunk {
             Ok(Some(chunk)) => {
                 self.counters.note_recovered_bytes(chunk.data.len());
@@ -96,7 +91,9 @@ impl Pg {
             Ok(None) => {
                 // The object was removed since; the member shall not have it either.
                 let version = self.log.newest_of(object).map_or(self.log.head(), |entry| entry.version);
-                push.removes = Some(version);
+                if let Some(push) = self.recovery.pushes.get_mut(&key) {
+                    push.removes = Some(version);
+                }
                 self.send_part(object, target, turn);
             }
             Err(error) => {
@@ -104,6 +101,16 @@ impl Pg {
                 tracing::warn!(pg = %self.pg, %object, %error, "cannot read an object that a replica is missing");
             }
         }
+    }
+
+    /// Ends a push whose object cannot be decoded; a backfill holds the object. Returns whether there was a push.
+    pub(crate) fn hold_push(&mut self, object: &ObjectId, target: PeerId) -> bool {
+        if let Some(backfill) = self.recovery.backfills.get_mut(&target)
+            && backfill.in_flight.remove(object)
+        {
+            backfill.held.insert(object.clone());
+        }
+        self.recovery.pushes.remove(&(object.clone(), target)).is_some()
     }
 
     /// Begins the push anew, with the whole object.
@@ -183,13 +190,11 @@ impl Pg {
     }
 
     /// The questions for one part.
-    pub(crate) fn part_reads(&self, object: &ObjectId, position: &Position) -> Vec<StoreRead> {
+    pub(crate) fn part_reads(&self, object: &ObjectId, position: &Position, with_data: bool) -> Vec<StoreRead> {
+        let length = if with_data { self.config.recovery_chunk_bytes } else { 0 };
         vec![
             StoreRead::Meta { object: object.clone() },
-            StoreRead::Data {
-                object: object.clone(),
-                extent: Extent { offset: position.data_offset, length: self.config.recovery_chunk_bytes },
-            },
+            StoreRead::Data { object: object.clone(), extent: Extent { offset: position.data_offset, length } },
             StoreRead::Omap {
                 object: object.clone(),
                 after: position.omap_after.clone(),
@@ -201,7 +206,9 @@ impl Pg {
 
     /// One part, from the store's answers; `None` when the object does not exist.
     pub(crate) fn part(
+        &self,
         object: &ObjectId,
+        to: PeerId,
         position: &Position,
         source: PushSource,
         results: Vec<Result<StoreReadResult>>,
@@ -209,14 +216,18 @@ impl Pg {
         let mut results = results.into_iter();
         let mut next = || results.next().unwrap_or_else(|| Err(Error::internal("the store returned too few results")));
         let (meta, data, omap) = (next()?, next()?, next()?);
-        let (StoreReadResult::Meta(meta), StoreReadResult::Data(data), StoreReadResult::Omap(page)) =
+        let (StoreReadResult::Meta(meta), StoreReadResult::Data(data), StoreReadResult::Omap(mut page)) =
             (meta, data, omap)
         else {
             return Err(Error::internal("the store returned unexpected results"));
         };
-        let Some(existing) = ObjectState::new(meta)?.existing else { return Ok(None) };
+        let Some(mut existing) = ObjectState::new(meta)?.existing else { return Ok(None) };
+        if !self.backend.holds_omap(to.shard) {
+            (page, existing.meta.omap_header) = Default::default();
+        }
         let is_first = *position == Position::default();
-        let bytes_end = position.data_offset + data.len() as u64 >= existing.info.size;
+        let bytes_end = position.data_offset + self.config.recovery_chunk_bytes
+            >= self.backend.stored_bytes(existing.info.size, to.shard);
         let mut chunk = PushChunk {
             object: object.clone(),
             version: existing.info.version,

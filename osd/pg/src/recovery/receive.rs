@@ -36,6 +36,10 @@ impl Arrival {
         Self { chunk: changed.part, changes: Some((changed.base, changed.extents)) }
     }
 
+    pub fn into_chunk(self) -> PushChunk {
+        self.chunk
+    }
+
     /// The version that it builds upon.
     fn base(&self) -> Option<LogVersion> {
         self.changes.as_ref().map(|(base, _)| *base)
@@ -85,23 +89,29 @@ enum Welcome {
 impl Pg {
     pub(crate) fn hear_push(&mut self, from: PeerId, arrival: Arrival, turn: &mut Turn<'_>) {
         if self.is_primary() {
-            self.receive_pulled(from, &arrival, turn);
+            self.complete_pulled(from, arrival, turn);
         } else if self.peering.is_replica() && self.peering.activation_stored {
             self.receive_pushed(from, &arrival, turn);
         }
     }
 
-    fn receive_pulled(&mut self, from: PeerId, arrival: &Arrival, turn: &mut Turn<'_>) {
+    /// Whether the primary has asked this peer for exactly this part.
+    pub(crate) fn awaits_part(&self, from: PeerId, chunk: &PushChunk) -> bool {
+        let is_asked = |pull: &super::Pull| {
+            pull.from == from && pull.version == chunk.version && pull.position == position_of(chunk)
+        };
+        self.recovery.pulls.get(&chunk.object).is_some_and(is_asked)
+            && self.missing.get(&chunk.object).is_some_and(|missing| missing.need == chunk.version)
+            && chunk.info.is_some()
+    }
+
+    pub(crate) fn receive_pulled(&mut self, from: PeerId, arrival: &Arrival, turn: &mut Turn<'_>) {
         let chunk = &arrival.chunk;
         let object = chunk.object.clone();
+        if !self.awaits_part(from, chunk) {
+            return;
+        }
         let Some(pull) = self.recovery.pulls.get_mut(&object) else { return };
-        if pull.from != from || pull.version != chunk.version || pull.position != arrival.position() {
-            return;
-        }
-        let needed = self.missing.get(&object).is_some_and(|missing| missing.need == chunk.version);
-        if !needed || chunk.info.is_none() {
-            return;
-        }
         match arrival.base() {
             Some(base) if pull.have != Some(base) => return,
             Some(_) => {}
@@ -223,7 +233,9 @@ impl Pg {
                 transaction.push(StoreOp::OmapSetHeader { object: place.clone(), header });
             }
         }
-        for (offset, data) in arrival.writes() {
+        for (offset, data) in
+            arrival.writes().into_iter().flat_map(|(offset, data)| self.backend.recovered_writes(offset, data))
+        {
             transaction.push(StoreOp::Write { object: place.clone(), offset, data });
         }
         if !chunk.omap.is_empty() && !planted(Bug::PushWithoutOmap) {

@@ -61,6 +61,11 @@ impl Forced {
 }
 
 impl Reservation {
+    /// Two shards on one OSD share a reservation. Otherwise the second could wait for the one that the first holds.
+    fn is_granted(&self, peer: PeerId) -> bool {
+        self.remote.iter().any(|(holder, place)| holder.osd == peer.osd && *place == Place::Granted)
+    }
+
     /// Whether the OSD's own place is held or asked for.
     pub fn holds_place(&self) -> bool {
         self.local != Place::None
@@ -96,7 +101,9 @@ impl Pg {
             PushSource::Backfill => {
                 let has_room = |osd: &PeerId| self.peers.get(osd).is_some_and(|peer| peer.fullness == Fullness::Room);
                 let scans = self.recovery.backfills.iter();
-                let at_work = scans.filter(|(_, scan)| !scan.waits_for_unfound(&self.missing)).map(|(osd, _)| *osd);
+                let at_work = scans
+                    .filter(|(_, scan)| !scan.waits_for_unfound(|object| self.is_unavailable(object)))
+                    .map(|(osd, _)| *osd);
                 at_work.filter(has_room).collect()
             }
             PushSource::Recovery => {
@@ -157,8 +164,7 @@ impl Pg {
     fn ask_next_receiver(&mut self, work: PushSource, turn: &mut Turn<'_>) {
         let receivers = self.receivers(work);
         let reservation = &mut self.recovery.reservation;
-        let is_granted = |osd: &&PeerId| reservation.remote.get(*osd) == Some(&Place::Granted);
-        let Some(next) = receivers.iter().find(|osd| !is_granted(osd)).copied() else { return };
+        let Some(next) = receivers.iter().find(|peer| !reservation.is_granted(**peer)).copied() else { return };
         let behind: Vec<PeerId> =
             reservation.remote.extract_if(.., |peer, _| *peer > next).map(|(peer, _)| peer).collect();
         let is_asked = reservation.remote.insert(next, Place::Asked).is_some();
@@ -185,7 +191,7 @@ impl Pg {
     pub(crate) fn reserved_work(&self) -> Option<PushSource> {
         let reservation = &self.recovery.reservation;
         let work = reservation.work?;
-        let has = |osd: &PeerId| reservation.remote.get(osd) == Some(&Place::Granted);
+        let has = |peer: &PeerId| reservation.is_granted(*peer);
         (reservation.local == Place::Granted && self.receivers(work).iter().all(has)).then_some(work)
     }
 

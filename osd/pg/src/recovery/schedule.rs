@@ -28,7 +28,7 @@ impl Pg {
 
     /// Whether the object is where it should be, and is not on its way anywhere.
     pub(crate) fn is_writable(&self, object: &ObjectId) -> bool {
-        !self.missing.contains(object)
+        !self.is_unavailable(object)
             && (!self.is_on_its_way(object) || planted(Bug::CopiedObjectWritten))
             && self.members().all(|osd| !self.lacks(osd, object) || planted(Bug::MissingObjectWritten))
     }
@@ -107,6 +107,9 @@ impl Pg {
 
     /// Brings the object here, or from here to whoever lacks it.
     fn recover(&mut self, object: &ObjectId, turn: &mut Turn<'_>) {
+        if self.erasure.undecodable.contains(object) {
+            return;
+        }
         if self.missing.contains(object) {
             self.begin_pull(object, turn);
             return;
@@ -120,7 +123,7 @@ impl Pg {
 
     /// Whether a copy of it can be had now.
     fn is_recoverable(&self, object: &ObjectId) -> bool {
-        !self.missing.contains(object) || self.source_of(object).is_some()
+        !self.is_unavailable(object) || self.source_of(object).is_some()
     }
 
     /// Whether some object can be recovered by log.
@@ -134,7 +137,9 @@ impl Pg {
     pub(crate) fn unfound_objects(&self) -> impl Iterator<Item = &ObjectId> {
         let is_unfound =
             |object: &&ObjectId| !self.recovery.pulls.contains_key(*object) && !self.is_recoverable(object);
-        self.missing.objects().keys().filter(is_unfound)
+        let undecodable = self.erasure.undecodable.objects();
+        let undecodable = undecodable.filter(|object| !self.missing.contains(object) && !self.is_on_its_way(object));
+        self.missing.objects().keys().filter(is_unfound).chain(undecodable)
     }
 
     /// How many those are.
@@ -158,9 +163,7 @@ impl Pg {
         // Ceph: a temporary set is given back when the up set would be chosen today, and kept when it would be chosen
         // again: else a group whose up set is too small would ask for it and give it back without end.
         if self.interval.up != self.interval.acting || self.interval.up_primary != self.interval.primary {
-            let acts_as_up = self.interval.up_primary == self.interval.primary
-                && self.interval.up.len() == self.interval.acting.len()
-                && self.interval.up_peers().all(|osd| self.interval.is_acting(osd));
+            let acts_as_up = self.interval.acts_as_up();
             let wish = self.acting_wish(self.me).or_else(|| acts_as_up.then(Vec::new));
             if let Some(wish) = wish.filter(|_| self.interval.up_peers().next().is_some()) {
                 if self.peering.acting_wanted.as_ref() != Some(&wish) {

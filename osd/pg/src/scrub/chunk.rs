@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use types::{Cursor, ObjectId, Result, StoreRead, StoreReadResult, Time};
-use wire::{ObjectDigest, PgBody, ScrubDepth};
+use wire::{PgBody, ScrubDepth};
 
 use super::{
     Chunk, Digests, Phase, Step,
-    compare::{Copy, Verdict, compare},
+    compare::{Copy, Verdict},
     name_range, past_name,
 };
 use crate::{
@@ -112,12 +112,12 @@ impl Pg {
     }
 
     /// A member's digests.
-    pub(crate) fn hear_scrub_digests(&mut self, from: PeerId, number: u64, end: Cursor, objects: Vec<ObjectDigest>) {
+    pub(crate) fn hear_scrub_digests(&mut self, from: PeerId, number: u64, digests: Digests) {
         if let Some(chunk) = self.chunk().filter(|chunk| chunk.number == number)
             && let Some(slot) = chunk.theirs.get_mut(&from)
             && slot.is_none()
         {
-            *slot = Some(Digests::new(end, objects));
+            *slot = Some(digests);
         }
     }
 
@@ -156,7 +156,11 @@ impl Pg {
         let verdicts = within.filter_map(|object| {
             let copies: Vec<Copy<'_>> =
                 answers.iter().map(|(osd, digests)| (*osd, digests.objects.get(object))).collect();
-            compare(object, self.log.newest_of(object), &copies)
+            let parity = |peer| {
+                let (_, digests) = answers.iter().find(|(from, _)| *from == peer)?;
+                digests.parity.get(object).map(Vec::as_slice)
+            };
+            self.backend.compare(object, self.log.newest_of(object), &copies, parity)
         });
         Some((verdicts.collect(), bound))
     }

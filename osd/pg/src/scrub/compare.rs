@@ -76,7 +76,7 @@ pub fn compare(object: &ObjectId, newest: Option<&LogEntry>, copies: &[Copy<'_>]
     })
 }
 
-fn compare_removed(object: &ObjectId, version: LogVersion, copies: &[Copy<'_>]) -> Option<Verdict> {
+pub(super) fn compare_removed(object: &ObjectId, version: LogVersion, copies: &[Copy<'_>]) -> Option<Verdict> {
     let bad: Vec<PeerId> = copies.iter().filter(|(_, digest)| digest.is_some()).map(|(osd, _)| *osd).collect();
     if bad.is_empty() {
         return None;
@@ -99,7 +99,7 @@ fn compare_removed(object: &ObjectId, version: LogVersion, copies: &[Copy<'_>]) 
     Some(Verdict { found, cure: Some(Cure { bad, version, deleted: true }) })
 }
 
-fn intact(digest: Option<&ObjectDigest>) -> Option<&ObjectDigest> {
+pub(super) fn intact(digest: Option<&ObjectDigest>) -> Option<&ObjectDigest> {
     digest.filter(|digest| digest.damage.is_none())
 }
 
@@ -110,7 +110,7 @@ fn same_content(one: &ObjectDigest, other: &ObjectDigest) -> bool {
 
 /// Ceph counts what copies differ in at the object, and what is wrong with a copy by itself at the copy; where one copy
 /// is held against the chosen one, both.
-fn describe(digest: Option<&ObjectDigest>, reference: Option<&ObjectDigest>) -> InconsistencyFlags {
+pub(super) fn describe(digest: Option<&ObjectDigest>, reference: Option<&ObjectDigest>) -> InconsistencyFlags {
     match digest {
         None => InconsistencyFlags::MISSING,
         Some(digest) if digest.damage.is_some() => InconsistencyFlags::READ_ERROR,
@@ -118,7 +118,7 @@ fn describe(digest: Option<&ObjectDigest>, reference: Option<&ObjectDigest>) -> 
     }
 }
 
-fn differences(digest: Option<&ObjectDigest>, reference: Option<&ObjectDigest>) -> InconsistencyFlags {
+pub(super) fn differences(digest: Option<&ObjectDigest>, reference: Option<&ObjectDigest>) -> InconsistencyFlags {
     let (Some(digest), Some(reference)) = (intact(digest), reference) else { return InconsistencyFlags::default() };
     let mut flags = InconsistencyFlags::default();
     let mut note = |differ: bool, flag| {

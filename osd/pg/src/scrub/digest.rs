@@ -4,10 +4,11 @@
 //! store's sentence. So a digest without damage proves that the copy is what this member once was given.
 
 use crc32fast::Hasher;
+use osd_erasure::ParityDigest;
 use types::{Error, Extent, LogVersion, ObjectId, ObjectMeta, Result, StoreRead, StoreReadResult, limits};
 use wire::{ObjectDigest, ScrubDepth, decode_object_info};
 
-use crate::write::OBJECT_INFO_XATTR;
+use crate::{Digester, write::OBJECT_INFO_XATTR};
 
 /// Bytes of an object read at once: what a digest costs in memory.
 const PART_BYTES: u64 = 4 << 20;
@@ -28,7 +29,11 @@ pub enum Progress {
 pub struct Digesting {
     digest: ObjectDigest,
     depth: ScrubDepth,
+    digester: Digester,
+    parity: Option<ParityDigest>,
     has_meta: bool,
+    /// Where the stored bytes end: the object's size, or the shard's.
+    data_end: u64,
     data: Hasher,
     data_offset: u64,
     omap: Hasher,
@@ -38,7 +43,7 @@ pub struct Digesting {
 
 impl Digesting {
     /// Begins with nothing read.
-    pub fn new(object: ObjectId, depth: ScrubDepth) -> Self {
+    pub fn new(digester: Digester, object: ObjectId, depth: ScrubDepth) -> Self {
         Self {
             digest: ObjectDigest {
                 object,
@@ -50,7 +55,10 @@ impl Digesting {
                 damage: None,
             },
             depth,
+            digester,
+            parity: digester.0.filter(|_| depth == ScrubDepth::Data).map(|(layout, shard)| layout.parity_digest(shard)),
             has_meta: false,
+            data_end: 0,
             data: Hasher::new(),
             data_offset: 0,
             omap: Hasher::new(),
@@ -65,8 +73,8 @@ impl Digesting {
         if !self.has_meta {
             return vec![StoreRead::Meta { object }];
         }
-        if self.data_offset < self.digest.size {
-            let length = PART_BYTES.min(self.digest.size - self.data_offset);
+        if self.data_offset < self.data_end {
+            let length = PART_BYTES.min(self.data_end - self.data_offset);
             return vec![StoreRead::Stored { object, extent: Extent { offset: self.data_offset, length } }];
         }
         let (after, keys_max) = (self.omap_after.clone(), limits::PAGE_KEYS_MAX);
@@ -97,9 +105,12 @@ impl Digesting {
             StoreReadResult::Data(data) => {
                 if data.is_empty() {
                     // The object was cut while it was read; the versions of the members' digests will tell.
-                    self.data_offset = self.digest.size;
+                    self.data_offset = self.data_end;
                 }
                 self.data.update(&data);
+                if let Some(parity) = &mut self.parity {
+                    parity.update(&data);
+                }
                 let length = u64::try_from(data.len()).expect("a length fits 64 bits");
                 self.data_offset += length;
                 *bytes += length;
@@ -120,6 +131,7 @@ impl Digesting {
 
     fn take_meta(&mut self, meta: &ObjectMeta) -> Result<()> {
         self.digest.size = meta.size;
+        self.data_end = self.digester.0.map_or(meta.size, |(layout, shard)| layout.shard_size(meta.size, shard));
         let mut xattrs = Hasher::new();
         for (name, value) in &meta.xattrs {
             hash_entry(&mut xattrs, name, value);
@@ -135,14 +147,15 @@ impl Digesting {
         Ok(())
     }
 
-    /// The digest of what was read.
-    pub fn finish(self) -> ObjectDigest {
-        let Self { mut digest, data, omap, depth, .. } = self;
+    /// The digest of what was read and, after a deep read of a shard, its parity digest.
+    pub fn finish(self) -> (ObjectDigest, Option<Vec<u8>>) {
+        let Self { mut digest, parity, data, omap, depth, .. } = self;
         if depth == ScrubDepth::Data {
             digest.data_crc = data.finalize();
             digest.omap_crc = omap.finalize();
         }
-        digest
+        let parity = parity.map(|parity| parity.finish(digest.size).into_iter().flat_map(u32::to_le_bytes).collect());
+        (digest, parity)
     }
 }
 

@@ -7,7 +7,7 @@ use wire::{ObjectDigest, PgBody, ScrubDepth};
 
 use super::{Digesting, Digests, Progress};
 use crate::{
-    PeerId,
+    Digester, PeerId,
     pg::{Pending, Pg},
     turn::Turn,
 };
@@ -24,6 +24,8 @@ pub(super) struct DigestJob {
     objects: VecDeque<ObjectId>,
     current: Option<Digesting>,
     digests: Vec<ObjectDigest>,
+    digester: Digester,
+    parity_digests: Vec<Vec<u8>>,
 }
 
 impl DigestJob {
@@ -40,7 +42,11 @@ impl DigestJob {
         let Some(current) = &mut self.current else { return Ok(()) };
         match current.take(result, &mut 0) {
             Progress::More => {}
-            Progress::Finished => self.digests.extend(self.current.take().map(Digesting::finish)),
+            Progress::Finished => {
+                let (digest, parity) = self.current.take().map(Digesting::finish).unzip();
+                self.digests.extend(digest);
+                self.parity_digests.extend(parity.flatten());
+            }
             Progress::Gone => self.current = None,
         }
         Ok(())
@@ -49,7 +55,7 @@ impl DigestJob {
     /// What is read next; `None` when the page is done.
     fn questions(&mut self) -> Option<Vec<StoreRead>> {
         if self.current.is_none() {
-            self.current = Some(Digesting::new(self.objects.pop_front()?, self.depth));
+            self.current = Some(Digesting::new(self.digester, self.objects.pop_front()?, self.depth));
         }
         self.current.as_ref().map(Digesting::questions)
     }
@@ -82,6 +88,8 @@ impl Pg {
             objects: VecDeque::new(),
             current: None,
             digests: Vec::new(),
+            digester: self.digester(),
+            parity_digests: Vec::new(),
         };
         self.scrub.job = Some(job);
         let read = StoreRead::List { begin, end, objects_max: limits::SCAN_PAGE_OBJECTS };
@@ -106,11 +114,15 @@ impl Pg {
         let Some(job) = self.scrub.job.take() else { return };
         match job.to {
             Some(to) => {
-                let body =
-                    PgBody::ScrubDigests { number, end: job.end, objects: job.digests, parity_digests: Vec::new() };
+                let body = PgBody::ScrubDigests {
+                    number,
+                    end: job.end,
+                    objects: job.digests,
+                    parity_digests: job.parity_digests,
+                };
                 self.send(to, body, turn);
             }
-            None => self.take_own_digests(number, Digests::new(job.end, job.digests)),
+            None => self.take_own_digests(number, Digests::new(job.end, job.digests, job.parity_digests)),
         }
     }
 }

@@ -12,7 +12,7 @@ use types::{
     simulation::{Bug, planted},
 };
 use wire::{
-    ClientOp, LogEntry, LogEntryKind, ObjectInfo, OpFlags, OpTarget, SnapshotContext, StepSet, SubOp, SubOpResult,
+    ClientOp, LogEntry, LogEntryKind, ObjectInfo, OpFlags, OpTarget, SnapshotContext, StepSet, SubOp,
     encode_object_info,
 };
 
@@ -236,12 +236,12 @@ impl Pg {
         transaction.push(match kind {
             LogEntryKind::Delete => types::StoreOp::Remove { object: clone },
             _ => {
-                let info = ObjectInfo { version, snapshot_context: context, ..existing.info };
+                let info = ObjectInfo { version, snapshot_context: context, ..existing.info.clone() };
                 let xattrs = [(OBJECT_INFO_XATTR.to_vec(), encode_object_info(&info))].into();
                 types::StoreOp::SetXattrs { object: clone, xattrs }
             }
         });
         self.trim.version = version;
-        self.submit_trim(open, entry, transaction, vec![SubOpResult::Done], turn);
+        self.submit_trim(open, entry, transaction, &existing, turn);
     }
 }

@@ -158,7 +158,8 @@ impl Pg {
         }
         let Some(known) = self.known_outcome(request) else { return false };
         // Decision 0062: an answer promises the copies of a write, not its log entry alone. It waits in the object's queue.
-        let has_copies = self.is_writable(object) && !self.recovery.settling.contains(object);
+        let has_copies =
+            self.is_writable(object) && !self.recovery.settling.contains(object) && !self.interval.is_read_only();
         if known.failure.is_none() && !has_copies && !planted(Bug::RepeatAnsweredByLog) {
             return false;
         }
@@ -214,6 +215,9 @@ impl Pg {
         // The log of a group that is about to be merged stays as it is.
         if self.is_merging() {
             return false;
+        }
+        if self.interval.is_read_only() {
+            return self.promote_unblocked(object);
         }
         self.begin_write(object, turn)
     }
@@ -286,14 +290,20 @@ impl Pg {
                     front.stamps.begun = turn.now;
                 }
             }
-            self.read_and_call(reads, calls, Pending::WriteLoad(object.clone()), turn);
+            self.load(object, reads, calls, Pending::WriteLoad(object.clone()), turn);
             return false;
         }
         let state = queue.state.clone().unwrap_or_default();
         let candidates = queue.candidates.clone().unwrap_or_default();
         let copy = queue.copy.clone();
+        self.run_write(object, Loaded { state, candidates, copy, ..Loaded::default() }, turn)
+    }
+
+    /// Runs the first write in the queue, unless the backend must read more first. Returns whether it ran.
+    fn run_write(&mut self, object: &ObjectId, loaded: Loaded, turn: &mut Turn<'_>) -> bool {
+        let Some(loaded) = self.prepare_write(object, loaded, turn) else { return false };
         let Some(open) = self.pop_waiting(object) else { return false };
-        self.execute_write(open, object, Loaded { state, candidates, copy, ..Loaded::default() }, turn);
+        self.execute_write(open, object, loaded, turn);
         true
     }
 
@@ -311,6 +321,10 @@ impl Pg {
             return false;
         }
         let Some(front) = queue.ahead.front().or(queue.waiting.front()) else { return false };
+        if let Some(undecodable) = self.erasure.undecodable.blocking_reads_of(object) {
+            self.recovery.wanted.insert(undecodable.clone());
+            return false;
+        }
         let looks_at_clones =
             front.op.snapshot != SnapshotId::HEAD || matches!(front.op.ops[..], [SubOp::ListSnapshots { .. }]);
         if looks_at_clones {
@@ -344,7 +358,8 @@ impl Pg {
         let reads = reads_of(&read.source, &read.open.op, false, &Candidates::new());
         let reads = reads.into_iter().map(|(_, read)| read).collect();
         let calls = ClassCalls::of(&read.source, self.me.shard, &read.open.op, None);
-        self.read_and_call(reads, calls, Pending::ReadLoad(arrival), turn);
+        let source = read.source.clone();
+        self.load(&source, reads, calls, Pending::ReadLoad(arrival), turn);
     }
 
     pub(crate) fn pop_waiting(&mut self, object: &ObjectId) -> Option<OpenOp> {
@@ -373,6 +388,24 @@ impl Pg {
             return;
         }
         let Some(queue) = self.writes.objects.get(object) else { return };
+        let (candidates, copy) = (queue.candidates.clone().unwrap_or_default(), queue.copy.clone());
+        let loaded = Loaded::new(&asked, results, queue.state.clone(), outcomes);
+        self.resume_write(object, loaded.map(|loaded| Loaded { candidates, copy, ..loaded }), turn);
+    }
+
+    /// What the first write in the queue has read is void. It starts again when its object is available.
+    pub(crate) fn restart_write(&mut self, object: &ObjectId, turn: &mut Turn<'_>) {
+        if let Some(queue) = self.writes.objects.get_mut(object) {
+            queue.loading = false;
+        }
+        self.pump(object, turn);
+    }
+
+    /// The first write in the queue has what it asked for.
+    pub(crate) fn resume_write(&mut self, object: &ObjectId, loaded: types::Result<Loaded>, turn: &mut Turn<'_>) {
+        let Some(queue) = self.writes.objects.get_mut(object) else { return };
+        queue.loading = false;
+        let Some(queue) = self.writes.objects.get(object) else { return };
         // A scan may have begun to copy the object meanwhile, or the group is to be merged: then the write begins anew afterwards.
         // A write whose client was blocklisted meanwhile also starts again, and is then refused.
         let may_run = |front: &OpenOp| {
@@ -380,19 +413,17 @@ impl Pg {
                 && (front.session == SessionId::OWN || !is_blocklisted(&self.map, front.op.request.client))
         };
         let is_writable = !self.is_merging() && queue.waiting.front().is_some_and(may_run);
-        let (known, candidates) = (queue.state.clone(), queue.candidates.clone().unwrap_or_default());
-        let copy = queue.copy.clone();
-        if is_writable && let Some(open) = self.pop_waiting(object) {
-            match Loaded::new(&asked, results, known, outcomes) {
-                Ok(loaded) => self.execute_write(open, object, Loaded { candidates, copy, ..loaded }, turn),
-                // What the store cannot read is the same at a repeat; nothing took effect.
-                Err(error) => {
-                    if is_trim(&open.op.ops) {
-                        tracing::warn!(pg = %self.pg, %object, %error, "cannot read a clone that is to be trimmed");
-                        self.leave_trim();
-                    }
-                    self.reply(open, Err(OpFailure { error, step: None }), turn);
+        match loaded {
+            _ if !is_writable => {}
+            Ok(loaded) => drop(self.run_write(object, loaded, turn)),
+            // What the store cannot read is the same at a repeat; nothing took effect.
+            Err(error) => {
+                let Some(open) = self.pop_waiting(object) else { return };
+                if is_trim(&open.op.ops) {
+                    tracing::warn!(pg = %self.pg, %object, %error, "cannot read a clone that is to be trimmed");
+                    self.leave_trim();
                 }
+                self.reply(open, Err(OpFailure { error, step: None }), turn);
             }
         }
         self.pump(object, turn);

@@ -4,7 +4,9 @@
 //! The machine names what is to be run; the shell runs it where the store's answers are, and the machine plans with
 //! what came of it. Running is a pure function of the store's answers and the time.
 
-use std::collections::BTreeMap;
+use std::{cell::Cell, collections::BTreeMap};
+
+use bytes::Bytes;
 
 use osd_classes::{Access, Circumstances, Effect, ObjectView, Outcome, Registry, Source};
 use types::{Error, Extent, ObjectId, RequestId, Result, ShardId, StoreRead, StoreReadResult, limits};
@@ -12,8 +14,21 @@ use wire::{ClientOp, SubOp};
 
 use super::ObjectState;
 
-/// What each call came to, by its step. Steps behind a call that failed are not run.
-pub type CallOutcomes = BTreeMap<usize, Result<Outcome>>;
+/// The results of an operation's calls.
+#[derive(Debug, Clone, Default)]
+pub struct CallOutcomes {
+    /// By step. Steps behind a call that failed are not run.
+    pub(crate) by_step: BTreeMap<usize, Result<Outcome>>,
+    /// A method read bytes that have not been fetched from the shards. The calls must run again with them.
+    pub(crate) needs: Option<Extent>,
+}
+
+impl CallOutcomes {
+    /// No call was run.
+    pub fn new() -> Self {
+        Self::default()
+    }
+}
 
 /// Whether the step may change the object: for a call, whether the method may. A method that does not exist changes
 /// nothing.
@@ -36,6 +51,8 @@ pub struct ClassCalls {
     known: Option<ObjectState>,
     request: RequestId,
     ops: Vec<SubOp>,
+    /// Erasure-coded pools: the logical ranges that have been fetched. The store has only one shard of the data.
+    fetched: Option<Vec<(Extent, Result<Bytes>)>>,
 }
 
 impl ClassCalls {
@@ -49,14 +66,45 @@ impl ClassCalls {
         let calls = op.ops.iter().any(|step| matches!(step, SubOp::Call { .. }));
         calls.then(|| {
             let object = ObjectId { pool: object.pool.of_shard(shard), ..object.clone() };
-            Box::new(Self { object, known: known.cloned(), request: op.request, ops: op.ops.clone() })
+            Box::new(Self { object, known: known.cloned(), request: op.request, ops: op.ops.clone(), fetched: None })
         })
+    }
+
+    /// Methods must not read data from the store.
+    pub(crate) fn use_fetched_data(&mut self) {
+        self.fetched = Some(Vec::new());
+    }
+
+    /// Supplies the bytes of a range, up to the end of the object, or the reason why they cannot be read.
+    pub(crate) fn add_fetched(&mut self, extent: Extent, bytes: Result<Bytes>) {
+        self.fetched.get_or_insert_default().push((extent, bytes));
     }
 
     /// Runs the methods in order, each on what the steps before it leave. `source` answers for the store, as of one
     /// moment; `now_ms` is the wall clock in milliseconds since 1970.
     pub fn run(&self, now_ms: u64, source: &Source<'_>) -> CallOutcomes {
-        let mut outcomes = CallOutcomes::new();
+        let Some(fetched) = &self.fetched else {
+            return CallOutcomes { by_step: self.run_steps(now_ms, source), needs: None };
+        };
+        let needs = Cell::new(None);
+        let source = |read: &StoreRead| {
+            let StoreRead::Data { extent, .. } = read else { return source(read) };
+            let covering =
+                fetched.iter().find(|(known, _)| known.offset <= extent.offset && extent.end() <= known.end());
+            let Some((known, bytes)) = covering else {
+                needs.set(needs.get().or(Some(*extent)));
+                return Err(Error::retry("the data has not been fetched from the shards"));
+            };
+            let bytes = bytes.clone()?;
+            let at = |offset: u64| usize::try_from(offset - known.offset).map_or(bytes.len(), |at| at.min(bytes.len()));
+            Ok(StoreReadResult::Data(bytes.slice(at(extent.offset)..at(extent.end()))))
+        };
+        let by_step = self.run_steps(now_ms, &source);
+        CallOutcomes { by_step, needs: needs.get() }
+    }
+
+    fn run_steps(&self, now_ms: u64, source: &Source<'_>) -> BTreeMap<usize, Result<Outcome>> {
+        let mut outcomes = BTreeMap::new();
         let state = match self.state(source) {
             Ok(state) => state,
             Err(error) => {

@@ -28,6 +28,8 @@ pub struct Loaded {
     pub steps: SmallVec<[(usize, StoreReadResult); 1]>,
     /// Per step that is a call: what it came to.
     pub calls: CallOutcomes,
+    /// Erasure-coded pools: the old content that the write needs, once it has been read.
+    pub old: Option<Box<crate::erasure::OldContent>>,
 }
 
 /// Questions to the store, each with the index of the step that asks. A read has two as a rule.

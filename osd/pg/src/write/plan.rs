@@ -256,7 +256,7 @@ impl<'a> Planner<'a> {
 
     /// A method has run already, on what this plan has come to by now; its effects are carried out as steps are.
     fn call(&mut self, index: usize, step: &SubOp) -> Result<SubOpResult, Error> {
-        let outcome = match self.loaded.calls.get(&index) {
+        let outcome = match self.loaded.calls.by_step.get(&index) {
             Some(outcome) => outcome.as_ref().map_err(Clone::clone)?,
             None => return Err(Error::internal("a class method was not run")),
         };

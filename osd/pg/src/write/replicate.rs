@@ -14,11 +14,12 @@ use types::{
 use wire::{LogEntry, LogEntryKind, ObjectInfo, OpFailure, OpSuccess, PgBody, Replicate, SubOpResult};
 
 use super::{
-    InFlight, Loaded, OpenOp, plan,
+    Existing, InFlight, Loaded, OpenOp, plan,
     plan::{NewClone, Numbers},
 };
 use crate::{
     PeerId, SessionId,
+    erasure::ShardWrite,
     pg::{Pending, Pg},
     snapshots::is_trim,
     turn::Turn,
@@ -29,6 +30,8 @@ struct Planned {
     /// Of the clone, when one is made, and of the object.
     entries: Vec<Arc<LogEntry>>,
     transaction: Transaction,
+    /// Erasure-coded pools: what each shard commits instead of `transaction`. Empty if all commit the same.
+    shards: Vec<ShardWrite>,
     outcome: Result<Vec<SubOpResult>, OpFailure>,
 }
 
@@ -66,14 +69,13 @@ impl Pg {
                 entry.kind = if after.is_some() { LogEntryKind::Modify } else { LogEntryKind::Delete };
                 // Removing counts as a change; who only begins or ends to watch changes nothing for users.
                 entry.user_version = after.map_or(numbers.user_version, |existing| existing.info.user_version);
-                entry.changed = effect.changed;
+                entry.changed = effect.changed.filter(|_| self.backend.recovers_changes());
                 entry.outputs = effect.outputs;
                 entry.failed_steps = effect.failed_steps;
                 self.info.last_user_version = self.info.last_user_version.max(entry.user_version);
                 self.info.objects =
                     (self.info.objects + u64::from(after.is_some())).saturating_sub(u64::from(before.is_some()));
-                let size =
-                    |existing: Option<&super::object::Existing>| existing.map_or(0, |existing| existing.meta.size);
+                let size = |existing: Option<&Existing>| existing.map_or(0, |existing| existing.meta.size);
                 self.info.bytes = (self.info.bytes + size(after)).saturating_sub(size(before));
                 self.survey.note_write(object, before.map(|_| size(before)), after.map(|_| size(after)));
                 self.note_watchers(object, &effect.next, turn);
@@ -82,15 +84,21 @@ impl Pg {
                 let queue = self.writes.objects.entry(object.clone()).or_default();
                 queue.state = Some(effect.next);
                 let clone = effect.clone.map(|clone| entry_of_clone(clone, &entry));
-                let entries = clone.into_iter().chain([entry]).map(Arc::new).collect();
+                let entries: Vec<_> = clone.into_iter().chain([entry]).map(Arc::new).collect();
                 let transaction = Transaction { compression, ..effect.transaction };
-                Planned { entries, transaction, outcome: Ok(plan.results) }
+                let shards = self.shard_writes((&entries, &transaction), before, &loaded);
+                Planned { entries, transaction, shards, outcome: Ok(plan.results) }
             }
             Err(failure) => {
                 entry.failure = Some(failure.clone());
                 let queue = self.writes.objects.entry(object.clone()).or_default();
                 queue.state = Some(loaded.state.clone());
-                Planned { entries: vec![Arc::new(entry)], transaction: Transaction::new(), outcome: Err(failure) }
+                Planned {
+                    entries: vec![Arc::new(entry)],
+                    transaction: Transaction::new(),
+                    shards: Vec::new(),
+                    outcome: Err(failure),
+                }
             }
         };
         let theirs = planned.transaction.clone();
@@ -122,11 +130,12 @@ impl Pg {
         open: OpenOp,
         entry: LogEntry,
         transaction: Transaction,
-        results: Vec<SubOpResult>,
+        before: &Existing,
         turn: &mut Turn<'_>,
     ) {
-        let theirs = transaction.clone();
-        self.submit(open, Planned { entries: vec![Arc::new(entry)], transaction, outcome: Ok(results) }, theirs, turn);
+        let (entries, theirs) = (vec![Arc::new(entry)], transaction.clone());
+        let shards = self.shard_writes((&entries, &transaction), Some(before), &Loaded::default());
+        self.submit(open, Planned { entries, transaction, shards, outcome: Ok(vec![SubOpResult::Done]) }, theirs, turn);
     }
 
     /// An entry by which an object that cannot be found is given up. `theirs` empty: every other member lacks the object
@@ -141,7 +150,7 @@ impl Pg {
     ) {
         self.submit(
             open,
-            Planned { entries: vec![Arc::new(entry)], transaction: own, outcome: Ok(results) },
+            Planned { entries: vec![Arc::new(entry)], transaction: own, shards: Vec::new(), outcome: Ok(results) },
             theirs,
             turn,
         );
@@ -150,7 +159,7 @@ impl Pg {
     /// Local commit and messages to all leave together.
     fn submit(&mut self, mut open: OpenOp, planned: Planned, theirs: Transaction, turn: &mut Turn<'_>) {
         assert!(!self.is_merging(), "merge.still: nothing is written any more");
-        let Planned { entries, transaction, outcome } = planned;
+        let Planned { entries, mut transaction, shards, outcome } = planned;
         let entry = entries.last().expect("a write has an entry");
         let (object, version) = (entry.object.clone(), entry.version);
         let user_version = entry.user_version;
@@ -159,6 +168,7 @@ impl Pg {
         }
         let is_copied = entries.iter().any(|entry| self.is_on_its_way(&entry.object));
         assert!(!is_copied, "recovery.still: {object} is written while it is being copied");
+        self.erasure.loads.cancel(&object);
         let previous = self.log.head();
         let trim_to = self.log.trim_target(
             self.config.log_entries_max,
@@ -178,7 +188,16 @@ impl Pg {
             bytes: self.info.bytes,
             undo: Vec::new(),
         };
-        self.take_entries(&replicate);
+        self.counters.note_write(transaction.data_bytes());
+        let of_shard = |ShardWrite { transaction, undo }| {
+            Arc::new(Replicate { transaction, undo, entries: replicate.entries.clone(), ..replicate })
+        };
+        let shards: Vec<Arc<Replicate>> = shards.into_iter().map(of_shard).collect();
+        let own = self.me.shard.position().and_then(|position| shards.get(position));
+        if let Some(own) = own {
+            transaction = own.transaction.clone();
+        }
+        self.take_entries(own.map_or(&replicate, Arc::as_ref));
         let log_only: Vec<PeerId> = self.backfill_targets().filter(|osd| !self.has_passed(*osd, &object)).collect();
         if open.session != SessionId::OWN {
             self.writes.in_flight_requests.insert(open.op.request, version);
@@ -187,11 +206,11 @@ impl Pg {
         open.stamps.prepared = turn.now;
         let object = object.head_of_name();
         self.writes.objects.entry(object.clone()).or_default().in_flight += 1;
-        self.counters.note_write(transaction.data_bytes());
         let write = InFlight {
             open,
             object,
             replicate: Arc::new(replicate),
+            shards,
             log_only,
             outcome,
             user_version,
@@ -205,9 +224,11 @@ impl Pg {
     }
 
     fn send_write(&self, osd: PeerId, write: &InFlight, turn: &mut Turn<'_>) {
-        let mut replicate = Arc::clone(&write.replicate);
+        let of_shard = osd.shard.position().and_then(|position| write.shards.get(position));
+        let mut replicate = Arc::clone(of_shard.unwrap_or(&write.replicate));
         if write.log_only.contains(&osd) {
-            Arc::make_mut(&mut replicate).transaction = Transaction::new();
+            let replicate = Arc::make_mut(&mut replicate);
+            (replicate.transaction, replicate.undo) = Default::default();
         }
         self.send(osd, PgBody::Replicate(replicate), turn);
     }
@@ -224,6 +245,8 @@ impl Pg {
             }
             self.info.last_user_version = self.info.last_user_version.max(entry.user_version);
         }
+        write.undo.iter().for_each(|undo| self.erasure.undo.add(undo, &mut self.changes));
+        self.raise_commit_floor(write.committed_to);
         let outcomes = self.log.trim(write.trim_to, &mut self.changes);
         if !planted(Bug::TrimmedAnswersForgotten) {
             self.remember(&outcomes);

@@ -1,0 +1,130 @@
+//! The erasure backend: what a PG does differently when each member stores one shard
+//! (docs/internals/erasure-coding.md).
+//!
+//! ```text
+//! gather   which shard ranges to request from which peers, until the wanted bytes can be decoded
+//! load     the primary's reads: for clients, for partial writes and for recovery
+//! serve    a shard's replies to those reads
+//! write    one planned transaction becomes one transaction per shard
+//! inverse  the transaction that reverses a shard's write
+//! undo     the inverse transactions that a shard keeps, and rollback in peering
+//! ```
+//! Invariants
+//! 1. A shard's object has the logical size, the attributes and the version of the whole object. Its bytes are at the
+//!    start, and the rest is a hole.
+//! 2. A version determines the content of every shard. All bytes that are decoded together are of one version.
+//! 3. A shard can reverse every entry that it applied and that is newer than its commit floor.
+
+mod gather;
+mod inverse;
+mod load;
+mod serve;
+mod undo;
+mod write;
+
+use std::collections::BTreeMap;
+
+use osd_erasure::Layout;
+use types::{LogVersion, ObjectId};
+
+pub(crate) use self::{
+    load::Loads,
+    undo::UndoLog,
+    write::{Change, OldContent, ShardWrite},
+};
+use crate::Pg;
+
+/// The state of the erasure backend. It stays empty in a replicated pool.
+#[derive(Debug, Default)]
+pub(crate) struct Erasure {
+    pub undo: UndoLog,
+    pub loads: Loads,
+    pub undecodable: Undecodable,
+    pub counters: ShardCounters,
+}
+
+impl Erasure {
+    pub fn end_interval(&mut self) {
+        self.loads.clear();
+        self.undecodable.clear();
+    }
+}
+
+/// Whether the shard at this position stores omaps. Any k positions include one that does.
+pub(crate) fn holds_omap(layout: Layout, position: usize) -> bool {
+    position <= layout.parity_shards()
+}
+
+/// The objects of which the reachable peers have too few shards. They count as unfound until another peer reports.
+#[derive(Debug, Default)]
+pub(crate) struct Undecodable {
+    /// The version, and whether reads wait. Reads go on while only recovery has failed: their ranges may be intact.
+    objects: BTreeMap<ObjectId, (LogVersion, bool)>,
+}
+
+impl Undecodable {
+    fn insert(&mut self, object: ObjectId, version: LogVersion, blocks_reads: bool) {
+        self.objects.entry(object).or_insert((version, false)).1 |= blocks_reads;
+    }
+
+    /// Returns the version that could not be decoded.
+    pub fn remove(&mut self, object: &ObjectId) -> Option<LogVersion> {
+        self.objects.remove(object).map(|(version, _)| version)
+    }
+
+    pub fn clear(&mut self) {
+        self.objects.clear();
+    }
+
+    pub fn contains(&self, object: &ObjectId) -> bool {
+        self.objects.contains_key(object)
+    }
+
+    pub fn objects(&self) -> impl Iterator<Item = &ObjectId> {
+        self.objects.keys()
+    }
+
+    /// The object of this name, head or clone, for which reads wait.
+    pub fn blocking_reads_of(&self, head: &ObjectId) -> Option<&ObjectId> {
+        let mut blocking = self.objects.iter().filter(|(_, (_, blocks_reads))| *blocks_reads).map(|(object, _)| object);
+        blocking.find(|object| object.is_of_same_name(head))
+    }
+}
+
+/// The work of an erasure-coded PG's member since its OSD started.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct ShardCounters {
+    /// Ranges that the primary requested from shards, its own included.
+    pub shard_reads: u64,
+    /// Bytes in those ranges.
+    pub shard_read_bytes: u64,
+    /// Reads that had to decode.
+    pub decoded_reads: u64,
+    /// Transactions with object data that the primary planned, one per shard.
+    pub shard_writes: u64,
+    /// Bytes of object data in those transactions.
+    pub shard_write_bytes: u64,
+    /// Log entries that this shard reversed in peering.
+    pub rolled_back_entries: u64,
+}
+
+impl ShardCounters {
+    pub(crate) fn note_writes(&mut self, writes: &[ShardWrite]) {
+        for bytes in writes.iter().map(|write| write.transaction.data_bytes()).filter(|bytes| *bytes > 0) {
+            self.shard_writes += 1;
+            self.shard_write_bytes += bytes as u64;
+        }
+    }
+}
+
+impl Pg {
+    /// The counters of an erasure-coded PG; `None` in a replicated pool.
+    pub fn shard_counters(&self) -> Option<ShardCounters> {
+        self.interval.shards.map(|_| self.erasure.counters)
+    }
+
+    /// Whether the primary cannot produce the object now: it lacks the object, or too few shards have it.
+    pub(crate) fn is_unavailable(&self, object: &ObjectId) -> bool {
+        self.missing.contains(object) || self.erasure.undecodable.contains(object)
+    }
+}

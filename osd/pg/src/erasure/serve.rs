@@ -1,0 +1,89 @@
+//! A shard replies to the primary's reads. Strays reply too: they may hold the only other shards of an object.
+//!
+//! The version is read first and the data afterwards. The parts of one store read can see different moments, so
+//! reading both together could pair the new version of an object with its old data.
+
+use types::{
+    Result, StoreRead, StoreReadResult,
+    simulation::{Bug, planted},
+};
+use wire::{PgBody, ShardRead, ShardReply};
+
+use crate::{
+    PeerId,
+    pg::{Pending, Pg},
+    turn::Turn,
+    write::ObjectState,
+};
+
+impl Pg {
+    pub(crate) fn handle_shard_read(&mut self, from: PeerId, read: ShardRead, turn: &mut Turn<'_>) {
+        // A shard that a scrub rejected is still in the store, with the right version.
+        let is_missing = self.missing.get(&read.object).is_some_and(|missing| missing.have != Some(read.version));
+        if is_missing && !planted(Bug::ShardVersionIgnored) {
+            return self.reply_to_shard_read(from, read.number, ShardReply::Absent, turn);
+        }
+        let meta = StoreRead::Meta { object: read.object.clone() };
+        self.read(vec![meta], Pending::ShardVersion(from, Box::new(read)), turn);
+    }
+
+    pub(crate) fn check_shard_version(
+        &mut self,
+        to: PeerId,
+        read: ShardRead,
+        results: Vec<Result<StoreReadResult>>,
+        turn: &mut Turn<'_>,
+    ) {
+        let version = match results.into_iter().next() {
+            Some(Ok(StoreReadResult::Meta(meta))) => {
+                ObjectState::new(meta).map(|state| state.existing.map(|existing| existing.info.version))
+            }
+            Some(Err(error)) => Err(error),
+            _ => Err(types::Error::internal("the store returned an unexpected result")),
+        };
+        match version {
+            Ok(Some(version)) if version == read.version || planted(Bug::ShardVersionIgnored) => {
+                self.read_shard(to, read, turn);
+            }
+            Ok(_) => self.reply_to_shard_read(to, read.number, ShardReply::Absent, turn),
+            Err(error) => self.reply_damaged(to, &read, &error, turn),
+        }
+    }
+
+    /// Reads the range. The caller has established that the object has the requested version.
+    pub(super) fn read_shard(&mut self, to: PeerId, read: ShardRead, turn: &mut Turn<'_>) {
+        let (object, extent) = (read.object.clone(), read.extent);
+        let range =
+            if read.extents_only { StoreRead::Extents { object, extent } } else { StoreRead::Data { object, extent } };
+        self.read(vec![range], Pending::ShardRange(to, Box::new(read)), turn);
+    }
+
+    pub(crate) fn finish_shard_read(
+        &mut self,
+        to: PeerId,
+        read: &ShardRead,
+        results: Vec<Result<StoreReadResult>>,
+        turn: &mut Turn<'_>,
+    ) {
+        let reply = match results.into_iter().next() {
+            Some(Ok(StoreReadResult::Data(data))) => ShardReply::Data(data),
+            Some(Ok(StoreReadResult::Extents(extents))) => ShardReply::Extents(extents),
+            Some(Err(error)) => return self.reply_damaged(to, read, &error, turn),
+            _ => ShardReply::Absent,
+        };
+        self.reply_to_shard_read(to, read.number, reply, turn);
+    }
+
+    fn reply_damaged(&mut self, to: PeerId, read: &ShardRead, error: &types::Error, turn: &mut Turn<'_>) {
+        tracing::warn!(pg = %self.sharded_id(), object = %read.object, %error, "cannot read a shard");
+        self.reply_to_shard_read(to, read.number, ShardReply::Damaged, turn);
+    }
+
+    fn reply_to_shard_read(&mut self, to: PeerId, number: u64, reply: ShardReply, turn: &mut Turn<'_>) {
+        if to == self.me {
+            self.hear_shard_reply(to, number, reply, turn);
+        } else {
+            self.send(to, PgBody::ShardReply { number, reply }, turn);
+        }
+    }
+}

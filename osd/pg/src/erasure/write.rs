@@ -1,0 +1,209 @@
+//! Turns a planned transaction on a whole object into one transaction per shard. Pure.
+//!
+//! Every shard gets the changes to attributes and clones, the omap holders get the changes to the omap, and the codec
+//! divides the changes to data. The primary adds parity deltas to the old parity itself, so a shard only ever stores
+//! the bytes that it receives.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use bytes::Bytes;
+use osd_erasure::{DataOp, Layout, ParityUpdate, ShardData, ShardExtent, ShardOp, WritePlan};
+use types::{
+    Extent, ObjectId, PgId, Result, StoreOp, StoreReadResult, Transaction,
+    simulation::{Bug, planted},
+};
+use wire::{LogEntry, Undo};
+
+use super::{
+    gather::Version,
+    holds_omap,
+    inverse::{Before, make_reversible, replaces_whole},
+};
+use crate::write::{Existing, Loaded, ObjectState};
+
+/// What one shard commits for a write.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ShardWrite {
+    pub transaction: Transaction,
+    pub undo: Vec<Undo>,
+}
+
+/// The content of an object before a write, as far as [`Needs`] names it.
+#[derive(Debug, Clone, Default)]
+pub struct OldContent {
+    data: Arc<ShardData>,
+    /// The keys that exist.
+    omap: BTreeMap<Vec<u8>, Bytes>,
+}
+
+impl OldContent {
+    pub(super) fn with_omap(entries: Vec<(Vec<u8>, Bytes)>) -> Self {
+        Self { omap: entries.into_iter().collect(), ..Self::default() }
+    }
+
+    pub(super) fn set_data(&mut self, data: ShardData) {
+        self.data = Arc::new(data);
+    }
+}
+
+impl Version {
+    pub(super) fn of(object: &ObjectId, existing: &Existing) -> Self {
+        Self { object: object.clone(), version: existing.info.version, size: existing.meta.size }
+    }
+}
+
+/// What must be read before a transaction can be encoded.
+#[derive(Debug, Default)]
+pub(super) struct Needs {
+    /// The object from which `data` and `parity` come; `None` if both are empty.
+    pub base: Option<Version>,
+    /// Logical ranges.
+    pub data: Vec<Extent>,
+    pub parity: Vec<ShardExtent>,
+    /// The omap keys that change, whose old values go into the undo records.
+    pub omap_keys: Vec<Vec<u8>>,
+}
+
+impl Needs {
+    pub fn of(layout: Layout, object: &ObjectId, transaction: &Transaction, loaded: &Loaded) -> Self {
+        let mut needs = Self::default();
+        let before = loaded.state.existing.as_ref();
+        if let Some((base, plan)) = plan_data(layout, object, transaction, before, loaded) {
+            (needs.data, needs.parity) = (plan.reads().to_vec(), plan.parity_reads());
+            needs.base = base.filter(|_| !needs.data.is_empty() || !needs.parity.is_empty());
+        }
+        let ops = || transaction.ops.iter().filter(|op| op.object() == object);
+        if before.is_some() && !ops().any(replaces_whole) {
+            for op in ops() {
+                match op {
+                    StoreOp::OmapSet { entries, .. } => needs.omap_keys.extend(entries.keys().cloned()),
+                    StoreOp::OmapRemove { keys, .. } => needs.omap_keys.extend(keys.iter().cloned()),
+                    _ => {}
+                }
+            }
+            needs.omap_keys.sort_unstable();
+            needs.omap_keys.dedup();
+        }
+        needs
+    }
+}
+
+/// The version on which the transaction's data changes build, and their plan. `None` if no data changes remain.
+fn plan_data(
+    layout: Layout,
+    object: &ObjectId,
+    transaction: &Transaction,
+    before: Option<&Existing>,
+    loaded: &Loaded,
+) -> Option<(Option<Version>, WritePlan)> {
+    let mut base = before.map(|existing| Version::of(object, existing));
+    let mut changes = Vec::new();
+    for op in transaction.ops.iter().filter(|op| op.object() == object) {
+        match op {
+            StoreOp::Write { offset, data, .. } => changes.push(DataOp::Write { offset: *offset, data: data.clone() }),
+            StoreOp::Zero { extent, .. } => changes.push(DataOp::Zero(*extent)),
+            StoreOp::Truncate { size, .. } => changes.push(DataOp::Truncate(*size)),
+            StoreOp::Remove { .. } => (base, changes) = (None, Vec::new()),
+            StoreOp::Clone { source, .. } => (base, changes) = (Some(rollback_source(source, loaded)), Vec::new()),
+            _ => {}
+        }
+    }
+    let size = base.as_ref().map_or(0, |base| base.size);
+    (!changes.is_empty()).then(|| (base, layout.plan_write(size, &changes, ParityUpdate::Delta)))
+}
+
+/// The clone to which a snapshot rollback returns. An operation has at most one rollback.
+fn rollback_source(clone: &ObjectId, loaded: &Loaded) -> Version {
+    let existing = loaded.steps.iter().find_map(|(_, result)| match result {
+        StoreReadResult::Meta(meta) => ObjectState::new(meta.clone()).ok()?.existing,
+        _ => None,
+    });
+    Version::of(clone, &existing.expect("a rollback is planned from its clone's metadata"))
+}
+
+/// A planned write.
+pub(crate) struct Change<'a> {
+    pub layout: Layout,
+    pub pg: PgId,
+    /// The entry of a new clone, if the write makes one, and the entry of the written object.
+    pub entries: &'a [Arc<LogEntry>],
+    pub transaction: &'a Transaction,
+    /// The written object, as it was.
+    pub before: Option<&'a Existing>,
+    pub loaded: &'a Loaded,
+}
+
+impl Change<'_> {
+    /// The write of each shard, by position.
+    pub fn encode(&self) -> Vec<ShardWrite> {
+        let (entry, clones) = self.entries.split_last().expect("a write has an entry");
+        let none = OldContent::default();
+        let old = self.loaded.old.as_deref().unwrap_or(&none);
+        let data = self.encode_data(&entry.object, old).expect("the old content was read for this very plan");
+        let encode = |(position, data): (usize, Vec<StoreOp>)| {
+            let is_kept = |op: &&StoreOp| match op {
+                StoreOp::Write { .. } | StoreOp::Zero { .. } | StoreOp::Truncate { .. } => false,
+                StoreOp::OmapSet { object, .. }
+                | StoreOp::OmapRemove { object, .. }
+                | StoreOp::OmapRemoveRange { object, .. }
+                | StoreOp::OmapClear { object }
+                | StoreOp::OmapSetHeader { object, .. } => object.is_pg_meta() || holds_omap(self.layout, position),
+                _ => true,
+            };
+            let mut ops: Vec<StoreOp> = self.transaction.ops.iter().filter(is_kept).cloned().chain(data).collect();
+            let mut undo: Vec<Undo> =
+                clones.iter().map(|clone| make_reversible(self.pg, clone, None, &mut ops)).collect();
+            if entry.kind.changes_object() {
+                let before = self.before.map(|existing| Before {
+                    existing,
+                    shard_size: self.layout.shard_size(existing.meta.size, position),
+                    omap: &old.omap,
+                });
+                undo.push(make_reversible(self.pg, entry, before, &mut ops));
+            }
+            ShardWrite { transaction: Transaction { ops, compression: self.transaction.compression }, undo }
+        };
+        data.into_iter().enumerate().map(encode).collect()
+    }
+
+    /// The changes to each shard's data and size.
+    fn encode_data(&self, object: &ObjectId, old: &OldContent) -> Result<Vec<Vec<StoreOp>>> {
+        let layout = self.layout;
+        let Some((base, plan)) = plan_data(layout, object, self.transaction, self.before, self.loaded) else {
+            return Ok(vec![Vec::new(); layout.shards()]);
+        };
+        let (old_size, new_size) = (base.map_or(0, |base| base.size), plan.new_size());
+        let read = plan.reads().iter().map(|extent| layout.assemble(old_size, *extent, &old.data));
+        let read = read.collect::<Result<Vec<Bytes>>>()?;
+        let mut shards = Vec::with_capacity(layout.shards());
+        for (shard, changes) in plan.finish(&read)?.into_iter().enumerate() {
+            let (mut ops, mut is_resized) = (Vec::new(), new_size != old_size);
+            for change in changes {
+                let object = object.clone();
+                ops.push(match change {
+                    ShardOp::Truncate(size) if size >= layout.shard_size(old_size, shard) => continue,
+                    ShardOp::Truncate(size) => {
+                        is_resized = true;
+                        StoreOp::Truncate { object, size }
+                    }
+                    ShardOp::Write { offset, data } => StoreOp::Write { object, offset, data },
+                    ShardOp::Zero(extent) => StoreOp::Zero { object, extent },
+                    ShardOp::Xor { offset, data: delta } => {
+                        let extent = Extent { offset, length: delta.len() as u64 };
+                        let parity = layout.rebuild(old_size, ShardExtent { shard, extent }, &old.data)?;
+                        let mut data = osd_erasure::xor(&parity, &delta);
+                        if planted(Bug::DeltaAppliedTwice) {
+                            data = osd_erasure::xor(&data, &delta);
+                        }
+                        StoreOp::Write { object, offset, data }
+                    }
+                });
+            }
+            if is_resized {
+                ops.push(StoreOp::Truncate { object: object.clone(), size: new_size });
+            }
+            shards.push(ops);
+        }
+        Ok(shards)
+    }
+}

@@ -1,0 +1,55 @@
+//! Which log is authoritative in an erasure-coded PG, and which peer serves each shard.
+
+use std::cmp::Reverse;
+
+use osd_erasure::Layout;
+use types::{
+    LogVersion, OsdId,
+    simulation::{Bug, planted},
+};
+use wire::PgInfo;
+
+use super::authority::{Choice, Wish, newest_activation};
+use crate::{PeerId, pg::Pg};
+
+/// Chooses the *oldest* log among the complete shards of the newest activation.
+///
+/// Each of those shards committed every acknowledged write, so the oldest log has them all. Every one of those shards
+/// has the oldest log's entries, and peering has heard from at least k of them, so the entries can be decoded. Newer
+/// entries were never acknowledged, and their shards roll them back.
+///
+/// A shard that is behind a commit floor has lost writes that it had committed, as after an import of an old export.
+/// It is recovered like any stale shard.
+pub fn choose(infos: &[(PeerId, &PgInfo)], own: PeerId) -> Choice {
+    let started = newest_activation(infos.iter().map(|(_, info)| *info));
+    let took_part = || infos.iter().filter(|(_, info)| info.last_epoch_started >= started);
+    let floor = took_part().filter_map(|(_, info)| info.commit_floor).max().unwrap_or(LogVersion::ZERO);
+    let candidates = took_part().filter(|(_, info)| info.is_whole() && info.last_update >= floor);
+    let chosen = candidates.min_by_key(|(peer, info)| {
+        let newest_first = Reverse(planted(Bug::NewestShardRules).then_some(info.last_update));
+        (newest_first, info.last_update, info.log_tail, *peer != own, *peer)
+    });
+    chosen.map_or(Choice::Nobody, |(peer, _)| Choice::Authority(*peer))
+}
+
+impl Pg {
+    /// For each shard: the up OSD if the log reaches it, else the acting OSD, else any OSD that has the shard.
+    pub(crate) fn wanted_shards(&self, layout: Layout, authority: PeerId) -> Wish {
+        let reaches = self.reached_by(authority);
+        let known = self.interval.up_peers().chain(self.interval.acting_peers()).chain(self.peers.keys().copied());
+        let usable: Vec<PeerId> = known.filter(|peer| reaches(*peer)).collect();
+        let holder = |position| usable.iter().find(|peer| peer.shard.position() == Some(position)).map(|peer| peer.osd);
+        let wanted: Vec<Option<OsdId>> = (0..layout.shards()).map(holder).collect();
+        let is_same = |set: &[Option<OsdId>]| (0..wanted.len()).all(|at| wanted[at] == set.get(at).copied().flatten());
+        if wanted.iter().flatten().count() < layout.data_shards() {
+            Wish::Impossible
+        } else if is_same(&self.interval.acting) {
+            // Class methods and omap reads run on the primary's own store.
+            if self.backend.holds_omap(self.me.shard) { Wish::Keep } else { Wish::Impossible }
+        } else if is_same(&self.interval.up) {
+            Wish::Change(Vec::new())
+        } else {
+            Wish::Change(wanted.into_iter().map(|osd| osd.unwrap_or(map::HOLE)).collect())
+        }
+    }
+}
