@@ -167,15 +167,19 @@ impl World {
     }
 
     /// Only while every group is clean: then each object is on as many other disks as its pool wants.
+    /// An erasure-coded pool loses up to m disks at once.
     fn wipe_disk(&mut self) {
         let all_clean = self.unclean().is_some_and(|unclean| unclean.is_empty());
         if !all_clean || !self.faults.down.is_empty() || !self.osds.all_have(self.monitors.newest_epoch()) {
             return;
         }
-        let osd = self.some_osd();
-        let after = self.some_duration();
-        self.kill_for(Node::Osd(osd), after);
-        self.osds.wipe(&mut self.stage, osd);
+        let count = self.scenario.erasure.map_or(1, |layout| 1 + self.stage.random.below(layout.parity_shards.into()));
+        for _ in 0..count {
+            let osd = self.some_osd();
+            let after = self.some_duration();
+            self.kill_for(Node::Osd(osd), after);
+            self.osds.wipe(&mut self.stage, osd);
+        }
     }
 
     /// Cuts one or both directions between two nodes, one of them an OSD.

@@ -12,7 +12,7 @@
 //! 2. No request takes effect twice.
 //! 3. When faults have stopped, all placement groups become active and clean within a bound of virtual time, and
 //!    everything that was acknowledged can be read.
-//! 4. All replicas are identical; an auditor who believes no machine walks the stores.
+//! 4. All replicas are identical, and parity shards match their data; an auditor reads the stores directly.
 //! 5. The machines' own invariants hold after every event, and each promise holds at the moment it is given
 //!    (`promises.rs`).
 //! 6. All monitors have the same state, and each of the operator's commands took effect once.
@@ -41,5 +41,5 @@ pub use campaign::{Campaign, Progress};
 pub use profile::{Clocks, Fault, Links, PROFILES, Profile};
 pub use recorder::{Coverage, Recorder};
 pub use run::{Failure, Report, describe_at, run, run_silently, run_until};
-pub use scenario::{Place, Scenario, Snapshots};
+pub use scenario::{ERASURE_SEEDS_FROM, Place, Scenario, Snapshots};
 pub use world::Node;

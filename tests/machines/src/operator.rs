@@ -8,6 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use map::ErasureLayout;
 use types::OsdId;
 use wire::{CommandId, CommandRequest, ControlReply, ControlRequest};
 
@@ -47,18 +48,27 @@ pub(crate) struct Operator {
 
 /// Overrides the monitors' availability guard: the simulation must also cover changes that make PGs inactive for a while.
 fn confirmed(line: &str) -> String {
-    const GUARDED: [&str; 8] = [
+    const GUARDED: [&str; 9] = [
         "osd out ",
         "osd in ",
         "osd reweight ",
         "osd crush ",
         "osd pool create ",
         "osd pool set ",
+        "osd pg-upmap ",
         "osd pg-upmap-items ",
         "osd rm-pg-upmap-items ",
     ];
     let flag = if GUARDED.iter().any(|command| line.starts_with(command)) { " --yes-i-really-mean-it" } else { "" };
     format!("{line}{flag}")
+}
+
+/// The command that creates a rule for the kind of the clients' pool.
+fn create_rule(scenario: &Scenario, name: &str, domain: &str) -> String {
+    match scenario.erasure {
+        Some(_) => format!("osd crush rule create-simple {name} default {domain} indep"),
+        None => format!("osd crush rule create-replicated {name} default {domain}"),
+    }
 }
 
 impl Operator {
@@ -73,9 +83,13 @@ impl Operator {
                 hosts.iter().map(|(host, rack)| format!("osd crush move host{host} rack=rack{rack} root=default"));
             lines.extend(moves);
         }
-        lines.push(format!("osd crush rule create-replicated apart default {}", scenario.domain));
+        lines.push(create_rule(scenario, "apart", scenario.domain));
         let (pg_num, size) = (scenario.pg_num, scenario.size);
-        lines.push(format!("osd pool create {POOL} {pg_num} {pg_num} replicated --rule apart --size {size}"));
+        lines.extend(scenario.erasure.map(|ErasureLayout { data_shards, parity_shards, stripe_unit }| {
+            format!("osd erasure-code-profile set code k={data_shards} m={parity_shards} stripe_unit={stripe_unit}")
+        }));
+        let kind = if scenario.erasure.is_some() { "erasure code" } else { "replicated" };
+        lines.push(format!("osd pool create {POOL} {pg_num} {pg_num} {kind} --rule apart --size {size}"));
         self.queue = lines.into_iter().map(|line| Command { line, is_founding: true }).collect();
     }
 
@@ -114,8 +128,18 @@ impl Operator {
                 Some(name) => format!("osd pool rm {name} {name} --yes-i-really-really-mean-it"),
                 None => return,
             },
+            10 if scenario.erasure.is_some() => {
+                // Shuffles the shards of a PG, so that OSDs hold other shards than they serve.
+                let mut order = osds.clone();
+                (1..order.len()).for_each(|last| order.swap(last, draw(stage, last + 1)));
+                let order: Vec<String> = order.iter().take(scenario.size as usize).map(OsdId::to_string).collect();
+                format!("osd pg-upmap 1.{:x} {}", draw(stage, scenario.pg_num as usize), order.join(" "))
+            }
             10 => format!("osd pool set {POOL} size {}", 2 + draw(stage, osds.len().min(3))),
-            11 => format!("osd pool set {POOL} min_size {}", 1 + draw(stage, 2)),
+            11 => {
+                let least = scenario.erasure.map_or(1, |layout| layout.data_shards as usize);
+                format!("osd pool set {POOL} min_size {}", least + draw(stage, 2))
+            }
             12 => {
                 let flag = ["noout", "norecover", "nobackfill", "norebalance", "noin", "pause"][draw(stage, 6)];
                 if self.flags.remove(flag) {
@@ -127,7 +151,7 @@ impl Operator {
             }
             13 => {
                 let domain = ["osd", "host"][draw(stage, 2)];
-                self.push(stage, format!("osd crush rule create-replicated by-{domain} default {domain}"));
+                self.push(stage, create_rule(scenario, &format!("by-{domain}"), domain));
                 format!("osd pool set {POOL} crush_rule by-{domain}")
             }
             14 => {
@@ -163,7 +187,9 @@ impl Operator {
                 self.push(stage, format!("osd rm-pg-upmap-items 1.{seed:x}"));
             }
             self.push(stage, format!("osd pool set {POOL} crush_rule apart"));
-            self.push(stage, format!("osd pool set {POOL} size {}", scenario.size));
+            if scenario.erasure.is_none() {
+                self.push(stage, format!("osd pool set {POOL} size {}", scenario.size));
+            }
         }
     }
 

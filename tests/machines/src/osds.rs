@@ -15,7 +15,7 @@ use store::{FaultyStore, MemoryStore, ObjectStore};
 use tests_kit::EventKey;
 use types::{
     BootNonce, ClientId, Cursor, EntityKind, EntityName, Epoch, Extent, LogVersion, ObjectId, OsdId, OsdUuid, PgId,
-    PgRange, RequestId, StoreRead, StoreReadResult, Time, Uuid,
+    PgRange, RequestId, ShardId, ShardedPgId, StoreRead, StoreReadResult, Time, Uuid,
 };
 use wire::{
     ControlReply, ControlRequest, Message, NetworkStack, OpTarget, PgInfo, PgStatistics, StatisticsReport, SubOp,
@@ -144,8 +144,8 @@ impl Osds {
     }
 
     /// The account that a placement group's copy would give after a crash.
-    pub fn committed_info(&self, osd: OsdId, pg: PgId) -> Option<PgInfo> {
-        let object = ObjectId::pg_meta(pg);
+    pub fn committed_info(&self, osd: OsdId, pg: ShardedPgId) -> Option<PgInfo> {
+        let object = ObjectId::pg_meta(pg.stored());
         let read = StoreRead::Omap { object, after: vec![], prefix: vec![], keys_max: usize::MAX };
         let Ok(StoreReadResult::Omap(page)) = self.committed(osd).read(&read) else {
             panic!("an omap is read as an omap")
@@ -154,8 +154,13 @@ impl Osds {
     }
 
     /// A placement group's copy on an OSD, if the OSD lives and has one.
-    pub fn group(&self, osd: OsdId, pg: PgId) -> Option<&Pg> {
-        self.nodes.get(&osd)?.machine.as_ref()?.pgs().find(|group| group.id() == pg)
+    pub fn group(&self, osd: OsdId, pg: ShardedPgId) -> Option<&Pg> {
+        self.groups(osd).find(|group| group.sharded_id() == pg)
+    }
+
+    /// The part of a PG that replies to clients on an OSD: its replica, or the shard that is primary.
+    pub fn serving(&self, osd: OsdId, pg: PgId) -> Option<&Pg> {
+        self.groups(osd).find(|group| group.id() == pg && (group.shard() == ShardId::WHOLE || group.is_primary()))
     }
 
     /// The groups of an OSD that lives.
@@ -197,7 +202,7 @@ impl Osds {
     pub fn pg_statistics(&self, osd: OsdId, epoch: Epoch, pg: PgId) -> Option<PgStatistics> {
         let machine = self.nodes.get(&osd)?.machine.as_ref()?;
         let current = machine.map().is_some_and(|map| map.epoch() == epoch);
-        let group = self.group(osd, pg)?;
+        let group = self.serving(osd, pg)?;
         (current && group.is_primary()).then(|| group.statistics())
     }
 
@@ -315,20 +320,20 @@ impl Osds {
 
     /// Where each copy of a placement group stands, for the reader of a story.
     pub fn describe_pg(&self, pg: PgId) -> Vec<String> {
-        let groups = self.nodes.values().filter_map(|node| {
-            let group = node.machine.as_ref()?.pgs().find(|group| group.id() == pg)?;
+        let groups = self.nodes.keys().flat_map(|osd| self.groups(*osd).map(move |group| (osd, group)));
+        let groups = groups.filter(|(_, group)| group.id() == pg).map(|(osd, group)| {
             let info = group.info();
-            Some(format!(
-                "osd.{} {} {pg}: interval e{}, log ({}, {}], complete to {}, backfilled to {:?}, {}",
-                node.id,
+            format!(
+                "osd.{osd} {} {}: interval e{}, log ({}, {}], complete to {}, backfilled to {:?}, {}",
                 group.state_name(),
+                group.sharded_id(),
                 group.interval(),
                 info.log_tail,
                 info.last_update,
                 info.last_complete,
                 info.backfill,
                 group.statistics().state,
-            ))
+            )
         });
         groups.collect()
     }
@@ -380,7 +385,7 @@ impl Osds {
             self.refuse_if_dead(stage, osd, other, nonce);
         }
         for pg in done.answered {
-            let Some(interval) = self.group(osd, pg).map(Pg::interval) else { continue };
+            let Some(interval) = self.serving(osd, pg).map(Pg::interval) else { continue };
             if self.node(osd).served.insert(pg, interval) != Some(interval) {
                 promises::judge(self, stage, osd, &Promise::Begun { pg });
             }
@@ -395,7 +400,7 @@ impl Osds {
                 // An OSD that stood still may answer what another one has answered long since.
                 let may_ask = self.lowest_open.get(&request.client).is_none_or(|lowest| request.sequence >= *lowest);
                 if may_ask {
-                    let interval = self.group(osd, pg).map_or(Epoch::ZERO, Pg::interval);
+                    let interval = self.serving(osd, pg).map_or(Epoch::ZERO, Pg::interval);
                     self.acknowledged.insert(request, (object, interval));
                 }
             }
@@ -508,10 +513,11 @@ impl Osds {
     }
 
     /// The group that a message is for and what it believes, when the message is of an interval that has ended for it.
-    fn group_of_old(&self, osd: OsdId, message: &Message) -> Option<(PgId, String)> {
+    fn group_of_old(&self, osd: OsdId, message: &Message) -> Option<(ShardedPgId, String)> {
         let Message::Pg(message) = message else { return None };
-        let group = self.group(osd, message.pg).filter(|group| message.epoch < group.interval())?;
-        Some((message.pg, group.hearsay()))
+        let pg = ShardedPgId { pg: message.pg, shard: message.to_shard };
+        let group = self.group(osd, pg).filter(|group| message.epoch < group.interval())?;
+        Some((pg, group.hearsay()))
     }
 
     pub fn reset(&mut self, stage: &mut Stage, osd: OsdId, from: Node) {

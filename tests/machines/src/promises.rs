@@ -25,7 +25,7 @@ use std::time::Duration;
 use osd_pg::{OBJECT_INFO_XATTR, Pg};
 use osd_state::{Action, is_step};
 use store::{MemoryStore, ObjectStore};
-use types::{Cursor, Epoch, LogVersion, ObjectId, OsdId, PgId, RequestId, StoreRead, StoreReadResult};
+use types::{Cursor, Epoch, LogVersion, ObjectId, OsdId, PgId, PgRange, RequestId, ShardId, ShardedPgId, StoreRead, StoreReadResult};
 use wire::{PgBody, PgMessage, decode_object_info};
 
 use crate::{
@@ -44,22 +44,22 @@ pub(crate) enum Promise {
     /// To the first client of an interval: everybody knows by now what this primary says.
     Begun { pg: PgId },
     /// To the members: all copies are whole.
-    Clean { pg: PgId },
+    Clean { pg: ShardedPgId },
     /// To a primary: this is what I have, as of the interval that began then.
-    Account { pg: PgId, since: Epoch },
+    Account { pg: ShardedPgId, since: Epoch },
     /// To a primary: nobody reads for longer than this by what I have granted.
-    Unread { pg: PgId, after: Duration },
+    Unread { pg: ShardedPgId, after: Duration },
     /// To the primary of that interval: I have the log on disk.
-    Joined { pg: PgId, interval: Epoch },
+    Joined { pg: ShardedPgId, interval: Epoch },
     /// To whoever it concerns: I am who the map shows.
-    Spoken { pg: PgId },
+    Spoken { pg: ShardedPgId },
     /// To the monitors: I can testify later of what I serve from this epoch on.
     Proven { epoch: Epoch },
 }
 
 /// What a message of a placement group promises. Panics when it contradicts itself.
 pub(crate) fn of_message(message: &PgMessage) -> Vec<Promise> {
-    let pg = message.pg;
+    let pg = ShardedPgId { pg: message.pg, shard: message.from_shard };
     match &message.body {
         PgBody::Info { info, lease_remaining, .. } => {
             let unread = Promise::Unread { pg, after: *lease_remaining };
@@ -85,23 +85,21 @@ pub(crate) fn of_message(message: &PgMessage) -> Vec<Promise> {
 
 /// Panics when the promise does not hold, as machines do whose invariants are broken.
 pub(crate) fn judge(osds: &Osds, stage: &Stage, primary: OsdId, promise: &Promise) {
-    let pg = match promise {
-        Promise::Written { pg, .. }
-        | Promise::Read { pg }
-        | Promise::Begun { pg }
-        | Promise::Clean { pg }
-        | Promise::Account { pg, .. }
-        | Promise::Joined { pg, .. }
-        | Promise::Spoken { pg } => pg,
+    let group = match promise {
+        Promise::Written { pg, .. } | Promise::Read { pg } | Promise::Begun { pg } => osds.serving(primary, *pg),
+        Promise::Clean { pg } | Promise::Account { pg, .. } | Promise::Joined { pg, .. } | Promise::Spoken { pg } => {
+            osds.group(primary, *pg)
+        }
         Promise::Unread { pg, after } => return judge_grants(osds, stage, primary, *pg, *after),
         Promise::Proven { epoch } => return judge_testimony(osds, primary, *epoch),
     };
-    let Some(group) = osds.group(primary, *pg) else { return };
+    let Some(group) = group else { return };
+    let pg = group.sharded_id();
     match promise {
         Promise::Proven { .. } | Promise::Unread { .. } => {}
         Promise::Read { .. } => {
             for other in osds.ids() {
-                let later = osds.served(other, *pg).filter(|served| *served > group.interval());
+                let later = osds.served(other, group.id()).filter(|served| *served > group.interval());
                 assert!(
                     later.is_none(),
                     "promise.alone: osd.{primary} serves a read of {pg} in interval {}, but osd.{other} has \
@@ -111,7 +109,7 @@ pub(crate) fn judge(osds: &Osds, stage: &Stage, primary: OsdId, promise: &Promis
             }
         }
         Promise::Account { since, .. } => {
-            let stored = osds.committed_info(primary, *pg).map(|info| info.history.same_interval_since);
+            let stored = osds.committed_info(primary, pg).map(|info| info.history.same_interval_since);
             assert!(
                 group.is_being_removed() || stored.is_some_and(|stored| stored >= *since),
                 "promise.account: osd.{primary} reports {pg} since {since}, but its disk has {stored:?}"
@@ -130,19 +128,13 @@ pub(crate) fn judge(osds: &Osds, stage: &Stage, primary: OsdId, promise: &Promis
             judge_readers(osds, stage, group, object);
             if workload::is_never_removed(&object.name) {
                 for member in members(osds, group) {
-                    judge_copy(
-                        &osds.committed(member),
-                        object,
-                        *version,
-                        &format!("acknowledged by osd.{primary}"),
-                        member,
-                    );
+                    judge_copy(osds, member, object, *version, &format!("acknowledged by osd.{primary}"));
                 }
             }
         }
         Promise::Begun { .. } => {
-            for member in members(osds, group) {
-                let begun = osds.committed_info(member, *pg).map(|info| info.last_interval_started);
+            for (member, shard) in members(osds, group) {
+                let begun = osds.committed_info(member, ShardedPgId { shard, ..pg }).map(|info| info.last_interval_started);
                 assert!(
                     begun.is_some_and(|begun| begun >= group.info().last_interval_started),
                     "promise.begun: osd.{primary} serves {pg}, but the last active interval on the disk of \
@@ -156,12 +148,12 @@ pub(crate) fn judge(osds: &Osds, stage: &Stage, primary: OsdId, promise: &Promis
             // Clones go with their snapshots, at each member when it comes to that.
             let lasts = |object: &ObjectId| !object.is_clone() && workload::is_never_removed(&object.name);
             for object in objects_of(&own, group) {
-                let version = version_of(&own, &object).unwrap_or_default();
+                let version = version_of(&own, &object, pg.shard).unwrap_or_default();
                 if version > group.committed_to() || !lasts(&object) {
                     continue;
                 }
                 for member in members(osds, group) {
-                    judge_copy(&osds.committed(member), &object, version, &format!("clean on osd.{primary}"), member);
+                    judge_copy(osds, member, &object, version, &format!("clean on osd.{primary}"));
                 }
             }
         }
@@ -184,26 +176,26 @@ fn judge_wholeness(osds: &Osds, osd: OsdId, group: &Pg) {
     let (store, head) = (osds.content(osd), group.info().last_update);
     let mine = |(object, version): &(&ObjectId, LogVersion)| *version <= head && group.range().contains(object);
     for (object, version) in osds.written().filter(mine).filter(|(object, _)| !group.is_missing(object)) {
-        let there = version_of(&store, object);
+        let there = version_of(&store, object, group.shard());
         assert!(
             there.is_some_and(|there| there >= version),
             "promise.whole: osd.{osd} claims that {} is complete up to {head}, but has {there:?} for {object} \
                  at {version}",
-            group.id()
+            group.sharded_id()
         );
     }
 }
 
 /// Whoever may answer reads by what this OSD has granted, in whatever group the objects were then.
-fn judge_grants(osds: &Osds, stage: &Stage, osd: OsdId, pg: PgId, after: Duration) {
+fn judge_grants(osds: &Osds, stage: &Stage, osd: OsdId, pg: ShardedPgId, after: Duration) {
     let clock = stage.clock_of(Node::Osd(osd));
     let end = clock.global(clock.local(stage.now()) + after);
-    let Some(range) = osds.range_of(osd, pg) else { return };
+    let Some(range) = osds.range_of(osd, pg.pg) else { return };
     for other in osds.ids().into_iter().filter(|other| *other != osd) {
         let clock = stage.clock_of(Node::Osd(other));
         let reads_by_grant = |copy: &&Pg| {
             copy.range().overlaps(&range)
-                && copy.acting().any(|member| member == osd)
+                && copy.acting_shards().any(|member| member == (osd, pg.shard))
                 && copy.serves_reads(clock.local(stage.now()))
         };
         for copy in osds.groups(other).filter(reads_by_grant) {
@@ -233,7 +225,7 @@ pub(crate) fn judge_steps(osd: OsdId, before: Epoch, after: Epoch, actions: &[Ac
 }
 
 /// What an OSD has heard of a message of an interval that had ended for it: `before` and `after` are what it believed.
-pub(crate) fn judge_hearsay(osd: OsdId, pg: PgId, before: &str, after: &str) {
+pub(crate) fn judge_hearsay(osd: OsdId, pg: ShardedPgId, before: &str, after: &str) {
     assert!(
         before == after,
         "promise.over: osd.{osd} accepted a stale message for {pg}: its state went from {before} to {after}"
@@ -244,12 +236,12 @@ fn judge_testimony(osds: &Osds, osd: OsdId, epoch: Epoch) {
     for group in osds.groups(osd).filter(|group| group.is_primary() && group.interval() <= epoch) {
         // A group that has just split off is part of another one on disk, and splits off again after a crash.
         let is_within = |whole: PgId| {
-            let stored = osds.committed_info(osd, whole).map(|info| info.history.same_interval_since);
+            let stored = osds.committed_info(osd, group.sharded_id().with_pg(whole)).map(|info| info.history.same_interval_since);
             stored.is_some_and(|since| since < group.interval())
         };
         let mut wholes = (1..=group.id().seed).map(|pg_num| group.id().merged_into(pg_num));
         assert!(
-            osds.committed_info(osd, group.id()).is_some() || wholes.any(is_within),
+            osds.committed_info(osd, group.sharded_id()).is_some() || wholes.any(is_within),
             "promise.testimony: osd.{osd} requests proof of epoch {epoch}, but {} is not on its disk",
             group.id()
         );
@@ -257,14 +249,16 @@ fn judge_testimony(osds: &Osds, osd: OsdId, epoch: Epoch) {
 }
 
 /// Those that serve in the same interval. Others have begun to forget it, or their disk was replaced.
-fn members(osds: &Osds, group: &Pg) -> Vec<OsdId> {
-    let serves_with_it =
-        |osd: &OsdId| osds.group(*osd, group.id()).is_some_and(|copy| copy.interval() == group.interval());
-    group.acting().filter(serves_with_it).collect()
+fn members(osds: &Osds, group: &Pg) -> Vec<(OsdId, ShardId)> {
+    let serves_with_it = |(osd, shard): &(OsdId, ShardId)| {
+        let copy = osds.group(*osd, ShardedPgId { pg: group.id(), shard: *shard });
+        copy.is_some_and(|copy| copy.interval() == group.interval())
+    };
+    group.acting_shards().filter(serves_with_it).collect()
 }
 
-fn judge_copy(store: &MemoryStore, object: &ObjectId, version: LogVersion, what: &str, member: OsdId) {
-    let there = version_of(store, object);
+fn judge_copy(osds: &Osds, (member, shard): (OsdId, ShardId), object: &ObjectId, version: LogVersion, what: &str) {
+    let there = version_of(&osds.committed(member), object, shard);
     assert!(
         there.is_some_and(|there| there >= version),
         "promise.kept: {object} at {version} is {what}, but the disk of osd.{member} has {there:?}"
@@ -289,8 +283,9 @@ fn judge_readers(osds: &Osds, stage: &Stage, group: &Pg, object: &ObjectId) {
     }
 }
 
-fn version_of(store: &MemoryStore, object: &ObjectId) -> Option<LogVersion> {
-    let Ok(StoreReadResult::Meta(meta)) = store.read(&StoreRead::Meta { object: object.clone() }) else {
+fn version_of(store: &MemoryStore, object: &ObjectId, shard: ShardId) -> Option<LogVersion> {
+    let object = ObjectId { pool: object.pool.of_shard(shard), ..object.clone() };
+    let Ok(StoreReadResult::Meta(meta)) = store.read(&StoreRead::Meta { object }) else {
         panic!("a question for what an object is has an answer")
     };
     let info = decode_object_info(&meta?.xattrs[OBJECT_INFO_XATTR]).expect("what a group wrote can be read");
@@ -298,10 +293,10 @@ fn version_of(store: &MemoryStore, object: &ObjectId) -> Option<LogVersion> {
 }
 
 fn objects_of(store: &MemoryStore, group: &Pg) -> Vec<ObjectId> {
-    let range = group.range();
+    let range = PgRange { pool: group.sharded_id().stored().pool, ..group.range() };
     let everything = StoreRead::List { begin: range.begin(), end: range.end(), objects_max: usize::MAX };
     let Ok(StoreReadResult::List { objects, next }) = store.read(&everything) else { panic!("a listing lists") };
     assert!(next >= range.end() || next == Cursor::End, "the listing is whole");
     let is_whole = |object: &ObjectId| !object.is_pg_meta() && object.generation == types::GENERATION_NONE;
-    objects.into_iter().filter(is_whole).collect()
+    objects.into_iter().filter(is_whole).map(|object| ObjectId { pool: group.id().pool, ..object }).collect()
 }

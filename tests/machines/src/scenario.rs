@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use map::ErasureLayout;
 use tests_kit::{HostClock, Link};
 use types::{OsdId, Seed, SeededRandom};
 
@@ -14,6 +15,12 @@ use crate::{
 const WALL_SKEW_MS_MAX: u64 = 300_000;
 /// How much clocks gain or lose at most, in millionths: two such clocks stay within the lease's margin of ten per cent.
 const DRIFT_PPM_MAX: u64 = 30_000;
+
+/// Every seed from this one on has an erasure-coded pool, so that a campaign can cover those alone.
+pub const ERASURE_SEEDS_FROM: u64 = 1_000_000;
+
+/// The stripe unit of erasure-coded pools: the smallest, so that small objects span several stripes.
+pub(crate) const STRIPE_UNIT: u32 = 4096;
 
 /// Where an OSD stands.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,8 +55,10 @@ pub struct Scenario {
     pub has_racks: bool,
     /// Placement groups of the pool.
     pub pg_num: u32,
-    /// Copies.
+    /// Replicas, or shards.
     pub size: u32,
+    /// The code of the clients' pool; `None` if it is replicated.
+    pub erasure: Option<ErasureLayout>,
     /// Clients.
     pub clients: u32,
     /// Operations of each client.
@@ -124,6 +133,7 @@ impl Scenario {
             has_racks: racks > 1,
             pg_num: few(pick(&mut random, &[1, 2, 4, 4, 8])),
             size: few(size),
+            erasure: None,
             clients,
             operations: few(30 + random.below(60)),
             in_flight: usize::try_from(pick(&mut random, &[2, 2, 3, 6])).expect("a small number"),
@@ -141,6 +151,9 @@ impl Scenario {
             wall_skew_ms: Vec::new(),
             snapshots: if random.chance(2, 3) { Snapshots::Numbered } else { Snapshots::Named },
         };
+        if is_erasure_seed(seed) {
+            scenario.use_erasure_code(&mut random);
+        }
         if profile.links == Links::Datagrams || profile.links == Links::Flaky && random.chance(1, 5) {
             scenario.osd_link = Some(link.unordered());
         }
@@ -153,6 +166,36 @@ impl Scenario {
         scenario
     }
 
+    /// Replaces the pool by an erasure-coded one, and the topology by one that can place its shards.
+    fn use_erasure_code(&mut self, random: &mut SeededRandom) {
+        const CODES: [(u32, u32); 10] = [(2, 1), (2, 1), (2, 1), (3, 1), (2, 2), (2, 2), (3, 2), (4, 2), (4, 2), (4, 3)];
+        let mut below = |bound: u32| u32::try_from(random.below(bound.into())).expect("a small number");
+        let (data_shards, mut parity_shards) = CODES[below(10) as usize];
+        // With one parity shard, writes rightly stop for as long as a host is unreachable.
+        if self.profile.outlasts_clients() {
+            parity_shards = parity_shards.max(2);
+        }
+        self.erasure = Some(ErasureLayout { data_shards, parity_shards, stripe_unit: STRIPE_UNIT });
+        self.size = data_shards + parity_shards;
+        // Few spare OSDs make remaps move shards between OSDs that hold other shards of the same PG.
+        let osds = self.size + [0, 1, 1, 2, 3, self.size][below(6) as usize];
+        let hosts = [osds, osds, self.size, 3][below(4) as usize];
+        let racks = [1, 2, hosts][below(3) as usize];
+        self.osds = (0..osds).map(|osd| (OsdId(osd), Place { host: osd % hosts, rack: osd % hosts % racks })).collect();
+        self.has_racks = racks > 1;
+        self.domain = match below(2) {
+            0 if racks >= self.size => "rack",
+            _ if hosts >= self.size => "host",
+            _ => "osd",
+        };
+        self.recovery_chunk_bytes = [4096, 12_288, 1 << 20][below(3) as usize];
+    }
+
+    /// The factor for the sizes and offsets of the workload, which makes erasure-coded objects span a few stripes.
+    pub fn scale(&self) -> u32 {
+        self.erasure.map_or(1, |layout| 32 * layout.data_shards + 1)
+    }
+
     fn skew_clocks(&mut self, random: &mut SeededRandom) {
         let mons = (0..self.mons).map(Node::Mon);
         let osds = self.osds.keys().copied().map(Node::Osd);
@@ -163,4 +206,8 @@ impl Scenario {
         }
         self.wall_skew_ms = (0..self.mons).map(|_| random.below(WALL_SKEW_MS_MAX)).collect();
     }
+}
+
+fn is_erasure_seed(seed: Seed) -> bool {
+    seed.0 >= ERASURE_SEEDS_FROM
 }

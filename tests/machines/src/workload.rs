@@ -81,6 +81,8 @@ pub(crate) struct Draw<'a> {
     pub client: u64,
     /// The operation's own number: the kind hears of it again with the answer, and may use it as a value.
     pub number: u64,
+    /// The factor for sizes and offsets: [`Scenario::scale`].
+    pub scale: u32,
 }
 
 impl Draw<'_> {
@@ -131,6 +133,7 @@ pub(crate) trait Kind {
 pub(crate) struct Workload {
     kinds: Vec<(u64, Box<dyn Kind>)>,
     number_next: u64,
+    scale: u32,
     /// By round and kind: looks at the end that were begun.
     looks: [Vec<usize>; LOOKING_ROUNDS],
 }
@@ -150,7 +153,7 @@ impl Workload {
             (1, Box::new(questions::Questions::new(scenario))),
         ];
         let looks = std::array::from_fn(|_| vec![0; kinds.len()]);
-        Self { kinds, number_next: 0, looks }
+        Self { kinds, number_next: 0, scale: scenario.scale(), looks }
     }
 
     /// Draws what a client does next. Says its number and its kind.
@@ -163,7 +166,7 @@ impl Workload {
             drawn -= self.kinds[kind].0;
             kind += 1;
         }
-        let mut draw = Draw { random, at, client: u64::from(client), number: self.number_next };
+        let mut draw = Draw { random, at, client: u64::from(client), number: self.number_next, scale: self.scale };
         let chosen = &mut self.kinds[kind].1;
         let work = match chosen.command(&mut draw) {
             Some(line) => Work::Command(line),
@@ -181,7 +184,7 @@ impl Workload {
     ) -> Option<(u64, usize, Operation)> {
         let number = self.number_next + 1;
         for (kind, (_, workload)) in self.kinds.iter_mut().enumerate() {
-            let mut draw = Draw { random: &mut *random, at, client: 0, number };
+            let mut draw = Draw { random: &mut *random, at, client: 0, number, scale: self.scale };
             let turn = self.looks[round][kind];
             let look = match round {
                 0 => workload.begin_last(&mut draw, turn),

@@ -1,7 +1,7 @@
 //! Whole clusters from seeds: what must hold in every one of them. More seeds: `./dev sim`.
 
 use tests_kit::for_each_seed_in_parallel;
-use tests_machines::{Profile, run};
+use tests_machines::{ERASURE_SEEDS_FROM, Profile, run};
 use types::Seed;
 
 /// Every profile has its turn; the number is what fits a minute of two processors beside everything else.
@@ -16,6 +16,15 @@ fn must_hold(seed: Seed, profile: &Profile) {
 #[test]
 fn nothing_acknowledged_is_lost_whatever_happens() {
     for_each_seed_in_parallel(SEEDS, |seed| must_hold(seed, Profile::of_seed(seed.0)));
+}
+
+/// The profiles that the test above leaves out, with erasure-coded pools only.
+#[test]
+fn erasure_coded_pools_survive_rot_separation_short_faults_and_long_absences() {
+    for_each_seed_in_parallel(ERASURE_SEEDS_FROM..ERASURE_SEEDS_FROM + 60, |seed| {
+        let name = ["rotting", "separated", "hasty", "hasty", "absences"][usize::try_from(seed.0 % 5).expect("small")];
+        must_hold(seed, Profile::named(name).expect("there is such a profile"));
+    });
 }
 
 /// Blocks rot under clients, deaths and scrubs; in the end every byte was read again and is right.

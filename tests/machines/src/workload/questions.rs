@@ -15,12 +15,15 @@ use crate::Scenario;
 pub(super) struct Questions {
     /// Whether copies rot: then scrubs find some.
     rots: bool,
+    /// Erasure-coded pools cannot revert an unfound object.
+    fate: UnfoundFate,
     asked: BTreeMap<u64, SubOp>,
 }
 
 impl Questions {
     pub fn new(scenario: &Scenario) -> Self {
-        Self { rots: scenario.profile.rots(), asked: BTreeMap::new() }
+        let fate = if scenario.erasure.is_some() { UnfoundFate::Delete } else { UnfoundFate::Revert };
+        Self { rots: scenario.profile.rots(), fate, asked: BTreeMap::new() }
     }
 }
 
@@ -35,7 +38,7 @@ impl Kind for Questions {
             4 => SubOp::OrderRecovery(RecoveryOrder::ForceBackfill),
             5 => SubOp::OrderRecovery(RecoveryOrder::CancelForceRecovery),
             6 => SubOp::QueryPg,
-            7 => SubOp::MarkUnfoundLost(UnfoundFate::Revert),
+            7 => SubOp::MarkUnfoundLost(self.fate),
             _ => SubOp::ListInconsistent { skip: 0, objects_max },
         };
         self.asked.insert(draw.number, step.clone());

@@ -32,7 +32,7 @@ impl Registers {
     fn read(&mut self, draw: &mut Draw<'_>, register: u32) -> Operation {
         let key = self.history.begin_read(draw.at.now, draw.client, register);
         self.doing.insert(draw.number, Doing::Read(key));
-        let everything = Extent { offset: 0, length: u64::from(WORDS_MAX) * 8 };
+        let everything = Extent { offset: 0, length: u64::from(WORDS_MAX * draw.scale) * 8 };
         Operation::on(name(register), vec![SubOp::Read(everything)])
     }
 }
@@ -45,7 +45,7 @@ impl Kind for Registers {
         }
         let key = self.history.begin_write(draw.at.now, draw.client, register, draw.number);
         self.doing.insert(draw.number, Doing::Write(key));
-        let content = words(draw.number, 1 + draw.below(WORDS_MAX));
+        let content = words(draw.number, 1 + draw.below(WORDS_MAX * draw.scale));
         Operation::on(name(register), vec![SubOp::WriteFull(content)])
     }
 

@@ -10,6 +10,7 @@ use super::{
     super::{Draw, words},
     model::Content,
 };
+use crate::scenario::STRIPE_UNIT;
 
 /// The largest offset of a write, in bytes.
 const OFFSET_MAX: u32 = 300;
@@ -59,7 +60,29 @@ fn name(draw: &mut Draw<'_>) -> Vec<u8> {
 }
 
 fn extent(draw: &mut Draw<'_>) -> Extent {
-    Extent { offset: u64::from(draw.below(OFFSET_MAX)), length: 1 + u64::from(draw.below(100)) }
+    Extent { offset: offset(draw), length: 1 + u64::from(draw.below(100 * draw.scale)) }
+}
+
+/// In scaled worlds, one offset in three is at the boundary of a stripe unit.
+fn offset(draw: &mut Draw<'_>) -> u64 {
+    let offset = u64::from(draw.below(OFFSET_MAX * draw.scale));
+    if draw.scale > 1 && draw.below(3) == 0 { offset.next_multiple_of(STRIPE_UNIT.into()) } else { offset }
+}
+
+/// Bytes to write. In scaled worlds they differ from word to word, so that a misplaced range shows, and they cover a
+/// part of a stripe unit, a part of a stripe, or whole stripe units.
+fn data(draw: &mut Draw<'_>) -> Bytes {
+    if draw.scale == 1 {
+        return words(draw.number, 1 + draw.below(4));
+    }
+    let count = match draw.below(4) {
+        0 => 1 + draw.below(4),
+        1 => 1 + draw.below(4 * draw.scale),
+        2 => 1 + draw.below(24 * draw.scale),
+        _ => (1 + draw.below(draw.scale / 16)) * STRIPE_UNIT / 8,
+    };
+    let word = |index: u32| (draw.number << 32 | u64::from(index)).wrapping_mul(0x9e37_79b9_7f4a_7c15).to_le_bytes();
+    (0..count).map(word).collect::<Vec<_>>().into_flattened().into()
 }
 
 fn comparison(draw: &mut Draw<'_>) -> Comparison {
@@ -100,7 +123,7 @@ fn guard(draw: &mut Draw<'_>, content: Option<&Content>) -> SubOp {
         0 => SubOp::AssertExists,
         1 => {
             let bytes = content.map_or(&[][..], |content| &content.bytes);
-            let from = (draw.below(OFFSET_MAX) as usize).min(bytes.len());
+            let from = (draw.below(OFFSET_MAX * draw.scale) as usize).min(bytes.len());
             let data = Bytes::copy_from_slice(&bytes[from..bytes.len().min(from + 8)]);
             SubOp::CompareExtent { offset: from as u64, data }
         }
@@ -119,9 +142,9 @@ fn guard(draw: &mut Draw<'_>, content: Option<&Content>) -> SubOp {
 }
 
 fn change(draw: &mut Draw<'_>, content: Option<&Content>) -> SubOp {
-    let data = words(draw.number, 1 + draw.below(4));
+    let data = data(draw);
     let value = Bytes::from(draw.number.to_string());
-    let offset = u64::from(draw.below(OFFSET_MAX));
+    let offset = offset(draw);
     match draw.below(40) {
         0..=4 => SubOp::WriteFull(data),
         5..=10 => SubOp::Write { offset, data },
