@@ -43,7 +43,11 @@ pub fn up(arguments: &Up) -> Result<()> {
     };
     let foreground = (!arguments.detach).then_some("Ctrl-C stops the cluster; its data is kept.");
     let starting = async {
-        local::launch(&options, say).await.inspect(|started| crate::compat::provide_ceph_conf(&started.folder.config()))
+        let launched = match arguments.erasure {
+            Some(code) => local::launch_erasure_coded(&options, code, say).await,
+            None => local::launch(&options, say).await,
+        };
+        launched.inspect(|started| crate::compat::provide_ceph_conf(&started.folder.config()))
     };
     current_thread()?.block_on(supervise(&arguments.data, starting, cluster_summary, foreground))
 }

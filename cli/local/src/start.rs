@@ -6,7 +6,7 @@ use anyhow::{Context, Result, bail};
 use client::{Cluster, PasswordHash};
 
 use crate::{
-    Daemon, Folder, Report, Role,
+    Daemon, ErasureCode, Folder, Report, Role,
     devices::Survey,
     launch::{Launcher, READY_TIMEOUT},
     monitor_commands::{REPLY_TIMEOUT, command, connect},
@@ -91,7 +91,25 @@ pub struct Launched {
 
 /// Starts every daemon that can start. If all did and no other host has joined, it also waits until the cluster is
 /// healthy. An error means that the options or the directory are unusable; other failures are in the report.
-pub async fn launch(options: &UpOptions, mut progress: impl FnMut(&str) + Send) -> Result<Launched> {
+pub async fn launch(options: &UpOptions, progress: impl FnMut(&str) + Send) -> Result<Launched> {
+    launch_with(options, None, progress).await
+}
+
+/// Like [`launch`], but [`UpOptions::pool`] and the S3 data pool are created with an erasure code. A new cluster gets
+/// k + m OSDs by default.
+pub async fn launch_erasure_coded(
+    options: &UpOptions,
+    code: ErasureCode,
+    progress: impl FnMut(&str) + Send,
+) -> Result<Launched> {
+    launch_with(&code.fit(options)?, Some(code), progress).await
+}
+
+async fn launch_with(
+    options: &UpOptions,
+    code: Option<ErasureCode>,
+    mut progress: impl FnMut(&str) + Send,
+) -> Result<Launched> {
     let (mut folder, _) = Folder::open_or_make(&options.data, &wanted_topology(options)?)?;
     if let Some(host) = folder.joined_as() {
         bail!("{} belongs to host {host}, which joined a cluster; start it with `ika join`", options.data.display());
@@ -116,10 +134,11 @@ pub async fn launch(options: &UpOptions, mut progress: impl FnMut(&str) + Send) 
         }
     };
     report_missing(&mut launcher, &mut folder, &locations, Some(&cluster.map()))?;
-    let warnings = complete(&mut launcher, &mut folder, &cluster, &joining, options).await.unwrap_or_else(|error| {
-        launcher.fail("cluster", error);
-        Vec::new()
-    });
+    let warnings =
+        complete(&mut launcher, &mut folder, &cluster, &joining, options, code).await.unwrap_or_else(|error| {
+            launcher.fail("cluster", error);
+            Vec::new()
+        });
     Ok(Launched { report: launcher.report, folder, warnings })
 }
 
@@ -130,6 +149,7 @@ async fn complete(
     cluster: &Cluster,
     joining: &[Daemon],
     options: &UpOptions,
+    code: Option<ErasureCode>,
 ) -> Result<Vec<String>> {
     // A new monitor becomes ready only after the quorum has admitted it.
     for (name, address) in folder.monitors() {
@@ -145,6 +165,12 @@ async fn complete(
     redundancy::fit_new_cluster(folder, cluster).await?;
     if folder.topology().dashboard.is_some() {
         provide_dashboard_password(folder, cluster).await?;
+    }
+    if let Some(code) = code {
+        code.provide_pools(cluster, folder, options.pool.as_deref()).await?;
+        if code.has_single_parity() {
+            launcher.say(&format!("with {code}, writes stop while any one OSD of a placement group is down"));
+        }
     }
     // Services create pools and write to them before they are ready.
     let timeout = if launcher.report.failed.is_empty() { READY_TIMEOUT } else { DEGRADED_TIMEOUT };

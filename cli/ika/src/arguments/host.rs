@@ -27,6 +27,9 @@ pub struct Up {
     /// Size of each new OSD's backing file, at least 1G [default: 10G]
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     pub osd_size: Option<u64>,
+    /// Create the demo pool and the S3 data pool with this erasure code, such as 4+2; --osds then defaults to K+M
+    #[arg(long, value_name = "K+M")]
+    pub erasure: Option<local::ErasureCode>,
     /// Port of the S3 gateway [default: a free port, kept across restarts]
     #[arg(long, value_name = "PORT")]
     pub s3_port: Option<u16>,

@@ -134,9 +134,11 @@ pub(super) fn check_placement(map: &PublishedMap, osd: OsdId) -> Result<()> {
         let short = pool.pgs().filter(is_short).count();
         if short > 0 {
             bail!(Error::exists(format!(
-                "without osd.{osd}, the OSDs that are up cannot hold {} replicas of {short} PGs in pool {}; add or \
+                "without osd.{osd}, the OSDs that are up cannot hold {} {} of {short} PGs in pool {}; add or \
                  start an OSD first, or use `ika disk replace {osd}`",
-                pool.size, pool.name
+                pool.size,
+                if pool.erasure().is_some() { "shards" } else { "replicas" },
+                pool.name
             )));
         }
     }
