@@ -17,15 +17,17 @@ pub(crate) enum Rung {
     Floor,
     /// From the client's library to three.
     ThreeCopies,
+    /// From the client library to a 2+1 erasure-coded pool on the same three OSDs.
+    Erasure,
     /// From an S3 client through the gateway to three.
     Gateway,
 }
 
 impl Rung {
-    pub const ALL: [Self; 6] =
-        [Self::Device, Self::Store, Self::OneCopy, Self::Floor, Self::ThreeCopies, Self::Gateway];
+    pub const ALL: [Self; 7] =
+        [Self::Device, Self::Store, Self::OneCopy, Self::Floor, Self::ThreeCopies, Self::Erasure, Self::Gateway];
     /// Those that are a pool of the same name.
-    pub const OF_POOLS: [Self; 2] = [Self::OneCopy, Self::ThreeCopies];
+    pub const OF_POOLS: [Self; 3] = [Self::OneCopy, Self::ThreeCopies, Self::Erasure];
 
     pub fn name(self) -> &'static str {
         match self {
@@ -34,6 +36,7 @@ impl Rung {
             Self::OneCopy => "one-copy",
             Self::Floor => "floor",
             Self::ThreeCopies => "three-copies",
+            Self::Erasure => "erasure",
             Self::Gateway => "s3",
         }
     }

@@ -21,7 +21,17 @@ const PG_NUM: u64 = 32;
 /// Pools, and their sizes.
 const POOLS: [(Rung, &str); 2] = [(Rung::OneCopy, "1"), (Rung::ThreeCopies, "3")];
 
-/// A cluster with a pool for each number of copies.
+/// The commands that create the erasure-coded pool. Ceph takes the same words.
+fn erasure_commands() -> [String; 3] {
+    let pool = Rung::Erasure.name();
+    [
+        "osd erasure-code-profile set bench k=2 m=1 plugin=isa crush-failure-domain=osd".to_owned(),
+        format!("osd pool create {pool} {PG_NUM} {PG_NUM} erasure bench"),
+        format!("osd pool application enable {pool} bench"),
+    ]
+}
+
+/// A cluster with a pool for each number of replicas, and an erasure-coded one.
 pub(crate) struct Target<'a> {
     pub side: Side,
     /// The OSDs' processes.
@@ -41,6 +51,9 @@ impl<'a> Target<'a> {
         for (rung, size) in POOLS {
             cluster.ika(&["osd", "pool", "create", rung.name(), &PG_NUM.to_string(), "--size", size])?;
         }
+        for line in erasure_commands() {
+            cluster.ika(&line.split(' ').collect::<Vec<_>>())?;
+        }
         let (osds, daemons) = (cluster.processes("osd.")?, cluster.processes("")?);
         Ok(Self { side: Side::Ika, osds, daemons, cluster: Cluster::Own(cluster) })
     }
@@ -52,7 +65,12 @@ impl<'a> Target<'a> {
             cluster.run(&format!("ceph osd pool set {pool} size {size} --yes-i-really-mean-it"))?;
             cluster.run(&format!("ceph osd pool application enable {pool} bench"))?;
         }
-        cluster.wait_healthy(PG_NUM * POOLS.len() as u64)?;
+        for line in erasure_commands() {
+            cluster.run(&format!("ceph {line}"))?;
+        }
+        // Without it, Ceph's pool is append-only and so could not stand in for ours.
+        cluster.run(&format!("ceph osd pool set {} allow_ec_overwrites true", Rung::Erasure.name()))?;
+        cluster.wait_healthy(PG_NUM * Rung::OF_POOLS.len() as u64)?;
         let (osds, daemons) = (cluster.processes("osd."), cluster.processes(""));
         Ok(Self { side: Side::Ceph, osds, daemons, cluster: Cluster::Ceph(cluster) })
     }
