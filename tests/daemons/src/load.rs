@@ -23,6 +23,10 @@ const REGISTERS: u64 = 40;
 const RECORD_BYTES: usize = 16;
 /// An append object is left when it has so many records, and a new one begun.
 const RECORDS_PER_LOG: u64 = 500;
+/// Objects that each writer of an overwriting load changes in place.
+const VOLUMES: usize = 4;
+/// The largest offset of an overwrite: a few stripes of an erasure-coded pool.
+const VOLUME_OFFSET_MAX: u64 = 256 << 10;
 
 /// What a load did.
 #[derive(Debug, Clone, Default)]
@@ -54,6 +58,8 @@ struct Writer {
     number: u64,
     registers: Vec<Option<Bytes>>,
     logs: Vec<u64>,
+    /// Empty unless the load overwrites.
+    volumes: Vec<Vec<u8>>,
     longest: Duration,
 }
 
@@ -66,6 +72,15 @@ impl Load {
 
     /// Starts so many writers on a pool, or on a namespace of one.
     pub fn start_on(pool: Pool, writers: u64, seed: Seed) -> Result<Self> {
+        Self::start_with(pool, writers, 0, seed)
+    }
+
+    /// Starts writers that mostly overwrite unaligned ranges of existing objects.
+    pub fn start_overwriting(pool: Pool, writers: u64, seed: Seed) -> Result<Self> {
+        Self::start_with(pool, writers, VOLUMES, seed)
+    }
+
+    fn start_with(pool: Pool, writers: u64, volumes: usize, seed: Seed) -> Result<Self> {
         let shared = Arc::new(Shared::default());
         let mut random = SeededRandom::new(seed);
         let mut set = JoinSet::new();
@@ -74,6 +89,7 @@ impl Load {
                 number,
                 registers: vec![None; usize::try_from(REGISTERS)?],
                 logs: vec![0],
+                volumes: vec![Vec::new(); volumes],
                 longest: Duration::ZERO,
             };
             set.spawn(writer.run(pool.clone(), shared.clone(), random.fork()));
@@ -126,7 +142,9 @@ impl Writer {
     async fn run(mut self, pool: Pool, shared: Arc<Shared>, mut random: SeededRandom) -> Result<Self> {
         while !shared.stop.load(Ordering::Relaxed) {
             let began = telemetry::clock::boot_clock_now();
-            if random.chance(2, 3) {
+            if !self.volumes.is_empty() && random.chance(4, 5) {
+                self.overwrite(&pool, &mut random).await?;
+            } else if random.chance(2, 3) {
                 self.replace(&pool, &mut random).await?;
             } else {
                 self.append(&pool).await?;
@@ -153,6 +171,28 @@ impl Writer {
         Ok(())
     }
 
+    async fn overwrite(&mut self, pool: &Pool, random: &mut SeededRandom) -> Result<()> {
+        let volume = usize::try_from(random.below(VOLUMES as u64))?;
+        let (offset, words_max) = (random.below(VOLUME_OFFSET_MAX), if random.chance(1, 4) { 12_000 } else { 600 });
+        let words: Vec<[u8; 8]> = (0..=random.below(words_max)).map(|_| random.draw().to_le_bytes()).collect();
+        let (name, data) = (self.volume_name(volume), Bytes::from(words.into_flattened()));
+        pool.object(&name).write(offset, data.clone()).await.with_context(|| format!("overwrite {name}"))?;
+        let (content, offset) = (&mut self.volumes[volume], usize::try_from(offset)?);
+        content.resize(content.len().max(offset + data.len()), 0);
+        content[offset..][..data.len()].copy_from_slice(&data);
+        // A later overwrite would hide a lost one.
+        self.check_volume(pool, volume).await
+    }
+
+    async fn check_volume(&self, pool: &Pool, volume: usize) -> Result<()> {
+        let (name, expected) = (self.volume_name(volume), &self.volumes[volume]);
+        if !expected.is_empty() {
+            let found = pool.object(&name).read_all().await.with_context(|| format!("read {name}"))?;
+            ensure!(found == expected, "{name} does not hold what was acknowledged");
+        }
+        Ok(())
+    }
+
     async fn append(&mut self, pool: &Pool) -> Result<()> {
         let log = self.logs.len() - 1;
         let record = record(self.number, self.logs[log]);
@@ -170,6 +210,9 @@ impl Writer {
     async fn check(&self, pool: &Pool) -> Result<()> {
         for register in 0..self.registers.len() {
             self.check_register(pool, register).await?;
+        }
+        for volume in 0..self.volumes.len() {
+            self.check_volume(pool, volume).await?;
         }
         for (log, count) in self.logs.iter().enumerate().filter(|(_, count)| **count > 0) {
             let name = self.log_name(log);
@@ -195,6 +238,10 @@ impl Writer {
 
     fn register_name(&self, register: usize) -> String {
         format!("writer-{}-register-{register}", self.number)
+    }
+
+    fn volume_name(&self, volume: usize) -> String {
+        format!("writer-{}-volume-{volume}", self.number)
     }
 
     fn log_name(&self, log: usize) -> String {

@@ -79,6 +79,15 @@ impl TestCluster {
         Self::start_as(|options| (options.mons, options.osds, options.hosts) = (Some(1), Some(osds), Some(1))).await
     }
 
+    /// A healthy cluster of one monitor and so many OSDs of 1 GiB, whose pool `test` has an erasure code such as `4+2`.
+    pub async fn start_erasure_coded(code: &str, osds: u32) -> Result<Self> {
+        let cluster = Self::prepare(|options| {
+            (options.mons, options.osds, options.osd_size_bytes) = (Some(1), Some(osds), Some(1 << 30));
+        })?;
+        local::launch_erasure_coded(&cluster.options, code.parse()?, |_| {}).await?.report.check()?;
+        Ok(cluster)
+    }
+
     /// Starts the cluster that a tar archive holds in its directory `cluster`. The cluster keeps its stored ports.
     pub async fn start_from_archive(archive: &Path) -> Result<Self> {
         // The archive stores the OSDs' devices with all their zeros, which would take gigabytes on disk.
@@ -110,14 +119,18 @@ impl TestCluster {
     }
 
     async fn start_as(choose: impl FnOnce(&mut UpOptions)) -> Result<Self> {
+        let cluster = Self::prepare(choose)?;
+        cluster.up().await?;
+        Ok(cluster)
+    }
+
+    fn prepare(choose: impl FnOnce(&mut UpOptions)) -> Result<Self> {
         let folder = temporary_folder()?;
         let mut options = UpOptions::new(folder.path().join("cluster"), program()?);
         options.osd_size_bytes = Some(2 << 30);
         options.pool = Some("test".to_owned());
         choose(&mut options);
-        let cluster = Self { _processes: Processes { folder: options.data.clone() }, folder, options };
-        cluster.up().await?;
-        Ok(cluster)
+        Ok(Self { _processes: Processes { folder: options.data.clone() }, folder, options })
     }
 
     /// Starts what does not run, and waits until the cluster is healthy.

@@ -6,7 +6,10 @@ use bytes::Bytes;
 use map::{Pool, PublishedMap};
 use osd_erasure::{Layout, Verdict};
 use store::{MemoryStore, ObjectStore};
-use types::{Cursor, Extent, GENERATION_NONE, ObjectId, OsdId, PgId, PgRange, ShardId, ShardedPgId, StoreRead, StoreReadResult, XattrMap};
+use types::{
+    Cursor, Extent, GENERATION_NONE, ObjectId, OsdId, PgId, PgRange, ShardId, ShardedPgId, StoreRead, StoreReadResult,
+    XattrMap,
+};
 use wire::decode_object_info;
 
 use crate::osds::Osds;
@@ -123,7 +126,8 @@ fn list(store: &MemoryStore, range: PgRange) -> Vec<ObjectId> {
 }
 
 fn objects_in(store: &MemoryStore, range: PgRange) -> BTreeMap<ObjectId, Copy> {
-    let content = list(store, range).into_iter().filter(|object| !object.is_pg_meta() && object.generation == GENERATION_NONE);
+    let content =
+        list(store, range).into_iter().filter(|object| !object.is_pg_meta() && object.generation == GENERATION_NONE);
     content.map(|object| (object.clone(), copy_of(store, &object))).collect()
 }
 

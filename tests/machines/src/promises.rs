@@ -25,7 +25,10 @@ use std::time::Duration;
 use osd_pg::{OBJECT_INFO_XATTR, Pg};
 use osd_state::{Action, is_step};
 use store::{MemoryStore, ObjectStore};
-use types::{Cursor, Epoch, LogVersion, ObjectId, OsdId, PgId, PgRange, RequestId, ShardId, ShardedPgId, StoreRead, StoreReadResult};
+use types::{
+    Cursor, Epoch, LogVersion, ObjectId, OsdId, PgId, PgRange, RequestId, ShardId, ShardedPgId, StoreRead,
+    StoreReadResult,
+};
 use wire::{PgBody, PgMessage, decode_object_info};
 
 use crate::{
@@ -134,7 +137,8 @@ pub(crate) fn judge(osds: &Osds, stage: &Stage, primary: OsdId, promise: &Promis
         }
         Promise::Begun { .. } => {
             for (member, shard) in members(osds, group) {
-                let begun = osds.committed_info(member, ShardedPgId { shard, ..pg }).map(|info| info.last_interval_started);
+                let begun =
+                    osds.committed_info(member, ShardedPgId { shard, ..pg }).map(|info| info.last_interval_started);
                 assert!(
                     begun.is_some_and(|begun| begun >= group.info().last_interval_started),
                     "promise.begun: osd.{primary} serves {pg}, but the last active interval on the disk of \
@@ -236,7 +240,9 @@ fn judge_testimony(osds: &Osds, osd: OsdId, epoch: Epoch) {
     for group in osds.groups(osd).filter(|group| group.is_primary() && group.interval() <= epoch) {
         // A group that has just split off is part of another one on disk, and splits off again after a crash.
         let is_within = |whole: PgId| {
-            let stored = osds.committed_info(osd, group.sharded_id().with_pg(whole)).map(|info| info.history.same_interval_since);
+            let stored = osds
+                .committed_info(osd, group.sharded_id().with_pg(whole))
+                .map(|info| info.history.same_interval_since);
             stored.is_some_and(|since| since < group.interval())
         };
         let mut wholes = (1..=group.id().seed).map(|pg_num| group.id().merged_into(pg_num));

@@ -168,7 +168,8 @@ impl Scenario {
 
     /// Replaces the pool by an erasure-coded one, and the topology by one that can place its shards.
     fn use_erasure_code(&mut self, random: &mut SeededRandom) {
-        const CODES: [(u32, u32); 10] = [(2, 1), (2, 1), (2, 1), (3, 1), (2, 2), (2, 2), (3, 2), (4, 2), (4, 2), (4, 3)];
+        const CODES: [(u32, u32); 10] =
+            [(2, 1), (2, 1), (2, 1), (3, 1), (2, 2), (2, 2), (3, 2), (4, 2), (4, 2), (4, 3)];
         let mut below = |bound: u32| u32::try_from(random.below(bound.into())).expect("a small number");
         let (data_shards, mut parity_shards) = CODES[below(10) as usize];
         // With one parity shard, writes rightly stop for as long as a host is unreachable.

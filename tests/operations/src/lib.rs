@@ -16,6 +16,6 @@ mod table;
 
 pub use alone::{Alone, alone};
 pub use case::Case;
-pub use run::{run, uncovered};
+pub use run::{run, run_erasure_coded, uncovered};
 pub use steps::{STEPS, step_name};
 pub use table::table;

@@ -20,9 +20,20 @@ pub fn uncovered() -> Vec<&'static str> {
 /// Runs the whole list in pools of its own, and answers how many cases there were. All are tried; the failures are told
 /// together.
 pub async fn run(cluster: &Cluster) -> Result<usize> {
+    run_in(cluster, "replicated").await
+}
+
+/// Runs the whole list in erasure-coded pools of a profile with these settings, such as `k=4 m=2`.
+pub async fn run_erasure_coded(cluster: &Cluster, settings: &str) -> Result<usize> {
+    cluster
+        .command(&format!("osd erasure-code-profile set operations {settings}"), CommandArguments::new(), "")
+        .await?;
+    run_in(cluster, "erasure operations").await
+}
+
+async fn run_in(cluster: &Cluster, pool_type: &str) -> Result<usize> {
     for pool in ["operations", "operations-snapshots", "operations-own-snapshots"] {
-        let arguments = [("pool", pool), ("pg_num", "8")].map(|(name, value)| (name.to_owned(), value.to_owned()));
-        cluster.command("osd pool create", CommandArguments::from(arguments), "").await?;
+        cluster.command(&format!("osd pool create {pool} 8 {pool_type}"), CommandArguments::new(), "").await?;
         let purpose = [("pool", pool), ("app", "test")].map(|(name, value)| (name.to_owned(), value.to_owned()));
         cluster.command("osd pool application enable", CommandArguments::from(purpose), "").await?;
     }

@@ -44,7 +44,16 @@ async fn fill(pool: Pool, writer: u64) -> Result<u64> {
 /// The story of OSDs that fill faster than anybody looks, abort, and never start again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn full_devices_refuse_writes_take_removals_and_go_on() -> Result<()> {
-    let cluster = TestCluster::start_sized(1, 3, OSD_BYTES).await?;
+    fill_and_empty(TestCluster::start_sized(1, 3, OSD_BYTES).await?, OSD_BYTES).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_erasure_coded_pool_refuses_writes_takes_removals_and_goes_on() -> Result<()> {
+    fill_and_empty(TestCluster::start_erasure_coded("2+1", 3).await?, 2 * OSD_BYTES).await
+}
+
+/// `capacity` is the user data that the cluster could hold if its devices filled to the end.
+async fn fill_and_empty(cluster: TestCluster, capacity: u64) -> Result<()> {
     let pool = cluster.connect().await?.pool("test").await?;
     let mut writers = JoinSet::new();
     for writer in 0..WRITERS {
@@ -56,7 +65,7 @@ async fn full_devices_refuse_writes_take_removals_and_go_on() -> Result<()> {
         written.push(filled??);
     }
     let total: u64 = written.iter().map(|(_, count)| count).sum();
-    ensure!(total * OBJECT_BYTES as u64 > OSD_BYTES * 3 / 4, "full at {total} objects");
+    ensure!(total * OBJECT_BYTES as u64 > capacity * 3 / 4, "full at {total} objects");
     let up = cluster.ika_json(&["osd", "stat"])?;
     ensure!(up["num_up_osds"] == 3, "nobody went down: {up}");
 

@@ -3,6 +3,7 @@
 mod compression;
 mod disks;
 mod encryption;
+mod erasure;
 mod full;
 mod growth;
 mod kill;

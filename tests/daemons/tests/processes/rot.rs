@@ -8,7 +8,7 @@ use tests_daemons::TestCluster;
 const UNIT_BYTES: usize = 4096;
 
 /// Changes a byte of the unit on this device.
-fn rot(device: &Path, unit: &[u8]) -> Result<()> {
+pub fn rot(device: &Path, unit: &[u8]) -> Result<()> {
     let file = File::options().read(true).write(true).open(device)?;
     let (mut found, mut place) = ([0; UNIT_BYTES], 0);
     while found != unit {

@@ -3,6 +3,7 @@
 use std::{sync::mpsc::sync_channel, thread};
 
 use anyhow::{Result, ensure};
+use tests_daemons::TestCluster;
 
 use super::{
     fixture::{Site, noise},
@@ -27,7 +28,16 @@ fn block(writer: usize, number: usize) -> Vec<u8> {
 
 #[tokio::test]
 async fn acknowledged_writes_survive_killed_servers_and_osds() -> Result<()> {
-    let site = Site::start().await?;
+    survive_crashes(Site::start().await?).await
+}
+
+/// The header, the object map and the data are all erasure-coded. Writes go on without one of the four shards.
+#[tokio::test]
+async fn acknowledged_writes_survive_on_an_erasure_coded_pool() -> Result<()> {
+    survive_crashes(Site { cluster: TestCluster::start_erasure_coded("2+2", 4).await? }).await
+}
+
+async fn survive_crashes(site: Site) -> Result<()> {
     site.image(&format!("create disk --size {}B --object-size 256K", WRITERS * BLOCKS * STRIDE_BYTES))?;
     // The number of each writer's first write that was not acknowledged.
     let mut next = [0; WRITERS];

@@ -19,7 +19,8 @@ async fn qemu_libnbd_and_fio_use_an_image() -> Result<()> {
     let found = [Tool::QemuImg, Tool::Nbdcopy, Tool::Nbdinfo, Tool::Fio].map(|tool| tools.find(tool));
     let [Some(qemu), Some(nbdcopy), Some(nbdinfo), Some(fio)] = found else { return Ok(()) };
     let site = Site::start().await?;
-    run(&mut site.command("osd pool create data 8"))?;
+    run(&mut site.command("osd erasure-code-profile set small k=2 m=1"))?;
+    run(&mut site.command("osd pool create data 8 erasure small"))?;
     let content = site.sparse_file("disk", 32 * MIB, &[(0, 70_001), (7 * MIB, 2 * MIB), (32 * MIB - 3, 3)])?;
     let server = site.nbd("--port 0")?;
     for (name, layout) in [("plain", ""), ("split", "--data-pool data")] {
