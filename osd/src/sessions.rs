@@ -96,7 +96,7 @@ impl Sessions {
         let ends_with = peer.rights.map(|rights| rights.generation);
         let kind = peer.entity.kind;
         let mut called = peer.entity.osd_id().filter(|_| opener == Opener::This).map(|osd| (osd, peer.nonce));
-        let peer = Peer { entity: peer.entity, nonce: peer.nonce, capabilities, client };
+        let peer = Peer { entity: peer.entity, nonce: peer.nonce, capabilities, client, release: peer.release };
         // A closed queue is a shard that has ended; the session ends with it.
         let tell = |event| events.send(ShardEvent::Session(event));
         if tell(SessionEvent::Opened { session: id, peer, sender, opener }).await.is_err() {

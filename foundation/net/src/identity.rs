@@ -123,6 +123,8 @@ pub struct Peer {
     pub address: Option<SocketAddr>,
     /// What a client may do, by its ticket; `None` for whoever proved the cluster key.
     pub rights: Option<Rights>,
+    /// The release that it stated in its greeting.
+    pub release: types::Release,
 }
 
 impl fmt::Display for Peer {

@@ -169,7 +169,11 @@ impl Osd {
     /// Whether the session's client may do this. Wishes that it has no right to are taken out.
     fn check_rights(&mut self, session: SessionId, op: &mut ClientOp) -> Result<(), Error> {
         let Some(map) = self.gate.newest() else { return Ok(()) };
-        let Some(Session { peer, rights: Some(rights), .. }) = self.sessions.get_mut(&session) else { return Ok(()) };
+        let Some(Session { peer, rights, .. }) = self.sessions.get_mut(&session) else { return Ok(()) };
+        if peer.release < Release::THIRD {
+            check_old_client(map, peer, op.pg)?;
+        }
+        let Some(rights) = rights else { return Ok(()) };
         if peer.client != Some(op.request.client) {
             check_unproven_id(map, peer, op.request.client)?;
         }
@@ -229,6 +233,17 @@ impl Osd {
             actions.push(Action::Read { owner: Owner::Osd, ticket, reads });
         }
     }
+}
+
+/// Refuses a client of release 1 or 2 on an erasure-coded pool. Such a client does not always compute the same primary
+/// and the same intervals as the OSDs, so its requests could wait forever.
+#[cold]
+fn check_old_client(map: &PublishedMap, peer: &Peer, pg: PgId) -> Result<(), Error> {
+    let Some(pool) = map.pools.get(&pg.pool).filter(|pool| pool.erasure().is_some()) else { return Ok(()) };
+    Err(Error::denied(format!(
+        "pool '{}' is erasure-coded and needs a client of release 3 or later, but {} runs release {}; upgrade it",
+        pool.name, peer.entity, peer.release
+    )))
 }
 
 /// Decides on a request whose client id the session's ticket does not prove (docs/internals/fencing.md).

@@ -20,6 +20,8 @@ pub struct Peer {
     pub capabilities: Option<OsdCapabilities>,
     /// The client id that its ticket proves. `None` for daemons and for clients of the first release.
     pub client: Option<types::ClientId>,
+    /// The release of its program.
+    pub release: types::Release,
 }
 
 /// Whose question to the store it is.

@@ -743,7 +743,7 @@ fn peer_of(node: Node, nonce: BootNonce) -> Peer {
         Node::Osd(osd) => EntityName::osd(osd),
         other => EntityName::new(EntityKind::Client, other.to_string()),
     };
-    Peer { entity, nonce, capabilities: None, client: None }
+    Peer { entity, nonce, capabilities: None, client: None, release: types::Release::CURRENT }
 }
 
 fn read_stored(store: &FaultyStore) -> StoredOsd {

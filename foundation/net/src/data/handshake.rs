@@ -160,7 +160,13 @@ async fn connect_steps(
     if !transcript.is_proof(&secret, Prover::Acceptor, &proof) {
         return Err(wrong_key(&greeting, own));
     }
-    let peer = Peer { entity: greeting.entity, nonce: greeting.nonce, address: Some(wanted.address), rights: None };
+    let peer = Peer {
+        entity: greeting.entity,
+        nonce: greeting.nonce,
+        address: Some(wanted.address),
+        rights: None,
+        release: greeting.release,
+    };
     Ok(Proved::new(own, peer, &transcript, &secret))
 }
 
@@ -226,7 +232,8 @@ async fn accept_steps(
     }
     slot.admit(greeting.entity.kind).map_err(refused)?;
     stream.write_all(&encode_proof(&transcript.prove(&secret, Prover::Acceptor))).await?;
-    let peer = Peer { entity: greeting.entity, nonce: greeting.nonce, address: from, rights };
+    let peer =
+        Peer { entity: greeting.entity, nonce: greeting.nonce, address: from, rights, release: greeting.release };
     Ok(Proved::new(own, peer, &transcript, &secret))
 }
 
@@ -248,7 +255,13 @@ mod tests {
         };
         for (lacked, used) in [(0, (true, true)), (FEATURE_RECEIPTS, (false, true)), (FEATURE_TWO_WAY, (true, false))] {
             for [connector, acceptor] in [[lacked, 0], [0, lacked]].map(|both| both.map(without)) {
-                let peer = Peer { entity: EntityName::osd(OsdId(1)), nonce: BootNonce(2), address: None, rights: None };
+                let peer = Peer {
+                    entity: EntityName::osd(OsdId(1)),
+                    nonce: BootNonce(2),
+                    address: None,
+                    rights: None,
+                    release: types::Release::CURRENT,
+                };
                 let transcript = Transcript { connector, acceptor, attachment: Vec::new().into() };
                 let proved = Proved::new(&own, peer, &transcript, &secret);
                 assert_eq!((proved.may_lend, proved.is_two_way), used, "without {lacked}");

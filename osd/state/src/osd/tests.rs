@@ -74,10 +74,14 @@ fn a_new_manager_hears_of_the_osd_at_once() {
 
 /// The error with which the OSD refuses a request that names one client id on a session that proves another, or none.
 fn refusal(map: &ClusterMap, proven: Option<u64>, named: ClientId) -> Option<types::Error> {
+    refusal_of(types::Release::CURRENT, map, proven, named)
+}
+
+fn refusal_of(release: types::Release, map: &ClusterMap, proven: Option<u64>, named: ClientId) -> Option<types::Error> {
     let (now, session, mut actions) = (Time::from_milliseconds(1000), SessionId(1), Vec::new());
     let mut osd = started(BootNonce(1), map, now, &mut actions);
     let (entity, capabilities) = ("client.vm".parse().unwrap(), Some("allow *".parse().unwrap()));
-    let peer = crate::Peer { entity, nonce: BootNonce(7), capabilities, client: proven.map(ClientId) };
+    let peer = crate::Peer { entity, nonce: BootNonce(7), capabilities, client: proven.map(ClientId), release };
     osd.handle(now, Event::SessionOpened { session, peer }, &mut actions);
     let op = wire::ClientOp {
         request: types::RequestId { client: named, sequence: 1 },
@@ -97,6 +101,18 @@ fn refusal(map: &ClusterMap, proven: Option<u64>, named: ClientId) -> Option<typ
         Action::Reply { message: Message::ClientReply(reply), .. } => reply.outcome.err().map(|failure| failure.error),
         _ => None,
     })
+}
+
+#[test]
+fn an_older_client_is_refused_on_erasure_coded_pools_only() {
+    let mut map = copies::tests::map().map().clone();
+    let refusal = |release, map: &ClusterMap| refusal_of(release, map, Some(6), ClientId(6));
+    assert_eq!(refusal(types::Release::SECOND, &map), None);
+    let layout = map::ErasureLayout { data_shards: 2, parity_shards: 1, stripe_unit: 4096 };
+    map.pools.values_mut().for_each(|pool| *pool = map::Pool::clone(pool).with_erasure(layout, "code").into());
+    let error = refusal(types::Release::SECOND, &map).unwrap();
+    assert!(error.kind == types::ErrorKind::Denied && error.message.contains("release 3"), "{error}");
+    assert_eq!(refusal(types::Release::THIRD, &map), None);
 }
 
 #[test]
