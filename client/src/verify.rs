@@ -1,12 +1,13 @@
 //! Comparing replicas: the same objects, by digest, on every member of each placement group.
 //!
 //! The question goes past the data path, to each member's own store, so it finds what reads through primaries
-//! cannot. Members that are written meanwhile differ for a moment; such a group is asked again.
+//! cannot. Shards of an erasure-coded PG differ in their data, so their parity digests are compared instead.
+//! Members that are written meanwhile differ for a moment; such a group is asked again.
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
 use telemetry::clock::{boot_clock_now, instant_of};
-use types::{Cursor, Error, ErrorKind, LogVersion, ObjectId, OsdId, PgId, Result, limits};
+use types::{Cursor, Error, ErrorKind, LogVersion, ObjectId, OsdId, PgId, Result, ShardId, limits};
 use wire::{ObjectDigest, VerifyRequest};
 
 use crate::{Cluster, driver::closed};
@@ -72,9 +73,27 @@ pub struct PgVerdict {
 
 /// One member's whole answer.
 struct Copy {
+    shard: ShardId,
+    holds_omap: bool,
+    /// By object, in erasure-coded pools. The XOR of the digests of all shards is zero if the parity is right.
+    parity_digests: BTreeMap<ObjectId, Vec<u8>>,
     present: bool,
     last_update: LogVersion,
     objects: BTreeMap<ObjectId, ObjectDigest>,
+}
+
+impl Copy {
+    fn absent(shard: ShardId, holds_omap: bool) -> Self {
+        let (objects, parity_digests) = (BTreeMap::new(), BTreeMap::new());
+        Self { shard, holds_omap, parity_digests, present: false, last_update: LogVersion::ZERO, objects }
+    }
+
+    /// Whether this copy of an object agrees with the first member's in all that both must have.
+    fn agrees(&self, own: &ObjectDigest, first: &ObjectDigest) -> bool {
+        (own.version, own.size, own.xattrs_crc) == (first.version, first.size, first.xattrs_crc)
+            && (self.shard != ShardId::WHOLE || own.data_crc == first.data_crc)
+            && (!self.holds_omap || own.omap_crc == first.omap_crc)
+    }
 }
 
 impl Cluster {
@@ -99,13 +118,20 @@ impl Cluster {
         let map = self.map();
         let pool = map.map().pools.get(&pg.pool).filter(|pool| pg.seed < pool.pg_num);
         let pool = pool.ok_or_else(|| Error::not_found(format!("placement group {pg} does not exist")))?;
-        let members: Vec<OsdId> = map.place(pg).acting.into_iter().flatten().collect();
+        let placement = map.place(pg);
+        let members: Vec<OsdId> = placement.acting_osds().collect();
         if members.is_empty() {
             return Err(Error::retry(format!("placement group {pg} has no acting OSDs that are up")));
         }
-        let asked = members.iter().map(|osd| self.copy_of(*osd, pg));
+        let asked = placement.acting.iter().enumerate().filter_map(|(position, osd)| {
+            let shard = if pool.erasure().is_some() { ShardId::at(position) } else { ShardId::WHOLE };
+            Some(self.copy_of((*osd)?, pg, Copy::absent(shard, pool.holds_omap(position))))
+        });
         let copies = futures::future::try_join_all(asked).await?;
         let mut differences = compare(&members, &copies);
+        if pool.erasure().is_some() && members.len() == pool.size as usize && differences.is_empty() {
+            differences = compare_parity(&members, &copies);
+        }
         if members.len() < usize::try_from(pool.size).unwrap_or(usize::MAX) {
             let missing = format!("is one of {} acting OSDs, but the pool's size is {}", members.len(), pool.size);
             differences.push(Difference { object: None, members: vec![(members[0], missing)] });
@@ -115,8 +141,7 @@ impl Cluster {
         Ok(PgVerdict { pg, members, objects: first.len() as u64, bytes, differences })
     }
 
-    async fn copy_of(&self, osd: OsdId, pg: PgId) -> Result<Copy> {
-        let mut copy = Copy { present: false, last_update: LogVersion::ZERO, objects: BTreeMap::new() };
+    async fn copy_of(&self, osd: OsdId, pg: PgId, mut copy: Copy) -> Result<Copy> {
         let mut begin = Some(Cursor::Start);
         while let Some(cursor) = begin {
             let objects_max = u32::try_from(limits::SCAN_PAGE_OBJECTS).unwrap_or(u32::MAX);
@@ -126,12 +151,14 @@ impl Cluster {
                 pg,
                 begin: cursor,
                 objects_max,
-                shard: types::ShardId::WHOLE,
+                shard: copy.shard,
             };
             let page = self.submitter().driver.verify(osd, request).await;
             let page = page.map_err(|_| closed())??;
             copy.present = page.present;
             copy.last_update = page.last_update;
+            copy.parity_digests
+                .extend(page.objects.iter().map(|digest| digest.object.clone()).zip(page.parity_digests));
             copy.objects.extend(page.objects.into_iter().map(|digest| (digest.object.clone(), digest)));
             begin = page.next;
         }
@@ -155,14 +182,32 @@ fn compare(members: &[OsdId], copies: &[Copy]) -> Vec<Difference> {
     objects.dedup();
     for object in objects {
         let digests: Vec<Option<&ObjectDigest>> = copies.iter().map(|copy| copy.objects.get(object)).collect();
-        let is_whole = digests.iter().all(|digest| digest.is_some_and(|digest| digest.damage.is_none()));
-        if is_whole && digests.iter().all(|digest| digest == &digests[0]) {
+        let is_right = |(copy, digest): (&Copy, &Option<&ObjectDigest>)| {
+            digest.zip(digests[0]).is_some_and(|(own, first)| own.damage.is_none() && copy.agrees(own, first))
+        };
+        if copies.iter().zip(&digests).all(is_right) {
             continue;
         }
         let members = members.iter().zip(digests).map(|(osd, digest)| (*osd, show(digest))).collect();
         differences.push(Difference { object: Some(object.to_string()), members });
     }
     differences
+}
+
+/// The objects whose parity does not match their data. `copies` are all shards of a PG, and have the same objects.
+fn compare_parity(members: &[OsdId], copies: &[Copy]) -> Vec<Difference> {
+    let difference = |object: &ObjectId| {
+        let digests: Vec<&[u8]> =
+            copies.iter().map(|copy| copy.parity_digests.get(object).map_or(&[][..], Vec::as_slice)).collect();
+        let is_complete = digests.iter().all(|digest| !digest.is_empty() && digest.len() == digests[0].len());
+        let cancels = |at: usize| digests.iter().fold(0, |sum, digest| sum ^ digest[at]) == 0;
+        if is_complete && (0..digests[0].len()).all(cancels) {
+            return None;
+        }
+        let show = |(osd, digest): (&OsdId, &[u8])| (*osd, format!("has parity digest [{}]", hex::encode(digest)));
+        Some(Difference { object: Some(object.to_string()), members: members.iter().zip(digests).map(show).collect() })
+    };
+    copies[0].objects.keys().filter_map(difference).collect()
 }
 
 fn show(digest: Option<&ObjectDigest>) -> String {
@@ -196,7 +241,29 @@ mod tests {
             };
             (object, digest)
         };
-        Copy { present: true, last_update: LogVersion::ZERO, objects: objects.iter().map(digest).collect() }
+        Copy { present: true, objects: objects.iter().map(digest).collect(), ..Copy::absent(ShardId::WHOLE, true) }
+    }
+
+    #[test]
+    fn shards_may_differ_in_data_and_omap_but_their_parity_digests_must_cancel() {
+        let members = [OsdId(0), OsdId(1), OsdId(2)];
+        let shards = |digests: [&[u8]; 3]| {
+            [0, 1, 2].map(|position: u8| {
+                let mut shard = copy(&[("a", position.into())]);
+                (shard.shard, shard.holds_omap) = (ShardId::at(position.into()), position < 2);
+                for (object, digest) in &mut shard.objects {
+                    digest.omap_crc = shard.holds_omap.into();
+                    shard.parity_digests.insert(object.clone(), digests[usize::from(position)].to_vec());
+                }
+                shard
+            })
+        };
+        let mut good = shards([&[1, 4], &[2, 4], &[3, 0]]);
+        assert_eq!((compare(&members, &good), compare_parity(&members, &good)), (vec![], vec![]));
+        assert_eq!(compare_parity(&members, &shards([&[1, 4], &[2, 4], &[3, 1]])).len(), 1);
+        assert_eq!(compare_parity(&members, &shards([&[], &[], &[]])).len(), 1, "no digest proves nothing");
+        good[1].objects.values_mut().for_each(|digest| digest.omap_crc = 9);
+        assert_eq!(compare(&members, &good).len(), 1);
     }
 
     #[test]
