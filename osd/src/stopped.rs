@@ -19,7 +19,7 @@ use store::{
     ArchiveContents, ArchiveHeader, ArchiveSummary, DiskStore, Identity, ImportMode, ImportOutcome, ImportSettings,
     ObjectDescription, ObjectStore, StoreOptions,
 };
-use types::{ClusterId, Compression, Epoch, Error, LogVersion, PgId, PgRange, Result};
+use types::{ClusterId, Compression, Epoch, Error, LogVersion, PgId, PgRange, Result, ShardId, ShardedPgId};
 
 use crate::{
     settings::{device_path, metadata_path},
@@ -49,7 +49,7 @@ impl StorePaths {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoppedPg {
     /// Which.
-    pub pg: PgId,
+    pub pg: ShardedPgId,
     /// The newest map that it had seen; `None` when it is registered and has never committed anything.
     pub epoch: Option<Epoch>,
     /// Its newest log entry; `None` when the copy is being removed.
@@ -64,13 +64,28 @@ pub struct StoppedPg {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArchiveSubject {
     /// Which.
-    pub pgid: PgId,
+    #[serde(with = "as_text")]
+    pub pgid: ShardedPgId,
     /// Its pool's name.
     pub pool: String,
     /// How many placement groups the pool had.
     pub pg_num: u32,
     /// The newest map that it had seen.
     pub epoch: Epoch,
+}
+
+/// A PG id in its text form. That of a replica is the same as in archives of earlier releases.
+mod as_text {
+    use serde::{Deserialize, Deserializer, Serializer, de::Error};
+    use types::ShardedPgId;
+
+    pub fn serialize<S: Serializer>(id: &ShardedPgId, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(id)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<ShardedPgId, D::Error> {
+        String::deserialize(deserializer)?.parse().map_err(Error::custom)
+    }
 }
 
 impl ArchiveSubject {
@@ -94,7 +109,7 @@ pub enum PoolCheck {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImportRequest {
     /// The placement group that the archive must be of; `None` takes the archive's word.
-    pub pg: Option<PgId>,
+    pub pg: Option<ShardedPgId>,
     /// Take an archive of this cluster instead of the store's own.
     pub cluster: Option<ClusterId>,
     /// What happens to a copy that is there.
@@ -142,11 +157,11 @@ impl StoppedOsd {
 
     /// Its placement groups.
     pub fn pgs(&self) -> Result<Vec<StoppedPg>> {
-        let look = |pg: types::ShardedPgId| {
+        let look = |pg| {
             let stored = read_pg(&self.store, pg)?;
             let info = stored.info();
             Ok(StoppedPg {
-                pg: pg.pg,
+                pg,
                 epoch: stored.epoch(),
                 last_update: info.map(|info| info.last_update),
                 objects: info.map_or(0, |info| info.objects),
@@ -162,7 +177,8 @@ impl StoppedOsd {
     }
 
     /// The objects of a placement group, by the newest map that the OSD has seen.
-    pub fn range(&self, pg: PgId) -> Result<PgRange> {
+    pub fn range(&self, id: ShardedPgId) -> Result<PgRange> {
+        let ShardedPgId { pg, shard } = id;
         let (_, map) = self.newest_map()?;
         let pool = map.pools.get(&pg.pool);
         let pool =
@@ -175,31 +191,45 @@ impl StoppedOsd {
                 map.epoch()
             )));
         }
-        Ok(PgRange::of(pg, pool.pg_num))
+        match (pool.erasure(), shard.position()) {
+            (None, None) => {}
+            (Some(_), Some(position)) if position < pool.size as usize => {}
+            (None, Some(_)) => {
+                return Err(Error::invalid(format!("pool {} is replicated: expected {pg}, not {id}", pool.name)));
+            }
+            (Some(_), _) => {
+                let [first, last] = [0, pool.size - 1].map(|end| ShardedPgId { pg, shard: ShardId::at(end as usize) });
+                return Err(Error::invalid(format!(
+                    "pool {} is erasure-coded: expected one of the shards {first} to {last}, not {id}",
+                    pool.name
+                )));
+            }
+        }
+        Ok(PgRange::of(id.stored(), pool.pg_num))
     }
 
     /// Describes the objects of a placement group one by one, its own account first.
-    pub fn describe(&self, pg: PgId, visit: &mut dyn FnMut(ObjectDescription) -> Result<()>) -> Result<()> {
+    pub fn describe(&self, pg: ShardedPgId, visit: &mut dyn FnMut(ObjectDescription) -> Result<()>) -> Result<()> {
         store::describe(&self.store, self.range(pg)?, visit)
     }
 
     /// Takes a placement group out.
     pub fn export(
         &self,
-        pg: PgId,
+        pg: ShardedPgId,
         out: &mut dyn Write,
         hear: &mut dyn FnMut(&ArchiveSummary),
     ) -> Result<ArchiveSummary> {
         let range = self.range(pg)?;
         let (_, map) = self.newest_map()?;
-        let stored = read_pg(&self.store, pg.into())?;
+        let stored = read_pg(&self.store, pg)?;
         let epoch = stored.epoch().filter(|_| stored.info().is_some());
         let epoch = epoch.ok_or_else(|| Error::not_found(format!("the store has no complete replica of {pg}")))?;
-        let pool = &map.pools[&pg.pool];
+        let pool = &map.pools[&pg.pg.pool];
         let subject = ArchiveSubject { pgid: pg, pool: pool.name.clone(), pg_num: pool.pg_num, epoch };
         let subject = serde_json::to_vec(&subject)
             .map_err(|error| Error::internal(format!("describe the placement group: {error}")))?;
-        let contents = ArchiveContents { range, config_keys: vec![pg_key(pg.into())], subject };
+        let contents = ArchiveContents { range, config_keys: vec![pg_key(pg)], subject };
         store::export(&self.store, self.identity, &contents, out, hear)
     }
 
@@ -218,7 +248,7 @@ impl StoppedOsd {
             mode: request.mode,
             cluster: request.cluster.unwrap_or(self.identity.cluster),
             unfinished_mark: GONE_KEY.to_vec(),
-            compression: self.compression(subject.pgid)?,
+            compression: self.compression(subject.pgid.pg)?,
         };
         let outcome = store::import(&self.store, self.identity, input, &settings, hear)?;
         Ok((subject, outcome))
@@ -237,12 +267,12 @@ impl StoppedOsd {
         }
         let range = self.range(pg)?;
         let (oldest, map) = self.newest_map()?;
-        let pool = &map.pools[&pg.pool];
+        let pool = &map.pools[&pg.pg.pool];
         if pool.name != subject.pool && request.pool == PoolCheck::SameName {
             return Err(Error::invalid(format!(
                 "pool {} is `{}` here and `{}` in the archive; if the pool was renamed, tell the import to ignore \
                  its name",
-                pg.pool, pool.name, subject.pool
+                pool.id, pool.name, subject.pool
             )));
         }
         if range != header.range {

@@ -17,7 +17,7 @@ use store::{
     ArchiveSummary, DiskStore, FsckDepth, FsckProgress, FsckReport, FsckStage, ImportMode, ImportOutcome,
     ObjectDescription, RepairMode, StoreOptions,
 };
-use types::{ClusterId, Error, ErrorKind, GENERATION_NONE, PgId, Result, ShardId, SnapshotId, Uuid};
+use types::{ClusterId, Error, ErrorKind, GENERATION_NONE, ObjectId, Result, ShardedPgId, SnapshotId, Uuid};
 
 /// What can be done with the store of an OSD that does not run.
 #[derive(Debug, Subcommand)]
@@ -71,9 +71,9 @@ pub struct Fsck {
 pub struct Dump {
     #[command(flatten)]
     pub place: Place,
-    /// List only this placement group, such as 3.1f
+    /// List only this placement group, such as 3.1f, or 3.1fs2 for a shard
     #[arg(long, value_name = "PGID")]
-    pub pgid: Option<PgId>,
+    pub pgid: Option<ShardedPgId>,
 }
 
 /// `ika store export`
@@ -81,9 +81,9 @@ pub struct Dump {
 pub struct Export {
     #[command(flatten)]
     pub place: Place,
-    /// The placement group, such as 3.1f
+    /// The placement group, such as 3.1f, or 3.1fs2 for a shard
     #[arg(long, value_name = "PGID")]
-    pub pgid: PgId,
+    pub pgid: ShardedPgId,
     /// The file to create, or `-` for standard output
     #[arg(long, value_name = "FILE")]
     pub file: PathBuf,
@@ -99,7 +99,7 @@ pub struct Import {
     pub file: PathBuf,
     /// Refuse the file unless it holds this placement group
     #[arg(long, value_name = "PGID")]
-    pub pgid: Option<PgId>,
+    pub pgid: Option<ShardedPgId>,
     /// Replace an existing replica that differs from the file
     #[arg(long)]
     pub replace: bool,
@@ -350,10 +350,10 @@ fn stored_bytes(object: &ObjectDescription) -> u64 {
     object.extents.iter().map(|extent| extent.length).sum()
 }
 
-fn object_text(pg: PgId, described: &ObjectDescription) -> String {
+fn object_text(pg: ShardedPgId, described: &ObjectDescription) -> String {
     format!(
         "{pg} {} size {} stored {} xattrs {} omap {}",
-        described.object,
+        ObjectId { pool: pg.pg.pool, ..described.object.clone() },
         described.meta.size,
         stored_bytes(described),
         described.meta.xattrs.len(),
@@ -361,7 +361,7 @@ fn object_text(pg: PgId, described: &ObjectDescription) -> String {
     )
 }
 
-fn object_json(pg: PgId, described: &ObjectDescription) -> Value {
+fn object_json(pg: ShardedPgId, described: &ObjectDescription) -> Value {
     let object = &described.object;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let xattrs: serde_json::Map<String, Value> =
@@ -370,14 +370,14 @@ fn object_json(pg: PgId, described: &ObjectDescription) -> Value {
         described.extents.iter().map(|extent| json!({ "offset": extent.offset, "length": extent.length })).collect();
     json!({
         "pgid": pg.to_string(),
-        "pool": object.pool.0,
+        "pool": pg.pg.pool.0,
         "hash": object.hash,
         "namespace": text(&object.name.namespace),
         "key": text(&object.name.key),
         "oid": text(&object.name.name),
         "snapid": (object.snapshot != SnapshotId::HEAD).then_some(object.snapshot.0),
         "generation": (object.generation != GENERATION_NONE).then_some(object.generation),
-        "shard_id": (object.shard != ShardId::WHOLE).then_some(object.shard.0),
+        "shard_id": pg.shard.position(),
         "is_pg_meta": object.is_pg_meta(),
         "size": described.meta.size,
         "stored_bytes": stored_bytes(described),
@@ -448,11 +448,11 @@ fn put_in(paths: &StorePaths, command: &Import, console: Console) -> Result<Exit
     })
 }
 
-fn summary_text(word: &str, pg: PgId, summary: &ArchiveSummary) -> String {
+fn summary_text(word: &str, pg: ShardedPgId, summary: &ArchiveSummary) -> String {
     format!("{word} placement group {pg}: {} objects, {} bytes of data", summary.objects, summary.bytes)
 }
 
-fn summary_json(outcome: &str, pg: PgId, summary: &ArchiveSummary) -> Value {
+fn summary_json(outcome: &str, pg: ShardedPgId, summary: &ArchiveSummary) -> Value {
     let digest = hex::encode(summary.digest);
     json!({
         "outcome": outcome,
