@@ -35,4 +35,6 @@ pub enum Message {
     CopyReply(Box<ClientReply>),
     /// To a client that watches an object: somebody notified.
     Notification(Box<Notification>),
+    /// Between a client and a metadata server (MDS). The MDS protocol defines the bytes.
+    Mds(bytes::Bytes),
 }

@@ -74,7 +74,11 @@ impl Osd {
             // Answers belong to those who ask on sessions of their own; a client has no say among members. What a
             // peer sends against the protocol is dropped and counted.
             (
-                Message::ClientReply(_) | Message::VerifyPage(_) | Message::Notification(_) | Message::CopyRequest(_),
+                Message::ClientReply(_)
+                | Message::VerifyPage(_)
+                | Message::Notification(_)
+                | Message::CopyRequest(_)
+                | Message::Mds(_),
                 _,
             )
             | (
@@ -283,6 +287,7 @@ fn epoch_of(message: &Message) -> Option<Epoch> {
         | Message::MapShare(_)
         | Message::MapRequest { .. }
         | Message::VerifyPage(_)
+        | Message::Mds(_)
         | Message::Notification(_) => None,
     }
 }

@@ -109,6 +109,7 @@ pub(crate) fn summary(message: &Message) -> String {
             let shown = body.char_indices().nth(700).map_or(body.len(), |(at, _)| at);
             format!("pg {} e{} i{} {}", message.pg, message.epoch, message.interval, &body[..shown])
         }
+        Message::Mds(content) => format!("mds {} bytes", content.len()),
         Message::Ping(_) => "ping".to_owned(),
         Message::Pong(_) => "pong".to_owned(),
         Message::MapShare(share) => format!("maps to {}", share.newest),

@@ -51,6 +51,12 @@ struct MapRequest {
 }
 record!(MapRequest { 1 have });
 
+/// The only field of `Message::Mds`.
+struct MdsMessage {
+    content: Bytes,
+}
+record!(MdsMessage { 1 content });
+
 /// Refuses what needs a newer reader than this one.
 pub(super) fn check_version(what: &str, input: &mut Decoder<'_>, reader: u8) -> Result<()> {
     let version = input.raw_byte()?;
@@ -82,6 +88,7 @@ impl Message {
             Self::Notification(_) => 100,
             Self::CopyRequest(_) => 101,
             Self::CopyReply(_) => 102,
+            Self::Mds(_) => 200,
         }
     }
 }
@@ -102,6 +109,7 @@ pub fn encode_message(message: &Message) -> EncodedMessage {
         Message::VerifyRequest(request) => request.put_fields(&mut out),
         Message::VerifyPage(page) => page.put_fields(&mut out),
         Message::Notification(notification) => notification.put_fields(&mut out),
+        Message::Mds(content) => MdsMessage { content: content.clone() }.put_fields(&mut out),
     }
     let (mut body, mut payload) = out.finish();
     // A body without fields would be read as a spilled one, so it is written as one; a pong of zeroes is the only
@@ -157,6 +165,7 @@ fn decode(kind: u16, body: &[u8], mut payload: Bytes) -> Result<Message> {
         100 => Message::Notification(Box::new(Notification::take_fields(&mut input)?)),
         101 => Message::CopyRequest(Box::new(ClientOp::take_fields(&mut input)?)),
         102 => Message::CopyReply(Box::new(ClientReply::take_fields(&mut input)?)),
+        200 => Message::Mds(MdsMessage::take_fields(&mut input)?.content),
         _ => return Err(Error::invalid("unknown message kind")),
     };
     if !shared.payload.is_empty() {
