@@ -7,12 +7,16 @@ use std::time::Duration;
 pub use auth::{MdsCapabilities, ServiceKeys, VolumeAccess};
 use bytes::Bytes;
 pub use map::fs::{FileSystemEntry, FsMap, MdsEntry, SUBVOLUMES_DIRECTORY, Volume, VolumeId};
+use net::{
+    Credential, Identity, PeerAddress,
+    data::{SessionReceiver, SessionSender},
+};
 use telemetry::clock::boot_clock_now;
-use types::{Error, Result};
-use wire::{ControlReply, ControlRequest};
+use types::{BootNonce, EntityKind, EntityName, Error, Result};
+use wire::{ControlReply, ControlRequest, Message};
 pub use wire::{MdsBeacon, VolumeReport, VolumeState};
 
-use crate::{Cluster, EntityKey};
+use crate::{Cluster, EntityKey, Options};
 
 /// The time between two beacons of an MDS.
 pub const BEACON_INTERVAL: Duration = Duration::from_millis(500);
@@ -26,6 +30,36 @@ pub struct MdsTicket {
     pub ticket: Bytes,
     /// The client proves that it knows this secret.
     pub secret: EntityKey,
+}
+
+/// The sending half of a connection to an MDS.
+#[derive(Debug)]
+pub struct MdsSender(SessionSender);
+
+impl MdsSender {
+    /// Queues a message. A full queue closes the connection, so no message is ever skipped.
+    pub fn send(&self, message: Bytes) {
+        if self.0.try_send(&Message::Mds(message)).is_err() {
+            self.0.close("the MDS does not read");
+        }
+    }
+}
+
+/// The receiving half of a connection to an MDS. Dropping it closes the connection.
+#[derive(Debug)]
+pub struct MdsReceiver(SessionReceiver);
+
+impl MdsReceiver {
+    /// Returns the next message, or `None` when the connection has ended.
+    pub async fn next(&mut self) -> Option<Bytes> {
+        match self.0.next().await? {
+            Ok(Message::Mds(message)) => Some(message),
+            other => {
+                tracing::debug!(?other, "the connection to an MDS has ended");
+                None
+            }
+        }
+    }
 }
 
 fn unexpected() -> Error {
@@ -49,6 +83,28 @@ impl Cluster {
             return Err(unexpected());
         };
         Ok(MdsTicket { ticket, secret: EntityKey::new(secret.bytes[..].try_into().map_err(|_| unexpected())?) })
+    }
+
+    /// Does what [`Self::connect_again`] does, but the new connection's operations never time out.
+    pub async fn connect_without_timeout(&self) -> Result<Self> {
+        let (config, options) = self.settings();
+        let cluster = Self::connect_with(config, Options { timeout: None, ..options.clone() }).await?;
+        cluster.set_epoch_barrier(self.epoch_barrier()).await?;
+        Ok(cluster)
+    }
+
+    /// Opens an authenticated connection to an MDS.
+    pub async fn connect_mds(&self, mds: &MdsEntry, ticket: MdsTicket) -> Result<(MdsSender, MdsReceiver)> {
+        let config = self.settings().0;
+        let identity = Identity {
+            cluster: config.cluster,
+            entity: config.name.clone(),
+            nonce: BootNonce(self.client_id().0.max(1)),
+            credential: Credential::Ticket { ticket: ticket.ticket, secret: ticket.secret },
+        };
+        let entity = Some(EntityName::new(EntityKind::Mds, mds.name.clone()));
+        let session = net::data::connect(&identity, &PeerAddress { entity, address: mds.address, nonce: None }).await?;
+        Ok((MdsSender(session.sender), MdsReceiver(session.receiver)))
     }
 
     /// Requests the keys that open clients' tickets, and the time after which to request them again. Only for daemons.
