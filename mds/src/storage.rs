@@ -1,0 +1,320 @@
+//! A volume's objects in the cluster: the journal, the ordered index, and the file data that the MDS removes.
+//!
+//! Every operation here is idempotent, and is repeated until it succeeds or the daemon drops the volume.
+
+use std::{
+    collections::BTreeMap,
+    ops::Range,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use client::{Cluster, OpBuilder, Pool, SnapshotContext, SnapshotId, SubOpResult, mds::Volume};
+use futures::{StreamExt, TryStreamExt, stream};
+use index::{BATCH_BYTES_MAX, BATCH_ITEMS_MAX, Batch, Index, Outcome, Request, Settings, Transport};
+use mds_state::{
+    Errno, Ino, Io, IoResult, OBJECT_BYTES, Stored,
+    format::{self, Change, INDEX_NAME, JOURNAL_NAME, RESIDENT_PREFIX, SnapshotIds, object_extents, object_name},
+    protocol::Context,
+};
+use tokio::time::{Instant, sleep_until};
+use types::{ClientId, Error, ErrorCode, ErrorKind, Result};
+
+use crate::daemon::{is_fenced, random};
+
+/// Operations that one write-back, probe or trim has in flight.
+const PARALLEL: usize = 8;
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// How long after a write was refused for lack of space the pool counts as full.
+const FULL_FOR: Duration = Duration::from_secs(2);
+/// Snapshots whose index stays open.
+const SNAPSHOT_INDEXES_MAX: usize = 16;
+const PAGE_KEYS: u32 = 1000;
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn unless_missing<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(error) if error.kind == ErrorKind::NotFound && error.code().is_none() => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+fn preserving(pool: &Pool, context: &Context) -> Result<Pool> {
+    let snapshots = context.snapshots.iter().map(|&id| SnapshotId(id));
+    Ok(pool.with_snapshot_context(&SnapshotContext::new(SnapshotId(context.newest), snapshots)?))
+}
+
+async fn pause_after(what: &str, error: &Error) {
+    // A fenced daemon is about to drop the volume.
+    if !is_fenced(error) {
+        tracing::warn!(%error, "cannot {what}; trying again");
+    }
+    sleep_until(Instant::now() + RETRY_PAUSE).await;
+}
+
+/// A volume's namespace in both of its pools.
+#[derive(Debug, Clone)]
+pub(crate) struct Pools {
+    metadata: Pool,
+    data: Pool,
+}
+
+impl Pools {
+    /// Sets the epoch barrier, so that the previous owner cannot change an object after this daemon has accessed it.
+    pub async fn open(cluster: &Cluster, volume: &Volume) -> Result<Self> {
+        cluster.set_epoch_barrier(volume.barrier).await?;
+        let map = cluster.map();
+        let name = |id| {
+            let pool = map.map().pools.get(&id).map(|pool| pool.name.clone());
+            pool.ok_or_else(|| Error::coded(ErrorCode::NoPool, format!("pool {id} does not exist")))
+        };
+        let (metadata, data) = (name(volume.metadata_pool)?, name(volume.data_pool)?);
+        Ok(Self {
+            metadata: cluster.pool(&metadata).await?.namespace(volume.namespace()),
+            data: cluster.pool(&data).await?.namespace(volume.namespace()),
+        })
+    }
+
+    /// Removes every object of the volume.
+    pub async fn purge(&self) {
+        for pool in [&self.data, &self.metadata] {
+            let remove =
+                |name| async move { unless_missing(pool.using_reserve().object_named(name).remove().await).map(drop) };
+            while let Err(error) = pool.objects().try_for_each_concurrent(PARALLEL, remove).await {
+                pause_after("purge a removed volume", &error).await;
+            }
+        }
+    }
+}
+
+/// The index's transport: a pool handle whose snapshot context can be replaced.
+#[derive(Debug, Clone)]
+struct Leaves(Arc<Mutex<Pool>>);
+
+impl Leaves {
+    fn new(pool: Pool) -> Self {
+        Self(Arc::new(Mutex::new(pool)))
+    }
+}
+
+impl Transport for Leaves {
+    async fn call(&self, request: Request) -> Result<Bytes> {
+        let pool = lock(&self.0).clone();
+        // The journal already holds these changes, and only their write-back makes room in it.
+        pool.call(Request { use_reserve: true, ..request }).await
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Storage {
+    pools: Pools,
+    leaves: Leaves,
+    index: Arc<Index<Leaves>>,
+    snapshot_indexes: Mutex<BTreeMap<u64, Arc<Index<Leaves>>>>,
+    full_until: Mutex<Option<Instant>>,
+}
+
+impl Storage {
+    /// Reads the journal and the resident keys. Creates the objects of a new volume.
+    pub async fn open(pools: Pools) -> Result<(Self, Stored)> {
+        loop {
+            match Self::try_open(pools.clone()).await {
+                Err(error) if matches!(error.kind, ErrorKind::Retry | ErrorKind::Full) || is_fenced(&error) => {
+                    pause_after("open a volume", &error).await;
+                }
+                result => return result,
+            }
+        }
+    }
+
+    async fn try_open(pools: Pools) -> Result<(Self, Stored)> {
+        let (journal, leaves) = (pools.metadata.object(JOURNAL_NAME), Leaves::new(pools.metadata.clone()));
+        let header = unless_missing(journal.omap_header().await)?;
+        let index = match unless_missing(Index::open(leaves.clone(), INDEX_NAME).await)? {
+            Some(index) => index,
+            None if header.is_some() => return Err(Error::damaged("the volume has lost the root of its index")),
+            None => {
+                // A snapshot clones a whole leaf on its next change, so the leaves are small.
+                let settings = Settings { leaf_keys: 8000, leaf_bytes: 1 << 20, ..Settings::default() };
+                Index::create_instance(leaves.clone(), INDEX_NAME, settings, random()?).await?
+            }
+        };
+        let mut stored = Stored::default();
+        match header {
+            Some(header) => stored.checkpoint = format::decode(&header)?,
+            None => {
+                let create = OpBuilder::new().use_reserve().create_exclusive().set_omap_header(format::encode(&0u64));
+                journal.operate(create).await.map_err(|failure| failure.error)?;
+            }
+        }
+        let mut after = Some(Vec::new());
+        while let Some(key) = after {
+            let read = journal.operate(OpBuilder::new().omap_get(key, [], PAGE_KEYS)).await;
+            let Some(SubOpResult::Omap(page)) = read.map_err(|failure| failure.error)?.results.pop() else {
+                return Err(Error::internal("the OSD returned no page of the journal"));
+            };
+            after = page.entries.last().filter(|_| page.more).map(|(key, _)| key.clone());
+            stored.batches.extend(page.entries.into_iter().map(|(_, batch)| batch.to_vec()));
+        }
+        let mut next = Some(Vec::new());
+        while let Some(from) = next {
+            let page = index.scan(RESIDENT_PREFIX, &from, PAGE_KEYS).await?;
+            stored.resident.extend(page.entries);
+            next = page.next;
+        }
+        let (snapshot_indexes, full_until) = (Mutex::default(), Mutex::default());
+        Ok((Self { pools, leaves, index: Arc::new(index), snapshot_indexes, full_until }, stored))
+    }
+
+    pub fn is_full(&self) -> bool {
+        lock(&self.full_until).is_some_and(|until| Instant::now() < until)
+    }
+
+    pub async fn perform(&self, io: &Io) -> IoResult {
+        loop {
+            let error = match self.attempt(io).await {
+                Ok(result) => return result,
+                Err(error) => error,
+            };
+            let is_read = matches!(io, Io::Get { .. } | Io::Scan { .. });
+            if (is_read || matches!(io, Io::AllocateSnapshot)) && error.kind != ErrorKind::Retry && !is_fenced(&error) {
+                tracing::error!(%error, ?io, "an operation on the volume's metadata has failed");
+                return IoResult::Failed(Errno::from(&error));
+            }
+            pause_after("access the objects of a volume", &error).await;
+        }
+    }
+
+    async fn attempt(&self, io: &Io) -> Result<IoResult> {
+        let Pools { metadata, data } = &self.pools;
+        match io {
+            Io::Get { snapshot, key } => return Ok(IoResult::Value(self.index_at(*snapshot).await?.get(key).await?)),
+            Io::Scan { snapshot, prefix, from, limit } => {
+                let page = self.index_at(*snapshot).await?.scan(prefix, from, *limit).await?;
+                return Ok(IoResult::Page { entries: page.entries, next: page.next });
+            }
+            Io::Append { sequence, batch } => self.append(*sequence, batch).await?,
+            Io::Checkpoint { through, changes, context } => self.checkpoint(*through, changes, context).await?,
+            Io::Confirm => drop(metadata.object(JOURNAL_NAME).stat().await?),
+            &Io::Blocklist(client) => {
+                return Ok(IoResult::Barrier(metadata.cluster().blocklist(ClientId(client)).await?.0));
+            }
+            Io::Probe { ino, range } => return self.probe(*ino, range.clone()).await.map(IoResult::DataEnd),
+            Io::Trim { ino, range, context } => {
+                trim(&preserving(data, context)?.using_reserve(), *ino, range.clone()).await?
+            }
+            Io::AllocateSnapshot => {
+                let data = data.self_managed_snapshots().create().await?.0;
+                return Ok(IoResult::Snapshot(SnapshotIds {
+                    metadata: metadata.self_managed_snapshots().create().await?.0,
+                    data,
+                }));
+            }
+            Io::RemoveSnapshot(ids) => {
+                data.self_managed_snapshots().remove(SnapshotId(ids.data)).await?;
+                metadata.self_managed_snapshots().remove(SnapshotId(ids.metadata)).await?;
+                lock(&self.snapshot_indexes).remove(&ids.metadata);
+            }
+        }
+        Ok(IoResult::Done)
+    }
+
+    async fn index_at(&self, snapshot: u64) -> Result<Arc<Index<Leaves>>> {
+        if snapshot == 0 {
+            return Ok(Arc::clone(&self.index));
+        }
+        if let Some(index) = lock(&self.snapshot_indexes).get(&snapshot) {
+            return Ok(Arc::clone(index));
+        }
+        let index = Arc::new(Index::open(Leaves::new(self.pools.metadata.at(SnapshotId(snapshot))), INDEX_NAME).await?);
+        let mut indexes = lock(&self.snapshot_indexes);
+        if indexes.len() >= SNAPSHOT_INDEXES_MAX {
+            indexes.pop_first();
+        }
+        indexes.insert(snapshot, Arc::clone(&index));
+        Ok(index)
+    }
+
+    /// On a full pool the batch uses the deletion reserve, and the state machine refuses requests that need space.
+    async fn append(&self, sequence: u64, batch: &[u8]) -> Result<()> {
+        let journal = self.pools.metadata.object(JOURNAL_NAME);
+        let entry = BTreeMap::from([(sequence.to_be_bytes().to_vec(), Bytes::copy_from_slice(batch))]);
+        let write = OpBuilder::new().assert_exists().omap_set(entry);
+        let result = match journal.operate(write.clone().full_try()).await {
+            Err(failure) if failure.error.kind == ErrorKind::Full => {
+                *lock(&self.full_until) = Some(Instant::now() + FULL_FOR);
+                journal.operate(write.use_reserve()).await
+            }
+            result => result,
+        };
+        result.map(drop).map_err(|failure| failure.error)
+    }
+
+    async fn checkpoint(&self, through: u64, changes: &[Change], context: &Context) -> Result<()> {
+        *lock(&self.leaves.0) = preserving(&self.pools.metadata, context)?;
+        let (mut batches, mut bytes) = (vec![Vec::new()], 0);
+        for change in changes {
+            let size = change.0.len() + change.1.as_ref().map_or(0, Vec::len);
+            bytes += size;
+            if bytes > BATCH_BYTES_MAX || batches.last().is_some_and(|batch| batch.len() == BATCH_ITEMS_MAX) {
+                batches.push(Vec::new());
+                bytes = size;
+            }
+            batches.last_mut().into_iter().for_each(|batch| batch.push(change.clone()));
+        }
+        // Neighbouring batches go to the same leaf. In order, they split it once instead of contending for it.
+        let mut lanes = Vec::new();
+        let lane_length = batches.len().div_ceil(PARALLEL).max(4);
+        while !batches.is_empty() {
+            let lane = batches.split_off(batches.len().saturating_sub(lane_length));
+            lanes.push(self.write_back(lane));
+        }
+        // Every write must have finished before a retry or the next checkpoint starts.
+        futures::future::join_all(lanes).await.into_iter().collect::<Result<()>>()?;
+        let trim = OpBuilder::new().use_reserve().assert_exists().set_omap_header(format::encode(&through));
+        let trim = trim.omap_remove_range(0u64.to_be_bytes(), (through + 1).to_be_bytes());
+        self.pools.metadata.object(JOURNAL_NAME).operate(trim).await.map(drop).map_err(|failure| failure.error)
+    }
+
+    /// Applies the batches in order. A batch whose keys are in several leaves is halved.
+    async fn write_back(&self, mut batches: Vec<Vec<Change>>) -> Result<()> {
+        batches.reverse();
+        while let Some(changes) = batches.pop() {
+            let mut batch = Batch { changes, use_reserve: true, ..Batch::default() };
+            if self.index.apply(&batch).await? != Outcome::Applied {
+                batches.push(batch.changes.split_off(batch.changes.len() / 2));
+                batches.push(batch.changes);
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads every object of the range, which also fences the lost writer there.
+    async fn probe(&self, ino: Ino, range: Range<u64>) -> Result<u64> {
+        let end_of = |(index, _)| async move {
+            let stat = unless_missing(self.pools.data.object(object_name(ino, index)).stat().await)?;
+            Ok(stat.filter(|stat| stat.size > 0).map_or(0, |stat| index * OBJECT_BYTES + stat.size))
+        };
+        let ends = stream::iter(object_extents(range)).map(end_of).buffer_unordered(PARALLEL);
+        ends.try_fold(0, |highest, end| async move { Ok(end.max(highest)) }).await
+    }
+}
+
+async fn trim(pool: &Pool, ino: Ino, range: Range<u64>) -> Result<()> {
+    let cut = |(index, part): (u64, Range<u64>)| async move {
+        let operation = if part.start == 0 {
+            OpBuilder::new().remove()
+        } else {
+            OpBuilder::new().assert_exists().truncate(part.start)
+        };
+        let result = pool.object(object_name(ino, index)).operate(operation).await;
+        unless_missing(result.map_err(|failure| failure.error)).map(drop)
+    };
+    // No removal may be in flight when the file is written again, so a failure does not cancel the others.
+    let results = stream::iter(object_extents(range)).map(cut).buffer_unordered(PARALLEL);
+    results.fold(Ok(()), |all: Result<()>, one| async move { all.and(one) }).await
+}

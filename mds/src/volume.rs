@@ -1,0 +1,237 @@
+//! The task of one volume: feeds its state machine and performs the actions.
+
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    time::{Duration, UNIX_EPOCH},
+};
+
+use client::{
+    Cluster,
+    mds::{Volume, VolumeReport, VolumeState},
+};
+use mds_state::{
+    Action, Config, ConnectionId, Event, Now, Peer, Server, Statistics, Timestamp, format, protocol::Hello,
+};
+use net::data::SessionSender;
+use telemetry::clock::{boot_clock_now, wall_clock_now};
+use tokio::{
+    sync::{mpsc, watch},
+    task::{AbortHandle, JoinSet},
+    time::{MissedTickBehavior, interval},
+};
+use types::{Error, Result};
+use wire::Message;
+
+use crate::{
+    daemon::random,
+    storage::{Pools, Storage},
+};
+
+const TICK: Duration = Duration::from_millis(100);
+/// Client messages that wait for the state machine. Connections wait when the queue is full.
+const INPUTS_MAX: usize = 1024;
+/// The bounds of a volume's journal. Between them it is a sixteenth of the volume's share of the cache.
+const JOURNAL_BYTES_MIN: u64 = 256 << 10;
+const JOURNAL_BYTES_MAX: u64 = 8 << 20;
+
+/// What the daemon tells a volume's task.
+#[derive(Debug, Clone)]
+pub(crate) struct Assignment {
+    pub volume: Volume,
+    pub cache_bytes: u64,
+    pub session_timeout: Duration,
+}
+
+pub(crate) enum Input {
+    Connected { connection: ConnectionId, sender: SessionSender, peer: Peer, hello: Hello },
+    Event(Event),
+}
+
+/// What a volume's task tells the daemon.
+#[derive(Debug, Clone)]
+pub(crate) struct Status {
+    pub state: VolumeState,
+    pub statistics: Statistics,
+    /// Why the volume is damaged.
+    pub message: String,
+}
+
+/// The daemon's end of a volume's task. Dropping it ends the task.
+#[derive(Debug)]
+pub(crate) struct VolumeHandle {
+    assignment: watch::Sender<Assignment>,
+    inputs: mpsc::Sender<Input>,
+    status: watch::Receiver<Status>,
+    task: AbortHandle,
+}
+
+impl Drop for VolumeHandle {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+impl VolumeHandle {
+    pub fn start(cluster: Cluster, assignment: Assignment, tasks: &mut JoinSet<()>) -> Self {
+        let (assignment, assigned) = watch::channel(assignment);
+        let (inputs, received) = mpsc::channel(INPUTS_MAX);
+        let status = Status { state: VolumeState::Replay, statistics: Statistics::default(), message: String::new() };
+        let (reported, status) = watch::channel(status);
+        let task = tasks.spawn(Task { cluster, assignment: assigned, status: reported }.run(received));
+        Self { assignment, inputs, status, task }
+    }
+
+    pub fn reassign(&self, assignment: Assignment) {
+        self.assignment.send_replace(assignment);
+    }
+
+    pub fn route(&self) -> (Volume, mpsc::Sender<Input>) {
+        (self.volume(), self.inputs.clone())
+    }
+
+    pub fn volume(&self) -> Volume {
+        self.assignment.borrow().volume.clone()
+    }
+
+    pub fn status(&self) -> Status {
+        self.status.borrow().clone()
+    }
+
+    pub fn report(&self) -> VolumeReport {
+        let Status { state, statistics, message } = self.status();
+        let Statistics { sessions, files, bytes, snapshots, requests, .. } = statistics;
+        let volume = self.assignment.borrow().volume.id;
+        VolumeReport {
+            volume,
+            state,
+            clients: sessions,
+            inodes: files,
+            used_bytes: bytes,
+            snapshots,
+            requests,
+            message,
+        }
+    }
+}
+
+struct Task {
+    cluster: Cluster,
+    assignment: watch::Receiver<Assignment>,
+    status: watch::Sender<Status>,
+}
+
+fn now() -> Now {
+    let wall = wall_clock_now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    Now {
+        time: boot_clock_now(),
+        wall: Timestamp { seconds: wall.as_secs().cast_signed(), nanoseconds: wall.subsec_nanos() },
+    }
+}
+
+fn configure(config: &mut Config, assignment: &Assignment) {
+    // A journaled change takes several times its size in memory until it is written back.
+    config.journal_bytes_max = (assignment.cache_bytes / 16).clamp(JOURNAL_BYTES_MIN, JOURNAL_BYTES_MAX);
+    config.cache_bytes = assignment.cache_bytes.saturating_sub(4 * config.journal_bytes_max).max(JOURNAL_BYTES_MIN);
+    (config.quota_bytes, config.session_timeout) = (assignment.volume.quota_bytes, assignment.session_timeout);
+}
+
+impl Task {
+    async fn run(mut self, inputs: mpsc::Receiver<Input>) {
+        let volume = self.assignment.borrow().volume.clone();
+        let pools = match Pools::open(&self.cluster, &volume).await {
+            Ok(pools) => pools,
+            Err(error) => return self.report_damage(&volume, &error),
+        };
+        if let Err(error) = self.serve(&volume, pools.clone(), inputs).await {
+            // The objects of a removed volume may already be partly deleted.
+            if !self.assignment.borrow().volume.is_removed {
+                self.report_damage(&volume, &error);
+            }
+        }
+        if self.assignment.wait_for(|assignment| assignment.volume.is_removed).await.is_ok() {
+            self.status.send_modify(|status| status.state = VolumeState::Purging);
+            pools.purge().await;
+            self.status.send_modify(|status| status.state = VolumeState::Purged);
+        }
+    }
+
+    fn report_damage(&self, volume: &Volume, error: &Error) {
+        tracing::error!(volume = %volume.id, %error, "cannot serve a volume");
+        self.status
+            .send_modify(|status| (status.state, status.message) = (VolumeState::Damaged, error.message.clone()));
+    }
+
+    /// Serves the volume until it has been removed and its clients and snapshots are gone.
+    async fn serve(&self, volume: &Volume, pools: Pools, mut inputs: mpsc::Receiver<Input>) -> Result<()> {
+        let (storage, stored) = Storage::open(pools).await?;
+        let mut config = Config {
+            is_root_volume: volume.subvolume.is_none(),
+            root_owner: (volume.uid, volume.gid),
+            root_mode: volume.mode,
+            seed: random()?,
+            ..Config::default()
+        };
+        configure(&mut config, &self.assignment.borrow());
+        let batches = stored.batches.len();
+        let (storage, mut server) = (Arc::new(storage), Server::open(config, stored, now())?);
+        tracing::info!(volume = %volume.id, path = volume.path(), batches, "replayed the journal of a volume");
+        let (mut senders, mut operations, mut actions) = (BTreeMap::new(), JoinSet::new(), Vec::new());
+        let mut ticks = interval(TICK);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut is_draining = false;
+        while !server.is_drained() {
+            let event = tokio::select! {
+                _ = ticks.tick() => {
+                    let assignment = self.assignment.borrow();
+                    configure(&mut server.config, &assignment);
+                    server.config.is_full = storage.is_full();
+                    self.publish(&server, is_draining);
+                    if assignment.volume.is_removed && !std::mem::replace(&mut is_draining, true) { Event::Drain } else { Event::Tick }
+                }
+                Some(done) = operations.join_next() => {
+                    done.map_err(|error| Error::internal(format!("an operation on the cluster has failed: {error}")))?
+                }
+                Some(input) = inputs.recv() => match input {
+                    Input::Connected { connection, sender, peer, hello } => {
+                        senders.insert(connection, sender);
+                        Event::Hello { connection, peer, hello }
+                    }
+                    Input::Event(event) => event,
+                },
+            };
+            if let Event::Closed(connection) = &event {
+                senders.remove(connection);
+            }
+            server.handle(now(), event, &mut actions);
+            for action in actions.drain(..) {
+                match action {
+                    Action::Send(connection, message) => {
+                        let message = Message::Mds(format::encode(&message).into());
+                        if senders.get(&connection).is_some_and(|sender| sender.try_send(&message).is_err()) {
+                            senders.remove(&connection).inspect(|sender| sender.close("the client does not read"));
+                        }
+                    }
+                    Action::Close(connection) => {
+                        senders.remove(&connection).inspect(|sender| sender.close("the session has ended"));
+                    }
+                    Action::Start(id, io) => {
+                        let storage = Arc::clone(&storage);
+                        operations.spawn(async move { Event::Done(id, storage.perform(&io).await) });
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn publish(&self, server: &Server, is_draining: bool) {
+        let statistics = server.statistics();
+        let state = match statistics.is_reclaiming {
+            _ if is_draining => VolumeState::Purging,
+            true => VolumeState::Reconnect,
+            false => VolumeState::Active,
+        };
+        self.status.send_replace(Status { state, statistics, message: String::new() });
+    }
+}

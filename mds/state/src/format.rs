@@ -1,0 +1,238 @@
+//! What a volume stores: index keys and values, journal batches, and the names of its objects.
+//!
+//! A value is one version byte followed by its postcard encoding, so the order of fields and variants is fixed. Numbers
+//! in keys are big-endian.
+
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use twox_hash::XxHash64;
+use types::{Error, Result};
+
+use crate::{FileKind, Ino, OBJECT_BYTES, Timestamp};
+
+/// The version of every stored value and of every message.
+pub const VERSION: u8 = 1;
+/// The name of a volume's ordered index in the metadata pool.
+pub const INDEX_NAME: &str = "index";
+/// The object in the metadata pool whose omap holds the journal's batches and whose header holds the checkpoint.
+pub const JOURNAL_NAME: &str = "journal";
+/// The prefix of the keys that the MDS reads at startup and keeps in memory.
+pub const RESIDENT_PREFIX: &[u8] = b"m";
+pub(crate) const ORPHAN_PREFIX: &[u8] = b"o";
+
+/// A key with its new value, or with `None` for a deletion.
+pub type Change = (Vec<u8>, Option<Vec<u8>>);
+/// Keys with their values, in key order.
+pub type Entries = Vec<(Vec<u8>, Vec<u8>)>;
+
+/// A key of the index.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Key {
+    /// `d`, directory, position → [`Entry`].
+    Entry(Ino, u64),
+    /// `i`, inode → [`Inode`](crate::Inode).
+    Inode(Ino),
+    /// `mc`, client → [`Session`].
+    Session(u64),
+    /// `ml`, inode, client, 1 for `flock` → a list of [`Lock`](crate::Lock).
+    Locks(Ino, u64, bool),
+    /// `mr`, client, slot → [`Completed`].
+    Completed(u64, u8),
+    /// `ms`, snapshot number → [`Snapshot`].
+    Snapshot(u64),
+    /// `mt`, inode → the byte range whose data a truncation still has to remove.
+    Trim(Ino),
+    /// `mv` → [`Volume`].
+    Volume,
+    /// `mw`, inode → [`Writer`].
+    Writer(Ino),
+    /// `o`, inode → nothing. The inode has no name and awaits its purge.
+    Orphan(Ino),
+    /// `x`, inode, name → the xattr's value.
+    Xattr(Ino, Vec<u8>),
+}
+
+impl Key {
+    /// The key's bytes.
+    pub fn encode(&self) -> Vec<u8> {
+        let key = |tag: &[u8], number: u64, rest: &[u8]| [tag, &number.to_be_bytes(), rest].concat();
+        match self {
+            Self::Entry(directory, position) => key(b"d", *directory, &position.to_be_bytes()),
+            Self::Inode(ino) => key(b"i", *ino, &[]),
+            Self::Session(client) => key(b"mc", *client, &[]),
+            Self::Locks(ino, client, is_flock) => key(b"ml", *ino, &key(&[], *client, &[u8::from(*is_flock)])),
+            Self::Completed(client, slot) => key(b"mr", *client, &[*slot]),
+            Self::Snapshot(number) => key(b"ms", *number, &[]),
+            Self::Trim(ino) => key(b"mt", *ino, &[]),
+            Self::Volume => b"mv".to_vec(),
+            Self::Writer(ino) => key(b"mw", *ino, &[]),
+            Self::Orphan(ino) => key(b"o", *ino, &[]),
+            Self::Xattr(ino, name) => key(b"x", *ino, name),
+        }
+    }
+
+    /// Parses a key. Returns `None` for bytes that no key encodes to.
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        fn number(bytes: &[u8]) -> Option<(u64, &[u8])> {
+            bytes.split_first_chunk().map(|(number, rest)| (u64::from_be_bytes(*number), rest))
+        }
+        if bytes == b"mv" {
+            return Some(Self::Volume);
+        }
+        let (tag, rest) = bytes.split_at_checked(if bytes.starts_with(RESIDENT_PREFIX) { 2 } else { 1 })?;
+        let (first, rest) = number(rest)?;
+        Some(match (tag, rest, number(rest)) {
+            (b"d", _, Some((position, []))) => Self::Entry(first, position),
+            (b"i", [], _) => Self::Inode(first),
+            (b"mc", [], _) => Self::Session(first),
+            (b"ml", _, Some((client, &[flag @ (0 | 1)]))) => Self::Locks(first, client, flag == 1),
+            (b"mr", &[slot], _) => Self::Completed(first, slot),
+            (b"ms", [], _) => Self::Snapshot(first),
+            (b"mt", [], _) => Self::Trim(first),
+            (b"mw", [], _) => Self::Writer(first),
+            (b"o", [], _) => Self::Orphan(first),
+            (b"x", name, _) => Self::Xattr(first, name.to_vec()),
+            _ => return None,
+        })
+    }
+}
+
+/// The lowest position of a stored directory entry. Clients use lower positions for entries that they make up.
+pub const POSITION_MIN: u64 = 16;
+
+/// The position of a name in a directory listing: a seeded hash of 62 bits.
+pub fn position(seed: u64, name: &[u8]) -> u64 {
+    (XxHash64::oneshot(seed, name) >> 2).max(POSITION_MIN)
+}
+
+/// The totals and counters of a volume.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Volume {
+    /// The seed of [`position`].
+    pub seed: u64,
+    /// The number of the next inode.
+    pub next_ino: Ino,
+    /// The inodes that have a name.
+    pub files: u64,
+    /// The sum of the sizes of those that are regular files.
+    pub bytes: u64,
+    /// The map epoch of the newest blocklist entry for a client of this volume.
+    pub barrier: u32,
+    /// The number of the newest snapshot that was ever taken; zero if there was none.
+    pub newest_snapshot: u64,
+    /// The pool snapshots of `newest_snapshot`.
+    pub newest_ids: SnapshotIds,
+}
+
+/// A directory entry.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Entry {
+    /// The entry's name.
+    pub name: Vec<u8>,
+    /// The inode that the entry names.
+    pub ino: Ino,
+    /// The type of that inode.
+    pub kind: FileKind,
+}
+
+/// A client that may hold leases. A new MDS waits for each one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Session {
+    /// Distinguishes the session from earlier ones of the same client.
+    pub number: u64,
+    /// The authenticated name, such as `client.admin`.
+    pub entity: String,
+    /// How long the client may trust its cache after a renewal, in milliseconds.
+    pub timeout_ms: u64,
+}
+
+/// The newest request of a slot that changed something.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Completed {
+    /// The request's sequence number.
+    pub sequence: u64,
+    /// The number in its reply.
+    pub result: u64,
+}
+
+/// A write grant.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Writer {
+    /// The holder.
+    pub client: u64,
+    /// Distinguishes the grant from other grants of the same inode.
+    pub grant: u64,
+    /// Where the holder may write beyond the inode's `data_end`.
+    pub window: Range<u64>,
+}
+
+/// The self-managed snapshot ids of one volume snapshot.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SnapshotIds {
+    /// The id in the metadata pool.
+    pub metadata: u64,
+    /// The id in the data pool.
+    pub data: u64,
+}
+
+/// A snapshot of a volume.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Snapshot {
+    /// The name under `.snap`.
+    pub name: String,
+    /// When the snapshot was taken.
+    pub created: Timestamp,
+    /// The pool snapshots.
+    pub ids: SnapshotIds,
+    /// The snapshot is deleted, but its pool snapshots may still exist.
+    pub is_removed: bool,
+}
+
+/// Encodes a stored value or a message.
+pub fn encode(value: &impl Serialize) -> Vec<u8> {
+    postcard::to_extend(value, vec![VERSION]).expect("the formats hold only types that postcard supports")
+}
+
+/// Decodes a stored value or a message.
+pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
+    let invalid = |cause: &dyn std::fmt::Display| Error::damaged(format!("invalid file system record: {cause}"));
+    match bytes.split_first() {
+        Some((&VERSION, rest)) => match postcard::take_from_bytes(rest) {
+            Ok((value, [])) => Ok(value),
+            Ok((_, rest)) => Err(invalid(&format_args!("{} trailing bytes", rest.len()))),
+            Err(error) => Err(invalid(&error)),
+        },
+        Some((version, _)) => Err(invalid(&format_args!("version {version}, expected {VERSION}"))),
+        None => Err(invalid(&"no bytes")),
+    }
+}
+
+/// Encodes a journal batch: its sequence number and changes, followed by their CRC-32.
+pub fn encode_batch(sequence: u64, changes: &[Change]) -> Vec<u8> {
+    let mut bytes = encode(&(sequence, changes));
+    bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
+    bytes
+}
+
+/// Decodes a journal batch into its sequence number and changes.
+pub fn decode_batch(bytes: &[u8]) -> Result<(u64, Vec<Change>)> {
+    match bytes.split_last_chunk() {
+        Some((body, crc)) if crc32fast::hash(body) == u32::from_le_bytes(*crc) => decode(body),
+        _ => Err(Error::damaged("a journal batch fails its checksum")),
+    }
+}
+
+/// The name of a file's data object in the data pool.
+pub fn object_name(ino: Ino, index: u64) -> String {
+    format!("{ino:x}.{index:08x}")
+}
+
+/// Splits a byte range of a file into object indexes and the byte ranges within those objects.
+pub fn object_extents(range: Range<u64>) -> impl Iterator<Item = (u64, Range<u64>)> + Send {
+    let indexes = if range.is_empty() { 0..0 } else { range.start / OBJECT_BYTES..range.end.div_ceil(OBJECT_BYTES) };
+    indexes.map(move |index| {
+        let base = index * OBJECT_BYTES;
+        (index, range.start.saturating_sub(base)..(range.end - base).min(OBJECT_BYTES))
+    })
+}

@@ -1,0 +1,33 @@
+//! The metadata server (MDS) of one volume as a pure state machine, with its protocol and its stored formats
+//! (docs/internals/file-system.md).
+//!
+//! Owns: the namespace and its POSIX rules, sessions, leases, locks, the journal's content, the cache over the ordered
+//! index, snapshots and the consistency check. Does not know: pools, the cluster map, sockets or tickets.
+//!
+//! Invariants
+//! 1. A reply, a write-back or a removal of data leaves only when every earlier change is durable in the journal.
+//! 2. An inode changes only while no other client may cache it.
+//! 3. An inode has at most one writer. The write grant is durable and bounds where the writer can extend the data.
+//! 4. A session loses its leases only by returning them or by staying silent for its whole timeout.
+//! 5. A request that changed something is applied once, however often it is resent.
+
+mod acl;
+mod checker;
+mod errno;
+mod event;
+pub mod format;
+mod inode;
+mod locks;
+pub mod protocol;
+mod server;
+mod store;
+
+pub use acl::{ACCESS_ACL, Acl, DEFAULT_ACL};
+pub use errno::Errno;
+pub use event::{Access, Action, Config, ConnectionId, Event, Io, IoId, IoResult, Now, Peer, PlantedBug, Stored};
+pub use inode::{
+    Credentials, EXECUTE, FILE_BYTES_MAX, FileKind, INO_BITS, Ino, Inode, NAME_BYTES_MAX, OBJECT_BYTES, READ, ROOT,
+    SET_GID, SET_UID, SNAPSHOT_DIRECTORY_NAME, SUBVOLUMES_NAME, Timestamp, WRITE, check_name,
+};
+pub use locks::{Lock, LockKind};
+pub use server::{Server, Statistics};

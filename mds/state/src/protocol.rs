@@ -1,0 +1,364 @@
+//! The messages between a client and the MDS of one volume. They are encoded like stored values.
+
+#![allow(missing_docs, reason = "the fields of a variant are described with the variant")]
+
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Credentials, Errno, FileKind, Ino, Inode, Lock, Timestamp, format::Entry};
+
+/// Requests that one session may have in flight.
+pub const SLOTS: u8 = 64;
+/// Bytes in one read or write.
+pub const IO_BYTES_MAX: u64 = 64 << 20;
+/// Bytes in the value of an xattr.
+pub const XATTR_BYTES_MAX: usize = 64 << 10;
+/// Bytes in the target of a symbolic link.
+pub const TARGET_BYTES_MAX: usize = 4095;
+/// Inodes on which one session may hold leases.
+pub const LEASES_MAX: usize = 1 << 20;
+/// `RENAME_NOREPLACE`.
+pub const RENAME_NO_REPLACE: u32 = 1;
+/// `RENAME_EXCHANGE`.
+pub const RENAME_EXCHANGE: u32 = 2;
+/// `XATTR_CREATE`.
+pub const XATTR_CREATE: i32 = 1;
+/// `XATTR_REPLACE`.
+pub const XATTR_REPLACE: i32 = 2;
+
+/// What a client holds on an inode, apart from a write grant.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Level {
+    /// Nothing.
+    #[default]
+    None,
+    /// The file is open, and is not purged if it loses its last name.
+    Pin,
+    /// The client may also read the data, and cache the attributes and the directory entries.
+    Shared,
+}
+
+/// A message from a client.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ClientMessage {
+    /// The first message of every connection.
+    Hello(Hello),
+    /// Renews the session. The number comes back in the reply.
+    Renew(u64),
+    /// Starts an operation.
+    Request(Box<Request>),
+    /// Returns leases.
+    Release(Vec<Release>),
+    /// Ends the session. The client no longer uses any of its leases.
+    Goodbye,
+}
+
+/// Opens or resumes a session.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Hello {
+    /// The volume's id in the file system map.
+    pub volume: u64,
+    /// The client id. The MDS uses it only if the connection does not prove one.
+    pub client: u64,
+    /// The number from the first `Welcome`; `None` before it.
+    pub session: Option<u64>,
+    /// Increases with each connection, so that a delayed `Hello` cannot replace a newer one.
+    pub attempt: u64,
+    /// The leases that the client keeps. It has dropped all others, and all cached metadata.
+    pub claims: Vec<Claim>,
+}
+
+/// A lease that a client keeps across a reconnect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Claim {
+    pub ino: Ino,
+    pub level: Level,
+    /// The write grant, if the client holds one.
+    pub grant: Option<u64>,
+}
+
+/// Lowers a lease and ends the write grant, if there is one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Release {
+    pub ino: Ino,
+    /// The newest serial that the client has received. The MDS ignores `level` if a newer grant is on its way.
+    pub serial: u64,
+    /// What the client keeps.
+    pub level: Level,
+    /// The final state of the write grant. All its writes have finished.
+    pub flush: Option<Flush>,
+}
+
+/// What the holder of a write grant has changed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Flush {
+    pub grant: u64,
+    /// `None` if nothing was written.
+    pub written: Option<Written>,
+}
+
+/// The effect of writes on an inode.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Written {
+    /// The end of the highest write.
+    pub data_end: u64,
+    /// The time of the last write.
+    pub mtime: Timestamp,
+}
+
+impl Written {
+    /// Updates the size and the times. Applying it again changes nothing.
+    pub fn apply(self, inode: &mut Inode) {
+        inode.data_end = inode.data_end.max(self.data_end);
+        inode.size = inode.size.max(inode.data_end);
+        inode.mtime = self.mtime;
+        inode.ctime = inode.ctime.max(self.mtime);
+    }
+}
+
+/// An operation in a slot. A resent request has the same slot and sequence number.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Request {
+    /// Less than [`SLOTS`]. The client reuses a slot only after its reply.
+    pub slot: u8,
+    /// Unique within the session.
+    pub sequence: u64,
+    /// The snapshot that a read refers to, or zero for the live volume.
+    pub snapshot: u64,
+    pub caller: Credentials,
+    pub operation: Operation,
+}
+
+/// A new time for `utimensat`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SetTime {
+    /// The current time.
+    Now,
+    /// An explicit time, which only the owner may set.
+    At(Timestamp),
+}
+
+/// Changes of attributes. A field that is `None` stays as it is.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetAttr {
+    pub mode: Option<u32>,
+    pub uid: Option<u32>,
+    pub gid: Option<u32>,
+    pub size: Option<u64>,
+    pub atime: Option<SetTime>,
+    pub mtime: Option<SetTime>,
+}
+
+/// The description of a new inode.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewInode {
+    pub kind: FileKind,
+    pub mode: u32,
+    /// Applies unless the directory has a default ACL.
+    pub umask: u32,
+    pub rdev: u64,
+    /// The target of a symbolic link.
+    pub target: Vec<u8>,
+}
+
+/// The write for which a client needs a grant.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WriteIntent {
+    /// `None` appends.
+    pub offset: Option<u64>,
+    /// At most [`IO_BYTES_MAX`].
+    pub length: u64,
+}
+
+/// A name in a directory.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Name {
+    pub directory: Ino,
+    pub name: Vec<u8>,
+}
+
+/// What a request asks for.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Operation {
+    /// Returns the inode of a name, or zero if the name does not exist.
+    Lookup(Name),
+    /// Returns an inode.
+    GetAttr(Ino),
+    /// Returns the entries from a position on.
+    ReadDir { directory: Ino, position: u64 },
+    /// Returns the value of an xattr.
+    GetXattr { ino: Ino, name: Vec<u8> },
+    /// Waits for a shared lease, and for a write grant if `write` is set.
+    Acquire { ino: Ino, write: Option<WriteIntent> },
+    /// Replies when `flush` and all earlier releases of the inode are durable.
+    Sync { ino: Ino, flush: Option<Flush> },
+    /// Creates an inode. `open` also leases it, and `write` adds a write grant.
+    Create { name: Name, inode: NewInode, open: bool, write: bool },
+    /// Adds a name to an inode.
+    Link { ino: Ino, name: Name },
+    /// Removes a name.
+    Remove { name: Name, is_directory: bool },
+    /// Renames atomically.
+    Rename { from: Name, to: Name, flags: u32 },
+    /// Changes attributes. `is_open` means that the caller has the file open for writing.
+    SetAttr { ino: Ino, changes: SetAttr, is_open: bool },
+    /// Makes a file at least `size` bytes long.
+    Extend { ino: Ino, size: u64 },
+    /// Sets an xattr, or removes it if there is no value.
+    SetXattr { ino: Ino, name: Vec<u8>, value: Option<Vec<u8>>, flags: i32 },
+    /// Returns an `fcntl` lock that conflicts with `lock`.
+    TestLock { ino: Ino, lock: Lock },
+    /// Takes or removes a lock without waiting.
+    SetLock { ino: Ino, lock: Lock, is_flock: bool },
+    /// Lists the snapshots.
+    ListSnapshots,
+    /// Takes a snapshot and returns its number.
+    CreateSnapshot(String),
+    /// Removes a snapshot.
+    RemoveSnapshot(String),
+    /// Returns the volume's usage and sessions.
+    Status,
+    /// Verifies the metadata.
+    Check { repair: bool },
+    /// Ends the session of a client.
+    Evict(u64),
+}
+
+/// A message from the MDS.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ServerMessage {
+    /// The session is durable. The client resends its requests now.
+    Welcome { session: u64, timeout_ms: u64, may_write: bool },
+    /// The client may trust its cache for the timeout, counted from when it sent this renewal.
+    Renewed(u64),
+    /// The result of a request.
+    Reply(Box<Reply>),
+    /// The client must end its write grant and lower its lease to `keep`.
+    Recall { ino: Ino, serial: u64, keep: Level },
+    /// The session is over, and its leases and locks are lost.
+    Ended,
+    /// The client's capabilities do not allow access to the volume.
+    Denied(String),
+}
+
+/// The result of a request, with the metadata that it read or changed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Reply {
+    pub slot: u8,
+    pub sequence: u64,
+    /// The map epoch that the client must have before it accesses data.
+    pub barrier: u32,
+    pub result: Result<Outcome, Errno>,
+    /// The reply to a resent request that was already applied has no updates.
+    pub inodes: Vec<InodeUpdate>,
+    /// Names with their inodes; zero for a name that does not exist.
+    pub entries: Vec<(Name, Ino)>,
+    pub write: Option<WriteGrant>,
+}
+
+/// The current state of an inode.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InodeUpdate {
+    pub ino: Ino,
+    pub inode: Inode,
+    /// The serial of a shared lease that this update grants.
+    pub lease: Option<u64>,
+    /// The receiver is the inode's writer, so `inode` may lack the receiver's own writes.
+    pub is_writer: bool,
+}
+
+/// The exclusive right to write a file's data.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WriteGrant {
+    pub ino: Ino,
+    pub grant: u64,
+    /// Writes that end here or earlier are allowed.
+    pub data_end: u64,
+    /// Writes within this range are allowed too.
+    pub window: Range<u64>,
+    /// The snapshots of the data pool that the writes must preserve.
+    pub context: Context,
+}
+
+/// The snapshot context of one pool.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Context {
+    /// The highest id that the volume has ever used.
+    pub newest: u64,
+    /// The ids of the existing snapshots.
+    pub snapshots: Vec<u64>,
+}
+
+/// The value in a successful reply.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Outcome {
+    /// An inode number or a snapshot number; zero if the operation has neither.
+    Done(u64),
+    /// Entries with their positions. `next` is where the listing continues, and `None` at the end.
+    Entries { entries: Vec<(u64, Entry)>, next: Option<u64> },
+    /// The value of an xattr.
+    Value(Vec<u8>),
+    /// A conflicting lock.
+    Lock(Option<Lock>),
+    /// The snapshots, oldest first.
+    Snapshots(Vec<SnapshotInfo>),
+    /// The state of the volume.
+    Status(VolumeStatus),
+    /// The findings of a check.
+    Report(CheckReport),
+}
+
+/// A snapshot of a volume.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SnapshotInfo {
+    /// Counts the volume's snapshots from one. Never reused.
+    pub number: u64,
+    pub name: String,
+    pub created: Timestamp,
+    /// The self-managed snapshot id in the data pool.
+    pub data_snapshot: u64,
+}
+
+/// The usage and the clients of a volume.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeStatus {
+    /// The sum of the file sizes.
+    pub bytes: u64,
+    /// The inodes that have a name.
+    pub files: u64,
+    /// Zero means no quota.
+    pub quota_bytes: u64,
+    pub snapshots: u64,
+    /// Empty unless the caller may administer the file system.
+    pub sessions: Vec<SessionInfo>,
+    /// The estimated memory of the MDS's cache and leases for this volume.
+    pub cache_bytes: u64,
+    /// The changes that a failover would replay.
+    pub journal_bytes: u64,
+    pub leases: u64,
+}
+
+/// A client of a volume.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SessionInfo {
+    pub client: u64,
+    pub entity: String,
+    pub is_connected: bool,
+    pub leases: u64,
+    pub write_grants: u64,
+}
+
+/// The findings of a consistency check.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckReport {
+    /// The inodes that were checked.
+    pub inodes: u64,
+    /// The directory entries that were checked.
+    pub entries: u64,
+    pub problem_count: u64,
+    /// The first 1,000 problems.
+    pub problems: Vec<String>,
+    /// There were problems, and they were repaired.
+    pub is_repaired: bool,
+}

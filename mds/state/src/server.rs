@@ -1,0 +1,384 @@
+//! The state machine of one volume: its startup, its events, and the order in which actions leave.
+//!
+//! The submodules hold the rest: `jobs` schedules work that may wait, `sessions` and `leases` keep clients coherent,
+//! `requests` dispatches to `names`, `attributes`, `locking`, `snapshots` and `check`, and `data` manages write grants,
+//! truncation and purging.
+
+mod attributes;
+mod check;
+mod data;
+mod edit;
+mod jobs;
+mod leases;
+mod locking;
+mod names;
+mod requests;
+mod sessions;
+mod snapshots;
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    mem,
+    ops::Range,
+    time::Duration,
+};
+
+use serde::Serialize;
+use types::{Error, Result, Time};
+
+use self::{
+    data::{Ending, Orphans, Writer},
+    jobs::{JobId, Jobs, Work},
+    leases::Leases,
+    requests::Updates,
+    sessions::{Session, Sessions},
+};
+use crate::{
+    Action, Config, Event, FileKind, Ino, Inode, Io, IoId, IoResult, Lock, Now, PlantedBug, ROOT, Stored,
+    format::{self, Key, RESIDENT_PREFIX, Snapshot, Volume},
+    store::{CacheKey, Store},
+};
+
+/// The first inode number after the reserved ones.
+const FIRST_INO: Ino = 16;
+/// The longest time between checkpoints while there are changes.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Why an [`Io`] was started.
+#[derive(Debug)]
+enum Purpose {
+    Load(CacheKey),
+    Scan { job: JobId, is_live: bool, prefix: Vec<u8>, from: Vec<u8> },
+    Job(JobId),
+    Append,
+    Checkpoint(u64),
+    Confirm,
+    Fence(u64),
+}
+
+/// The counters and gauges of one volume.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+pub struct Statistics {
+    /// The volume still waits for the clients of the previous MDS.
+    pub is_reclaiming: bool,
+    /// The number of sessions.
+    pub sessions: u64,
+    /// The number of leases, over all sessions.
+    pub leases: u64,
+    /// The inodes that have a name.
+    pub files: u64,
+    /// The sum of the file sizes.
+    pub bytes: u64,
+    /// The number of snapshots.
+    pub snapshots: u64,
+    /// The estimated memory of the cache and the leases.
+    pub cache_bytes: u64,
+    /// The changes that a failover would replay.
+    pub journal_bytes: u64,
+    /// Requests received since the volume was opened.
+    pub requests: u64,
+    /// Keys read from the index since the volume was opened.
+    pub cache_misses: u64,
+    /// Leases recalled since the volume was opened.
+    pub recalls: u64,
+    /// Sessions that were evicted since the volume was opened.
+    pub evictions: u64,
+}
+
+/// The MDS of one volume.
+#[derive(Debug)]
+pub struct Server {
+    /// The settings. The shell may change the quota, the cache size and `is_full` between events.
+    pub config: Config,
+    now: Now,
+    store: Store,
+    volume: Volume,
+    sessions: Sessions,
+    leases: Leases,
+    writers: BTreeMap<Ino, Writer>,
+    trims: BTreeMap<Ino, Range<u64>>,
+    orphans: Orphans,
+    /// By inode, `flock` or not, and client.
+    locks: BTreeMap<(Ino, bool, u64), Vec<Lock>>,
+    snapshots: BTreeMap<u64, Snapshot>,
+    jobs: Jobs,
+    /// What the reply of the running request carries.
+    updates: Updates,
+    /// The snapshot or check for which all other changes wait.
+    frozen_by: Option<JobId>,
+    is_draining: bool,
+    ios: BTreeMap<IoId, Purpose>,
+    next_io: IoId,
+    /// Actions with the batch that must be durable before they leave.
+    held_back: VecDeque<(u64, Action)>,
+    immediate: Vec<Action>,
+    /// A finished checkpoint, and the first I/O that started after it.
+    written_back: Option<(u64, IoId)>,
+    checkpoint_due: Time,
+    counts: Statistics,
+}
+
+impl Server {
+    /// Replays the journal, or formats the volume if it is new. Actions follow with the first event.
+    ///
+    /// # Errors
+    /// `Damaged` if the journal has a gap or a record that the volume cannot start without is unreadable.
+    pub fn open(config: Config, mut stored: Stored, now: Now) -> Result<Self> {
+        let mut store = Store::new(stored.checkpoint);
+        if config.planted == Some(PlantedBug::LastBatchNotReplayed) && stored.batches.len() > 1 {
+            stored.batches.pop();
+        }
+        for batch in &stored.batches {
+            let (sequence, changes) = format::decode_batch(batch)?;
+            if sequence != store.newest + 1 {
+                let expected = store.newest + 1;
+                return Err(Error::damaged(format!("the journal has batch {sequence}: expected batch {expected}")));
+            }
+            store.replay(changes);
+        }
+        let resident = store.overlay(stored.resident, RESIDENT_PREFIX, &[], None);
+        let is_new = store.newest == 0;
+        if is_new != resident.iter().all(|(key, _)| *key != Key::Volume.encode()) {
+            let missing = if is_new { "its journal" } else { "its volume record" };
+            return Err(Error::damaged(format!("the volume has lost {missing}")));
+        }
+        let mut server = Self {
+            volume: Volume { seed: config.seed, next_ino: FIRST_INO, ..Volume::default() },
+            config,
+            now,
+            store,
+            sessions: Sessions::new(now.time),
+            leases: Leases::default(),
+            writers: BTreeMap::new(),
+            trims: BTreeMap::new(),
+            orphans: Orphans::new(),
+            locks: BTreeMap::new(),
+            snapshots: BTreeMap::new(),
+            jobs: Jobs::default(),
+            updates: Updates::default(),
+            frozen_by: None,
+            is_draining: false,
+            ios: BTreeMap::new(),
+            next_io: 0,
+            held_back: VecDeque::new(),
+            immediate: Vec::new(),
+            written_back: None,
+            checkpoint_due: now.time,
+            counts: Statistics::default(),
+        };
+        for (key, value) in resident {
+            server
+                .restore(&key, &value)
+                .map_err(|error| error.context(format_args!("key `{}`", key.escape_ascii())))?;
+        }
+        if is_new {
+            let root = Inode::new(FileKind::Directory, server.config.root_mode, server.config.root_owner, now.wall);
+            server.put_inode(ROOT, None, &Inode { parent: ROOT, ..root });
+        }
+        Ok(server)
+    }
+
+    /// Takes in one resident record. Sessions sort first, so the remains of an interrupted eviction are recognized.
+    fn restore(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
+        let key = Key::decode(key).ok_or_else(|| Error::damaged("invalid key"))?;
+        match key {
+            Key::Volume => self.volume = format::decode(value)?,
+            Key::Session(client) => {
+                let has_reclaimed = self.is_planted(PlantedBug::ReclaimSkipped);
+                self.sessions.insert(client, Session::new(format::decode(value)?, self.now.time), has_reclaimed);
+            }
+            Key::Completed(client, _) | Key::Locks(_, client, _) if !self.sessions.all.contains_key(&client) => {
+                self.delete(&key);
+                self.store.end_record();
+            }
+            Key::Completed(..) if self.is_planted(PlantedBug::CompletedRequestsForgotten) => {}
+            Key::Completed(client, slot) => drop(self.session(client).completed.insert(slot, format::decode(value)?)),
+            Key::Locks(ino, client, is_flock) => {
+                drop(self.locks.insert((ino, is_flock, client), format::decode(value)?))
+            }
+            Key::Snapshot(number) => {
+                let snapshot: Snapshot = format::decode(value)?;
+                if snapshot.is_removed {
+                    self.jobs.spawn(Work::RemoveSnapshot(number));
+                }
+                self.snapshots.insert(number, snapshot);
+            }
+            Key::Trim(_) if self.is_planted(PlantedBug::TrimForgotten) => {}
+            Key::Trim(ino) => {
+                self.trims.insert(ino, format::decode(value)?);
+                self.jobs.spawn(Work::Trim(ino));
+            }
+            Key::Writer(ino) => {
+                let stored: format::Writer = format::decode(value)?;
+                let is_lost = !self.sessions.all.contains_key(&stored.client);
+                self.writers.insert(ino, Writer { stored, ending: None });
+                if is_lost {
+                    self.end_grant(ino, Ending::Probe);
+                }
+            }
+            Key::Entry(..) | Key::Inode(_) | Key::Orphan(_) | Key::Xattr(..) => {}
+        }
+        Ok(())
+    }
+
+    /// Handles one event and appends the resulting actions.
+    pub fn handle(&mut self, now: Now, event: Event, actions: &mut Vec<Action>) {
+        self.now = now;
+        match event {
+            Event::Hello { connection, peer, hello } => self.handle_hello(connection, peer, &hello),
+            Event::Message { connection, message } => self.handle_message(connection, message),
+            Event::Closed(connection) => self.disconnect(connection),
+            Event::Done(id, result) => self.finish_io(id, result),
+            Event::Tick => self.check_sessions(),
+            Event::Drain => self.drain(),
+        }
+        self.store.end_record();
+        self.retire_checkpoint();
+        self.run_jobs();
+        self.confirm_renewals();
+        self.start_checkpoint();
+        if let Some((sequence, batch)) = self.store.start_append() {
+            self.start_now(Purpose::Append, Io::Append { sequence, batch });
+        }
+        self.store.shrink_to(self.config.cache_bytes.saturating_sub(self.leases.bytes()));
+        actions.append(&mut self.immediate);
+        let is_hasty = self.is_planted(PlantedBug::ReplyBeforeJournal);
+        let durable = self.store.durable;
+        while let Some((_, action)) = self
+            .held_back
+            .pop_front_if(|(needed, action)| *needed <= durable || (is_hasty && matches!(action, Action::Send(..))))
+        {
+            actions.push(action);
+        }
+    }
+
+    /// The current counters and gauges.
+    pub fn statistics(&self) -> Statistics {
+        Statistics {
+            is_reclaiming: self.sessions.is_reclaiming(),
+            sessions: self.sessions.all.len() as u64,
+            leases: self.leases.count(),
+            files: self.volume.files,
+            bytes: self.volume.bytes,
+            snapshots: self.snapshots.values().filter(|snapshot| !snapshot.is_removed).count() as u64,
+            cache_bytes: self.store.cache_bytes + self.leases.bytes(),
+            journal_bytes: self.store.journal_bytes(),
+            ..self.counts
+        }
+    }
+
+    /// Whether everything is written back and no work is pending.
+    pub fn is_idle(&self) -> bool {
+        self.ios.is_empty() && self.jobs.is_empty() && self.store.journal_bytes() == 0 && self.held_back.is_empty()
+    }
+
+    /// Whether [`Event::Drain`] has finished, so that the volume's objects may be deleted.
+    pub fn is_drained(&self) -> bool {
+        self.is_draining && self.sessions.all.is_empty() && self.snapshots.is_empty() && self.is_idle()
+    }
+
+    /// Checks the invariants that hold between events.
+    ///
+    /// # Panics
+    /// If one of them does not hold.
+    pub fn assert_invariants(&self) {
+        assert!(self.store.checkpoint <= self.store.durable && self.store.durable <= self.store.newest);
+        assert!(self.frozen_by.is_none_or(|job| self.jobs.contains(job)), "the volume is frozen by a finished job");
+        assert!(self.writers.keys().all(|ino| !self.trims.contains_key(ino)), "a file is written during its trim");
+        let held: usize = self.sessions.all.values().map(|session| session.held.len()).sum();
+        assert_eq!(held as u64, self.leases.count(), "the sessions and the lease table disagree");
+    }
+
+    fn is_planted(&self, bug: PlantedBug) -> bool {
+        self.config.planted == Some(bug)
+    }
+
+    fn put(&mut self, key: &Key, value: &impl Serialize) {
+        self.store.change(key.encode(), Some(format::encode(value)));
+    }
+
+    fn delete(&mut self, key: &Key) {
+        self.store.change(key.encode(), None);
+    }
+
+    fn put_volume(&mut self) {
+        self.store.change(Key::Volume.encode(), Some(format::encode(&self.volume)));
+    }
+
+    /// Emits an action once every change made so far is durable.
+    fn emit(&mut self, action: Action) {
+        self.held_back.push_back((self.store.newest, action));
+    }
+
+    fn register(&mut self, purpose: Purpose, io: Io) -> Action {
+        self.next_io += 1;
+        self.ios.insert(self.next_io, purpose);
+        Action::Start(self.next_io, io)
+    }
+
+    /// Starts an operation once every change made so far is durable.
+    fn start(&mut self, purpose: Purpose, io: Io) {
+        let action = self.register(purpose, io);
+        self.emit(action);
+    }
+
+    /// Starts an operation that does not depend on the journal.
+    fn start_now(&mut self, purpose: Purpose, io: Io) {
+        let action = self.register(purpose, io);
+        self.immediate.push(action);
+    }
+
+    fn finish_io(&mut self, id: IoId, result: IoResult) {
+        match (self.ios.remove(&id), result) {
+            (Some(Purpose::Load(key)), result) => self.finish_load(key, result),
+            (Some(Purpose::Scan { job, is_live: true, prefix, from }), IoResult::Page { entries, next }) => {
+                let entries = self.store.overlay(entries, &prefix, &from, next.as_deref());
+                self.resume(job, IoResult::Page { entries, next });
+            }
+            (Some(Purpose::Scan { job, .. } | Purpose::Job(job)), result) => self.resume(job, result),
+            (Some(Purpose::Append), IoResult::Done) => self.store.finish_append(),
+            (Some(Purpose::Checkpoint(through)), IoResult::Done) => self.written_back = Some((through, self.next_io)),
+            (Some(Purpose::Confirm), IoResult::Done) => self.finish_confirmation(),
+            (Some(Purpose::Fence(client)), IoResult::Barrier(epoch)) => {
+                self.volume.barrier = self.volume.barrier.max(epoch);
+                self.put_volume();
+                self.remove_session(client);
+            }
+            (purpose, result) => unreachable!("the shell finished {purpose:?} with {result:?}"),
+        }
+    }
+
+    fn start_checkpoint(&mut self) {
+        let is_due = self.now.time >= self.checkpoint_due
+            || self.frozen_by.is_some()
+            || self.store.dirty_bytes() >= self.config.journal_bytes_max / 4;
+        if is_due && let Some(changes) = self.store.start_checkpoint() {
+            self.checkpoint_due = self.now.time + CHECKPOINT_INTERVAL;
+            let (through, context) = (self.store.newest, self.context(|ids| ids.metadata));
+            self.start(Purpose::Checkpoint(through), Io::Checkpoint { through, changes, context });
+        }
+    }
+
+    /// Drops the changes that the index has, once no read can return what the index held before them.
+    fn retire_checkpoint(&mut self) {
+        let Some((through, last)) = self.written_back else { return };
+        if !self.ios.range(..=last).any(|(_, purpose)| matches!(purpose, Purpose::Load(_) | Purpose::Scan { .. })) {
+            self.written_back = None;
+            self.store.finish_checkpoint(through);
+            self.jobs.wake_stalled();
+        }
+    }
+
+    fn drain(&mut self) {
+        if mem::replace(&mut self.is_draining, true) {
+            return;
+        }
+        for client in self.sessions.all.keys().copied().collect::<Vec<_>>() {
+            self.end_session(client);
+        }
+        for number in self.snapshots.keys().copied().collect::<Vec<_>>() {
+            self.mark_snapshot_removed(number);
+            self.store.end_record();
+        }
+    }
+}

@@ -1,0 +1,229 @@
+//! Changes of one inode: mode, owner, times, size, xattrs and ACLs.
+
+use super::{
+    Server,
+    edit::Edit,
+    jobs::{Job, Step, Work},
+};
+use crate::{
+    ACCESS_ACL, Acl, Credentials, DEFAULT_ACL, Errno, FILE_BYTES_MAX, FileKind, Ino, Inode, NAME_BYTES_MAX, SET_GID,
+    WRITE,
+    format::Key,
+    inode::STICKY,
+    protocol::{SetAttr, SetTime, XATTR_BYTES_MAX, XATTR_CREATE, XATTR_REPLACE},
+};
+
+/// Bytes in the xattr names of one inode, each counted with a terminator.
+const XATTR_NAMES_BYTES_MAX: usize = 8 << 10;
+
+fn check_set_attr(inode: &Inode, changes: &SetAttr, is_open: bool, caller: &Credentials) -> Result<(), Errno> {
+    if changes.size.is_some() {
+        match inode.kind {
+            FileKind::File if is_open => {}
+            FileKind::File => inode.check_access(caller, WRITE)?,
+            FileKind::Directory => return Err(Errno::EISDIR),
+            _ => return Err(Errno::EINVAL),
+        }
+    }
+    let times = [changes.atime, changes.mtime];
+    if times.iter().any(|time| matches!(time, Some(SetTime::At(time)) if !time.is_valid())) {
+        return Err(Errno::EINVAL);
+    }
+    if changes.mode.is_some() && inode.kind == FileKind::Symlink {
+        return Err(Errno::EOPNOTSUPP);
+    }
+    if changes.mode.is_some() || changes.uid.is_some() || changes.gid.is_some() {
+        inode.check_owner(caller)?;
+    }
+    let gives_away = changes.uid.is_some_and(|uid| uid != inode.uid)
+        || changes.gid.is_some_and(|gid| gid != inode.gid && !caller.is_in_group(gid));
+    if gives_away && !caller.is_privileged() {
+        return Err(Errno::EPERM);
+    }
+    match times {
+        [None, None] => Ok(()),
+        [None, Some(SetTime::Now)] if changes.size.is_some() => Ok(()),
+        [Some(SetTime::Now), Some(SetTime::Now)] => inode.check_owner(caller).or(inode.check_access(caller, WRITE)),
+        _ => inode.check_owner(caller),
+    }
+}
+
+fn check_xattr_change(inode: &Inode, name: &[u8], caller: &Credentials) -> Result<(), Errno> {
+    if name.starts_with(b"user.") {
+        if !matches!(inode.kind, FileKind::File | FileKind::Directory) {
+            return Err(Errno::EPERM);
+        }
+        if inode.is_directory() && inode.mode & STICKY != 0 {
+            inode.check_owner(caller)?;
+        }
+        inode.check_access(caller, WRITE)
+    } else if name.starts_with(b"trusted.") || name.starts_with(b"security.") {
+        if caller.is_privileged() { Ok(()) } else { Err(Errno::EPERM) }
+    } else {
+        Err(Errno::EOPNOTSUPP)
+    }
+}
+
+fn set_acl(inode: &mut Inode, is_default: bool, acl: Option<Acl>, caller: &Credentials) -> Result<(), Errno> {
+    if inode.kind == FileKind::Symlink {
+        return Err(Errno::EOPNOTSUPP);
+    }
+    inode.check_owner(caller)?;
+    if is_default {
+        if acl.is_some() && !inode.is_directory() {
+            return Err(Errno::EACCES);
+        }
+        inode.default_acl = acl;
+        return Ok(());
+    }
+    if let Some(acl) = &acl {
+        inode.mode = (inode.mode & !0o777) | acl.mode();
+        if !caller.may_keep_set_gid(inode.gid) {
+            inode.mode &= !SET_GID;
+        }
+    }
+    inode.access_acl = acl.filter(|acl| !acl.is_minimal());
+    Ok(())
+}
+
+impl Server {
+    pub(super) fn set_attr(
+        &mut self,
+        job: &mut Job,
+        ino: Ino,
+        changes: &SetAttr,
+        is_open: bool,
+        caller: &Credentials,
+    ) -> Step<()> {
+        let stored = self.inode(job, ino)?;
+        check_set_attr(&stored, changes, is_open, caller)?;
+        if changes.size.is_some() || changes.mtime.is_some() {
+            // The requester's own writes must not override the new values later.
+            self.settle(job, ino, None)?;
+        }
+        let mut edit = Edit::default();
+        let inode = edit.inode(ino, &stored);
+        let now = self.now.wall.after(stored.ctime);
+        if let Some(size) = changes.size {
+            self.check_size(&stored, size)?;
+            if size < stored.data_end {
+                if self.trims.contains_key(&ino) {
+                    return Err(self.jobs.wait_for(job, ino));
+                }
+                // The requester's own reads must finish before their data goes.
+                self.exclude(job, &[ino], None)?;
+            }
+            (inode.size, inode.data_end, inode.mtime) = (size, stored.data_end.min(size), now);
+        }
+        let changes_owner = changes.uid.is_some() || changes.gid.is_some();
+        if (changes_owner && !caller.is_checked) || (changes.size.is_some() && !caller.is_privileged()) {
+            inode.mode &= !inode.set_id_bits();
+        }
+        (inode.uid, inode.gid) = (changes.uid.unwrap_or(inode.uid), changes.gid.unwrap_or(inode.gid));
+        if let Some(mode) = changes.mode {
+            inode.mode = mode & if caller.may_keep_set_gid(inode.gid) { 0o7777 } else { 0o7777 & !SET_GID };
+            if let Some(acl) = &mut inode.access_acl {
+                acl.set_mode(mode);
+            }
+        }
+        for (time, change) in [(&mut inode.atime, changes.atime), (&mut inode.mtime, changes.mtime)] {
+            match change {
+                Some(SetTime::Now) => *time = now,
+                Some(SetTime::At(at)) => *time = at,
+                None => {}
+            }
+        }
+        let cut = inode.data_end..stored.data_end;
+        self.commit(job, edit)?;
+        if !cut.is_empty() {
+            self.put(&Key::Trim(ino), &cut);
+            self.trims.insert(ino, cut);
+            self.jobs.spawn(Work::Trim(ino));
+        }
+        Ok(())
+    }
+
+    /// Grows a file for `fallocate`. The result does not depend on the requester's unreported writes.
+    pub(super) fn extend(&mut self, job: &mut Job, ino: Ino, size: u64) -> Step<()> {
+        self.settle(job, ino, job.client)?;
+        let stored = self.inode(job, ino)?;
+        if stored.kind != FileKind::File {
+            return Err(Errno::EINVAL.into());
+        }
+        if size <= stored.size {
+            return Ok(());
+        }
+        self.check_size(&stored, size)?;
+        let mut edit = Edit::default();
+        let inode = edit.inode(ino, &stored);
+        (inode.size, inode.mtime) = (size, self.now.wall.after(stored.ctime));
+        self.commit(job, edit)
+    }
+
+    /// The size that the quota allows a file to reach.
+    pub(super) fn size_limit(&self, inode: &Inode) -> u64 {
+        match self.config.quota_bytes {
+            0 => FILE_BYTES_MAX,
+            quota => quota.saturating_sub(self.volume.bytes).saturating_add(inode.usage().1).max(inode.size),
+        }
+        .min(FILE_BYTES_MAX)
+    }
+
+    pub(super) fn check_size(&self, inode: &Inode, size: u64) -> Result<(), Errno> {
+        match size {
+            _ if size > FILE_BYTES_MAX => Err(Errno::EFBIG),
+            _ if size > self.size_limit(inode) => Err(Errno::EDQUOT),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn get_xattr(&mut self, job: &Job, ino: Ino, name: &[u8]) -> Step<Vec<u8>> {
+        if !self.inode(job, ino)?.xattrs.iter().any(|known| known == name) {
+            return Err(Errno::ENODATA.into());
+        }
+        Ok(self.get(job, &Key::Xattr(ino, name.to_vec()))?.ok_or(Errno::EIO)?)
+    }
+
+    pub(super) fn set_xattr(
+        &mut self,
+        job: &mut Job,
+        ino: Ino,
+        (name, value): (&[u8], Option<&[u8]>),
+        flags: i32,
+        caller: &Credentials,
+    ) -> Step<()> {
+        let refusal = match value {
+            _ if name.is_empty() || name.len() > NAME_BYTES_MAX => Some(Errno::ERANGE),
+            _ if name.contains(&0) || flags & !(XATTR_CREATE | XATTR_REPLACE) != 0 => Some(Errno::EINVAL),
+            Some(value) if value.len() > XATTR_BYTES_MAX => Some(Errno::E2BIG),
+            Some(_) if self.config.is_full => Some(Errno::ENOSPC),
+            _ => None,
+        };
+        refusal.map_or(Ok(()), Err)?;
+        let stored = self.inode(job, ino)?;
+        let mut edit = Edit::default();
+        let inode = edit.inode(ino, &stored);
+        if name == ACCESS_ACL || name == DEFAULT_ACL {
+            set_acl(inode, name == DEFAULT_ACL, Acl::parse(value.unwrap_or_default())?, caller)?;
+            return self.commit(job, edit);
+        }
+        check_xattr_change(&stored, name, caller)?;
+        match (stored.xattrs.iter().position(|known| known == name), value) {
+            (Some(_), Some(_)) if flags & XATTR_CREATE != 0 => return Err(Errno::EEXIST.into()),
+            (None, Some(_)) if flags & XATTR_REPLACE == 0 => inode.xattrs.push(name.to_vec()),
+            (None, _) => return Err(Errno::ENODATA.into()),
+            (Some(at), None) => drop(inode.xattrs.remove(at)),
+            (Some(_), Some(_)) => {}
+        }
+        if inode.xattrs.iter().map(|name| name.len() + 1).sum::<usize>() > XATTR_NAMES_BYTES_MAX {
+            return Err(Errno::ENOSPC.into());
+        }
+        self.commit(job, edit)?;
+        let key = Key::Xattr(ino, name.to_vec());
+        match value {
+            Some(value) => self.put(&key, &value),
+            None => self.delete(&key),
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,146 @@
+//! The online consistency check: scans the frozen volume, and applies the repairs that the checker proposes.
+//!
+//! Each repair is a journal record of its own. A check that is interrupted is simply run again.
+
+use std::{collections::VecDeque, mem};
+
+use super::{
+    Server,
+    data::{Ending, Writer},
+    edit::Edit,
+    jobs::{Job, Step},
+};
+use crate::{
+    Credentials, Errno, FileKind, Ino, Inode, OBJECT_BYTES, ROOT,
+    checker::{Checker, Repair, Shape},
+    format::{self, Key},
+    protocol::{CheckReport, Name, NewInode},
+};
+
+/// How much of a file's data is searched when its inode is rebuilt.
+const REBUILD_BYTES: u64 = 4096 * OBJECT_BYTES;
+
+#[derive(Debug)]
+pub(super) enum Check {
+    Scanning { checker: Box<Checker>, from: Vec<u8> },
+    Repairing { report: CheckReport, repairs: VecDeque<Repair> },
+}
+
+impl Server {
+    pub(super) fn check(&mut self, job: &mut Job, repair: bool) -> Step<CheckReport> {
+        let mut check = match job.check.take() {
+            Some(check) => check,
+            None => {
+                self.freeze(job)?;
+                Box::new(Check::Scanning { checker: Box::new(Checker::new(self.volume.clone())), from: Vec::new() })
+            }
+        };
+        let step = self.advance_check(job, &mut check, repair);
+        job.check = Some(check);
+        step
+    }
+
+    fn advance_check(&mut self, job: &mut Job, check: &mut Check, repair: bool) -> Step<CheckReport> {
+        loop {
+            match check {
+                Check::Scanning { checker, from } => {
+                    let (entries, next) = self.scan(job, &[], from, 1000)?;
+                    entries.iter().for_each(|(key, value)| checker.visit(key, value));
+                    if let Some(next) = next {
+                        *from = next;
+                    } else {
+                        let (report, repairs) = mem::take(checker).finish();
+                        *check = Check::Repairing { report, repairs: if repair { repairs.into() } else { [].into() } };
+                    }
+                }
+                Check::Repairing { report, repairs } => {
+                    let Some(next) = repairs.front() else {
+                        return Ok(CheckReport {
+                            is_repaired: repair && report.problem_count > 0,
+                            ..mem::take(report)
+                        });
+                    };
+                    self.await_journal(job)?;
+                    // The repair is not the requester's change: it recalls every lease and grants none.
+                    let client = job.client.take();
+                    let step = self.repair(job, next);
+                    job.client = client;
+                    self.updates.entries.clear();
+                    step?;
+                    self.store.end_record();
+                    repairs.pop_front();
+                }
+            }
+        }
+    }
+
+    fn repair(&mut self, job: &mut Job, repair: &Repair) -> Step<()> {
+        match repair {
+            &Repair::Totals { files, bytes, next_ino } => {
+                (self.volume.files, self.volume.bytes, self.volume.next_ino) = (files, bytes, next_ino);
+                self.put_volume();
+            }
+            Repair::Delete(key) => {
+                if let Some(Key::Entry(directory, _)) = Key::decode(key) {
+                    self.exclude(job, &[directory], None)?;
+                }
+                self.store.change(key.clone(), None);
+            }
+            &Repair::Rebuild(ino, kind) => {
+                self.exclude(job, &[ino], None)?;
+                let mode = if kind == FileKind::Directory { 0o700 } else { 0o600 };
+                self.put_inode(ino, None, &Inode::new(kind, mode, (0, 0), self.now.wall));
+                if kind == FileKind::File && !self.trims.contains_key(&ino) {
+                    // No session has client id zero, so a new MDS also finishes the probe.
+                    let stored = format::Writer { client: 0, grant: 0, window: 0..REBUILD_BYTES };
+                    self.put(&Key::Writer(ino), &stored);
+                    self.writers.insert(ino, Writer { stored, ending: None });
+                    self.end_grant(ino, Ending::Probe);
+                }
+            }
+            &Repair::Reshape(ino, Shape { nlink, entries, parent }) => self.amend(job, ino, |inode| {
+                (inode.nlink, inode.parent) = (nlink, parent);
+                if inode.is_directory() {
+                    inode.size = entries;
+                }
+            })?,
+            Repair::ForgetXattr(ino, name) => {
+                self.amend(job, *ino, |inode| inode.xattrs.retain(|known| known != name))?
+            }
+            &Repair::Orphan(ino) => {
+                self.put(&Key::Orphan(ino), &());
+                self.note_orphan(ino);
+            }
+            &Repair::Attach(ino) => self.attach(job, ino)?,
+        }
+        Ok(())
+    }
+
+    fn amend(&mut self, job: &mut Job, ino: Ino, change: impl FnOnce(&mut Inode)) -> Step<()> {
+        let stored: Inode = self.get(job, &Key::Inode(ino))?.ok_or(Errno::EIO)?;
+        let mut edit = Edit::default();
+        change(edit.inode(ino, &stored));
+        self.commit(job, edit)
+    }
+
+    /// Gives an inode the name `/lost+found/#INO`.
+    fn attach(&mut self, job: &mut Job, ino: Ino) -> Step<()> {
+        let name = Name { directory: ROOT, name: b"lost+found".to_vec() };
+        let directory = match self.entry(job, &name)? {
+            Some(entry) => entry.ino,
+            None => {
+                let new = NewInode { kind: FileKind::Directory, mode: 0o700, umask: 0, rdev: 0, target: Vec::new() };
+                self.create(job, &name, &new, &Credentials::root(), false)?
+            }
+        };
+        let (parent, stored) = (self.directory(job, directory)?, self.target(job, ino)?);
+        let mut name = Name { directory, name: format!("#{ino}").into_bytes() };
+        while self.entry(job, &name)?.is_some() {
+            name.name.push(b'+');
+        }
+        let mut edit = Edit::default();
+        edit.inode(ino, &stored).parent = if stored.is_directory() { directory } else { 0 };
+        edit.add_entry(&name, &parent, ino, stored.kind);
+        self.commit(job, edit)
+    }
+}

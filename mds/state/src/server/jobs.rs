@@ -1,0 +1,263 @@
+//! Work that may have to wait: client requests and background tasks.
+//!
+//! A job that needs a key, a lease or an I/O returns [`Stop`] before it changes anything, and later runs again from
+//! the start. Running a job too often is harmless.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::de::DeserializeOwned;
+
+use super::{Purpose, Server, check::Check};
+use crate::{
+    Errno, Ino, Io, IoResult,
+    format::{self, Entries, Key},
+    protocol::Request,
+    store::CacheKey,
+};
+
+/// Jobs with a lower id started earlier and have priority on an inode.
+pub(super) type JobId = u64;
+
+/// Why a job did not finish in this run.
+#[derive(Debug)]
+pub(super) enum Stop {
+    Failed(Errno),
+    /// The job is registered for the event that it needs.
+    Wait,
+}
+
+impl From<Errno> for Stop {
+    fn from(errno: Errno) -> Self {
+        Self::Failed(errno)
+    }
+}
+
+pub(super) type Step<T> = Result<T, Stop>;
+
+#[derive(Debug)]
+pub(super) enum Work {
+    Request { client: u64, request: Box<Request> },
+    EndGrant(Ino),
+    Trim(Ino),
+    Purge(Ino),
+    ScanOrphans,
+    RemoveSnapshot(u64),
+}
+
+/// The state that a job keeps between its runs.
+#[derive(Debug, Default)]
+pub(super) struct Job {
+    pub id: JobId,
+    /// The requester; `None` for background work.
+    pub client: Option<u64>,
+    /// The snapshot id in the metadata pool that the job reads; zero for the live index.
+    pub snapshot: u64,
+    /// The result of the job's last I/O.
+    pub result: Option<IoResult>,
+    /// The batch that the index must have before a snapshot goes on.
+    pub flush_through: Option<u64>,
+    /// An eviction has found its session.
+    pub has_begun: bool,
+    pub check: Option<Box<Check>>,
+    /// The inodes in whose queues the job stands until it finishes.
+    wanted: BTreeSet<Ino>,
+    is_in_io: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Jobs {
+    all: BTreeMap<JobId, (Job, Work)>,
+    newest: JobId,
+    ready: BTreeSet<JobId>,
+    /// Jobs that wait for a condition of the whole volume.
+    stalled: BTreeSet<JobId>,
+    queues: BTreeSet<(Ino, JobId)>,
+    loads: BTreeMap<CacheKey, Vec<JobId>>,
+}
+
+impl Jobs {
+    pub fn spawn(&mut self, work: Work) -> JobId {
+        self.newest += 1;
+        let client = if let Work::Request { client, .. } = work { Some(client) } else { None };
+        self.all.insert(self.newest, (Job { id: self.newest, client, ..Job::default() }, work));
+        self.ready.insert(self.newest);
+        self.newest
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    pub fn contains(&self, job: JobId) -> bool {
+        self.all.contains_key(&job)
+    }
+
+    /// The jobs that wait for an inode, oldest first.
+    pub fn queue(&self, ino: Ino) -> impl Iterator<Item = JobId> {
+        self.queues.range((ino, 0)..=(ino, JobId::MAX)).map(|&(_, job)| job)
+    }
+
+    /// Puts the job into the inode's queue. No later job gets a lease on the inode until this job has finished.
+    pub fn wait_for(&mut self, job: &mut Job, ino: Ino) -> Stop {
+        job.wanted.insert(ino);
+        self.queues.insert((ino, job.id));
+        Stop::Wait
+    }
+
+    pub fn wake(&mut self, ino: Ino) {
+        self.ready.extend(self.queues.range((ino, 0)..=(ino, JobId::MAX)).map(|&(_, job)| job));
+    }
+
+    /// Makes the job wait for the next [`Self::wake_stalled`].
+    pub fn stall(&mut self, job: &Job) -> Stop {
+        self.stalled.insert(job.id);
+        Stop::Wait
+    }
+
+    pub fn wake_stalled(&mut self) {
+        self.ready.append(&mut self.stalled);
+    }
+}
+
+impl Server {
+    pub(super) fn run_jobs(&mut self) {
+        loop {
+            self.start_purges();
+            let Some(id) = self.jobs.ready.pop_first() else { return };
+            self.run(id, None);
+        }
+    }
+
+    /// Runs a job at once with the result of its I/O, so that a page of the index is still current.
+    pub(super) fn resume(&mut self, id: JobId, result: IoResult) {
+        let Some((job, _)) = self.jobs.all.get_mut(&id) else { return };
+        job.is_in_io = false;
+        match result {
+            IoResult::Failed(errno) => self.run(id, Some(errno)),
+            result => {
+                job.result = Some(result);
+                self.run(id, None);
+            }
+        }
+    }
+
+    /// Drops a request whose connection has ended.
+    pub(super) fn cancel(&mut self, id: JobId) {
+        if let Some((job, _)) = self.jobs.all.remove(&id) {
+            self.retire(&job);
+        }
+    }
+
+    fn run(&mut self, id: JobId, failure: Option<Errno>) {
+        let Some((mut job, work)) = self.jobs.all.remove(&id) else { return };
+        let step = match (&work, failure) {
+            _ if job.is_in_io => Err(Stop::Wait),
+            (_, Some(errno)) => Err(Stop::Failed(errno)),
+            _ if self.sessions.is_reclaiming() => Err(self.jobs.stall(&job)),
+            (Work::Request { client, request }, _) => self.serve(&mut job, *client, request),
+            (&Work::EndGrant(ino), _) => self.finish_grant(&mut job, ino),
+            (&Work::Trim(ino), _) => self.trim(&mut job, ino),
+            (&Work::Purge(ino), _) => self.purge(&mut job, ino),
+            (Work::ScanOrphans, _) => self.scan_orphans(&mut job),
+            (&Work::RemoveSnapshot(number), _) => self.remove_pool_snapshots(&mut job, number),
+        };
+        match step {
+            Ok(()) => self.retire(&job),
+            Err(Stop::Failed(errno)) => {
+                match &work {
+                    Work::Request { client, request } => self.reply(*client, request, Err(errno)),
+                    _ => self.abandon(&work, errno),
+                }
+                self.retire(&job);
+            }
+            Err(Stop::Wait) => {
+                job.result.take_if(|result| matches!(result, IoResult::Page { .. }));
+                self.jobs.all.insert(id, (job, work));
+            }
+        }
+        self.store.end_record();
+    }
+
+    fn retire(&mut self, job: &Job) {
+        self.jobs.stalled.remove(&job.id);
+        for &ino in &job.wanted {
+            self.jobs.queues.remove(&(ino, job.id));
+            self.jobs.wake(ino);
+        }
+        if self.frozen_by.take_if(|by| *by == job.id).is_some() {
+            self.jobs.wake_stalled();
+        }
+    }
+
+    /// Returns the decoded value of a key. A value that cannot be decoded fails the job with `EIO`.
+    pub(super) fn get<T: DeserializeOwned>(&mut self, job: &Job, key: &Key) -> Step<Option<T>> {
+        let cache_key = (job.snapshot, key.encode());
+        if let Some(value) = self.store.get(&cache_key) {
+            return value.map(format::decode).transpose().map_err(|error| {
+                tracing::error!(?key, %error, "damaged metadata; run `ika fs check`");
+                Stop::Failed(Errno::EIO)
+            });
+        }
+        let waiters = self.jobs.loads.entry(cache_key.clone()).or_default();
+        waiters.push(job.id);
+        if waiters.len() == 1 {
+            self.counts.cache_misses += 1;
+            let io = Io::Get { snapshot: job.snapshot, key: cache_key.1.clone() };
+            self.start_now(Purpose::Load(cache_key), io);
+        }
+        Err(Stop::Wait)
+    }
+
+    pub(super) fn finish_load(&mut self, key: CacheKey, result: IoResult) {
+        let waiters = self.jobs.loads.remove(&key).unwrap_or_default();
+        match result {
+            IoResult::Value(value) => {
+                self.store.loaded(key, value);
+                self.jobs.ready.extend(waiters);
+            }
+            IoResult::Failed(errno) => waiters.into_iter().for_each(|job| self.run(job, Some(errno))),
+            other => unreachable!("the shell finished a read with {other:?}"),
+        }
+    }
+
+    /// Returns a page of the keys with a prefix, and where the next page starts.
+    pub(super) fn scan(
+        &mut self,
+        job: &mut Job,
+        prefix: &[u8],
+        from: &[u8],
+        limit: u32,
+    ) -> Step<(Entries, Option<Vec<u8>>)> {
+        if let Some(IoResult::Page { entries, next }) = job.result.take() {
+            return Ok((entries, next));
+        }
+        job.is_in_io = true;
+        let (prefix, from) = (prefix.to_vec(), from.to_vec());
+        let io = Io::Scan { snapshot: job.snapshot, prefix: prefix.clone(), from: from.clone(), limit };
+        self.start_now(Purpose::Scan { job: job.id, is_live: job.snapshot == 0, prefix, from }, io);
+        Err(Stop::Wait)
+    }
+
+    /// Runs the job's only I/O, after the journal, and returns its result in this and every later run.
+    pub(super) fn perform(&mut self, job: &mut Job, io: impl FnOnce(&Self) -> Io) -> Step<IoResult> {
+        if let Some(result) = &job.result {
+            return Ok(result.clone());
+        }
+        job.is_in_io = true;
+        self.start(Purpose::Job(job.id), io(self));
+        Err(Stop::Wait)
+    }
+
+    /// Waits until the journal has room.
+    pub(super) fn await_journal(&mut self, job: &Job) -> Step<()> {
+        if self.store.journal_bytes() < self.config.journal_bytes_max { Ok(()) } else { Err(self.jobs.stall(job)) }
+    }
+
+    /// Waits until the job may change the namespace.
+    pub(super) fn await_thaw(&mut self, job: &Job) -> Step<()> {
+        match self.frozen_by {
+            Some(other) if other != job.id => Err(self.jobs.stall(job)),
+            _ => self.await_journal(job),
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! The dispatch of requests: access rights, detection of resent requests, the reads, and replies.
+
+use std::mem;
+
+use super::{
+    Server,
+    jobs::{Job, Step},
+};
+use crate::{
+    Errno, Ino,
+    format::{self, Completed, Entry, Key},
+    protocol::{
+        InodeUpdate, Name, Operation, Outcome, Reply, Request, ServerMessage, SessionInfo, VolumeStatus, WriteGrant,
+    },
+};
+
+/// Entries in one reply to `ReadDir`.
+const PAGE_ENTRIES: u32 = 256;
+
+/// What a reply carries besides its result.
+#[derive(Debug, Default)]
+pub(super) struct Updates {
+    pub inodes: Vec<InodeUpdate>,
+    pub entries: Vec<(Name, Ino)>,
+    pub write: Option<WriteGrant>,
+}
+
+impl Server {
+    pub(super) fn serve(&mut self, job: &mut Job, client: u64, request: &Request) -> Step<()> {
+        let completed = self.session(client).completed.get(&request.slot).copied();
+        let outcome = match completed.filter(|completed| completed.sequence == request.sequence) {
+            Some(completed) => Outcome::Done(completed.result),
+            None => self.execute(job, client, request)?,
+        };
+        self.reply(client, request, Ok(outcome));
+        Ok(())
+    }
+
+    pub(super) fn reply(&mut self, client: u64, request: &Request, result: Result<Outcome, Errno>) {
+        let Updates { inodes, entries, write } = mem::take(&mut self.updates);
+        let (slot, sequence, barrier) = (request.slot, request.sequence, self.volume.barrier);
+        self.session(client).requests.remove(&slot);
+        let reply = Reply { slot, sequence, barrier, result, inodes, entries, write };
+        self.send(client, ServerMessage::Reply(Box::new(reply)));
+    }
+
+    fn execute(&mut self, job: &mut Job, client: u64, request: &Request) -> Step<Outcome> {
+        let access = self.session(client).access;
+        if request.snapshot != 0 {
+            let snapshot = self.snapshots.get(&request.snapshot).filter(|snapshot| !snapshot.is_removed);
+            job.snapshot = snapshot.ok_or(Errno::ESTALE)?.ids.metadata;
+        }
+        let done = |()| Outcome::Done(0);
+        match &request.operation {
+            Operation::Lookup(name) => self.lookup(job, name).map(Outcome::Done),
+            &Operation::GetAttr(ino) => {
+                self.settle(job, ino, job.client)?;
+                let inode = self.inode(job, ino)?;
+                self.offer(job, ino, inode);
+                Ok(Outcome::Done(ino))
+            }
+            &Operation::ReadDir { directory, position } => self.read_dir(job, directory, position),
+            Operation::GetXattr { ino, name } => self.get_xattr(job, *ino, name).map(Outcome::Value),
+            _ if request.snapshot != 0 => Err(Errno::EROFS.into()),
+            Operation::Acquire { write: Some(_), .. } if !access.write => Err(Errno::EROFS.into()),
+            &Operation::Acquire { ino, write } => self.acquire(job, client, ino, write).map(|()| Outcome::Done(ino)),
+            &Operation::Sync { ino, flush } => self.sync(job, client, ino, flush).map(done),
+            &Operation::TestLock { ino, lock } => Ok(Outcome::Lock(self.conflicting_lock(client, ino, &lock, false))),
+            Operation::ListSnapshots => Ok(Outcome::Snapshots(self.list_snapshots())),
+            Operation::Status => Ok(Outcome::Status(self.status(access.administer))),
+            Operation::Check { .. } | Operation::Evict(_) if !access.administer => Err(Errno::EACCES.into()),
+            &Operation::Check { repair } => self.check(job, repair).map(Outcome::Report),
+            &Operation::Evict(other) => self.evict(job, other).map(done),
+            _ => {
+                let completed = Completed { sequence: request.sequence, result: self.change(job, client, request)? };
+                self.put(&Key::Completed(client, request.slot), &completed);
+                self.session(client).completed.insert(request.slot, completed);
+                Ok(Outcome::Done(completed.result))
+            }
+        }
+    }
+
+    /// Runs a request that must not be applied twice.
+    fn change(&mut self, job: &mut Job, client: u64, request: &Request) -> Step<u64> {
+        let (access, caller) = (self.session(client).access, &request.caller);
+        if let &Operation::SetLock { ino, lock, is_flock } = &request.operation {
+            self.await_journal(job)?;
+            return Ok(self.set_lock(client, ino, lock, is_flock).map(|()| ino)?);
+        }
+        if !access.write {
+            return Err(Errno::EROFS.into());
+        }
+        self.await_thaw(job)?;
+        match &request.operation {
+            Operation::Create { name, inode, open, write } => {
+                let ino = self.create(job, name, inode, caller, *open)?;
+                if *open && *write {
+                    self.grant_first_write(client, ino);
+                }
+                Ok(ino)
+            }
+            Operation::Link { ino, name } => self.link(job, *ino, name, caller).map(|()| *ino),
+            Operation::Remove { name, is_directory } => self.remove(job, name, *is_directory, caller),
+            Operation::Rename { from, to, flags } => self.rename(job, from, to, *flags, caller),
+            Operation::SetAttr { ino, changes, is_open } => {
+                self.set_attr(job, *ino, changes, *is_open, caller).map(|()| *ino)
+            }
+            &Operation::Extend { ino, size } => self.extend(job, ino, size).map(|()| ino),
+            Operation::SetXattr { ino, name, value, flags } => {
+                self.set_xattr(job, *ino, (name, value.as_deref()), *flags, caller).map(|()| *ino)
+            }
+            Operation::CreateSnapshot(name) if access.snapshots => self.create_snapshot(job, name, caller),
+            Operation::RemoveSnapshot(name) if access.snapshots => self.remove_snapshot(job, name, caller),
+            _ => Err(Errno::EPERM.into()),
+        }
+    }
+
+    fn lookup(&mut self, job: &mut Job, name: &Name) -> Step<Ino> {
+        let directory = self.directory(job, name.directory)?;
+        let ino = self.entry(job, name)?.map_or(0, |entry| entry.ino);
+        if ino != 0 {
+            self.settle(job, ino, job.client)?;
+            let inode = self.target(job, ino)?;
+            self.offer(job, ino, inode);
+        }
+        self.offer(job, name.directory, directory);
+        self.updates.entries.push((name.clone(), ino));
+        Ok(ino)
+    }
+
+    fn read_dir(&mut self, job: &mut Job, directory: Ino, position: u64) -> Step<Outcome> {
+        // The page comes first: a page is dropped if the job has to wait after it.
+        let from = Key::Entry(directory, position).encode();
+        let (page, next) = self.scan(job, &from[..from.len() - size_of::<u64>()], &from, PAGE_ENTRIES)?;
+        let mut entries = Vec::new();
+        for (key, value) in page {
+            let (Some(Key::Entry(_, position)), Ok(entry)) = (Key::decode(&key), format::decode::<Entry>(&value))
+            else {
+                tracing::error!(directory, "skipping a damaged directory entry; run `ika fs check`");
+                continue;
+            };
+            if entries.len() == PAGE_ENTRIES as usize {
+                return Ok(Outcome::Entries { entries, next: Some(position) });
+            }
+            entries.push((position, entry));
+        }
+        // The next page starts at a leaf's bound, which is a key, or just after a key, which adds a zero byte.
+        let next = next.and_then(|key| match Key::decode(key.get(..from.len())?)? {
+            Key::Entry(_, position) => position.checked_add((key.len() > from.len()).into()),
+            _ => None,
+        });
+        Ok(Outcome::Entries { entries, next })
+    }
+
+    fn status(&self, with_sessions: bool) -> VolumeStatus {
+        let statistics = self.statistics();
+        let sessions = self.sessions.all.iter().filter(|_| with_sessions).map(|(&client, session)| SessionInfo {
+            client,
+            entity: session.stored.entity.clone(),
+            is_connected: session.connection.is_some(),
+            leases: session.held.len() as u64,
+            write_grants: self.grants_of(client).len() as u64,
+        });
+        VolumeStatus {
+            bytes: statistics.bytes,
+            files: statistics.files,
+            quota_bytes: self.config.quota_bytes,
+            snapshots: statistics.snapshots,
+            sessions: sessions.collect(),
+            cache_bytes: statistics.cache_bytes,
+            journal_bytes: statistics.journal_bytes,
+            leases: statistics.leases,
+        }
+    }
+}

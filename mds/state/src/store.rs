@@ -1,0 +1,199 @@
+//! The volume's key-value map as the MDS sees it: journaled changes over a bounded cache of the index.
+//!
+//! A change is visible at once. It moves from `dirty` to `flushing` when a checkpoint starts, and into the cache when
+//! the index has it. One journal batch and one checkpoint are in flight at most, so the journal has no gaps.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    mem,
+    ops::Bound,
+};
+
+use crate::format::{self, Change, Entries, RESIDENT_PREFIX};
+
+/// A batch takes no further record at this size. With one more record it still fits the deletion reserve.
+const BATCH_BYTES: u64 = 128 << 10;
+/// The memory that a cached entry needs besides its value and two copies of its key.
+const ENTRY_OVERHEAD: u64 = 256;
+
+/// A snapshot id of the metadata pool (zero for the live index) and a key.
+pub(crate) type CacheKey = (u64, Vec<u8>);
+type Changes = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
+
+#[derive(Debug)]
+struct Batch {
+    sequence: u64,
+    changes: Vec<Change>,
+    bytes: u64,
+    is_open: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Store {
+    dirty: Changes,
+    dirty_bytes: u64,
+    flushing: Changes,
+    flushing_bytes: u64,
+    /// The batches that have not been sent.
+    queue: VecDeque<Batch>,
+    /// The newest batch that has a change.
+    pub newest: u64,
+    pub durable: u64,
+    pub checkpoint: u64,
+    is_appending: bool,
+    /// Values of the index, absent ones included, with the time of their last use.
+    cache: BTreeMap<CacheKey, (Option<Vec<u8>>, u64)>,
+    by_use: BTreeMap<u64, CacheKey>,
+    uses: u64,
+    pub cache_bytes: u64,
+}
+
+fn journal_size(key: &[u8], value: Option<&Vec<u8>>) -> u64 {
+    (key.len() + value.map_or(0, Vec::len) + 8) as u64
+}
+
+fn cache_size(key: &CacheKey, value: Option<&Vec<u8>>) -> u64 {
+    (2 * key.1.len() + value.map_or(0, Vec::len)) as u64 + ENTRY_OVERHEAD
+}
+
+impl Store {
+    pub fn new(checkpoint: u64) -> Self {
+        Self { newest: checkpoint, durable: checkpoint, checkpoint, ..Self::default() }
+    }
+
+    /// Applies the next batch of the stored journal.
+    pub fn replay(&mut self, changes: Vec<Change>) {
+        self.newest += 1;
+        self.durable += 1;
+        for (key, value) in changes {
+            self.dirty_bytes += journal_size(&key, value.as_ref());
+            self.dirty.insert(key, value);
+        }
+    }
+
+    /// Returns the value of a key, or `None` if it must be read from the index.
+    pub fn get(&mut self, key: &CacheKey) -> Option<Option<&[u8]>> {
+        if key.0 == 0
+            && let Some(value) = self.dirty.get(&key.1).or_else(|| self.flushing.get(&key.1))
+        {
+            return Some(value.as_deref());
+        }
+        let (value, used) = self.cache.get_mut(key)?;
+        self.uses += 1;
+        let key = self.by_use.remove(&mem::replace(used, self.uses)).expect("every cached key has a use");
+        self.by_use.insert(self.uses, key);
+        Some(value.as_deref())
+    }
+
+    /// Caches a value that was read from the index, unless a newer one is known.
+    pub fn loaded(&mut self, key: CacheKey, value: Option<Vec<u8>>) {
+        if self.get(&key).is_none() {
+            self.uses += 1;
+            self.cache_bytes += cache_size(&key, value.as_ref());
+            self.by_use.insert(self.uses, key.clone());
+            self.cache.insert(key, (value, self.uses));
+        }
+    }
+
+    /// Applies the journaled changes to a page of the live index that covers the keys from `from` up to `next`.
+    pub fn overlay(&self, entries: Entries, prefix: &[u8], from: &[u8], next: Option<&[u8]>) -> Entries {
+        let mut page: BTreeMap<_, _> = entries.into_iter().collect();
+        for changes in [&self.flushing, &self.dirty] {
+            let following = changes.range::<[u8], _>((Bound::Included(from.max(prefix)), Bound::Unbounded));
+            let is_covered = |key: &[u8]| key.starts_with(prefix) && next.is_none_or(|next| key < next);
+            for (key, value) in following.take_while(|(key, _)| is_covered(key)) {
+                match value {
+                    Some(value) => page.insert(key.clone(), value.clone()),
+                    None => page.remove(key),
+                };
+            }
+        }
+        page.into_iter().collect()
+    }
+
+    /// The batch that the next change goes into.
+    pub fn open_sequence(&self) -> u64 {
+        self.queue.back().filter(|batch| batch.is_open).map_or(self.newest + 1, |batch| batch.sequence)
+    }
+
+    /// Changes a key. All changes up to the next [`Self::end_record`] become durable together.
+    pub fn change(&mut self, key: Vec<u8>, value: Option<Vec<u8>>) {
+        let bytes = journal_size(&key, value.as_ref());
+        if self.open_sequence() > self.newest {
+            self.newest += 1;
+            self.queue.push_back(Batch { sequence: self.newest, changes: Vec::new(), bytes: 0, is_open: true });
+        }
+        let batch = self.queue.back_mut().expect("a batch is open");
+        batch.changes.push((key.clone(), value.clone()));
+        batch.bytes += bytes;
+        self.dirty_bytes += bytes;
+        let key = (0, key);
+        self.uncache(&key);
+        self.dirty.insert(key.1, value);
+    }
+
+    pub fn end_record(&mut self) {
+        if let Some(batch) = self.queue.back_mut() {
+            batch.is_open &= batch.bytes < BATCH_BYTES;
+        }
+    }
+
+    /// Takes the next batch to append, unless one is in flight.
+    pub fn start_append(&mut self) -> Option<(u64, Vec<u8>)> {
+        let batch = if self.is_appending { None } else { self.queue.pop_front() }?;
+        self.is_appending = true;
+        Some((batch.sequence, format::encode_batch(batch.sequence, &batch.changes)))
+    }
+
+    pub fn finish_append(&mut self) {
+        self.is_appending = false;
+        self.durable += 1;
+    }
+
+    pub fn dirty_bytes(&self) -> u64 {
+        self.dirty_bytes
+    }
+
+    pub fn journal_bytes(&self) -> u64 {
+        self.dirty_bytes + self.flushing_bytes
+    }
+
+    /// Takes the changes up to the newest batch for write-back, unless there are none or a checkpoint is in flight.
+    pub fn start_checkpoint(&mut self) -> Option<Vec<Change>> {
+        if self.dirty.is_empty() || !self.flushing.is_empty() {
+            return None;
+        }
+        if let Some(batch) = self.queue.back_mut() {
+            batch.is_open = false;
+        }
+        self.flushing = mem::take(&mut self.dirty);
+        self.flushing_bytes = mem::take(&mut self.dirty_bytes);
+        Some(self.flushing.clone().into_iter().collect())
+    }
+
+    /// Call this only when no read is in flight that started before the index had the changes.
+    pub fn finish_checkpoint(&mut self, through: u64) {
+        (self.checkpoint, self.flushing_bytes) = (through, 0);
+        for (key, value) in mem::take(&mut self.flushing) {
+            if value.is_some() && !key.starts_with(RESIDENT_PREFIX) {
+                self.loaded((0, key), value);
+            }
+        }
+    }
+
+    /// Drops the least recently used values.
+    pub fn shrink_to(&mut self, bytes: u64) {
+        while self.cache_bytes > bytes
+            && let Some((_, key)) = self.by_use.pop_first()
+        {
+            self.uncache(&key);
+        }
+    }
+
+    fn uncache(&mut self, key: &CacheKey) {
+        if let Some((value, used)) = self.cache.remove(key) {
+            self.by_use.remove(&used);
+            self.cache_bytes -= cache_size(key, value.as_ref());
+        }
+    }
+}

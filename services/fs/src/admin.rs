@@ -1,0 +1,123 @@
+//! Administration of one volume through a session with its MDS.
+
+use std::{fmt, sync::Arc};
+
+use client::Cluster;
+use mds_state::{
+    Errno,
+    protocol::{CheckReport, Operation, Outcome, SnapshotInfo, VolumeStatus},
+};
+use types::{Error, Result};
+
+use crate::{backend::Backend, cluster::ClusterBackend, volume::Volume};
+
+/// Status, snapshots, consistency checks and evictions of one volume.
+pub struct VolumeAdmin {
+    volume: Arc<Volume>,
+}
+
+impl fmt::Debug for VolumeAdmin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("VolumeAdmin")
+    }
+}
+
+impl Drop for VolumeAdmin {
+    fn drop(&mut self) {
+        self.volume.fail(Errno::ENOTCONN, Error::closed("the session is closed"));
+    }
+}
+
+fn unexpected() -> Error {
+    Error::internal("the MDS returned a reply of the wrong kind")
+}
+
+/// Explains an error number in terms of the operation.
+fn explain(errno: Errno, operation: &Operation) -> Error {
+    let needs = |capability| Error::denied(format!("this operation needs the MDS capability {capability}"));
+    match (operation, errno) {
+        (Operation::CreateSnapshot(name), Errno::EEXIST) => Error::exists(format!("snapshot `{name}` already exists")),
+        (Operation::CreateSnapshot(_), Errno::EMLINK) => Error::invalid("the volume has the maximum of 512 snapshots"),
+        (Operation::CreateSnapshot(name), Errno::EINVAL | Errno::ENOENT | Errno::ENAMETOOLONG) => {
+            Error::invalid(format!("invalid snapshot name `{name}`: expected 1 to 255 bytes without `/`"))
+        }
+        (Operation::RemoveSnapshot(name), Errno::ENOENT) => {
+            Error::not_found(format!("snapshot `{name}` does not exist"))
+        }
+        (Operation::CreateSnapshot(_) | Operation::RemoveSnapshot(_), Errno::EPERM | Errno::EROFS) => needs("`rws`"),
+        (Operation::Evict(client), Errno::ENOENT) => Error::not_found(format!("client {client} has no session")),
+        (Operation::Check { .. } | Operation::Evict(_), Errno::EACCES) => needs("`rw` on the path `/`"),
+        _ => errno.into(),
+    }
+}
+
+impl VolumeAdmin {
+    /// Opens a session with the MDS of a subvolume, or of the root volume. Waits until the volume has an active MDS.
+    pub async fn open(cluster: &Cluster, file_system: &str, subvolume: Option<&str>) -> Result<Self> {
+        let (backend, map) = ClusterBackend::open(cluster, file_system).await?;
+        let id = match subvolume {
+            Some(name) => map.subvolume(file_system, name)?.id.0,
+            None => backend.root_volume(),
+        };
+        Self::open_on(backend, id).await
+    }
+
+    /// Opens a session on any backend.
+    #[doc(hidden)]
+    pub async fn open_on(backend: Arc<dyn Backend>, volume: u64) -> Result<Self> {
+        let admin = Self { volume: Volume::start(backend, volume, Box::new(drop)) };
+        admin.volume.await_session().await.map(|()| admin)
+    }
+
+    async fn run(&self, operation: Operation) -> Result<Outcome> {
+        let outcome = self.volume.ask(0, operation.clone()).await.map(|response| response.outcome);
+        outcome.map_err(|errno| self.volume.failure().unwrap_or_else(|| explain(errno, &operation)))
+    }
+
+    /// Returns the volume's usage, and its sessions other than this one.
+    pub async fn status(&self) -> Result<VolumeStatus> {
+        let Outcome::Status(mut status) = self.run(Operation::Status).await? else { return Err(unexpected()) };
+        let own = self.volume.attachment().await?.client();
+        status.sessions.retain(|session| session.client != own);
+        Ok(status)
+    }
+
+    /// Lists the snapshots, oldest first.
+    pub async fn snapshots(&self) -> Result<Vec<SnapshotInfo>> {
+        let Outcome::Snapshots(snapshots) = self.run(Operation::ListSnapshots).await? else { return Err(unexpected()) };
+        Ok(snapshots)
+    }
+
+    /// Takes a snapshot, which includes every write that has returned on any client.
+    pub async fn create_snapshot(&self, name: &str) -> Result<SnapshotInfo> {
+        let Outcome::Done(number) = self.run(Operation::CreateSnapshot(name.to_owned())).await? else {
+            return Err(unexpected());
+        };
+        let snapshot = self.snapshots().await?.into_iter().find(|snapshot| snapshot.number == number);
+        snapshot.ok_or_else(|| Error::not_found(format!("snapshot `{name}` was taken, but has already been removed")))
+    }
+
+    /// Removes a snapshot. Its space is reclaimed in the background.
+    pub async fn remove_snapshot(&self, name: &str) -> Result<()> {
+        self.run(Operation::RemoveSnapshot(name.to_owned())).await.map(drop)
+    }
+
+    /// Verifies the volume's metadata, and repairs it if asked to. Changes by all clients wait meanwhile.
+    pub async fn check(&self, repair: bool) -> Result<CheckReport> {
+        let Outcome::Report(report) = self.run(Operation::Check { repair }).await? else { return Err(unexpected()) };
+        Ok(report)
+    }
+
+    /// Ends the session of a client, which loses its locks and its buffered data. If the client does not respond, this
+    /// waits for the session's timeout.
+    pub async fn evict(&self, client: u64) -> Result<()> {
+        self.run(Operation::Evict(client)).await.map(drop)
+    }
+
+    /// Ends the session.
+    pub async fn close(self) {
+        if let Err(errno) = self.volume.close().await {
+            tracing::debug!(%errno, "cannot close the session");
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! What the library needs from a cluster. The simulation provides its own implementation. Not a stable interface.
+
+use std::{ops::Range, sync::Arc};
+
+use bytes::Bytes;
+use futures::{future::BoxFuture, stream::BoxStream};
+use mds_state::{
+    Ino, Timestamp,
+    protocol::{ClientMessage, Context, ServerMessage},
+};
+use types::{Result, Time};
+
+/// A subvolume of the file system.
+#[derive(Debug, Clone)]
+pub struct Subvolume {
+    /// The id in the file system map.
+    pub id: u64,
+    /// The name under `/volumes`.
+    pub name: String,
+}
+
+/// One file system.
+pub trait Backend: Send + Sync + 'static {
+    /// A monotonic clock that keeps running while the host is suspended.
+    fn now(&self) -> Time;
+    /// The wall clock.
+    fn wall(&self) -> Timestamp;
+    /// The id of the root volume.
+    fn root_volume(&self) -> u64;
+    /// The subvolumes in the order of their ids. `refresh` first fetches the newest map.
+    fn subvolumes(&self, refresh: bool) -> BoxFuture<'_, Result<Vec<Subvolume>>>;
+    /// Connects to the cluster with a new client id. Fails with `NotFound` if the volume no longer exists.
+    fn attach(&self, volume: u64) -> BoxFuture<'_, Result<Arc<dyn Attachment>>>;
+}
+
+/// The access of one client id to one volume.
+pub trait Attachment: Send + Sync + 'static {
+    /// The id that an eviction blocklists.
+    fn client(&self) -> u64;
+    /// Waits until the volume has an owner, and connects to it. `NotFound` and `Denied` are final.
+    fn connect(&self) -> BoxFuture<'_, Result<Connection>>;
+    /// Runs an operation on a data object, with at least this epoch. A missing object reads as empty.
+    fn data(&self, barrier: u32, ino: Ino, index: u64, operation: DataOperation) -> BoxFuture<'_, Result<Bytes>>;
+    /// The stored and the available bytes of the data pool.
+    fn space(&self) -> BoxFuture<'_, Result<(u64, u64)>>;
+}
+
+/// Queues a message without waiting. If that is impossible, the connection ends.
+pub type Sender = Arc<dyn Fn(&ClientMessage) + Send + Sync>;
+
+/// A connection to an MDS.
+pub struct Connection {
+    /// Messages to the MDS.
+    pub sender: Sender,
+    /// Ends when the connection breaks or the volume gets another owner.
+    pub receiver: BoxStream<'static, ServerMessage>,
+}
+
+/// An atomic operation on one data object.
+#[derive(Debug, Clone)]
+pub enum DataOperation {
+    /// Reads a range at a snapshot id of the data pool, or from the live object if the id is zero.
+    Read(Range<u64>, u64),
+    /// Writes bytes at offsets.
+    Write(Vec<(u64, Bytes)>, Arc<Context>),
+    /// Zeroes a range without growing the object.
+    Zero(Range<u64>, Arc<Context>),
+}

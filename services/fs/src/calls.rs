@@ -1,0 +1,7 @@
+//! The calls of [`FileSystem`](crate::FileSystem), grouped by subject.
+
+mod attributes;
+mod directories;
+mod files;
+mod locks;
+mod names;

@@ -1,0 +1,116 @@
+//! Attributes, access checks, symbolic links and extended attributes (xattrs).
+
+use mds_state::{
+    ACCESS_ACL, Acl, Credentials, DEFAULT_ACL, Errno, FileKind, NAME_BYTES_MAX, READ, WRITE,
+    protocol::{Operation, Outcome, SetAttr, XATTR_BYTES_MAX},
+};
+
+use crate::{Attr, FileSystem, Handle, InodeId, Result};
+
+fn is_visible(name: &[u8], caller: &Credentials) -> bool {
+    caller.uid == 0 || !name.starts_with(b"trusted.")
+}
+
+impl FileSystem {
+    /// Returns the current attributes, including the writes of other clients.
+    pub async fn getattr(&self, id: InodeId) -> Result<Attr> {
+        self.inode(id).await.map(|inode| Attr::of(id, &inode))
+    }
+
+    /// Changes attributes atomically. With a handle that is open for writing, a truncation needs no permission.
+    pub async fn setattr(
+        &self,
+        id: InodeId,
+        changes: &SetAttr,
+        handle: Option<Handle>,
+        caller: &Credentials,
+    ) -> Result<Attr> {
+        let file = handle.and_then(|handle| self.file(handle).ok());
+        let is_open = file.as_ref().is_some_and(|file| file.id == id && file.is_writable());
+        if let (Some(file), Some(handle), true) = (&file, handle, is_open) {
+            file.volume.check_handle(id.number(), handle)?;
+        }
+        self.change(id, caller, Operation::SetAttr { ino: id.number(), changes: *changes, is_open }).await
+    }
+
+    /// Checks a combination of `R_OK`, `W_OK` and `X_OK`.
+    pub async fn access(&self, id: InodeId, mask: u32, caller: &Credentials) -> Result<()> {
+        let inode = self.inode(id).await?;
+        if mask & WRITE != 0 && matches!(inode.kind, FileKind::File | FileKind::Directory | FileKind::Symlink) {
+            self.writable(id)?.check_writable().await?;
+        }
+        inode.check_access(caller, mask & 7)
+    }
+
+    /// Returns the target of a symbolic link.
+    pub async fn readlink(&self, id: InodeId) -> Result<Vec<u8>> {
+        let inode = self.inode(id).await?;
+        if inode.kind == FileKind::Symlink { Ok(inode.target) } else { Err(Errno::EINVAL) }
+    }
+
+    /// Returns the value of an xattr, or fails with `ENODATA`. ACLs have the kernel's binary format.
+    pub async fn get_xattr(&self, id: InodeId, name: &[u8], caller: &Credentials) -> Result<Vec<u8>> {
+        let inode = self.inode(id).await?;
+        match name {
+            ACCESS_ACL => return inode.access_acl.as_ref().map(Acl::to_bytes).ok_or(Errno::ENODATA),
+            DEFAULT_ACL => return inode.default_acl.as_ref().map(Acl::to_bytes).ok_or(Errno::ENODATA),
+            _ if name.starts_with(b"user.") => inode.check_access(caller, READ)?,
+            _ => {}
+        }
+        if !(caller.is_checked || is_visible(name, caller)) || !inode.xattrs.iter().any(|known| known == name) {
+            return Err(Errno::ENODATA);
+        }
+        match self
+            .volume(id)?
+            .ask(id.snapshot, Operation::GetXattr { ino: id.number(), name: name.to_vec() })
+            .await?
+            .outcome
+        {
+            Outcome::Value(value) => Ok(value),
+            _ => Err(Errno::EIO),
+        }
+    }
+
+    /// Lists the names of the xattrs. Only the superuser sees those in the `trusted` namespace.
+    pub async fn list_xattrs(&self, id: InodeId, caller: &Credentials) -> Result<Vec<Vec<u8>>> {
+        let inode = self.inode(id).await?;
+        let acls = [inode.access_acl.map(|_| ACCESS_ACL.to_vec()), inode.default_acl.map(|_| DEFAULT_ACL.to_vec())];
+        Ok(inode.xattrs.into_iter().filter(|name| is_visible(name, caller)).chain(acls.into_iter().flatten()).collect())
+    }
+
+    /// Sets an xattr of at most 64 KiB. `flags` is zero, `XATTR_CREATE` or `XATTR_REPLACE`.
+    pub async fn set_xattr(
+        &self,
+        id: InodeId,
+        name: &[u8],
+        value: &[u8],
+        flags: i32,
+        caller: &Credentials,
+    ) -> Result<()> {
+        self.change_xattr(id, name, Some(value), flags, caller).await
+    }
+
+    /// Removes an xattr, or fails with `ENODATA`.
+    pub async fn remove_xattr(&self, id: InodeId, name: &[u8], caller: &Credentials) -> Result<()> {
+        self.change_xattr(id, name, None, 0, caller).await
+    }
+
+    async fn change_xattr(
+        &self,
+        id: InodeId,
+        name: &[u8],
+        value: Option<&[u8]>,
+        flags: i32,
+        caller: &Credentials,
+    ) -> Result<()> {
+        if name.len() > NAME_BYTES_MAX {
+            return Err(Errno::ERANGE);
+        }
+        if value.is_some_and(|value| value.len() > XATTR_BYTES_MAX) {
+            return Err(Errno::E2BIG);
+        }
+        let operation =
+            Operation::SetXattr { ino: id.number(), name: name.to_vec(), value: value.map(<[u8]>::to_vec), flags };
+        self.writable(id)?.call(0, caller, operation).await.map(drop)
+    }
+}

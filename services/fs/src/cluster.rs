@@ -1,0 +1,177 @@
+//! The backend over a real cluster.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use client::{
+    Cluster, CommandArguments, OpBuilder, Pool, SnapshotContext, SnapshotId,
+    mds::{FsMap, MdsEntry, VolumeId},
+};
+use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
+use mds_state::{
+    Ino, OBJECT_BYTES, Timestamp, format,
+    protocol::{ClientMessage, Context},
+};
+use serde_json::Value;
+use telemetry::clock::{boot_clock_now, wall_clock_now};
+use types::{Error, ErrorKind, Result, Time};
+
+use crate::{
+    backend::{Attachment, Backend, Connection, DataOperation, Subvolume},
+    timestamp,
+};
+
+pub(crate) struct ClusterBackend {
+    cluster: Cluster,
+    name: String,
+    root: VolumeId,
+}
+
+impl ClusterBackend {
+    /// Returns the backend with the newest file system map.
+    pub async fn open(cluster: &Cluster, name: &str) -> Result<(Arc<Self>, FsMap)> {
+        let map = FsMap::of(cluster.refresh_map().await?.map())?;
+        let root = map.file_system(name)?.root;
+        Ok((Arc::new(Self { cluster: cluster.clone(), name: name.to_owned(), root }), map))
+    }
+}
+
+impl Backend for ClusterBackend {
+    fn now(&self) -> Time {
+        boot_clock_now()
+    }
+
+    fn wall(&self) -> Timestamp {
+        timestamp(wall_clock_now())
+    }
+
+    fn root_volume(&self) -> u64 {
+        self.root.0
+    }
+
+    fn subvolumes(&self, refresh: bool) -> BoxFuture<'_, Result<Vec<Subvolume>>> {
+        async move {
+            let map = if refresh { self.cluster.refresh_map().await? } else { self.cluster.map() };
+            let map = FsMap::of(map.map())?;
+            let existing = map.volumes_of(&self.name).filter(|volume| !volume.is_removed);
+            Ok(existing
+                .filter_map(|volume| Some(Subvolume { id: volume.id.0, name: volume.subvolume.clone()? }))
+                .collect())
+        }
+        .boxed()
+    }
+
+    fn attach(&self, volume: u64) -> BoxFuture<'_, Result<Arc<dyn Attachment>>> {
+        async move {
+            // A write that timed out could still take effect after its lease was returned.
+            let cluster = self.cluster.connect_without_timeout().await?;
+            let (map, volume) = (cluster.map(), VolumeId(volume));
+            let entry = FsMap::of(map.map())?.volumes.remove(&volume);
+            let entry = entry.filter(|entry| entry.file_system == self.name).ok_or_else(|| gone(volume))?;
+            let pool = map.map().pools.get(&entry.data_pool).ok_or_else(|| gone(volume))?;
+            let pool = cluster.pool(&pool.name).await?.namespace(entry.namespace());
+            Ok(Arc::new(VolumeAttachment { volume, pool }) as Arc<dyn Attachment>)
+        }
+        .boxed()
+    }
+}
+
+fn gone(volume: VolumeId) -> Error {
+    Error::not_found(format!("file system volume {volume} no longer exists"))
+}
+
+fn owner_of(map: Result<FsMap>, volume: VolumeId) -> Result<Option<MdsEntry>> {
+    let map = map?;
+    let entry = map.volumes.get(&volume).filter(|entry| !entry.is_removed).ok_or_else(|| gone(volume))?;
+    Ok(map.owner(entry).cloned())
+}
+
+struct VolumeAttachment {
+    volume: VolumeId,
+    /// The data pool, in the volume's namespace.
+    pool: Pool,
+}
+
+impl VolumeAttachment {
+    async fn open(&self) -> Result<Connection> {
+        let (cluster, volume) = (self.pool.cluster().clone(), self.volume);
+        let map = cluster.wait_for(|map| !matches!(owner_of(FsMap::of(map), volume), Ok(None))).await?;
+        let owner = owner_of(FsMap::of(map.map()), volume)?.ok_or_else(|| gone(volume))?;
+        let ticket = cluster.mds_ticket().await?;
+        let (follower, client) = (cluster.clone(), owner.client);
+        let mut replaced = Box::pin(async move {
+            let is_owner = move |map| matches!(owner_of(map, volume), Ok(Some(owner)) if owner.client == client);
+            drop(follower.wait_for(|map| !is_owner(FsMap::of(map))).await);
+        });
+        let (sender, receiver) = tokio::select! {
+            // Whatever an MDS or a stranger at its address replies, another attempt may succeed.
+            halves = cluster.connect_mds(&owner, ticket) => halves.map_err(|error| Error::retry(error.message))?,
+            () = &mut replaced => return Err(Error::retry("the volume has another owner")),
+        };
+        let messages = stream::unfold(receiver, |mut receiver| async move {
+            let message = format::decode(&receiver.next().await?);
+            let message = message.inspect_err(|error| tracing::error!(%error, "cannot decode a message of the MDS"));
+            Some((message.ok()?, receiver))
+        });
+        Ok(Connection {
+            sender: Arc::new(move |message: &ClientMessage| sender.send(format::encode(message).into())),
+            receiver: messages.take_until(replaced).boxed(),
+        })
+    }
+
+    async fn run(&self, name: String, operation: DataOperation) -> Result<Bytes> {
+        let preserving = |context: &Context| -> Result<OpBuilder> {
+            let snapshots = context.snapshots.iter().map(|&id| SnapshotId(id));
+            Ok(OpBuilder::new()
+                .full_try()
+                .snapshot_context(&SnapshotContext::new(SnapshotId(context.newest), snapshots)?))
+        };
+        let object = self.pool.object(name);
+        let operation = match operation {
+            DataOperation::Read(range, 0) => return object.read(range).await,
+            DataOperation::Read(range, snapshot) => return object.at(SnapshotId(snapshot)).read(range).await,
+            DataOperation::Write(parts, context) => parts
+                .into_iter()
+                .fold(preserving(&context)?, |operation, (offset, data)| operation.write_at(offset, data)),
+            DataOperation::Zero(range, context) if range == (0..OBJECT_BYTES) => preserving(&context)?.remove(),
+            DataOperation::Zero(range, context) => preserving(&context)?.assert_exists().zero(range),
+        };
+        object.operate(operation).await.map(|_| Bytes::new()).map_err(|failure| failure.error)
+    }
+}
+
+impl Attachment for VolumeAttachment {
+    fn client(&self) -> u64 {
+        self.pool.cluster().client_id().0
+    }
+
+    fn connect(&self) -> BoxFuture<'_, Result<Connection>> {
+        self.open().boxed()
+    }
+
+    fn data(&self, barrier: u32, ino: Ino, index: u64, operation: DataOperation) -> BoxFuture<'_, Result<Bytes>> {
+        async move {
+            let cluster = self.pool.cluster();
+            if cluster.epoch_barrier().0 < barrier {
+                cluster.set_epoch_barrier(client::Epoch(barrier)).await?;
+            }
+            match self.run(format::object_name(ino, index), operation).await {
+                Err(error) if error.kind == ErrorKind::NotFound && error.code().is_none() => Ok(Bytes::new()),
+                result => result,
+            }
+        }
+        .boxed()
+    }
+
+    fn space(&self) -> BoxFuture<'_, Result<(u64, u64)>> {
+        async move {
+            let usage: Value = self.pool.cluster().command_as("df", CommandArguments::new()).await?;
+            let mut pools = usage["pools"].as_array().into_iter().flatten();
+            let stats = &pools.find(|pool| pool["id"] == self.pool.id().0).ok_or_else(|| gone(self.volume))?["stats"];
+            let [stored, available, quota] =
+                ["stored", "max_avail", "quota_bytes"].map(|key| stats[key].as_u64().unwrap_or(0));
+            Ok((stored, if quota == 0 { available } else { available.min(quota.saturating_sub(stored)) }))
+        }
+        .boxed()
+    }
+}

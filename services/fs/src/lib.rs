@@ -1,0 +1,28 @@
+//! The client library of the POSIX file system (docs/internals/file-system.md). FUSE and libcephfs are thin front ends
+//! on [`FileSystem`].
+//!
+//! Owns: sessions with the metadata servers (MDS), the metadata cache, the write buffer and the data path to the OSDs.
+//! Does not know: the index or the journal. All I/O goes through [`backend`], so the simulation runs this same code.
+//!
+//! Invariants
+//! 1. A result comes from the cache, or from a read of the MDS or an OSD, only while the session's lease is valid.
+//! 2. A lease is returned only after the reads and writes that rely on it have finished.
+//! 3. Buffered data is never dropped silently: the handles that may have written it report an error.
+
+mod admin;
+#[doc(hidden)]
+pub mod backend;
+mod buffer;
+mod calls;
+mod cluster;
+mod mount;
+mod vocabulary;
+mod volume;
+
+pub use admin::VolumeAdmin;
+pub use mds_state::{
+    Credentials, Errno, FILE_BYTES_MAX, FileKind, Lock, LockKind, NAME_BYTES_MAX, OBJECT_BYTES, Timestamp,
+    protocol::{CheckReport, SessionInfo, SetAttr, SetTime, SnapshotInfo, VolumeStatus},
+};
+pub use mount::{FileSystem, MountOptions};
+pub use vocabulary::{Attr, DirEntry, Handle, InodeId, Result, StatFs, system_time, timestamp};

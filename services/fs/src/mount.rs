@@ -1,0 +1,251 @@
+//! A mounted file system: its volumes, its open files, and the directories that the client makes up.
+
+use std::{
+    collections::BTreeMap,
+    fmt,
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, mpsc},
+    thread,
+};
+
+use client::Cluster;
+use mds_state::{
+    Credentials, Errno, FileKind, INO_BITS, Inode, ROOT, Timestamp,
+    protocol::{Operation, Outcome, SnapshotInfo},
+};
+use types::Error;
+
+use crate::{
+    Handle, InodeId, Result, StatFs,
+    backend::Backend,
+    cluster::ClusterBackend,
+    volume::{Source, Volume},
+};
+
+/// The root directory of the root volume.
+pub(crate) const TOP: InodeId = InodeId::live(ROOT);
+/// `/volumes`, which exists only in the client. The MDS never uses this inode number.
+pub(crate) const SUBVOLUMES: InodeId = InodeId::live(2);
+/// Invalidations that wait for the hook. The kernel also notices a changed modification time, so more are dropped.
+const INVALIDATIONS_MAX: usize = 16_384;
+/// The free inodes that `statfs` reports. There is no limit but space.
+const FREE_FILES: u64 = 1 << 31;
+
+/// What to mount, and how.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct MountOptions {
+    /// The directory that becomes the root, such as `/projects` or `/volumes/NAME`. Empty means `/`.
+    pub path: String,
+    /// Every change fails with `EROFS`.
+    pub read_only: bool,
+}
+
+/// A mounted file system. Clones share the mount, and any of its futures may be dropped.
+///
+/// Calls wait while no MDS or OSD is available. Changes of metadata are durable when their call returns; written data
+/// is durable after [`flush`](Self::flush), [`fsync`](Self::fsync) or [`close`](Self::close). Call
+/// [`unmount`](Self::unmount) at the end: dropping the last clone discards buffered data, like a crash.
+#[derive(Clone)]
+pub struct FileSystem {
+    pub(crate) mount: Arc<Mount>,
+    root: InodeId,
+}
+
+impl fmt::Debug for FileSystem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("FileSystem").field("root", &self.root).finish_non_exhaustive()
+    }
+}
+
+pub(crate) struct Mount {
+    pub backend: Arc<dyn Backend>,
+    is_read_only: bool,
+    invalidations: Arc<OnceLock<mpsc::SyncSender<InodeId>>>,
+    tables: Mutex<Tables>,
+}
+
+#[derive(Default)]
+pub(crate) struct Tables {
+    /// By the upper bits of their inode numbers.
+    volumes: BTreeMap<u64, Arc<Volume>>,
+    pub files: BTreeMap<Handle, Arc<OpenFile>>,
+    pub newest_handle: u64,
+    is_unmounted: bool,
+}
+
+pub(crate) struct OpenFile {
+    pub volume: Arc<Volume>,
+    pub id: InodeId,
+    pub source: Source,
+    pub flags: i32,
+    pub caller: Credentials,
+}
+
+impl Mount {
+    pub fn tables(&self) -> MutexGuard<'_, Tables> {
+        self.tables.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Mount {
+    fn drop(&mut self) {
+        for volume in self.tables().volumes.values() {
+            volume.fail(Errno::ENOTCONN, Error::closed("the file system is not mounted"));
+        }
+    }
+}
+
+/// The root directory of a subvolume.
+pub(crate) fn subvolume_root(id: u64) -> Result<InodeId> {
+    if id >> (u64::BITS - INO_BITS) == 0 { Ok(InodeId::live(id << INO_BITS | ROOT)) } else { Err(Errno::ERANGE) }
+}
+
+impl FileSystem {
+    /// Mounts a file system. Each volume in use gets a connection of its own. Waits until the volume has an active MDS.
+    ///
+    /// # Errors
+    /// `NotFound` if the file system or the path does not exist; `Denied` without a capability for the path's volume.
+    pub async fn mount(cluster: &Cluster, name: &str, options: MountOptions) -> client::Result<Self> {
+        let (backend, map) = ClusterBackend::open(cluster, name).await?;
+        let path = format!("/{}", options.path.trim_start_matches('/'));
+        let (volume, rest) = map.resolve(name, &path)?;
+        let subvolume = volume.subvolume.as_ref().map(|_| volume.id.0);
+        let mounted = Self::mount_on(backend, subvolume, MountOptions { path: rest.to_owned(), ..options }).await;
+        mounted.map_err(|error| error.context(format_args!("mount `{path}` of file system `{name}`")))
+    }
+
+    /// Mounts a path of one volume of any backend.
+    #[doc(hidden)]
+    pub async fn mount_on(
+        backend: Arc<dyn Backend>,
+        subvolume: Option<u64>,
+        options: MountOptions,
+    ) -> client::Result<Self> {
+        let (invalidations, tables) = (Arc::default(), Mutex::default());
+        let mount = Arc::new(Mount { backend, is_read_only: options.read_only, invalidations, tables });
+        let whole = Self { mount, root: subvolume.map_or(Ok(TOP), subvolume_root)? };
+        whole.volume(whole.root)?.await_session().await?;
+        let errno =
+            match whole.walk(whole.root, format!("/{}", options.path).as_bytes(), true, &Credentials::root()).await {
+                Ok(root) if root.kind == FileKind::Directory => return Ok(Self { root: root.id, ..whole }),
+                Ok(_) => Errno::ENOTDIR,
+                Err(errno) => errno,
+            };
+        whole.unmount().await?;
+        Err(errno.into())
+    }
+
+    /// Writes all buffered data and ends the sessions. Later calls fail with `ENOTCONN`.
+    pub async fn unmount(&self) -> Result<()> {
+        let volumes = {
+            let mut tables = self.mount.tables();
+            tables.is_unmounted = true;
+            tables.volumes.values().cloned().collect::<Vec<_>>()
+        };
+        futures::future::join_all(volumes.iter().map(Volume::close)).await.into_iter().collect()
+    }
+
+    /// The root directory of the mount.
+    pub fn root(&self) -> InodeId {
+        self.root
+    }
+
+    /// Sets the function that is called after the lease on a regular file is lost, so that a front end can drop the
+    /// file's pages from the kernel's cache. It runs on a thread of its own, and nothing waits for it. Only the first
+    /// call has an effect.
+    pub fn set_invalidator(&self, hook: impl Fn(InodeId) + Send + 'static) {
+        let (sender, receiver) = mpsc::sync_channel(INVALIDATIONS_MAX);
+        if self.mount.invalidations.set(sender).is_ok()
+            && let Err(error) =
+                thread::Builder::new().name("invalidate".into()).spawn(|| receiver.into_iter().for_each(hook))
+        {
+            tracing::error!(%error, "cannot start the thread that invalidates the kernel's cache");
+        }
+    }
+
+    /// Makes everything durable that was written through this mount.
+    pub async fn sync(&self) -> Result<()> {
+        let volumes: Vec<_> = self.mount.tables().volumes.values().cloned().collect();
+        futures::future::join_all(volumes.iter().map(Volume::sync_all)).await.into_iter().collect()
+    }
+
+    /// Reports the capacity of the inode's volume: its quota if it has one, and else the space of the data pool.
+    pub async fn statfs(&self, id: InodeId) -> Result<StatFs> {
+        let volume = self.volume(id)?;
+        let Outcome::Status(status) = volume.ask(0, Operation::Status).await?.outcome else { return Err(Errno::EIO) };
+        let (stored, available) = volume.attachment().await?.space().await.map_err(|error| Errno::from(&error))?;
+        let (total_bytes, free_bytes) = match status.quota_bytes {
+            0 => (stored.saturating_add(available), available),
+            quota => (quota, quota.saturating_sub(status.bytes).min(available)),
+        };
+        Ok(StatFs { total_bytes, free_bytes, files: status.files + FREE_FILES, free_files: FREE_FILES })
+    }
+
+    /// The client of the inode's volume. Its session starts with the first use, and anew after a refusal.
+    pub(crate) fn volume(&self, id: InodeId) -> Result<Arc<Volume>> {
+        let prefix = id.prefix();
+        if prefix != self.root.prefix() && self.root != TOP && self.root != SUBVOLUMES {
+            return Err(Errno::ESTALE);
+        }
+        let mut tables = self.mount.tables();
+        if tables.is_unmounted {
+            return Err(Errno::ENOTCONN);
+        }
+        if let Some(volume) = tables.volumes.get(&prefix).filter(|volume| volume.failure().is_none()) {
+            return Ok(Arc::clone(volume));
+        }
+        tables.volumes.retain(|_, volume| volume.failure().is_none());
+        let (backend, invalidations) = (&self.mount.backend, Arc::clone(&self.mount.invalidations));
+        let invalidate = move |number| {
+            let id = InodeId::live(id.sibling(number).ino);
+            if invalidations.get().is_some_and(|queue| queue.try_send(id).is_err()) {
+                tracing::debug!(?id, "dropped an invalidation of the kernel's cache");
+            }
+        };
+        let number = if prefix == 0 { backend.root_volume() } else { prefix };
+        let volume = Volume::start(Arc::clone(backend), number, Box::new(invalidate));
+        tables.volumes.insert(prefix, Arc::clone(&volume));
+        Ok(volume)
+    }
+
+    /// The volume of an inode that may be changed.
+    pub(crate) fn writable(&self, id: InodeId) -> Result<Arc<Volume>> {
+        if id.snapshot != InodeId::LIVE || id == SUBVOLUMES {
+            return Err(Errno::EROFS);
+        }
+        self.check_mounted_writable()?;
+        self.volume(id)
+    }
+
+    pub(crate) fn check_mounted_writable(&self) -> Result<()> {
+        if self.mount.is_read_only { Err(Errno::EROFS) } else { Ok(()) }
+    }
+
+    pub(crate) fn file(&self, handle: Handle) -> Result<Arc<OpenFile>> {
+        self.mount.tables().files.get(&handle).cloned().ok_or(Errno::EBADF)
+    }
+
+    pub(crate) async fn snapshots(&self, id: InodeId) -> Result<Vec<SnapshotInfo>> {
+        match self.volume(id)?.ask(0, Operation::ListSnapshots).await?.outcome {
+            Outcome::Snapshots(snapshots) => Ok(snapshots),
+            _ => Err(Errno::EIO),
+        }
+    }
+
+    /// Returns any inode, including `/volumes` and the `.snap` directories.
+    pub(crate) async fn inode(&self, id: InodeId) -> Result<Inode> {
+        // The times are always the current time, so that no kernel or NFS client keeps a listing.
+        let made_up = |mode, owner| {
+            let inode = Inode::new(FileKind::Directory, mode, owner, self.mount.backend.wall());
+            Inode { btime: Timestamp::default(), ..inode }
+        };
+        match id.snapshot {
+            _ if id == SUBVOLUMES => Ok(made_up(0o555, (0, 0))),
+            InodeId::SNAPSHOT_DIRECTORY => {
+                let Inode { mode, uid, gid, access_acl, .. } = self.volume(id)?.inode(0, id.number()).await?;
+                Ok(Inode { access_acl, ..made_up(mode, (uid, gid)) })
+            }
+            snapshot => self.volume(id)?.inode(snapshot, id.number()).await,
+        }
+    }
+}

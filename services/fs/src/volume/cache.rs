@@ -1,0 +1,302 @@
+//! What the client holds and caches for each inode, and how it returns leases.
+
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
+
+use mds_state::{
+    Errno, Ino, Inode,
+    protocol::{
+        Claim, ClientMessage, Context, Flush, InodeUpdate, Level, Operation, Outcome, Release, Reply, Request, Written,
+    },
+};
+
+use super::{Response, State, Volume};
+use crate::{Handle, Result, buffer::Buffer};
+
+/// Inodes that stay cached when the cache is trimmed, besides those in use.
+const NODES_KEPT: usize = 12_288;
+/// Inodes that are added between two trims.
+const NODES_SLACK: usize = 4096;
+/// Directory entries after which all cached entries are dropped.
+const ENTRIES_MAX: usize = 131_072;
+
+#[derive(Debug)]
+pub(super) struct Grant {
+    pub id: u64,
+    pub data_end: u64,
+    pub window: Range<u64>,
+    pub context: Arc<Context>,
+}
+
+#[derive(Debug)]
+pub(super) struct Open {
+    pub is_writable: bool,
+    /// Buffered data or locks were lost with a session, so every later call fails.
+    pub is_lost: bool,
+    /// A failed write that the handle has not reported yet.
+    pub error: Option<Errno>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Node {
+    pub level: Level,
+    serial: u64,
+    /// The inode as the MDS last reported it. Cached only under a shared lease, as are `entries`.
+    inode: Option<Inode>,
+    /// Zero stands for a name that does not exist.
+    pub entries: BTreeMap<Vec<u8>, Ino>,
+    pub grant: Option<Grant>,
+    /// This client's writes that `inode` does not reflect.
+    pub written: Option<Written>,
+    pub buffer: Buffer,
+    pub flushes_started: u64,
+    pub flushes_finished: u64,
+    /// Another flush follows the one in flight.
+    pub is_flush_wanted: bool,
+    /// The number of [`Lease`] values.
+    users: u32,
+    /// The level to which the lease is lowered once it has no users and no buffered data.
+    pub lowering_to: Option<Level>,
+    pub opens: BTreeMap<Handle, Open>,
+    /// The lock owners, for `fcntl` and for `flock`, that may hold locks, with the handle that each used last.
+    pub lock_owners: BTreeMap<(u64, bool), Handle>,
+    /// The kernel may have cached the file's data.
+    pub was_opened: bool,
+    last_use: u64,
+}
+
+impl Node {
+    /// The inode with this client's own writes.
+    pub fn view(&self) -> Option<Inode> {
+        let mut inode = self.inode.clone()?;
+        if let Some(written) = self.written {
+            written.apply(&mut inode);
+        }
+        Some(inode)
+    }
+
+    pub fn flush_report(&self) -> Option<Flush> {
+        self.grant.as_ref().map(|grant| Flush { grant: grant.id, written: self.written })
+    }
+
+    fn is_idle(&self) -> bool {
+        self.users == 0 && self.opens.is_empty() && self.grant.is_none()
+    }
+
+    fn forget_metadata(&mut self) {
+        self.inode = None;
+        self.entries.clear();
+        if self.grant.is_none() {
+            self.written = None;
+        }
+    }
+}
+
+/// Keeps a lease from being returned. Dropping it takes the volume's lock.
+pub(crate) struct Lease {
+    volume: Arc<Volume>,
+    ino: Ino,
+    pub(super) generation: u64,
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        let mut state = self.volume.lock();
+        if state.generation == self.generation
+            && let Some(node) = state.nodes.get_mut(&self.ino)
+        {
+            node.users -= 1;
+            self.volume.advance(&mut state, self.ino);
+        }
+    }
+}
+
+impl State {
+    pub(super) fn cached(&mut self, ino: Ino) -> Option<Inode> {
+        let node = self.nodes.get_mut(&ino)?;
+        self.uses += 1;
+        node.last_use = self.uses;
+        node.view()
+    }
+
+    pub(super) fn writers(&self) -> Vec<Ino> {
+        self.nodes.iter().filter(|(_, node)| node.grant.is_some()).map(|(&ino, _)| ino).collect()
+    }
+
+    /// Takes in an inode from a reply, and returns it with this client's own writes.
+    fn update(&mut self, InodeUpdate { ino, inode, lease, is_writer }: InodeUpdate) -> Option<Inode> {
+        if let Some(serial) = lease {
+            let node = self.nodes.entry(ino).or_default();
+            (node.level, node.serial) = (Level::Shared, serial);
+        }
+        let Some(node) = self.nodes.get_mut(&ino).filter(|node| node.level == Level::Shared) else {
+            return (!is_writer).then_some(inode);
+        };
+        if !is_writer {
+            node.written = None;
+        }
+        // The MDS had not received the end of the write grant, and what was written under it is no longer known here.
+        let is_outdated = is_writer && node.grant.is_none() && node.written.is_none();
+        node.inode = (!is_outdated).then_some(inode);
+        self.cached(ino)
+    }
+}
+
+impl Volume {
+    pub(super) fn hold(self: &Arc<Self>, state: &mut State, ino: Ino) -> Lease {
+        state.nodes.entry(ino).or_default().users += 1;
+        Lease { volume: Arc::clone(self), ino, generation: state.generation }
+    }
+
+    /// Applies a reply to the cache. Replies and recalls are applied in the order of their arrival.
+    pub(super) fn absorb(self: &Arc<Self>, state: &mut State, request: &Request, reply: Reply) -> Result<Response> {
+        let Reply { barrier, result, inodes, entries, write, .. } = reply;
+        state.barrier = state.barrier.max(barrier);
+        let outcome = result?;
+        if request.snapshot != 0 {
+            let inodes = inodes.into_iter().map(|update| (update.ino, update.inode)).collect();
+            return Ok(Response { outcome, inodes, lease: None });
+        }
+        if let Some(write) = write {
+            let node = state.nodes.entry(write.ino).or_default();
+            let context = Arc::new(write.context);
+            node.grant = Some(Grant { id: write.grant, data_end: write.data_end, window: write.window, context });
+            node.written = None;
+        }
+        let leased = match (&request.operation, &outcome) {
+            (Operation::Acquire { .. } | Operation::Create { open: true, .. }, &Outcome::Done(ino)) => Some(ino),
+            _ => None,
+        };
+        let leased = leased.filter(|&ino| inodes.iter().any(|update| update.ino == ino && update.lease.is_some()));
+        let lease = leased.map(|ino| self.hold(state, ino));
+        let mut views = Vec::new();
+        for update in inodes {
+            let (ino, is_unlinked) = (update.ino, update.inode.nlink == 0);
+            views.extend(state.update(update).map(|inode| (ino, inode)));
+            if is_unlinked && state.nodes.get(&ino).is_some_and(|node| node.opens.is_empty()) {
+                self.give_up(state, ino, Level::Pin);
+            }
+        }
+        for (name, ino) in entries {
+            if let Some(node) = state.nodes.get_mut(&name.directory).filter(|node| node.level == Level::Shared) {
+                node.entries.insert(name.name, ino);
+                state.entries_added += 1;
+            }
+        }
+        self.trim(state);
+        Ok(Response { outcome, inodes: views, lease })
+    }
+
+    pub(super) fn recall(self: &Arc<Self>, state: &mut State, ino: Ino, serial: u64, keep: Level) {
+        if state.nodes.contains_key(&ino) {
+            self.give_up(state, ino, keep);
+        } else {
+            state.send(&ClientMessage::Release(vec![Release { ino, serial, level: Level::None, flush: None }]));
+        }
+    }
+
+    /// Ends the write grant and lowers the lease to `keep`, as soon as the inode's I/O has finished.
+    pub(super) fn give_up(self: &Arc<Self>, state: &mut State, ino: Ino, keep: Level) {
+        if let Some(node) = state.nodes.get_mut(&ino) {
+            node.lowering_to = Some(node.lowering_to.map_or(keep, |earlier| earlier.min(keep)));
+            self.advance(state, ino);
+        }
+    }
+
+    /// Returns what a closed handle no longer needs.
+    pub(super) fn relax(self: &Arc<Self>, state: &mut State, ino: Ino) {
+        let Some(node) = state.nodes.get(&ino) else { return };
+        if node.opens.is_empty() && node.inode.as_ref().is_none_or(|inode| inode.nlink == 0) {
+            self.give_up(state, ino, Level::Pin);
+        } else if node.grant.is_some() && !node.opens.values().any(|open| open.is_writable) {
+            self.give_up(state, ino, Level::Shared);
+        }
+    }
+
+    /// Takes the next step of lowering a lease.
+    fn advance(self: &Arc<Self>, state: &mut State, ino: Ino) {
+        let Some(node) = state.nodes.get_mut(&ino) else { return };
+        let Some(keep) = node.lowering_to else { return };
+        if node.buffer.bytes() > 0 || node.users > 0 {
+            return self.start_flush(state, ino);
+        }
+        let flush = node.flush_report();
+        let level = node.level.min(keep);
+        let level = if level == Level::Pin && node.opens.is_empty() { Level::None } else { level };
+        (node.grant, node.lowering_to) = (None, None);
+        if level < Level::Shared {
+            self.lose_shared(ino, node);
+        }
+        node.level = level;
+        let release = Release { ino, serial: node.serial, level, flush };
+        if level == Level::None && node.is_idle() {
+            state.nodes.remove(&ino);
+        }
+        state.send(&ClientMessage::Release(vec![release]));
+    }
+
+    fn lose_shared(&self, ino: Ino, node: &mut Node) {
+        let is_deleted = node.opens.is_empty() && node.inode.as_ref().is_some_and(|inode| inode.nlink == 0);
+        if node.level == Level::Shared && node.was_opened && !is_deleted {
+            (self.invalidate)(ino);
+        }
+        node.forget_metadata();
+    }
+
+    /// Keeps the cache within its limits.
+    fn trim(&self, state: &mut State) {
+        if state.entries_added > ENTRIES_MAX {
+            state.entries_added = 0;
+            state.nodes.values_mut().for_each(|node| node.entries.clear());
+        }
+        if state.nodes.len() < state.trim_at.max(NODES_KEPT + NODES_SLACK) {
+            return;
+        }
+        let idle = state.nodes.iter().filter(|(_, node)| node.is_idle());
+        let mut idle: Vec<_> = idle.map(|(&ino, node)| (node.last_use, ino)).collect();
+        idle.sort_unstable();
+        idle.truncate(idle.len().saturating_sub(NODES_KEPT));
+        let mut releases = Vec::new();
+        for (ino, mut node) in idle.into_iter().filter_map(|(_, ino)| state.nodes.remove_entry(&ino)) {
+            self.lose_shared(ino, &mut node);
+            releases.push(Release { ino, serial: node.serial, level: Level::None, flush: None });
+        }
+        state.trim_at = state.nodes.len() + NODES_SLACK;
+        state.send(&ClientMessage::Release(releases));
+    }
+
+    /// Prepares a reconnect, after which lost replies may have made any cached metadata stale. Returns the leases that
+    /// open files and running I/O still need.
+    pub(super) fn drop_cache(&self, state: &mut State) -> Vec<Claim> {
+        state.nodes.retain(|&ino, node| {
+            if node.is_idle() {
+                self.lose_shared(ino, node);
+            }
+            node.forget_metadata();
+            node.serial = 0;
+            !node.is_idle()
+        });
+        let claim = |(&ino, node): (&Ino, &Node)| Claim {
+            ino,
+            level: node.level,
+            grant: node.grant.as_ref().map(|grant| grant.id),
+        };
+        state.nodes.iter().map(claim).collect()
+    }
+
+    /// Drops the leases of a lost session. A handle survives unless data or a lock that it may rely on is lost.
+    pub(super) fn lose_leases(&self, state: &mut State) {
+        let had_locks = state.nodes.values().any(|node| !node.lock_owners.is_empty());
+        state.failed_flushes += u64::from(state.buffered_bytes > 0);
+        state.buffered_bytes = 0;
+        state.nodes.retain(|&ino, node| {
+            self.lose_shared(ino, node);
+            let (had_grant, was_locked) = (node.grant.is_some(), !node.lock_owners.is_empty());
+            let mut opens = std::mem::take(&mut node.opens);
+            for open in opens.values_mut() {
+                open.is_lost |= was_locked || (open.is_writable && (had_grant || had_locks));
+            }
+            *node = Node { opens, was_opened: true, ..Node::default() };
+            !node.opens.is_empty()
+        });
+    }
+}

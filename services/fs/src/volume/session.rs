@@ -1,0 +1,217 @@
+//! The session with the volume's MDS: connecting, reclaiming, renewing, and starting over after an eviction.
+
+use std::{mem, sync::Arc, time::Duration};
+
+use futures::StreamExt;
+use mds_state::{
+    Errno,
+    protocol::{ClientMessage, Hello, Level, ServerMessage},
+};
+use tokio::time::{Instant, sleep_until, timeout};
+use types::{Error, ErrorKind, Time};
+
+use super::{State, Volume};
+use crate::{
+    Result,
+    backend::{Attachment, Connection},
+};
+
+/// The first and the longest pause between attempts to connect.
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_millis(320);
+const TICK: Duration = Duration::from_millis(100);
+/// Renewals per session timeout.
+const RENEWALS: u32 = 10;
+/// How long written data stays in the buffer at most, while the OSDs keep up.
+const FLUSH_INTERVAL: Duration = Duration::from_secs(2);
+/// How long the MDS may take to confirm the end of a session. It ends the session at its timeout anyway.
+const GOODBYE_TIMEOUT: Duration = Duration::from_secs(5);
+
+fn is_final(error: &Error) -> bool {
+    matches!(error.kind, ErrorKind::NotFound | ErrorKind::Denied | ErrorKind::Invalid)
+}
+
+impl Volume {
+    pub(super) async fn keep_session(self: Arc<Self>) {
+        let (mut attempt, mut pause) = (0, PAUSE_MIN);
+        loop {
+            attempt += 1;
+            let generation = self.lock().generation;
+            let is_over = |state: &mut State| (state.generation != generation).then_some(());
+            if self.lock().failure.is_some() {
+                return;
+            }
+            let connected = tokio::select! {
+                biased;
+                () = self.until(is_over) => continue,
+                connected = self.connect(generation) => connected,
+            };
+            match connected {
+                Ok((attachment, connection)) => {
+                    if self.converse(generation, attempt, attachment.client(), connection).await {
+                        pause = PAUSE_MIN;
+                    }
+                }
+                Err(error) if is_final(&error) => {
+                    self.fail(if error.kind == ErrorKind::NotFound { Errno::ESTALE } else { Errno::EACCES }, error);
+                }
+                Err(error) => tracing::debug!(volume = self.id, %error, "cannot connect to the MDS"),
+            }
+            sleep_until(Instant::now() + pause).await;
+            pause = PAUSE_MAX.min(pause * 2);
+        }
+    }
+
+    async fn connect(&self, generation: u64) -> types::Result<(Arc<dyn Attachment>, Connection)> {
+        let known = self.lock().attachment.clone();
+        let attachment = match known {
+            Some(attachment) => attachment,
+            None => self.backend.attach(self.id).await?,
+        };
+        {
+            let mut state = self.lock();
+            if state.generation == generation {
+                state.attachment = Some(Arc::clone(&attachment));
+            }
+        }
+        let connection = attachment.connect().await?;
+        Ok((attachment, connection))
+    }
+
+    /// Uses one connection until it ends. Returns whether the MDS accepted it.
+    async fn converse(self: &Arc<Self>, generation: u64, attempt: u64, client: u64, connection: Connection) -> bool {
+        let Connection { sender, mut receiver } = connection;
+        {
+            let mut state = self.lock();
+            if state.generation != generation {
+                return false;
+            }
+            let claims = self.drop_cache(&mut state);
+            sender(&ClientMessage::Hello(Hello { volume: self.id, client, session: state.session, attempt, claims }));
+            state.sender = Some(Arc::clone(&sender));
+        }
+        let messages = async {
+            while let Some(message) = receiver.next().await {
+                self.receive(generation, message);
+            }
+        };
+        tokio::select! {
+            biased;
+            () = self.until(|state| (state.generation != generation).then_some(())) => {}
+            () = messages => {}
+        }
+        let (was_welcomed, is_over) = {
+            let mut state = self.lock();
+            (mem::take(&mut state.is_welcomed), state.generation != generation)
+        };
+        if is_over {
+            // This client no longer uses the session's leases, so other clients need not wait for its timeout.
+            sender(&ClientMessage::Goodbye);
+            if timeout(GOODBYE_TIMEOUT, async { while receiver.next().await.is_some() {} }).await.is_err() {
+                tracing::debug!(volume = self.id, "the MDS did not confirm the end of the session");
+            }
+        }
+        self.lock().sender = None;
+        self.changed.notify_waiters();
+        was_welcomed
+    }
+
+    fn receive(self: &Arc<Self>, generation: u64, message: ServerMessage) {
+        let mut state = self.lock();
+        if state.generation != generation {
+            return;
+        }
+        match message {
+            ServerMessage::Welcome { session, timeout_ms, may_write } => {
+                (state.session, state.may_write, state.is_welcomed) = (Some(session), may_write, true);
+                state.timeout = Duration::from_millis(timeout_ms);
+                state.send(&ClientMessage::Renew(self.backend.now().as_nanoseconds()));
+                state.pending.values().for_each(|pending| state.send(&ClientMessage::Request(pending.request.clone())));
+            }
+            ServerMessage::Renewed(sent) => {
+                // The margin covers the difference between the rates of the two clocks.
+                let until = Time::from_nanoseconds(sent) + (state.timeout - state.timeout / 8);
+                state.valid_until = state.valid_until.max(Some(until));
+                self.changed.notify_waiters();
+            }
+            ServerMessage::Reply(reply) => {
+                let is_awaited =
+                    state.pending.get(&reply.slot).is_some_and(|sent| sent.request.sequence == reply.sequence);
+                if let Some(pending) = is_awaited.then(|| state.pending.remove(&reply.slot)).flatten() {
+                    let response = self.absorb(&mut state, &pending.request, *reply);
+                    // If the caller is gone, the response's lease is dropped here, which takes the lock.
+                    drop(state);
+                    drop(pending.reply.send(response));
+                }
+            }
+            ServerMessage::Recall { ino, serial, keep } => self.recall(&mut state, ino, serial, keep),
+            ServerMessage::Ended => {
+                tracing::warn!(volume = self.id, "the MDS has evicted this client; starting a new session");
+                self.lose_session(&mut state);
+            }
+            ServerMessage::Denied(cause) => {
+                drop(state);
+                self.fail(Errno::EACCES, Error::denied(cause));
+            }
+        }
+    }
+
+    /// Gives up everything that belongs to the session. The next session gets a new client id.
+    pub(super) fn lose_session(&self, state: &mut State) {
+        state.generation += 1;
+        (state.attachment, state.session, state.valid_until) = (None, None, None);
+        state.pending.clear();
+        self.lose_leases(state);
+        self.changed.notify_waiters();
+    }
+
+    /// Makes every current and later call fail.
+    pub fn fail(&self, errno: Errno, cause: Error) {
+        let mut state = self.lock();
+        if state.failure.is_none() {
+            state.failure = Some((errno, cause));
+            self.lose_session(&mut state);
+        }
+    }
+
+    /// Writes all buffered data and ends the session.
+    pub async fn close(self: &Arc<Self>) -> Result<()> {
+        let failed_flushes = self.lock().failed_flushes;
+        let result = self
+            .until(|state| {
+                for ino in state.writers() {
+                    self.give_up(state, ino, Level::Shared);
+                }
+                let result = if state.failed_flushes == failed_flushes { Ok(()) } else { Err(Errno::EIO) };
+                state.writers().is_empty().then_some(result)
+            })
+            .await;
+        let is_connected = |state: &mut State| (state.sender.is_some() || state.session.is_none()).then_some(());
+        if timeout(GOODBYE_TIMEOUT, self.until(is_connected)).await.is_err() {
+            tracing::warn!(volume = self.id, "no MDS is reachable; the session will end at its timeout");
+        }
+        self.fail(Errno::ENOTCONN, Error::closed("the file system is not mounted"));
+        self.until(|state| state.sender.is_none().then_some(())).await;
+        result
+    }
+
+    pub(super) async fn tick(self: Arc<Self>) {
+        let (mut renewed, mut flushed) = (self.backend.now(), self.backend.now());
+        loop {
+            sleep_until(Instant::now() + TICK).await;
+            let (now, mut state) = (self.backend.now(), self.lock());
+            if state.failure.is_some() {
+                return;
+            }
+            if state.is_welcomed && now.since(renewed) >= state.timeout / RENEWALS {
+                renewed = now;
+                state.send(&ClientMessage::Renew(now.as_nanoseconds()));
+            }
+            if now.since(flushed) >= FLUSH_INTERVAL {
+                flushed = now;
+                self.flush_all(&mut state);
+            }
+            self.changed.notify_waiters();
+        }
+    }
+}
