@@ -1,7 +1,8 @@
 //! An open index: gets, batches and scans, and how they find their leaf.
 
 use client::classes::index::{
-    Advice, Batch, FIRST_LEAF, LeafId, LeafRead, LeafWrite, Reply, RootRead, RootWrite, Route, Settings, check_key,
+    Advice, Batch, ExtendedRead, ExtendedWrite, FIRST_LEAF, LeafId, LeafRead, LeafWrite, Reply, RootRead, RootWrite,
+    Route, Settings, check_key,
 };
 use types::{Error, ErrorKind, Result, limits};
 
@@ -13,12 +14,12 @@ use crate::{
 };
 
 /// Bytes after which a page of a scan visits no further leaf.
-const PAGE_BYTES: usize = 1 << 20;
+pub(crate) const PAGE_BYTES: usize = 1 << 20;
 
 /// An open index. Concurrent tasks may share one handle, and any of its futures may be dropped at any point.
 #[derive(Debug)]
 pub struct Index<T> {
-    objects: Objects<T>,
+    pub(crate) objects: Objects<T>,
     settings: Settings,
     routes: RouteCache,
 }
@@ -44,12 +45,14 @@ pub struct Page {
     pub next: Option<Vec<u8>>,
 }
 
-enum Access<'a> {
+pub(crate) enum Access<'a> {
     Read(&'a LeafRead),
     Write(&'a LeafWrite),
+    Search(&'a ExtendedRead),
+    Update(&'a ExtendedWrite),
 }
 
-enum Located {
+pub(crate) enum Located {
     /// The leaf that owns the key replied.
     Reply(LeafId, Reply),
     /// The key's leaf is frozen, and the root still had this route afterwards, so the range was empty then.
@@ -167,7 +170,7 @@ impl<T: Transport> Index<T> {
     }
 
     /// Makes the structural change that a batch has caused. The batch is durable, so a failure is only logged.
-    async fn follow(&self, advice: Advice, leaf: LeafId, key: &[u8]) {
+    pub(crate) async fn follow(&self, advice: Advice, leaf: LeafId, key: &[u8]) {
         let result = match advice {
             Advice::None => return,
             Advice::Split => self.objects.split(leaf, Some(key)).await,
@@ -181,7 +184,7 @@ impl<T: Transport> Index<T> {
     }
 
     /// Sends a request to the leaf that owns `key`.
-    async fn locate(&self, key: &[u8], access: Access<'_>) -> Result<Located> {
+    pub(crate) async fn locate(&self, key: &[u8], access: Access<'_>) -> Result<Located> {
         let mut leaf = match self.routes.find(key) {
             Some(leaf) => leaf,
             None => self.look_up(key).await?.leaf,
@@ -190,6 +193,8 @@ impl<T: Transport> Index<T> {
             let reply = match access {
                 Access::Read(request) => self.objects.read_leaf(leaf, request).await?,
                 Access::Write(request) => self.objects.write_leaf(leaf, request).await?,
+                Access::Search(request) => self.objects.search_leaf(leaf, request).await?,
+                Access::Update(request) => self.objects.update_leaf(leaf, request).await?,
             };
             let redirect = match reply {
                 None | Some(Reply::Moved(_) | Reply::Frozen) => reply,

@@ -10,13 +10,16 @@
 //! 3. Cached routes affect only the number of operations, never a result.
 
 mod cluster;
+mod extended;
 mod handle;
 mod objects;
 mod routes;
 mod structure;
 
 pub use client::classes::index::{
-    BATCH_BYTES_MAX, BATCH_ITEMS_MAX, Batch, Condition, Grouping, KEY_BYTES_MAX, Settings, VALUE_BYTES_MAX,
+    BATCH_BYTES_MAX, BATCH_ITEMS_MAX, Batch, Condition, Counters, Expectation, Filter, Grouping, KEY_BYTES_MAX, LeafId,
+    Settings, Update, VALUE_BYTES_MAX, common_prefix,
 };
+pub use extended::{ExtendedIndex, Updated};
 pub use handle::{Index, Outcome, Page};
 pub use objects::{NAME_BYTES_MAX, Request, Transport};

@@ -32,6 +32,8 @@ pub(crate) struct Objects<T> {
     transport: T,
     pub name: String,
     pub instance: u64,
+    /// Whether leaves have counters, which must outlive them.
+    pub is_extended: bool,
 }
 
 impl<T: Transport> Objects<T> {
@@ -42,16 +44,16 @@ impl<T: Transport> Objects<T> {
                 "invalid index name of {length} bytes: expected 1 to {NAME_BYTES_MAX}"
             )));
         }
-        Ok(Self { transport, name: name.to_owned(), instance })
+        Ok(Self { transport, name: name.to_owned(), instance, is_extended: false })
     }
 
     pub async fn read_root(&self, request: &RootRead) -> Result<Reply> {
-        self.call(format!("{}.root", self.name), "root_read", encode(request), false).await
+        self.call(self.root_name(), "root_read", encode(request), false).await
     }
 
     pub async fn write_root(&self, request: RootWrite) -> Result<Reply> {
         let use_reserve = !matches!(request, RootWrite::Create(_) | RootWrite::Allocate { .. });
-        self.call(format!("{}.root", self.name), "root_write", encode(&(self.instance, request)), use_reserve).await
+        self.call(self.root_name(), "root_write", encode(&(self.instance, request)), use_reserve).await
     }
 
     /// Returns `None` if the leaf does not exist.
@@ -78,13 +80,33 @@ impl<T: Transport> Objects<T> {
         }
     }
 
+    pub fn root_name(&self) -> String {
+        format!("{}.root", self.name)
+    }
+
     pub fn leaf_name(&self, leaf: LeafId) -> String {
         format!("{}.{:016x}.{leaf:x}", self.name, self.instance)
     }
 
-    async fn call(&self, object: String, method: &'static str, input: Bytes, use_reserve: bool) -> Result<Reply> {
-        let output = self.transport.call(Request { object, method, input, use_reserve }).await;
-        output.and_then(|output| decode(&output)).map_err(|error| error.context(format_args!("index `{}`", self.name)))
+    pub async fn call(&self, object: String, method: &'static str, input: Bytes, use_reserve: bool) -> Result<Reply> {
+        decode(&self.call_raw(object, method, input, use_reserve).await?).map_err(|error| self.in_context(error))
+    }
+
+    pub async fn call_raw(
+        &self,
+        object: String,
+        method: &'static str,
+        input: Bytes,
+        use_reserve: bool,
+    ) -> Result<Bytes> {
+        self.transport
+            .call(Request { object, method, input, use_reserve })
+            .await
+            .map_err(|error| self.in_context(error))
+    }
+
+    fn in_context(&self, error: Error) -> Error {
+        error.context(format_args!("index `{}`", self.name))
     }
 }
 

@@ -52,7 +52,11 @@ impl<T: Transport> Objects<T> {
                     self.write_leaf(leaf, &LeafWrite::Finish(right)).await?;
                 }
                 (State::Frozen, Some(high)) => {
-                    self.write_root(RootWrite::Unlink { leaf, high: high.clone() }).await?;
+                    if self.is_extended {
+                        self.retire(leaf, high.clone()).await?;
+                    } else {
+                        self.write_root(RootWrite::Unlink { leaf, high: high.clone() }).await?;
+                    }
                     return self.collect(leaf).await.map(|()| None);
                 }
                 (State::Linked { .. } | State::Frozen, None) => {
@@ -157,7 +161,7 @@ impl<T: Transport> Objects<T> {
         self.write_root(RootWrite::ForgetGarbage(leaf)).await.map(drop)
     }
 
-    async fn inventory(&self, after: Vec<u8>) -> Result<Inventory> {
+    pub async fn inventory(&self, after: Vec<u8>) -> Result<Inventory> {
         match self.read_root(&RootRead::Inventory { instance: self.instance, after }).await? {
             Reply::Inventory(page) => Ok(page),
             _ => Err(unexpected_reply()),

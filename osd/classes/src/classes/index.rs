@@ -3,6 +3,7 @@
 //! Each method takes one request enum and returns a [`Reply`]. Requests, replies and stored records are a format byte
 //! followed by postcard, so the order of fields and variants is part of the format.
 
+mod extended;
 mod format;
 mod leaf;
 mod messages;
@@ -10,6 +11,9 @@ mod root;
 mod split;
 
 use bytes::Bytes;
+pub use extended::{
+    Counters, Expectation, ExtendedRead, ExtendedWrite, Extras, Filter, GROUP_MAX, Update, common_prefix,
+};
 pub use format::{
     BATCH_BYTES_MAX, BATCH_ITEMS_MAX, FORMAT, Grouping, Header, KEY_BYTES_MAX, Leaf, LeafId, Root, Route, Settings,
     Spare, Split, State, Usage, VALUE_BYTES_MAX, check_key, decode, encode,
@@ -40,6 +44,8 @@ impl ObjectClass for Index {
                 Method::write("leaf_write"),
                 Method::read("root_read"),
                 Method::write("root_write"),
+                Method::read("extended_read"),
+                Method::write("extended_write"),
             ]
         }
     }
@@ -50,6 +56,8 @@ impl ObjectClass for Index {
             "leaf_write" => leaf::write(call, decode(input)?)?,
             "root_read" => root::read(call, decode(input)?)?,
             "root_write" => root::write(call, decode(input)?)?,
+            "extended_read" => return extended::read(call, decode(input)?),
+            "extended_write" => extended::write(call, decode(input)?)?,
             _ => return Err(unknown_method(self, method)),
         };
         Ok(encode(&reply))

@@ -20,6 +20,8 @@
 //! 2. A closed shard has no entries and no uploads and gets none.
 //! 3. `Shard.objects` and `Shard.bytes` count the entries.
 
+mod conversion;
+
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
 use bytes::Bytes;
@@ -27,6 +29,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use types::{Error, OmapPage, Result};
 
 use crate::{Call, Method, ObjectClass, unknown_method};
+pub use conversion::{CHANGED_PREFIX, CONVERT, Conversion, FROZEN};
 
 /// The name by which the class is called.
 pub const CLASS: &str = "s3_index";
@@ -428,14 +431,17 @@ impl ObjectClass for S3Index {
     }
 
     fn methods(&self) -> &'static [Method] {
-        const METHODS: &[Method] = &[Method::write(CHANGE), Method::read(LIST)];
+        const METHODS: &[Method] = &[Method::write(CHANGE), Method::read(LIST), Method::write(CONVERT)];
         METHODS
     }
 
     fn call(&self, method: &str, call: &mut Call<'_, '_>, input: &[u8]) -> Result<Bytes> {
         match method {
             CHANGE => {
-                let (outcomes, effects) = change(call, decode(input)?)?;
+                let requested = decode(input)?;
+                let marks = conversion::marks(call, &requested)?;
+                let (outcomes, mut effects) = change(call, requested)?;
+                effects.set.extend(marks);
                 if !effects.set.is_empty() {
                     call.omap_set(effects.set)?;
                 }
@@ -444,6 +450,7 @@ impl ObjectClass for S3Index {
                 }
                 Ok(encode(&outcomes))
             }
+            CONVERT => Ok(encode(&conversion::convert(call, decode(input)?)?)),
             LIST => {
                 let mut classes = StorageClasses::new();
                 let page = encode(&list(call, &decode(input)?, &mut classes)?);

@@ -4,6 +4,7 @@
 
 mod behavior;
 mod cluster;
+mod extended;
 mod formats;
 mod memory;
 mod model;

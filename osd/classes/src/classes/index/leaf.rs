@@ -6,6 +6,7 @@ use bytes::Bytes;
 use types::{Error, ErrorCode, OmapPage, Result, limits};
 
 use super::{
+    extended,
     format::{
         DIRTY, ENTRY, Header, KEY_BYTES_MAX, Leaf, State, TOKEN, Usage, check_key, check_size, decode_stored, encode,
         load_header, prefixed, token_record,
@@ -68,7 +69,9 @@ pub(super) fn write(call: &mut Call<'_, '_>, request: LeafWrite) -> Result<Reply
     }
     let leaf = load(call)?;
     match (request, &leaf.state) {
-        (LeafWrite::Apply(batch), _) => apply(call, leaf, &batch),
+        (LeafWrite::Apply(batch), _) => apply(call, leaf, &batch, Usage::default()),
+        (LeafWrite::Begin { .. } | LeafWrite::Freeze, _) if extended::is_sealed(call)? => Ok(Reply::Refused),
+        (LeafWrite::Freeze, _) if extended::has_messages(call)? => Ok(Reply::Refused),
         (LeafWrite::Begin { target, epoch, hint }, _) => split::begin(call, leaf, target, epoch, hint.as_deref()),
         (LeafWrite::Fence(epoch), _) if epoch == leaf.epoch => save(call, Leaf { epoch: epoch + 1, ..leaf }),
         (LeafWrite::Import(transfer), State::Hidden(_)) => split::import(call, leaf, transfer),
@@ -88,7 +91,7 @@ pub(super) fn write(call: &mut Call<'_, '_>, request: LeafWrite) -> Result<Reply
     }
 }
 
-fn load(call: &Call<'_, '_>) -> Result<Leaf> {
+pub(super) fn load(call: &Call<'_, '_>) -> Result<Leaf> {
     match load_header(call)? {
         Header::Leaf(leaf) => Ok(leaf),
         Header::Root(_) => Err(Error::invalid("invalid object: expected a leaf of an index, found a root")),
@@ -103,7 +106,7 @@ pub(super) fn save(call: &mut Call<'_, '_>, leaf: Leaf) -> Result<Reply> {
 /// The reply for a key that the leaf does not serve.
 ///
 /// A hidden leaf serves reads: no route or link leads to it before its split has committed.
-fn redirect(leaf: &Leaf, key: &[u8]) -> Result<Option<Reply>> {
+pub(super) fn redirect(leaf: &Leaf, key: &[u8]) -> Result<Option<Reply>> {
     Ok(match leaf.state {
         State::Hidden(_) if leaf.version == 0 => return Err(Error::damaged("a route leads to an unused index leaf")),
         State::Linked { right, .. } if is_above(leaf, key) => Some(Reply::Moved(Some(right))),
@@ -161,7 +164,8 @@ pub(super) fn store(call: &mut Call<'_, '_>, records: Records) -> Result<()> {
     if set.is_empty() { Ok(()) } else { call.omap_set(set) }
 }
 
-fn apply(call: &mut Call<'_, '_>, mut leaf: Leaf, batch: &Batch) -> Result<Reply> {
+/// A group may grow to twice the leaf's limits, or to `group_max` if that is more.
+pub(super) fn apply(call: &mut Call<'_, '_>, mut leaf: Leaf, batch: &Batch, group_max: Usage) -> Result<Reply> {
     let (lowest, highest) = batch.check()?;
     if let Some(reply) = redirect(&leaf, lowest)? {
         return Ok(reply);
@@ -199,7 +203,8 @@ fn apply(call: &mut Call<'_, '_>, mut leaf: Leaf, batch: &Batch) -> Result<Reply
         if leaf.state == State::Live && !split::has_two_groups(call, &leaf)? {
             let first = page_from(call, &[ENTRY], &[ENTRY], 1)?.entries;
             let group = first.first().map(|(record, _)| leaf.settings.grouping.start(&record[1..]));
-            if batch.changes.iter().any(|(key, _)| Some(leaf.settings.grouping.start(key)) == group) {
+            let is_full = before.keys >= group_max.keys || before.bytes >= group_max.bytes;
+            if is_full && batch.changes.iter().any(|(key, _)| Some(leaf.settings.grouping.start(key)) == group) {
                 let message = format!(
                     "a group of index keys that must stay together is full: it has {} keys and {} bytes",
                     before.keys, before.bytes

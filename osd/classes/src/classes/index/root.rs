@@ -6,6 +6,7 @@ use types::{Error, Result, limits};
 
 use super::{
     FIRST_LEAF,
+    extended::EXTRAS,
     format::{Header, LeafId, Root, Route, Spare, decode_stored, encode, load_header, prefixed},
     messages::{Inventory, Reply, RootRead, RootWrite},
 };
@@ -36,6 +37,7 @@ pub(super) fn read(call: &Call<'_, '_>, request: RootRead) -> Result<Reply> {
                     Some(&ROUTE) => inventory.routed.push(decode_stored::<Route>(value)?.leaf),
                     Some(&SPARE) => inventory.spares.push(decode_stored(value)?),
                     Some(&GARBAGE) => inventory.garbage.push(decode_stored(value)?),
+                    Some(&EXTRAS) => {}
                     _ => return Err(Error::damaged("the root of an index has a record of an unknown kind")),
                 }
             }
@@ -69,7 +71,7 @@ pub(super) fn write(call: &mut Call<'_, '_>, (instance, request): (u64, RootWrit
             return Ok(Reply::Allocated(leaf));
         }
         RootWrite::Publish { right, at, high } => publish(call, right, at, high)?,
-        RootWrite::Unlink { leaf, high } => unlink(call, leaf, &high)?,
+        RootWrite::Unlink { leaf, high } => drop(unlink(call, leaf, &high)?),
         RootWrite::ForgetSpare(leaf) => call.omap_remove(vec![id_record(SPARE, leaf)])?,
         RootWrite::ForgetGarbage(leaf) => call.omap_remove(vec![id_record(GARBAGE, leaf)])?,
     }
@@ -88,14 +90,22 @@ fn publish(call: &mut Call<'_, '_>, right: LeafId, at: Vec<u8>, high: Option<Vec
     call.omap_remove(vec![id_record(SPARE, right)])
 }
 
-fn unlink(call: &mut Call<'_, '_>, leaf: LeafId, high: &[u8]) -> Result<()> {
+/// Unlinks a leaf of an extended index. Returns whether the leaf still had its route.
+pub(super) fn retire(call: &mut Call<'_, '_>, instance: u64, leaf: LeafId, high: &[u8]) -> Result<bool> {
+    if load(call, Some(instance))?.closed {
+        return Err(destroyed());
+    }
+    unlink(call, leaf, high)
+}
+
+fn unlink(call: &mut Call<'_, '_>, leaf: LeafId, high: &[u8]) -> Result<bool> {
     let record = route_record(Some(high));
     let route = call.omap_value(&record)?.map(|value| decode_stored::<Route>(&value)).transpose()?;
-    let Some(route) = route.filter(|route| route.leaf == leaf) else { return Ok(()) };
+    let Some(route) = route.filter(|route| route.leaf == leaf) else { return Ok(false) };
     let right = routes_from(call, high, 1)?.remove(0);
     set_route(call, &Route { low: route.low, ..right })?;
     call.omap_remove(vec![record])?;
-    call.omap_set_one(id_record(GARBAGE, leaf), encode(&leaf))
+    call.omap_set_one(id_record(GARBAGE, leaf), encode(&leaf)).map(|()| true)
 }
 
 /// The route of `key` and the routes that follow it; never empty.

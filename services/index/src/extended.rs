@@ -1,0 +1,201 @@
+//! An index with range conditions, counters, outboxes, seals and filtered scans.
+
+use std::ops::Deref;
+
+use client::classes::index::{
+    Counters, ExtendedRead, ExtendedWrite, Extras, Filter, LeafId, Reply, Update, check_key, decode, encode,
+};
+use types::{Error, Result, limits};
+
+use crate::{
+    Index, Page, Transport,
+    handle::{Access, Located, PAGE_BYTES},
+    objects::{Objects, unexpected_reply, unless_missing},
+    structure::{ATTEMPTS_MAX, contended},
+};
+
+/// An index that uses the class methods of release 3. Once one handle has updated an index, every handle that writes
+/// to it or maintains it must be extended: a plain handle would drop the counters of the leaves that it removes.
+#[derive(Debug)]
+pub struct ExtendedIndex<T>(Index<T>);
+
+/// The result of an update.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[must_use]
+pub enum Updated {
+    /// The changes are durable, and the messages are in the outbox of this leaf.
+    Applied(LeafId),
+    /// A condition or expectation does not hold. Nothing was changed.
+    Conflict,
+    /// The leaf has this seal. Nothing was changed.
+    Sealed(LeafId, u64),
+}
+
+impl<T> Deref for ExtendedIndex<T> {
+    type Target = Index<T>;
+
+    fn deref(&self) -> &Index<T> {
+        &self.0
+    }
+}
+
+impl<T: Transport> Objects<T> {
+    pub async fn search_leaf(&self, leaf: LeafId, request: &ExtendedRead) -> Result<Option<Reply>> {
+        unless_missing(self.call(self.leaf_name(leaf), "extended_read", encode(request), false).await)
+    }
+
+    pub async fn update_leaf(&self, leaf: LeafId, request: &ExtendedWrite) -> Result<Option<Reply>> {
+        let use_reserve = !matches!(request, ExtendedWrite::Update(update) if !update.batch.is_deletion());
+        unless_missing(self.call(self.leaf_name(leaf), "extended_write", encode(request), use_reserve).await)
+    }
+
+    /// Returns `None` if the object does not exist.
+    async fn extras(&self, object: String) -> Result<Option<Extras>> {
+        let output = self.call_raw(object, "extended_read", encode(&ExtendedRead::Extras), false).await;
+        unless_missing(output)?.map(|output| decode(&output)).transpose()
+    }
+
+    /// Unlinks a frozen leaf and moves its counters to the root.
+    pub async fn retire(&self, leaf: LeafId, high: Vec<u8>) -> Result<()> {
+        let Some(Extras { counters, .. }) = self.extras(self.leaf_name(leaf)).await? else { return Ok(()) };
+        let request = ExtendedWrite::Retire { instance: self.instance, leaf, high, counters };
+        self.call(self.root_name(), "extended_write", encode(&request), true).await.map(drop)
+    }
+}
+
+impl<T: Transport> ExtendedIndex<T> {
+    /// Extends an open index.
+    pub fn new(mut index: Index<T>) -> Self {
+        index.objects.is_extended = true;
+        Self(index)
+    }
+
+    /// Applies an update of one group atomically. After an error, the update may have been applied.
+    pub async fn update(&self, update: Update) -> Result<Updated> {
+        let (lowest, highest) = update.batch.check().map(|(lowest, highest)| (lowest.to_vec(), highest.to_vec()))?;
+        let request = ExtendedWrite::Update(update);
+        let objects = &self.0.objects;
+        for _ in 0..ATTEMPTS_MAX {
+            match self.locate(&lowest, Access::Update(&request)).await? {
+                Located::Reply(leaf, Reply::Applied(advice)) => {
+                    self.follow(advice, leaf, &highest).await;
+                    return Ok(Updated::Applied(leaf));
+                }
+                Located::Reply(leaf, Reply::Duplicate) => return Ok(Updated::Applied(leaf)),
+                Located::Reply(_, Reply::ConditionFailed(_)) => return Ok(Updated::Conflict),
+                Located::Reply(leaf, Reply::Refused) => {
+                    if let Some(seal) = objects.extras(objects.leaf_name(leaf)).await?.and_then(|extras| extras.seal) {
+                        return Ok(Updated::Sealed(leaf, seal));
+                    }
+                }
+                Located::Reply(_, Reply::SpansLeaves) => {
+                    return Err(Error::invalid("invalid update: expected keys of one group"));
+                }
+                Located::Reply(_, Reply::Blocked(Some(source))) => drop(objects.settle(source).await?),
+                Located::Reply(leaf, Reply::Blocked(None)) => objects.split(leaf, None).await?,
+                Located::Reply(..) => return Err(unexpected_reply()),
+                Located::Frozen(route) => drop(objects.settle(route.leaf).await?),
+            }
+        }
+        Err(contended(&objects.name))
+    }
+
+    /// Scans as [`Index::scan`] does, and returns the entries that `filter` selects.
+    pub async fn search(&self, prefix: &[u8], from: &[u8], limit: u32, filter: &Filter) -> Result<Page> {
+        check_key(prefix)?;
+        let limit = (limit as usize).min(limits::PAGE_KEYS_MAX);
+        let in_prefix = |position: &Vec<u8>| position.starts_with(prefix);
+        let mut page = Page { entries: Vec::new(), next: Some(from.max(prefix).to_vec()).filter(in_prefix) };
+        let mut bytes = 0;
+        while page.entries.len() < limit
+            && bytes < PAGE_BYTES
+            && let Some(from) = page.next.take()
+        {
+            let limit = u32::try_from(limit - page.entries.len()).unwrap_or(u32::MAX);
+            let request =
+                ExtendedRead::Search { from: from.clone(), prefix: prefix.to_vec(), limit, filter: filter.clone() };
+            let (entries, next) = match self.locate(&from, Access::Search(&request)).await? {
+                Located::Reply(_, Reply::Entries { entries, high, .. }) => (entries, high),
+                Located::Reply(..) => return Err(unexpected_reply()),
+                Located::Frozen(route) => (Vec::new(), route.high),
+            };
+            bytes += entries.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>();
+            page.entries.extend(entries);
+            page.next = next.filter(in_prefix);
+        }
+        Ok(page)
+    }
+
+    /// The leaves that have a route. Only these can have counters or messages.
+    pub async fn leaves(&self) -> Result<Vec<LeafId>> {
+        let (mut leaves, mut next) = (Vec::new(), Some(Vec::new()));
+        while let Some(after) = next {
+            let page = self.0.objects.inventory(after).await?;
+            leaves.extend(page.routed);
+            next = page.next;
+        }
+        Ok(leaves)
+    }
+
+    /// The sum of the deltas of all updates that were applied before the call, and possibly of concurrent ones. Reads
+    /// every leaf.
+    pub async fn counters(&self) -> Result<Counters> {
+        let objects = &self.0.objects;
+        'again: for _ in 0..ATTEMPTS_MAX {
+            let retired = objects.extras(objects.root_name()).await?;
+            let mut sum = retired.unwrap_or_default().counters;
+            for leaf in self.leaves().await? {
+                let Some(Extras { counters, .. }) = objects.extras(objects.leaf_name(leaf)).await? else {
+                    continue 'again;
+                };
+                sum = [sum[0].wrapping_add(counters[0]), sum[1].wrapping_add(counters[1])];
+            }
+            // A leaf that was removed meanwhile may be counted twice or not at all.
+            if objects.extras(objects.root_name()).await? == retired {
+                return Ok(sum);
+            }
+        }
+        Err(contended(&objects.name))
+    }
+
+    /// The oldest messages in a leaf's outbox, with their numbers. Empty if the leaf has been removed.
+    pub async fn messages(&self, leaf: LeafId) -> Result<Vec<(u64, Vec<u8>)>> {
+        let objects = &self.0.objects;
+        let output = objects.call_raw(objects.leaf_name(leaf), "extended_read", encode(&ExtendedRead::Outbox), false);
+        unless_missing(output.await)?.map_or_else(|| Ok(Vec::new()), |output| decode(&output))
+    }
+
+    /// Removes a leaf's messages up to and including `last`, and then the leaf if it is empty.
+    pub async fn trim(&self, leaf: LeafId, last: u64) -> Result<()> {
+        self.0.objects.update_leaf(leaf, &ExtendedWrite::Trim(last)).await?;
+        self.0.objects.remove_if_empty(leaf).await
+    }
+
+    /// Seals every leaf, provided that no entry has one of `marks`. Returns whether it did.
+    ///
+    /// After `true`, no such entry exists or can be stored until a leaf is unsealed. After `false`, some leaves may
+    /// remain sealed. Each attempt needs a higher `seal` than all before it.
+    pub async fn seal(&self, seal: u64, marks: u8) -> Result<bool> {
+        let objects = &self.0.objects;
+        let mut next = Some(Vec::new());
+        while let Some(key) = next.clone() {
+            let request = ExtendedWrite::Seal { key: key.clone(), seal, marks };
+            match self.locate(&key, Access::Update(&request)).await? {
+                Located::Reply(leaf, Reply::Done) => match objects.stat(leaf).await? {
+                    Some(header) => next = header.high,
+                    None => return Ok(false),
+                },
+                Located::Reply(_, Reply::ConditionFailed(_) | Reply::Refused) => return Ok(false),
+                Located::Reply(leaf, Reply::Blocked(source)) => drop(objects.settle(source.unwrap_or(leaf)).await?),
+                Located::Reply(..) => return Err(unexpected_reply()),
+                Located::Frozen(route) => drop(objects.settle(route.leaf).await?),
+            }
+        }
+        Ok(true)
+    }
+
+    /// Removes a seal of this or a lower number from one leaf. The attempt that set the seal must not be relied on.
+    pub async fn unseal(&self, leaf: LeafId, seal: u64) -> Result<()> {
+        self.0.objects.update_leaf(leaf, &ExtendedWrite::Unseal(seal)).await.map(drop)
+    }
+}

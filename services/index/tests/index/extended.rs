@@ -1,0 +1,182 @@
+//! Counters, outboxes, seals and searches, with a crash at every call.
+
+use std::{cell::Cell, collections::BTreeMap, rc::Rc};
+
+use bytes::Bytes;
+use client::classes::index::{ExtendedRead, ExtendedWrite, Extras, encode};
+use index::{
+    Batch, Expectation, ExtendedIndex, Filter, Grouping, Index, Request, Settings, Transport, Update, Updated,
+};
+use types::{Error, Result};
+
+use crate::memory::{Direct, now};
+
+const LIVE: u8 = 1;
+const HIDING: u8 = 2;
+
+fn create(store: &Direct) -> ExtendedIndex<Direct> {
+    ExtendedIndex::new(store.create(Settings {
+        leaf_keys: 4,
+        grouping: Grouping::Terminator(0),
+        ..Settings::default()
+    }))
+}
+
+fn put(key: &str, marks: u8) -> Update {
+    Update { batch: Batch::default().put(key, [marks, 7]), ..Update::default() }
+}
+
+fn applied(index: &ExtendedIndex<Direct>, update: Update) {
+    assert!(matches!(now(index.update(update)), Ok(Updated::Applied(_))));
+}
+
+/// Fails every call after a number of them.
+struct Crashing(Direct, Rc<Cell<usize>>);
+
+impl Transport for Crashing {
+    async fn call(&self, request: Request) -> Result<Bytes> {
+        self.1.set(self.1.get().checked_sub(1).ok_or_else(|| Error::closed("crashed"))?);
+        self.0.call(request).await
+    }
+}
+
+async fn drain<T: Transport>(index: &ExtendedIndex<T>, seen: &mut Vec<Vec<u8>>) -> Result<()> {
+    for leaf in index.leaves().await? {
+        let messages = index.messages(leaf).await?;
+        seen.extend(messages.iter().map(|(_, message)| message.clone()));
+        if let Some((last, _)) = messages.last() {
+            index.trim(leaf, *last).await?;
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn counters_and_messages_survive_splits_removals_and_a_crash_at_every_call() {
+    let key = |number: i64| format!("{:02}\0", number * 7 % 20);
+    for calls in 1.. {
+        let store = Direct::default();
+        let survivor = create(&store);
+        let (mut seen, mut deleted) = (Vec::new(), Vec::new());
+        let run = now(async {
+            let index = Index::open(Crashing(store.clone(), Rc::new(Cell::new(calls))), "i").await?;
+            let index = ExtendedIndex::new(index);
+            for number in 0..20 {
+                let _applied = index.update(Update { deltas: [1, 2], ..put(&key(number), LIVE) }).await?;
+            }
+            for key in (0..20).map(key).filter(|key| key.as_str() < "16") {
+                let (batch, messages) = (Batch::default().delete(key.clone()), vec![key.clone().into_bytes()]);
+                let _applied = index.update(Update { batch, deltas: [-1, -2], messages, ..Update::default() }).await?;
+                deleted.push(key.into_bytes());
+            }
+            drain(&index, &mut seen).await
+        });
+        let count = i64::try_from(now(survivor.scan(b"", b"", 100)).unwrap().entries.len()).unwrap();
+        assert_eq!(now(survivor.counters()), Ok([count, 2 * count]), "crash after {calls} calls");
+        now(survivor.maintain()).unwrap();
+        now(drain(&survivor, &mut seen)).unwrap();
+        assert_eq!(now(survivor.counters()), Ok([count, 2 * count]), "crash after {calls} calls");
+        assert!(deleted.iter().all(|key| seen.contains(key)), "crash after {calls} calls");
+        if run.is_ok() {
+            assert!(now(survivor.leaves()).unwrap().len() <= 3, "empty leaves remain");
+            return;
+        }
+    }
+}
+
+#[test]
+fn an_expectation_names_the_first_entry_of_a_range() {
+    let index = create(&Direct::default());
+    // More than twice the limit of a leaf, which a plain batch would refuse.
+    (10..30).for_each(|number| applied(&index, put(&format!("k\0{number}"), LIVE)));
+    let outcome = |from: &str, first: Option<(&str, &[u8])>| {
+        let first = first.map(|(key, value)| (key.into(), value.to_vec()));
+        let expectations = vec![Expectation { from: from.into(), to: "k\0a".into(), first }];
+        now(index.update(Update { expectations, ..put("k\0z", LIVE) })).map(|outcome| outcome != Updated::Conflict)
+    };
+    assert_eq!(outcome("k\0", Some(("k\x0010", &[LIVE]))), Ok(true));
+    assert_eq!(outcome("k\0", Some(("k\x0010", &[LIVE, 8]))), Ok(false));
+    assert_eq!(outcome("k\0", Some(("k\x0011", &[]))), Ok(false));
+    assert_eq!(outcome("k\0", None), Ok(false));
+    assert_eq!(outcome("k\x003", None), Ok(true));
+    assert!(outcome("j\0", None).is_err());
+}
+
+#[test]
+fn a_seal_needs_an_index_without_marks_and_stops_all_writes() {
+    let index = create(&Direct::default());
+    (10..30).for_each(|number| applied(&index, put(&format!("{number}\0"), u8::from(number == 25))));
+    assert_eq!(now(index.seal(1, LIVE)), Ok(false));
+    applied(&index, Update { batch: Batch::default().delete("25\0"), ..Update::default() });
+    assert_eq!(now(index.seal(3, LIVE)), Ok(true));
+    assert_eq!(now(index.seal(2, LIVE)), Ok(false), "a late attempt must not replace a newer seal");
+    for key in ["0\0", "17\0", "25\0", "9\0"] {
+        let Ok(Updated::Sealed(leaf, 3)) = now(index.update(put(key, LIVE))) else { panic!("{key} was stored") };
+        now(index.unseal(leaf, 2)).unwrap();
+        assert_eq!(now(index.update(put(key, LIVE))), Ok(Updated::Sealed(leaf, 3)));
+    }
+    let Ok(Updated::Sealed(leaf, seal)) = now(index.update(put("17\0", LIVE))) else { panic!("the key was stored") };
+    now(index.unseal(leaf, seal)).unwrap();
+    applied(&index, put("17\0", LIVE));
+}
+
+#[test]
+fn a_search_equals_its_model_for_every_page_size() {
+    let index = create(&Direct::default());
+    let mut model = BTreeMap::new();
+    for number in 0..300_usize {
+        let name: String = [1, 3, 9, 27].map(|unit| ['a', '/', 'b'][number * 31 / unit % 3]).iter().collect();
+        let (key, marks) =
+            (format!("{name}\0{}", number % 7), [LIVE, LIVE | HIDING, 0, LIVE, LIVE | HIDING][number % 5]);
+        applied(&index, put(&key, marks));
+        model.insert(key, marks);
+    }
+    for (prefix, delimiter, first_unless) in
+        [("", "", None), ("", "/", None), ("", "", Some(HIDING)), ("a", "/", Some(HIDING)), ("/", "b/", Some(HIDING))]
+    {
+        let (mut expected, mut groups, mut commons) = (Vec::new(), Vec::new(), Vec::new());
+        for (key, marks) in model.iter().filter(|(key, marks)| key.starts_with(prefix) && **marks != 0) {
+            let is_first = !groups.contains(&&key[..4]);
+            groups.push(&key[..4]);
+            let common = index::common_prefix(key.as_bytes(), prefix.len(), delimiter.as_bytes());
+            if first_unless.is_none_or(|hiding| is_first && marks & hiding == 0) && !commons.contains(&common) {
+                expected.push((key.clone().into_bytes(), vec![*marks]));
+                commons.extend(common.map(Some));
+            }
+        }
+        let filter = Filter { marks: LIVE, first_unless, delimiter: delimiter.into(), value_bytes: 1 };
+        for limit in [1, 2, 5, 1000] {
+            let (mut found, mut next) = (Vec::new(), Some(Vec::new()));
+            while let Some(from) = next {
+                let page = now(index.search(prefix.as_bytes(), &from, limit, &filter)).unwrap();
+                found.extend(page.entries);
+                next = page.next;
+            }
+            assert_eq!(found, expected, "{prefix} {filter:?} {limit}");
+        }
+    }
+}
+
+#[test]
+fn golden_bytes() {
+    let expectations = vec![Expectation { from: vec![1], to: vec![2], first: Some((vec![3], vec![4])) }];
+    let update = Update { expectations, deltas: [1, -1], messages: vec![vec![9]], ..Update::default() };
+    let filter = Filter { marks: 1, first_unless: Some(2), delimiter: vec![3], value_bytes: 4 };
+    for (encoded, expected) in [
+        (encode(&Extras { counters: [1, -1], seal: Some(5), next_message: 6 }), "01 0201 0105 06"),
+        (encode(&ExtendedWrite::Update(update)), "01 00 00000000 01 0101 0102 0101030104 0201 010109"),
+        (encode(&[ExtendedWrite::Trim(7), ExtendedWrite::Unseal(8)]), "01 0107 0308"),
+        (encode(&ExtendedWrite::Seal { key: vec![1], seal: 2, marks: 3 }), "01 02 0101 02 03"),
+        (
+            encode(&ExtendedWrite::Retire { instance: 1, leaf: 2, high: vec![3], counters: [0, 2] }),
+            "01 04 01 02 0103 0004",
+        ),
+        (encode(&[ExtendedRead::Extras, ExtendedRead::Outbox]), "01 00 01"),
+        (
+            encode(&ExtendedRead::Search { from: vec![], prefix: vec![5], limit: 6, filter }),
+            "01 02 00 0105 06 01 0102 0103 04",
+        ),
+    ] {
+        assert_eq!(hex::encode(encoded), expected.replace(' ', ""));
+    }
+}
