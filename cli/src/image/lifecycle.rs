@@ -87,6 +87,9 @@ pub(super) enum PoolCommand {
         /// The pool [default: that of --pool]
         #[arg(value_name = "POOL")]
         pool_name: Option<String>,
+        /// Tag the pool even if it has another application
+        #[arg(long, visible_alias = "yes-i-really-mean-it")]
+        force: bool,
     },
 }
 
@@ -151,8 +154,9 @@ pub(super) async fn run(session: &Session, command: LifecycleCommand) -> Result<
         }
         LifecycleCommand::Flatten { image } => open(&image).await?.flatten(&progress).await,
         LifecycleCommand::Sparsify { image, sparse_size } => open(&image).await?.sparsify(sparse_size, &progress).await,
-        LifecycleCommand::Pool(PoolCommand::Init { pool_name }) => {
-            session.pool(pool_name.as_deref()).await?.init().await
+        LifecycleCommand::Pool(PoolCommand::Init { pool_name, force }) => {
+            let images = session.pool(pool_name.as_deref()).await?;
+            if force { images.init_forced().await } else { images.init().await }
         }
         LifecycleCommand::Namespace(command) => namespace(session, command).await,
     }

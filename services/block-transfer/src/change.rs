@@ -44,19 +44,15 @@ impl Change {
 
     /// Splits `data` into writes and runs of zeroes.
     pub fn sparse(offset: u64, data: &Bytes) -> Vec<Self> {
-        let blocks: Vec<bool> =
-            data.chunks(SPARSE_BYTES).map(|block| *block == [0; SPARSE_BYTES][..block.len()]).collect();
-        let mut start = 0;
-        let run_to_change = |run: &[bool]| {
-            let bytes = start..data.len().min(start + run.len() * SPARSE_BYTES);
-            start = bytes.end;
-            let at = offset + bytes.start as u64;
-            match run[0] {
-                true => Self::Zero(at..at + bytes.len() as u64),
-                false => Self::Write { offset: at, data: data.slice(bytes) },
-            }
-        };
-        blocks.chunk_by(|left, right| left == right).map(run_to_change).collect()
+        let (mut changes, mut end) = (Vec::new(), offset);
+        for run in block::nonzero_runs(data, SPARSE_BYTES) {
+            let data = data.slice(chunk_length(run.start)..chunk_length(run.end));
+            changes.extend([Self::Zero(end..offset + run.start), Self::Write { offset: offset + run.start, data }]);
+            end = offset + run.end;
+        }
+        changes.push(Self::Zero(end..offset + data.len() as u64));
+        changes.retain(|change| !change.range().is_empty());
+        changes
     }
 }
 

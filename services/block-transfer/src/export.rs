@@ -8,7 +8,6 @@ use tokio::io::AsyncWrite;
 use crate::{
     change::{Progress, changes},
     format::{DiffHeader, ExportHeader, StreamWriter, Version},
-    mirror,
 };
 
 /// Writes the changes from `options.from_snapshot` to the opened snapshot or image as a version 1 diff.
@@ -27,15 +26,18 @@ pub async fn export_diff(
     write_diff(image, options, header, &mut StreamWriter::new(output, Version::V1), progress).await
 }
 
-/// Writes the live image with its snapshots and metadata in export format 2.
+/// Writes the image with its snapshots and metadata in export format 2. If a snapshot is open, the file ends with it.
 ///
 /// # Errors
 /// The failure of a read or of the output.
 pub async fn export_image(image: &Image, output: impl AsyncWrite + Unpin, progress: Progress<'_>) -> Result<()> {
-    let snapshots = image.snapshots().await?;
+    let mut snapshots = image.snapshots().await?;
+    if let Some(position) = snapshots.iter().position(|found| Some(&found.name) == image.spec().snapshot.as_ref()) {
+        snapshots.truncate(position + 1);
+    }
     let total = snapshots.iter().fold(image.size(), |total, snapshot| total.saturating_add(snapshot.size));
     let mut metadata = image.metadata_list().await?;
-    metadata.retain(|key, _| !mirror::is_state_key(key));
+    metadata.retain(|key, _| !block::is_state_key(key));
     let header = ExportHeader { object_size: Some(image.object_size()), metadata, diffs: snapshots.len() as u64 + 1 };
     let mut writer = StreamWriter::new(output, Version::V2);
     writer.export_header(&header).await?;

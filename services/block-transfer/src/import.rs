@@ -15,7 +15,6 @@ use tokio::io::AsyncRead;
 use crate::{
     change::{CHUNK_BYTES, Change, Progress, chunk_length, split},
     format::{DiffHeader, ExportHeader, StreamReader},
-    mirror,
     ranges::Ranges,
     writer::ImageWriter,
 };
@@ -82,7 +81,7 @@ pub async fn import_image_diffs(
     }
     reader.expect_end().await?;
     // Set last, so that I/O limits among the metadata do not slow the import.
-    for (key, value) in header.metadata.iter().filter(|(key, _)| !mirror::is_state_key(key)) {
+    for (key, value) in header.metadata.iter().filter(|(key, _)| !block::is_state_key(key)) {
         image.metadata_set(key, value).await?;
     }
     Ok(())

@@ -17,4 +17,4 @@ pub use change::{Change, Progress, changes};
 pub use export::{export_diff, export_image};
 pub use import::{BaseCheck, check_diff, import_diff, import_image_diffs};
 pub use staging::StagedImage;
-pub use writer::{ImageWriter, copy};
+pub use writer::{ImageWriter, copy, copy_with_snapshots};

@@ -16,6 +16,5 @@ mod state;
 mod sync;
 
 pub use role::{Status, demote, promote, status};
-pub(crate) use state::is_state_key;
 pub use state::open;
 pub use sync::{Divergence, Synced, prepare_secondary, sync};

@@ -5,10 +5,18 @@ use client::{Error, Result};
 use futures::TryStreamExt;
 use tokio::task::JoinSet;
 
-use crate::change::{Change, Progress, changes};
+use crate::{
+    change::{Change, Progress, changes},
+    export_image,
+    format::StreamReader,
+    import_image_diffs,
+};
 
 /// Changes in flight; with 4 MiB each, 64 MiB of memory.
 const WRITES_IN_FLIGHT: usize = 16;
+
+/// Bytes between the reading and the writing side of a copy with snapshots.
+const PIPE_BYTES: usize = 8 << 20;
 
 /// Applies changes to an image with the result of applying them in order.
 #[derive(Debug)]
@@ -61,7 +69,7 @@ impl ImageWriter {
     }
 }
 
-/// Copies the content of `source` into `target`, which must be empty and at least as large.
+/// Copies the content and the metadata of `source` into `target`, which must be empty and at least as large.
 ///
 /// # Errors
 /// The failure of a read or a write.
@@ -74,5 +82,24 @@ pub async fn copy(source: &Image, target: &Image, progress: Progress<'_>) -> Res
             writer.apply(change).await?;
         }
     }
-    writer.flush().await
+    writer.flush().await?;
+    // Set last, so that I/O limits among the metadata do not slow the copy.
+    for (key, value) in source.metadata_list().await?.iter().filter(|(key, _)| !block::is_state_key(key)) {
+        target.metadata_set(key, value).await?;
+    }
+    Ok(())
+}
+
+/// [`copy`] that also copies the snapshots up to the open one, and sets the size of `target`.
+///
+/// # Errors
+/// The failure of a read or a write.
+pub async fn copy_with_snapshots(source: &Image, target: &Image, progress: Progress<'_>) -> Result<()> {
+    let (output, input) = tokio::io::duplex(PIPE_BYTES);
+    let import = async {
+        let mut reader = StreamReader::new(input);
+        let header = reader.export_header().await?;
+        import_image_diffs(target, &header, &mut reader, &|_, _| {}).await
+    };
+    futures::try_join!(export_image(source, output, progress), import).map(drop)
 }

@@ -5,9 +5,14 @@ mod namespaces;
 mod removal;
 mod trash;
 
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
 use client::{
     Cluster, CommandArguments, Error, OpBuilder, Pool, Result,
-    classes::rbd::{Change, ChildLink, DirectoryChange, Entry, Header, NAME_PREFIX, ORDERS, Parent, check_name},
+    classes::rbd::{
+        Change, ChildLink, DirectoryChange, Entry, Header, METADATA_PREFIX, NAME_PREFIX, ORDERS, Parent, check_name,
+    },
 };
 use telemetry::clock::wall_clock_milliseconds;
 use tokio::runtime::Handle;
@@ -15,13 +20,17 @@ use tokio::runtime::Handle;
 use crate::{
     Image, ImageEntry, ImageSpec, OpenOptions,
     directory::Directory,
-    location::{Location, call},
+    is_state_key,
+    location::{Location, call, list_omap},
     tasks::{Uncancellable, random_number},
     view::View,
 };
 
 /// Bytes in a data object, unless [`CreateOptions`] says otherwise.
 pub const OBJECT_SIZE_DEFAULT: u64 = 4 << 20;
+
+/// Metadata keys that one operation stores: 4 MiB at most.
+const METADATA_BATCH_KEYS: usize = 64;
 
 /// The properties that are fixed when an image is created.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -65,7 +74,17 @@ impl Images {
 
     /// Tags the pool with the application `rbd` and creates its directory. Idempotent, and not required for `create`.
     pub async fn init(&self) -> Result<()> {
-        let arguments = [("pool", self.pool.name()), ("app", "rbd")].map(|(name, value)| (name.into(), value.into()));
+        self.tag_pool("false").await
+    }
+
+    /// [`init`](Self::init), even if the pool is tagged with another application.
+    pub async fn init_forced(&self) -> Result<()> {
+        self.tag_pool("true").await
+    }
+
+    async fn tag_pool(&self, is_forced: &str) -> Result<()> {
+        let arguments = [("pool", self.pool.name()), ("app", "rbd"), ("yes_i_really_mean_it", is_forced)];
+        let arguments = arguments.map(|(name, value)| (name.into(), value.into()));
         self.pool.cluster().command("osd pool application enable", CommandArguments::from(arguments), "").await?;
         Directory::of(&self.pool.namespace("")).0.update().create().full_try().run().await?;
         Ok(())
@@ -74,10 +93,12 @@ impl Images {
     /// Creates an empty image of up to 1 EiB. It takes no space until it is written.
     pub async fn create(&self, name: &str, size: u64, options: &CreateOptions) -> Result<()> {
         let header = self.new_header(size, OBJECT_SIZE_DEFAULT, options).await?;
-        self.add(name, header).await
+        self.add(name, header, BTreeMap::new()).await
     }
 
     /// Creates a clone of a snapshot in any pool. The snapshot does not have to be protected.
+    ///
+    /// The clone gets a copy of the parent image's current metadata, which includes its I/O limits.
     pub async fn create_clone(&self, parent: &ImageSpec, name: &str, options: &CreateOptions) -> Result<()> {
         let Some(snapshot) = &parent.snapshot else {
             return Err(Error::invalid(format!(
@@ -88,10 +109,13 @@ impl Images {
         let images = Self::new(cluster, &parent.pool, &parent.namespace).await?;
         let location = images.location(&images.entry(&parent.image).await?.id);
         let snapshot = location.read().await?.0.snapshot_named(snapshot)?.id;
+        let mut metadata = list_omap(&location.header(), METADATA_PREFIX).await?;
+        metadata.retain(|key, _| !is_state_key(key));
+        let metadata_keys = u32::try_from(metadata.len()).unwrap_or(u32::MAX);
         let link = Parent { image: location.image, snapshot, flattened: false };
         let view = View::of_parent(cluster, &link, 1).await?;
         let header = self.new_header(view.size, view.layout.object_size(), options).await?;
-        self.add(name, Header { parent: Some(link), overlap: view.size, ..header }).await
+        self.add(name, Header { parent: Some(link), overlap: view.size, metadata_keys, ..header }, metadata).await
     }
 
     /// Lists the images by name, without the trash.
@@ -137,7 +161,7 @@ impl Images {
     }
 
     /// The name is claimed first, so that whatever a crash leaves behind can be listed and removed.
-    async fn add(&self, name: &str, header: Header) -> Result<()> {
+    async fn add(&self, name: &str, header: Header, metadata: BTreeMap<String, Bytes>) -> Result<()> {
         check_name("image", name)?;
         let (images, name, id) = (self.clone(), name.to_owned(), format!("{:016x}", random_number()?));
         let add = async move {
@@ -145,7 +169,7 @@ impl Images {
             let claim = if images.namespace.is_empty() { claim.create() } else { claim };
             let entry = DirectoryChange::Add { name, id: id.clone() };
             call(&images.directory().0, claim, "directory_change", &entry).await?;
-            let built = images.build(&id, &header).await;
+            let built = images.build(&id, &header, metadata).await;
             if built.is_err()
                 && let Err(error) = images.remove_id(&id, &|_, _| {}).await
             {
@@ -156,9 +180,20 @@ impl Images {
         Uncancellable::new(&Handle::current(), add).await
     }
 
-    async fn build(&self, id: &str, header: &Header) -> Result<()> {
+    async fn build(&self, id: &str, header: &Header, metadata: BTreeMap<String, Bytes>) -> Result<()> {
         let location = self.location(id);
         call(&location.header(), OpBuilder::new().full_try(), "header_create", header).await?;
+        let entries = metadata.into_iter().map(|(key, value)| (format!("{METADATA_PREFIX}{key}").into_bytes(), value));
+        for batch in entries.collect::<Vec<_>>().chunks(METADATA_BATCH_KEYS) {
+            location
+                .header()
+                .update()
+                .assert_exists()
+                .omap_set(batch.iter().cloned().collect())
+                .full_try()
+                .run()
+                .await?;
+        }
         location.map().update().create_exclusive().full_try().run().await?;
         if let Some(parent) = &header.parent {
             let link = ChildLink { snapshot: parent.snapshot, child: location.image.clone() };

@@ -7,6 +7,11 @@ use crate::ImageSpec;
 /// Ceph's names of the features that every image has.
 pub const FEATURES: &[&str] = &["layering", "exclusive-lock", "object-map", "fast-diff", "deep-flatten"];
 
+/// Whether a metadata key holds the state of a mirror or a transfer, which clones and copies must not inherit.
+pub fn is_state_key(key: &str) -> bool {
+    key == "ika_incomplete" || key.starts_with("ika_mirror_")
+}
+
 /// A listed image.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImageEntry {

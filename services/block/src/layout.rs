@@ -58,7 +58,10 @@ pub(crate) fn subtract(ranges: &[Range<u64>], holes: &[Range<u64>]) -> Vec<Range
 }
 
 /// The runs of `granule`-sized blocks that contain a non-zero byte.
-pub(crate) fn nonzero_runs(data: &[u8], granule: usize) -> Vec<Range<u64>> {
+///
+/// # Panics
+/// If `granule` is zero.
+pub fn nonzero_runs(data: &[u8], granule: usize) -> Vec<Range<u64>> {
     static ZEROES: [u8; 4096] = [0; 4096];
     let mut runs: Vec<Range<u64>> = Vec::new();
     for (index, block) in data.chunks(granule).enumerate() {

@@ -47,7 +47,10 @@ mod writer;
 pub use diff::{DiffExtent, DiffOptions};
 pub use image::{Image, OpenOptions, REQUEST_BYTES_MAX};
 pub use images::{CreateOptions, Images, OBJECT_SIZE_DEFAULT};
-pub use info::{ChildInfo, FEATURES, ImageEntry, ImageInfo, LockOwner, ParentInfo, SnapshotInfo, TrashEntry};
+pub use info::{
+    ChildInfo, FEATURES, ImageEntry, ImageInfo, LockOwner, ParentInfo, SnapshotInfo, TrashEntry, is_state_key,
+};
+pub use layout::nonzero_runs;
 pub use spec::ImageSpec;
 pub use tasks::Progress;
 pub use types::ClientId;

@@ -13,11 +13,6 @@ const SNAPSHOT_PREFIX: &str = ".mirror.";
 /// Ends the name of the snapshot that holds the last content of a demoted primary.
 pub(super) const DEMOTED_SUFFIX: &str = ".demoted";
 
-/// Whether a metadata key is mirror state, which a copy of the image must not inherit.
-pub(crate) fn is_state_key(key: &str) -> bool {
-    [ID_KEY, PROGRESS_KEY, DEMOTING_KEY].contains(&key)
-}
-
 /// Opens an image for [`promote`](super::promote) or [`demote`](super::demote), which change write-protected images.
 ///
 /// # Errors

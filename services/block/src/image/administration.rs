@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use client::{
-    Error, ErrorCode, OpBuilder, Result, Watcher,
+    Error, ErrorCode, Object, OpBuilder, Result, Watcher,
     classes::rbd::{METADATA_PREFIX, MetadataChange},
 };
 use types::ClientId;
@@ -44,8 +44,25 @@ impl Image {
             snapshot_count: header.snapshots.iter().filter(|snapshot| !snapshot.removed).count(),
             created_ms: header.created_ms,
             modified_ms: header.modified_ms,
-            features: FEATURES.iter().copied().chain(header.data_pool.map(|_| "data-pool")).collect(),
+            features: self.features(),
         })
+    }
+
+    /// [`FEATURES`], and `data-pool` if the image has one.
+    pub fn features(&self) -> Vec<&'static str> {
+        let data_pool = self.session.states.borrow().header.data_pool;
+        FEATURES.iter().copied().chain(data_pool.map(|_| "data-pool")).collect()
+    }
+
+    /// The id of the snapshot that the image is a clone of.
+    pub fn parent_snapshot_id(&self) -> Option<u64> {
+        self.session.states.borrow().header.live_parent().map(|parent| parent.snapshot.0)
+    }
+
+    /// The header object as this handle's client sees it, for advisory locks and the list of watchers. Changing its
+    /// data or omap damages the image.
+    pub fn header_object(&self) -> Object {
+        self.session.location.header()
     }
 
     /// Sets the size in bytes. Shrinking discards data, and fails without `allow_shrink`. The lock owner runs this.

@@ -168,6 +168,24 @@ async fn metadata_is_stored_within_its_limits() {
 }
 
 #[tokio::test]
+async fn a_clone_gets_its_own_copy_of_the_parents_metadata() {
+    let rig = Rig::start().await;
+    let parent = rig.create("parent", 1).await;
+    parent.snapshot_create("s").await.unwrap();
+    for key in 0..70 {
+        parent.metadata_set(&format!("key{key}"), "parent").await.unwrap();
+    }
+    let expected = parent.metadata_list().await.unwrap();
+    parent.metadata_set("ika_mirror_id", "1").await.unwrap();
+    let clone = rig.clone_of("parent@s", "clone").await;
+    assert_eq!(clone.metadata_list().await.unwrap(), expected);
+    let header = clone.header_object().read_all().await.unwrap();
+    assert_eq!(client::classes::rbd::Header::decode(&header).unwrap().metadata_keys, 70);
+    clone.metadata_remove("key0").await.unwrap();
+    assert_eq!(parent.metadata_get("key0").await.unwrap().as_deref(), Some("parent"));
+}
+
+#[tokio::test]
 async fn the_rbd_profiles_suffice_to_clone_from_a_read_only_pool() {
     let rig = Rig::start().await;
     let golden = rig.filled("golden", 2, 1).await;
