@@ -46,6 +46,10 @@ pub enum Tool {
     Ceph,
     /// Ceph's header file for librados.
     LibradosHeader,
+    /// Ceph's header file for librbd.
+    LibrbdHeader,
+    /// A file of Ceph's Python binding for librbd.
+    PythonRbd,
     /// Prints the compiler flags of a library.
     PkgConfig,
     /// A file of Ceph's Python binding for librados.
@@ -73,6 +77,8 @@ impl Tool {
             Self::Promtool => "promtool",
             Self::Ceph => "ceph",
             Self::LibradosHeader => "/usr/include/rados/librados.h",
+            Self::LibrbdHeader => "/usr/include/rbd/librbd.h",
+            Self::PythonRbd => "/usr/share/doc/python3-rbd/copyright",
             Self::PkgConfig => "pkg-config",
             Self::PythonRados => "/usr/share/doc/python3-rados/copyright",
             Self::Valgrind => "valgrind",
@@ -88,6 +94,8 @@ impl Tool {
             Self::Promtool => "prometheus",
             Self::Ceph => "ceph-common",
             Self::LibradosHeader => "librados-dev",
+            Self::LibrbdHeader => "librbd-dev",
+            Self::PythonRbd => "python3-rbd",
             Self::PythonRados => "python3-rados",
             other => other.program(),
         }
@@ -102,7 +110,7 @@ impl Tool {
 /// Where programs are looked for and installed.
 #[derive(Debug)]
 pub struct Tools {
-    folder: PathBuf,
+    pub(crate) folder: PathBuf,
 }
 
 impl Tools {
@@ -129,7 +137,7 @@ impl Tools {
         }
     }
 
-    fn lock(&self) -> Result<Flock<File>> {
+    pub(crate) fn lock(&self) -> Result<Flock<File>> {
         let path = self.folder.join("tools.lock");
         let file = File::create(&path).with_context(|| format!("make {}", path.display()))?;
         Flock::lock(file, FlockArg::LockExclusive).map_err(|(_, error)| anyhow::anyhow!("lock the tools: {error}"))

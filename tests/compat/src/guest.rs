@@ -1,0 +1,154 @@
+//! An emulated machine with Debian's kernel, for tests that need a kernel module: NBD, NFS, ext4.
+//!
+//! The guest's root file system is an overlay in memory over the host's, which is read-only, so the guest runs the
+//! host's programs by their own paths. Its network reaches only the loopback ports that a test lists. It needs neither
+//! KVM nor root, and is far too slow for measurements.
+
+use std::{
+    fmt::Write,
+    fs,
+    os::unix::{fs::PermissionsExt, process::CommandExt},
+    path::Path,
+    process::Command,
+};
+
+use anyhow::{Context, Result, ensure};
+
+use crate::{Tools, Unpacked, run};
+
+const PACKAGES: [&str; 5] = ["linux-image-6.12-amd64", "busybox-static", "kmod", "e2fsprogs", "nfs-common"];
+/// The modules that the initial RAM disk needs in order to mount the root file system.
+const BOOT_MODULES: [&str; 4] = ["9pnet_virtio", "9p", "overlay", "virtio_net"];
+/// The address in the emulated network under which the host's ports appear, here and in [`INIT`].
+const RELAY_ADDRESS: &str = "10.0.2.100";
+/// Seconds after which the emulator is ended.
+const TIME_LIMIT: &str = "1800";
+
+/// The first process. It is cached in the initial RAM disk, so it only loads the modules and continues with [`INIT`].
+const BOOT: &str = r#"#!/busybox sh
+/busybox mkdir -p /bin /job
+/busybox --install -s /bin
+for module in /modules/*; do insmod "$module"; done
+mount -t 9p -o trans=virtio job /job
+exec sh /job/init
+"#;
+
+/// Assembles the root file system, relays the ports, runs the script and powers off.
+const INIT: &str = r#"
+share() { mkdir -p "$2" && mount -t 9p -o "trans=virtio,msize=262144$3" "$1" "$2"; }
+share host /host ,ro,cache=loose
+share packages /packages ,ro,cache=loose
+mkdir -p /memory /new
+mount -t tmpfs memory /memory
+mkdir /memory/upper /memory/work
+mount -t overlay -o lowerdir=/host:/packages,upperdir=/memory/upper,workdir=/memory/work root /new
+mount -t proc proc /new/proc
+mount -t sysfs sys /new/sys
+mount -t devtmpfs dev /new/dev
+mount -t devtmpfs dev /dev
+mount -t tmpfs run /new/run
+ln -s /proc/self/fd /new/dev/fd
+# The kernel loads modules on demand through this program.
+printf '#!/busybox sh\nexec /busybox chroot /new /usr/sbin/modprobe "$@"\n' >/bin/load-module
+chmod +x /bin/load-module
+echo /bin/load-module >/new/proc/sys/kernel/modprobe
+directory=$(cat /job/directory)
+share work "/new$directory"
+
+ip link set lo up
+ip address add 10.0.2.15/24 dev eth0
+ip link set eth0 up
+for port in $(cat /job/ports); do nc -ll -p "$port" -e /bin/nc 10.0.2.100 "$port" & done
+
+cp /job/script /new/run/script
+env -i HOME=/root PATH=/usr/sbin:/usr/bin /bin/chroot /new /usr/bin/env --chdir="$directory" \
+    bash -eux -o pipefail /run/script </dev/null >/job/output 2>/job/trace
+echo $? >/job/status
+poweroff -f -n
+"#;
+
+/// The packages of the emulator and of the guest.
+#[derive(Debug)]
+pub struct Guest {
+    qemu: Unpacked,
+    system: Unpacked,
+}
+
+impl Guest {
+    /// Downloads about 170 MB the first time. `None` if that fails; the test then counts as skipped.
+    pub fn find(tools: &Tools) -> Option<Self> {
+        Some(Self { qemu: Unpacked::qemu(tools)?, system: Unpacked::find(tools, "guest", &PACKAGES, prepare)? })
+    }
+
+    /// Boots the guest and runs `script` as root with `bash -eux -o pipefail`. Returns its standard output.
+    ///
+    /// The script starts in `directory`, the only part of the host that it can change. It reaches each of the host's
+    /// loopback `ports` as 127.0.0.1:PORT, and can use `modprobe`, `busybox`, e2fsprogs and `mount.nfs`.
+    pub fn run(&self, directory: &Path, ports: &[u16], script: &str) -> Result<String> {
+        let (job, directory) = (tempfile::tempdir()?, directory.canonicalize()?);
+        let file = |name: &str| job.path().join(name);
+        let mut network = "user,id=net,restrict=on,ipv6=off".to_owned();
+        for port in ports {
+            let busybox = self.system.path("bin/busybox");
+            write!(network, ",guestfwd=tcp:{RELAY_ADDRESS}:{port}-cmd:{} nc 127.0.0.1 {port}", busybox.display())?;
+        }
+        fs::write(file("init"), INIT)?;
+        fs::write(file("script"), script)?;
+        fs::write(file("directory"), directory.as_os_str().as_encoded_bytes())?;
+        fs::write(file("ports"), ports.iter().map(|port| format!("{port}\n")).collect::<String>())?;
+
+        let mut emulator = Command::new("timeout");
+        emulator.arg(TIME_LIMIT).arg(self.qemu.path("usr/bin/qemu-system-x86_64")).envs(self.qemu.environment(None));
+        emulator.args("-nodefaults -display none -no-reboot -machine q35 -accel tcg -cpu max -m 1536".split(' '));
+        emulator.arg("-L").arg(self.qemu.path("usr/share/qemu")).arg("-L").arg(self.qemu.path("usr/share/seabios"));
+        emulator.arg("-kernel").arg(self.system.path("kernel")).arg("-initrd").arg(self.system.path("initrd"));
+        emulator.args(["-append", "console=ttyS0 quiet panic=-1 no_timer_check mitigations=off cryptomgr.notests"]);
+        emulator.arg("-serial").arg(format!("file:{}", file("console").display()));
+        emulator.args(["-netdev", &network, "-device", "virtio-net-pci,netdev=net,romfile="]);
+        let packages = self.system.path("");
+        let read_only = [("host", Path::new("/")), ("packages", &packages)].map(|(tag, path)| (tag, path, "on"));
+        for (tag, path, is_read_only) in
+            read_only.into_iter().chain([("job", job.path(), "off"), ("work", &directory, "off")])
+        {
+            let options = format!("mount_tag={tag},readonly={is_read_only},security_model=none,multidevs=remap");
+            emulator.arg("-virtfs").arg(format!("local,path={},{options}", path.display()));
+        }
+        let ended = run(&mut emulator);
+
+        let read = |name| fs::read(file(name)).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+        let [status, output, trace, console] =
+            ["status", "output", "trace", "console"].map(|name| read(name).unwrap_or_default());
+        let report = || format!("output:\n{output}\ntrace:\n{trace}\nconsole:\n{console}");
+        ended.with_context(report)?;
+        ensure!(status.trim() == "0", "the guest's script ended with status `{}`\n{}", status.trim(), report());
+        Ok(output)
+    }
+}
+
+/// Indexes the kernel's modules, and writes the files `kernel` and `initrd`.
+fn prepare(system: &Unpacked) -> Result<()> {
+    let modules = fs::read_dir(system.path("lib/modules"))?.next().context("the kernel has no modules")??;
+    let (version, root) = (modules.file_name().to_string_lossy().into_owned(), system.path(""));
+    fs::rename(system.path(&format!("boot/vmlinuz-{version}")), system.path("kernel"))?;
+    let kmod = |name: &str, arguments: &[&str]| run(Command::new(system.path("bin/kmod")).arg0(name).args(arguments));
+    let root = root.to_str().context("the cache's path is not UTF-8")?;
+    kmod("depmod", &["--basedir", root, &version])?;
+    let options = ["--dirname", root, "--set-version", &version, "--show-depends", "--all"];
+    let needed = String::from_utf8(kmod("modprobe", &[&options[..], &BOOT_MODULES].concat())?.stdout)?;
+
+    let stage = tempfile::tempdir()?;
+    fs::create_dir(stage.path().join("modules"))?;
+    let mut copied = Vec::new();
+    for path in needed.lines().filter_map(|line| line.strip_prefix("insmod ")).map(str::trim) {
+        if !copied.contains(&path) {
+            let module = run(Command::new("xz").args(["--decompress", "--stdout", "--force", path]))?.stdout;
+            fs::write(stage.path().join(format!("modules/{:02}.ko", copied.len())), module)?;
+            copied.push(path);
+        }
+    }
+    fs::copy(system.path("bin/busybox"), stage.path().join("busybox"))?;
+    fs::write(stage.path().join("init"), BOOT)?;
+    fs::set_permissions(stage.path().join("init"), fs::Permissions::from_mode(0o755))?;
+    let archive = run(Command::new("sh").args(["-c", "find . | ./busybox cpio -o -H newc"]).current_dir(&stage))?;
+    Ok(fs::write(system.path("initrd"), archive.stdout)?)
+}
