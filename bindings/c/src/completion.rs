@@ -13,6 +13,8 @@ use crate::{
 
 pub(crate) type Callback = Option<extern "C" fn(Handle<Completion>, Opaque)>;
 
+type Listener = Box<dyn FnOnce(&Arc<Completion>) + Send>;
+
 /// The result of a call.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Outcome {
@@ -52,13 +54,23 @@ pub(crate) struct Completion {
     /// Called in order. A write is durable when it is complete, so the "safe" callback follows immediately.
     callbacks: [Callback; 2],
     argument: Opaque,
+    listener: Mutex<Option<Listener>>,
     state: Mutex<State>,
     changed: Condvar,
 }
 
 impl Completion {
     pub fn new(argument: Opaque, callbacks: [Callback; 2]) -> Self {
-        Self { callbacks, argument, state: Mutex::default(), changed: Condvar::new() }
+        Self { callbacks, argument, listener: Mutex::default(), state: Mutex::default(), changed: Condvar::new() }
+    }
+
+    pub fn argument(&self) -> Opaque {
+        self.argument
+    }
+
+    /// Runs `listener` on the callback thread after the callbacks of the next call.
+    pub fn after_callbacks(&self, listener: impl FnOnce(&Arc<Self>) + Send + 'static) {
+        *lock(&self.listener) = Some(Box::new(listener));
     }
 
     pub fn state(&self) -> State {
@@ -83,19 +95,23 @@ impl Completion {
         let mut state = lock(&self.state);
         (state.task, state.outcome) = (None, Some(outcome));
         // Queued under the lock: a thread that sees the outcome and then flushes must wait for the callbacks.
-        if self.callbacks.iter().any(Option::is_some) {
+        let listener = lock(&self.listener).take();
+        if listener.is_some() || self.callbacks.iter().any(Option::is_some) {
             let completion = Arc::clone(self);
-            state.callbacks_due += u32::from(thread.push(move || completion.call_back()));
+            state.callbacks_due += u32::from(thread.push(move || completion.call_back(listener)));
         }
         drop(state);
         self.changed.notify_all();
     }
 
-    fn call_back(self: Arc<Self>) {
+    fn call_back(self: Arc<Self>, listener: Option<Listener>) {
         // The lock orders this job after `complete`.
         drop(lock(&self.state));
         for callback in self.callbacks.into_iter().flatten() {
             callback(Handle::existing(&self), self.argument);
+        }
+        if let Some(listener) = listener {
+            listener(&self);
         }
         lock(&self.state).callbacks_due -= 1;
         self.changed.notify_all();

@@ -72,6 +72,11 @@ impl Connection {
         })
     }
 
+    /// Runs a blocking call of the client library or of a service.
+    pub fn run<T>(&self, call: impl Future<Output = client::Result<T>>) -> Result<T> {
+        Ok(self.block_on(call)??)
+    }
+
     /// Starts an asynchronous call.
     pub fn start(
         &self,

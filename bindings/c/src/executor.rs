@@ -6,7 +6,10 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::{Arc, Condvar, Mutex, Weak},
+    sync::{
+        Arc, Condvar, Mutex, Weak,
+        atomic::{AtomicU64, Ordering},
+    },
     task::{Context, Poll, Wake, Waker},
 };
 
@@ -25,8 +28,14 @@ use crate::{
 pub(crate) struct Admission {
     /// The payload size of an object operation. Other calls have `None` and never wait.
     pub bytes: Option<usize>,
-    /// For a write, the number of its I/O context.
+    /// The number of the I/O context for a write, and of the image handle for any request to an image.
     pub writer: Option<u64>,
+}
+
+/// A number that no other call of this function returns.
+pub(crate) fn unique_number() -> u64 {
+    static NEXT: AtomicU64 = AtomicU64::new(1);
+    NEXT.fetch_add(1, Ordering::Relaxed)
 }
 
 struct Task {

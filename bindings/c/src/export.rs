@@ -8,7 +8,7 @@ use std::{
 
 use crate::{
     errno::{Errno, Result},
-    pointers::Handle,
+    pointers::{Handle, Pointer},
 };
 
 /// Exports functions with the C calling convention. Each body evaluates to a `Result` of the declared return type.
@@ -75,6 +75,12 @@ impl Return for () {
 }
 
 impl<T> Return for Handle<T> {
+    fn failed(_: Errno) -> Self {
+        Self::NULL
+    }
+}
+
+impl<T> Return for Pointer<T> {
     fn failed(_: Errno) -> Self {
         Self::NULL
     }

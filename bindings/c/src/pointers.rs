@@ -6,7 +6,7 @@
 //! must in turn pass each method the length argument that belongs to the pointer.
 
 use std::{
-    ffi::{CStr, c_char, c_void},
+    ffi::{CStr, c_char, c_int, c_void},
     ptr, slice,
     sync::Arc,
 };
@@ -41,6 +41,12 @@ impl<T> Clone for Pointer<T> {
 
 impl<T> Copy for Pointer<T> {}
 
+impl<T> Default for Pointer<T> {
+    fn default() -> Self {
+        Self::NULL
+    }
+}
+
 // SAFETY: the C API lets the library's threads use the arguments of an asynchronous call.
 unsafe impl<T> Send for Pointer<T> {}
 // SAFETY: a shared reference only allows copying the pointer.
@@ -69,6 +75,17 @@ impl<T> Pointer<T> {
             // SAFETY: see the module's contract.
             unsafe { self.0.write(value) }
         }
+    }
+
+    /// Stores the only result of a function, and returns its C return value. Fails with `EINVAL` on a null pointer.
+    pub fn store(self, value: T) -> Result<c_int> {
+        self.required()?.set(value);
+        Ok(0)
+    }
+
+    /// An element of the array. A null pointer stays null.
+    pub fn at(self, index: usize) -> Self {
+        if self.is_null() { self } else { Self(self.0.wrapping_add(index)) }
     }
 
     /// A pointer to data that the library keeps alive for as long as the C API lets the caller use it.
@@ -125,6 +142,16 @@ impl<T: Copy> Pointer<T> {
 }
 
 impl Pointer<u8> {
+    /// A C string in memory from malloc.
+    pub fn duplicate(text: &str) -> Self {
+        Self::allocate(&terminated(text.as_bytes())).expect("memory for a string is available")
+    }
+
+    /// The buffer and the length in an element of the caller's I/O vector.
+    pub fn of_iovec(part: &libc::iovec) -> (Self, usize) {
+        (Self(part.iov_base.cast()), part.iov_len)
+    }
+
     /// The bytes of a C string. Fails with `EINVAL` if the pointer is null.
     pub fn bytes(&self) -> Result<&[u8]> {
         // SAFETY: see the module's contract.

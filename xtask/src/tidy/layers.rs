@@ -89,7 +89,7 @@ const TABLE: &[Row] = &[
     row("ika-fs", "face", &["ika-types", "ika-mds-state", "ika-client", "ika-telemetry"]),
     row("ika-mgr", "shell", &["ika-types", "ika-map", "ika-wire", "ika-net", "ika-client", "ika-telemetry"]),
     row("ika-tls", "shell", &["ika-client"]),
-    row("ika-c", "face", &["ika-types", "ika-client", "ika-cli"]),
+    row("ika-c", "face", &["ika-types", "ika-client", "ika-telemetry", "ika-block", "ika-block-transfer", "ika-cli"]),
     row("ika-local", "face", &["ika-types", "ika-client", "ika-telemetry"]),
     row("ika-index", "face", &["ika-types", "ika-client"]),
     row("ika-s3", "face", &["ika-types", "ika-client", "ika-tls", "ika-telemetry"]),

@@ -20,10 +20,22 @@ fn metadata(io: Io, application: Text) -> Result<Metadata> {
     applications(io)?.remove(application.text()?).ok_or(Errno::NOT_FOUND)
 }
 
-fn change(io: Io, verb: &str, application: Text, arguments: &[(&str, &str)]) -> Result<c_int> {
+fn change(io: Io, verb: &str, application: &str, arguments: &[(&str, &str)]) -> Result<c_int> {
     let (io, prefix) = (io.get()?, format!("osd pool application {verb}"));
-    io.connection
-        .change(&prefix, &[&[("pool", io.pool_name()?.as_str()), ("app", application.text()?)], arguments].concat())
+    io.connection.change(&prefix, &[&[("pool", io.pool_name()?.as_str()), ("app", application)], arguments].concat())
+}
+
+impl Io {
+    pub fn enable_application(self, name: &str, force: bool) -> Result<c_int> {
+        let enabled = applications(self)?;
+        if enabled.contains_key(name) {
+            return Ok(0);
+        }
+        if !force && !enabled.is_empty() {
+            return Err(Errno(libc::EPERM));
+        }
+        change(self, "enable", name, &[("yes_i_really_mean_it", &force.to_string())])
+    }
 }
 
 /// The caller gets an empty string after the last one, but the returned length does not include it.
@@ -41,15 +53,7 @@ fn fill_lists(lists: &[(Buffer, Out<usize>, Vec<u8>)]) -> Result<c_int> {
 export!(
     /// Tags the pool for an application. Without `force`, returns -EPERM if the pool has another application.
     fn rados_application_enable(io: Io, application: Text, force: c_int) -> c_int {
-        let name = application.text()?;
-        let enabled = applications(io)?;
-        if enabled.contains_key(name) {
-            return Ok(0);
-        }
-        if force == 0 && !enabled.is_empty() {
-            return Err(Errno(libc::EPERM));
-        }
-        change(io, "enable", application, &[("yes_i_really_mean_it", if force == 0 { "false" } else { "true" })])
+        io.enable_application(application.text()?, force != 0)
     }
 
     /// Lists the pool's applications as NUL-terminated names. `length` is the buffer's size on entry and the list's
@@ -72,12 +76,12 @@ export!(
 
     /// Sets one metadata value.
     fn rados_application_metadata_set(io: Io, application: Text, key: Text, value: Text) -> c_int {
-        change(io, "set", application, &[("key", key.text()?), ("value", value.text()?)])
+        change(io, "set", application.text()?, &[("key", key.text()?), ("value", value.text()?)])
     }
 
     /// Removes one metadata value.
     fn rados_application_metadata_remove(io: Io, application: Text, key: Text) -> c_int {
-        change(io, "rm", application, &[("key", key.text()?)])
+        change(io, "rm", application.text()?, &[("key", key.text()?)])
     }
 
     /// Lists an application's metadata keys and values, each in the format of `rados_application_list`.

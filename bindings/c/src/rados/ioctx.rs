@@ -19,6 +19,7 @@ use crate::{
     callbacks::lock,
     connection::Connection,
     errno::{Errno, Result, fit},
+    executor::unique_number,
     pointers::{Buffer, Handle, Out, Text},
 };
 
@@ -62,11 +63,10 @@ pub(crate) struct IoContext {
 
 impl IoContext {
     fn create(cluster: Rados, name: &str, out: Out<Io>) -> Result<c_int> {
-        static NEXT_NUMBER: AtomicU64 = AtomicU64::new(0);
         let (client, connection) = (cluster.get()?, cluster.connection()?);
         let pool = connection.request(connection.cluster.pool(name))?;
         let view = Mutex::new(View { pool, namespace: Arc::default(), write_sequence: 0 });
-        let (number, last_version, full_try) = (NEXT_NUMBER.fetch_add(1, Ordering::Relaxed), 0.into(), false.into());
+        let (number, last_version, full_try) = (unique_number(), 0.into(), false.into());
         out.required()?.set(Handle::new(Self { client, connection, number, last_version, full_try, view }));
         Ok(0)
     }
@@ -81,6 +81,11 @@ impl IoContext {
 
     pub fn pool(&self) -> Pool {
         self.view().pool
+    }
+
+    /// The selected namespace, which must be one namespace with a UTF-8 name.
+    pub fn namespace(&self) -> Result<String> {
+        self.view().listed_namespace().and_then(|name| String::from_utf8(name).ok()).ok_or(Errno::INVALID)
     }
 
     /// The pool's current name.

@@ -5,6 +5,8 @@ mod dashboard;
 mod gateway;
 mod kill;
 mod librados;
+mod libraries;
+mod librbd;
 mod metrics;
 mod programs;
 mod protocol;

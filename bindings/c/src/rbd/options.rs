@@ -1,0 +1,185 @@
+//! The options and feature flags of new images.
+
+use std::{collections::BTreeMap, ffi::c_int, sync::Mutex};
+
+use block::CreateOptions;
+
+use super::lists::fill_string;
+use crate::{
+    callbacks::lock,
+    errno::{Errno, Result},
+    export::explain,
+    pointers::{Buffer, Handle, Out, Text},
+};
+
+/// `rbd_image_options_t`.
+pub(super) type Options = Handle<Mutex<Values>>;
+
+// `RBD_IMAGE_OPTION_*`.
+const FORMAT: c_int = 0;
+const FEATURES: c_int = 1;
+const ORDER: c_int = 2;
+const STRIPE_UNIT: c_int = 3;
+const STRIPE_COUNT: c_int = 4;
+const JOURNAL_POOL: c_int = 7;
+const FEATURES_SET: c_int = 8;
+const DATA_POOL: c_int = 10;
+const LAST: c_int = 13;
+
+/// The names of the feature flags, from the lowest bit.
+const FEATURE_NAMES: [&str; 12] = [
+    "layering",
+    "striping",
+    "exclusive-lock",
+    "object-map",
+    "fast-diff",
+    "deep-flatten",
+    "journaling",
+    "data-pool",
+    "operations",
+    "migrating",
+    "non-primary",
+    "dirty-cache",
+];
+
+/// The flags of features, which must have valid names.
+pub(super) fn feature_flags<'a>(names: impl IntoIterator<Item = &'a str>) -> Result<u64> {
+    let flag = |name| FEATURE_NAMES.iter().position(|known| *known == name).map(|bit| 1 << bit).ok_or(Errno::INVALID);
+    names.into_iter().try_fold(0, |flags, name| Ok(flags | flag(name)?))
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Values {
+    numbers: BTreeMap<c_int, u64>,
+    strings: BTreeMap<c_int, String>,
+}
+
+impl Values {
+    /// The options of the functions that take them as arguments. Zero means the default.
+    pub fn of(features: u64, order: Out<c_int>, stripe_unit: u64, stripe_count: u64) -> Result<Self> {
+        let order = u64::try_from(order.get().ok_or(Errno::INVALID)?).map_err(|_| Errno(libc::EDOM))?;
+        let numbers = [(FEATURES, features), (ORDER, order), (STRIPE_UNIT, stripe_unit), (STRIPE_COUNT, stripe_count)];
+        Ok(Self { numbers: numbers.into(), ..Self::default() })
+    }
+
+    /// Refuses what an image cannot be. `object_size` applies unless the options have an order.
+    pub fn resolve(&self, object_size: u64) -> Result<CreateOptions> {
+        let number = |option| self.numbers.get(&option).copied().unwrap_or(0);
+        let object_size = match number(ORDER) {
+            0 => object_size,
+            order @ 12..=25 => 1 << order,
+            _ => return Err(Errno(libc::EDOM)),
+        };
+        let possible = feature_flags(block::FEATURES.iter().copied().chain(["striping", "data-pool"]))?;
+        let lacking = if self.numbers.get(&FORMAT).is_some_and(|format| *format != 2) {
+            "images have format 2"
+        } else if (number(FEATURES) | number(FEATURES_SET)) & !possible != 0 {
+            "images have no features beyond layering, exclusive-lock, object-map, fast-diff and deep-flatten"
+        } else if number(STRIPE_COUNT) > 1 || ![0, object_size].contains(&number(STRIPE_UNIT)) {
+            "images have a stripe count of 1, and the object size as their stripe unit"
+        } else {
+            let data_pool = self.strings.get(&DATA_POOL).filter(|name| !name.is_empty()).cloned();
+            return Ok(CreateOptions { object_size: Some(object_size), data_pool });
+        };
+        explain(format!("unsupported image options: {lacking}"));
+        Err(Errno::UNSUPPORTED)
+    }
+}
+
+impl Options {
+    pub(super) fn values(self) -> Result<Values> {
+        Ok(lock(&*self.get()?).clone())
+    }
+
+    /// Runs `access` if `option` exists and, where `is_string` is given, has that type.
+    fn with<T>(
+        self,
+        option: c_int,
+        is_string: Option<bool>,
+        access: impl FnOnce(&mut Values) -> Result<T>,
+    ) -> Result<T> {
+        let has_type = is_string.is_none_or(|is_string| is_string == [JOURNAL_POOL, DATA_POOL].contains(&option));
+        if !(FORMAT..=LAST).contains(&option) || !has_type {
+            return Err(Errno::INVALID);
+        }
+        access(&mut lock(&*self.get()?))
+    }
+}
+
+export!(
+    /// Creates an empty set of options.
+    fn rbd_image_options_create(options: Out<Options>) {
+        options.required().map(|options| options.set(Handle::new(Mutex::default())))
+    }
+
+    /// Releases the options.
+    fn rbd_image_options_destroy(options: Options) {
+        options.release().map(drop)
+    }
+
+    /// Sets an option whose value is a pool name.
+    fn rbd_image_options_set_string(options: Options, option: c_int, value: Text) -> c_int {
+        options.with(option, Some(true), |values| Ok(values.strings.insert(option, value.text()?.to_owned())))?;
+        Ok(0)
+    }
+
+    /// Sets an option whose value is a number.
+    fn rbd_image_options_set_uint64(options: Options, option: c_int, value: u64) -> c_int {
+        options.with(option, Some(false), |values| Ok(values.numbers.insert(option, value))).map(|_| 0)
+    }
+
+    /// Copies a pool name. Returns -ENOENT if the option is not set, and -E2BIG if the buffer is too small.
+    fn rbd_image_options_get_string(options: Options, option: c_int, value: Buffer, size: usize) -> c_int {
+        let text = options.with(option, Some(true), |all| all.strings.get(&option).cloned().ok_or(Errno::NOT_FOUND))?;
+        value.required()?.fill_text(size, text).map(|_| 0).map_err(|_| Errno::TOO_BIG)
+    }
+
+    /// Gets a number. Returns -ENOENT if the option is not set.
+    fn rbd_image_options_get_uint64(options: Options, option: c_int, value: Out<u64>) -> c_int {
+        let find = |values: &mut Values| values.numbers.get(&option).copied().ok_or(Errno::NOT_FOUND);
+        value.store(options.with(option, Some(false), find)?)
+    }
+
+    /// Reports whether an option is set.
+    fn rbd_image_options_is_set(options: Options, option: c_int, is_set: Out<bool>) -> c_int {
+        let has =
+            |values: &mut Values| Ok(values.numbers.contains_key(&option) || values.strings.contains_key(&option));
+        is_set.store(options.with(option, None, has)?)
+    }
+
+    /// Removes an option. Returns -ENOENT if it is not set.
+    fn rbd_image_options_unset(options: Options, option: c_int) -> c_int {
+        options.with(option, None, |values| {
+            let was_set = values.numbers.remove(&option).is_some() || values.strings.remove(&option).is_some();
+            was_set.then_some(0).ok_or(Errno::NOT_FOUND)
+        })
+    }
+
+    /// Removes all options.
+    fn rbd_image_options_clear(options: Options) {
+        options.get().map(|values| *lock(&values) = Values::default())
+    }
+
+    /// Returns 1 if no option is set, and 0 otherwise.
+    fn rbd_image_options_is_empty(options: Options) -> c_int {
+        options.values().map(|values| (values.numbers.is_empty() && values.strings.is_empty()).into())
+    }
+
+    /// Stores the names of feature flags, separated by commas.
+    fn rbd_features_to_string(features: u64, names: Buffer, size: Out<usize>) -> c_int {
+        if features >> FEATURE_NAMES.len() != 0 {
+            return Err(Errno::INVALID);
+        }
+        let set = FEATURE_NAMES.iter().enumerate().filter(|(bit, _)| features & (1 << bit) != 0);
+        fill_string(names, size, &set.map(|(_, name)| *name).collect::<Vec<_>>().join(","))
+    }
+
+    /// Parses feature flags: a decimal number, or names separated by commas.
+    fn rbd_features_from_string(names: Text, features: Out<u64>) -> c_int {
+        let text = names.text()?;
+        match text.parse::<u64>() {
+            Ok(flags) if flags >> FEATURE_NAMES.len() == 0 => features.store(flags),
+            _ => features.store(feature_flags(text.split(',').map(str::trim).filter(|name| !name.is_empty()))?),
+        }
+    }
+);

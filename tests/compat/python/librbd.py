@@ -1,0 +1,178 @@
+"""Checks Debian's python3-rbd against the cluster in CEPH_CONF, which has the pools `test` and `demo`."""
+
+import datetime
+import errno
+import unittest
+
+import rados
+import rbd
+
+MIB = 1 << 20
+
+
+class Images(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.cluster = rados.Rados(conffile="")
+        cls.cluster.connect()
+        cls.addClassCleanup(cls.cluster.shutdown)
+
+    def setUp(self):
+        """Gives each test a namespace with an open image `a` of four objects."""
+        self.api, self.io = rbd.RBD(), self.cluster.open_ioctx("test")
+        self.addCleanup(self.io.close)
+        self.api.namespace_create(self.io, self._testMethodName)
+        self.io.set_namespace(self._testMethodName)
+        self.api.create(self.io, "a", 4 * MIB, order=20)
+        self.image = self.open("a")
+
+    def open(self, name, **options):
+        image = rbd.Image(self.io, name, **options)
+        self.addCleanup(image.close)
+        return image
+
+    def extents(self, image, since=None, **options):
+        found = []
+        image.diff_iterate(0, image.size(), since, lambda *extent: found.append(extent), **options)
+        return found
+
+    def test_properties(self):
+        image = self.image
+        self.assertEqual([image.stat()[key] for key in ("size", "obj_size", "num_objs")], [4 * MIB, MIB, 4])
+        self.assertEqual(list(self.api.list2(self.io)), [{"id": image.id(), "name": "a"}])
+        self.assertEqual(image.block_name_prefix(), "rbd_data." + image.id())
+        self.assertEqual((image.get_name(), image.features(), image.stripe_count()), ("a", 61, 1))
+        self.assertEqual(image.data_pool_id(), self.io.get_pool_id())
+        self.assertEqual(image.group(), {"pool": -1, "name": ""})
+        self.assertLess(abs(datetime.datetime.utcnow() - image.create_timestamp()), datetime.timedelta(hours=1))
+        self.assertEqual(self.api.features_to_string(5), "layering,exclusive-lock")
+        self.api.create(self.io, "b", MIB, data_pool="demo")
+        self.assertEqual(self.open("b").data_pool_id(), self.cluster.pool_lookup("demo"))
+        self.assertEqual(self.api.pool_stats_get(self.io)["image_provisioned_bytes"], 5 * MIB)
+        self.assertIn(self._testMethodName, self.api.namespace_list(self.io))
+        self.assertRaises(rbd.ImageBusy, self.api.namespace_remove, self.io, self._testMethodName)
+
+    def test_refusals(self):
+        self.assertRaises(rbd.ImageExists, self.api.create, self.io, "a", MIB)
+        self.assertRaises(rbd.ArgumentOutOfRange, self.api.create, self.io, "b", MIB, order=40)
+        for options in ({"features": 61 | 64}, {"stripe_unit": 4096, "stripe_count": 2}):
+            self.assertRaises(rbd.OperationNotSupported, self.api.create, self.io, "b", MIB, **options)
+        self.assertRaises(rbd.ImageNotFound, rbd.Image, self.io, "b")
+        self.assertRaises(rbd.ImageNotFound, rbd.Image, self.io, "a", snapshot="none")
+        self.assertRaises(rbd.ImageBusy, self.api.remove, self.io, "a")
+        self.assertRaises(rbd.InvalidArgument, self.image.read, 4 * MIB, 1)
+        self.assertRaises(rbd.InvalidArgument, self.image.resize, MIB, allow_shrink=False)
+        self.assertRaises(rbd.ReadOnlyImage, self.open("a", read_only=True).write, b"x", 0)
+        self.assertRaises(rbd.OperationNotSupported, self.image.mirror_image_get_info)
+        self.assertRaises(rbd.OperationNotSupported, self.api.group_create, self.io, "g")
+
+    def test_snapshots_and_diffs(self):
+        image = self.image
+        image.write(b"1" * 8192, MIB - 4096)
+        image.create_snap("s")
+        image.write(b"2" * 4096, 3 * MIB)
+        image.discard(MIB, MIB)
+        self.assertEqual(self.extents(image), [(MIB - 4096, 4096, True), (3 * MIB, 4096, True)])
+        self.assertEqual(self.extents(image, "s", whole_object=True), [(MIB, MIB, False), (3 * MIB, MIB, True)])
+        image.set_snap("s")
+        self.assertEqual(image.read(MIB - 1, 2), b"11")
+        self.assertRaises(rbd.ReadOnlyImage, image.write, b"x", 0)
+        image.set_snap(None)
+        self.assertEqual(image.read(MIB - 1, 2), b"1\0")
+        image.rename_snap("s", "t")
+        [listed] = image.list_snaps()
+        self.assertEqual((listed["name"], image.snap_get_name(listed["id"])), ("t", "t"))
+        image.rollback_to_snap("t")
+        self.assertEqual((image.read(MIB - 1, 2), image.read(3 * MIB, 1)), (b"11", b"\0"))
+        image.close()
+        self.assertRaises(rbd.ImageHasSnapshots, self.api.remove, self.io, "a")
+
+    def test_clones(self):
+        self.image.write(b"parent", 0)
+        self.image.metadata_set("owner", "lab")
+        self.image.create_snap("s")
+        self.image.protect_snap("s")
+        self.api.clone(self.io, "a", "s", self.io, "b")
+        child = self.open("b")
+        child.create_snap("t")
+        self.api.clone(self.io, "b", "t", self.io, "c")
+        self.assertEqual((child.parent_info(), child.overlap()), (("test", "a", "s"), 4 * MIB))
+        self.assertEqual(list(child.metadata_list()), [("owner", "lab")])
+        self.assertEqual([found["image"] for found in self.image.list_children2()], ["b"])
+        self.assertEqual([found["image"] for found in self.image.list_descendants()], ["b", "c"])
+        self.assertRaises(rbd.ImageBusy, self.image.unprotect_snap, "s")
+        self.image.remove_snap2("s", rbd.RBD_SNAP_REMOVE_FORCE)
+        self.assertRaises(rbd.ImageNotFound, child.parent_info)
+        self.assertEqual(self.open("c").read(0, 6), b"parent")
+
+    def test_copies(self):
+        self.image.metadata_set("owner", "lab")
+        for name in ("s", "t"):
+            self.image.write(name.encode(), 0)
+            self.image.create_snap(name)
+        self.image.write(b"live", 0)
+        self.image.copy(self.io, "flat")
+        self.image.deep_copy(self.io, "deep")
+        self.open("a", snapshot="s").deep_copy(self.io, "early")
+        for name, content, snapshots in (("flat", b"l", []), ("deep", b"l", ["s", "t"]), ("early", b"s", ["s"])):
+            copy = self.open(name)
+            self.assertEqual((copy.read(0, 1), copy.size(), copy.metadata_get("owner")), (content, 4 * MIB, "lab"))
+            self.assertEqual([snapshot["name"] for snapshot in copy.list_snaps()], snapshots)
+        self.assertEqual(self.open("deep", snapshot="t").read(0, 2), b"t\0")
+
+    def test_the_exclusive_lock(self):
+        other = rbd.Image(self.io, "a")
+        other.lock_acquire(rbd.RBD_LOCK_MODE_EXCLUSIVE)
+        self.assertRaises(rbd.ReadOnlyImage, self.image.write, b"x", 0)
+        [owner] = self.image.lock_get_owners()
+        self.assertIn(owner["owner"], [watcher["addr"] for watcher in self.image.watchers_list()])
+        self.assertEqual(self.image.list_lockers()["lockers"][0][0], owner["owner"])
+        self.image.lock_break(rbd.RBD_LOCK_MODE_EXCLUSIVE, owner["owner"])
+        self.image.write(b"new", 0)
+        self.assertRaises(rbd.ConnectionShutdown, other.write, b"old", 0)
+        self.assertRaises(rbd.ConnectionShutdown, other.close)
+        self.assertEqual(self.image.read(0, 3), b"new")
+
+    def test_advisory_locks(self):
+        other = self.open("a")
+        self.image.lock_exclusive("mine")
+        self.image.write(b"x", 0)
+        self.assertRaises(rbd.ImageBusy, other.lock_shared, "theirs", "tag")
+        [(client, cookie, _)] = other.list_lockers()["lockers"]
+        self.image.break_lock(client, cookie)
+        other.lock_shared("theirs", "tag")
+        other.unlock("theirs")
+
+    def test_the_trash(self):
+        image_id = self.image.id()
+        self.image.close()
+        self.api.trash_move(self.io, "a", 3600)
+        self.assertEqual([entry["name"] for entry in self.api.trash_list(self.io)], ["a"])
+        self.assertRaises(rbd.PermissionError, self.api.trash_remove, self.io, image_id)
+        self.api.trash_restore(self.io, image_id, "b")
+        self.api.trash_move(self.io, "b", 0)
+        self.assertEqual(self.api.trash_get(self.io, image_id)["name"], "b")
+        self.api.trash_purge(self.io)
+        self.assertEqual((list(self.api.trash_list(self.io)), self.api.list(self.io)), ([], []))
+
+    def test_progress_can_stop_an_operation(self):
+        self.image.write(b"x", 0)
+        self.image.close()
+        with self.assertRaises(rbd.OSError) as stopped:
+            self.api.remove(self.io, "a", on_progress=lambda done, total: -errno.ECANCELED)
+        self.assertEqual(stopped.exception.errno, errno.ECANCELED)
+        self.api.remove(self.io, "a")
+        self.assertEqual(self.api.list(self.io), [])
+
+    def test_asynchronous_calls(self):
+        opened, read = [], []
+        self.api.aio_open_image(lambda _, image: opened.append(image), self.io, "a").wait_for_complete_and_cb()
+        writes = [opened[0].aio_write(bytes([index]), index, lambda _: None) for index in range(32)]
+        opened[0].aio_close(lambda _: None).wait_for_complete_and_cb()
+        self.assertEqual([write.get_return_value() for write in writes], [0] * 32)
+        self.image.aio_read(0, 32, lambda _, data: read.append(data)).wait_for_complete_and_cb()
+        self.assertEqual(read, [bytes(range(32))])
+
+
+if __name__ == "__main__":
+    unittest.main()
