@@ -2,6 +2,7 @@
 
 mod arguments;
 mod bench;
+mod devices;
 mod inspect;
 mod lifecycle;
 mod locks;
@@ -17,6 +18,7 @@ use std::time::Duration;
 pub(crate) use arguments::ImageArguments;
 use arguments::ImageCommand;
 use client::{Cluster, Error, Result};
+use devices::DeviceCommand;
 use session::Session;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -36,6 +38,9 @@ pub(crate) async fn carry_out(cluster: Cluster, arguments: ImageArguments, conso
         }
     };
     let session = Session::new(cluster, arguments.scope, console);
+    if let ImageCommand::Device(DeviceCommand::Map(options)) = arguments.command {
+        return devices::map(&session, options, interrupted()).await;
+    }
     let is_service = arguments.command.is_service();
     let outcome = tokio::select! {
         outcome = dispatch(&session, arguments.command) => Some(outcome),
@@ -63,6 +68,7 @@ async fn dispatch(session: &Session, command: ImageCommand) -> Result<()> {
         ImageCommand::Lifecycle(command) => lifecycle::run(session, command).await,
         ImageCommand::Inspect(command) => inspect::run(session, command).await,
         ImageCommand::Transfer(command) => transfer::run(session, command).await,
+        ImageCommand::Device(_) => unreachable!("device commands run before the dispatch"),
         ImageCommand::Snap(command) => snapshots::run(session, command).await,
         ImageCommand::Lock(command) => locks::run(session, command).await,
         ImageCommand::Trash(command) => trash::run(session, command).await,

@@ -64,9 +64,13 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
                 Command::Object(object) => in_cluster(&arguments.global, async |cluster, console| {
                     object::carry_out(&cluster, object, console).await.map(|()| ExitCode::SUCCESS)
                 }),
-                Command::Image(image) => connected(&arguments.global, async |cluster, console| {
-                    image::carry_out(cluster, *image, console).await.map(|()| ExitCode::SUCCESS)
-                }),
+                Command::Image(image) => {
+                    image.run_locally(Console { format: arguments.global.format }).unwrap_or_else(|| {
+                        connected(&arguments.global, async |cluster, console| {
+                            image::carry_out(cluster, *image, console).await.map(|()| ExitCode::SUCCESS)
+                        })
+                    })
+                }
                 Command::S3(s3) => in_cluster(&arguments.global, async |cluster, console| {
                     s3_gateway::carry_out(cluster, s3, console).await.map(|()| ExitCode::SUCCESS)
                 }),

@@ -1,14 +1,18 @@
 //! The command line of `ika image`, and the options that several of its commands share.
 
-use block::CreateOptions;
+use std::process::ExitCode;
+
+use block::{CreateOptions, ImageSpec};
 use clap::{Args, Subcommand, builder::PossibleValuesParser};
 use client::Result;
 
 use super::{
-    bench::BenchOptions, inspect::InspectCommand, lifecycle::LifecycleCommand, locks::LockCommand,
-    metadata::MetadataCommand, mirror::MirrorCommand, snapshots::SnapshotCommand, transfer::TransferCommand,
-    trash::TrashCommand,
+    bench::BenchOptions, devices::DeviceCommand, inspect::InspectCommand, lifecycle::LifecycleCommand,
+    locks::LockCommand, metadata::MetadataCommand, mirror::MirrorCommand, snapshots::SnapshotCommand,
+    transfer::TransferCommand, trash::TrashCommand,
 };
+
+use crate::{arguments::Format, console::Console};
 
 /// The pool of an image whose name has none.
 const POOL_DEFAULT: &str = "rbd";
@@ -21,6 +25,14 @@ pub(crate) struct ImageArguments {
     pub(super) scope: Scope,
     #[command(subcommand)]
     pub(super) command: ImageCommand,
+}
+
+impl ImageArguments {
+    /// Runs the command, unless it needs a connection to the cluster.
+    pub(crate) fn run_locally(&self, console: Console) -> Option<ExitCode> {
+        let ImageCommand::Device(command) = &self.command else { return None };
+        Some(command.run_locally(&self.scope, console)?.unwrap_or_else(|error| console.fail(&error)))
+    }
 }
 
 /// The options that every image command takes.
@@ -43,6 +55,22 @@ pub(super) struct Scope {
     pub pretty_format: bool,
 }
 
+impl Scope {
+    /// Resolves an image or a snapshot.
+    pub fn spec(&self, text: &str) -> Result<ImageSpec> {
+        let spec = ImageSpec::parse_with_defaults(text, &self.pool, &self.namespace)?;
+        Ok(ImageSpec { snapshot: spec.snapshot.or_else(|| self.snap.clone()), ..spec })
+    }
+
+    /// Applies `--pretty-format`.
+    pub fn console(&self, mut console: Console) -> Console {
+        if self.pretty_format && console.format.is_json() {
+            console.format = Format::JsonPretty;
+        }
+        console
+    }
+}
+
 #[derive(Debug, Subcommand)]
 pub(super) enum ImageCommand {
     #[command(flatten)]
@@ -51,6 +79,8 @@ pub(super) enum ImageCommand {
     Inspect(InspectCommand),
     #[command(flatten)]
     Transfer(TransferCommand),
+    #[command(flatten)]
+    Device(DeviceCommand),
     /// Manage an image's snapshots
     #[command(subcommand)]
     Snap(SnapshotCommand),

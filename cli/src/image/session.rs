@@ -11,7 +11,6 @@ use client::{Cluster, Error, Result};
 
 use super::arguments::{Destination, Scope};
 use crate::{
-    arguments::Format,
     console::Console,
     progress::{Progress, Unit},
 };
@@ -25,17 +24,13 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub fn new(cluster: Cluster, scope: Scope, mut console: Console) -> Self {
-        if scope.pretty_format && console.format.is_json() {
-            console.format = Format::JsonPretty;
-        }
-        Self { cluster, console, scope, opened: RefCell::default(), staged: RefCell::default() }
+    pub fn new(cluster: Cluster, scope: Scope, console: Console) -> Self {
+        Self { cluster, console: scope.console(console), scope, opened: RefCell::default(), staged: RefCell::default() }
     }
 
     /// Resolves an image or a snapshot.
     pub fn spec(&self, text: &str) -> Result<ImageSpec> {
-        let spec = ImageSpec::parse_with_defaults(text, &self.scope.pool, &self.scope.namespace)?;
-        Ok(ImageSpec { snapshot: spec.snapshot.or_else(|| self.scope.snap.clone()), ..spec })
+        self.scope.spec(text)
     }
 
     /// Resolves an image and refuses a snapshot.

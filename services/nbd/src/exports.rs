@@ -22,6 +22,11 @@ pub(crate) struct Export {
 }
 
 impl Export {
+    /// An export that belongs to no [`Exports`].
+    pub fn unshared(image: Image) -> Self {
+        Self { image, is_fenced: AtomicBool::new(false), open_token: watch::channel(()).1 }
+    }
+
     /// Stops sharing a fenced image, so that a client that reconnects opens the image again.
     pub fn note_error(&self, error: &Error) {
         if error.code() == Some(ErrorCode::Blocklisted) && !self.is_fenced.swap(true, Ordering::Relaxed) {

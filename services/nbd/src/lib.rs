@@ -6,6 +6,7 @@
 
 mod connection;
 mod exports;
+pub mod kernel;
 mod listener;
 mod metrics;
 mod negotiation;

@@ -109,6 +109,7 @@ const TABLE: &[Row] = &[
             "ika-s3",
             "ika-block",
             "ika-block-transfer",
+            "ika-nbd",
         ],
     ),
 ];
