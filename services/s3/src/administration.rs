@@ -1,14 +1,18 @@
 //! What operators do with a cluster's S3: users, keys, a look at buckets, garbage.
 
+mod storage;
+
 use client::{Cluster, Error, Result};
 
 use crate::{
     buckets::Bucket,
-    garbage::{Collected, Grace},
+    garbage::Collected,
     gateway::{Gateway, REGION_DEFAULT, Settings},
     sweep::Swept,
     users::{User, UserKey, Users},
 };
+
+pub use storage::SharedOptions;
 
 /// A bucket with what is in it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,7 +38,7 @@ pub enum Collection {
 /// An operator's view on a cluster's S3.
 #[derive(Debug)]
 pub struct Administration {
-    gateway: std::sync::Arc<Gateway>,
+    pub(crate) gateway: std::sync::Arc<Gateway>,
 }
 
 impl Administration {
@@ -96,11 +100,17 @@ impl Administration {
     /// Buckets with what is in them, at most so many of them.
     pub async fn buckets(&self, count_max: usize) -> Result<Vec<BucketUsage>> {
         let mut usages = Vec::new();
-        for bucket in self.gateway.buckets.list(None).await?.into_iter().take(count_max) {
+        for bucket in self.gateway.buckets.list_records(None).await?.into_iter().take(count_max) {
             let (objects, bytes) = self.gateway.usage(&bucket).await?;
-            usages.push(BucketUsage { bucket, objects, bytes });
+            usages.push(BucketUsage { bucket: Bucket::clone(&bucket), objects, bytes });
         }
         Ok(usages)
+    }
+
+    /// The name of the bucket whose index objects are named `b.ID.…` or `ID.SHARD`.
+    pub async fn bucket_name(&self, id: &str) -> Result<Option<String>> {
+        let Ok(id) = id.parse() else { return Ok(None) };
+        self.gateway.buckets.name_of(id).await
     }
 
     /// Collects garbage now.
@@ -109,6 +119,6 @@ impl Administration {
             Collection::Garbage => Swept::default(),
             Collection::GarbageAndHalfWritten => self.gateway.sweep_once().await?,
         };
-        Ok((self.gateway.collect(Grace::None).await?, swept))
+        Ok((self.gateway.collect().await?, swept))
     }
 }

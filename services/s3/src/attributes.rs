@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
     checksum::{Algorithm, Checksum, Scope},
-    errors::{invalid_argument, of_cluster, refuse},
+    errors::{invalid_argument, refuse},
     head::Head,
     tags::{self, Tags},
     times::{format_http_date, parse_http_date},
@@ -83,9 +83,9 @@ fn encode_extended(record: &impl Serialize, extension: &Extension) -> Vec<u8> {
     bytes
 }
 
-fn decode_extended<T: DeserializeOwned>(bytes: &[u8]) -> S3Result<(T, Extension)> {
-    let (record, rest) = decode_with_rest(bytes).map_err(of_cluster)?;
-    let extension = if rest.is_empty() { Extension::default() } else { decode_with_rest(rest).map_err(of_cluster)?.0 };
+fn decode_extended<T: DeserializeOwned>(bytes: &[u8]) -> client::Result<(T, Extension)> {
+    let (record, rest) = decode_with_rest(bytes)?;
+    let extension = if rest.is_empty() { Extension::default() } else { decode_with_rest(rest)?.0 };
     Ok((record, extension))
 }
 
@@ -94,7 +94,7 @@ impl UploadAttributes {
         encode_extended(self, &self.object.extension)
     }
 
-    pub fn from_bytes(bytes: &[u8]) -> S3Result<Self> {
+    pub fn from_bytes(bytes: &[u8]) -> client::Result<Self> {
         let (mut upload, extension): (Self, _) = decode_extended(bytes)?;
         upload.object.extension = extension;
         Ok(upload)
@@ -106,7 +106,7 @@ impl Attributes {
         encode_extended(self, &self.extension)
     }
 
-    pub fn from_bytes(bytes: &[u8]) -> S3Result<Self> {
+    pub fn from_bytes(bytes: &[u8]) -> client::Result<Self> {
         let (attributes, extension): (Self, _) = decode_extended(bytes)?;
         Ok(Self { extension, ..attributes })
     }
@@ -137,7 +137,7 @@ impl Attributes {
             cache_control,
             expires_ms: expires_at.map(|seconds| seconds * 1000),
             website_redirect,
-            storage_class: storage_class(head)?,
+            storage_class: head.header("x-amz-storage-class").filter(|class| class != STANDARD),
             metadata,
             checksum: None,
             part_sizes: Vec::new(),
@@ -178,26 +178,6 @@ fn stored_encoding(encoding: String) -> Option<String> {
 }
 
 pub(crate) const STANDARD: &str = "STANDARD";
-
-/// A storage class is a label: it is stored and shown, and all data is placed alike.
-fn storage_class(head: &Head) -> S3Result<Option<String>> {
-    const KNOWN: [&str; 7] = [
-        "REDUCED_REDUNDANCY",
-        "STANDARD_IA",
-        "ONEZONE_IA",
-        "INTELLIGENT_TIERING",
-        "GLACIER",
-        "DEEP_ARCHIVE",
-        "GLACIER_IR",
-    ];
-    match head.header("x-amz-storage-class").filter(|class| class != STANDARD) {
-        Some(class) if !KNOWN.contains(&class.as_str()) => Err(refuse(
-            S3ErrorCode::InvalidStorageClass,
-            format!("Invalid storage class `{class}`: expected {STANDARD}, {}.", KNOWN.join(", ")),
-        )),
-        class => Ok(class),
-    }
-}
 
 #[cfg(test)]
 mod tests {

@@ -9,7 +9,7 @@
 
 mod download;
 
-use std::{ops::Range, sync::Arc};
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use client::{Error, ErrorKind, Object, OpBuilder, Pool, Result, SubOpResult};
@@ -17,15 +17,18 @@ use futures::{
     StreamExt, TryStreamExt,
     stream::{self, BoxStream, FuturesUnordered},
 };
+use s3s::S3Result;
 use serde::{Deserialize, Serialize};
 
-use client::classes::s3_index::{Blob, Content, Data, Tag, decode, encode};
+use client::classes::s3_index::{Blob, Data, Tag};
 
 use crate::{
     body::{Body, BodyError},
-    index::Index,
+    encryption::{self, ObjectKey},
+    errors::{may_have_been_applied, of_cluster},
     ledger::{Lease, Ledger},
     memory::{Budget, Extent},
+    store::Part,
 };
 use download::Span;
 
@@ -43,7 +46,7 @@ const REMOVALS_AT_ONCE: usize = 8;
 /// The attribute of a first piece that says who owns it.
 pub(crate) const OWNER_ATTRIBUTE: &str = "owner";
 
-/// Where the index names a blob, or was going to.
+/// Where the shard of a bucket in the released format references a blob, or will.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Owner {
     /// The object of the bucket's shard.
@@ -61,7 +64,7 @@ pub(crate) enum Place {
     Part(Tag, u16),
 }
 
-/// The data pool.
+/// The data pools. A pool is given by its id, or as `None` for the default one.
 #[derive(Debug)]
 pub(crate) struct Blobs {
     pool: Pool,
@@ -75,15 +78,11 @@ pub(crate) struct Blobs {
 #[must_use = "written data is either committed or undone"]
 pub(crate) struct Written {
     pub data: Data,
+    pool: Option<u64>,
     lease: Option<Lease>,
 }
 
 impl Written {
-    /// Data that the index names already.
-    pub fn named(data: Data) -> Self {
-        Self { data, lease: None }
-    }
-
     /// The index names it now.
     pub fn committed(self) {
         if let Some(lease) = self.lease {
@@ -102,24 +101,40 @@ impl Blobs {
         }
     }
 
-    fn piece(&self, tag: Tag, number: u64) -> Object {
-        if number == 0 { self.pool.object(tag.to_string()) } else { self.pool.object(format!("{tag}.{number}")) }
+    /// `None` if the pool has been deleted.
+    async fn pool(&self, id: Option<u64>) -> Result<Option<Pool>> {
+        let Some(id) = id else { return Ok(Some(self.pool.clone())) };
+        let cluster = self.pool.cluster();
+        let name = |map: &client::PublishedMap| Some(map.pools.values().find(|pool| pool.id.0 == id)?.name.clone());
+        let name = match name(&cluster.map()) {
+            None => name(&*cluster.refresh_map().await?),
+            found => found,
+        };
+        let Some(name) = name else { return Ok(None) };
+        let pool = cluster.pool(&name).await?;
+        if pool.id().0 == id { Ok(Some(pool)) } else { Err(Error::retry(format!("pool `{name}` is being renamed"))) }
+    }
+
+    async fn existing_pool(&self, id: Option<u64>) -> Result<Pool> {
+        let missing = || Error::damaged(format!("pool {} of a storage class has been deleted", id.unwrap_or_default()));
+        self.pool(id).await?.ok_or_else(missing)
     }
 
     /// Writes a body to its end. After an error, the data has been removed or will be found by an orphan scan.
-    pub async fn write(&self, owner: &Owner, body: &mut Body) -> Result<Written, BodyError> {
+    pub async fn write(&self, pool: Option<u64>, owner: &Bytes, body: &mut Body) -> Result<Written, BodyError> {
         let Some(first) = body.extent(PIECE_BYTES as usize, &self.write_memory).await? else {
-            return Ok(Written::named(Data::Nothing));
+            return Ok(Written { data: Data::Nothing, pool, lease: None });
         };
+        let target = self.existing_pool(pool).await?;
         let lease = self.ledger.take().await?;
         let tag = lease.tag();
-        match self.write_extents(tag, owner, first, body).await {
+        match self.write_extents(&target, tag, owner, first, body).await {
             Ok(size) => {
                 let data = Data::Blob(Blob { tag, size, piece_bytes: PIECE_BYTES });
-                Ok(Written { data, lease: Some(lease) })
+                Ok(Written { data, pool, lease: Some(lease) })
             }
             Err(error) => {
-                self.remove_half(tag).await?;
+                self.remove_half(pool, tag).await?;
                 lease.settle();
                 Err(error)
             }
@@ -127,7 +142,14 @@ impl Blobs {
     }
 
     /// Returns the size of the blob. No write is outstanding on return, so a removal cannot overtake one.
-    async fn write_extents(&self, tag: Tag, owner: &Owner, first: Extent, body: &mut Body) -> Result<u64, BodyError> {
+    async fn write_extents(
+        &self,
+        pool: &Pool,
+        tag: Tag,
+        owner: &Bytes,
+        first: Extent,
+        body: &mut Body,
+    ) -> Result<u64, BodyError> {
         let mut in_flight = FuturesUnordered::new();
         let mut size = 0;
         let sending = async {
@@ -138,7 +160,14 @@ impl Blobs {
                 let limit = if extent.share.is_some() { PIECES_IN_FLIGHT - 1 } else { 0 };
                 let offset = size;
                 size += extent.bytes.len() as u64;
-                in_flight.push(self.write_extent(tag, offset, extent, body.is_at_end(), is_first.then_some(owner)));
+                in_flight.push(Self::write_extent(
+                    pool,
+                    tag,
+                    offset,
+                    extent,
+                    body.is_at_end(),
+                    is_first.then_some(owner),
+                ));
                 while in_flight.len() > limit {
                     in_flight.try_next().await?;
                 }
@@ -167,12 +196,12 @@ impl Blobs {
 
     /// Writes an extent at `offset` of a blob. The first write records the `owner`.
     async fn write_extent(
-        &self,
+        pool: &Pool,
         tag: Tag,
         offset: u64,
         extent: Extent,
         is_last: bool,
-        owner: Option<&Owner>,
+        owner: Option<&Bytes>,
     ) -> Result<()> {
         let (number, offset) = (offset / u64::from(PIECE_BYTES), offset % u64::from(PIECE_BYTES));
         let Extent { bytes, share: _share } = extent;
@@ -181,76 +210,64 @@ impl Blobs {
         let mut operation =
             if is_whole_piece { operation.write_full(bytes) } else { operation.write_at(offset, bytes) };
         if let Some(owner) = owner {
-            operation = operation.set_xattr(OWNER_ATTRIBUTE, encode(owner));
+            operation = operation.set_xattr(OWNER_ATTRIBUTE, owner.clone());
         }
-        self.piece(tag, number)
+        piece(pool, tag, number)
             .operate(operation)
             .await
             .map(drop)
             .map_err(|failure| failure.error.context("write data"))
     }
 
-    /// Takes back what was written and not named.
+    /// Removes data that the index has refused.
     pub async fn undo(&self, written: Written) -> Result<()> {
-        if let (Data::Blob(blob), Some(lease)) = (written.data, written.lease) {
-            self.remove_blob(&blob).await?;
-            lease.settle();
-        }
+        self.remove(written.pool, &written.data).await?;
+        written.committed();
         Ok(())
     }
 
-    /// `NotFound` when the blob has been removed.
-    async fn read_span(self: Arc<Self>, Span { tag, piece, range }: Span) -> Result<Bytes> {
-        let wanted = range.end - range.start;
-        let bytes = self.piece(tag, piece).read(range).await.map_err(|error| error.context("read data"))?;
-        if bytes.len() as u64 != wanted {
-            return Err(Error::damaged(format!("piece {piece} of {tag} returned {} of {wanted} bytes", bytes.len())));
+    /// Keeps written data if the index has taken it, and removes it if the index has refused it. If the outcome is
+    /// unknown, the data stays and its tag remains in the ledger for an orphan scan.
+    pub async fn settle<T>(&self, written: Option<Written>, is_taken: bool, outcome: S3Result<T>) -> S3Result<T> {
+        match written {
+            Some(written) if is_taken => written.committed(),
+            Some(written) if !outcome.as_ref().is_err_and(may_have_been_applied) => {
+                self.undo(written).await.map_err(of_cluster)?
+            }
+            _ => {}
         }
-        Ok(bytes)
+        outcome
     }
 
-    /// Removes what is named. What is gone already is no error.
-    pub async fn remove(&self, data: &Data) -> Result<()> {
-        match data {
-            Data::Blob(blob) => self.remove_blob(blob).await,
-            Data::Nothing | Data::Parts { .. } => Ok(()),
-        }
-    }
-
-    async fn remove_blob(&self, blob: &Blob) -> Result<()> {
+    /// Removes a blob, and returns whether it existed.
+    pub async fn remove(&self, pool: Option<u64>, data: &Data) -> Result<bool> {
+        let Data::Blob(blob) = data else { return Ok(false) };
+        let Some(pool) = self.pool(pool).await? else { return Ok(false) };
         let pieces = blob.size.div_ceil(u64::from(blob.piece_bytes)).max(1);
-        // The first goes last: it says whose the others are.
-        let others = stream::iter((1..pieces).map(|number| self.remove_piece(blob.tag, number)));
+        // The first stripe object goes last, because it has the owner record.
+        let others = stream::iter((1..pieces).map(|number| remove_piece(piece(&pool, blob.tag, number))));
         others.buffer_unordered(REMOVALS_AT_ONCE).try_for_each(|_| async { Ok(()) }).await?;
-        self.remove_piece(blob.tag, 0).await.map(drop)
+        remove_piece(piece(&pool, blob.tag, 0)).await
     }
 
-    /// Removes a blob of which nobody knows how much was written.
-    pub async fn remove_half(&self, tag: Tag) -> Result<()> {
+    /// Removes a blob of unknown size.
+    pub async fn remove_half(&self, pool: Option<u64>, tag: Tag) -> Result<()> {
+        let Some(pool) = self.pool(pool).await? else { return Ok(()) };
         let (mut number, mut missing) = (1, 0);
         while missing <= PIECES_IN_FLIGHT {
-            let was_there = self.remove_piece(tag, number).await?;
+            let was_there = remove_piece(piece(&pool, tag, number)).await?;
             missing = if was_there { 0 } else { missing + 1 };
             number += 1;
         }
-        self.remove_piece(tag, 0).await.map(drop)
+        remove_piece(piece(&pool, tag, 0)).await.map(drop)
     }
 
-    /// Says whether it was there.
-    async fn remove_piece(&self, tag: Tag, number: u64) -> Result<bool> {
-        match self.piece(tag, number).operate(OpBuilder::new().remove().full_try()).await {
-            Ok(_) => Ok(true),
-            Err(failure) if failure.error.kind == ErrorKind::NotFound => Ok(false),
-            Err(failure) => Err(failure.error.context("remove data")),
-        }
-    }
-
-    /// Whose a blob is; `None` when nothing was written under this tag.
-    pub async fn owner(&self, tag: Tag) -> Result<Option<Owner>> {
-        let asked = OpBuilder::new().stat().get_xattr(OWNER_ATTRIBUTE);
-        match self.piece(tag, 0).operate(asked).await {
-            Ok(success) => match success.results.last() {
-                Some(SubOpResult::Data(bytes)) => decode(bytes).map(Some),
+    /// The owner record of a blob, or `None` if the pool has nothing under this tag.
+    pub async fn owner(&self, pool: Option<u64>, tag: Tag) -> Result<Option<Bytes>> {
+        let Some(pool) = self.pool(pool).await? else { return Ok(None) };
+        match piece(&pool, tag, 0).operate(OpBuilder::new().stat().get_xattr(OWNER_ATTRIBUTE)).await {
+            Ok(mut success) => match success.results.pop() {
+                Some(SubOpResult::Data(bytes)) => Ok(Some(bytes)),
                 _ => Err(Error::internal("the OSD's reply does not match the request")),
             },
             Err(failure) if failure.error.kind == ErrorKind::NotFound => Ok(None),
@@ -258,41 +275,77 @@ impl Blobs {
         }
     }
 
-    /// A range of an object, whatever its data is.
-    pub async fn read_object(
+    /// A range of the concatenated `parts`, decrypted if `key` is given. The stream pins `data` until it is dropped,
+    /// and fails with `NotFound` if the data had been removed before.
+    pub fn read(
         self: &Arc<Self>,
-        index: &Index,
-        key: &[u8],
         data: Data,
+        parts: Vec<Part>,
         range: Range<u64>,
+        key: Option<&ObjectKey>,
     ) -> Result<BoxStream<'static, Result<Bytes>>> {
-        let parts = match data {
-            Data::Nothing => Vec::new(),
-            Data::Blob(blob) => vec![(blob, range)],
-            Data::Parts { upload, count } => {
-                let parts = index.all_parts(key, upload).await?;
-                if parts.len() != usize::from(count) {
-                    return Err(Error::not_found(format!("only {} of {count} parts exist", parts.len())));
-                }
-                part_ranges(&parts, range)
-            }
+        let pin = match data {
+            Data::Nothing => return Ok(stream::empty().boxed()),
+            Data::Blob(Blob { tag, .. }) | Data::Parts { upload: tag, .. } => self.ledger.pin(tag),
         };
+        let (mut ranges, mut pools, mut sections) = (Vec::new(), BTreeMap::new(), Vec::new());
+        for (part, blob, mut range) in part_ranges(&parts, range) {
+            if let Some(key) = key {
+                let section = key.section(part, range)?;
+                range = section.stored_range();
+                sections.push(section);
+            }
+            pools.extend(part.placement.pool.map(|pool| (blob.tag, pool)));
+            ranges.push((blob, range));
+        }
         let blobs = Arc::clone(self);
-        Ok(download::stream(parts, self.read_memory.clone(), move |span| Arc::clone(&blobs).read_span(span)))
+        let bytes = download::stream(ranges, self.read_memory.clone(), move |span| {
+            Arc::clone(&blobs).read_span(pools.get(&span.tag).copied(), span)
+        });
+        let bytes = if key.is_some() { encryption::decrypt(bytes, sections) } else { bytes };
+        Ok(bytes
+            .inspect(move |_| {
+                let _pinned = &pin;
+            })
+            .boxed())
+    }
+
+    async fn read_span(self: Arc<Self>, pool: Option<u64>, span: Span) -> Result<Bytes> {
+        let Span { tag, piece: number, range } = span;
+        let wanted = range.end - range.start;
+        let object = piece(&self.existing_pool(pool).await?, tag, number);
+        let bytes = object.read(range).await.map_err(|error| error.context("read data"))?;
+        if bytes.len() as u64 != wanted {
+            return Err(Error::damaged(format!("piece {number} of {tag} returned {} of {wanted} bytes", bytes.len())));
+        }
+        Ok(bytes)
     }
 }
 
-/// The blobs that a range of an object of parts lies in, with the range in each.
-pub(crate) fn part_ranges(parts: &[(u16, Content)], range: Range<u64>) -> Vec<(Blob, Range<u64>)> {
+fn piece(pool: &Pool, tag: Tag, number: u64) -> Object {
+    if number == 0 { pool.object(tag.to_string()) } else { pool.object(format!("{tag}.{number}")) }
+}
+
+/// Returns whether the stripe object existed.
+async fn remove_piece(piece: Object) -> Result<bool> {
+    match piece.operate(OpBuilder::new().remove().full_try()).await {
+        Ok(_) => Ok(true),
+        Err(failure) if failure.error.kind == ErrorKind::NotFound => Ok(false),
+        Err(failure) => Err(failure.error.context("remove data")),
+    }
+}
+
+/// The parts that a range of their concatenation touches, with the range in each.
+fn part_ranges(parts: &[Part], range: Range<u64>) -> Vec<(&Part, Blob, Range<u64>)> {
     let mut begin = 0;
     let mut found = Vec::new();
-    for (_, part) in parts {
+    for part in parts {
         let end = begin + part.size;
+        let overlap = range.start.max(begin)..range.end.min(end);
         if let Data::Blob(blob) = part.data
-            && begin < range.end
-            && range.start < end
+            && !overlap.is_empty()
         {
-            found.push((blob, range.start.max(begin) - begin..range.end.min(end) - begin));
+            found.push((part, blob, overlap.start - begin..overlap.end - begin));
         }
         begin = end;
     }
@@ -310,11 +363,11 @@ mod tests {
                 0 => Data::Nothing,
                 size => Data::Blob(Blob { tag: Tag { writer: 1, sequence }, size, piece_bytes: 10 }),
             };
-            Content { data, size, etag: String::new(), modified_ms: 0, attributes: Vec::new() }
+            Part { data, size, ..Part::default() }
         };
-        let parts = [(1, part(1, 10)), (5, part(2, 0)), (7, part(3, 5)), (9, part(4, 10))];
+        let parts = [part(1, 10), part(2, 0), part(3, 5), part(4, 10)];
         let cut = |range| -> Vec<(u64, Range<u64>)> {
-            part_ranges(&parts, range).into_iter().map(|(blob, range)| (blob.tag.sequence, range)).collect()
+            part_ranges(&parts, range).into_iter().map(|(_, blob, range)| (blob.tag.sequence, range)).collect()
         };
         assert_eq!(cut(0..25), [(1, 0..10), (3, 0..5), (4, 0..10)]);
         assert_eq!(cut(9..11), [(1, 9..10), (3, 0..1)]);

@@ -8,6 +8,7 @@ use s3s::{S3Error, S3ErrorCode, S3Result};
 
 use crate::{
     checksum::{Algorithm, Checksum, Claim, Hasher, Scope},
+    encryption::Encryptor,
     errors::refuse,
     memory::{Budget, Extent, HOLD_MAX, PRIVATE_BYTES},
     payload::{Payload, incomplete},
@@ -53,6 +54,8 @@ pub(crate) struct Body {
     ended: bool,
     md5: Md5,
     checksum: Option<Hasher>,
+    /// With it, extents hold ciphertext. The size and the hashes always describe the plaintext.
+    encryptor: Option<Encryptor>,
 }
 
 /// The size and hashes of a complete body.
@@ -88,7 +91,26 @@ impl Body {
 
     fn new(source: Source, length: Option<u64>, checksum: Option<Algorithm>) -> Self {
         let checksum = checksum.map(Hasher::new);
-        Self { source, rest: Bytes::new(), length, received: 0, ended: false, md5: Md5::new(), checksum }
+        Self {
+            source,
+            rest: Bytes::new(),
+            length,
+            received: 0,
+            ended: false,
+            md5: Md5::new(),
+            checksum,
+            encryptor: None,
+        }
+    }
+
+    /// Call before the first extent.
+    pub fn encrypt(&mut self, encryptor: Encryptor) {
+        self.encryptor = Some(encryptor);
+    }
+
+    /// The size that the client has announced.
+    pub fn length(&self) -> Option<u64> {
+        self.length
     }
 
     /// Whether every byte has been returned and the end of the body has been verified.
@@ -99,7 +121,8 @@ impl Body {
     /// The next bytes, at most `limit`, or `None` at the end. An extent is shorter than `limit` at the end of the body,
     /// when `budget` is exhausted, and when the client is slow.
     pub async fn extent(&mut self, limit: usize, budget: &Budget) -> Result<Option<Extent>, BodyError> {
-        let remaining = self.length.and_then(|length| usize::try_from(length - self.received).ok());
+        let stored = |rest: u64| self.encryptor.as_ref().map_or(rest, |encryptor| encryptor.output_for(rest));
+        let remaining = self.length.and_then(|length| usize::try_from(stored(length - self.received)).ok());
         let expected = remaining.map_or(limit, |remaining| limit.min(remaining.saturating_add(self.rest.len())));
         let mut buffer = BytesMut::with_capacity(expected.min(PRIVATE_BYTES));
         self.fill(&mut buffer, limit.min(PRIVATE_BYTES)).await?;
@@ -107,10 +130,6 @@ impl Body {
         if share.is_some() {
             buffer.reserve(expected - buffer.len());
             within(HOLD_MAX, self.fill(&mut buffer, limit)).await.transpose()?;
-        }
-        self.md5.update(&buffer);
-        if let Some(hasher) = &mut self.checksum {
-            hasher.update(&buffer);
         }
         Ok((!buffer.is_empty()).then(|| Extent { bytes: buffer.freeze(), share }))
     }
@@ -121,7 +140,7 @@ impl Body {
             buffer.extend_from_slice(&self.rest.split_to(self.rest.len().min(limit - buffer.len())));
             // After the last announced byte, the hashes and signatures are still to be verified.
             let only_end_is_left = self.rest.is_empty() && self.length == Some(self.received);
-            if self.ended || (buffer.len() == limit && !only_end_is_left) {
+            if self.is_at_end() || (buffer.len() == limit && !only_end_is_left) {
                 return Ok(());
             }
             let chunk = match &mut self.source {
@@ -134,8 +153,15 @@ impl Body {
             if self.length.is_some_and(|length| self.received > length || (self.ended && self.received < length)) {
                 return Err(incomplete().into());
             }
-            if self.received > SINGLE_BYTES_MAX {
+            if self.received > self.length.unwrap_or(SINGLE_BYTES_MAX) {
                 return Err(too_large().into());
+            }
+            self.md5.update(&self.rest);
+            if let Some(hasher) = &mut self.checksum {
+                hasher.update(&self.rest);
+            }
+            if let Some(encryptor) = &mut self.encryptor {
+                self.rest = encryptor.update(&self.rest, self.ended)?;
             }
         }
     }

@@ -1,195 +1,253 @@
-//! Removes data that no listed object names any more, once nobody can be reading it.
+//! Removes data that no version references any more, and what is left of removed buckets.
 //!
-//! Every shard numbers its garbage. The collector notes the newest number and, when the grace has passed by its own
-//! clock, removes everything up to it; so no clocks of two hosts are compared. Several collectors do no harm to each
-//! other: what one removed is gone for the other.
-//!
-//! After a crash: what was not removed is still in the list; a collector that starts again waits a grace first.
+//! Garbage reaches the queue `garbage` through the outbox of the leaf that dropped the reference. It is due after a
+//! grace period, and is postponed while a gateway reports a download of it.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
+mod sharded;
+
+use std::{collections::BTreeSet, sync::Mutex, sync::PoisonError};
+
+use bytes::Bytes;
+use client::{
+    Result,
+    classes::s3_index::{Blob, Data, Tag, decode, encode},
 };
-
-use client::{Object, Result};
-use telemetry::clock::boot_clock_now;
-use types::Time;
-
-use client::classes::s3_index::{Content, Data, Tag, decode, part_prefix};
+use futures::{StreamExt, TryStreamExt, stream};
+use index::{Batch, Filter, Update};
+use serde::{Deserialize, Serialize};
+use telemetry::clock::wall_clock_milliseconds;
 
 use crate::{
-    blobs::Blobs,
-    buckets::Buckets,
-    index::{Index, garbage_page},
+    gateway::Gateway,
+    indexes::unless_missing,
+    queue::{Next, Queue},
+    store::{
+        Indexed, Part,
+        records::{self, OBJECTS, PART},
+    },
 };
+pub(crate) use sharded::{Collector, Grace};
 
-/// Parts whose records are removed at once.
-const PARTS_AT_ONCE: u32 = 500;
+/// How long unreferenced data stays. A download that takes longer pins its data.
+pub(crate) const GRACE_MS: u64 = 300_000;
+/// Blobs that one task removes at once.
+const REMOVALS_AT_ONCE: usize = 8;
 
-/// When garbage is removed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Grace {
-    /// When it has lain for so long.
-    After(Duration),
-    /// At once; readers that are under way may be cut off.
-    None,
+/// Unreferenced data. `pool` is `None` for the default data pool.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Garbage {
+    /// `pin` is the tag by which a download pins the blob: its own, or that of its upload.
+    Blob { pool: Option<u64>, blob: Blob, pin: Tag },
+    /// All parts of an upload, or those with the given ascending numbers, and their records.
+    Parts { index: String, key: String, upload: Tag, only: Option<Vec<u16>> },
+    /// A blob of unknown size.
+    Orphan { pool: Option<u64>, tag: Tag, pin: Tag },
 }
 
-/// What a round did.
+/// A task of the catalog's cleanup queue.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Cleanup {
+    /// Removes an index that no bucket has used. The data that it references is not its own.
+    Destroy(String),
+    /// Removes the index of a removed bucket, its uploads, and the shards that it had before its conversion.
+    Purge { index: String, bucket: Tag, shards: u32 },
+    /// Collects the garbage that the shards of a converted bucket list, and empties them.
+    RetireShards { bucket: Tag, shards: u32 },
+}
+
+/// What a collection did.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Collected {
-    /// Data that was removed, with all its pieces.
+    /// Replaced or deleted objects and parts whose data was removed.
     pub removed: u64,
-    /// Bytes of it, as far as they are known.
+    /// Their bytes, as far as they are known.
     pub bytes: u64,
     /// Garbage that is not old enough.
     pub waiting: u64,
 }
 
-/// Notes how far each shard's garbage reached, and when.
-#[derive(Debug, Default)]
-pub(crate) struct Collector {
-    notes: Mutex<BTreeMap<String, Note>>,
+/// One collection.
+#[derive(Debug)]
+pub(crate) struct Collection<'a> {
+    gateway: &'a Gateway,
+    /// Whether data is removed even while it is being downloaded.
+    is_forced: bool,
+    collected: Mutex<Collected>,
 }
 
-#[derive(Debug, Clone, Copy)]
-struct Note {
-    /// The first number that was not there yet.
-    below: u64,
-    at: Time,
-}
-
-impl Collector {
-    /// Looks through all shards once.
-    pub async fn round(&self, buckets: &Buckets, blobs: &Arc<Blobs>, grace: Grace) -> Result<Collected> {
-        let mut collected = Collected::default();
-        let indexes: Vec<Index> = buckets.list(None).await?.iter().map(|bucket| buckets.index(bucket)).collect();
-        for index in &indexes {
-            for shard in index.shards() {
-                self.shard(index, shard, blobs, grace, &mut collected).await?;
-            }
-        }
-        for index in buckets.removed().await? {
-            let mut left = 0;
-            for shard in index.shards() {
-                left += self.shard(&index, shard, blobs, grace, &mut collected).await?;
-            }
-            if left == 0 {
-                buckets.forget_removed(index.bucket(), index.shard_count()).await?;
-            }
-        }
-        Ok(collected)
+impl<'a> Collection<'a> {
+    pub fn new(gateway: &'a Gateway, is_forced: bool) -> Self {
+        Self { gateway, is_forced, collected: Mutex::default() }
     }
 
-    /// Looks through one shard. Says how much garbage is left in it.
-    async fn shard(
-        &self,
-        index: &Index,
-        shard: u32,
-        blobs: &Arc<Blobs>,
-        grace: Grace,
-        collected: &mut Collected,
-    ) -> Result<u64> {
-        let name = index.shard_name(shard);
-        let Some(record) = index.shard_record(shard).await? else { return Ok(0) };
-        let now = boot_clock_now();
-        let below = match grace {
-            Grace::None => record.garbage_next,
-            Grace::After(grace) => self.old_enough(&name, record.garbage_next, now, grace),
+    fn count(&self, removed: u64, bytes: u64) {
+        let mut collected = self.collected.lock().unwrap_or_else(PoisonError::into_inner);
+        (collected.removed, collected.bytes) = (collected.removed + removed, collected.bytes + bytes);
+        self.gateway.metrics.garbage_removed.add(removed);
+    }
+
+    async fn pins(&self) -> Result<BTreeSet<Tag>> {
+        if self.is_forced {
+            return Ok(BTreeSet::new());
+        }
+        Ok(self.gateway.ledger.writers().await?.into_iter().flat_map(|writer| writer.pins).collect())
+    }
+
+    /// Runs a task of the queue `garbage`.
+    pub async fn garbage(&self, payload: Bytes) -> Result<Next> {
+        let pins = self.pins().await?;
+        let (pinned, free): (Vec<_>, Vec<_>) = decode::<Vec<Garbage>>(&payload)?.into_iter().partition(|garbage| {
+            let (Garbage::Blob { pin, .. } | Garbage::Orphan { pin, .. } | Garbage::Parts { upload: pin, .. }) =
+                garbage;
+            pins.contains(pin)
+        });
+        let removals = stream::iter(free).map(|garbage| self.remove(garbage));
+        removals.buffer_unordered(REMOVALS_AT_ONCE).try_collect::<()>().await?;
+        Ok(if pinned.is_empty() { Next::Done } else { later(encode(&pinned)) })
+    }
+
+    async fn remove(&self, garbage: Garbage) -> Result<()> {
+        let blobs = &self.gateway.blobs;
+        match garbage {
+            Garbage::Blob { pool, blob, .. } => {
+                if blobs.remove(pool, &Data::Blob(blob)).await? {
+                    self.count(1, blob.size);
+                }
+            }
+            Garbage::Orphan { pool, tag, .. } => blobs.remove_half(pool, tag).await?,
+            // The purge of a removed bucket removes all parts before it destroys the index.
+            Garbage::Parts { index, key, upload, only } => {
+                unless_missing(self.remove_parts(&index, &key, upload, only.as_deref()).await)?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn remove_data(&self, parts: Vec<Part>) -> Result<u64> {
+        let remove = |part: Part| async move {
+            let existed = self.gateway.blobs.remove(part.placement.pool, &part.data).await?;
+            Result::<u64>::Ok(if existed { part.size } else { 0 })
         };
-        let object = index.shard(shard);
-        let mut left = 0;
-        let mut after = Vec::new();
+        let sizes: Vec<u64> = stream::iter(parts).map(remove).buffer_unordered(REMOVALS_AT_ONCE).try_collect().await?;
+        Ok(sizes.iter().sum())
+    }
+
+    async fn remove_parts(&self, index: &str, key: &str, upload: Tag, only: Option<&[u16]>) -> Result<()> {
+        let index = Indexed(self.gateway.indexes.open(index).await?);
+        let (mut after, mut bytes) = (0, 0);
         loop {
-            let (page, more) = garbage_page(&object, &after).await?;
-            let mut done = Vec::new();
-            for (key, garbage) in &page {
-                if garbage_number(key) >= below {
-                    left += 1;
-                    continue;
+            let (mut parts, more) = index.parts_page(key, upload, after).await?;
+            after = parts.last().map_or(after, |part| part.number);
+            parts.retain(|part| only.is_none_or(|only| only.binary_search(&part.number).is_ok()));
+            // The records go after the data, so that a repeated task finds what is left.
+            for parts in parts.chunks(200) {
+                bytes += self.remove_data(parts.to_vec()).await?;
+                let keys = parts.iter().map(|part| records::part_key(key, upload, part.number));
+                let batch = keys.fold(Batch::default(), Batch::delete);
+                let _has_no_conditions = index.0.update(Update { batch, ..Update::default() }).await?;
+            }
+            if !more {
+                self.count(u64::from(bytes > 0), bytes);
+                return Ok(());
+            }
+        }
+    }
+
+    /// Runs a task of the catalog's cleanup queue.
+    pub async fn cleanup(&self, payload: Bytes) -> Result<Next> {
+        let Gateway { buckets, indexes, .. } = self.gateway;
+        match decode(&payload)? {
+            Cleanup::Destroy(index) => {
+                if let Some(index) = unless_missing(indexes.open(&index).await)? {
+                    index.destroy().await?;
                 }
-                for data in &garbage.data {
-                    collected.bytes += remove(&object, blobs, data).await?;
-                    collected.removed += 1;
+            }
+            Cleanup::Purge { index, bucket, shards } => {
+                if let Some(index) = unless_missing(indexes.open(&index).await)? {
+                    // After an interrupted destruction, the index has no routes.
+                    if unless_missing(self.purge(&Indexed(index.clone())).await)? == Some(false) {
+                        return Ok(later(payload));
+                    }
+                    index.destroy().await?;
                 }
-                done.push(key.clone());
+                if shards > 0 {
+                    let shards = buckets.shards_of(bucket, shards);
+                    self.drain_shards(&shards).await?;
+                    buckets.forget_shards(&shards).await?;
+                }
             }
-            if !done.is_empty() {
-                object.omap_remove(done).await?;
-            }
-            match page.last() {
-                Some((last, _)) if more => after.clone_from(last),
-                _ => break,
+            Cleanup::RetireShards { bucket, shards } => {
+                let shards = buckets.shards_of(bucket, shards);
+                self.drain_shards(&shards).await?;
+                shards.retire().await?;
             }
         }
-        collected.waiting += left;
-        Ok(left)
+        Ok(Next::Done)
     }
 
-    /// The number below which garbage has lain for the grace. Notes the newest when the note before is used up.
-    fn old_enough(&self, name: &str, garbage_next: u64, now: Time, grace: Duration) -> u64 {
-        let mut notes = self.notes.lock().unwrap_or_else(PoisonError::into_inner);
-        match notes.get(name).copied() {
-            Some(note) if now.since(note.at) >= grace => {
-                notes.insert(name.to_owned(), Note { below: garbage_next, at: now });
-                note.below
+    async fn drain_shards(&self, shards: &crate::shards::Shards) -> Result<()> {
+        let collected = sharded::drain(shards, &self.gateway.blobs).await?;
+        self.count(collected.removed, collected.bytes);
+        Ok(())
+    }
+
+    /// Removes the data that a sealed index references. Returns `false` if some of it is being downloaded.
+    async fn purge(&self, index: &Indexed) -> Result<bool> {
+        self.gateway.indexes.outboxes.drain(&index.0).await?;
+        let pins = self.pins().await?;
+        let filter = Filter { marks: PART, value_bytes: u32::MAX, ..Filter::default() };
+        let mut next = Some(Vec::new());
+        while let Some(from) = next {
+            let page = index.0.search(&[OBJECTS], &from, 1000, &filter).await?;
+            for (record, _) in &page.entries {
+                if pins.contains(&records::tag_of(&record[..record.len().saturating_sub(2)])?) {
+                    return Ok(false);
+                }
             }
-            Some(_) => 0,
-            None => {
-                notes.insert(name.to_owned(), Note { below: garbage_next, at: now });
-                0
+            let parts = page.entries.iter().map(|(_, value)| Part::of_value(value)).collect::<Result<_>>()?;
+            let bytes = self.remove_data(parts).await?;
+            self.count(u64::from(bytes > 0), bytes);
+            next = page.next;
+        }
+        Ok(true)
+    }
+
+    /// Runs all tasks of a queue now, whether or not they are due.
+    async fn run_all<F>(&self, queue: &Queue, handler: impl Fn(Bytes) -> Option<F>) -> Result<()>
+    where
+        F: Future<Output = Result<Next>>,
+    {
+        let (end, mut after) = (wall_clock_milliseconds() + GRACE_MS, Vec::new());
+        loop {
+            let tasks = queue.due(end, &after, 100).await?;
+            let Some(last) = tasks.last() else { return Ok(()) };
+            after.clone_from(&last.key);
+            for task in tasks {
+                if let Some(running) = handler(task.payload()?) {
+                    queue.run(task, |_| running).await?;
+                }
             }
         }
+    }
+
+    /// Removes all garbage that exists now.
+    pub async fn everything(self) -> Result<Collected> {
+        let Gateway { buckets, indexes, .. } = self.gateway;
+        let announced: BTreeSet<String> =
+            indexes.outboxes.announcements().await?.into_iter().map(|(_, index)| index).collect();
+        for name in announced {
+            if let Some(index) = unless_missing(indexes.open(&name).await)? {
+                unless_missing(indexes.outboxes.drain(&index).await)?;
+            }
+        }
+        // A pending `Destroy` may belong to a creation that is still running.
+        let is_garbage = |payload: &Bytes| !matches!(decode(payload), Ok(Cleanup::Destroy(_)));
+        self.run_all(&buckets.cleanup, |payload| is_garbage(&payload).then(|| self.cleanup(payload))).await?;
+        self.run_all(&self.gateway.queue("garbage"), |payload| Some(self.garbage(payload))).await?;
+        Ok(self.collected.into_inner().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
-fn garbage_number(key: &[u8]) -> u64 {
-    key.last_chunk().map_or(u64::MAX, |number| u64::from_be_bytes(*number))
-}
-
-/// Removes one thing. Says how many bytes it had.
-async fn remove(shard: &Object, blobs: &Arc<Blobs>, data: &Data) -> Result<u64> {
-    match data {
-        Data::Nothing => Ok(0),
-        Data::Blob(blob) => blobs.remove(data).await.map(|()| blob.size),
-        Data::Parts { upload, .. } => remove_parts(shard, blobs, *upload).await,
-    }
-}
-
-async fn remove_parts(shard: &Object, blobs: &Arc<Blobs>, upload: Tag) -> Result<u64> {
-    let mut bytes = 0;
-    loop {
-        let page = shard.omap_page(b"", part_prefix(upload), PARTS_AT_ONCE).await?;
-        for (_, value) in &page.entries {
-            let part: Content = decode(value)?;
-            blobs.remove(&part.data).await?;
-            bytes += part.size;
-        }
-        // The records go after the data: what is half removed is found again.
-        if !page.entries.is_empty() {
-            shard.omap_remove(page.entries.into_iter().map(|(key, _)| key)).await?;
-        }
-        if !page.more {
-            return Ok(bytes);
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn garbage_waits_for_a_grace_after_it_was_seen() {
-        let collector = Collector::default();
-        let grace = Duration::from_secs(10);
-        let at = |seconds: u64| Time::from_nanoseconds(seconds * 1_000_000_000);
-        assert_eq!(collector.old_enough("s", 5, at(100), grace), 0, "seen for the first time");
-        assert_eq!(collector.old_enough("s", 9, at(109), grace), 0, "too early");
-        assert_eq!(collector.old_enough("s", 12, at(110), grace), 5, "what was there at 100");
-        assert_eq!(collector.old_enough("s", 12, at(119), grace), 0);
-        assert_eq!(collector.old_enough("s", 12, at(121), grace), 12);
-        assert_eq!(collector.old_enough("t", 3, at(121), grace), 0, "shards are apart");
-    }
+fn later(payload: Bytes) -> Next {
+    Next::Again { due_ms: wall_clock_milliseconds() + GRACE_MS, payload }
 }

@@ -1,40 +1,47 @@
 //! Everything that requests share, and the work in the background.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
-use client::{Cluster, Error, Result};
+use bytes::Bytes;
+use client::{
+    Cluster, Error, ErrorKind, Result,
+    classes::s3_index::{Tag, encode},
+};
 use s3s::S3Result;
-use tokio::task::JoinHandle;
-
-use client::classes::s3_index::{Change, Condition, Content, DELETE_KEYS_MAX, Outcome, Tag, Upload};
+use tokio::task::JoinSet;
 
 use crate::{
     blobs::Blobs,
-    buckets::{Bucket, Buckets},
+    buckets::{BucketInfo, Buckets, Layout, SettingsChange},
     cors::Rule,
+    encryption::Keys,
     errors::{no_such_bucket, of_cluster, refuse},
-    garbage::{Collected, Collector, Grace},
-    index::{Listing, ListingQuery, Seen},
+    garbage::{Collected, Collection, Collector, GRACE_MS, Grace},
+    indexes::Indexes,
+    key_locks::KeyLocks,
     ledger::Ledger,
+    lifecycle,
     metrics::Metrics,
+    options::{Options, Shared},
+    outbox::Outboxes,
     pools::{Pools, provide_object},
+    queue::Queue,
+    shards::Seen,
     sweep::{Sweeper, Swept},
+    times::pause,
     users::Users,
 };
 
-/// How often records of other gateways are looked at. The first look is at the start.
+/// How often the records of other gateways are read, and released buckets are converted if that has become possible.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(15);
-/// How often garbage is looked for.
+/// How often the shards of released buckets are searched for garbage.
 const COLLECT_INTERVAL: Duration = Duration::from_secs(60);
-/// How long replaced and deleted data stays for those who are reading it: an hour's download is cut off, a minute's
-/// is not.
-const GARBAGE_GRACE: Duration = Duration::from_secs(300);
-/// Times that a request begins again because its bucket was removed and made anew, or its object was replaced under
-/// its reader, before it says so.
+/// How often a request starts over because its object or its bucket's index was replaced.
 pub(crate) const BEGINNINGS_MAX: usize = 8;
-
-/// Bytes of keys in one index operation. An operation that uses the reserve of a full cluster is limited in size.
-const DELETE_BYTES_MAX: usize = 128 << 10;
+/// Tasks of one queue that a gateway runs at once.
+const TASKS_AT_ONCE: usize = 4;
+/// The name of the setting that holds a bucket's CORS rules.
+pub(crate) const CORS: &str = "cors";
 
 /// The region that a gateway shows unless told otherwise.
 pub const REGION_DEFAULT: &str = "us-east-1";
@@ -59,9 +66,17 @@ pub(crate) struct Gateway {
     pub buckets: Buckets,
     pub users: Users,
     pub metrics: Metrics,
-    cluster: Cluster,
-    pools: Pools,
+    pub cluster: Cluster,
+    pub pools: Pools,
+    pub indexes: Indexes,
+    pub options: Shared<Options>,
+    pub keys: Keys,
+    pub key_locks: KeyLocks,
     collector: Collector,
+}
+
+fn queue(pools: &Pools, name: &str) -> Queue {
+    Queue::new(pools.meta.object(format!("queue.{name}")), b't')
 }
 
 impl Gateway {
@@ -71,12 +86,19 @@ impl Gateway {
         provide_object(&writers).await?;
         let ledger =
             Arc::new(Ledger::new(writers, settings.name.clone(), settings.endpoint.clone(), cluster.client_id().0));
+        let metrics = Metrics::default();
+        let (garbage, events) = (queue(&pools, "garbage"), queue(&pools, "events"));
+        let outboxes = Outboxes::new(pools.meta.object("outboxes"), Arc::clone(&ledger), garbage, events);
         Ok(Arc::new(Self {
             blobs: Arc::new(Blobs::new(pools.data.clone(), Arc::clone(&ledger))),
-            buckets: Buckets::open(pools.meta.object("buckets"), pools.index.clone()).await?,
+            buckets: Buckets::open(pools.meta.object("buckets"), pools.index.clone(), Arc::clone(&ledger)).await?,
             users: Users::open(pools.meta.object("users")).await?,
-            metrics: Metrics::default(),
+            indexes: Indexes::new(pools.index.clone(), metrics.index_calls.clone(), outboxes),
+            options: Shared::new(pools.meta.object("config"), "options"),
+            keys: Keys::new(cluster.clone(), pools.meta.object("config")),
+            key_locks: KeyLocks::default(),
             collector: Collector::default(),
+            metrics,
             settings,
             ledger,
             cluster,
@@ -89,220 +111,196 @@ impl Gateway {
         self.cluster.client_id().0
     }
 
-    /// Gateways that have written themselves down, the newest last.
-    pub async fn endpoints(&self) -> Result<Vec<(String, String)>> {
-        let records = self.sweeper(String::new()).records().await?;
-        let gateways = records.into_iter().filter(|(_, record)| !record.endpoint.is_empty());
-        Ok(gateways.map(|(_, record)| (record.name, record.endpoint)).collect())
+    /// An id under which no data is written, for a bucket or an upload.
+    pub async fn unique_id(&self) -> S3Result<Tag> {
+        let lease = self.ledger.take().await.map_err(of_cluster)?;
+        let id = lease.tag();
+        lease.settle();
+        Ok(id)
     }
 
-    fn sweeper(&self, name: String) -> Sweeper {
-        Sweeper::new(self.cluster.clone(), self.pools.meta.object("writers"), self.pools.index.clone(), name)
+    /// The queue of this name, which all gateways share.
+    pub fn queue(&self, name: &str) -> Queue {
+        queue(&self.pools, name)
+    }
+
+    /// The names and endpoints of the running gateways, the newest last.
+    pub async fn endpoints(&self) -> Result<Vec<(String, String)>> {
+        Ok(self.ledger.gateways().await?.into_iter().map(|other| (other.record.name, other.record.endpoint)).collect())
+    }
+
+    /// Does what a process must do for as long as it writes objects: renews its record, so that it is not fenced, and
+    /// forwards its garbage and events. Ends when the cluster refuses this client.
+    pub async fn keep_alive(&self) -> Error {
+        tokio::select! {
+            error = self.ledger.run() => error,
+            () = self.indexes.outboxes.run(&self.indexes) => Error::internal("the forwarding of garbage has stopped"),
+        }
     }
 
     /// Works in the background until the cluster refuses this gateway.
     pub async fn run(self: &Arc<Self>) -> Error {
-        let sweeping: JoinHandle<()> = tokio::spawn(Arc::clone(self).sweep_on());
-        let collecting: JoinHandle<()> = tokio::spawn(Arc::clone(self).collect_on());
-        let error = self.ledger.run().await;
-        sweeping.abort();
-        collecting.abort();
-        error
+        // Dropping the set ends its tasks.
+        let mut tasks = JoinSet::new();
+        tasks.spawn(Arc::clone(self).sweep_on());
+        tasks.spawn(Arc::clone(self).convert_on());
+        tasks.spawn(Arc::clone(self).collect_on());
+        tasks.spawn(Arc::clone(self).run_queues());
+        self.keep_alive().await
+    }
+
+    async fn run_queues(self: Arc<Self>) {
+        let (garbage, collection) = (self.queue("garbage"), Collection::new(&self, false));
+        tokio::join!(
+            garbage.work(TASKS_AT_ONCE, |payload| collection.garbage(payload)),
+            self.buckets.cleanup.work(TASKS_AT_ONCE, |payload| collection.cleanup(payload)),
+            self.buckets.lifecycle.work(TASKS_AT_ONCE, |payload| lifecycle::run(&self, payload)),
+        );
     }
 
     async fn sweep_on(self: Arc<Self>) {
-        let mut sweeper = self.sweeper(self.settings.name.clone());
-        let mut interval = tokio::time::interval(SWEEP_INTERVAL);
-        interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut sweeper = Sweeper::new(&self);
         loop {
-            interval.tick().await;
-            if !self.ledger.is_renewed() {
+            if self.ledger.is_renewed() {
+                match sweeper.round().await {
+                    Ok(swept) => self.metrics.swept.add(swept.removed),
+                    Err(error) => tracing::warn!(%error, "the orphan scan failed"),
+                }
+            } else {
                 // An unchanged record proves nothing while records cannot be written.
-                sweeper = self.sweeper(self.settings.name.clone());
-                continue;
+                sweeper = Sweeper::new(&self);
             }
-            match sweeper.round(&self.buckets, &self.blobs).await {
-                Ok(swept) => self.metrics.swept.add(swept.removed),
-                Err(error) => tracing::warn!(%error, "the orphan scan failed"),
+            pause(SWEEP_INTERVAL).await;
+        }
+    }
+
+    async fn convert_on(self: Arc<Self>) {
+        loop {
+            match self.convert_all().await {
+                Ok(true) => return,
+                Ok(false) => {}
+                Err(error) => tracing::warn!(%error, "cannot convert the released buckets"),
             }
+            pause(SWEEP_INTERVAL).await;
         }
     }
 
     async fn collect_on(self: Arc<Self>) {
-        let mut interval = tokio::time::interval(COLLECT_INTERVAL);
-        interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
-            interval.tick().await;
-            match self.collect(Grace::After(GARBAGE_GRACE)).await {
-                Ok(_) => {}
+            let round = async {
+                let waiting = self.collect_sharded(Grace::After(Duration::from_millis(GRACE_MS))).await?.waiting;
+                let queued = self.queue("garbage").due(u64::MAX, b"", 1000).await?.len();
+                Result::<u32>::Ok(u32::try_from(waiting + queued as u64).unwrap_or(u32::MAX))
+            };
+            match round.await {
+                Ok(waiting) => self.metrics.garbage_waiting.set(f64::from(waiting)),
                 Err(error) => tracing::warn!(%error, "garbage collection failed"),
             }
+            pause(COLLECT_INTERVAL).await;
         }
     }
 
-    /// Removes garbage.
-    pub async fn collect(&self, grace: Grace) -> Result<Collected> {
+    /// Searches the shards of all released buckets, as long as there are any.
+    async fn collect_sharded(&self, grace: Grace) -> Result<Collected> {
+        if self.buckets.format().await? == Some(true) {
+            return Ok(Collected::default());
+        }
         let collected = self.collector.round(&self.buckets, &self.blobs, grace).await?;
         self.metrics.garbage_removed.add(collected.removed);
-        #[expect(clippy::cast_precision_loss, reason = "a gauge's value; exact up to 2^53")]
-        self.metrics.garbage_waiting.set(collected.waiting as f64);
         Ok(collected)
     }
 
-    /// Sweeps behind gateways that died, once; waits until it can tell which those are.
+    /// Removes all garbage now, even if it is being downloaded.
+    pub async fn collect(&self) -> Result<Collected> {
+        let sharded = self.collect_sharded(Grace::None).await?;
+        let Collected { removed, bytes, .. } = Collection::new(self, true).everything().await?;
+        Ok(Collected { removed: removed + sharded.removed, bytes: bytes + sharded.bytes, ..sharded })
+    }
+
+    /// Cleans up after dead gateways, once. Waits until it can tell which gateways are dead.
     pub async fn sweep_once(&self) -> Result<Swept> {
-        let mut sweeper = self.sweeper(self.settings.name.clone());
-        let mut swept = sweeper.round(&self.buckets, &self.blobs).await?;
-        let deadline = telemetry::clock::boot_clock_now() + crate::sweep::DEAD_AFTER;
-        tokio::time::sleep_until(telemetry::clock::instant_of(deadline).into()).await;
-        let second = sweeper.round(&self.buckets, &self.blobs).await?;
+        let mut sweeper = Sweeper::new(self);
+        let mut swept = sweeper.round().await?;
+        pause(crate::sweep::DEAD_AFTER).await;
+        let second = sweeper.round().await?;
         swept.gateways += second.gateways;
         swept.removed += second.removed;
         swept.kept += second.kept;
         Ok(swept)
     }
 
-    /// Objects and bytes of a bucket, as its index counts them.
-    pub async fn usage(&self, bucket: &Bucket) -> Result<(u64, u64)> {
-        let index = self.buckets.index(bucket);
-        let mut usage = (0, 0);
-        for shard in index.shards() {
-            if let Some(record) = index.shard_record(shard).await? {
-                usage = (usage.0 + record.objects, usage.1 + record.bytes);
+    /// A bucket's object versions, and the bytes of its versions and uploaded parts.
+    pub async fn usage(&self, bucket: &BucketInfo) -> Result<(u64, u64)> {
+        if let Some(name) = bucket.index_name() {
+            return self.indexes.open(&name).await?.usage().await;
+        }
+        let (shards, mut usage) = (self.buckets.shards(bucket), (0, 0));
+        for shard in shards.shards() {
+            match shards.shard_record(shard).await {
+                Err(error) if error.kind == ErrorKind::Invalid && self.await_conversion(bucket).await? => {
+                    let Some(now) = self.buckets.look(&bucket.name).await? else { return Ok((0, 0)) };
+                    return Box::pin(self.usage(&now)).await;
+                }
+                record => usage = record?.map_or(usage, |record| (usage.0 + record.objects, usage.1 + record.bytes)),
             }
         }
         Ok(usage)
     }
 
-    /// A bucket that this user may use.
-    pub async fn bucket(&self, name: &str, user: &str) -> S3Result<Bucket> {
-        let mut bucket = self.buckets.find(name).await.map_err(of_cluster)?;
-        if bucket.as_ref().is_some_and(|bucket| bucket.owner != user) {
-            // The cached bucket may have been removed, and its name reused, through another gateway.
-            bucket = self.buckets.look(name).await.map_err(of_cluster)?;
+    /// A bucket's usage, which may lack the last two seconds of other gateways' writes.
+    pub async fn recent_usage(&self, bucket: &BucketInfo) -> Result<(u64, u64)> {
+        match bucket.index_name() {
+            Some(name) => self.indexes.open(&name).await?.recent_usage().await,
+            None => self.usage(bucket).await,
         }
-        let bucket = bucket.ok_or_else(no_such_bucket)?;
-        if bucket.owner != user {
-            return Err(refuse(s3s::S3ErrorCode::AccessDenied, "Access Denied"));
+    }
+
+    /// Stores or removes one setting. All gateways use the new value when this returns.
+    pub async fn set_setting(self: &Arc<Self>, bucket: &BucketInfo, name: &str, value: Option<Bytes>) -> S3Result<()> {
+        if value.is_none() && self.bucket_now(bucket).await?.setting(name).is_none() {
+            return Ok(());
         }
-        Ok(bucket)
+        let change = SettingsChange { values: vec![(name, value)], ..SettingsChange::default() };
+        let changed = self.buckets.change_settings(&*self.converted(bucket).await?, change).await;
+        if changed.map_err(of_cluster)? { Ok(()) } else { Err(no_such_bucket()) }
     }
 
     /// A bucket's CORS rules. Empty when the bucket has none or does not exist.
     pub async fn cors_rules(&self, name: &str) -> Result<Vec<Rule>> {
-        let Some(bucket) = self.buckets.find(name).await? else { return Ok(Vec::new()) };
-        if let Seen::Open(rules) = self.buckets.index(&bucket).cors_rules().await? {
-            return Ok(rules);
-        }
-        let Some(bucket) = self.buckets.look(name).await? else { return Ok(Vec::new()) };
-        match self.buckets.index(&bucket).cors_rules().await? {
-            Seen::Open(rules) => Ok(rules),
-            Seen::Closed(_) | Seen::Gone => Ok(Vec::new()),
-        }
-    }
-
-    /// Called when a bucket's index is closed or gone. What holds is what the list of buckets says now: this bucket is
-    /// there and empty, or another one has its name and the request begins again, or there is none.
-    async fn is_still(&self, bucket: &Bucket) -> S3Result<bool> {
-        let now = self.buckets.look(&bucket.name).await.map_err(of_cluster)?;
-        Ok(now.ok_or_else(no_such_bucket)?.id == bucket.id)
-    }
-
-    /// What a key names.
-    pub async fn entry(&self, name: &str, user: &str, key: &[u8]) -> S3Result<(Bucket, Option<Content>)> {
+        let mut found = self.buckets.find(name).await?;
         for _ in 0..BEGINNINGS_MAX {
-            let bucket = self.bucket(name, user).await?;
-            match self.buckets.index(&bucket).entry(key).await.map_err(of_cluster)? {
-                Seen::Open(entry) => return Ok((bucket, entry)),
-                Seen::Closed(_) | Seen::Gone if self.is_still(&bucket).await? => return Ok((bucket, None)),
-                Seen::Closed(_) | Seen::Gone => {}
+            let Some(bucket) = found else { break };
+            if bucket.layout != Layout::Sharded {
+                return Ok(bucket.decoded(CORS)?.unwrap_or_default());
             }
-        }
-        Err(busy())
-    }
-
-    /// An upload that is in progress.
-    pub async fn upload(&self, name: &str, user: &str, key: &[u8], id: Tag) -> S3Result<(Bucket, Option<Upload>)> {
-        for _ in 0..BEGINNINGS_MAX {
-            let bucket = self.bucket(name, user).await?;
-            match self.buckets.index(&bucket).upload(key, id).await.map_err(of_cluster)? {
-                Seen::Open(upload) => return Ok((bucket, upload)),
-                Seen::Closed(_) | Seen::Gone if self.is_still(&bucket).await? => return Ok((bucket, None)),
-                Seen::Closed(_) | Seen::Gone => {}
-            }
-        }
-        Err(busy())
-    }
-
-    /// A page of a bucket's listing.
-    pub async fn list(&self, name: &str, user: &str, query: &ListingQuery) -> S3Result<Listing> {
-        for _ in 0..BEGINNINGS_MAX {
-            let bucket = self.bucket(name, user).await?;
-            match self.buckets.index(&bucket).list(query).await.map_err(of_cluster)? {
-                Seen::Open(listing) => return Ok(listing),
-                Seen::Closed(_) | Seen::Gone if self.is_still(&bucket).await? => return Ok(Listing::default()),
-                Seen::Closed(_) | Seen::Gone => {}
-            }
-        }
-        Err(busy())
-    }
-
-    /// Changes a bucket's index. A bucket that is being removed is waited for.
-    pub async fn change(&self, bucket: &Bucket, key: &[u8], change: &Change) -> S3Result<Outcome> {
-        let index = self.buckets.index(bucket);
-        for _ in 0..BEGINNINGS_MAX {
-            match index.change(key, change.clone()).await.map_err(of_cluster)? {
-                Seen::Open(outcome) => return Ok(outcome),
-                Seen::Closed(removal) => {
-                    if !self.buckets.settle(bucket, removal).await.map_err(of_cluster)? {
-                        return Err(self.gone(&bucket.name).await);
-                    }
+            match self.buckets.shards(&bucket).cors_rules().await {
+                Ok(Seen::Open(rules)) => return Ok(rules),
+                Err(error) if error.kind != ErrorKind::Invalid || !self.await_conversion(&bucket).await? => {
+                    return Err(error);
                 }
-                Seen::Gone => return Err(self.gone(&bucket.name).await),
+                _ => found = self.buckets.look(name).await?,
             }
+        }
+        Ok(Vec::new())
+    }
+
+    /// An empty list removes the rules. Released gateways share the rules of a bucket in their format.
+    pub async fn set_cors_rules(self: &Arc<Self>, bucket: &BucketInfo, rules: &[Rule]) -> S3Result<()> {
+        for _ in 0..BEGINNINGS_MAX {
+            let bucket = self.bucket_now(bucket).await?;
+            if bucket.layout != Layout::Sharded {
+                return self.set_setting(&bucket, CORS, (!rules.is_empty()).then(|| encode(&rules))).await;
+            }
+            if self.buckets.shards(&bucket).set_cors_rules(rules).await.map_err(of_cluster)? {
+                return Ok(());
+            }
+            self.await_conversion(&bucket).await.map_err(of_cluster)?;
         }
         Err(busy())
-    }
-
-    /// A bucket's index is gone: the bucket is, or another has its name.
-    pub async fn gone(&self, name: &str) -> s3s::S3Error {
-        match self.buckets.look(name).await {
-            Ok(None) => no_such_bucket(),
-            Ok(Some(_)) => busy(),
-            Err(error) => of_cluster(error),
-        }
-    }
-
-    /// Removes objects of one bucket; one outcome for each.
-    pub async fn delete(&self, bucket: &Bucket, keys: Vec<(Vec<u8>, Condition)>) -> S3Result<Vec<Outcome>> {
-        let index = self.buckets.index(bucket);
-        let mut outcomes = vec![Outcome::Done; keys.len()];
-        let mut by_shard: BTreeMap<u32, Vec<usize>> = BTreeMap::new();
-        for (at, (key, _)) in keys.iter().enumerate() {
-            by_shard.entry(index.shard_of(key)).or_default().push(at);
-        }
-        for (shard, places) in by_shard {
-            let size = |at: &usize| keys[*at].0.len() + keys[*at].1.matches.as_ref().map_or(0, String::len) + 16;
-            let batch = DELETE_BYTES_MAX / places.iter().map(size).max().unwrap_or(1);
-            for places in places.chunks(batch.clamp(1, DELETE_KEYS_MAX)) {
-                let change = Change::Delete { keys: places.iter().map(|at| keys[*at].clone()).collect() };
-                match index.change_shard(shard, change).await.map_err(of_cluster)? {
-                    Seen::Open(found) => {
-                        for (at, outcome) in places.iter().zip(found) {
-                            outcomes[*at] = outcome;
-                        }
-                    }
-                    // An empty shard: there is nothing to remove.
-                    Seen::Closed(_) => {}
-                    Seen::Gone => return Err(self.gone(&bucket.name).await),
-                }
-            }
-        }
-        Ok(outcomes)
     }
 }
 
-/// The bucket or the object changes faster than the request looks.
+/// The bucket or the object changes faster than the request can follow.
 pub(crate) fn busy() -> s3s::S3Error {
     refuse(s3s::S3ErrorCode::SlowDown, "The bucket or object is being changed concurrently. Try again.")
 }

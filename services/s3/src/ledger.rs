@@ -13,7 +13,10 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -22,15 +25,20 @@ use client::{Error, ErrorKind, Object, OpBuilder, Result};
 use serde::{Deserialize, Serialize};
 use telemetry::clock::boot_clock_now;
 use tokio::sync::Notify;
-use types::Time;
+use types::{Release, Time};
 
-use client::classes::s3_index::{Tag, decode, encode};
+use client::classes::s3_index::{Tag, decode, decode_with_rest, encode};
+
+use crate::pools::all_entries;
 
 /// Tags in a range. Larger ranges are written down more seldom and take longer to look through after a crash: a
 /// thousand take some hundred milliseconds.
 const RANGE_TAGS: u64 = 1024;
 /// How often the record is renewed, so that others see that the gateway lives.
 pub(crate) const BEAT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A download that has run for this long pins its data. The grace period of garbage covers shorter ones.
+const PIN_AFTER: Duration = Duration::from_secs(10);
 
 /// After this long without a reply to a renewal, the gateway reports itself as unhealthy.
 const RENEWAL_AGE_MAX: Duration = Duration::from_secs(20);
@@ -46,6 +54,23 @@ pub(crate) struct WriterRecord {
     pub beat: u64,
     /// Ranges of tags that may be in use: first, and first behind.
     pub ranges: Vec<(u64, u64)>,
+}
+
+/// What gateways of release 3 append to their record. Released gateways skip it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct WriterExtension {
+    pub release: Release,
+    /// Blobs and uploads that long downloads are reading.
+    pub pins: Vec<Tag>,
+}
+
+/// A gateway or another client that has a record.
+#[derive(Debug, Clone)]
+pub(crate) struct Writer {
+    pub writer: u64,
+    pub record: WriterRecord,
+    pub release: Release,
+    pub pins: Vec<Tag>,
 }
 
 /// The omap key of a gateway's record.
@@ -67,6 +92,10 @@ pub(crate) struct Ledger {
     low: Notify,
     /// When the cluster last replied to a write of the record, and whether it had space for the record.
     last_reply: Mutex<(Time, bool)>,
+    /// Whether the record has been stored.
+    is_registered: AtomicBool,
+    /// For each tag, the number of its downloads and the start of the first.
+    downloads: Mutex<BTreeMap<Tag, (usize, Time)>>,
 }
 
 #[derive(Debug, Default)]
@@ -125,11 +154,55 @@ impl Ledger {
             writing: tokio::sync::Mutex::new(0),
             low: Notify::new(),
             last_reply: Mutex::new((boot_clock_now(), true)),
+            is_registered: AtomicBool::new(false),
+            downloads: Mutex::default(),
         }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn writer(&self) -> u64 {
+        self.writer
+    }
+
+    /// The records of all writers, the newest last.
+    pub async fn writers(&self) -> Result<Vec<Writer>> {
+        all_entries(&self.object, b"").await?.iter().map(|(key, value)| decode_record(key, value)).collect()
+    }
+
+    /// The writers that serve clients.
+    pub async fn gateways(&self) -> Result<Vec<Writer>> {
+        Ok(self.writers().await?.into_iter().filter(|writer| !writer.record.endpoint.is_empty()).collect())
+    }
+
+    /// Whether [`Self::gateways`] lists this writer.
+    pub fn is_visible_gateway(&self) -> bool {
+        !self.endpoint.is_empty() && self.is_registered.load(Ordering::Acquire)
+    }
+
+    /// Stores the record unless that has been done.
+    pub async fn register(&self) -> Result<()> {
+        if self.is_registered.load(Ordering::Acquire) {
+            return Ok(());
+        }
+        self.write(&mut *self.writing.lock().await, None).await
+    }
+
+    /// Removes the record of a dead writer.
+    pub async fn forget(&self, writer: u64) -> Result<()> {
+        self.object.omap_remove([record_key(writer)]).await
+    }
+
+    fn downloads(&self) -> MutexGuard<'_, BTreeMap<Tag, (usize, Time)>> {
+        self.downloads.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Keeps a blob, or the parts of an upload, from being collected.
+    pub fn pin(self: &Arc<Self>, tag: Tag) -> Pin {
+        self.downloads().entry(tag).or_insert((0, boot_clock_now())).0 += 1;
+        Pin { ledger: Arc::clone(self), tag }
     }
 
     /// A tag that nobody else has. Waits for the record only when tags are used faster than it is written.
@@ -172,10 +245,15 @@ impl Ledger {
             state.ranges.iter().map(|(end, range)| (range.first, *end)).chain(more).collect()
         };
         let record = WriterRecord { name: self.name.clone(), endpoint: self.endpoint.clone(), beat: *beat, ranges };
-        let entries = BTreeMap::from([(record_key(self.writer), encode(&record))]);
+        let now = boot_clock_now();
+        let is_long = |(tag, (_, since)): (&Tag, &(usize, Time))| (now.since(*since) >= PIN_AFTER).then_some(*tag);
+        let pins = self.downloads().iter().filter_map(is_long).collect();
+        let value = [encode(&record), encode(&WriterExtension { release: Release::CURRENT, pins })].concat();
+        let entries = BTreeMap::from([(record_key(self.writer), value.into())]);
         // A gateway must stay alive on a full cluster, and removing a bucket needs a tag.
         let written = self.object.operate(OpBuilder::new().omap_set(entries).use_reserve().full_try()).await;
         let written = written.map(drop).map_err(Error::from);
+        self.is_registered.fetch_or(written.is_ok(), Ordering::Release);
         if written.as_ref().err().is_none_or(|error| error.kind == ErrorKind::Full) {
             *self.last_reply.lock().unwrap_or_else(PoisonError::into_inner) = (boot_clock_now(), written.is_ok());
         }
@@ -226,7 +304,8 @@ impl Ledger {
         if open > 0 {
             return Ok(());
         }
-        self.object.omap_remove([record_key(self.writer)]).await
+        self.is_registered.store(false, Ordering::Release);
+        self.forget(self.writer).await
     }
 }
 
@@ -249,10 +328,29 @@ impl Lease {
     }
 }
 
-/// A record of another gateway.
-pub(crate) fn decode_record(key: &[u8], value: &Bytes) -> Result<(u64, WriterRecord)> {
+/// A running download.
+#[derive(Debug)]
+pub(crate) struct Pin {
+    ledger: Arc<Ledger>,
+    tag: Tag,
+}
+
+impl Drop for Pin {
+    fn drop(&mut self) {
+        let mut downloads = self.ledger.downloads();
+        match downloads.get_mut(&self.tag) {
+            Some((count, _)) if *count > 1 => *count -= 1,
+            _ => drop(downloads.remove(&self.tag)),
+        }
+    }
+}
+
+fn decode_record(key: &[u8], value: &Bytes) -> Result<Writer> {
     let writer = key.try_into().map_err(|_| Error::damaged("the key of a gateway record is not a client id"))?;
-    Ok((u64::from_be_bytes(writer), decode(value)?))
+    let (record, rest) = decode_with_rest(value)?;
+    let WriterExtension { release, pins } =
+        if rest.is_empty() { WriterExtension { release: Release::FIRST, pins: Vec::new() } } else { decode(rest)? };
+    Ok(Writer { writer: u64::from_be_bytes(writer), record, release, pins })
 }
 
 #[cfg(test)]

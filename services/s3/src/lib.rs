@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! server ── pipeline ── the protocol library ── service ── gateway ┬ buckets, users, ledger   .s3.meta
-//!           (auth, form, payload, cors)         (parameters)       ├ index                    .s3.index
+//!           (auth, form, payload, cors)         (parameters)       ├ store, indexes, shards   .s3.index
 //!                                                                  └ blobs                    .s3.data
 //! ```
 //! A PUT writes its data under a unique tag and then updates the bucket index, in one transaction that also records the
@@ -19,6 +19,7 @@
 //! 4. Every S3 header and query parameter of a request is either implemented or refused.
 //! 5. Secrets are shown only by the commands that exist to show them.
 
+mod access;
 mod admin;
 mod administration;
 mod attributes;
@@ -28,6 +29,7 @@ mod body;
 mod buckets;
 mod checksum;
 mod cors;
+mod encryption;
 mod errors;
 mod form;
 mod garbage;
@@ -35,26 +37,36 @@ mod gateway;
 #[cfg(test)]
 mod golden;
 mod head;
-mod index;
+mod indexes;
+mod key_locks;
 mod ledger;
+mod lifecycle;
+mod lock;
 mod memory;
 mod metrics;
 #[cfg(test)]
 mod mutations;
+mod options;
+mod outbox;
 mod parameters;
 mod payload;
 mod pipeline;
 mod pools;
+mod queue;
 mod request;
 mod server;
 mod service;
+mod shards;
+mod storage_classes;
+mod store;
 mod sweep;
 mod tags;
 mod times;
 mod users;
 
-pub use administration::{Administration, BucketUsage, Collection};
+pub use administration::{Administration, BucketUsage, Collection, SharedOptions};
 pub use buckets::Bucket;
+pub use encryption::EncryptionKey;
 pub use garbage::Collected;
 pub use gateway::{REGION_DEFAULT, Settings};
 pub use server::{Certificate, HttpOptions, Server, listen};

@@ -24,6 +24,9 @@ pub(crate) struct Metrics {
     pub garbage_removed: Counter,
     pub garbage_waiting: Gauge,
     pub swept: Counter,
+    pub index_calls: CounterBy,
+    pub buckets_converted: Counter,
+    pub lifecycle_actions: CounterBy,
 }
 
 impl Default for Metrics {
@@ -53,8 +56,15 @@ impl Default for Metrics {
                 "",
                 "Replaced or deleted objects and parts whose data was removed.",
             ),
-            garbage_waiting: registry.gauge("garbage_waiting", "", "Garbage records waiting for their grace period."),
+            garbage_waiting: registry.gauge(
+                "garbage_waiting",
+                "",
+                "Batches of garbage that wait for removal, up to 1000.",
+            ),
             swept: registry.counter("swept", "", "Orphaned uploads of dead gateways that were removed."),
+            index_calls: registry.counter_by("index_calls", "", "method", "Calls of ordered bucket indexes."),
+            buckets_converted: registry.counter("buckets_converted", "", "Buckets converted to an ordered index."),
+            lifecycle_actions: registry.counter_by("lifecycle_actions", "", "action", "Actions of lifecycle rules."),
             registry,
         }
     }

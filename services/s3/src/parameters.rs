@@ -27,13 +27,20 @@ const EVERYWHERE: &str = "x-amz-date x-amz-content-sha256 x-amz-decoded-content-
     x-amz-expected-bucket-owner";
 /// Standard headers that change the meaning of a request. Like `x-amz-*` headers, they must be listed to be accepted.
 const GUARDED: &str = "x-amz-* if-match if-none-match if-modified-since if-unmodified-since if-range content-range";
-const NEW_OBJECT: &str = "x-amz-meta-* x-amz-acl x-amz-storage-class x-amz-tagging x-amz-website-redirect-location";
+const NEW_OBJECT: &str = "x-amz-meta-* x-amz-acl x-amz-storage-class x-amz-tagging x-amz-website-redirect-location \
+    x-amz-object-lock-mode x-amz-object-lock-retain-until-date x-amz-object-lock-legal-hold";
+/// Operations other than those that create an object check these headers against the object.
+const ENCRYPTION: &str = "x-amz-server-side-encryption x-amz-server-side-encryption-aws-kms-key-id \
+    x-amz-server-side-encryption-context x-amz-server-side-encryption-bucket-key-enabled \
+    x-amz-server-side-encryption-customer-algorithm x-amz-server-side-encryption-customer-key \
+    x-amz-server-side-encryption-customer-key-md5";
 const WRITE_CONDITIONS: &str = "if-match if-none-match";
 const COPY_SOURCE: &str = "x-amz-copy-source x-amz-copy-source-if-match x-amz-copy-source-if-none-match \
-    x-amz-copy-source-if-modified-since x-amz-copy-source-if-unmodified-since x-amz-source-expected-bucket-owner";
+    x-amz-copy-source-if-modified-since x-amz-copy-source-if-unmodified-since x-amz-source-expected-bucket-owner \
+    x-amz-copy-source-server-side-encryption-customer-algorithm x-amz-copy-source-server-side-encryption-customer-key \
+    x-amz-copy-source-server-side-encryption-customer-key-md5";
 /// Its only value asks for the restore status of archived objects, and no object is ever archived.
 const LISTING: &str = "x-amz-optional-object-attributes";
-/// No object has a retention period, so there is nothing to bypass.
 const DELETION: &str = "x-amz-bypass-governance-retention";
 
 const fn accepts(headers: &'static [&'static str], query: &'static str) -> Accepted {
@@ -41,10 +48,17 @@ const fn accepts(headers: &'static [&'static str], query: &'static str) -> Accep
 }
 
 pub(crate) const LIST_BUCKETS: Accepted = accepts(&[], "bucket-region continuation-token max-buckets prefix");
-pub(crate) const CREATE_BUCKET: Accepted = accepts(&["x-amz-acl x-amz-object-ownership"], "");
+pub(crate) const CREATE_BUCKET: Accepted =
+    accepts(&["x-amz-acl x-amz-object-ownership", "x-amz-bucket-object-lock-enabled"], "");
 pub(crate) const BUCKET: Accepted = accepts(&[], "");
 pub(crate) const BUCKET_LOCATION: Accepted = accepts(&[], "location");
 pub(crate) const BUCKET_VERSIONING: Accepted = accepts(&[], "versioning");
+pub(crate) const BUCKET_LOCK: Accepted = accepts(&["x-amz-bucket-object-lock-token"], "object-lock");
+pub(crate) const BUCKET_LIFECYCLE: Accepted = accepts(&["x-amz-transition-default-minimum-object-size"], "lifecycle");
+pub(crate) const BUCKET_ENCRYPTION: Accepted = accepts(&[], "encryption");
+pub(crate) const BUCKET_TAGGING: Accepted = accepts(&[], "tagging");
+pub(crate) const RETENTION: Accepted = accepts(&[DELETION], "retention versionId");
+pub(crate) const LEGAL_HOLD: Accepted = accepts(&[], "legal-hold versionId");
 pub(crate) const BUCKET_CORS: Accepted = accepts(&[], "cors");
 pub(crate) const LIST_OBJECTS: Accepted = accepts(&[LISTING], "delimiter encoding-type marker max-keys prefix");
 pub(crate) const LIST_OBJECTS_V2: Accepted =
@@ -52,25 +66,29 @@ pub(crate) const LIST_OBJECTS_V2: Accepted =
 pub(crate) const LIST_VERSIONS: Accepted =
     accepts(&[LISTING], "versions delimiter encoding-type key-marker max-keys prefix version-id-marker");
 pub(crate) const READ_OBJECT: Accepted = accepts(
-    &["if-match if-none-match if-modified-since if-unmodified-since if-range x-amz-checksum-mode"],
+    &[ENCRYPTION, "if-match if-none-match if-modified-since if-unmodified-since if-range x-amz-checksum-mode"],
     "partNumber versionId response-cache-control response-content-disposition response-content-encoding \
      response-content-language response-content-type response-expires",
 );
 pub(crate) const OBJECT_ATTRIBUTES: Accepted =
-    accepts(&["x-amz-object-attributes x-amz-max-parts x-amz-part-number-marker"], "attributes versionId");
+    accepts(&[ENCRYPTION, "x-amz-object-attributes x-amz-max-parts x-amz-part-number-marker"], "attributes versionId");
 pub(crate) const OBJECT_TAGGING: Accepted = accepts(&[], "tagging versionId");
-pub(crate) const PUT_OBJECT: Accepted = accepts(&[NEW_OBJECT, WRITE_CONDITIONS, "x-amz-checksum-type"], "");
-pub(crate) const COPY_OBJECT: Accepted =
-    accepts(&[NEW_OBJECT, WRITE_CONDITIONS, COPY_SOURCE, "x-amz-metadata-directive x-amz-tagging-directive"], "");
-pub(crate) const DELETE_OBJECT: Accepted = accepts(&[DELETION, "if-match"], "versionId");
+pub(crate) const PUT_OBJECT: Accepted = accepts(&[NEW_OBJECT, ENCRYPTION, WRITE_CONDITIONS, "x-amz-checksum-type"], "");
+pub(crate) const COPY_OBJECT: Accepted = accepts(
+    &[NEW_OBJECT, ENCRYPTION, WRITE_CONDITIONS, COPY_SOURCE, "x-amz-metadata-directive x-amz-tagging-directive"],
+    "",
+);
+pub(crate) const DELETE_OBJECT: Accepted =
+    accepts(&[DELETION, "if-match x-amz-if-match-size x-amz-if-match-last-modified-time"], "versionId");
 pub(crate) const DELETE_OBJECTS: Accepted = accepts(&[DELETION], "delete");
-pub(crate) const CREATE_UPLOAD: Accepted = accepts(&[NEW_OBJECT, "x-amz-checksum-type"], "uploads");
-pub(crate) const UPLOAD_PART: Accepted = accepts(&["x-amz-checksum-type"], "partNumber uploadId");
-pub(crate) const COPY_PART: Accepted = accepts(&[COPY_SOURCE, "x-amz-copy-source-range"], "partNumber uploadId");
+pub(crate) const CREATE_UPLOAD: Accepted = accepts(&[NEW_OBJECT, ENCRYPTION, "x-amz-checksum-type"], "uploads");
+pub(crate) const UPLOAD_PART: Accepted = accepts(&[ENCRYPTION, "x-amz-checksum-type"], "partNumber uploadId");
+pub(crate) const COPY_PART: Accepted =
+    accepts(&[ENCRYPTION, COPY_SOURCE, "x-amz-copy-source-range"], "partNumber uploadId");
 pub(crate) const COMPLETE_UPLOAD: Accepted =
-    accepts(&[WRITE_CONDITIONS, "x-amz-checksum-type x-amz-mp-object-size"], "uploadId");
+    accepts(&[ENCRYPTION, WRITE_CONDITIONS, "x-amz-checksum-type x-amz-mp-object-size"], "uploadId");
 pub(crate) const ABORT_UPLOAD: Accepted = accepts(&["x-amz-if-match-initiated-time"], "uploadId");
-pub(crate) const LIST_PARTS: Accepted = accepts(&[], "uploadId max-parts part-number-marker");
+pub(crate) const LIST_PARTS: Accepted = accepts(&[ENCRYPTION], "uploadId max-parts part-number-marker");
 pub(crate) const LIST_UPLOADS: Accepted =
     accepts(&[], "uploads delimiter encoding-type key-marker max-uploads prefix upload-id-marker");
 
@@ -108,8 +126,6 @@ impl Accepted {
                 "x-amz-expected-bucket-owner" | "x-amz-source-expected-bucket-owner" if value != user => {
                     return Err(access_denied(format!("The bucket does not belong to the user that {name} names.")));
                 }
-                "x-amz-bucket-object-lock-enabled" | "x-amz-server-side-encryption-bucket-key-enabled"
-                    if value.as_bytes().eq_ignore_ascii_case(b"false") => {}
                 _ if lists(EVERYWHERE, name) || self.headers.iter().any(|list| lists(list, name)) => {}
                 _ => return Err(unsupported_header(operation, name)),
             }
@@ -124,16 +140,13 @@ impl Accepted {
 }
 
 fn unsupported_header(operation: &str, name: &str) -> S3Error {
-    let feature = match name {
+    match name {
         "x-amz-security-token" => {
-            return refuse(S3ErrorCode::InvalidToken, "Session tokens are not supported. Unset AWS_SESSION_TOKEN.");
+            refuse(S3ErrorCode::InvalidToken, "Session tokens are not supported. Unset AWS_SESSION_TOKEN.")
         }
-        _ if name.starts_with("x-amz-grant-") => return acls_not_supported(),
-        _ if name.contains("server-side-encryption") => ": server-side encryption is not implemented",
-        _ if name.contains("object-lock") => ": object lock is not implemented",
-        _ => "",
-    };
-    not_implemented(format!("{operation} does not support the header `{name}`{feature}."))
+        _ if name.starts_with("x-amz-grant-") => acls_not_supported(),
+        _ => not_implemented(format!("{operation} does not support the header `{name}`.")),
+    }
 }
 
 fn acls_not_supported() -> S3Error {
@@ -145,14 +158,6 @@ pub(crate) fn check_acl(head: &Head) -> S3Result<()> {
     match head.header("x-amz-acl").as_deref() {
         None | Some("private" | "bucket-owner-read" | "bucket-owner-full-control") => Ok(()),
         Some(_) => Err(acls_not_supported()),
-    }
-}
-
-/// Buckets are not versioned, so the only version of an object is `null`.
-pub(crate) fn check_version(version: Option<&str>) -> S3Result<()> {
-    match version {
-        None | Some("null" | "") => Ok(()),
-        Some(_) => Err(refuse(S3ErrorCode::NoSuchVersion, "The specified version does not exist.")),
     }
 }
 
@@ -178,7 +183,7 @@ mod tests {
             ("x-amz-expected-bucket-owner", "other", "AccessDenied"),
             ("x-amz-grant-read", "id=other", "AccessControlListNotSupported"),
             ("x-amz-security-token", "token", "InvalidToken"),
-            ("x-amz-server-side-encryption-aws-kms-key-id", "key", "NotImplemented"),
+            ("x-amz-server-side-encryption-aws-kms-key-id", "key", ""),
             ("x-amz-write-offset-bytes", "5", "NotImplemented"),
             ("x-amz-checksum-sha512", "AAAA", "NotImplemented"),
             ("x-amz-not-invented-yet", "1", "NotImplemented"),

@@ -1,15 +1,16 @@
 //! The three pools that the gateway keeps everything in.
 
+use bytes::Bytes;
 use client::{Cluster, CommandArguments, ErrorKind, Object, OpBuilder, Pool, Result};
 
 /// Users, buckets, gateways that write.
 const META: &str = ".s3.meta";
-/// Shards of bucket indexes.
+/// Bucket indexes.
 const INDEX: &str = ".s3.index";
 /// Bytes of objects.
 const DATA: &str = ".s3.data";
 
-/// Placement groups of the meta pool: it holds three small objects.
+/// Placement groups of the meta pool: it holds a few small objects.
 const META_PG_NUM: u32 = 4;
 /// Placement groups of the index pool: a few for each OSD of a small cluster, so that the shards of one bucket are
 /// spread.
@@ -44,6 +45,20 @@ pub(crate) async fn provide_object(object: &Object) -> Result<()> {
             Ok(())
         }
         found => found.map(drop),
+    }
+}
+
+/// All omap entries whose keys begin with `prefix`.
+pub(crate) async fn all_entries(object: &Object, prefix: &[u8]) -> Result<Vec<(Vec<u8>, Bytes)>> {
+    let mut found: Vec<(Vec<u8>, Bytes)> = Vec::new();
+    loop {
+        let after = found.last().map(|(key, _)| key.clone()).unwrap_or_default();
+        let page = object.omap_page(after, prefix, 1000).await?;
+        let is_last = !page.more || page.entries.is_empty();
+        found.extend(page.entries);
+        if is_last {
+            return Ok(found);
+        }
     }
 }
 

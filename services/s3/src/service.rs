@@ -4,13 +4,17 @@ mod buckets;
 mod conditions;
 mod copies;
 mod deletions;
+mod encryption;
+mod lifecycle;
 mod listings;
+mod lookup;
 mod objects;
 mod outgoing;
 mod reads;
 mod tagging;
 mod upload_listings;
 mod uploads;
+mod versioning;
 
 use std::sync::Arc;
 
@@ -85,7 +89,39 @@ operations! {
     get_bucket_location(GetBucketLocationInput) -> GetBucketLocationOutput:
         "GetBucketLocation", BUCKET_LOCATION, bucket_location;
     get_bucket_versioning(GetBucketVersioningInput) -> GetBucketVersioningOutput:
-        "GetBucketVersioning", BUCKET_VERSIONING, bucket_versioning;
+        "GetBucketVersioning", BUCKET_VERSIONING, read_versioning;
+    put_bucket_versioning(PutBucketVersioningInput) -> PutBucketVersioningOutput:
+        "PutBucketVersioning", BUCKET_VERSIONING, write_versioning;
+    get_object_lock_configuration(GetObjectLockConfigurationInput) -> GetObjectLockConfigurationOutput:
+        "GetObjectLockConfiguration", BUCKET_LOCK, read_lock;
+    put_object_lock_configuration(PutObjectLockConfigurationInput) -> PutObjectLockConfigurationOutput:
+        "PutObjectLockConfiguration", BUCKET_LOCK, write_lock;
+    get_object_retention(GetObjectRetentionInput) -> GetObjectRetentionOutput:
+        "GetObjectRetention", RETENTION, read_retention;
+    put_object_retention(PutObjectRetentionInput) -> PutObjectRetentionOutput:
+        "PutObjectRetention", RETENTION, write_retention;
+    get_object_legal_hold(GetObjectLegalHoldInput) -> GetObjectLegalHoldOutput:
+        "GetObjectLegalHold", LEGAL_HOLD, read_legal_hold;
+    put_object_legal_hold(PutObjectLegalHoldInput) -> PutObjectLegalHoldOutput:
+        "PutObjectLegalHold", LEGAL_HOLD, write_legal_hold;
+    get_bucket_lifecycle_configuration(GetBucketLifecycleConfigurationInput) -> GetBucketLifecycleConfigurationOutput:
+        "GetBucketLifecycleConfiguration", BUCKET_LIFECYCLE, read_lifecycle;
+    put_bucket_lifecycle_configuration(PutBucketLifecycleConfigurationInput) -> PutBucketLifecycleConfigurationOutput:
+        "PutBucketLifecycleConfiguration", BUCKET_LIFECYCLE, write_lifecycle;
+    delete_bucket_lifecycle(DeleteBucketLifecycleInput) -> DeleteBucketLifecycleOutput:
+        "DeleteBucketLifecycle", BUCKET_LIFECYCLE, remove_lifecycle;
+    get_bucket_encryption(GetBucketEncryptionInput) -> GetBucketEncryptionOutput:
+        "GetBucketEncryption", BUCKET_ENCRYPTION, read_encryption;
+    put_bucket_encryption(PutBucketEncryptionInput) -> PutBucketEncryptionOutput:
+        "PutBucketEncryption", BUCKET_ENCRYPTION, write_encryption;
+    delete_bucket_encryption(DeleteBucketEncryptionInput) -> DeleteBucketEncryptionOutput:
+        "DeleteBucketEncryption", BUCKET_ENCRYPTION, remove_encryption;
+    get_bucket_tagging(GetBucketTaggingInput) -> GetBucketTaggingOutput:
+        "GetBucketTagging", BUCKET_TAGGING, read_bucket_tags;
+    put_bucket_tagging(PutBucketTaggingInput) -> PutBucketTaggingOutput:
+        "PutBucketTagging", BUCKET_TAGGING, write_bucket_tags;
+    delete_bucket_tagging(DeleteBucketTaggingInput) -> DeleteBucketTaggingOutput:
+        "DeleteBucketTagging", BUCKET_TAGGING, remove_bucket_tags;
     get_bucket_cors(GetBucketCorsInput) -> GetBucketCorsOutput: "GetBucketCors", BUCKET_CORS, read_cors;
     put_bucket_cors(PutBucketCorsInput) -> PutBucketCorsOutput: "PutBucketCors", BUCKET_CORS, write_cors;
     delete_bucket_cors(DeleteBucketCorsInput) -> DeleteBucketCorsOutput: "DeleteBucketCors", BUCKET_CORS, remove_cors;

@@ -3,30 +3,36 @@
 //! A gateway counts as dead when its record has not changed for [`DEAD_AFTER`] by the watcher's clock, or when another
 //! of its name has started. It is fenced before anything of it is touched: once the fence stands in the map, every
 //! OSD that hears the sweep refuses what the dead one may still send, should it only have slept. Then every tag of its
-//! ranges is looked at: data that an index names, or that is in the list of garbage, stays; all else goes.
+//! ranges is looked at: data that an index references stays; all else is queued as garbage.
 //!
 //! After a crash of the sweep: the record is still there; another sweep begins anew.
 
 use std::{collections::BTreeMap, time::Duration};
 
-use client::{Cluster, CommandArguments, ErrorKind, Object, Pool, Result};
-use telemetry::clock::boot_clock_now;
+use client::{
+    CommandArguments, Error, ErrorKind, Result,
+    classes::s3_index::{Content, Data, Tag, decode, encode, entry_key, part_key},
+};
+use telemetry::clock::{boot_clock_now, wall_clock_milliseconds};
 use types::Time;
 
-use client::classes::s3_index::{Content, Data, Tag, decode, entry_key, part_key};
-
 use crate::{
-    blobs::{Blobs, Owner, Place},
-    buckets::Buckets,
-    index::{garbage_page, shard_object},
-    ledger::{WriterRecord, decode_record, record_key},
+    blobs::{Owner, Place},
+    buckets::conversion::Progress,
+    garbage::{GRACE_MS, Garbage},
+    gateway::Gateway,
+    indexes::unless_missing,
+    ledger::WriterRecord,
+    store::{
+        Indexed,
+        records::{IndexOwner, decode_second, index_name},
+    },
 };
 
 /// How long a gateway's record may stay as it is. Twelve beats: a gateway on a busy machine is not taken for dead.
 pub(crate) const DEAD_AFTER: Duration = Duration::from_secs(60);
 /// How long a fence stands, in seconds: a year, the longest that the monitors take.
 const FENCE_SECONDS: u64 = 365 * 24 * 3600;
-const PAGE_KEYS: u32 = 1000;
 
 /// What a sweep did.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -41,54 +47,39 @@ pub struct Swept {
 
 /// Watches the records of all gateways.
 #[derive(Debug)]
-pub(crate) struct Sweeper {
-    cluster: Cluster,
-    writers: Object,
-    index_pool: Pool,
-    /// This gateway, which is never dead to itself.
-    own: u64,
-    own_name: String,
+pub(crate) struct Sweeper<'a> {
+    gateway: &'a Gateway,
     seen: BTreeMap<u64, (u64, Time)>,
 }
 
-impl Sweeper {
-    pub fn new(cluster: Cluster, writers: Object, index_pool: Pool, own_name: String) -> Self {
-        let own = cluster.client_id().0;
-        Self { cluster, writers, index_pool, own, own_name, seen: BTreeMap::new() }
+impl<'a> Sweeper<'a> {
+    pub fn new(gateway: &'a Gateway) -> Self {
+        Self { gateway, seen: BTreeMap::new() }
     }
 
-    /// Looks at all records once, and sweeps behind the gateways that are dead.
-    pub async fn round(&mut self, buckets: &Buckets, blobs: &Blobs) -> Result<Swept> {
+    /// Reads all records once, and cleans up after the gateways that are dead or have ended.
+    pub async fn round(&mut self) -> Result<Swept> {
+        let Gateway { ledger, indexes, .. } = self.gateway;
         let mut swept = Swept::default();
-        let now = boot_clock_now();
-        let records = self.records().await?;
-        self.seen.retain(|writer, _| records.iter().any(|(other, _)| other == writer));
-        for (writer, record) in &records {
-            if *writer != self.own && self.is_dead(*writer, record, now) {
-                self.sweep(*writer, record, buckets, blobs, &mut swept).await?;
+        // A writer registers before it announces an index, so the announcements are read first.
+        let announced = indexes.outboxes.announcements().await?;
+        let (writers, now) = (ledger.writers().await?, boot_clock_now());
+        self.seen.retain(|writer, _| writers.iter().any(|other| other.writer == *writer));
+        let mut alive = std::collections::BTreeSet::from([ledger.writer()]);
+        for other in writers.iter().filter(|other| other.writer != ledger.writer()) {
+            if self.is_dead(other.writer, &other.record, now) {
+                tracing::info!(other.writer, name = other.record.name, "scanning for orphaned data of a dead gateway");
+                self.sweep(other.writer, &mut swept).await?;
+            } else {
+                alive.insert(other.writer);
             }
         }
+        indexes.outboxes.take_over(indexes, announced, &alive).await?;
         Ok(swept)
     }
 
-    /// All gateways' records, by their numbers.
-    pub async fn records(&self) -> Result<Vec<(u64, WriterRecord)>> {
-        let mut found = Vec::new();
-        let mut after = Vec::new();
-        loop {
-            let page = self.writers.omap_page(&after, b"", PAGE_KEYS).await?;
-            for (key, value) in &page.entries {
-                found.push(decode_record(key, value)?);
-            }
-            match page.entries.last() {
-                Some((last, _)) if page.more => after.clone_from(last),
-                _ => return Ok(found),
-            }
-        }
-    }
-
     fn is_dead(&mut self, writer: u64, record: &WriterRecord, now: Time) -> bool {
-        if record.name == self.own_name && writer < self.own {
+        if record.name == self.gateway.settings.name && writer < self.gateway.ledger.writer() {
             return true;
         }
         let (beat, since) = self.seen.entry(writer).or_insert((record.beat, now));
@@ -98,75 +89,78 @@ impl Sweeper {
         now.since(*since) >= DEAD_AFTER
     }
 
-    async fn sweep(
-        &self,
-        writer: u64,
-        record: &WriterRecord,
-        buckets: &Buckets,
-        blobs: &Blobs,
-        swept: &mut Swept,
-    ) -> Result<()> {
-        tracing::info!(writer, name = record.name, "scanning for orphaned data of a dead gateway");
+    async fn sweep(&self, writer: u64, swept: &mut Swept) -> Result<()> {
+        let Gateway { ledger, buckets, blobs, options, .. } = self.gateway;
         self.fence(writer).await?;
-        // Read again: the fence stands, so this is the last word.
-        let found = self.writers.omap_values([record_key(writer)]).await?;
-        let Some(last) = found.values().next() else { return Ok(()) };
-        let (_, record) = decode_record(&record_key(writer), last)?;
+        // After the fence, the record cannot change any more.
+        let Some(dead) = ledger.writers().await?.into_iter().find(|other| other.writer == writer) else {
+            return Ok(());
+        };
         buckets.forget_makings_of(writer).await?;
-        for (first, end) in record.ranges {
-            for sequence in first..end {
-                let tag = Tag { writer, sequence };
-                let Some(owner) = blobs.owner(tag).await? else { continue };
-                if self.is_named(&owner, tag).await? {
+        let pools: Vec<_> = [None].into_iter().chain(options.read().await?.pools.iter().copied().map(Some)).collect();
+        for sequence in dead.record.ranges.into_iter().flat_map(|(first, end)| first..end) {
+            let tag = Tag { writer, sequence };
+            for pool in pools.clone() {
+                let Some(owner) = blobs.owner(pool, tag).await? else { continue };
+                let (is_referenced, part) = self.is_referenced(&owner, tag).await?;
+                if is_referenced {
                     swept.kept += 1;
-                } else {
-                    tracing::info!(%tag, shard = owner.shard, "removing orphaned data");
-                    blobs.remove_half(tag).await?;
-                    swept.removed += 1;
+                    continue;
                 }
+                // The blob may have been replaced a moment ago, and still have readers.
+                let garbage = [Garbage::Orphan { pool, tag, pin: part.map_or(tag, |(upload, _)| upload) }];
+                let (queue, due_ms) = (self.gateway.queue("garbage"), wall_clock_milliseconds() + GRACE_MS);
+                queue.push_on_reserve(due_ms, vec![encode(&garbage.as_slice())]).await?;
+                swept.removed += 1;
             }
         }
-        self.writers.omap_remove([record_key(writer)]).await?;
+        ledger.forget(writer).await?;
         swept.gateways += 1;
         Ok(())
     }
 
     async fn fence(&self, writer: u64) -> Result<()> {
+        let cluster = &self.gateway.cluster;
         let arguments = [("client".to_owned(), writer.to_string()), ("expire".to_owned(), FENCE_SECONDS.to_string())];
-        self.cluster.command("osd blocklist add", CommandArguments::from(arguments), Vec::new()).await?;
+        cluster.command("osd blocklist add", CommandArguments::from(arguments), Vec::new()).await?;
         // From here on this client's operations carry an epoch that has the fence.
-        self.cluster.refresh_map().await.map(drop)
+        cluster.refresh_map().await.map(drop)
     }
 
-    /// Whether an index names this data, or knows that it is to be removed. Data moves only from the one to the other,
-    /// so they are looked at in that order.
-    async fn is_named(&self, owner: &Owner, tag: Tag) -> Result<bool> {
-        let shard = shard_object(&self.index_pool, &owner.shard);
-        let is_this = |data: &Data| matches!(data, Data::Blob(blob) if blob.tag == tag);
-        let key = match &owner.place {
-            Place::Entry(key) => entry_key(key),
-            Place::Part(upload, number) => part_key(*upload, *number),
-        };
-        let found = match shard.omap_values([key]).await {
-            Err(error) if error.kind == ErrorKind::NotFound => return Ok(false),
-            found => found?,
-        };
-        if let Some(value) = found.values().next() {
-            let data = decode::<Content>(value)?.data;
-            if is_this(&data) {
-                return Ok(true);
-            }
+    /// Whether the index that a blob's owner record names references the blob. Also returns the part that it is.
+    async fn is_referenced(&self, owner: &[u8], tag: Tag) -> Result<(bool, Option<(Tag, u16)>)> {
+        if let Some(IndexOwner { index, key, part }) = decode_second(owner).transpose()? {
+            return Ok((self.is_in_index(&index, &key, part, tag).await?, part));
         }
-        let mut after = Vec::new();
-        loop {
-            let (page, more) = garbage_page(&shard, &after).await?;
-            if page.iter().any(|(_, garbage)| garbage.data.iter().any(is_this)) {
-                return Ok(true);
+        let Owner { shard, place } = decode(owner)?;
+        let damaged = || Error::damaged(format!("the owner of blob {tag} is not a shard: `{shard}`"));
+        let bucket: Tag = shard.split_once('.').and_then(|(id, _)| id.parse().ok()).ok_or_else(damaged)?;
+        let (record, part) = match &place {
+            Place::Entry(key) => (entry_key(key), None),
+            Place::Part(upload, number) => (part_key(*upload, *number), Some((*upload, *number))),
+        };
+        let found = match self.gateway.pools.index.object(&shard).omap_values([record]).await {
+            Err(error) if error.kind == ErrorKind::NotFound => None,
+            found => found?.into_values().next().map(|value| decode::<Content>(&value)).transpose()?,
+        };
+        // The shard is authoritative only if the bucket had not been converted when the shard was read.
+        let converted =
+            self.gateway.buckets.attempt(bucket).await?.filter(|attempt| attempt.progress == Progress::Done);
+        let is_referenced = match (converted, place) {
+            (None, _) => found.is_some_and(|entry| matches!(entry.data, Data::Blob(blob) if blob.tag == tag)),
+            (Some(attempt), Place::Entry(key)) => {
+                let key = String::from_utf8(key).map_err(|_| damaged())?;
+                self.is_in_index(&index_name(bucket, attempt.number), &key, None, tag).await?
             }
-            match page.last() {
-                Some((last, _)) if more => after.clone_from(last),
-                _ => return Ok(false),
-            }
-        }
+            // The owner record of a part lacks the key that the index needs. Keeping the part is the safe choice.
+            (Some(_), Place::Part(..)) => true,
+        };
+        Ok((is_referenced, part))
+    }
+
+    /// Only the index of a removed bucket is missing.
+    async fn is_in_index(&self, index: &str, key: &str, part: Option<(Tag, u16)>, tag: Tag) -> Result<bool> {
+        let Some(index) = unless_missing(self.gateway.indexes.open(index).await)? else { return Ok(false) };
+        Ok(unless_missing(Indexed(index).references(key, part, tag).await)?.unwrap_or(false))
     }
 }

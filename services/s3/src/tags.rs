@@ -1,4 +1,4 @@
-//! Object tags and their limits, which are those of AWS.
+//! Tags of objects and buckets, and their limits, which are those of AWS.
 
 use std::collections::BTreeMap;
 
@@ -10,6 +10,7 @@ use crate::{
 };
 
 const TAGS_MAX: usize = 10;
+const BUCKET_TAGS_MAX: usize = 50;
 const KEY_CHARACTERS_MAX: usize = 128;
 const VALUE_CHARACTERS_MAX: usize = 256;
 
@@ -20,7 +21,7 @@ fn invalid(message: String) -> S3Error {
     refuse(S3ErrorCode::InvalidTag, message)
 }
 
-fn collect(pairs: impl IntoIterator<Item = (String, String)>) -> S3Result<Tags> {
+fn collect(pairs: impl IntoIterator<Item = (String, String)>, limit: usize) -> S3Result<Tags> {
     let fits = |text: &str, limit| text.chars().count() <= limit && !text.contains(char::is_control);
     let mut tags = Tags::new();
     for (key, value) in pairs {
@@ -35,8 +36,8 @@ fn collect(pairs: impl IntoIterator<Item = (String, String)>) -> S3Result<Tags> 
         if tags.insert(key.clone(), value).is_some() {
             return Err(invalid(format!("The tag `{key}` appears more than once.")));
         }
-        if tags.len() > TAGS_MAX {
-            return Err(invalid(format!("An object may have at most {TAGS_MAX} tags.")));
+        if tags.len() > limit {
+            return Err(invalid(format!("At most {limit} tags are allowed.")));
         }
     }
     Ok(tags)
@@ -45,12 +46,23 @@ fn collect(pairs: impl IntoIterator<Item = (String, String)>) -> S3Result<Tags> 
 /// The tags in the `x-amz-tagging` header.
 pub(crate) fn of_request(head: &Head) -> S3Result<Tags> {
     let pairs = parse_pairs(&head.header("x-amz-tagging").unwrap_or_default());
-    collect(pairs.ok_or_else(|| invalid_argument("The x-amz-tagging header is not percent-encoded UTF-8."))?)
+    collect(pairs.ok_or_else(|| invalid_argument("The x-amz-tagging header is not percent-encoded UTF-8."))?, TAGS_MAX)
 }
 
 pub(crate) fn of_document(tagging: dto::Tagging) -> S3Result<Tags> {
-    let pair = |dto::Tag { key, value }| (key.unwrap_or_default(), value.unwrap_or_default());
-    collect(tagging.tag_set.into_iter().map(pair))
+    collect(tagging.tag_set.into_iter().map(pair), TAGS_MAX)
+}
+
+pub(crate) fn of_bucket_document(tagging: dto::Tagging) -> S3Result<Tags> {
+    collect(tagging.tag_set.into_iter().map(pair), BUCKET_TAGS_MAX)
+}
+
+fn pair(tag: dto::Tag) -> (String, String) {
+    (tag.key.unwrap_or_default(), tag.value.unwrap_or_default())
+}
+
+pub(crate) fn to_document(tags: Tags) -> Vec<dto::Tag> {
+    tags.into_iter().map(|(key, value)| dto::Tag { key: Some(key), value: Some(value) }).collect()
 }
 
 /// Converts the `tagging` field of a form into the value of an `x-amz-tagging` header.

@@ -55,6 +55,10 @@ pub(crate) async fn within<F: Future>(limit: Duration, future: F) -> Option<F::O
     tokio::time::timeout(limit, future).await.ok()
 }
 
+pub(crate) async fn pause(duration: Duration) {
+    within(duration, std::future::pending::<()>()).await;
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -92,7 +92,7 @@ const TABLE: &[Row] = &[
     row("ika-c", "face", &["ika-types", "ika-client", "ika-telemetry", "ika-block", "ika-block-transfer", "ika-cli"]),
     row("ika-local", "face", &["ika-types", "ika-client", "ika-telemetry"]),
     row("ika-index", "face", &["ika-types", "ika-client"]),
-    row("ika-s3", "face", &["ika-types", "ika-client", "ika-tls", "ika-telemetry"]),
+    row("ika-s3", "face", &["ika-types", "ika-client", "ika-index", "ika-tls", "ika-telemetry"]),
     row("ika-block", "face", &["ika-types", "ika-client", "ika-telemetry"]),
     row("ika-block-transfer", "face", &["ika-client", "ika-block"]),
     row("ika-nbd", "face", &["ika-client", "ika-tls", "ika-telemetry", "ika-block"]),

@@ -1,26 +1,25 @@
 //! Operations on buckets and their configuration.
 
-use client::classes::s3_index::{Change, PAGE_ITEMS_MAX, upload_key};
+use client::classes::s3_index::encode;
 use s3s::{
     S3ErrorCode, S3Result,
     dto::{
         BucketLocationConstraint, CreateBucketConfiguration, CreateBucketInput, CreateBucketOutput,
         DeleteBucketCorsInput, DeleteBucketCorsOutput, DeleteBucketInput, DeleteBucketOutput, GetBucketCorsInput,
-        GetBucketCorsOutput, GetBucketLocationInput, GetBucketLocationOutput, GetBucketVersioningInput,
-        GetBucketVersioningOutput, HeadBucketInput, HeadBucketOutput, ListBucketsInput, ListBucketsOutput, Owner,
-        PutBucketCorsInput, PutBucketCorsOutput,
+        GetBucketCorsOutput, GetBucketLocationInput, GetBucketLocationOutput, HeadBucketInput, HeadBucketOutput,
+        ListBucketsInput, ListBucketsOutput, Owner, PutBucketCorsInput, PutBucketCorsOutput,
     },
 };
 
 use super::Service;
 use crate::{
-    auth::Identity,
-    buckets::{Bucket, Made, Removed},
+    buckets::{BucketInfo, Layout, Made, NewBucket, Removed, VERSIONING, Versioning, conversion::not_upgraded},
     cors,
     errors::{invalid_argument, invalid_request, no_such_bucket, not_implemented, of_cluster, refuse},
     head::Addressing,
-    parameters::check_acl,
+    lock,
     request::Request,
+    store::{Item, Query, VersionsAfter},
     times::timestamp,
 };
 
@@ -51,8 +50,8 @@ fn requested_region(request: &Request, configuration: Option<CreateBucketConfigu
 
 impl Service {
     pub(super) async fn add_bucket(&self, request: &Request, input: CreateBucketInput) -> S3Result<CreateBucketOutput> {
-        let user = &request.user.name;
-        check_acl(&request.head)?;
+        let user = request.account();
+        crate::parameters::check_acl(&request.head)?;
         // Only a bucket's owner can write to it, so all three settings mean the same.
         let known = ["BucketOwnerEnforced", "BucketOwnerPreferred", "ObjectWriter"];
         if let Some(ownership) = input.object_ownership.filter(|ownership| !known.contains(&ownership.as_str())) {
@@ -61,14 +60,35 @@ impl Service {
         }
         let region = requested_region(request, input.create_bucket_configuration)?;
         self.check_host(request, &input.bucket).await?;
-        let lease = self.gateway.ledger.take().await.map_err(of_cluster)?;
-        let id = lease.tag();
-        // No data is written under a bucket's id. An unfinished creation has a record of its own.
-        lease.settle();
-        match self.gateway.buckets.create(&input.bucket, user, region.as_deref(), id).await.map_err(of_cluster)? {
-            Made::Now(_) => {}
-            Made::Before(bucket) if bucket.owner == *user => {
-                if region.is_some_and(|region| region != FIRST_REGION) || self.region(&bucket).await? != FIRST_REGION {
+        let mut settings = request.new_bucket_settings();
+        if input.object_lock_enabled_for_bucket == Some(true) {
+            settings.push((VERSIONING, encode(&Versioning::Enabled).into()));
+            settings.push((lock::SETTING, encode(&lock::Configuration::default()).into()));
+        }
+        let (gateway, has_settings) = (&self.gateway, !settings.is_empty());
+        let new = NewBucket {
+            name: &input.bucket,
+            id: gateway.unique_id().await?,
+            owner: user,
+            region: region.as_deref(),
+            settings,
+        };
+        let made = if gateway.upgrade().await.map_err(of_cluster)? {
+            let leaf_keys = gateway.options.read().await.map_err(of_cluster)?.leaf_keys;
+            gateway.buckets.create(new, &gateway.indexes, leaf_keys).await
+        } else if has_settings {
+            return Err(not_upgraded());
+        } else {
+            gateway.buckets.create_sharded(new).await
+        };
+        match made.map_err(of_cluster)? {
+            Made::Now => {}
+            Made::Before(bucket) if bucket.owner == user => {
+                // Success would claim that the bucket has the requested settings.
+                if has_settings
+                    || region.is_some_and(|region| region != FIRST_REGION)
+                    || self.region(&bucket).await? != FIRST_REGION
+                {
                     return Err(refuse(S3ErrorCode::BucketAlreadyOwnedByYou, "You already own this bucket."));
                 }
             }
@@ -84,7 +104,7 @@ impl Service {
     /// request if the host name begins with another bucket of the user.
     async fn check_host(&self, request: &Request, name: &str) -> S3Result<()> {
         let Addressing::UnknownHost(host) = &request.head.addressing else { return Ok(()) };
-        let buckets = self.gateway.buckets.list(Some(&request.user.name)).await.map_err(of_cluster)?;
+        let buckets = self.gateway.buckets.list(Some(request.account())).await.map_err(of_cluster)?;
         let others = buckets.iter().filter(|bucket| bucket.name != name);
         match others.filter_map(|bucket| host.strip_prefix(&bucket.name)?.strip_prefix('.')).next() {
             Some(domain) => Err(invalid_request(format!(
@@ -95,38 +115,23 @@ impl Service {
         }
     }
 
-    /// The bucket as it is stored now, bypassing the cache.
-    async fn bucket_now(&self, request: &Request, name: &str) -> S3Result<Bucket> {
-        self.gateway.buckets.look(name).await.map_err(of_cluster)?;
-        self.gateway.bucket(name, &request.user.name).await
-    }
-
-    async fn region(&self, bucket: &Bucket) -> S3Result<String> {
+    async fn region(&self, bucket: &BucketInfo) -> S3Result<String> {
         let stored = self.gateway.buckets.region(bucket).await.map_err(of_cluster)?;
         Ok(stored.unwrap_or_else(|| self.gateway.settings.region.clone()))
     }
 
-    pub(super) async fn stat_bucket(&self, request: &Request, input: HeadBucketInput) -> S3Result<HeadBucketOutput> {
-        let region = self.region(&self.bucket_now(request, &input.bucket).await?).await?;
+    pub(super) async fn stat_bucket(&self, request: &Request, _: HeadBucketInput) -> S3Result<HeadBucketOutput> {
+        let region = self.region(&*self.bucket(request).await?).await?;
         Ok(HeadBucketOutput { bucket_region: Some(region), ..HeadBucketOutput::default() })
     }
 
     pub(super) async fn bucket_location(
         &self,
         request: &Request,
-        input: GetBucketLocationInput,
+        _: GetBucketLocationInput,
     ) -> S3Result<GetBucketLocationOutput> {
-        let region = self.region(&self.bucket_now(request, &input.bucket).await?).await?;
+        let region = self.region(&*self.bucket(request).await?).await?;
         Ok(GetBucketLocationOutput { location_constraint: (region != FIRST_REGION).then(|| region.into()) })
-    }
-
-    pub(super) async fn bucket_versioning(
-        &self,
-        request: &Request,
-        input: GetBucketVersioningInput,
-    ) -> S3Result<GetBucketVersioningOutput> {
-        self.bucket_now(request, &input.bucket).await?;
-        Ok(GetBucketVersioningOutput::default())
     }
 
     pub(super) async fn read_cors(
@@ -134,7 +139,7 @@ impl Service {
         request: &Request,
         input: GetBucketCorsInput,
     ) -> S3Result<GetBucketCorsOutput> {
-        self.bucket_now(request, &input.bucket).await?;
+        self.bucket(request).await?;
         let rules = self.gateway.cors_rules(&input.bucket).await.map_err(of_cluster)?;
         if rules.is_empty() {
             return Err(refuse(S3ErrorCode::NoSuchCORSConfiguration, "The bucket has no CORS configuration."));
@@ -150,70 +155,73 @@ impl Service {
         if request.document().len() > cors::DOCUMENT_BYTES_MAX {
             return Err(refuse(S3ErrorCode::MaxMessageLengthExceeded, "A CORS configuration may have at most 64 KiB."));
         }
-        self.replace_cors(request, &input.bucket, &cors::rules_of(input.cors_configuration.cors_rules)?).await?;
+        let rules = cors::rules_of(input.cors_configuration.cors_rules)?;
+        self.gateway.set_cors_rules(&*self.bucket(request).await?, &rules).await?;
         Ok(PutBucketCorsOutput::default())
     }
 
     pub(super) async fn remove_cors(
         &self,
         request: &Request,
-        input: DeleteBucketCorsInput,
+        _: DeleteBucketCorsInput,
     ) -> S3Result<DeleteBucketCorsOutput> {
-        self.replace_cors(request, &input.bucket, &[]).await?;
+        self.gateway.set_cors_rules(&*self.bucket(request).await?, &[]).await?;
         Ok(DeleteBucketCorsOutput::default())
-    }
-
-    async fn replace_cors(&self, request: &Request, name: &str, rules: &[cors::Rule]) -> S3Result<()> {
-        let bucket = self.bucket_now(request, name).await?;
-        match self.gateway.buckets.index(&bucket).set_cors_rules(rules).await {
-            Err(error) if error.kind == client::ErrorKind::NotFound => Err(no_such_bucket()),
-            outcome => outcome.map_err(of_cluster),
-        }
     }
 
     pub(super) async fn all_buckets(&self, request: &Request, input: ListBucketsInput) -> S3Result<ListBucketsOutput> {
         let limit = input.max_buckets.map_or(Some(PAGE_BUCKETS_MAX), |limit| usize::try_from(limit).ok());
         let limit = (limit.filter(|limit| (1..=PAGE_BUCKETS_MAX).contains(limit)))
             .ok_or_else(|| invalid_argument("max-buckets must be between 1 and 10000."))?;
-        let mut buckets = self.gateway.buckets.list(Some(&request.user.name)).await.map_err(of_cluster)?;
-        let regions = self.gateway.buckets.regions().await.map_err(of_cluster)?;
-        let region = |bucket: &Bucket| regions.get(&bucket.id).unwrap_or(&self.gateway.settings.region).clone();
         let prefix = input.prefix.clone().unwrap_or_default();
         let after = input.continuation_token.unwrap_or_default();
-        buckets.retain(|bucket| bucket.name.starts_with(&prefix) && bucket.name > after);
-        buckets.retain(|bucket| input.bucket_region.as_ref().is_none_or(|wanted| *wanted == region(bucket)));
+        let mut buckets = Vec::new();
+        for bucket in self.gateway.buckets.list_records(Some(request.account())).await.map_err(of_cluster)? {
+            if !bucket.name.starts_with(&prefix) || bucket.name <= after {
+                continue;
+            }
+            let region = self.region(&bucket).await?;
+            if input.bucket_region.as_ref().is_none_or(|wanted| *wanted == region) {
+                let (creation_date, name) = (Some(timestamp(bucket.created_ms)), Some(bucket.name.clone()));
+                buckets.push(s3s::dto::Bucket { bucket_region: Some(region), creation_date, name });
+            }
+        }
         let more = buckets.len() > limit;
         buckets.truncate(limit);
-        let continuation_token = buckets.last().filter(|_| more).map(|bucket| bucket.name.clone());
-        let shown = buckets.into_iter().map(|bucket| s3s::dto::Bucket {
-            bucket_region: Some(region(&bucket)),
-            creation_date: Some(timestamp(bucket.created_ms)),
-            name: Some(bucket.name),
-        });
-        let (buckets, owner) = (Some(shown.collect()), Some(owner(&request.user)));
-        Ok(ListBucketsOutput { buckets, continuation_token, owner, prefix: input.prefix })
+        let continuation_token = buckets.last().filter(|_| more).and_then(|bucket| bucket.name.clone());
+        let owner =
+            Owner { display_name: Some(request.user.display_name.clone()), id: Some(request.account().to_owned()) };
+        Ok(ListBucketsOutput { buckets: Some(buckets), continuation_token, owner: Some(owner), prefix: input.prefix })
     }
 
-    pub(super) async fn remove_bucket(
-        &self,
-        request: &Request,
-        input: DeleteBucketInput,
-    ) -> S3Result<DeleteBucketOutput> {
-        let bucket = self.bucket_now(request, &input.bucket).await?;
-        let is_empty = {
-            let query = crate::index::ListingQuery { items_max: 1, ..crate::index::ListingQuery::default() };
-            self.gateway.list(&input.bucket, &request.user.name, &query).await?.items.is_empty()
-        };
+    /// Incomplete multipart uploads do not prevent the removal.
+    pub(super) async fn remove_bucket(&self, request: &Request, _: DeleteBucketInput) -> S3Result<DeleteBucketOutput> {
+        let gateway = &self.gateway;
+        let bucket = gateway.bucket_now(&*self.bucket(request).await?).await?;
+        let store = gateway.store(&bucket).await?;
         let not_empty = || refuse(S3ErrorCode::BucketNotEmpty, "The bucket you tried to delete is not empty");
-        if !is_empty {
+        if !store.list(&Query { items_max: 1, ..Query::default() }, Some(VersionsAfter::Key)).await?.items.is_empty() {
             return Err(not_empty());
         }
-        // Incomplete multipart uploads do not prevent the removal.
-        self.abort_all(&bucket).await?;
-        let lease = self.gateway.ledger.take().await.map_err(of_cluster)?;
-        let removed = self.gateway.buckets.remove(&input.bucket, lease.tag()).await.map_err(of_cluster)?;
-        lease.settle();
-        match removed {
+        let removed = match &bucket.layout {
+            Layout::Indexed(record) => gateway.buckets.remove(&bucket.name, record, &gateway.indexes).await,
+            Layout::Sharded => {
+                let (mut query, mut after, mut more) = (Query { items_max: 1000, ..Query::default() }, None, true);
+                while more {
+                    let page = store.uploads(&query, after).await?;
+                    for item in page.items {
+                        let Item::Entry { key, value: upload, .. } = item else { continue };
+                        match store.abort(&key, upload.id).await {
+                            Err(error) if *error.code() != S3ErrorCode::NoSuchUpload => return Err(error),
+                            _ => (query.after, after) = (key.into(), Some(upload.id)),
+                        }
+                    }
+                    more = page.more;
+                }
+                gateway.buckets.remove_sharded(&bucket, gateway.unique_id().await?).await
+            }
+        };
+        match removed.map_err(of_cluster)? {
             Removed::Done => Ok(DeleteBucketOutput::default()),
             Removed::Missing => Err(no_such_bucket()),
             Removed::NotEmpty => Err(not_empty()),
@@ -223,32 +231,4 @@ impl Service {
             }
         }
     }
-
-    async fn abort_all(&self, bucket: &Bucket) -> S3Result<()> {
-        let index = self.gateway.buckets.index(bucket);
-        for shard in index.shards() {
-            let mut after = Vec::new();
-            loop {
-                let found = index.uploads(shard, b"", &after, PAGE_ITEMS_MAX).await;
-                let (uploads, more) = match found {
-                    Err(error) if error.kind == client::ErrorKind::NotFound => break,
-                    found => found.map_err(of_cluster)?,
-                };
-                for upload in &uploads {
-                    let change = Change::Abort { key: upload.key.clone(), upload: upload.id };
-                    self.gateway.change(bucket, &upload.key, &change).await?;
-                }
-                match uploads.last() {
-                    Some(last) if more => after = upload_key(&last.key, last.id),
-                    _ => break,
-                }
-            }
-        }
-        Ok(())
-    }
-}
-
-/// How a user is shown.
-pub(super) fn owner(user: &Identity) -> Owner {
-    Owner { display_name: Some(user.display_name.clone()), id: Some(user.name.clone()) }
 }

@@ -1,11 +1,11 @@
 //! Conditional requests (RFC 9110, section 13).
 
-use client::classes::s3_index::{Condition, Content};
 use s3s::S3Result;
 
 use crate::{
     errors::{condition_failed, invalid_argument, not_implemented},
     head::Head,
+    store::{Precondition, Version},
     times::{parse_http_date, seconds},
 };
 
@@ -22,7 +22,7 @@ fn matches(list: &str, etag: &str, weak_tags_match: bool) -> bool {
 
 /// Evaluates the conditions of a read, whose header names begin with `prefix`. Returns `false` if the client already
 /// has this object. An entity tag condition takes precedence over the corresponding date.
-pub(super) fn is_modified(head: &Head, prefix: &str, entry: &Content) -> S3Result<bool> {
+pub(super) fn is_modified(head: &Head, prefix: &str, entry: &Version) -> S3Result<bool> {
     let header = |name: &str| head.header(&format!("{prefix}{name}"));
     let modified = seconds(entry.modified_ms);
     let holds = match (header("if-match"), header("if-unmodified-since")) {
@@ -45,7 +45,7 @@ pub(super) fn is_modified(head: &Head, prefix: &str, entry: &Content) -> S3Resul
 }
 
 /// Whether `Range` applies. It does not if `If-Range` describes another version of the object.
-pub(super) fn range_applies(head: &Head, entry: &Content) -> bool {
+pub(super) fn range_applies(head: &Head, entry: &Version) -> bool {
     head.header("if-range").is_none_or(|validator| {
         validator.trim_matches('"') == entry.etag || parse_http_date(&validator) == Some(seconds(entry.modified_ms))
     })
@@ -62,31 +62,29 @@ pub(super) fn index_etag(tag: &str) -> String {
 }
 
 /// The conditions on the object that a write replaces. The index evaluates them together with the change.
-pub(super) fn write_condition(head: &Head) -> S3Result<Condition> {
+pub(super) fn write_condition(head: &Head) -> S3Result<Precondition> {
     // An empty header must not make the write unconditional.
     let header = |name: &str| head.headers.contains_key(name).then(|| head.header(name).unwrap_or_default());
     let (matches, none_matches) = (header("if-match"), header("if-none-match"));
-    if none_matches.as_ref().is_some_and(|tag| tag != "*") {
-        return Err(not_implemented("A write supports If-None-Match only with the value `*`."));
+    if matches.iter().chain(&none_matches).any(|list| list.contains(',') || list.starts_with("W/")) {
+        return Err(not_implemented("A write supports If-Match and If-None-Match only with one strong entity tag."));
     }
-    if matches.as_ref().is_some_and(|list| list.contains(',')) {
-        return Err(not_implemented("A write supports If-Match only with a single entity tag."));
+    if none_matches.as_ref().is_some_and(|tag| tag.trim_matches('"').is_empty()) {
+        return Err(invalid_argument("If-None-Match is empty: expected an entity tag or `*`."));
     }
     let convert = |tag: Option<String>| tag.as_deref().map(index_etag);
-    Ok(Condition { matches: convert(matches), none_matches: convert(none_matches), same_data: None })
+    Ok(Precondition { matches: convert(matches), none_matches: convert(none_matches), ..Precondition::default() })
 }
 
 #[cfg(test)]
 mod tests {
-    use client::classes::s3_index::Data;
-
     use super::*;
 
     const SAME: &str = "Thu, 01 Jan 1970 00:00:10 GMT";
     const EARLIER: &str = "Thu, 01 Jan 1970 00:00:09 GMT";
 
-    fn entry() -> Content {
-        Content { data: Data::Nothing, size: 0, etag: "abc".to_owned(), modified_ms: 10_500, attributes: Vec::new() }
+    fn entry() -> Version {
+        Version { etag: "abc".to_owned(), modified_ms: 10_500, ..Version::default() }
     }
 
     fn head(headers: &[(&str, &str)]) -> Head {
@@ -128,6 +126,6 @@ mod tests {
     fn only_a_star_matches_every_object_in_a_write() {
         let matches = |tag: &str| write_condition(&head(&[("if-match", tag)])).unwrap().matches.unwrap();
         assert_eq!([matches("*"), matches("\"abc\""), matches("\"\""), matches("")], ["", "abc", NO_ETAG, NO_ETAG]);
-        assert!(write_condition(&head(&[("if-none-match", "\"abc\"")])).is_err());
+        assert!(write_condition(&head(&[("if-none-match", "\"abc\", \"x\"")])).is_err());
     }
 }

@@ -2,7 +2,6 @@
 
 use std::ops::Range;
 
-use client::classes::s3_index::{Change, Condition, Content, Outcome};
 use s3s::{
     S3ErrorCode, S3Result,
     dto::{
@@ -10,33 +9,32 @@ use s3s::{
         UploadPartCopyOutput,
     },
 };
-use telemetry::clock::wall_clock_milliseconds;
 
 use super::{
     Service,
     conditions::{is_modified, write_condition},
-    objects::{check_key, content, refusal_of, shown_scope},
-    reads::Found,
+    lookup::Found,
+    objects::{Target, show_written, shown_scope},
 };
 use crate::{
+    access::Subject,
     attributes::Attributes,
-    blobs::{Owner, Place, Written},
-    body::{Body, BodyError, Digests, SINGLE_BYTES_MAX, too_large},
-    buckets::Bucket,
+    blobs::Written,
+    body::{Body, BodyError, SINGLE_BYTES_MAX, too_large},
+    buckets::Versioning,
     checksum::{Algorithm, Claim, show_checksum},
-    errors::{condition_failed, invalid_argument, invalid_request, not_implemented, of_body, of_cluster, refuse},
+    encryption::{self, Envelope, Headers},
+    errors::{condition_failed, invalid_argument, invalid_request, not_implemented, of_body, refuse},
     gateway::{BEGINNINGS_MAX, busy},
-    parameters::{check_acl, check_version},
     request::Request,
+    store::{Part, Version},
     times::timestamp,
 };
 
-/// The bucket and key of a copy's source.
-fn source_of(source: &CopySource) -> S3Result<(&str, &str)> {
+/// The key and version of a copy's source.
+fn source_of(source: &CopySource) -> S3Result<(&str, Option<&str>)> {
     match source {
-        CopySource::Bucket { bucket, key, version_id } => {
-            check_version(version_id.as_deref()).map(|()| (&**bucket, &**key))
-        }
+        CopySource::Bucket { key, version_id, .. } => Ok((key, version_id.as_deref().filter(|id| !id.is_empty()))),
         CopySource::AccessPoint { .. } | CopySource::Outpost { .. } => {
             Err(not_implemented("Access points are not supported."))
         }
@@ -52,18 +50,12 @@ fn replaces(request: &Request, directive: &str) -> S3Result<bool> {
     }
 }
 
-/// The destination of CopyObject.
-struct Destination<'a> {
-    bucket: Bucket,
-    key: &'a [u8],
-    condition: Condition,
-}
-
 impl Service {
     /// Looks up the source and evaluates the `x-amz-copy-source-if-*` conditions.
-    async fn find_source(&self, request: &Request, (bucket, key): (&str, &str)) -> S3Result<Found> {
-        let found = self.find(request, bucket, key).await?;
-        if is_modified(&request.head, "x-amz-copy-source-", &found.entry)? {
+    async fn find_source(&self, request: &Request, (key, id): (&str, Option<&str>)) -> S3Result<Found> {
+        let found = self.find(request, Subject::Source, key, id).await?;
+        Envelope::check_customer(found.version.encryption.as_ref(), &request.head, Headers::CopySource)?;
+        if is_modified(&request.head, "x-amz-copy-source-", &found.version)? {
             Ok(found)
         } else {
             Err(condition_failed())
@@ -73,122 +65,105 @@ impl Service {
     /// Copies a range of an object into new data. `None` when the source was replaced meanwhile.
     async fn copy_bytes(
         &self,
-        found: &Found,
-        key: &str,
-        range: Range<u64>,
-        owner: &Owner,
+        request: &Request,
+        (found, range): (&Found, Range<u64>),
+        target: &Target,
         checksum: Option<Algorithm>,
-    ) -> S3Result<Option<(Written, Digests)>> {
+    ) -> S3Result<Option<(Written, Part)>> {
         let length = range.end - range.start;
-        let Some(bytes) = self.open(found, key, range).await? else { return Ok(None) };
-        let mut body = Body::of_object(bytes, length, checksum);
-        match self.gateway.blobs.write(owner, &mut body).await {
-            Ok(written) => Ok(Some((written, body.finish(&Claim::default())?))),
+        self.check_quota(request, &target.store.bucket, length).await?;
+        let envelope = found.version.encryption.as_ref();
+        let key = Envelope::open(envelope, &self.gateway.keys, &request.head, Headers::CopySource).await?;
+        let Some(bytes) = self.open(found, range, key.as_ref()).await? else { return Ok(None) };
+        match self.write_data(target, Body::of_object(bytes, length, checksum), &Claim::default()).await {
             Err(BodyError::Cluster(error)) if error.kind == client::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(of_body(error)),
+            written => written.map(Some).map_err(of_body),
         }
+    }
+
+    /// Whether a copy of an object onto itself can keep the stored data.
+    async fn can_keep_data(&self, source: &Version, target: &Target) -> S3Result<bool> {
+        let class = source.attributes.storage_class.as_deref();
+        Ok(self.gateway.bucket_again(&target.store.bucket).await?.versioning() == Versioning::Never
+            && source.encryption.is_none()
+            && target.object.encryption.is_none()
+            && source.placement.pool == target.object.placement.pool
+            && self.gateway.pool_of(class).await.is_ok_and(|pool| pool == source.placement.pool))
     }
 
     pub(super) async fn copy(&self, request: &Request, input: CopyObjectInput) -> S3Result<CopyObjectOutput> {
         let head = &request.head;
-        check_key(&input.key)?;
-        check_acl(head)?;
         let source = source_of(&input.copy_source)?;
         let requested = Attributes::of_request(head, input.metadata)?;
         let replaces_metadata = replaces(request, "x-amz-metadata-directive")?;
         let replaces_tags = replaces(request, "x-amz-tagging-directive")?;
         let algorithm = head.header("x-amz-checksum-algorithm").as_deref().map(Algorithm::parse).transpose()?;
-        let is_onto_itself = source == (input.bucket.as_str(), input.key.as_str());
+        let mut condition = write_condition(head)?;
+        let mut target =
+            self.new_object(Some(request), &self.bucket(request).await?, &input.key, requested.clone()).await?;
         let changes_attributes = replaces_metadata
             || replaces_tags
             || algorithm.is_some()
             || requested.website_redirect.is_some()
-            || head.header("x-amz-storage-class").is_some();
-        let condition = write_condition(head)?;
-        let bucket = self.gateway.bucket(&input.bucket, &request.user.name).await?;
-        let mut destination = Destination { bucket, key: input.key.as_bytes(), condition };
+            || head.header("x-amz-storage-class").is_some()
+            || encryption::is_requested(head)
+            || target.object.encryption.is_some();
         for _ in 0..BEGINNINGS_MAX {
             let found = self.find_source(request, source).await?;
-            if found.entry.size > SINGLE_BYTES_MAX {
+            let old = &found.version;
+            let is_onto_itself = found.bucket.id == target.store.bucket.id && source == (input.key.as_str(), None);
+            if old.size > SINGLE_BYTES_MAX {
                 return Err(invalid_request("The source is larger than 5 GiB. Copy it in parts, with UploadPartCopy."));
             }
-            if is_onto_itself && !changes_attributes {
+            if is_onto_itself && !changes_attributes && old.encryption.is_none() {
                 return Err(invalid_request(
-                    "A copy of an object onto itself must change its metadata or storage class.",
+                    "A copy of an object onto itself must change its metadata, storage class or encryption.",
                 ));
             }
             let mut attributes = Attributes {
                 // These two are never inherited from the source.
                 storage_class: requested.storage_class.clone(),
                 website_redirect: requested.website_redirect.clone(),
-                checksum: found.attributes.checksum.clone(),
-                part_sizes: found.attributes.part_sizes.clone(),
-                ..if replaces_metadata { &requested } else { &found.attributes }.clone()
+                checksum: old.attributes.checksum.clone(),
+                part_sizes: old.attributes.part_sizes.clone(),
+                ..if replaces_metadata { &requested } else { &old.attributes }.clone()
             };
             attributes
                 .extension
                 .tags
-                .clone_from(&if replaces_tags { &requested } else { &found.attributes }.extension.tags);
-            let inherited = found.attributes.checksum.as_ref().map(|checksum| checksum.algorithm);
+                .clone_from(&if replaces_tags { &requested } else { &old.attributes }.extension.tags);
+            target.object.attributes = attributes;
+            let inherited = old.attributes.checksum.as_ref().map(|checksum| checksum.algorithm);
             let algorithm = algorithm.or(inherited);
             // A copy onto itself must not bring back data that a concurrent request replaced or deleted.
-            destination.condition.same_data = is_onto_itself.then_some(found.entry.data);
-            let copied = if is_onto_itself && algorithm == inherited {
-                self.copy_in_place(&found, &destination, &attributes).await?
-            } else {
-                self.copy_data(&found, source.1, &destination, &mut attributes, algorithm).await?
-            };
-            let Some(entry) = copied else { continue };
+            condition.unchanged = is_onto_itself.then(|| old.guard.clone());
+            let (written, version) =
+                if is_onto_itself && algorithm == inherited && self.can_keep_data(old, &target).await? {
+                    let Version { access, lock, attributes, .. } = target.object.clone();
+                    (None, Version { access, lock, attributes, ..old.clone() })
+                } else {
+                    // The copy is not a multipart object even if the source is.
+                    let Some((written, part)) =
+                        self.copy_bytes(request, (&found, 0..old.size), &target, algorithm).await?
+                    else {
+                        continue;
+                    };
+                    (Some(written), target.object_of(part))
+                };
+            let cause = (Some(request), "ObjectCreated:Copy");
+            let Some(version) = self.commit(&target, version, &condition, written, cause).await? else { continue };
+            show_written(request, &target.store.bucket, &target.key, &version)?;
             let mut result = CopyObjectResult {
-                e_tag: Some(ETag::Strong(entry.etag)),
-                last_modified: Some(timestamp(entry.modified_ms)),
-                checksum_type: shown_scope(attributes.checksum.as_ref()),
+                e_tag: Some(ETag::Strong(version.etag)),
+                last_modified: Some(timestamp(version.modified_ms)),
+                checksum_type: shown_scope(version.attributes.checksum.as_ref()),
                 ..CopyObjectResult::default()
             };
-            show_checksum!(result, &attributes.checksum);
-            return Ok(CopyObjectOutput { copy_object_result: Some(result), ..CopyObjectOutput::default() });
+            show_checksum!(result, &version.attributes.checksum);
+            let (copy_object_result, copy_source_version_id) = (Some(result), found.shown_version());
+            return Ok(CopyObjectOutput { copy_object_result, copy_source_version_id, ..CopyObjectOutput::default() });
         }
         Err(busy())
-    }
-
-    /// Changes only the attributes. `None` when the object was changed meanwhile.
-    async fn copy_in_place(
-        &self,
-        found: &Found,
-        to: &Destination<'_>,
-        attributes: &Attributes,
-    ) -> S3Result<Option<Content>> {
-        let entry = Content {
-            modified_ms: wall_clock_milliseconds(),
-            attributes: attributes.to_bytes(),
-            ..found.entry.clone()
-        };
-        let index = self.gateway.buckets.index(&found.bucket);
-        match index.update(to.key, &found.entry, entry.clone(), to.condition.clone()).await.map_err(of_cluster)? {
-            Outcome::Done => Ok(Some(entry)),
-            Outcome::Changed => Ok(None),
-            outcome => Err(refusal_of(&outcome)),
-        }
-    }
-
-    /// Writes a new object, which is not a multipart object even if the source is. Updates `attributes` accordingly.
-    async fn copy_data(
-        &self,
-        found: &Found,
-        source_key: &str,
-        to: &Destination<'_>,
-        attributes: &mut Attributes,
-        algorithm: Option<Algorithm>,
-    ) -> S3Result<Option<Content>> {
-        let owner = self.owner(&to.bucket, to.key, Place::Entry(to.key.to_vec()));
-        let copied = self.copy_bytes(found, source_key, 0..found.entry.size, &owner, algorithm).await?;
-        let Some((written, digests)) = copied else { return Ok(None) };
-        attributes.checksum.clone_from(&digests.checksum);
-        attributes.part_sizes.clear();
-        let entry = content(&written, &digests, attributes.to_bytes());
-        let change = Change::Put { key: to.key.to_vec(), entry: entry.clone(), condition: to.condition.clone() };
-        self.commit(&to.bucket, to.key, &change, written).await?;
-        Ok(Some(entry))
     }
 
     pub(super) async fn copy_part(
@@ -197,24 +172,26 @@ impl Service {
         input: UploadPartCopyInput,
     ) -> S3Result<UploadPartCopyOutput> {
         let source = source_of(&input.copy_source)?;
-        let target = self.part_target(request, &input.bucket, &input.key, &input.upload_id, input.part_number).await?;
+        let (target, checksum) = self.part_target(request, &input.key, &input.upload_id, input.part_number).await?;
         for _ in 0..BEGINNINGS_MAX {
             let found = self.find_source(request, source).await?;
-            let range = copy_range(input.copy_source_range.as_deref(), found.entry.size)?;
+            let range = copy_range(input.copy_source_range.as_deref(), found.version.size)?;
             if range.end - range.start > SINGLE_BYTES_MAX {
                 return Err(too_large());
             }
-            let algorithm = target.attributes.checksum.map(|(algorithm, _)| algorithm);
-            let copied = self.copy_bytes(&found, source.1, range, &target.owner, algorithm).await?;
-            let Some((written, digests)) = copied else { continue };
-            let part = self.commit_part(&target, written, &digests).await?;
+            let algorithm = checksum.map(|(algorithm, _)| algorithm);
+            let Some((written, part)) = self.copy_bytes(request, (&found, range), &target, algorithm).await? else {
+                continue;
+            };
+            self.commit_part(request, &target, written, &part).await?;
             let mut result = CopyPartResult {
                 e_tag: Some(ETag::Strong(part.etag)),
                 last_modified: Some(timestamp(part.modified_ms)),
                 ..CopyPartResult::default()
             };
-            show_checksum!(result, &digests.checksum);
-            return Ok(UploadPartCopyOutput { copy_part_result: Some(result), ..UploadPartCopyOutput::default() });
+            show_checksum!(result, &part.checksum);
+            let (copy_part_result, copy_source_version_id) = (Some(result), found.shown_version());
+            return Ok(UploadPartCopyOutput { copy_part_result, copy_source_version_id, ..Default::default() });
         }
         Err(busy())
     }

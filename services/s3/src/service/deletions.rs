@@ -1,38 +1,86 @@
 //! DeleteObject and DeleteObjects.
 
-use client::classes::s3_index::{Condition, Outcome};
+use futures::{StreamExt, stream};
 use s3s::{
     S3ErrorCode, S3Result,
     dto::{
         self, Delete, DeleteObjectInput, DeleteObjectOutput, DeleteObjectsInput, DeleteObjectsOutput, DeletedObject,
-        ObjectIdentifier,
+        ObjectIdentifier, Timestamp,
     },
 };
 
 use super::{
     Service,
     conditions::{index_etag, write_condition},
-    objects::{check_key, refusal_of},
+    lookup::version_id,
+    objects::check_key,
 };
 use crate::{
-    errors::{not_implemented, refuse},
-    parameters::check_version,
+    errors::refuse,
     request::Request,
+    store::{Deletion, Precondition, Store},
+    times::milliseconds,
 };
 
 /// Objects in one DeleteObjects, as on AWS.
 const DELETIONS_MAX: usize = 1000;
+const DELETIONS_AT_ONCE: usize = 32;
+
+fn condition(matches: Option<String>, size: Option<i64>, modified: Option<Timestamp>) -> Precondition {
+    let modified_seconds = modified.map(|time| milliseconds(time).div_euclid(1000));
+    Precondition { matches, size, modified_seconds, ..Precondition::default() }
+}
+
+/// Returns the id of the delete marker that was created or removed, if any.
+async fn delete(
+    request: &Request,
+    store: &Store,
+    key: &str,
+    id: Option<&str>,
+    condition: Precondition,
+) -> S3Result<Option<String>> {
+    check_key(key)?;
+    let bypasses_governance = request.bypasses_governance(key);
+    let deletion = Deletion { id: version_id(id)?, condition, bypasses_governance, ..Deletion::default() };
+    let version = store.delete(key, &deletion, Some(request)).await?;
+    Ok(version.filter(|version| version.is_marker).map(|marker| marker.id.to_string()))
+}
+
+async fn delete_listed(
+    request: &Request,
+    store: &Store,
+    object: ObjectIdentifier,
+) -> Result<DeletedObject, dto::Error> {
+    let ObjectIdentifier { key, version_id, e_tag, last_modified_time, size } = object;
+    let condition = condition(e_tag.as_ref().map(|etag| index_etag(etag.value())), size, last_modified_time);
+    let outcome = match request.permit_deletion(&key, version_id.as_deref()) {
+        Ok(()) => delete(request, store, &key, version_id.as_deref(), condition).await,
+        Err(refusal) => Err(refusal),
+    };
+    let key = Some(key);
+    match outcome {
+        Ok(marker) => Ok(DeletedObject {
+            key,
+            version_id,
+            delete_marker: marker.as_ref().map(|_| true),
+            delete_marker_version_id: marker,
+        }),
+        Err(refusal) => {
+            let (code, message) = (Some(refusal.code().as_str().to_owned()), refusal.message().map(str::to_owned));
+            Err(dto::Error { code, key, message, version_id })
+        }
+    }
+}
 
 impl Service {
     pub(super) async fn remove_one(&self, request: &Request, input: DeleteObjectInput) -> S3Result<DeleteObjectOutput> {
-        check_version(input.version_id.as_deref())?;
-        let condition = write_condition(&request.head)?;
-        let bucket = self.gateway.bucket(&input.bucket, &request.user.name).await?;
-        let outcomes = self.gateway.delete(&bucket, vec![(input.key.into_bytes(), condition)]).await?;
-        match outcomes.iter().find(|outcome| **outcome != Outcome::Done) {
-            Some(outcome) => Err(refusal_of(outcome)),
-            None => Ok(DeleteObjectOutput::default()),
-        }
+        let matches = write_condition(&request.head)?.matches;
+        let condition = condition(matches, input.if_match_size, input.if_match_last_modified_time);
+        let store = self.gateway.store(&self.bucket(request).await?).await?;
+        let marker = delete(request, &store, &input.key, input.version_id.as_deref(), condition).await?;
+        let delete_marker = marker.as_ref().map(|_| true);
+        let version_id = marker.or(input.version_id).filter(|id| !id.is_empty());
+        Ok(DeleteObjectOutput { delete_marker, version_id, request_charged: None })
     }
 
     pub(super) async fn remove_many(
@@ -47,37 +95,17 @@ impl Service {
                 format!("One request deletes 1 to {DELETIONS_MAX} objects."),
             ));
         }
-        let bucket = self.gateway.bucket(&input.bucket, &request.user.name).await?;
-        let deletions: Vec<_> = objects.iter().map(deletion).collect();
+        let store = self.gateway.store(&self.bucket(request).await?).await?;
         let mut outcomes =
-            self.gateway.delete(&bucket, deletions.iter().flatten().cloned().collect()).await?.into_iter();
+            stream::iter(objects).map(|object| delete_listed(request, &store, object)).buffered(DELETIONS_AT_ONCE);
         let mut output = DeleteObjectsOutput::default();
-        for (object, deletion) in objects.into_iter().zip(deletions) {
-            let (key, version_id) = (Some(object.key), object.version_id);
-            let failed = || outcomes.next().filter(|outcome| *outcome != Outcome::Done).as_ref().map(refusal_of);
-            match deletion.err().or_else(failed) {
-                Some(refusal) => {
-                    let (code, message) =
-                        (Some(refusal.code().as_str().to_owned()), refusal.message().map(str::to_owned));
-                    output.errors.get_or_insert_default().push(dto::Error { code, key, message, version_id });
-                }
-                None if quiet == Some(true) => {}
-                None => {
-                    output.deleted.get_or_insert_default().push(DeletedObject { key, version_id, ..Default::default() })
-                }
+        while let Some(outcome) = outcomes.next().await {
+            match outcome {
+                Ok(_) if quiet == Some(true) => {}
+                Ok(deleted) => output.deleted.get_or_insert_default().push(deleted),
+                Err(error) => output.errors.get_or_insert_default().push(error),
             }
         }
         Ok(output)
     }
-}
-
-fn deletion(object: &ObjectIdentifier) -> S3Result<(Vec<u8>, Condition)> {
-    let ObjectIdentifier { key, version_id, e_tag, last_modified_time, size } = object;
-    check_key(key)?;
-    check_version(version_id.as_deref())?;
-    if last_modified_time.is_some() || size.is_some() {
-        return Err(not_implemented("A deletion supports only ETag as a condition, not LastModifiedTime or Size."));
-    }
-    let matches = e_tag.as_ref().map(|etag| index_etag(etag.value()));
-    Ok((key.clone().into_bytes(), Condition { matches, ..Condition::default() }))
 }

@@ -1,21 +1,22 @@
 //! ListObjects, ListObjectsV2 and ListObjectVersions.
 
-use client::classes::s3_index::{Listed, PAGE_ITEMS_MAX, behind_all};
+use std::{collections::BTreeMap, sync::Arc};
+
+use client::classes::s3_index::{PAGE_ITEMS_MAX, behind_all};
 use s3s::{
     S3Result,
     dto::{
-        CommonPrefix, EncodingType, ListObjectVersionsInput, ListObjectVersionsOutput, ListObjectsInput,
-        ListObjectsOutput, ListObjectsV2Input, ListObjectsV2Output, ObjectVersion,
+        self, CommonPrefix, DeleteMarkerEntry, EncodingType, ListObjectVersionsInput, ListObjectVersionsOutput,
+        ListObjectsInput, ListObjectsOutput, ListObjectsV2Input, ListObjectsV2Output, ObjectVersion,
     },
 };
 
-use super::{Service, buckets::owner};
+use super::{Service, objects::shown_scope, uploads::shown_algorithm};
 use crate::{
-    attributes::STANDARD,
-    auth::Identity,
-    errors::{internal_error, invalid_argument},
-    index::{Listing, ListingQuery},
+    buckets::BucketInfo,
+    errors::invalid_argument,
     request::Request,
+    store::{Item, Page, Query, Version, VersionId, VersionsAfter},
     times::timestamp,
 };
 
@@ -36,18 +37,15 @@ impl Names {
         }
     }
 
-    pub fn show(self, name: &[u8]) -> S3Result<String> {
+    pub fn show(self, name: &str) -> String {
         match self {
-            Self::Plain => String::from_utf8(name.to_vec()).map_err(|_| {
-                tracing::error!(name = %name.escape_ascii(), "a key in the index is not UTF-8");
-                internal_error()
-            }),
-            Self::Url => Ok(percent_encode(name)),
+            Self::Plain => name.to_owned(),
+            Self::Url => percent_encode(name.as_bytes()),
         }
     }
 
-    pub fn show_text(self, text: Option<String>) -> S3Result<Option<String>> {
-        text.map(|text| self.show(text.as_bytes())).transpose()
+    pub fn show_text(self, text: Option<String>) -> Option<String> {
+        text.map(|text| self.show(&text))
     }
 }
 
@@ -78,7 +76,7 @@ fn position_of(token: &str) -> S3Result<Vec<u8>> {
 }
 
 /// Whether a listing with this prefix and delimiter shows `marker` as a common prefix.
-pub(super) fn is_common_prefix(marker: &str, prefix: Option<&str>, delimiter: Option<&str>) -> bool {
+fn is_common_prefix(marker: &str, prefix: Option<&str>, delimiter: Option<&str>) -> bool {
     let rest = marker.strip_prefix(prefix.unwrap_or_default());
     let split =
         rest.zip(delimiter.filter(|delimiter| !delimiter.is_empty())).and_then(|(rest, at)| rest.split_once(at));
@@ -86,53 +84,76 @@ pub(super) fn is_common_prefix(marker: &str, prefix: Option<&str>, delimiter: Op
 }
 
 /// The query for the page after `marker`. A marker that is a common prefix stands after every key below it.
-fn marker_query(
+pub(super) fn marker_query(
     marker: Option<&str>,
     prefix: Option<&str>,
     delimiter: Option<&str>,
     size: Option<i32>,
-) -> S3Result<ListingQuery> {
+) -> S3Result<Query> {
     let bytes = |text: Option<&str>| text.unwrap_or_default().as_bytes().to_vec();
     let is_prefix = is_common_prefix(marker.unwrap_or_default(), prefix, delimiter);
     let after = if is_prefix { behind_all(&bytes(marker)) } else { bytes(marker) };
-    Ok(ListingQuery { prefix: bytes(prefix), delimiter: bytes(delimiter), after, items_max: page_size(size)? })
+    Ok(Query { prefix: bytes(prefix), delimiter: bytes(delimiter), after, items_max: page_size(size)? })
 }
 
-/// What a listing is shown as.
+/// The owners in one page of a listing.
+pub(super) struct Owners<'a> {
+    service: &'a Service,
+    bucket: &'a Arc<BucketInfo>,
+    known: BTreeMap<Vec<u8>, dto::Owner>,
+}
+
+impl<'a> Owners<'a> {
+    pub fn new(service: &'a Service, bucket: &'a Arc<BucketInfo>) -> Self {
+        Self { service, bucket, known: BTreeMap::new() }
+    }
+
+    pub async fn of(&mut self, access: &[u8]) -> S3Result<dto::Owner> {
+        if let Some(owner) = self.known.get(access) {
+            return Ok(owner.clone());
+        }
+        let owner = self.service.owner_of(self.bucket, access).await?;
+        Ok(self.known.entry(access.to_vec()).or_insert(owner).clone())
+    }
+}
+
+fn show_object(key: String, version: &Version, owner: Option<dto::Owner>) -> dto::Object {
+    let checksum = version.attributes.checksum.as_ref();
+    dto::Object {
+        key: Some(key),
+        size: i64::try_from(version.size).ok(),
+        e_tag: Some(dto::ETag::Strong(version.etag.clone())),
+        last_modified: Some(timestamp(version.modified_ms)),
+        owner,
+        storage_class: Some(version.attributes.storage_class_name().into()),
+        checksum_algorithm: checksum.map(|checksum| vec![shown_algorithm(checksum.algorithm)]),
+        checksum_type: shown_scope(checksum),
+        restore_status: None,
+    }
+}
+
+/// A page of current objects, and how it is shown.
 struct Shown {
-    contents: Vec<s3s::dto::Object>,
+    listing: Page<Version>,
+    contents: Vec<dto::Object>,
     prefixes: Vec<CommonPrefix>,
 }
 
-fn show(listing: &Listing, names: Names, user: Option<&Identity>) -> S3Result<Shown> {
-    let mut shown = Shown { contents: Vec::new(), prefixes: Vec::new() };
-    for item in &listing.items {
-        let name = names.show(item.name())?;
-        match item {
-            Listed::Prefix(_) => shown.prefixes.push(CommonPrefix { prefix: Some(name) }),
-            Listed::Object { size, etag, modified_ms, .. } => shown.contents.push(s3s::dto::Object {
-                key: Some(name),
-                size: i64::try_from(*size).ok(),
-                e_tag: Some(s3s::dto::ETag::Strong(etag.clone())),
-                last_modified: Some(timestamp(*modified_ms)),
-                owner: user.map(owner),
-                storage_class: Some(
-                    listing.storage_classes.get(item.name()).map_or(STANDARD, String::as_str).to_owned().into(),
-                ),
-                ..s3s::dto::Object::default()
-            }),
-        }
-    }
-    Ok(shown)
-}
-
 impl Service {
-    async fn listing(&self, user: &str, bucket: &str, query: &ListingQuery) -> S3Result<Listing> {
-        if query.items_max == 0 {
-            self.gateway.bucket(bucket, user).await?;
-            return Ok(Listing::default());
+    async fn listing(&self, request: &Request, query: &Query, names: Names, with_owners: bool) -> S3Result<Shown> {
+        let bucket = self.bucket(request).await?;
+        let listing = self.gateway.store(&bucket).await?.list(query, None).await?;
+        let (mut contents, mut prefixes, mut owners) = (Vec::new(), Vec::new(), Owners::new(self, &bucket));
+        for item in &listing.items {
+            match item {
+                Item::Prefix(prefix) => prefixes.push(CommonPrefix { prefix: Some(names.show(prefix)) }),
+                Item::Entry { key, value, .. } => {
+                    let owner = if with_owners { Some(owners.of(&value.access).await?) } else { None };
+                    contents.push(show_object(names.show(key), value, owner));
+                }
+            }
         }
-        self.gateway.list(bucket, user, query).await
+        Ok(Shown { listing, contents, prefixes })
     }
 
     pub(super) async fn list_v2(&self, request: &Request, input: ListObjectsV2Input) -> S3Result<ListObjectsV2Output> {
@@ -142,18 +163,21 @@ impl Service {
             (None, Some(after)) => after.clone().into_bytes(),
             (None, None) => Vec::new(),
         };
-        let query = ListingQuery {
+        let query = Query {
             prefix: input.prefix.clone().unwrap_or_default().into_bytes(),
             delimiter: input.delimiter.clone().unwrap_or_default().into_bytes(),
             after,
             items_max: page_size(input.max_keys)?,
         };
-        let listing = self.listing(&request.user.name, &input.bucket, &query).await?;
-        let next = listing.items.last().filter(|_| listing.more).map(|last| hex::encode(last.position()));
-        let shown = show(&listing, names, Some(&request.user).filter(|_| input.fetch_owner == Some(true)))?;
+        let shown = self.listing(request, &query, names, input.fetch_owner == Some(true)).await?;
+        let listing = shown.listing;
+        let next = listing.items.last().filter(|_| listing.more).map(|last| match last {
+            Item::Entry { key, .. } => hex::encode(key),
+            Item::Prefix(prefix) => hex::encode(behind_all(prefix.as_bytes())),
+        });
         Ok(ListObjectsV2Output {
             name: Some(input.bucket),
-            prefix: names.show_text(Some(input.prefix.unwrap_or_default()))?,
+            prefix: names.show_text(Some(input.prefix.unwrap_or_default())),
             max_keys: i32::try_from(query.items_max).ok(),
             key_count: i32::try_from(listing.items.len()).ok(),
             continuation_token: input.continuation_token,
@@ -161,9 +185,9 @@ impl Service {
             next_continuation_token: next,
             contents: Some(shown.contents),
             common_prefixes: Some(shown.prefixes),
-            delimiter: names.show_text(input.delimiter.filter(|delimiter| !delimiter.is_empty()))?,
+            delimiter: names.show_text(input.delimiter.filter(|delimiter| !delimiter.is_empty())),
             encoding_type: input.encoding_type,
-            start_after: names.show_text(input.start_after)?,
+            start_after: names.show_text(input.start_after),
             ..ListObjectsV2Output::default()
         })
     }
@@ -172,68 +196,88 @@ impl Service {
         let names = Names::of(input.encoding_type.as_ref())?;
         let query =
             marker_query(input.marker.as_deref(), input.prefix.as_deref(), input.delimiter.as_deref(), input.max_keys)?;
-        let listing = self.listing(&request.user.name, &input.bucket, &query).await?;
-        let last = listing.items.last().filter(|_| listing.more);
-        let next_marker = last.map(|last| names.show(last.name())).transpose()?;
-        let shown = show(&listing, names, Some(&request.user))?;
+        let shown = self.listing(request, &query, names, true).await?;
+        let listing = shown.listing;
+        let next_marker = listing.items.last().filter(|_| listing.more).map(|last| names.show(last.name()));
         Ok(ListObjectsOutput {
             name: Some(input.bucket),
-            prefix: names.show_text(Some(input.prefix.unwrap_or_default()))?,
-            marker: names.show_text(Some(input.marker.unwrap_or_default()))?,
+            prefix: names.show_text(Some(input.prefix.unwrap_or_default())),
+            marker: names.show_text(Some(input.marker.unwrap_or_default())),
             max_keys: i32::try_from(query.items_max).ok(),
             is_truncated: Some(listing.more),
             contents: Some(shown.contents),
             common_prefixes: Some(shown.prefixes),
             // S3: only with a delimiter; without one the last key serves.
             next_marker: next_marker.filter(|_| !query.delimiter.is_empty()),
-            delimiter: names.show_text(input.delimiter.filter(|delimiter| !delimiter.is_empty()))?,
+            delimiter: names.show_text(input.delimiter.filter(|delimiter| !delimiter.is_empty())),
             encoding_type: input.encoding_type,
             ..ListObjectsOutput::default()
         })
     }
 
-    /// Buckets are not versioned, so every object is listed once, as the version `null`.
     pub(super) async fn list_versions(
         &self,
         request: &Request,
         input: ListObjectVersionsInput,
     ) -> S3Result<ListObjectVersionsOutput> {
         let names = Names::of(input.encoding_type.as_ref())?;
-        if let Some(marker) = input.version_id_marker.as_deref().filter(|marker| !matches!(*marker, "" | "null")) {
-            return Err(invalid_argument(format!("Invalid version-id-marker `{marker}`: expected null.")));
-        }
-        let query = marker_query(
-            input.key_marker.as_deref(),
-            input.prefix.as_deref(),
-            input.delimiter.as_deref(),
-            input.max_keys,
-        )?;
-        let listing = self.listing(&request.user.name, &input.bucket, &query).await?;
-        let last = listing.items.last().filter(|_| listing.more);
-        let shown = show(&listing, names, Some(&request.user))?;
-        let version = |object: s3s::dto::Object| ObjectVersion {
-            key: object.key,
-            size: object.size,
-            e_tag: object.e_tag,
-            last_modified: object.last_modified,
-            owner: object.owner,
-            storage_class: object.storage_class.map(|class| class.as_str().to_owned().into()),
-            version_id: Some("null".to_owned()),
-            is_latest: Some(true),
-            ..ObjectVersion::default()
+        let marker = input.key_marker.as_deref().filter(|key| !key.is_empty());
+        let query = marker_query(marker, input.prefix.as_deref(), input.delimiter.as_deref(), input.max_keys)?;
+        let after = match (marker, input.version_id_marker.as_deref().filter(|id| !id.is_empty())) {
+            (None, Some(_)) => return Err(invalid_argument("A version-id-marker needs a key-marker.")),
+            (Some(marker), Some(id)) if marker.as_bytes() == query.after => VersionsAfter::Version(
+                VersionId::parse(id).ok_or_else(|| invalid_argument(format!("Invalid version-id-marker `{id}`.")))?,
+            ),
+            _ => VersionsAfter::Key,
         };
+        let bucket = self.bucket(request).await?;
+        let listing = self.gateway.store(&bucket).await?.list(&query, Some(after)).await?;
+        let (mut versions, mut markers, mut prefixes) = (Vec::new(), Vec::new(), Vec::new());
+        let mut owners = Owners::new(self, &bucket);
+        for item in &listing.items {
+            let Item::Entry { key, value, is_latest } = item else {
+                prefixes.push(CommonPrefix { prefix: Some(names.show(item.name())) });
+                continue;
+            };
+            let object = show_object(names.show(key), value, Some(owners.of(&value.access).await?));
+            let dto::Object { key, last_modified, owner, size, e_tag, checksum_algorithm, checksum_type, .. } = object;
+            let (version_id, is_latest) = (Some(value.id.to_string()), Some(*is_latest));
+            if value.is_marker {
+                markers.push(DeleteMarkerEntry { is_latest, key, last_modified, owner, version_id });
+            } else {
+                versions.push(ObjectVersion {
+                    storage_class: Some(value.attributes.storage_class_name().into()),
+                    restore_status: None,
+                    checksum_algorithm,
+                    checksum_type,
+                    e_tag,
+                    is_latest,
+                    key,
+                    last_modified,
+                    owner,
+                    size,
+                    version_id,
+                });
+            }
+        }
+        let last = listing.items.last().filter(|_| listing.more);
         Ok(ListObjectVersionsOutput {
             name: Some(input.bucket),
-            prefix: names.show_text(Some(input.prefix.unwrap_or_default()))?,
-            key_marker: names.show_text(Some(input.key_marker.unwrap_or_default()))?,
+            prefix: names.show_text(Some(input.prefix.unwrap_or_default())),
+            key_marker: names.show_text(Some(input.key_marker.unwrap_or_default())),
             version_id_marker: Some(input.version_id_marker.unwrap_or_default()),
             max_keys: i32::try_from(query.items_max).ok(),
             is_truncated: Some(listing.more),
-            versions: Some(shown.contents.into_iter().map(version).collect()),
-            common_prefixes: Some(shown.prefixes),
-            next_key_marker: last.map(|last| names.show(last.name())).transpose()?,
-            next_version_id_marker: last.map(|_| "null".to_owned()),
-            delimiter: names.show_text(input.delimiter.filter(|delimiter| !delimiter.is_empty()))?,
+            versions: Some(versions),
+            delete_markers: Some(markers),
+            common_prefixes: Some(prefixes),
+            next_key_marker: last.map(|last| names.show(last.name())),
+            next_version_id_marker: if let Some(Item::Entry { value, .. }) = last {
+                Some(value.id.to_string())
+            } else {
+                None
+            },
+            delimiter: names.show_text(input.delimiter.filter(|delimiter| !delimiter.is_empty())),
             encoding_type: input.encoding_type,
             ..ListObjectVersionsOutput::default()
         })

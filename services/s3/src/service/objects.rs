@@ -1,8 +1,12 @@
 //! PutObject, and the steps that every write of object data shares.
 
-use client::classes::s3_index::{Change, Content, KEY_BYTES_MAX, Outcome};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use client::classes::s3_index::{KEY_BYTES_MAX, Tag};
+use futures::{StreamExt, stream};
 use s3s::{
-    S3Error, S3ErrorCode, S3Result,
+    S3ErrorCode, S3Result,
     dto::{ChecksumType, ETag, PutObjectInput, PutObjectOutput},
 };
 use telemetry::clock::wall_clock_milliseconds;
@@ -10,97 +14,177 @@ use telemetry::clock::wall_clock_milliseconds;
 use super::{Service, conditions::write_condition};
 use crate::{
     attributes::Attributes,
-    blobs::{Owner, Place, Written},
-    body::{Body, Digests},
-    buckets::Bucket,
+    blobs::Written,
+    body::{Body, BodyError},
+    buckets::BucketInfo,
     checksum::{Checksum, Claim, Scope, show_checksum},
-    errors::{
-        condition_failed, invalid_request, may_have_been_applied, no_such_key, no_such_upload, of_body, of_cluster,
-        refuse,
-    },
+    encryption::{Choice, Envelope, ObjectKey},
+    errors::{invalid_request, of_body, of_cluster, refuse},
     gateway::busy,
-    parameters::check_acl,
+    lifecycle::calendar,
+    lock::Lock,
     request::Request,
+    store::{Part, Placement, Precondition, Store, Version, VersionId},
+    times::{format_http_date, seconds},
 };
 
+/// Where and how new data is stored.
+pub(super) struct Target {
+    pub store: Store,
+    pub key: String,
+    /// The object without its data.
+    pub object: Version,
+    pub object_key: Option<ObjectKey>,
+    /// The upload and the number, if the data is a part.
+    pub part: Option<(Tag, u16)>,
+}
+
+impl Target {
+    /// The object whose only data is `part`.
+    pub fn object_of(&self, part: Part) -> Version {
+        let Part { data, placement, size, etag, checksum, .. } = part;
+        let attributes = Attributes { checksum, part_sizes: Vec::new(), ..self.object.attributes.clone() };
+        Version { data, placement, size, etag, attributes, ..self.object.clone() }
+    }
+}
+
 impl Service {
+    /// Describes a new object, from the request's headers and the bucket's defaults.
+    pub(super) async fn new_object(
+        &self,
+        request: Option<&Request>,
+        bucket: &Arc<BucketInfo>,
+        key: &str,
+        attributes: Attributes,
+    ) -> S3Result<Target> {
+        check_key(key)?;
+        let head = request.map(|request| &request.head);
+        let mut object = Version {
+            placement: Placement { pool: self.gateway.pool_of(attributes.storage_class.as_deref()).await?, salt: None },
+            access: request.map(Request::new_object_access).unwrap_or_default(),
+            lock: head.map(|head| Lock::of_request(head, bucket)).transpose()?.unwrap_or_default(),
+            attributes,
+            ..Version::default()
+        };
+        let mut object_key = None;
+        if let Some(choice) = Choice::of(head, bucket)? {
+            let (envelope, key) = choice.seal(&self.gateway.keys).await?;
+            (object.encryption, object_key) = (Some(envelope), Some(key));
+        }
+        let store = self.gateway.store(bucket).await?;
+        store.make_room_for(&object).await?;
+        Ok(Target { store, key: key.to_owned(), object, object_key, part: None })
+    }
+
     pub(super) async fn write(&self, request: &Request, input: PutObjectInput) -> S3Result<PutObjectOutput> {
         let head = &request.head;
-        check_key(&input.key)?;
-        check_acl(head)?;
         check_checksum_type(request, Some(Scope::Whole))?;
         let claim = Claim::of(head)?;
         let body = Body::of_request(request.take_payload()?, claim.algorithm)?;
-        let mut attributes = Attributes::of_request(head, input.metadata)?;
-        let condition = write_condition(head)?;
-        let bucket = self.gateway.bucket(&input.bucket, &request.user.name).await?;
-        let key = input.key.into_bytes();
-        let (written, digests) =
-            self.receive(&self.owner(&bucket, &key, Place::Entry(key.clone())), body, &claim).await?;
-        attributes.checksum.clone_from(&digests.checksum);
-        let entry = content(&written, &digests, attributes.to_bytes());
+        let (attributes, condition) = (Attributes::of_request(head, input.metadata)?, write_condition(head)?);
+        let target = self.new_object(Some(request), &self.bucket(request).await?, &input.key, attributes).await?;
+        let (written, part) = self.receive(request, &target, body, &claim).await?;
+        let cause = (Some(request), "ObjectCreated:Put");
+        let version = self.commit(&target, target.object_of(part), &condition, Some(written), cause).await?;
+        let version = version.ok_or_else(busy)?;
+        show_written(request, &target.store.bucket, &target.key, &version)?;
         let mut output = PutObjectOutput {
-            e_tag: Some(ETag::Strong(entry.etag.clone())),
-            checksum_type: shown_scope(digests.checksum.as_ref()),
+            e_tag: Some(ETag::Strong(version.etag)),
+            checksum_type: shown_scope(version.attributes.checksum.as_ref()),
             ..PutObjectOutput::default()
         };
-        self.commit(&bucket, &key, &Change::Put { key: key.clone(), entry, condition }, written).await?;
-        show_checksum!(output, &digests.checksum);
+        show_checksum!(output, &version.attributes.checksum);
         Ok(output)
     }
 
-    /// Where the index will reference new data of `key`.
-    pub(super) fn owner(&self, bucket: &Bucket, key: &[u8], place: Place) -> Owner {
-        let index = self.gateway.buckets.index(bucket);
-        Owner { shard: index.shard_name(index.shard_of(key)), place }
+    /// Stores an object on the gateway's own behalf. It belongs to the bucket's owner.
+    pub(crate) async fn put_bytes(&self, bucket: &Arc<BucketInfo>, key: &str, bytes: Bytes) -> S3Result<()> {
+        let target = self.new_object(None, bucket, key, Attributes::default()).await?;
+        let length = bytes.len() as u64;
+        let body = Body::of_object(stream::iter([Ok(bytes)]).boxed(), length, None);
+        let (written, part) = self.write_data(&target, body, &Claim::default()).await.map_err(of_body)?;
+        let (condition, cause) = (Precondition::default(), (None, "ObjectCreated:Put"));
+        self.commit(&target, target.object_of(part), &condition, Some(written), cause).await?.map(drop).ok_or_else(busy)
     }
 
-    /// Stores an upload and verifies it against `claim`. Nothing remains of a body that is refused.
-    pub(super) async fn receive(&self, owner: &Owner, mut body: Body, claim: &Claim) -> S3Result<(Written, Digests)> {
-        let written = self.gateway.blobs.write(owner, &mut body).await.map_err(of_body)?;
-        match body.finish(claim) {
-            Ok(digests) => {
-                self.gateway.metrics.received.add(digests.size);
-                Ok((written, digests))
-            }
-            Err(refusal) => {
-                self.gateway.blobs.undo(written).await.map_err(of_cluster)?;
-                Err(refusal)
-            }
+    /// Stores a body and verifies it against `claim`. Nothing remains of a body that is refused.
+    pub(super) async fn write_data(
+        &self,
+        target: &Target,
+        mut body: Body,
+        claim: &Claim,
+    ) -> Result<(Written, Part), BodyError> {
+        let number = target.part.map_or(0, |(_, number)| number);
+        let mut placement = Placement { salt: None, ..target.object.placement };
+        if let Some(key) = &target.object_key {
+            let (salt, encryptor) = key.encryptor(number)?;
+            placement.salt = Some(salt);
+            body.encrypt(encryptor);
         }
-    }
-
-    /// Enters written data into the index, or removes the data if the index refuses. If the outcome is unknown, the
-    /// data stays and its tag remains in the ledger for an orphan scan.
-    pub(super) async fn commit(&self, bucket: &Bucket, key: &[u8], change: &Change, written: Written) -> S3Result<()> {
-        let refusal = match self.gateway.change(bucket, key, change).await {
-            Ok(Outcome::Done) => {
-                written.committed();
-                return Ok(());
-            }
-            Ok(outcome) => refusal_of(&outcome),
-            Err(error) if may_have_been_applied(&error) => return Err(error),
-            Err(error) => error,
+        let owner = target.store.data_owner(&target.key, target.part);
+        let written = self.gateway.blobs.write(placement.pool, &owner, &mut body).await?;
+        let digests = match body.finish(claim) {
+            Ok(digests) => digests,
+            Err(refusal) => return self.gateway.blobs.undo(written).await.map_err(Into::into).and(Err(refusal.into())),
         };
-        self.gateway.blobs.undo(written).await.map_err(of_cluster)?;
-        Err(refusal)
+        let hiding = target.object_key.as_ref().filter(|_| target.object.encryption.iter().any(Envelope::hides_digest));
+        let etag = hex::encode(hiding.map_or(digests.md5, |key| key.etag(&digests.md5)));
+        let (data, size, checksum, modified_ms) =
+            (written.data, digests.size, digests.checksum, wall_clock_milliseconds());
+        Ok((written, Part { number, data, placement, size, etag, modified_ms, checksum, guard: Vec::new() }))
+    }
+
+    /// Stores a client's upload, within the quotas.
+    pub(super) async fn receive(
+        &self,
+        request: &Request,
+        target: &Target,
+        body: Body,
+        claim: &Claim,
+    ) -> S3Result<(Written, Part)> {
+        let length = body.length();
+        self.check_quota(request, &target.store.bucket, length.unwrap_or(0)).await?;
+        let (written, part) = self.write_data(target, body, claim).await.map_err(of_body)?;
+        self.gateway.metrics.received.add(part.size);
+        if length.is_none()
+            && let Err(refusal) = self.check_quota(request, &target.store.bucket, part.size).await
+        {
+            return self.gateway.blobs.undo(written).await.map_err(of_cluster).and(Err(refusal));
+        }
+        Ok((written, part))
+    }
+
+    /// Makes `version` the key's newest. `None` if the version that `condition` pins has changed.
+    pub(super) async fn commit(
+        &self,
+        target: &Target,
+        version: Version,
+        condition: &Precondition,
+        written: Option<Written>,
+        cause: (Option<&Request>, &'static str),
+    ) -> S3Result<Option<Version>> {
+        let outcome = target.store.put(&target.key, version, condition, None, cause).await;
+        self.gateway.blobs.settle(written, matches!(outcome, Ok(Some(_))), outcome).await
     }
 }
 
-/// The error for an outcome other than `Done`.
-pub(super) fn refusal_of(outcome: &Outcome) -> S3Error {
-    match outcome {
-        Outcome::Missing => no_such_key(),
-        Outcome::ConditionFailed => condition_failed(),
-        Outcome::NoUpload => no_such_upload(),
-        Outcome::Done | Outcome::Changed | Outcome::Closed(_) | Outcome::NotEmpty => busy(),
+/// Sets the reply headers that describe a new version.
+pub(super) fn show_written(request: &Request, bucket: &BucketInfo, key: &str, version: &Version) -> S3Result<()> {
+    if version.id != VersionId::Null {
+        request.set_reply_header("x-amz-version-id", &version.id.to_string())?;
     }
+    show_expiry(request, bucket, key, version)?;
+    Envelope::show(version.encryption.as_ref(), request)
 }
 
-/// The index entry of an object or part that has just been written.
-pub(super) fn content(written: &Written, digests: &Digests, attributes: Vec<u8>) -> Content {
-    let (etag, modified_ms) = (hex::encode(digests.md5), wall_clock_milliseconds());
-    Content { data: written.data, size: digests.size, etag, modified_ms, attributes }
+/// Sets `x-amz-expiration` if a lifecycle rule will expire a current version.
+pub(super) fn show_expiry(request: &Request, bucket: &BucketInfo, key: &str, version: &Version) -> S3Result<()> {
+    let expiry = bucket.lifecycle().map_err(of_cluster)?.and_then(|rules| rules.expiry(key, version, calendar()));
+    let Some((date, rule)) = expiry.and_then(|(time, rule)| Some((format_http_date(seconds(time))?, rule))) else {
+        return Ok(());
+    };
+    let rule = crate::head::encode_path(rule);
+    request.set_reply_header("x-amz-expiration", &format!("expiry-date=\"{date}\", rule-id=\"{rule}\""))
 }
 
 pub(super) fn shown_scope(checksum: Option<&Checksum>) -> Option<ChecksumType> {

@@ -2,12 +2,7 @@
 
 use std::ops::Range;
 
-use bytes::Bytes;
-use client::{
-    ErrorKind, Result,
-    classes::s3_index::{Content, Data, decode},
-};
-use futures::{StreamExt, stream, stream::BoxStream};
+use client::classes::s3_index::Data;
 use hyper::StatusCode;
 use s3s::{
     S3Error, S3ErrorCode, S3Result,
@@ -21,26 +16,20 @@ use super::{
     Service,
     conditions::{is_modified, range_applies},
     listings::page_size,
-    objects::shown_scope,
+    lookup::Found,
+    objects::{show_expiry, shown_scope},
     outgoing::outgoing,
 };
 use crate::{
-    attributes::{Attributes, PartAttributes, STORED_HEADERS},
-    buckets::Bucket,
+    access::Subject,
+    attributes::{Attributes, STORED_HEADERS},
     checksum::{Checksum, show_checksum},
-    errors::{custom, internal_error, invalid_argument, no_such_key, of_cluster, refuse},
+    encryption::{self, Envelope, Headers},
+    errors::{custom, internal_error, invalid_argument, refuse},
     gateway::{BEGINNINGS_MAX, busy},
-    parameters::check_version,
     request::Request,
     times::{format_http_date, seconds, timestamp},
 };
-
-/// An object's index entry, with its attributes decoded.
-pub(super) struct Found {
-    pub bucket: Bucket,
-    pub entry: Content,
-    pub attributes: Attributes,
-}
 
 /// The range or part that a read asks for.
 #[derive(Debug, Clone, Default)]
@@ -101,63 +90,37 @@ impl Wanted {
 }
 
 impl Service {
-    pub(super) async fn find(&self, request: &Request, bucket: &str, key: &str) -> S3Result<Found> {
-        let (bucket, entry) = self.gateway.entry(bucket, &request.user.name, key.as_bytes()).await?;
-        let entry = entry.ok_or_else(no_such_key)?;
-        let attributes = Attributes::from_bytes(&entry.attributes)?;
-        Ok(Found { bucket, entry, attributes })
-    }
-
-    /// Starts reading an object. Returns `None` if its data has been removed since the lookup; the first bytes are read
-    /// here, so that the caller can still look the key up again.
-    pub(super) async fn open(
-        &self,
-        found: &Found,
-        key: &str,
-        range: Range<u64>,
-    ) -> S3Result<Option<BoxStream<'static, Result<Bytes>>>> {
-        let index = self.gateway.buckets.index(&found.bucket);
-        let opened = self.gateway.blobs.read_object(&index, key.as_bytes(), found.entry.data, range.clone()).await;
-        let mut bytes = match opened {
-            Err(error) if error.kind == ErrorKind::NotFound => return Ok(None),
-            opened => opened.map_err(of_cluster)?,
-        };
-        if range.is_empty() {
-            return Ok(Some(stream::empty().boxed()));
-        }
-        match bytes.next().await {
-            Some(Err(error)) if error.kind == ErrorKind::NotFound => Ok(None),
-            Some(Err(error)) => Err(of_cluster(error)),
-            Some(Ok(first)) if first.len() as u64 == range.end - range.start => {
-                Ok(Some(stream::iter([Ok(first)]).boxed()))
-            }
-            Some(Ok(first)) => Ok(Some(stream::iter([Ok(first)]).chain(bytes).boxed())),
-            None => Ok(None),
-        }
+    /// Finds the version that a read names, and checks that the request has its key if that is the customer's.
+    async fn find_readable(&self, request: &Request, key: &str, id: Option<&str>) -> S3Result<Found> {
+        let found = self.find(request, Subject::Target, key, id).await?;
+        encryption::check_read(&request.head)?;
+        Envelope::check_customer(found.version.encryption.as_ref(), &request.head, Headers::Target)?;
+        Ok(found)
     }
 
     pub(super) async fn read(&self, request: &Request, input: GetObjectInput) -> S3Result<GetObjectOutput> {
-        check_version(input.version_id.as_deref())?;
         let mut missed = None;
         for _ in 0..BEGINNINGS_MAX {
-            let found = self.find(request, &input.bucket, &input.key).await?;
+            let found = self.find_readable(request, &input.key, input.version_id.as_deref()).await?;
             let section = select(request, &found, Wanted { range: input.range, part: input.part_number })?;
-            let Some(bytes) = self.open(&found, &input.key, section.range.clone()).await? else {
-                if missed.replace(found.entry.data) == Some(found.entry.data) {
+            let envelope = found.version.encryption.as_ref();
+            let key = Envelope::open(envelope, &self.gateway.keys, &request.head, Headers::Target).await?;
+            let Some(bytes) = self.open(&found, section.range.clone(), key.as_ref()).await? else {
+                if missed.replace(found.version.data) == Some(found.version.data) {
                     tracing::error!(bucket = input.bucket, key = input.key, "a listed object has no data");
                     return Err(internal_error());
                 }
                 continue;
             };
             let length = section.range.end - section.range.start;
-            let checksum = self.shown_checksum(request, &found, &input.key, &section).await?;
+            let checksum = self.shown_checksum(request, &found, &section).await?;
             set_headers(request, &found, &section)?;
             self.gateway.metrics.sent.add(length);
             let mut output = GetObjectOutput {
                 body: Some(outgoing(bytes, length)),
                 content_length: i64::try_from(length).ok(),
                 content_range: section.content_range,
-                metadata: found.attributes.metadata(),
+                metadata: found.version.attributes.metadata(),
                 checksum_type: shown_scope(checksum.as_ref()),
                 ..GetObjectOutput::default()
             };
@@ -168,15 +131,14 @@ impl Service {
     }
 
     pub(super) async fn stat(&self, request: &Request, input: HeadObjectInput) -> S3Result<HeadObjectOutput> {
-        check_version(input.version_id.as_deref())?;
-        let found = self.find(request, &input.bucket, &input.key).await?;
+        let found = self.find_readable(request, &input.key, input.version_id.as_deref()).await?;
         let section = select(request, &found, Wanted { range: input.range, part: input.part_number })?;
-        let checksum = self.shown_checksum(request, &found, &input.key, &section).await?;
+        let checksum = self.shown_checksum(request, &found, &section).await?;
         set_headers(request, &found, &section)?;
         let mut output = HeadObjectOutput {
             content_length: i64::try_from(section.range.end - section.range.start).ok(),
             content_range: section.content_range,
-            metadata: found.attributes.metadata(),
+            metadata: found.version.attributes.metadata(),
             checksum_type: shown_scope(checksum.as_ref()),
             ..HeadObjectOutput::default()
         };
@@ -185,26 +147,18 @@ impl Service {
     }
 
     /// The checksum of the reply's bytes, if the client asks for it and they are the whole object or one part.
-    async fn shown_checksum(
-        &self,
-        request: &Request,
-        found: &Found,
-        key: &str,
-        section: &Section,
-    ) -> S3Result<Option<Checksum>> {
+    async fn shown_checksum(&self, request: &Request, found: &Found, section: &Section) -> S3Result<Option<Checksum>> {
         let Some(mode) = request.head.header("x-amz-checksum-mode") else { return Ok(None) };
         if !mode.eq_ignore_ascii_case("ENABLED") {
             return Err(invalid_argument(format!("Invalid x-amz-checksum-mode `{mode}`: expected ENABLED.")));
         }
-        let Some(object) = &found.attributes.checksum else { return Ok(None) };
-        let (Data::Parts { upload, count }, Some(position)) = (found.entry.data, section.part) else {
-            return Ok((section.range == (0..found.entry.size)).then(|| object.clone()));
+        let Some(object) = &found.version.attributes.checksum else { return Ok(None) };
+        let (Data::Parts { .. }, Some(position)) = (found.version.data, section.part) else {
+            return Ok((section.range == (0..found.version.size)).then(|| object.clone()));
         };
-        let parts =
-            self.gateway.buckets.index(&found.bucket).all_parts(key.as_bytes(), upload).await.map_err(of_cluster)?;
         // Parts are missing if the object has been replaced and collected meanwhile.
-        let (_, part) = parts.get(position).filter(|_| parts.len() == usize::from(count)).ok_or_else(busy)?;
-        let PartAttributes { checksum } = decode(&part.attributes).map_err(of_cluster)?;
+        let parts = found.store.parts_of(&found.key, &found.version).await?;
+        let checksum = parts.and_then(|parts| parts.into_iter().nth(position)).ok_or_else(busy)?.checksum;
         // The checksum type describes the object, also in a reply for one part.
         Ok(checksum.map(|checksum| Checksum { scope: object.scope, ..checksum }))
     }
@@ -214,21 +168,21 @@ impl Service {
         request: &Request,
         input: GetObjectAttributesInput,
     ) -> S3Result<GetObjectAttributesOutput> {
-        check_version(input.version_id.as_deref())?;
-        let found = self.find(request, &input.bucket, &input.key).await?;
+        let found = self.find_readable(request, &input.key, input.version_id.as_deref()).await?;
         let mut output = GetObjectAttributesOutput {
-            last_modified: Some(timestamp(found.entry.modified_ms)),
+            last_modified: Some(timestamp(found.version.modified_ms)),
+            version_id: found.shown_version(),
             ..GetObjectAttributesOutput::default()
         };
         let names = request.head.header("x-amz-object-attributes").unwrap_or_default();
         for name in names.split(',').map(str::trim).collect::<std::collections::BTreeSet<_>>() {
             match name {
-                "ETag" => output.e_tag = Some(ETag::Strong(found.entry.etag.clone())),
-                "ObjectSize" => output.object_size = i64::try_from(found.entry.size).ok(),
-                "StorageClass" => output.storage_class = Some(found.attributes.storage_class_name().into()),
+                "ETag" => output.e_tag = Some(ETag::Strong(found.version.etag.clone())),
+                "ObjectSize" => output.object_size = i64::try_from(found.version.size).ok(),
+                "StorageClass" => output.storage_class = Some(found.version.attributes.storage_class_name().into()),
                 "ObjectParts" => output.object_parts = self.object_parts(&found, &input).await?,
                 "Checksum" => {
-                    let Some(stored) = &found.attributes.checksum else { continue };
+                    let Some(stored) = &found.version.attributes.checksum else { continue };
                     let mut shown = dto::Checksum { checksum_type: shown_scope(Some(stored)), ..Default::default() };
                     show_checksum!(shown, Some(Checksum { value: stored.digest().to_owned(), ..*stored }));
                     output.checksum = Some(shown);
@@ -250,21 +204,16 @@ impl Service {
         found: &Found,
         input: &GetObjectAttributesInput,
     ) -> S3Result<Option<GetObjectAttributesParts>> {
-        let Data::Parts { upload, count } = found.entry.data else { return Ok(None) };
+        let Data::Parts { count, .. } = found.version.data else { return Ok(None) };
         let limit = page_size(input.max_parts)?;
         let marker = input.part_number_marker.unwrap_or(0);
         let skipped = usize::try_from(marker).map_err(|_| invalid_argument("The part number marker is negative."))?;
-        let index = self.gateway.buckets.index(&found.bucket);
-        let stored = index.all_parts(input.key.as_bytes(), upload).await.map_err(of_cluster)?;
-        if stored.len() != usize::from(count) {
-            return Err(busy());
-        }
+        let stored = found.store.parts_of(&found.key, &found.version).await?.ok_or_else(busy)?;
         let mut parts = Vec::new();
-        for (number, (_, part)) in (1..).zip(stored).skip(skipped).take(limit as usize) {
-            let attributes: PartAttributes = decode(&part.attributes).map_err(of_cluster)?;
+        for (number, part) in (1..).zip(stored).skip(skipped).take(limit as usize) {
             let size = i64::try_from(part.size).ok();
             let mut shown = ObjectPart { part_number: Some(number), size, ..ObjectPart::default() };
-            show_checksum!(shown, &attributes.checksum);
+            show_checksum!(shown, &part.checksum);
             parts.push(shown);
         }
         let last = parts.last().and_then(|part| part.part_number).unwrap_or(marker);
@@ -281,14 +230,14 @@ impl Service {
 
 /// Evaluates the request's conditions and its range.
 fn select(request: &Request, found: &Found, mut wanted: Wanted) -> S3Result<Section> {
-    if !is_modified(&request.head, "", &found.entry)? {
+    if !is_modified(&request.head, "", &found.version)? {
         set_cache_headers(request, found)?;
         return Err(S3Error::new(S3ErrorCode::NotModified));
     }
-    wanted.range = wanted.range.filter(|_| range_applies(&request.head, &found.entry));
-    let section = wanted.section(found.entry.size, &found.attributes);
+    wanted.range = wanted.range.filter(|_| range_applies(&request.head, &found.version));
+    let section = wanted.section(found.version.size, &found.version.attributes);
     if section.as_ref().is_err_and(|error| *error.code() == S3ErrorCode::InvalidRange) {
-        request.set_reply_header("content-range", &format!("bytes */{}", found.entry.size))?;
+        request.set_reply_header("content-range", &format!("bytes */{}", found.version.size))?;
     }
     section
 }
@@ -296,28 +245,34 @@ fn select(request: &Request, found: &Found, mut wanted: Wanted) -> S3Result<Sect
 /// The object's stored headers, each replaced by its `response-*` query parameter if there is one.
 fn stored_headers(request: &Request, found: &Found) -> Vec<(&'static str, String)> {
     let replaced = |name: &'static str| Some((name, request.head.parameter(&format!("response-{name}"))?.to_owned()));
-    found.attributes.headers().chain(STORED_HEADERS.into_iter().filter_map(replaced)).collect()
+    found.version.attributes.headers().chain(STORED_HEADERS.into_iter().filter_map(replaced)).collect()
 }
 
 /// The headers that a reply has even when it is `304 Not Modified`.
 fn set_cache_headers(request: &Request, found: &Found) -> S3Result<()> {
-    let modified = format_http_date(seconds(found.entry.modified_ms)).map(|date| ("last-modified", date));
+    let modified = format_http_date(seconds(found.version.modified_ms)).map(|date| ("last-modified", date));
     let mut headers = stored_headers(request, found);
     headers.retain(|(name, _)| matches!(*name, "cache-control" | "expires"));
-    headers.extend([("etag", format!("\"{}\"", found.entry.etag))].into_iter().chain(modified));
+    headers.extend([("etag", format!("\"{}\"", found.version.etag))].into_iter().chain(modified));
+    headers.extend(found.shown_version().map(|id| ("x-amz-version-id", id)));
     headers.iter().try_for_each(|(name, value)| request.set_reply_header(name, value))
 }
 
 fn set_headers(request: &Request, found: &Found, section: &Section) -> S3Result<()> {
-    let tags = found.attributes.extension.tags.len();
+    let tags = found.version.attributes.extension.tags.len();
     let mut headers = stored_headers(request, found);
     headers.push(("accept-ranges", "bytes".to_owned()));
-    headers.extend(found.attributes.storage_class.clone().map(|class| ("x-amz-storage-class", class)));
+    headers.extend(found.version.attributes.storage_class.clone().map(|class| ("x-amz-storage-class", class)));
     headers.extend(section.parts.map(|count| ("x-amz-mp-parts-count", count.to_string())));
-    headers.extend((tags > 0).then(|| ("x-amz-tagging-count", tags.to_string())));
+    headers.extend((tags > 0 && request.may("s3:GetObjectTagging")).then(|| ("x-amz-tagging-count", tags.to_string())));
     // The stored headers would also describe the error document if a `response-*` value were invalid.
     let outcome = headers.iter().try_for_each(|(name, value)| request.set_reply_header(name, value));
-    outcome.and_then(|()| set_cache_headers(request, found)).inspect_err(|_| drop(request.take_reply_headers()))
+    outcome.and_then(|()| set_cache_headers(request, found)).inspect_err(|_| drop(request.take_reply_headers()))?;
+    if request.head.parameter("versionId").is_none_or(str::is_empty) {
+        show_expiry(request, &found.bucket, &found.key, &found.version)?;
+    }
+    found.version.lock.show(request)?;
+    Envelope::show(found.version.encryption.as_ref(), request)
 }
 
 #[cfg(test)]

@@ -1,68 +1,95 @@
-//! GetObjectTagging, PutObjectTagging and DeleteObjectTagging.
+//! The tags of objects and buckets.
 
-use client::classes::s3_index::{Condition, Content, Outcome};
-use s3s::{
-    S3Result,
-    dto::{
-        DeleteObjectTaggingInput, DeleteObjectTaggingOutput, GetObjectTaggingInput, GetObjectTaggingOutput,
-        PutObjectTaggingInput, PutObjectTaggingOutput, Tag,
-    },
-};
+use client::classes::s3_index::encode;
+use s3s::{S3ErrorCode, S3Result, dto};
 
-use super::{Service, reads::Found};
+use super::Service;
 use crate::{
-    errors::of_cluster,
-    gateway::{BEGINNINGS_MAX, busy},
-    parameters::check_version,
+    access::Subject,
+    errors::{of_cluster, refuse},
     request::Request,
     tags::{self, Tags},
 };
+
+/// The name of the setting that holds a bucket's tags.
+const SETTING: &str = "tags";
 
 impl Service {
     pub(super) async fn read_tags(
         &self,
         request: &Request,
-        input: GetObjectTaggingInput,
-    ) -> S3Result<GetObjectTaggingOutput> {
-        check_version(input.version_id.as_deref())?;
-        let tags = self.find(request, &input.bucket, &input.key).await?.attributes.extension.tags;
-        let tag_set = tags.into_iter().map(|(key, value)| Tag { key: Some(key), value: Some(value) }).collect();
-        Ok(GetObjectTaggingOutput { tag_set, version_id: None })
+        input: dto::GetObjectTaggingInput,
+    ) -> S3Result<dto::GetObjectTaggingOutput> {
+        let found = self.find(request, Subject::Target, &input.key, input.version_id.as_deref()).await?;
+        let version_id = found.shown_version();
+        Ok(dto::GetObjectTaggingOutput {
+            tag_set: tags::to_document(found.version.attributes.extension.tags),
+            version_id,
+        })
     }
 
     pub(super) async fn write_tags(
         &self,
         request: &Request,
-        input: PutObjectTaggingInput,
-    ) -> S3Result<PutObjectTaggingOutput> {
-        check_version(input.version_id.as_deref())?;
-        self.replace_tags(request, &input.bucket, &input.key, &tags::of_document(input.tagging)?).await?;
-        Ok(PutObjectTaggingOutput::default())
+        input: dto::PutObjectTaggingInput,
+    ) -> S3Result<dto::PutObjectTaggingOutput> {
+        let tags = tags::of_document(input.tagging)?;
+        let version_id = self.replace_tags(request, &input.key, input.version_id, tags, "ObjectTagging:Put").await?;
+        Ok(dto::PutObjectTaggingOutput { version_id })
     }
 
     pub(super) async fn remove_tags(
         &self,
         request: &Request,
-        input: DeleteObjectTaggingInput,
-    ) -> S3Result<DeleteObjectTaggingOutput> {
-        check_version(input.version_id.as_deref())?;
-        self.replace_tags(request, &input.bucket, &input.key, &Tags::new()).await?;
-        Ok(DeleteObjectTaggingOutput::default())
+        input: dto::DeleteObjectTaggingInput,
+    ) -> S3Result<dto::DeleteObjectTaggingOutput> {
+        let version_id =
+            self.replace_tags(request, &input.key, input.version_id, Tags::new(), "ObjectTagging:Delete").await?;
+        Ok(dto::DeleteObjectTaggingOutput { version_id })
     }
 
-    /// Keeps the object's ETag and modification time, and never undoes a concurrent change of the object.
-    async fn replace_tags(&self, request: &Request, bucket: &str, key: &str, tags: &Tags) -> S3Result<()> {
-        for _ in 0..BEGINNINGS_MAX {
-            let Found { bucket, entry, mut attributes } = self.find(request, bucket, key).await?;
-            attributes.extension.tags.clone_from(tags);
-            let tagged = Content { attributes: attributes.to_bytes(), ..entry.clone() };
-            let index = self.gateway.buckets.index(&bucket);
-            if index.update(key.as_bytes(), &entry, tagged, Condition::default()).await.map_err(of_cluster)?
-                == Outcome::Done
-            {
-                return Ok(());
-            }
-        }
-        Err(busy())
+    /// Returns the version id for the reply.
+    async fn replace_tags(
+        &self,
+        request: &Request,
+        key: &str,
+        id: Option<String>,
+        tags: Tags,
+        event: &'static str,
+    ) -> S3Result<Option<String>> {
+        let updated = self.update_object(request, key, id.as_deref(), Some(event), |version| {
+            version.attributes.extension.tags.clone_from(&tags);
+            Ok(())
+        });
+        Ok(updated.await?.shown_version())
+    }
+
+    pub(super) async fn read_bucket_tags(
+        &self,
+        request: &Request,
+        _: dto::GetBucketTaggingInput,
+    ) -> S3Result<dto::GetBucketTaggingOutput> {
+        let tags: Option<Tags> = self.bucket(request).await?.decoded(SETTING).map_err(of_cluster)?;
+        let tags = tags.ok_or_else(|| refuse(S3ErrorCode::NoSuchTagSet, "The bucket has no tags."))?;
+        Ok(dto::GetBucketTaggingOutput { tag_set: tags::to_document(tags) })
+    }
+
+    pub(super) async fn write_bucket_tags(
+        &self,
+        request: &Request,
+        input: dto::PutBucketTaggingInput,
+    ) -> S3Result<dto::PutBucketTaggingOutput> {
+        let tags = Some(tags::of_bucket_document(input.tagging)?).filter(|tags| !tags.is_empty());
+        self.gateway.set_setting(&*self.bucket(request).await?, SETTING, tags.as_ref().map(encode)).await?;
+        Ok(dto::PutBucketTaggingOutput {})
+    }
+
+    pub(super) async fn remove_bucket_tags(
+        &self,
+        request: &Request,
+        _: dto::DeleteBucketTaggingInput,
+    ) -> S3Result<dto::DeleteBucketTaggingOutput> {
+        self.gateway.set_setting(&*self.bucket(request).await?, SETTING, None).await?;
+        Ok(dto::DeleteBucketTaggingOutput {})
     }
 }

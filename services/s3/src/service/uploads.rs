@@ -1,6 +1,6 @@
 //! Multipart uploads: create, upload a part, complete, abort.
 
-use client::classes::s3_index::{Change, Content, Data, Outcome, Tag, Upload, decode, encode};
+use client::classes::s3_index::{Data, Tag};
 use md5::{Digest, Md5};
 use s3s::{
     S3ErrorCode, S3Result,
@@ -15,51 +15,62 @@ use telemetry::clock::wall_clock_milliseconds;
 use super::{
     Service,
     conditions::write_condition,
-    objects::{check_checksum_type, check_key, content, shown_scope},
+    objects::{Target, check_checksum_type, check_key, show_written, shown_scope},
 };
 use crate::{
-    attributes::{Attributes, PartAttributes, UploadAttributes},
-    blobs::{Owner, Place, Written},
-    body::{Body, Digests},
-    buckets::Bucket,
-    checksum::{Algorithm, Checksum, Claim, Scope, of_parts, show_checksum},
-    errors::{condition_failed, invalid_argument, invalid_request, no_such_key, no_such_upload, of_cluster, refuse},
+    attributes::Attributes,
+    blobs::Written,
+    body::Body,
+    buckets::BucketInfo,
+    checksum::{Algorithm, Claim, Scope, of_parts, show_checksum},
+    encryption::{self, Envelope, Headers},
+    errors::{condition_failed, invalid_argument, invalid_request, no_such_upload, of_cluster, refuse},
     gateway::{BEGINNINGS_MAX, busy},
-    head::encode_path,
-    parameters::check_acl,
+    head::{encode_component, encode_path},
+    lifecycle::calendar,
     request::Request,
-    times::{milliseconds, seconds},
+    store::{Completion, Item, Part, Query, Store, Upload, Version, VersionsAfter},
+    times::{format_http_date, milliseconds, seconds},
 };
 
 /// Parts of an upload: S3's own bound.
 const PARTS_MAX: i32 = 10_000;
 /// Bytes of every part but the last: S3's own bound.
 const PART_BYTES_MIN: u64 = 5 << 20;
-/// Where a part goes.
-pub(super) struct PartTarget {
-    pub bucket: Bucket,
-    pub key: Vec<u8>,
-    pub upload: Tag,
-    pub number: u16,
-    pub owner: Owner,
-    pub attributes: UploadAttributes,
-}
+/// Versions of a key among which a repeated completion looks for its object.
+const RECENT_VERSIONS: u32 = 100;
 
 /// An upload's id as the client knows it.
 pub(super) fn upload_id(text: &str) -> S3Result<Tag> {
     text.parse().map_err(|_| no_such_upload())
 }
 
+/// Sets the reply headers that say when a lifecycle rule will abort an upload.
+pub(super) fn show_abortion(request: &Request, bucket: &BucketInfo, key: &str, upload: &Upload) -> S3Result<()> {
+    let rules = bucket.lifecycle().map_err(of_cluster)?;
+    let abortion = rules.and_then(|rules| rules.abortion(key, upload.started_ms, calendar()));
+    let Some((date, rule)) = abortion.and_then(|(time, rule)| Some((format_http_date(seconds(time))?, rule))) else {
+        return Ok(());
+    };
+    request.set_reply_header("x-amz-abort-date", &date)?;
+    request.set_reply_header("x-amz-abort-rule-id", &encode_component(rule))
+}
+
+/// The encryption of an upload is fixed when it is created.
+fn check_encryption(request: &Request, upload: &Upload) -> S3Result<()> {
+    if encryption::is_requested(&request.head) && upload.object.encryption.is_none() {
+        return Err(invalid_request("The upload was created without server-side encryption."));
+    }
+    Ok(())
+}
+
 impl Service {
-    /// An upload that is in progress, with its bucket.
-    pub(super) async fn upload(
-        &self,
-        request: &Request,
-        bucket: &str,
-        key: &str,
-        id: Tag,
-    ) -> S3Result<(Bucket, Option<Upload>)> {
-        self.gateway.upload(bucket, &request.user.name, key.as_bytes(), id).await
+    /// The bucket's store and an upload that is in progress.
+    pub(super) async fn upload(&self, request: &Request, key: &str, id: &str) -> S3Result<(Store, Upload)> {
+        check_key(key)?;
+        let store = self.gateway.store(&self.bucket(request).await?).await?;
+        let upload = store.upload(key, upload_id(id)?).await?.ok_or_else(no_such_upload)?;
+        Ok((store, upload))
     }
 
     pub(super) async fn begin_upload(
@@ -67,28 +78,19 @@ impl Service {
         request: &Request,
         mut input: CreateMultipartUploadInput,
     ) -> S3Result<CreateMultipartUploadOutput> {
-        check_key(&input.key)?;
-        check_acl(&request.head)?;
-        let object = Attributes::of_request(&request.head, input.metadata.take())?;
+        let attributes = Attributes::of_request(&request.head, input.metadata.take())?;
         let algorithm = input.checksum_algorithm.as_ref().map(|name| Algorithm::parse(name.as_str())).transpose()?;
         let kind = input.checksum_type.as_ref().map(ChecksumType::as_str);
         let checksum =
             algorithm.map(|algorithm| scope_of(algorithm, kind).map(|scope| (algorithm, scope))).transpose()?;
         check_checksum_type(request, checksum.map(|(_, scope)| scope))?;
-        let bucket = self.gateway.bucket(&input.bucket, &request.user.name).await?;
-        let lease = self.gateway.ledger.take().await.map_err(of_cluster)?;
-        let id = lease.tag();
-        // An upload's id names no data of its own.
-        lease.settle();
-        let key = input.key.clone().into_bytes();
-        let upload = Upload {
-            key: key.clone(),
-            id,
-            started_ms: wall_clock_milliseconds(),
-            revision: 0,
-            attributes: UploadAttributes { object, checksum }.to_bytes(),
-        };
-        self.gateway.change(&bucket, &key, &Change::Begin(upload)).await?;
+        let Target { store, object, .. } =
+            self.new_object(Some(request), &self.bucket(request).await?, &input.key, attributes).await?;
+        let id = self.gateway.unique_id().await?;
+        let upload = Upload { id, started_ms: wall_clock_milliseconds(), size: 0, checksum, object, guard: Vec::new() };
+        store.begin(&input.key, &upload).await?;
+        show_abortion(request, &store.bucket, &input.key, &upload)?;
+        Envelope::show(upload.object.encryption.as_ref(), request)?;
         Ok(CreateMultipartUploadOutput {
             bucket: Some(input.bucket),
             key: Some(input.key),
@@ -99,57 +101,55 @@ impl Service {
         })
     }
 
+    /// Where a part goes, and the kind of checksum that its upload has.
     pub(super) async fn part_target(
         &self,
         request: &Request,
-        bucket: &str,
         key: &str,
         id: &str,
         number: i32,
-    ) -> S3Result<PartTarget> {
-        if !(1..=PARTS_MAX).contains(&number) {
-            return Err(invalid_argument("Part number must be an integer between 1 and 10000, inclusive"));
-        }
-        let number = u16::try_from(number)
-            .map_err(|_| invalid_argument("Part number must be an integer between 1 and 10000"))?;
-        let upload = upload_id(id)?;
-        let (bucket, found) = self.upload(request, bucket, key, upload).await?;
-        let found = found.ok_or_else(no_such_upload)?;
-        let key = key.as_bytes().to_vec();
-        let owner = self.owner(&bucket, &key, Place::Part(upload, number));
-        let attributes = UploadAttributes::from_bytes(&found.attributes)?;
-        Ok(PartTarget { bucket, key, upload, number, owner, attributes })
+    ) -> S3Result<(Target, Option<(Algorithm, Scope)>)> {
+        let number = (u16::try_from(number).ok().filter(|_| (1..=PARTS_MAX).contains(&number)))
+            .ok_or_else(|| invalid_argument("Part number must be an integer between 1 and 10000, inclusive"))?;
+        let (store, upload) = self.upload(request, key, id).await?;
+        check_encryption(request, &upload)?;
+        let Upload { id, object, checksum, .. } = upload;
+        let object_key =
+            Envelope::open(object.encryption.as_ref(), &self.gateway.keys, &request.head, Headers::Target).await?;
+        Ok((Target { store, key: key.to_owned(), object, object_key, part: Some((id, number)) }, checksum))
     }
 
     pub(super) async fn write_part(&self, request: &Request, input: UploadPartInput) -> S3Result<UploadPartOutput> {
-        let target = self.part_target(request, &input.bucket, &input.key, &input.upload_id, input.part_number).await?;
-        check_checksum_type(request, target.attributes.checksum.map(|(_, scope)| scope).or(Some(Scope::Whole)))?;
+        let (target, checksum) = self.part_target(request, &input.key, &input.upload_id, input.part_number).await?;
+        check_checksum_type(request, checksum.map(|(_, scope)| scope).or(Some(Scope::Whole)))?;
         let mut claim = Claim::of(&request.head)?;
         // The object's checksum is computed from those of the parts, whether or not the client sends them.
-        if let Some((algorithm, _)) = target.attributes.checksum
+        if let Some((algorithm, _)) = checksum
             && *claim.algorithm.get_or_insert(algorithm) != algorithm
         {
             return Err(invalid_request(format!("The parts of this upload need {} checksums.", algorithm.name())));
         }
         let body = Body::of_request(request.take_payload()?, claim.algorithm)?;
-        let (written, digests) = self.receive(&target.owner, body, &claim).await?;
-        let part = self.commit_part(&target, written, &digests).await?;
+        let (written, part) = self.receive(request, &target, body, &claim).await?;
+        self.commit_part(request, &target, written, &part).await?;
         let mut output = UploadPartOutput { e_tag: Some(ETag::Strong(part.etag)), ..UploadPartOutput::default() };
-        show_checksum!(output, &digests.checksum);
+        show_checksum!(output, &part.checksum);
         Ok(output)
     }
 
     pub(super) async fn commit_part(
         &self,
-        target: &PartTarget,
+        request: &Request,
+        target: &Target,
         written: Written,
-        digests: &Digests,
-    ) -> S3Result<Content> {
-        let part = content(&written, digests, encode(&PartAttributes { checksum: digests.checksum.clone() }).into());
-        let PartTarget { bucket, key, upload, number, .. } = target;
-        let change = Change::PutPart { key: key.clone(), upload: *upload, number: *number, part: part.clone() };
-        self.commit(bucket, key, &change, written).await?;
-        Ok(part)
+        part: &Part,
+    ) -> S3Result<()> {
+        let outcome = match target.part {
+            Some((upload, _)) => target.store.put_part(&target.key, upload, part).await,
+            None => Err(no_such_upload()),
+        };
+        self.gateway.blobs.settle(Some(written), outcome.is_ok(), outcome).await?;
+        Envelope::show(target.object.encryption.as_ref(), request)
     }
 
     pub(super) async fn complete_upload(
@@ -157,6 +157,7 @@ impl Service {
         request: &Request,
         mut input: CompleteMultipartUploadInput,
     ) -> S3Result<CompleteMultipartUploadOutput> {
+        check_key(&input.key)?;
         let id = upload_id(&input.upload_id)?;
         let condition = write_condition(&request.head)?;
         let algorithm = Claim::of(&request.head)?.algorithm;
@@ -166,51 +167,29 @@ impl Service {
         if wanted.is_empty() {
             return Err(refuse(S3ErrorCode::MalformedXML, "You must specify at least one part"));
         }
-        let key = input.key.clone().into_bytes();
+        let (store, key) = (self.gateway.store(&self.bucket(request).await?).await?, input.key.as_str());
         for _ in 0..BEGINNINGS_MAX {
-            let (bucket, upload) = self.upload(request, &input.bucket, &input.key, id).await?;
-            let Some(upload) = upload else { return self.completed_before(request, &input, &wanted, id).await };
-            let index = self.gateway.buckets.index(&bucket);
-            let parts = index.all_parts(&key, id).await.map_err(of_cluster)?;
-            let assembled = assemble(&upload, &parts, &wanted, stated)?;
-            check_object(request, input.mpu_object_size, &assembled.entry, assembled.checksum.as_ref())?;
-            let change = Change::Complete {
-                key: key.clone(),
-                upload: id,
-                revision: upload.revision,
-                unused: assembled.unused,
-                entry: assembled.entry.clone(),
-                condition: condition.clone(),
+            let Some(upload) = store.upload(key, id).await? else {
+                let version = completed_before(&store, key, &wanted, id).await?;
+                check_object(request, input.mpu_object_size, &version)?;
+                return completed(request, &store, &input, &version);
             };
-            match self.gateway.change(&bucket, &key, &change).await? {
-                Outcome::Done => {
-                    return Ok(completed(&input, &assembled.entry.etag, assembled.checksum.as_ref()));
-                }
-                Outcome::NoUpload => return self.completed_before(request, &input, &wanted, id).await,
-                Outcome::Missing => return Err(no_such_key()),
-                Outcome::ConditionFailed => return Err(condition_failed()),
-                Outcome::Changed | Outcome::Closed(_) | Outcome::NotEmpty => {}
+            check_encryption(request, &upload)?;
+            let (parts, _) = store.parts(key, id, 0, usize::MAX).await?;
+            // As on AWS, the customer's key is needed only if checksums of the plaintext are involved.
+            if encryption::is_requested(&request.head) || parts.iter().any(|part| part.checksum.is_some()) {
+                Envelope::check_customer(upload.object.encryption.as_ref(), &request.head, Headers::Target)?;
+            }
+            let version = assemble(&upload, &parts, &wanted, stated)?;
+            check_object(request, input.mpu_object_size, &version)?;
+            let unused = version.unused_parts.clone();
+            let completion = Some(Completion { upload: &upload, unused: &unused });
+            let cause = (Some(request), "ObjectCreated:CompleteMultipartUpload");
+            if let Some(version) = store.put(key, version, &condition, completion, cause).await? {
+                return completed(request, &store, &input, &version);
             }
         }
         Err(busy())
-    }
-
-    /// A retry succeeds if the upload has become the object, with the same parts.
-    async fn completed_before(
-        &self,
-        request: &Request,
-        input: &CompleteMultipartUploadInput,
-        wanted: &[CompletedPart],
-        id: Tag,
-    ) -> S3Result<CompleteMultipartUploadOutput> {
-        let (_, entry) = self.gateway.entry(&input.bucket, &request.user.name, input.key.as_bytes()).await?;
-        let entry = entry.filter(|entry| matches!(entry.data, Data::Parts { upload, .. } if upload == id));
-        let etags: Option<Vec<&str>> = wanted.iter().map(|part| part.e_tag.as_ref().map(ETag::value)).collect();
-        let etag = etags.map(|etags| etag_of_parts(etags.into_iter()).unwrap_or_default());
-        let entry = entry.filter(|entry| etag.is_none_or(|etag| etag == entry.etag)).ok_or_else(no_such_upload)?;
-        let attributes = Attributes::from_bytes(&entry.attributes)?;
-        check_object(request, input.mpu_object_size, &entry, attributes.checksum.as_ref())?;
-        Ok(completed(input, &entry.etag, attributes.checksum.as_ref()))
     }
 
     pub(super) async fn abort_upload(
@@ -218,105 +197,90 @@ impl Service {
         request: &Request,
         input: AbortMultipartUploadInput,
     ) -> S3Result<AbortMultipartUploadOutput> {
-        let id = upload_id(&input.upload_id)?;
-        let bucket = self.gateway.bucket(&input.bucket, &request.user.name).await?;
-        if let Some(initiated) = input.if_match_initiated_time {
-            let upload = self.upload(request, &input.bucket, &input.key, id).await?.1.ok_or_else(no_such_upload)?;
-            if milliseconds(initiated).div_euclid(1000) != seconds(upload.started_ms) {
-                return Err(condition_failed());
-            }
+        let (store, upload) = self.upload(request, &input.key, &input.upload_id).await?;
+        let initiated = input.if_match_initiated_time.map(|time| milliseconds(time).div_euclid(1000));
+        if initiated.is_some_and(|initiated| initiated != seconds(upload.started_ms)) {
+            return Err(condition_failed());
         }
-        let key = input.key.into_bytes();
-        let change = Change::Abort { key: key.clone(), upload: id };
-        match self.gateway.change(&bucket, &key, &change).await? {
-            Outcome::Done => Ok(AbortMultipartUploadOutput::default()),
-            _ => Err(no_such_upload()),
-        }
+        store.abort(&input.key, upload.id).await.map(|()| AbortMultipartUploadOutput::default())
     }
 }
 
-/// An object made of parts.
-struct Assembled {
-    entry: Content,
-    checksum: Option<Checksum>,
-    unused: Vec<u16>,
+/// A retry succeeds if the upload has become a version, with the same parts.
+async fn completed_before(store: &Store, key: &str, wanted: &[CompletedPart], id: Tag) -> S3Result<Version> {
+    let is_it = |version: &Version| matches!(version.data, Data::Parts { upload, .. } if upload == id);
+    let mut found = store.version(key, None).await?.filter(is_it);
+    if found.is_none() {
+        let query = Query { prefix: key.into(), items_max: RECENT_VERSIONS, ..Query::default() };
+        let mut items = store.list(&query, Some(VersionsAfter::Key)).await?.items.into_iter();
+        found = items.find_map(|item| match item {
+            Item::Entry { key: other, value, .. } if other == key && is_it(&value) => Some(value),
+            _ => None,
+        });
+    }
+    let etags: Option<Vec<&str>> = wanted.iter().map(|part| part.e_tag.as_ref().map(ETag::value)).collect();
+    let etag = etags.map(|etags| etag_of_parts(etags.into_iter()).unwrap_or_default());
+    found.filter(|version| etag.is_none_or(|etag| etag == version.etag)).ok_or_else(no_such_upload)
 }
 
 /// Builds an object from the stored parts that the client lists. `stated` is the kind of checksum to compute if the
 /// upload was created without one.
 fn assemble(
     upload: &Upload,
-    parts: &[(u16, Content)],
+    parts: &[Part],
     wanted: &[CompletedPart],
     stated: Option<(Algorithm, Scope)>,
-) -> S3Result<Assembled> {
+) -> S3Result<Version> {
     let missing = || {
         let sentence = "One or more of the specified parts could not be found. The part may not have been uploaded, \
                         or the specified entity tag may not match the part's entity tag.";
         refuse(S3ErrorCode::InvalidPart, sentence)
     };
-    let mut chosen: Vec<(u16, &Content, PartAttributes)> = Vec::with_capacity(wanted.len());
-    for wish in wanted {
-        let number = wish.part_number.and_then(|number| u16::try_from(number).ok()).ok_or_else(missing)?;
-        if chosen.last().is_some_and(|(before, ..)| *before >= number) {
+    let mut chosen: Vec<&Part> = Vec::with_capacity(wanted.len());
+    for listed in wanted {
+        let number = listed.part_number.and_then(|number| u16::try_from(number).ok()).ok_or_else(missing)?;
+        if chosen.last().is_some_and(|before| before.number >= number) {
             let sentence = "The list of parts was not in ascending order. Parts must be ordered by part number.";
             return Err(refuse(S3ErrorCode::InvalidPartOrder, sentence));
         }
-        let at = parts.binary_search_by_key(&number, |(number, _)| *number).map_err(|_| missing())?;
-        let part = &parts[at].1;
-        let kept: PartAttributes = decode(&part.attributes).map_err(of_cluster)?;
-        if !describes(wish, part, &kept) {
+        let part = &parts[parts.binary_search_by_key(&number, |part| part.number).map_err(|_| missing())?];
+        if !describes(listed, part) {
             return Err(missing());
         }
-        chosen.push((number, part, kept));
+        chosen.push(part);
     }
-    let too_small = |(_, part, _): &&(u16, &Content, PartAttributes)| part.size < PART_BYTES_MIN;
-    if chosen.split_last().is_some_and(|(_, before)| before.iter().any(|part| too_small(&part))) {
+    if chosen.split_last().is_some_and(|(_, before)| before.iter().any(|part| part.size < PART_BYTES_MIN)) {
         let sentence = "Your proposed upload is smaller than the minimum allowed size";
         return Err(refuse(S3ErrorCode::EntityTooSmall, sentence));
     }
-    let etag = etag_of_parts(chosen.iter().map(|(_, part, _)| part.etag.as_str())).ok_or_else(missing)?;
-    let attributes = UploadAttributes::from_bytes(&upload.attributes)?;
-    let sums: Vec<_> = chosen.iter().map(|(_, part, kept)| (kept.checksum.as_ref(), part.size)).collect();
-    let checksum = attributes.checksum.or(stated).and_then(|(algorithm, scope)| of_parts(algorithm, scope, &sums));
-    let mut object = attributes.object;
-    object.checksum.clone_from(&checksum);
-    object.part_sizes = chosen.iter().map(|(_, part, _)| part.size).collect();
-    let count = u16::try_from(chosen.len()).map_err(|_| missing())?;
-    let used = |number: &u16| chosen.binary_search_by_key(number, |(number, ..)| *number).is_ok();
-    let unused = parts.iter().map(|(number, _)| *number).filter(|number| !used(number)).collect();
-    let entry = Content {
-        data: Data::Parts { upload: upload.id, count },
-        size: object.part_sizes.iter().sum(),
-        etag,
-        modified_ms: wall_clock_milliseconds(),
-        attributes: object.to_bytes(),
-    };
-    Ok(Assembled { entry, checksum, unused })
+    let sums: Vec<_> = chosen.iter().map(|part| (part.checksum.as_ref(), part.size)).collect();
+    let mut version = upload.object.clone();
+    version.attributes.checksum =
+        upload.checksum.or(stated).and_then(|(algorithm, scope)| of_parts(algorithm, scope, &sums));
+    version.attributes.part_sizes = chosen.iter().map(|part| part.size).collect();
+    let is_unused = |number: &u16| chosen.binary_search_by_key(number, |part| part.number).is_err();
+    Ok(Version {
+        data: Data::Parts { upload: upload.id, count: u16::try_from(chosen.len()).map_err(|_| missing())? },
+        unused_parts: parts.iter().map(|part| part.number).filter(is_unused).collect(),
+        size: chosen.iter().map(|part| part.size).sum(),
+        etag: etag_of_parts(chosen.iter().map(|part| part.etag.as_str())).ok_or_else(missing)?,
+        ..version
+    })
 }
 
 /// Whether the ETag and every checksum that the client lists for a part are those of the stored part.
-fn describes(listed: &CompletedPart, part: &Content, stored: &PartAttributes) -> bool {
-    let CompletedPart {
-        part_number: _,
-        e_tag,
-        checksum_crc32,
-        checksum_crc32c,
-        checksum_crc64nvme,
-        checksum_sha1,
-        checksum_sha256,
-    } = listed;
+fn describes(listed: &CompletedPart, part: &Part) -> bool {
     let checksums = [
-        (Algorithm::Crc32, checksum_crc32),
-        (Algorithm::Crc32c, checksum_crc32c),
-        (Algorithm::Crc64Nvme, checksum_crc64nvme),
-        (Algorithm::Sha1, checksum_sha1),
-        (Algorithm::Sha256, checksum_sha256),
+        (Algorithm::Crc32, &listed.checksum_crc32),
+        (Algorithm::Crc32c, &listed.checksum_crc32c),
+        (Algorithm::Crc64Nvme, &listed.checksum_crc64nvme),
+        (Algorithm::Sha1, &listed.checksum_sha1),
+        (Algorithm::Sha256, &listed.checksum_sha256),
     ];
     let is_stored = |algorithm, value: &String| {
-        stored.checksum.as_ref().is_some_and(|stored| stored.algorithm == algorithm && stored.value == *value)
+        part.checksum.as_ref().is_some_and(|stored| stored.algorithm == algorithm && stored.value == *value)
     };
-    e_tag.as_ref().is_none_or(|etag| etag.value() == part.etag)
+    listed.e_tag.as_ref().is_none_or(|etag| etag.value() == part.etag)
         && checksums.iter().all(|(algorithm, value)| {
             value.as_ref().is_none_or(|value| value.is_empty() || is_stored(*algorithm, value))
         })
@@ -332,7 +296,7 @@ fn etag_of_parts<'a>(etags: impl ExactSizeIterator<Item = &'a str>) -> Option<St
 }
 
 /// Verifies what CompleteMultipartUpload states about the whole object.
-fn check_object(request: &Request, size: Option<i64>, entry: &Content, checksum: Option<&Checksum>) -> S3Result<()> {
+fn check_object(request: &Request, size: Option<i64>, entry: &Version) -> S3Result<()> {
     if size.is_some_and(|size| u64::try_from(size).ok() != Some(entry.size)) {
         return Err(invalid_request(format!(
             "The parts have {} bytes, which differs from x-amz-mp-object-size.",
@@ -340,7 +304,7 @@ fn check_object(request: &Request, size: Option<i64>, entry: &Content, checksum:
         )));
     }
     let claim = Claim::of(&request.head)?;
-    match (checksum, claim.algorithm) {
+    match (&entry.attributes.checksum, claim.algorithm) {
         (Some(checksum), algorithm) if algorithm.is_none_or(|algorithm| algorithm == checksum.algorithm) => {
             check_checksum_type(request, Some(checksum.scope))?;
             claim.value.map_or(Ok(()), |value| checksum.verify(&value))
@@ -351,20 +315,22 @@ fn check_object(request: &Request, size: Option<i64>, entry: &Content, checksum:
 }
 
 fn completed(
+    request: &Request,
+    store: &Store,
     input: &CompleteMultipartUploadInput,
-    etag: &str,
-    checksum: Option<&Checksum>,
-) -> CompleteMultipartUploadOutput {
+    version: &Version,
+) -> S3Result<CompleteMultipartUploadOutput> {
+    show_written(request, &store.bucket, &input.key, version)?;
     let mut output = CompleteMultipartUploadOutput {
         bucket: Some(input.bucket.clone()),
         key: Some(input.key.clone()),
         location: Some(format!("/{}/{}", input.bucket, encode_path(&input.key))),
-        e_tag: Some(ETag::Strong(etag.to_owned())),
-        checksum_type: shown_scope(checksum),
+        e_tag: Some(ETag::Strong(version.etag.clone())),
+        checksum_type: shown_scope(version.attributes.checksum.as_ref()),
         ..CompleteMultipartUploadOutput::default()
     };
-    show_checksum!(output, checksum);
-    output
+    show_checksum!(output, &version.attributes.checksum);
+    Ok(output)
 }
 
 fn scope_of(algorithm: Algorithm, kind: Option<&str>) -> S3Result<Scope> {
@@ -393,9 +359,8 @@ pub(super) fn shown_kind(scope: Scope) -> ChecksumType {
 mod tests {
     use super::*;
 
-    fn part(size: u64, etag: &str) -> Content {
-        let attributes = encode(&PartAttributes::default()).into();
-        Content { data: Data::Nothing, size, etag: etag.to_owned(), modified_ms: 0, attributes }
+    fn part(number: u16, size: u64, etag: &str) -> Part {
+        Part { number, size, etag: etag.to_owned(), ..Part::default() }
     }
 
     fn wish(number: i32, etag: &str) -> CompletedPart {
@@ -409,16 +374,16 @@ mod tests {
     #[test]
     fn parts_are_assembled_as_s3_does() {
         let id = Tag { writer: 1, sequence: 2 };
-        let attributes = encode(&UploadAttributes::default()).into();
-        let upload = Upload { key: b"k".to_vec(), id, started_ms: 0, revision: 3, attributes };
+        let upload =
+            Upload { id, started_ms: 0, size: 0, checksum: None, object: Version::default(), guard: Vec::new() };
         let (one, two) = ("d41d8cd98f00b204e9800998ecf8427e", "25f9e794323b453885f5181f1b624d0b");
-        let parts = [(1, part(PART_BYTES_MIN, one)), (4, part(7, two)), (9, part(1, one))];
+        let parts = [part(1, PART_BYTES_MIN, one), part(4, 7, two), part(9, 1, one)];
         let done = assemble(&upload, &parts, &[wish(1, one), wish(4, two)], None).unwrap();
-        assert_eq!(done.entry.size, PART_BYTES_MIN + 7);
+        assert_eq!(done.size, PART_BYTES_MIN + 7);
         // md5 of the two digests, as `cat one.bin two.bin | md5sum` says.
-        assert_eq!(done.entry.etag.len(), 34);
-        assert!(done.entry.etag.ends_with("-2"));
-        assert_eq!(done.unused, [9]);
+        assert_eq!(done.etag.len(), 34);
+        assert!(done.etag.ends_with("-2"));
+        assert_eq!(done.unused_parts, [9]);
         let code = |wanted: &[CompletedPart]| match assemble(&upload, &parts, wanted, None) {
             Err(error) => error.code().clone(),
             Ok(_) => panic!("assembled"),

@@ -1,4 +1,4 @@
-//! The index of one bucket: which shard a key is in, calls to the shards, and listings merged over all of them.
+//! The index of a bucket in the format of releases 1 and 2: which shard a key is in, calls to the shards, and listings merged over all of them.
 
 mod merge;
 
@@ -9,12 +9,12 @@ use client::{Comparison, Error, ErrorKind, Object, OpBuilder, OpSuccess, Pool, R
 use futures::future::try_join_all;
 
 use client::classes::s3_index::{
-    CHANGE, CLASS, Change, Condition, Content, GARBAGE_PREFIX, Garbage, Outcome, PAGE_ITEMS_MAX, SHARD_KEY, Shard, Tag,
-    UPLOAD_PREFIX, Upload, decode, encode, entry_key, part_number, part_prefix, upload_key,
+    CHANGE, CLASS, CONVERT, Change, Content, Conversion, FROZEN, GARBAGE_PREFIX, Garbage, Outcome, PAGE_ITEMS_MAX,
+    SHARD_KEY, Shard, Tag, UPLOAD_PREFIX, Upload, decode, encode, entry_key, part_number, part_prefix, upload_key,
 };
 
-use crate::cors::Rule;
-pub(crate) use merge::{Listing, ListingQuery};
+use crate::{cors::Rule, indexes::unless_missing};
+pub(crate) use merge::ListingQuery;
 
 /// Shards of a new bucket: several times the OSDs of a small cluster, so that writers to one bucket seldom wait for
 /// each other, and few enough that a listing asks all of them.
@@ -22,10 +22,12 @@ pub(crate) const SHARDS_DEFAULT: u32 = 11;
 
 /// The omap key of a bucket's CORS rules, in its first shard. The index class does not use keys that begin with `c`.
 const CORS_KEY: &[u8] = b"cors";
+/// The omap key under which the class stores the newest conversion attempt and whether it is running.
+const ATTEMPT_KEY: &[u8] = b"t";
 
 /// A bucket's index.
 #[derive(Debug, Clone)]
-pub(crate) struct Index {
+pub(crate) struct Shards {
     pool: Pool,
     bucket: Tag,
     shards: u32,
@@ -42,7 +44,7 @@ pub(crate) enum Seen<T> {
     Gone,
 }
 
-impl Index {
+impl Shards {
     pub fn new(pool: Pool, bucket: Tag, shards: u32) -> Self {
         Self { pool, bucket, shards }
     }
@@ -50,11 +52,6 @@ impl Index {
     /// Whose it is.
     pub fn bucket(&self) -> Tag {
         self.bucket
-    }
-
-    /// How many shards it has.
-    pub fn shard_count(&self) -> u32 {
-        self.shards
     }
 
     /// The numbers of its shards.
@@ -70,7 +67,7 @@ impl Index {
 
     /// The object of a shard.
     pub fn shard(&self, shard: u32) -> Object {
-        shard_object(&self.pool, &self.shard_name(shard))
+        self.pool.object(self.shard_name(shard))
     }
 
     /// The name of a shard's object.
@@ -78,51 +75,35 @@ impl Index {
         format!("{}.{shard}", self.bucket)
     }
 
-    /// Changes what one key names.
-    pub async fn change(&self, key: &[u8], change: Change) -> Result<Seen<Outcome>> {
-        let mut outcomes = match self.change_shard(self.shard_of(key), change).await? {
-            Seen::Open(outcomes) => outcomes,
-            Seen::Closed(removal) => return Ok(Seen::Closed(removal)),
-            Seen::Gone => return Ok(Seen::Gone),
-        };
-        outcomes.pop().map(Seen::Open).ok_or_else(|| Error::internal("the bucket index returned no result"))
+    /// Changes the shard of `key`. With `expected`, the key's stored entry must equal it, or be absent if it is empty.
+    pub async fn change(&self, key: &[u8], expected: Option<Bytes>, change: Change) -> Result<Seen<Outcome>> {
+        self.change_shard(self.shard_of(key), expected.map(|entry| (entry_key(key), entry)), change).await
     }
 
     /// Changes a shard. On a full cluster, changes that belong to a deletion succeed and the others fail with `Full`.
-    pub async fn change_shard(&self, shard: u32, change: Change) -> Result<Seen<Vec<Outcome>>> {
-        let operation = OpBuilder::new().call(CLASS, CHANGE, encode(&change)).full_try();
-        let operation = match change {
-            Change::Delete { .. } | Change::Abort { .. } | Change::Close(_) | Change::Open(_) => {
-                operation.use_reserve()
-            }
-            Change::Make | Change::Put { .. } | Change::Begin(_) | Change::PutPart { .. } | Change::Complete { .. } => {
-                operation
-            }
-        };
-        match self.shard(shard).operate(operation).await {
-            Ok(success) => {
-                let outcomes = outcomes(&success)?;
-                match outcomes[..] {
-                    [Outcome::Closed(removal)] => Ok(Seen::Closed(removal)),
-                    _ => Ok(Seen::Open(outcomes)),
-                }
-            }
-            Err(failure) if failure.error.kind == ErrorKind::NotFound => Ok(Seen::Gone),
-            Err(failure) => Err(failure.into()),
+    pub async fn change_shard(
+        &self,
+        shard: u32,
+        expected: Option<(Vec<u8>, Bytes)>,
+        change: Change,
+    ) -> Result<Seen<Outcome>> {
+        let has_condition = expected.is_some();
+        let mut operation = OpBuilder::new().full_try();
+        if let Some((key, value)) = expected {
+            operation = operation.compare_omap(key, Comparison::Equal, value);
         }
-    }
-
-    /// Replaces an entry by one with the same data, if it is still `old` in every field. Otherwise returns `Changed`.
-    pub async fn update(&self, key: &[u8], old: &Content, entry: Content, condition: Condition) -> Result<Outcome> {
-        let change = Change::Put { key: key.to_vec(), entry, condition };
-        let operation = OpBuilder::new().compare_omap(entry_key(key), Comparison::Equal, encode(old));
-        match self.shard(self.shard_of(key)).operate(operation.call(CLASS, CHANGE, encode(&change)).full_try()).await {
-            Ok(success) => {
-                outcomes(&success)?.pop().ok_or_else(|| Error::internal("the bucket index returned no result"))
-            }
-            Err(failure) if failure.step == Some(0) || failure.error.kind == ErrorKind::NotFound => {
-                Ok(Outcome::Changed)
-            }
+        if matches!(change, Change::Delete { .. } | Change::Abort { .. } | Change::Close(_) | Change::Open(_)) {
+            operation = operation.use_reserve();
+        }
+        match self.shard(shard).operate(operation.call(CLASS, CHANGE, encode(&change))).await {
+            Ok(success) => match output::<Vec<Outcome>>(&success)?.pop() {
+                Some(Outcome::Closed(removal)) => Ok(Seen::Closed(removal)),
+                outcome => {
+                    outcome.map(Seen::Open).ok_or_else(|| Error::internal("the bucket index returned no result"))
+                }
+            },
+            Err(failure) if failure.error.kind == ErrorKind::NotFound => Ok(Seen::Gone),
+            Err(failure) if has_condition && failure.step == Some(0) => Ok(Seen::Open(Outcome::Changed)),
             Err(failure) => Err(failure.into()),
         }
     }
@@ -132,20 +113,72 @@ impl Index {
         values.and_then(|mut values| values.pop().flatten().map_or_else(|| Ok(Vec::new()), |bytes| decode(&bytes)))
     }
 
-    /// An empty list removes the rules. `NotFound` when the bucket has been removed.
-    pub async fn set_cors_rules(&self, rules: &[Rule]) -> Result<()> {
-        let operation = OpBuilder::new().assert_exists().full_try();
+    /// An empty list removes the rules. Returns `false` if the shard is frozen or gone.
+    pub async fn set_cors_rules(&self, rules: &[Rule]) -> Result<bool> {
+        let operation =
+            OpBuilder::new().assert_exists().compare_omap(SHARD_KEY, Comparison::Less, vec![FROZEN]).full_try();
         let operation = match rules {
             [] => operation.omap_remove([CORS_KEY]),
             rules => operation.omap_set(BTreeMap::from([(CORS_KEY.to_vec(), encode(&rules))])),
         };
-        self.shard(0).operate(operation).await?;
-        Ok(())
+        match self.shard(0).operate(operation).await {
+            Ok(_) => Ok(true),
+            Err(failure) if failure.step == Some(1) || failure.error.kind == ErrorKind::NotFound => Ok(false),
+            Err(failure) => Err(failure.error),
+        }
     }
 
     /// Makes all shards.
     pub async fn make(&self) -> Result<()> {
-        try_join_all(self.shards().map(|shard| self.change_shard(shard, Change::Make))).await.map(drop)
+        try_join_all(self.shards().map(|shard| self.change_shard(shard, None, Change::Make))).await.map(drop)
+    }
+
+    /// Removes all shards that exist.
+    pub async fn remove(&self) -> Result<()> {
+        let remove = |shard| async move { unless_missing(self.shard(shard).remove().await) };
+        try_join_all(self.shards().map(remove)).await.map(drop)
+    }
+
+    /// Takes a step of a conversion on all shards. Returns whether all accepted it.
+    pub async fn convert(&self, step: Conversion) -> Result<bool> {
+        let convert = |shard| async move {
+            let operation = OpBuilder::new().call(CLASS, CONVERT, encode(&step)).use_reserve().full_try();
+            output::<bool>(&self.shard(shard).operate(operation).await?)
+        };
+        Ok(!try_join_all(self.shards().map(convert)).await?.contains(&false))
+    }
+
+    /// Removes notes of changed keys, provided that the attempt with this number is still running.
+    pub async fn clear_changes(&self, shard: u32, attempt: u64, records: Vec<Vec<u8>>) -> Result<()> {
+        let operation = OpBuilder::new().compare_omap(ATTEMPT_KEY, Comparison::Equal, encode(&(attempt, true)));
+        Ok(self.shard(shard).operate(operation.omap_remove(records).full_try()).await.map(drop)?)
+    }
+
+    /// Whether a conversion has frozen any shard.
+    pub async fn is_frozen(&self) -> Result<bool> {
+        let header = |shard| async move { self.shard(shard).omap_values([SHARD_KEY]).await };
+        let headers = try_join_all(self.shards().map(header)).await?;
+        Ok(headers.iter().flat_map(BTreeMap::values).any(|header| header.starts_with(&[FROZEN])))
+    }
+
+    /// Empties the shards of a converted bucket. Each keeps a header and a garbage record that no release can decode:
+    /// the orphan scan of a released gateway would take a missing or empty shard to mean that data is unreferenced.
+    pub async fn retire(&self) -> Result<()> {
+        let retire = |shard| async move {
+            let records = [SHARD_KEY, GARBAGE_PREFIX].map(|key| (key.to_vec(), Bytes::from_static(&[FROZEN])));
+            let operation = OpBuilder::new()
+                .assert_exists()
+                .omap_clear()
+                .omap_set(BTreeMap::from(records))
+                .omap_set(BTreeMap::from([(ATTEMPT_KEY.to_vec(), encode(&(u64::MAX, true)))]));
+            unless_missing(self.shard(shard).operate(operation.use_reserve().full_try()).await.map_err(Error::from))
+        };
+        try_join_all(self.shards().map(retire)).await.map(drop)
+    }
+
+    /// The encoded CORS rules, even if the shard is frozen.
+    pub async fn stored_cors(&self) -> Result<Option<Bytes>> {
+        Ok(self.shard(0).omap_values([CORS_KEY]).await?.into_values().next())
     }
 
     /// Values of one shard, with the shard's own record in front.
@@ -216,23 +249,22 @@ impl Index {
     }
 }
 
-/// The outcomes of an operation that ends with a call of [`CHANGE`].
-fn outcomes(success: &OpSuccess) -> Result<Vec<Outcome>> {
+/// The output of the call with which an operation ends.
+fn output<T: serde::de::DeserializeOwned>(success: &OpSuccess) -> Result<T> {
     match success.results.last() {
         Some(SubOpResult::Data(output)) => decode(output),
         _ => Err(Error::internal("the bucket index returned no result")),
     }
 }
 
-/// A shard's object by its name.
-pub(crate) fn shard_object(index_pool: &Pool, name: &str) -> Object {
-    index_pool.object(name)
-}
-
 /// A page of a shard's garbage behind an omap key: omap keys with what they name, and whether more follows.
 pub(crate) async fn garbage_page(shard: &Object, after: &[u8]) -> Result<(Vec<(Vec<u8>, Garbage)>, bool)> {
     let page = shard.omap_page(after, GARBAGE_PREFIX, PAGE_ITEMS_MAX).await?;
-    let entries = page.entries.into_iter().map(|(key, value)| Ok((key, decode(&value)?)));
+    let entries = page
+        .entries
+        .into_iter()
+        .filter(|(key, _)| key != GARBAGE_PREFIX)
+        .map(|(key, value)| Ok((key, decode(&value)?)));
     Ok((entries.collect::<Result<_>>()?, page.more))
 }
 

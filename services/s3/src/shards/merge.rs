@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use client::{ErrorKind, Result};
 use futures::future::try_join_all;
 
-use super::{Index, Seen};
+use super::{Seen, Shards};
 use client::classes::s3_index::{CLASS, LIST, ListQuery, Listed, PAGE_ITEMS_MAX, Tag, decode_list_reply, encode};
 
 /// What is asked of each shard beyond its share: keys do not spread evenly, and a second question costs more than a
@@ -51,7 +51,7 @@ enum Fetched {
 }
 
 impl Front {
-    async fn fetch(&mut self, index: &Index, query: &ListingQuery, items_max: u32) -> Result<Fetched> {
+    async fn fetch(&mut self, index: &Shards, query: &ListingQuery, items_max: u32) -> Result<Fetched> {
         let query = ListQuery {
             prefix: query.prefix.clone(),
             delimiter: query.delimiter.clone(),
@@ -74,7 +74,7 @@ impl Front {
     }
 }
 
-impl Index {
+impl Shards {
     /// A page of the bucket's listing.
     pub async fn list(&self, query: &ListingQuery) -> Result<Seen<Listing>> {
         let share = (query.items_max / self.shards + SHARE_MORE).saturating_mul(5) / 4;

@@ -1,0 +1,245 @@
+//! Server-side encryption: which key a request asks for, and the envelope that stores an object's key.
+//!
+//! ```text
+//! master key (monitors) ─ wraps ─ named key (meta pool) ─┐
+//!                               customer key (request) ──┴ wraps ─ object key (index) ─ derives ─ key of one blob
+//! ```
+
+mod cipher;
+mod keys;
+
+use md5::{Digest, Md5};
+use s3s::{S3Error, S3ErrorCode, S3Result};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    buckets::BucketInfo,
+    checksum::{base64, from_base64},
+    errors::{invalid_argument, invalid_request, of_cluster, refuse},
+    head::Head,
+    request::Request,
+};
+pub(crate) use cipher::{Encryptor, ObjectKey, Salt, decrypt};
+use cipher::{Secret, unwrap_key, wrap_key};
+pub use keys::EncryptionKey;
+pub(crate) use keys::Keys;
+
+/// The name of the setting that holds a bucket's [`BucketDefault`].
+pub(crate) const SETTING: &str = "encryption";
+/// The named key of SSE-S3, and of SSE-KMS without a key id. It is created on first use.
+pub(crate) const DEFAULT_KEY: &str = "aws/s3";
+pub(crate) const AES256: &str = "AES256";
+pub(crate) const KMS: &str = "aws:kms";
+
+const ALGORITHM: &str = "x-amz-server-side-encryption";
+const KEY_ID: &str = "x-amz-server-side-encryption-aws-kms-key-id";
+const CONTEXT: &str = "x-amz-server-side-encryption-context";
+const CONTEXT_BYTES_MAX: usize = 2048;
+
+/// What wraps an object's key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum KeySource {
+    /// SSE-C. Nothing about the customer's key is stored.
+    Customer,
+    /// SSE-S3: this version of the default key.
+    Server { version: u32 },
+    /// SSE-KMS. `key_id` is as the client wrote it. The context is authenticated with the object's key.
+    Named { key_id: String, version: u32, context: Option<String> },
+}
+
+/// The wrapped key of one object version or upload.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Envelope {
+    pub source: KeySource,
+    pub wrapped: Vec<u8>,
+}
+
+/// How a bucket encrypts objects whose requests do not say.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct BucketDefault {
+    pub uses_kms: bool,
+    pub key_id: Option<String>,
+    /// Only stored and shown.
+    pub bucket_key: Option<bool>,
+}
+
+/// Which headers hold a customer's key.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Headers {
+    Target,
+    CopySource,
+}
+
+/// The key in the SSE-C headers, if there are any.
+fn customer_key(head: &Head, headers: Headers) -> S3Result<Option<Secret>> {
+    let prefix = match headers {
+        Headers::Target => "x-amz-server-side-encryption-customer",
+        Headers::CopySource => "x-amz-copy-source-server-side-encryption-customer",
+    };
+    let [algorithm, key, digest] = ["algorithm", "key", "key-md5"].map(|name| head.header(&format!("{prefix}-{name}")));
+    let (algorithm, key, digest) = match (algorithm, key, digest) {
+        (None, None, None) => return Ok(None),
+        (Some(algorithm), Some(key), Some(digest)) => (algorithm, key, digest),
+        _ => return Err(invalid_argument(format!("SSE-C needs the headers {prefix}-algorithm, -key and -key-md5."))),
+    };
+    if algorithm != AES256 {
+        let message = format!("Invalid {prefix}-algorithm `{algorithm}`: expected AES256.");
+        return Err(refuse(S3ErrorCode::InvalidEncryptionAlgorithmError, message));
+    }
+    let key = from_base64(&key).and_then(|key| key.try_into().ok()).map(Secret);
+    let key = key.ok_or_else(|| invalid_argument(format!("Invalid {prefix}-key: expected 32 bytes in Base64.")))?;
+    if base64(Md5::digest(key.0)) != digest {
+        return Err(invalid_argument(format!("{prefix}-key-md5 is not the MD5 digest of the key.")));
+    }
+    Ok(Some(key))
+}
+
+/// Whether the request states how the new object is encrypted.
+pub(crate) fn is_requested(head: &Head) -> bool {
+    [ALGORITHM, "x-amz-server-side-encryption-customer-algorithm"].iter().any(|name| head.header(name).is_some())
+}
+
+/// Refuses the headers that only a write may have.
+pub(crate) fn check_read(head: &Head) -> S3Result<()> {
+    match [ALGORITHM, KEY_ID].iter().find(|name| head.header(name).is_some()) {
+        Some(name) => Err(invalid_argument(format!("The header {name} is not valid in a read."))),
+        None => Ok(()),
+    }
+}
+
+fn kms_error(code: &'static str, message: String) -> S3Error {
+    crate::errors::custom(code, hyper::StatusCode::BAD_REQUEST, message)
+}
+
+fn context_of(head: &Head) -> S3Result<Option<String>> {
+    let Some(context) = head.header(CONTEXT) else { return Ok(None) };
+    let pairs = from_base64(&context).filter(|_| context.len() <= CONTEXT_BYTES_MAX);
+    match pairs.map(|json| serde_json::from_slice::<std::collections::BTreeMap<String, String>>(&json)) {
+        Some(Ok(_)) => Ok(Some(context)),
+        _ => Err(invalid_argument(format!(
+            "Invalid {CONTEXT}: expected a JSON object of strings in at most {CONTEXT_BYTES_MAX} characters of Base64."
+        ))),
+    }
+}
+
+/// How a new object is to be encrypted.
+pub(crate) enum Choice {
+    Customer(Secret),
+    Server,
+    Named { key_id: String, context: Option<String> },
+}
+
+impl Choice {
+    /// What the request's headers, or else the bucket's default, ask for.
+    pub fn of(head: Option<&Head>, bucket: &BucketInfo) -> S3Result<Option<Self>> {
+        let default = bucket.decoded::<BucketDefault>(SETTING).map_err(of_cluster)?;
+        let named = |key_id: Option<String>, context| {
+            let key_id = key_id.or_else(|| default.as_ref()?.key_id.clone()).unwrap_or_else(|| DEFAULT_KEY.to_owned());
+            Self::Named { key_id, context }
+        };
+        let by_default =
+            default.as_ref().map(|default| if default.uses_kms { named(None, None) } else { Self::Server });
+        let Some(head) = head else { return Ok(by_default) };
+        let (algorithm, key_id, context) = (head.header(ALGORITHM), head.header(KEY_ID), context_of(head)?);
+        match (customer_key(head, Headers::Target)?, algorithm.as_deref()) {
+            (None, Some(KMS)) => Ok(Some(named(key_id, context))),
+            (Some(_), Some(_)) => Err(invalid_argument(format!("SSE-C cannot be combined with {ALGORITHM}."))),
+            _ if key_id.is_some() || context.is_some() => {
+                Err(invalid_argument(format!("A KMS key id or context needs the header `{ALGORITHM}: aws:kms`.")))
+            }
+            (Some(key), None) => Ok(Some(Self::Customer(key))),
+            (None, Some(AES256)) => Ok(Some(Self::Server)),
+            (None, Some(other)) => {
+                Err(invalid_argument(format!("Invalid {ALGORITHM} `{other}`: expected AES256 or aws:kms.")))
+            }
+            (None, None) => Ok(by_default),
+        }
+    }
+
+    /// Generates an object's key and wraps it.
+    pub async fn seal(self, keys: &Keys) -> S3Result<(Envelope, ObjectKey)> {
+        let (source, wrapping) = match self {
+            Self::Customer(key) => (KeySource::Customer, key),
+            Self::Server => {
+                let (version, key) = keys.key(DEFAULT_KEY, None).await?;
+                (KeySource::Server { version }, key)
+            }
+            Self::Named { key_id, context } => {
+                let (version, key) = keys.key(&key_id, None).await?;
+                (KeySource::Named { key_id, version, context }, key)
+            }
+        };
+        let key = Secret::generate().map_err(of_cluster)?;
+        let wrapped = wrap_key(&wrapping, &key, source.context()).map_err(of_cluster)?;
+        Ok((Envelope { source, wrapped }, ObjectKey(key)))
+    }
+}
+
+impl KeySource {
+    fn context(&self) -> &[u8] {
+        match self {
+            Self::Named { context: Some(context), .. } => context.as_bytes(),
+            _ => &[],
+        }
+    }
+}
+
+impl Envelope {
+    /// As on AWS, the ETag is the MD5 digest of the data only with SSE-S3.
+    pub fn hides_digest(&self) -> bool {
+        !matches!(self.source, KeySource::Server { .. })
+    }
+
+    /// Checks that the request has the customer's key exactly if the object needs one, and returns the object's key.
+    pub fn check_customer(envelope: Option<&Self>, head: &Head, headers: Headers) -> S3Result<Option<ObjectKey>> {
+        match (envelope.filter(|envelope| envelope.source == KeySource::Customer), customer_key(head, headers)?) {
+            (None, None) => Ok(None),
+            (None, Some(_)) => Err(invalid_request("The object is not encrypted with a customer-provided key.")),
+            (Some(_), None) => {
+                Err(invalid_request("The object is encrypted with a customer-provided key, which the request lacks."))
+            }
+            (Some(envelope), Some(key)) => match unwrap_key(&key, &envelope.wrapped, &[]) {
+                Some(key) => Ok(Some(ObjectKey(key))),
+                None => Err(invalid_request("The provided key is not the one that the object is encrypted with.")),
+            },
+        }
+    }
+
+    /// The key of an object or upload, or `None` if it is not encrypted.
+    pub async fn open(
+        envelope: Option<&Self>,
+        keys: &Keys,
+        head: &Head,
+        headers: Headers,
+    ) -> S3Result<Option<ObjectKey>> {
+        let customer = Self::check_customer(envelope, head, headers)?;
+        let Some(envelope) = envelope else { return Ok(None) };
+        let (_, wrapping) = match &envelope.source {
+            KeySource::Customer => return Ok(customer),
+            KeySource::Server { version } => keys.key(DEFAULT_KEY, Some(*version)).await?,
+            KeySource::Named { key_id, version, .. } => keys.key(key_id, Some(*version)).await?,
+        };
+        let key = unwrap_key(&wrapping, &envelope.wrapped, envelope.source.context());
+        key.map(|key| Some(ObjectKey(key)))
+            .ok_or_else(|| of_cluster(client::Error::damaged("cannot unwrap an object's key")))
+    }
+
+    /// Sets the reply headers that describe the encryption.
+    pub fn show(envelope: Option<&Self>, request: &Request) -> S3Result<()> {
+        match envelope.map(|envelope| &envelope.source) {
+            None => Ok(()),
+            Some(KeySource::Customer) => {
+                const DIGEST: &str = "x-amz-server-side-encryption-customer-key-md5";
+                request.set_reply_header("x-amz-server-side-encryption-customer-algorithm", AES256)?;
+                request.head.header(DIGEST).map_or(Ok(()), |digest| request.set_reply_header(DIGEST, &digest))
+            }
+            Some(KeySource::Server { .. }) => request.set_reply_header(ALGORITHM, AES256),
+            Some(KeySource::Named { key_id, context, .. }) => {
+                request.set_reply_header(ALGORITHM, KMS)?;
+                request.set_reply_header(KEY_ID, key_id)?;
+                let context = context.as_ref().filter(|_| request.head.header(CONTEXT).is_some());
+                context.map_or(Ok(()), |context| request.set_reply_header(CONTEXT, context))
+            }
+        }
+    }
+}

@@ -1,0 +1,219 @@
+//! Converts between lifecycle rules and their XML form, and validates them as AWS does.
+
+use std::collections::BTreeSet;
+
+use s3s::{S3Error, S3ErrorCode, S3Result, dto};
+
+use super::rules::{Filter, Form, Noncurrent, Rule, When};
+use crate::{
+    errors::{invalid_argument, invalid_request, refuse},
+    options::DAY_MS,
+    tags,
+    times::{milliseconds, timestamp},
+};
+
+const RULES_MAX: usize = 1000;
+const ID_CHARACTERS_MAX: usize = 255;
+const TRANSITIONS_MAX: usize = 16;
+const NEWER_VERSIONS_MAX: i32 = 100;
+
+fn malformed(message: &'static str) -> S3Error {
+    refuse(S3ErrorCode::MalformedXML, message)
+}
+
+fn days(name: &str, value: i32, least: u32) -> S3Result<u32> {
+    let days = u32::try_from(value).ok().filter(|days| *days >= least);
+    days.ok_or_else(|| invalid_argument(format!("Invalid {name} `{value}`: expected at least {least}.")))
+}
+
+fn when(date: Option<dto::Timestamp>, count: Option<i32>, least: u32) -> S3Result<Option<When>> {
+    match (date, count) {
+        (None, None) => Ok(None),
+        (None, Some(count)) => Ok(Some(When::Days(days("Days", count, least)?))),
+        (Some(date), None) => match u64::try_from(milliseconds(date)) {
+            Ok(time) if time.is_multiple_of(DAY_MS) => Ok(Some(When::Date(time))),
+            _ => Err(invalid_argument("A Date must be at midnight UTC, and not before 1970.")),
+        },
+        (Some(_), Some(_)) => Err(malformed("An action has either Date or Days.")),
+    }
+}
+
+fn noncurrent(count: Option<i32>, newer: Option<i32>, least: u32) -> S3Result<Noncurrent> {
+    if count.or(newer).is_none() {
+        return Err(malformed("An action on noncurrent versions needs NoncurrentDays."));
+    }
+    if let Some(newer) = newer.filter(|newer| *newer > NEWER_VERSIONS_MAX) {
+        return Err(invalid_argument(format!("Invalid NewerNoncurrentVersions `{newer}`: expected 1 to 100.")));
+    }
+    Ok(Noncurrent {
+        days: count.map(|count| days("NoncurrentDays", count, least)).transpose()?,
+        newer_versions: newer.map(|newer| days("NewerNoncurrentVersions", newer, 1)).transpose()?,
+    })
+}
+
+fn filter(prefix: Option<String>, filter: Option<dto::LifecycleRuleFilter>) -> S3Result<Filter> {
+    let Some(filter) = filter else { return Ok(Filter { form: Form::Prefix, prefix, ..Filter::default() }) };
+    let dto::LifecycleRuleFilter { and, object_size_greater_than, object_size_less_than, prefix: own, tag } = filter;
+    let form = if and.is_some() { Form::And } else { Form::Filter };
+    let and = and.unwrap_or_default();
+    // AWS accepts only one element beside `And`. Several are taken to mean that all must match.
+    let twice = |first: bool, second: bool| first && second;
+    if prefix.is_some()
+        || twice(own.is_some(), and.prefix.is_some())
+        || twice(object_size_greater_than.is_some(), and.object_size_greater_than.is_some())
+        || twice(object_size_less_than.is_some(), and.object_size_less_than.is_some())
+    {
+        return Err(malformed("A rule has either Prefix or Filter, and a filter has each condition once."));
+    }
+    let size = |size: Option<i64>| {
+        size.map(u64::try_from).transpose().map_err(|_| invalid_argument("An object size must not be negative."))
+    };
+    let filter = Filter {
+        form,
+        prefix: own.or(and.prefix),
+        tags: tags::of_document(dto::Tagging { tag_set: and.tags.into_iter().flatten().chain(tag).collect() })?,
+        larger_than: size(object_size_greater_than.or(and.object_size_greater_than))?,
+        smaller_than: size(object_size_less_than.or(and.object_size_less_than))?,
+    };
+    if filter.larger_than.zip(filter.smaller_than).is_some_and(|(larger, smaller)| larger >= smaller) {
+        return Err(invalid_request("ObjectSizeLessThan must be greater than ObjectSizeGreaterThan."));
+    }
+    Ok(filter)
+}
+
+fn class(class: Option<dto::TransitionStorageClass>) -> S3Result<String> {
+    class.map(|class| class.as_str().to_owned()).ok_or_else(|| malformed("A transition needs a StorageClass."))
+}
+
+fn rule(document: dto::LifecycleRule, default_id: String) -> S3Result<Rule> {
+    let expiration = document.expiration.unwrap_or_default();
+    let mut rule = Rule {
+        id: document.id.filter(|id| !id.is_empty()).unwrap_or(default_id),
+        is_enabled: match document.status.as_str() {
+            "Enabled" => true,
+            "Disabled" => false,
+            _ => return Err(malformed("The Status of a rule is Enabled or Disabled.")),
+        },
+        filter: filter(document.prefix, document.filter)?,
+        expiration: when(expiration.date, expiration.days, 1)?,
+        removes_markers: expiration.expired_object_delete_marker,
+        ..Rule::default()
+    };
+    for transition in document.transitions.into_iter().flatten() {
+        let when =
+            when(transition.date, transition.days, 0)?.ok_or_else(|| malformed("A transition needs Date or Days."));
+        rule.transitions.push((when?, class(transition.storage_class)?));
+    }
+    for transition in document.noncurrent_version_transitions.into_iter().flatten() {
+        let after = noncurrent(transition.noncurrent_days, transition.newer_noncurrent_versions, 0)?;
+        rule.noncurrent_transitions.push((after, class(transition.storage_class)?));
+    }
+    if let Some(expiration) = document.noncurrent_version_expiration {
+        rule.noncurrent_expiration =
+            Some(noncurrent(expiration.noncurrent_days, expiration.newer_noncurrent_versions, 1)?);
+    }
+    if let Some(abort) = document.abort_incomplete_multipart_upload {
+        rule.abort_after_days = Some(days("DaysAfterInitiation", abort.days_after_initiation.unwrap_or(0), 1)?);
+    }
+    check(&rule).map(|()| rule)
+}
+
+fn check(rule: &Rule) -> S3Result<()> {
+    let Rule { id, is_enabled, filter, .. } = rule.clone();
+    let filters_objects = !filter.tags.is_empty() || filter.larger_than.or(filter.smaller_than).is_some();
+    let times = || rule.transitions.iter().map(|(when, _)| when).chain(&rule.expiration);
+    if id.chars().count() > ID_CHARACTERS_MAX {
+        Err(invalid_argument(format!("The ID of a rule has at most {ID_CHARACTERS_MAX} characters.")))
+    } else if filter.prefix.as_ref().is_some_and(|prefix| prefix.len() > client::classes::s3_index::KEY_BYTES_MAX) {
+        Err(invalid_request("A prefix has at most 1024 bytes."))
+    } else if rule.transitions.len().max(rule.noncurrent_transitions.len()) > TRANSITIONS_MAX {
+        Err(invalid_request(format!("A rule has at most {TRANSITIONS_MAX} transitions of each kind.")))
+    } else if rule.expiration.is_some() && rule.removes_markers == Some(true) {
+        Err(malformed("ExpiredObjectDeleteMarker cannot be combined with Days or Date."))
+    } else if filters_objects && (rule.abort_after_days.is_some() || rule.removes_markers == Some(true)) {
+        Err(invalid_request(
+            "AbortIncompleteMultipartUpload and ExpiredObjectDeleteMarker cannot be combined with tags or sizes.",
+        ))
+    } else if times().any(|when| matches!(when, When::Date(_))) && times().any(|when| matches!(when, When::Days(_))) {
+        Err(invalid_request("The expiration and the transitions of a rule use either Date or Days."))
+    } else if *rule == (Rule { id, is_enabled, filter, ..Rule::default() }) {
+        Err(invalid_request("A rule needs at least one action."))
+    } else {
+        Ok(())
+    }
+}
+
+/// `generation` makes the IDs of rules that have none.
+pub(crate) fn parse(documents: Vec<dto::LifecycleRule>, generation: u64) -> S3Result<Vec<Rule>> {
+    if !(1..=RULES_MAX).contains(&documents.len()) {
+        return Err(malformed("A lifecycle configuration has 1 to 1000 rules."));
+    }
+    let rules =
+        documents.into_iter().enumerate().map(|(at, document)| rule(document, format!("{generation:016x}-{at}")));
+    let rules = rules.collect::<S3Result<Vec<Rule>>>()?;
+    let mut ids = BTreeSet::new();
+    match rules.iter().find(|rule| !ids.insert(&rule.id)) {
+        Some(rule) => Err(invalid_argument(format!("The rule ID `{}` appears more than once.", rule.id))),
+        None => Ok(rules),
+    }
+}
+
+fn signed(number: Option<u32>) -> Option<i32> {
+    number.map(u32::cast_signed)
+}
+
+fn date_and_days(when: Option<When>) -> (Option<dto::Timestamp>, Option<i32>) {
+    match when {
+        Some(When::Date(time)) => (Some(timestamp(time)), None),
+        Some(When::Days(days)) => (None, signed(Some(days))),
+        None => (None, None),
+    }
+}
+
+fn show_filter(filter: &Filter) -> Option<dto::LifecycleRuleFilter> {
+    let mut tags = tags::to_document(filter.tags.clone());
+    let prefix = filter.prefix.clone();
+    let [object_size_greater_than, object_size_less_than] =
+        [filter.larger_than, filter.smaller_than].map(|size| size.map(u64::cast_signed));
+    match filter.form {
+        Form::Prefix => None,
+        Form::Filter => {
+            let tag = tags.pop();
+            Some(dto::LifecycleRuleFilter { and: None, object_size_greater_than, object_size_less_than, prefix, tag })
+        }
+        Form::And => {
+            let tags = Some(tags).filter(|tags| !tags.is_empty());
+            let and = dto::LifecycleRuleAndOperator { object_size_greater_than, object_size_less_than, prefix, tags };
+            Some(dto::LifecycleRuleFilter { and: Some(and), ..Default::default() })
+        }
+    }
+}
+
+pub(crate) fn show(rule: &Rule) -> dto::LifecycleRule {
+    let (date, days) = date_and_days(rule.expiration);
+    let expiration = dto::LifecycleExpiration { date, days, expired_object_delete_marker: rule.removes_markers };
+    let transitions = rule.transitions.iter().map(|(when, class)| {
+        let (date, days) = date_and_days(Some(*when));
+        dto::Transition { date, days, storage_class: Some(class.clone().into()) }
+    });
+    let noncurrent = rule.noncurrent_transitions.iter().map(|(after, class)| dto::NoncurrentVersionTransition {
+        newer_noncurrent_versions: signed(after.newer_versions),
+        noncurrent_days: signed(after.days),
+        storage_class: Some(class.clone().into()),
+    });
+    dto::LifecycleRule {
+        id: Some(rule.id.clone()),
+        status: dto::ExpirationStatus::from_static(if rule.is_enabled { "Enabled" } else { "Disabled" }),
+        prefix: rule.filter.prefix.clone().filter(|_| rule.filter.form == Form::Prefix),
+        filter: show_filter(&rule.filter),
+        expiration: (rule.expiration.is_some() || rule.removes_markers.is_some()).then_some(expiration),
+        transitions: (!rule.transitions.is_empty()).then(|| transitions.collect()),
+        noncurrent_version_transitions: (!rule.noncurrent_transitions.is_empty()).then(|| noncurrent.collect()),
+        noncurrent_version_expiration: rule.noncurrent_expiration.map(|after| dto::NoncurrentVersionExpiration {
+            newer_noncurrent_versions: signed(after.newer_versions),
+            noncurrent_days: signed(after.days),
+        }),
+        abort_incomplete_multipart_upload: (rule.abort_after_days)
+            .map(|days| dto::AbortIncompleteMultipartUpload { days_after_initiation: signed(Some(days)) }),
+    }
+}
