@@ -10,8 +10,10 @@ use osd_pg::SessionId;
 use osd_state::{Event, Peer};
 use tokio::sync::mpsc;
 use types::OsdId;
+use wire::Message;
 
 use crate::{
+    activity::Activity,
     peers::{Attempt, Life},
     shard::ShardEvent,
 };
@@ -45,11 +47,12 @@ pub(crate) struct Sessions {
     encryption: EncryptionRules,
     events: mpsc::Sender<ShardEvent>,
     count: Rc<Cell<u64>>,
+    pub activity: Activity,
 }
 
 impl Sessions {
     pub fn new(tickets: ServiceTickets, encryption: EncryptionRules, events: mpsc::Sender<ShardEvent>) -> Self {
-        Self { tickets, encryption, events, count: Rc::default() }
+        Self { tickets, encryption, events, count: Rc::default(), activity: Activity::default() }
     }
 
     /// The way to the shard.
@@ -82,7 +85,7 @@ impl Sessions {
     }
 
     async fn hear(self, id: SessionId, session: Session, opener: Opener) {
-        let Self { tickets, encryption, events, .. } = self;
+        let Self { tickets, encryption, events, activity, .. } = self;
         let Session { peer, sender, mut receiver, is_encrypted, .. } = session;
         let name = peer.entity.to_string();
         let capabilities = match peer.rights.as_ref().map(|rights| rights.capabilities.parse()).transpose() {
@@ -119,6 +122,9 @@ impl Sessions {
                     break;
                 }
             };
+            if let Message::ClientOp(op) = &message {
+                activity.note(&name, op);
+            }
             if let Some(life) = called.take()
                 && tell(SessionEvent::Answered(life)).await.is_err()
             {

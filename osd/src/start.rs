@@ -117,6 +117,7 @@ async fn serve(
     let control = ControlClient::new(identity.clone(), settings.monitors.clone());
     let monitors = Monitors::new(control, events.clone());
     let sessions = Sessions::new(tickets.clone(), listener.encryption(), events.clone());
+    sessions.activity.declare(&settings.admin);
     let peers = Peers::new(Rc::new(identity), sessions.clone());
     let accepting = tokio::task::spawn_local(sessions.accept(listener));
     let shard = Shard::new(machine, actions, store.clone(), peers, monitors.clone(), events, door);
