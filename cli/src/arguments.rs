@@ -112,8 +112,20 @@ pub(crate) enum Command {
     Pg(Words),
     /// Manage monitors: `mon stat`, `mon dump`
     Mon(Words),
-    /// Manage managers: `mgr stat`, `mgr dump`
+    /// Manage managers: `mgr stat`, `mgr dump`, `mgr fail`
     Mgr(Words),
+    /// Even out bytes and primaries across OSDs: `balancer status`, `balancer on`, `balancer off`, `balancer eval`
+    Balancer(Words),
+    /// Predict the effect of a failure or removal: `what-if fail osd.3 host7`, `what-if remove rack2`
+    WhatIf(Words),
+    /// Show the fewest failures that would lose data, and the yearly risk
+    Durability(Words),
+    /// Show the days until each pool is full
+    Forecast(Words),
+    /// Show the busiest clients, pools, images and buckets
+    Top(Words),
+    /// Run an admin socket command on any daemon: `tell osd.3 ops`, `tell 'osd.*' perf dump`
+    Tell(Words),
     /// Show the cluster log: `log last`
     Log(Words),
     /// Show a summary of the cluster, then follow the cluster log; same as `ika -w`
@@ -134,7 +146,7 @@ pub(crate) enum Command {
     Image(Box<ImageArguments>),
     /// Manage the S3 gateway: `s3 env`, `s3 user create ada`, `s3 bucket ls`, …
     S3(S3Arguments),
-    /// Manage the dashboard: `dashboard url`, `dashboard password`
+    /// Manage the dashboard: `dashboard url`, `dashboard password`, `dashboard user create ada --role admin`, …
     #[command(subcommand)]
     Dashboard(DashboardCommand),
 }
@@ -144,11 +156,47 @@ pub(crate) enum Command {
 pub(crate) enum DashboardCommand {
     /// Show the URL of the active manager's dashboard
     Url,
-    /// Generate, set and print a new password; this ends all open sessions
+    /// Manage named users and their roles
+    #[command(subcommand)]
+    User(DashboardUserCommand),
+    /// Generate, set and print a new password; this ends the user's open sessions
     Password {
+        /// The user whose password to set
+        #[arg(default_value = client::DashboardUser::DEFAULT_NAME)]
+        user: String,
         /// Read the password from the first line of standard input instead of generating one
         #[arg(long)]
         stdin: bool,
+    },
+}
+
+/// `ika dashboard user`
+#[derive(Debug, Subcommand)]
+pub(crate) enum DashboardUserCommand {
+    /// List the users and their roles
+    Ls,
+    /// Create a user, and print a generated password
+    Create {
+        /// The name to sign in with
+        user: String,
+        /// read-only or admin
+        #[arg(long, default_value = "read-only")]
+        role: client::DashboardRole,
+        /// Read the password from the first line of standard input instead of generating one
+        #[arg(long)]
+        stdin: bool,
+    },
+    /// Change the role of a user
+    SetRole {
+        /// The user
+        user: String,
+        /// read-only or admin
+        role: client::DashboardRole,
+    },
+    /// Remove a user, which ends the user's sessions
+    Rm {
+        /// The user
+        user: String,
     },
 }
 

@@ -30,7 +30,7 @@ fn socket_path(command: &MonitorCommand, name: &str) -> Result<PathBuf> {
     Ok(config.sockets_directory().join(format!("{name}.{SOCKET_SUFFIX}")))
 }
 
-fn plain(line: &str, answer: &Value) -> String {
+pub(crate) fn plain(line: &str, answer: &Value) -> String {
     match (line, answer) {
         ("help", Value::Object(lines)) => {
             let width = lines.keys().map(String::len).max().unwrap_or(0);

@@ -11,6 +11,7 @@ mod health;
 mod log;
 mod osd;
 mod pg;
+mod planning;
 mod pool;
 mod progress;
 mod status;
@@ -44,6 +45,13 @@ pub(crate) async fn carry_out(cluster: &Cluster, command: &MonitorCommand, conso
     if let ["mon", "backup", path] = words[..] {
         return write_backup(cluster, Path::new(path), console).await.map(|()| ExitCode::SUCCESS);
     }
+    if words.first() == Some(&"top")
+        && !console.format.is_json()
+        && command.output.is_none()
+        && std::io::stdout().is_terminal()
+    {
+        return follow_top(cluster, &words, console).await;
+    }
     let input = command.input.as_deref().map(client::read_input).transpose()?.unwrap_or_default();
     let question = Question::of(&words);
     let reply = match cluster.command_line(&words, input).await {
@@ -66,6 +74,26 @@ pub(crate) async fn carry_out(cluster: &Cluster, command: &MonitorCommand, conso
             }
             Ok(ExitCode::from(code))
         }
+    }
+}
+
+/// Redraws `top` until the user interrupts it. Each sample takes a second.
+async fn follow_top(cluster: &Cluster, words: &[&str], console: Console) -> Result<ExitCode> {
+    const CLEAR_SCREEN: &[u8] = b"\x1b[H\x1b[2J";
+    let mut interval = tokio::time::interval(std::time::Duration::from_secs(2));
+    interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut interrupted = std::pin::pin!(tokio::signal::ctrl_c());
+    loop {
+        let sample = async {
+            interval.tick().await;
+            cluster.command_line(words, "").await
+        };
+        let reply = tokio::select! {
+            reply = sample => reply?,
+            _ = &mut interrupted => return Ok(ExitCode::SUCCESS),
+        };
+        console.raw(CLEAR_SCREEN)?;
+        show(words, &reply, console)?;
     }
 }
 
@@ -113,6 +141,12 @@ pub fn plain(words: &[&str], status: &str, value: &Value) -> String {
         ["auth", "get-key" | "print-key" | "get-or-create-key", ..] => scalar(&value["key"]),
         ["status" | "-s"] => status::text(value),
         ["progress", ..] => progress::text(value),
+        ["what-if", ..] => planning::what_if(value),
+        ["durability", ..] => planning::durability(value),
+        ["forecast"] => planning::forecast(value),
+        ["balancer", "eval"] => planning::balance(value),
+        ["top", ..] => planning::top(value),
+        ["tell", _, line @ ..] => crate::daemon::plain(&line.join(" "), value),
         ["health"] => health::summary(value),
         ["why", ..] => why::text(value),
         ["health", "detail" | "--detail"] => health::detail(value),

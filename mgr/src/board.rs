@@ -3,19 +3,23 @@
 //! Owns: who may see what is decided elsewhere (`http/`); here is only what there is to see. The beat of the manager
 //! writes, requests read; nothing waits under the lock.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
 
 use bytes::Bytes;
-use client::PasswordHash;
 use map::PublishedMap;
 use telemetry::{Counter, ProcessStatistics, clock::boot_clock_now};
 use tokio::sync::watch;
+use types::OsdId;
+use wire::IoCounters;
 
 use crate::{
     buckets::BucketRow,
     collector::Figures,
     history::{History, Point},
-    metrics,
+    metrics::{self, planning::Outlook},
     snapshot::{Snapshot, Sources},
     standing::Standing,
 };
@@ -37,8 +41,9 @@ struct View {
     figures: Arc<Figures>,
     standing: Option<Arc<Standing>>,
     history: History,
+    served: Arc<BTreeMap<OsdId, IoCounters>>,
+    outlook: Option<Arc<Outlook>>,
     buckets: Option<Arc<[BucketRow]>>,
-    password: Option<PasswordHash>,
 }
 
 /// Everything that pages and figures are made of.
@@ -71,7 +76,7 @@ impl Board {
     pub fn stand_by(&self) {
         let mut view = self.view();
         if view.role == Role::Active {
-            *view = View { password: view.password.take(), ..View::default() };
+            *view = View::default();
         }
     }
 
@@ -115,13 +120,16 @@ impl Board {
         self.view().buckets = Some(buckets.into());
     }
 
-    /// What is kept of the password, as far as was heard.
-    pub fn password(&self) -> Option<PasswordHash> {
-        self.view().password.clone()
+    pub fn set_served(&self, served: BTreeMap<OsdId, IoCounters>) {
+        self.view().served = Arc::new(served);
     }
 
-    pub fn set_password(&self, password: Option<PasswordHash>) {
-        self.view().password = password;
+    pub fn set_outlook(&self, outlook: Outlook) {
+        self.view().outlook = Some(Arc::new(outlook));
+    }
+
+    pub fn figures(&self) -> Arc<Figures> {
+        Arc::clone(&self.view().figures)
     }
 
     /// The text of `/metrics`.
@@ -133,12 +141,22 @@ impl Board {
                 None
             }
         };
-        let (role, map, figures, standing) = {
+        let (role, map, figures, standing, served, outlook) = {
             let view = self.view();
-            (view.role, view.map.clone(), Arc::clone(&view.figures), view.standing.clone())
+            (
+                view.role,
+                view.map.clone(),
+                Arc::clone(&view.figures),
+                view.standing.clone(),
+                Arc::clone(&view.served),
+                view.outlook.clone(),
+            )
         };
         match map {
-            Some(map) => metrics::cluster_text(process.as_ref(), &map, &figures, standing.as_deref()),
+            Some(map) => {
+                metrics::cluster_text(process.as_ref(), &map, &figures, standing.as_deref())
+                    + &metrics::planning::text(&served, outlook.as_deref())
+            }
             None => metrics::process_text(process.as_ref(), role == Role::Active),
         }
     }

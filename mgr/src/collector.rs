@@ -5,6 +5,8 @@
 //! 2. Whoever was not heard for [`REPORT_AGE_MAX`] is not counted as if it still held: the group is stale.
 //! 3. What a pool has done never decreases while this manager collects.
 
+mod planning;
+
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     time::Duration,
@@ -64,6 +66,8 @@ pub struct Collector {
     /// What each report of the last [`RATE_WINDOW`] added.
     progress: VecDeque<(Time, BTreeMap<PoolId, IoCounters>)>,
     done: BTreeMap<PoolId, IoCounters>,
+    /// What each OSD did as a primary while this manager collects.
+    served: BTreeMap<OsdId, IoCounters>,
     /// Since when something is to be copied, and what all had copied until then.
     copying: Option<(Time, u64)>,
     slowness: Slowness,
@@ -89,7 +93,9 @@ impl Collector {
             }
             self.pgs.insert(pg.pg, (reporter, Reported { at: now, what: pg }));
         }
+        let served = self.served.entry(reporter).or_default();
         for (pool, progress) in &progress {
+            add(served, progress);
             add(self.done.entry(*pool).or_default(), progress);
         }
         self.stores.extend(report.store.map(|store| (reporter, store)));
@@ -147,6 +153,10 @@ impl Collector {
         Figures { digest, pools, stores: self.stores.clone() }
     }
 
+    pub(crate) fn served(&self) -> &BTreeMap<OsdId, IoCounters> {
+        &self.served
+    }
+
     fn copy_progress(&mut self, now: Time, left_bytes: u64) -> Option<CopyProgress> {
         let copied: u64 = self.done.values().map(|done| done.recovered_bytes).sum();
         if left_bytes == 0 {
@@ -190,6 +200,7 @@ impl Collector {
 
     fn forget_what_is_gone(&mut self, map: &ClusterMap) {
         self.osds.retain(|osd, _| map.osds.contains_key(osd));
+        self.served.retain(|osd, _| map.osds.contains_key(osd));
         self.stores.retain(|osd, _| map.osds.contains_key(osd));
         self.pgs.retain(|pg, _| map.pools.get(&pg.pool).is_some_and(|pool| pg.seed < pool.pg_num));
         self.done.retain(|pool, _| map.pools.contains_key(pool));

@@ -1,16 +1,19 @@
-//! The manager's HTTP face: the dashboard behind a password, and `/metrics` for whoever may reach the port.
+//! The manager's HTTP port.
 //!
-//! | path | who | what |
+//! | path | access | content |
 //! | --- | --- | --- |
-//! | `/`, `/dashboard.js`, `/dashboard.css`, `/icon.svg` | everybody | the page, from this binary |
-//! | `POST /api/login`, `POST /api/logout` | everybody | a session begins, ends |
-//! | `/api/session` | everybody | `in`, `out`, or `standby` with the address of the manager that works |
+//! | `/`, `/dashboard.js`, `/dashboard.css`, `/icon.svg` | public | the page, from this binary |
+//! | `POST /api/login`, `POST /api/logout` | public | starts or ends a session |
+//! | `/api/session` | public | `in` with user and role, `out`, or `standby` with the active manager's URL |
 //! | `/api/events` | a session | server-sent events: `history` once, then `snapshot` each second |
-//! | `/metrics` | everybody | figures for Prometheus |
+//! | `/api/v1/openapi.json` | public | the description of the REST API |
+//! | `/api/v1/…` | a session | the [REST API](crate::api) |
+//! | `/metrics` | public | metrics for Prometheus |
 //!
-//! A manager on standby sends browsers to the one that works and tells Prometheus of itself.
+//! A standby redirects browsers to the active manager, and exports only its own process metrics.
 
 mod assets;
+mod rest;
 mod routes;
 mod server;
 mod session;

@@ -1,4 +1,4 @@
-//! What a manager asks of others from time to time: the monitors' view of health, the dashboard's password, buckets.
+//! What a manager asks of others from time to time: the monitors' view of health, and buckets.
 
 use std::{convert::Infallible, time::Duration};
 
@@ -16,8 +16,6 @@ use crate::{
 const INTERVAL: Duration = Duration::from_secs(2);
 /// How long one answer may take.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(5);
-/// Every so many rounds what is kept of the password is read again: a changed one ends sessions so soon.
-const PASSWORD_ROUNDS: u64 = 3;
 /// How often buckets are looked through while a page is open: it costs a read for each shard of each.
 const BUCKETS_INTERVAL: Duration = Duration::from_secs(15);
 /// How long that may take.
@@ -29,16 +27,12 @@ const BUCKETS_MAX: usize = 500;
 pub(crate) async fn ask_monitors(cluster: &Cluster, board: &Board, own_url: &str) -> Infallible {
     let mut interval = tokio::time::interval(INTERVAL);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut was_active, mut round) = (false, 0_u64);
+    let mut was_active = false;
     loop {
         interval.tick().await;
-        round += 1;
         let is_active = board.role() == Role::Active;
         if is_active {
             note(within(ANSWER_DEADLINE, ask_status(cluster)).await, |standing| board.set_standing(standing));
-        }
-        if round % PASSWORD_ROUNDS == 1 {
-            note(within(ANSWER_DEADLINE, cluster.dashboard_password()).await, |hash| board.set_password(hash));
         }
         if is_active && !was_active {
             // Said again until it is known.

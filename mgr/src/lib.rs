@@ -1,29 +1,36 @@
-//! The manager: hears what OSDs report and makes of it what operators ask for.
+//! The manager: collects the OSDs' reports, runs the balancer, executes manager commands, and serves `/metrics`, the REST
+//! API and the dashboard.
 //!
-//! Owns: the newest report of each OSD and placement group, rates, the digest for the monitors, `/metrics`, the
-//! dashboard. Does not know: how to change anything; it shows and proposes, the monitors decide. A manager that dies
-//! loses nothing but a few minutes of curves: OSDs report again to whoever is active.
-//!
-//! `collector`, `history`, `standing`, `slowness`, `snapshot` and `metrics` are pure: reports, maps and answers in, values out.
+//! The manager changes the cluster only through monitor commands, and stores its durable state with the monitors. After a
+//! failover, OSDs report to the new manager, and only the last minutes of the dashboard's charts are lost.
 
 mod admin;
+pub mod api;
+mod balancer;
 mod board;
 mod buckets;
 mod collector;
+mod commands;
 mod history;
 mod http;
 mod inquiries;
+mod manager;
 mod metrics;
 mod run;
 mod settings;
 mod slowness;
 mod snapshot;
 mod standing;
+mod tell;
+mod top;
 
 pub use buckets::{BucketRow, BucketSource};
 pub use collector::{Collector, Figures, PoolFigures};
-pub use run::run;
-pub use settings::{DashboardSettings, ManagerSettings};
+pub use run::{run, run_with};
+pub use settings::{DashboardSettings, Extensions, ManagerSettings};
+pub use tell::serve_tells;
+pub use tls::Certificate;
+pub use top::{ObjectPrefix, Owner, Owners};
 
 #[cfg(test)]
 mod sample;

@@ -5,6 +5,7 @@
 //! that every process exports.
 
 mod exposition;
+pub(crate) mod planning;
 
 use std::time::Duration;
 
@@ -300,8 +301,14 @@ fn pools(text: &mut Exposition, map: &ClusterMap, figures: &Figures) {
                 ("erasure", format!("ec:{data_shards}+{parity_shards}"))
             }
         };
-        let labels: [exposition::Label<'_>; 4] =
-            [("pool_id", &pool.id), ("name", &pool.name), ("type", &kind), ("description", &description)];
+        let compression = pool.options.get(map::COMPRESSION_MODE).map_or("none", String::as_str);
+        let labels: [exposition::Label<'_>; 5] = [
+            ("pool_id", &pool.id),
+            ("name", &pool.name),
+            ("type", &kind),
+            ("description", &description),
+            ("compression_mode", &compression),
+        ];
         family.sample(&labels, 1);
     }
     type Of<'a> = &'a dyn Fn(&map::Pool, &PoolFigures) -> u64;
@@ -417,7 +424,7 @@ mod tests {
             "ika_osd_cache_hits_total{ceph_daemon=\"osd.0\",cache=\"data\"} 3",
             "ceph_cluster_total_bytes 1073741824",
             "ceph_pg_total{pool_id=\"1\"} 4",
-            "ceph_pool_metadata{pool_id=\"1\",name=\"a \\\"pool\\\"\",type=\"replicated\",description=\"replica:2\"} 1",
+            "ceph_pool_metadata{pool_id=\"1\",name=\"a \\\"pool\\\"\",type=\"replicated\",description=\"replica:2\",compression_mode=\"none\"} 1",
             "ceph_pool_stored{pool_id=\"1\"} 16384",
             "ceph_pool_stored_raw{pool_id=\"1\"} 32768",
             "ceph_pool_wr{pool_id=\"1\"} 3",

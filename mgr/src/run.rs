@@ -3,7 +3,7 @@
 use std::{
     convert::Infallible,
     net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, OnceLock},
     time::Duration,
 };
 
@@ -20,13 +20,15 @@ use tokio::{
     sync::{Notify, mpsc},
 };
 use types::{BootNonce, EntityKind, EntityName, Epoch, Error};
-use wire::{ControlReply, ControlRequest, MapShare};
+use wire::{CommandAnswer, CommandRequest, ControlReply, ControlRequest, MapShare};
 
 use crate::{
-    Collector, ManagerSettings, admin,
-    board::Board,
+    Collector, Extensions, ManagerSettings, admin,
+    board::{Board, Role},
     http::{Site, router, serve},
     inquiries,
+    manager::{Manager, lock},
+    tell,
 };
 
 /// How often the monitors hear that this manager lives, and what it knows.
@@ -34,26 +36,45 @@ const BEACON_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the monitors have for an answer.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(5);
 
-/// Hears OSDs.
+/// Receives reports from OSDs, commands from monitors, and polls from all daemons.
+#[derive(Default)]
 struct Handler {
     collector: Arc<Mutex<Collector>>,
-    /// Told when the last group serves that was waited for.
-    all_serve: Arc<Notify>,
+    /// Notified when the last inactive PG becomes active.
+    all_serve: Notify,
+    /// Set once the monitors are reached.
+    manager: OnceLock<Manager>,
+}
+
+impl Handler {
+    async fn command(&self, peer: &EntityName, command: &CommandRequest) -> Result<CommandAnswer, Error> {
+        let active = self.manager.get().filter(|manager| manager.board.role() == Role::Active);
+        let manager = active.ok_or_else(|| Error::retry("this manager is not active"))?;
+        if command.prefix == tell::POLL {
+            manager.tells.poll(peer, &command.input).await
+        } else if peer.kind == EntityKind::Mon {
+            manager.execute(command).await
+        } else {
+            Err(Error::denied(format!("{peer} must send commands to a monitor")))
+        }
+    }
 }
 
 #[async_trait::async_trait]
 impl ControlHandler for Handler {
     async fn handle(&self, peer: ControlPeer, request: ControlRequest) -> ControlReply {
         let peer = peer.entity;
-        let ControlRequest::Statistics(report) = request else {
-            return ControlReply::Failed(Error::invalid(
-                "a manager accepts only statistics reports; send this request to a monitor",
-            ));
+        let report = match request {
+            ControlRequest::Statistics(report) => report,
+            ControlRequest::Command(command) => {
+                return self.command(&peer, &command).await.map_or_else(ControlReply::Failed, ControlReply::Answer);
+            }
+            _ => return ControlReply::Failed(Error::invalid("send this request to a monitor, not to a manager")),
         };
         if peer.osd_id() != Some(report.osd.osd) {
             return ControlReply::Failed(Error::denied(format!("{peer} cannot report for osd.{}", report.osd.osd)));
         }
-        if self.collector.lock().unwrap_or_else(PoisonError::into_inner).note(boot_clock_now(), *report) {
+        if lock(&self.collector).note(boot_clock_now(), *report) {
             self.all_serve.notify_one();
         }
         ControlReply::Done
@@ -71,16 +92,24 @@ pub async fn run(
     serving: impl FnOnce(SocketAddr),
     shutdown: impl Future<Output = ()>,
 ) -> Result<()> {
-    let nonce = BootNonce(u64::from_le_bytes(random_bytes()?));
+    run_with(settings, Extensions::default(), serving, shutdown).await
+}
+
+/// Like [`run`], with optional parts.
+pub async fn run_with(
+    settings: ManagerSettings,
+    extensions: Extensions,
+    serving: impl FnOnce(SocketAddr),
+    shutdown: impl Future<Output = ()>,
+) -> Result<()> {
+    let nonce = BootNonce(random_number()?);
     let identity = Identity {
         cluster: settings.config.cluster,
         entity: EntityName::new(EntityKind::Mgr, settings.name.clone()),
         nonce,
         credential: ClusterKey::new(settings.config.cluster_key()?.0).into(),
     };
-    let collector = Arc::new(Mutex::new(Collector::default()));
-    let all_serve = Arc::new(Notify::new());
-    let handler = Arc::new(Handler { collector: collector.clone(), all_serve: Arc::clone(&all_serve) });
+    let handler = Arc::new(Handler::default());
     let (stop, stopping) = tokio::sync::oneshot::channel::<()>();
     // A dropped sender is a stop as well.
     let stopped = async move { drop(stopping.await) };
@@ -88,7 +117,7 @@ pub async fn run(
         SocketAddr::new(settings.listen, 0),
         identity.clone(),
         ClientAccess::Nobody,
-        handler,
+        handler.clone(),
         stopped,
     )
     .context("cannot listen for OSD reports")?;
@@ -101,8 +130,7 @@ pub async fn run(
     let address = server.local_address();
     serving(address);
     let control = ControlClient::new(identity, settings.config.monitors.clone());
-    let heard = Heard { collector: &collector, all_serve: &all_serve };
-    let working = work(&settings, &control, heard, &board, (address, nonce), dashboard);
+    let working = work(&settings, extensions, &control, &handler, &board, (address, nonce), dashboard);
     tokio::select! {
         result = working => result?,
         () = shutdown => {}
@@ -118,50 +146,65 @@ fn listen_for_browsers(address: SocketAddr) -> Result<TcpListener> {
     })
 }
 
-/// What comes from OSDs.
-#[derive(Clone, Copy)]
-struct Heard<'a> {
-    collector: &'a Mutex<Collector>,
-    all_serve: &'a Notify,
-}
-
 async fn work(
     settings: &ManagerSettings,
+    extensions: Extensions,
     control: &ControlClient,
-    heard: Heard<'_>,
+    handler: &Handler,
     board: &Arc<Board>,
     own: (SocketAddr, BootNonce),
     dashboard: Option<TcpListener>,
 ) -> Result<()> {
-    // As itself, by the cluster key: a manager may do what managers do.
-    let config = Config { name: EntityName::new(EntityKind::Mgr, settings.name.clone()), ..settings.config.clone() };
+    let name = EntityName::new(EntityKind::Mgr, settings.name.clone());
+    let config = Config { name: name.clone(), ..settings.config.clone() };
     let cluster = Cluster::connect(&config).await.context("cannot connect to the monitors")?;
     admin::declare_settings(&settings.admin, &settings.name, &cluster);
-    let beating = beat(settings, &cluster, control, heard, own, board);
-    let Some((listener, dashboard)) = dashboard.zip(settings.dashboard.as_ref()) else { match beating.await {} };
+    let manager = handler.manager.get_or_init(|| Manager {
+        cluster: cluster.clone(),
+        subject: ConfigSubject::new(name),
+        collector: Arc::clone(&handler.collector),
+        board: Arc::clone(board),
+        balancer: Default::default(),
+        tells: Default::default(),
+        owners: extensions.owners,
+        history: Mutex::default(),
+        mapping: Arc::default(),
+    });
+    let managing = async {
+        tokio::select! {
+            never = beat(&settings.name, manager, control, &handler.all_serve, own) => never,
+            never = manager.record_history() => never,
+            never = manager.update_outlook() => never,
+            never = manager.balance() => never,
+            never = manager.repair_upmaps() => never,
+        }
+    };
+    let Some((listener, dashboard)) = dashboard.zip(settings.dashboard.as_ref()) else { match managing.await {} };
     let address = listener.local_addr().context("cannot get the dashboard's listening address")?;
-    let url = dashboard.url.clone().unwrap_or_else(|| format!("http://{address}/"));
+    let scheme = if extensions.certificate.is_some() { "https" } else { "http" };
+    let url = dashboard.url.clone().unwrap_or_else(|| format!("{scheme}://{address}/"));
     tracing::info!(url, "serving the dashboard");
-    let site = Site::new(Arc::clone(board), cluster.clone(), settings.config.cluster_key()?, url.clone());
+    let site = Arc::new(Site::new(Arc::clone(board), cluster.clone(), &settings.config.cluster_key()?, url.clone()));
+    let routes = router(Arc::clone(&site), &extensions.endpoints);
     tokio::select! {
-        never = beating => match never {},
-        never = serve(listener, router(site), board.broken_connections.clone()) => match never {},
+        never = managing => match never {},
+        never = serve(listener, extensions.certificate, routes, board.broken_connections.clone()) => match never {},
+        never = site.accounts.refresh() => match never {},
         never = inquiries::ask_monitors(&cluster, board, &url) => match never {},
         never = inquiries::ask_for_buckets(&cluster, board, dashboard.buckets.as_deref()) => match never {},
     }
 }
 
-/// Tells the monitors that this manager lives, and pages and monitors what it knows. Between two beats they hear at once that it
-/// has begun to collect, and that all groups serve: somebody may wait for that.
+/// Sends a beacon every second, and at once when this manager becomes active or all PGs do. The active manager's beacon
+/// carries the digest, which the dashboard also shows.
 async fn beat(
-    settings: &ManagerSettings,
-    cluster: &Cluster,
+    name: &str,
+    manager: &Manager,
     control: &ControlClient,
-    heard: Heard<'_>,
+    all_serve: &Notify,
     (address, nonce): (SocketAddr, BootNonce),
-    board: &Board,
 ) -> Infallible {
-    let subject = ConfigSubject::new(EntityName::new(EntityKind::Mgr, settings.name.clone()));
+    let Manager { cluster, board, .. } = manager;
     let mut beacon = tokio::time::interval(BEACON_INTERVAL);
     beacon.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let is_active = |map: &ClusterMap| map.managers.active.as_ref().is_some_and(|manager| manager.nonce == nonce);
@@ -169,20 +212,19 @@ async fn beat(
     loop {
         tokio::select! {
             _ = beacon.tick() => {}
-            () = heard.all_serve.notified() => {}
+            () = all_serve.notified() => {}
             Ok(_) = cluster.wait_for(|map| is_active(map) != active) => {}
         }
         let map = cluster.map();
         control.follow(map.map().monitor_addresses());
-        let level = map.map().configuration.effective(&subject).word(ConfigOption::LogLevel);
+        let level = manager.settings().word(ConfigOption::LogLevel);
         telemetry::logging::follow_level(level);
         active = is_active(map.map());
         // A standby hears no reports and knows nothing.
         let digest = active.then(|| {
-            let figures = {
-                let mut collector = heard.collector.lock().unwrap_or_else(PoisonError::into_inner);
-                collector.figures(boot_clock_now(), &map)
-            };
+            let mut figures = lock(&manager.collector).figures(boot_clock_now(), &map);
+            manager.add_overdue_scrubs(&mut figures.digest);
+            board.set_served(lock(&manager.collector).served().clone());
             let digest = Box::new(figures.digest.clone());
             board.publish(wall_clock_milliseconds(), Arc::clone(&map), figures);
             digest
@@ -190,15 +232,14 @@ async fn beat(
         if !active {
             board.stand_by();
         }
-        let request = ControlRequest::ManagerBeacon { name: settings.name.clone(), address, nonce, digest };
+        let request = ControlRequest::ManagerBeacon { name: name.to_owned(), address, nonce, digest };
         if let Err(error) = control.call(request, ANSWER_DEADLINE).await {
             tracing::info!(%error, "cannot send the beacon to any monitor");
         }
     }
 }
 
-fn random_bytes() -> Result<[u8; 8]> {
-    let mut bytes = [0; 8];
-    getrandom::fill(&mut bytes).context("cannot get random bytes from the operating system")?;
-    Ok(bytes)
+pub(crate) fn random_number() -> Result<u64, Error> {
+    getrandom::u64()
+        .map_err(|error| Error::internal(format!("cannot get random bytes from the operating system: {error}")))
 }

@@ -5,7 +5,7 @@ use std::{net::IpAddr, sync::Arc};
 use client::Config;
 use telemetry::admin::AdminDesk;
 
-use crate::BucketSource;
+use crate::{BucketSource, Certificate, Owners, api::Endpoint};
 
 /// Who it is and how it reaches the cluster.
 #[derive(Debug, Clone)]
@@ -31,4 +31,16 @@ pub struct DashboardSettings {
     pub url: Option<String>,
     /// Who knows the S3 buckets.
     pub buckets: Option<Arc<dyn BucketSource>>,
+}
+
+/// Optional parts of a manager.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Extensions {
+    /// With a certificate, the dashboard's port speaks HTTPS.
+    pub certificate: Option<Certificate>,
+    /// Further endpoints of the REST API.
+    pub endpoints: Vec<Endpoint>,
+    /// Names the images and buckets in `top`.
+    pub owners: Option<Arc<dyn Owners>>,
 }

@@ -94,7 +94,24 @@ fn begin(role: &str, daemon: &Daemon) -> Result<(Config, Admin)> {
     let config = load_config(&daemon.config)?;
     telemetry::crash::watch(&crash_directory(daemon), &format!("{role}.{}", daemon.id));
     let admin = Admin::begin(&config, &format!("{role}.{}", daemon.id));
+    serve_tells(&config, &format!("{role}.{}", daemon.id), admin.desk.clone())?;
     Ok((config, admin))
+}
+
+/// Serves `ika tell` on a thread of its own, so that it also works while the daemon is starting or stalled.
+fn serve_tells(config: &Config, name: &str, desk: AdminDesk) -> Result<()> {
+    // The daemon itself reports an invalid name.
+    let Ok(entity) = name.parse() else { return Ok(()) };
+    let (config, runtime) = (config.clone(), current_thread()?);
+    let serve = move || {
+        let Err(error) = runtime.block_on(::mgr::serve_tells(&config, entity, desk));
+        tracing::warn!(%error, "`ika tell` cannot reach this daemon");
+    };
+    std::thread::Builder::new()
+        .name("tell".to_owned())
+        .spawn(serve)
+        .map(drop)
+        .context("start the thread for `ika tell`")
 }
 
 fn crash_directory(daemon: &Daemon) -> PathBuf {

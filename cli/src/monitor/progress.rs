@@ -44,7 +44,7 @@ pub(super) fn lines(event: &Value) -> [String; 2] {
 }
 
 /// `45s`, `12min`, `3h 20min`, `2d 4h`: no finer than it is known.
-fn duration(seconds: u64) -> String {
+pub(super) fn duration(seconds: u64) -> String {
     match seconds {
         0..90 => format!("{seconds}s"),
         90..5400 => format!("{}min", seconds.div_ceil(60)),

@@ -1,9 +1,13 @@
 //! Connections in, answers out.
 
-use std::{sync::Arc, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use axum::Router;
-use hyper::server::conn::http1;
+use hyper::{
+    body::Incoming,
+    server::conn::http1,
+    service::{Service, service_fn},
+};
 use hyper_util::{
     rt::{TokioIo, TokioTimer},
     service::TowerToHyperService,
@@ -13,7 +17,13 @@ use telemetry::{
     Counter,
     clock::{boot_clock_now, instant_of},
 };
-use tokio::{net::TcpListener, sync::Semaphore, task::JoinSet};
+use tls::Certificate;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::TcpListener,
+    sync::Semaphore,
+    task::JoinSet,
+};
 
 /// Open connections; more wait to be accepted. A browser opens up to six for a page.
 const CONNECTIONS_MAX: usize = 256;
@@ -25,14 +35,22 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Serves until the future is dropped; connections end with it. Those that end badly are counted.
-pub(crate) async fn serve(listener: TcpListener, router: Router, broken: Counter) -> std::convert::Infallible {
+pub(crate) async fn serve(
+    listener: TcpListener,
+    certificate: Option<Certificate>,
+    router: Router,
+    broken: Counter,
+) -> std::convert::Infallible {
     let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let mut connections = JoinSet::new();
+    if let Some(certificate) = certificate.clone() {
+        connections.spawn(certificate.reload_on_change());
+    }
     loop {
         let place = Arc::clone(&places).acquire_owned().await.expect("the semaphore is never closed");
         while connections.try_join_next().is_some() {}
-        let stream = match listener.accept().await {
-            Ok((stream, _)) => stream,
+        let (stream, peer) = match listener.accept().await {
+            Ok(accepted) => accepted,
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection");
                 tokio::time::sleep_until(instant_of(boot_clock_now() + ACCEPT_PAUSE).into()).await;
@@ -45,18 +63,34 @@ pub(crate) async fn serve(listener: TcpListener, router: Router, broken: Counter
         {
             tracing::debug!(%error, "cannot set a socket option");
         }
-        let (service, broken) = (TowerToHyperService::new(router.clone()), broken.clone());
+        let (router, broken) = (router.clone(), broken.clone());
+        let acceptor = certificate.as_ref().map(Certificate::acceptor);
         connections.spawn(async move {
-            let served = http1::Builder::new()
-                .timer(TokioTimer::new())
-                .header_read_timeout(HEAD_TIMEOUT)
-                .serve_connection(TokioIo::new(stream), service)
-                .await;
-            if let Err(error) = served {
+            let served = async {
+                let Some(acceptor) = acceptor else { return serve_connection(stream, peer, router).await };
+                let stream = tokio::time::timeout(HEAD_TIMEOUT, acceptor.accept(stream)).await??;
+                serve_connection(stream, peer, router).await
+            };
+            if let Err(error) = served.await {
                 broken.increment();
                 tracing::debug!(%error, "a connection ended");
             }
             drop(place);
         });
     }
+}
+
+async fn serve_connection(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    peer: SocketAddr,
+    router: Router,
+) -> anyhow::Result<()> {
+    let router = TowerToHyperService::new(router);
+    let service = service_fn(|mut request: hyper::Request<Incoming>| {
+        request.extensions_mut().insert(peer);
+        router.call(request)
+    });
+    let mut builder = http1::Builder::new();
+    builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT);
+    Ok(builder.serve_connection(TokioIo::new(stream), service).await?)
 }

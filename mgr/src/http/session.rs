@@ -1,110 +1,157 @@
-//! Sessions of the dashboard: a signed time of expiry in a cookie. Nothing is kept here, so a session goes on when
-//! another manager takes over.
+//! Dashboard sessions. A session is a signed cookie and nothing else, so it survives a manager failover.
 //!
-//! The signature's key comes from the cluster key and from what is kept of the password: whoever changes the password
-//! ends every session.
+//! The cookie is `USER:EXPIRY:OUTER:INNER`. Both signatures use a key derived from the cluster key. The outer one is checked
+//! first, so that forged cookies cause no requests to the monitors. The inner one also covers the password's hash, so
+//! changing the password ends the user's sessions.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, convert::Infallible, sync::Mutex, time::Duration};
 
-use client::{ClusterKey, PasswordHash};
+use axum::http::{HeaderMap, header};
+use client::{Cluster, ClusterKey, DashboardUser, PasswordHash, Result};
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
+use telemetry::clock::wall_clock_milliseconds;
 
-/// The cookie's name.
+use crate::{
+    inquiries::within,
+    manager::{MONITORS_DEADLINE, lock},
+};
+
 const COOKIE: &str = "ika_session";
-/// How long a session lasts: a working day.
-pub(super) const SESSION_LENGTH: Duration = Duration::from_secs(12 * 3600);
-/// What the key is for, so that no other use of the cluster key gives the same bytes.
-const PURPOSE: &[u8] = b"ika dashboard session";
+/// A working day.
+const SESSION_SECONDS: u64 = 12 * 3600;
+/// Separates this key from other keys that are derived from the cluster key.
+const PURPOSE: &[u8] = b"ika dashboard session 2";
+/// Cookies of our name that are checked; a browser sends one.
+const COOKIES_MAX: usize = 4;
+/// How often cached accounts are read again.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Signs and checks sessions.
-pub(super) struct Signer {
-    mac: Hmac<Sha256>,
+/// A cookie with a valid outer signature.
+#[derive(Debug, Clone)]
+pub(super) struct Claim {
+    user: String,
+    expires_ms: u64,
+    inner: Vec<u8>,
 }
+
+struct Signer(Hmac<Sha256>);
 
 impl Signer {
-    pub fn new(key: &ClusterKey, password: &PasswordHash) -> Self {
-        let mut derive = hmac(&key.0);
-        derive.update(PURPOSE);
-        derive.update(password.fingerprint());
-        Self { mac: hmac(&derive.finalize().into_bytes()) }
+    fn new(key: &ClusterKey) -> Self {
+        let hmac = |key: &[u8]| Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
+        Self(hmac(&hmac(&key.0).chain_update(PURPOSE).finalize().into_bytes()))
     }
 
-    /// The value of `Set-Cookie` for a session that begins now.
-    pub fn begin(&self, now_ms: u64) -> String {
-        let expires_ms = now_ms + u64::try_from(SESSION_LENGTH.as_millis()).expect("half a day");
-        let signature = hex::encode(self.sign(expires_ms).finalize().into_bytes());
-        cookie(&format!("{expires_ms}.{signature}"), SESSION_LENGTH)
+    fn sign(&self, user: &str, expires_ms: u64, password: &[u8]) -> Hmac<Sha256> {
+        self.0.clone().chain_update(format!("{user}:{expires_ms}:")).chain_update(password)
     }
 
-    /// Whether the value of a request's `Cookie` header holds a session that lasts still.
-    pub fn admits(&self, cookies: &str, now_ms: u64) -> bool {
-        let values = cookies.split(';').filter_map(|pair| pair.trim().strip_prefix(COOKIE)?.strip_prefix('='));
-        values.take(COOKIES_MAX).any(|value| self.is_valid(value, now_ms).unwrap_or(false))
+    fn issue(&self, user: &str, password: &PasswordHash, now_ms: u64) -> String {
+        let expires_ms = now_ms + SESSION_SECONDS * 1000;
+        let sign = |password| hex::encode(self.sign(user, expires_ms, password).finalize().into_bytes());
+        format!("{user}:{expires_ms}:{}:{}", sign(b""), sign(password.fingerprint()))
     }
 
-    fn is_valid(&self, value: &str, now_ms: u64) -> Option<bool> {
-        let (expires, signature) = value.split_once('.')?;
+    fn claim(&self, value: &str) -> Option<Claim> {
+        let [user, expires, outer, inner] = value.splitn(4, ':').collect::<Vec<_>>()[..] else { return None };
         let expires_ms = expires.parse().ok()?;
-        let signature = hex::decode(signature).ok()?;
-        Some(self.sign(expires_ms).verify_slice(&signature).is_ok() && now_ms < expires_ms)
+        self.sign(user, expires_ms, b"").verify_slice(&hex::decode(outer).ok()?).ok()?;
+        Some(Claim { user: user.to_owned(), expires_ms, inner: hex::decode(inner).ok()? })
     }
 
-    fn sign(&self, expires_ms: u64) -> Hmac<Sha256> {
-        self.mac.clone().chain_update(expires_ms.to_le_bytes())
+    fn admits(&self, claim: &Claim, password: &PasswordHash, now_ms: u64) -> bool {
+        now_ms < claim.expires_ms
+            && self.sign(&claim.user, claim.expires_ms, password.fingerprint()).verify_slice(&claim.inner).is_ok()
     }
 }
 
-/// Cookies of our name that are looked at: a browser sends one.
-const COOKIES_MAX: usize = 4;
-
-/// The value of `Set-Cookie` that ends a session.
-pub(super) fn end() -> String {
-    cookie("", Duration::ZERO)
+/// Checks sessions against cached accounts, so that open pages keep working while the monitors are unreachable.
+pub(crate) struct Accounts {
+    cluster: Cluster,
+    signer: Signer,
+    is_https: bool,
+    cached: Mutex<BTreeMap<String, DashboardUser>>,
 }
 
-/// Not readable by scripts, not sent along from other sites. No `Secure`: who wants TLS puts a proxy in front.
-fn cookie(value: &str, age: Duration) -> String {
-    format!("{COOKIE}={value}; Path=/; HttpOnly; SameSite=Strict; Max-Age={}", age.as_secs())
-}
+impl Accounts {
+    pub(super) fn new(cluster: Cluster, key: &ClusterKey, is_https: bool) -> Self {
+        Self { cluster, signer: Signer::new(key), is_https, cached: Mutex::default() }
+    }
 
-fn hmac(key: &[u8]) -> Hmac<Sha256> {
-    Hmac::new_from_slice(key).expect("HMAC takes keys of any length")
+    /// Reads an account from the monitors.
+    pub(super) async fn read(&self, name: &str) -> Result<Option<DashboardUser>> {
+        let user = within(MONITORS_DEADLINE, self.cluster.dashboard_user(name)).await?;
+        match user.clone() {
+            Some(user) => lock(&self.cached).insert(name.to_owned(), user),
+            None => lock(&self.cached).remove(name),
+        };
+        Ok(user)
+    }
+
+    /// Keeps the cached accounts up to date.
+    pub async fn refresh(&self) -> Infallible {
+        let mut interval = tokio::time::interval(REFRESH_INTERVAL);
+        interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            interval.tick().await;
+            let names: Vec<String> = lock(&self.cached).keys().cloned().collect();
+            for name in names {
+                if let Err(error) = self.read(&name).await {
+                    tracing::info!(%error, name, "cannot read a dashboard account");
+                }
+            }
+        }
+    }
+
+    pub(super) fn claim(&self, headers: &HeaderMap) -> Option<Claim> {
+        let cookies = headers.get_all(header::COOKIE).iter().filter_map(|value| value.to_str().ok());
+        let values = cookies
+            .flat_map(|all| all.split(';'))
+            .filter_map(|pair| pair.trim().strip_prefix(COOKIE)?.strip_prefix('='));
+        values.take(COOKIES_MAX).find_map(|value| self.signer.claim(value))
+    }
+
+    /// The user of a session, by the cached account.
+    pub(super) fn cached_user(&self, claim: &Claim) -> Option<DashboardUser> {
+        let user = lock(&self.cached).get(&claim.user).cloned();
+        user.filter(|user| self.signer.admits(claim, &user.password, wall_clock_milliseconds()))
+    }
+
+    /// The user of a request's session. With `is_privileged`, the cached account is not trusted.
+    pub(super) async fn user(&self, headers: &HeaderMap, is_privileged: bool) -> Result<Option<DashboardUser>> {
+        let Some(claim) = self.claim(headers) else { return Ok(None) };
+        if is_privileged || self.cached_user(&claim).is_none() {
+            self.read(&claim.user).await?;
+        }
+        Ok(self.cached_user(&claim))
+    }
+
+    /// The value of `Set-Cookie` that starts a session for this user, or ends the session.
+    pub(super) fn cookie(&self, user: Option<&DashboardUser>) -> String {
+        let value = user.map(|user| self.signer.issue(&user.name, &user.password, wall_clock_milliseconds()));
+        let (age, secure) =
+            (if user.is_some() { SESSION_SECONDS } else { 0 }, if self.is_https { "; Secure" } else { "" });
+        format!("{COOKIE}={}; Path=/; HttpOnly; SameSite=Strict; Max-Age={age}{secure}", value.unwrap_or_default())
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn signer(key: u8, password: &str) -> Signer {
-        Signer::new(&ClusterKey([key; 32]), &PasswordHash::of(password).unwrap())
-    }
-
     #[test]
-    fn a_session_ends_by_time_and_by_a_change_of_the_password() {
-        let password = PasswordHash::of("correct horse").unwrap();
-        let signer_of = |key| Signer::new(&ClusterKey([key; 32]), &password);
-        let cookie = signer_of(1).begin(1000);
-        let sent = format!("other=1; {}", cookie.split(';').next().unwrap());
-        let end_ms = 1000 + 12 * 3600 * 1000;
-        assert!(signer_of(1).admits(&sent, 1001) && signer_of(1).admits(&sent, end_ms - 1));
-        assert!(!signer_of(1).admits(&sent, end_ms), "expired");
-        assert!(!signer_of(2).admits(&sent, 1001), "of another cluster");
-        assert!(!signer(1, "another horse").admits(&sent, 1001), "the password was changed");
-        assert!(cookie.contains("HttpOnly") && cookie.contains("SameSite=Strict"));
-    }
-
-    #[test]
-    fn what_nobody_signed_is_refused() {
-        let signer = signer(1, "correct horse");
-        let cookie = signer.begin(1000);
-        let value = cookie.split(';').next().unwrap();
-        let later = value.replacen("=4", "=5", 1);
-        assert_ne!(later, value);
-        for wrong in ["", "ika_session=", "ika_session=9999999999999.", "ika_session=x.y", "ika_session=9é.é", &later]
-        {
-            assert!(!signer.admits(wrong, 1001), "{wrong}");
+    fn a_session_is_bound_to_its_user_time_cluster_and_password() {
+        let (signer, password) = (Signer::new(&ClusterKey([1; 32])), PasswordHash::of("correct horse").unwrap());
+        let value = signer.issue("ada", &password, 1000);
+        let (claim, end_ms) = (signer.claim(&value).unwrap(), 1000 + 12 * 3600 * 1000);
+        assert!(signer.admits(&claim, &password, 1001) && signer.admits(&claim, &password, end_ms - 1));
+        assert!(!signer.admits(&claim, &password, end_ms));
+        assert!(!signer.admits(&claim, &PasswordHash::of("another horse").unwrap(), 1001));
+        assert!(Signer::new(&ClusterKey([2; 32])).claim(&value).is_none());
+        let (other_user, later) = (value.replacen("ada", "admin", 1), value.replacen(":4", ":5", 1));
+        for forged in ["", ":::", "ada:9999999999999::", "ada:9é:é:é", &other_user, &later] {
+            assert!(signer.claim(forged).is_none(), "{forged}");
         }
-        assert!(!signer.admits(end().split(';').next().unwrap(), 1001));
     }
 }

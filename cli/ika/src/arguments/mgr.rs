@@ -1,5 +1,7 @@
 //! Arguments of `ika mgr run`.
 
+use std::path::PathBuf;
+
 use clap::{Args, Subcommand};
 
 use super::daemon::Daemon;
@@ -31,4 +33,10 @@ pub struct RunMgr {
     /// Public URL of the dashboard, if it differs from the listening address
     #[arg(long, value_name = "URL", requires = "dashboard_port")]
     pub dashboard_url: Option<String>,
+    /// Serve the dashboard over HTTPS with this PEM certificate chain; it is reloaded when the file changes
+    #[arg(long, value_name = "FILE", requires = "dashboard_port")]
+    pub tls_cert: Option<PathBuf>,
+    /// The PEM private key of --tls-cert [default: the certificate file]
+    #[arg(long, value_name = "FILE", requires = "tls_cert")]
+    pub tls_key: Option<PathBuf>,
 }

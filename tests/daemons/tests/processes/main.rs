@@ -8,6 +8,7 @@ mod full;
 mod growth;
 mod kill;
 mod life;
+mod manager;
 mod monitors;
 mod new_host;
 mod operator;

@@ -1,0 +1,274 @@
+//! The calculations on simulated maps.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    sync::Arc,
+    time::Duration,
+};
+
+use map::{
+    Change, ClusterMap, Increment, Mapping, MonitorEntry, Pool, PoolFlags, PoolKind, PublishedMap, Remapper, Weight,
+};
+use types::{BootNonce, ClusterId, Epoch, MonId, OsdId, OsdUuid, PoolId, SeededRandom, StoreUsage, Uuid};
+
+use crate::{situation::changed, *};
+
+const TIB: u64 = 1 << 40;
+const SPEED: RecoverySpeed = RecoverySpeed { bytes_per_osd_second: 100 << 20, measured: true };
+const LIMITS: Limits = Limits { misplaced_ratio: 0.05, changes: 10_000 };
+
+fn replicated(pg_num: u32) -> Pool {
+    Pool {
+        id: PoolId(1),
+        name: "replicated".to_owned(),
+        kind: PoolKind::Replicated,
+        size: 3,
+        min_size: 2,
+        crush_rule: 0,
+        object_hash: 2,
+        pg_num,
+        pgp_num: pg_num,
+        resizing: map::Resizing::default(),
+        flags: PoolFlags::HASHPSPOOL,
+        quota_bytes: 0,
+        quota_objects: 0,
+        applications: BTreeMap::new(),
+        snapshot_sequence: 0,
+        snapshots: BTreeMap::new(),
+        removed_snapshots: types::SnapshotRanges::default(),
+        options: BTreeMap::new(),
+        created: Epoch::ZERO,
+        changed: Epoch::ZERO,
+    }
+}
+
+/// A half-full cluster of 4, 8 and 12 TiB devices with a replicated pool and a 2+2 pool, and PGs of uneven sizes.
+fn cluster(hosts: u32, osds_per_host: u32, pgs_per_osd: u32) -> Situation {
+    let address = |port: u32| SocketAddr::from(([127, 0, 0, 1], u16::try_from(port).unwrap()));
+    let monitors = [(MonId(0), MonitorEntry { name: "a".to_owned(), address: address(3300) })].into();
+    let map = ClusterMap::first(ClusterId(Uuid([1; 16])), monitors, 0).unwrap();
+    let (mut hierarchy, mut changes, mut usage) = ((*map.crush).clone(), Vec::new(), BTreeMap::new());
+    let count = hosts * osds_per_host;
+    for number in 0..count {
+        let (osd, host, size) = (OsdId(number), format!("host{}", number / osds_per_host), 4 + 4 * (number % 3));
+        hierarchy.add_osd(number.cast_signed(), size << 16, &[("host", &host), ("root", "default")]).unwrap();
+        let uuid = OsdUuid(Uuid((u128::from(number) + 1).to_le_bytes()));
+        changes.push(Change::OsdCreate { osd, uuid });
+        changes.push(Change::OsdUp { osd, uuid, address: address(6800 + number), nonce: BootNonce(1), host });
+        changes.push(Change::OsdWeight { osd, weight: Weight::ONE, weight_before_out: None });
+        usage.insert(osd, StoreUsage { total_bytes: u64::from(size) * TIB, ..StoreUsage::default() });
+    }
+    let pg_num = (count * pgs_per_osd / 7).max(4);
+    let erasure = Pool {
+        id: PoolId(2),
+        name: "erasure".to_owned(),
+        crush_rule: hierarchy.create_simple_rule("erasure", "default", "host", crush::Mode::Indep, None).unwrap(),
+        ..replicated(pg_num)
+    };
+    let erasure =
+        erasure.with_erasure(map::ErasureLayout { data_shards: 2, parity_shards: 2, stripe_unit: 16 << 10 }, "default");
+    changes.push(Change::Crush(Arc::new(hierarchy)));
+    changes.extend([replicated(pg_num), erasure].map(|pool| Change::PoolSet(Arc::new(pool))));
+    let map = map.apply(&Increment::new(&map, 1, changes).unwrap()).unwrap();
+    let mapping = Mapping::of(&PublishedMap::new(map).unwrap());
+    let (mut random, mean) =
+        (SeededRandom::new(types::Seed(count.into())), u64::from(count) * 4 * TIB / 5 / u64::from(pg_num));
+    let mut load =
+        |pg| (pg, PgLoad { objects: 1000, bytes: mean * 3 / 4 + random.below(mean / 2), degraded_copies: 0 });
+    with_usage(Situation { pgs: mapping.map().pgs().map(&mut load).collect(), mapping, usage })
+}
+
+fn with_usage(mut situation: Situation) -> Situation {
+    situation.usage.values_mut().for_each(|usage| usage.used_bytes = 0);
+    for (pg, place) in situation.mapping.places().collect::<Vec<_>>() {
+        let bytes = situation.shard_bytes(pg);
+        place.up_osds().for_each(|osd| situation.usage.get_mut(&osd).unwrap().used_bytes += bytes);
+    }
+    situation
+}
+
+fn apply(situation: &Situation, changes: Vec<Change>) -> Situation {
+    with_usage(Situation { mapping: changed(&situation.mapping, changes).unwrap(), ..situation.clone() })
+}
+
+fn has_distinct_hosts(mapping: &Mapping) -> bool {
+    mapping.places().all(|(_, place)| {
+        let hosts: BTreeSet<_> = place.up_osds().map(|osd| &mapping.map().osds[&osd].host).collect();
+        hosts.len() == place.up_osds().count()
+    })
+}
+
+/// The fullest device's use divided by the cluster's, from the usage alone.
+fn fullest_over_mean(situation: &Situation) -> f64 {
+    let sum = |of: fn(&StoreUsage) -> u64| situation.usage.values().map(of).sum::<u64>() as f64;
+    let fullest = situation.usage.values().map(|usage| usage.used_bytes as f64 / usage.total_bytes as f64);
+    fullest.fold(0.0, f64::max) * sum(|usage| usage.total_bytes) / sum(|usage| usage.used_bytes)
+}
+
+fn balanced(mut situation: Situation) -> Situation {
+    let raw: u64 = situation.usage.values().map(|usage| usage.used_bytes).sum();
+    for _ in 0..50 {
+        let round = plan(&situation, LIMITS);
+        if round.changes.is_empty() {
+            return situation;
+        }
+        let next = apply(&situation, round.changes);
+        let moved = map::movement(&situation.mapping, &next.mapping, |pg| situation.shard_bytes(pg)).moved.bytes;
+        assert!(
+            moved <= round.bytes && round.bytes <= raw / 20,
+            "{moved} of {raw} bytes move, {} planned",
+            round.bytes
+        );
+        situation = next;
+    }
+    panic!("the balancer does not come to rest");
+}
+
+fn check_balance(hosts: u32, osds_per_host: u32) {
+    let start = cluster(hosts, osds_per_host, 100);
+    assert!(fullest_over_mean(&start) > 1.05, "CRUSH alone is uneven");
+    let end = balanced(start);
+    assert!(fullest_over_mean(&end) <= 1.02, "{hosts} hosts: {}", fullest_over_mean(&end));
+    assert!((distribution(&end).excess + 1.0 - fullest_over_mean(&end)).abs() < 1e-6);
+    assert!(has_distinct_hosts(&end.mapping));
+    let mut excess: BTreeMap<OsdId, f64> = BTreeMap::new();
+    for (_, place) in end.mapping.places().filter(|(pg, _)| pg.pool == PoolId(1)) {
+        place.up_osds().for_each(|osd| *excess.entry(osd).or_default() -= 1.0 / 3.0);
+        *excess.entry(place.up_primary.unwrap()).or_default() += 1.0;
+    }
+    assert!(excess.values().all(|excess| excess.abs() < 3.0), "primaries: {excess:?}");
+}
+
+#[test]
+fn the_fullest_of_10_to_100_osds_ends_within_two_percent() {
+    for (hosts, osds_per_host) in [(10, 1), (8, 4), (10, 10)] {
+        check_balance(hosts, osds_per_host);
+    }
+}
+
+#[test]
+fn the_fullest_of_1000_osds_ends_within_two_percent() {
+    check_balance(100, 10);
+}
+
+#[test]
+fn nothing_moves_to_a_backfillfull_osd() {
+    let mut situation = cluster(10, 1, 100);
+    situation.usage.values_mut().for_each(|usage| usage.used_bytes = usage.total_bytes / 100 * 91);
+    assert!(plan(&situation, LIMITS).changes.iter().all(|change| matches!(change, Change::PgUpmapPrimary(..))));
+}
+
+#[test]
+fn upmaps_that_break_the_rule_after_a_failure_are_dropped() {
+    let start = balanced(cluster(8, 4, 100));
+    let mut kept = Remapper::new(&start.mapping);
+    kept.drop_violations();
+    assert_eq!(kept.changed_count(), 0);
+    let out = |osd| Change::OsdWeight { osd: OsdId(osd), weight: Weight::ZERO, weight_before_out: None };
+    let after = apply(&start, (0..8).map(out).collect());
+    assert!(!has_distinct_hosts(&after.mapping), "CRUSH chose hosts that replacements already use");
+    let mut remapper = Remapper::new(&after.mapping);
+    remapper.drop_violations();
+    assert!(has_distinct_hosts(&apply(&after, remapper.into_changes()).mapping));
+}
+
+/// Whether a PG of the pool has fewer than k holders outside `failed`.
+fn loses_data(situation: &Situation, pool: PoolId, failed: impl Fn(OsdId) -> bool) -> bool {
+    let needed = if pool == PoolId(1) { 1 } else { 2 };
+    let mut places = situation.mapping.places().filter(|(pg, _)| pg.pool == pool);
+    places.any(|(_, place)| place.acting_osds().filter(|osd| !failed(*osd)).count() < needed)
+}
+
+fn assumptions() -> Assumptions {
+    Assumptions { annual_failure_rate: 0.02, down_out_interval: Duration::from_secs(600), recovery_speed: SPEED }
+}
+
+#[test]
+fn failure_sets_agree_with_brute_force() {
+    let down = |osd| Change::OsdDown { osd: OsdId(osd), dead: map::Death::Possible };
+    let healthy = cluster(4, 2, 10);
+    // This upmap puts two replicas on one host.
+    let first = healthy.mapping.map().pgs().next().unwrap();
+    let doubled = Change::PgUpmap(first, Some(vec![OsdId(0), OsdId(1), OsdId(2)]));
+    for changes in [vec![], vec![doubled], vec![down(0)], vec![down(1), down(4)], vec![down(0), down(2), down(5)]] {
+        let situation = apply(&healthy, changes);
+        for pool in durability(&situation, assumptions()).pools {
+            let smallest = |bits: u32, of: fn(OsdId) -> u32| {
+                let is_fatal = |set: &u32| loses_data(&situation, pool.pool_id, |osd| set >> of(osd) & 1 == 1);
+                (0..1u32 << bits).filter(is_fatal).map(u32::count_ones).min().unwrap() as usize
+            };
+            assert_eq!((pool.osd_failures, pool.osds.len()), (smallest(8, |osd| osd.0), smallest(8, |osd| osd.0)));
+            assert_eq!(pool.hosts.len(), smallest(4, |osd| osd.0 / 2));
+            assert!(loses_data(&situation, pool.pool_id, |osd| pool.osds.contains(&osd)));
+            assert!(loses_data(&situation, pool.pool_id, |osd| pool.hosts.contains(&format!("host{}", osd.0 / 2))));
+        }
+    }
+}
+
+#[test]
+fn a_recovering_replica_does_not_count() {
+    let mut situation = cluster(4, 2, 10);
+    situation.pgs.values_mut().nth(2).unwrap().degraded_copies = 10;
+    let pool = durability(&situation, assumptions()).pools.remove(0);
+    assert_eq!((pool.osd_failures, pool.recovering, pool.pg.seed), (2, true, 2));
+}
+
+#[test]
+fn the_yearly_loss_follows_the_model() {
+    let situation = cluster(4, 1, 100);
+    let pool = durability(&situation, assumptions()).pools.remove(0);
+    // Any three of the four disks lose a PG.
+    let overlap = 0.02 * pool.repair_seconds as f64 / (365.25 * 86_400.0);
+    assert!((pool.annual_loss_probability / (4.0 * 3.0 * 0.02 * overlap * overlap) - 1.0).abs() < 1e-3, "{pool:?}");
+}
+
+#[test]
+fn what_if_counts_lost_unavailable_and_moving_data() {
+    let situation = cluster(6, 2, 50);
+    let one = what_if(&situation, Event::Fail, &["osd.3"], SPEED).unwrap();
+    assert!(one.fits && one.bytes_to_move >= situation.usage[&OsdId(3)].used_bytes && one.seconds > 0);
+    assert!(one.pools.iter().all(|pool| pool.pgs_degraded > 0 && pool.pgs_unavailable + pool.pgs_lost == 0));
+    let two = what_if(&situation, Event::Fail, &["host0", "host1"], SPEED).unwrap();
+    assert!(two.pools.iter().all(|pool| pool.pgs_unavailable > 0 && pool.pgs_lost == 0));
+    let three = what_if(&situation, Event::Fail, &["host0", "host1", "4", "5"], SPEED).unwrap();
+    assert!(!three.fits && three.pools.iter().all(|pool| pool.bytes_lost > 0));
+    let drained = what_if(&situation, Event::Remove, &["host0", "host1", "host2"], SPEED).unwrap();
+    assert!(drained.pools.iter().all(|pool| pool.pgs_unavailable + pool.pgs_lost == 0));
+    assert_eq!(drained.pools[1].pgs_unplaceable, u64::from(situation.map().pools[&PoolId(2)].pg_num));
+    assert!(what_if(&situation, Event::Fail, &["rack9"], SPEED).unwrap_err().message.contains("`rack9`"));
+}
+
+fn observation(second: u64, stored: u64) -> Observation {
+    let pools = [(PoolId(1), Some(stored)), (PoolId(2), Some(5))].into();
+    Observation { at_ms: second * 1000, pools, ..Observation::default() }
+}
+
+#[test]
+fn a_growing_pool_also_fills_the_pool_that_shares_its_osds() {
+    let (situation, mut history) = (cluster(4, 1, 100), History::default());
+    assert!(forecast(&situation, &history).iter().all(|pool| pool.days_until_full.is_none()));
+    (0..=48).for_each(|hour| history.observe(&observation(hour * 3600, hour * (TIB / 2400))));
+    let pools = forecast(&situation, &history);
+    let (days, growth) = (pools[0].days_until_full.unwrap(), pools[0].growth_per_day.unwrap());
+    assert!((growth / (TIB / 100) as f64 - 1.0).abs() < 1e-6);
+    assert_eq!((pools[1].growth_per_day, pools[1].days_until_full), (Some(0.0), Some(days)));
+    // After that many days of growth, the fullest OSD is at the full ratio.
+    let mut later = situation.clone();
+    let per_pg = situation::whole(growth * days / f64::from(situation.map().pools[&PoolId(1)].pg_num));
+    later.pgs.iter_mut().filter(|(pg, _)| pg.pool == PoolId(1)).for_each(|(_, load)| load.bytes += per_pg);
+    let fills = with_usage(later).usage.into_values().map(|usage| usage.used_bytes as f64 / usage.total_bytes as f64);
+    assert!(days > 0.0 && (fills.fold(0.0, f64::max) - 0.95).abs() < 1e-4);
+}
+
+#[test]
+fn the_history_measures_recovery_and_keeps_its_stored_form() {
+    const STORED: &str = r#"{"version":1,"at_ms":3000,"pools":{"1":{"at_ms":3000,"stored":7,"rate":{"bytes":0.0,"seconds":0.0}},"2":{"at_ms":3000,"stored":5,"rate":{"bytes":0.0,"seconds":0.0}}},"recovery":{"bytes":6000.0,"seconds":12.0}}"#;
+    let mut history = History::default();
+    assert!(!history.recovery_speed().measured);
+    history.observe(&Observation { recovered_bytes: 6000, recovering_osds: 4, ..observation(3, 7) });
+    assert_eq!(history.recovery_speed(), RecoverySpeed { bytes_per_osd_second: 500, measured: true });
+    assert_eq!(history.encode(), STORED);
+    assert_eq!(History::decode(STORED).unwrap(), history);
+    assert!(History::decode(&STORED.replace("\"version\":1", "\"version\":2")).is_err());
+}

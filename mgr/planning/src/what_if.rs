@@ -1,0 +1,168 @@
+//! The effect of losing or removing OSDs, computed by applying the change to a copy of the map.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use map::{Change, Death, Mapping, Pool, PublishedMap, Remapper, Weight, movement, stale_exceptions};
+use serde::Serialize;
+use types::{Error, OsdId, PgId, PoolId, Result};
+
+use crate::{
+    RecoverySpeed, Situation,
+    situation::{changed, whole},
+};
+
+/// What happens to the OSDs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Event {
+    /// They stop at once and for good, and are then marked out.
+    Fail,
+    /// They keep serving while they are drained, and leave the CRUSH hierarchy.
+    Remove,
+}
+
+/// The prediction.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct WhatIf {
+    /// What happens.
+    pub event: Event,
+    /// The OSDs to which it happens.
+    pub osds: BTreeSet<OsdId>,
+    /// The effect on each pool.
+    pub pools: Vec<PoolImpact>,
+    /// Raw bytes that recovery and backfill would write.
+    pub bytes_to_move: u64,
+    /// How long that would take.
+    pub seconds: u64,
+    /// The speed behind `seconds`.
+    pub recovery_speed: RecoverySpeed,
+    /// Whether every OSD that receives data stays below the backfillfull ratio.
+    pub fits: bool,
+    /// The fullest of the remaining OSDs afterwards.
+    pub fullest: Option<OsdFill>,
+}
+
+/// How full an OSD would be.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize)]
+pub struct OsdFill {
+    /// The OSD.
+    pub osd: OsdId,
+    /// Used bytes divided by capacity.
+    pub ratio: f64,
+}
+
+/// The effect on one pool, in placement groups (PGs) and bytes of user data.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct PoolImpact {
+    /// The pool's id.
+    pub pool_id: PoolId,
+    /// The pool's name.
+    pub name: String,
+    /// PGs that lose redundancy but keep serving.
+    pub pgs_degraded: u64,
+    /// PGs that fall below `min_size` but keep their data.
+    pub pgs_unavailable: u64,
+    /// Bytes in them.
+    pub bytes_unavailable: u64,
+    /// PGs that lose their data.
+    pub pgs_lost: u64,
+    /// Bytes in them.
+    pub bytes_lost: u64,
+    /// PGs for which the rule finds too few OSDs afterwards, so they stay undersized.
+    pub pgs_unplaceable: u64,
+}
+
+/// Predicts the effect of `event` on `targets`, which name OSDs or CRUSH buckets such as hosts and racks.
+///
+/// # Errors
+/// `NotFound` for a target that does not exist or contains no OSD.
+pub fn what_if(situation: &Situation, event: Event, targets: &[&str], speed: RecoverySpeed) -> Result<WhatIf> {
+    let (map, before) = (situation.map(), &situation.mapping);
+    let mut osds = BTreeSet::new();
+    for target in targets {
+        osds.extend(resolve(map, target)?);
+    }
+    let after = mapping_after(before, event, &osds)?;
+    let survivors = |pg: PgId| {
+        let acting = before.place(pg).acting.into_iter().flatten();
+        acting.filter(|osd| event == Event::Remove || !osds.contains(osd)).count()
+    };
+    let is_lost = |pg: PgId| survivors(pg) < map.pools[&pg.pool].data_shards() as usize;
+    let moved = movement(before, &after, |pg| if is_lost(pg) { 0 } else { situation.shard_bytes(pg) });
+
+    let impact = |pool: &Pool| {
+        let count = |is: &dyn Fn(PgId) -> bool| {
+            pool.pgs().filter(|pg| is(*pg)).fold((0, 0), |(pgs, bytes), pg| (pgs + 1, bytes + situation.load(pg).bytes))
+        };
+        let serves = |pg| survivors(pg) >= pool.write_min_size() as usize;
+        let (pgs_lost, bytes_lost) = count(&is_lost);
+        let (pgs_unavailable, bytes_unavailable) = count(&|pg| !serves(pg) && !is_lost(pg));
+        PoolImpact {
+            pool_id: pool.id,
+            name: pool.name.clone(),
+            pgs_degraded: count(&|pg| serves(pg) && survivors(pg) < pool.size as usize).0,
+            pgs_unavailable,
+            bytes_unavailable,
+            pgs_lost,
+            bytes_lost,
+            pgs_unplaceable: count(&|pg| after.place(pg).up_osds().count() < pool.size as usize).0,
+        }
+    };
+
+    let moving = map.pgs().map(|pg| (before.place(pg).up, after.place(pg).up)).filter(|(old, new)| old != new);
+    let taking_part: BTreeSet<OsdId> = moving.flat_map(|(_, new)| new).flatten().collect();
+    let fills = situation.usage.iter().filter(|(osd, usage)| !osds.contains(osd) && usage.total_bytes > 0);
+    let fills = fills.map(|(osd, usage)| {
+        let flow = moved.osds.get(osd).copied().unwrap_or_default();
+        let used = (usage.used_bytes + flow.arriving.bytes).saturating_sub(flow.leaving.bytes);
+        (OsdFill { osd: *osd, ratio: used as f64 / usage.total_bytes as f64 }, flow.arriving.copies > 0)
+    });
+    let limit = f64::from(map.full_ratios.backfillfull_permille) / 1000.0;
+    Ok(WhatIf {
+        event,
+        pools: map.pools.values().map(|pool| impact(pool)).collect(),
+        bytes_to_move: moved.moved.bytes,
+        seconds: whole(speed.seconds_for(moved.moved.bytes, taking_part.len()).ceil()),
+        recovery_speed: speed,
+        fits: fills.clone().all(|(fill, receives)| !receives || fill.ratio < limit),
+        fullest: fills.map(|(fill, _)| fill).max_by(|one, other| one.ratio.total_cmp(&other.ratio)),
+        osds,
+    })
+}
+
+fn resolve(map: &PublishedMap, target: &str) -> Result<Vec<OsdId>> {
+    let number = target.strip_prefix("osd.").unwrap_or(target).parse().ok().map(OsdId);
+    let bucket = map.crush.item_by_name(target).filter(|item| *item < 0);
+    let is_meant = |osd: &OsdId| match bucket {
+        Some(bucket) => map.crush.subtree_contains(bucket, osd.0.cast_signed()),
+        None => number == Some(*osd),
+    };
+    let osds: Vec<OsdId> = map.osds.keys().copied().filter(is_meant).collect();
+    if osds.is_empty() {
+        return Err(Error::not_found(format!(
+            "`{target}` is neither an OSD nor a CRUSH bucket with OSDs; `ika osd tree` lists them"
+        )));
+    }
+    Ok(osds)
+}
+
+/// The mapping once the monitors and the manager have also removed the upmaps that the event invalidates.
+fn mapping_after(before: &Mapping, event: Event, osds: &BTreeSet<OsdId>) -> Result<Mapping> {
+    let map = before.map();
+    let mut changes = Vec::new();
+    let mut hierarchy = (*map.crush).clone();
+    for osd in osds.iter().copied() {
+        changes.extend(map.is_up(osd).then_some(Change::OsdDown { osd, dead: Death::Possible }));
+        changes.push(Change::OsdWeight { osd, weight: Weight::ZERO, weight_before_out: None });
+        if event == Event::Remove && hierarchy.parent_of(osd.0.cast_signed()).is_some() {
+            let removed = hierarchy.remove(osd.0.cast_signed());
+            removed.map_err(|error| Error::invalid(format!("cannot remove osd.{osd}: {error}")))?;
+        }
+    }
+    changes.extend((event == Event::Remove).then(|| Change::Crush(Arc::new(hierarchy))));
+    let after = changed(before, changes)?;
+    let after = changed(&after, stale_exceptions(after.map()))?;
+    let mut remapper = Remapper::new(&after);
+    remapper.drop_violations();
+    changed(&after, remapper.into_changes())
+}

@@ -1,0 +1,126 @@
+//! The REST API as a table of endpoints. The router, the access checks and the OpenAPI description all follow from it.
+
+mod cluster;
+mod openapi;
+
+use std::{collections::BTreeMap, fmt};
+
+use bytes::Bytes;
+use client::{Cluster, Error, Result};
+use futures::{future::BoxFuture, stream::BoxStream};
+use serde_json::Value;
+
+pub(crate) use self::{cluster::ENDPOINTS, openapi::describe};
+
+/// The path under which all endpoints are served.
+pub(crate) const BASE: &str = "/api/v1";
+
+/// The HTTP method of an endpoint, which also decides where its parameters are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Verb {
+    /// `GET`, with parameters in the query.
+    Get,
+    /// `POST`, with parameters in a JSON object.
+    Post,
+    /// `PUT`, with parameters in the query and data in the body.
+    Upload,
+    /// `DELETE`, with parameters in the query.
+    Delete,
+}
+
+/// Who may call an endpoint.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Access {
+    /// Every signed-in user.
+    View,
+    /// Users with the admin role.
+    Inspect,
+    /// Users with the admin role. The call is written to the audit log before it runs.
+    Audited,
+}
+
+/// What executes an endpoint.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub enum Handler {
+    /// This monitor command, with the parameters as its arguments.
+    Command(&'static str),
+    /// A function.
+    Function(fn(Call) -> BoxFuture<'static, Result<Reply>>),
+}
+
+/// One endpoint.
+#[derive(Debug, Clone, Copy)]
+pub struct Endpoint {
+    pub(crate) verb: Verb,
+    pub(crate) path: &'static str,
+    pub(crate) parameters: &'static [&'static str],
+    pub(crate) access: Access,
+    pub(crate) summary: &'static str,
+    pub(crate) handler: Handler,
+}
+
+impl Endpoint {
+    /// `path` names its parameters as `{name}`. `parameters` are the others; a trailing `?` marks an optional one.
+    pub const fn new(
+        (verb, path): (Verb, &'static str),
+        parameters: &'static [&'static str],
+        access: Access,
+        summary: &'static str,
+        handler: Handler,
+    ) -> Self {
+        Self { verb, path, parameters, access, summary, handler }
+    }
+
+    /// The parameters outside the path, and whether each is required.
+    pub(crate) fn declared(&self) -> impl Iterator<Item = (&'static str, bool)> {
+        self.parameters.iter().map(|name| (name.trim_end_matches('?'), !name.ends_with('?')))
+    }
+
+    /// Refuses parameters that are unknown or missing.
+    pub(crate) fn check(&self, given: &BTreeMap<String, String>) -> Result<()> {
+        if let Some(unknown) = given.keys().find(|given| self.declared().all(|(name, _)| name != *given)) {
+            return Err(Error::invalid(format!("unknown parameter `{unknown}`: expected {:?}", self.parameters)));
+        }
+        match self.declared().find(|(name, is_required)| *is_required && !given.contains_key(*name)) {
+            Some((missing, _)) => Err(Error::invalid(format!("missing parameter `{missing}`"))),
+            None => Ok(()),
+        }
+    }
+}
+
+/// An authorized request.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Call {
+    /// The manager's connection.
+    pub cluster: Cluster,
+    /// All parameters, as text.
+    pub parameters: BTreeMap<String, String>,
+    /// The data of an upload.
+    pub body: Bytes,
+}
+
+impl Call {
+    /// A parameter; empty if it is optional and was not given.
+    pub fn text(&self, name: &str) -> &str {
+        self.parameters.get(name).map_or("", String::as_str)
+    }
+}
+
+/// The result of a call.
+#[non_exhaustive]
+pub enum Reply {
+    /// Sent as `{"message": …, "result": …}`.
+    Json(String, Value),
+    /// A file of this many bytes, which browsers save instead of showing.
+    Download(u64, BoxStream<'static, Result<Bytes>>),
+}
+
+impl fmt::Debug for Reply {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Reply(…)")
+    }
+}

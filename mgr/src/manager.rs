@@ -1,0 +1,155 @@
+//! The state that the manager's tasks and commands share once it has reached the monitors.
+
+use std::{
+    convert::Infallible,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use client::{Cluster, Error, Result};
+use map::{ConfigOption, ConfigSubject, EffectiveSettings, Mapping};
+use planning::{Assumptions, Durability, History, Situation};
+use telemetry::clock::wall_clock_milliseconds;
+use tokio::time::MissedTickBehavior;
+use wire::ClusterDigest;
+
+use crate::{
+    Collector, Owners,
+    balancer::Balancer,
+    board::{Board, Role},
+    inquiries::within,
+    metrics::planning::Outlook,
+    tell::Exchange,
+};
+
+const HISTORY_KEY: &str = "mgr/history";
+/// Seconds between two writes of the history. A failover loses at most this much of the recovery measurements.
+const HISTORY_STORED_EVERY: u64 = 600;
+/// Seconds for which a newly active manager waits for all PGs to report before it plans with what it has.
+const WARM_UP_SECONDS: u64 = 10;
+const OUTLOOK_INTERVAL: Duration = Duration::from_secs(15);
+/// The yearly disk failure rate, in percent, that is assumed unless the operator gives one.
+pub(crate) const FAILURE_PERCENT_DEFAULT: f64 = 2.0;
+pub(crate) const MONITORS_DEADLINE: Duration = Duration::from_secs(5);
+
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+pub(crate) struct Manager {
+    pub cluster: Cluster,
+    pub subject: ConfigSubject,
+    pub collector: Arc<Mutex<Collector>>,
+    pub board: Arc<Board>,
+    pub balancer: Balancer,
+    pub tells: Exchange,
+    pub owners: Option<Arc<dyn Owners>>,
+    /// The history, and the seconds for which this manager has added to it. `None` on a standby.
+    pub history: Mutex<Option<(History, u64)>>,
+    /// The mapping of the last calculation. Its lock lets one calculation run at a time.
+    pub mapping: Arc<tokio::sync::Mutex<Option<Mapping>>>,
+}
+
+impl Manager {
+    pub fn settings(&self) -> EffectiveSettings {
+        self.cluster.map().configuration.effective(&self.subject)
+    }
+
+    /// Runs a calculation on the current situation, off the thread that receives reports.
+    pub async fn calculate<T: Send + 'static>(
+        &self,
+        calculation: impl FnOnce(&Situation, &History) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let mut cached = Arc::clone(&self.mapping).lock_owned().await;
+        let (map, collector) = (self.cluster.map(), Arc::clone(&self.collector));
+        let is_warm = |seconds: u64| seconds >= WARM_UP_SECONDS || lock(&collector).knows_all_pgs(&map);
+        let Some((history, _)) = lock(&self.history).clone().filter(|(_, seconds)| is_warm(*seconds)) else {
+            return Err(Error::retry("the manager is still collecting PG statistics"));
+        };
+        let task = tokio::task::spawn_blocking(move || {
+            let mapping = cached.get_or_insert_with(|| Mapping::of(&map));
+            mapping.follow(&map);
+            let situation = lock(&collector).situation(mapping.clone());
+            calculation(&situation, &history)
+        });
+        task.await.map_err(|error| Error::internal(format!("the calculation failed: {error}")))?
+    }
+
+    /// Computes durability for a yearly disk failure rate in percent.
+    pub async fn durability(&self, failure_percent: f64) -> Result<Durability> {
+        let down_out_interval = self.settings().duration(ConfigOption::OsdDownOutInterval);
+        let report = self.calculate(move |situation, history| {
+            let (annual_failure_rate, recovery_speed) = (failure_percent / 100.0, history.recovery_speed());
+            Ok(planning::durability(situation, Assumptions { annual_failure_rate, down_out_interval, recovery_speed }))
+        });
+        report.await
+    }
+
+    /// Recomputes the forecasts that `/metrics` exports.
+    pub async fn update_outlook(&self) -> Infallible {
+        let mut interval = tokio::time::interval(OUTLOOK_INTERVAL);
+        interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            interval.tick().await;
+            let outlook = async {
+                let durability = self.durability(FAILURE_PERCENT_DEFAULT).await?;
+                let rest = |situation: &_, history: &_| {
+                    let excess = planning::distribution(situation).excess;
+                    Ok(Outlook { forecast: planning::forecast(situation, history), durability, excess })
+                };
+                self.calculate(rest).await
+            };
+            match outlook.await {
+                Ok(outlook) => self.board.set_outlook(outlook),
+                // The usual cause: this manager is a standby, or has just become active.
+                Err(error) => tracing::debug!(%error, "cannot compute the forecasts"),
+            }
+        }
+    }
+
+    pub fn add_overdue_scrubs(&self, digest: &mut ClusterDigest) {
+        let (settings, now_ms, collector) = (self.settings(), wall_clock_milliseconds(), lock(&self.collector));
+        let overdue = |interval, times| collector.overdue(now_ms, settings.duration(interval), times);
+        digest.not_scrubbed =
+            overdue(ConfigOption::OsdScrubInterval, |scrub| (scrub.scrub_due_ms, scrub.scrub_stamp_ms));
+        digest.not_deep_scrubbed =
+            overdue(ConfigOption::OsdDeepScrubInterval, |scrub| (scrub.deep_due_ms, scrub.deep_stamp_ms));
+    }
+
+    /// Adds an observation to the history every second while this manager is active, and stores it periodically.
+    pub async fn record_history(&self) -> Infallible {
+        let mut interval = tokio::time::interval(Duration::from_secs(1));
+        interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut recovered = 0;
+        loop {
+            interval.tick().await;
+            let before = std::mem::replace(&mut recovered, lock(&self.collector).recovered_bytes());
+            if self.board.role() == Role::Standby {
+                *lock(&self.history) = None;
+            } else if let Err(error) = self.observe(recovered.saturating_sub(before)).await {
+                tracing::info!(%error, "cannot read or store the growth history");
+            }
+        }
+    }
+
+    async fn observe(&self, recovered_bytes: u64) -> Result<()> {
+        let known = lock(&self.history).clone();
+        let (mut history, seconds) = match known {
+            Some((history, seconds)) => (history, seconds + 1),
+            None => (self.load_history().await?, 1),
+        };
+        let map = self.cluster.map();
+        history.observe(&lock(&self.collector).observation(wall_clock_milliseconds(), &map, recovered_bytes));
+        let stored = seconds.is_multiple_of(HISTORY_STORED_EVERY).then(|| history.encode());
+        *lock(&self.history) = Some((history, seconds));
+        let Some(stored) = stored else { return Ok(()) };
+        within(MONITORS_DEADLINE, self.cluster.set_key_value(HISTORY_KEY, stored)).await
+    }
+
+    async fn load_history(&self) -> Result<History> {
+        let stored = within(MONITORS_DEADLINE, self.cluster.key_value(HISTORY_KEY)).await?;
+        let decoded = stored.map(|text| History::decode(&text)).transpose();
+        let decoded = decoded.inspect_err(|error| tracing::warn!(%error, "starting a new growth history"));
+        Ok(decoded.ok().flatten().unwrap_or_default())
+    }
+}

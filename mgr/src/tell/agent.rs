@@ -1,0 +1,86 @@
+//! The daemon's side of `ika tell`.
+
+use std::{convert::Infallible, net::SocketAddr, time::Duration};
+
+use bytes::Bytes;
+use client::{Config, Error, Result};
+use net::{ClusterKey, Identity, control::ControlClient};
+use serde::Deserialize;
+use telemetry::{
+    admin::AdminDesk,
+    clock::{boot_clock_now, instant_of},
+};
+use types::{BootNonce, EntityName};
+use wire::{CommandId, CommandRequest, ControlReply, ControlRequest};
+
+use super::{Completion, POLL, POLL_LENGTH, Task};
+use crate::{manager::MONITORS_DEADLINE, run::random_number};
+
+/// The pause after a failure doubles from the first to the second of these.
+const PAUSE_MIN: Duration = Duration::from_millis(250);
+const PAUSE_MAX: Duration = Duration::from_secs(3);
+
+struct Agent {
+    control: ControlClient,
+    desk: AdminDesk,
+    id: CommandId,
+    pause: Duration,
+}
+
+/// Executes the commands of `ika tell` for the daemon `entity`. Admin commands block, so run this on a thread of its own.
+///
+/// # Errors
+/// Only at the start, when the configuration has no cluster key.
+pub async fn serve_tells(config: &Config, entity: EntityName, desk: AdminDesk) -> Result<Infallible> {
+    let (credential, nonce) = (ClusterKey::new(config.cluster_key()?.0).into(), random_number()?);
+    let identity = Identity { cluster: config.cluster, entity, nonce: BootNonce(nonce), credential };
+    let control = ControlClient::new(identity, config.monitors.clone());
+    let mut agent = Agent { control, desk, id: CommandId { asker: nonce, sequence: 0 }, pause: PAUSE_MIN };
+    loop {
+        tokio::time::sleep_until(instant_of(boot_clock_now() + agent.pause).into()).await;
+        agent.pause = (agent.pause * 2).min(PAUSE_MAX);
+        let Err(error) = agent.serve().await;
+        tracing::debug!(%error, "cannot poll the active manager");
+    }
+}
+
+impl Agent {
+    fn request(&mut self, prefix: &str, input: Bytes) -> ControlRequest {
+        self.id.sequence += 1;
+        ControlRequest::Command(CommandRequest { id: self.id, prefix: prefix.to_owned(), arguments: [].into(), input })
+    }
+
+    /// Finds the active manager, and polls it until that fails.
+    async fn serve(&mut self) -> Result<Infallible> {
+        #[derive(Deserialize)]
+        struct Managers {
+            active_addr: Option<SocketAddr>,
+        }
+        let request = self.request("mgr dump", Bytes::new());
+        let managers: Managers = parse(&output(self.control.call(request, MONITORS_DEADLINE).await?)?)?;
+        let address = managers.active_addr.ok_or_else(|| Error::retry("no manager is active"))?;
+        let mut input = Bytes::new();
+        loop {
+            let request = self.request(POLL, std::mem::take(&mut input));
+            let task = output(self.control.call_at(address, request, POLL_LENGTH * 2).await?)?;
+            self.pause = PAUSE_MIN;
+            if !task.is_empty() {
+                let Task { id, line } = parse(&task)?;
+                let completion = Completion { id, result: self.desk.answer(&line).map_err(|error| error.message) };
+                input = serde_json::to_vec(&completion).expect("a JSON value can be written").into();
+            }
+        }
+    }
+}
+
+fn output(reply: ControlReply) -> Result<Bytes> {
+    match reply {
+        ControlReply::Answer(reply) => Ok(reply.output),
+        ControlReply::Failed(error) => Err(error),
+        _ => Err(Error::internal("unexpected reply to a command")),
+    }
+}
+
+fn parse<T: serde::de::DeserializeOwned>(json: &[u8]) -> Result<T> {
+    serde_json::from_slice(json).map_err(|error| Error::internal(format!("cannot parse a reply: {error}")))
+}
