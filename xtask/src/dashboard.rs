@@ -13,11 +13,12 @@ pub(crate) enum Difference {
     Refused,
 }
 
-/// Installs what the build needs, exactly as the lock file says, and builds.
+/// Installs what the build needs, exactly as the lock file says, runs the type checker and the linter, and builds.
 pub(crate) fn build(root: &Path, difference: Difference) -> Result<()> {
     let folder = root.join("mgr/dashboard");
     let before = files(&folder.join("dist"))?;
     npm(&folder, &["ci", "--no-audit", "--no-fund"])?;
+    npm(&folder, &["run", "check"])?;
     npm(&folder, &["run", "build"])?;
     let after = files(&folder.join("dist"))?;
     let changed: Vec<&str> =

@@ -83,6 +83,7 @@ fn run(word: Word, root: &Path) -> Result<()> {
             steps::cargo(root, &["fmt", "--all", "--check"])
                 .context("some files are not formatted: cargo fmt --all")?;
             tidy::run(root)?;
+            dashboard::build(root, dashboard::Difference::Refused)?;
             let clippy = ["clippy", "--profile=lint", "--workspace", "--all-targets", "--locked", "--keep-going"];
             steps::cargo(root, &[&clippy[..], &["--", "-D", "warnings"]].concat())
         }

@@ -11,8 +11,8 @@ async function ask(path, options) {
 const json = (body) => ({ method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) });
 
 /** Signs in; the manager's sentence when it refuses. */
-export async function login(password) {
-  const answer = await ask("api/login", json({ password }));
+export async function login(user, password) {
+  const answer = await ask("api/login", json({ user, password }));
   return answer.ok ? null : (await answer.json()).message;
 }
 

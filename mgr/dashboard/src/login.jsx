@@ -7,10 +7,11 @@ export function Login({ done }) {
   const [busy, setBusy] = useState(false);
   async function submit(event) {
     event.preventDefault();
+    const user = new FormData(event.target).get("user");
     const password = new FormData(event.target).get("password");
     setBusy(true);
     try {
-      const sentence = await login(password);
+      const sentence = await login(user, password);
       setRefusal(sentence);
       if (!sentence) done();
     } catch {
@@ -21,6 +22,8 @@ export function Login({ done }) {
   return (
     <form class="login card" onSubmit={submit}>
       <h1><Squid /> ika</h1>
+      <label for="name">User</label>
+      <input id="name" name="user" autocomplete="username" placeholder="admin" />
       <label for="password">Password</label>
       <input id="password" name="password" type="password" autocomplete="current-password" required autofocus />
       <button type="submit" disabled={busy}>{busy ? "Signing in …" : "Sign in"}</button>

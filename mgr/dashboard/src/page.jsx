@@ -4,6 +4,7 @@ import { Curves } from "./curves.jsx";
 import { age, bytes, bytesParts, bytesRate, count, countParts, percent } from "./format.js";
 import { Card, Figure, Meter, Squid } from "./parts.jsx";
 import { Groups } from "./groups.jsx";
+import { Sections } from "./sections.tsx";
 import { Buckets, Pools, Tree } from "./tables.jsx";
 
 const MOODS = { HEALTH_OK: "clean", HEALTH_WARN: "degraded", HEALTH_ERR: "stuck" };
@@ -12,7 +13,7 @@ export function Page({ snapshot, history, lost, again }) {
   return (
     <>
       <Top snapshot={snapshot} lost={lost} again={again} />
-      <div class="grid">
+      <Sections snapshot={snapshot}><div class="grid">
         <Health snapshot={snapshot} />
         <Capacity snapshot={snapshot} />
         <Daemons snapshot={snapshot} />
@@ -43,7 +44,7 @@ export function Page({ snapshot, history, lost, again }) {
         <Groups snapshot={snapshot} />
         <Pools rows={snapshot.pools} />
         <Buckets rows={snapshot.buckets} />
-      </div>
+      </div></Sections>
       <footer>ika {snapshot.version} · cluster {snapshot.cluster} · map epoch {snapshot.epoch}</footer>
     </>
   );

@@ -30,6 +30,8 @@ pub enum Tool {
     Nbdinfo,
     /// An I/O load generator.
     Fio,
+    /// An HTTP client.
+    Curl,
     /// Issues certificates.
     Openssl,
     /// Makes backups.
@@ -42,6 +44,8 @@ pub enum Tool {
     Chromedriver,
     /// Judges what Prometheus would read.
     Promtool,
+    /// The monitoring server.
+    Prometheus,
     /// Ceph's administration command, which is built on `PythonRados`.
     Ceph,
     /// Ceph's header file for librados.
@@ -69,12 +73,14 @@ impl Tool {
             Self::Nbdcopy => "nbdcopy",
             Self::Nbdinfo => "nbdinfo",
             Self::Fio => "fio",
+            Self::Curl => "curl",
             Self::Openssl => "openssl",
             Self::Restic => "restic",
             Self::S3cmd => "s3cmd",
             Self::Chromium => "chromium",
             Self::Chromedriver => "chromedriver",
             Self::Promtool => "promtool",
+            Self::Prometheus => "prometheus",
             Self::Ceph => "ceph",
             Self::LibradosHeader => "/usr/include/rados/librados.h",
             Self::LibrbdHeader => "/usr/include/rbd/librbd.h",

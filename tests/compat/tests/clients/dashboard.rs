@@ -1,5 +1,8 @@
 //! The manager's pages as a browser and Prometheus see them.
 
+mod changes;
+mod rest;
+
 use std::{
     fs,
     path::Path,
@@ -19,8 +22,22 @@ const SEEN_WITHIN: Duration = Duration::from_secs(10);
 
 /// Complaints of promtool's lint that follow from the names of Ceph (decision 0091), by the metric's name.
 fn is_cephs_own(name: &str, complaint: &str) -> bool {
-    let counters =
-        ["_rd", "_wr", "_rd_bytes", "_wr_bytes", "_recovered", "recovery_bytes", "_onode_hits", "_onode_misses"];
+    let counters = [
+        "_rd",
+        "_wr",
+        "_rd_bytes",
+        "_wr_bytes",
+        "_recovered",
+        "recovery_bytes",
+        "_onode_hits",
+        "_onode_misses",
+        "_op",
+        "_op_r",
+        "_op_w",
+        "_out_bytes",
+        "_in_bytes",
+        "_recovery_ops",
+    ];
     name.starts_with("ceph_")
         && match complaint {
             "counter metrics should have \"_total\" suffix" => counters.iter().any(|end| name.ends_with(end)),
@@ -68,7 +85,7 @@ async fn a_stalled_request_body_times_out() -> Result<()> {
 }
 
 /// The address of the dashboard, once a manager has told it.
-async fn url_of(client: &Cluster) -> Result<String> {
+pub async fn url_of(client: &Cluster) -> Result<String> {
     let begun = telemetry::clock::boot_clock_now();
     loop {
         if let Some(url) = client.dashboard_url().await? {

@@ -1,0 +1,5 @@
+export function bytes(value: number): string;
+export function bytesRate(value: number): string;
+export function count(value: number): string;
+export function percent(part: number, whole: number): string;
+export function age(milliseconds: number): string;
