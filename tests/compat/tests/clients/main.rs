@@ -8,6 +8,7 @@ mod librados;
 mod libraries;
 mod librbd;
 mod metrics;
+mod monitoring;
 mod programs;
 mod protocol;
 mod stored_cluster;
