@@ -13,7 +13,7 @@
 //! 1. An object on its way to a member is not written until it has arrived.
 //! 2. Parts gather beside the object; its place changes once, with the last part, together with the missing set.
 //! 3. `passed` of a backfill never goes back: before it the target is equal, or the object is on its way or held.
-//! 4. A target's stored cursor is never past an object that is on its way or held.
+//! 4. A target's stored cursor is never past an object that is on its way or held, or whose log entry it lacks.
 
 mod backfill;
 mod difference;

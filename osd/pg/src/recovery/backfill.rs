@@ -22,6 +22,7 @@ use crate::{
     pg::{Pending, Pg},
     snapshots::before_name,
     turn::Turn,
+    write::InFlight,
 };
 
 /// Objects after which the target stores how far it is: a restart repeats at most the comparison of these.
@@ -355,6 +356,15 @@ impl Pg {
     fn tell_progress(&mut self, target: PeerId, turn: &mut Turn<'_>) {
         let Some(backfill) = self.recovery.backfills.get_mut(&target) else { return };
         let good_to = backfill.good_to();
+        // The scan has copied the effects of writes that the target got as log entries only. If the target stored its
+        // cursor without those entries, and peering then discarded the writes, it would not know that it must undo them.
+        let committed = self.peers.get(&target).map_or(LogVersion::ZERO, |peer| peer.committed);
+        let is_unlogged = |write: &InFlight| {
+            write.replicate.version > committed && write.log_only.contains(&target) && good_to.is_past(&write.object)
+        };
+        if self.writes.in_flight.iter().any(is_unlogged) {
+            return;
+        }
         let is_due = backfill.passed == Cursor::End || backfill.since_told >= OBJECTS_PER_CURSOR;
         if good_to > backfill.told && is_due {
             backfill.told = good_to;
