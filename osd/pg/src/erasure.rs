@@ -128,3 +128,6 @@ impl Pg {
         self.missing.contains(object) || self.erasure.undecodable.contains(object)
     }
 }
+
+#[cfg(test)]
+mod tests;

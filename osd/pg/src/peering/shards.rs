@@ -53,3 +53,37 @@ impl Pg {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use types::{Cursor, Epoch, PgId, PoolId, ShardId};
+
+    use super::*;
+
+    fn info(head: u64, started: u32) -> PgInfo {
+        let last_update = LogVersion::new(Epoch(3), head);
+        PgInfo { last_update, last_epoch_started: Epoch(started), ..PgInfo::empty(PgId { pool: PoolId(1), seed: 0 }) }
+    }
+
+    fn chosen(infos: &[PgInfo]) -> Option<usize> {
+        let peer = |position| PeerId { osd: OsdId(0), shard: ShardId::at(position) };
+        let infos: Vec<_> = infos.iter().enumerate().map(|(position, info)| (peer(position), info)).collect();
+        match choose(&infos, peer(0)) {
+            Choice::Authority(peer) => peer.shard.position(),
+            Choice::Nobody => None,
+        }
+    }
+
+    #[test]
+    fn the_oldest_complete_log_of_the_newest_activation_is_authoritative() {
+        assert_eq!(chosen(&[info(9, 3), info(7, 3), info(8, 3)]), Some(1));
+        assert_eq!(chosen(&[info(9, 5), info(7, 3), info(8, 5)]), Some(2), "shard 1 missed an activation");
+        assert_eq!(chosen(&[info(9, 3), PgInfo { backfill: Cursor::Start, ..info(7, 3) }]), Some(0));
+    }
+
+    #[test]
+    fn a_shard_that_lost_committed_writes_does_not_roll_the_others_back() {
+        let current = PgInfo { commit_floor: Some(LogVersion::new(Epoch(3), 8)), ..info(9, 3) };
+        assert_eq!(chosen(&[info(2, 3), current, info(8, 3)]), Some(2));
+    }
+}

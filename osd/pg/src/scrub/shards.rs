@@ -71,3 +71,48 @@ pub fn compare<'d>(
     let found = InconsistentObject { object: object.clone(), version, errors, proven, copies: listed };
     Some(Verdict { found, cure: proven.map(|_| Cure { bad, version, deleted: false }) })
 }
+
+#[cfg(test)]
+mod tests {
+    use types::{Epoch, ObjectName, OsdId, PoolId, ShardId};
+
+    use super::*;
+
+    /// Compares a 2+2 object after a change to its shards' digests and parity digests.
+    fn verdict(change: impl Fn(&mut [Option<ObjectDigest>], &mut [Vec<u8>])) -> Option<Verdict> {
+        let object = ObjectId::head(PoolId(1), 7, ObjectName::new("object"));
+        let version = LogVersion::new(Epoch(1), 1);
+        let digest = |data_crc| {
+            // Shard 3 has no omap.
+            let (object, omap_crc) = (object.clone(), u32::from(data_crc < 3));
+            Some(ObjectDigest { object, version, size: 9, data_crc, xattrs_crc: 5, omap_crc, damage: None })
+        };
+        let mut digests: Vec<_> = (0..4).map(digest).collect();
+        let mut parity: Vec<Vec<u8>> = [1, 2, 3, 3].map(|byte| vec![byte; 16]).into();
+        change(&mut digests, &mut parity);
+        let peers = (0..4).map(|position| PeerId { osd: OsdId(0), shard: ShardId::at(position) });
+        let copies: Vec<Copy<'_>> = peers.zip(digests.iter().map(Option::as_ref)).collect();
+        let layout = Layout::new(2, 2, 4096).expect("a valid layout");
+        compare(layout, &object, None, &copies, |peer| Some(&parity[peer.shard.position()?][..]))
+    }
+
+    fn repaired(verdict: Option<Verdict>) -> Option<Vec<i8>> {
+        Some(verdict.expect("an inconsistency").cure?.bad.iter().map(|peer| peer.shard.0).collect())
+    }
+
+    #[test]
+    fn up_to_m_lost_shards_are_repaired() {
+        assert_eq!(verdict(|_, _| {}), None);
+        assert_eq!(repaired(verdict(|digests, _| digests[..2].fill(None))), Some(vec![0, 1]));
+        assert_eq!(repaired(verdict(|digests, _| digests[1..].fill(None))), None);
+    }
+
+    #[test]
+    fn intact_shards_that_disagree_are_reported_and_not_repaired() {
+        let parity = verdict(|_, parity| parity[3].fill(9));
+        assert_eq!(parity.as_ref().map(|verdict| verdict.found.errors), Some(InconsistencyFlags::DATA_DIGEST_MISMATCH));
+        assert_eq!(repaired(parity), None);
+        let omap = verdict(|digests, _| digests[2].iter_mut().for_each(|digest| digest.omap_crc = 8));
+        assert_eq!(repaired(omap), None);
+    }
+}
