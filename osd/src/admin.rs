@@ -1,6 +1,6 @@
 //! What an OSD answers its operator without any monitor: `ika daemon osd.0 …`.
 //!
-//! The machine belongs to the shard's thread. Who asks waits for a moment of it; when there is none for seconds, that is
+//! The machine belongs to the worker's thread. Who asks waits for a moment of it; when there is none for seconds, that is
 //! the answer. Field names are those of Ceph's admin socket where it has them.
 
 use std::{
@@ -21,7 +21,7 @@ use types::{CacheCounts, ClusterId, Error, OsdUuid, PgId, Result, StoreCounts, T
 
 use crate::completions::{Completion, Completions, Look};
 
-/// How long the shard's thread may let an operator wait. It takes events in turns of milliseconds.
+/// How long the worker's thread may let an operator wait. It takes events in turns of milliseconds.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Operations that one answer lists; the oldest first, which tell most.
 const LISTED_MAX: usize = 1000;
@@ -199,7 +199,7 @@ fn pgs(osd: &Osd) -> Value {
 }
 
 fn pg_state(osd: &Osd, wanted: PgId) -> Result<Value> {
-    let pg = osd.pgs().find(|pg| pg.id() == wanted);
+    let pg = osd.pgs().filter(|pg| pg.id() == wanted).max_by_key(|pg| pg.is_primary());
     let pg = pg.ok_or_else(|| Error::not_found(format!("placement group {wanted} has no replica on this OSD")))?;
     serde_json::from_slice(&pg.query()?)
         .map_err(|error| Error::internal(format!("decode the state of {wanted}: {error}")))

@@ -8,14 +8,14 @@ use store::TryRead;
 use telemetry::clock::wall_clock_milliseconds;
 use types::{Error, ShardedPgId, StoreRead};
 
-use crate::shard::{Shard, ShardEvent};
+use crate::worker::{Worker, WorkerEvent};
 
-/// What class methods are told that the store answers when it would have to wait; never seen outside of the shard.
+/// What class methods are told that the store answers when it would have to wait; never seen outside of the worker.
 fn would_wait() -> Error {
     Error::retry("the data is not cached")
 }
 
-impl Shard {
+impl Worker {
     /// Runs class methods: on this thread where memory has all that they ask, else from the beginning on another one.
     /// A method has no effect but what it gives back, so that running it twice is running it once.
     pub(crate) fn call(&mut self, pg: ShardedPgId, ticket: Ticket, reads: Vec<StoreRead>, calls: Box<ClassCalls>) {
@@ -43,8 +43,8 @@ impl Shard {
             };
             match tokio::task::spawn_blocking(blocking).await {
                 Ok((results, outcomes)) => {
-                    let event = ShardEvent::Machine(Event::Called { pg, ticket, results, outcomes });
-                    // A closed queue is a shard that has ended.
+                    let event = WorkerEvent::Machine(Event::Called { pg, ticket, results, outcomes });
+                    // A closed queue is a worker that has ended.
                     drop(events.send(event).await);
                 }
                 Err(error) => {

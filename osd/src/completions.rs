@@ -1,4 +1,4 @@
-//! Commits and reads that have ended: from the store's threads to the shard, many with one wake-up.
+//! Commits and reads that have ended: from the store's threads to the worker, many with one wake-up.
 //!
 //! The queue holds at most one entry for each of them in flight, and the permits of sessions bound those; and what an
 //! operator asks, who is answered before he asks again.
@@ -53,7 +53,7 @@ impl Completions {
         self.shared.arrived.notify_one();
     }
 
-    /// The same without waking the shard: for one that another is sure to follow.
+    /// The same without waking the worker: for one that another is sure to follow.
     pub fn push_quietly(&self, completion: Completion) {
         self.shared.ended.lock().unwrap_or_else(PoisonError::into_inner).push_back(completion);
     }

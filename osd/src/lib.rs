@@ -17,13 +17,13 @@ mod postponed;
 mod reads;
 mod sessions;
 mod settings;
-mod shard;
 mod start;
 mod stopped;
 mod stored;
+mod worker;
 
 pub use create::{create, is_created};
 pub use settings::{CreateSettings, DeviceSettings, FreeSpace, OsdSettings};
-pub use shard::DeviceFailed;
 pub use start::{draw_nonce, run, run_over};
 pub use stopped::{ArchiveSubject, ImportRequest, PoolCheck, StoppedOsd, StoppedPg, StorePaths};
+pub use worker::DeviceFailed;

@@ -18,7 +18,7 @@ use tokio::sync::{Semaphore, mpsc};
 use types::Epoch;
 use wire::{ControlReply, ControlRequest, StatisticsReport};
 
-use crate::shard::ShardEvent;
+use crate::worker::WorkerEvent;
 
 /// Questions to monitors in flight. What finds no place is dropped: the machine asks again for all it still wants.
 const QUESTIONS_MAX: usize = 64;
@@ -34,16 +34,16 @@ const SUBSCRIBE_AGAIN_AFTER: Duration = Duration::from_millis(200);
 pub(crate) struct Monitors {
     client: ControlClient,
     questions: Arc<Semaphore>,
-    events: mpsc::Sender<ShardEvent>,
+    events: mpsc::Sender<WorkerEvent>,
     epoch: Arc<AtomicU32>,
 }
 
 impl Monitors {
-    pub fn new(client: ControlClient, events: mpsc::Sender<ShardEvent>) -> Self {
+    pub fn new(client: ControlClient, events: mpsc::Sender<WorkerEvent>) -> Self {
         Self { client, questions: Arc::new(Semaphore::new(QUESTIONS_MAX)), events, epoch: Arc::default() }
     }
 
-    /// Remembers which maps the shard has, for the next subscription, and where monitors are by the newest.
+    /// Remembers which maps the worker has, for the next subscription, and where monitors are by the newest.
     pub fn note_map(&self, map: &PublishedMap) {
         let epoch = map.epoch().0;
         if self.epoch.swap(epoch, Ordering::Relaxed) != epoch {
@@ -62,8 +62,8 @@ impl Monitors {
             match this.client.call(request, ANSWER_DEADLINE).await {
                 Ok(ControlReply::Failed(error)) => tracing::debug!(%error, "monitors refused"),
                 Ok(reply) => {
-                    let event = ShardEvent::Machine(Event::MonitorsAnswered(Box::new(reply)));
-                    // A closed queue is a shard that has ended: nobody is left to hear the answer.
+                    let event = WorkerEvent::Machine(Event::MonitorsAnswered(Box::new(reply)));
+                    // A closed queue is a worker that has ended: nobody is left to hear the answer.
                     drop(this.events.send(event).await);
                 }
                 Err(error) => tracing::debug!(%error, "monitors did not answer"),
@@ -95,7 +95,7 @@ impl Monitors {
         });
     }
 
-    /// Keeps the keys that open clients' tickets as new as the monitors want, for as long as the shard lives.
+    /// Keeps the keys that open clients' tickets as new as the monitors want, for as long as the worker lives.
     pub async fn renew_ticket_keys(self, tickets: ServiceTickets) {
         loop {
             let asked = boot_clock_now();
@@ -129,14 +129,14 @@ impl Monitors {
         }
     }
 
-    /// Hears of every new map for as long as the shard lives.
+    /// Hears of every new map for as long as the worker lives.
     pub async fn subscribe(self) {
         loop {
             let have = Epoch(self.epoch.load(Ordering::Relaxed));
             match self.client.subscribe(have).await {
                 Ok(mut maps) => {
                     while let Some(share) = maps.next().await {
-                        if self.events.send(ShardEvent::Machine(Event::Maps(share))).await.is_err() {
+                        if self.events.send(WorkerEvent::Machine(Event::Maps(share))).await.is_err() {
                             return;
                         }
                     }

@@ -25,7 +25,7 @@ use wire::Message;
 
 use crate::{
     sessions::{Opener, SessionEvent, Sessions},
-    shard::ShardEvent,
+    worker::WorkerEvent,
 };
 
 /// Messages that wait for one session to open. Opening takes a round trip or fails within seconds; members repeat
@@ -185,7 +185,7 @@ impl Peers {
             }
             let expected = PeerAddress { entity: Some(EntityName::osd(to)), address, nonce: Some(nonce) };
             let result = Box::new(connect(&identity, &expected).await);
-            drop(events.send(ShardEvent::Session(SessionEvent::Attempted { osd: to, attempt, result })).await);
+            drop(events.send(WorkerEvent::Session(SessionEvent::Attempted { osd: to, attempt, result })).await);
         });
     }
 

@@ -1,4 +1,4 @@
-//! The transactions of one turn of the shard. The store gets them together, when the turn's messages are on their way.
+//! The transactions of one turn of the worker. The store gets them together, when the turn's messages are on their way.
 //!
 //! Invariant: the store gets them in the order in which they were decided, and before any read that they could change the answer of.
 
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn the_shard_is_woken_and_hears_of_all_in_order() {
+    fn the_worker_is_woken_and_hears_of_all_in_order() {
         for (count, bytes) in [(1, 1), (3, 1), (3, 1 << 20)] {
             let (mut postponed, completions) = (Postponed::default(), Completions::default());
             let tickets: Vec<Ticket> = (0..count).map(Ticket).collect();

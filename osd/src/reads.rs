@@ -1,5 +1,5 @@
 //! The reads of a turn, tried together at its end. Of those that memory cannot answer every part goes its own way to the device, and
-//! all parts come to the shard together.
+//! all parts come to the worker together.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -11,10 +11,10 @@ use types::{Result, StoreRead, StoreReadResult};
 
 use crate::{
     completions::{Completion, Completions},
-    shard::Shard,
+    worker::Worker,
 };
 
-/// Small or unchecked reads, which the shard gives the device itself, those of a turn together
+/// Small or unchecked reads, which the worker gives the device itself, those of a turn together
 /// (docs/internals/tuning.md#inline-reads, decision 0147).
 pub(crate) struct OwnReads(Option<AsyncFd<ReadQueue>>);
 
@@ -76,7 +76,7 @@ impl Gathering {
     }
 }
 
-impl Shard {
+impl Worker {
     /// Begins all that was asked, behind the transactions that concern it (docs/internals/tuning.md#deferred-work).
     pub(crate) fn read_asked(&mut self) {
         let mut asked = std::mem::take(&mut self.asked);
@@ -91,7 +91,7 @@ impl Shard {
         self.asked = asked;
     }
 
-    /// Answers at once where memory has all parts. Else the missing ones are waited for without holding up the shard: where
+    /// Answers at once where memory has all parts. Else the missing ones are waited for without holding up the worker: where
     /// only the device's bytes are missing without any thread that waits, else on one for each object.
     fn read(&mut self, Asked { owner, ticket, reads }: Asked) {
         let mut found = Vec::with_capacity(reads.len());

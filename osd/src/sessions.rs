@@ -1,4 +1,4 @@
-//! Hearing sessions, whoever has opened them: each has a task that gives the shard its messages.
+//! Hearing sessions, whoever has opened them: each has a task that gives the worker its messages.
 
 use std::{cell::Cell, rc::Rc};
 
@@ -15,7 +15,7 @@ use wire::Message;
 use crate::{
     activity::Activity,
     peers::{Attempt, Life},
-    shard::ShardEvent,
+    worker::WorkerEvent,
 };
 
 /// What becomes of a session.
@@ -45,22 +45,22 @@ pub(crate) enum Opener {
 pub(crate) struct Sessions {
     tickets: ServiceTickets,
     encryption: EncryptionRules,
-    events: mpsc::Sender<ShardEvent>,
+    events: mpsc::Sender<WorkerEvent>,
     count: Rc<Cell<u64>>,
     pub activity: Activity,
 }
 
 impl Sessions {
-    pub fn new(tickets: ServiceTickets, encryption: EncryptionRules, events: mpsc::Sender<ShardEvent>) -> Self {
+    pub fn new(tickets: ServiceTickets, encryption: EncryptionRules, events: mpsc::Sender<WorkerEvent>) -> Self {
         Self { tickets, encryption, events, count: Rc::default(), activity: Activity::default() }
     }
 
-    /// The way to the shard.
-    pub fn events(&self) -> mpsc::Sender<ShardEvent> {
+    /// The way to the worker.
+    pub fn events(&self) -> mpsc::Sender<WorkerEvent> {
         self.events.clone()
     }
 
-    /// Takes sessions for as long as the shard lives.
+    /// Takes sessions for as long as the worker lives.
     pub async fn accept(self, mut listener: Listener) {
         loop {
             match listener.accept().await {
@@ -70,7 +70,7 @@ impl Sessions {
                 }
                 Err(error) => {
                     tracing::error!(%error, "the listener failed; no new sessions are accepted");
-                    return drop(self.events.send(ShardEvent::ListenerFailed(error)).await);
+                    return drop(self.events.send(WorkerEvent::ListenerFailed(error)).await);
                 }
             }
         }
@@ -100,8 +100,8 @@ impl Sessions {
         let kind = peer.entity.kind;
         let mut called = peer.entity.osd_id().filter(|_| opener == Opener::This).map(|osd| (osd, peer.nonce));
         let peer = Peer { entity: peer.entity, nonce: peer.nonce, capabilities, client, release: peer.release };
-        // A closed queue is a shard that has ended; the session ends with it.
-        let tell = |event| events.send(ShardEvent::Session(event));
+        // A closed queue is a worker that has ended; the session ends with it.
+        let tell = |event| events.send(WorkerEvent::Session(event));
         if tell(SessionEvent::Opened { session: id, peer, sender, opener }).await.is_err() {
             return;
         }
@@ -130,7 +130,7 @@ impl Sessions {
             {
                 return;
             }
-            if events.send(ShardEvent::Machine(Event::Message { session: id, message })).await.is_err() {
+            if events.send(WorkerEvent::Machine(Event::Message { session: id, message })).await.is_err() {
                 return;
             }
         }

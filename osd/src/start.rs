@@ -21,8 +21,8 @@ use crate::{
     peers::Peers,
     sessions::Sessions,
     settings::{DeviceSettings, FreeSpace, OsdSettings, device_path, metadata_path},
-    shard::{Door, EVENTS_MAX, Shard, ShardEvent},
     stored::read_stored,
+    worker::{Door, EVENTS_MAX, Worker, WorkerEvent},
 };
 
 /// A number that tells this life of an OSD's process from all others.
@@ -32,7 +32,7 @@ pub fn draw_nonce() -> Result<BootNonce> {
 
 /// Runs an OSD until `shutdown` ends, then says farewell and closes the store. Returns early, with the reason, when
 /// going on would be unsafe. `serving` is called once, with the address, when sessions are taken. Must run on a
-/// [`tokio::runtime::LocalRuntime`]: the shard owns everything on one thread.
+/// [`tokio::runtime::LocalRuntime`]: the worker owns everything on one thread.
 pub async fn run(
     settings: OsdSettings,
     device: DeviceSettings,
@@ -120,13 +120,13 @@ async fn serve(
     sessions.activity.declare(&settings.admin);
     let peers = Peers::new(Rc::new(identity), sessions.clone());
     let accepting = tokio::task::spawn_local(sessions.accept(listener));
-    let shard = Shard::new(machine, actions, store.clone(), peers, monitors.clone(), events, door);
-    if let Some(map) = shard.machine.map() {
+    let worker = Worker::new(machine, actions, store.clone(), peers, monitors.clone(), events, door);
+    if let Some(map) = worker.machine.map() {
         monitors.note_map(map);
     }
     admin::declare(
         &settings.admin,
-        Window::new(shard.completions.clone()),
+        Window::new(worker.completions.clone()),
         (visitors, store.clone()),
         settings.cluster,
         uuid,
@@ -134,9 +134,9 @@ async fn serve(
     serving(address);
     let subscribing = tokio::task::spawn_local(monitors.clone().subscribe());
     let renewing = tokio::task::spawn_local(monitors.clone().renew_ticket_keys(tickets));
-    let (shard, outcome) = run_as_task(shard, inbox, shutdown).await;
+    let (worker, outcome) = run_as_task(worker, inbox, shutdown).await;
     accepting.abort();
-    if outcome.is_ok() && shard.machine.is_booted() {
+    if outcome.is_ok() && worker.machine.is_booted() {
         monitors.farewell(ControlRequest::Farewell { osd: settings.id, nonce }).await;
     }
     subscribing.abort();
@@ -146,17 +146,17 @@ async fn serve(
     closed.map_err(|error| anyhow!("close the store: {error}"))
 }
 
-/// Runs the shard beside the tasks of its sessions. Outside of them it would get their messages only after another system call that
+/// Runs the worker beside the tasks of its sessions. Outside of them it would get their messages only after another system call that
 /// looks at all sockets.
 async fn run_as_task(
-    mut shard: Shard,
-    inbox: mpsc::Receiver<ShardEvent>,
+    mut worker: Worker,
+    inbox: mpsc::Receiver<WorkerEvent>,
     shutdown: impl Future<Output = ()>,
-) -> (Shard, Result<()>) {
+) -> (Worker, Result<()>) {
     let (stop, stopped) = oneshot::channel::<()>();
     let mut running = tokio::task::spawn_local(async move {
-        let outcome = shard.run(inbox, async { _ = stopped.await }).await;
-        (shard, outcome)
+        let outcome = worker.run(inbox, async { _ = stopped.await }).await;
+        (worker, outcome)
     });
     let ended = tokio::select! {
         ended = &mut running => ended,

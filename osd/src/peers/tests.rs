@@ -16,7 +16,7 @@ struct Node {
     osd: OsdId,
     address: SocketAddr,
     peers: Peers,
-    inbox: mpsc::Receiver<ShardEvent>,
+    inbox: mpsc::Receiver<WorkerEvent>,
     /// Whether it takes the other for a program that only speaks on its own sessions.
     meets_older: bool,
     /// The sessions that a machine would listen to.
@@ -54,16 +54,16 @@ impl Node {
         self.follow(heard, to);
     }
 
-    fn hear(&mut self, mut event: ShardEvent, other: &Self) {
-        if let ShardEvent::Session(SessionEvent::Opened { opener: Opener::Other { hears_answers }, .. }) = &mut event {
+    fn hear(&mut self, mut event: WorkerEvent, other: &Self) {
+        if let WorkerEvent::Session(SessionEvent::Opened { opener: Opener::Other { hears_answers }, .. }) = &mut event {
             assert!(*hears_answers);
             *hears_answers = !self.meets_older;
         }
         let mut heard = Heard::new();
         match event {
-            ShardEvent::Machine(event) => heard.push_back(event),
-            ShardEvent::Session(event) => self.peers.hear(NOW, event, &mut heard),
-            ShardEvent::ListenerFailed(error) => panic!("{error}"),
+            WorkerEvent::Machine(event) => heard.push_back(event),
+            WorkerEvent::Session(event) => self.peers.hear(NOW, event, &mut heard),
+            WorkerEvent::ListenerFailed(error) => panic!("{error}"),
         }
         self.follow(heard, other);
     }

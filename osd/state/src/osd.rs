@@ -306,8 +306,8 @@ impl Osd {
         actions.push(Action::Send { to, address, nonce, message });
     }
 
-    /// How long the device has been busy without finishing anything. The thread that answers pings is the shard
-    /// itself, so a stuck shard needs no figure: it does not answer.
+    /// How long the device has been busy without finishing anything. The thread that answers pings is the worker
+    /// itself, so a stuck worker needs no figure: it does not answer.
     pub(crate) fn progress_age(&self, now: Time) -> Duration {
         self.device_work.progress_age(now)
     }

@@ -1,4 +1,4 @@
-//! The one thread of a shard: hears events, lets the machine decide, carries out what it says.
+//! The one thread of a worker: hears events, lets the machine decide, carries out what it says.
 
 use std::{collections::VecDeque, fmt, future::poll_fn, sync::Arc, task::Poll};
 
@@ -20,15 +20,15 @@ use crate::{
     sessions::SessionEvent,
 };
 
-/// Events between the sessions' tasks and the shard. Senders wait when it is full: that is the back-pressure which
+/// Events between the sessions' tasks and the worker. Senders wait when it is full: that is the back-pressure which
 /// reaches the sockets.
 pub(crate) const EVENTS_MAX: usize = 1024;
 /// Events taken before completions and the deadline are looked at again.
 const EVENTS_PER_TURN: usize = 64;
 
-/// What the shard's thread hears.
+/// What the worker's thread hears.
 #[derive(Debug)]
-pub(crate) enum ShardEvent {
+pub(crate) enum WorkerEvent {
     /// For the machine.
     Machine(Event),
     /// For those who keep the sessions.
@@ -49,7 +49,7 @@ impl fmt::Display for DeviceFailed {
 
 impl std::error::Error for DeviceFailed {}
 
-/// The door at which sessions come in, as the shard sees it.
+/// The door at which sessions come in, as the worker sees it.
 pub(crate) struct Door {
     /// Where it counts who came.
     pub visitors: Visitors,
@@ -57,14 +57,14 @@ pub(crate) struct Door {
     pub encryption: EncryptionRules,
 }
 
-/// The shard: the machine and its means.
-pub(crate) struct Shard {
+/// The worker: the machine and its means.
+pub(crate) struct Worker {
     pub machine: Osd,
     pub store: Arc<dyn ObjectStore>,
     pub completions: Completions,
     pub peers: Peers,
     pub monitors: Monitors,
-    pub events: mpsc::Sender<ShardEvent>,
+    pub events: mpsc::Sender<WorkerEvent>,
     pub door: Door,
     /// Answers that were there at once, heard before anything else.
     pub ready: VecDeque<Event>,
@@ -88,11 +88,11 @@ async fn let_ready_tasks_run() {
     .await;
 }
 
-impl Shard {
+impl Worker {
     /// Runs until the shutdown future ends, or something makes going on unsafe.
     pub async fn run(
         &mut self,
-        mut inbox: mpsc::Receiver<ShardEvent>,
+        mut inbox: mpsc::Receiver<WorkerEvent>,
         shutdown: impl Future<Output = ()>,
     ) -> Result<()> {
         let mut shutdown = std::pin::pin!(shutdown);
@@ -120,7 +120,7 @@ impl Shard {
                 () = &mut shutdown => return Ok(()),
                 () = completions.arrived() => {}
                 ended = self.own_reads.ended() => ended.context("wait for the device")?,
-                count = inbox.recv_many(&mut events, EVENTS_PER_TURN) => ensure!(count > 0, "the shard's queue closed"),
+                count = inbox.recv_many(&mut events, EVENTS_PER_TURN) => ensure!(count > 0, "the worker's queue closed"),
                 () = &mut alarm => alarm_at = None,
             }
             self.turn(&mut events)?;
@@ -128,7 +128,7 @@ impl Shard {
     }
 
     /// Hears these events and what has ended, and answers the reads that follow from them.
-    fn turn(&mut self, events: &mut Vec<ShardEvent>) -> Result<()> {
+    fn turn(&mut self, events: &mut Vec<WorkerEvent>) -> Result<()> {
         let completions = self.completions.take();
         // Later than all of them came: a lease that holds at this time held while each read of the turn was open.
         let now = boot_clock_now();
@@ -147,14 +147,14 @@ impl Shard {
         Ok(())
     }
 
-    fn hear(&mut self, now: Time, event: ShardEvent) -> Result<()> {
+    fn hear(&mut self, now: Time, event: WorkerEvent) -> Result<()> {
         match event {
-            ShardEvent::Machine(event) => self.give(now, event),
-            ShardEvent::Session(event) => {
+            WorkerEvent::Machine(event) => self.give(now, event),
+            WorkerEvent::Session(event) => {
                 self.peers.hear(now, event, &mut self.ready);
                 self.hear_ready(now)
             }
-            ShardEvent::ListenerFailed(error) => bail!("listen for sessions: {error}"),
+            WorkerEvent::ListenerFailed(error) => bail!("listen for sessions: {error}"),
         }
     }
 
@@ -235,19 +235,19 @@ impl Shard {
     }
 }
 
-impl Shard {
+impl Worker {
     pub fn submit_postponed(&mut self, then: Then) {
         self.postponed.submit(&*self.store, &self.completions, then);
     }
 
-    /// The means of a shard around its machine.
+    /// The means of a worker around its machine.
     pub fn new(
         machine: Osd,
         actions: Vec<Action>,
         store: Arc<dyn ObjectStore>,
         peers: Peers,
         monitors: Monitors,
-        events: mpsc::Sender<ShardEvent>,
+        events: mpsc::Sender<WorkerEvent>,
         door: Door,
     ) -> Self {
         Self {
