@@ -55,6 +55,12 @@ fn a_second_standstill_keeps_the_order_of_sessions() {
     must_hold(Seed(357), Profile::named("hasty").expect("there is such a profile"));
 }
 
+/// A backfill target received an object that was newer than its log, and then peering rolled the write back.
+#[test]
+fn a_backfill_target_is_complete_only_with_the_log_entries_of_what_it_received() {
+    must_hold(Seed(ERASURE_SEEDS_FROM + 7), Profile::named("hasty").expect("there is such a profile"));
+}
+
 #[test]
 fn one_seed_run_twice_is_one_story() {
     for_each_seed_in_parallel(0..20, |seed| {
