@@ -5,6 +5,7 @@
 
 mod object;
 mod s3;
+pub(crate) mod s3_storage;
 mod values;
 mod words;
 

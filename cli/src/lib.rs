@@ -36,6 +36,7 @@ mod placement_tools;
 mod progress;
 mod run;
 mod s3_gateway;
+mod s3_storage;
 mod verify;
 
 pub use arguments::{Format, command, parse_size};

@@ -17,6 +17,7 @@ pub(crate) async fn carry_out(cluster: Cluster, arguments: S3Arguments, console:
         S3Command::User(command) => user(&s3, command, console).await,
         S3Command::Key(command) => key(&s3, command, console).await,
         S3Command::Bucket(S3BucketCommand::Ls) => buckets(&s3, console).await,
+        S3Command::Storage(command) => crate::s3_storage::run(&s3, command, console).await,
         S3Command::Gc { half_written } => {
             let what = if half_written { Collection::GarbageAndHalfWritten } else { Collection::Garbage };
             let (collected, swept) = s3.collect(what).await?;

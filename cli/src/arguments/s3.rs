@@ -35,6 +35,8 @@ pub(crate) enum S3Command {
         #[arg(long)]
         half_written: bool,
     },
+    #[command(flatten)]
+    Storage(super::s3_storage::S3StorageCommand),
 }
 
 /// `ika s3 user`

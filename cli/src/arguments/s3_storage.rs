@@ -1,0 +1,111 @@
+//! `ika s3`: storage classes, encryption keys, lifecycle and shared options.
+
+use clap::{Subcommand, ValueEnum};
+
+/// Commands that configure how the gateways store objects.
+#[derive(Debug, Subcommand)]
+pub(crate) enum S3StorageCommand {
+    /// Manage storage classes and their pools
+    #[command(subcommand)]
+    StorageClass(S3ClassCommand),
+    /// Manage the named keys of server-side encryption
+    #[command(subcommand)]
+    Kms(S3KmsCommand),
+    /// Manage the master key, which wraps the named keys
+    #[command(subcommand)]
+    MasterKey(S3MasterKeyCommand),
+    /// Control the lifecycle rules of buckets
+    #[command(subcommand)]
+    Lifecycle(S3LifecycleCommand),
+    /// Manage the options that all gateways share
+    #[command(subcommand)]
+    Option(S3OptionCommand),
+}
+
+/// `ika s3 storage-class`
+#[derive(Debug, Subcommand)]
+pub(crate) enum S3ClassCommand {
+    /// List the storage classes with their pools
+    Ls,
+    /// Store new objects of a class in a pool, creating the class if needed
+    Set {
+        /// The class, such as STANDARD_IA or COLD
+        class: String,
+        /// A replicated or erasure-coded pool
+        pool: String,
+    },
+    /// Remove the pool of a class; existing objects stay where they are
+    Rm {
+        /// The class
+        class: String,
+    },
+}
+
+/// `ika s3 kms`
+#[derive(Debug, Subcommand)]
+pub(crate) enum S3KmsCommand {
+    /// List the keys, without their secrets
+    Ls,
+    /// Generate a key that clients can name as their KMS key id
+    Create {
+        /// The key's name
+        name: String,
+    },
+    /// Generate a new version of a key for new objects
+    Rotate {
+        /// The key's name
+        name: String,
+    },
+    /// Refuse to read or write objects with a key
+    Disable {
+        /// The key's name
+        name: String,
+    },
+    /// Allow the use of a disabled key
+    Enable {
+        /// The key's name
+        name: String,
+    },
+}
+
+/// `ika s3 master-key`
+#[derive(Debug, Subcommand)]
+pub(crate) enum S3MasterKeyCommand {
+    /// Show the name under which `ika config-key` stores the master key
+    Show,
+    /// Wrap all named keys with a new master key, and remove the old one
+    Rotate,
+}
+
+/// `ika s3 lifecycle`
+#[derive(Debug, Subcommand)]
+pub(crate) enum S3LifecycleCommand {
+    /// Make the gateways apply the rules of all buckets now
+    Start,
+}
+
+/// `ika s3 option`
+#[derive(Debug, Subcommand)]
+pub(crate) enum S3OptionCommand {
+    /// List the options with their values
+    Ls,
+    /// Set an option
+    Set {
+        /// The option
+        name: S3Option,
+        /// Its new value
+        value: String,
+        /// Confirm a lifecycle day below 24h, which makes all buckets' rules delete objects early
+        #[arg(long)]
+        yes_i_really_mean_it: bool,
+    },
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+#[value(rename_all = "snake_case")]
+pub(crate) enum S3Option {
+    /// Entries at which a leaf of a new bucket's index splits
+    IndexLeafKeys,
+    /// The length of a day in lifecycle rules, for tests
+    LifecycleDay,
+}

@@ -1,0 +1,107 @@
+//! `ika s3 …`: storage classes, encryption keys, lifecycle and shared options.
+
+use std::time::Duration;
+
+use client::{Error, Result};
+use s3::{Administration, EncryptionKey};
+use serde_json::json;
+
+use crate::{
+    arguments::s3_storage::{
+        S3ClassCommand, S3KmsCommand, S3LifecycleCommand, S3MasterKeyCommand, S3Option, S3OptionCommand,
+        S3StorageCommand,
+    },
+    console::Console,
+};
+
+const BACKUP_ADVICE: &str = "encrypted objects are lost without the master key; save it with `ika mon backup FILE`";
+
+pub(crate) async fn run(s3: &Administration, command: S3StorageCommand, console: Console) -> Result<()> {
+    match command {
+        S3StorageCommand::StorageClass(command) => storage_class(s3, command, console).await,
+        S3StorageCommand::Kms(command) => kms(s3, command, console).await,
+        S3StorageCommand::MasterKey(command) => {
+            let name = match command {
+                S3MasterKeyCommand::Show => (s3.master_key_name().await?)
+                    .ok_or_else(|| Error::not_found("there is no master key yet; the first named key creates it"))?,
+                S3MasterKeyCommand::Rotate => {
+                    s3.rotate_master_key().await.inspect(|_| console.remark(BACKUP_ADVICE))?
+                }
+            };
+            console.show(|| format!("{name}\n"), || json!({ "config_key": name }))
+        }
+        S3StorageCommand::Lifecycle(S3LifecycleCommand::Start) => {
+            s3.start_lifecycle().await.inspect(|()| console.remark("the lifecycle rules of all buckets are due now"))
+        }
+        S3StorageCommand::Option(command) => option(s3, command, console).await,
+    }
+}
+
+async fn storage_class(s3: &Administration, command: S3ClassCommand, console: Console) -> Result<()> {
+    match command {
+        S3ClassCommand::Ls => {
+            let classes = s3.storage_classes().await?;
+            let width = classes.iter().map(|(class, _)| class.len()).max().unwrap_or(0);
+            console.show(
+                || classes.iter().map(|(class, pool)| format!("{class:width$}  {pool}\n")).collect(),
+                || classes.iter().map(|(class, pool)| json!({ "storage_class": class, "pool": pool })).collect(),
+            )
+        }
+        S3ClassCommand::Set { class, pool } => (s3.set_storage_class(&class, &pool).await)
+            .inspect(|()| console.remark(&format!("new objects of class {class} are stored in pool {pool}"))),
+        S3ClassCommand::Rm { class } => (s3.remove_storage_class(&class).await)
+            .inspect(|()| console.remark(&format!("removed the pool of class {class}; existing objects stay in it"))),
+    }
+}
+
+async fn kms(s3: &Administration, command: S3KmsCommand, console: Console) -> Result<()> {
+    let remark = match command {
+        S3KmsCommand::Ls => {
+            let keys = s3.encryption_keys().await?;
+            let line = |key: &EncryptionKey| {
+                let state = if key.is_enabled { "enabled" } else { "disabled" };
+                format!("{}  {state}  version {}\n", key.name, key.versions)
+            };
+            let value = |key: &EncryptionKey| json!({ "name": key.name, "enabled": key.is_enabled, "versions": key.versions, "created_ms": key.created_ms });
+            return console.show(|| keys.iter().map(line).collect(), || keys.iter().map(value).collect());
+        }
+        S3KmsCommand::Create { name } => {
+            s3.create_encryption_key(&name).await.map(|()| format!("created key {name}; {BACKUP_ADVICE}"))
+        }
+        S3KmsCommand::Rotate { name } => s3.rotate_encryption_key(&name).await.map(|()| format!("rotated key {name}")),
+        S3KmsCommand::Disable { name } => {
+            s3.enable_encryption_key(&name, false).await.map(|()| format!("disabled key {name}"))
+        }
+        S3KmsCommand::Enable { name } => {
+            s3.enable_encryption_key(&name, true).await.map(|()| format!("enabled key {name}"))
+        }
+    };
+    remark.map(|remark| console.remark(&remark))
+}
+
+async fn option(s3: &Administration, command: S3OptionCommand, console: Console) -> Result<()> {
+    let mut options = s3.options().await?;
+    if let S3OptionCommand::Set { name, value, yes_i_really_mean_it } = command {
+        match name {
+            S3Option::IndexLeafKeys => {
+                let invalid = || Error::invalid(format!("invalid index_leaf_keys `{value}`: expected 2 to 100000"));
+                options.index_leaf_keys = value.parse().map_err(|_| invalid())?;
+            }
+            S3Option::LifecycleDay => {
+                options.lifecycle_day = types::parse_duration(&value)?;
+                if options.lifecycle_day < Duration::from_secs(86_400) && !yes_i_really_mean_it {
+                    return Err(Error::invalid(
+                        "a shorter day makes the rules of all buckets delete objects early; \
+                         pass --yes-i-really-mean-it on a test cluster",
+                    ));
+                }
+            }
+        }
+        s3.set_options(&options).await?;
+    }
+    let (keys, seconds) = (options.index_leaf_keys, options.lifecycle_day.as_secs_f64());
+    console.show(
+        || format!("index_leaf_keys  {keys}\nlifecycle_day    {seconds}s\n"),
+        || json!({ "index_leaf_keys": keys, "lifecycle_day_seconds": seconds }),
+    )
+}
