@@ -101,7 +101,10 @@ impl Administration {
     pub async fn buckets(&self, count_max: usize) -> Result<Vec<BucketUsage>> {
         let mut usages = Vec::new();
         for bucket in self.gateway.buckets.list_records(None).await?.into_iter().take(count_max) {
-            let (objects, bytes) = self.gateway.usage(&bucket).await?;
+            // The bucket may have been removed since it was listed.
+            let Some((objects, bytes)) = crate::indexes::unless_missing(self.gateway.usage(&bucket).await)? else {
+                continue;
+            };
             usages.push(BucketUsage { bucket: Bucket::clone(&bucket), objects, bytes });
         }
         Ok(usages)

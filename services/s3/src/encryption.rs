@@ -23,6 +23,8 @@ pub(crate) use cipher::{Encryptor, ObjectKey, Salt, decrypt};
 use cipher::{Secret, unwrap_key, wrap_key};
 pub use keys::EncryptionKey;
 pub(crate) use keys::Keys;
+#[cfg(test)]
+pub(crate) use keys::{Keyring, NamedKey};
 
 /// The name of the setting that holds a bucket's [`BucketDefault`].
 pub(crate) const SETTING: &str = "encryption";

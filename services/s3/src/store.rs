@@ -3,10 +3,14 @@
 //! Every change reads the records of one key, decides, and writes with the condition that those records are unchanged.
 //! A conflict starts over. The index therefore orders all changes of a key across gateways.
 
+#[cfg(test)]
+mod golden;
 mod indexed;
 mod listing;
 pub(crate) mod records;
 mod sharded;
+#[cfg(test)]
+mod tests;
 
 use std::{
     sync::{Arc, Mutex, PoisonError},

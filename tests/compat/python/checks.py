@@ -416,8 +416,8 @@ def check_ranges():
 def check_wishes():
     """What is not there is refused, not forgotten."""
     put = lambda **kwargs: s3.put_object(Bucket="checks", Key="wish", Body=b"x", **kwargs)
-    refused("NotImplemented", 501, put, ServerSideEncryption="AES256")
-    refused("NotImplemented", 501, put, ObjectLockMode="GOVERNANCE", ObjectLockRetainUntilDate=2e9)
+    refused("InvalidArgument", 400, put, ServerSideEncryption="aws:kms:dsse")
+    refused("InvalidRequest", 400, put, ObjectLockMode="GOVERNANCE", ObjectLockRetainUntilDate=2e9)
     refused("AccessControlListNotSupported", 400, put, ACL="public-read")
     refused("AccessControlListNotSupported", 400, s3.create_bucket, Bucket="checks-public", ACL="public-read")
     refused("NoSuchKey", 404, s3.get_object, Bucket="checks", Key="wish")

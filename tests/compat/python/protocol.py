@@ -86,15 +86,17 @@ def check_nothing_is_ignored(bucket):
     for method, query in (("DELETE", "acl"), ("DELETE", "retention"), ("PUT", "uploadId=1-1"), ("PUT", "renameObject")):
         signed(method, f"/{bucket}/k?{query}").expect(501, "NotImplemented")
     for method, name, value in (
-        ("DELETE", "x-amz-if-match-size", "1"), ("DELETE", "If-None-Match", "*"), ("PUT", "Content-Range", "bytes 0-0/9"),
-        ("PUT", "x-amz-checksum-sha512", "AAAA"), ("PUT", "x-amz-server-side-encryption-aws-kms-key-id", "k"),
-        ("GET", "x-amz-server-side-encryption-customer-algorithm", "AES256"),
+        ("DELETE", "If-None-Match", "*"), ("PUT", "Content-Range", "bytes 0-0/9"),
+        ("PUT", "x-amz-checksum-sha512", "AAAA"), ("DELETE", "x-amz-mfa", "serial 123456"),
     ):
         signed(method, f"/{bucket}/k", {name: value}).expect(501, "NotImplemented")
-    signed("DELETE", f"/{bucket}/k", {"If-Match": '""'}).expect(412, "PreconditionFailed")
+    for method, name in (("PUT", "aws-kms-key-id"), ("GET", "customer-algorithm")):
+        signed(method, f"/{bucket}/k", {f"x-amz-server-side-encryption-{name}": "AES256"}).expect(400, "InvalidArgument")
+    for condition in ({"If-Match": '""'}, {"x-amz-if-match-size": "1"}):
+        signed("DELETE", f"/{bucket}/k", condition).expect(412, "PreconditionFailed")
     refused("AccessDenied", s3.delete_object, Bucket=bucket, Key="k", ExpectedBucketOwner="other")
     result = s3.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": "k", "Size": 1}]})
-    assert result["Errors"][0]["Code"] == "NotImplemented", result
+    assert result["Errors"][0]["Code"] == "PreconditionFailed", result
     document = b"<Delete><Object><Key>k</Key></Object></Delete>"
     for name, value in (("Content-MD5", "A" * 22 + "=="), ("x-amz-checksum-crc32", crc32(b"other"))):
         signed("POST", f"/{bucket}?delete", {name: value}, document).expect(400, "BadDigest")

@@ -217,3 +217,50 @@ pub(crate) fn show(rule: &Rule) -> dto::LifecycleRule {
             .map(|days| dto::AbortIncompleteMultipartUpload { days_after_initiation: signed(Some(days)) }),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use s3s::xml;
+
+    use super::*;
+
+    const SAMPLE: &str = "<LifecycleConfiguration><Rule><ID>a</ID><Status>Enabled</Status><Filter><And><Prefix>p</Prefix>\
+        <Tag><Key>k</Key><Value>v</Value></Tag><ObjectSizeLessThan>90</ObjectSizeLessThan></And></Filter><Expiration>\
+        <Days>2147483647</Days></Expiration><NoncurrentVersionTransition><NoncurrentDays>3</NoncurrentDays>\
+        <StorageClass>GLACIER</StorageClass></NoncurrentVersionTransition></Rule><Rule><Status>Disabled</Status><Prefix>\
+        q</Prefix><Transition><Date>2030-01-01T00:00:00Z</Date><StorageClass>GLACIER</StorageClass></Transition></Rule>\
+        </LifecycleConfiguration>";
+
+    fn rules_of(text: &[u8]) -> Option<Vec<Rule>> {
+        let document: dto::BucketLifecycleConfiguration =
+            xml::Deserialize::deserialize(&mut xml::Deserializer::new(text)).ok()?;
+        parse(document.rules, 1).ok()
+    }
+
+    #[test]
+    fn whatever_is_accepted_is_returned_with_the_same_meaning() {
+        assert_eq!(rules_of(SAMPLE.as_bytes()).unwrap().len(), 2);
+        for rules in crate::mutations::mutations(SAMPLE.as_bytes()).filter_map(|text| rules_of(&text)) {
+            assert_eq!(parse(rules.iter().map(show).collect(), 2).unwrap(), rules);
+            let configuration = super::super::Configuration { generation: 1, rules, skips_small_objects: false };
+            let mut version = crate::store::Version::default();
+            version.attributes.extension.tags.insert("k".into(), "v".into());
+            let expiry = configuration.expiry("p", &version, super::super::calendar());
+            expiry.map(|(time, _)| crate::times::format_http_date(crate::times::seconds(time)));
+        }
+    }
+
+    /// A condition that is skipped would make a rule delete more than was asked for.
+    #[test]
+    fn a_filter_is_never_widened() {
+        for (valid, invalid) in [
+            ("<Prefix>p</Prefix>", "<Prefx>p</Prefx>"),
+            ("<Prefix>p</Prefix>", "<Prefix>p</Prefix><Prefix>r</Prefix>"),
+            ("<Prefix>q</Prefix>", "<Prefx>q</Prefx>"),
+            ("<Prefix>q</Prefix>", "<Filter><Suffix>q</Suffix></Filter>"),
+            ("<Prefix>q</Prefix>", "<Prefix>q</Prefix><Filter></Filter>"),
+        ] {
+            assert_eq!(rules_of(SAMPLE.replace(valid, invalid).as_bytes()), None, "{invalid}");
+        }
+    }
+}

@@ -3,6 +3,7 @@
 mod block;
 mod dashboard;
 mod gateway;
+mod keeping;
 mod kill;
 mod librados;
 mod libraries;

@@ -29,6 +29,7 @@ async fn upgrade(python: &Path) -> Result<()> {
     };
     ensure!(gates()? == json!([1, 1]), "starting new programs does not raise the gate");
     check_content(&cluster, python, &[])?;
+    ensure!(cluster.ika_json(&["s3", "bucket", "ls"])?[0]["num_shards"] == 11, "a bucket was converted below the gate");
     wait_for_reminder(&cluster).await?;
 
     for command in ["require-osd-release", "set-require-min-compat-client"] {
@@ -39,6 +40,8 @@ async fn upgrade(python: &Path) -> Result<()> {
     cluster.kill_all().await?;
     cluster.up().await?;
     ensure!(gates()? == json!([3, 3]), "the gates survive a restart");
+    wait_for_conversion(&cluster).await?;
+    cluster.ika_json(&["s3", "gc"])?;
     check_content(&cluster, python, &["--finish-upload"])?;
     let errors = cluster.error_lines()?;
     ensure!(errors.is_empty(), "unexpected ERROR lines:\n{}", errors.join("\n"));
@@ -52,6 +55,20 @@ fn check_content(cluster: &TestCluster, python: &Path, arguments: &[&str]) -> Re
     let report = String::from_utf8_lossy(&output.stdout);
     ensure!(report.lines().filter(|line| line.starts_with("PASS ")).count() == 14, "not all checks ran:\n{report}");
     Ok(())
+}
+
+/// Waits until the gateway has given the stored bucket an ordered index.
+async fn wait_for_conversion(cluster: &TestCluster) -> Result<()> {
+    let deadline = Instant::now() + Duration::from_secs(180);
+    let mut pace = interval(Duration::from_millis(500));
+    loop {
+        pace.tick().await;
+        let buckets = cluster.ika_json(&["s3", "bucket", "ls"])?;
+        if buckets[0]["num_shards"] == 0 {
+            return Ok(());
+        }
+        ensure!(Instant::now() < deadline, "the bucket is not converted: {buckets}");
+    }
 }
 
 async fn wait_for_reminder(cluster: &TestCluster) -> Result<()> {
