@@ -59,7 +59,10 @@ fn filter(prefix: Option<String>, filter: Option<dto::LifecycleRuleFilter>) -> S
     // AWS accepts only one element beside `And`. Several are taken to mean that all must match.
     let twice = |first: bool, second: bool| first && second;
     if prefix.is_some()
-        || twice(own.is_some(), and.prefix.is_some())
+        || own
+            .as_ref()
+            .zip(and.prefix.as_ref())
+            .is_some_and(|(own, and)| !own.starts_with(and) && !and.starts_with(own))
         || twice(object_size_greater_than.is_some(), and.object_size_greater_than.is_some())
         || twice(object_size_less_than.is_some(), and.object_size_less_than.is_some())
     {
@@ -70,7 +73,8 @@ fn filter(prefix: Option<String>, filter: Option<dto::LifecycleRuleFilter>) -> S
     };
     let filter = Filter {
         form,
-        prefix: own.or(and.prefix),
+        // Of two prefixes, the longer one implies the other.
+        prefix: own.max(and.prefix),
         tags: tags::of_document(dto::Tagging { tag_set: and.tags.into_iter().flatten().chain(tag).collect() })?,
         larger_than: size(object_size_greater_than.or(and.object_size_greater_than))?,
         smaller_than: size(object_size_less_than.or(and.object_size_less_than))?,

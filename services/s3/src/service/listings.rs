@@ -44,6 +44,13 @@ impl Names {
         }
     }
 
+    /// For the prefix of ListObjects, which some SDKs decode and botocore does not. Encodes only what XML cannot carry
+    /// and what decoding would change, so that both usually get the text back.
+    fn show_sparingly(self, text: &str) -> String {
+        let is_safe = |c: char| matches!(c, '\t' | '\n') || !(c.is_control() || "%+\u{fffe}\u{ffff}".contains(c));
+        text.chars().map(|c| if is_safe(c) { c.to_string() } else { self.show(&c.to_string()) }).collect()
+    }
+
     pub fn show_text(self, text: Option<String>) -> Option<String> {
         text.map(|text| self.show(&text))
     }
@@ -201,7 +208,7 @@ impl Service {
         let next_marker = listing.items.last().filter(|_| listing.more).map(|last| names.show(last.name()));
         Ok(ListObjectsOutput {
             name: Some(input.bucket),
-            prefix: names.show_text(Some(input.prefix.unwrap_or_default())),
+            prefix: Some(names.show_sparingly(&input.prefix.unwrap_or_default())),
             marker: names.show_text(Some(input.marker.unwrap_or_default())),
             max_keys: i32::try_from(query.items_max).ok(),
             is_truncated: Some(listing.more),
@@ -296,6 +303,7 @@ mod tests {
             assert!(position_of(wrong).is_err(), "{wrong}");
         }
         assert_eq!(percent_encode("a b/ü+".as_bytes()), "a%20b/%C3%BC%2B");
+        assert_eq!(Names::Url.show_sparingly("a b/ü\n+%\r"), "a b/ü\n%2B%25%0D");
     }
 
     #[test]
