@@ -1,0 +1,7 @@
+//! The file system library against real daemons in one process, and in a seeded simulation.
+#![allow(clippy::unwrap_used, reason = "tests")]
+
+mod cluster;
+mod harness;
+mod posix;
+mod volumes;

@@ -1,0 +1,136 @@
+//! Snapshots, subvolumes, quotas and access rights, with real daemons.
+
+use client::ErrorKind;
+use filesystem::{Errno, SetAttr, VolumeAdmin};
+use futures::TryStreamExt;
+use mds_state::format::object_name;
+
+use crate::harness::{
+    Harness, READ_ONLY, ROOT, create, eventually, get, list, mkdir, mount, put, rename, stat, unlink,
+};
+
+#[tokio::test]
+async fn snapshots_keep_buffered_writes_and_deleted_files_across_a_failover() {
+    let mut harness = Harness::start().await;
+    let (a, b) = (harness.mount().await, harness.mount().await);
+    let directory = mkdir(&a, "/d").await.unwrap();
+    put(&a, "/d/deleted", "old").await.unwrap();
+    a.set_xattr(directory, b"user.a", b"old", 0, ROOT).await.unwrap();
+    let file = create(&a, "/d/open", 0).await.unwrap();
+    a.write(file, 0, b"one").await.unwrap();
+    mkdir(&b, "/.snap/first").await.unwrap();
+    a.write(file, 0, b"two").await.unwrap();
+    a.set_xattr(directory, b"user.a", b"new", 0, ROOT).await.unwrap();
+    unlink(&a, "/d/deleted").await.unwrap();
+    mkdir(&a, "/young").await.unwrap();
+
+    harness.fail_over("b").await;
+    let admin = harness.volume_admin().await;
+    assert_eq!(admin.create_snapshot("second").await.unwrap().number, 2);
+    assert_eq!(admin.create_snapshot("second").await.unwrap_err().kind, ErrorKind::Exists);
+    put(&b, "/d/open", "three").await.unwrap();
+    eventually("the journal is written back", async || admin.status().await.unwrap().journal_bytes == 0).await;
+    for (path, content) in [
+        ("/.snap/first/d/open", "one"),
+        ("/d/.snap/first/deleted", "old"),
+        ("/d/.snap/second/open", "two"),
+        ("/d/open", "three"),
+    ] {
+        assert_eq!(get(&b, path).await.unwrap(), content.as_bytes(), "{path}");
+    }
+    let frozen = stat(&b, "/.snap/first/d").await.unwrap().id;
+    assert_eq!(b.get_xattr(frozen, b"user.a", ROOT).await.unwrap(), b"old");
+    assert_eq!(list(&b, "/.snap/second/d").await.unwrap(), ["open"]);
+    assert_eq!(list(&b, "/young/.snap").await.unwrap(), ["second"]);
+    assert_eq!(put(&b, "/.snap/first/d/open", "x").await, Err(Errno::EROFS));
+    assert_eq!(mkdir(&b, "/d/.snap/third").await, Err(Errno::EPERM));
+
+    let old = b.open(stat(&b, "/.snap/first/d/open").await.unwrap().id, READ_ONLY, ROOT).await.unwrap();
+    b.rmdir(stat(&b, "/.snap").await.unwrap().id, b"first", ROOT).await.unwrap();
+    assert_eq!(
+        (list(&a, "/.snap").await.unwrap(), b.getattr(frozen).await),
+        (vec!["second".into()], Err(Errno::ESTALE))
+    );
+    eventually("the pool snapshot is gone", async || match b.read(old, 0, 9).await {
+        Ok(data) => data != "one" && panic!("a removed snapshot reads as {data:?}"),
+        Err(errno) => errno == Errno::ESTALE,
+    })
+    .await;
+    assert_eq!(get(&b, "/.snap/second/d/open").await.unwrap(), b"two");
+    harness.assert_consistent().await;
+}
+
+#[tokio::test]
+async fn subvolumes_have_their_own_mds_quota_and_access_rights() {
+    let mut harness = Harness::start().await;
+    harness.start_mds("b");
+    harness.command("fs set home max_mds 2").await;
+    eventually("both MDS are known", async || harness.command("fs status home").await.to_string().contains("\"b\""))
+        .await;
+    harness.command("fs subvolume create home alice 1M --uid 1000 --mode 700").await;
+    harness.command("fs subvolume create home bob").await;
+    let whole = harness.mount().await;
+    assert_eq!(
+        (list(&whole, "/").await.unwrap(), list(&whole, "/volumes").await.unwrap().len()),
+        (vec!["volumes".into()], 2)
+    );
+    put(&whole, "/volumes/bob/secret", "of bob").await.unwrap();
+    let root = stat(&whole, "/volumes/bob/../alice").await.unwrap();
+    assert_eq!((root.uid, root.mode), (1000, 0o700));
+    assert_eq!(rename(&whole, "/volumes/bob/secret", "/volumes/alice/secret", 0).await, Err(Errno::EXDEV));
+    assert_eq!(mkdir(&whole, "/volumes/new").await, Err(Errno::EROFS));
+    assert_eq!(harness.map().await.daemons.len(), 2);
+
+    let alice = harness.authorize("client.alice", "/volumes/alice rw").await;
+    for path in ["/", "/volumes/bob"] {
+        assert_eq!(mount(&alice, path).await.unwrap_err().kind, ErrorKind::Denied, "{path}");
+    }
+    let (metadata, data) = harness.pools(&alice, "/volumes/bob").await;
+    let secret = stat(&whole, "/volumes/bob/secret").await.unwrap().id;
+    for object in [metadata.object("journal"), data.object(object_name(secret.ino & 0xffff, 0))] {
+        assert_eq!(object.read_all().await.unwrap_err().kind, ErrorKind::Denied);
+    }
+    let fs = mount(&alice, "/volumes/alice").await.unwrap();
+    assert_eq!((fs.getattr(secret).await, stat(&fs, "/..").await.unwrap().id), (Err(Errno::ESTALE), root.id));
+    assert_eq!(mkdir(&fs, "/.snap/s").await, Err(Errno::EPERM));
+    let tenant = VolumeAdmin::open(&alice, "home", Some("alice")).await.unwrap();
+    assert_eq!(tenant.check(true).await.unwrap_err().kind, ErrorKind::Denied);
+
+    put(&fs, "/big", vec![1; 900 << 10]).await.unwrap();
+    assert_eq!(put(&fs, "/more", vec![1; 200 << 10]).await, Err(Errno::EDQUOT));
+    let grow = SetAttr { size: Some(2 << 20), ..SetAttr::default() };
+    assert_eq!(fs.setattr(stat(&fs, "/big").await.unwrap().id, &grow, None, ROOT).await, Err(Errno::EDQUOT));
+    assert_eq!(fs.statfs(fs.root()).await.unwrap().total_bytes, 1 << 20);
+    harness.command("fs subvolume resize home alice 2M").await;
+    eventually("the quota is raised", async || put(&fs, "/more", vec![1; 200 << 10]).await.is_ok()).await;
+
+    let reader = mount(&harness.authorize("client.reader", "/volumes/bob r").await, "/volumes/bob").await.unwrap();
+    assert_eq!(
+        (get(&reader, "/secret").await.unwrap(), put(&reader, "/new", "").await),
+        (b"of bob".to_vec(), Err(Errno::EROFS))
+    );
+
+    let pools = harness.pools(&harness.admin, "/volumes/alice").await;
+    harness.command("fs subvolume rm home alice").await;
+    eventually("the subvolume is purged", async || harness.map().await.volumes.len() == 2).await;
+    for pool in [pools.0, pools.1] {
+        assert_eq!(pool.objects().try_collect::<Vec<_>>().await.unwrap(), []);
+    }
+    eventually("the mount is stale", async || stat(&fs, "/").await == Err(Errno::ESTALE)).await;
+}
+
+#[tokio::test]
+async fn an_evicted_client_loses_its_buffer_and_goes_on_in_a_new_session() {
+    let harness = Harness::start().await;
+    let (fs, admin) = (harness.mount().await, harness.volume_admin().await);
+    put(&fs, "/read", "kept").await.unwrap();
+    let reader = fs.open(stat(&fs, "/read").await.unwrap().id, READ_ONLY, ROOT).await.unwrap();
+    let writer = create(&fs, "/written", 0).await.unwrap();
+    let sessions = admin.status().await.unwrap().sessions;
+    assert_eq!((sessions.len(), sessions[0].write_grants), (1, 1));
+    admin.evict(sessions[0].client).await.unwrap();
+    assert_eq!(admin.evict(sessions[0].client).await.unwrap_err().kind, ErrorKind::NotFound);
+    assert_eq!(fs.write(writer, 0, b"x").await, Err(Errno::EIO));
+    assert_eq!(fs.read(reader, 0, 9).await.unwrap(), "kept");
+    put(&fs, "/written", "anew").await.unwrap();
+}
