@@ -204,8 +204,10 @@ impl Storage {
                 return Ok(IoResult::Barrier(metadata.cluster().blocklist(ClientId(client)).await?.0));
             }
             Io::Probe { ino, range } => return self.probe(*ino, range.clone()).await.map(IoResult::DataEnd),
-            Io::Trim { ino, range, context } => {
-                trim(&preserving(data, context)?.using_reserve(), *ino, range.clone()).await?
+            Io::Trim { ino, ranges, context } => {
+                for range in ranges {
+                    trim(&preserving(data, context)?.using_reserve(), *ino, range.clone()).await?;
+                }
             }
             Io::AllocateSnapshot => {
                 let data = data.self_managed_snapshots().create().await?.0;

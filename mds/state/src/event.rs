@@ -45,6 +45,8 @@ pub struct Config {
     pub journal_bytes_max: u64,
     /// How long a client may trust its cache after a renewal.
     pub session_timeout: Duration,
+    /// The granularity of the holes that a sparse file records: a multiple of the object size.
+    pub hole_bytes: u64,
     /// The pools are full: only operations that need no new space are allowed.
     pub is_full: bool,
     /// A deliberate fault, with which the simulation proves that it finds such faults.
@@ -63,6 +65,7 @@ impl Default for Config {
             cache_bytes: 256 << 20,
             journal_bytes_max: 8 << 20,
             session_timeout: Duration::from_secs(20),
+            hole_bytes: 256 << 20,
             is_full: false,
             planted: None,
         }
@@ -175,8 +178,8 @@ pub enum Io {
     Blocklist(u64),
     /// Reads the size of every data object in the range. Returns `DataEnd`, which is zero if there is no data.
     Probe { ino: Ino, range: Range<u64> },
-    /// Removes the data of a file from `range.start` on. There is none beyond `range.end`.
-    Trim { ino: Ino, range: Range<u64>, context: Context },
+    /// Removes the data of a file from the start of each range to the end of that range's last object.
+    Trim { ino: Ino, ranges: Vec<Range<u64>>, context: Context },
     /// Allocates a snapshot id in each pool. Returns `Snapshot`.
     AllocateSnapshot,
     /// Removes both pool snapshots.

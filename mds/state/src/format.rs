@@ -41,7 +41,7 @@ pub enum Key {
     Completed(u64, u8),
     /// `ms`, snapshot number → [`Snapshot`].
     Snapshot(u64),
-    /// `mt`, inode → the byte range whose data a truncation still has to remove.
+    /// `mt`, inode → the byte ranges whose data a truncation still has to remove.
     Trim(Ino),
     /// `mv` → [`Volume`].
     Volume,

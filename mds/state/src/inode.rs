@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Acl, Errno};
+use crate::{Acl, Errno, Holes};
 
 /// An inode number within one volume. Numbers are never reused.
 pub type Ino = u64;
@@ -181,6 +181,8 @@ pub struct Inode {
     pub default_acl: Option<Acl>,
     /// The names of the xattrs other than ACLs. The values have keys of their own.
     pub xattrs: Vec<Vec<u8>>,
+    /// The large ranges of a file that have never been written.
+    pub holes: Holes,
 }
 
 impl Inode {
@@ -204,6 +206,7 @@ impl Inode {
             access_acl: None,
             default_acl: None,
             xattrs: Vec::new(),
+            holes: Holes::default(),
         }
     }
 

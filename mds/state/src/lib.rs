@@ -16,8 +16,11 @@ mod checker;
 mod errno;
 mod event;
 pub mod format;
+mod holes;
 mod inode;
 mod locks;
+#[doc(hidden)]
+pub mod memory;
 pub mod protocol;
 mod server;
 mod store;
@@ -25,6 +28,7 @@ mod store;
 pub use acl::{ACCESS_ACL, Acl, DEFAULT_ACL};
 pub use errno::Errno;
 pub use event::{Access, Action, Config, ConnectionId, Event, Io, IoId, IoResult, Now, Peer, PlantedBug, Stored};
+pub use holes::Holes;
 pub use inode::{
     Credentials, EXECUTE, FILE_BYTES_MAX, FileKind, INO_BITS, Ino, Inode, NAME_BYTES_MAX, OBJECT_BYTES, READ, ROOT,
     SET_GID, SET_UID, SNAPSHOT_DIRECTORY_NAME, SUBVOLUMES_NAME, Timestamp, WRITE, check_name,

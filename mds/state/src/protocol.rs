@@ -273,7 +273,7 @@ pub struct InodeUpdate {
 pub struct WriteGrant {
     pub ino: Ino,
     pub grant: u64,
-    /// Writes that end here or earlier are allowed.
+    /// Writes that end here or earlier are allowed, except in the inode's holes.
     pub data_end: u64,
     /// Writes within this range are allowed too.
     pub window: Range<u64>,

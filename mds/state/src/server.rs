@@ -48,11 +48,18 @@ const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 enum Purpose {
     Load(CacheKey),
-    Scan { job: JobId, is_live: bool, prefix: Vec<u8>, from: Vec<u8> },
+    Scan {
+        job: JobId,
+        is_live: bool,
+        prefix: Vec<u8>,
+        from: Vec<u8>,
+    },
     Job(JobId),
     Append,
     Checkpoint(u64),
     Confirm,
+    /// The confirmation of ownership before this client is fenced.
+    BeforeFence(u64),
     Fence(u64),
 }
 
@@ -96,7 +103,7 @@ pub struct Server {
     sessions: Sessions,
     leases: Leases,
     writers: BTreeMap<Ino, Writer>,
-    trims: BTreeMap<Ino, Range<u64>>,
+    trims: BTreeMap<Ino, Vec<Range<u64>>>,
     orphans: Orphans,
     /// By inode, `flock` or not, and client.
     locks: BTreeMap<(Ino, bool, u64), Vec<Lock>>,
@@ -339,6 +346,9 @@ impl Server {
             (Some(Purpose::Append), IoResult::Done) => self.store.finish_append(),
             (Some(Purpose::Checkpoint(through)), IoResult::Done) => self.written_back = Some((through, self.next_io)),
             (Some(Purpose::Confirm), IoResult::Done) => self.finish_confirmation(),
+            (Some(Purpose::BeforeFence(client)), IoResult::Done) => {
+                self.start_now(Purpose::Fence(client), Io::Blocklist(client))
+            }
             (Some(Purpose::Fence(client)), IoResult::Barrier(epoch)) => {
                 self.volume.barrier = self.volume.barrier.max(epoch);
                 self.put_volume();

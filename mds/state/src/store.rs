@@ -45,6 +45,8 @@ pub(crate) struct Store {
     cache: BTreeMap<CacheKey, (Option<Vec<u8>>, u64)>,
     by_use: BTreeMap<u64, CacheKey>,
     uses: u64,
+    /// The keys that unfinished jobs have waited for, with the number of those jobs.
+    pins: BTreeMap<CacheKey, u32>,
     pub cache_bytes: u64,
 }
 
@@ -181,12 +183,26 @@ impl Store {
         }
     }
 
-    /// Drops the least recently used values.
+    /// Keeps a key cached once it is loaded, so that a job that needs several keys finishes however small the cache is.
+    pub fn pin(&mut self, key: CacheKey) {
+        *self.pins.entry(key).or_default() += 1;
+    }
+
+    pub fn unpin(&mut self, key: &CacheKey) {
+        match self.pins.get_mut(key) {
+            Some(count @ 2..) => *count -= 1,
+            _ => drop(self.pins.remove(key)),
+        }
+    }
+
+    /// Drops the least recently used values that are not pinned.
     pub fn shrink_to(&mut self, bytes: u64) {
+        let mut from = 0;
         while self.cache_bytes > bytes
-            && let Some((_, key)) = self.by_use.pop_first()
+            && let Some((&used, key)) = self.by_use.range(from..).find(|(_, key)| !self.pins.contains_key(*key))
         {
-            self.uncache(&key);
+            from = used;
+            self.uncache(&key.clone());
         }
     }
 

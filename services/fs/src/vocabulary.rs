@@ -61,7 +61,7 @@ pub struct Attr {
     pub rdev: u64,
     /// Bytes of a file or a symbolic link; entries of a directory.
     pub size: u64,
-    /// Units of 512 bytes up to the end of the written data. Holes within that range count.
+    /// Units of 512 bytes up to the end of the written data. Holes of less than 256 MiB count as data.
     pub blocks: u64,
     /// The access time. Reads do not change it.
     pub atime: Timestamp,
@@ -79,7 +79,8 @@ impl Attr {
     pub(crate) fn of(id: InodeId, inode: &Inode) -> Self {
         let &Inode { kind, mode, nlink, uid, gid, rdev, size, atime, mtime, ctime, btime, .. } = inode;
         let version = ctime.seconds.cast_unsigned().wrapping_mul(1_000_000_000).wrapping_add(ctime.nanoseconds.into());
-        let blocks = inode.data_end.div_ceil(512);
+        let blocks =
+            inode.holes.outside(0..inode.data_end).iter().map(|part| (part.end - part.start).div_ceil(512)).sum();
         Self { id, kind, mode, nlink, uid, gid, rdev, size, blocks, atime, mtime, ctime, btime, version }
     }
 }

@@ -8,7 +8,7 @@ mod io;
 mod session;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     pin::pin,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -61,6 +61,8 @@ struct State {
     sequence: u64,
     pending: BTreeMap<u8, Pending>,
     nodes: BTreeMap<Ino, Node>,
+    /// The files for which a task is requesting a write grant.
+    acquiring: BTreeSet<Ino>,
     /// The number of nodes at which the cache is trimmed next.
     trim_at: usize,
     entries_added: usize,

@@ -133,7 +133,7 @@ impl Server {
                 None => {}
             }
         }
-        let cut = inode.data_end..stored.data_end;
+        let cut = stored.holes.outside(inode.data_end..stored.data_end);
         self.commit(job, edit)?;
         if !cut.is_empty() {
             self.put(&Key::Trim(ino), &cut);

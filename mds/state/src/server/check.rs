@@ -68,6 +68,7 @@ impl Server {
                     self.updates.entries.clear();
                     step?;
                     self.store.end_record();
+                    self.unpin(job);
                     repairs.pop_front();
                 }
             }

@@ -66,7 +66,7 @@ impl Server {
     }
 
     pub(super) fn acquire(&mut self, job: &mut Job, client: u64, ino: Ino, write: Option<WriteIntent>) -> Step<()> {
-        let inode = self.inode(job, ino)?;
+        let mut inode = self.inode(job, ino)?;
         if self.session(client).held.len() >= LEASES_MAX {
             return Err(Errno::ENFILE.into());
         }
@@ -84,7 +84,12 @@ impl Server {
             let start = offset.unwrap_or(inode.size);
             self.check_size(&inode, start.saturating_add(length))?;
             let end = (start + length + inode.data_end.min(GROWTH_BYTES_MAX)).next_multiple_of(OBJECT_BYTES);
-            self.grant(client, ino, inode.data_end, start - start % OBJECT_BYTES..end.min(self.size_limit(&inode)));
+            let (stored, window) = (inode.clone(), start - start % OBJECT_BYTES..end.min(self.size_limit(&inode)));
+            inode.holes.open_window(inode.data_end, &window, self.config.hole_bytes);
+            if inode != stored {
+                self.put_inode(ino, Some(&stored), &inode);
+            }
+            self.grant(client, ino, inode.data_end, window);
         } else {
             self.settle(job, ino, job.client)?;
         }
@@ -170,8 +175,8 @@ impl Server {
     }
 
     pub(super) fn trim(&mut self, job: &mut Job, ino: Ino) -> Step<()> {
-        let range = self.trims[&ino].clone();
-        self.perform(job, |server| Io::Trim { ino, range, context: server.context(|ids| ids.data) })?;
+        let ranges = self.trims[&ino].clone();
+        self.perform(job, |server| Io::Trim { ino, ranges, context: server.context(|ids| ids.data) })?;
         self.delete(&Key::Trim(ino));
         self.trims.remove(&ino);
         self.jobs.wake(ino);
@@ -234,8 +239,9 @@ impl Server {
             return Err(self.jobs.wait_for(job, ino));
         }
         let inode = self.get::<Inode>(job, &Key::Inode(ino))?.filter(|inode| inode.nlink == 0);
-        if let Some(range) = inode.as_ref().map(|inode| 0..inode.data_end).filter(|range| !range.is_empty()) {
-            self.perform(job, |server| Io::Trim { ino, range, context: server.context(|ids| ids.data) })?;
+        let ranges = inode.as_ref().map_or_else(Vec::new, |inode| inode.holes.outside(0..inode.data_end));
+        if !ranges.is_empty() {
+            self.perform(job, |server| Io::Trim { ino, ranges, context: server.context(|ids| ids.data) })?;
         }
         self.await_thaw(job)?;
         if let Some(inode) = inode {

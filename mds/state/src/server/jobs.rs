@@ -73,6 +73,7 @@ pub(super) struct Jobs {
     stalled: BTreeSet<JobId>,
     queues: BTreeSet<(Ino, JobId)>,
     loads: BTreeMap<CacheKey, Vec<JobId>>,
+    pins: BTreeMap<JobId, BTreeSet<CacheKey>>,
 }
 
 impl Jobs {
@@ -180,6 +181,7 @@ impl Server {
 
     fn retire(&mut self, job: &Job) {
         self.jobs.stalled.remove(&job.id);
+        self.unpin(job);
         for &ino in &job.wanted {
             self.jobs.queues.remove(&(ino, job.id));
             self.jobs.wake(ino);
@@ -187,6 +189,11 @@ impl Server {
         if self.frozen_by.take_if(|by| *by == job.id).is_some() {
             self.jobs.wake_stalled();
         }
+    }
+
+    /// Lets the cache drop the keys that the job has loaded.
+    pub(super) fn unpin(&mut self, job: &Job) {
+        self.jobs.pins.remove(&job.id).iter().flatten().for_each(|key| self.store.unpin(key));
     }
 
     /// Returns the decoded value of a key. A value that cannot be decoded fails the job with `EIO`.
@@ -197,6 +204,9 @@ impl Server {
                 tracing::error!(?key, %error, "damaged metadata; run `ika fs check`");
                 Stop::Failed(Errno::EIO)
             });
+        }
+        if self.jobs.pins.entry(job.id).or_default().insert(cache_key.clone()) {
+            self.store.pin(cache_key.clone());
         }
         let waiters = self.jobs.loads.entry(cache_key.clone()).or_default();
         waiters.push(job.id);

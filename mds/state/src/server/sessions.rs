@@ -289,7 +289,8 @@ impl Server {
         if self.grants_of(client).is_empty() || self.is_planted(PlantedBug::WriterNotFenced) {
             self.remove_session(client);
         } else {
-            self.start_now(Purpose::Fence(client), Io::Blocklist(client));
+            // To an MDS that has been replaced, every client seems silent. It must not blocklist them.
+            self.start_now(Purpose::BeforeFence(client), Io::Confirm);
         }
     }
 

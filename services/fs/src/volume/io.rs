@@ -42,6 +42,17 @@ struct Access {
     generation: u64,
 }
 
+/// The right to request a write grant on a file. A second request of the same client would recall the first one's
+/// grant, and parallel writers would go on taking it from each other.
+struct Acquiring<'a>(&'a Volume, Ino);
+
+impl Drop for Acquiring<'_> {
+    fn drop(&mut self) {
+        self.0.lock().acquiring.remove(&self.1);
+        self.0.changed.notify_waiters();
+    }
+}
+
 impl State {
     fn access(&self) -> Result<Access> {
         let attachment = self.attachment.clone().ok_or(Errno::EIO)?;
@@ -71,7 +82,7 @@ impl Volume {
         write: Option<WriteIntent>,
         mut attempt: impl FnMut(&mut State, Inode) -> Result<Option<T>>,
     ) -> Result<T> {
-        let mut granted: Option<Lease> = None;
+        let (mut granted, mut acquiring): (Option<Lease>, _) = (None, None);
         loop {
             let generation = granted.as_ref().map(|lease| lease.generation);
             let step = |state: &mut State| {
@@ -85,7 +96,13 @@ impl Volume {
             if let Some(value) = self.when_valid(step).await? {
                 return Ok(value);
             }
-            drop(granted);
+            drop(granted.take());
+            if write.is_some() && acquiring.is_none() {
+                self.until(|state| state.acquiring.insert(ino).then_some(())).await;
+                // The task that had the right before may have got a grant that serves this write too.
+                acquiring = Some(Acquiring(self, ino));
+                continue;
+            }
             granted = self.ask(0, Operation::Acquire { ino, write }).await?.lease;
         }
     }
@@ -171,7 +188,8 @@ impl Volume {
             let start = offset.unwrap_or(inode.size);
             let end = start.checked_add(intent.length).filter(|&end| end <= FILE_BYTES_MAX).ok_or(Errno::EFBIG)?;
             let Some(grant) = &node.grant else { return Ok(None) };
-            if end > grant.data_end && (start < grant.window.start || end > grant.window.end) {
+            let is_overwrite = end <= grant.data_end && !inode.holes.overlap(&(start..end));
+            if !is_overwrite && (start < grant.window.start || end > grant.window.end) {
                 return Ok(None);
             }
             node.written =
@@ -194,15 +212,19 @@ impl Volume {
             let node = state.open_node(ino, handle)?;
             let Some(context) = node.grant.as_ref().map(|grant| Arc::clone(&grant.context)) else { return Ok(None) };
             node.written = Some(Written { data_end: inode.data_end, mtime: self.backend.wall().after(inode.ctime) });
-            Ok(Some((state.access()?, context, range.start..range.end.min(inode.data_end), self.hold(state, ino))))
+            let ranges = inode.holes.outside(range.start..range.end.min(inode.data_end));
+            Ok(Some((state.access()?, context, ranges, self.hold(state, ino))))
         };
         let intent = WriteIntent { offset: Some(0), length: 0 };
-        let (access, context, range, lease) = self.with_lease(ino, Some(handle), Some(intent), start).await?;
+        let (access, context, ranges, lease) = self.with_lease(ino, Some(handle), Some(intent), start).await?;
         let volume = Arc::clone(self);
         let work = async move {
             volume.flush(ino, Some(handle)).await?;
             let zero = |(index, range)| (index, DataOperation::Zero(range, Arc::clone(&context)));
-            let result = change_objects(&access, ino, object_extents(range).map(zero)).await;
+            let mut result = Ok(());
+            for range in ranges {
+                result = result.and(change_objects(&access, ino, object_extents(range).map(zero)).await);
+            }
             drop(lease);
             result.map_err(|error| volume.errno_of(access.generation, ino, &error))
         };

@@ -8,7 +8,7 @@ use mds_state::{
     protocol::{ClientMessage, Hello, Level, ServerMessage},
 };
 use tokio::time::{Instant, sleep_until, timeout};
-use types::{Error, ErrorKind, Time};
+use types::{Error, ErrorCode, ErrorKind, Time};
 
 use super::{State, Volume};
 use crate::{
@@ -52,6 +52,7 @@ impl Volume {
                         pause = PAUSE_MIN;
                     }
                 }
+                Err(error) if error.code() == Some(ErrorCode::Blocklisted) => self.lose_session(&mut self.lock()),
                 Err(error) if is_final(&error) => {
                     self.fail(if error.kind == ErrorKind::NotFound { Errno::ESTALE } else { Errno::EACCES }, error);
                 }

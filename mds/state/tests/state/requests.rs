@@ -1,0 +1,35 @@
+//! Shorthands for requests.
+
+use mds_state::{
+    Config, FileKind, Ino,
+    memory::{MemoryVolume, Objects},
+    protocol::{CheckReport, Name, NewInode, Operation, Outcome},
+};
+
+pub fn name(directory: Ino, name: &str) -> Name {
+    Name { directory, name: name.into() }
+}
+
+pub fn create(directory: Ino, text: &str, kind: FileKind, write: bool) -> Operation {
+    let inode = NewInode { kind, mode: 0o750, umask: 0o022, rdev: 0x0103, target: b"target".to_vec() };
+    Operation::Create { name: name(directory, text), inode, open: write, write }
+}
+
+pub fn open(objects: Objects) -> MemoryVolume {
+    MemoryVolume::open(Config { seed: 7, ..Config::default() }, objects).unwrap()
+}
+
+/// Runs a request that must succeed at once, and returns the number in its reply.
+pub fn done(volume: &mut MemoryVolume, client: u64, operation: Operation) -> u64 {
+    match volume.call(client, 0, operation.clone()) {
+        Some(Ok(Outcome::Done(number))) => number,
+        other => panic!("{operation:?} gave {other:?}"),
+    }
+}
+
+pub fn check(volume: &mut MemoryVolume, client: u64, repair: bool) -> CheckReport {
+    match volume.call(client, 0, Operation::Check { repair }) {
+        Some(Ok(Outcome::Report(report))) => report,
+        other => panic!("the check gave {other:?}"),
+    }
+}
