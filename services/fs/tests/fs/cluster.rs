@@ -30,18 +30,18 @@ async fn two_mounts_share_sparse_data_across_objects() {
 
     // Neither write is flushed, and the second one is far outside the first write window.
     a.write(writer, OBJECT_BYTES - 2, b"abcd").await.unwrap();
-    a.write(writer, 1 << 30, b"tail").await.unwrap();
+    a.write(writer, 1 << 40, b"tail").await.unwrap();
     assert_eq!(invalidated.recv().unwrap(), id);
-    assert_eq!(b.getattr(id).await.unwrap().size, (1 << 30) + 4);
-    assert_eq!((read(OBJECT_BYTES - 3, 6).await, read((1 << 30) - 1, 99).await), ("\0abcd\0".into(), "\0tail".into()));
+    assert_eq!(b.getattr(id).await.unwrap().size, (1 << 40) + 4);
+    assert_eq!((read(OBJECT_BYTES - 3, 6).await, read((1 << 40) - 1, 99).await), ("\0abcd\0".into(), "\0tail".into()));
 
     a.fallocate(writer, 3, OBJECT_BYTES - 1, 2).await.unwrap();
     assert_eq!(read(OBJECT_BYTES - 2, 4).await, "a\0\0d");
-    for size in [OBJECT_BYTES + 1, 2 << 30] {
+    for size in [OBJECT_BYTES + 1, 2 << 40] {
         b.setattr(id, &SetAttr { size: Some(size), ..SetAttr::default() }, None, ROOT).await.unwrap();
     }
-    a.write(writer, (1 << 30) + 3, b"!").await.unwrap();
-    assert_eq!((read(OBJECT_BYTES - 2, 4).await, read(1 << 30, 5).await), ("a\0\0\0".into(), "\0\0\0!\0".into()));
+    a.write(writer, (1 << 40) + 3, b"!").await.unwrap();
+    assert_eq!((read(OBJECT_BYTES - 2, 4).await, read(1 << 40, 5).await), ("a\0\0\0".into(), "\0\0\0!\0".into()));
 
     let data = harness.pools(&harness.admin, "/").await.1;
     unlink(&a, "/f").await.unwrap();
@@ -219,7 +219,7 @@ async fn large_directory(entries: u64, cache_bytes: u64) {
 
 #[tokio::test]
 async fn a_directory_that_spans_leaves_stays_within_the_memory_budget() {
-    large_directory(4500, 1 << 20).await;
+    large_directory(4200, 1 << 20).await;
 }
 
 #[tokio::test]

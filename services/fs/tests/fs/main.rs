@@ -4,4 +4,5 @@
 mod cluster;
 mod harness;
 mod posix;
+mod simulation;
 mod volumes;

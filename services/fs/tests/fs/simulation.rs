@@ -1,0 +1,125 @@
+//! The seeded simulation: the real library on three hosts and the real MDS state machine, in virtual time, with
+//! crashes, pauses and partitions, against a model file system.
+//!
+//! Even seeds inject only faults that applications must not notice. Odd seeds also kill clients and cut them off for
+//! longer than the session timeout. `IKA_SEED=N` replays one seed and prints the events and actions of the MDS.
+
+mod actor;
+mod faults;
+mod model;
+mod objects;
+mod world;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use filesystem::{FileSystem, MountOptions, VolumeAdmin};
+use futures::future::try_join_all;
+use mds_state::PlantedBug;
+use tests_kit::{count, for_each_seed_in_parallel};
+use tokio::{runtime, time::timeout};
+use types::{Seed, SeededRandom};
+
+use self::{
+    actor::{Actor, Verdict, increment},
+    world::{HOSTS, Host, World, pause},
+};
+use crate::harness::{mkdir, put, stat};
+
+const ACTORS: usize = 4;
+const STEPS: usize = 40;
+const STUCK: &str = "the run makes no progress";
+
+async fn scenario(world: &Arc<World>, mut random: SeededRandom, is_harsh: bool) -> Verdict<()> {
+    world.start_mds();
+    let mut mounts = Vec::new();
+    for host in 0..HOSTS {
+        mounts.push(FileSystem::mount_on(Host::new(world, host), None, MountOptions::default()).await.unwrap());
+    }
+    let directories = [mkdir(&mounts[0], "/x").await.unwrap(), mkdir(&mounts[0], "/y").await.unwrap()];
+    put(&mounts[0], "/counter", 0u64.to_be_bytes()).await.unwrap();
+    let mut actors: Vec<_> =
+        (0..ACTORS).map(|id| Actor::new(id, &mounts, directories, random.fork(), is_harsh)).collect();
+
+    let faults = tokio::spawn(faults::inject(Arc::clone(world), random.fork(), is_harsh));
+    let counting = try_join_all(mounts.iter().map(|fs| increment(fs, random.fork(), is_harsh)));
+    let (_, counted) = futures::try_join!(try_join_all(actors.iter_mut().map(|actor| actor.run(STEPS))), counting)?;
+    faults.abort();
+    let counted = counted.concat();
+    if counted.iter().collect::<BTreeSet<_>>().len() != counted.len() {
+        return Err(format!("two holders of the lock incremented the same value: {counted:?}"));
+    }
+
+    // Delayed writes land, lost sessions expire, and a new MDS has only what is stored.
+    pause(40_000).await;
+    world.start_mds();
+    for actor in &mut actors {
+        actor.verify_everything().await?;
+    }
+    let admin = VolumeAdmin::open_on(Host::new(world, 0), 1).await.unwrap();
+    let report = admin.check(false).await.unwrap();
+    if report.problem_count > 0 {
+        return Err(format!("the volume is inconsistent: {:?}", report.problems));
+    }
+    let counter = stat(&mounts[0], "/counter").await.unwrap();
+    let sizes: BTreeMap<u64, u64> =
+        actors.iter().flat_map(Actor::sizes).chain([(counter.id.ino, counter.size)]).collect();
+    pause(1000).await;
+    match world.lock().objects.data_ends().into_iter().find(|(ino, end)| sizes.get(ino).is_none_or(|size| end > size)) {
+        Some((ino, end)) => Err(format!("inode {ino} has data up to {end}, but its size is {:?}", sizes.get(&ino))),
+        None => Ok(()),
+    }
+}
+
+/// Returns a digest of the run.
+fn simulate(seed: Seed, planted: Option<PlantedBug>) -> Verdict<u64> {
+    let runtime = runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+    runtime.block_on(async {
+        let mut random = SeededRandom::new(seed);
+        let world = World::new(random.fork(), planted);
+        let outcome = timeout(Duration::from_secs(3000), scenario(&world, random, seed.0 % 2 == 1)).await;
+        let mut state = world.lock();
+        state.failure.take().map_or(Ok(()), Err)?;
+        outcome.unwrap_or_else(|_| Err(STUCK.to_owned())).map(|()| state.random.draw())
+    })
+}
+
+#[test]
+fn clients_and_servers_agree_with_the_model() {
+    for_each_seed_in_parallel(0..count(40, 20_000), |seed| {
+        simulate(seed, None).unwrap_or_else(|violation| panic!("{violation}"));
+    });
+}
+
+#[test]
+fn a_seed_determines_its_run() {
+    assert_eq!(simulate(Seed(1), None), simulate(Seed(1), None));
+}
+
+macro_rules! planted {
+    ($($name:ident: $bug:ident,)*) => {$(
+        #[test]
+        fn $name() {
+            let violation = |seed| simulate(Seed(seed), Some(PlantedBug::$bug)).err().filter(|violation| violation != STUCK);
+            let found = (1..120).step_by(2).find_map(|seed| Some((seed, violation(seed)?)));
+            println!("{:?}", found.expect("no seed finds the planted bug"));
+        }
+    )*};
+}
+
+planted! {
+    finds_a_shared_lease_that_is_not_recalled: SharedLeaseNotRecalled,
+    finds_a_writer_that_is_not_recalled: WriterNotRecalled,
+    finds_an_early_eviction: EvictedEarly,
+    finds_a_writer_that_is_not_fenced: WriterNotFenced,
+    finds_a_size_that_is_not_probed: SizeNotProbed,
+    finds_a_skipped_reclaim: ReclaimSkipped,
+    finds_a_renewal_by_a_replaced_mds: RenewalUnconfirmed,
+    finds_a_reply_before_the_journal: ReplyBeforeJournal,
+    finds_a_batch_that_is_not_replayed: LastBatchNotReplayed,
+    finds_a_request_that_is_applied_twice: CompletedRequestsForgotten,
+    finds_an_unfinished_truncation: TrimForgotten,
+}
