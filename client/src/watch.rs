@@ -21,6 +21,8 @@ use wire::{SubOp, SubOpResult, Watcher};
 
 use crate::{NotifyReply, Object, object::unexpected};
 
+/// Ceph's cookies are addresses, and programs built for it take a small one for an error.
+const COOKIE_BASE: u64 = 1 << 16;
 /// How long a watcher may be silent before it counts as gone. Ceph's default.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 /// How often a watcher says that it is there, within the time-out: two of three may be lost.
@@ -161,7 +163,7 @@ impl Object {
 
     /// Splits [`Object::watch_with_timeout`] into the cookie of the new watch and the future that registers it.
     pub fn start_watch(&self, timeout: Duration) -> (u64, impl Future<Output = Result<Watch>> + Send + use<>) {
-        let (object, cookie) = (self.clone(), self.pool().cluster().unique_number());
+        let (object, cookie) = (self.clone(), COOKIE_BASE + self.pool().cluster().unique_number());
         (cookie, async move { object.register_watch(cookie, timeout).await })
     }
 

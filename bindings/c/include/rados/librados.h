@@ -235,6 +235,12 @@ int rados_blacklist_add(rados_t cluster, char *address, uint32_t seconds);
 /* Frees a buffer that the library returned. NULL is ignored. */
 void rados_buffer_free(char *buffer);
 
+/* Sets `release` to 0, Ceph's number for an unknown release. ika's releases have no Ceph numbers. */
+int rados_get_min_compatible_osd(rados_t cluster, int8_t *release);
+
+/* Sets both releases to 0, Ceph's number for an unknown release. */
+int rados_get_min_compatible_client(rados_t cluster, int8_t *possible, int8_t *required);
+
 /* ---- Pools ---- */
 
 /* Lists the pools as NUL-terminated names followed by an empty name. Copies the names that fit, and returns the
@@ -318,16 +324,16 @@ void rados_set_osdmap_full_try(rados_ioctx_t io);
 /* An older name of `rados_unset_pool_full_try`. */
 void rados_unset_osdmap_full_try(rados_ioctx_t io);
 
-/* Sets `required` to 0: appends need no alignment. */
+/* Sets `required` to 1 for an erasure-coded pool, and to 0 otherwise. Unaligned writes work too, but are slower. */
 int rados_ioctx_pool_requires_alignment2(rados_ioctx_t io, int *required);
 
-/* Sets `alignment` to 0: appends need no alignment. */
-int rados_ioctx_pool_required_alignment2(rados_ioctx_t io, uint64_t *alignment);
+/* Gets the stripe width of an erasure-coded pool in bytes, or 0 for a replicated pool. */
+int rados_ioctx_pool_required_alignment2(rados_ioctx_t io, uint64_t *bytes);
 
-/* Returns 0: appends need no alignment. */
+/* An older form of `rados_ioctx_pool_requires_alignment2`, which returns the result. */
 int rados_ioctx_pool_requires_alignment(rados_ioctx_t io);
 
-/* Returns 0: appends need no alignment. */
+/* An older form of `rados_ioctx_pool_required_alignment2`, which returns the result. */
 uint64_t rados_ioctx_pool_required_alignment(rados_ioctx_t io);
 
 /* ---- Pool applications ---- */
@@ -976,12 +982,6 @@ int rados_monitor_log2(rados_t cluster, const char *level, rados_log_callback2_t
 
 /* Not supported: returns -EOPNOTSUPP. */
 int rados_ping_monitor(rados_t cluster, const char *monitor, char **output, size_t *length);
-
-/* Not supported: returns -EOPNOTSUPP. */
-int rados_get_min_compatible_osd(rados_t cluster, int8_t *release);
-
-/* Not supported: returns -EOPNOTSUPP. */
-int rados_get_min_compatible_client(rados_t cluster, int8_t *possible, int8_t *required);
 
 /* Not supported: returns -EOPNOTSUPP. */
 int rados_service_register(rados_t cluster, const char *service, const char *daemon, const char *metadata);

@@ -272,6 +272,16 @@ export!(
         buffer.free();
         Ok(())
     }
+
+    /// Sets `release` to 0, Ceph's number for an unknown release. ika's releases have no Ceph numbers.
+    fn rados_get_min_compatible_osd(cluster: Rados, release: Out<i8>) -> c_int {
+        cluster.connection().and_then(|_| release.store(0))
+    }
+
+    /// Sets both releases to 0, Ceph's number for an unknown release.
+    fn rados_get_min_compatible_client(cluster: Rados, possible: Out<i8>, required: Out<i8>) -> c_int {
+        cluster.connection().and_then(|_| possible.store(0)).and_then(|_| required.store(0))
+    }
 );
 
 fn blocklist(cluster: Rados, client: &str, seconds: u32) -> Result<c_int> {

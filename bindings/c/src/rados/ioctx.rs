@@ -136,6 +136,12 @@ fn pool_stat(io: &IoContext) -> Result<PoolStat> {
     })
 }
 
+fn alignment(io: Io) -> Result<u64> {
+    let io = io.get()?;
+    let layout = io.connection.find(|map| Some(map.map().pools.get(&io.pool().id())?.erasure()))?;
+    Ok(layout.map_or(0, |layout| u64::from(layout.data_shards) * u64::from(layout.stripe_unit)))
+}
+
 fn set_full_try(io: Io, full_try: bool) -> Result<()> {
     io.get().map(|io| io.full_try.store(full_try, Ordering::Relaxed))
 }
@@ -223,27 +229,23 @@ export!(
         set_full_try(io, false)
     }
 
-    /// Sets `required` to 0: appends need no alignment.
+    /// Sets `required` to 1 for an erasure-coded pool, and to 0 otherwise. Unaligned writes work too, but are slower.
     fn rados_ioctx_pool_requires_alignment2(io: Io, required: Out<c_int>) -> c_int {
-        io.get()?.pool_name()?;
-        required.required()?.set(0);
-        Ok(0)
+        required.store((alignment(io)? > 0).into())
     }
 
-    /// Sets `alignment` to 0: appends need no alignment.
-    fn rados_ioctx_pool_required_alignment2(io: Io, alignment: Out<u64>) -> c_int {
-        io.get()?.pool_name()?;
-        alignment.required()?.set(0);
-        Ok(0)
+    /// Gets the stripe width of an erasure-coded pool in bytes, or 0 for a replicated pool.
+    fn rados_ioctx_pool_required_alignment2(io: Io, bytes: Out<u64>) -> c_int {
+        bytes.store(alignment(io)?)
     }
 
-    /// Returns 0: appends need no alignment.
+    /// An older form of `rados_ioctx_pool_requires_alignment2`, which returns the result.
     fn rados_ioctx_pool_requires_alignment(io: Io) -> c_int {
-        io.get().map(|_| 0)
+        Ok((alignment(io)? > 0).into())
     }
 
-    /// Returns 0: appends need no alignment.
+    /// An older form of `rados_ioctx_pool_required_alignment2`, which returns the result.
     fn rados_ioctx_pool_required_alignment(io: Io) -> u64 {
-        io.get().map(|_| 0)
+        alignment(io)
     }
 );

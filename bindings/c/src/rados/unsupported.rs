@@ -17,16 +17,6 @@ export!(
     }
 
     /// Not supported: returns -EOPNOTSUPP.
-    fn rados_get_min_compatible_osd(_cluster: Rados, _release: Out<i8>) -> c_int {
-        Err(Errno::UNSUPPORTED)
-    }
-
-    /// Not supported: returns -EOPNOTSUPP.
-    fn rados_get_min_compatible_client(_cluster: Rados, _possible: Out<i8>, _required: Out<i8>) -> c_int {
-        Err(Errno::UNSUPPORTED)
-    }
-
-    /// Not supported: returns -EOPNOTSUPP.
     fn rados_service_register(_cluster: Rados, _service: Text, _daemon: Text, _metadata: Text) -> c_int {
         Err(Errno::UNSUPPORTED)
     }
