@@ -8,6 +8,7 @@ mod crushtool;
 mod device_writes;
 mod figures;
 mod following;
+mod images;
 mod ladder;
 mod library;
 mod object_bench;
@@ -46,6 +47,8 @@ enum Command {
     /// With --compare, also measure the S3 service described by PEER_ENDPOINT_URL, PEER_ACCESS_KEY_ID,
     /// PEER_SECRET_ACCESS_KEY, PEER_NAME and PEER_PROCESSES.
     S3(Options),
+    /// Measure a block image with fio's rbd engine, on our librbd and with --compare on Ceph's
+    Images(Options),
     /// Measure 4 KiB writes and reads against the queue depth, the number of OSDs or the number of objects
     Scaling(scaling::Options),
     /// Compare CRUSH mapping speed with Ceph's crushtool, and measure the cost of adding or removing an OSD
@@ -77,6 +80,7 @@ fn run(command: Command) -> Result<()> {
         Command::Quality { plot } => quality::run(plot.as_deref()),
         Command::Ladder(options) => ladder::run(&options.resolved()),
         Command::Client(options) => library::run(&options),
+        Command::Images(options) => images::run(&options),
         Command::S3(options) => s3::run(options),
         Command::Scaling(options) => scaling::run(&options.validated()?),
     }

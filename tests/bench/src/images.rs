@@ -1,0 +1,141 @@
+//! Block images under fio's `rbd` engine. The same fio runs on our librbd and, with `--compare`, on Ceph's.
+
+use std::{
+    collections::BTreeMap,
+    env, fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use anyhow::{Context, Result, ensure};
+use serde_json::Value;
+
+use crate::{
+    ceph_cluster::{self, CephCluster},
+    device_writes::{SETTLING_MAX, settle},
+    figures::{Spread, number_at},
+    options::Options,
+    own_cluster::{OwnCluster, Transport},
+    processor_time,
+    program::{Packaged, check_installed, output_of},
+};
+
+const FIO: Packaged = Packaged { program: "fio", package: "fio" };
+const RBD: Packaged = Packaged { program: "rbd", package: "ceph-common" };
+const PG_NUM: u64 = 32;
+const IMAGE_SIZE: &str = "1G";
+/// Each with its name, fio's pattern, the block size and the queue depth.
+const WORKLOADS: [(&str, &str, &str, u32); 6] = [
+    ("4 KiB random writes, depth 1", "randwrite", "4k", 1),
+    ("4 KiB random writes, depth 32", "randwrite", "4k", 32),
+    ("4 KiB random reads, depth 1", "randread", "4k", 1),
+    ("4 KiB random reads, depth 32", "randread", "4k", 32),
+    ("4 MiB sequential writes, depth 4", "write", "4m", 4),
+    ("4 MiB sequential reads, depth 4", "read", "4m", 4),
+];
+
+/// A cluster with the image `rbd/disk`.
+struct System {
+    name: &'static str,
+    /// Selects the cluster and the library.
+    variables: Vec<(String, String)>,
+    daemons: Vec<u32>,
+    osds: Vec<u32>,
+    report: PathBuf,
+}
+
+impl System {
+    fn own(cluster: &OwnCluster) -> Result<Self> {
+        let pg_num = PG_NUM.to_string();
+        cluster.ika(&["osd", "pool", "create", "rbd", &pg_num])?;
+        cluster.ika(&["image", "pool", "init", "rbd"])?;
+        cluster.ika(&["image", "create", "rbd/disk", "--size", IMAGE_SIZE])?;
+        let libraries = env::var("IKA_LIB_DIR").context("IKA_LIB_DIR is not set; run this through ./dev bench")?;
+        let variables = cluster.ika(&["compat", "env", "--format", "json", "--lib-dir", &libraries])?;
+        let mut variables: Vec<_> = serde_json::from_str::<BTreeMap<String, String>>(&variables)?.into_iter().collect();
+        variables.push(("IKA_NO_LOCAL_SOCKET".to_owned(), "true".to_owned()));
+        let (daemons, osds) = (cluster.processes("")?, cluster.processes("osd.")?);
+        Ok(Self { name: "ika", variables, daemons, osds, report: cluster.folder().join("fio.json") })
+    }
+
+    fn ceph(cluster: &CephCluster, directory: &Path) -> Result<Self> {
+        cluster.run(&format!("ceph osd pool create rbd {PG_NUM} {PG_NUM}"))?;
+        cluster.run("rbd pool init rbd")?;
+        cluster.wait_healthy(PG_NUM)?;
+        cluster.run(&format!("rbd create rbd/disk --size {IMAGE_SIZE}"))?;
+        // With its cache, Ceph acknowledges writes that are not durable.
+        cluster.run("rbd config image set rbd/disk rbd_cache false")?;
+        let variables = vec![("CEPH_CONF".to_owned(), directory.join("ceph.conf").display().to_string())];
+        let (daemons, osds) = (cluster.processes(""), cluster.processes("osd."));
+        Ok(Self { name: "Ceph", variables, daemons, osds, report: directory.join("fio.json") })
+    }
+
+    /// Runs a job, and waits for the work that the OSDs defer.
+    fn fio(&self, job: &str) -> Result<Value> {
+        let mut command = Command::new(FIO.program);
+        command.args("--name=bench --ioengine=rbd --pool=rbd --rbdname=disk --output-format=json".split(' '));
+        command.args(job.split(' ')).arg("--output").arg(&self.report);
+        for name in ["LD_LIBRARY_PATH", "CEPH_ARGS", "CEPH_KEYRING"] {
+            command.env_remove(name);
+        }
+        output_of(command.envs(self.variables.clone()))?;
+        settle(&self.osds, SETTLING_MAX)?;
+        let report: Value = serde_json::from_slice(&fs::read(&self.report)?).context("read fio's report")?;
+        ensure!(report["jobs"][0]["error"] == 0, "fio failed on {}: {report}", self.name);
+        Ok(report)
+    }
+
+    /// IOPS, MiB/s, the mean and the 99th percentile of the latency in ms, and fio's and the daemons' CPU µs per request.
+    fn measure(&self, (_, pattern, size, depth): (&str, &str, &str, u32), seconds: u32) -> Result<[f64; 6]> {
+        let cpu = || anyhow::Ok([processor_time::of_children()?, processor_time::of_processes(&self.daemons)?]);
+        let job =
+            format!("--rw={pattern} --bs={size} --iodepth={depth} --time_based --runtime={seconds} --randrepeat=0");
+        let (before, report, after) = (cpu()?, self.fio(&job)?, cpu()?);
+        let direction = if pattern.ends_with("read") { "read" } else { "write" };
+        let number = |path: &str| number_at(&report, &format!("/jobs/0/{direction}/{path}"));
+        let requests = number("total_ios")?;
+        let [client, daemons] =
+            [0, 1].map(|side| after[side].saturating_sub(before[side]).as_secs_f64() * 1e6 / requests);
+        let latencies = [number("lat_ns/mean")? / 1e6, number("clat_ns/percentile/99.000000")? / 1e6];
+        Ok([number("iops")?, number("bw")? / 1024.0, latencies[0], latencies[1], client, daemons])
+    }
+}
+
+/// Prints one table. The systems take turns in every round.
+pub(crate) fn run(options: &Options) -> Result<()> {
+    let compared = ceph_cluster::PROGRAMS.into_iter().chain([RBD]).filter(|_| options.compare);
+    compared.chain([FIO]).try_for_each(check_installed)?;
+    let cluster = OwnCluster::start(Transport::Tcp)?;
+    let (directory, mut ceph) = (cluster.folder().join("ceph"), None);
+    if options.compare {
+        eprintln!("bench: prewriting the device files of both clusters");
+        cluster.write_devices_once()?;
+        ceph.insert(CephCluster::create(&directory)?).start()?;
+    }
+    let mut systems = vec![System::own(&cluster)?];
+    systems.extend(ceph.as_ref().map(|ceph| System::ceph(ceph, &directory)).transpose()?);
+    for system in &systems {
+        eprintln!("bench: filling the image on {}", system.name);
+        system.fio("--rw=write --bs=4m --iodepth=4")?;
+    }
+
+    println!("| Workload | System | IOPS | MiB/s | Mean ms | p99 ms | Client CPU µs/op | Cluster CPU µs/op |");
+    println!("|{}", " --- |".repeat(8));
+    for workload in WORKLOADS.into_iter().filter(|(name, ..)| name.contains(&options.only)) {
+        let mut results = vec![Vec::new(); systems.len()];
+        for _ in 0..options.rounds {
+            for (system, rounds) in systems.iter().zip(&mut results) {
+                cluster.settle()?;
+                rounds.push(system.measure(workload, options.seconds)?);
+            }
+        }
+        for (system, rounds) in systems.iter().zip(results) {
+            let spread = |column: usize| Spread::of(rounds.iter().map(|round| round[column]));
+            let cells: Vec<_> =
+                (0..6).map(|column| spread(column).map_or("–".to_owned(), |cell| cell.to_string())).collect();
+            println!("| {} | {} | {} |", workload.0, system.name, cells.join(" | "));
+        }
+    }
+    drop(ceph);
+    cluster.end()
+}
