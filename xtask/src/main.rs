@@ -4,6 +4,7 @@
 //! anything of what the crates do. Each word stops at the first step that fails and says which; exit code 1.
 
 mod dashboard;
+mod python;
 mod release;
 mod simulator;
 mod steps;
@@ -32,6 +33,8 @@ enum Word {
     Tidy,
     /// Check formatting, the house rules and lints
     Check,
+    /// Build the Python package
+    Wheel,
     /// Build the dashboard from its sources with npm
     Dashboard {
         /// Fail if the committed dashboard differs from its sources
@@ -84,9 +87,11 @@ fn run(word: Word, root: &Path) -> Result<()> {
                 .context("some files are not formatted: cargo fmt --all")?;
             tidy::run(root)?;
             dashboard::build(root, dashboard::Difference::Refused)?;
+            python::check(root)?;
             let clippy = ["clippy", "--profile=lint", "--workspace", "--all-targets", "--locked", "--keep-going"];
             steps::cargo(root, &[&clippy[..], &["--", "-D", "warnings"]].concat())
         }
+        Word::Wheel => python::build_wheel(root),
         Word::Dashboard { check } => {
             let difference = if check { dashboard::Difference::Refused } else { dashboard::Difference::Kept };
             dashboard::build(root, difference)
@@ -122,7 +127,11 @@ fn bench(root: &Path, words: &[String]) -> Result<()> {
     } else {
         release::build(root, release::Profile::Kept)?
     };
-    let status = Command::new(programs.join("ika-bench")).args(&words).status().context("start ika-bench")?;
+    let mut command = Command::new(programs.join("ika-bench"));
+    if words[0] == "images" {
+        command.env("IKA_LIB_DIR", test_run::build_libraries(root)?);
+    }
+    let status = command.args(&words).status().context("start ika-bench")?;
     ensure!(status.success(), "`ika-bench {}` failed", words.join(" "));
     Ok(())
 }

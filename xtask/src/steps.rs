@@ -2,6 +2,7 @@
 
 use std::{
     env,
+    ffi::OsStr,
     path::{Path, PathBuf},
     process::{Command, Stdio},
     time::{Duration, Instant},
@@ -51,7 +52,12 @@ pub(crate) fn target_folder() -> Result<PathBuf> {
 
 /// The cargo that runs this tool, or the one on the path.
 pub(crate) fn cargo_command() -> Command {
-    let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    builder_command(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
+}
+
+/// A command for cargo, or for a program that runs cargo.
+pub(crate) fn builder_command(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
     // `cargo run` describes this tool's package in variables. Build scripts that watch them (ring's) would run again, and all
     // above them be compiled again, whenever plain cargo or another checkout came in between.
     for (name, _) in env::vars_os() {

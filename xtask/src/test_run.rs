@@ -4,14 +4,17 @@ use std::{
     fmt,
     fs::{self, File},
     io::{BufRead, BufReader, Write, pipe},
-    path::Path,
+    path::{Path, PathBuf},
     process::Command,
     thread,
 };
 
 use anyhow::{Context, Result, ensure};
 
-use crate::steps::{self, SHARED_FEATURES};
+use crate::{
+    python,
+    steps::{self, SHARED_FEATURES},
+};
 
 /// The variable that asks tests for their full counts.
 const LONG_VARIABLE: &str = "IKA_LONG";
@@ -57,6 +60,7 @@ pub(crate) fn run(root: &Path, tier: Tier, arguments: &[String], program: Option
         let programs = ["--package=ika", "--package=ika-tests-machines", "--bins"];
         steps::cargo(root, &[&["build", "--locked", SHARED_FEATURES], &programs[..]].concat())?;
         build_libraries(root)?;
+        python::build_wheel(root)?;
     }
     let skips_path = steps::target_folder()?.join(format!("skipped-tests.{}", std::process::id()));
     File::create(&skips_path).with_context(|| format!("create {}", skips_path.display()))?;
@@ -86,13 +90,13 @@ pub(crate) fn run(root: &Path, tier: Tier, arguments: &[String], program: Option
     Ok(())
 }
 
-/// Builds the C libraries into `lib` beside the programs.
-fn build_libraries(root: &Path) -> Result<()> {
+/// Builds the C libraries into `lib` beside the programs, and returns that directory.
+pub(crate) fn build_libraries(root: &Path) -> Result<PathBuf> {
     steps::cargo(root, &["build", "--locked", SHARED_FEATURES, "--package=ika-c"])?;
     let programs = steps::target_folder()?.join("debug");
-    let status = Command::new(root.join("bindings/c/link")).arg(programs.join("libika_c.a")).arg(programs).status();
+    let status = Command::new(root.join("bindings/c/link")).arg(programs.join("libika_c.a")).arg(&programs).status();
     ensure!(status.context("start bindings/c/link")?.success(), "linking the C libraries failed");
-    Ok(())
+    Ok(programs.join("lib"))
 }
 
 /// What the arguments of `./dev test` ask for.

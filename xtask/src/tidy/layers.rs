@@ -96,6 +96,7 @@ const TABLE: &[Row] = &[
     row("ika-mgr-services", "face", &["ika-types", "ika-client", "ika-mgr", "ika-s3", "ika-block"]),
     row("ika-tls", "shell", &["ika-client"]),
     row("ika-c", "face", &["ika-types", "ika-client", "ika-telemetry", "ika-block", "ika-block-transfer", "ika-cli"]),
+    row("ika-python", "face", &["ika-client", "ika-block", "ika-fs", "ika-features"]),
     row("ika-local", "face", &["ika-types", "ika-client", "ika-telemetry"]),
     row("ika-index", "face", &["ika-types", "ika-client"]),
     row("ika-s3", "face", &["ika-types", "ika-client", "ika-index", "ika-tls", "ika-telemetry"]),

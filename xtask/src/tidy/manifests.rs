@@ -43,6 +43,7 @@ const BOUND_PACKAGES: &[(&str, &[&str])] = &[
     ("openraft", &["ika-mon"]),
     ("reed-solomon-erasure", &["ika-osd-erasure"]),
     ("rusty_erasure", &["ika-osd-erasure"]),
+    ("pyo3", &["ika-python"]),
     ("io-uring", &["ika-store"]),
     ("clap*", &["ika", "ika-cli", "ika-xtask", "ika-bench", "ika-tests-machines"]),
     ("comfy-table", &["ika-cli"]),
@@ -134,8 +135,8 @@ fn check_names(member: &Member, file: &str, findings: &mut Findings) {
         findings.refuse(file, "package name", advice);
     }
     let has_library = member.sources.iter().any(|source| source.path == format!("{path}/src/lib.rs"));
-    // The archive of a library named `c` would be `libc.a`.
-    let library = if stem == "c" { member.name() } else { stem }.replace('-', "_");
+    // The files of the bindings would otherwise be named `libc.a` and `libpython.so`.
+    let library = if path.starts_with("bindings/") { member.name() } else { stem }.replace('-', "_");
     if has_library && member.text(&["lib", "name"]) != library {
         findings.refuse(file, "library name", format!("write `[lib] name = \"{library}\"`"));
     }

@@ -12,6 +12,7 @@ mod metrics;
 mod monitoring;
 mod programs;
 mod protocol;
+mod python_package;
 mod stored_cluster;
 
 /// Whether the tests shall do their full counts.

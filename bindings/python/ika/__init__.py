@@ -1,0 +1,51 @@
+"""Objects, block images and files in an ika cluster. `ika.aio` has the same interface for asyncio."""
+
+from ika._native import (
+    Cluster,
+    File,
+    FileStat,
+    FileSystem,
+    Image,
+    Images,
+    ObjectNames,
+    ObjectStat,
+    Pool,
+    Snapshot,
+    connect,
+)
+from ika.errors import (
+    ClosedError,
+    ConflictError,
+    DamagedError,
+    Error,
+    ExistsError,
+    InvalidError,
+    NoSpaceError,
+    NotFoundError,
+    PermissionDeniedError,
+    TimedOutError,
+)
+
+__all__ = [
+    "ClosedError",
+    "Cluster",
+    "ConflictError",
+    "DamagedError",
+    "Error",
+    "ExistsError",
+    "File",
+    "FileStat",
+    "FileSystem",
+    "Image",
+    "Images",
+    "InvalidError",
+    "NoSpaceError",
+    "NotFoundError",
+    "ObjectNames",
+    "ObjectStat",
+    "PermissionDeniedError",
+    "Pool",
+    "Snapshot",
+    "TimedOutError",
+    "connect",
+]
