@@ -18,6 +18,7 @@ mod authentication;
 mod block_service;
 mod budget;
 mod cluster_map;
+mod file_system;
 mod message;
 mod mutation;
 mod placement;

@@ -1,6 +1,8 @@
 //! The targets by name.
 
-use crate::{authentication, block_service, budget::Budget, cluster_map, message, placement, session, store_format};
+use crate::{
+    authentication, block_service, budget::Budget, cluster_map, file_system, message, placement, session, store_format,
+};
 
 /// One decoder, or a family of them that one byte chooses from.
 pub struct Target {
@@ -13,7 +15,7 @@ pub struct Target {
 }
 
 /// All of them.
-pub const TARGETS: [Target; 15] = [
+pub const TARGETS: [Target; 17] = [
     Target { name: "crush_text", run: placement::text, budget: Budget::PLACEMENT_MAP },
     Target { name: "crush_binary", run: placement::binary, budget: Budget::PLACEMENT_MAP },
     Target { name: "map_full", run: cluster_map::full, budget: Budget::PLACEMENT_MAP },
@@ -29,6 +31,8 @@ pub const TARGETS: [Target; 15] = [
     Target { name: "store_value", run: store_format::value, budget: Budget::MESSAGE },
     Target { name: "nbd_connection", run: block_service::nbd_connection, budget: Budget::MESSAGE },
     Target { name: "image_stream", run: block_service::image_stream, budget: Budget::MESSAGE },
+    Target { name: "mds_session", run: file_system::session, budget: Budget::MESSAGE },
+    Target { name: "mds_stored", run: file_system::stored, budget: Budget::MESSAGE },
 ];
 
 /// The target of this name.

@@ -75,5 +75,5 @@ macro_rules! replays {
 
 replays! {
     crush_text crush_binary map_full map_increment message control persisted handshake frames authentication superblock journal_group
-    store_value nbd_connection image_stream
+    store_value nbd_connection image_stream mds_session mds_stored
 }
