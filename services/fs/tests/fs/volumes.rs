@@ -111,7 +111,9 @@ async fn subvolumes_have_their_own_mds_quota_and_access_rights() {
     );
 
     let pools = harness.pools(&harness.admin, "/volumes/alice").await;
-    harness.command("fs subvolume rm home alice").await;
+    // The monitors refuse until a beacon has reported that the subvolume has no snapshots.
+    let remove = ["fs", "subvolume", "rm", "home", "alice"];
+    eventually("the removal is accepted", async || harness.admin.command_line(&remove, "").await.is_ok()).await;
     eventually("the subvolume is purged", async || harness.map().await.volumes.len() == 2).await;
     for pool in [pools.0, pools.1] {
         assert_eq!(pool.objects().try_collect::<Vec<_>>().await.unwrap(), []);
