@@ -54,7 +54,7 @@ fn run(cluster: &TestCluster, line: &str) -> Result<String> {
 }
 
 fn json(cluster: &TestCluster, line: &str) -> Result<Value> {
-    cluster.ika_json(&line.split(' ').collect::<Vec<_>>())
+    Ok(serde_json::from_str(&run(cluster, &format!("{line} --format json"))?)?)
 }
 
 /// Starts what does not run, waits for health, and checks all shards against each other.
