@@ -19,3 +19,4 @@ mod stored_cluster;
 fn is_long() -> bool {
     std::env::var_os("IKA_LONG").is_some()
 }
+mod stored_erasure;
