@@ -209,6 +209,7 @@ impl Scenario {
     }
 }
 
+/// Seven shares no factor with the number of profiles, so every profile gets erasure-coded pools.
 fn is_erasure_seed(seed: Seed) -> bool {
-    seed.0 >= ERASURE_SEEDS_FROM
+    seed.0 >= ERASURE_SEEDS_FROM || matches!(seed.0 % 7, 1 | 4)
 }

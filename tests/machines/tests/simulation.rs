@@ -18,7 +18,7 @@ fn nothing_acknowledged_is_lost_whatever_happens() {
     for_each_seed_in_parallel(SEEDS, |seed| must_hold(seed, Profile::of_seed(seed.0)));
 }
 
-/// The profiles that the test above leaves out, with erasure-coded pools only.
+/// The profiles that are not among the default ones, with erasure-coded pools only.
 #[test]
 fn erasure_coded_pools_survive_rot_separation_short_faults_and_long_absences() {
     for_each_seed_in_parallel(ERASURE_SEEDS_FROM..ERASURE_SEEDS_FROM + 60, |seed| {
