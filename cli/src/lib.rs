@@ -27,6 +27,7 @@ mod daemon;
 mod dashboard;
 mod figures;
 mod files;
+mod fs;
 mod image;
 mod latency;
 mod monitor;

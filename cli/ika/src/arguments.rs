@@ -4,9 +4,12 @@ pub mod compat;
 pub mod daemon;
 pub mod disk;
 pub mod host;
+pub mod mds;
 pub mod mgr;
 pub mod mon;
+pub mod mount;
 pub mod nbd;
+pub mod nfs;
 pub mod osd;
 pub mod s3;
 pub mod store;
@@ -34,6 +37,12 @@ pub enum Own {
     Osd(osd::Osd),
     /// Run a manager
     Mgr(mgr::Mgr),
+    /// Run a metadata server for file systems
+    Mds(mds::Mds),
+    /// Mount a file system with FUSE; `umount DIR` ends the mount
+    Mount(mount::Mount),
+    /// Run an NFS server
+    Nfs(nfs::Nfs),
     /// Run an S3 gateway
     S3(s3::S3),
     /// Run an NBD server for block images
@@ -55,7 +64,7 @@ pub enum Own {
 }
 
 /// Families that also have cluster commands, such as `ika osd tree` beside `ika osd run`.
-const SHARED_FAMILIES: [&str; 4] = ["mon", "osd", "mgr", "s3"];
+const SHARED_FAMILIES: [&str; 6] = ["mon", "osd", "mgr", "mds", "nfs", "s3"];
 
 /// Whether the command line is one of [`Own`] rather than a cluster command.
 pub fn is_own(arguments: &[OsString]) -> bool {
@@ -74,6 +83,11 @@ pub fn is_own(arguments: &[OsString]) -> bool {
 /// Value parser for sizes. clap prints the message without the error kind.
 fn parse_size(text: &str) -> Result<u64, String> {
     types::parse_size(text).map_err(|error| error.message)
+}
+
+/// Value parser for durations.
+fn parse_duration(text: &str) -> Result<std::time::Duration, String> {
+    types::parse_duration(text).map_err(|error| error.message)
 }
 
 #[cfg(test)]

@@ -1,8 +1,11 @@
 //! What every daemon process needs: a log, an admin socket, a runtime and signal handling. One module per daemon kind.
 
+pub mod mds;
 pub mod mgr;
 pub mod mon;
+pub mod mount;
 pub mod nbd;
+pub mod nfs;
 pub mod osd;
 pub mod s3;
 
@@ -131,6 +134,11 @@ fn announce_ready(line: &str) {
     if let Err(error) = writeln!(out, "{line}").and_then(|()| out.flush()) {
         tracing::debug!(%error, "standard output is closed");
     }
+}
+
+/// A runtime with one thread per CPU.
+fn multi_thread() -> Result<tokio::runtime::Runtime> {
+    tokio::runtime::Builder::new_multi_thread().enable_all().build().context("start the runtime")
 }
 
 /// A single-threaded runtime.

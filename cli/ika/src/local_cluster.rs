@@ -43,10 +43,9 @@ pub fn up(arguments: &Up) -> Result<()> {
     };
     let foreground = (!arguments.detach).then_some("Ctrl-C stops the cluster; its data is kept.");
     let starting = async {
-        let launched = match arguments.erasure {
-            Some(code) => local::launch_erasure_coded(&options, code, say).await,
-            None => local::launch(&options, say).await,
-        };
+        let mut more = local::MoreOptions::default();
+        (more.erasure, more.mds, more.mds_default) = (arguments.erasure, arguments.mds, Some(1));
+        let launched = local::launch_with(&options, &more, say).await;
         launched.inspect(|started| crate::compat::provide_ceph_conf(&started.folder.config()))
     };
     current_thread()?.block_on(supervise(&arguments.data, starting, cluster_summary, foreground))
@@ -233,6 +232,9 @@ fn cluster_summary(started: &Launched) -> String {
     examples.extend(topology.nbd.map(|address| {
         format!("{program} image create {DEMO_POOL}/disk --size 1G; qemu-img info nbd://{address}/{DEMO_POOL}/disk")
     }));
+    if folder.mds_count().is_some_and(|count| count > 0) {
+        examples.push(format!("{program} fs volume create home; mkdir mnt; {program} mount home mnt"));
+    }
     format!("{text}\nTo try:\n  {}\n", examples.join("\n  "))
 }
 

@@ -29,6 +29,7 @@ static ALLOCATOR: allocator::Allocator = allocator::Allocator;
 
 fn main() -> ExitCode {
     let arguments: Vec<OsString> = env::args_os().collect();
+    let arguments = arguments::mount::from_mount_helper(&arguments).unwrap_or(arguments);
     if let Some((tool, arguments)) = placement_tool(&arguments) {
         return tool.run(&arguments);
     }
@@ -50,6 +51,9 @@ fn main() -> ExitCode {
         Own::Mon(options) => daemon::mon::execute(&options),
         Own::Osd(options) => daemon::osd::execute(&options),
         Own::Mgr(options) => daemon::mgr::execute(&options),
+        Own::Mds(options) => daemon::mds::execute(&options),
+        Own::Mount(options) => daemon::mount::execute(options),
+        Own::Nfs(options) => daemon::nfs::execute(&options),
         Own::Nbd(options) => daemon::nbd::execute(&options),
         Own::S3(options) => daemon::s3::execute(&options),
         Own::Store(options) => match &options.verb {

@@ -15,14 +15,14 @@ use serde::Serialize;
 use types::{EntityName, OsdId, OsdUuid};
 
 use crate::{
-    AddedOsd, Daemon, Folder, Medium, StopOrder,
+    AddedOsd,  Folder, Medium, StopOrder,
     added_osds::check_new_device,
     devices::{Content, Survey, canonical, erase_label},
     folder::Locked,
     launch::{Launcher, READY_TIMEOUT},
     monitor_commands::{REPLY_TIMEOUT, command, connect},
     osds::{Location, allocate_id, create_and_start, forget_purged, is_created, is_in_map, locate, process_of},
-    plan::simulated_host,
+    plan::{Daemon, simulated_host},
     ready::wait_for_osds,
     shape::{check_osd_size, check_room},
     stop::stop_daemon,

@@ -15,7 +15,7 @@ use client::{ClusterKey, Config, ErrorKind};
 use serde::{Deserialize, Serialize};
 use types::{ClusterId, OsdId, Uuid};
 
-use crate::{AddedOsd, Daemon, Medium, plan::simulated_host, port::choose_free};
+use crate::{AddedOsd,  Medium, plan::{Daemon, simulated_host}, port::choose_free};
 
 /// How many of what a local cluster has. Stands in the cluster's file under `[local]`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,6 +78,9 @@ struct LocalTable {
     /// The value to which `ika up` lowered `osd_pool_default_size`, until the cluster has three OSDs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     reduced_pool_size: Option<u32>,
+    /// The number of metadata servers, if it was ever chosen.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    mds: Option<u8>,
     monitor: Vec<MonitorLine>,
     /// OSDs that came later.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -87,7 +90,7 @@ struct LocalTable {
 impl LocalTable {
     fn new(topology: Topology) -> Self {
         let (retired, monitor, osd) = Default::default();
-        Self { is_founded: false, topology, joined_as: None, retired, reduced_pool_size: None, monitor, osd }
+        Self { is_founded: false, topology, joined_as: None, retired, reduced_pool_size: None, mds: None, monitor, osd }
     }
 }
 
@@ -336,6 +339,25 @@ impl Folder {
 
     pub(crate) fn set_reduced_pool_size(&mut self, size: Option<u32>) -> Result<()> {
         self.file.local.reduced_pool_size = size;
+        write_file(&self.path, &self.file)
+    }
+
+    /// The number of metadata servers, or `None` if it was never chosen.
+    pub fn mds_count(&self) -> Option<u8> {
+        self.file.local.mds
+    }
+
+    /// Records the number of metadata servers. A server that is running cannot be dropped.
+    pub(crate) fn set_mds_count(&mut self, count: u8) -> Result<()> {
+        if self.file.local.mds == Some(count) {
+            return Ok(());
+        }
+        for name in ('a'..='z').skip(count.into()).map(|id| format!("mds.{id}")) {
+            if crate::RunningProcess::find(&self.run_path(&name))?.is_some() {
+                bail!("invalid --mds {count}: {name} is running; stop it with `ika down --only {name}`");
+            }
+        }
+        self.file.local.mds = Some(count);
         write_file(&self.path, &self.file)
     }
 

@@ -6,8 +6,8 @@ use anyhow::{Context, Result, bail};
 use telemetry::clock::boot_clock_now;
 
 use crate::{
-    Daemon, Folder, RunningProcess,
-    plan::{daemons, fixed_address, run_arguments},
+     Folder, RunningProcess,
+    plan::{Daemon, daemons, fixed_address, run_arguments},
     port::check_free,
     process::Starting,
     stop::wait_until_ended,

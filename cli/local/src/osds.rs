@@ -16,13 +16,13 @@ use client::{Cluster, PublishedMap};
 use types::{Epoch, OsdId, Uuid};
 
 use crate::{
-    AddedOsd, Daemon, Folder, Medium, Role, RunningProcess,
+    AddedOsd,  Folder, Medium,  RunningProcess,
     added_osds::check_new_device,
     devices::{Content, Survey, erase_label, kernel_candidates},
     folder::sync_directory,
     launch::{Launcher, READY_TIMEOUT},
     monitor_commands::command,
-    plan::{create_osd_arguments, host_of, simulated_host},
+    plan::{Daemon, Role, create_osd_arguments, host_of, simulated_host},
     ready::{POLL_INTERVAL, wait_for_osds},
     shape::check_room,
 };

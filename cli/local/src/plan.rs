@@ -10,7 +10,7 @@ use crate::{Folder, Medium};
 
 /// A kind of daemon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Role {
+pub(crate) enum Role {
     /// A monitor.
     Mon,
     /// An OSD.
@@ -21,6 +21,8 @@ pub enum Role {
     S3,
     /// An NBD server.
     Nbd,
+    /// A metadata server.
+    Mds,
 }
 
 impl Role {
@@ -32,6 +34,7 @@ impl Role {
             Self::Mgr => "mgr",
             Self::S3 => "s3",
             Self::Nbd => "nbd",
+            Self::Mds => "mds",
         }
     }
 
@@ -43,7 +46,7 @@ impl Role {
 
 /// One daemon of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Daemon {
+pub(crate) struct Daemon {
     /// The kind of daemon.
     pub role: Role,
     /// The full name: `mon.a`, `osd.0`, `mgr.x`, `s3.a`.
@@ -71,14 +74,15 @@ pub(crate) fn daemons(folder: &Folder) -> Vec<Daemon> {
     let mgr = folder.joined_as().is_none().then(|| Daemon::new(Role::Mgr, "x"));
     let s3 = folder.topology().s3.map(|_| Daemon::new(Role::S3, "a"));
     let nbd = folder.topology().nbd.map(|_| Daemon::new(Role::Nbd, "a"));
-    mons.chain(osds).chain(mgr).chain(s3).chain(nbd).collect()
+    let mds = ('a'..='z').take(folder.mds_count().unwrap_or(0).into()).map(|id| Daemon::new(Role::Mds, id));
+    mons.chain(osds).chain(mgr).chain(s3).chain(nbd).chain(mds).collect()
 }
 
 /// The address that a daemon keeps across restarts, if it has one.
 pub(crate) fn fixed_address(folder: &Folder, daemon: &Daemon) -> Option<SocketAddr> {
     match daemon.role {
         Role::Mon => folder.monitors().find(|(name, _)| *name == daemon.id).map(|(_, address)| address),
-        Role::Osd => None,
+        Role::Osd | Role::Mds => None,
         Role::Mgr => folder.topology().dashboard,
         Role::S3 => folder.topology().s3,
         Role::Nbd => folder.topology().nbd,
@@ -108,7 +112,7 @@ pub(crate) fn run_arguments(folder: &Folder, daemon: &Daemon) -> Vec<OsString> {
     add(&mut arguments, "--log", folder.log_path(&daemon.name));
     let port = address.map(|address| address.port().to_string());
     let own_option = match daemon.role {
-        Role::Mon => None,
+        Role::Mon | Role::Mds => None,
         Role::Osd => daemon.id.parse().ok().map(|osd| ("--host", host_of(folder, OsdId(osd)))),
         Role::Mgr => port.map(|port| ("--dashboard-port", port)),
         Role::S3 | Role::Nbd => port.map(|port| ("--port", port)),

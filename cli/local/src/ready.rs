@@ -8,10 +8,10 @@ use serde_json::Value;
 use telemetry::clock::boot_clock_now;
 
 use crate::{
-    Daemon, Folder, Role, RunningProcess,
+     Folder,  RunningProcess,
     launch::{Launcher, READY_TIMEOUT},
     monitor_commands::command,
-    plan::daemons,
+    plan::{Daemon, Role, daemons},
     process::exit_cause,
 };
 
@@ -82,13 +82,16 @@ pub(crate) async fn provide_pool(cluster: &Cluster, pool: &str) -> Result<()> {
 }
 
 /// Waits until no transient health check remains.
-pub(crate) async fn wait_for_health(cluster: &Cluster) -> Result<()> {
+pub(crate) async fn wait_for_health(folder: &Folder, cluster: &Cluster) -> Result<()> {
+    let has_mds = folder.mds_count().is_some_and(|count| count > 0);
+    let is_transient =
+        |code: &str| TRANSIENT_CHECKS.contains(&code) || has_mds && matches!(code, "FS_DEGRADED" | "MDS_ALL_DOWN");
     let deadline = boot_clock_now() + READY_TIMEOUT;
     let mut poll = tokio::time::interval(2 * POLL_INTERVAL);
     loop {
         poll.tick().await;
         let health = command(cluster, "health", &[]).await?;
-        if !active_checks(&health).any(|(code, _)| TRANSIENT_CHECKS.contains(&code.as_str())) {
+        if !active_checks(&health).any(|(code, _)| is_transient(code)) {
             return Ok(());
         }
         if boot_clock_now() >= deadline {

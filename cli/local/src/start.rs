@@ -6,12 +6,12 @@ use anyhow::{Context, Result, bail};
 use client::{Cluster, PasswordHash};
 
 use crate::{
-    Daemon, ErasureCode, Folder, Report, Role,
+     ErasureCode, Folder, Report, 
     devices::Survey,
     launch::{Launcher, READY_TIMEOUT},
     monitor_commands::{REPLY_TIMEOUT, command, connect},
     osds::{locate_all, report_missing, start_existing, start_new},
-    plan::{create_mon_arguments, daemons},
+    plan::{Daemon, Role, create_mon_arguments, daemons},
     ready::{health_warnings, provide_pool, wait_for_health, wait_for_manager},
     redundancy,
     shape::{apply_options, wanted_topology},
@@ -92,29 +92,46 @@ pub struct Launched {
 /// Starts every daemon that can start. If all did and no other host has joined, it also waits until the cluster is
 /// healthy. An error means that the options or the directory are unusable; other failures are in the report.
 pub async fn launch(options: &UpOptions, progress: impl FnMut(&str) + Send) -> Result<Launched> {
-    launch_with(options, None, progress).await
+    launch_with(options, &MoreOptions::default(), progress).await
 }
 
-/// Like [`launch`], but [`UpOptions::pool`] and the S3 data pool are created with an erasure code. A new cluster gets
-/// k + m OSDs by default.
+/// Like [`launch`], with [`MoreOptions::erasure`].
 pub async fn launch_erasure_coded(
     options: &UpOptions,
     code: ErasureCode,
     progress: impl FnMut(&str) + Send,
 ) -> Result<Launched> {
-    launch_with(&code.fit(options)?, Some(code), progress).await
+    launch_with(options, &MoreOptions { erasure: Some(code), ..MoreOptions::default() }, progress).await
 }
 
-async fn launch_with(
+/// The options of `ika up` that [`UpOptions`] lacks.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct MoreOptions {
+    /// Creates [`UpOptions::pool`] and the S3 data pool with this code. A new cluster gets k + m OSDs by default.
+    pub erasure: Option<ErasureCode>,
+    /// The number of metadata servers, at most 26. `None` keeps the present number.
+    pub mds: Option<u8>,
+    /// The number of metadata servers if none was ever chosen for the directory.
+    pub mds_default: Option<u8>,
+}
+
+/// Like [`launch`], with more options.
+pub async fn launch_with(
     options: &UpOptions,
-    code: Option<ErasureCode>,
+    more: &MoreOptions,
     mut progress: impl FnMut(&str) + Send,
 ) -> Result<Launched> {
+    let code = more.erasure;
+    let options = &code.map_or_else(|| Ok(options.clone()), |code| code.fit(options))?;
     let (mut folder, _) = Folder::open_or_make(&options.data, &wanted_topology(options)?)?;
     if let Some(host) = folder.joined_as() {
         bail!("{} belongs to host {host}, which joined a cluster; start it with `ika join`", options.data.display());
     }
     apply_options(&mut folder, options)?;
+    if let Some(count) = more.mds.or(folder.mds_count()).or(more.mds_default) {
+        folder.set_mds_count(count)?;
+    }
     let mut launcher = Launcher::new(&options.program, &mut progress);
     create_mons(&mut launcher, &mut folder).await?;
     let joining = joining_mons(&folder);
@@ -174,7 +191,9 @@ async fn complete(
     }
     // Services create pools and write to them before they are ready.
     let timeout = if launcher.report.failed.is_empty() { READY_TIMEOUT } else { DEGRADED_TIMEOUT };
-    launcher.start(folder, timeout, |daemon| daemon.role.is_service()).await;
+    // Monitors of an earlier release refuse a metadata server.
+    let admits_mds = cluster.map().daemons_support(types::Release::THIRD);
+    launcher.start(folder, timeout, |daemon| daemon.role.is_service() && (admits_mds || daemon.role != Role::Mds)).await;
     if let Some(pool) = &options.pool {
         provide_pool(cluster, pool).await?;
     }
@@ -184,7 +203,7 @@ async fn complete(
         // Other hosts may start later, or may be waiting for this one.
         if !is_backfilling && cluster.map().osds.keys().all(|osd| own.contains(osd)) {
             launcher.say("waiting for the cluster to become healthy");
-            wait_for_health(cluster).await?;
+            wait_for_health(folder, cluster).await?;
         }
     }
     health_warnings(cluster).await

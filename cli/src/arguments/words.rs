@@ -96,6 +96,7 @@ pub(crate) fn understand(arguments: &[String]) -> Result<Meaning, String> {
         [first, ..] if first.starts_with('-') => Ok(Meaning::Own),
         // An object whose name begins with `list-inconsistent`.
         ["object", ..] => Ok(Meaning::Own),
+        ["fs", "check" | "client", ..] | ["fs", "subvolume", "snapshot", ..] => Ok(Meaning::Own),
         ["osd", "verify", ..] => Ok(Meaning::Verify),
         ["watch"] if !command.help => Ok(Meaning::Watch(command.global)),
         ["daemon" | "watch", ..] if command.help => Ok(Meaning::Own),

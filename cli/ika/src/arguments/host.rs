@@ -30,6 +30,9 @@ pub struct Up {
     /// Create the demo pool and the S3 data pool with this erasure code, such as 4+2; --osds then defaults to K+M
     #[arg(long, value_name = "K+M")]
     pub erasure: Option<local::ErasureCode>,
+    /// Number of metadata servers for file systems, 0 to 26 [default: 1, or as many as before]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(..=26))]
+    pub mds: Option<u8>,
     /// Port of the S3 gateway [default: a free port, kept across restarts]
     #[arg(long, value_name = "PORT")]
     pub s3_port: Option<u16>,

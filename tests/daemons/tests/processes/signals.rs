@@ -35,7 +35,7 @@ async fn sighup_reopens_every_log() -> Result<()> {
     let mut lines = BufReader::new(up.stdout.take().context("piped")?).lines().map_while(Result::ok);
     ensure!(lines.any(|line| line.contains("Ctrl-C stops")), "the cluster started");
     let daemons = running_daemons(data);
-    ensure!(Vec::from_iter(daemons.keys()) == ["mgr.x", "mon.a", "nbd.a", "osd.0", "s3.a"], "{daemons:?}");
+    ensure!(Vec::from_iter(daemons.keys()) == ["mds.a", "mgr.x", "mon.a", "nbd.a", "osd.0", "s3.a"], "{daemons:?}");
 
     fs::rename(data.join("log"), data.join("rotated"))?;
     fs::create_dir(data.join("log"))?;
@@ -53,7 +53,7 @@ async fn sighup_reopens_every_log() -> Result<()> {
     osd.signal(Signal::SIGKILL)?;
     wait_until("the exit watcher reports", || has_logged(data, "osd.0", "its exit watcher is reporting")).await?;
 
-    expect(&Command::new(program()?).args(["down", "--data", text(data)]).output()?, 0, "stopped 4 daemons")?;
+    expect(&Command::new(program()?).args(["down", "--data", text(data)]).output()?, 0, "stopped 5 daemons")?;
     ensure!(up.wait()?.success(), "a foreground `up` exits after `ika down`");
     Ok(())
 }

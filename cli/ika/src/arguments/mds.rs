@@ -1,0 +1,51 @@
+//! Arguments of `ika mds run`.
+
+use std::{net::IpAddr, path::PathBuf, time::Duration};
+
+use clap::{Args, Subcommand};
+
+use super::{daemon::LogFormat, parse_duration, parse_size};
+
+/// `ika mds`
+#[derive(Debug, Args)]
+pub struct Mds {
+    /// The subcommand
+    #[command(subcommand)]
+    pub verb: MdsVerb,
+}
+
+/// Commands that run on the host of a metadata server.
+#[derive(Debug, Subcommand)]
+pub enum MdsVerb {
+    /// Run a metadata server until SIGTERM or SIGINT; the monitors make it active or a standby
+    Run(RunMds),
+}
+
+/// `ika mds run`
+#[derive(Debug, Args)]
+pub struct RunMds {
+    /// The cluster configuration file, with the cluster key [default: $IKA_CONFIG, or ika-data/ika.toml]
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// The server's id, such as `a` for mds.a; unique in the cluster [default: the hostname]
+    #[arg(long, value_name = "ID")]
+    pub id: Option<String>,
+    /// Address to listen on; every client of the file system must reach it
+    #[arg(long, value_name = "IP", default_value = "127.0.0.1")]
+    pub listen: IpAddr,
+    /// Port to listen on; 0 picks a free one
+    #[arg(long, value_name = "PORT", default_value_t = 0)]
+    pub port: u16,
+    /// Memory for cached metadata [default: 256M]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    pub cache_size: Option<u64>,
+    /// Blocklist a client that does not respond for this time [default: 20s]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    pub session_timeout: Option<Duration>,
+    /// Append log lines to this file; SIGHUP reopens it [default: standard error]
+    #[arg(long, value_name = "FILE")]
+    pub log: Option<PathBuf>,
+    /// Format of log lines
+    #[arg(long, value_enum, value_name = "FORMAT", default_value_t = LogFormat::Text)]
+    pub log_format: LogFormat,
+}

@@ -1,0 +1,111 @@
+//! Arguments of `ika mount`, and the forms in which mount(8) passes them.
+
+use std::{ffi::OsString, path::{Path, PathBuf}, time::Duration};
+
+use anyhow::{Result, bail};
+use clap::Args;
+use types::EntityName;
+
+use super::parse_duration;
+
+/// Sets [`Mount::detached`] without changing the command line, which mount(8) may have composed.
+pub const DETACHED_VARIABLE: &str = "IKA_MOUNT_DETACHED";
+
+/// `ika mount`
+#[derive(Debug, Clone, Args)]
+pub struct Mount {
+    /// The file system, optionally with a directory or subvolume in it, such as home:/volumes/alice
+    #[arg(value_name = "NAME[:PATH]")]
+    pub source: String,
+    /// The directory to mount on
+    #[arg(value_name = "DIR")]
+    pub directory: PathBuf,
+    /// Options of mount(8) such as ro, suid or allow_other, and config=, name=, keyring=, log= and timeout=
+    #[arg(long, short, value_name = "OPTIONS", value_delimiter = ',')]
+    pub options: Vec<String>,
+    /// The cluster configuration file [default: $IKA_CONFIG, or ika-data/ika.toml]
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// Authenticate as this entity [default: `name` in the configuration file, or client.admin]
+    #[arg(long, short, value_name = "ENTITY")]
+    pub name: Option<EntityName>,
+    /// Read the key from this file [default: NAME.keyring beside the configuration file]
+    #[arg(long, short, value_name = "FILE")]
+    pub keyring: Option<PathBuf>,
+    /// Fail if the monitors and a metadata server have not replied after this time
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = parse_duration)]
+    pub timeout: Duration,
+    /// Append log lines to this file [default: log/mount.log beside the configuration file if `log` exists]
+    #[arg(long, value_name = "FILE")]
+    pub log: Option<PathBuf>,
+    /// Stay in the foreground and log to standard error; SIGTERM or SIGINT unmounts
+    #[arg(long, short)]
+    pub foreground: bool,
+    /// This process is the one that `ika mount` leaves in the background
+    #[arg(long, hide = true, env = DETACHED_VARIABLE)]
+    pub detached: bool,
+}
+
+impl Mount {
+    /// Moves the options that stand for flags into those flags, and returns the options of the mount itself.
+    pub fn apply_options(&mut self) -> Result<fuse::Options> {
+        let mut mount = fuse::Options::default();
+        // As with any file system that root mounts, every user has the access that the permissions give.
+        mount.allow_other = nix::unistd::geteuid().is_root();
+        for option in std::mem::take(&mut self.options) {
+            match option.split_once('=') {
+                Some(("config", path)) => self.config = Some(path.into()),
+                Some(("keyring", path)) => self.keyring = Some(path.into()),
+                Some(("log", path)) => self.log = Some(path.into()),
+                Some(("name", name)) if name.starts_with("client.") => self.name = Some(name.parse()?),
+                Some(("name" | "id", id)) => self.name = Some(format!("client.{id}").parse()?),
+                Some(("timeout", time)) => self.timeout = types::parse_duration(time)?,
+                _ if mount.apply(&option) => {}
+                _ => bail!("unknown mount option `{option}`; `ika mount --help` lists the options"),
+            }
+        }
+        Ok(mount)
+    }
+}
+
+/// Turns a call by mount(8) into an `ika mount` command line. mount(8) runs this program under the name
+/// `mount.fuse.ika`, or through `mount.fuse`, which runs `ika SOURCE DIR -o OPTIONS`.
+pub fn from_mount_helper(arguments: &[OsString]) -> Option<Vec<OsString>> {
+    let program = Path::new(arguments.first()?).file_name()?;
+    let is_linked = program == "mount.fuse.ika" || program == "mount.ika";
+    let is_relayed = matches!(arguments, [_, _, directory, flag, options] if Path::new(directory).is_absolute()
+        && flag == "-o"
+        && options.to_str().is_some_and(|options| matches!(options.split(',').next(), Some("rw" | "ro"))));
+    if !is_linked && !is_relayed {
+        return None;
+    }
+    let (mut line, mut rest) = (vec!["ika".into(), "mount".into()], arguments[1..].iter());
+    while let Some(word) = rest.next() {
+        match word.to_str() {
+            // No mtab, sloppy and verbose.
+            Some("-n" | "-s" | "-v") => {}
+            Some("-t") => drop(rest.next()),
+            // To mount(8), this means a dry run.
+            Some("-f") => line.push("--fake-is-not-supported".into()),
+            _ => line.push(word.clone()),
+        }
+    }
+    Some(line)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn calls_by_mount_are_told_from_other_commands() {
+        let turned = |line: &str| {
+            let words: Vec<OsString> = line.split(' ').map(OsString::from).collect();
+            from_mount_helper(&words).map(|words| words.join(" ".as_ref()))
+        };
+        assert_eq!(turned("/sbin/mount.ika up /mnt -n -o ro -t fuse.ika").unwrap(), "ika mount up /mnt -o ro");
+        assert_eq!(turned("ika home:/a /mnt -o rw,dev,suid").unwrap(), "ika mount home:/a /mnt -o rw,dev,suid");
+        assert_eq!(turned("ika osd getmap -o rw"), None);
+        assert_eq!(turned("ika mount home /mnt -o ro"), None);
+    }
+}

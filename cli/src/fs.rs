@@ -1,0 +1,233 @@
+//! The `ika fs` commands that go to a metadata server. The monitors execute the others.
+
+use std::{process::ExitCode, time::Duration};
+
+use clap::{Args, Subcommand};
+use client::{Cluster, Error, ErrorKind, Result, mds::FsMap};
+use filesystem::{SnapshotInfo, VolumeAdmin};
+use serde_json::{Value, json};
+
+use crate::{
+    console::Console,
+    figures::{
+        Side::{Left, Right},
+        table, time,
+    },
+};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum FsCommand {
+    /// Verify the metadata of a file system or of one subvolume; changes to a volume wait while it is checked
+    Check {
+        /// The file system
+        vol_name: String,
+        /// Check only this subvolume [default: the root volume and all subvolumes]
+        sub_name: Option<String>,
+        /// Repair the problems that are found
+        #[arg(long)]
+        repair: bool,
+    },
+    /// List or evict the clients of a file system
+    #[command(subcommand)]
+    Client(ClientCommand),
+    /// Manage subvolumes, which have their own quota, snapshots and access rights
+    #[command(subcommand)]
+    Subvolume(SubvolumeCommand),
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ClientCommand {
+    /// List the sessions of a file system; a mount has one for each volume that it uses
+    Ls {
+        /// The file system
+        vol_name: String,
+        /// List only the sessions of this subvolume
+        sub_name: Option<String>,
+    },
+    /// Blocklist a client and end its session; its unsynced data is lost
+    Evict {
+        /// The file system
+        vol_name: String,
+        /// The id from `ika fs client ls`
+        client: u64,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum SubvolumeCommand {
+    /// Manage the snapshots of a subvolume; they appear in its directory `.snap`
+    #[command(subcommand)]
+    Snapshot(SnapshotCommand),
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum SnapshotCommand {
+    /// Take a snapshot
+    Create(NamedSnapshot),
+    /// List the snapshots
+    Ls(Subvolume),
+    /// Show when a snapshot was taken
+    Info(NamedSnapshot),
+    /// Remove a snapshot
+    Rm {
+        #[command(flatten)]
+        snapshot: NamedSnapshot,
+        /// Succeed if the snapshot does not exist
+        #[arg(long)]
+        force: bool,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Subvolume {
+    /// The file system
+    vol_name: String,
+    /// The subvolume
+    sub_name: String,
+    /// Accepted for scripts written for Ceph
+    #[arg(long = "group_name", alias = "group-name", value_parser = ["_nogroup"], hide = true)]
+    _group: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct NamedSnapshot {
+    #[command(flatten)]
+    subvolume: Subvolume,
+    /// The snapshot
+    snap_name: String,
+}
+
+pub(crate) async fn execute(
+    cluster: &Cluster,
+    command: FsCommand,
+    timeout: Option<Duration>,
+    console: Console,
+) -> Result<ExitCode> {
+    let work = async {
+        match command {
+            FsCommand::Check { vol_name, sub_name, repair } => {
+                return check(cluster, &vol_name, sub_name, repair, console).await;
+            }
+            FsCommand::Client(command) => clients(cluster, command, console).await?,
+            FsCommand::Subvolume(SubvolumeCommand::Snapshot(command)) => snapshots(cluster, command, console).await?,
+        }
+        Ok(ExitCode::SUCCESS)
+    };
+    let Some(timeout) = timeout else { return work.await };
+    let late = |_| Error::retry("timed out waiting for the metadata server; the command may have taken effect");
+    tokio::time::timeout(timeout, work).await.map_err(late)?
+}
+
+/// Runs `work` in a session with the owner of a volume. `None` is the root volume.
+async fn in_volume<T>(
+    cluster: &Cluster,
+    file_system: &str,
+    subvolume: Option<&str>,
+    work: impl AsyncFnOnce(&VolumeAdmin) -> Result<T>,
+) -> Result<T> {
+    let admin = VolumeAdmin::open(cluster, file_system, subvolume).await?;
+    let outcome = work(&admin).await;
+    admin.close().await;
+    outcome
+}
+
+/// The name and path of the given subvolume, or of all volumes.
+fn volumes(cluster: &Cluster, file_system: &str, only: Option<String>) -> Result<Vec<(Option<String>, String)>> {
+    let fs_map = FsMap::of(&cluster.map())?;
+    let selected = match only {
+        Some(name) => vec![fs_map.subvolume(file_system, &name)?],
+        None => fs_map.volumes_of(&fs_map.file_system(file_system)?.name).filter(|volume| !volume.is_removed).collect(),
+    };
+    Ok(selected.into_iter().map(|volume| (volume.subvolume.clone(), volume.path())).collect())
+}
+
+/// Exits with 1 if a problem remains.
+async fn check(cluster: &Cluster, name: &str, only: Option<String>, repair: bool, console: Console) -> Result<ExitCode> {
+    let (mut reports, mut has_problems) = (Vec::new(), false);
+    for (subvolume, path) in volumes(cluster, name, only)? {
+        let report = in_volume(cluster, name, subvolume.as_deref(), async |admin| admin.check(repair).await).await?;
+        has_problems |= report.problem_count > 0 && !report.is_repaired;
+        if !console.format.is_json() {
+            let (inodes, entries, count) = (report.inodes, report.entries, report.problem_count);
+            let repaired = if count > 0 && report.is_repaired { ", repaired" } else { "" };
+            let problems: String = report.problems.iter().map(|problem| format!("  {problem}\n")).collect();
+            console.data(&format!("{name}:{path}: {inodes} inodes, {entries} entries, {count} problems{repaired}\n{problems}"))?;
+        }
+        let mut report = json!(report);
+        report["path"] = json!(path);
+        reports.push(report);
+    }
+    if console.format.is_json() {
+        console.json(&Value::Array(reports))?;
+    }
+    Ok(ExitCode::from(u8::from(has_problems)))
+}
+
+async fn clients(cluster: &Cluster, command: ClientCommand, console: Console) -> Result<()> {
+    let (name, only, evicted) = match command {
+        ClientCommand::Ls { vol_name, sub_name } => (vol_name, sub_name, None),
+        ClientCommand::Evict { vol_name, client } => (vol_name, None, Some(client)),
+    };
+    let mut rows = Vec::new();
+    for (subvolume, path) in volumes(cluster, &name, only)? {
+        let status = in_volume(cluster, &name, subvolume.as_deref(), async |admin| admin.status().await).await?;
+        if let Some(client) = evicted.filter(|client| status.sessions.iter().any(|session| session.client == *client)) {
+            in_volume(cluster, &name, subvolume.as_deref(), async |admin| admin.evict(client).await).await?;
+            console.remark(&format!("evicted client {client}"));
+            return Ok(());
+        }
+        rows.extend(status.sessions.into_iter().map(|session| (path.clone(), session)));
+    }
+    if let Some(client) = evicted {
+        return Err(Error::not_found(format!("client {client} has no session with file system `{name}`")));
+    }
+    let head = [("ID", Right), ("ENTITY", Left), ("VOLUME", Left), ("STATE", Left), ("LEASES", Right)];
+    let state = |is_connected| if is_connected { "open" } else { "disconnected" };
+    let plain = rows.iter().map(|(path, session)| {
+        let (id, leases) = (session.client.to_string(), session.leases.to_string());
+        vec![id, session.entity.clone(), path.clone(), state(session.is_connected).to_owned(), leases]
+    });
+    let described = rows.iter().map(|(path, session)| {
+        json!({
+            "id": session.client,
+            "entity": session.entity,
+            "path": path,
+            "state": state(session.is_connected),
+            "num_leases": session.leases,
+            "num_write_grants": session.write_grants,
+        })
+    });
+    console.show(|| table(&head, plain), || described.collect())
+}
+
+async fn snapshots(cluster: &Cluster, command: SnapshotCommand, console: Console) -> Result<()> {
+    let Subvolume { vol_name, sub_name, .. } = match &command {
+        SnapshotCommand::Ls(subvolume) => subvolume,
+        SnapshotCommand::Create(snapshot) | SnapshotCommand::Info(snapshot) | SnapshotCommand::Rm { snapshot, .. } => {
+            &snapshot.subvolume
+        }
+    };
+    let created = |snapshot: &SnapshotInfo| time(u64::try_from(snapshot.created.seconds).unwrap_or(0).saturating_mul(1000));
+    let describe = |snapshot: &SnapshotInfo| json!({ "name": snapshot.name, "created_at": created(snapshot) });
+    let list = |snapshots: &[SnapshotInfo]| {
+        let rows = snapshots.iter().map(|snapshot| vec![snapshot.name.clone(), created(snapshot)]);
+        table(&[("NAME", Left), ("CREATED", Left)], rows)
+    };
+    in_volume(cluster, vol_name, Some(sub_name), async |admin| match &command {
+        SnapshotCommand::Create(snapshot) => admin.create_snapshot(&snapshot.snap_name).await.map(drop),
+        SnapshotCommand::Ls(_) => {
+            let snapshots = admin.snapshots().await?;
+            console.show(|| list(&snapshots), || snapshots.iter().map(describe).collect())
+        }
+        SnapshotCommand::Info(NamedSnapshot { snap_name, .. }) => {
+            let found = admin.snapshots().await?.into_iter().find(|snapshot| snapshot.name == *snap_name);
+            let found = found.ok_or_else(|| Error::not_found(format!("snapshot `{snap_name}` does not exist")))?;
+            console.show(|| list(std::slice::from_ref(&found)), || describe(&found))
+        }
+        SnapshotCommand::Rm { snapshot, force } => match admin.remove_snapshot(&snapshot.snap_name).await {
+            Err(error) if *force && error.kind == ErrorKind::NotFound => Ok(()),
+            outcome => outcome,
+        },
+    })
+    .await
+}

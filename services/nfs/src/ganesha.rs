@@ -1,0 +1,101 @@
+//! One process of nfs-ganesha.
+
+use std::{
+    env,
+    path::{Path, PathBuf},
+    process::{ExitStatus, Stdio},
+    time::Duration,
+};
+
+use anyhow::{Context, Result};
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
+use tokio::{
+    io::{AsyncBufReadExt, BufReader, Split},
+    process::{Child, ChildStderr, Command},
+};
+
+use crate::Settings;
+
+/// How long Ganesha may take to flush and unmount its exports.
+const STOP_TIMEOUT: Duration = Duration::from_secs(25);
+const INSTALL: &str = "install the packages nfs-ganesha and nfs-ganesha-ceph";
+
+/// What a line of Ganesha's log, or its end, means to the supervisor.
+#[derive(Debug)]
+pub(crate) enum Event {
+    Ready,
+    /// An export could not be mounted. Ganesha goes on without it.
+    ExportFailed,
+    /// The module for Ceph is not installed.
+    ModuleMissing,
+    Exited(ExitStatus),
+}
+
+pub(crate) fn module_missing() -> anyhow::Error {
+    anyhow::anyhow!("nfs-ganesha cannot load its Ceph module; {INSTALL}")
+}
+
+pub(crate) fn find_program() -> Result<PathBuf> {
+    let path = env::var_os("PATH").unwrap_or_default();
+    let found = env::split_paths(&path).map(|directory| directory.join("ganesha.nfsd")).find(|file| file.is_file());
+    found.with_context(|| format!("ganesha.nfsd is not in PATH; {INSTALL}"))
+}
+
+pub(crate) struct Ganesha {
+    child: Child,
+    log: Split<BufReader<ChildStderr>>,
+}
+
+impl Ganesha {
+    /// `setpriv` makes the kernel end Ganesha if this process is killed.
+    pub fn start(program: &Path, settings: &Settings) -> Result<Self> {
+        let mut command = Command::new("setpriv");
+        command.args(["--pdeathsig", "TERM"]).arg(program).args(["-F", "-L", "STDERR"]);
+        command.arg("-f").arg(settings.data.join("ganesha.conf")).arg("-p").arg(settings.data.join("ganesha.pid"));
+        command.env("LD_LIBRARY_PATH", &settings.libraries).env_remove("CEPH_ARGS").process_group(0);
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
+        let mut child = command.spawn().context("run setpriv, of the package util-linux")?;
+        let log = BufReader::new(child.stderr.take().context("standard error is a pipe")?).split(b'\n');
+        Ok(Self { child, log })
+    }
+
+    /// Copies Ganesha's log into ours until something happens. Safe to cancel.
+    pub async fn next_event(&mut self) -> Result<Event> {
+        while let Some(line) = self.log.next_segment().await.context("read Ganesha's log")? {
+            let line = String::from_utf8_lossy(&line);
+            // A line begins with the time, the host, the process and the thread.
+            tracing::info!("ganesha: {}", line.split_once("] ").map_or(&*line, |(_, message)| message));
+            if line.contains("NFS SERVER INITIALIZED") {
+                return Ok(Event::Ready);
+            } else if line.contains("Could not create export") {
+                return Ok(Event::ExportFailed);
+            } else if line.contains("Could not dlopen module") {
+                return Ok(Event::ModuleMissing);
+            }
+        }
+        self.child.wait().await.map(Event::Exited).context("wait for Ganesha")
+    }
+
+    fn signal(&self, signal: Signal) -> Result<()> {
+        let Some(id) = self.child.id() else { return Ok(()) };
+        kill(Pid::from_raw(id.cast_signed()), signal).with_context(|| format!("send {signal} to Ganesha"))
+    }
+
+    /// Makes Ganesha read its exports again. Only after [`Event::Ready`].
+    pub fn reload(&self) -> Result<()> {
+        self.signal(Signal::SIGHUP)
+    }
+
+    /// Ends Ganesha. It is killed if it does not exit in time.
+    pub async fn stop(mut self) -> Result<()> {
+        self.signal(Signal::SIGTERM)?;
+        let exit = async {
+            while !matches!(self.next_event().await?, Event::Exited(_)) {}
+            Ok(())
+        };
+        tokio::time::timeout(STOP_TIMEOUT, exit).await.context("Ganesha did not exit in time and was killed")?
+    }
+}
