@@ -13,6 +13,7 @@
 mod export;
 
 mod callbacks;
+mod cephfs;
 mod completion;
 mod config;
 mod connection;

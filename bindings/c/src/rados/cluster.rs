@@ -33,27 +33,56 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    fn create(out: Out<Rados>, settings: Settings) -> Result<c_int> {
+    pub fn new(settings: Settings) -> Self {
         let (connecting, connection, watches, log) = Default::default();
-        out.required()?.set(Handle::new(Self { settings: Mutex::new(settings), connecting, connection, watches, log }));
-        Ok(0)
+        Self { settings: Mutex::new(settings), connecting, connection, watches, log }
     }
 
-    fn create_named(out: Out<Rados>, cluster_name: Option<&str>, name: &str) -> Result<c_int> {
+    /// A client of this user, with `CEPH_ARGS` applied.
+    pub fn named(cluster_name: Option<&str>, name: &str) -> Result<Self> {
         let name: EntityName = name.parse()?;
         if name.kind != EntityKind::Client {
             return Err(Errno::INVALID);
         }
         let mut settings = Settings::new(cluster_name.filter(|name| !name.is_empty()).map(str::to_owned), name);
         settings.parse_environment("CEPH_ARGS").map_err(|error| explained(&settings, &error))?;
-        Self::create(out, settings)
+        Ok(Self::new(settings))
+    }
+
+    fn create_named(out: Out<Rados>, cluster_name: Option<&str>, name: &str) -> Result<c_int> {
+        out.required()?.store(Handle::new(Self::named(cluster_name, name)?))
+    }
+
+    pub fn settings(&self) -> Settings {
+        lock(&self.settings).clone()
+    }
+
+    pub fn read_file(&self, paths: Text) -> Result<c_int> {
+        let mut settings = lock(&self.settings);
+        match settings.read_file(paths.optional_text()?) {
+            Ok(()) => Ok(0),
+            // Programs try the default path and go on without a file.
+            Err(error) if error.kind == client::ErrorKind::NotFound => Err(Errno::NOT_FOUND),
+            Err(error) => Err(explained(&settings, &error)),
+        }
+    }
+
+    pub fn connect(&self) -> Result<c_int> {
+        let _connecting = lock(&self.connecting);
+        if self.connection.get().is_some() {
+            return Err(Errno(libc::EISCONN));
+        }
+        let settings = self.settings();
+        let connection = Connection::open(&settings).map_err(|error| explained(&settings, &error))?;
+        self.connection.get_or_init(|| Arc::new(connection));
+        Ok(0)
     }
 
     pub fn connection(&self) -> Result<&Arc<Connection>> {
         self.connection.get().ok_or(Errno::NOT_CONNECTED)
     }
 
-    fn configure<T>(&self, change: impl FnOnce(&mut Settings) -> client::Result<T>) -> Result<T> {
+    pub fn configure<T>(&self, change: impl FnOnce(&mut Settings) -> client::Result<T>) -> Result<T> {
         let mut settings = lock(&self.settings);
         change(&mut settings).map_err(|error| explained(&settings, &error))
     }
@@ -83,7 +112,7 @@ fn explained(settings: &Settings, error: &client::Error) -> Errno {
 }
 
 /// Applies a command line. Returns the arguments that are not options of the library.
-fn parse_arguments(cluster: Rados, argc: c_int, argv: Out<Text>) -> Result<Vec<Text>> {
+pub(crate) fn parse_arguments(cluster: Rados, argc: c_int, argv: Out<Text>) -> Result<Vec<Text>> {
     let pointers = argv.slice(fit(argc)?)?;
     let words = pointers.iter().map(Text::bytes).collect::<Result<Vec<_>>>()?;
     let remainder = cluster.get()?.configure(|settings| settings.parse_arguments(Source::Arguments, &words))?;
@@ -147,8 +176,7 @@ export!(
 
     /// Creates a handle with a copy of another handle's configuration.
     fn rados_create_with_context(cluster: Out<Rados>, context: Context) -> c_int {
-        let settings = lock(&context.get()?.settings).clone();
-        Client::create(cluster, settings)
+        cluster.required()?.store(Handle::new(Client::new(context.get()?.settings())))
     }
 
     /// Returns the handle's configuration, which is valid until `rados_shutdown`.
@@ -158,14 +186,7 @@ export!(
 
     /// Reads the first existing file in a list of paths. NULL means `CEPH_CONF`, or else the default search path.
     fn rados_conf_read_file(cluster: Rados, paths: Text) -> c_int {
-        let (client, paths) = (cluster.get()?, paths.optional_text()?);
-        let mut settings = lock(&client.settings);
-        match settings.read_file(paths) {
-            Ok(()) => Ok(0),
-            // Programs try the default path and go on without a file.
-            Err(error) if error.kind == client::ErrorKind::NotFound => Err(Errno::NOT_FOUND),
-            Err(error) => Err(explained(&settings, &error)),
-        }
+        cluster.get()?.read_file(paths)
     }
 
     /// Applies the library's options among command-line arguments, such as `--keyring FILE`.
@@ -203,15 +224,7 @@ export!(
 
     /// Starts the handle's threads and connects to the monitors. A call that failed may be repeated.
     fn rados_connect(cluster: Rados) -> c_int {
-        let client = cluster.get()?;
-        let _connecting = lock(&client.connecting);
-        if client.connection.get().is_some() {
-            return Err(Errno(libc::EISCONN));
-        }
-        let settings = lock(&client.settings).clone();
-        let connection = Connection::open(&settings).map_err(|error| explained(&settings, &error))?;
-        client.connection.get_or_init(|| Arc::new(connection));
-        Ok(0)
+        cluster.get()?.connect()
     }
 
     /// Releases the handle and ends its threads. Calls in flight complete with -ESHUTDOWN, and their callbacks run
