@@ -1,0 +1,290 @@
+"""POSIX semantics of the mounts in $FIRST and $SECOND, which show the same file system. Needs root."""
+
+import contextlib
+import ctypes
+import errno
+import fcntl
+import mmap
+import os
+import signal
+import socket
+import stat
+import struct
+import subprocess
+import sys
+import threading
+import unittest
+from pathlib import Path
+
+LIBC = ctypes.CDLL(None, use_errno=True)
+MIB = 1 << 20
+
+
+def checked(result):
+    if result != 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+
+
+def rename2(old, new, flags):
+    checked(LIBC.renameat2(-100, bytes(old), -100, bytes(new), flags))
+
+
+def fallocate(fd, mode, offset, length):
+    checked(LIBC.fallocate(fd, mode, ctypes.c_int64(offset), ctypes.c_int64(length)))
+
+
+def acl(owner, user, group, mask, other):
+    """An ACL with one named user, 1000."""
+    entries = [(1, owner, -1), (2, user, 1000), (4, group, -1), (16, mask, -1), (32, other, -1)]
+    return struct.pack("<I", 2) + b"".join(struct.pack("<HHi", *entry) for entry in entries)
+
+
+@contextlib.contextmanager
+def user(uid, groups=()):
+    os.setgroups(groups)
+    os.setegid(uid)
+    os.seteuid(uid)
+    try:
+        yield
+    finally:
+        os.seteuid(0)
+        os.setegid(0)
+        os.setgroups([])
+
+
+class Case(unittest.TestCase):
+    def setUp(self):
+        os.umask(0o022)
+        self.a = Path(os.environ["FIRST"], self._testMethodName)
+        self.b = Path(os.environ["SECOND"], self._testMethodName)
+        self.a.mkdir()
+
+    def open(self, path, flags=os.O_RDWR | os.O_CREAT):
+        fd = os.open(path, flags, 0o644)
+        self.addCleanup(os.close, fd)
+        return fd
+
+    def fails(self, code, call, *arguments):
+        with self.assertRaises(OSError) as caught:
+            call(*arguments)
+        self.assertEqual(errno.errorcode[caught.exception.errno], errno.errorcode[code])
+
+
+class OneMount(Case):
+    def test_links_and_open_after_unlink(self):
+        file, link = self.a / "file", self.a / "link"
+        fd = self.open(file)
+        os.link(file, link)
+        self.assertEqual((link.stat().st_nlink, link.stat().st_ino), (2, file.stat().st_ino))
+        file.unlink()
+        link.unlink()
+        os.write(fd, b"still here")
+        os.fsync(fd)
+        self.assertEqual((os.pread(fd, 99, 0), os.fstat(fd).st_nlink), (b"still here", 0))
+        link.symlink_to("x" * 4000)
+        self.assertEqual(os.readlink(link), "x" * 4000)
+
+    def test_special_files(self):
+        os.mkfifo(self.a / "fifo")
+        os.mknod(self.a / "device", stat.S_IFCHR | 0o600, os.makedev(259, 70000))
+        with socket.socket(socket.AF_UNIX) as server:
+            server.bind(f"/proc/self/fd/{self.open(self.a, os.O_RDONLY)}/socket")
+        self.assertTrue((self.b / "fifo").is_fifo() and (self.b / "socket").is_socket())
+        self.assertEqual((self.b / "device").stat().st_rdev, os.makedev(259, 70000))
+
+    def test_names(self):
+        names = [b"\xff\xfe", b"with space\n", "é".encode() * 127, b"n" * 255]
+        for name in names:
+            os.mkdir(bytes(self.a) + b"/" + name)
+        self.assertEqual(sorted(os.listdir(bytes(self.a))), sorted(names))
+        self.assertEqual(self.a.stat().st_nlink, 6)
+        self.fails(errno.ENAMETOOLONG, os.mkdir, self.a / ("n" * 256))
+        self.fails(errno.ENOTEMPTY, os.rmdir, self.a)
+
+    def test_rename(self):
+        one, two, full = self.a / "one", self.a / "two", self.a / "full"
+        one.write_text("1")
+        two.mkdir()
+        (full / "inner").mkdir(parents=True)
+        self.fails(errno.EEXIST, rename2, one, two, 1)
+        self.fails(errno.ENOTEMPTY, os.rename, two, full)
+        self.fails(errno.EINVAL, os.rename, full, full / "inner" / "x")
+        rename2(one, two, 2)
+        self.assertTrue(one.is_dir() and two.read_text() == "1")
+        os.rename(one, full / "inner")
+        self.assertEqual((self.a.stat().st_nlink, full.stat().st_nlink), (3, 3))
+
+    def test_times(self):
+        file = self.a / "file"
+        fd = self.open(file)
+        for times in [(1_234_567_890_123_456_789, 2**33 * 10**9 + 1), (-1_200_000_001, -5 * 10**9)]:
+            os.write(fd, b"buffered")
+            os.utime(file, ns=times)
+            os.fsync(fd)
+            for seen in [file.stat(), (self.b / "file").stat()]:
+                self.assertEqual((seen.st_atime_ns, seen.st_mtime_ns), times)
+        os.write(fd, b"x")
+        self.assertGreater(file.stat().st_mtime_ns, 0)
+
+    def test_sparse_files_and_holes(self):
+        fd = self.open(self.a / "file")
+        os.pwrite(fd, b"end", 1 << 40)
+        self.assertEqual(os.pread(fd, 9, (1 << 40) - 2), b"\0\0end")
+        os.ftruncate(fd, 0)
+        os.pwrite(fd, b"x" * 8192, 4 * MIB - 4096)
+        fallocate(fd, 3, 4 * MIB - 1, 2)
+        self.assertEqual(os.pread(fd, 4, 4 * MIB - 2), b"x\0\0x")
+        fallocate(fd, 0, 0, 5 * MIB)
+        self.assertEqual(os.fstat(fd).st_size, 5 * MIB)
+        self.fails(errno.EFBIG, os.pwrite, fd, b"x", 1 << 60)
+
+    def test_xattrs(self):
+        file = self.a / "file"
+        file.touch()
+        os.setxattr(file, "user.a", b"\0" * 60000, os.XATTR_CREATE)
+        os.setxattr(file, "trusted.b", b"")
+        self.fails(errno.EEXIST, os.setxattr, file, "user.a", b"", os.XATTR_CREATE)
+        self.fails(errno.ENODATA, os.setxattr, file, "user.c", b"", os.XATTR_REPLACE)
+        self.assertEqual(sorted(os.listxattr(file)), ["trusted.b", "user.a"])
+        with user(1000):
+            self.assertEqual((os.listxattr(file), len(os.getxattr(file, "user.a"))), (["user.a"], 60000))
+        os.removexattr(file, "user.a")
+        self.fails(errno.ENODATA, os.getxattr, file, "user.a")
+
+    def test_permissions(self):
+        file = self.a / "file"
+        file.write_text("x")
+        os.chown(file, 0, 2000)
+        file.chmod(0o640)
+        self.a.chmod(0o1777)
+        with user(1000):
+            self.fails(errno.EACCES, file.read_text)
+            self.fails(errno.EPERM, file.unlink)
+            self.fails(errno.EPERM, file.chmod, 0o777)
+        with user(1000, [2000]):
+            self.assertEqual(file.read_text(), "x")
+        for flags in [os.O_WRONLY, os.O_WRONLY | os.O_APPEND, os.O_WRONLY | os.O_TRUNC]:
+            file.chmod(0o6777)
+            with user(1000):
+                os.write(self.open(file, flags), b"y")
+            self.assertEqual(stat.S_IMODE(file.stat().st_mode), 0o777)
+
+    def test_set_gid_directory(self):
+        os.chown(self.a, 0, 2000)
+        self.a.chmod(0o2777)
+        with user(1000):
+            (self.a / "inner").mkdir()
+        inner = (self.a / "inner").stat()
+        self.assertEqual((inner.st_uid, inner.st_gid, stat.S_IMODE(inner.st_mode)), (1000, 2000, 0o2755))
+
+    def test_acls(self):
+        os.setxattr(self.a, "system.posix_acl_default", acl(7, 7, 0, 7, 0))
+        file = self.a / "file"
+        file.write_text("x")
+        self.assertEqual(stat.S_IMODE(file.stat().st_mode), 0o660)
+        with user(1000):
+            file.write_text("y")
+        with user(1001):
+            self.fails(errno.EACCES, file.read_text)
+        file.chmod(0o640)
+        self.assertEqual(os.getxattr(file, "system.posix_acl_access"), acl(6, 7, 0, 4, 0))
+        with user(1000):
+            self.fails(errno.EACCES, file.write_text, "z")
+
+    def test_a_listing_is_stable_while_entries_are_removed(self):
+        names = {f"{'n' * 100}{number}" for number in range(400)}
+        (self.a / "seed").touch()
+        for name in names:
+            os.link(self.a / "seed", self.a / name)
+        seen = []
+        for entry in os.scandir(self.a):
+            seen.append(entry.name)
+            os.unlink(entry)
+        self.assertEqual(sorted(seen), sorted(names | {"seed"}))
+
+    def test_statfs(self):
+        space = os.statvfs(self.a)
+        self.assertTrue(0 < space.f_bavail <= space.f_blocks and space.f_namemax == 255, space)
+
+
+class TwoMounts(Case):
+    def test_names_and_attributes(self):
+        self.assertFalse((self.b / "file").exists())
+        (self.a / "file").write_text("x")
+        self.assertEqual(os.listdir(self.b), ["file"])
+        with user(1000):
+            self.assertEqual((self.b / "file").read_text(), "x")
+        os.setxattr(self.a / "file", "system.posix_acl_access", acl(6, 0, 4, 4, 4))
+        with user(1000):
+            self.fails(errno.EACCES, (self.b / "file").read_text)
+        (self.a / "file").rename(self.a / "moved")
+        self.assertEqual((os.listdir(self.b), (self.b / "file").exists()), (["moved"], False))
+
+    def test_open_files_see_each_write(self):
+        one, two = self.open(self.a / "file"), self.open(self.b / "file")
+        for number in range(40):
+            writer, reader = (one, two) if number % 5 else (two, one)
+            os.pwrite(writer, b"%04d" % number, 4094)
+            self.assertEqual(os.pread(reader, 9, 4094), b"%04d" % number)
+        os.ftruncate(one, 4095)
+        self.assertEqual((os.fstat(two).st_size, os.pread(two, 9, 4094)), (4095, b"0"))
+
+    def test_a_file_that_the_other_mount_unlinks_stays_readable(self):
+        (self.a / "file").write_text("content")
+        fd = self.open(self.b / "file")
+        (self.a / "file").unlink()
+        self.assertEqual((os.pread(fd, 99, 0), os.fstat(fd).st_nlink), (b"content", 0))
+
+    def test_appends_are_atomic(self):
+        def append(fd, letter):
+            for _ in range(30):
+                os.write(fd, letter * 2999 + b"\n")
+
+        flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND
+        writers = [(self.open(self.a / "log", flags), b"a"), (self.open(self.b / "log", flags), b"b")]
+        threads = [threading.Thread(target=append, args=writer) for writer in writers]
+        [thread.start() for thread in threads]
+        [thread.join() for thread in threads]
+        self.assertEqual(sorted((self.a / "log").read_bytes().split()), [b"a" * 2999] * 30 + [b"b" * 2999] * 30)
+
+    def test_mapped_writes_are_seen_after_msync(self):
+        (self.a / "file").write_bytes(bytes(8192))
+        reader = self.open(self.b / "file")
+        self.assertEqual(os.pread(reader, 4, 4094), bytes(4))
+        with mmap.mmap(self.open(self.a / "file"), 0) as mapped:
+            mapped[4094:4098] = b"data"
+            mapped.flush()
+            self.assertEqual(os.pread(reader, 4, 4094), b"data")
+
+    def test_byte_range_locks(self):
+        one, two = self.open(self.a / "file"), self.open(self.b / "file")
+        fcntl.lockf(one, fcntl.LOCK_EX, 10, 5)
+        self.fails(errno.EAGAIN, fcntl.lockf, two, fcntl.LOCK_SH | fcntl.LOCK_NB, 1, 14)
+        fcntl.lockf(two, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, 15)
+        held = fcntl.fcntl(two, fcntl.F_GETLK, struct.pack("hhqqi4x", fcntl.F_RDLCK, 0, 0, 0, 0))
+        self.assertEqual(struct.unpack("hhqqi4x", held)[:4], (fcntl.F_WRLCK, 0, 5, 10))
+        # Closing any descriptor of the file releases the process's locks.
+        threading.Timer(0.3, lambda: os.close(os.dup(one))).start()
+        fcntl.lockf(two, fcntl.LOCK_EX)
+
+    def test_flock_on_read_only_descriptors(self):
+        (self.a / "file").touch()
+        one, two = os.open(self.a / "file", os.O_RDONLY), self.open(self.b / "file", os.O_RDONLY)
+        fcntl.flock(one, fcntl.LOCK_EX)
+        os.close(os.dup(one))
+        self.fails(errno.EAGAIN, fcntl.flock, two, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        os.close(one)
+        fcntl.flock(two, fcntl.LOCK_EX)
+
+    def test_a_signal_ends_the_wait_for_a_lock(self):
+        holder = self.open(self.a / "file")
+        fcntl.flock(holder, fcntl.LOCK_EX)
+        wait = "import fcntl, signal, sys; f = open(sys.argv[1]); signal.alarm(1); fcntl.flock(f, fcntl.LOCK_EX)"
+        waiter = subprocess.run([sys.executable, "-c", wait, self.b / "file"], timeout=60)
+        self.assertEqual(waiter.returncode, -signal.SIGALRM)
+        fcntl.flock(holder, fcntl.LOCK_UN)
+        fcntl.flock(holder, fcntl.LOCK_EX)
+
+
+if __name__ == "__main__":
+    unittest.main()

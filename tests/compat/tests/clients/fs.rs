@@ -1,0 +1,8 @@
+//! The file system as programs see it: through FUSE mounts, libcephfs, NFS and SMB.
+
+mod access;
+mod failures;
+mod fixture;
+mod libcephfs;
+mod programs;
+mod servers;

@@ -1,0 +1,147 @@
+//! POSIX semantics, and real programs, on one and on two mounts.
+
+use std::os::unix::fs::symlink;
+
+use anyhow::{Result, ensure};
+use tests_compat::run;
+
+use super::fixture::{Site, can_mount, python, start_cluster, wait_until};
+
+/// Runs one class of `fs_posix.py` on two mounts.
+async fn check_posix(class: &str) -> Result<()> {
+    if !can_mount() {
+        return Ok(());
+    }
+    let cluster = start_cluster().await?;
+    let (site, _mds) = Site::new(&cluster)?;
+    let (first, second) = (site.mount("home -o suid,dev", "first")?, site.mount("home", "second")?);
+    run(python("fs_posix.py").arg(class).env("FIRST", first.path()).env("SECOND", second.path()))?;
+    first.unmount()?;
+    second.unmount()?;
+    site.finish()
+}
+
+#[tokio::test]
+async fn one_mount_follows_posix() -> Result<()> {
+    check_posix("OneMount").await
+}
+
+#[tokio::test]
+async fn two_mounts_behave_like_two_processes() -> Result<()> {
+    check_posix("TwoMounts").await
+}
+
+/// Random reads, writes, mapped accesses, truncations and holes through both mounts, compared with a model.
+async fn check_model(commands: &[&str], source: &str) -> Result<()> {
+    if !can_mount() {
+        return Ok(());
+    }
+    let cluster = start_cluster().await?;
+    let (site, _mds) = Site::new(&cluster)?;
+    commands.iter().try_for_each(|line| site.ika(line).map(drop))?;
+    let (first, second) = (site.mount(source, "first")?, site.mount(source, "second")?);
+    let operations = if crate::is_long() { "20000" } else { "400" };
+    run(python("fs_model.py").arg(operations).arg(first.path()).arg(second.path()))?;
+    first.unmount()?;
+    second.unmount()?;
+    site.finish()
+}
+
+#[tokio::test]
+async fn file_contents_agree_with_a_model() -> Result<()> {
+    check_model(&[], "home").await
+}
+
+#[tokio::test]
+async fn file_contents_on_an_erasure_coded_pool_agree_with_a_model() -> Result<()> {
+    let commands = [
+        "osd erasure-code-profile set small k=2 m=1",
+        "osd pool create coded 4 4 erasure small",
+        "fs add_data_pool home coded",
+        "fs subvolume create home coded --pool_layout coded",
+    ];
+    check_model(&commands, "home:/volumes/coded").await
+}
+
+#[tokio::test]
+async fn git_tar_a_compiler_and_sqlite_work() -> Result<()> {
+    if !can_mount() {
+        return Ok(());
+    }
+    let cluster = start_cluster().await?;
+    let (site, _mds) = Site::new(&cluster)?;
+    let mount = site.mount("home", "mnt")?;
+    site.shell(
+        r#"
+        export GIT_CONFIG_GLOBAL=/dev/null GIT_CONFIG_SYSTEM=/dev/null
+        git init -q origin
+        echo 'int main(void) { return 7; }' >origin/main.c
+        ln -s main.c origin/link
+        for round in 1 2 3; do
+            mkdir origin/d$round
+            for file in $(seq 10); do seq $((round * file * 50)) >origin/d$round/f$file; done
+            git -C origin add .
+            git -C origin -c user.name=test -c user.email=test@example.com commit -qm "round $round"
+        done
+        git clone -q --no-local origin mnt/clone
+        git -C mnt/clone checkout -q HEAD~2
+        git -C mnt/clone checkout -q -
+        git -C mnt/clone gc -q --prune=now
+        mkdir mnt/tree
+        tar -C origin --exclude=.git -cf tree.tar .
+        tar -C mnt/tree -xf tree.tar
+        cc mnt/tree/main.c -o mnt/tree/program
+        "#,
+    )?;
+    run(python("fs_sqlite.py").arg(mount.path().join("database")))?;
+    mount.unmount()?;
+    let mount = site.mount("home", "mnt")?;
+    site.shell(
+        r#"
+        git -C mnt/clone fsck --strict --full
+        test -z "$(git -C mnt/clone status --porcelain)"
+        tar -C mnt/tree -df tree.tar
+        status=0; mnt/tree/program || status=$?
+        test $status = 7
+        rm -r mnt/*
+        test -z "$(ls -A mnt)"
+        "#,
+    )?;
+    mount.unmount()?;
+    site.finish()
+}
+
+#[tokio::test]
+async fn the_command_returns_once_mounted_and_serves_as_a_mount_helper() -> Result<()> {
+    if !can_mount() {
+        return Ok(());
+    }
+    let cluster = start_cluster().await?;
+    let (site, mut mds) = Site::new(&cluster)?;
+    let point = site.mount_point("mnt")?;
+    site.refused("mount other mnt", "file system `other` does not exist")?;
+    site.refused("mount home:/volumes/none mnt", "`none` does not exist")?;
+    site.refused("mount home missing", "cannot mount on missing")?;
+    site.refused("mount home mnt -o rubbish", "unknown mount option `rubbish`")?;
+    site.ika("mount home mnt")?;
+    site.shell("test $(findmnt -no FSTYPE mnt) = fuse.ika; echo kept >mnt/file; umount mnt")?;
+
+    // The two ways in which mount(8) calls the program for a line of fstab.
+    symlink(cluster.program(), cluster.scratch().join("mount.fuse.ika"))?;
+    for program in ["./mount.fuse.ika", "$IKA"] {
+        site.shell(&format!(
+            r#"env -u IKA_CONFIG {program} home "$PWD/mnt" -o "ro,noexec,_netdev,config=$IKA_CONFIG"
+            test "$(cat mnt/file)" = kept
+            test -z "$(touch mnt/file && echo written)"
+            umount mnt"#
+        ))?;
+    }
+    wait_until("the background processes have left", || Ok(site.json("fs client ls home")? == serde_json::json!([]))).await?;
+
+    let mut mount = site.mount("home", "mnt")?;
+    mount.process.stop()?;
+    ensure!(!point.is_mounted(), "SIGTERM unmounts");
+    site.finish()?;
+    mds.stop()?;
+    site.refused("mount home mnt --timeout 2s", "no metadata server has replied")
+}

@@ -1,0 +1,201 @@
+//! nfs-ganesha and Samba on our libcephfs.
+//!
+//! Ganesha and rpcbind listen on every address, so each test runs again in a network namespace that has only loopback.
+
+use std::{
+    env, fs,
+    os::unix::net::UnixStream,
+    process::{Command, Stdio},
+};
+
+use anyhow::{Context, Result, ensure};
+use nix::sys::signal::Signal;
+use tests_compat::{Guest, Tools, Unpacked, run};
+
+use super::fixture::{Process, Site, can_mount, start_cluster, wait_until};
+use crate::libraries::{Libraries, directory};
+
+const INSIDE_VARIABLE: &str = "IKA_TEST_IN_NAMESPACE";
+/// Ganesha needs a second address on loopback. The packages in `$0` appear as if they were installed.
+const PREPARE: &str = r#"
+    ip link set lo up
+    ip address add 127.0.0.2/8 dev lo
+    mount -t tmpfs run /run
+    mkdir /run/rpcbind
+    mount -t overlay -o "lowerdir=/usr:$0/usr" packages /usr
+    mount -t overlay -o "lowerdir=/etc:$0/etc" packages /etc
+    exec "$@"
+"#;
+
+/// Returns true inside the namespace. Outside, runs the calling test inside and returns false.
+fn enter_namespace(packages: fn(&Tools) -> Option<Unpacked>) -> Result<bool> {
+    if env::var_os(INSIDE_VARIABLE).is_some() {
+        return Ok(true);
+    }
+    if !can_mount() {
+        return Ok(false);
+    }
+    if !Command::new("unshare").args(["--net", "--mount", "true"]).status().is_ok_and(|status| status.success()) {
+        tests_kit::skip("network namespaces are unavailable");
+        return Ok(false);
+    }
+    let Some(packages) = packages(&Tools::new()?) else { return Ok(false) };
+    let thread = std::thread::current();
+    let test = thread.name().context("a test's thread has its name")?;
+    let mut command = Command::new("unshare");
+    command.args(["--net", "--mount", "sh", "-ec", PREPARE]).arg(packages.path("")).arg(env::current_exe()?);
+    let output = run(command.args(["--exact", test, "--include-ignored", "--nocapture"]).env(INSIDE_VARIABLE, "1"))?;
+    ensure!(String::from_utf8_lossy(&output.stdout).contains(" 1 passed"), "{test} did not run: {output:?}");
+    Ok(false)
+}
+
+async fn start_rpcbind() -> Result<Process> {
+    let rpcbind = Process(Command::new("rpcbind").arg("-f").spawn()?);
+    wait_until("rpcbind listens", || Ok(UnixStream::connect("/run/rpcbind.sock").is_ok())).await?;
+    Ok(rpcbind)
+}
+
+fn start_nfs(site: Site<'_>) -> Result<Process> {
+    Process::serving(site.command("nfs run main --lib-dir").arg(directory()?))
+}
+
+#[tokio::test]
+async fn libnfs_reads_and_writes_exports() -> Result<()> {
+    if !enter_namespace(Unpacked::nfs)? {
+        return Ok(());
+    }
+    let cluster = start_cluster().await?;
+    let (site, _mds) = Site::new(&cluster)?;
+    let missing = site.command("nfs run main").env("PATH", "/nonexistent").output()?;
+    ensure!(String::from_utf8_lossy(&missing.stderr).contains("install the packages nfs-ganesha"), "{missing:?}");
+    site.ika("fs subvolume create home shared --mode 1777")?;
+    site.ika("nfs export create cephfs main /all home --squash no_root_squash")?;
+    site.ika("nfs export create cephfs main /shared home /volumes/shared")?;
+    site.ika("nfs export create cephfs main /elsewhere home --client_addr 192.0.2.0/24")?;
+    let _rpcbind = start_rpcbind().await?;
+    let (mut server, mount) = (start_nfs(site)?, site.mount("home", "mnt")?);
+    site.shell(
+        r#"
+        head -c 5000000 /dev/urandom >data
+        for version in 3 4; do
+            nfs-cp data "nfs://127.0.0.1/all/written$version?version=$version"
+            cmp data mnt/written$version
+            echo "changed $version" >mnt/written$version
+            test "$(nfs-cat "nfs://127.0.0.1/all/written$version?version=$version")" = "changed $version"
+            nfs-ls "nfs://127.0.0.1/all?version=$version" | grep written3
+            nfs-cp data "nfs://127.0.0.1/shared/squashed$version?version=$version"
+            test "$(stat -c %u mnt/volumes/shared/squashed$version)" != 0
+            test -z "$(nfs-cat "nfs://127.0.0.1/elsewhere/written3?version=$version")"
+        done
+        "#,
+    )?;
+
+    let reads = |export: &str| Ok(site.shell(&format!("nfs-cat nfs://127.0.0.1/{export}/written3")).is_ok());
+    site.ika("nfs export create cephfs main /later home --readonly")?;
+    wait_until("a new export is served", || reads("later")).await?;
+    ensure!(site.shell("nfs-cp data nfs://127.0.0.1/later/refused").is_err(), "the export is read-only");
+    site.ika("nfs export rm main /later")?;
+    wait_until("a removed export is closed", || reads("later").map(|reads| !reads)).await?;
+
+    let ganesha = || Ok::<_, anyhow::Error>(fs::read_to_string(format!("/proc/{0}/task/{0}/children", server.0.id()))?);
+    let first = ganesha()?;
+    nix::sys::signal::kill(nix::unistd::Pid::from_raw(first.trim().parse()?), Signal::SIGTERM)?;
+    wait_until("Ganesha is restarted", || Ok(ganesha()? != first && reads("all")?)).await?;
+    server.stop()?;
+    mount.unmount()?;
+    site.finish()
+}
+
+#[tokio::test]
+#[ignore = "boots an emulated machine"]
+async fn the_kernel_mounts_an_export_and_survives_a_restart() -> Result<()> {
+    let Some(guest) = Guest::find(&Tools::new()?) else { return Ok(()) };
+    if !enter_namespace(Unpacked::nfs)? {
+        return Ok(());
+    }
+    let cluster = start_cluster().await?;
+    let (site, _mds) = Site::new(&cluster)?;
+    site.ika("nfs export create cephfs main /all home --squash no_root_squash")?;
+    let _rpcbind = start_rpcbind().await?;
+    let mut server = start_nfs(site)?;
+    let shared = cluster.scratch().join("guest");
+    fs::create_dir(&shared)?;
+    let script = r#"
+        mkdir /run/v3 /run/v4
+        mount.nfs 127.0.0.1:/all /run/v3 -o vers=3,port=2049,mountport=20048,proto=tcp,mountproto=tcp,nolock
+        mount.nfs 127.0.0.1:/all /run/v4 -o vers=4.1,port=2049
+        head -c 1000000 /dev/urandom >data
+        for v in v3 v4; do
+            mkdir /run/$v/$v
+            cp data /run/$v/$v/new
+            mv /run/$v/$v/new /run/$v/$v/file
+            ln /run/$v/$v/file /run/$v/$v/hard
+            ln -s file /run/$v/$v/soft
+            (umask 333; echo unwritable >/run/$v/$v/mode)
+        done
+        flock /run/v4/v4/file true
+        exec 3</run/v3/v4/soft 4</run/v4/v3/hard
+        touch restart
+        while test -e restart; do sleep 1; done
+        echo 3 >/proc/sys/vm/drop_caches
+        cmp data - <&3
+        cmp data - <&4
+        exec 3<&- 4<&-
+        ls /run/v3/v4 /run/v4/v3 | grep -c soft
+        umount /run/v3 /run/v4
+    "#;
+    let (flag, directory) = (shared.join("restart"), shared.clone());
+    let running = tokio::task::spawn_blocking(move || guest.run(&directory, &[2049, 20048], script));
+    while !flag.exists() && !running.is_finished() {
+        drop(wait_until("the guest has opened files", || Ok(flag.exists() || running.is_finished())).await);
+    }
+    server.stop()?;
+    let mut server = start_nfs(site)?;
+    drop(fs::remove_file(flag));
+    ensure!(running.await?? == "2\n");
+    server.stop()?;
+    let mount = site.mount("home", "mnt")?;
+    site.shell("cmp guest/data mnt/v3/file; cmp guest/data mnt/v4/file")?;
+    mount.unmount()?;
+    site.finish()
+}
+
+#[tokio::test]
+#[ignore = "downloads Samba"]
+async fn samba_serves_a_volume_through_vfs_ceph() -> Result<()> {
+    if !enter_namespace(Unpacked::samba)? {
+        return Ok(());
+    }
+    let libraries = Libraries::start().await?;
+    let (site, _mds) = Site::new(&libraries.cluster)?;
+    let directories = ["lock", "state", "cache", "pid"].map(|name| format!("{name} directory = /run/samba\n")).concat();
+    let configuration = format!(
+        "[global]\n{directories}private dir = /run/samba\nncalrpc dir = /run/samba/rpc\nlog file = /run/samba/log\n\
+         map to guest = bad user\nguest account = root\nload printers = no\nsmb ports = 445\n\
+         [home]\npath = /\nvfs objects = ceph\nceph:config_file = {}\nceph:user_id = admin\n\
+         kernel share modes = no\nread only = no\nguest ok = yes\n",
+        libraries.variables["CEPH_CONF"]
+    );
+    fs::create_dir("/run/samba")?;
+    fs::write("/run/samba/smb.conf", configuration)?;
+    let mut smbd = libraries.command("smbd");
+    smbd.args(["--foreground", "--debug-stdout", "-s", "/run/samba/smb.conf"]).stdin(Stdio::piped());
+    let _smbd = Process(smbd.spawn()?);
+    wait_until("Samba listens", || Ok(std::net::TcpStream::connect("127.0.0.1:445").is_ok())).await?;
+    let mount = site.mount("home", "mnt")?;
+    site.shell(
+        r#"
+        smb() { smbclient -s /run/samba/smb.conf -N //127.0.0.1/home -c "$1"; }
+        head -c 5000000 /dev/urandom >data
+        smb 'mkdir directory; cd directory; put data new; rename new file'
+        cmp data mnt/directory/file
+        echo local >mnt/directory/other
+        smb 'ls directory/*' | grep other
+        smb 'get directory/other fetched; rm directory/file; rm directory/other; rmdir directory'
+        test "$(cat fetched)" = local
+        test ! -e mnt/directory
+        "#,
+    )?;
+    mount.unmount()?;
+    site.finish()
+}
