@@ -142,7 +142,13 @@ fn volumes(cluster: &Cluster, file_system: &str, only: Option<String>) -> Result
 }
 
 /// Exits with 1 if a problem remains.
-async fn check(cluster: &Cluster, name: &str, only: Option<String>, repair: bool, console: Console) -> Result<ExitCode> {
+async fn check(
+    cluster: &Cluster,
+    name: &str,
+    only: Option<String>,
+    repair: bool,
+    console: Console,
+) -> Result<ExitCode> {
     let (mut reports, mut has_problems) = (Vec::new(), false);
     for (subvolume, path) in volumes(cluster, name, only)? {
         let report = in_volume(cluster, name, subvolume.as_deref(), async |admin| admin.check(repair).await).await?;
@@ -151,7 +157,9 @@ async fn check(cluster: &Cluster, name: &str, only: Option<String>, repair: bool
             let (inodes, entries, count) = (report.inodes, report.entries, report.problem_count);
             let repaired = if count > 0 && report.is_repaired { ", repaired" } else { "" };
             let problems: String = report.problems.iter().map(|problem| format!("  {problem}\n")).collect();
-            console.data(&format!("{name}:{path}: {inodes} inodes, {entries} entries, {count} problems{repaired}\n{problems}"))?;
+            console.data(&format!(
+                "{name}:{path}: {inodes} inodes, {entries} entries, {count} problems{repaired}\n{problems}"
+            ))?;
         }
         let mut report = json!(report);
         report["path"] = json!(path);
@@ -207,7 +215,8 @@ async fn snapshots(cluster: &Cluster, command: SnapshotCommand, console: Console
             &snapshot.subvolume
         }
     };
-    let created = |snapshot: &SnapshotInfo| time(u64::try_from(snapshot.created.seconds).unwrap_or(0).saturating_mul(1000));
+    let created =
+        |snapshot: &SnapshotInfo| time(u64::try_from(snapshot.created.seconds).unwrap_or(0).saturating_mul(1000));
     let describe = |snapshot: &SnapshotInfo| json!({ "name": snapshot.name, "created_at": created(snapshot) });
     let list = |snapshots: &[SnapshotInfo]| {
         let rows = snapshots.iter().map(|snapshot| vec![snapshot.name.clone(), created(snapshot)]);

@@ -156,7 +156,10 @@ impl Connection {
     }
 }
 
-pub(crate) async fn within<T>(timeout: Option<Duration>, request: impl Future<Output = client::Result<T>>) -> client::Result<T> {
+pub(crate) async fn within<T>(
+    timeout: Option<Duration>,
+    request: impl Future<Output = client::Result<T>>,
+) -> client::Result<T> {
     let Some(timeout) = timeout else { return request.await };
     let late = |_| Error::retry(format!("the cluster did not reply within {timeout:?}"));
     tokio::time::timeout(timeout, request).await.map_err(late)?

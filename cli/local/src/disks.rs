@@ -15,7 +15,7 @@ use serde::Serialize;
 use types::{EntityName, OsdId, OsdUuid};
 
 use crate::{
-    AddedOsd,  Folder, Medium, StopOrder,
+    AddedOsd, Folder, Medium, StopOrder,
     added_osds::check_new_device,
     devices::{Content, Survey, canonical, erase_label},
     folder::Locked,

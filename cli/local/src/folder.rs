@@ -15,7 +15,11 @@ use client::{ClusterKey, Config, ErrorKind};
 use serde::{Deserialize, Serialize};
 use types::{ClusterId, OsdId, Uuid};
 
-use crate::{AddedOsd,  Medium, plan::{Daemon, simulated_host}, port::choose_free};
+use crate::{
+    AddedOsd, Medium,
+    plan::{Daemon, simulated_host},
+    port::choose_free,
+};
 
 /// How many of what a local cluster has. Stands in the cluster's file under `[local]`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

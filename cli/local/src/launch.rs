@@ -6,7 +6,7 @@ use anyhow::{Context, Result, bail};
 use telemetry::clock::boot_clock_now;
 
 use crate::{
-     Folder, RunningProcess,
+    Folder, RunningProcess,
     plan::{Daemon, daemons, fixed_address, run_arguments},
     port::check_free,
     process::Starting,

@@ -16,7 +16,7 @@ use client::{Cluster, PublishedMap};
 use types::{Epoch, OsdId, Uuid};
 
 use crate::{
-    AddedOsd,  Folder, Medium,  RunningProcess,
+    AddedOsd, Folder, Medium, RunningProcess,
     added_osds::check_new_device,
     devices::{Content, Survey, erase_label, kernel_candidates},
     folder::sync_directory,

@@ -8,7 +8,7 @@ use serde_json::Value;
 use telemetry::clock::boot_clock_now;
 
 use crate::{
-     Folder,  RunningProcess,
+    Folder, RunningProcess,
     launch::{Launcher, READY_TIMEOUT},
     monitor_commands::command,
     plan::{Daemon, Role, daemons},

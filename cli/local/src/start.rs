@@ -6,7 +6,7 @@ use anyhow::{Context, Result, bail};
 use client::{Cluster, PasswordHash};
 
 use crate::{
-     ErasureCode, Folder, Report, 
+    ErasureCode, Folder, Report,
     devices::Survey,
     launch::{Launcher, READY_TIMEOUT},
     monitor_commands::{REPLY_TIMEOUT, command, connect},
@@ -193,7 +193,9 @@ async fn complete(
     let timeout = if launcher.report.failed.is_empty() { READY_TIMEOUT } else { DEGRADED_TIMEOUT };
     // Monitors of an earlier release refuse a metadata server.
     let admits_mds = cluster.map().daemons_support(types::Release::THIRD);
-    launcher.start(folder, timeout, |daemon| daemon.role.is_service() && (admits_mds || daemon.role != Role::Mds)).await;
+    launcher
+        .start(folder, timeout, |daemon| daemon.role.is_service() && (admits_mds || daemon.role != Role::Mds))
+        .await;
     if let Some(pool) = &options.pool {
         provide_pool(cluster, pool).await?;
     }

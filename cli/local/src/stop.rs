@@ -6,7 +6,10 @@ use anyhow::{Context, Result, bail};
 use nix::sys::signal::Signal;
 use telemetry::clock::boot_clock_now;
 
-use crate::{ Folder,  RunningProcess, plan::{Daemon, Role, daemons}};
+use crate::{
+    Folder, RunningProcess,
+    plan::{Daemon, Role, daemons},
+};
 
 /// How long a daemon may take to end after it was asked to; flushing a store takes seconds at worst.
 const STOP_DEADLINE: Duration = Duration::from_secs(30);

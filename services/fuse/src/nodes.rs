@@ -128,7 +128,8 @@ mod tests {
         let nodes = Nodes::new(root);
         let numbers = [root.ino, root.ino + 1, 3 << NUMBER_BITS | 1];
         let snapshots = [InodeId::LIVE, 1, 2, InodeId::SNAPSHOT_DIRECTORY];
-        let ids: Vec<InodeId> = numbers.iter().flat_map(|&ino| snapshots.map(|snapshot| InodeId { ino, snapshot })).collect();
+        let ids: Vec<InodeId> =
+            numbers.iter().flat_map(|&ino| snapshots.map(|snapshot| InodeId { ino, snapshot })).collect();
         assert_eq!(nodes.node(root), INodeNo::ROOT);
         assert_eq!(ids.iter().map(|id| nodes.node(*id).0).collect::<BTreeSet<_>>().len(), ids.len());
         assert!(ids.iter().all(|id| nodes.inode(nodes.node(*id)) == *id));

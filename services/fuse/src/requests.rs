@@ -138,18 +138,21 @@ fn send_sized(reply: ReplyXattr, capacity: u32, bytes: &[u8]) {
 
 impl Filesystem for Requests {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
-        let lacks = |missing| io::Error::other(format!("the kernel's FUSE lacks {missing:?}; Linux 4.9 or later is required"));
+        let lacks =
+            |missing| io::Error::other(format!("the kernel's FUSE lacks {missing:?}; Linux 4.9 or later is required"));
         config.add_capabilities(REQUIRED | (WANTED & config.capabilities())).map_err(lacks)?;
         config.set_max_background(BACKGROUND_REQUESTS_MAX).map(drop).map_err(|_| io::ErrorKind::InvalidInput.into())
     }
 
     fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let (caller, name) = (caller(request), owned(name));
-        serve!(self, reply, |on| on.fs.lookup(on.nodes.inode(parent), &name, &caller).await, |attr| on.entry(reply, &attr));
+        serve!(self, reply, |on| on.fs.lookup(on.nodes.inode(parent), &name, &caller).await, |attr| on
+            .entry(reply, &attr));
     }
 
     fn getattr(&self, _: &Request, node: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
-        serve!(self, reply, |on| on.fs.getattr(on.nodes.inode(node)).await, |attr| reply.attr(&TTL, &on.nodes.attributes(&attr)));
+        serve!(self, reply, |on| on.fs.getattr(on.nodes.inode(node)).await, |attr| reply
+            .attr(&TTL, &on.nodes.attributes(&attr)));
     }
 
     fn setattr(
@@ -174,19 +177,24 @@ impl Filesystem for Requests {
         let changes = SetAttr { mode, uid, gid, size, atime: atime.map(set_time), mtime: mtime.map(set_time) };
         // Only ftruncate passes a handle with a size. The handle of a directory is not the library's.
         let (caller, handle) = (caller(request), file.filter(|_| size.is_some()).map(|file| Handle(file.0)));
-        serve!(
-            self,
-            reply,
-            |on| on.fs.setattr(on.nodes.inode(node), &changes, handle, &caller).await,
-            |attr| reply.attr(&TTL, &on.nodes.attributes(&attr))
-        );
+        serve!(self, reply, |on| on.fs.setattr(on.nodes.inode(node), &changes, handle, &caller).await, |attr| reply
+            .attr(&TTL, &on.nodes.attributes(&attr)));
     }
 
     fn readlink(&self, _: &Request, node: INodeNo, reply: ReplyData) {
         serve!(self, reply, |on| on.fs.readlink(on.nodes.inode(node)).await, |target| reply.data(&target));
     }
 
-    fn mknod(&self, request: &Request, parent: INodeNo, name: &OsStr, mode: u32, umask: u32, rdev: u32, reply: ReplyEntry) {
+    fn mknod(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        umask: u32,
+        rdev: u32,
+        reply: ReplyEntry,
+    ) {
         let (caller, name) = (caller(request), owned(name));
         serve!(
             self,
@@ -218,12 +226,8 @@ impl Filesystem for Requests {
 
     fn symlink(&self, request: &Request, parent: INodeNo, name: &OsStr, target: &Path, reply: ReplyEntry) {
         let (caller, name, target) = (caller(request), owned(name), owned(target.as_os_str()));
-        serve!(
-            self,
-            reply,
-            |on| on.fs.symlink(on.nodes.inode(parent), &name, &target, &caller).await,
-            |attr| on.entry(reply, &attr)
-        );
+        serve!(self, reply, |on| on.fs.symlink(on.nodes.inode(parent), &name, &target, &caller).await, |attr| on
+            .entry(reply, &attr));
     }
 
     fn rename(
@@ -238,7 +242,8 @@ impl Filesystem for Requests {
     ) {
         let (caller, name, new_name) = (caller(request), owned(name), owned(new_name));
         let (from, to) = (self.shared.nodes.inode(parent), self.shared.nodes.inode(new_parent));
-        serve!(self, reply, |on| on.fs.rename(from, &name, to, &new_name, flags.bits(), &caller).await, |()| reply.ok());
+        serve!(self, reply, |on| on.fs.rename(from, &name, to, &new_name, flags.bits(), &caller).await, |()| reply
+            .ok());
     }
 
     fn link(&self, request: &Request, node: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
@@ -253,15 +258,20 @@ impl Filesystem for Requests {
 
     fn open(&self, request: &Request, node: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
         let caller = caller(request);
-        serve!(
-            self,
-            reply,
-            |on| on.fs.open(on.nodes.inode(node), flags.0, &caller).await,
-            |handle| reply.opened(FileHandle(handle.0), open_flags(flags.0))
-        );
+        serve!(self, reply, |on| on.fs.open(on.nodes.inode(node), flags.0, &caller).await, |handle| reply
+            .opened(FileHandle(handle.0), open_flags(flags.0)));
     }
 
-    fn create(&self, request: &Request, parent: INodeNo, name: &OsStr, mode: u32, umask: u32, flags: i32, reply: ReplyCreate) {
+    fn create(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        umask: u32,
+        flags: i32,
+        reply: ReplyCreate,
+    ) {
         let (caller, name, parent) = (caller(request), owned(name), self.shared.nodes.inode(parent));
         // If another host has just created the file, the kernel has not checked that file's permissions. ESTALE makes
         // the kernel look the name up again.
@@ -325,7 +335,16 @@ impl Filesystem for Requests {
         );
     }
 
-    fn fallocate(&self, _: &Request, _: INodeNo, file: FileHandle, offset: u64, length: u64, mode: i32, reply: ReplyEmpty) {
+    fn fallocate(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        file: FileHandle,
+        offset: u64,
+        length: u64,
+        mode: i32,
+        reply: ReplyEmpty,
+    ) {
         serve!(self, reply, |on| on.fs.fallocate(Handle(file.0), mode, offset, length).await, |()| reply.ok());
     }
 
@@ -390,19 +409,27 @@ impl Filesystem for Requests {
         });
     }
 
-    fn setxattr(&self, request: &Request, node: INodeNo, name: &OsStr, value: &[u8], flags: i32, _: u32, reply: ReplyEmpty) {
+    fn setxattr(
+        &self,
+        request: &Request,
+        node: INodeNo,
+        name: &OsStr,
+        value: &[u8],
+        flags: i32,
+        _: u32,
+        reply: ReplyEmpty,
+    ) {
         let (caller, name, value) = (caller(request), owned(name), value.to_vec());
-        serve!(self, reply, |on| on.fs.set_xattr(on.nodes.inode(node), &name, &value, flags, &caller).await, |()| reply.ok());
+        serve!(self, reply, |on| on.fs.set_xattr(on.nodes.inode(node), &name, &value, flags, &caller).await, |()| {
+            reply.ok()
+        });
     }
 
     fn getxattr(&self, request: &Request, node: INodeNo, name: &OsStr, capacity: u32, reply: ReplyXattr) {
         let (caller, name) = (caller(request), owned(name));
-        serve!(
-            self,
-            reply,
-            |on| on.fs.get_xattr(on.nodes.inode(node), &name, &caller).await,
-            |value| send_sized(reply, capacity, &value)
-        );
+        serve!(self, reply, |on| on.fs.get_xattr(on.nodes.inode(node), &name, &caller).await, |value| send_sized(
+            reply, capacity, &value
+        ));
     }
 
     fn listxattr(&self, request: &Request, node: INodeNo, capacity: u32, reply: ReplyXattr) {
@@ -430,11 +457,16 @@ impl Filesystem for Requests {
         pid: u32,
         reply: ReplyLock,
     ) {
-        serve!(self, reply, |on| on.fs.get_lock(Handle(file.0), lock_of(owner, start, end, kind, pid)?).await, |held| {
-            let Some(held) = held else { return reply.locked(start, end, libc::F_UNLCK, 0) };
-            let kind = if held.kind == LockKind::Read { libc::F_RDLCK } else { libc::F_WRLCK };
-            reply.locked(held.start, held.end.min(i64::MAX.unsigned_abs()), kind, held.pid);
-        });
+        serve!(
+            self,
+            reply,
+            |on| on.fs.get_lock(Handle(file.0), lock_of(owner, start, end, kind, pid)?).await,
+            |held| {
+                let Some(held) = held else { return reply.locked(start, end, libc::F_UNLCK, 0) };
+                let kind = if held.kind == LockKind::Read { libc::F_RDLCK } else { libc::F_WRLCK };
+                reply.locked(held.start, held.end.min(i64::MAX.unsigned_abs()), kind, held.pid);
+            }
+        );
     }
 
     /// Also receives `flock`, as a lock of the whole file: fuser does not pass on the flag that marks it.

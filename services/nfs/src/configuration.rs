@@ -97,7 +97,8 @@ impl Settings {
             );
             for Clients { addresses, access_type, squash } in clients {
                 let addresses = addresses.join(", ");
-                text += &format!("  CLIENT {{ Clients = {addresses}; Access_Type = {access_type}; Squash = {squash}; }}\n");
+                text +=
+                    &format!("  CLIENT {{ Clients = {addresses}; Access_Type = {access_type}; Squash = {squash}; }}\n");
             }
             text += "}\n";
         }

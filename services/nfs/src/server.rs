@@ -45,7 +45,10 @@ impl Server {
             settings.libraries.display()
         );
         let is_quotable = settings.data.to_str().is_some_and(|text| !text.contains(['"', '\\', '\n', ',', ';', ' ']));
-        ensure!(is_quotable, "invalid data directory `{data}`: expected a path without spaces, quotes, `,`, `;` or `\\`");
+        ensure!(
+            is_quotable,
+            "invalid data directory `{data}`: expected a path without spaces, quotes, `,`, `;` or `\\`"
+        );
         let recovery = settings.data.join("recovery");
         DirBuilder::new().recursive(true).mode(0o700).create(recovery).with_context(|| format!("create {data}"))?;
         let lock = File::create(settings.data.join("lock")).with_context(|| format!("lock {data}"))?;
@@ -55,7 +58,12 @@ impl Server {
 
     /// Serves until `shutdown` resolves. Calls `serving` once Ganesha accepts clients. Ganesha is restarted if it exits
     /// after that, and fails this call if it exits before.
-    pub async fn run(&self, cluster: &Cluster, serving: impl FnOnce(), shutdown: impl Future<Output = ()>) -> Result<()> {
+    pub async fn run(
+        &self,
+        cluster: &Cluster,
+        serving: impl FnOnce(),
+        shutdown: impl Future<Output = ()>,
+    ) -> Result<()> {
         let (mut shutdown, mut serving) = (pin!(shutdown), Some(serving));
         let first = tokio::select! {
             first = self.configuration(cluster) => first.context("list the exports")?,
@@ -128,7 +136,8 @@ impl Server {
             let path = self.settings.data.join(name);
             let new = path.with_extension("new");
             let file = OpenOptions::new().create(true).truncate(true).write(true).mode(0o600).open(&new);
-            let written = file.and_then(|mut file| file.write_all(text.as_bytes())).and_then(|()| fs::rename(&new, &path));
+            let written =
+                file.and_then(|mut file| file.write_all(text.as_bytes())).and_then(|()| fs::rename(&new, &path));
             written.with_context(|| format!("write {}", path.display()))?;
         }
         Ok(())

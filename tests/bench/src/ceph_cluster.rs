@@ -31,6 +31,9 @@ pub(crate) const PROGRAMS: [Packaged; 3] = [
 ];
 /// What [`CephCluster::start_gateway`] needs.
 pub(crate) const GATEWAY: Packaged = Packaged { program: "radosgw", package: "radosgw" };
+/// What [`CephCluster::start_file_system`] and [`CephCluster::mount`] need.
+pub(crate) const FILE_SYSTEM: [Packaged; 2] =
+    [Packaged { program: "ceph-mds", package: "ceph-mds" }, Packaged { program: "ceph-fuse", package: "ceph-fuse" }];
 
 const DEVICE_BYTES: u64 = (DEVICES_DEFAULT.gib as u64) << 30;
 /// Several times what a start takes on two cores.
@@ -71,8 +74,9 @@ impl CephCluster {
         let cluster = Self { folder: folder.to_owned(), daemons: Vec::new() };
         cluster.run("ceph-authtool --create-keyring keyring")?;
         let osds = (0..DEVICES_DEFAULT.count).map(|id| format!("osd.{id}"));
-        for name in ["mon.", "mgr.a", "client.admin", "client.rgw"].map(str::to_owned).into_iter().chain(osds) {
-            let rights = ["mon", "mgr", "osd"].into_iter().flat_map(|service| ["--cap", service, "allow *"]);
+        for name in ["mon.", "mgr.a", "mds.a", "client.admin", "client.rgw"].map(str::to_owned).into_iter().chain(osds)
+        {
+            let rights = ["mon", "mgr", "osd", "mds"].into_iter().flat_map(|service| ["--cap", service, "allow *"]);
             output_of(cluster.command(&format!("ceph-authtool keyring --gen-key --name {name}")).args(rights))?;
         }
         cluster.run(&format!("monmaptool --create --fsid {id} --addv a {monitor} monmap"))?;
@@ -133,6 +137,24 @@ impl CephCluster {
         service.processes = self.processes("");
         service.processes.push(gateway.process.id());
         Ok((gateway, service))
+    }
+
+    /// Creates a file system and starts its metadata server.
+    pub fn start_file_system(&self) -> Result<Daemon> {
+        self.run("ceph osd pool create meta 8")?;
+        self.run("ceph osd pool create data 32")?;
+        self.run("ceph fs new bench meta data")?;
+        let mds = self.launch("ceph-mds", "mds.a", &[])?;
+        self.wait_healthy(40).map(|()| mds)
+    }
+
+    /// Mounts the file system with ceph-fuse, which exits after the unmount.
+    pub fn mount(&self, directory: &Path) -> Result<()> {
+        // The background process keeps its standard streams, so they must not be pipes.
+        let mut command = self.command("ceph-fuse");
+        let status = command.arg(directory).stdout(Stdio::null()).stderr(Stdio::null()).status()?;
+        ensure!(status.success(), "ceph-fuse failed ({status}); see the logs in {}", self.folder.display());
+        Ok(())
     }
 
     /// The ids of the processes of daemons whose names begin like this.

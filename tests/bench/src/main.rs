@@ -7,6 +7,7 @@ mod ceph_cluster;
 mod crushtool;
 mod device_writes;
 mod figures;
+mod file_system;
 mod following;
 mod images;
 mod ladder;
@@ -49,6 +50,8 @@ enum Command {
     S3(Options),
     /// Measure a block image with fio's rbd engine, on our librbd and with --compare on Ceph's
     Images(Options),
+    /// Measure small and large files on a FUSE mount of a new cluster (needs root)
+    Fs(file_system::Options),
     /// Measure 4 KiB writes and reads against the queue depth, the number of OSDs or the number of objects
     Scaling(scaling::Options),
     /// Compare CRUSH mapping speed with Ceph's crushtool, and measure the cost of adding or removing an OSD
@@ -81,6 +84,7 @@ fn run(command: Command) -> Result<()> {
         Command::Ladder(options) => ladder::run(&options.resolved()),
         Command::Client(options) => library::run(&options),
         Command::Images(options) => images::run(&options),
+        Command::Fs(options) => file_system::run(&options),
         Command::S3(options) => s3::run(options),
         Command::Scaling(options) => scaling::run(&options.validated()?),
     }

@@ -78,7 +78,12 @@ fn dirent_of(entry: &DirEntry) -> Result<dirent> {
 impl Session {
     pub(super) fn open_directory(&self, attr: &Attr, user: &Credentials, out: Out<DirHandle>) -> Result<c_int> {
         self.open(attr, libc::O_RDONLY | libc::O_DIRECTORY, user)?;
-        out.required()?.store(Handle::new(Mutex::new(Stream { id: attr.id, position: 0, ahead: [].into(), current: None })))
+        out.required()?.store(Handle::new(Mutex::new(Stream {
+            id: attr.id,
+            position: 0,
+            ahead: [].into(),
+            current: None,
+        })))
     }
 
     /// The absolute form of a path, without symbolic links, `.` and `..`.

@@ -123,7 +123,8 @@ impl Session {
 }
 
 fn total(buffers: &[(Buffer, usize)]) -> Result<usize> {
-    let add = |sum: usize, (buffer, size): &(Buffer, usize)| buffer.required_for(*size).map(|_| sum.saturating_add(*size));
+    let add =
+        |sum: usize, (buffer, size): &(Buffer, usize)| buffer.required_for(*size).map(|_| sum.saturating_add(*size));
     Ok(buffers.iter().try_fold(0, add)?.min(TRANSFER_BYTES_MAX))
 }
 

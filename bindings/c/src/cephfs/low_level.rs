@@ -146,7 +146,13 @@ export!(
     }
 
     /// Changes the attributes that the `CEPH_SETATTR_` bits of `mask` select.
-    fn ceph_ll_setattr(mount: CephMount, inode: InodeHandle, values: Array<Statx>, mask: c_int, user: UserPerm) -> c_int {
+    fn ceph_ll_setattr(
+        mount: CephMount,
+        inode: InodeHandle,
+        values: Array<Statx>,
+        mask: c_int,
+        user: UserPerm,
+    ) -> c_int {
         let (session, id, user) = context(mount, inode, user)?;
         session.done(session.fs.setattr(id, &changes(values, mask)?, None, &user))
     }
@@ -230,7 +236,11 @@ export!(
         user: UserPerm,
     ) -> c_int {
         let (session, parent, user) = context(mount, parent, user)?;
-        session.give(&session.run(session.fs.symlink(parent, name.bytes()?, target.bytes()?, &user))?, inode, attributes)
+        session.give(
+            &session.run(session.fs.symlink(parent, name.bytes()?, target.bytes()?, &user))?,
+            inode,
+            attributes,
+        )
     }
 
     /// Creates a hard link.
@@ -335,7 +345,14 @@ export!(
     }
 
     /// Copies an extended attribute's value and returns its size. With a `size` of 0, only returns the size.
-    fn ceph_ll_getxattr(mount: CephMount, inode: InodeHandle, name: Text, value: Buffer, size: usize, user: UserPerm) -> c_int {
+    fn ceph_ll_getxattr(
+        mount: CephMount,
+        inode: InodeHandle,
+        name: Text,
+        value: Buffer,
+        size: usize,
+        user: UserPerm,
+    ) -> c_int {
         let (session, id, user) = context(mount, inode, user)?;
         give_sized(value, size, &session.run(session.fs.get_xattr(id, name.bytes()?, &user))?)
     }

@@ -93,7 +93,8 @@ impl Mount {
             // As in Ceph, the default is the oldest file system.
             let oldest = fs_map.file_systems.values().min_by_key(|entry| entry.root).map(|entry| entry.name.clone());
             let name = option("client_fs").or_else(|| option("client_mds_namespace")).or(oldest);
-            let name = name.ok_or_else(|| Error::not_found("the cluster has no file system; run `ika fs volume create`"))?;
+            let name =
+                name.ok_or_else(|| Error::not_found("the cluster has no file system; run `ika fs volume create`"))?;
             let id = fs_map.file_system(&name)?.root.0;
             let fs = FileSystem::mount(&connection.cluster, &name, options).await?;
             Ok(Session::new(Arc::clone(&connection), fs, name, id, Arc::clone(&self.umask)))

@@ -151,7 +151,14 @@ export!(
     }
 
     /// Takes a snapshot of the volume whose root is at `path`. Returns -EOPNOTSUPP if there is any metadata.
-    fn ceph_mksnap(mount: CephMount, path: Text, name: Text, mode: u32, _metadata: SnapMetadata, count: usize) -> c_int {
+    fn ceph_mksnap(
+        mount: CephMount,
+        path: Text,
+        name: Text,
+        mode: u32,
+        _metadata: SnapMetadata,
+        count: usize,
+    ) -> c_int {
         let session = mount.session()?;
         if count > 0 {
             return Err(Errno::UNSUPPORTED);

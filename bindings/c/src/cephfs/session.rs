@@ -67,7 +67,17 @@ pub(super) struct Session {
 impl Session {
     pub fn new(connection: Arc<Connection>, fs: FileSystem, name: String, id: u64, umask: Arc<Umask>) -> Self {
         let (directory, (inodes, descriptors)) = (Mutex::new((fs.root(), b"/\0".to_vec())), Default::default());
-        Self { connection, fs, name, file_system_id: id, directory, inodes, umask, checks_permissions: true, descriptors }
+        Self {
+            connection,
+            fs,
+            name,
+            file_system_id: id,
+            directory,
+            inodes,
+            umask,
+            checks_permissions: true,
+            descriptors,
+        }
     }
 
     pub fn run<T>(&self, call: impl Future<Output = filesystem::Result<T>>) -> Result<T> {
@@ -140,7 +150,8 @@ impl Session {
         let Some(last) = path.iter().rposition(|byte| *byte != b'/') else {
             return if path.is_empty() { Err(Errno::NOT_FOUND) } else { Ok((start, b".")) };
         };
-        let (above, name) = path[..=last].split_at(path[..last].iter().rposition(|byte| *byte == b'/').map_or(0, |at| at + 1));
+        let (above, name) =
+            path[..=last].split_at(path[..last].iter().rposition(|byte| *byte == b'/').map_or(0, |at| at + 1));
         Ok((self.walk(start, above, 0, &self.process_user())?.id, name))
     }
 

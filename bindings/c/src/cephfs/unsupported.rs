@@ -60,7 +60,13 @@ export!(
     }
 
     /// Returns -EOPNOTSUPP.
-    fn ceph_ll_delegation(_mount: CephMount, _file: Fh, _kind: c_uint, _recall: DelegationCallback, _data: Opaque) -> c_int {
+    fn ceph_ll_delegation(
+        _mount: CephMount,
+        _file: Fh,
+        _kind: c_uint,
+        _recall: DelegationCallback,
+        _data: Opaque,
+    ) -> c_int {
         Err(Errno::UNSUPPORTED)
     }
 

@@ -1,6 +1,10 @@
 //! Arguments of `ika mount`, and the forms in which mount(8) passes them.
 
-use std::{ffi::OsString, path::{Path, PathBuf}, time::Duration};
+use std::{
+    ffi::OsString,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use anyhow::{Result, bail};
 use clap::Args;

@@ -19,8 +19,15 @@ pub fn execute(arguments: &Mds) -> Result<()> {
     let id = options.id.clone().map_or_else(this_host, Ok)?;
     let name: EntityName = format!("mds.{id}").parse()?;
     ensure!(!id.contains('/'), "invalid --id `{id}`: expected a name without `/`");
-    ensure!(!options.listen.is_unspecified(), "invalid --listen {}: expected the address that clients use", options.listen);
-    ensure!(options.cache_size.is_none_or(|size| size >= CACHE_BYTES_MIN), "invalid --cache-size: expected at least 1M");
+    ensure!(
+        !options.listen.is_unspecified(),
+        "invalid --listen {}: expected the address that clients use",
+        options.listen
+    );
+    ensure!(
+        options.cache_size.is_none_or(|size| size >= CACHE_BYTES_MIN),
+        "invalid --cache-size: expected at least 1M"
+    );
     let is_valid = options.session_timeout.is_none_or(|timeout| SESSION_TIMEOUTS.contains(&timeout));
     ensure!(is_valid, "invalid --session-timeout: expected 2s to 1h");
     start_log("mds", &id, options.log.as_deref(), options.log_format)?;

@@ -14,7 +14,10 @@ use filesystem::{FileSystem, MountOptions};
 
 use super::{announce_ready, multi_thread, shutdown_signal, start_log};
 use crate::{
-    arguments::{daemon::LogFormat, mount::{DETACHED_VARIABLE, Mount}},
+    arguments::{
+        daemon::LogFormat,
+        mount::{DETACHED_VARIABLE, Mount},
+    },
     local_cluster::own_program,
 };
 
