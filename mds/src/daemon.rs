@@ -176,7 +176,7 @@ impl Daemon {
                 newer = cluster.wait_for(|newer| newer.epoch > map.epoch()) => if let Err(error) = newer {
                     return error;
                 },
-                Some(ended) = tasks.join_next() => if let Err(error) = ended {
+                Some(ended) = tasks.join_next() => if let Some(error) = ended.err().filter(|error| !error.is_cancelled()) {
                     return Error::internal(format!("the task of a volume has failed: {error}"));
                 },
             }
