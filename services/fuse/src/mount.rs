@@ -1,13 +1,14 @@
 //! The life of a mount: attaching it, serving it, and detaching it.
 
 use std::{
+    convert::Infallible,
     io,
     path::{Path, PathBuf},
     time::Duration,
 };
 
 use filesystem::FileSystem;
-use fuser::{Config, MountOption, Session, SessionACL, SessionUnmounter};
+use fuser::{Config, MountOption, Session, SessionACL};
 use tokio::{process::Command, sync::oneshot};
 
 use crate::{Options, requests::Requests};
@@ -19,8 +20,8 @@ const LINGER: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub struct Mount {
     directory: PathBuf,
-    unmounter: SessionUnmounter,
-    ended: oneshot::Receiver<io::Result<()>>,
+    /// Fails when the kernel has ended the session.
+    ended: oneshot::Receiver<Infallible>,
 }
 
 impl Mount {
@@ -33,36 +34,43 @@ impl Mount {
         let (subtype, source) = (MountOption::CUSTOM("subtype=ika".to_owned()), source.replace([',', '\\'], "_"));
         config.mount_options = vec![MountOption::FSName(source), subtype, MountOption::DefaultPermissions];
         config.mount_options.extend(options.kernel_flags());
-        let requests = Requests::new(fs.clone());
+        let (end, ended) = oneshot::channel();
+        let requests = Requests::new(fs.clone(), end);
         let nodes = requests.nodes();
-        let mut session = Session::new(requests, &directory, &config)?;
-        let (notifier, unmounter) = (session.notifier(), session.unmount_callable());
+        let session = Session::new(requests, &directory, &config)?.spawn()?;
+        let notifier = session.notifier();
+        // Dropping it would unmount the directory even after `umount`, and so remove whatever is mounted there by then.
+        std::mem::forget(session);
         fs.set_invalidator(move |id| {
             // This fails if the kernel has already dropped the inode.
             if let Err(error) = notifier.inval_inode(nodes.node(id), 0, 0) {
                 tracing::debug!(%error, ino = id.ino, "cannot invalidate the page cache");
             }
         });
-        let (end, ended) = oneshot::channel();
-        std::thread::Builder::new().name("fuse".to_owned()).spawn(move || drop(end.send(session.run())))?;
-        Ok(Self { directory, unmounter, ended })
+        Ok(Self { directory, ended })
     }
 
     /// Serves requests until the file system is unmounted, or unmounts it when `shutdown` resolves. The caller must
     /// then call [`FileSystem::unmount`].
     pub async fn serve(self, shutdown: impl Future<Output = ()>) -> io::Result<()> {
-        let Self { directory, mut unmounter, mut ended } = self;
+        let Self { directory, mut ended } = self;
         tokio::select! {
-            outcome = &mut ended => return outcome.map_err(io::Error::other)?,
+            biased;
+            _ = &mut ended => return Ok(()),
             () = shutdown => {}
         }
-        if let Err(error) = tokio::task::spawn_blocking(move || unmounter.unmount()).await? {
-            tracing::warn!(%error, "cannot unmount; detaching the mount and serving open files for {LINGER:?}");
-            let status = Command::new("umount").arg("--lazy").arg(&directory).status().await?;
-            if !status.success() {
-                return Err(io::Error::other(format!("`umount --lazy {}` failed: {status}", directory.display())));
-            }
+        let detach = async |program: &str, options: &[&str]| {
+            Command::new(program).args(options).arg(&directory).status().await.is_ok_and(|status| status.success())
+        };
+        if !detach("umount", &["--lazy", "--no-canonicalize"]).await && !detach("fusermount3", &["-uz"]).await {
+            return Err(io::Error::other(format!(
+                "neither umount nor fusermount3 can unmount {}",
+                directory.display()
+            )));
         }
-        tokio::time::timeout(LINGER, ended).await.map_or(Ok(()), |outcome| outcome.map_err(io::Error::other)?)
+        if tokio::time::timeout(LINGER, ended).await.is_err() {
+            tracing::warn!("files are still open {LINGER:?} after the unmount; further access to them fails");
+        }
+        Ok(())
     }
 }

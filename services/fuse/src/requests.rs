@@ -1,6 +1,7 @@
 //! Translates each FUSE request into a call of the library.
 
 use std::{
+    convert::Infallible,
     ffi::OsStr,
     io,
     os::unix::ffi::OsStrExt,
@@ -16,7 +17,7 @@ use fuser::{
     ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request, TimeOrNow, WriteFlags,
 };
 use futures::FutureExt;
-use tokio::runtime;
+use tokio::{runtime, sync::oneshot};
 
 use crate::{
     directories::Directories,
@@ -51,6 +52,8 @@ struct Shared {
 pub(crate) struct Requests {
     shared: Arc<Shared>,
     runtime: runtime::Handle,
+    /// Dropped when the session ends.
+    _end: oneshot::Sender<Infallible>,
 }
 
 /// Evaluates `$call`, which may await and use `?`, and replies with its error or else by evaluating `$send`.
@@ -68,9 +71,9 @@ macro_rules! serve {
 }
 
 impl Requests {
-    pub fn new(fs: FileSystem) -> Self {
+    pub fn new(fs: FileSystem, end: oneshot::Sender<Infallible>) -> Self {
         let shared = Shared { nodes: Arc::new(Nodes::new(fs.root())), fs, directories: Directories::default() };
-        Self { shared: Arc::new(shared), runtime: runtime::Handle::current() }
+        Self { shared: Arc::new(shared), runtime: runtime::Handle::current(), _end: end }
     }
 
     pub fn nodes(&self) -> Arc<Nodes> {
@@ -435,8 +438,11 @@ impl Filesystem for Requests {
     fn listxattr(&self, request: &Request, node: INodeNo, capacity: u32, reply: ReplyXattr) {
         let caller = caller(request);
         serve!(self, reply, |on| on.fs.list_xattrs(on.nodes.inode(node), &caller).await, |names| {
-            let visible = names.into_iter().filter(|name| caller.uid == 0 || !name.starts_with(b"trusted."));
-            send_sized(reply, capacity, &visible.flat_map(|name| name.into_iter().chain([0])).collect::<Vec<u8>>());
+            send_sized(
+                reply,
+                capacity,
+                &names.into_iter().flat_map(|name| name.into_iter().chain([0])).collect::<Vec<u8>>(),
+            );
         });
     }
 
