@@ -2,7 +2,7 @@
 
 use std::{fmt::Write, fs, path::Path};
 
-use crate::{rados, rbd};
+use crate::{cephfs, rados, rbd};
 
 /// An exported function, with its types as they are written in Rust.
 pub(crate) struct Function {
@@ -21,7 +21,7 @@ pub(crate) struct Header {
     pub types: &'static [(&'static str, &'static str)],
 }
 
-const HEADERS: &[Header] = &[rados::header::HEADER, rbd::header::HEADER];
+const HEADERS: &[Header] = &[rados::header::HEADER, rbd::header::HEADER, cephfs::header::HEADER];
 
 /// The lines of the header between which the declarations stand.
 const MARKERS: [&str; 2] = ["/* BEGIN GENERATED FUNCTIONS */\n", "/* END GENERATED FUNCTIONS */\n"];
@@ -104,7 +104,9 @@ fn check(header: &Header) {
 #[test]
 fn the_manual_lists_every_unsupported_function() {
     let pages = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/using");
-    let manual = ["c-libraries.md", "librbd.md"].map(|page| fs::read_to_string(pages.join(page)).unwrap()).concat();
+    let manual = ["c-libraries.md", "librbd.md", "libcephfs.md"]
+        .map(|page| fs::read_to_string(pages.join(page)).unwrap())
+        .concat();
     let functions = HEADERS.iter().flat_map(|header| header.sections).flat_map(|(_, functions)| *functions);
     for function in functions.filter(|function| function.doc.concat().contains("EOPNOTSUPP")) {
         assert!(manual.contains(&format!("`{}`", function.name)), "{} is missing", function.name);

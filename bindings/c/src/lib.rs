@@ -1,6 +1,6 @@
 //! Ceph's C libraries, implemented on the client library. `docs/using/c-libraries.md` is the user's manual.
 //!
-//! `rados/` and `rbd/` hold the exported functions. The other modules are shared by all the libraries: pointer
+//! `rados/`, `rbd/` and `cephfs/` hold the exported functions. The other modules are shared by all the libraries: pointer
 //! arguments, errno values, the configuration, and the connection with its threads.
 //!
 //! Invariants:

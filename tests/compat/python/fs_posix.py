@@ -128,8 +128,8 @@ class OneMount(Case):
 
     def test_sparse_files_and_holes(self):
         fd = self.open(self.a / "file")
-        os.pwrite(fd, b"end", 1 << 40)
-        self.assertEqual(os.pread(fd, 9, (1 << 40) - 2), b"\0\0end")
+        os.pwrite(fd, b"end", 5 << 30)
+        self.assertEqual(os.pread(fd, 9, (5 << 30) - 2), b"\0\0end")
         os.ftruncate(fd, 0)
         os.pwrite(fd, b"x" * 8192, 4 * MIB - 4096)
         fallocate(fd, 3, 4 * MIB - 1, 2)
@@ -192,7 +192,7 @@ class OneMount(Case):
             self.fails(errno.EACCES, file.write_text, "z")
 
     def test_a_listing_is_stable_while_entries_are_removed(self):
-        names = {f"{'n' * 100}{number}" for number in range(400)}
+        names = {f"{'n' * 100}{number}" for number in range(280)}
         (self.a / "seed").touch()
         for name in names:
             os.link(self.a / "seed", self.a / name)

@@ -50,6 +50,10 @@ pub enum Tool {
     Ceph,
     /// Ceph's header file for librados.
     LibradosHeader,
+    /// Ceph's header file for libcephfs.
+    LibcephfsHeader,
+    /// A file of Ceph's Python binding for libcephfs.
+    PythonCephfs,
     /// Ceph's header file for librbd.
     LibrbdHeader,
     /// A file of Ceph's Python binding for librbd.
@@ -83,6 +87,8 @@ impl Tool {
             Self::Prometheus => "prometheus",
             Self::Ceph => "ceph",
             Self::LibradosHeader => "/usr/include/rados/librados.h",
+            Self::LibcephfsHeader => "/usr/include/cephfs/libcephfs.h",
+            Self::PythonCephfs => "/usr/share/doc/python3-cephfs/copyright",
             Self::LibrbdHeader => "/usr/include/rbd/librbd.h",
             Self::PythonRbd => "/usr/share/doc/python3-rbd/copyright",
             Self::PkgConfig => "pkg-config",
@@ -100,6 +106,8 @@ impl Tool {
             Self::Promtool => "prometheus",
             Self::Ceph => "ceph-common",
             Self::LibradosHeader => "librados-dev",
+            Self::LibcephfsHeader => "libcephfs-dev",
+            Self::PythonCephfs => "python3-cephfs",
             Self::LibrbdHeader => "librbd-dev",
             Self::PythonRbd => "python3-rbd",
             Self::PythonRados => "python3-rados",

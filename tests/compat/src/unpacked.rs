@@ -27,6 +27,16 @@ impl Unpacked {
         Self::find(tools, "qemu", &packages.collect::<Vec<_>>(), |_| Ok(()))
     }
 
+    /// nfs-ganesha with its Ceph module, rpcbind and libnfs's tools. Installing them would start servers.
+    pub fn nfs(tools: &Tools) -> Option<Self> {
+        Self::find(tools, "nfs", &["nfs-ganesha", "nfs-ganesha-ceph", "rpcbind", "libnfs-utils"], |_| Ok(()))
+    }
+
+    /// Samba with its Ceph module, and its client.
+    pub fn samba(tools: &Tools) -> Option<Self> {
+        Self::find(tools, "samba", &["samba", "samba-vfs-modules", "smbclient"], |_| Ok(()))
+    }
+
     /// Unpacks `packages` and runs `prepare` on the result, once for each `name`.
     pub(crate) fn find(
         tools: &Tools,

@@ -95,7 +95,11 @@ const TABLE: &[Row] = &[
     ),
     row("ika-mgr-services", "face", &["ika-types", "ika-client", "ika-mgr", "ika-s3", "ika-block"]),
     row("ika-tls", "shell", &["ika-client"]),
-    row("ika-c", "face", &["ika-types", "ika-client", "ika-telemetry", "ika-block", "ika-block-transfer", "ika-fs", "ika-cli"]),
+    row(
+        "ika-c",
+        "face",
+        &["ika-types", "ika-client", "ika-telemetry", "ika-block", "ika-block-transfer", "ika-fs", "ika-cli"],
+    ),
     row("ika-fuse", "face", &["ika-fs"]),
     row("ika-nfs", "face", &["ika-client"]),
     row("ika-python", "face", &["ika-client", "ika-block", "ika-fs", "ika-features"]),

@@ -2,6 +2,7 @@
 
 mod block;
 mod dashboard;
+mod fs;
 mod gateway;
 mod keeping;
 mod kill;

@@ -99,5 +99,11 @@ async fn a_subvolume_has_a_quota_and_snapshots_and_is_purged() -> Result<()> {
         let left = site.ika(&format!("object -p cephfs.home.{pool} -N fs.2 ls"))?;
         ensure!(left.is_empty(), "{pool}: {left}");
     }
+
+    // The MDS outlives the volumes that it served.
+    site.ika("config set mon mon_allow_pool_delete true")?;
+    site.ika("fs volume rm home --yes-i-really-mean-it")?;
+    site.ika("fs volume create home")?;
+    site.mount("home", "work")?.unmount()?;
     site.finish()
 }

@@ -50,11 +50,15 @@ fn our_header_has_the_layouts_of_cephs() -> Result<()> {
     let value = |word: &str| match word {
         _ if word.starts_with("stx_") => Some(format!("offsetof(struct ceph_statx, {word})")),
         _ if word.ends_with("_cb") => Some(format!("offsetof(struct ceph_client_callback_args, {word})")),
-        _ => (word.starts_with("CEPH_") && !word.ends_with('_') && word != "CEPH_CONF" && word != "CEPH_ARGS").then(|| word.to_owned()),
+        _ => (word.starts_with("CEPH_") && !word.ends_with('_') && word != "CEPH_CONF" && word != "CEPH_ARGS")
+            .then(|| word.to_owned()),
     };
     let sizes = ["struct ceph_statx", "struct snap_info", "vinodeno_t"].map(|name| format!("sizeof({name})"));
-    let lines: String =
-        words.filter_map(value).chain(sizes).map(|value| format!("printf(\"{value} %lu\\n\", (long) {value});\n")).collect();
+    let lines: String = words
+        .filter_map(value)
+        .chain(sizes)
+        .map(|value| format!("printf(\"{value} %lu\\n\", (long) {value});\n"))
+        .collect();
     let scratch = tempfile::tempdir()?;
     let (file, program) = (scratch.path().join("layouts.c"), scratch.path().join("layouts"));
     let head = "#include <stddef.h>\n#include <stdio.h>\n#include <cephfs/libcephfs.h>";

@@ -5,7 +5,7 @@ use std::os::unix::fs::symlink;
 use anyhow::{Result, ensure};
 use tests_compat::run;
 
-use super::fixture::{Site, can_mount, python, start_cluster, wait_until};
+use super::fixture::{Process, Site, can_mount, python, start_cluster, wait_until};
 
 /// Runs one class of `fs_posix.py` on two mounts.
 async fn check_posix(class: &str) -> Result<()> {
@@ -124,7 +124,12 @@ async fn the_command_returns_once_mounted_and_serves_as_a_mount_helper() -> Resu
     site.refused("mount home missing", "cannot mount on missing")?;
     site.refused("mount home mnt -o rubbish", "unknown mount option `rubbish`")?;
     site.ika("mount home mnt")?;
-    site.shell("test $(findmnt -no FSTYPE mnt) = fuse.ika; echo kept >mnt/file; umount mnt")?;
+    site.shell("test $(findmnt -no FSTYPE mnt) = fuse.ika; echo kept >mnt/file")?;
+    let mut above = Process::serving(&mut site.command("mount --foreground home mnt"))?;
+    site.shell("umount mnt")?;
+    ensure!(above.0.wait()?.success());
+    ensure!(point.is_mounted(), "the end of one mount leaves the one beneath it");
+    site.shell("umount mnt")?;
 
     // The two ways in which mount(8) calls the program for a line of fstab.
     symlink(cluster.program(), cluster.scratch().join("mount.fuse.ika"))?;
@@ -136,7 +141,8 @@ async fn the_command_returns_once_mounted_and_serves_as_a_mount_helper() -> Resu
             umount mnt"#
         ))?;
     }
-    wait_until("the background processes have left", || Ok(site.json("fs client ls home")? == serde_json::json!([]))).await?;
+    wait_until("the background processes have left", || Ok(site.json("fs client ls home")? == serde_json::json!([])))
+        .await?;
 
     let mut mount = site.mount("home", "mnt")?;
     mount.process.stop()?;
