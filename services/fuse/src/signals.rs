@@ -10,8 +10,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Resolves when the thread has a pending signal that it does not block. Never resolves for a thread that is not
 /// visible in this PID namespace.
 pub(crate) async fn interrupted(thread: u32) {
+    let mut poll = tokio::time::interval_at(tokio::time::Instant::now() + POLL_INTERVAL, POLL_INTERVAL);
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        poll.tick().await;
         if std::fs::read_to_string(format!("/proc/{thread}/status")).is_ok_and(|status| has_signal(&status)) {
             return;
         }

@@ -107,7 +107,7 @@ impl Server {
             tracing::warn!(%status, "Ganesha exited; restarting it");
             tokio::select! {
                 () = &mut shutdown => return Ok(()),
-                () = tokio::time::sleep(RESTART_DELAY) => {}
+                () = tokio::time::sleep_until(Instant::now() + RESTART_DELAY) => {}
             }
         }
     }
@@ -119,7 +119,7 @@ impl Server {
     /// Publishes each new configuration. Never returns; while the monitors fail, the present exports stay.
     async fn follow(&self, cluster: &Cluster, wanted: watch::Sender<String>) {
         loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
+            tokio::time::sleep_until(Instant::now() + POLL_INTERVAL).await;
             match self.configuration(cluster).await {
                 Ok(text) if text != *wanted.borrow() => drop(wanted.send_replace(text)),
                 Ok(_) => {}

@@ -49,7 +49,7 @@ impl Session {
     pub(super) fn read(&self, file: &OpenFile, buffers: &[(Buffer, usize)], offset: i64) -> Result<c_int> {
         let (handle, wanted) = (file.handle()?, total(buffers)?);
         self.at(file, offset, |offset| {
-            let (mut done, mut rooms) = (0, buffers.to_vec().into_iter());
+            let (mut done, mut rooms) = (0, buffers.iter().copied());
             let mut room = (Buffer::NULL, 0);
             while done < wanted {
                 let mut data = self.run(self.fs.read(handle, offset + done as u64, wanted - done))?;
