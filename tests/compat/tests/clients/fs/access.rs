@@ -32,7 +32,7 @@ async fn a_client_of_one_subvolume_reaches_nothing_of_another() -> Result<()> {
     for source in ["home", "home:/volumes/bob", "home:/volumes/alice/../bob"] {
         site.refused(&format!("mount {source} refused {as_alice}"), "ika: ")?;
     }
-    site.refused(&format!("fs subvolume snapshot ls home bob {as_alice}"), "denied")?;
+    site.refused(&format!("fs subvolume snapshot ls home bob {as_alice}"), "lacks the capability mds")?;
 
     let namespace = |name: &str| -> Result<String> {
         Ok(site.json(&format!("fs subvolume info home {name}"))?["pool_namespace"].as_str().unwrap_or("").to_owned())

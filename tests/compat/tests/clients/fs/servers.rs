@@ -76,8 +76,11 @@ async fn libnfs_reads_and_writes_exports() -> Result<()> {
     let (mut server, mount) = (start_nfs(site)?, site.mount("home", "mnt")?);
     site.shell(
         r#"
-        head -c 5000000 /dev/urandom >data
+        head -c 5000000 /dev/urandom >mnt/large
         for version in 3 4; do
+            nfs-cat "nfs://127.0.0.1/all/large?version=$version" | cmp - mnt/large
+            # libnfs 4.0 fails on large writes over NFS 4. The test with the kernel's client covers those.
+            head -c $((version == 3 ? 5000000 : 3000)) /dev/urandom >data
             nfs-cp data "nfs://127.0.0.1/all/written$version?version=$version"
             cmp data mnt/written$version
             echo "changed $version" >mnt/written$version
