@@ -4,7 +4,7 @@
 //! their families are named. `words` tells them from the others, which are declared in `object` and `s3`.
 
 mod object;
-mod s3;
+pub(crate) mod s3;
 pub(crate) mod s3_storage;
 mod values;
 mod words;

@@ -1,5 +1,7 @@
 //! `ika s3 …`: users, keys, buckets and garbage of the S3 gateway.
 
+mod access;
+
 use client::{Cluster, Error, Result};
 use s3::{Administration, Collection, GivenKey, Profile, UserKey};
 use serde_json::{Value, json};
@@ -18,6 +20,13 @@ pub(crate) async fn carry_out(cluster: Cluster, arguments: S3Arguments, console:
         S3Command::Key(command) => key(&s3, command, console).await,
         S3Command::Bucket(S3BucketCommand::Ls) => buckets(&s3, console).await,
         S3Command::Storage(command) => crate::s3_storage::run(&s3, command, console).await,
+        S3Command::Bucket(S3BucketCommand::RmPolicy { bucket }) => {
+            s3.remove_bucket_policy(&bucket).await.map(|()| console.remark(&format!("removed the policy of {bucket}")))
+        }
+        S3Command::Quota(command) => access::quota(&s3, command, console).await,
+        S3Command::Ratelimit(command) => access::rate_limit(&s3, command, console).await,
+        S3Command::Destination(command) => access::destination(&s3, command, console).await,
+        S3Command::Import(arguments) => access::import(&s3, arguments, console).await,
         S3Command::Gc { half_written } => {
             let what = if half_written { Collection::GarbageAndHalfWritten } else { Collection::Garbage };
             let (collected, swept) = s3.collect(what).await?;
@@ -74,10 +83,21 @@ fn show_key(key: &UserKey, console: Console) -> Result<()> {
 
 async fn user(s3: &Administration, command: S3UserCommand, console: Console) -> Result<()> {
     match command {
-        S3UserCommand::Create { name, display_name, email, key } => show_key(
-            &s3.users().create_with_key(&name, &Profile { display_name, email }, given_key(key)?).await?,
-            console,
-        ),
+        S3UserCommand::Create { name, display_name, email, admin, key } => {
+            if admin {
+                s3.require_upgrade().await?;
+            }
+            show_key(
+                &s3.users().create_with_key(&name, &Profile { display_name, email }, given_key(key)?).await?,
+                console,
+            )?;
+            if admin { s3.set_admin(&name, true).await } else { Ok(()) }
+        }
+        S3UserCommand::Set { name, admin } => {
+            s3.set_admin(&name, admin).await?;
+            console.remark(&format!("{name} is {} administrator", if admin { "an" } else { "not an" }));
+            Ok(())
+        }
         S3UserCommand::Ls => {
             let users = s3.users().list().await?;
             let plain = || users.iter().map(|user| format!("{}\n", user.name)).collect();
@@ -89,6 +109,9 @@ async fn user(s3: &Administration, command: S3UserCommand, console: Console) -> 
                     if let Some(text) = text {
                         value[key] = text.into();
                     }
+                }
+                if s3.is_admin(&user.name).await? {
+                    value["admin"] = true.into();
                 }
                 values.push(value);
             }
@@ -107,10 +130,15 @@ async fn key(s3: &Administration, command: S3KeyCommand, console: Console) -> Re
         S3KeyCommand::Create { user, key } => show_key(&s3.users().add_key(&user, given_key(key)?).await?, console),
         S3KeyCommand::Ls { user } => {
             s3.users().user(&user).await?;
-            let keys = s3.users().keys(&user).await?;
-            let plain = || keys.iter().map(|key| format!("{}\n", key.access)).collect();
-            let value =
-                || keys.iter().map(|key| json!({ "access_key": key.access, "created_ms": key.created_ms })).collect();
+            let keys = s3.users().keys_with_status(&user).await?;
+            let line = |(key, is_active): &(UserKey, bool)| {
+                format!("{}{}\n", key.access, if *is_active { "" } else { "  (inactive)" })
+            };
+            let entry = |(key, is_active): &(UserKey, bool)| {
+                let UserKey { access, created_ms, .. } = key;
+                json!({ "access_key": access, "active": is_active, "created_ms": created_ms })
+            };
+            let (plain, value) = (|| keys.iter().map(line).collect(), || keys.iter().map(entry).collect());
             console.show(plain, value)
         }
         S3KeyCommand::Rm { access_key } => {

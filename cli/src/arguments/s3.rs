@@ -1,5 +1,7 @@
 //! `ika s3`: users, keys and buckets of the gateways.
 
+pub(crate) mod access;
+
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
@@ -26,9 +28,20 @@ pub(crate) enum S3Command {
     /// Manage access keys
     #[command(subcommand)]
     Key(S3KeyCommand),
-    /// Inspect buckets
+    /// Manage buckets
     #[command(subcommand)]
     Bucket(S3BucketCommand),
+    /// Limit the size of a user's data or of a bucket
+    #[command(subcommand)]
+    Quota(access::S3QuotaCommand),
+    /// Limit the requests and bytes per minute of a user or bucket
+    #[command(subcommand)]
+    Ratelimit(access::S3RateLimitCommand),
+    /// Manage the webhooks and identity providers that gateways may contact
+    #[command(subcommand)]
+    Destination(access::S3DestinationCommand),
+    /// Copy a bucket from another S3 server and verify it; repeat the command to resume
+    Import(access::S3Import),
     /// Remove the data of replaced and deleted objects now; running downloads of such data fail
     Gc {
         /// Also remove orphaned data of dead gateways; takes a minute
@@ -52,12 +65,23 @@ pub(crate) enum S3UserCommand {
         /// The user's e-mail address
         #[arg(long, value_name = "ADDRESS")]
         email: Option<String>,
+        /// Let the user set cluster-wide IAM policies, and so grant any access to any bucket
+        #[arg(long)]
+        admin: bool,
         #[command(flatten)]
         key: S3KeyArguments,
     },
+    /// Change whether a user is an administrator
+    Set {
+        /// The user's name
+        name: String,
+        /// Whether the user may set cluster-wide IAM policies, and so grant any access to any bucket
+        #[arg(long, value_name = "BOOL", action = clap::ArgAction::Set, required = true)]
+        admin: bool,
+    },
     /// List the users
     Ls,
-    /// Remove a user that owns no bucket, and its keys
+    /// Remove a user that owns no bucket, with its keys and IAM entities
     Rm {
         /// The user's name
         name: String,
@@ -105,4 +129,9 @@ pub(crate) enum S3KeyCommand {
 pub(crate) enum S3BucketCommand {
     /// List the buckets with their owners, object counts and sizes
     Ls,
+    /// Remove the policy of a bucket, for example one that locks its owner out
+    RmPolicy {
+        /// The bucket's name
+        bucket: String,
+    },
 }

@@ -1,22 +1,83 @@
-//! Authorization of S3 requests: a bucket and its objects belong to one user.
+//! Authorization of S3 requests. [`Service::authorize`] runs before every operation and asks `s3_policy` about
+//! everything that the request's head implies.
+//!
+//! An action on an existing object also depends on the object's owner, ACL and tags. It is decided in
+//! [`Request::permit`], for the very version that the operation uses, and [`Request::conclude`] discards the result of
+//! an operation that has not called it.
 
-#![allow(clippy::unused_async, clippy::unused_self, dead_code, reason = "only a bucket's owner has access")]
+pub(crate) mod acls;
+pub(crate) mod administration;
+pub(crate) mod context;
+pub(crate) mod settings;
 
-use std::sync::Arc;
-
-use s3s::{
-    S3Result,
-    dto::{CopySource, Owner},
+use std::sync::{
+    Arc, Mutex, OnceLock, PoisonError,
+    atomic::{AtomicBool, Ordering},
 };
 
+use s3_policy::{Acl, Context, Decision, Operation, Ownership, Resource, Scope, authorize};
+use s3s::{S3Error, S3ErrorCode, S3Result, dto::CopySource};
+
+pub(crate) use crate::notifications::events;
 use crate::{
+    access_log::AccessLog,
+    auth::Keys,
     buckets::BucketInfo,
-    errors::{access_denied, invalid_argument, no_such_bucket, not_implemented, of_cluster},
+    destinations::Destinations,
+    errors::{
+        access_denied, internal_error, invalid_argument, invalid_request, no_such_bucket, not_implemented, of_cluster,
+        refuse,
+    },
+    iam::{Accounts, SigningKeys},
+    limits::{AccountUsage, Throttle},
     request::Request,
     service::Service,
-    store::Event,
     tags::Tags,
+    users::Users,
 };
+use settings::Settings;
+
+/// A gateway's state for authentication, authorization, limits and access logs.
+pub(crate) struct Access {
+    pub accounts: Arc<Accounts>,
+    pub keys: Keys,
+    pub signing_keys: SigningKeys,
+    pub destinations: Destinations,
+    pub throttle: Throttle,
+    pub usage: AccountUsage,
+    pub log: AccessLog,
+}
+
+impl std::fmt::Debug for Access {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Access")
+    }
+}
+
+impl Access {
+    pub fn new(users: &Users) -> Self {
+        let object = users.object();
+        let accounts = Arc::new(Accounts::new(object.clone()));
+        Self {
+            keys: Keys::new(users.clone(), Arc::clone(&accounts)),
+            accounts,
+            signing_keys: SigningKeys::default(),
+            destinations: Destinations::new(object.clone()),
+            throttle: Throttle::default(),
+            usage: AccountUsage::default(),
+            log: AccessLog::default(),
+        }
+    }
+}
+
+impl crate::gateway::Gateway {
+    /// Fails until no gateway of an earlier release can serve the cluster's new buckets.
+    pub async fn require_upgrade(&self) -> client::Result<()> {
+        let message =
+            "this feature needs a finished upgrade: upgrade all gateways, and run `ika osd require-osd-release 3`";
+        if self.upgrade().await? { Ok(()) } else { Err(client::Error::invalid(message)) }
+    }
+}
 
 /// Which of a request's objects is meant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,75 +90,368 @@ pub(crate) enum Subject {
 /// What authorization needs to know of an object version.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ObjectFacts<'a> {
+    /// As [`acls::encode_object_acl`] wrote it.
     pub access: &'a [u8],
     pub tags: &'a Tags,
 }
 
-/// The records that notify subscribers of a change.
-pub(crate) fn events(_: Option<&Request>, _: &BucketInfo, _: &Event<'_>) -> Vec<Vec<u8>> {
-    Vec::new()
+/// A bucket of a request, with the key and version that the request names in it.
+struct Side {
+    bucket: Arc<BucketInfo>,
+    settings: Arc<Settings>,
+    key: String,
+    version: Option<String>,
+    /// Whether [`Request::permit`] has been called.
+    is_looked_up: AtomicBool,
+    /// Whether it has allowed an object.
+    is_permitted: AtomicBool,
+    /// The tags of that object, if a policy may ask for them.
+    tags: Mutex<Tags>,
+}
+
+/// What [`Service::authorize`] has established.
+pub(crate) struct Authorization {
+    operation: &'static Operation,
+    target: Option<Side>,
+    source: Option<Side>,
+    /// `None` when no policy applies.
+    context: Option<Context>,
+    /// Of the object or bucket that the request creates.
+    new_acl: OnceLock<Acl>,
+}
+
+fn denied() -> S3Error {
+    access_denied("Access Denied")
+}
+
+/// The copy source as the protocol library receives it.
+pub(crate) fn encode_copy_source(header: &str) -> String {
+    percent_encoding::utf8_percent_encode(header, percent_encoding::CONTROLS).to_string()
 }
 
 impl Service {
-    async fn owned_bucket(&self, request: &Request, name: &str) -> S3Result<Arc<BucketInfo>> {
-        crate::parameters::check_acl(&request.head)?;
+    /// Refuses a request that its caller may not make. No operation runs without this.
+    pub(crate) async fn authorize(&self, request: &Request, operation: &'static str) -> S3Result<()> {
+        let operation = Operation::named(operation).ok_or_else(denied)?;
+        let head = &request.head;
+        request.exchange.note(|notes| notes.operation = Some(operation.name));
+        let mut target = None;
+        if let Some(name) = request.target.get_bucket_name().filter(|_| operation.scope != Scope::Account) {
+            let key = request.target.get_object_key().unwrap_or_default();
+            let side = self.side(name, key, head.parameter("versionId")).await?;
+            if head.tenant.as_deref().is_some_and(|tenant| tenant != tenant_of(&side.bucket.owner)) {
+                return Err(no_such_bucket());
+            }
+            request.exchange.note(|notes| notes.bucket = Some((Arc::clone(&side.bucket), key.to_owned())));
+            side.check_owner(head.header("x-amz-expected-bucket-owner"))?;
+            target = Some(side);
+        }
+        let mut source = None;
+        if matches!(operation.name, "CopyObject" | "UploadPartCopy") {
+            let parsed = CopySource::parse(&encode_copy_source(&head.header("x-amz-copy-source").unwrap_or_default()));
+            let parsed = parsed.map_err(|_| invalid_argument("Invalid x-amz-copy-source: expected BUCKET/KEY."))?;
+            let CopySource::Bucket { bucket, key, version_id } = parsed else {
+                return Err(not_implemented("Access points are not supported."));
+            };
+            let side = self.side(&bucket, &key, version_id.as_deref()).await?;
+            side.check_owner(head.header("x-amz-source-expected-bucket-owner"))?;
+            source = Some(side);
+        }
+        let has_policies = request.user.caller.has_policies()
+            || target.iter().chain(&source).any(|side| side.settings.access.policy.is_some());
+        let copied = source.as_ref().map(|side| format!("{}/{}", side.bucket.name, side.key));
+        let context = has_policies.then(|| context::of_request(request, operation.name, copied)).transpose()?;
+        let authorization = Authorization { operation, target, source, context, new_acl: OnceLock::new() };
+        request.authorization.set(authorization).map_err(|_| internal_error())?;
+        match operation.scope {
+            Scope::Account => self.authorize_on_account(request).await?,
+            Scope::Bucket | Scope::Key => self.authorize_in_bucket(request).await?,
+            Scope::EachKey => {}
+            Scope::Object
+                if request.account().is_empty() && head.query.keys().any(|name| name.starts_with("response-")) =>
+            {
+                return Err(invalid_request("An anonymous request cannot override response headers."));
+            }
+            Scope::Object => {}
+        }
+        let bucket = request.authorization()?.target.as_ref().map(|side| (&*side.bucket, side.settings.rate_limit));
+        self.gateway.access.throttle.admit(&request.user, bucket, &head.method)?;
+        request.exchange.note(|notes| notes.is_admitted = true);
+        Ok(())
+    }
+
+    async fn side(&self, name: &str, key: &str, version: Option<&str>) -> S3Result<Side> {
         let bucket = self.gateway.buckets.find(name).await.map_err(of_cluster)?.ok_or_else(no_such_bucket)?;
-        if bucket.owner == request.account() { Ok(bucket) } else { Err(access_denied("Access Denied")) }
+        let (settings, version) = (bucket.access_settings()?, version.filter(|id| !id.is_empty()).map(str::to_owned));
+        let (is_looked_up, is_permitted, tags) = Default::default();
+        Ok(Side { bucket, settings, key: key.to_owned(), version, is_looked_up, is_permitted, tags })
+    }
+
+    async fn authorize_on_account(&self, request: &Request) -> S3Result<()> {
+        let (head, account, authorization) = (&request.head, request.account(), request.authorization()?);
+        let arn = format!("arn:aws:s3:::{}", request.target.get_bucket_name().unwrap_or("*"));
+        let require = |action: &str| {
+            let resource = Resource::Other { arn: &arn, owner: account, policy: None };
+            let decision = request.decide(action, resource, |context| context.add("s3:ResourceAccount", account));
+            if decision.is_allowed() && !account.is_empty() { Ok(()) } else { Err(denied()) }
+        };
+        require(authorization.operation.action(None))?;
+        if authorization.operation.name != "CreateBucket" {
+            return Ok(());
+        }
+        if head.tenant.as_deref().is_some_and(|tenant| tenant != tenant_of(account)) {
+            return Err(refuse(S3ErrorCode::InvalidBucketName, "The part before the colon is not the user's tenant."));
+        }
+        if head.header("x-amz-bucket-object-lock-enabled").is_some_and(|value| value.eq_ignore_ascii_case("true")) {
+            require("s3:PutBucketObjectLockConfiguration")?;
+            require("s3:PutBucketVersioning")?;
+        }
+        if memchr::memmem::find(&request.document(), b"<Tag>").is_some() {
+            require("s3:TagResource")?;
+        }
+        let ownership = acls::requested_ownership(head)?;
+        if ownership.is_some() {
+            require("s3:PutBucketOwnershipControls")?;
+        }
+        let acl = self.requested_acl(head, None, account, account).await?;
+        if let Some(acl) = acl.filter(|acl| *acl != Acl::private(account)) {
+            require("s3:PutBucketAcl")?;
+            if ownership == Some(Ownership::BucketOwnerEnforced) {
+                return Err(acls::conflicts_with_ownership());
+            }
+            authorization.new_acl.get_or_init(|| acl);
+        }
+        Ok(())
+    }
+
+    async fn authorize_in_bucket(&self, request: &Request) -> S3Result<()> {
+        let (head, authorization) = (&request.head, request.authorization()?);
+        let (operation, side) = (authorization.operation, request.side(Subject::Target)?);
+        let access = &side.settings.access;
+        let resource =
+            if operation.scope == Scope::Key { Resource::Key(access, &side.key) } else { Resource::Bucket(access) };
+        let require = |action: &str| request.require(side, action, resource);
+        require(operation.action(side.version.as_deref()))?;
+        if operation.name == "PutBucketLogging" && request.account() != side.bucket.owner {
+            // The logs would be written with the permissions of the bucket's owner.
+            return Err(denied());
+        }
+        if matches!(operation.name, "CreateMultipartUpload" | "CompleteMultipartUpload") {
+            self.gateway.check_quota(&side.bucket, 1, 0).await?;
+        }
+        if !matches!(operation.name, "PutObject" | "CopyObject" | "CreateMultipartUpload") {
+            return Ok(());
+        }
+        for (header, action) in [
+            ("x-amz-tagging", "s3:PutObjectTagging"),
+            ("x-amz-object-lock-mode", "s3:PutObjectRetention"),
+            ("x-amz-object-lock-retain-until-date", "s3:PutObjectRetention"),
+            ("x-amz-object-lock-legal-hold", "s3:PutObjectLegalHold"),
+        ] {
+            if head.header(header).is_some() {
+                require(action)?;
+            }
+        }
+        let acl = self.new_object_acl(head, request.account(), access).await?;
+        if !acl.is_limited_to(&[&acl.owner, &side.bucket.owner]) {
+            require("s3:PutObjectAcl")?;
+        }
+        authorization.new_acl.get_or_init(|| acl);
+        Ok(())
     }
 
     /// The authorized target bucket.
     pub(crate) async fn bucket(&self, request: &Request) -> S3Result<Arc<BucketInfo>> {
-        self.owned_bucket(request, request.head.target()?.get_bucket_name().unwrap_or_default()).await
+        Ok(Arc::clone(&request.side(Subject::Target)?.bucket))
     }
 
-    /// The bucket of a copy's source.
+    /// The bucket of a copy's source. Its object is not authorized before [`Request::permit`].
     pub(crate) async fn source_bucket(&self, request: &Request) -> S3Result<Arc<BucketInfo>> {
-        let header = request.head.header("x-amz-copy-source").unwrap_or_default();
-        match CopySource::parse(&percent_encoding::utf8_percent_encode(&header, percent_encoding::CONTROLS).to_string())
-        {
-            Ok(CopySource::Bucket { bucket, .. }) => self.owned_bucket(request, &bucket).await,
-            Ok(_) => Err(not_implemented("Access points are not supported.")),
-            Err(_) => Err(invalid_argument("Invalid x-amz-copy-source: expected BUCKET/KEY.")),
+        Ok(Arc::clone(&request.side(Subject::Source)?.bucket))
+    }
+
+    /// Refuses to store `bytes` more if that would exceed a quota.
+    pub(crate) async fn check_quota(&self, request: &Request, bucket: &Arc<BucketInfo>, bytes: u64) -> S3Result<()> {
+        let is_part = request.head.query.contains_key("uploadId");
+        self.gateway.check_quota(bucket, u64::from(!is_part), bytes).await
+    }
+}
+
+/// radosgw names the user of a tenant `TENANT$USER`.
+fn tenant_of(account: &str) -> &str {
+    account.split_once('$').map_or("", |(tenant, _)| tenant)
+}
+
+impl Side {
+    fn check_owner(&self, expected: Option<String>) -> S3Result<()> {
+        if expected.is_none_or(|expected| expected == self.bucket.owner) { Ok(()) } else { Err(denied()) }
+    }
+
+    fn describe(&self, context: &mut Context) {
+        context.add("s3:ResourceAccount", &self.bucket.owner);
+        context.add("aws:ResourceAccount", &self.bucket.owner);
+        context.replace("s3:VersionId", self.version.clone());
+        for (key, value) in &*self.tags.lock().unwrap_or_else(PoisonError::into_inner) {
+            context.add(&format!("s3:ExistingObjectTag/{key}"), value);
         }
-    }
-
-    pub(crate) async fn check_quota(&self, _: &Request, _: &Arc<BucketInfo>, _: u64) -> S3Result<()> {
-        Ok(())
-    }
-
-    /// The owner of an object or upload.
-    pub(crate) async fn owner_of(&self, bucket: &BucketInfo, _: &[u8]) -> S3Result<Owner> {
-        let name = self.gateway.users.profile(&bucket.owner).await.map_err(of_cluster)?.display_name;
-        Ok(Owner { display_name: name.or_else(|| Some(bucket.owner.clone())), id: Some(bucket.owner.clone()) })
     }
 }
 
 impl Request {
+    fn authorization(&self) -> S3Result<&Authorization> {
+        self.authorization.get().ok_or_else(denied)
+    }
+
+    fn side(&self, subject: Subject) -> S3Result<&Side> {
+        let Authorization { target, source, .. } = self.authorization()?;
+        if subject == Subject::Target { target } else { source }.as_ref().ok_or_else(denied)
+    }
+
+    /// `describe` adds the resource's condition keys.
+    fn decide(&self, action: &str, resource: Resource<'_>, describe: impl FnOnce(&mut Context)) -> Decision {
+        let Some(authorization) = self.authorization.get() else { return Decision::ImplicitDeny };
+        let mut context = authorization.context.clone();
+        if let Some(context) = &mut context {
+            describe(context);
+        }
+        let decision = authorize(&self.user.caller, action, resource, &context.unwrap_or_default());
+        if decision.is_allowed() {
+            self.exchange.note(|notes| {
+                notes.is_allowed = true;
+                notes.needed_acl |= decision == Decision::AllowByAcl;
+            });
+        }
+        decision
+    }
+
+    fn require(&self, side: &Side, action: &str, resource: Resource<'_>) -> S3Result<()> {
+        match self.decide(action, resource, |context| side.describe(context)) {
+            Decision::Allow | Decision::AllowByAcl => Ok(()),
+            decision => {
+                tracing::debug!(id = self.exchange.id, caller = self.user.caller.arn, action, ?decision, "denied");
+                Err(denied())
+            }
+        }
+    }
+
+    /// The account that the caller acts for. Empty for an anonymous caller.
     pub fn account(&self) -> &str {
-        &self.user.name
+        &self.user.caller.account
     }
 
-    pub fn permit(&self, _: Subject, _: Option<ObjectFacts<'_>>) -> S3Result<()> {
+    /// Decides the action on an object version. `None` means that there is no such object.
+    pub fn permit(&self, subject: Subject, object: Option<ObjectFacts<'_>>) -> S3Result<()> {
+        let (authorization, side) = (self.authorization()?, self.side(subject)?);
+        let (access, version) = (&side.settings.access, side.version.as_deref());
+        let action_of =
+            |name: &str| Operation::named(name).map(|operation| operation.action(version)).ok_or_else(denied);
+        let action = action_of(if subject == Subject::Source { "GetObject" } else { authorization.operation.name })?;
+        side.is_looked_up.store(true, Ordering::Relaxed);
+        if authorization.context.is_some() {
+            let tags = object.map(|object| object.tags.clone()).unwrap_or_default();
+            *side.tags.lock().unwrap_or_else(PoisonError::into_inner) = tags;
+        }
+        let Some(object) = object else {
+            // Only a caller that could list the key may learn that it is missing.
+            let decision =
+                self.decide(action, Resource::Object(access, &side.key, None), |context| side.describe(context));
+            let listing = self.decide("s3:ListBucket", Resource::Bucket(access), |context| {
+                side.describe(context);
+                context.replace("s3:prefix", Some(side.key.clone()));
+            });
+            return if decision != Decision::ExplicitDeny && listing.is_allowed() { Ok(()) } else { Err(denied()) };
+        };
+        let acl = acls::decode_object_acl(object.access)?;
+        let resource = Resource::Object(access, &side.key, acl.as_ref());
+        self.require(side, action, resource)?;
+        let copies_tags = authorization.operation.name == "CopyObject"
+            && self.head.header("x-amz-tagging-directive").as_deref() != Some("REPLACE");
+        if subject == Subject::Source && copies_tags && !object.tags.is_empty() {
+            self.require(side, action_of("GetObjectTagging")?, resource)?;
+            let target = self.side(Subject::Target)?;
+            self.require(target, "s3:PutObjectTagging", Resource::Key(&target.settings.access, &target.key))?;
+        }
+        side.is_permitted.store(true, Ordering::Relaxed);
         Ok(())
     }
 
-    pub fn permit_deletion(&self, _: &str, _: Option<&str>) -> S3Result<()> {
-        Ok(())
+    /// Decides the deletion of one key of DeleteObjects.
+    pub fn permit_deletion(&self, key: &str, version: Option<&str>) -> S3Result<()> {
+        let (side, version) = (self.side(Subject::Target)?, version.filter(|id| !id.is_empty()));
+        side.is_permitted.store(true, Ordering::Relaxed);
+        let action = self.authorization()?.operation.action(version);
+        let decision = self.decide(action, Resource::Key(&side.settings.access, key), |context| {
+            side.describe(context);
+            context.replace("s3:VersionId", version.map(str::to_owned));
+        });
+        if decision.is_allowed() { Ok(()) } else { Err(denied()) }
     }
 
-    pub fn bypasses_governance(&self, _: &str) -> bool {
-        self.head.header("x-amz-bypass-governance-retention").is_some_and(|value| value.eq_ignore_ascii_case("true"))
+    /// Whether the request asks to bypass governance retention of `key`, and may do so.
+    pub fn bypasses_governance(&self, key: &str) -> bool {
+        let is_asked = self
+            .head
+            .header("x-amz-bypass-governance-retention")
+            .is_some_and(|value| value.eq_ignore_ascii_case("true"));
+        is_asked && self.may_on(key, "s3:BypassGovernanceRetention")
     }
 
-    pub fn may(&self, _: &str) -> bool {
-        true
+    /// Whether the caller may also perform `action` on the object that [`Request::permit`] has allowed.
+    pub fn may(&self, action: &str) -> bool {
+        self.side(Subject::Target).is_ok_and(|side| {
+            let operation = action.strip_prefix("s3:").and_then(Operation::named);
+            self.may_on(&side.key, operation.map_or(action, |operation| operation.action(side.version.as_deref())))
+        })
     }
 
+    fn may_on(&self, key: &str, action: &str) -> bool {
+        self.side(Subject::Target).is_ok_and(|side| {
+            let resource = Resource::Object(&side.settings.access, key, None);
+            self.decide(action, resource, |context| side.describe(context)).is_allowed()
+        })
+    }
+
+    /// Passes an operation's outcome on, unless it depends on an object that was never authorized.
+    pub fn conclude<T>(&self, outcome: S3Result<T>) -> S3Result<T> {
+        let Authorization { operation, target, source, .. } = self.authorization()?;
+        let deferred = target.iter().filter(|_| matches!(operation.scope, Scope::Object | Scope::EachKey));
+        let Some(side) = deferred.chain(source).find(|side| !side.is_permitted.load(Ordering::Relaxed)) else {
+            return outcome;
+        };
+        let Err(error) = outcome else {
+            tracing::error!(operation = operation.name, "an operation skipped the authorization of its object");
+            return Err(internal_error());
+        };
+        let was_looked_up = side.is_looked_up.load(Ordering::Relaxed);
+        let is_server_error = error.status_code().is_none_or(|status| status.is_server_error());
+        if operation.scope == Scope::Object
+            && !was_looked_up
+            && !is_server_error
+            && *error.code() != S3ErrorCode::NoSuchBucket
+        {
+            // An early error may tell how the bucket is configured.
+            let resource = Resource::Object(&side.settings.access, &side.key, None);
+            self.require(side, operation.action(side.version.as_deref()), resource)?;
+        }
+        Err(error)
+    }
+
+    /// The owner and ACL of the object that this request creates.
     pub fn new_object_access(&self) -> Vec<u8> {
-        Vec::new()
+        let (acl, side) =
+            (self.authorization.get().and_then(|found| found.new_acl.get()), self.side(Subject::Target).ok());
+        acl.zip(side).map(|(acl, side)| acls::encode_object_acl(acl, &side.bucket.owner)).unwrap_or_default()
     }
 
+    /// The settings of the bucket that this request creates.
     pub fn new_bucket_settings(&self) -> Vec<(&'static str, Vec<u8>)> {
-        Vec::new()
+        let acl = self.authorization.get().and_then(|found| found.new_acl.get());
+        let ownership = acls::requested_ownership(&self.head).ok().flatten();
+        let acl = acl.map(|acl| (settings::ACL, settings::encode(acl).into()));
+        acl.into_iter().chain(ownership.map(|value| (settings::OWNERSHIP, settings::encode(&value).into()))).collect()
     }
+}
+
+pub(crate) fn acls_are_disabled() -> S3Error {
+    refuse(S3ErrorCode::AccessControlListNotSupported, "The bucket does not allow ACLs.")
 }

@@ -8,22 +8,26 @@ pub(crate) mod sigv4;
 
 use std::{
     collections::HashMap,
-    sync::{Mutex, PoisonError},
+    sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
+use hyper::Method;
+use s3_policy::{AccountSettings, CLUSTER_ACCOUNT, Caller, Session, Subject};
 use s3s::{S3Error, S3ErrorCode, S3Result};
-use telemetry::clock::boot_clock_now;
+use telemetry::clock::{boot_clock_now, wall_clock_milliseconds};
 use types::Time;
 
 use crate::{
     errors::{access_denied, invalid_argument, of_cluster, refuse},
     head::Head,
+    iam::{Accounts, Tokens},
     users::Users,
 };
 
-/// How long a key is cached, and so how long a removed key may still be used.
-const CACHE_LIFETIME: Duration = Duration::from_secs(5);
+/// How long keys and IAM policies are cached, and so how long other gateways may miss a change.
+pub(crate) const CACHE_LIFETIME: Duration = Duration::from_secs(5);
+pub(crate) const TOKEN_HEADER: &str = "x-amz-security-token";
 /// Cached keys. The cache is cleared when it is full.
 const CACHED_MAX: usize = 10_000;
 /// The largest accepted difference between a client's clock and the gateway's.
@@ -31,57 +35,139 @@ pub(crate) const SKEW_SECONDS_MAX: i64 = 15 * 60;
 /// The longest lifetime of a presigned URL or form: seven days, as on AWS.
 pub(crate) const LIFETIME_SECONDS_MAX: i64 = 7 * 24 * 3600;
 
-/// An authenticated user.
-#[derive(Debug, Clone)]
-pub(crate) struct Identity {
-    pub name: String,
-    pub display_name: String,
+/// How a request was signed.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Signature {
+    pub is_v4: bool,
+    /// The value of the condition key `s3:authType`.
+    pub place: &'static str,
+    /// In seconds since 1970. SigV2 URLs and forms do not state it.
+    pub signed_at: Option<i64>,
 }
 
-/// A user with the secret of one access key.
+/// The sender of a request. The default is anonymous.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Identity {
+    pub caller: Arc<Caller>,
+    /// Of the caller's account.
+    pub settings: AccountSettings,
+    pub signature: Option<Signature>,
+}
+
+/// An identity with the secret of one access key.
 #[derive(Clone)]
 pub(crate) struct Credentials {
-    pub identity: Identity,
+    identity: Identity,
     pub secret: String,
+    expires_ms: u64,
 }
 
-/// Looks up access keys.
-pub(crate) struct Keys {
-    users: Users,
-    cache: Mutex<HashMap<String, (Time, Credentials)>>,
-}
-
-impl Keys {
-    pub fn new(users: Users) -> Self {
-        Self { users, cache: Mutex::default() }
+impl Credentials {
+    /// Call only after the signature has been verified.
+    pub fn into_identity(self, is_v4: bool, place: &'static str, signed_at: Option<i64>) -> Identity {
+        Identity { signature: Some(Signature { is_v4, place, signed_at }), ..self.identity }
     }
+}
 
-    pub async fn credentials(&self, access_key: &str) -> S3Result<Credentials> {
-        let now = boot_clock_now();
-        let lock = || self.cache.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((at, credentials)) = lock().get(access_key)
+/// Values that are valid for [`CACHE_LIFETIME`], or until this gateway changes an account.
+struct Cache<T>(Mutex<HashMap<String, (Time, u64, T)>>);
+
+impl<T: Clone> Cache<T> {
+    async fn get(&self, key: &str, generation: u64, load: impl Future<Output = S3Result<T>>) -> S3Result<T> {
+        let (now, lock) = (boot_clock_now(), || self.0.lock().unwrap_or_else(PoisonError::into_inner));
+        if let Some((at, seen, value)) = lock().get(key)
             && now.since(*at) < CACHE_LIFETIME
+            && *seen == generation
         {
-            return Ok(credentials.clone());
+            return Ok(value.clone());
         }
-        let Some(key) = self.users.key(access_key).await.map_err(of_cluster)? else {
-            lock().remove(access_key);
-            return Err(refuse(S3ErrorCode::InvalidAccessKeyId, "The access key does not exist."));
-        };
-        let profile = self.users.profile(&key.user).await.map_err(of_cluster)?;
-        let display_name = profile.display_name.unwrap_or_else(|| key.user.clone());
-        let credentials = Credentials { identity: Identity { name: key.user, display_name }, secret: key.secret };
+        let value = load.await?;
         let mut cache = lock();
         if cache.len() >= CACHED_MAX {
             cache.clear();
         }
-        cache.insert(access_key.to_owned(), (now, credentials.clone()));
+        cache.insert(key.to_owned(), (now, generation, value.clone()));
+        Ok(value)
+    }
+}
+
+/// Looks up access keys and session tokens.
+pub(crate) struct Keys {
+    users: Users,
+    accounts: Arc<Accounts>,
+    pub tokens: Tokens,
+    credentials: Cache<Credentials>,
+    display_names: Cache<String>,
+}
+
+impl Keys {
+    pub fn new(users: Users, accounts: Arc<Accounts>) -> Self {
+        let tokens = Tokens::new(users.object().clone());
+        Self { users, accounts, tokens, credentials: Cache(Mutex::default()), display_names: Cache(Mutex::default()) }
+    }
+
+    pub async fn display_name(&self, account: &str) -> S3Result<String> {
+        let load = async {
+            let profile = self.users.profile(account).await.map_err(of_cluster)?;
+            Ok(profile.display_name.unwrap_or_else(|| account.to_owned()))
+        };
+        self.display_names.get(account, 0, load).await
+    }
+
+    /// A session's identity with its current policies, and when its account was created. `None` when the account, the
+    /// user or the role no longer exists.
+    pub async fn identity(&self, session: &Session) -> client::Result<Option<(Identity, u64)>> {
+        let name = &session.account;
+        let (user, own, cluster) =
+            tokio::try_join!(self.users.find(name), self.accounts.load(name), self.accounts.load(CLUSTER_ACCOUNT))?;
+        let identity = |caller| Identity { caller: Arc::new(caller), settings: own.account.settings, signature: None };
+        Ok(own.account.caller(session, &cluster.account).map(identity).zip(user.map(|user| user.created_ms)))
+    }
+
+    pub async fn credentials(&self, access_key: &str, token: Option<&str>) -> S3Result<Credentials> {
+        let load = async {
+            match token {
+                None => self.permanent(access_key).await.map_err(of_cluster)?.ok_or_else(|| {
+                    refuse(S3ErrorCode::InvalidAccessKeyId, "The access key does not exist or is inactive.")
+                }),
+                Some(token) => self.temporary(access_key, token).await.map_err(of_cluster)?.ok_or_else(|| {
+                    refuse(S3ErrorCode::InvalidToken, "The session token is not valid for this access key.")
+                }),
+            }
+        };
+        let key = format!("{}/{access_key}/{}", access_key.len(), token.unwrap_or_default());
+        let credentials = self.credentials.get(&key, self.accounts.generation(), load).await?;
+        if credentials.expires_ms <= wall_clock_milliseconds() {
+            return Err(refuse(S3ErrorCode::ExpiredToken, "The session token has expired."));
+        }
         Ok(credentials)
     }
 
-    /// Verifies the signature in the query or the `Authorization` header. `now` is in seconds since 1970.
+    async fn permanent(&self, access_key: &str) -> client::Result<Option<Credentials>> {
+        let (session, secret) = if let Some(key) = self.users.key(access_key).await? {
+            (Session::permanent(&key.user, Subject::Root), key.secret)
+        } else {
+            let Some(account) = self.accounts.owner_of_key(access_key).await? else { return Ok(None) };
+            let stored = self.accounts.load(&account).await?;
+            let found = stored.account.keys().find(|(_, key)| key.access == access_key && key.is_active);
+            let Some((user, key)) = found else { return Ok(None) };
+            (Session::permanent(&account, Subject::User(user.to_owned())), key.secret.clone())
+        };
+        Ok(self.identity(&session).await?.map(|(identity, _)| Credentials { identity, secret, expires_ms: u64::MAX }))
+    }
+
+    async fn temporary(&self, access_key: &str, token: &str) -> client::Result<Option<Credentials>> {
+        let Some(ticket) = self.tokens.open(access_key, token).await? else { return Ok(None) };
+        let expires_ms = ticket.session.lifetime_ms.map_or(0, |(_, expires_ms)| expires_ms);
+        let found =
+            self.identity(&ticket.session).await?.filter(|(_, created_ms)| *created_ms == ticket.account_created_ms);
+        Ok(found.map(|(identity, _)| Credentials { identity, secret: ticket.secret, expires_ms }))
+    }
+
+    /// Verifies the signature in the query or the `Authorization` header of an S3 request. A request without one is
+    /// anonymous. `now` is in seconds since 1970.
     ///
-    /// Returns the user and, for SigV4, the state that verifies the body's chunk signatures.
+    /// Returns the sender and, for SigV4, the state that verifies the body's chunk signatures.
     pub async fn authenticate(&self, head: &mut Head, now: i64) -> S3Result<(Identity, Option<sigv4::ChunkVerifier>)> {
         let authorization = head.header("authorization").unwrap_or_default();
         let in_header = authorization.starts_with("AWS");
@@ -94,19 +180,53 @@ impl Keys {
         }
         if in_query_v2 || authorization.starts_with("AWS ") {
             let signed = sigv2::Signed::take(head, now)?;
-            let credentials = self.credentials(&signed.access_key).await?;
+            let credentials = self.credentials(&signed.access_key, head.header(TOKEN_HEADER).as_deref()).await?;
             signed.verify(head, &credentials.secret)?;
-            return Ok((credentials.identity, None));
+            return Ok((credentials.into_identity(false, place(in_query_v2), None), None));
         }
-        let signed = match (in_query_v4, in_header) {
-            (true, _) => sigv4::Signed::from_query(head, now)?,
-            (_, true) => sigv4::Signed::from_header(head, &authorization, now)?,
-            _ => return Err(access_denied("The request is not signed. Anonymous access is not supported.")),
-        };
-        let credentials = self.credentials(signed.access_key()).await?;
-        let verifier = signed.verify(head, &credentials.secret)?;
-        Ok((credentials.identity, Some(verifier)))
+        if in_query_v4 || in_header {
+            return self.verify_v4(head, "s3", now).await.map(|(identity, verifier)| (identity, Some(verifier)));
+        }
+        if !authorization.is_empty()
+            || ["X-Amz-Credential", "AWSAccessKeyId"].iter().any(|name| head.query.contains_key(*name))
+        {
+            return Err(access_denied("The request has credentials, but no signature that S3 supports."));
+        }
+        Ok((Identity::default(), None))
     }
+
+    /// Verifies the SigV4 signature of a call of `service`. The signature must cover the body.
+    pub async fn authenticate_call(&self, head: &mut Head, body: &[u8], service: &str, now: i64) -> S3Result<Identity> {
+        let is_presigned = head.query.contains_key("X-Amz-Signature");
+        if is_presigned && (head.method != Method::GET || !body.is_empty()) {
+            return Err(access_denied("A presigned call must be a GET without a body."));
+        }
+        if !is_presigned && !head.header("authorization").is_some_and(|header| header.starts_with("AWS4-")) {
+            return Err(access_denied("The call must be signed with Signature Version 4."));
+        }
+        head.headers.remove("x-amz-content-sha256");
+        head.add_header("x-amz-content-sha256", &sigv4::sha256_hex(body))?;
+        Ok(self.verify_v4(head, service, now).await?.0)
+    }
+
+    async fn verify_v4(&self, head: &mut Head, service: &str, now: i64) -> S3Result<(Identity, sigv4::ChunkVerifier)> {
+        let in_query = head.query.contains_key("X-Amz-Signature");
+        let signed = match head.header("authorization").filter(|_| !in_query) {
+            Some(authorization) => sigv4::Signed::from_header(head, &authorization, now)?,
+            None => sigv4::Signed::from_query(head, now)?,
+        };
+        signed.credential.check_service(service)?;
+        let in_parameter = head.query.iter().find(|(name, _)| name.eq_ignore_ascii_case(TOKEN_HEADER));
+        let token = head.header(TOKEN_HEADER).or_else(|| in_parameter.map(|(_, token)| token.clone()));
+        let credentials = self.credentials(&signed.credential.access_key, token.as_deref()).await?;
+        let signed_at = signed.signed_at;
+        let verifier = signed.verify(head, &credentials.secret)?;
+        Ok((credentials.into_identity(true, place(in_query), Some(signed_at)), verifier))
+    }
+}
+
+fn place(is_in_query: bool) -> &'static str {
+    if is_in_query { "REST-QUERY-STRING" } else { "REST-HEADER" }
 }
 
 /// Refuses a request whose time differs too much from the gateway's. This bounds how long it can be replayed.

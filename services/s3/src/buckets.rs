@@ -113,6 +113,8 @@ pub(crate) struct BucketInfo {
     settings: BTreeMap<String, Bytes>,
     versioning: Versioning,
     /// Decoded on first use.
+    pub access: std::sync::OnceLock<Option<Arc<crate::access::settings::Settings>>>,
+    /// Decoded on first use.
     pub lifecycle: std::sync::OnceLock<Option<crate::lifecycle::Configuration>>,
 }
 
@@ -137,7 +139,14 @@ impl BucketInfo {
             }
         };
         let versioning = settings.get(VERSIONING).map(|value| decode(value)).transpose()?.unwrap_or_default();
-        Ok(Self { bucket, layout, settings, versioning, lifecycle: std::sync::OnceLock::new() })
+        Ok(Self {
+            bucket,
+            layout,
+            settings,
+            versioning,
+            access: std::sync::OnceLock::new(),
+            lifecycle: std::sync::OnceLock::new(),
+        })
     }
 
     pub fn setting(&self, name: &str) -> Option<&Bytes> {

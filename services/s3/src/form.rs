@@ -1,4 +1,4 @@
-//! Browser uploads (PostObject). A form is authenticated by its policy and then served as a PUT of its file.
+//! Browser uploads (PostObject). A form is signed by its policy or is anonymous. It is served as a PUT of its file.
 
 mod multipart;
 mod policy;
@@ -117,19 +117,20 @@ impl Form {
         if let Some(name) = head.query.keys().find(|name| is_s3_parameter(name)) {
             return Err(invalid_argument(format!("The query parameter `{name}` is not valid in a form upload.")));
         }
-        let (user, policy) = policy::authenticate(keys, &self.fields, now).await?;
+        let (user, policy) = policy::authenticate(keys, &self.fields, now).await?.unzip();
         if self.fields.values.insert("bucket".to_owned(), bucket.to_owned()).is_some_and(|named| named != bucket) {
             return Err(access_denied("The field `bucket` does not name the bucket of the URL."));
         }
         let fields = &self.fields;
         let key = fields.expand(fields.required("key")?);
-        let sizes = policy::check(&policy, fields)?;
+        let sizes = policy.map_or(Ok(0..=u64::MAX), |policy| policy::check(&policy, fields))?;
         if key.is_empty() {
             return Err(invalid_argument("The field `key` is empty."));
         }
-        let conditions = ["if-match", "if-none-match"].map(|name| head.header(name).map(|value| (name, value)));
+        let kept = ["if-match", "if-none-match", "referer", "user-agent"]
+            .map(|name| head.header(name).map(|value| (name, value)));
         (head.method, head.query, head.headers) = (Method::PUT, BTreeMap::new(), HeaderMap::new());
-        for (name, value) in conditions.into_iter().flatten() {
+        for (name, value) in kept.into_iter().flatten() {
             head.add_header(name, &value)?;
         }
         for (name, value) in &fields.values {
@@ -152,7 +153,7 @@ impl Form {
         let success = Success::new(fields, bucket, &key)?;
         let file = FormFile { parser: self.parser, sizes, size: 0, has_ended: false };
         Ok(FormUpload {
-            user,
+            user: user.unwrap_or_default(),
             target: S3Path::object(bucket, &key),
             payload: Payload::of_form(self.raw, file),
             success,

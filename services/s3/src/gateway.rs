@@ -11,6 +11,7 @@ use s3s::S3Result;
 use tokio::task::JoinSet;
 
 use crate::{
+    access::Access,
     blobs::Blobs,
     buckets::{BucketInfo, Buckets, Layout, SettingsChange},
     cors::Rule,
@@ -65,6 +66,7 @@ pub(crate) struct Gateway {
     pub blobs: Arc<Blobs>,
     pub buckets: Buckets,
     pub users: Users,
+    pub access: Access,
     pub metrics: Metrics,
     pub cluster: Cluster,
     pub pools: Pools,
@@ -89,10 +91,12 @@ impl Gateway {
         let metrics = Metrics::default();
         let (garbage, events) = (queue(&pools, "garbage"), queue(&pools, "events"));
         let outboxes = Outboxes::new(pools.meta.object("outboxes"), Arc::clone(&ledger), garbage, events);
+        let users = Users::open(pools.meta.object("users")).await?;
         Ok(Arc::new(Self {
             blobs: Arc::new(Blobs::new(pools.data.clone(), Arc::clone(&ledger))),
             buckets: Buckets::open(pools.meta.object("buckets"), pools.index.clone(), Arc::clone(&ledger)).await?,
-            users: Users::open(pools.meta.object("users")).await?,
+            access: Access::new(&users),
+            users,
             indexes: Indexes::new(pools.index.clone(), metrics.index_calls.clone(), outboxes),
             options: Shared::new(pools.meta.object("config"), "options"),
             keys: Keys::new(cluster.clone(), pools.meta.object("config")),
@@ -146,6 +150,8 @@ impl Gateway {
         tasks.spawn(Arc::clone(self).convert_on());
         tasks.spawn(Arc::clone(self).collect_on());
         tasks.spawn(Arc::clone(self).run_queues());
+        tasks.spawn(crate::notifications::deliver_events(Arc::clone(self)));
+        tasks.spawn(crate::access_log::write_access_logs(Arc::clone(self)));
         self.keep_alive().await
     }
 

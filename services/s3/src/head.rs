@@ -91,6 +91,8 @@ pub(crate) struct Head {
     /// Percent-decoded.
     pub path: String,
     pub addressing: Addressing,
+    /// From radosgw's path `/TENANT:BUCKET`. It must be the tenant of the bucket's owner.
+    pub tenant: Option<String>,
     pub query: BTreeMap<String, String>,
     pub headers: HeaderMap,
 }
@@ -113,7 +115,15 @@ impl Head {
         }
         let host = parts.headers.get(HOST).map(header_text).unwrap_or_default();
         let addressing = Addressing::of(&host, domains);
-        Ok(Self { method: parts.method, raw_path, path, addressing, query, headers: parts.headers })
+        let first = path.split('/').nth(1).filter(|_| !matches!(addressing, Addressing::VirtualHost(_)));
+        let tenant = first.and_then(|bucket| bucket.split_once(':')).map(|(tenant, _)| tenant.to_owned());
+        Ok(Self { method: parts.method, raw_path, path, addressing, tenant, query, headers: parts.headers })
+    }
+
+    /// The head of a request that the gateway makes itself.
+    pub fn internal(method: Method) -> Self {
+        let (raw_path, path, query, headers) = Default::default();
+        Self { method, raw_path, path, addressing: Addressing::Path, tenant: None, query, headers }
     }
 
     /// The bucket that the host name selects.
@@ -126,7 +136,11 @@ impl Head {
 
     /// The bucket and key that the request addresses.
     pub fn target(&self) -> S3Result<S3Path> {
-        parse_virtual_hosted_style(self.host_bucket(), &self.path).map_err(|error| match error {
+        let path = match &self.tenant {
+            Some(tenant) => Cow::Owned(self.path.replacen(&format!("{tenant}:"), "", 1)),
+            None => Cow::Borrowed(&self.path),
+        };
+        parse_virtual_hosted_style(self.host_bucket(), &path).map_err(|error| match error {
             ParseS3PathError::InvalidPath => refuse(S3ErrorCode::InvalidURI, "The path must begin with a slash."),
             ParseS3PathError::InvalidBucketName => refuse(
                 S3ErrorCode::InvalidBucketName,

@@ -18,8 +18,10 @@
 //! 3. Memory does not grow with the size of an object, and no request waits for memory that another request holds.
 //! 4. Every S3 header and query parameter of a request is either implemented or refused.
 //! 5. Secrets are shown only by the commands that exist to show them.
+//! 6. No operation runs, and no result is returned, unless `s3_policy` has allowed it.
 
 mod access;
+mod access_log;
 mod admin;
 mod administration;
 mod attributes;
@@ -29,6 +31,7 @@ mod body;
 mod buckets;
 mod checksum;
 mod cors;
+mod destinations;
 mod encryption;
 mod errors;
 mod form;
@@ -37,16 +40,21 @@ mod gateway;
 #[cfg(test)]
 mod golden;
 mod head;
+mod iam;
+mod import;
 mod indexes;
 mod key_locks;
 mod ledger;
 mod lifecycle;
+mod limits;
 mod lock;
 mod memory;
 mod metrics;
 #[cfg(test)]
 mod mutations;
+mod notifications;
 mod options;
+mod outbound;
 mod outbox;
 mod parameters;
 mod payload;
@@ -62,13 +70,21 @@ mod store;
 mod sweep;
 mod tags;
 mod times;
+mod user_client;
 mod users;
+mod website;
+mod xml;
 
+pub use access::administration::Holder;
 pub use administration::{Administration, BucketUsage, Collection, SharedOptions};
 pub use buckets::Bucket;
+pub use destinations::{Destination, Destinations, Purpose};
 pub use encryption::EncryptionKey;
 pub use garbage::Collected;
 pub use gateway::{REGION_DEFAULT, Settings};
+pub use import::{ImportOptions, ImportSource, Imported};
+pub use s3_policy::{Quota, RateLimit};
 pub use server::{Certificate, HttpOptions, Server, listen};
 pub use sweep::Swept;
+pub use user_client::{ListedObject, Listing, UserClient};
 pub use users::{GivenKey, Profile, User, UserKey, Users};

@@ -14,6 +14,8 @@ pub(crate) struct Metrics {
     pub requests: CounterBy,
     pub errors: CounterBy,
     pub responses: CounterBy,
+    pub events: CounterBy,
+    pub log_records: CounterBy,
     pub received: Counter,
     pub sent: Counter,
     pub latency: Histogram,
@@ -36,6 +38,8 @@ impl Default for Metrics {
             requests: registry.counter_by("requests", "", "operation", "Authenticated requests by operation."),
             errors: registry.counter_by("errors", "", "code", "Authenticated requests that failed, by S3 error code."),
             responses: registry.counter_by("responses", "", "status", "Responses by HTTP status."),
+            events: registry.counter_by("events", "", "outcome", "Attempts to deliver an event, by outcome."),
+            log_records: registry.counter_by("access_log_records", "", "outcome", "Access log records by outcome."),
             received: registry.counter("received", "bytes", "Bytes of object data received."),
             sent: registry.counter("sent", "bytes", "Bytes of object data in responses."),
             latency: registry.histogram(

@@ -5,12 +5,9 @@
 //! `DELETE /bucket/key?acl` would delete the object.
 
 use hyper::Method;
-use s3s::{S3Error, S3ErrorCode, S3Result};
+use s3s::S3Result;
 
-use crate::{
-    errors::{access_denied, not_implemented, refuse},
-    head::Head,
-};
+use crate::{errors::not_implemented, head::Head};
 
 /// What one operation accepts. Names are separated by spaces, and a trailing `*` matches any suffix.
 #[derive(Debug)]
@@ -19,15 +16,20 @@ pub(crate) struct Accepted {
     query: &'static str,
 }
 
-/// Headers that the request pipeline handles for every operation, or that only describe the client. The bucket's owner
-/// is the only possible requester, so `x-amz-request-payer` always holds.
+/// Headers that the request pipeline handles for every operation, or that only describe the client. Nothing is billed,
+/// so `x-amz-request-payer` has no effect.
 const EVERYWHERE: &str = "x-amz-date x-amz-content-sha256 x-amz-decoded-content-length x-amz-trailer x-amz-user-agent \
     x-amz-api-version x-amz-te x-amz-sdk-checksum-algorithm x-amz-checksum-algorithm x-amz-checksum-crc32 \
     x-amz-checksum-crc32c x-amz-checksum-crc64nvme x-amz-checksum-sha1 x-amz-checksum-sha256 x-amz-request-payer \
-    x-amz-expected-bucket-owner";
+    x-amz-expected-bucket-owner x-amz-security-token";
+/// The headers of S3 whose names have a single word. AWS ignores unknown headers. The gateway ignores only those with a
+/// single word, because S3 gives its new features longer names.
+const SINGLE_WORDS: &str = "x-amz-acl x-amz-mfa x-amz-restore x-amz-tagging";
+const ACL: &str = "x-amz-acl x-amz-grant-full-control x-amz-grant-read x-amz-grant-read-acp x-amz-grant-write \
+    x-amz-grant-write-acp";
 /// Standard headers that change the meaning of a request. Like `x-amz-*` headers, they must be listed to be accepted.
 const GUARDED: &str = "x-amz-* if-match if-none-match if-modified-since if-unmodified-since if-range content-range";
-const NEW_OBJECT: &str = "x-amz-meta-* x-amz-acl x-amz-storage-class x-amz-tagging x-amz-website-redirect-location \
+const NEW_OBJECT: &str = "x-amz-meta-* x-amz-storage-class x-amz-tagging x-amz-website-redirect-location \
     x-amz-object-lock-mode x-amz-object-lock-retain-until-date x-amz-object-lock-legal-hold";
 /// Operations other than those that create an object check these headers against the object.
 const ENCRYPTION: &str = "x-amz-server-side-encryption x-amz-server-side-encryption-aws-kms-key-id \
@@ -49,7 +51,7 @@ const fn accepts(headers: &'static [&'static str], query: &'static str) -> Accep
 
 pub(crate) const LIST_BUCKETS: Accepted = accepts(&[], "bucket-region continuation-token max-buckets prefix");
 pub(crate) const CREATE_BUCKET: Accepted =
-    accepts(&["x-amz-acl x-amz-object-ownership", "x-amz-bucket-object-lock-enabled"], "");
+    accepts(&[ACL, "x-amz-object-ownership", "x-amz-bucket-object-lock-enabled"], "");
 pub(crate) const BUCKET: Accepted = accepts(&[], "");
 pub(crate) const BUCKET_LOCATION: Accepted = accepts(&[], "location");
 pub(crate) const BUCKET_VERSIONING: Accepted = accepts(&[], "versioning");
@@ -73,15 +75,16 @@ pub(crate) const READ_OBJECT: Accepted = accepts(
 pub(crate) const OBJECT_ATTRIBUTES: Accepted =
     accepts(&[ENCRYPTION, "x-amz-object-attributes x-amz-max-parts x-amz-part-number-marker"], "attributes versionId");
 pub(crate) const OBJECT_TAGGING: Accepted = accepts(&[], "tagging versionId");
-pub(crate) const PUT_OBJECT: Accepted = accepts(&[NEW_OBJECT, ENCRYPTION, WRITE_CONDITIONS, "x-amz-checksum-type"], "");
+pub(crate) const PUT_OBJECT: Accepted =
+    accepts(&[ACL, NEW_OBJECT, ENCRYPTION, WRITE_CONDITIONS, "x-amz-checksum-type"], "");
 pub(crate) const COPY_OBJECT: Accepted = accepts(
-    &[NEW_OBJECT, ENCRYPTION, WRITE_CONDITIONS, COPY_SOURCE, "x-amz-metadata-directive x-amz-tagging-directive"],
+    &[ACL, NEW_OBJECT, ENCRYPTION, WRITE_CONDITIONS, COPY_SOURCE, "x-amz-metadata-directive x-amz-tagging-directive"],
     "",
 );
 pub(crate) const DELETE_OBJECT: Accepted =
     accepts(&[DELETION, "if-match x-amz-if-match-size x-amz-if-match-last-modified-time"], "versionId");
 pub(crate) const DELETE_OBJECTS: Accepted = accepts(&[DELETION], "delete");
-pub(crate) const CREATE_UPLOAD: Accepted = accepts(&[NEW_OBJECT, ENCRYPTION, "x-amz-checksum-type"], "uploads");
+pub(crate) const CREATE_UPLOAD: Accepted = accepts(&[ACL, NEW_OBJECT, ENCRYPTION, "x-amz-checksum-type"], "uploads");
 pub(crate) const UPLOAD_PART: Accepted = accepts(&[ENCRYPTION, "x-amz-checksum-type"], "partNumber uploadId");
 pub(crate) const COPY_PART: Accepted =
     accepts(&[ENCRYPTION, COPY_SOURCE, "x-amz-copy-source-range"], "partNumber uploadId");
@@ -91,6 +94,16 @@ pub(crate) const ABORT_UPLOAD: Accepted = accepts(&["x-amz-if-match-initiated-ti
 pub(crate) const LIST_PARTS: Accepted = accepts(&[ENCRYPTION], "uploadId max-parts part-number-marker");
 pub(crate) const LIST_UPLOADS: Accepted =
     accepts(&[], "uploads delimiter encoding-type key-marker max-uploads prefix upload-id-marker");
+pub(crate) const BUCKET_POLICY: Accepted = accepts(&["x-amz-confirm-remove-self-bucket-access"], "policy");
+pub(crate) const POLICY_STATUS: Accepted = accepts(&[], "policyStatus");
+pub(crate) const BUCKET_ACL: Accepted = accepts(&[ACL], "acl");
+pub(crate) const OBJECT_ACL: Accepted = accepts(&[ACL], "acl versionId");
+pub(crate) const OWNERSHIP: Accepted = accepts(&[], "ownershipControls");
+pub(crate) const ACCESS_BLOCK: Accepted = accepts(&[], "publicAccessBlock");
+pub(crate) const PAYER: Accepted = accepts(&[], "requestPayment");
+pub(crate) const WEBSITE: Accepted = accepts(&[], "website");
+pub(crate) const NOTIFICATION: Accepted = accepts(&["x-amz-skip-destination-validation"], "notification");
+pub(crate) const LOGGING: Accepted = accepts(&[], "logging");
 
 /// Query parameters that S3 defines for some operation.
 const S3_PARAMETERS: &str = "abac accelerate acl analytics attributes bucket-region continuation-token cors delete \
@@ -111,8 +124,8 @@ pub(crate) fn is_s3_parameter(name: &str) -> bool {
 }
 
 impl Accepted {
-    /// Refuses whatever `operation` would otherwise ignore. `user` is the authenticated user.
-    pub fn check(&self, operation: &str, head: &Head, user: &str) -> S3Result<()> {
+    /// Refuses whatever `operation` would otherwise ignore.
+    pub fn check(&self, operation: &str, head: &Head) -> S3Result<()> {
         let is_read = matches!(head.method, Method::GET | Method::HEAD);
         for (name, value) in &head.headers {
             let name = name.as_str();
@@ -122,12 +135,9 @@ impl Accepted {
                 continue;
             }
             match name {
-                // Only a bucket's owner can use it, so any other expected owner is wrong.
-                "x-amz-expected-bucket-owner" | "x-amz-source-expected-bucket-owner" if value != user => {
-                    return Err(access_denied(format!("The bucket does not belong to the user that {name} names.")));
-                }
                 _ if lists(EVERYWHERE, name) || self.headers.iter().any(|list| lists(list, name)) => {}
-                _ => return Err(unsupported_header(operation, name)),
+                _ if name.starts_with("x-amz-") && name.split('-').count() == 3 && !lists(SINGLE_WORDS, name) => {}
+                _ => return Err(not_implemented(format!("{operation} does not support the header `{name}`."))),
             }
         }
         // S3 reserves `x-` names for applications. Reads also allow other names, such as those that defeat caches.
@@ -139,37 +149,13 @@ impl Accepted {
     }
 }
 
-fn unsupported_header(operation: &str, name: &str) -> S3Error {
-    match name {
-        "x-amz-security-token" => {
-            refuse(S3ErrorCode::InvalidToken, "Session tokens are not supported. Unset AWS_SESSION_TOKEN.")
-        }
-        _ if name.starts_with("x-amz-grant-") => acls_not_supported(),
-        _ => not_implemented(format!("{operation} does not support the header `{name}`.")),
-    }
-}
-
-fn acls_not_supported() -> S3Error {
-    refuse(S3ErrorCode::AccessControlListNotSupported, "The bucket does not allow ACLs.")
-}
-
-/// Accepts only the canned ACLs that already hold, because a bucket and its objects belong to one user.
-pub(crate) fn check_acl(head: &Head) -> S3Result<()> {
-    match head.header("x-amz-acl").as_deref() {
-        None | Some("private" | "bucket-owner-read" | "bucket-owner-full-control") => Ok(()),
-        Some(_) => Err(acls_not_supported()),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn code(accepted: &Accepted, method: &str, query: &str, headers: &[(&str, &str)]) -> String {
         let head = Head::for_test(method, &format!("/bucket/key?{query}"), headers);
-        accepted
-            .check("Operation", &head, "ada")
-            .map_or_else(|error| error.code().as_str().to_owned(), |()| String::new())
+        accepted.check("Operation", &head).map_or_else(|error| error.code().as_str().to_owned(), |()| String::new())
     }
 
     #[test]
@@ -180,9 +166,8 @@ mod tests {
             ("if-none-match", "*", ""),
             ("x-amz-expected-bucket-owner", "ada", ""),
             ("x-amz-server-side-encryption", "", ""),
-            ("x-amz-expected-bucket-owner", "other", "AccessDenied"),
-            ("x-amz-grant-read", "id=other", "AccessControlListNotSupported"),
-            ("x-amz-security-token", "token", "InvalidToken"),
+            ("x-amz-custom", "1", ""),
+            ("x-amz-mfa", "1", "NotImplemented"),
             ("x-amz-server-side-encryption-aws-kms-key-id", "key", ""),
             ("x-amz-write-offset-bytes", "5", "NotImplemented"),
             ("x-amz-checksum-sha512", "AAAA", "NotImplemented"),

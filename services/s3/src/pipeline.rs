@@ -1,21 +1,23 @@
-//! The path of every request: address, CORS, authentication, body, operation, reply headers.
+//! The path of every request: address, CORS, authentication, body, authorization, operation, reply headers.
 //!
 //! The protocol library sees only authenticated requests, in path style and without signatures. It selects the
-//! operation and converts XML.
+//! operation and converts XML. [`Service`] then authorizes the operation before it runs.
 
 use std::{
+    net::IpAddr,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
 
 use bytes::BytesMut;
+use futures::{StreamExt, TryStreamExt};
 use hyper::{
     HeaderMap, Method, StatusCode,
     body::Incoming,
-    header::{CACHE_CONTROL, CONNECTION, CONTENT_RANGE, CONTENT_TYPE, EXPECT, HOST, HeaderValue},
+    header::{CACHE_CONTROL, CONNECTION, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, EXPECT, HOST, HeaderValue},
     http::request::Parts,
 };
 use s3s::{
@@ -23,11 +25,12 @@ use s3s::{
     path::S3Path,
     service::{S3Service, S3ServiceBuilder},
 };
-use telemetry::clock::wall_clock_milliseconds;
+use telemetry::clock::{boot_clock_now, wall_clock_milliseconds};
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::{
-    auth::Keys,
+    access::encode_copy_source,
+    access_log::Summary,
     body::Body,
     checksum::Claim,
     cors,
@@ -35,12 +38,15 @@ use crate::{
     form::{self, Form},
     gateway::Gateway,
     head::{Head, encode_component, encode_path, host_name},
+    iam,
     memory::{Budget, PRIVATE_BYTES},
     payload::{Payload, RawBody, raw_body},
-    request::{Content, Request},
+    request::{Content, Exchange, Request},
     server::HttpOptions,
     service::Service,
     times::{seconds, within},
+    website::Visit,
+    xml,
 };
 
 /// Bytes of a request's XML: enough for a thousand escaped keys of 1,024 bytes.
@@ -49,6 +55,7 @@ const DOCUMENT_BYTES_MAX: usize = 8 << 20;
 const DOCUMENT_MEMORY_BYTES: usize = 128 << 20;
 /// For load balancers. `-` is not a valid bucket name.
 const HEALTH_PATH: &str = "/-/health";
+const LOCAL_WEBSITE_DOMAIN: &str = "s3-website.localhost";
 
 /// What the requests of one connection share.
 #[derive(Debug, Clone)]
@@ -56,13 +63,17 @@ pub(crate) struct Connection {
     pub slot: Arc<OwnedSemaphorePermit>,
     /// Whether the client may still be sending the body of the current request.
     pub unread: Arc<AtomicBool>,
+    pub peer: Option<IpAddr>,
+    /// `None` without TLS.
+    pub tls_version: Option<&'static str>,
 }
 
 pub(crate) struct Pipeline {
-    gateway: Arc<Gateway>,
-    keys: Keys,
+    pub gateway: Arc<Gateway>,
     operations: S3Service,
+    /// Including the website domains.
     domains: Vec<String>,
+    website_domains: Vec<String>,
     behind_proxy: bool,
     idle_timeout: Duration,
     documents: Budget,
@@ -73,10 +84,11 @@ impl Pipeline {
     pub fn new(gateway: Arc<Gateway>, options: &HttpOptions) -> Self {
         let endpoint = gateway.settings.endpoint.parse::<hyper::Uri>().ok();
         let own = ["localhost"].into_iter().chain(endpoint.as_ref().and_then(hyper::Uri::host));
+        let websites = options.website_domains.iter().map(String::as_str).chain([LOCAL_WEBSITE_DOMAIN]);
         Self {
-            keys: Keys::new(gateway.users.clone()),
+            website_domains: websites.clone().map(host_name).collect(),
             operations: S3ServiceBuilder::new(Service { gateway: Arc::clone(&gateway) }).build(),
-            domains: own.chain(options.domains.iter().map(String::as_str)).map(host_name).collect(),
+            domains: own.chain(options.domains.iter().map(String::as_str)).chain(websites).map(host_name).collect(),
             behind_proxy: options.behind_proxy,
             idle_timeout: options.idle_timeout,
             documents: Budget::new(DOCUMENT_MEMORY_BYTES),
@@ -85,17 +97,64 @@ impl Pipeline {
         }
     }
 
+    pub fn next_id(&self) -> String {
+        format!("{:X}-{:X}", self.gateway.client_id(), self.requests.fetch_add(1, Ordering::Relaxed))
+    }
+
+    fn exchange(&self, headers: &HeaderMap, connection: &Connection) -> Exchange {
+        let Connection { peer, tls_version, slot, .. } = connection;
+        let mut exchange = Exchange {
+            id: self.next_id(),
+            address: *peer,
+            is_secure: tls_version.is_some(),
+            tls_version: *tls_version,
+            _connection: Some(Arc::clone(slot)),
+            ..Exchange::default()
+        };
+        if self.behind_proxy {
+            // The proxy appends its own entry. Earlier entries come from the client and prove nothing.
+            let last = |name| Some(headers.get_all(name).iter().next_back()?.to_str().ok()?.rsplit(',').next()?.trim());
+            if let Some(address) = last("x-forwarded-for") {
+                let with_port = || address.parse().ok().map(|address: std::net::SocketAddr| address.ip());
+                exchange.address = address.parse().ok().or_else(with_port);
+            }
+            if let Some(protocol) = last("x-forwarded-proto") {
+                (exchange.is_secure, exchange.tls_version) = (protocol.eq_ignore_ascii_case("https"), None);
+            }
+        }
+        exchange.address = exchange.address.map(|address| address.to_canonical());
+        exchange
+    }
+
     pub async fn serve(&self, request: hyper::Request<Incoming>, connection: Connection) -> HttpResponse {
-        let id = format!("{:X}-{:X}", self.gateway.client_id(), self.requests.fetch_add(1, Ordering::Relaxed));
-        let (parts, incoming) = request.into_parts();
+        let (started, (parts, incoming)) = (boot_clock_now(), request.into_parts());
+        let exchange = Arc::new(self.exchange(&parts.headers, &connection));
+        let id = exchange.id.clone();
         // The HTTP library sends no `100 Continue` for an empty body. botocore then misreads the next reply on the same
         // connection and waits until it times out.
         let skips_continue = parts.headers.contains_key(EXPECT) && hyper::body::Body::is_end_stream(&incoming);
         let raw = raw_body(incoming, self.idle_timeout, Arc::clone(&connection.unread));
-        let (method, uri) = (parts.method.clone(), parts.uri.clone());
+        let received = Arc::new(AtomicU64::new(0));
+        let counter = Arc::clone(&received);
+        let raw = raw.inspect_ok(move |bytes| _ = counter.fetch_add(bytes.len() as u64, Ordering::Relaxed)).boxed();
+        let (method, uri, request_headers) = (parts.method.clone(), parts.uri.clone(), parts.headers.clone());
         let mut cors = HeaderMap::new();
-        let mut response = self.handle(parts, raw, &connection, &mut cors).await.unwrap_or_else(error_response);
+        let mut response = self.handle(parts, raw, &exchange, &mut cors).await.unwrap_or_else(error_response);
         complete_error(&mut response, &id);
+        let stated = response.headers().get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+        let length = stated.or_else(|| hyper::body::Body::size_hint(response.body()).exact()).unwrap_or(0);
+        let error = error_code(&response);
+        let summary = Summary {
+            method: &method,
+            uri: &uri,
+            headers: &request_headers,
+            status: response.status().as_u16(),
+            error: error.as_deref(),
+            reply_headers: response.headers(),
+            sent: if method == Method::HEAD { 0 } else { length },
+            elapsed: boot_clock_now().since(started),
+        };
+        self.account_for(&exchange, &summary, received.load(Ordering::Relaxed));
         // The query is left out of the log, because it may hold a signature.
         match response.status() {
             StatusCode::INTERNAL_SERVER_ERROR => {
@@ -113,11 +172,23 @@ impl Pipeline {
         response
     }
 
+    /// Charges a finished request to its rate limits and adds it to its bucket's access log.
+    fn account_for(&self, exchange: &Exchange, summary: &Summary<'_>, received: u64) {
+        exchange.note(|notes| {
+            self.gateway.log_access(exchange, notes, summary);
+            let Some(user) = notes.user.as_ref().filter(|_| notes.is_admitted) else { return };
+            let bucket = notes.bucket.as_ref().map(|(bucket, _)| &**bucket);
+            let limited = bucket.and_then(|bucket| Some((bucket, bucket.access_settings().ok()?.rate_limit)));
+            let bytes = if matches!(*summary.method, Method::GET | Method::HEAD) { summary.sent } else { received };
+            self.gateway.access.throttle.settle(user, limited, summary.method, notes.is_allowed.then_some(bytes));
+        });
+    }
+
     async fn handle(
         &self,
         mut parts: Parts,
         raw: RawBody,
-        connection: &Connection,
+        exchange: &Arc<Exchange>,
         cors: &mut HeaderMap,
     ) -> S3Result<HttpResponse> {
         if self.behind_proxy
@@ -140,26 +211,40 @@ impl Pipeline {
         if head.method == Method::OPTIONS {
             return if cors.is_empty() { Err(cors::not_a_preflight()) } else { Ok(HttpResponse::default()) };
         }
-        let now = seconds(wall_clock_milliseconds());
-        let slot = Arc::clone(&connection.slot);
+        if let Some(bucket) = head.host_bucket().filter(|bucket| self.is_website(&head, bucket)) {
+            return Ok(Visit { pipeline: self, head: &head, bucket, exchange }.serve().await);
+        }
+        if iam::is_call(&head) {
+            let body = self.in_time("The form", read_form(raw)).await?;
+            return Ok(iam::serve(&self.gateway, head, body, exchange).await);
+        }
+        let (now, keys) = (seconds(wall_clock_milliseconds()), &self.gateway.access.keys);
         if let Some(bucket) = target.as_bucket().filter(|_| form::is_form(&head)) {
             let form = self.in_time("The fields of the form", Form::read(&head, raw)).await?;
-            let upload = form.authenticate(&self.keys, &mut head, bucket, now).await?;
-            let content = Content::Data(Mutex::new(Some(upload.payload)));
-            let mut response = self.execute(Request::new(head, upload.user, content, slot), &upload.target).await?;
+            let upload = form.authenticate(keys, &mut head, bucket, now).await?;
+            let mut request = Request::new(head, upload.target, upload.user, Content::data(upload.payload), exchange);
+            request.is_form = true;
+            let mut response = self.execute(request).await?;
             if response.status().is_success() {
                 upload.success.apply(&mut response, &self.gateway.settings.endpoint)?;
             }
             return Ok(response);
         }
-        let (user, verifier) = self.keys.authenticate(&mut head, now).await?;
+        let (user, verifier) = keys.authenticate(&mut head, now).await?;
         let payload = Payload::new(raw, &head, verifier)?;
         let content = if has_object_data(&head, &target) {
-            Content::Data(Mutex::new(Some(payload)))
+            Content::data(payload)
         } else {
-            self.in_time("The XML body", self.read_document(&head, payload)).await?
+            // The body is read before the request is authorized, so anonymous callers must not use shared memory.
+            let limit = if user.signature.is_some() { DOCUMENT_BYTES_MAX } else { PRIVATE_BYTES };
+            self.in_time("The XML body", self.read_document(&head, payload, limit)).await?
         };
-        self.execute(Request::new(head, user, content, slot), &target).await
+        self.execute(Request::new(head, target, user, content, exchange)).await
+    }
+
+    fn is_website(&self, head: &Head, bucket: &str) -> bool {
+        let host = host_name(&head.header(HOST.as_str()).unwrap_or_default());
+        host.get(bucket.len() + 1..).is_some_and(|domain| self.website_domains.iter().any(|other| other == domain))
     }
 
     /// Bounds the total time for input that is held in memory until it is complete.
@@ -169,14 +254,15 @@ impl Pipeline {
         within(limit, reading).await.ok_or_else(timeout)?
     }
 
-    async fn read_document(&self, head: &Head, payload: Payload) -> S3Result<Content> {
+    async fn read_document(&self, head: &Head, payload: Payload, limit: usize) -> S3Result<Content> {
         // The checksum headers of CompleteMultipartUpload describe the object.
         let claim = if head.query.contains_key("uploadId") { Claim::md5_of(head)? } else { Claim::of(head)? };
         let mut body = Body::of_request(payload, claim.algorithm)?;
         let (mut bytes, mut memory) = (BytesMut::new(), Vec::new());
         while let Some(extent) = body.extent(PRIVATE_BYTES, &self.documents).await.map_err(of_body)? {
-            if bytes.len() + extent.bytes.len() > DOCUMENT_BYTES_MAX {
-                return Err(refuse(S3ErrorCode::MaxMessageLengthExceeded, "An XML body may have at most 8 MiB."));
+            if bytes.len() + extent.bytes.len() > limit {
+                let message = "An XML body may have at most 8 MiB, or 128 KiB in an anonymous request.";
+                return Err(refuse(S3ErrorCode::MaxMessageLengthExceeded, message));
             }
             if !bytes.is_empty() {
                 let busy = || refuse(S3ErrorCode::SlowDown, "Too many large XML bodies are in progress. Try again.");
@@ -185,12 +271,16 @@ impl Pipeline {
             bytes.extend_from_slice(&extent.bytes);
         }
         body.finish(&claim)?;
+        if !head.query.contains_key("policy") {
+            xml::check(&bytes)?;
+        }
         Ok(Content::Document { bytes: bytes.freeze(), _memory: memory })
     }
 
-    async fn execute(&self, request: Request, target: &S3Path) -> S3Result<HttpResponse> {
+    /// Authorizes and runs an authenticated request.
+    pub async fn execute(&self, request: Request) -> S3Result<HttpResponse> {
         let request = Arc::new(request);
-        let mut response = self.operations.call(library_request(&request, target)?).await.map_err(|error| {
+        let mut response = self.operations.call(library_request(&request)?).await.map_err(|error| {
             tracing::error!(?error, "the reply could not be encoded");
             internal_error()
         })?;
@@ -232,9 +322,9 @@ fn has_object_data(head: &Head, target: &S3Path) -> bool {
 
 /// The request for the protocol library. It lacks the headers and parameters that the library parses more strictly than
 /// S3 does; the operations read those from [`Request::head`].
-fn library_request(request: &Arc<Request>, target: &S3Path) -> S3Result<s3s::HttpRequest> {
+fn library_request(request: &Arc<Request>) -> S3Result<s3s::HttpRequest> {
     let head = &request.head;
-    let mut uri = match target {
+    let mut uri = match &request.target {
         S3Path::Root => "/".to_owned(),
         S3Path::Bucket { bucket } => format!("/{bucket}"),
         S3Path::Object { bucket, key } => format!("/{bucket}/{}", encode_path(key)),
@@ -247,10 +337,7 @@ fn library_request(request: &Arc<Request>, target: &S3Path) -> S3Result<s3s::Htt
         let value = || head.header(name.as_str()).unwrap_or_default();
         match name.as_str() {
             "x-amz-tagging" | "x-amz-website-redirect-location" => {}
-            "x-amz-copy-source" => {
-                let source = percent_encoding::utf8_percent_encode(&value(), percent_encoding::CONTROLS).to_string();
-                builder = builder.header(name, source);
-            }
+            "x-amz-copy-source" => builder = builder.header(name, encode_copy_source(&value())),
             text if text.starts_with("x-amz-copy-source-if-") => {}
             text if text == "range" || text.starts_with("x-amz-") => builder = builder.header(name, value().as_bytes()),
             _ => {}
@@ -261,7 +348,28 @@ fn library_request(request: &Arc<Request>, target: &S3Path) -> S3Result<s3s::Htt
         .map_err(|error| invalid_argument(format!("The request is not valid: {error}.")))
 }
 
-fn error_response(error: S3Error) -> HttpResponse {
+/// The body of an IAM, STS or SNS call.
+async fn read_form(mut raw: RawBody) -> S3Result<bytes::Bytes> {
+    let mut body = BytesMut::new();
+    while let Some(bytes) = raw.try_next().await? {
+        if body.len() + bytes.len() > PRIVATE_BYTES {
+            return Err(refuse(S3ErrorCode::MaxMessageLengthExceeded, "The form of a call may have at most 128 KiB."));
+        }
+        body.extend_from_slice(&bytes);
+    }
+    Ok(body.freeze())
+}
+
+/// The S3 error code of a failed request.
+pub(crate) fn error_code(response: &HttpResponse) -> Option<String> {
+    if response.status().as_u16() < 400 {
+        return None;
+    }
+    let in_header = response.headers().get("x-amz-error-code").map(|code| crate::head::header_text(code).into_owned());
+    in_header.or_else(|| Some(xml::Element::parse(&response.body().bytes()?)?.text("Code")?.to_owned()))
+}
+
+pub(crate) fn error_response(error: S3Error) -> HttpResponse {
     error.to_http_response().unwrap_or_else(|error| {
         tracing::error!(%error, "an error reply could not be encoded");
         let mut response = HttpResponse::default();

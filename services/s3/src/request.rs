@@ -1,22 +1,65 @@
 //! An authenticated request, as the operations see it.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::{
+    net::IpAddr,
+    sync::{Arc, Mutex, OnceLock, PoisonError},
+};
 
 use bytes::Bytes;
 use hyper::{
     HeaderMap,
     header::{HeaderName, HeaderValue},
 };
-use s3s::S3Result;
+use s3s::{S3Result, path::S3Path};
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::{
+    access::Authorization,
     auth::Identity,
+    buckets::BucketInfo,
     errors::{invalid_argument, invalid_request},
     head::Head,
     memory::Share,
     payload::Payload,
 };
+
+/// One HTTP request and its reply. A request to a website makes several [`Request`]s.
+#[derive(Default)]
+pub(crate) struct Exchange {
+    /// The value of `x-amz-request-id`.
+    pub id: String,
+    /// The client's address. `None` for a request from within this process.
+    pub address: Option<IpAddr>,
+    /// Whether the client uses TLS, to the gateway or to its proxy.
+    pub is_secure: bool,
+    /// `1.2` or `1.3`, if the gateway terminates TLS.
+    pub tls_version: Option<&'static str>,
+    pub notes: Mutex<Notes>,
+    /// An operation continues when its client disconnects, and counts against the limit of connections until it ends.
+    pub _connection: Option<Arc<OwnedSemaphorePermit>>,
+}
+
+/// What the pipeline learns about a request on its way, for rate limits and access logs.
+#[derive(Default)]
+pub(crate) struct Notes {
+    pub user: Option<Identity>,
+    pub operation: Option<&'static str>,
+    /// With the key, which may be empty.
+    pub bucket: Option<(Arc<BucketInfo>, String)>,
+    /// Whether the rate limits have counted the request.
+    pub is_admitted: bool,
+    /// Whether anything was allowed to the caller.
+    pub is_allowed: bool,
+    /// Whether something was allowed only because of an ACL.
+    pub needed_acl: bool,
+    pub is_website: bool,
+}
+
+impl Exchange {
+    pub fn note(&self, change: impl FnOnce(&mut Notes)) {
+        change(&mut self.notes.lock().unwrap_or_else(PoisonError::into_inner));
+    }
+}
 
 /// The body of a request.
 pub(crate) enum Content {
@@ -26,18 +69,38 @@ pub(crate) enum Content {
     Document { bytes: Bytes, _memory: Vec<Share> },
 }
 
+impl Content {
+    pub fn empty() -> Self {
+        Self::document(Bytes::new())
+    }
+
+    pub fn document(bytes: Bytes) -> Self {
+        Self::Document { bytes, _memory: Vec::new() }
+    }
+
+    pub fn data(payload: Payload) -> Self {
+        Self::Data(Mutex::new(Some(payload)))
+    }
+}
+
 pub(crate) struct Request {
     pub head: Head,
+    pub target: S3Path,
     pub user: Identity,
+    pub exchange: Arc<Exchange>,
+    /// Whether the request is the PUT that a form stands for.
+    pub is_form: bool,
+    /// Set before the operation runs.
+    pub authorization: OnceLock<Authorization>,
     content: Content,
     reply_headers: Mutex<HeaderMap>,
-    /// An operation continues when its client disconnects, and counts against the limit of connections until it ends.
-    _connection: Arc<OwnedSemaphorePermit>,
 }
 
 impl Request {
-    pub fn new(head: Head, user: Identity, content: Content, connection: Arc<OwnedSemaphorePermit>) -> Self {
-        Self { head, user, content, reply_headers: Mutex::default(), _connection: connection }
+    pub fn new(head: Head, target: S3Path, user: Identity, content: Content, exchange: &Arc<Exchange>) -> Self {
+        exchange.note(|notes| notes.user = Some(user.clone()));
+        let (exchange, authorization, reply_headers) = (Arc::clone(exchange), OnceLock::new(), Mutex::default());
+        Self { head, target, user, exchange, is_form: false, authorization, content, reply_headers }
     }
 
     /// Empty for an upload of object data.

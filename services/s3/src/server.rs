@@ -49,7 +49,9 @@ pub struct HttpOptions {
     pub certificate: Option<Certificate>,
     /// Host names of the gateway besides `localhost` and that of its endpoint. `BUCKET.DOMAIN` addresses a bucket.
     pub domains: Vec<String>,
-    /// Whether `X-Forwarded-Host` replaces the `Host` header.
+    /// Host names besides `s3-website.localhost` under which `BUCKET.DOMAIN` is the website of a bucket.
+    pub website_domains: Vec<String>,
+    /// Whether to trust `X-Forwarded-Host`, `X-Forwarded-For` and `X-Forwarded-Proto`.
     pub behind_proxy: bool,
     /// How long a client may neither send nor receive before it is disconnected.
     pub idle_timeout: Duration,
@@ -62,6 +64,7 @@ impl Default for HttpOptions {
         Self {
             certificate: None,
             domains: Vec::new(),
+            website_domains: Vec::new(),
             behind_proxy: false,
             idle_timeout: Duration::from_secs(60),
             connections_max: 2048,
@@ -133,10 +136,14 @@ impl Server {
         }
         drop(listener);
         let deadline = instant_of(boot_clock_now() + SHUTDOWN_TIMEOUT).into();
+        let finishing = async {
+            graceful.shutdown().await;
+            self.gateway.flush_access_logs(Duration::ZERO).await;
+        };
         // The heartbeat continues meanwhile. It may hold the ledger's lock, so it must not be left suspended.
         tokio::select! {
             error = running => return Err(error),
-            finished = tokio::time::timeout_at(deadline, graceful.shutdown()) => if finished.is_err() {
+            finished = tokio::time::timeout_at(deadline, finishing) => if finished.is_err() {
                 tracing::warn!("shutting down with unfinished requests");
             },
         }
@@ -148,13 +155,19 @@ impl Server {
 
     async fn serve(self, stream: TcpStream, slot: OwnedSemaphorePermit, pipeline: Arc<Pipeline>, watcher: Watcher) {
         self.gateway.note_connection(1);
-        let connection = Connection { slot: Arc::new(slot), unread: Arc::default() };
+        let peer = stream.peer_addr().ok().map(|address| address.ip());
+        let connection = Connection { slot: Arc::new(slot), unread: Arc::default(), peer, tls_version: None };
         let timeout = self.options.idle_timeout;
         let socket = Socket::new(stream, timeout, Arc::clone(&connection.unread));
         let outcome = match &self.options.certificate {
             None => serve_http(socket, connection, pipeline, watcher, timeout).await,
             Some(certificate) => match within(timeout, certificate.acceptor().accept(socket)).await {
-                Some(Ok(stream)) => serve_http(stream, connection, pipeline, watcher, timeout).await,
+                Some(Ok(stream)) => {
+                    let is_newest = stream.get_ref().1.protocol_version() == Some(rustls::ProtocolVersion::TLSv1_3);
+                    let connection =
+                        Connection { tls_version: Some(if is_newest { "1.3" } else { "1.2" }), ..connection };
+                    serve_http(stream, connection, pipeline, watcher, timeout).await
+                }
                 Some(Err(error)) => Err(error.into()),
                 None => Err("the TLS handshake timed out".into()),
             },

@@ -5,12 +5,14 @@ mod conditions;
 mod copies;
 mod deletions;
 mod encryption;
+mod integration;
 mod lifecycle;
 mod listings;
 mod lookup;
 mod objects;
 mod outgoing;
 mod reads;
+mod sharing;
 mod tagging;
 mod upload_listings;
 mod uploads;
@@ -34,8 +36,8 @@ pub(crate) struct Service {
 }
 
 impl Service {
-    /// Runs an operation in its own task. If the client disconnects, the task sees the body end early and removes what
-    /// it wrote, instead of being cancelled halfway.
+    /// Authorizes an operation and runs it in its own task. If the client disconnects, the task sees the body end early
+    /// and removes what it wrote, instead of being cancelled halfway.
     async fn run<I, O, F>(
         &self,
         operation: &'static str,
@@ -49,16 +51,16 @@ impl Service {
     {
         let started = boot_clock_now();
         let request: Arc<Request> = parsed.extensions.remove().ok_or_else(|| access_denied("Access Denied"))?;
-        let outcome = match accepted.check(operation, &request.head, &request.user.name) {
-            Err(refusal) => Err(refusal),
-            Ok(()) => {
-                let task = tokio::spawn(execute(self.clone(), request, parsed.input));
-                task.await.unwrap_or_else(|error| {
-                    tracing::error!(%error, operation, "a request's task failed");
-                    Err(internal_error())
-                })
-            }
+        let outcome = async {
+            accepted.check(operation, &request.head)?;
+            self.authorize(&request, operation).await?;
+            let task = tokio::spawn(execute(self.clone(), Arc::clone(&request), parsed.input));
+            request.conclude(task.await.unwrap_or_else(|error| {
+                tracing::error!(%error, operation, "a request's task failed");
+                Err(internal_error())
+            }))
         };
+        let outcome = outcome.await;
         let code = outcome.as_ref().err().map(|error| error.code().as_str());
         self.gateway.metrics.note(operation, boot_clock_now().since(started), code);
         outcome.map(S3Response::new)
@@ -69,6 +71,9 @@ impl Service {
 /// it.
 macro_rules! operations {
     ($($name:ident($input:ident) -> $output:ident: $title:literal, $accepted:ident, $method:ident;)*) => {
+        #[cfg(test)]
+        const OPERATIONS: &[&str] = &[$($title),*];
+
         #[async_trait::async_trait]
         impl S3 for Service {
             $(async fn $name(&self, parsed: S3Request<dto::$input>) -> S3Result<S3Response<dto::$output>> {
@@ -152,4 +157,50 @@ operations! {
     list_parts(ListPartsInput) -> ListPartsOutput: "ListParts", LIST_PARTS, show_parts;
     list_multipart_uploads(ListMultipartUploadsInput) -> ListMultipartUploadsOutput:
         "ListMultipartUploads", LIST_UPLOADS, show_uploads;
+    get_bucket_policy(GetBucketPolicyInput) -> GetBucketPolicyOutput: "GetBucketPolicy", BUCKET_POLICY, read_policy;
+    put_bucket_policy(PutBucketPolicyInput) -> PutBucketPolicyOutput: "PutBucketPolicy", BUCKET_POLICY, write_policy;
+    delete_bucket_policy(DeleteBucketPolicyInput) -> DeleteBucketPolicyOutput:
+        "DeleteBucketPolicy", BUCKET_POLICY, remove_policy;
+    get_bucket_acl(GetBucketAclInput) -> GetBucketAclOutput: "GetBucketAcl", BUCKET_ACL, read_bucket_acl;
+    put_bucket_acl(PutBucketAclInput) -> PutBucketAclOutput: "PutBucketAcl", BUCKET_ACL, write_bucket_acl;
+    get_object_acl(GetObjectAclInput) -> GetObjectAclOutput: "GetObjectAcl", OBJECT_ACL, read_object_acl;
+    put_object_acl(PutObjectAclInput) -> PutObjectAclOutput: "PutObjectAcl", OBJECT_ACL, write_object_acl;
+    get_bucket_ownership_controls(GetBucketOwnershipControlsInput) -> GetBucketOwnershipControlsOutput:
+        "GetBucketOwnershipControls", OWNERSHIP, read_ownership;
+    put_bucket_ownership_controls(PutBucketOwnershipControlsInput) -> PutBucketOwnershipControlsOutput:
+        "PutBucketOwnershipControls", OWNERSHIP, write_ownership;
+    delete_bucket_ownership_controls(DeleteBucketOwnershipControlsInput) -> DeleteBucketOwnershipControlsOutput:
+        "DeleteBucketOwnershipControls", OWNERSHIP, remove_ownership;
+    get_public_access_block(GetPublicAccessBlockInput) -> GetPublicAccessBlockOutput:
+        "GetPublicAccessBlock", ACCESS_BLOCK, read_access_block;
+    put_public_access_block(PutPublicAccessBlockInput) -> PutPublicAccessBlockOutput:
+        "PutPublicAccessBlock", ACCESS_BLOCK, write_access_block;
+    delete_public_access_block(DeletePublicAccessBlockInput) -> DeletePublicAccessBlockOutput:
+        "DeletePublicAccessBlock", ACCESS_BLOCK, remove_access_block;
+    get_bucket_request_payment(GetBucketRequestPaymentInput) -> GetBucketRequestPaymentOutput:
+        "GetBucketRequestPayment", PAYER, read_payer;
+    put_bucket_request_payment(PutBucketRequestPaymentInput) -> PutBucketRequestPaymentOutput:
+        "PutBucketRequestPayment", PAYER, write_payer;
+    get_bucket_website(GetBucketWebsiteInput) -> GetBucketWebsiteOutput: "GetBucketWebsite", WEBSITE, read_website;
+    put_bucket_website(PutBucketWebsiteInput) -> PutBucketWebsiteOutput: "PutBucketWebsite", WEBSITE, write_website;
+    delete_bucket_website(DeleteBucketWebsiteInput) -> DeleteBucketWebsiteOutput:
+        "DeleteBucketWebsite", WEBSITE, remove_website;
+    get_bucket_notification_configuration(GetBucketNotificationConfigurationInput)
+        -> GetBucketNotificationConfigurationOutput:
+        "GetBucketNotificationConfiguration", NOTIFICATION, read_notifications;
+    put_bucket_notification_configuration(PutBucketNotificationConfigurationInput)
+        -> PutBucketNotificationConfigurationOutput:
+        "PutBucketNotificationConfiguration", NOTIFICATION, write_notifications;
+    get_bucket_logging(GetBucketLoggingInput) -> GetBucketLoggingOutput: "GetBucketLogging", LOGGING, read_logging;
+    put_bucket_logging(PutBucketLoggingInput) -> PutBucketLoggingOutput: "PutBucketLogging", LOGGING, write_logging;
+    get_bucket_policy_status(GetBucketPolicyStatusInput) -> GetBucketPolicyStatusOutput:
+        "GetBucketPolicyStatus", POLICY_STATUS, policy_status;
+}
+
+#[cfg(test)]
+#[test]
+fn every_operation_has_an_action() {
+    for name in OPERATIONS {
+        assert!(s3_policy::Operation::named(name).is_some(), "{name} would always be denied");
+    }
 }

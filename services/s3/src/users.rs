@@ -4,7 +4,9 @@
 //! u<name>     User
 //! p<name>     Profile
 //! k<access>   Key
+//! x<access>   Key that is inactive
 //! ```
+//! IAM accounts and the allowed destinations use other keys of the same object.
 
 use std::collections::BTreeMap;
 
@@ -15,8 +17,10 @@ use telemetry::clock::wall_clock_milliseconds;
 
 use client::classes::s3_index::{decode, encode};
 
+use crate::pools::all_entries;
+
 /// Bytes in a user's name.
-const NAME_BYTES_MAX: usize = 64;
+pub(crate) const NAME_BYTES_MAX: usize = 64;
 /// Keys of one user: enough to replace one while the other is in use, many times over.
 const KEYS_MAX: usize = 16;
 /// Characters of an access key, as AWS's have.
@@ -25,7 +29,6 @@ const ACCESS_CHARACTERS: usize = 20;
 const SECRET_CHARACTERS: usize = 40;
 /// Characters of a given access key or secret, of a display name and of an e-mail address.
 const GIVEN_CHARACTERS_MAX: usize = 128;
-const PAGE_KEYS: u32 = 1000;
 
 /// Somebody who may own buckets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -118,7 +121,7 @@ pub struct Users {
     object: Object,
 }
 
-fn user_key(name: &str) -> Vec<u8> {
+pub(crate) fn user_key(name: &str) -> Vec<u8> {
     [b"u", name.as_bytes()].concat()
 }
 
@@ -134,7 +137,21 @@ fn access_key(access: &str) -> Vec<u8> {
     [b"k", access.as_bytes()].concat()
 }
 
+fn inactive_key(access: &str) -> Vec<u8> {
+    [b"x", access.as_bytes()].concat()
+}
+
 impl Users {
+    pub(crate) fn object(&self) -> &Object {
+        &self.object
+    }
+
+    /// Refuses a given access key that an inactive key or an IAM user has.
+    async fn check_unused(&self, key: &UserKey) -> Result<()> {
+        let found = self.object.omap_values([inactive_key(&key.access), crate::iam::index_key(&key.access)]).await?;
+        if found.is_empty() { Ok(()) } else { Err(key_exists(key)) }
+    }
+
     pub(crate) async fn open(object: Object) -> Result<Self> {
         crate::pools::provide_object(&object).await?;
         Ok(Self { object })
@@ -154,15 +171,16 @@ impl Users {
     /// `Exists` when the name or the access key is in use, `Invalid` for an invalid value.
     pub async fn create_with_key(&self, name: &str, profile: &Profile, given: GivenKey) -> Result<UserKey> {
         let key = given.complete(name)?;
+        self.check_unused(&key).await?;
         self.insert(name, profile, Some(&key)).await?;
         Ok(key)
     }
 
     async fn insert(&self, name: &str, profile: &Profile, key: Option<&UserKey>) -> Result<User> {
-        let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "-_.@".contains(letter);
+        let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "-_.@$".contains(letter);
         if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.chars().all(is_allowed) {
             return Err(Error::invalid(format!(
-                "invalid user name `{name}`: expected 1 to {NAME_BYTES_MAX} letters, digits or characters of -_.@"
+                "invalid user name `{name}`: expected 1 to {NAME_BYTES_MAX} letters, digits or characters of -_.@$"
             )));
         }
         profile.validate()?;
@@ -195,17 +213,34 @@ impl Users {
 
     /// A user; `NotFound` when there is none of that name.
     pub async fn user(&self, name: &str) -> Result<User> {
-        let found = self.object.omap_values([user_key(name)]).await?;
-        let found = found.values().next().ok_or_else(|| Error::not_found(format!("user `{name}` does not exist")))?;
-        decode(found)
+        self.find(name).await?.ok_or_else(|| Error::not_found(format!("user `{name}` does not exist")))
     }
 
-    /// Removes a user with its keys. Its buckets must be gone: the caller looks.
+    pub(crate) async fn find(&self, name: &str) -> Result<Option<User>> {
+        if name.len() > NAME_BYTES_MAX {
+            return Ok(None);
+        }
+        self.object.omap_values([user_key(name)]).await?.values().next().map(|bytes| decode(bytes)).transpose()
+    }
+
+    /// The names of the users with this e-mail address.
+    pub(crate) async fn with_email(&self, address: &str) -> Result<Vec<String>> {
+        let mut names = Vec::new();
+        for (key, value) in all_entries(&self.object, b"p").await? {
+            if decode::<Profile>(&value)?.email.is_some_and(|email| email.eq_ignore_ascii_case(address)) {
+                names.push(String::from_utf8_lossy(&key[1..]).into_owned());
+            }
+        }
+        Ok(names)
+    }
+
+    /// Removes a user with its keys and its IAM account. The caller checks that it has no buckets.
     pub async fn remove(&self, name: &str) -> Result<()> {
         self.user(name).await?;
         let keys = self.keys(name).await?;
-        let gone = keys.iter().map(|key| access_key(&key.access)).chain([user_key(name), profile_key(name)]);
-        self.object.omap_remove(gone).await
+        let keys = keys.iter().flat_map(|key| [access_key(&key.access), inactive_key(&key.access)]);
+        let gone = keys.chain([user_key(name), profile_key(name)]).collect();
+        crate::iam::Accounts::new(self.object.clone()).remove(name, gone).await
     }
 
     /// Generates a key for a user.
@@ -223,6 +258,7 @@ impl Users {
             return Err(Error::invalid(format!("user `{name}` has {KEYS_MAX} keys, which is the limit; remove one")));
         }
         let key = given.complete(name)?;
+        self.check_unused(&key).await?;
         let operation = OpBuilder::new()
             .compare_omap(user_key(name), Comparison::Equal, encode(&user))
             .compare_omap(access_key(&key.access), Comparison::Equal, Bytes::new())
@@ -234,21 +270,43 @@ impl Users {
         }
     }
 
-    /// A user's keys.
+    /// A user's keys, including inactive ones.
     pub async fn keys(&self, name: &str) -> Result<Vec<UserKey>> {
-        let keys: Vec<UserKey> = self.all(b"k").await?;
-        Ok(keys.into_iter().filter(|key| key.user == name).collect())
+        Ok(self.keys_with_status(name).await?.into_iter().map(|(key, _)| key).collect())
+    }
+
+    /// A user's keys, each with whether it is active. The active ones come first.
+    pub async fn keys_with_status(&self, name: &str) -> Result<Vec<(UserKey, bool)>> {
+        let (active, inactive): (Vec<UserKey>, Vec<UserKey>) = (self.all(b"k").await?, self.all(b"x").await?);
+        let keys = active.into_iter().map(|key| (key, true)).chain(inactive.into_iter().map(|key| (key, false)));
+        Ok(keys.filter(|(key, _)| key.user == name).collect())
+    }
+
+    /// An inactive key is stored under another name, so gateways of every release refuse it.
+    pub(crate) async fn set_key_active(&self, key: &UserKey, is_active: bool) -> Result<()> {
+        let (active, inactive) = (access_key(&key.access), inactive_key(&key.access));
+        let (from, to) = if is_active { (inactive, active) } else { (active, inactive) };
+        let operation = OpBuilder::new()
+            .compare_omap(from.clone(), Comparison::Equal, encode(key))
+            .omap_remove([from])
+            .omap_set(BTreeMap::from([(to, encode(key))]));
+        match self.object.operate(operation.use_reserve().full_try()).await {
+            // If the comparison failed, the key already has this status or has been removed.
+            Err(failure) if failure.step != Some(0) => Err(failure.error),
+            _ => Ok(()),
+        }
     }
 
     /// Removes a key; `NotFound` when there is none.
     pub async fn remove_key(&self, access: &str) -> Result<()> {
-        if self.key(access).await?.is_none() {
+        let names = [access_key(access), inactive_key(access)];
+        if access.len() > GIVEN_CHARACTERS_MAX || self.object.omap_values(names.clone()).await?.is_empty() {
             return Err(Error::not_found(format!("access key `{access}` does not exist")));
         }
-        self.object.omap_remove([access_key(access)]).await
+        self.object.omap_remove(names).await
     }
 
-    /// The key of which this is the access half.
+    /// The active key with this access key.
     pub async fn key(&self, access: &str) -> Result<Option<UserKey>> {
         if access.is_empty() || access.len() > GIVEN_CHARACTERS_MAX {
             return Ok(None);
@@ -258,27 +316,22 @@ impl Users {
     }
 
     async fn all<T: serde::de::DeserializeOwned>(&self, prefix: &[u8]) -> Result<Vec<T>> {
-        let mut found = Vec::new();
-        let mut after = Vec::new();
-        loop {
-            let page = self.object.omap_page(&after, prefix, PAGE_KEYS).await?;
-            for (_, value) in &page.entries {
-                found.push(decode(value)?);
-            }
-            match page.entries.last() {
-                Some((last, _)) if page.more => after.clone_from(last),
-                _ => return Ok(found),
-            }
-        }
+        all_entries(&self.object, prefix).await?.iter().map(|(_, value)| decode(value)).collect()
     }
+}
+
+/// Secret bytes from the operating system.
+pub(crate) fn random_bytes<const N: usize>() -> Result<[u8; N]> {
+    let mut bytes = [0; N];
+    getrandom::fill(&mut bytes)
+        .map_err(|error| Error::internal(format!("read the operating system's randomness: {error}")))?;
+    Ok(bytes)
 }
 
 /// Characters of an alphabet of 32 or 64, each from bits of the kernel's randomness.
 fn random_text(characters: usize, alphabet: &[u8]) -> Result<String> {
-    let mut bytes = vec![0; characters];
-    getrandom::fill(&mut bytes)
-        .map_err(|error| Error::internal(format!("read the operating system's randomness: {error}")))?;
-    Ok(bytes.iter().map(|byte| char::from(alphabet[usize::from(*byte) % alphabet.len()])).collect())
+    let bytes = random_bytes::<SECRET_CHARACTERS>()?;
+    Ok(bytes.iter().take(characters).map(|byte| char::from(alphabet[usize::from(*byte) % alphabet.len()])).collect())
 }
 
 #[cfg(test)]

@@ -418,8 +418,7 @@ def check_wishes():
     put = lambda **kwargs: s3.put_object(Bucket="checks", Key="wish", Body=b"x", **kwargs)
     refused("InvalidArgument", 400, put, ServerSideEncryption="aws:kms:dsse")
     refused("InvalidRequest", 400, put, ObjectLockMode="GOVERNANCE", ObjectLockRetainUntilDate=2e9)
-    refused("AccessControlListNotSupported", 400, put, ACL="public-read")
-    refused("AccessControlListNotSupported", 400, s3.create_bucket, Bucket="checks-public", ACL="public-read")
+    refused("InvalidArgument", 400, put, ACL="aws-exec-read")
     refused("NoSuchKey", 404, s3.get_object, Bucket="checks", Key="wish")
     put(ACL="private", StorageClass="STANDARD_IA")
     assert s3.head_object(Bucket="checks", Key="wish")["StorageClass"] == "STANDARD_IA"
@@ -477,7 +476,8 @@ def send_chunks(key, payload, chunks, trailer=None, spoil=False, algorithm="STRE
             words = f"AWS4-HMAC-SHA256-TRAILER\n{stamp}\n{scope}\n{signature}\n"
             out += f"x-amz-trailer-signature:{sign(words + hashlib.sha256((line + chr(10)).encode()).hexdigest())}\r\n".encode()
         out += b"\r\n"
-    connection = http.client.HTTPConnection(endpoint.hostname, endpoint.port, timeout=30)
+    kind = http.client.HTTPSConnection if endpoint.scheme == "https" else http.client.HTTPConnection
+    connection = kind(endpoint.hostname, endpoint.port, timeout=30)
     connection.request("PUT", f"/checks/{key}", out, headers)
     answer = connection.getresponse()
     text = answer.read().decode()

@@ -13,6 +13,10 @@ use nix::fcntl::{Flock, FlockArg};
 /// What the Python clients are installed from.
 const PYTHON_PACKAGES: [&str; 2] = ["boto3", "awscli"];
 
+/// The packages of the AWS SDK for JavaScript.
+const JAVASCRIPT_PACKAGES: [&str; 4] =
+    ["@aws-sdk/client-s3", "@aws-sdk/lib-storage", "@aws-sdk/s3-presigned-post", "@aws-sdk/s3-request-presigner"];
+
 /// A program of others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Tool {
@@ -32,6 +36,10 @@ pub enum Tool {
     Fio,
     /// An HTTP client.
     Curl,
+    /// Runs JavaScript.
+    Node,
+    /// Installs JavaScript packages.
+    Npm,
     /// Issues certificates.
     Openssl,
     /// Makes backups.
@@ -78,6 +86,8 @@ impl Tool {
             Self::Nbdinfo => "nbdinfo",
             Self::Fio => "fio",
             Self::Curl => "curl",
+            Self::Node => "node",
+            Self::Npm => "npm",
             Self::Openssl => "openssl",
             Self::Restic => "restic",
             Self::S3cmd => "s3cmd",
@@ -102,6 +112,7 @@ impl Tool {
         match self {
             Self::QemuImg => "qemu-utils",
             Self::Nbdcopy | Self::Nbdinfo => "libnbd-bin",
+            Self::Node => "nodejs",
             Self::Chromedriver => "chromium-driver",
             Self::Promtool => "prometheus",
             Self::Ceph => "ceph-common",
@@ -149,6 +160,22 @@ impl Tools {
                 None
             }
         }
+    }
+
+    /// Node.js, and the value of `NODE_PATH` with which it finds the AWS SDK. `None` as for [`Tools::find`].
+    pub fn javascript_sdk(&self) -> Option<(PathBuf, PathBuf)> {
+        let (node, npm) = (self.find(Tool::Node)?, self.find(Tool::Npm)?);
+        let directory = self.folder.join("s3-javascript");
+        let install = || {
+            let (complete, _lock) = (directory.join("complete"), self.lock()?);
+            if !complete.exists() {
+                let options = ["install", "--ignore-scripts", "--no-audit", "--no-fund", "--prefix"];
+                run(Command::new(npm).args(options).arg(&directory).args(JAVASCRIPT_PACKAGES))?;
+                fs::write(&complete, "").with_context(|| format!("write {}", complete.display()))?;
+            }
+            anyhow::Ok((node, directory.join("node_modules")))
+        };
+        install().map_err(|error| tests_kit::skip(format!("the JavaScript SDK cannot be installed: {error:#}"))).ok()
     }
 
     pub(crate) fn lock(&self) -> Result<Flock<File>> {

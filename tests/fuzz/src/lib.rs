@@ -22,6 +22,7 @@ mod file_system;
 mod message;
 mod mutation;
 mod placement;
+mod s3_access;
 mod session;
 mod store_format;
 mod target;

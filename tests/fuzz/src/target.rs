@@ -1,7 +1,8 @@
 //! The targets by name.
 
 use crate::{
-    authentication, block_service, budget::Budget, cluster_map, file_system, message, placement, session, store_format,
+    authentication, block_service, budget::Budget, cluster_map, file_system, message, placement, s3_access, session,
+    store_format,
 };
 
 /// One decoder, or a family of them that one byte chooses from.
@@ -26,6 +27,8 @@ pub const TARGETS: [Target; 17] = [
     Target { name: "handshake", run: session::handshake, budget: Budget::MESSAGE },
     Target { name: "frames", run: session::frames, budget: Budget::MESSAGE },
     Target { name: "authentication", run: authentication::authentication, budget: Budget::MESSAGE },
+    Target { name: "s3_policy", run: s3_access::policy, budget: Budget::MESSAGE },
+    Target { name: "s3_calls", run: s3_access::calls, budget: Budget::MESSAGE },
     Target { name: "superblock", run: store_format::superblock, budget: Budget::MESSAGE },
     Target { name: "journal_group", run: store_format::journal_group, budget: Budget::MESSAGE },
     Target { name: "store_value", run: store_format::value, budget: Budget::MESSAGE },

@@ -60,7 +60,10 @@ pub struct RunS3 {
     /// Host name of the gateway, under which BUCKET.NAME addresses a bucket; may be repeated
     #[arg(long, value_name = "NAME", value_parser = parse_domain)]
     pub domain: Vec<String>,
-    /// Take the host name from X-Forwarded-Host, for a reverse proxy that rewrites the Host header
+    /// Host name under which BUCKET.NAME serves a bucket as a static website; may be repeated
+    #[arg(long, value_name = "NAME", value_parser = parse_domain)]
+    pub website_domain: Vec<String>,
+    /// Trust a reverse proxy's X-Forwarded-Host, X-Forwarded-For and X-Forwarded-Proto headers
     #[arg(long)]
     pub behind_proxy: bool,
     /// Disconnect a client that neither sends nor receives for this long

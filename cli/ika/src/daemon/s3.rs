@@ -16,6 +16,7 @@ pub fn execute(arguments: &S3) -> Result<()> {
         http.certificate = Some(s3::Certificate::load(chain, options.tls_key.as_ref().unwrap_or(chain))?);
     }
     http.domains.clone_from(&options.domain);
+    http.website_domains.clone_from(&options.website_domain);
     http.behind_proxy = options.behind_proxy;
     http.idle_timeout = options.idle_timeout;
     http.connections_max = options.max_connections.into();

@@ -18,6 +18,11 @@ const SIGNED_PARAMETERS: &str = "accelerate acl analytics cors defaultObjectAcl 
     response-expires restore select select-type storageClass tagging torrent uploadId uploads versionId versioning \
     versions website";
 
+/// Subresources that SigV2 does not cover. The holder of a presigned URL could add one, and so turn an upload into a
+/// legal hold, for example.
+const UNSIGNED_SUBRESOURCES: [&str; 6] =
+    ["encryption", "legal-hold", "ownershipControls", "policyStatus", "publicAccessBlock", "retention"];
+
 /// A signature that has been parsed and is within its lifetime, but has not been verified.
 #[derive(Debug)]
 pub(super) struct Signed {
@@ -33,6 +38,9 @@ impl Signed {
     pub fn take(head: &mut Head, now: i64) -> S3Result<Self> {
         head.move_query_to_headers()?;
         let Some(signature) = head.query.remove("Signature") else { return Self::from_header(head, now) };
+        if let Some(name) = UNSIGNED_SUBRESOURCES.iter().find(|name| head.query.contains_key(**name)) {
+            return Err(access_denied(format!("A SigV2 URL cannot sign `{name}`. Use Signature Version 4.")));
+        }
         let mut take = |name: &str| {
             head.query.remove(name).ok_or_else(|| access_denied(format!("The presigned URL has no {name}.")))
         };

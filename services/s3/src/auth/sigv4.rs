@@ -13,11 +13,11 @@ use crate::{
 };
 
 pub(crate) const ALGORITHM: &str = "AWS4-HMAC-SHA256";
-const EMPTY_SHA256: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+pub(crate) const EMPTY_SHA256: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 const QUERY_PARAMETERS: [&str; 6] =
     ["X-Amz-Algorithm", "X-Amz-Credential", "X-Amz-Date", "X-Amz-Expires", "X-Amz-SignedHeaders", "X-Amz-Signature"];
 
-/// `ACCESS_KEY/DATE/REGION/s3/aws4_request`. Any region is accepted.
+/// `ACCESS_KEY/DATE/REGION/SERVICE/aws4_request`. Any region is accepted.
 #[derive(Debug)]
 pub(crate) struct Credential {
     pub access_key: String,
@@ -29,7 +29,7 @@ impl Credential {
     /// `timestamp` is the request's `YYYYMMDDTHHMMSSZ`. `code` is the error code for a malformed credential.
     pub fn parse(text: &str, timestamp: &str, code: S3ErrorCode) -> S3Result<Self> {
         match text.split('/').collect::<Vec<_>>()[..] {
-            [access_key, date, _, "s3", "aws4_request"] if timestamp.get(..8) == Some(date) => {
+            [access_key, date, _, "s3" | "iam" | "sts" | "sns", "aws4_request"] if timestamp.get(..8) == Some(date) => {
                 Ok(Self { access_key: access_key.to_owned(), scope: text[access_key.len() + 1..].to_owned() })
             }
             _ => Err(refuse(
@@ -39,6 +39,17 @@ impl Credential {
                 ),
             )),
         }
+    }
+
+    /// Refuses a signature that was made for another of the gateway's APIs.
+    pub fn check_service(&self, service: &str) -> S3Result<()> {
+        if self.scope.split('/').nth(2) == Some(service) {
+            return Ok(());
+        }
+        Err(refuse(
+            S3ErrorCode::SignatureDoesNotMatch,
+            format!("The credential must be scoped to the service {service}."),
+        ))
     }
 
     fn signing_key(&self, secret: &str) -> hmac::Key {
@@ -58,14 +69,16 @@ fn matches(key: &hmac::Key, text: &str, signature: &str) -> bool {
     hex::decode(signature).is_ok_and(|signature| hmac::verify(key, text.as_bytes(), &signature).is_ok())
 }
 
-fn sha256_hex(bytes: &[u8]) -> String {
+pub(super) fn sha256_hex(bytes: &[u8]) -> String {
     hex::encode(digest::digest(&digest::SHA256, bytes))
 }
 
 /// A signature that has been parsed and is within its lifetime, but has not been verified.
 #[derive(Debug)]
 pub(super) struct Signed {
-    credential: Credential,
+    pub credential: Credential,
+    /// In seconds since 1970.
+    pub signed_at: i64,
     timestamp: String,
     /// Sorted.
     headers: Vec<String>,
@@ -93,6 +106,7 @@ impl Signed {
         let no_hash = || refuse(S3ErrorCode::InvalidRequest, "The x-amz-content-sha256 header is required.");
         Ok(Self {
             credential: Credential::parse(field("Credential")?, &timestamp, CODE)?,
+            signed_at,
             timestamp,
             headers: header_names(field("SignedHeaders")?),
             signature: field("Signature")?.to_owned(),
@@ -123,15 +137,12 @@ impl Signed {
         let stated = stated.or_else(|| head.header("x-amz-content-sha256"));
         Ok(Self {
             credential: Credential::parse(parameter("X-Amz-Credential")?, timestamp, CODE)?,
+            signed_at,
             timestamp: timestamp.to_owned(),
             headers: header_names(parameter("X-Amz-SignedHeaders")?),
             signature: parameter("X-Amz-Signature")?.to_owned(),
             payloads: std::iter::once("UNSIGNED-PAYLOAD".to_owned()).chain(stated).collect(),
         })
-    }
-
-    pub fn access_key(&self) -> &str {
-        &self.credential.access_key
     }
 
     /// Verifies the signature, then removes its parameters from the query and moves `x-amz-*` parameters to headers.
@@ -175,6 +186,25 @@ impl Signed {
             request
         })
     }
+}
+
+/// The `Authorization` header for an S3 request without a body. `line` is the method, the encoded path and the canonical
+/// query, on three lines. `headers` are sorted by their lower-case names.
+pub(crate) fn sign(
+    access: &str,
+    secret: &str,
+    region: &str,
+    timestamp: &str,
+    line: &str,
+    headers: &[(&str, &str)],
+) -> String {
+    let scope = format!("{timestamp:.8}/{region}/s3/aws4_request");
+    let names = headers.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(";");
+    let lines: String = headers.iter().map(|(name, value)| format!("{name}:{value}\n")).collect();
+    let request = sha256_hex(format!("{line}\n{lines}\n{names}\n{EMPTY_SHA256}").as_bytes());
+    let key = Credential { access_key: access.to_owned(), scope: scope.clone() }.signing_key(secret);
+    let signature = hex::encode(hmac::sign(&key, format!("{ALGORITHM}\n{timestamp}\n{scope}\n{request}").as_bytes()));
+    format!("{ALGORITHM} Credential={access}/{scope}, SignedHeaders={names}, Signature={signature}")
 }
 
 fn check_algorithm(algorithm: &str) -> Result<(), S3Error> {

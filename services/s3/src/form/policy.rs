@@ -9,7 +9,7 @@ use s3s::{
 
 use super::Fields;
 use crate::{
-    auth::{Identity, Keys, LIFETIME_SECONDS_MAX, SKEW_SECONDS_MAX, expired, sigv2, sigv4},
+    auth::{Identity, Keys, LIFETIME_SECONDS_MAX, SKEW_SECONDS_MAX, TOKEN_HEADER, expired, sigv2, sigv4},
     errors::{access_denied, invalid_argument, refuse},
     times::{milliseconds, parse_amz_date},
 };
@@ -17,22 +17,24 @@ use crate::{
 /// Fields that need no condition in the policy.
 const EXEMPT: [&str; 5] = ["policy", "x-amz-signature", "signature", "awsaccesskeyid", "submit"];
 
-/// Verifies the form's signature and lifetime. `now` is in seconds since 1970.
-pub(super) async fn authenticate(keys: &Keys, fields: &Fields, now: i64) -> S3Result<(Identity, PostPolicy)> {
+/// Verifies the form's signature and lifetime. `None` for an anonymous form. `now` is in seconds since 1970.
+pub(super) async fn authenticate(keys: &Keys, fields: &Fields, now: i64) -> S3Result<Option<(Identity, PostPolicy)>> {
     let is_sigv4 = fields.values.contains_key("x-amz-signature");
-    if !is_sigv4 && !fields.values.contains_key("signature") && !fields.values.contains_key("policy") {
-        return Err(access_denied("The form is not signed. Anonymous access is not supported."));
+    let credentials = ["signature", "policy", "awsaccesskeyid", "x-amz-credential"];
+    if !is_sigv4 && !credentials.iter().any(|name| fields.values.contains_key(*name)) {
+        return Ok(None);
     }
+    let token = fields.values.get(TOKEN_HEADER).map(String::as_str).filter(|token| !token.is_empty());
     let text = fields.required("policy")?;
     let policy = PostPolicy::from_base64(text)
         .map_err(|error| refuse(S3ErrorCode::InvalidPolicyDocument, format!("The policy is not valid: {error}.")))?;
     let expires = milliseconds(policy.expiration.clone()).div_euclid(1000);
     if !is_sigv4 {
         let signature = fields.required("signature")?;
-        let credentials = keys.credentials(fields.required("awsaccesskeyid")?).await?;
+        let credentials = keys.credentials(fields.required("awsaccesskeyid")?, token).await?;
         sigv2::verify_text(&credentials.secret, text, signature)?;
         sigv2::check_expiry(expires, now)?;
-        return Ok((credentials.identity, policy));
+        return Ok(Some((credentials.into_identity(false, "POST", None), policy)));
     }
     if fields.required("x-amz-algorithm")? != sigv4::ALGORITHM {
         return Err(invalid_argument(format!("The x-amz-algorithm field must be {}.", sigv4::ALGORITHM)));
@@ -42,7 +44,8 @@ pub(super) async fn authenticate(keys: &Keys, fields: &Fields, now: i64) -> S3Re
     let signed_at = parse_amz_date(timestamp).ok_or_else(invalid)?;
     let credential = fields.required("x-amz-credential")?;
     let credential = sigv4::Credential::parse(credential, timestamp, S3ErrorCode::InvalidArgument)?;
-    let credentials = keys.credentials(&credential.access_key).await?;
+    credential.check_service("s3")?;
+    let credentials = keys.credentials(&credential.access_key, token).await?;
     credential.verify_policy(&credentials.secret, text, fields.required("x-amz-signature")?)?;
     if signed_at > now + SKEW_SECONDS_MAX {
         return Err(access_denied("Request is not valid yet"));
@@ -50,7 +53,7 @@ pub(super) async fn authenticate(keys: &Keys, fields: &Fields, now: i64) -> S3Re
     if now > expires.min(signed_at + LIFETIME_SECONDS_MAX) {
         return Err(expired());
     }
-    Ok((credentials.identity, policy))
+    Ok(Some((credentials.into_identity(true, "POST", Some(signed_at)), policy)))
 }
 
 /// Checks that every condition holds and that every field has a condition. Returns the permitted sizes of the file.

@@ -7,12 +7,13 @@ use s3s::{
         BucketLocationConstraint, CreateBucketConfiguration, CreateBucketInput, CreateBucketOutput,
         DeleteBucketCorsInput, DeleteBucketCorsOutput, DeleteBucketInput, DeleteBucketOutput, GetBucketCorsInput,
         GetBucketCorsOutput, GetBucketLocationInput, GetBucketLocationOutput, HeadBucketInput, HeadBucketOutput,
-        ListBucketsInput, ListBucketsOutput, Owner, PutBucketCorsInput, PutBucketCorsOutput,
+        ListBucketsInput, ListBucketsOutput, PutBucketCorsInput, PutBucketCorsOutput,
     },
 };
 
 use super::Service;
 use crate::{
+    access::settings::{ACL, OWNERSHIP},
     buckets::{BucketInfo, Layout, Made, NewBucket, Removed, VERSIONING, Versioning, conversion::not_upgraded},
     cors,
     errors::{invalid_argument, invalid_request, no_such_bucket, not_implemented, of_cluster, refuse},
@@ -51,13 +52,6 @@ fn requested_region(request: &Request, configuration: Option<CreateBucketConfigu
 impl Service {
     pub(super) async fn add_bucket(&self, request: &Request, input: CreateBucketInput) -> S3Result<CreateBucketOutput> {
         let user = request.account();
-        crate::parameters::check_acl(&request.head)?;
-        // Only a bucket's owner can write to it, so all three settings mean the same.
-        let known = ["BucketOwnerEnforced", "BucketOwnerPreferred", "ObjectWriter"];
-        if let Some(ownership) = input.object_ownership.filter(|ownership| !known.contains(&ownership.as_str())) {
-            let (ownership, known) = (ownership.as_str(), known.join(", "));
-            return Err(invalid_argument(format!("Invalid x-amz-object-ownership `{ownership}`: expected {known}.")));
-        }
         let region = requested_region(request, input.create_bucket_configuration)?;
         self.check_host(request, &input.bucket).await?;
         let mut settings = request.new_bucket_settings();
@@ -65,7 +59,10 @@ impl Service {
             settings.push((VERSIONING, encode(&Versioning::Enabled).into()));
             settings.push((lock::SETTING, encode(&lock::Configuration::default()).into()));
         }
-        let (gateway, has_settings) = (&self.gateway, !settings.is_empty());
+        let gateway = &self.gateway;
+        // Only its owner can use a bucket in the released format, so all ownership controls mean the same there.
+        let has_settings = settings.iter().any(|(name, _)| *name != OWNERSHIP);
+        let requested = settings.clone();
         let new = NewBucket {
             name: &input.bucket,
             id: gateway.unique_id().await?,
@@ -85,7 +82,15 @@ impl Service {
             Made::Now => {}
             Made::Before(bucket) if bucket.owner == user => {
                 // Success would claim that the bucket has the requested settings.
-                if has_settings
+                let requested_acl = requested.iter().find(|(name, _)| *name == ACL).map(|(_, value)| value.as_slice());
+                if bucket.setting(ACL).map(|value| &**value) != requested_acl {
+                    return Err(refuse(
+                        S3ErrorCode::BucketAlreadyExists,
+                        "You own this bucket, and it has another ACL.",
+                    ));
+                }
+                if (bucket.layout != Layout::Sharded
+                    && requested.iter().any(|(name, value)| bucket.setting(name).is_none_or(|stored| stored != value)))
                     || region.is_some_and(|region| region != FIRST_REGION)
                     || self.region(&bucket).await? != FIRST_REGION
                 {
@@ -189,8 +194,7 @@ impl Service {
         let more = buckets.len() > limit;
         buckets.truncate(limit);
         let continuation_token = buckets.last().filter(|_| more).and_then(|bucket| bucket.name.clone());
-        let owner =
-            Owner { display_name: Some(request.user.display_name.clone()), id: Some(request.account().to_owned()) };
+        let owner = self.show_account(request.account()).await?;
         Ok(ListBucketsOutput { buckets: Some(buckets), continuation_token, owner: Some(owner), prefix: input.prefix })
     }
 

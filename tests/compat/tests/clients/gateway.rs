@@ -34,11 +34,19 @@ impl Gateway {
     /// A command that finds the gateway.
     pub fn command(&self, program: &Path) -> Command {
         let mut command = Command::new(program);
-        command.envs(&self.exports).env("AWS_EC2_METADATA_DISABLED", "true").env("HOME", self.cluster.scratch());
+        command.env("AWS_EC2_METADATA_DISABLED", "true").env("HOME", self.cluster.scratch());
         command.env("AWS_CONFIG_FILE", self.cluster.scratch().join("no-such-file"));
         // The gateway speaks plain HTTP here; some clients refuse to start when this is set for others.
-        command.env_remove("AWS_CA_BUNDLE");
+        command.env_remove("AWS_CA_BUNDLE").envs(&self.exports);
         command
+    }
+
+    /// Points clients at another gateway, which serves HTTPS with this self-signed certificate.
+    pub fn use_tls(&mut self, address: &str, certificate: &Path) {
+        self.exports.insert("AWS_ENDPOINT_URL".to_owned(), format!("https://{address}"));
+        for name in ["AWS_CA_BUNDLE", "SSL_CERT_FILE", "NODE_EXTRA_CA_CERTS"] {
+            self.exports.insert(name.to_owned(), certificate.display().to_string());
+        }
     }
 
     /// One of the words of `ika s3 env`.

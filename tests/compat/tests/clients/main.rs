@@ -14,6 +14,7 @@ mod monitoring;
 mod programs;
 mod protocol;
 mod python_package;
+mod sharing;
 mod stored_cluster;
 
 /// Whether the tests shall do their full counts.

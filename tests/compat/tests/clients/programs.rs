@@ -1,4 +1,4 @@
-//! aws, boto3, rclone and restic against one cluster, each with what it does every day.
+//! aws, boto3, rclone, restic and the JavaScript SDK against one cluster, each with what it does every day.
 
 use std::{
     fs,
@@ -11,7 +11,7 @@ use telemetry::ProcessStatistics;
 use tests_compat::{Tool, Tools, assert_equal_trees, make_tree, run};
 use types::Seed;
 
-use crate::{gateway::Gateway, is_long, metrics::gateway_metrics};
+use crate::{gateway::Gateway, is_long, metrics::gateway_metrics, protocol::Extra};
 
 /// Bytes of each OSD's device: the trees and files below three times over.
 const OSD_BYTES: u64 = 3 << 30;
@@ -45,9 +45,46 @@ async fn clients_find_what_they_stored() -> Result<()> {
     if let Some(restic) = tools.find(Tool::Restic) {
         restic_backup(&gateway, &restic)?;
     }
+    javascript(&gateway, &tools)?;
     gateway_metrics(&gateway, &tools).await?;
     collect_garbage(&gateway)?;
     gateway.assert_no_errors()
+}
+
+/// Over TLS, the SDKs leave bodies unsigned and send their checksums in trailers.
+#[tokio::test]
+async fn clients_work_over_tls() -> Result<()> {
+    let tools = Tools::new()?;
+    let Some(openssl) = tools.find(Tool::Openssl) else { return Ok(()) };
+    let mut gateway = Gateway::start_small().await?;
+    let arguments = "req -x509 -newkey rsa:2048 -nodes -days 2 -subj /CN=gateway -addext subjectAltName=IP:127.0.0.1 \
+        -addext basicConstraints=critical,CA:FALSE -keyout tls.key -out tls.crt";
+    run(Command::new(openssl).args(arguments.split_whitespace()).current_dir(gateway.cluster.scratch()))?;
+    let secure = Extra::start(&gateway, "secure", &["--tls-cert", "tls.crt", "--tls-key", "tls.key"]).await?;
+    gateway.use_tls(&secure.address, &gateway.cluster.scratch().join("tls.crt"));
+    if let Some(python) = tools.find(Tool::Boto3) {
+        boto3(&gateway, &python)?;
+        let mut import = crate::protocol::script(&gateway, &python, "sharing.py");
+        import.env("IKA", gateway.cluster.program()).env("IKA_CONFIG", gateway.cluster.path().join("ika.toml"));
+        run(import.arg("import"))?;
+    }
+    if let Some(aws) = tools.find(Tool::Aws) {
+        aws_tree(&gateway, &aws)?;
+    }
+    if let Some(rclone) = tools.find(Tool::Rclone) {
+        rclone_tree(&gateway, &rclone)?;
+    }
+    if let Some(restic) = tools.find(Tool::Restic) {
+        restic_backup(&gateway, &restic)?;
+    }
+    javascript(&gateway, &tools)?;
+    gateway.assert_no_errors()
+}
+
+fn javascript(gateway: &Gateway, tools: &Tools) -> Result<()> {
+    let Some((node, modules)) = tools.javascript_sdk() else { return Ok(()) };
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/javascript/sdk.cjs");
+    run(gateway.command(&node).env("NODE_PATH", modules).arg(script)).map(drop)
 }
 
 fn boto3(gateway: &Gateway, python: &Path) -> Result<()> {
@@ -147,7 +184,8 @@ fn rclone_tree(gateway: &Gateway, rclone: &Path) -> Result<()> {
     let endpoint = gateway.export("AWS_ENDPOINT_URL")?.to_owned();
     let command = |words: &[&str]| -> Result<String> {
         let mut command = gateway.command(rclone);
-        command.args(words);
+        // rclone refuses this variable, and uses SSL_CERT_FILE.
+        command.args(words).env_remove("AWS_CA_BUNDLE");
         command.env("RCLONE_CONFIG_IKA_TYPE", "s3").env("RCLONE_CONFIG_IKA_PROVIDER", "Other");
         command.env("RCLONE_CONFIG_IKA_ENV_AUTH", "true").env("RCLONE_CONFIG_IKA_ENDPOINT", &endpoint);
         Ok(String::from_utf8_lossy(&run(&mut command)?.stdout).into_owned())

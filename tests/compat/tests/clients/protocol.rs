@@ -21,14 +21,14 @@ use crate::gateway::Gateway;
 const MEMORY_BYTES_MAX: u64 = (2 * 192 + 500 + 128) << 20;
 
 /// A further gateway of the cluster, with options of its own.
-struct Extra {
+pub(crate) struct Extra {
     process: Child,
-    address: String,
+    pub address: String,
     log: PathBuf,
 }
 
 impl Extra {
-    async fn start(gateway: &Gateway, id: &str, options: &[&str]) -> Result<Self> {
+    pub async fn start(gateway: &Gateway, id: &str, options: &[&str]) -> Result<Self> {
         let log = gateway.cluster.path().join(format!("log/s3.{id}.log"));
         let mut command = tokio::process::Command::new(gateway.cluster.program());
         command.args(["s3", "run", "--id", id, "--port", "0"]).args(options).arg("--log").arg(&log);
@@ -47,7 +47,7 @@ impl Extra {
     }
 }
 
-fn script(gateway: &Gateway, python: &Path, name: &str) -> Command {
+pub(crate) fn script(gateway: &Gateway, python: &Path, name: &str) -> Command {
     let mut command = gateway.command(python);
     command.arg("-B").arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("python").join(name));
     command.current_dir(gateway.cluster.scratch());

@@ -1,0 +1,178 @@
+//! IAM and STS calls, and the stored form of accounts.
+
+use serde_json::json;
+
+use super::document;
+use crate::{
+    Account, BucketAccess, CLUSTER_ACCOUNT, Call, Caller, Context, Resource, Session, Subject, WebIdentity, authorize,
+};
+
+const TRUST: &str = r#"{"Statement":{"Effect":"Allow","Principal":{"AWS":"other"},"Action":"sts:AssumeRole"}}"#;
+const ALLOW: &str = r#"{"Statement":{"Effect":"Allow","Action":"s3:*","Resource":"*"}}"#;
+
+fn empty(name: &str) -> Account {
+    Account::from_records(name, std::iter::empty()).unwrap()
+}
+
+/// `line` is the action and its `Name=value` parameters.
+fn call(line: &str) -> Call {
+    let mut words = line.split(' ');
+    let action = words.next().unwrap().to_owned();
+    let pairs = words.map(|word| word.split_once('=').unwrap());
+    let parameters = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    let random = [line.bytes().fold(0, u8::wrapping_add); 64];
+    Call { action, parameters, now_ms: 1000, region: "here".to_owned(), random }
+}
+
+fn run(account: &mut Account, caller: &Caller, line: &str) -> Result<String, &'static str> {
+    let mut changed = account.clone();
+    let xml = changed.execute(caller, &Context::default(), &call(line)).map_err(|fault| fault.code)?;
+    *account = changed;
+    Ok(xml)
+}
+
+/// Calls that build an account with one entity of each type.
+fn setup() -> Vec<String> {
+    let provider = "CreateOpenIDConnectProvider Url=https://idp.test ClientIDList.member.1=app";
+    [
+        "CreateUser UserName=Ada Path=/team/ Tags.member.1.Key=k Tags.member.1.Value=v",
+        "CreateAccessKey UserName=ada",
+        "CreateGroup GroupName=g",
+        "AddUserToGroup GroupName=g UserName=ada",
+        &format!("CreatePolicy PolicyName=p PolicyDocument={ALLOW}"),
+        "AttachGroupPolicy GroupName=g PolicyArn=arn:aws:iam::own:policy/p",
+        &format!("CreateRole RoleName=r AssumeRolePolicyDocument={TRUST}"),
+        &format!("PutRolePolicy RoleName=r PolicyName=i PolicyDocument={ALLOW}"),
+        provider,
+        "CreateTopic Name=t Attributes.entry.1.key=push-endpoint Attributes.entry.1.value=https://hook.test/",
+    ]
+    .map(str::to_owned)
+    .into()
+}
+
+fn populated() -> Account {
+    let mut account = empty("own");
+    for line in setup() {
+        run(&mut account, &Caller::root("own"), &line).unwrap();
+    }
+    account
+}
+
+fn may_list(caller: &Caller, owner: &str) -> bool {
+    let bucket = BucketAccess::private("b", owner);
+    authorize(caller, "s3:ListBucket", Resource::Bucket(&bucket), &Context::default()).is_allowed()
+}
+
+fn ada(account: &Account) -> Session {
+    Session::permanent("own", Subject::User(account.keys().next().unwrap().0.to_owned()))
+}
+
+#[test]
+fn no_call_succeeds_without_a_permission() {
+    let mut account = populated();
+    let user = account.caller(&ada(&account), &empty(CLUSTER_ACCOUNT)).unwrap();
+    let parameters = "UserName=ada GroupName=g RoleName=r PolicyName=i Name=t PolicyArn=arn:aws:iam::own:policy/p \
+        Url=https://x.test OpenIDConnectProviderArn=arn:aws:iam::own:oidc-provider/idp.test \
+        TopicArn=arn:aws:sns:here:own:t SubscriptionArn=arn:aws:sns:here:own:t:push-endpoint";
+    let nouns = "User Users Group Groups Role Roles Policy Policies PolicyVersion AccessKey AccessKeys UserPolicy \
+        RolePolicies UserTags OpenIDConnectProvider OpenIDConnectProviders Topic Topics TopicAttributes Subscriptions";
+    let verbs = ["Create", "Get", "List", "Put", "Set", "Update", "Delete", "Attach", "Detach", "Tag"];
+    let actions = verbs.iter().flat_map(|verb| nouns.split(' ').map(move |noun| format!("{verb}{noun}")));
+    for action in actions.chain(["Subscribe", "Unsubscribe", "AddUserToGroup", "GetAccountSummary"].map(String::from)) {
+        for caller in [&user, &Caller::root("other"), &Caller::default()] {
+            let outcome = run(&mut account, caller, &format!("{action} {parameters}"));
+            let is_refused = matches!(outcome, Err("AccessDenied" | "AuthorizationError" | "NotImplemented"));
+            assert!(is_refused, "{action}: {outcome:?}");
+        }
+    }
+}
+
+#[test]
+fn permissions_follow_groups_versions_and_boundaries() {
+    let (mut account, root, cluster) = (populated(), Caller::root("own"), empty(CLUSTER_ACCOUNT));
+    let (session, policy) = (ada(&account), "PolicyArn=arn:aws:iam::own:policy/p");
+    let deny = ALLOW.replace("Allow", "Deny");
+    for (line, outcome, is_allowed) in [
+        ("UpdateGroup GroupName=g NewGroupName=h", None, true),
+        ("DeleteGroup GroupName=h", Some("DeleteConflict"), true),
+        ("CreateUser UserName=ADA", Some("EntityAlreadyExists"), true),
+        (&format!("DeletePolicy {policy}"), Some("DeleteConflict"), true),
+        (&format!("CreatePolicyVersion {policy} PolicyDocument={deny} SetAsDefault=true"), None, false),
+        (&format!("SetDefaultPolicyVersion {policy} VersionId=v1"), None, true),
+        (
+            "PutUserPermissionsBoundary UserName=ada PermissionsBoundary=arn:aws:iam::aws:policy/IAMFullAccess",
+            None,
+            false,
+        ),
+        ("DeleteUserPermissionsBoundary UserName=ada", None, true),
+        ("RemoveUserFromGroup GroupName=h UserName=ada", None, false),
+        ("AttachUserPolicy UserName=ada PolicyArn=arn:aws:iam::other:policy/p", Some("NoSuchEntity"), false),
+    ] {
+        assert_eq!(run(&mut account, &root, line).err(), outcome, "{line}");
+        assert_eq!(may_list(&account.caller(&session, &cluster).unwrap(), "own"), is_allowed, "{line}");
+    }
+}
+
+#[test]
+fn a_role_needs_trust_and_its_sessions_end_with_it() {
+    let (mut account, root, cluster) = (populated(), Caller::root("own"), empty(CLUSTER_ACCOUNT));
+    let assume = |account: &Account, caller: &Caller, more: &str| {
+        let line = format!("AssumeRole RoleArn=arn:aws:iam::own:role/r RoleSessionName=s{more}");
+        account.assume_role(caller, &Context::default(), &call(&line)).map_err(|fault| fault.code)
+    };
+    let other = Caller::root("other");
+    assert_eq!(assume(&account, &root, ""), Err("AccessDenied"));
+    assert_eq!(assume(&account, &other, " Tags.member.1.Key=k"), Err("AccessDenied"));
+    assert_eq!(assume(&account, &other, " DurationSeconds=3601"), Err("ValidationError"));
+    let session = assume(&account, &other, "").unwrap();
+    let caller = account.caller(&session, &cluster).unwrap();
+    assert!(may_list(&caller, "own") && !may_list(&caller, "other"));
+    assert_eq!(Session::of_caller(&caller, &call("GetSessionToken")).unwrap_err().code, "AccessDenied");
+    let narrow = assume(&account, &other, &format!(" Policy={}", ALLOW.replace("s3:*", "s3:Get*"))).unwrap();
+    assert!(!may_list(&account.caller(&narrow, &cluster).unwrap(), "own"));
+    run(&mut account, &root, "DeleteRolePolicy RoleName=r PolicyName=i").unwrap();
+    run(&mut account, &root, "DeleteRole RoleName=r").unwrap();
+    run(&mut account, &root, &format!("CreateRole RoleName=r Path=/ AssumeRolePolicyDocument={TRUST}")).unwrap();
+    assert!(account.caller(&session, &cluster).is_none());
+}
+
+#[test]
+fn a_trust_policy_sees_the_claims_of_a_token() {
+    let mut account = populated();
+    let trust = document(json!({
+        "Effect": "Allow", "Action": "sts:AssumeRoleWithWebIdentity",
+        "Principal": { "Federated": "arn:aws:iam::own:oidc-provider/idp.test" },
+        "Condition": { "StringEquals": { "idp.test:sub": "job" } },
+    }));
+    run(&mut account, &Caller::root("own"), &format!("UpdateAssumeRolePolicy RoleName=r PolicyDocument={trust}"))
+        .unwrap();
+    let call = call("AssumeRoleWithWebIdentity RoleArn=arn:aws:iam::own:role/r RoleSessionName=s");
+    for (issuer, subject, expected) in [("idp.test", "job", true), ("idp.test", "x", false), ("x.test", "job", false)] {
+        let claims = vec![("sub".to_owned(), subject.to_owned())];
+        let token = WebIdentity { issuer: format!("https://{issuer}"), claims, tags: Vec::new() };
+        assert_eq!(account.assume_with_token(&token, &Context::default(), &call).is_ok(), expected);
+    }
+}
+
+#[test]
+fn only_an_administrator_sets_cluster_wide_policies() {
+    let (mut cluster, line) =
+        (empty(CLUSTER_ACCOUNT), format!("PutUserPolicy UserName=own PolicyName=p PolicyDocument={ALLOW}"));
+    cluster.enroll("own", 0);
+    assert_eq!(run(&mut cluster, &Caller::root("own"), &line), Err("AccessDenied"));
+    run(&mut cluster, &Caller { is_admin: true, ..Caller::root("boss") }, &line).unwrap();
+    let root = |name| empty(name).caller(&Session::permanent(name, Subject::Root), &cluster).unwrap();
+    assert!(may_list(&root("own"), "other") && !may_list(&root("OWN"), "other"));
+}
+
+#[test]
+fn stored_accounts_stay_readable() {
+    let mut account = populated();
+    account.settings.quota.bytes = Some(5);
+    let lines =
+        account.records().into_iter().map(|(key, json)| format!("{key} {}\n", String::from_utf8(json).unwrap()));
+    let (text, stored) = (lines.collect::<String>(), include_str!("account.txt"));
+    assert!(text == stored, "the stored format changed:\n{text}");
+    let records = stored.lines().map(|line| line.split_once(' ').unwrap()).map(|(key, json)| (key, json.as_bytes()));
+    assert_eq!(Account::from_records("own", records).unwrap(), account);
+}

@@ -1,0 +1,142 @@
+//! What operators set for users and buckets: quotas, rate limits, administrators and allowed destinations.
+
+use std::sync::Arc;
+
+use client::{Error, Result};
+use s3_policy::{AccountSettings, Quota, RateLimit};
+
+use crate::{
+    Administration, Destinations, UserClient,
+    access::settings::{self, encode},
+    buckets::BucketInfo,
+    pipeline::error_response,
+    user_client::error_of,
+};
+
+/// Whose quota or rate limit is meant.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Holder<'a> {
+    /// A user, with all of its buckets, IAM users and roles.
+    User(&'a str),
+    /// A bucket.
+    Bucket(&'a str),
+}
+
+fn of_s3(error: s3s::S3Error) -> Error {
+    let response = error_response(error);
+    error_of(response.status(), &response.body().bytes().unwrap_or_default())
+}
+
+impl Administration {
+    /// A client that makes S3 requests as this user.
+    ///
+    /// # Errors
+    /// `NotFound` when the user does not exist.
+    pub async fn as_user(&self, user: &str) -> Result<UserClient> {
+        UserClient::open(&self.gateway.cluster, user).await
+    }
+
+    /// The URLs that gateways may send requests to.
+    pub fn destinations(&self) -> &Destinations {
+        &self.gateway.access.destinations
+    }
+
+    async fn existing_bucket(&self, name: &str) -> Result<Arc<BucketInfo>> {
+        self.gateway
+            .buckets
+            .look(name)
+            .await?
+            .ok_or_else(|| Error::not_found(format!("bucket `{name}` does not exist")))
+    }
+
+    /// The user that owns a bucket.
+    ///
+    /// # Errors
+    /// `NotFound` when the bucket does not exist.
+    pub async fn bucket_owner(&self, bucket: &str) -> Result<String> {
+        Ok(self.existing_bucket(bucket).await?.owner.clone())
+    }
+
+    /// Removes a bucket's policy, which may have locked its owner out.
+    pub async fn remove_bucket_policy(&self, bucket: &str) -> Result<()> {
+        let found = self.existing_bucket(bucket).await?;
+        if found.setting(settings::POLICY).is_none() {
+            return Err(Error::not_found(format!("bucket `{bucket}` has no policy")));
+        }
+        self.gateway.set_setting(&found, settings::POLICY, None).await.map_err(of_s3)
+    }
+
+    async fn user_settings(&self, user: &str) -> Result<AccountSettings> {
+        self.users().user(user).await?;
+        Ok(self.gateway.access.accounts.load(user).await?.account.settings)
+    }
+
+    async fn change_user(&self, user: &str, change: impl Fn(&mut AccountSettings)) -> Result<()> {
+        self.users().user(user).await?;
+        let change = |account: &mut s3_policy::Account| {
+            change(&mut account.settings);
+            Ok(())
+        };
+        self.gateway.access.accounts.change(user, self.gateway.require_upgrade(), change).await?
+    }
+
+    /// Whether the user's IAM calls address the cluster-wide account.
+    pub async fn is_admin(&self, user: &str) -> Result<bool> {
+        Ok(self.user_settings(user).await?.is_admin)
+    }
+
+    /// Makes a user an administrator of the cluster-wide account, who can grant any access to any bucket.
+    pub async fn set_admin(&self, user: &str, is_admin: bool) -> Result<()> {
+        self.change_user(user, |settings| settings.is_admin = is_admin).await
+    }
+
+    /// Fails unless the cluster is ready for IAM, quotas and rate limits.
+    pub async fn require_upgrade(&self) -> Result<()> {
+        self.gateway.require_upgrade().await
+    }
+
+    /// The quota and the rate limit.
+    pub async fn limits(&self, holder: Holder<'_>) -> Result<(Quota, RateLimit)> {
+        match holder {
+            Holder::User(user) => self.user_settings(user).await.map(|found| (found.quota, found.rate_limit)),
+            Holder::Bucket(bucket) => {
+                let found = self.existing_bucket(bucket).await?.access_settings().map_err(of_s3)?;
+                Ok((found.quota, found.rate_limit))
+            }
+        }
+    }
+
+    /// The objects and bytes that count against the quota.
+    pub async fn usage(&self, holder: Holder<'_>) -> Result<(u64, u64)> {
+        match holder {
+            Holder::User(user) => self.gateway.account_usage(user).await,
+            Holder::Bucket(bucket) => self.gateway.usage(&*self.existing_bucket(bucket).await?).await,
+        }
+    }
+
+    /// Replaces a quota. Gateways apply it within 5 seconds.
+    pub async fn set_quota(&self, holder: Holder<'_>, quota: Quota) -> Result<()> {
+        match holder {
+            Holder::User(user) => self.change_user(user, |settings| settings.quota = quota).await,
+            Holder::Bucket(bucket) => self.set_limit(bucket, settings::QUOTA, quota).await,
+        }
+    }
+
+    /// Replaces a rate limit. Gateways apply it within 5 seconds.
+    pub async fn set_rate_limit(&self, holder: Holder<'_>, limit: RateLimit) -> Result<()> {
+        match holder {
+            Holder::User(user) => self.change_user(user, |settings| settings.rate_limit = limit).await,
+            Holder::Bucket(bucket) => self.set_limit(bucket, settings::RATE_LIMIT, limit).await,
+        }
+    }
+
+    async fn set_limit<T: Default + PartialEq + serde::Serialize>(
+        &self,
+        bucket: &str,
+        name: &str,
+        limit: T,
+    ) -> Result<()> {
+        let value = (limit != T::default()).then(|| encode(&limit));
+        self.gateway.set_setting(&*self.existing_bucket(bucket).await?, name, value).await.map_err(of_s3)
+    }
+}

@@ -1,0 +1,113 @@
+//! The bucket settings that concern access, and how they are stored.
+//!
+//! Each value is a version byte and postcard. Configurations that S3 defines in XML are stored as their document.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use client::classes::s3_index::decode;
+pub(crate) use client::classes::s3_index::encode;
+use s3_policy::{BucketAccess, Policy, Quota, RateLimit};
+use s3s::{S3Result, dto};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use crate::{buckets::BucketInfo, errors::internal_error, xml};
+
+pub(crate) const ACL: &str = "acl";
+pub(crate) const POLICY: &str = "policy";
+pub(crate) const OWNERSHIP: &str = "ownership";
+pub(crate) const PUBLIC_ACCESS_BLOCK: &str = "public-access-block";
+pub(crate) const WEBSITE: &str = "website";
+pub(crate) const NOTIFICATION: &str = "notification";
+pub(crate) const LOGGING: &str = "logging";
+pub(crate) const QUOTA: &str = "quota";
+pub(crate) const RATE_LIMIT: &str = "rate-limit";
+
+/// The value of the setting [`POLICY`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct StoredPolicy {
+    pub policy: Policy,
+    pub binds_root: bool,
+}
+
+/// The decoded settings of a bucket.
+#[derive(Debug)]
+pub(crate) struct Settings {
+    pub access: BucketAccess,
+    pub website: Option<dto::WebsiteConfiguration>,
+    pub notification: Option<dto::NotificationConfiguration>,
+    pub logging: Option<dto::LoggingEnabled>,
+    pub quota: Quota,
+    pub rate_limit: RateLimit,
+}
+
+fn value<T: DeserializeOwned>(bucket: &BucketInfo, name: &str) -> Result<Option<T>, String> {
+    bucket.setting(name).map(|bytes| decode(bytes)).transpose().map_err(|error| format!("{name}: {error}"))
+}
+
+fn document<T: for<'xml> s3s::xml::Deserialize<'xml>>(bucket: &BucketInfo, name: &str) -> Result<Option<T>, String> {
+    let parse = |text: String| xml::parse(text.as_bytes()).map_err(|error| format!("{name}: {error}"));
+    value(bucket, name)?.map(parse).transpose()
+}
+
+/// The stored form of an XML configuration.
+pub(crate) fn encode_document(configuration: &impl s3s::xml::Serialize) -> S3Result<Bytes> {
+    Ok(encode(&xml::format(configuration)?))
+}
+
+impl Settings {
+    fn decode(bucket: &BucketInfo) -> Result<Self, String> {
+        let mut access = BucketAccess::private(&bucket.name, &bucket.owner);
+        if let Some(acl) = value(bucket, ACL)? {
+            access.acl = acl;
+        }
+        if let Some(StoredPolicy { policy, binds_root }) = value(bucket, POLICY)? {
+            (access.policy, access.policy_binds_root) = (Some(policy), binds_root);
+        }
+        (access.ownership, access.block) = (value(bucket, OWNERSHIP)?, value(bucket, PUBLIC_ACCESS_BLOCK)?);
+        let logging: Option<dto::BucketLoggingStatus> = document(bucket, LOGGING)?;
+        Ok(Self {
+            access,
+            website: document(bucket, WEBSITE)?,
+            notification: document(bucket, NOTIFICATION)?,
+            logging: logging.and_then(|status| status.logging_enabled),
+            quota: value(bucket, QUOTA)?.unwrap_or_default(),
+            rate_limit: value(bucket, RATE_LIMIT)?.unwrap_or_default(),
+        })
+    }
+}
+
+impl BucketInfo {
+    /// Decoded once per cached bucket. A setting that cannot be decoded fails every request, because it might deny it.
+    pub(crate) fn access_settings(&self) -> S3Result<Arc<Settings>> {
+        let decoded = self.access.get_or_init(|| {
+            let settings = Settings::decode(self);
+            settings
+                .inspect_err(|error| tracing::error!(bucket = self.name, error, "a bucket setting cannot be decoded"))
+                .ok()
+                .map(Arc::new)
+        });
+        decoded.clone().ok_or_else(internal_error)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use s3_policy::{Acl, Ownership, PublicAccessBlock};
+
+    use super::*;
+
+    #[test]
+    fn the_stored_values_are_fixed() {
+        let text = r#"{"Statement":{"Effect":"Deny","Principal":"*","Action":"*","Resource":"*"}}"#;
+        let policy = StoredPolicy { policy: Policy::try_from(text.to_owned()).unwrap(), binds_root: true };
+        assert_eq!(encode(&policy), [b"\x01\x4b", text.as_bytes(), b"\x01"].concat());
+        let acl = Acl::canned("public-read-write", "a", "b").unwrap();
+        assert_eq!(encode(&acl), b"\x01\x01a\x03\x01\x00\x01\x01\x00\x01a\x04"[..]);
+        assert_eq!(encode(&Ownership::BucketOwnerEnforced), b"\x01\x02"[..]);
+        let block = PublicAccessBlock { ignore_public_acls: true, ..PublicAccessBlock::default() };
+        assert_eq!(encode(&block), b"\x01\x00\x01\x00\x00"[..]);
+        assert_eq!(encode(&Quota { bytes: Some(5), objects: None }), b"\x01\x01\x05\x00"[..]);
+        assert_eq!(encode(&RateLimit { write_ops: Some(5), ..RateLimit::default() }), b"\x01\x00\x01\x05\x00\x00"[..]);
+    }
+}

@@ -1,0 +1,261 @@
+//! The IAM, STS and SNS APIs. They share the gateway's endpoint and use AWS's query protocol on the path `/`.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use hyper::{
+    Method, StatusCode,
+    header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue},
+};
+use s3_policy::{
+    CLUSTER_ACCOUNT, Call, Caller, CallerKind, Context, Fault, IamKey, Resource, Session, authorize, element,
+    format_time, parse_arn, text_element,
+};
+use s3s::{HttpResponse, S3Error, S3ErrorCode};
+use telemetry::clock::wall_clock_milliseconds;
+
+use super::tokens::Ticket;
+use crate::{
+    access::context::{of_caller, of_exchange},
+    auth::Identity,
+    destinations::Purpose,
+    errors::of_cluster,
+    gateway::Gateway,
+    head::{Head, parse_pairs},
+    request::Exchange,
+    times::seconds,
+    users::{UserKey, random_bytes},
+};
+
+const STS_ACTIONS: [&str; 4] = ["AssumeRole", "AssumeRoleWithWebIdentity", "GetCallerIdentity", "GetSessionToken"];
+
+/// Whether a request is a call of one of the three APIs.
+pub(crate) fn is_call(head: &Head) -> bool {
+    let is_root = head.path == "/" && head.host_bucket().is_none();
+    is_root && (head.method == Method::POST || (head.method == Method::GET && head.query.contains_key("Action")))
+}
+
+/// A fault, or an error of the cluster that becomes one.
+struct Failure(Fault);
+
+impl From<Fault> for Failure {
+    fn from(fault: Fault) -> Self {
+        Self(fault)
+    }
+}
+
+impl From<S3Error> for Failure {
+    fn from(error: S3Error) -> Self {
+        let (status, code) = match error.code() {
+            S3ErrorCode::InvalidAccessKeyId | S3ErrorCode::InvalidToken => (403, "InvalidClientTokenId"),
+            S3ErrorCode::ExpiredToken => (403, "ExpiredToken"),
+            S3ErrorCode::SignatureDoesNotMatch | S3ErrorCode::RequestTimeTooSkewed => (403, "SignatureDoesNotMatch"),
+            S3ErrorCode::AccessDenied => (403, "AccessDenied"),
+            S3ErrorCode::SlowDown => (400, "Throttling"),
+            _ => match error.status_code().map_or(500, |status| status.as_u16()) {
+                status @ 500.. => (status, "ServiceFailure"),
+                status => (status, "ValidationError"),
+            },
+        };
+        Self(Fault::new(status, code, error.message().unwrap_or(code)))
+    }
+}
+
+impl From<client::Error> for Failure {
+    fn from(error: client::Error) -> Self {
+        of_cluster(error).into()
+    }
+}
+
+/// Authenticates and executes a call. `body` is the complete form.
+pub(crate) async fn serve(gateway: &Gateway, mut head: Head, body: Bytes, exchange: &Exchange) -> HttpResponse {
+    let id = text_element("RequestId", &exchange.id);
+    let outcome = async {
+        let call = parse(gateway, &head, &body)?;
+        let xml = dispatch(gateway, &mut head, &body, exchange, &call).await?;
+        let content = element(&format!("{}Result", call.action), xml) + &element("ResponseMetadata", &id);
+        Ok(element(&format!("{}Response", call.action), content))
+    };
+    let (status, xml) = match outcome.await {
+        Ok(xml) => (200, xml),
+        Err(Failure(Fault { status, code, message })) => {
+            let fields = text_element("Type", if status < 500 { "Sender" } else { "Receiver" })
+                + &text_element("Code", code)
+                + &text_element("Message", message.chars().take(1000).collect::<String>());
+            (status, element("ErrorResponse", element("Error", fields) + &id))
+        }
+    };
+    let mut response = HttpResponse::new(xml.into());
+    *response.status_mut() = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/xml"));
+    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response
+}
+
+fn parse(gateway: &Gateway, head: &Head, body: &[u8]) -> Result<Call, Failure> {
+    let form = std::str::from_utf8(body).ok().and_then(parse_pairs);
+    let mut parameters: BTreeMap<String, String> = head.query.clone();
+    for (name, value) in form.ok_or_else(|| Fault::invalid("The form is not percent-encoded UTF-8."))? {
+        if parameters.insert(name.clone(), value).is_some() {
+            return Err(Fault::invalid(format!("The parameter `{name}` appears more than once.")).into());
+        }
+    }
+    let action = parameters.remove("Action").filter(|action| action.bytes().all(|byte| byte.is_ascii_alphanumeric()));
+    let action = action.ok_or_else(|| Fault::new(400, "MissingAction", "The request has no valid Action."))?;
+    let region = gateway.settings.region.clone();
+    Ok(Call { action, parameters, now_ms: wall_clock_milliseconds(), region, random: random_bytes()? })
+}
+
+async fn dispatch(
+    gateway: &Gateway,
+    head: &mut Head,
+    body: &[u8],
+    exchange: &Exchange,
+    call: &Call,
+) -> Result<String, Failure> {
+    let access = &gateway.access;
+    if call.action == "AssumeRoleWithWebIdentity" {
+        let stored = access.accounts.load(account_in(call.required("RoleArn")?)?).await?;
+        let text = call.required("WebIdentityToken")?;
+        let token = access.signing_keys.verify(&access.destinations, &stored.account, text, call.now_ms / 1000).await?;
+        let context = of_exchange(head, exchange);
+        let mut xml = issue(gateway, stored.account.assume_with_token(&token, &context, call)?, call).await?;
+        for (name, claim) in [("SubjectFromWebIdentityToken", "sub"), ("Audience", "aud")] {
+            xml.extend(
+                token.claims.iter().find(|(other, _)| other == claim).map(|(_, value)| text_element(name, value)),
+            );
+        }
+        return Ok(xml + &text_element("Provider", &token.issuer));
+    }
+    let is_sts = STS_ACTIONS.contains(&call.action.as_str());
+    let service = if is_sts {
+        "sts"
+    } else if call.is_for_topics() {
+        "sns"
+    } else {
+        "iam"
+    };
+    let identity = access.keys.authenticate_call(head, body, service, seconds(call.now_ms)).await?;
+    access.throttle.admit(&identity, None, &head.method)?;
+    gateway.metrics.requests.with(service).increment();
+    let (caller, context) = (&*identity.caller, of_caller(&identity.caller, head, exchange));
+    match call.action.as_str() {
+        "GetCallerIdentity" => Ok(text_element("Arn", &caller.arn)
+            + &text_element("UserId", &caller.id)
+            + &text_element("Account", &caller.account)),
+        "GetSessionToken" => issue(gateway, Session::of_caller(caller, call)?, call).await,
+        "AssumeRole" => {
+            let stored = access.accounts.load(account_in(call.required("RoleArn")?)?).await?;
+            issue(gateway, stored.account.assume_role(caller, &context, call)?, call).await
+        }
+        action
+            if caller.kind == CallerKind::Root
+                && call.optional("UserName").is_none()
+                && (action == "GetUser" || action.contains("AccessKey")) =>
+        {
+            execute_on_root(gateway, caller, &context, call).await
+        }
+        _ => execute_on_account(gateway, &identity, &context, call).await,
+    }
+}
+
+fn account_in(arn: &str) -> Result<&str, Fault> {
+    let account = parse_arn(arn).map(|(_, account, _)| account);
+    account.ok_or_else(|| {
+        Fault::invalid(format!("Invalid ARN `{arn}`: expected arn:aws:SERVICE:REGION:ACCOUNT:RESOURCE."))
+    })
+}
+
+/// Creates temporary credentials.
+async fn issue(gateway: &Gateway, session: Session, call: &Call) -> Result<String, Failure> {
+    gateway.require_upgrade().await?;
+    let unknown = || Fault::missing(format!("account `{}`", session.account));
+    let (identity, account_created_ms) = gateway.access.keys.identity(&session).await?.ok_or_else(unknown)?;
+    let expires_ms = session.lifetime_ms.map_or(0, |(_, expires_ms)| expires_ms);
+    let (access, ticket) = (call.new_id("ASIA"), Ticket { secret: call.new_secret(), account_created_ms, session });
+    let credentials = text_element("AccessKeyId", &access)
+        + &text_element("SecretAccessKey", &ticket.secret)
+        + &text_element("SessionToken", gateway.access.keys.tokens.issue(&access, &ticket).await?)
+        + &text_element("Expiration", format_time(expires_ms));
+    let caller = &identity.caller;
+    let role = text_element("Arn", &caller.arn) + &text_element("AssumedRoleId", &caller.id);
+    let role = if caller.kind == CallerKind::Role { element("AssumedRoleUser", role) } else { String::new() };
+    Ok(element("Credentials", credentials) + &role)
+}
+
+async fn execute_on_account(
+    gateway: &Gateway,
+    identity: &Identity,
+    context: &Context,
+    call: &Call,
+) -> Result<String, Failure> {
+    let (access, caller) = (&gateway.access, &*identity.caller);
+    let user = call.optional("UserName");
+    let is_about_own_account = user == Some(&caller.account)
+        && call.action != "CreateUser"
+        && !access.accounts.load(&caller.account).await?.account.has_user(&caller.account);
+    let name = match call.is_for_topics() {
+        true => call.topic_arn().map_or(Ok(&*caller.account), account_in)?,
+        false if caller.is_admin || is_about_own_account => CLUSTER_ACCOUNT,
+        false => &caller.account,
+    };
+    for url in call.webhooks() {
+        access.destinations.check(Purpose::Webhook, url).await?;
+    }
+    let enrolled = match user.filter(|_| name == CLUSTER_ACCOUNT) {
+        Some(user) => gateway.users.find(user).await?,
+        None => None,
+    };
+    let is_read = call.action.starts_with("Get") || call.action.starts_with("List");
+    let execute = |account: &mut s3_policy::Account| {
+        if let Some(user) = &enrolled {
+            account.enroll(&user.name, user.created_ms);
+        }
+        account.execute(caller, context, call)
+    };
+    if is_read {
+        return Ok(execute(&mut access.accounts.load(name).await?.account.clone())?);
+    }
+    Ok(access.accounts.change(name, gateway.require_upgrade(), execute).await??)
+}
+
+/// The root user is a user of `ika s3 user`, and its keys are those of `ika s3 key`.
+async fn execute_on_root(
+    gateway: &Gateway,
+    caller: &Caller,
+    context: &Context,
+    call: &Call,
+) -> Result<String, Failure> {
+    let (action, name, users) = (format!("iam:{}", call.action), &caller.account, &gateway.users);
+    let resource = Resource::Other { arn: &caller.arn, owner: name, policy: None };
+    if caller.is_temporary || !authorize(caller, &action, resource, context).is_allowed() {
+        return Err(Fault::not_authorized(caller, &action, &caller.arn).into());
+    }
+    let shown =
+        |UserKey { access, secret, created_ms, .. }, is_active| IamKey { access, secret, is_active, created_ms };
+    let mut keys = users.keys_with_status(name).await?;
+    keys.sort_by(|(one, _), (other, _)| one.access.cmp(&other.access));
+    let named = || {
+        let access = call.required("AccessKeyId")?;
+        let found = keys.iter().find(|(key, _)| key.access == access);
+        found.map(|(key, _)| key).ok_or_else(|| Fault::missing(format!("access key `{access}`")))
+    };
+    match call.action.as_str() {
+        "GetUser" => {
+            let fields = text_element("UserId", name)
+                + &text_element("Arn", &caller.arn)
+                + &text_element("CreateDate", format_time(users.user(name).await?.created_ms));
+            return Ok(element("User", fields));
+        }
+        "ListAccessKeys" => {
+            let listed = keys.iter().map(|(key, is_active)| (&key.access, shown(key.clone(), *is_active).to_xml(name)));
+            return Ok(call.page("AccessKeyMetadata", listed)?);
+        }
+        "CreateAccessKey" => return Ok(shown(users.create_key(name).await?, true).to_xml_with_secret(name)),
+        "UpdateAccessKey" => users.set_key_active(named()?, IamKey::activates(call)?).await?,
+        "DeleteAccessKey" => users.remove_key(&named()?.access).await?,
+        _ => return Err(call.unknown_action().into()),
+    }
+    gateway.access.accounts.note_change();
+    Ok(String::new())
+}

@@ -1,0 +1,241 @@
+//! Verification of OpenID Connect ID tokens (JWTs) against the keys that their issuer publishes.
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use ring::signature;
+use s3_policy::{Account, Fault, WebIdentity};
+use serde_json::Value;
+use telemetry::clock::boot_clock_now;
+use types::Time;
+
+use crate::destinations::{Destinations, Purpose};
+
+/// As on AWS.
+const TOKEN_BYTES_MAX: usize = 20_000;
+/// How long an issuer's keys are used before they are fetched again.
+const KEYS_LIFETIME: Duration = Duration::from_secs(300);
+/// The least time between two fetches. Tokens are unauthenticated input, and must not flood the issuer.
+const REFETCH_AFTER: Duration = Duration::from_secs(10);
+const CACHED_MAX: usize = 1000;
+/// The accepted difference between the issuer's clock and the gateway's for the start of a token's lifetime.
+const SKEW_SECONDS: u64 = 300;
+/// The claim in which a token carries session tags.
+const TAGS_CLAIM: &str = "https://aws.amazon.com/tags";
+
+fn invalid(message: impl Into<String>) -> Fault {
+    Fault::new(400, "InvalidIdentityToken", message)
+}
+
+fn decode(text: &str) -> Option<Vec<u8>> {
+    URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).ok()
+}
+
+/// A string, or the strings of a list.
+fn strings(value: &Value) -> Vec<&str> {
+    value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice).iter().filter_map(Value::as_str).collect()
+}
+
+/// A parsed token that has not been verified.
+struct Token<'a> {
+    header: Value,
+    claims: Value,
+    signed: &'a str,
+    signature: Vec<u8>,
+}
+
+impl<'a> Token<'a> {
+    fn parse(text: &'a str) -> Option<Self> {
+        let (signed, signature) = text.rsplit_once('.').filter(|_| text.len() <= TOKEN_BYTES_MAX)?;
+        let (header, claims) = signed.split_once('.')?;
+        let json = |part| serde_json::from_slice::<Value>(&decode(part)?).ok().filter(Value::is_object);
+        let header = json(header).filter(|header| header.get("crit").is_none())?;
+        Some(Self { header, claims: json(claims)?, signed, signature: decode(signature)? })
+    }
+
+    /// `key` is a JSON Web Key. Only asymmetric algorithms are accepted.
+    fn is_signed_by(&self, key: &Value) -> Option<()> {
+        let agrees = |name: &str| key[name].is_null() || self.header[name].is_null() || key[name] == self.header[name];
+        if !agrees("kid") || !agrees("alg") || key["use"] == "enc" {
+            return None;
+        }
+        let (message, field) = (self.signed.as_bytes(), |name: &str| decode(key[name].as_str()?));
+        let rsa = |parameters| {
+            let number =
+                |name| field(name).map(|bytes| bytes.into_iter().skip_while(|byte| *byte == 0).collect::<Vec<_>>());
+            let key = signature::RsaPublicKeyComponents { n: number("n")?, e: number("e")? };
+            key.verify(parameters, message, &self.signature).ok()
+        };
+        let curve = |algorithm: &'static signature::EcdsaVerificationAlgorithm| {
+            let point = [vec![4], field("x")?, field("y")?].concat();
+            signature::UnparsedPublicKey::new(algorithm, point).verify(message, &self.signature).ok()
+        };
+        match self.header["alg"].as_str()? {
+            "RS256" => rsa(&signature::RSA_PKCS1_2048_8192_SHA256),
+            "RS384" => rsa(&signature::RSA_PKCS1_2048_8192_SHA384),
+            "RS512" => rsa(&signature::RSA_PKCS1_2048_8192_SHA512),
+            "ES256" => curve(&signature::ECDSA_P256_SHA256_FIXED),
+            "ES384" => curve(&signature::ECDSA_P384_SHA384_FIXED),
+            _ => None,
+        }
+    }
+
+    /// Checks the lifetime and the audience of a token with a valid signature. `now` is in seconds since 1970.
+    fn identity(&self, issuer: &str, clients: &[String], now: u64) -> Result<WebIdentity, Fault> {
+        let claims = &self.claims;
+        if claims["exp"].as_u64().ok_or_else(|| invalid("The token has no exp claim."))? <= now {
+            return Err(Fault::new(400, "ExpiredTokenException", "The web identity token has expired."));
+        }
+        if !claims["nbf"].is_null() && claims["nbf"].as_u64().is_none_or(|start| start > now + SKEW_SECONDS) {
+            return Err(invalid("The token is not valid yet."));
+        }
+        let mut candidates = strings(&claims["azp"]).into_iter().chain(strings(&claims["aud"]));
+        let audience = candidates.find(|audience| clients.iter().any(|client| client == audience));
+        let audience = audience.ok_or_else(|| invalid("The token's audience is not a client id of the provider."))?;
+        let subject = claims["sub"].as_str().ok_or_else(|| invalid("The token has no sub claim."))?;
+        let mut pairs = vec![("sub", subject), ("aud", audience), ("app_id", audience)];
+        for name in ["amr", "azp", "email", "groups"] {
+            pairs.extend(strings(&claims[name]).into_iter().map(|value| (name, value)));
+        }
+        // Keycloak wraps the claim in a list.
+        let tags = claims[TAGS_CLAIM].get(0).unwrap_or(&claims[TAGS_CLAIM])["principal_tags"].as_object();
+        let tags = tags
+            .into_iter()
+            .flatten()
+            .flat_map(|(key, values)| strings(values).into_iter().map(move |value| (&**key, value)));
+        let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
+        Ok(WebIdentity {
+            issuer: issuer.to_owned(),
+            claims: pairs.into_iter().map(owned).collect(),
+            tags: tags.map(owned).collect(),
+        })
+    }
+}
+
+/// The outcome of the last fetch from one issuer.
+type Fetched = Option<(Time, Result<Vec<Value>, String>)>;
+
+/// The published keys of identity providers.
+#[derive(Default)]
+pub(crate) struct SigningKeys(Mutex<HashMap<String, Arc<tokio::sync::Mutex<Fetched>>>>);
+
+impl SigningKeys {
+    /// Verifies a token of one of the account's providers. `now` is in seconds since 1970.
+    pub async fn verify(
+        &self,
+        destinations: &Destinations,
+        account: &Account,
+        text: &str,
+        now: u64,
+    ) -> Result<WebIdentity, Fault> {
+        let token =
+            Token::parse(text.trim()).ok_or_else(|| invalid("The token is not a JWT of at most 20,000 bytes."))?;
+        let issuer = token.claims["iss"].as_str().unwrap_or_default();
+        let provider = account
+            .provider(issuer)
+            .ok_or_else(|| invalid(format!("The role's account has no provider `{issuer}`.")))?;
+        let slot = {
+            let mut slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            if slots.len() >= CACHED_MAX {
+                slots.clear();
+            }
+            Arc::clone(slots.entry(issuer.to_owned()).or_default())
+        };
+        let is_signed = |keys: &Vec<Value>| keys.iter().any(|key| token.is_signed_by(key).is_some());
+        let mut fetched = slot.lock().await;
+        let is_usable = |(at, keys): &(Time, Result<Vec<Value>, String>)| {
+            let age = boot_clock_now().since(*at);
+            age < REFETCH_AFTER || (age < KEYS_LIFETIME && keys.as_ref().is_ok_and(is_signed))
+        };
+        let (at, keys) = match fetched.clone().filter(is_usable) {
+            Some(usable) => usable,
+            None => {
+                let keys = fetch_keys(destinations, issuer).await.map_err(|error| error.message);
+                (boot_clock_now(), keys)
+            }
+        };
+        *fetched = Some((at, keys.clone()));
+        drop(fetched);
+        let unreachable =
+            |cause| Fault::new(400, "IDPCommunicationError", format!("The provider's keys are unavailable: {cause}."));
+        if !is_signed(&keys.map_err(unreachable)?) {
+            return Err(invalid("The token's signature does not match a key of the provider."));
+        }
+        token.identity(issuer, &provider.clients, now)
+    }
+}
+
+async fn fetch_keys(destinations: &Destinations, issuer: &str) -> client::Result<Vec<Value>> {
+    let fetch = async |url: &str| {
+        let body = destinations.send(Purpose::IdentityProvider, url, None).await?;
+        serde_json::from_slice::<Value>(&body).map_err(|_| client::Error::invalid(format!("{url} is not JSON")))
+    };
+    let discovery = fetch(&format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'))).await?;
+    let url = discovery["jwks_uri"].as_str().filter(|_| discovery["issuer"] == issuer);
+    let url = url.ok_or_else(|| client::Error::invalid("the discovery document has another issuer or no jwks_uri"))?;
+    Ok(fetch(url).await?["keys"].as_array().into_iter().flatten().take(100).cloned().collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use ring::{
+        rand::SystemRandom,
+        signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair},
+    };
+    use serde_json::json;
+
+    use super::*;
+    use crate::mutations::mutations;
+
+    /// A token and the key that verifies it.
+    fn issue(algorithm: &str, claims: &Value) -> (String, Value) {
+        let (random, signing) = (SystemRandom::new(), &ECDSA_P256_SHA256_FIXED_SIGNING);
+        let pair = EcdsaKeyPair::from_pkcs8(
+            signing,
+            EcdsaKeyPair::generate_pkcs8(signing, &random).unwrap().as_ref(),
+            &random,
+        )
+        .unwrap();
+        let signed =
+            [&json!({ "alg": algorithm }), claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+        let signature = URL_SAFE_NO_PAD.encode(pair.sign(&random, signed.as_bytes()).unwrap());
+        let (x, y) = pair.public_key().as_ref()[1..].split_at(32);
+        (format!("{signed}.{signature}"), json!({ "x": URL_SAFE_NO_PAD.encode(x), "y": URL_SAFE_NO_PAD.encode(y) }))
+    }
+
+    #[test]
+    fn only_the_issuers_signature_counts() {
+        let claims = json!({ "sub": "job", "aud": "app", "exp": 1001 });
+        let verifies = |text: &str, key: &Value| Token::parse(text).and_then(|token| token.is_signed_by(key)).is_some();
+        let ((token, key), (_, other_key)) = (issue("ES256", &claims), issue("ES256", &claims));
+        assert!(verifies(&token, &key) && !verifies(&token, &other_key));
+        for algorithm in ["none", "HS256", "RS256"] {
+            let (token, key) = issue(algorithm, &claims);
+            assert!(!verifies(&token, &key), "{algorithm}");
+        }
+        for changed in mutations(token.as_bytes()) {
+            let changed = String::from_utf8_lossy(&changed);
+            assert!(changed.trim_end_matches('=') == token || !verifies(&changed, &key), "{changed}");
+        }
+    }
+
+    #[test]
+    fn a_token_needs_a_lifetime_a_subject_and_a_known_audience() {
+        for (claims, expected) in [
+            (json!({ "sub": "job", "aud": ["other", "app"], "exp": 1001 }), None),
+            (json!({ "sub": "job", "aud": "app", "exp": 1000 }), Some("ExpiredTokenException")),
+            (json!({ "sub": "job", "aud": "app" }), Some("InvalidIdentityToken")),
+            (json!({ "sub": "job", "aud": "app", "exp": 9000, "nbf": 2000 }), Some("InvalidIdentityToken")),
+            (json!({ "sub": "job", "aud": "other", "exp": 1001 }), Some("InvalidIdentityToken")),
+            (json!({ "aud": "app", "exp": 1001 }), Some("InvalidIdentityToken")),
+        ] {
+            let (text, _) = issue("ES256", &claims);
+            let identity = Token::parse(&text).unwrap().identity("https://idp.test", &["app".to_owned()], 1000);
+            assert_eq!(identity.err().map(|fault| fault.code), expected, "{claims}");
+        }
+    }
+}
