@@ -6,19 +6,28 @@ use async_trait::async_trait;
 use block::Images;
 use client::{Cluster, ErrorKind, Result};
 use mgr::{ObjectPrefix, Owner, Owners};
+use s3::Administration;
 
 use crate::{Services, images};
 
 const IMAGE_DATA: &str = "rbd_data.";
+const BUCKET_INDEX: &str = "b.";
 
 #[async_trait]
 impl Owners for Services {
     async fn owners(&self, cluster: &Cluster, prefixes: &[ObjectPrefix]) -> Result<Vec<Option<Owner>>> {
         let of_images = prefixes.iter().filter(|objects| objects.prefix.starts_with(IMAGE_DATA));
         let images = image_names(cluster, of_images.map(|objects| objects.namespace.as_str()).collect()).await?;
-        let owner =
-            |objects: &ObjectPrefix| images.get(objects.prefix.strip_prefix(IMAGE_DATA)?).cloned().map(Owner::Image);
-        Ok(prefixes.iter().map(owner).collect())
+        let s3 = Administration::open_existing(cluster.clone()).await?;
+        let mut owners = Vec::new();
+        for ObjectPrefix { prefix, .. } in prefixes {
+            owners.push(match (prefix.strip_prefix(IMAGE_DATA), prefix.strip_prefix(BUCKET_INDEX).zip(s3.as_ref())) {
+                (Some(id), _) => images.get(id).cloned().map(Owner::Image),
+                (_, Some((id, s3))) => s3.bucket_name(id).await?.map(Owner::Bucket),
+                _ => None,
+            });
+        }
+        Ok(owners)
     }
 }
 
