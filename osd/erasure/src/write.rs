@@ -193,6 +193,11 @@ impl WritePlan {
         shards.flat_map(|shard| extents.iter().map(move |extent| ShardExtent { shard, extent: *extent })).collect()
     }
 
+    /// The most bytes that [`WritePlan::finish`] puts into the ops of one parity shard.
+    pub fn parity_bytes(&self) -> u64 {
+        self.bands.iter().filter(|band| band.method != Method::Zero).map(|band| band.columns.length).sum()
+    }
+
     /// The size of the object after the write.
     pub fn new_size(&self) -> u64 {
         self.new_size

@@ -248,6 +248,8 @@ impl PastIntervals {
 pub enum Testimony {
     /// Its copy existed in the interval: what was acknowledged then is in its log.
     Witness,
+    /// A witness whose log ends before the interval. It proves that the interval acknowledged no write.
+    NoWrites,
     /// It is there but its copy is younger than the interval, or it has none.
     Absent,
     /// It has not answered yet.
@@ -262,7 +264,13 @@ pub enum Testimony {
 pub fn testimony(info: &PgInfo, interval: &PastInterval) -> Testimony {
     let made = info.history.epoch_created;
     let existed = made > Epoch::ZERO && made <= interval.last;
-    if info.last_epoch_started > Epoch::ZERO || existed { Testimony::Witness } else { Testimony::Absent }
+    if info.last_epoch_started == Epoch::ZERO && !existed {
+        Testimony::Absent
+    } else if info.last_update.epoch < interval.first {
+        Testimony::NoWrites
+    } else {
+        Testimony::Witness
+    }
 }
 
 /// Whom a new primary must hear, and whether that can be.
@@ -295,20 +303,24 @@ impl Prior {
             // Any one member has every acknowledged write. An erasure-coded PG must also be able to decode the writes
             // that it keeps, so it needs k members of an interval that may have written.
             let needed = present.shards.filter(|_| !interval.read_only).map_or(1, |shards| shards.read);
-            let (mut heard, mut silent) = (0, BTreeSet::new());
+            let (mut heard, mut silent, mut has_no_writes) = (0, BTreeSet::new(), false);
             for peer in present.acting_in(interval) {
                 let Some(state) = map.osds.get(&peer.osd) else { continue };
                 if state.up {
                     prior.probe.insert(peer);
                 }
-                let is_witness = state.up && testimony(peer, interval) != Testimony::Absent;
-                if is_witness || state.lost_at > interval.first {
+                let given = if state.up { testimony(peer, interval) } else { Testimony::Absent };
+                has_no_writes |= given == Testimony::NoWrites;
+                if given != Testimony::Absent || state.lost_at > interval.first {
                     heard += 1;
                 } else {
                     silent.insert(peer.osd);
                 }
             }
-            if heard < needed && interval.last >= activated {
+            // An OSD that died as the map named it never created its shard, so k witnesses may not exist. Once every
+            // member has responded, one log without writes of the interval suffices: no such write will be kept.
+            let is_settled = has_no_writes && silent.iter().all(|osd| map.is_up(*osd));
+            if heard < needed && !is_settled && interval.last >= activated {
                 prior.blocked_by.extend(silent);
             }
         }

@@ -335,7 +335,9 @@ impl Osds {
                 group.statistics().state,
             )
         });
-        groups.collect()
+        let all = self.nodes.keys().flat_map(|osd| self.groups(*osd));
+        let primaries = all.filter(|group| group.id() == pg && group.is_primary());
+        groups.chain(primaries.map(|primary| primary.dump())).collect()
     }
 
     fn node(&mut self, osd: OsdId) -> &mut OsdNode {

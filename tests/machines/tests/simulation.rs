@@ -61,6 +61,14 @@ fn a_backfill_target_is_complete_only_with_the_log_entries_of_what_it_received()
     must_hold(Seed(ERASURE_SEEDS_FROM + 7), Profile::named("hasty").expect("there is such a profile"));
 }
 
+/// An OSD died as a map gave it a shard, so that interval never had k witnesses.
+#[test]
+fn peering_does_not_wait_for_a_shard_that_was_never_created() {
+    for seed in [135, 196] {
+        must_hold(Seed(ERASURE_SEEDS_FROM + seed), Profile::named("hasty").expect("there is such a profile"));
+    }
+}
+
 #[test]
 fn one_seed_run_twice_is_one_story() {
     for_each_seed_in_parallel(0..20, |seed| {

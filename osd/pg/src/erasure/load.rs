@@ -262,7 +262,7 @@ impl Pg {
                     Some(gather)
                 })
             }
-            Purpose::Write(loaded, needs) => last.map(|result| {
+            Purpose::Write(loaded, needs) => needs.check().and(last).map(|result| {
                 if let StoreReadResult::Omap(page) = result {
                     loaded.old = Some(Box::new(OldContent::with_omap(page.entries)));
                 }

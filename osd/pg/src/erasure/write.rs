@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use bytes::Bytes;
 use osd_erasure::{DataOp, Layout, ParityUpdate, ShardData, ShardExtent, ShardOp, WritePlan};
 use types::{
-    Extent, ObjectId, PgId, Result, StoreOp, StoreReadResult, Transaction,
+    Error, ErrorCode, Extent, ObjectId, PgId, Result, StoreOp, StoreReadResult, Transaction,
     simulation::{Bug, planted},
 };
 use wire::{LogEntry, Undo};
@@ -20,6 +20,10 @@ use super::{
     inverse::{Before, make_reversible, replaces_whole},
 };
 use crate::write::{Existing, Loaded, ObjectState};
+
+/// How many more bytes a parity shard may get than the operation writes. Zeroing a part of a stripe writes no data but
+/// changes parity. This keeps a shard's transaction within one frame.
+const EXTRA_PARITY_BYTES_MAX: u64 = 8 << 20;
 
 /// What one shard commits for a write.
 #[derive(Debug, Clone, Default)]
@@ -62,6 +66,8 @@ pub(super) struct Needs {
     pub parity: Vec<ShardExtent>,
     /// The omap keys that change, whose old values go into the undo records.
     pub omap_keys: Vec<Vec<u8>>,
+    /// See [`EXTRA_PARITY_BYTES_MAX`]. Not zero only if `base` is set.
+    extra_parity_bytes: u64,
 }
 
 impl Needs {
@@ -70,6 +76,7 @@ impl Needs {
         let before = loaded.state.existing.as_ref();
         if let Some((base, plan)) = plan_data(layout, object, transaction, before, loaded) {
             (needs.data, needs.parity) = (plan.reads().to_vec(), plan.parity_reads());
+            needs.extra_parity_bytes = plan.parity_bytes().saturating_sub(transaction.data_bytes() as u64);
             needs.base = base.filter(|_| !needs.data.is_empty() || !needs.parity.is_empty());
         }
         let ops = || transaction.ops.iter().filter(|op| op.object() == object);
@@ -85,6 +92,19 @@ impl Needs {
             needs.omap_keys.dedup();
         }
         needs
+    }
+
+    /// Refuses a write whose parity could not be sent. Such a write would block every later write of its PG.
+    pub fn check(&self) -> Result<()> {
+        if self.extra_parity_bytes <= EXTRA_PARITY_BYTES_MAX {
+            return Ok(());
+        }
+        let message = format!(
+            "zeroing parts of stripes would rewrite {} bytes of each parity shard; the limit for one operation is \
+             {EXTRA_PARITY_BYTES_MAX}",
+            self.extra_parity_bytes
+        );
+        Err(Error::coded(ErrorCode::TooLarge, message))
     }
 }
 

@@ -131,11 +131,30 @@ fn a_wiped_copy_testifies_for_nothing_before_it_was_made() {
     info.history.epoch_created = Epoch(12);
     assert_eq!(testimony(&info, &interval), Testimony::Absent);
     info.history.epoch_created = Epoch(9);
-    assert_eq!(testimony(&info, &interval), Testimony::Witness);
+    assert_eq!(testimony(&info, &interval), Testimony::NoWrites);
     info.history.epoch_created = Epoch(12);
     info.last_epoch_started = Epoch(3);
-    info.last_update = LogVersion::new(Epoch(3), 1);
+    info.last_update = LogVersion::new(Epoch(4), 1);
+    assert_eq!(testimony(&info, &interval), Testimony::NoWrites);
+    info.last_update = LogVersion::new(Epoch(5), 2);
     assert_eq!(testimony(&info, &interval), Testimony::Witness);
+}
+
+#[test]
+fn an_erasure_coded_interval_needs_k_witnesses_unless_all_have_responded_and_one_has_no_writes() {
+    use Testimony::{Absent, NoWrites, Witness};
+    let intervals = PastIntervals::new(vec![past(5, 9, &[0, 1, 2], true)]);
+    let present = Interval { shards: Some(ShardQuorum { read: 2, write: 3 }), ..present(20, &[0, 1, 2]) };
+    let blocked = |up: &[u32], given: [Testimony; 3]| -> Vec<u32> {
+        let testimony = |peer: PeerId, _: &PastInterval| given[peer.shard.position().expect("a shard")];
+        let prior = Prior::build(&intervals, &present, &map(20, up, 0, &[]), Epoch(5), Epoch(5), testimony);
+        prior.blocked_by.iter().map(|osd| osd.0).collect()
+    };
+    assert_eq!(blocked(&[0, 1], [Witness; 3]), [0; 0]);
+    assert_eq!(blocked(&[0], [Witness; 3]), [1, 2]);
+    assert_eq!(blocked(&[0, 1, 2], [Witness, Absent, Absent]), [1, 2]);
+    assert_eq!(blocked(&[0, 1, 2], [NoWrites, Absent, Absent]), [0; 0]);
+    assert_eq!(blocked(&[0, 1], [NoWrites, Absent, Witness]), [1, 2], "shard 0 may be an import of an old export");
 }
 
 #[test]

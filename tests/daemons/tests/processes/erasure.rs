@@ -8,6 +8,8 @@ use serde_json::Value;
 use tests_daemons::{Load, TestCluster};
 use types::{Seed, SeededRandom};
 
+use crate::new_host::wait_for;
+
 /// How long the cluster may take to serve again after a process died, on a busy machine.
 const GO_ON_WITHIN: Duration = Duration::from_secs(120);
 const KIB: usize = 1 << 10;
@@ -131,6 +133,61 @@ async fn m_wiped_devices_are_rebuilt_and_more_losses_never_give_wrong_bytes() ->
     }
     heal_and_verify(&cluster).await?;
     read_back(&pool, &contents).await
+}
+
+/// Waits until a command's JSON output has this value under a key.
+async fn wait_for_value(cluster: &TestCluster, line: &str, key: &str, wanted: Value) -> Result<()> {
+    let words: Vec<&str> = line.split(' ').chain(["--format", "json"]).collect();
+    let has_value = |json: Value| json[key] == wanted;
+    wait_for(cluster, &words, |output| serde_json::from_slice(&output.stdout).is_ok_and(has_value)).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn compressed_shards_and_their_clones_move_split_and_merge_under_overwrites() -> Result<()> {
+    let cluster = TestCluster::start(1, 3).await?;
+    for line in [
+        "osd erasure-code-profile set narrow k=2 m=1 crush-failure-domain=osd",
+        "osd pool create moving 1 erasure narrow",
+        "osd pool application enable moving test",
+        "osd pool set moving pg_autoscale_mode off",
+        "osd pool set moving compression_mode force",
+    ] {
+        run(&cluster, line)?;
+    }
+    let pool = cluster.connect().await?.pool("moving").await?;
+    let mut old = fill(&pool).await?;
+    let text = b"this line compresses well\n".repeat(20_000);
+    pool.object("object-0").write_full(text.clone()).await?;
+    old.insert("object-0".to_owned(), text);
+    let snapshot = pool.snapshots().create("old").await?.id;
+    let mut new = old.clone();
+    for (name, bytes) in &mut new {
+        let middle = bytes.len() / 2;
+        bytes[middle] ^= 0xff;
+        pool.object(name).write(middle as u64, vec![bytes[middle]]).await?;
+    }
+    let mut load = Load::start_overwriting(pool.clone(), 2, Seed(2))?;
+    load.wait_for_more(50, GO_ON_WITHIN).await?;
+
+    // Every OSD gets the shard of another one, so each holds two shards of the PG during the backfill.
+    let place = json(&cluster, "osd map moving object-0")?;
+    let pg = place["pgid"].as_str().context("a PG")?;
+    let [a, b, c] = [1, 2, 0].map(|position| &place["up"][position]);
+    run(&cluster, &format!("osd pg-upmap {pg} {a} {b} {c}"))?;
+    load.wait_for_more(50, GO_ON_WITHIN).await.context("while shards move")?;
+    wait_for_value(&cluster, &format!("pg map {pg}"), "acting", serde_json::json!([a, b, c])).await?;
+    run(&cluster, &format!("osd rm-pg-upmap {pg}"))?;
+    for pg_num in [2, 1] {
+        run(&cluster, &format!("osd pool set moving pg_num {pg_num}"))?;
+        wait_for_value(&cluster, "osd pool get moving pg_num", "pg_num", pg_num.into()).await?;
+        load.wait_for_more(50, GO_ON_WITHIN).await.with_context(|| format!("with {pg_num} PGs"))?;
+    }
+    load.finish().await?;
+    heal_and_verify(&cluster).await?;
+
+    cluster.kill("osd.0").await?;
+    read_back(&pool, &new).await?;
+    read_back(&pool.at(snapshot), &old).await.context("from the snapshot")
 }
 
 /// The primary's counters of shard reads and of shards that were sent data, for the PG of an object.
