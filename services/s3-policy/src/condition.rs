@@ -53,6 +53,14 @@ impl Context {
         self.values.insert(Self::normalize(key), value.into_iter().collect());
     }
 
+    /// Adds the tags that a request gives to an object.
+    pub fn add_object_tags<'a>(&mut self, tags: impl IntoIterator<Item = (&'a String, &'a String)>) {
+        for (key, value) in tags {
+            self.add(&format!("s3:RequestObjectTag/{key}"), value);
+            self.add("s3:RequestObjectTagKeys", key);
+        }
+    }
+
     /// Adds the keys of `other`, which replace keys of the same name.
     pub fn extend(&mut self, other: &Self) {
         self.values.extend(other.values.clone());
@@ -219,10 +227,15 @@ impl Condition {
             let network = value.expand(&Context::default()).and_then(|text| parse_network(&text));
             network.is_some_and(|network| network.prefix >= if network.is_v4 { 8 } else { 32 })
         };
+        // The account and the user id of every unsigned request are `anonymous`.
+        let names_caller = |value: &Pattern| {
+            let text = value.expand(&Context::default());
+            value.is_fixed() && text.is_some_and(|text| !text.eq_ignore_ascii_case("anonymous"))
+        };
         match self.test {
             Test::Address => self.key == "aws:sourceip" && self.values.iter().all(is_narrow),
             Test::Equal | Test::EqualIgnoringCase | Test::Like | Test::Arn => {
-                RESTRICTING_KEYS.split(' ').any(|key| key == self.key) && self.values.iter().all(Pattern::is_fixed)
+                RESTRICTING_KEYS.split(' ').any(|key| key == self.key) && self.values.iter().all(names_caller)
             }
             Test::Number(_) | Test::Date(_) | Test::Bool | Test::Null => false,
         }

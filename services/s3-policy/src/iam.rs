@@ -137,18 +137,7 @@ impl Account {
         if caller.is_temporary && caller.role_arn.is_none() {
             return Err(Fault::denied("Credentials from GetSessionToken cannot call IAM."));
         }
-        for (key, value) in call.tags("Tags")? {
-            execution.context.add(&format!("aws:RequestTag/{key}"), value);
-            execution.context.add("aws:TagKeys", key);
-        }
-        for key in call.list("TagKeys.member", "") {
-            execution.context.add("aws:TagKeys", key);
-        }
-        for (parameter, key) in [("PolicyArn", "iam:PolicyARN"), ("PermissionsBoundary", "iam:PermissionsBoundary")] {
-            if let Some(arn) = call.optional(parameter) {
-                execution.context.add(key, arn);
-            }
-        }
+        describe_parameters(call, &mut execution.context)?;
         if action == "GetAccountSummary" {
             self.permit(&execution, "*")?;
             Ok(self.summary())
@@ -163,9 +152,14 @@ impl Account {
 
     /// Authorizes an IAM call on the resource `arn` of this account.
     fn permit(&self, execution: &Execution<'_>, arn: &str) -> Result<(), Fault> {
-        let Execution { call, caller, context } = execution;
+        self.permit_action(execution, &execution.call.action, arn)
+    }
+
+    /// Authorizes an action that a call needs. `action` has no prefix.
+    fn permit_action(&self, execution: &Execution<'_>, action: &str, arn: &str) -> Result<(), Fault> {
+        let Execution { caller, context, .. } = execution;
         let owner = if self.name == CLUSTER_ACCOUNT && caller.is_admin { &caller.account } else { &self.name };
-        let action = format!("iam:{}", call.action);
+        let action = format!("iam:{action}");
         let decision = authorize(caller, &action, Resource::Other { arn, owner, policy: None }, context);
         if decision.is_allowed() { Ok(()) } else { Err(Fault::not_authorized(caller, &action, arn)) }
     }
@@ -190,6 +184,29 @@ impl Account {
         let entry = |(key, value)| element("entry", text_element("key", key) + &text_element("value", value));
         element("SummaryMap", entries.map(entry).concat())
     }
+}
+
+/// Adds the condition keys of the parameters that the action uses. A parameter that it ignores must not satisfy a
+/// condition.
+fn describe_parameters(call: &Call, context: &mut Context) -> Result<(), Fault> {
+    let action = call.action.as_str();
+    let creates_principal = matches!(action, "CreateUser" | "CreateRole");
+    if creates_principal || matches!(action, "TagUser" | "TagRole") {
+        for (key, value) in call.tags("Tags")? {
+            context.add(&format!("aws:RequestTag/{key}"), value);
+            context.add("aws:TagKeys", key);
+        }
+    }
+    if matches!(action, "UntagUser" | "UntagRole") {
+        call.list("TagKeys.member", "").into_iter().for_each(|key| context.add("aws:TagKeys", key));
+    }
+    if action.starts_with("Attach") || action.starts_with("Detach") {
+        context.replace("iam:PolicyARN", call.optional("PolicyArn").map(str::to_owned));
+    }
+    if creates_principal || matches!(action, "PutUserPermissionsBoundary" | "PutRolePermissionsBoundary") {
+        context.replace("iam:PermissionsBoundary", call.optional("PermissionsBoundary").map(str::to_owned));
+    }
+    Ok(())
 }
 
 /// Refuses one more of something that has reached its limit.

@@ -364,15 +364,33 @@ impl Request {
         let acl = acls::decode_object_acl(object.access)?;
         let resource = Resource::Object(access, &side.key, acl.as_ref());
         self.require(side, action, resource)?;
-        let copies_tags = authorization.operation.name == "CopyObject"
-            && self.head.header("x-amz-tagging-directive").as_deref() != Some("REPLACE");
+        let copies_tags = context::copies_tags(authorization.operation.name, &self.head);
         if subject == Subject::Source && copies_tags && !object.tags.is_empty() {
             self.require(side, action_of("GetObjectTagging")?, resource)?;
-            let target = self.side(Subject::Target)?;
-            self.require(target, "s3:PutObjectTagging", Resource::Key(&target.settings.access, &target.key))?;
+            self.permit_copied_tags(object.tags)?;
+        }
+        if authorization.operation.name == "GetObjectAttributes" {
+            // Reading the object is sufficient, unless a policy denies the operation's own action.
+            let own = if version.is_some() { "s3:GetObjectVersionAttributes" } else { "s3:GetObjectAttributes" };
+            if self.decide(own, resource, |context| side.describe(context)) == Decision::ExplicitDeny {
+                return Err(denied());
+            }
         }
         side.is_permitted.store(true, Ordering::Relaxed);
         Ok(())
+    }
+
+    /// Decides a copy again with the tags of its source, which conditions on the new object's tags must also see.
+    fn permit_copied_tags(&self, tags: &Tags) -> S3Result<()> {
+        let target = self.side(Subject::Target)?;
+        let is_allowed = |action| {
+            let decision = self.decide(action, Resource::Key(&target.settings.access, &target.key), |context| {
+                target.describe(context);
+                context.add_object_tags(tags);
+            });
+            decision.is_allowed()
+        };
+        if is_allowed("s3:PutObject") && is_allowed("s3:PutObjectTagging") { Ok(()) } else { Err(denied()) }
     }
 
     /// Decides the deletion of one key of DeleteObjects.

@@ -122,11 +122,14 @@ impl Throttle {
     }
 }
 
+/// Objects and bytes.
+type Usage = (u64, u64);
+
 /// For each account with a quota: when its buckets were summed up, and its objects and bytes with later uploads.
 #[derive(Debug, Default)]
-pub(crate) struct AccountUsage(Mutex<HashMap<String, (Time, (u64, u64))>>);
+pub(crate) struct AccountUsage(Mutex<HashMap<String, (Time, Usage)>>);
 
-fn check(quota: Quota, holder: &str, (objects, bytes): (u64, u64), added: (u64, u64)) -> S3Result<()> {
+fn check(quota: Quota, holder: &str, (objects, bytes): Usage, added: Usage) -> S3Result<()> {
     for (limit, used, added, unit) in
         [(quota.objects, objects, added.0, "objects"), (quota.bytes, bytes, added.1, "bytes")]
     {
@@ -155,7 +158,7 @@ impl Gateway {
             return Ok(());
         }
         let (now, lock) = (boot_clock_now(), || self.access.usage.0.lock().unwrap_or_else(PoisonError::into_inner));
-        let fits = |(at, usage): &(Time, (u64, u64))| {
+        let fits = |(at, usage): &(Time, Usage)| {
             now.since(*at) < CACHE_LIFETIME && check(quota, "user", *usage, added).is_ok()
         };
         if !lock().get(owner).is_some_and(fits) {

@@ -5,7 +5,10 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -16,7 +19,7 @@ use s3s::{S3Result, dto};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use telemetry::clock::wall_clock_milliseconds;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::{
     buckets::BucketInfo,
@@ -176,16 +179,37 @@ pub(crate) fn events(request: Option<&Request>, bucket: &BucketInfo, event: &Eve
     rules.filter(applies).map(record).collect()
 }
 
-/// Limits the concurrent deliveries to each server.
+/// Limits the concurrent deliveries to one server.
+struct Server {
+    slots: Semaphore,
+    /// Whether the last wait for a slot timed out.
+    is_stalled: AtomicBool,
+}
+
+impl Server {
+    /// `None` if the server is busy. Deliveries do not wait for a stalled server, because its backlog would occupy the
+    /// workers that other servers need.
+    async fn slot(&self) -> Option<SemaphorePermit<'_>> {
+        let slot = match self.is_stalled.load(Ordering::Relaxed) {
+            true => self.slots.try_acquire().ok(),
+            false => within(Duration::from_millis(RETRY_MS_MIN), self.slots.acquire()).await.and_then(Result::ok),
+        };
+        self.is_stalled.store(slot.is_none(), Ordering::Relaxed);
+        slot
+    }
+}
+
+/// The servers with deliveries in progress, by host and port.
 #[derive(Default)]
-struct Servers(Mutex<HashMap<String, Arc<Semaphore>>>);
+struct Servers(Mutex<HashMap<String, Arc<Server>>>);
 
 impl Servers {
-    fn slots(&self, url: &str) -> Arc<Semaphore> {
+    fn of(&self, url: &str) -> Arc<Server> {
         let mut servers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        servers.retain(|_, slots| Arc::strong_count(slots) > 1);
-        let server = url.split('/').nth(2).unwrap_or_default().to_ascii_lowercase();
-        Arc::clone(servers.entry(server).or_insert_with(|| Arc::new(Semaphore::new(DELIVERIES_PER_SERVER))))
+        servers.retain(|_, server| Arc::strong_count(server) > 1);
+        let new = || Server { slots: Semaphore::new(DELIVERIES_PER_SERVER), is_stalled: AtomicBool::new(false) };
+        let name = url.split('/').nth(2).unwrap_or_default().to_ascii_lowercase();
+        Arc::clone(servers.entry(name).or_insert_with(|| Arc::new(new())))
     }
 }
 
@@ -221,8 +245,8 @@ async fn deliver(gateway: &Gateway, servers: &Servers, payload: Bytes) -> client
         due_ms: wall_clock_milliseconds() + (age_ms / 2).clamp(RETRY_MS_MIN, RETRY_MS_MAX),
         payload: for_one(&subscription),
     };
-    let slots = servers.slots(url);
-    let Some(_slot) = within(Duration::from_millis(RETRY_MS_MIN), slots.acquire()).await else { return Ok(again()) };
+    let server = servers.of(url);
+    let Some(_slot) = server.slot().await else { return Ok(again()) };
     match gateway.access.destinations.send(Purpose::Webhook, url, Some(delivery.json.clone().into())).await {
         Ok(_) => count("delivered"),
         Err(error) if age_ms > LIFETIME_MS => {
@@ -240,6 +264,8 @@ async fn deliver(gateway: &Gateway, servers: &Servers, payload: Bytes) -> client
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
+
     use super::*;
 
     fn rules(rules: &[(&str, &str, &str)]) -> bool {
@@ -263,6 +289,18 @@ mod tests {
         assert!(!rules(&[created, ("ObjectCreated:Put", "prefix", "a/b/")]));
         assert!(!rules(&[created, ("ObjectCreated:Copy", "suffix", ".jpg")]));
         assert!(!rules(&[("ObjectRestore:*", "prefix", "")]) && !rules(&[("ObjectCreated:*", "regex", "")]));
+    }
+
+    #[tokio::test]
+    async fn the_backlog_of_a_stalled_server_does_not_wait() {
+        let servers = Servers::default();
+        let (stalled, other) = (servers.of("http://stalled.test/a"), servers.of("http://other.test/a"));
+        let mut taken = futures::future::join_all((0..DELIVERIES_PER_SERVER).map(|_| stalled.slot())).await;
+        assert!(taken.iter().all(Option::is_some) && stalled.slot().await.is_none());
+        assert!(matches!(servers.of("http://STALLED.test/b").slot().now_or_never(), Some(None)));
+        assert!(other.slot().await.is_some());
+        taken.pop();
+        assert!(stalled.slot().await.is_some());
     }
 
     #[test]

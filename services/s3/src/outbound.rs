@@ -98,7 +98,10 @@ impl Trust {
         if roots.is_empty() {
             return Err(Error::invalid("invalid CA file: expected at least one certificate in PEM format"));
         }
-        Ok(Self(Arc::new(ClientConfig::builder().with_root_certificates(roots).with_no_client_auth())))
+        let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+            .with_safe_default_protocol_versions()
+            .map_err(|error| Error::internal(format!("configure TLS: {error}")))?;
+        Ok(Self(Arc::new(builder.with_root_certificates(roots).with_no_client_auth())))
     }
 }
 

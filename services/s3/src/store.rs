@@ -219,6 +219,19 @@ impl Conflicts {
     }
 }
 
+/// The events of a change. `bucket` must be current: an upload may have begun before its notifications were configured.
+fn events(
+    bucket: &BucketInfo,
+    request: Option<&Request>,
+    name: &'static str,
+    key: &str,
+    version: &Version,
+) -> Vec<Vec<u8>> {
+    let now = telemetry::clock::wall_clock_now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+    let sequencer = u64::try_from(now.as_micros()).unwrap_or(u64::MAX);
+    access::events(request, bucket, &Event { name, key, version, sequencer })
+}
+
 impl Store {
     fn backend(&self) -> Backend {
         self.backend.lock().unwrap_or_else(PoisonError::into_inner).clone()
@@ -300,12 +313,6 @@ impl Store {
         Ok(on_backend!(self.apply(key, &edit)))
     }
 
-    fn events(&self, request: Option<&Request>, name: &'static str, key: &str, version: &Version) -> Vec<Vec<u8>> {
-        let now = telemetry::clock::wall_clock_now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-        let sequencer = u64::try_from(now.as_micros()).unwrap_or(u64::MAX);
-        access::events(request, &self.bucket, &Event { name, key, version, sequencer })
-    }
-
     /// Makes `version` the newest one, and returns it with its id. Returns `None`, without a change, if the upload or
     /// the version that `condition` pins has changed.
     pub async fn put(
@@ -347,7 +354,7 @@ impl Store {
             {
                 return Ok(None);
             }
-            let events = self.events(request, event, key, &version);
+            let events = events(&bucket, request, event, key, &version);
             let (old, new) = (replaced.as_ref(), Some(&version));
             if self.apply(key, Edit { current: Some(current), old, new, completion, events, ..Edit::default() }).await?
             {
@@ -388,7 +395,8 @@ impl Store {
             None => ["LifecycleExpiration:Delete", "LifecycleExpiration:DeleteMarkerCreated"],
         };
         let _exclusive = self.gateway.key_locks.lock((self.bucket.id, key.to_owned())).await;
-        let versioning = self.gateway.bucket_again(&self.bucket).await?.versioning();
+        let bucket = self.gateway.bucket_again(&self.bucket).await?;
+        let versioning = bucket.versioning();
         let mut conflicts = Conflicts::default();
         loop {
             let found = self.version(key, *id).await?;
@@ -411,7 +419,7 @@ impl Store {
                     return Ok(None);
                 }
                 let (current, is_oldest) = (newest.as_ref().map(Some), *scope == Scope::Sole);
-                let events = self.events(request, removed, key, &old);
+                let events = events(&bucket, request, removed, key, &old);
                 if self.apply(key, Edit { current, old: Some(&old), is_oldest, events, ..Edit::default() }).await? {
                     return Ok(Some(old));
                 } else if is_oldest {
@@ -423,7 +431,7 @@ impl Store {
                 let mut marker = Version { is_marker: true, modified_ms, access, ..Version::default() };
                 let replaced = self.place(key, &mut marker, found.as_ref(), versioning).await?;
                 let (current, old) = (Some(found.as_ref()), replaced.as_ref());
-                let events = self.events(request, marked, key, &marker);
+                let events = events(&bucket, request, marked, key, &marker);
                 if self.apply(key, Edit { current, old, new: Some(&marker), events, ..Edit::default() }).await? {
                     return Ok(Some(marker));
                 }
@@ -440,7 +448,7 @@ impl Store {
         new: &Version,
         (request, event): (Option<&Request>, Option<&'static str>),
     ) -> S3Result<bool> {
-        let events = event.map(|event| self.events(request, event, key, new)).unwrap_or_default();
+        let events = event.map(|event| events(&self.bucket, request, event, key, new)).unwrap_or_default();
         self.apply(key, Edit { old: Some(old), new: Some(new), events, ..Edit::default() }).await
     }
 

@@ -27,8 +27,8 @@ def stored(pool):
     return ika("object", "-p", pool, "ls").decode().split()
 
 
-def create_pool(name):
-    ika("osd", "pool", "create", name, "4")
+def create_pool(name, *kind):
+    ika("osd", "pool", "create", name, "4", *kind)
     ika("s3", "storage-class", "set", name.upper(), name)
 
 
@@ -188,9 +188,33 @@ def check_encryption(bucket):
     assert read(bucket, "kms") == text
 
 
+def create_erasure_coded_pool(name):
+    ika("osd", "erasure-code-profile", "set", name, "k=2", "m=1", "crush-failure-domain=osd")
+    create_pool(name, "erasure", name)
+
+
+def check_an_erasure_coded_class(bucket):
+    s3.create_bucket(Bucket=bucket)
+    create_erasure_coded_pool("coded")
+    data = random.Random(2).randbytes(9 * MIB + 1)
+    sizes = {"tiny": 1, "odd": 70_001, "striped": len(data)}
+    for key, size in sizes.items():
+        put(bucket, key, data[:size], StorageClass="CODED")
+    multipart(bucket, "parts", [data[:5 * MIB], data[5 * MIB:]], StorageClass="CODED", ServerSideEncryption="AES256")
+    second.copy_object(Bucket=bucket, Key="replicated", CopySource=f"{bucket}/striped")
+    for key, size in (sizes | {"parts": len(data), "replicated": len(data)}).items():
+        assert read(bucket, key) == data[:size], key
+        assert second.get_object(Bucket=bucket, Key=key, Range=f"bytes={size // 2}-")["Body"].read() == data[size // 2:size]
+    assert len(stored("coded")) == 9
+    for key in (*sizes, "parts"):
+        s3.delete_object(Bucket=bucket, Key=key)
+    ika("s3", "gc")
+    assert stored("coded") == [] and read(bucket, "replicated") == data
+
+
 def check_lifecycle(bucket):
     s3.create_bucket(Bucket=bucket, ObjectLockEnabledForBucket=True)
-    create_pool("chilled")
+    create_erasure_coded_pool("chilled")
     ika("s3", "option", "set", "lifecycle_day", "1s", "--yes-i-really-mean-it")
     for key in ("expire/a", "expire/a", "expire/b", "other", "other"):
         put(bucket, key)

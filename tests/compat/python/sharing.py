@@ -1,6 +1,7 @@
 """Policies, ACLs, IAM, STS, limits, websites, notifications, logs and imports. Servers are started here, on loopback."""
 
 import base64
+import contextlib
 import datetime
 import hashlib
 import http.server
@@ -8,6 +9,7 @@ import json
 import os
 import queue
 import shlex
+import socket
 import subprocess
 import sys
 import threading
@@ -181,6 +183,24 @@ def check_bucket_policy(bucket):
     refused("AccessDenied", s3.delete_bucket_policy, Bucket=bucket)
     ika("bucket", "rm-policy", bucket)
     assert read(bucket, "closed") == b"1"
+
+
+def check_conditions_see_copied_tags(bucket):
+    create(bucket)
+    s3.put_object(Bucket=bucket, Key="secret", Tagging="class=secret")
+    s3.put_object(Bucket=bucket, Key="plain")
+    deny = {"Effect": "Deny", "Principal": "*", "Resource": "*"}
+    tag_is = lambda operator: {operator: {"s3:RequestObjectTag/class": "secret"}}
+    target = {"Bucket": bucket, "Key": "copy"}
+    s3.put_bucket_policy(Bucket=bucket, Policy=policy({**deny, "Action": "s3:PutObject", "Condition": tag_is("StringEquals")}))
+    refused("AccessDenied", s3.copy_object, CopySource=f"{bucket}/secret", **target)
+    s3.copy_object(CopySource=f"{bucket}/secret", TaggingDirective="REPLACE", **target)
+    s3.put_bucket_policy(Bucket=bucket, Policy=policy({**deny, "Action": "s3:PutObject", "Condition": tag_is("StringNotEquals")},
+                                                      {**deny, "Action": "s3:GetObjectAttributes"}))
+    # Without the directive REPLACE, the copy would not get these tags.
+    refused("AccessDenied", s3.copy_object, CopySource=f"{bucket}/plain", Tagging="class=secret", **target)
+    s3.copy_object(CopySource=f"{bucket}/plain", Tagging="class=secret", TaggingDirective="REPLACE", **target)
+    refused("AccessDenied", s3.get_object_attributes, ObjectAttributes=["ETag"], **target)
 
 
 def check_acls_and_ownership(bucket):
@@ -385,6 +405,19 @@ def check_notifications(bucket):
     receive(events, {(path, path in accepted, name, "a+b.jpg") for path in ("/hooks/a", "/hooks/b") for name in names})
     accepted.add("/hooks/b")
     receive(events, {("/hooks/b", True, name, "a+b.jpg") for name in names})
+
+
+def check_a_running_upload_gets_its_event(bucket):
+    url, events = webhook(lambda _: True)
+    create(bucket)
+    with contextlib.closing(socket.create_connection((ADDRESS.hostname, ADDRESS.port), TIMEOUT)) as upload:
+        head = f"PUT {presign('PUT', f'/{bucket}/late.jpg')} HTTP/1.1\r\nHost: {ADDRESS.netloc}\r\n"
+        upload.sendall(f"{head}Content-Length: 1\r\nExpect: 100-continue\r\n\r\n".encode())
+        # The gateway asks for the body after it has authorized the upload.
+        assert upload.recv(100).startswith(b"HTTP/1.1 100")
+        subscribe(bucket, url)
+        upload.sendall(b"1")
+        receive(events, {("/hooks/a", True, "ObjectCreated:Put", "late.jpg")})
 
 
 def slow_events_survive_a_killed_gateway(bucket):

@@ -204,6 +204,10 @@ impl Account {
             }
         }
         self.permit(execution, &arn)?;
+        if verb == "Create_" && kind != Kind::Group && !call.tags("Tags")?.is_empty() {
+            // Policies may grant permissions by a principal's tags.
+            self.permit_action(execution, &format!("Tag{}", kind.title()), &arn)?;
+        }
         let changes_account = ["Create_", "Delete_", "Update_"].contains(&verb.as_str()) || verb.contains("AccessKey");
         if self.name == CLUSTER_ACCOUNT && kind == Kind::User && changes_account {
             return Err(Fault::invalid("Cluster-wide users and their keys are managed with `ika s3 user` and `key`."));

@@ -67,6 +67,16 @@ fn ada(account: &Account) -> Session {
     Session::permanent("own", Subject::User(account.keys().next().unwrap().0.to_owned()))
 }
 
+/// An account, and its user with one statement that allows something on all resources.
+fn delegate(statement: &serde_json::Value) -> (Account, Caller) {
+    let (mut account, mut statement) = (populated(), statement.clone());
+    (statement["Effect"], statement["Resource"]) = (json!("Allow"), json!("*"));
+    let line = format!("PutUserPolicy UserName=ada PolicyName=i PolicyDocument={}", json!({ "Statement": statement }));
+    run(&mut account, &Caller::root("own"), &line).unwrap();
+    let user = account.caller(&ada(&account), &empty(CLUSTER_ACCOUNT)).unwrap();
+    (account, user)
+}
+
 #[test]
 fn no_call_succeeds_without_a_permission() {
     let mut account = populated();
@@ -85,6 +95,38 @@ fn no_call_succeeds_without_a_permission() {
             assert!(is_refused, "{action}: {outcome:?}");
         }
     }
+}
+
+#[test]
+fn a_parameter_that_an_action_ignores_satisfies_no_condition() {
+    let (read_only, tag) = ("arn:aws:iam::aws:policy/IAMReadOnlyAccess", "Tags.member.1.Key=k Tags.member.1.Value=v");
+    let put = format!("PutUserPolicy UserName=ada PolicyName=all PolicyDocument={ALLOW}");
+    let create = format!("CreatePolicy PolicyName=q PolicyDocument={ALLOW}");
+    for (key, value, parameter, using, ignoring) in [
+        ("iam:PolicyARN", read_only, &*format!("PolicyArn={read_only}"), "AttachUserPolicy UserName=ada", &put),
+        ("aws:RequestTag/k", "v", tag, "CreateUser UserName=new", &put),
+        ("aws:TagKeys", "k", "TagKeys.member.1=k", "UntagUser UserName=ada", &put),
+        (
+            "iam:PermissionsBoundary",
+            read_only,
+            &format!("PermissionsBoundary={read_only}"),
+            "CreateUser UserName=new",
+            &create,
+        ),
+    ] {
+        let condition = json!({ "StringEquals": { key: value } });
+        let (mut account, user) = delegate(&json!({ "Action": "iam:*", "Condition": condition }));
+        assert_eq!(run(&mut account, &user, &format!("{ignoring} {parameter}")), Err("AccessDenied"), "{key}");
+        assert_eq!(run(&mut account, &user, &format!("{using} {parameter}")).err(), None, "{key}");
+    }
+}
+
+#[test]
+fn tags_of_a_new_user_need_their_own_permission() {
+    let (mut account, user) = delegate(&json!({ "Action": "iam:CreateUser" }));
+    let tagged = "CreateUser UserName=new Tags.member.1.Key=k Tags.member.1.Value=v";
+    assert_eq!(run(&mut account, &user, tagged), Err("AccessDenied"));
+    assert_eq!(run(&mut account, &user, "CreateUser UserName=new").err(), None);
 }
 
 #[test]

@@ -109,6 +109,7 @@ fn only_fixed_callers_make_a_policy_private() {
         (json!({ "StringEquals": { "aws:PrincipalAccount": "a" } }), false),
         (json!({ "StringEqualsIfExists": { "aws:PrincipalAccount": "a" } }), true),
         (json!({ "StringLike": { "aws:PrincipalAccount": "a*" } }), true),
+        (json!({ "StringEquals": { "aws:userid": ["a", "anonymous"] } }), true),
         (json!({ "StringEquals": { "aws:Referer": "a" } }), true),
     ] {
         assert_eq!(public_read("*", &condition).unwrap().is_public(), is_public, "{condition}");

@@ -57,6 +57,11 @@ pub(crate) fn of_caller(caller: &Caller, head: &Head, exchange: &Exchange) -> Co
     context
 }
 
+/// Whether the new object gets the tags of a copy's source instead of those in `x-amz-tagging`.
+pub(super) fn copies_tags(operation: &str, head: &Head) -> bool {
+    operation == "CopyObject" && head.header("x-amz-tagging-directive").as_deref() != Some("REPLACE")
+}
+
 /// The keys of an S3 request, without those of its resource. `source` is the `BUCKET/KEY` of a copy.
 pub(super) fn of_request(request: &Request, operation: &str, source: Option<String>) -> S3Result<Context> {
     let (head, now_ms) = (&request.head, wall_clock_milliseconds());
@@ -108,9 +113,8 @@ pub(super) fn of_request(request: &Request, operation: &str, source: Option<Stri
         }
         _ => {}
     }
-    for (key, value) in tags {
-        context.add(&format!("s3:RequestObjectTag/{key}"), value);
-        context.add("s3:RequestObjectTagKeys", key);
+    if !copies_tags(operation, head) {
+        context.add_object_tags(&tags);
     }
     context.replace("s3:object-lock-mode", mode);
     context.replace("s3:object-lock-legal-hold", hold);

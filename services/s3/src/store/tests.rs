@@ -169,7 +169,12 @@ async fn requests_cost_the_same_with_ten_thousand_and_five_million_keys() {
         store.version(&key, None).await.unwrap().unwrap();
         let get = calls();
         let page = store.list(&Query { after: key.into(), items_max: 1000, ..Query::default() }, None).await.unwrap();
-        assert_eq!((overwrite, get, page.items.len(), calls()), (3, 1, 1000, 2), "{count} keys");
+        let listing = calls();
+        put(&gateway, &bucket, &format!("{:07}-new", count / 2), "").await.unwrap();
+        let new = calls();
+        let leaves = index.leaves().await.unwrap().len();
+        println!("{count} keys in {leaves} leaves: PUT {new}, overwrite {overwrite}, GET {get}, page {listing} calls");
+        assert_eq!((new, overwrite, get, page.items.len(), listing), (1, 3, 1, 1000, 2), "{count} keys");
     }
 }
 

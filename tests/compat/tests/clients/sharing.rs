@@ -24,7 +24,7 @@ async fn no_operation_skips_authorization() -> Result<()> {
 
 #[tokio::test]
 async fn policies_acls_and_limits_decide_access() -> Result<()> {
-    check("bucket_policy acls_and_ownership quotas_and_rate_limits website").await.map(drop)
+    check("bucket_policy conditions_see_copied_tags acls_and_ownership quotas_and_rate_limits website").await.map(drop)
 }
 
 #[tokio::test]
@@ -34,7 +34,7 @@ async fn users_and_sessions_get_their_permissions_and_lose_them() -> Result<()> 
 
 #[tokio::test]
 async fn events_logs_and_imports_arrive() -> Result<()> {
-    check("notifications access_logs import import_verifies").await.map(drop)
+    check("notifications a_running_upload_gets_its_event access_logs import import_verifies").await.map(drop)
 }
 
 #[tokio::test]
