@@ -3,9 +3,10 @@
 use std::{process::ExitCode, time::Duration};
 
 use clap::{Args, Subcommand};
-use client::{Cluster, Error, ErrorKind, Result, mds::FsMap};
+use client::{Cluster, CommandArguments, Error, ErrorKind, Result, mds::FsMap};
 use filesystem::{SnapshotInfo, VolumeAdmin};
 use serde_json::{Value, json};
+use tokio::time::interval;
 
 use crate::{
     console::Console,
@@ -14,6 +15,10 @@ use crate::{
         table, time,
     },
 };
+
+/// How long a snapshot command waits for the monitors to learn of its change, and how often it checks.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+const REPORT_POLL: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum FsCommand {
@@ -223,7 +228,11 @@ async fn snapshots(cluster: &Cluster, command: SnapshotCommand, console: Console
         table(&[("NAME", Left), ("CREATED", Left)], rows)
     };
     in_volume(cluster, vol_name, Some(sub_name), async |admin| match &command {
-        SnapshotCommand::Create(snapshot) => admin.create_snapshot(&snapshot.snap_name).await.map(drop),
+        SnapshotCommand::Create(snapshot) => {
+            admin.create_snapshot(&snapshot.snap_name).await?;
+            await_report(cluster, admin, vol_name, sub_name, console).await;
+            Ok(())
+        }
         SnapshotCommand::Ls(_) => {
             let snapshots = admin.snapshots().await?;
             console.show(|| list(&snapshots), || snapshots.iter().map(describe).collect())
@@ -235,8 +244,31 @@ async fn snapshots(cluster: &Cluster, command: SnapshotCommand, console: Console
         }
         SnapshotCommand::Rm { snapshot, force } => match admin.remove_snapshot(&snapshot.snap_name).await {
             Err(error) if *force && error.kind == ErrorKind::NotFound => Ok(()),
-            outcome => outcome,
+            Err(error) => Err(error),
+            Ok(()) => {
+                await_report(cluster, admin, vol_name, sub_name, console).await;
+                Ok(())
+            }
         },
     })
     .await
+}
+
+/// Waits until the monitors know the number of snapshots, by which they accept or refuse a following `subvolume rm`.
+async fn await_report(cluster: &Cluster, admin: &VolumeAdmin, file_system: &str, subvolume: &str, console: Console) {
+    let reported = async {
+        let (id, mut poll) = (FsMap::of(&cluster.map())?.subvolume(file_system, subvolume)?.id, interval(REPORT_POLL));
+        loop {
+            poll.tick().await;
+            let arguments = CommandArguments::from([("fs".to_owned(), file_system.to_owned())]);
+            let (status, count) = (cluster.command_as::<Value>("fs status", arguments).await?, admin.status().await?);
+            let mut volumes = status["volumes"].as_array().into_iter().flatten();
+            if volumes.any(|volume| volume["id"] == id.0 && volume["snapshots"] == count.snapshots) {
+                return Ok::<_, Error>(());
+            }
+        }
+    };
+    if !matches!(tokio::time::timeout(REPORT_TIMEOUT, reported).await, Ok(Ok(()))) {
+        console.remark("the change is durable, but the monitors have not confirmed the new number of snapshots");
+    }
 }

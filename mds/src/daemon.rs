@@ -20,6 +20,7 @@ use net::{
 };
 use telemetry::admin::AdminDesk;
 use tokio::{
+    sync::Notify,
     task::JoinSet,
     time::{Instant, sleep_until, timeout},
 };
@@ -33,6 +34,8 @@ use crate::{
 const CACHE_BYTES_MIN: u64 = 1 << 20;
 const SESSION_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const SESSION_TIMEOUT_MAX: Duration = Duration::from_secs(3600);
+/// The shortest time between two beacons.
+const BEACON_PAUSE: Duration = Duration::from_millis(50);
 /// The shortest time between two requests for ticket keys.
 const KEYS_PAUSE: Duration = Duration::from_secs(1);
 /// How long a shutdown waits for the monitors to take the last beacon.
@@ -92,6 +95,8 @@ struct Daemon {
     tickets: ServiceTickets,
     encryption: EncryptionRules,
     volumes: Volumes,
+    /// Requests the next beacon early, because `fs subvolume rm` decides on the reported state and snapshots.
+    news: Arc<Notify>,
 }
 
 /// Runs an MDS until `shutdown` resolves. `serving` receives the address once the daemon listens.
@@ -119,7 +124,7 @@ pub async fn run(
     let mut accepting = pin!(connection::accept(listener, tickets.clone(), volumes.clone()));
     let mut shutdown = pin!(shutdown);
     let config = Config { name: entity.clone(), ..settings.config.clone() };
-    let daemon = Daemon { settings, entity, address, tickets, encryption, volumes };
+    let daemon = Daemon { settings, entity, address, tickets, encryption, volumes, news: Arc::default() };
     loop {
         let cluster = tokio::select! {
             () = &mut shutdown => return Ok(()),
@@ -194,7 +199,9 @@ impl Daemon {
                 Assignment { volume: volume.clone(), cache_bytes, session_timeout: self.settings.session_timeout };
             match volumes.get(&id) {
                 Some(handle) => handle.reassign(assignment),
-                None => drop(volumes.insert(id, VolumeHandle::start(cluster.clone(), assignment, tasks))),
+                None => {
+                    volumes.insert(id, VolumeHandle::start(cluster.clone(), assignment, Arc::clone(&self.news), tasks));
+                }
             }
         }
     }
@@ -208,7 +215,7 @@ impl Daemon {
     async fn send_beacons(&self, cluster: &Cluster) -> Error {
         let mut was_taken = true;
         loop {
-            let next = Instant::now() + BEACON_INTERVAL;
+            let sent = Instant::now();
             let result = cluster.mds_beacon(self.beacon(cluster, false)).await;
             match &result {
                 Err(error) if is_fenced(error) => return error.clone(),
@@ -216,7 +223,11 @@ impl Daemon {
                 _ => {}
             }
             was_taken = result.is_ok();
-            sleep_until(next).await;
+            sleep_until(sent + BEACON_PAUSE).await;
+            tokio::select! {
+                () = sleep_until(sent + BEACON_INTERVAL) => {}
+                () = self.news.notified() => {}
+            }
         }
     }
 

@@ -16,7 +16,7 @@ use mds_state::{
 use net::data::SessionSender;
 use telemetry::clock::{boot_clock_now, wall_clock_now};
 use tokio::{
-    sync::{mpsc, watch},
+    sync::{Notify, mpsc, watch},
     task::{AbortHandle, JoinSet},
     time::{MissedTickBehavior, interval},
 };
@@ -73,12 +73,13 @@ impl Drop for VolumeHandle {
 }
 
 impl VolumeHandle {
-    pub fn start(cluster: Cluster, assignment: Assignment, tasks: &mut JoinSet<()>) -> Self {
+    /// `news` is notified when the volume's state or its number of snapshots has changed.
+    pub fn start(cluster: Cluster, assignment: Assignment, news: Arc<Notify>, tasks: &mut JoinSet<()>) -> Self {
         let (assignment, assigned) = watch::channel(assignment);
         let (inputs, received) = mpsc::channel(INPUTS_MAX);
         let status = Status { state: VolumeState::Replay, statistics: Statistics::default(), message: String::new() };
         let (reported, status) = watch::channel(status);
-        let task = tasks.spawn(Task { cluster, assignment: assigned, status: reported }.run(received));
+        let task = tasks.spawn(Task { cluster, assignment: assigned, status: reported, news }.run(received));
         Self { assignment, inputs, status, task }
     }
 
@@ -119,6 +120,7 @@ struct Task {
     cluster: Cluster,
     assignment: watch::Receiver<Assignment>,
     status: watch::Sender<Status>,
+    news: Arc<Notify>,
 }
 
 fn now() -> Now {
@@ -232,6 +234,9 @@ impl Task {
             true => VolumeState::Reconnect,
             false => VolumeState::Active,
         };
-        self.status.send_replace(Status { state, statistics, message: String::new() });
+        let before = self.status.send_replace(Status { state, statistics, message: String::new() });
+        if (before.state, before.statistics.snapshots) != (state, statistics.snapshots) {
+            self.news.notify_one();
+        }
     }
 }

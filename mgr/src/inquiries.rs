@@ -59,7 +59,12 @@ pub(crate) async fn ask_for_buckets(cluster: &Cluster, board: &Board, source: Op
 
 async fn ask_status(cluster: &Cluster) -> Result<Standing> {
     let answer = cluster.command("status", client::CommandArguments::new(), Vec::new()).await?;
-    Standing::of(boot_clock_now(), &answer)
+    let mut standing = Standing::of(boot_clock_now(), &answer)?;
+    if map::fs::FsMap::of(&cluster.map()).is_ok_and(|fs_map| !fs_map.file_systems.is_empty()) {
+        let status = cluster.command_as("fs status", client::CommandArguments::new()).await;
+        note(status, |status| standing.file_systems = Some(status));
+    }
+    Ok(standing)
 }
 
 async fn say_where(cluster: &Cluster, own_url: &str) -> Result<()> {

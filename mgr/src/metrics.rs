@@ -5,6 +5,7 @@
 //! that every process exports.
 
 mod exposition;
+pub(crate) mod file_systems;
 pub(crate) mod planning;
 
 use std::time::Duration;
@@ -50,6 +51,9 @@ pub(crate) fn cluster_text(
     stores(&mut text, figures);
     placement_groups(&mut text, figures);
     pools(&mut text, map, figures);
+    if let Some(status) = standing.and_then(|standing| standing.file_systems.as_ref()) {
+        file_systems::write(&mut text, map, status);
+    }
     text.finish()
 }
 
@@ -403,6 +407,7 @@ mod tests {
             checks: vec![check],
             quorum: vec!["a".to_owned()],
             leader: Some("a".to_owned()),
+            file_systems: None,
         };
         cluster_text(None, &map, &collector.figures(now, &map), Some(&standing))
     }

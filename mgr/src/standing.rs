@@ -4,6 +4,8 @@ use client::{CommandReply, Error, Result};
 use serde::{Deserialize, Serialize};
 use types::Time;
 
+use crate::metrics::file_systems::FsStatus;
+
 /// Lines of detail that are kept of one check.
 const DETAIL_MAX: usize = 20;
 
@@ -37,6 +39,8 @@ pub(crate) struct Standing {
     pub quorum: Vec<String>,
     /// The one that orders.
     pub leader: Option<String>,
+    /// The reply to `fs status`; `None` if the cluster has no file system or the query has failed.
+    pub file_systems: Option<FsStatus>,
 }
 
 #[derive(Deserialize)]
@@ -90,6 +94,7 @@ impl Standing {
             checks: answer.health.checks.into_iter().map(check).collect(),
             quorum: answer.quorum_names,
             leader: answer.quorum_leader_name,
+            file_systems: None,
         })
     }
 }

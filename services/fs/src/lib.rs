@@ -7,7 +7,7 @@
 //! Invariants
 //! 1. A result comes from the cache, or from a read of the MDS or an OSD, only while the session's lease is valid.
 //! 2. A lease is returned only after the reads and writes that rely on it have finished.
-//! 3. Buffered data is never dropped silently: the handles that may have written it report an error.
+//! 3. Buffered data is never dropped silently: the file's handles and the next sync without one report an error.
 
 mod admin;
 #[doc(hidden)]

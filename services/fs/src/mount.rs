@@ -163,7 +163,8 @@ impl FileSystem {
         }
     }
 
-    /// Makes everything durable that was written through this mount.
+    /// Makes everything durable that was written through this mount. Reports each failed write once, even if a handle
+    /// has reported it too.
     pub async fn sync(&self) -> Result<()> {
         let volumes: Vec<_> = self.mount.tables().volumes.values().cloned().collect();
         futures::future::join_all(volumes.iter().map(Volume::sync_all)).await.into_iter().collect()

@@ -31,6 +31,9 @@ use crate::{
     backend::{Attachment, Backend, Sender},
 };
 
+/// Files whose write error is kept for a sync without a handle. The errors of the oldest inodes are dropped first.
+const WRITE_ERRORS_MAX: usize = 65_536;
+
 pub(crate) struct Volume {
     id: u64,
     backend: Arc<dyn Backend>,
@@ -69,6 +72,9 @@ struct State {
     uses: u64,
     buffered_bytes: usize,
     failed_flushes: u64,
+    /// The files that have lost written data since they were last synced without a handle. An NFS server commits that
+    /// way, possibly after it has closed the handle that wrote.
+    write_errors: BTreeMap<Ino, Errno>,
 }
 
 struct Pending {
@@ -103,6 +109,17 @@ impl State {
         if let Some(sender) = &self.sender {
             sender(message);
         }
+    }
+
+    /// Records that written data of a file is lost, for each of its handles and for the next sync without a handle.
+    fn fail_writes(&mut self, ino: Ino, errno: Errno) {
+        self.failed_flushes += 1;
+        let opens = self.nodes.get_mut(&ino).into_iter().flat_map(|node| node.opens.values_mut());
+        opens.for_each(|open| open.error = Some(errno));
+        if self.write_errors.len() >= WRITE_ERRORS_MAX {
+            self.write_errors.pop_first();
+        }
+        self.write_errors.insert(ino, errno);
     }
 
     fn check_usable(&self) -> Result<()> {

@@ -319,6 +319,7 @@ impl Filesystem for Requests {
         reply: ReplyWrite,
     ) {
         let (handle, data) = (Handle(file.0), data.to_vec());
+        // The flags are the current ones: `fcntl` may have set O_APPEND after the open, as `fdopen` does.
         // A dirty mapped page goes back to its own offset, whatever the mode of the handle that the kernel picks.
         let appends = flags.0 & libc::O_APPEND != 0 && !write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
         serve!(
@@ -329,7 +330,7 @@ impl Filesystem for Requests {
                     on.clear_set_id(node).await?;
                 }
                 let written = match appends {
-                    true => on.fs.write(handle, offset, &data).await?,
+                    true => on.fs.append(handle, &data).await?,
                     false => on.fs.write_at(handle, offset, &data).await?,
                 };
                 u32::try_from(written).map_err(|_| Errno(libc::EIO))
@@ -400,8 +401,9 @@ impl Filesystem for Requests {
         reply.ok();
     }
 
-    fn fsyncdir(&self, _: &Request, node: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        serve!(self, reply, |on| on.fs.sync_inode(on.nodes.inode(node)).await, |()| reply.ok());
+    /// A change of a directory is durable when it returns.
+    fn fsyncdir(&self, _: &Request, _: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
+        reply.ok();
     }
 
     fn statfs(&self, _: &Request, node: INodeNo, reply: ReplyStatfs) {

@@ -247,6 +247,14 @@ class TwoMounts(Case):
         [thread.join() for thread in threads]
         self.assertEqual(sorted((self.a / "log").read_bytes().split()), [b"a" * 2999] * 30 + [b"b" * 2999] * 30)
 
+    def test_an_append_mode_that_is_set_after_the_open_holds(self):
+        one, two = self.open(self.a / "log"), self.open(self.b / "log")
+        for fd in one, two:
+            fcntl.fcntl(fd, fcntl.F_SETFL, os.O_APPEND)
+        for fd, line in [(one, b"a"), (two, b"bb"), (one, b"ccc"), (two, b"d")]:
+            os.write(fd, line)
+        self.assertEqual((os.pread(one, 99, 0), os.pread(two, 99, 0)), (b"abbcccd", b"abbcccd"))
+
     def test_mapped_writes_are_seen_after_msync(self):
         (self.a / "file").write_bytes(bytes(8192))
         reader = self.open(self.b / "file")

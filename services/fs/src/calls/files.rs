@@ -184,6 +184,11 @@ impl FileSystem {
         self.write_data(handle, Some(offset), data).await
     }
 
+    /// Writes at the end of the file even if the handle was opened without `O_APPEND`.
+    pub async fn append(&self, handle: Handle, data: &[u8]) -> Result<usize> {
+        self.write_data(handle, None, data).await
+    }
+
     async fn write_data(&self, handle: Handle, offset: Option<u64>, data: &[u8]) -> Result<usize> {
         let file = self.writable_file(handle)?;
         let (ino, data) = (file.id.number(), &data[..data.len().min(length(IO_BYTES_MAX))]);
@@ -272,7 +277,8 @@ impl FileSystem {
         if file.live().is_some() { file.volume.sync(file.id.number(), Some(handle)).await } else { Ok(()) }
     }
 
-    /// Makes everything durable that this mount has written to an inode.
+    /// Makes everything durable that this mount has written to an inode. Reports a failed write once, even if the handle
+    /// that wrote has been closed.
     pub async fn sync_inode(&self, id: InodeId) -> Result<()> {
         if id.snapshot != InodeId::LIVE || id == SUBVOLUMES {
             return Ok(());

@@ -286,7 +286,11 @@ impl Volume {
     /// Drops the leases of a lost session. A handle survives unless data or a lock that it may rely on is lost.
     pub(super) fn lose_leases(&self, state: &mut State) {
         let had_locks = state.nodes.values().any(|node| !node.lock_owners.is_empty());
-        state.failed_flushes += u64::from(state.buffered_bytes > 0);
+        for ino in state.writers() {
+            if state.nodes[&ino].buffer.bytes() > 0 {
+                state.fail_writes(ino, Errno::EIO);
+            }
+        }
         state.buffered_bytes = 0;
         state.nodes.retain(|&ino, node| {
             self.lose_shared(ino, node);

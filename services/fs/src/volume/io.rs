@@ -1,6 +1,6 @@
 //! Open files: reading, buffered writing, flushing, and the record of their locks.
 
-use std::{ops::Range, sync::Arc};
+use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -231,21 +231,21 @@ impl Volume {
         self.runtime.spawn(work).await.map_err(|_| Errno::EIO)?
     }
 
-    /// Waits until the OSDs have everything that was written before the call.
+    /// Waits until the OSDs have everything that was written before the call. Reports a failed write once per handle,
+    /// and once without a handle.
     pub async fn flush(self: &Arc<Self>, ino: Ino, handle: Option<Handle>) -> Result<()> {
-        let (generation, failed_flushes, target) = {
+        let (generation, target) = {
             let mut state = self.lock();
             let awaited = |node: &Node| node.flushes_started + u64::from(node.buffer.dirty_bytes() > 0);
             let target = state.nodes.get(&ino).map_or(0, awaited);
             self.start_flush(&mut state, ino);
-            (state.generation, state.failed_flushes, target)
+            (state.generation, target)
         };
         self.until(|state| {
             let is_done = |node: &Node| node.flushes_finished >= target || node.buffer.bytes() == 0;
             (state.generation != generation || state.nodes.get(&ino).is_none_or(is_done)).then(|| match handle {
                 Some(handle) => state.take_error(ino, handle),
-                None if state.failed_flushes == failed_flushes => state.check_usable(),
-                None => Err(Errno::EIO),
+                None => state.write_errors.remove(&ino).map_or_else(|| state.check_usable(), Err),
             })
         })
         .await
@@ -259,9 +259,12 @@ impl Volume {
     }
 
     pub async fn sync_all(self: &Arc<Self>) -> Result<()> {
-        let writers = self.lock().writers();
+        let files: BTreeSet<Ino> = {
+            let state = self.lock();
+            state.writers().into_iter().chain(state.write_errors.keys().copied()).collect()
+        };
         let results: Vec<_> =
-            stream::iter(writers).map(|ino| self.sync(ino, None)).buffered(PARALLEL_OBJECTS).collect().await;
+            stream::iter(files).map(|ino| self.sync(ino, None)).buffered(PARALLEL_OBJECTS).collect().await;
         results.into_iter().collect()
     }
 
@@ -295,13 +298,13 @@ impl Volume {
         state.buffered_bytes -= node.buffer.bytes() - node.buffer.dirty_bytes();
         node.buffer.finish_flush();
         node.flushes_finished += 1;
-        if error.is_some() {
-            state.failed_flushes += 1;
-            node.opens.values_mut().filter(|open| open.is_writable).for_each(|open| open.error = error);
+        let (lowering_to, is_flush_wanted) = (node.lowering_to, node.is_flush_wanted);
+        if let Some(errno) = error {
+            state.fail_writes(ino, errno);
         }
-        match node.lowering_to {
+        match lowering_to {
             Some(keep) => self.give_up(state, ino, keep),
-            None if node.is_flush_wanted => self.start_flush(state, ino),
+            None if is_flush_wanted => self.start_flush(state, ino),
             None => {}
         }
         self.changed.notify_waiters();

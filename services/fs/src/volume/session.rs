@@ -175,7 +175,7 @@ impl Volume {
         }
     }
 
-    /// Writes all buffered data and ends the session.
+    /// Writes all buffered data and ends the session. Fails if a write has failed that its handle has not reported.
     pub async fn close(self: &Arc<Self>) -> Result<()> {
         let failed_flushes = self.lock().failed_flushes;
         let result = self
@@ -183,8 +183,11 @@ impl Volume {
                 for ino in state.writers() {
                     self.give_up(state, ino, Level::Shared);
                 }
-                let result = if state.failed_flushes == failed_flushes { Ok(()) } else { Err(Errno::EIO) };
-                state.writers().is_empty().then_some(result)
+                state.writers().is_empty().then(|| {
+                    let opens = state.nodes.values().flat_map(|node| node.opens.values());
+                    let unreported = opens.filter(|open| open.is_writable).find_map(|open| open.error);
+                    unreported.or((state.failed_flushes != failed_flushes).then_some(Errno::EIO)).map_or(Ok(()), Err)
+                })
             })
             .await;
         let is_connected = |state: &mut State| (state.sender.is_some() || state.session.is_none()).then_some(());

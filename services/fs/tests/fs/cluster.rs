@@ -118,7 +118,9 @@ async fn a_frozen_writer_is_fenced_and_its_flushed_data_counts() {
         frozen.send(()).unwrap();
         // Blocks the whole runtime of this client.
         if thawed.recv().is_ok() {
-            finished.send((fs.fsync(file).await, get(&fs, "/f").await)).unwrap();
+            let (synced, content) = (fs.fsync(file).await, get(&fs, "/f").await);
+            assert_eq!(fs.sync_inode(stat(&fs, "/f").await.unwrap().id).await, Err(Errno::EIO));
+            finished.send((synced, content)).unwrap();
         }
     });
     let thaw = thaw;
@@ -183,8 +185,41 @@ async fn a_full_cluster_reports_no_space_and_still_deletes() {
     harness.assert_consistent().await;
 }
 
+/// An NFS server writes through a handle that it closes at any time, and commits without a handle.
+#[tokio::test]
+async fn a_write_that_failed_in_the_background_is_reported_by_every_kind_of_sync() {
+    let mut harness = Harness::without_mds(testing::Settings { osds: 1, osd_bytes: 32 << 20, pg_num: 1 }).await;
+    harness.start_mds("a");
+    let (fs, other) = (harness.mount().await, harness.mount().await);
+    let mut files = Vec::new();
+    for path in ["/committed", "/synced", "/open", "/sound"] {
+        let handle = create(&fs, path, 0).await.unwrap();
+        files.push((stat(&fs, path).await.unwrap().id, handle));
+    }
+    let [committed, synced, open, sound] = files[..] else { unreachable!() };
+    let reader = fs.open(committed.0, READ_ONLY, ROOT).await.unwrap();
+    let block = vec![7; 256 << 10];
+    for number in 0.. {
+        if put(&other, &format!("/{number}"), &block).await.is_err() {
+            break;
+        }
+    }
+    for (id, handle) in [committed, synced, open] {
+        fs.write(handle, 0, &block).await.unwrap();
+        // The recall makes the writer flush.
+        other.getattr(id).await.unwrap();
+    }
+    assert_eq!((fs.close(committed.1).await, fs.close(synced.1).await), (Err(Errno::ENOSPC), Err(Errno::ENOSPC)));
+    assert_eq!((fs.sync_inode(sound.0).await, fs.fsync(reader).await), (Ok(()), Err(Errno::ENOSPC)));
+    assert_eq!((fs.sync_inode(committed.0).await, fs.sync_inode(committed.0).await), (Err(Errno::ENOSPC), Ok(())));
+    assert_eq!((fs.sync().await, fs.sync().await), (Err(Errno::ENOSPC), Ok(())));
+    assert_eq!(fs.unmount().await, Err(Errno::ENOSPC));
+}
+
 /// Creates, lists and removes one directory, with a failover in between, under a cache that is far too small for it.
-async fn large_directory(entries: u64, cache_bytes: u64) {
+#[tokio::test]
+async fn a_directory_that_spans_leaves_stays_within_the_memory_budget() {
+    let (entries, cache_bytes) = (4200, 1 << 20);
     let mut harness = Harness::without_mds(testing::Settings { osds: 1, pg_num: 2, ..Default::default() }).await;
     harness.cache_bytes = cache_bytes;
     harness.start_mds("a");
@@ -215,15 +250,4 @@ async fn large_directory(entries: u64, cache_bytes: u64) {
     harness.assert_consistent().await;
     let file = fs.create(fs.root(), b"after", 0o644, 0, READ_WRITE, ROOT).await.unwrap().0;
     assert!(file.id.ino > entries, "inode numbers are not reused");
-}
-
-#[tokio::test]
-async fn a_directory_that_spans_leaves_stays_within_the_memory_budget() {
-    large_directory(4200, 1 << 20).await;
-}
-
-#[tokio::test]
-#[ignore = "takes minutes"]
-async fn a_directory_of_a_million_entries_stays_within_the_memory_budget() {
-    large_directory(1_000_000, 64 << 20).await;
 }

@@ -4,5 +4,7 @@ mod access;
 mod failures;
 mod fixture;
 mod libcephfs;
+mod monitoring;
 mod programs;
+mod scale;
 mod servers;

@@ -114,9 +114,10 @@ pub(crate) fn status(view: &View<'_>, arguments: &Arguments) -> Result<CommandAn
             }));
         }
         let describe_pool = |(id, kind): (&PoolId, &str)| {
-            let size = map.pools.get(id).map_or(1, |pool| u64::from(pool.size.max(1)));
-            let used = sums.get(id).map_or(0, |(_, stored)| stored.saturating_mul(size));
-            json!({ "fs": entry.name, "id": id, "name": pool_name(map, *id), "type": kind, "used": used, "avail": available / size })
+            let stored = sums.get(id).map_or(0, |(_, stored)| *stored);
+            let (used, avail) =
+                map.pools.get(id).map_or((0, 0), |pool| (pool.raw_bytes(stored), pool.stored_bytes(available)));
+            json!({ "fs": entry.name, "id": id, "name": pool_name(map, *id), "type": kind, "used": used, "avail": avail })
         };
         let data = entry.data_pools.iter().map(|id| (id, "data"));
         pools.extend(std::iter::once((&entry.metadata_pool, "metadata")).chain(data).map(describe_pool));

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use types::{Error, ErrorCode, ErrorKind, Result, parse_size};
 use wire::{CommandAnswer, VolumeReport, VolumeState};
 
-use super::{access, add_volume, check_name};
+use super::{access, add_volume, check_name, status::Overview};
 use crate::{
     commands::{
         Arguments,
@@ -85,6 +85,9 @@ pub(crate) fn rm(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> R
             Some(0) => {}
             Some(_) => {
                 return Err(Error::coded(ErrorCode::NotEmpty, format!("subvolume '{name}' has snapshots; {advice}")));
+            }
+            None if matches!(Overview::of(view)?.state(&volume), "replay" | "reconnect" | "unknown") => {
+                return Err(Error::retry(format!("subvolume '{name}' is not active yet; wait, or {advice}")));
             }
             None => {
                 return Err(Error::invalid(format!(

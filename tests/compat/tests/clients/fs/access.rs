@@ -93,6 +93,14 @@ async fn a_subvolume_has_a_quota_and_snapshots_and_is_purged() -> Result<()> {
     site.finish()?;
     mount.unmount()?;
 
+    // Each command sees the effect of the one before it, although the monitors learn of it through beacons.
+    for line in ["create home brief", "rm home brief", "create home brief", "snapshot create home brief only"] {
+        site.ika(&format!("fs subvolume {line}"))?;
+    }
+    site.refused("fs subvolume rm home brief", "has snapshots")?;
+    site.ika("fs subvolume snapshot rm home brief only")?;
+    site.ika("fs subvolume rm home brief")?;
+
     site.ika("fs subvolume rm home work --yes-i-really-mean-it")?;
     wait_until("the subvolume is purged", || Ok(site.volume("/volumes/work")?.is_null())).await?;
     for pool in ["data", "meta"] {

@@ -58,8 +58,10 @@ async fn programs_see_no_error_when_the_mds_and_osds_are_killed() -> Result<()> 
     let standby = site.mds("b")?;
     let mut load = Load::start(mount.path())?;
     load.advance()?;
+    let killed = tokio::time::Instant::now();
     drop(active);
     load.advance()?;
+    println!("five files were synced {:.1?} after the MDS was killed", killed.elapsed());
     ensure!(site.volume("/")?["mds"] == "b");
 
     cluster.kill("osd.1").await?;
