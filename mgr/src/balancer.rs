@@ -11,7 +11,7 @@ use std::{
 use client::{CommandArguments, Result};
 use futures::{StreamExt, TryStreamExt, stream};
 use map::{Change, ClusterFlags, ClusterMap, ConfigOption, Remapper};
-use planning::{Distribution, Limits, Plan};
+use mgr_planning::{Distribution, Limits, Plan};
 use serde::Serialize;
 use telemetry::clock::{boot_clock_now, instant_of, wall_clock_milliseconds};
 use tokio::sync::Notify;
@@ -20,7 +20,7 @@ use types::{Epoch, Release};
 use crate::{
     board::Role,
     inquiries::within,
-    manager::{MONITORS_DEADLINE, Manager, lock},
+    shared_state::{MONITORS_DEADLINE, Manager, lock},
 };
 
 /// `off` stops the balancer. With any other value or none, it runs.
@@ -109,7 +109,7 @@ impl Manager {
     pub async fn evaluate_balance(&self) -> Result<Evaluation> {
         let limits = self.limits();
         let evaluate = move |situation: &_, _: &_| {
-            let (distribution, next) = (planning::distribution(situation), planning::plan(situation, limits));
+            let (distribution, next) = (mgr_planning::distribution(situation), mgr_planning::plan(situation, limits));
             Ok(Evaluation { distribution, next_round_pgs: next.changes.len(), next_round_bytes: next.bytes })
         };
         self.calculate(evaluate).await
@@ -150,9 +150,9 @@ impl Manager {
             return Ok(Outcome::Idle(reason));
         }
         let (limits, collector) = (self.limits(), Arc::clone(&self.collector));
-        let plan = move |situation: &planning::Situation, _: &_| {
+        let plan = move |situation: &mgr_planning::Situation, _: &_| {
             let unsettled = lock(&collector).unsettled_pgs(boot_clock_now(), &situation.mapping);
-            Ok(if unsettled == 0 { Ok(planning::plan(situation, limits)) } else { Err(unsettled) })
+            Ok(if unsettled == 0 { Ok(mgr_planning::plan(situation, limits)) } else { Err(unsettled) })
         };
         let Plan { changes, bytes } = match self.calculate(plan).await? {
             Err(unsettled) => return Ok(Outcome::Waiting(format!("waiting for {unsettled} PGs to become clean"))),
@@ -185,7 +185,7 @@ impl Manager {
     }
 
     async fn drop_violations(&self) -> Result<()> {
-        let find = |situation: &planning::Situation, _: &_| {
+        let find = |situation: &mgr_planning::Situation, _: &_| {
             let mut remapper = Remapper::new(&situation.mapping);
             remapper.drop_violations();
             Ok(remapper.into_changes())

@@ -1,11 +1,11 @@
 //! Executes the commands that the monitors relay. The monitors have authorized them and validated their arguments.
 
 use client::{Error, Result};
-use planning::Event;
+use mgr_planning::Event;
 use serde::Serialize;
 use wire::{CommandAnswer, CommandRequest};
 
-use crate::manager::{FAILURE_PERCENT_DEFAULT, Manager};
+use crate::shared_state::{FAILURE_PERCENT_DEFAULT, Manager};
 
 /// Rows per table of `top`, unless a count is given.
 const TOP_ROWS_DEFAULT: usize = 10;
@@ -36,7 +36,7 @@ impl Manager {
                 let targets = argument("targets").unwrap_or_default().to_owned();
                 let predicted = self.calculate(move |situation, history| {
                     let targets: Vec<&str> = targets.split([' ', ',']).filter(|word| !word.is_empty()).collect();
-                    planning::what_if(situation, event, &targets, history.recovery_speed())
+                    mgr_planning::what_if(situation, event, &targets, history.recovery_speed())
                 });
                 reply("", &predicted.await?)
             }
@@ -45,7 +45,7 @@ impl Manager {
                 reply("", &self.durability(percent).await?)
             }
             "forecast" => {
-                reply("", &self.calculate(|situation, history| Ok(planning::forecast(situation, history))).await?)
+                reply("", &self.calculate(|situation, history| Ok(mgr_planning::forecast(situation, history))).await?)
             }
             "top" => {
                 let rows = argument("count").and_then(|count| count.parse().ok()).unwrap_or(TOP_ROWS_DEFAULT);

@@ -27,7 +27,7 @@ use crate::{
     board::{Board, Role},
     http::{Site, router, serve},
     inquiries,
-    manager::{Manager, lock},
+    shared_state::{Manager, lock},
     tell,
 };
 

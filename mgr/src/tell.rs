@@ -26,7 +26,7 @@ use types::{EntityName, Time};
 use wire::CommandAnswer;
 
 pub use self::agent::serve_tells;
-use crate::{commands::reply, manager::lock};
+use crate::{commands::reply, shared_state::lock};
 
 /// The command with which daemons poll.
 pub(crate) const POLL: &str = "tell poll";

@@ -7,7 +7,7 @@ use client::{Cluster, Result};
 use serde::{Deserialize, Serialize};
 use types::{ClientId, PoolId};
 
-use crate::{inquiries::within, manager::Manager};
+use crate::{inquiries::within, shared_state::Manager};
 
 /// The busiest prefixes, whose owners are looked up.
 const PREFIXES_MAX: usize = 200;

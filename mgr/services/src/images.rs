@@ -10,7 +10,7 @@ use mgr::api::{
 };
 use serde_json::{Value, json};
 
-use crate::{data, done, function};
+use crate::api::{data, done, function};
 
 /// Images that one listing describes.
 const LISTED_MAX: usize = 500;

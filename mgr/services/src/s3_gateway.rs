@@ -14,7 +14,7 @@ use mgr::{
 use s3::{Administration, UserClient};
 use serde_json::{Value, json};
 
-use crate::{Services, data, done, function};
+use crate::api::{Services, data, done, function};
 
 const BUCKETS_MAX: usize = 500;
 const OBJECTS_PER_PAGE: usize = 200;

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use map::{ClusterMap, Mapping, PublishedMap};
-use planning::{Observation, PgLoad, Situation};
+use mgr_planning::{Observation, PgLoad, Situation};
 use types::{PgId, Time};
 use wire::{OverduePgs, PgStateFlags, PgStatistics, ScrubRecord};
 

@@ -26,7 +26,7 @@ use crate::{
     api::{self, Endpoint},
     board::{Board, Role},
     inquiries::within,
-    manager::MONITORS_DEADLINE,
+    shared_state::MONITORS_DEADLINE,
 };
 
 /// Pages that are told of each second; each costs a snapshot's bytes.

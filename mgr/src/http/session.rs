@@ -14,7 +14,7 @@ use telemetry::clock::wall_clock_milliseconds;
 
 use crate::{
     inquiries::within,
-    manager::{MONITORS_DEADLINE, lock},
+    shared_state::{MONITORS_DEADLINE, lock},
 };
 
 const COOKIE: &str = "ika_session";

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use planning::{Durability, PoolForecast};
+use mgr_planning::{Durability, PoolForecast};
 use types::OsdId;
 use wire::IoCounters;
 

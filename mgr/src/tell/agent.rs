@@ -14,7 +14,7 @@ use types::{BootNonce, EntityName};
 use wire::{CommandId, CommandRequest, ControlReply, ControlRequest};
 
 use super::{Completion, POLL, POLL_LENGTH, Task};
-use crate::{manager::MONITORS_DEADLINE, run::random_number};
+use crate::{run::random_number, shared_state::MONITORS_DEADLINE};
 
 /// The pause after a failure doubles from the first to the second of these.
 const PAUSE_MIN: Duration = Duration::from_millis(250);

@@ -11,7 +11,7 @@ use super::{
 const ARCHITECTURE_LINES_MAX: usize = 400;
 
 /// Files at the root. Whatever else lies there was left by somebody's measurement, and would be committed with the next change.
-const TOP_FILES: [&str; 10] = [
+const TOP_FILES: [&str; 11] = [
     "ARCHITECTURE.md",
     "CONTRIBUTING.md",
     "Cargo.lock",
@@ -20,6 +20,7 @@ const TOP_FILES: [&str; 10] = [
     "README.md",
     "clippy.toml",
     "dev",
+    "ruff.toml",
     "rust-toolchain.toml",
     "rustfmt.toml",
 ];

@@ -135,8 +135,12 @@ fn check_names(member: &Member, file: &str, findings: &mut Findings) {
         findings.refuse(file, "package name", advice);
     }
     let has_library = member.sources.iter().any(|source| source.path == format!("{path}/src/lib.rs"));
-    // The files of the bindings would otherwise be named `libc.a` and `libpython.so`.
-    let library = if path.starts_with("bindings/") { member.name() } else { stem }.replace('-', "_");
+    // The files of the bindings would otherwise be named `libc.a` and `libpython.so`, and `fs` would hide `std::fs`.
+    let library = match stem {
+        "fs" => "filesystem".to_owned(),
+        _ if path.starts_with("bindings/") => member.name().replace('-', "_"),
+        _ => stem.replace('-', "_"),
+    };
     if has_library && member.text(&["lib", "name"]) != library {
         findings.refuse(file, "library name", format!("write `[lib] name = \"{library}\"`"));
     }

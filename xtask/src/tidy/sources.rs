@@ -36,6 +36,9 @@ const IMPURE_WORDS: &[(&str, &str)] = &[
     ("RwLock::new", "state has one owner"),
 ];
 
+/// The pure crate that may use floating point. Its results are estimates of one manager, which no other daemon repeats.
+const ESTIMATING_CRATE: &str = "ika-mgr-planning";
+
 /// Lines after which a file probably has two ideas.
 const LINES_WARNED: usize = 900;
 
@@ -145,7 +148,7 @@ fn check_purity(member: &Member, source: &Source, code: &str, findings: &mut Fin
                 findings.refuse_line(&source.path, line, "purity", format!("{path}: {instead}"));
             }
         }
-        if member.layer() == "pure" && matches!(path.as_str(), "f32" | "f64") {
+        if member.layer() == "pure" && member.name() != ESTIMATING_CRATE && matches!(path.as_str(), "f32" | "f64") {
             let advice = format!("{path}: machines must agree to the last bit; use integers in a small unit");
             findings.refuse_line(&source.path, line, "purity", advice);
         }

@@ -1,3 +1,5 @@
+//! Tests of the file system map.
+
 use super::*;
 use crate::{Change, ClusterMap, sample};
 

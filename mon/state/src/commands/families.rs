@@ -13,7 +13,7 @@ mod crash;
 mod crush;
 mod erasure;
 mod fs;
-pub(super) mod manager;
+pub(super) mod mgr;
 mod mon;
 mod osd;
 mod pg;
@@ -27,8 +27,8 @@ const FAMILIES: &[&[CommandSpec]] = &[
     cluster::COMMANDS,
     releases::COMMANDS,
     mon::COMMANDS,
-    manager::COMMANDS,
-    manager::RELAYED,
+    mgr::COMMANDS,
+    mgr::RELAYED,
     auth::COMMANDS,
     osd::COMMANDS,
     pool::COMMANDS,

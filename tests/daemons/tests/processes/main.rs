@@ -8,7 +8,7 @@ mod full;
 mod growth;
 mod kill;
 mod life;
-mod manager;
+mod mgr_commands;
 mod monitors;
 mod new_host;
 mod operator;

@@ -8,7 +8,7 @@ use std::{
 
 use client::{Cluster, Error, Result};
 use map::{ConfigOption, ConfigSubject, EffectiveSettings, Mapping};
-use planning::{Assumptions, Durability, History, Situation};
+use mgr_planning::{Assumptions, Durability, History, Situation};
 use telemetry::clock::wall_clock_milliseconds;
 use tokio::time::MissedTickBehavior;
 use wire::ClusterDigest;
@@ -80,7 +80,10 @@ impl Manager {
         let down_out_interval = self.settings().duration(ConfigOption::OsdDownOutInterval);
         let report = self.calculate(move |situation, history| {
             let (annual_failure_rate, recovery_speed) = (failure_percent / 100.0, history.recovery_speed());
-            Ok(planning::durability(situation, Assumptions { annual_failure_rate, down_out_interval, recovery_speed }))
+            Ok(mgr_planning::durability(
+                situation,
+                Assumptions { annual_failure_rate, down_out_interval, recovery_speed },
+            ))
         });
         report.await
     }
@@ -94,8 +97,8 @@ impl Manager {
             let outlook = async {
                 let durability = self.durability(FAILURE_PERCENT_DEFAULT).await?;
                 let rest = |situation: &_, history: &_| {
-                    let excess = planning::distribution(situation).excess;
-                    Ok(Outlook { forecast: planning::forecast(situation, history), durability, excess })
+                    let excess = mgr_planning::distribution(situation).excess;
+                    Ok(Outlook { forecast: mgr_planning::forecast(situation, history), durability, excess })
                 };
                 self.calculate(rest).await
             };

@@ -9,7 +9,7 @@ use wire::{CommandAnswer, CommandRequest};
 
 use super::{
     Arguments,
-    families::manager::RELAYED,
+    families::mgr::RELAYED,
     parse,
     view::{View, answer_status, answer_value},
 };

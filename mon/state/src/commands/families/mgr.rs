@@ -1,7 +1,7 @@
 //! Commands about managers, and commands that the active manager executes.
 
 use crate::commands::{
-    manager,
+    mgr,
     table::{
         ArgumentKind::{Choice, Integer, Phrase, Words},
         CommandSpec, DryRun, Permission, TEXT, change, may, need, query, read, write,
@@ -14,7 +14,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[change(
     write("mgr"),
     DryRun::No,
     "Make a standby manager active in place of the active one",
-    manager::fail,
+    mgr::fail,
 )];
 
 /// The monitors authorize these commands and validate their arguments, then pass them to the active manager.
@@ -28,14 +28,14 @@ pub(in crate::commands) const RELAYED: &[CommandSpec] = &[
         &[need("event", Choice(&["fail", "remove"])), need("targets", Words)],
         read("osd"),
         "Predict the effect if OSDs, hosts or racks fail or are removed",
-        manager::relay,
+        mgr::relay,
     ),
     query(
         "durability",
         &[may("failure_rate", TEXT)],
         read("osd"),
         "Show the fewest failures that would lose data, and the yearly risk for a disk failure rate in percent",
-        manager::relay,
+        mgr::relay,
     ),
     plain("forecast", read("df"), "Show the days until each pool is full at the current growth"),
     query(
@@ -43,17 +43,17 @@ pub(in crate::commands) const RELAYED: &[CommandSpec] = &[
         &[may("count", Integer { min: 1, max: 100 })],
         read("top"),
         "Show the busiest clients, pools, images and buckets",
-        manager::relay,
+        mgr::relay,
     ),
     query(
         "tell",
         &[need("target", TEXT), need("args", Phrase)],
         write("tell"),
         "Run an admin socket command on a daemon such as osd.3, or on all of a type such as osd.*",
-        manager::relay,
+        mgr::relay,
     ),
 ];
 
 const fn plain(prefix: &'static str, permission: Permission, help: &'static str) -> CommandSpec {
-    query(prefix, &[], permission, help, manager::relay)
+    query(prefix, &[], permission, help, mgr::relay)
 }
