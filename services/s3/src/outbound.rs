@@ -98,7 +98,9 @@ impl Trust {
         if roots.is_empty() {
             return Err(Error::invalid("invalid CA file: expected at least one certificate in PEM format"));
         }
-        let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        #[expect(deprecated, reason = "ring has no post-quantum key exchange: decision 0122")]
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(|error| Error::internal(format!("configure TLS: {error}")))?;
         Ok(Self(Arc::new(builder.with_root_certificates(roots).with_no_client_auth())))

@@ -68,16 +68,9 @@ impl Queue {
     }
 
     /// Adds tasks of at most 120 KiB each. After an error, some of them may have been added.
-    pub async fn push(&self, due_ms: u64, payloads: Vec<Bytes>) -> Result<()> {
-        self.add(due_ms, payloads, OpBuilder::new).await
-    }
-
-    /// Adds tasks that a deletion needs. Works on a full cluster.
+    ///
+    /// Works on a full cluster, because deletions need their tasks.
     pub async fn push_on_reserve(&self, due_ms: u64, payloads: Vec<Bytes>) -> Result<()> {
-        self.add(due_ms, payloads, || OpBuilder::new().use_reserve()).await
-    }
-
-    async fn add(&self, due_ms: u64, payloads: Vec<Bytes>, operation: fn() -> OpBuilder) -> Result<()> {
         let (mut entries, mut bytes) = (BTreeMap::new(), 0);
         for (at, payload) in payloads.iter().enumerate() {
             let Task { mut key, value } = self.task(due_ms, payload)?;
@@ -86,7 +79,8 @@ impl Queue {
             bytes += key.len() + value.len() + types::limits::OMAP_ENTRY_FRAMING_BYTES;
             entries.insert(key, value);
             if bytes >= PUSH_BYTES || at + 1 == payloads.len() {
-                self.object.operate(operation().omap_set(std::mem::take(&mut entries)).full_try()).await?;
+                let operation = OpBuilder::new().omap_set(std::mem::take(&mut entries));
+                self.object.operate(operation.use_reserve().full_try()).await?;
                 bytes = 0;
             }
         }

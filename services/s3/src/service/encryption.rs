@@ -20,7 +20,11 @@ impl Service {
     ) -> S3Result<dto::GetBucketEncryptionOutput> {
         let stored: Option<BucketDefault> = self.bucket(request).await?.decoded(SETTING).map_err(of_cluster)?;
         let missing = || {
-            refuse(S3ErrorCode::ServerSideEncryptionConfigurationNotFoundError, "The bucket has no default encryption.")
+            let code = S3ErrorCode::ServerSideEncryptionConfigurationNotFoundError;
+            let mut error = refuse(code, "The bucket has no default encryption.");
+            // As for every other missing configuration. The protocol library would reply 400.
+            error.set_status_code(hyper::StatusCode::NOT_FOUND);
+            error
         };
         let BucketDefault { uses_kms, key_id, bucket_key } = stored.ok_or_else(missing)?;
         let sse_algorithm = dto::ServerSideEncryption::from_static(if uses_kms { KMS } else { AES256 });

@@ -379,8 +379,8 @@ async fn a_long_download_keeps_its_data() {
 async fn gateways_share_due_tasks_and_keep_failed_ones() {
     let rig = Rig::start().await;
     let queues = [rig.gateway("a").await.queue("test"), rig.gateway("b").await.queue("test")];
-    queues[0].push(0, (0..20).map(|number| vec![number].into()).collect()).await.unwrap();
-    queues[0].push(wall_clock_milliseconds() + 3_600_000, vec![vec![20].into()]).await.unwrap();
+    queues[0].push_on_reserve(0, (0..20).map(|number| vec![number].into()).collect()).await.unwrap();
+    queues[0].push_on_reserve(wall_clock_milliseconds() + 3_600_000, vec![vec![20].into()]).await.unwrap();
     let runs: [AtomicUsize; 21] = Default::default();
     let handler = |payload: Bytes| {
         runs[usize::from(payload[0])].fetch_add(1, Ordering::Relaxed);
