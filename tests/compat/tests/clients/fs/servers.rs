@@ -16,7 +16,8 @@ use super::fixture::{Process, Site, can_mount, start_cluster, wait_until};
 use crate::libraries::{Libraries, directory};
 
 const INSIDE_VARIABLE: &str = "IKA_TEST_IN_NAMESPACE";
-/// Ganesha needs a second address on loopback. The packages in `$0` appear as if they were installed.
+/// Ganesha needs a second address on loopback. The packages in `$0` appear as if they were installed, and so does the
+/// user that rpcbind's package would create.
 const PREPARE: &str = r#"
     ip link set lo up
     ip address add 127.0.0.2/8 dev lo
@@ -24,6 +25,8 @@ const PREPARE: &str = r#"
     mkdir /run/rpcbind
     mount -t overlay -o "lowerdir=/usr:$0/usr" packages /usr
     mount -t overlay -o "lowerdir=/etc:$0/etc" packages /etc
+    (cat /etc/passwd; echo '_rpc:x:65533:65534::/run/rpcbind:/usr/sbin/nologin') >/run/passwd
+    mount --bind /run/passwd /etc/passwd
     exec "$@"
 "#;
 
@@ -50,8 +53,12 @@ fn enter_namespace(packages: fn(&Tools) -> Option<Unpacked>) -> Result<bool> {
 }
 
 async fn start_rpcbind() -> Result<Process> {
-    let rpcbind = Process(Command::new("rpcbind").arg("-f").spawn()?);
-    wait_until("rpcbind listens", || Ok(UnixStream::connect("/run/rpcbind.sock").is_ok())).await?;
+    let mut rpcbind = Process(Command::new("rpcbind").arg("-f").spawn()?);
+    let listens = || {
+        ensure!(rpcbind.0.try_wait()?.is_none(), "rpcbind has exited");
+        Ok(UnixStream::connect("/run/rpcbind.sock").is_ok())
+    };
+    wait_until("rpcbind listens", listens).await?;
     Ok(rpcbind)
 }
 
@@ -71,7 +78,7 @@ async fn libnfs_reads_and_writes_exports() -> Result<()> {
     site.ika("fs subvolume create home shared --mode 1777")?;
     site.ika("nfs export create cephfs main /all home --squash no_root_squash")?;
     site.ika("nfs export create cephfs main /shared home /volumes/shared")?;
-    site.ika("nfs export create cephfs main /elsewhere home --client_addr 192.0.2.0/24")?;
+    site.ika("nfs export create cephfs main /elsewhere home --client_addr 192.0.2.0/24 --squash no_root_squash")?;
     let _rpcbind = start_rpcbind().await?;
     let (mut server, mount) = (start_nfs(site)?, site.mount("home", "mnt")?);
     site.shell(
@@ -94,7 +101,7 @@ async fn libnfs_reads_and_writes_exports() -> Result<()> {
     )?;
 
     let reads = |export: &str| Ok(site.shell(&format!("nfs-cat nfs://127.0.0.1/{export}/written3")).is_ok());
-    site.ika("nfs export create cephfs main /later home --readonly")?;
+    site.ika("nfs export create cephfs main /later home --readonly --squash no_root_squash")?;
     wait_until("a new export is served", || reads("later")).await?;
     ensure!(site.shell("nfs-cp data nfs://127.0.0.1/later/refused").is_err(), "the export is read-only");
     site.ika("nfs export rm main /later")?;
