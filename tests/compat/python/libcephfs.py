@@ -94,6 +94,9 @@ class Binding(unittest.TestCase):
         self.assertGreater(fs.snap_info("/.snap/first")["id"], 0)
         fs.rmsnap("/", "first")
 
+    def test_the_option_that_samba_reads_has_a_default(self):
+        self.assertEqual(self.fs.conf_get("log file"), "")
+
     def test_refusals(self):
         self.assertRaises(cephfs.OperationNotSupported, self.fs.debug_get_file_caps, ".")
         other = cephfs.LibCephFS(conffile="")

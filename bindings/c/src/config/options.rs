@@ -52,6 +52,8 @@ const OPTIONS: &[(&str, Kind, &str)] = &[
     ("config_file", Kind::Switch, "true"),
     ("crush_location", Kind::Text, ""),
     ("fuse_default_permissions", Kind::Switch, "false"),
+    // Samba fails to connect unless it can read this one.
+    ("log_file", Kind::Text, ""),
     ("log_flush_on_exit", Kind::Switch, "false"),
     ("log_to_stderr", Kind::Switch, "false"),
     ("mon_config", Kind::Switch, "true"),
