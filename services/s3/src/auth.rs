@@ -231,6 +231,9 @@ fn place(is_in_query: bool) -> &'static str {
 
 /// Refuses a request whose time differs too much from the gateway's. This bounds how long it can be replayed.
 fn check_skew(signed_at: i64, now: i64) -> S3Result<()> {
+    if signed_at < 0 {
+        return Err(missing_date());
+    }
     let skew = signed_at.abs_diff(now);
     if skew > SKEW_SECONDS_MAX.unsigned_abs() {
         let message = format!("The request time differs from the gateway's by {skew} seconds; the limit is 900.");

@@ -104,14 +104,16 @@ fn grant(rules: &[Rule], origin: &str, method: &str, headers: &str) -> Option<He
 /// The CORS headers for the reply to a request with an `Origin`. Fails for a preflight request that no rule permits.
 pub(crate) fn reply_headers(rules: &[Rule], head: &Head) -> S3Result<HeaderMap> {
     let origin = head.header("origin").unwrap_or_default();
+    let method = head.header("access-control-request-method");
     let mut reply = if head.method == hyper::Method::OPTIONS {
-        let method = head.header("access-control-request-method").ok_or_else(not_a_preflight)?;
+        let method = method.ok_or_else(not_a_preflight)?;
         let headers = head.header("access-control-request-headers").unwrap_or_default();
         let message = "No CORS rule of the bucket permits this origin, method and headers.";
         grant(rules, &origin, &method, &headers)
             .ok_or_else(|| custom("AccessForbidden", StatusCode::FORBIDDEN, message))?
     } else {
-        grant(rules, &origin, head.method.as_str(), "").unwrap_or_default()
+        // Ceph: a named method selects the rule here too. Browsers send that header only in a preflight request.
+        grant(rules, &origin, method.as_deref().unwrap_or(head.method.as_str()), "").unwrap_or_default()
     };
     let vary = "Origin, Access-Control-Request-Headers, Access-Control-Request-Method";
     reply.insert(hyper::header::VARY, HeaderValue::from_static(vary));

@@ -294,6 +294,9 @@ def check_cors(bucket):
     for reply in (send("PUT", presign("PUT", f"/{bucket}/k"), origin).expect(200), send("PUT", f"/{bucket}/k", origin).expect(403, "AccessDenied")):
         assert (reply.headers["Access-Control-Allow-Origin"], reply.headers["Access-Control-Expose-Headers"]) == (origin["Origin"], "ETag")
     assert send("GET", presign("GET", f"/{bucket}/k"), origin).expect(200).headers["Access-Control-Allow-Origin"] is None
+    named = send("GET", presign("GET", f"/{bucket}/k"), {**origin, "Access-Control-Request-Method": "PUT"})
+    assert named.expect(200).headers["Access-Control-Allow-Origin"] == origin["Origin"]
+    send("GET", presign("GET", f"/{bucket}/k", seconds=0)).expect(403, "AccessDenied")
     s3.delete_bucket_cors(Bucket=bucket)
     preflight("PUT").expect(403, "AccessForbidden")
     s3.put_bucket_cors(Bucket=bucket, CORSConfiguration={"CORSRules": rules})

@@ -95,11 +95,12 @@ def example(shape, name, known):
     if name in known:
         return known[name]
     if shape.type_name == "structure":
-        return {member: example(shape.members[member], member, known) for member in shape.required_members}
+        members = list(shape.members)[:1] if shape.is_tagged_union else shape.required_members
+        return {member: example(shape.members[member], member, known) for member in members}
     if shape.type_name == "list":
         return [example(shape.member, "", known)]
     scalars = {"integer": 1, "long": 1, "boolean": True, "blob": b"x", "timestamp": datetime.datetime(2030, 1, 1), "map": {}}
-    return scalars.get(shape.type_name) if shape.type_name in scalars else (shape.enum or ["example"])[0]
+    return scalars.get(shape.type_name) if shape.type_name in scalars else (shape.enum or ["example" * 3])[0]
 
 
 def check_no_operation_skips_authorization(bucket):
@@ -214,6 +215,8 @@ def check_acls_and_ownership(bucket):
     send("GET", f"/{bucket}/copy").expect(403, "AccessDenied")
     refused("AccessDenied", other.put_object_acl, Bucket=bucket, Key="copy", ACL="public-read")
     refused("InvalidArgument", s3.put_object_acl, Bucket=bucket, Key="copy", GrantRead="id=nobody")
+    s3.put_object_acl(Bucket=bucket, Key="copy", GrantRead="id=other", GrantReadACP="uri=http://acs.amazonaws.com/groups/global/AllUsers")
+    assert [grant["Grantee"]["Type"] for grant in s3.get_object_acl(Bucket=bucket, Key="copy")["Grants"]] == ["Group", "CanonicalUser"]
     block = {"BlockPublicAcls": True, "IgnorePublicAcls": True, "BlockPublicPolicy": True}
     s3.put_public_access_block(Bucket=bucket, PublicAccessBlockConfiguration=block)
     send("GET", f"/{bucket}/ours").expect(403, "AccessDenied")

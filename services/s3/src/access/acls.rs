@@ -176,6 +176,8 @@ impl Service {
             let grantee = Some(dto::Grantee { display_name, email_address: None, id, type_, uri });
             grants.push(dto::Grant { grantee, permission: Some(dto::Permission::from_static(permission.name())) });
         }
+        // Ceph: groups are listed before accounts.
+        grants.sort_by_key(|grant| grant.grantee.as_ref().is_some_and(|grantee| grantee.uri.is_none()));
         Ok((Some(self.show_account(&acl.owner).await?), Some(grants)))
     }
 }

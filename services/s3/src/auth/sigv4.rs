@@ -130,7 +130,7 @@ impl Signed {
         if signed_at > now + SKEW_SECONDS_MAX {
             return Err(access_denied("Request is not valid yet"));
         }
-        if now > signed_at + lifetime {
+        if lifetime == 0 || now > signed_at + lifetime {
             return Err(expired());
         }
         let stated = head.parameter("X-Amz-Content-Sha256").map(str::to_owned);

@@ -2,10 +2,12 @@
 
 use std::ops::RangeInclusive;
 
+use base64::{Engine, engine::general_purpose::STANDARD};
 use s3s::{
     S3ErrorCode, S3Result,
     post_policy::{PostPolicy, PostPolicyCondition},
 };
+use serde_json::Value;
 
 use super::Fields;
 use crate::{
@@ -28,6 +30,7 @@ pub(super) async fn authenticate(keys: &Keys, fields: &Fields, now: i64) -> S3Re
     let text = fields.required("policy")?;
     let policy = PostPolicy::from_base64(text)
         .map_err(|error| refuse(S3ErrorCode::InvalidPolicyDocument, format!("The policy is not valid: {error}.")))?;
+    check_expiration(text)?;
     let expires = milliseconds(policy.expiration.clone()).div_euclid(1000);
     if !is_sigv4 {
         let signature = fields.required("signature")?;
@@ -89,6 +92,18 @@ pub(super) fn check(policy: &PostPolicy, fields: &Fields) -> S3Result<RangeInclu
     }
 }
 
+/// The protocol library accepts any character between the date and the time. S3 requires ISO 8601.
+fn check_expiration(encoded: &str) -> S3Result<()> {
+    let document = STANDARD.decode(encoded).ok().and_then(|json| serde_json::from_slice::<Value>(&json).ok());
+    match document.as_ref().and_then(|document| document["expiration"].as_str()) {
+        Some(text) if !text.contains(['T', 't']) => Err(refuse(
+            S3ErrorCode::InvalidPolicyDocument,
+            format!("Invalid expiration `{text}`: expected ISO 8601, such as 2030-01-01T00:00:00Z."),
+        )),
+        _ => Ok(()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -97,6 +112,12 @@ mod tests {
         let policy = format!(r#"{{"expiration": "2030-01-01T00:00:00Z", "conditions": [{conditions}]}}"#);
         let values = values.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         check(&PostPolicy::from_json(&policy).unwrap(), &Fields { values, filename: "a.txt".to_owned() }).ok()
+    }
+
+    #[test]
+    fn an_expiration_must_be_iso_8601() {
+        let is_valid = |time| check_expiration(&STANDARD.encode(format!(r#"{{"expiration": "{time}"}}"#))).is_ok();
+        assert!(is_valid("2030-01-01T00:00:00.000Z") && !is_valid("2030-01-01 00:00:00+00:00"));
     }
 
     #[test]
