@@ -16,7 +16,7 @@ pub struct Target {
 }
 
 /// All of them.
-pub const TARGETS: [Target; 17] = [
+pub const TARGETS: [Target; 19] = [
     Target { name: "crush_text", run: placement::text, budget: Budget::PLACEMENT_MAP },
     Target { name: "crush_binary", run: placement::binary, budget: Budget::PLACEMENT_MAP },
     Target { name: "map_full", run: cluster_map::full, budget: Budget::PLACEMENT_MAP },

@@ -24,7 +24,7 @@ pub(crate) async fn gateway_metrics(gateway: &Gateway, tools: &Tools) -> Result<
     let (requests, figures) = addresses.with_context(|| format!("the gateway says {said:?}"))?;
 
     for _ in 0..3 {
-        let refused = get_text(&format!("http://{requests}/some-bucket")).await;
+        let refused = get_text(&format!("http://{requests}/")).await;
         ensure!(refused.is_err_and(|error| error.to_string().contains("403")), "an unsigned request was served");
     }
     let asked = ["-c", "import boto3; boto3.client('s3').list_buckets()"];
@@ -32,9 +32,10 @@ pub(crate) async fn gateway_metrics(gateway: &Gateway, tools: &Tools) -> Result<
     let text = get_text(&format!("http://{figures}/metrics")).await?;
     for line in [
         "ika_s3_responses_total{status=\"403\"} 3",
-        "ika_s3_requests_total{operation=\"ListBuckets\"} 1",
+        "ika_s3_requests_total{operation=\"ListBuckets\"} 4",
+        "ika_s3_errors_total{code=\"AccessDenied\"} 3",
         "ika_s3_received_bytes_total 0",
-        "ika_s3_request_latency_seconds_count 1",
+        "ika_s3_request_latency_seconds_count 4",
     ] {
         ensure!(text.lines().any(|other| other == line), "{line}\nis not in\n{text}");
     }
