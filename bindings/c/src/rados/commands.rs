@@ -1,6 +1,6 @@
-//! Commands for the monitors and for placement groups (PGs).
+//! Commands for the monitors, for single daemons and for placement groups (PGs).
 
-use std::ffi::c_int;
+use std::{collections::BTreeMap, ffi::c_int};
 
 use client::{Cluster, CommandArguments, CommandReply, Error, ErrorCode, ErrorKind, PgId, ScrubRequest, UnfoundAction};
 use serde_json::{Value, json};
@@ -78,11 +78,29 @@ fn run_on_monitors(
     })
 }
 
-/// Refuses a command for one particular daemon. Clients have no channel for those.
-fn refuse_target(cluster: Rados, command: (Out<Text>, usize), outputs: Outputs) -> Result<c_int> {
-    run(cluster, command, outputs, async |_, _| {
-        Err(Error::coded(ErrorCode::Unsupported, "cannot send a command to one daemon; run `ika daemon` on its host"))
+/// Runs an admin socket command on the daemon `KIND.NAME`, through the active manager.
+fn run_on_daemon(cluster: Rados, target: &str, command: (Out<Text>, usize), outputs: Outputs) -> Result<c_int> {
+    run(cluster, command, outputs, async |cluster, request| {
+        let arguments = |line: String| {
+            CommandArguments::from([("target".to_owned(), target.to_owned()), ("args".to_owned(), line)])
+        };
+        if request.prefix == DESCRIBE {
+            let help: BTreeMap<String, String> = cluster.command_as("tell", arguments("help".to_owned())).await?;
+            return Ok(command_json::descriptions(help.iter().map(|(usage, help)| admin_description(usage, help))));
+        }
+        let words: Vec<&str> =
+            [&request.prefix].into_iter().chain(request.arguments.values()).map(String::as_str).collect();
+        Ok(request.respond(cluster.command("tell", arguments(words.join(" ")), Vec::new()).await?))
     })
+}
+
+/// Describes a usage such as `dump pg PGID` or `log level [FILTER]`. An admin command has at most one argument.
+fn admin_description(usage: &str, help: &str) -> Value {
+    let is_literal = |word: &&str| word.starts_with(|first: char| first.is_ascii_lowercase());
+    let argument = (usage.split(' ').find(|word| !is_literal(word)))
+        .map(|word| json!({ "name": "argument", "type": "CephString", "n": "N", "req": !word.starts_with('[') }));
+    let signature: Vec<Value> = usage.split(' ').take_while(is_literal).map(Value::from).chain(argument).collect();
+    json!({ "sig": signature, "help": help, "module": "", "perm": "rw", "flags": 0 })
 }
 
 fn scrub_description((verb, _, help): &(&str, ScrubRequest, &str)) -> Value {
@@ -185,10 +203,10 @@ export!(
         })
     }
 
-    /// Not supported: returns -EOPNOTSUPP.
+    /// Runs an admin socket command on the monitor `name`. A manager must be active.
     fn rados_mon_command_target(
         cluster: Rados,
-        _name: Text,
+        name: Text,
         command: Out<Text>,
         count: usize,
         _input: Input,
@@ -198,13 +216,14 @@ export!(
         status: Out<Buffer>,
         status_length: Out<usize>,
     ) -> c_int {
-        refuse_target(cluster, (command, count), [(output, output_length), (status, status_length)])
+        let outputs = [(output, output_length), (status, status_length)];
+        run_on_daemon(cluster, &format!("mon.{}", name.text().unwrap_or_default()), (command, count), outputs)
     }
 
-    /// Not supported: returns -EOPNOTSUPP.
+    /// Runs an admin socket command on the manager `name`. A manager must be active.
     fn rados_mgr_command_target(
         cluster: Rados,
-        _name: Text,
+        name: Text,
         command: Out<Text>,
         count: usize,
         _input: Input,
@@ -214,13 +233,14 @@ export!(
         status: Out<Buffer>,
         status_length: Out<usize>,
     ) -> c_int {
-        refuse_target(cluster, (command, count), [(output, output_length), (status, status_length)])
+        let outputs = [(output, output_length), (status, status_length)];
+        run_on_daemon(cluster, &format!("mgr.{}", name.text().unwrap_or_default()), (command, count), outputs)
     }
 
-    /// Not supported: returns -EOPNOTSUPP.
+    /// Runs an admin socket command on an OSD. A manager must be active.
     fn rados_osd_command(
         cluster: Rados,
-        _osd: c_int,
+        osd: c_int,
         command: Out<Text>,
         count: usize,
         _input: Input,
@@ -230,6 +250,7 @@ export!(
         status: Out<Buffer>,
         status_length: Out<usize>,
     ) -> c_int {
-        refuse_target(cluster, (command, count), [(output, output_length), (status, status_length)])
+        let outputs = [(output, output_length), (status, status_length)];
+        run_on_daemon(cluster, &format!("osd.{osd}"), (command, count), outputs)
     }
 );

@@ -136,10 +136,11 @@ fn pool_stat(io: &IoContext) -> Result<PoolStat> {
     })
 }
 
+/// Programs tell the two kinds of pool apart by a non-zero alignment. An erasure-coded pool accepts any offset.
 fn alignment(io: Io) -> Result<u64> {
     let io = io.get()?;
     let layout = io.connection.find(|map| Some(map.map().pools.get(&io.pool().id())?.erasure()))?;
-    Ok(layout.map_or(0, |layout| u64::from(layout.data_shards) * u64::from(layout.stripe_unit)))
+    Ok(layout.is_some().into())
 }
 
 fn set_full_try(io: Io, full_try: bool) -> Result<()> {
@@ -229,12 +230,12 @@ export!(
         set_full_try(io, false)
     }
 
-    /// Sets `required` to 1 for an erasure-coded pool, and to 0 otherwise. Unaligned writes work too, but are slower.
+    /// Sets `required` to 1 for an erasure-coded pool, and to 0 otherwise.
     fn rados_ioctx_pool_requires_alignment2(io: Io, required: Out<c_int>) -> c_int {
         required.store((alignment(io)? > 0).into())
     }
 
-    /// Gets the stripe width of an erasure-coded pool in bytes, or 0 for a replicated pool.
+    /// Gets 1 for an erasure-coded pool, which accepts writes at any offset, and 0 for a replicated pool.
     fn rados_ioctx_pool_required_alignment2(io: Io, bytes: Out<u64>) -> c_int {
         bytes.store(alignment(io)?)
     }

@@ -77,6 +77,9 @@ async fn the_ceph_command_operates_the_cluster() -> Result<()> {
     assert!(matches!(exit_code("osd safe-to-destroy 0")?, Some(11 | 16)));
     assert_eq!(exit_code("mon ok-to-stop a")?, Some(16));
     assert_eq!(exit_code("osd pool get none size")?, Some(2));
-    assert_eq!(exit_code("tell osd.0 version")?, Some(95));
+    for daemon in ["osd.0", "mon.a"] {
+        assert!(ceph(&format!("tell {daemon} version"))?.contains(env!("CARGO_PKG_VERSION")), "{daemon}");
+    }
+    assert_eq!(exit_code("tell osd.0 dump pg")?, Some(22));
     rados.finish()
 }
