@@ -84,8 +84,8 @@ async fn open(call: &Call) -> Result<Image> {
 
 async fn create(call: Call) -> Result<Reply> {
     let (images, size) = (images(&call).await?, types::parse_size(call.text("size"))?);
-    let mut options = CreateOptions::default();
-    options.data_pool = Some(call.text("data_pool").to_owned()).filter(|pool| !pool.is_empty());
+    let data_pool = Some(call.text("data_pool").to_owned()).filter(|pool| !pool.is_empty());
+    let options = CreateOptions { data_pool, ..CreateOptions::default() };
     images.init().await?;
     images.create(call.text("name"), size, &options).await?;
     done(format!("image {}/{} created", call.text("pool"), call.text("name")))

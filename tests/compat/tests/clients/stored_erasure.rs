@@ -14,7 +14,7 @@ const ARCHIVE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/stored/erasure-relea
 const LENGTHS: [usize; 4] = [1, 4096, 16_385, 100_000];
 
 fn original(number: usize) -> Vec<u8> {
-    (0..LENGTHS[number]).map(|at| u8::try_from((at + at / 7 * 31 + number) % 251).unwrap()).collect()
+    (0..LENGTHS[number]).map(|at| u8::try_from((at + at / 7 * 31 + number) % 251).expect("below 251")).collect()
 }
 
 /// The stored cluster has fixed ports, so it gets a network namespace of its own.

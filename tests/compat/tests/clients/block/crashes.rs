@@ -67,7 +67,7 @@ async fn survive_crashes(site: Site) -> Result<()> {
         }
         drop(server);
         for (writer, thread) in writers.into_iter().enumerate() {
-            next[writer] = thread.join().unwrap();
+            next[writer] = thread.join().expect("the writer did not panic");
         }
         site.cluster.up().await?;
 
