@@ -161,9 +161,12 @@ async fn requests_cost_the_same_with_ten_thousand_and_five_million_keys() {
             assert_eq!(index.apply(&batch).await.unwrap(), index::Outcome::Applied);
         }
         let (store, key) = (gateway.store(&bucket).await.unwrap(), format!("{:07}", count / 2));
-        // Warms the route.
+        // An ascending fill leaves full leaves behind, so the first write may split one. It also warms the route.
+        let (filled, mut calls) = (index.leaves().await.unwrap().len(), call_counter(&gateway));
+        put(&gateway, &bucket, &key, "").await.unwrap();
+        println!("{count} keys in {filled} leaves: first write {} calls", calls());
         store.version(&key, None).await.unwrap().unwrap();
-        let mut calls = call_counter(&gateway);
+        calls();
         put(&gateway, &bucket, &key, "").await.unwrap();
         let overwrite = calls();
         store.version(&key, None).await.unwrap().unwrap();
