@@ -324,10 +324,10 @@ void rados_set_osdmap_full_try(rados_ioctx_t io);
 /* An older name of `rados_unset_pool_full_try`. */
 void rados_unset_osdmap_full_try(rados_ioctx_t io);
 
-/* Sets `required` to 1 for an erasure-coded pool, and to 0 otherwise. Unaligned writes work too, but are slower. */
+/* Sets `required` to 1 for an erasure-coded pool, and to 0 otherwise. */
 int rados_ioctx_pool_requires_alignment2(rados_ioctx_t io, int *required);
 
-/* Gets the stripe width of an erasure-coded pool in bytes, or 0 for a replicated pool. */
+/* Gets 1 for an erasure-coded pool, which accepts writes at any offset, and 0 for a replicated pool. */
 int rados_ioctx_pool_required_alignment2(rados_ioctx_t io, uint64_t *bytes);
 
 /* An older form of `rados_ioctx_pool_requires_alignment2`, which returns the result. */
@@ -957,15 +957,15 @@ int rados_mgr_command(rados_t cluster, const char **command, size_t count, const
 int rados_pg_command(rados_t cluster, const char *pg, const char **command, size_t count, const char *input,
     size_t input_length, char **output, size_t *output_length, char **status, size_t *status_length);
 
-/* Not supported: returns -EOPNOTSUPP. */
+/* Runs an admin socket command on the monitor `name`. A manager must be active. */
 int rados_mon_command_target(rados_t cluster, const char *name, const char **command, size_t count, const char *input,
     size_t input_length, char **output, size_t *output_length, char **status, size_t *status_length);
 
-/* Not supported: returns -EOPNOTSUPP. */
+/* Runs an admin socket command on the manager `name`. A manager must be active. */
 int rados_mgr_command_target(rados_t cluster, const char *name, const char **command, size_t count, const char *input,
     size_t input_length, char **output, size_t *output_length, char **status, size_t *status_length);
 
-/* Not supported: returns -EOPNOTSUPP. */
+/* Runs an admin socket command on an OSD. A manager must be active. */
 int rados_osd_command(rados_t cluster, int osd, const char **command, size_t count, const char *input,
     size_t input_length, char **output, size_t *output_length, char **status, size_t *status_length);
 
