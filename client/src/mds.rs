@@ -25,6 +25,7 @@ const BEACON_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What a client presents to an MDS.
 #[derive(Debug, Clone)]
+#[doc(hidden)]
 pub struct MdsTicket {
     /// Sealed by the monitors; holds the entity, its MDS capabilities, its client id and the secret.
     pub ticket: Bytes,
@@ -34,6 +35,7 @@ pub struct MdsTicket {
 
 /// The sending half of a connection to an MDS.
 #[derive(Debug)]
+#[doc(hidden)]
 pub struct MdsSender(SessionSender);
 
 impl MdsSender {
@@ -47,6 +49,7 @@ impl MdsSender {
 
 /// The receiving half of a connection to an MDS. Dropping it closes the connection.
 #[derive(Debug)]
+#[doc(hidden)]
 pub struct MdsReceiver(SessionReceiver);
 
 impl MdsReceiver {

@@ -10,6 +10,11 @@ use crate::{Cluster, CommandArguments};
 const NAME_BYTES_MAX: usize = 64;
 
 /// What a dashboard user may do.
+///
+/// ```
+/// assert_eq!("read-only".parse::<client::DashboardRole>()?, client::DashboardRole::ReadOnly);
+/// # Ok::<(), client::Error>(())
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum DashboardRole {
@@ -37,7 +42,11 @@ impl FromStr for DashboardRole {
     }
 }
 
-/// A dashboard account.
+/// A dashboard account, as [`Cluster::dashboard_user`] returns it.
+///
+/// ```
+/// assert_eq!(client::DashboardUser::DEFAULT_NAME, "admin");
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DashboardUser {

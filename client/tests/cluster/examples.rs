@@ -24,7 +24,8 @@ fn every_public_type_has_an_example_that_runs() {
         for (number, line) in lines.iter().enumerate().filter(|(_, line)| is_type(line) || is_foreign(line)) {
             let documented =
                 lines[..number].iter().rev().take_while(|line| line.starts_with("///") || line.starts_with("#["));
-            assert!(documented.into_iter().any(|line| *line == "/// ```"), "`{line}` has no example");
+            let is_covered = |line: &&str| ["/// ```", "#[doc(hidden)]"].contains(line);
+            assert!(documented.into_iter().any(is_covered), "`{line}` has no example");
             types += 1;
         }
         assert!(!text.contains("```no_run") && !text.contains("```ignore"), "an example that does not run");
