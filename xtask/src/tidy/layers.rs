@@ -227,6 +227,6 @@ mod tests {
     #[test]
     fn a_wrong_layer_and_an_unknown_crate_are_refused() {
         assert!(violations("store", "ika-store", "pure", "")[0].contains("must say layer = \"engine\""));
-        assert!(violations("fs", "ika-fs", "face", "")[0].contains("has no row"));
+        assert!(violations("unknown", "ika-unknown", "face", "")[0].contains("has no row"));
     }
 }
