@@ -42,7 +42,7 @@ mod verify;
 
 pub use arguments::{Format, command, parse_size};
 pub use console::{Console, exit_code};
-pub use monitor::{new_lines as new_log_entries, plain as format_reply, verdict_errno};
+pub use monitor::{KEY_COMMANDS, new_lines as new_log_entries, plain as format_reply, verdict_errno};
 pub use placement_group::COMMANDS as COMMANDS_OF_GROUPS;
 pub use placement_tools::PlacementTool;
 pub use progress::{Progress, Unit};

@@ -36,9 +36,23 @@ use crate::{arguments::MonitorCommand, console::Console};
 pub use log::new_lines;
 pub(crate) use log::watch;
 
+/// The `auth` commands that this program carries out in several steps, with their help texts.
+pub const KEY_COMMANDS: &[(&str, &str)] = &[
+    ("auth migrate", "Give every daemon its own key, and replace the cluster key and the key of client.admin"),
+    ("auth rotate-cluster-key", "Replace the key that the monitors share"),
+];
+
 /// Executes a monitor command and prints its reply.
 pub(crate) async fn carry_out(cluster: &Cluster, command: &MonitorCommand, console: Console) -> Result<ExitCode> {
     let words: Vec<&str> = command.words.iter().map(String::as_str).collect();
+    if let Some((name, text)) = KEY_COMMANDS.iter().find(|(name, _)| words == name.split(' ').collect::<Vec<_>>()) {
+        match *name {
+            _ if command.help => console.data(&format!("{text}\n\nUsage: ika {name}"))?,
+            "auth migrate" => cluster.migrate_to_daemon_keys(|line| console.remark(line)).await?,
+            _ => cluster.rotate_cluster_key().await.map(|()| console.remark("the monitors have a new cluster key"))?,
+        }
+        return Ok(ExitCode::SUCCESS);
+    }
     if command.help {
         return help(cluster, &command.words, console).await.map(|()| ExitCode::SUCCESS);
     }
@@ -131,7 +145,9 @@ pub fn plain(words: &[&str], status: &str, value: &Value) -> String {
     match words {
         ["auth", "ls" | "list"] => auth::list(value),
         ["auth", "get" | "export", ..] => auth::keyring(value),
-        ["auth", "get-or-create" | "rotate", ..] | ["fs", "authorize", ..] => auth::key_only(value),
+        ["auth", "get-or-create" | "get-or-create-pending" | "enroll" | "rotate", ..] | ["fs", "authorize", ..] => {
+            auth::key_only(value)
+        }
         ["auth", "join-token", ..] => scalar(&value["token"]),
         ["fs", "ls"] => fs::list(value),
         ["fs", "status", ..] => fs::status(value),

@@ -295,7 +295,7 @@ fn misfit() -> Error {
     Error::internal("unexpected reply type from the monitor")
 }
 
-fn random_bits() -> Result<u64> {
+pub(crate) fn random_bits() -> Result<u64> {
     let mut bytes = [0; 8];
     getrandom::fill(&mut bytes)
         .map_err(|error| Error::internal(format!("cannot get random bytes from the operating system: {error}")))?;

@@ -3,7 +3,7 @@
 //! ```toml
 //! # The cluster ID. It distinguishes two clusters that use the same ports at different times.
 //! cluster = "8f14e45f-ceea-467f-a0e6-d3b0b1a2c3d4"
-//! # The cluster key: 32 bytes as 64 hexadecimal digits. Daemons need it; clients should not have it.
+//! # The cluster key: 32 bytes as 64 hexadecimal digits. Monitors need it, and daemons without a keyring.
 //! key = "00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff"
 //! # The entity to authenticate as. Default: `client.admin`.
 //! name = "client.admin"
@@ -152,7 +152,8 @@ impl Config {
         toml::to_string(self).expect("the fields are text and lists of text")
     }
 
-    /// Finds the configuration file: `named`, else [`CONFIG_VARIABLE`], else [`CONFIG_PATH_DEFAULT`] if it exists.
+    /// Finds the configuration file: `named`, else [`CONFIG_VARIABLE`], else the first that exists of
+    /// [`CONFIG_PATH_DEFAULT`], `/etc/ika/ika.toml` and `/var/lib/ika/ika.toml`.
     pub fn find(named: Option<&Path>) -> Result<PathBuf> {
         if let Some(path) = named {
             return Ok(path.to_owned());
@@ -160,8 +161,8 @@ impl Config {
         if let Some(path) = env::var_os(CONFIG_VARIABLE).filter(|path| !path.is_empty()) {
             return Ok(path.into());
         }
-        let path = PathBuf::from(CONFIG_PATH_DEFAULT);
-        if path.exists() {
+        let usual = [CONFIG_PATH_DEFAULT, "/etc/ika/ika.toml", "/var/lib/ika/ika.toml"];
+        if let Some(path) = usual.into_iter().map(PathBuf::from).find(|path| path.exists()) {
             return Ok(path);
         }
         Err(Error::not_found(format!(

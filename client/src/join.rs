@@ -1,12 +1,15 @@
 //! Joining a cluster: a new host uses a join token to fetch the configuration that its daemons need.
 
-use std::{net::SocketAddr, path::PathBuf};
+use std::{
+    net::SocketAddr,
+    path::{Path, PathBuf},
+};
 
 use auth::JoinToken;
-use types::{Error, Result};
+use types::{EntityName, Error, Result};
 use wire::{ControlReply, ControlRequest};
 
-use crate::{Cluster, ClusterKey, Config};
+use crate::{Cluster, ClusterKey, Config, key_rotation::key_in};
 
 impl Config {
     /// Creates a configuration that connects to `monitors` with the cluster ID and the key in a join token.
@@ -30,8 +33,22 @@ impl Config {
 }
 
 impl Cluster {
+    /// The configuration for a host whose daemons have their own keys.
+    pub fn host_config_without_key(&self) -> Config {
+        let map = self.map();
+        Config { key: None, ..Config::new(map.cluster, ClusterKey([0; 32]), map.monitor_addresses().collect()) }
+    }
+
+    /// Creates or fetches the key of a daemon on `host` with `auth enroll`, and stores it in `directory/ENTITY.keyring`.
+    pub async fn enroll(&self, entity: &EntityName, host: &str, directory: &Path) -> Result<()> {
+        let file = net::KeyFile::open(&directory.join(format!("{entity}.keyring")), entity.clone(), None)?;
+        let arguments = [("entity".to_owned(), entity.to_string()), ("host".to_owned(), host.to_owned())];
+        let reply: serde_json::Value = self.command_as("auth enroll", arguments.into()).await?;
+        file.store(key_in(&reply[0])?)
+    }
+
     /// Fetches the configuration for a host that runs daemons, including the cluster key. Requires a join token or
-    /// administrator capabilities.
+    /// administrator capabilities. Once daemon keys are required, the token must have been created with `--monitor`.
     ///
     /// ```
     /// # testing::run(async |pool| {

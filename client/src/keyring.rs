@@ -1,9 +1,14 @@
 //! Which key a client proves: one that the program gives, one of a keyring, or the administrator's first.
 
-use std::{fs, os::unix::fs::PermissionsExt, path::Path};
+use std::{
+    fs,
+    os::unix::fs::PermissionsExt,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use auth::{Capabilities, EntityKey, Keyring, KeyringEntry};
-use net::Credential;
+use net::{Credential, KeyFile};
 use types::{EntityKind, EntityName, Error, ErrorKind, Result};
 
 use crate::Config;
@@ -29,31 +34,48 @@ fn read_key(path: &Path, name: &EntityName) -> Result<Option<EntityKey>> {
 }
 
 impl Config {
-    /// What this client proves to the monitors. Daemons have the cluster key, all others a key of their own.
-    pub(crate) fn credential(&self) -> Result<Credential> {
-        if self.name.kind != EntityKind::Client {
-            return Ok(net::ClusterKey::new(self.cluster_key()?.0).into());
+    /// What this entity proves to the monitors. A key in a keyring is read again for every new session.
+    #[doc(hidden)]
+    pub fn credential(&self) -> Result<Credential> {
+        match &self.secret {
+            Some(secret) if self.name.kind == EntityKind::Client => Ok(Credential::Entity(secret.clone())),
+            _ => self.key_file().map(|file| file.credential()),
         }
-        if let Some(secret) = &self.secret {
-            return Ok(Credential::Entity(secret.clone()));
-        }
-        let beside = self.folder.join(format!("{}.keyring", self.name));
-        let path = self.keyring.as_ref().map_or(beside, |named| self.folder.join(named));
-        if let Some(key) = read_key(&path, &self.name)? {
-            return Ok(Credential::Entity(key));
-        }
-        match &self.key {
-            Some(key) if self.name.id == "admin" && self.keyring.is_none() => {
-                Ok(Credential::Entity(net::ClusterKey::new(key.0).admin_key()))
+    }
+
+    /// The entity's keyring. Without one, a daemon uses the cluster key, and `client.admin` the key derived from it.
+    pub(crate) fn key_file(&self) -> Result<Arc<KeyFile>> {
+        let name = &self.name;
+        let beside = self.folder.join(format!("{name}.keyring"));
+        let named = self.keyring.as_ref().map(|named| self.folder.join(named));
+        let cluster_key = self.key.map(|key| net::ClusterKey::new(key.0));
+        let (path, fallback) = match name.kind {
+            EntityKind::Client => {
+                let is_first_admin = name.id == "admin" && named.is_none();
+                let path = named.unwrap_or(beside);
+                let derived = cluster_key.filter(|_| is_first_admin).map(|key| key.admin_key());
+                let key = read_key(&path, name)?.or(derived);
+                (path, key.map(Credential::Entity))
             }
-            _ => Err(Error::not_found(format!(
-                "no key for {}: {} does not exist; create a keyring with `ika auth get-or-create {} -o FILE` \
-                     and pass it with --keyring",
-                self.name,
-                path.display(),
-                self.name
-            ))),
+            // A file that daemons share with clients may name a client's keyring.
+            _ => {
+                let is_own = |path: &PathBuf| match KeyFile::open(path, name.clone(), None) {
+                    Ok(file) => file.key().is_some() || (name.kind == EntityKind::Mon && !path.exists()),
+                    Err(_) => name.kind == EntityKind::Mon || cluster_key.is_none(),
+                };
+                (named.filter(is_own).unwrap_or(beside), cluster_key.map(Credential::from))
+            }
+        };
+        let has_fallback = fallback.is_some();
+        let file = KeyFile::open(&path, name.clone(), fallback)?;
+        if has_fallback || file.key().is_some() {
+            return Ok(file);
         }
+        Err(Error::not_found(format!(
+            "no key for {name}: {} does not exist; create a keyring with `ika auth get-or-create {name} -o FILE` and pass it \
+             with --keyring",
+            path.display()
+        )))
     }
 
     /// The keyring text for `client.admin`, derived from the cluster key. With this keyring, an administrator does not

@@ -36,6 +36,7 @@ mod fencing;
 mod file;
 mod input;
 mod join;
+mod key_rotation;
 mod keyring;
 mod listing;
 mod lock;

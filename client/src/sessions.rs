@@ -153,7 +153,10 @@ impl Task {
                 Ok(session) => self.exchange(session, messages).await,
                 Err(error) => {
                     if let ConnectError::Mismatch(refusal) = &error
-                        && matches!(refusal.reason, RefusalReason::ExpiredTicket | RefusalReason::WrongKey)
+                        && matches!(
+                            refusal.reason,
+                            RefusalReason::ExpiredTicket | RefusalReason::WrongKey | RefusalReason::Method
+                        )
                     {
                         tickets.forget(&identity.credential).await;
                     }

@@ -2,7 +2,13 @@
 //!
 //! Owns: the newest ticket. Does not know: what it allows; sealed as it is, only OSDs can read it.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use auth::EntityKey;
 use net::{Credential, Identity};
@@ -28,6 +34,8 @@ pub(crate) struct Tickets {
     claim: Option<ClientClaim>,
     monitors: Arc<Monitors>,
     held: Mutex<Option<Held>>,
+    /// Set once an OSD has refused the cluster key, because that OSD has its own key.
+    needs_ticket: AtomicBool,
 }
 
 impl std::fmt::Debug for Tickets {
@@ -38,13 +46,14 @@ impl std::fmt::Debug for Tickets {
 
 impl Tickets {
     pub fn new(identity: Identity, claim: Option<ClientClaim>, monitors: Arc<Monitors>) -> Self {
-        Self { identity, claim, monitors, held: Mutex::default() }
+        Self { identity, claim, monitors, held: Mutex::default(), needs_ticket: AtomicBool::new(false) }
     }
 
-    /// Oneself, towards OSDs. Daemons show no tickets.
+    /// Oneself, towards OSDs. A daemon presents the cluster key for as long as it has one and the OSDs accept it.
     pub async fn identity(&self) -> Result<Identity> {
-        if matches!(self.identity.credential, Credential::Cluster(_)) {
-            return Ok(self.identity.clone());
+        let cluster_key = self.identity.credential.cluster_credential();
+        if let Some(credential) = cluster_key.filter(|_| !self.needs_ticket.load(Ordering::Relaxed)) {
+            return Ok(Identity { credential, ..self.identity.clone() });
         }
         let mut held = self.held.lock().await;
         let now = boot_clock_now();
@@ -66,6 +75,7 @@ impl Tickets {
 
     /// An OSD refused this ticket: the next one is asked for at once.
     pub async fn forget(&self, refused: &Credential) {
+        self.needs_ticket.fetch_or(refused.has_cluster_key(), Ordering::Relaxed);
         self.held.lock().await.take_if(|held| held.credential == *refused);
     }
 

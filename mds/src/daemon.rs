@@ -45,7 +45,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct MdsSettings {
-    /// The cluster's configuration, with the cluster key.
+    /// The cluster's configuration, with the daemon's keyring or the cluster key.
     pub config: Config,
     /// The daemon's name without `mds.`.
     pub name: String,
@@ -110,11 +110,13 @@ pub async fn run(
 ) -> Result<()> {
     settings.check()?;
     let entity: EntityName = format!("{}.{}", EntityKind::Mds.name(), settings.name).parse()?;
+    let config = Config { name: entity.clone(), ..settings.config.clone() };
     let identity = Identity {
         cluster: settings.config.cluster,
         entity: entity.clone(),
         nonce: BootNonce(random()?.max(1)),
-        credential: net::ClusterKey::new(settings.config.cluster_key()?.0).into(),
+        // Only clients connect to an MDS, and they present tickets. No peer knows this key.
+        credential: net::ClusterKey::generate()?.into(),
     };
     let (tickets, volumes) = (ServiceTickets::new(Service::Mds), Volumes::default());
     let listener = Listener::bind(settings.listen, identity, ClientAccess::Tickets(tickets.clone()))?;
@@ -123,7 +125,7 @@ pub async fn run(
     serving(address);
     let mut accepting = pin!(connection::accept(listener, tickets.clone(), volumes.clone()));
     let mut shutdown = pin!(shutdown);
-    let config = Config { name: entity.clone(), ..settings.config.clone() };
+    let mut rotating = pin!(config.follow_pending_keys());
     let daemon = Daemon { settings, entity, address, tickets, encryption, volumes, news: Arc::default() };
     loop {
         let cluster = tokio::select! {
@@ -133,6 +135,7 @@ pub async fn run(
         let outcome = tokio::select! {
             () = &mut shutdown => None,
             error = &mut accepting => Some(error),
+            Err(error) = &mut rotating => Some(error),
             error = daemon.follow_map(&cluster) => Some(error),
             error = daemon.send_beacons(&cluster) => Some(error),
             error = daemon.renew_ticket_keys(&cluster) => Some(error),

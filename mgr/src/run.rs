@@ -11,7 +11,7 @@ use anyhow::{Context, Result};
 use client::{Cluster, Config};
 use map::{ClusterMap, ConfigOption, ConfigSubject};
 use net::{
-    ClientAccess, ClusterKey, Identity,
+    ClientAccess, Identity, Service, ServiceTickets,
     control::{ControlClient, ControlHandler, ControlPeer, ControlServer},
 };
 use telemetry::clock::{boot_clock_now, wall_clock_milliseconds};
@@ -103,12 +103,10 @@ pub async fn run_with(
     shutdown: impl Future<Output = ()>,
 ) -> Result<()> {
     let nonce = BootNonce(random_number()?);
-    let identity = Identity {
-        cluster: settings.config.cluster,
-        entity: EntityName::new(EntityKind::Mgr, settings.name.clone()),
-        nonce,
-        credential: ClusterKey::new(settings.config.cluster_key()?.0).into(),
-    };
+    let entity = EntityName::new(EntityKind::Mgr, settings.name.clone());
+    let credential = Config { name: entity.clone(), ..settings.config.clone() }.credential()?;
+    let identity = Identity { cluster: settings.config.cluster, entity, nonce, credential };
+    let tickets = ServiceTickets::new(Service::Mgr);
     let handler = Arc::new(Handler::default());
     let (stop, stopping) = tokio::sync::oneshot::channel::<()>();
     // A dropped sender is a stop as well.
@@ -116,7 +114,7 @@ pub async fn run_with(
     let server = ControlServer::start(
         SocketAddr::new(settings.listen, 0),
         identity.clone(),
-        ClientAccess::Nobody,
+        ClientAccess::Tickets(tickets.clone()),
         handler.clone(),
         stopped,
     )
@@ -133,6 +131,7 @@ pub async fn run_with(
     let working = work(&settings, extensions, &control, &handler, &board, (address, nonce), dashboard);
     tokio::select! {
         result = working => result?,
+        never = tickets.follow_on_demand(&control) => match never {},
         () = shutdown => {}
     }
     drop(stop);
@@ -184,7 +183,8 @@ async fn work(
     let scheme = if extensions.certificate.is_some() { "https" } else { "http" };
     let url = dashboard.url.clone().unwrap_or_else(|| format!("{scheme}://{address}/"));
     tracing::info!(url, "serving the dashboard");
-    let site = Arc::new(Site::new(Arc::clone(board), cluster.clone(), &settings.config.cluster_key()?, url.clone()));
+    let site =
+        Arc::new(Site::new(Arc::clone(board), cluster.clone(), &session_key(&config, &cluster).await?, url.clone()));
     let routes = router(Arc::clone(&site), &extensions.endpoints);
     tokio::select! {
         never = managing => match never {},
@@ -193,6 +193,16 @@ async fn work(
         never = inquiries::ask_monitors(&cluster, board, &url) => match never {},
         never = inquiries::ask_for_buckets(&cluster, board, dashboard.buckets.as_deref()) => match never {},
     }
+}
+
+/// The secret behind dashboard sessions, which all managers share.
+async fn session_key(config: &Config, cluster: &Cluster) -> Result<client::ClusterKey> {
+    if config.credential()?.has_cluster_key() {
+        return Ok(config.cluster_key()?);
+    }
+    let reply: serde_json::Value = cluster.command_as("auth dashboard-key", client::CommandArguments::new()).await?;
+    let key: client::EntityKey = reply["key"].as_str().context("the monitors sent no dashboard key")?.parse()?;
+    Ok(client::ClusterKey(*key.expose()))
 }
 
 /// Sends a beacon every second, and at once when this manager becomes active or all PGs do. The active manager's beacon

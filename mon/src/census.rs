@@ -40,8 +40,9 @@ impl Clients {
         CountedClient { clients: self.clone(), release }
     }
 
-    pub fn report(&self) -> MonitorReport {
-        MonitorReport { release: Release::CURRENT, clients: self.counts().clone() }
+    pub fn report(&self, keys: Option<&net::KeyFile>) -> MonitorReport {
+        let cluster_key = keys.and_then(net::KeyFile::key).map(|key| key.fingerprint());
+        MonitorReport { release: Release::CURRENT, clients: self.counts().clone(), cluster_key }
     }
 }
 
@@ -55,16 +56,22 @@ impl Drop for CountedClient {
 }
 
 /// Collects the reports of all monitors in the map. A monitor that does not reply is left out.
-pub(crate) async fn take_census(own: MonId, clients: &Clients, shared: &SharedState, calls: &Arc<dyn Calls>) -> Census {
+pub(crate) async fn take_census(
+    own: MonId,
+    report: MonitorReport,
+    shared: &SharedState,
+    calls: &Arc<dyn Calls>,
+) -> Census {
     let mut others = shared.monitor_addresses();
     others.remove(&own);
-    let mut census = Census::from([(own, clients.report())]);
+    let mut census = Census::from([(own, report)]);
     for (id, reply) in ask_each(calls, others, CENSUS, REPLY_TIMEOUT).await {
         match reply {
             Ok(report) => drop(census.insert(id, report)),
             // Only a monitor of the first release rejects the method as unknown.
             Err(error) if error.kind == ErrorKind::Invalid => {
-                census.insert(id, MonitorReport { release: Release::FIRST, clients: BTreeMap::new() });
+                census
+                    .insert(id, MonitorReport { release: Release::FIRST, clients: BTreeMap::new(), cluster_key: None });
             }
             Err(error) => tracing::debug!(%error, monitor = id.0, "no reply to the census"),
         }

@@ -35,7 +35,7 @@ mod subscription;
 
 pub use data_folder::{create, is_created};
 pub use rebuild::{RebuildSettings, Rebuilt, rebuild};
-pub use run::{run, run_in_memory};
+pub use run::{KEYRING_FILE, run, run_in_memory};
 pub use settings::{Beginning, CreateSettings, Member, MonSettings, Timing, members_in_order};
 
 #[cfg(test)]

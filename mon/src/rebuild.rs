@@ -164,7 +164,9 @@ async fn check_stopped(identity: &Identity, addresses: BTreeSet<SocketAddr>) -> 
     let client = ControlClient::new(identity.clone(), Vec::new());
     for address in addresses {
         let request = ControlRequest::GetMaps { have: Epoch::ZERO };
-        if client.call_at(address, request, PROBE_TIMEOUT).await.is_ok() {
+        let reply = client.call_at(address, request, PROBE_TIMEOUT).await;
+        // Only a monitor of this cluster gets as far as the proof. It refuses a key from before a rotation.
+        if reply.map_or_else(|error| error.message.contains("did not prove"), |_| true) {
             return Err(Error::exists(format!(
                 "a monitor of this cluster is running at {address}; if it has a quorum, add monitors with \
                  `ika mon create --join`; otherwise stop it and pass its directory with --from-monitor"

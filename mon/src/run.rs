@@ -16,7 +16,7 @@ use auth::SecretSource;
 use map::{ClusterMap, ConfigOption, ConfigSubject, MonitorEntry};
 use mon_state::{Founding, Roster, Secrets};
 use net::{
-    ClientAccess, ClusterKey, Identity,
+    ClientAccess, ClusterKey, Identity, KeyFile,
     control::{ControlClient, ControlServer},
 };
 use telemetry::{admin::AdminDesk, clock::wall_clock_milliseconds};
@@ -36,6 +36,11 @@ use crate::{
     service::Service,
     space::{FreeBytes, free_bytes, has_run_out, runs_out, wait_for_room},
 };
+
+/// The file in a monitor's data directory that holds the cluster key once it has been rotated.
+pub const KEYRING_FILE: &str = "keyring";
+/// How often a monitor compares its keyring with the replicated state.
+const KEYRING_INTERVAL: std::time::Duration = std::time::Duration::from_millis(500);
 
 /// Runs a monitor until `shutdown` resolves. `serving` is told once where it serves.
 ///
@@ -63,12 +68,9 @@ pub(crate) async fn run_on(
     settings.check()?;
     let mut folder = DataFolder::open(&settings)?;
     let own = folder.owner().clone();
-    let identity = Identity {
-        cluster: settings.cluster,
-        entity: EntityName::new(EntityKind::Mon, own.name.clone()),
-        nonce: boot_nonce()?,
-        credential: settings.key.clone().into(),
-    };
+    let entity = EntityName::new(EntityKind::Mon, own.name.clone());
+    let keys = KeyFile::open(&settings.data.join(KEYRING_FILE), entity.clone(), Some(settings.key.clone().into()))?;
+    let identity = Identity { cluster: settings.cluster, entity, nonce: boot_nonce()?, credential: keys.credential() };
     tokio::pin!(shutdown);
     let mut seat = match own.seat {
         Some(seat) => seat,
@@ -88,7 +90,8 @@ pub(crate) async fn run_on(
         let is_full = has_run_out(&settings.data, &free);
         if !is_full {
             let tell = |address| serving.take().into_iter().for_each(|serving| serving(address));
-            let part = Part { settings: &settings, folder: &mut folder, own: &own, seat, identity: &identity };
+            let part =
+                Part { settings: &settings, folder: &mut folder, own: &own, seat, identity: &identity, keys: &keys };
             match part.take(tell, shutdown.as_mut(), &free).await? {
                 Ended::Asked => return Ok(()),
                 Ended::DiskFull => {}
@@ -139,6 +142,7 @@ struct Part<'a> {
     own: &'a Owner,
     seat: Seat,
     identity: &'a Identity,
+    keys: &'a Arc<KeyFile>,
 }
 
 impl Part<'_> {
@@ -149,7 +153,7 @@ impl Part<'_> {
         shutdown: Pin<&mut impl Future<Output = ()>>,
         free: &FreeBytes,
     ) -> Result<Ended> {
-        let Self { settings, folder, own, seat, identity } = self;
+        let Self { settings, folder, own, seat, identity, keys } = self;
         let others = others(settings, own);
         // Words of the consensus have a client of their own: they never wait behind a request that is passed on.
         let client: Arc<dyn Calls> = Arc::new(ControlClient::new(identity.clone(), others.clone()));
@@ -186,6 +190,7 @@ impl Part<'_> {
                         Ok(Ended::Retired("its store no longer has log entries that it acknowledged".to_owned()))
                     }
                     reason = superseded(&client, &shared, own.address) => Ok(Ended::Retired(reason)),
+                    error = follow_cluster_keys(&shared, keys) => Err(error.into()),
                     Err(error) = follow_gate(&shared, folder) => Err(error.into()),
                     departure = departure(Arc::clone(&consensus), Arc::clone(&client), own, seat) => match departure {
                         Departure::Renumbered(seat) => Ok(Ended::Renumbered(seat)),
@@ -201,11 +206,34 @@ impl Part<'_> {
         };
         let (identity, key) = (identity.clone(), settings.key.clone());
         let admin = settings.admin.clone();
-        let monitor = Monitor { id: seat.id, address: own.address, identity, key, others, host, admin };
+        let monitor = Monitor {
+            id: seat.id,
+            address: own.address,
+            identity,
+            key,
+            keys: Some(Arc::clone(keys)),
+            others,
+            host,
+            admin,
+        };
         let found = |_| founding(own.cluster, seat, own.uuid, &own.founds, wall_clock_milliseconds());
         let ended = serve(monitor, found, consensus, shared, serving, until).await;
         // The disk may have filled faster than anybody looked, and the consensus have stopped for it.
         if ended.is_err() && has_run_out(&settings.data, free) { Ok(Ended::DiskFull) } else { ended }
+    }
+}
+
+/// Stores rotated cluster keys in the monitor's keyring, until that fails. The state alone is not enough: after a restart it
+/// may be outdated until a quorum exists, and a quorum needs the current key.
+async fn follow_cluster_keys(shared: &SharedState, keys: &KeyFile) -> types::Error {
+    let mut interval = tokio::time::interval(KEYRING_INTERVAL);
+    interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        interval.tick().await;
+        let agreed = shared.read().cluster_keys();
+        if let Err(error) = agreed.and_then(|agreed| keys.adopt_cluster_keys(&agreed)) {
+            return error;
+        }
     }
 }
 
@@ -241,7 +269,7 @@ pub async fn run_in_memory(
     let (address, others, admin) = (SocketAddr::new(listen, 0), Vec::new(), AdminDesk::default());
     // Nothing is kept on its disk, so nobody asks how full that is.
     let host = Arc::new(ThisHost { store: PathBuf::from("/"), free: Arc::new(free_bytes) });
-    let monitor = Monitor { id: seat.id, address, identity, key, others, host, admin };
+    let monitor = Monitor { id: seat.id, address, identity, key, keys: None, others, host, admin };
     let found = |address| founding(cluster, seat, folder, &[Member { name, address }], wall_clock_milliseconds());
     let until = async {
         shutdown.await;
@@ -258,6 +286,8 @@ struct Monitor {
     identity: Identity,
     /// From which the first key of `client.admin` follows, and which hosts get that join.
     key: ClusterKey,
+    /// The rotated cluster keys; a monitor in memory has none.
+    keys: Option<Arc<KeyFile>>,
     /// Where others were when the cluster's file was written.
     others: Vec<SocketAddr>,
     host: Arc<dyn Host>,
@@ -275,11 +305,13 @@ async fn serve(
     serving: impl FnOnce(SocketAddr),
     until: impl Future<Output = Result<Ended>>,
 ) -> Result<Ended> {
-    let Monitor { id, address, identity, key, others, host, admin } = monitor;
+    let Monitor { id, address, identity, key, keys, others, host, admin } = monitor;
     let (name, cluster) = (identity.entity.id.clone(), identity.cluster);
     let (inquiries, heard) = mpsc::channel(INQUIRIES_MAX);
     let client = Arc::new(ControlClient::new(identity.clone(), others));
     let service = Service::new(id, Arc::clone(&consensus), Arc::clone(&shared), inquiries, client);
+    let tickets = ControlClient::new(identity.clone(), Vec::new());
+    let service = service.with_keys(keys, Arc::new(tickets.for_managers()));
     let (stop, stopping) = watch::channel(false);
     let stopped = async move {
         let mut stopping = stopping;
@@ -289,6 +321,7 @@ async fn serve(
     let access = ClientAccess::EntityKeys(Arc::<SharedState>::clone(&shared));
     let server = ControlServer::start(address, identity, access, Arc::new(service), stopped)
         .with_context(|| format!("cannot start mon.{name}"))?;
+    tickets.follow([server.local_address()]);
     admin::declare(&admin, (id, name.as_str()), consensus.standing(), &shared, server.visitors());
     let founding = found(server.local_address())?;
     let source = SecretSource::new(random_bytes()?);

@@ -18,7 +18,7 @@ use auth::EntityKey;
 use bytes::Bytes;
 use mon_state::{Census, manager_request, needs_census};
 use net::{
-    EntityKeys,
+    EntityKeys, KeyFile,
     control::{ControlHandler, ControlPeer},
 };
 use tokio::{
@@ -55,6 +55,9 @@ pub(crate) struct Service {
     shared: Arc<SharedState>,
     desk: mpsc::Sender<Inquiry>,
     client: Arc<dyn Calls>,
+    /// For calls to the active manager.
+    managers: Arc<dyn Calls>,
+    keys: Option<Arc<KeyFile>>,
     clients: Clients,
     next_upgrade_census: Mutex<Instant>,
     fence: GenerationFence,
@@ -82,7 +85,13 @@ impl Service {
         client: Arc<dyn Calls>,
     ) -> Self {
         let (clients, fence) = Default::default();
-        Self { id, consensus, shared, desk, client, clients, next_upgrade_census: Mutex::new(Instant::now()), fence }
+        let (managers, next_upgrade_census) = (Arc::clone(&client), Mutex::new(Instant::now()));
+        Self { id, consensus, shared, desk, client, managers, keys: None, clients, next_upgrade_census, fence }
+    }
+
+    /// Adds the monitor's keyring, and a client that presents tickets to managers.
+    pub fn with_keys(self, keys: Option<Arc<KeyFile>>, managers: Arc<dyn Calls>) -> Self {
+        Self { keys, managers, ..self }
     }
 
     /// Takes a census for a command that needs one. During an upgrade, OSD beacons trigger one periodically.
@@ -92,7 +101,11 @@ impl Service {
             ControlRequest::Beacon { .. } => self.is_upgrade_census_due(),
             _ => false,
         };
-        if is_due { Some(take_census(self.id, &self.clients, &self.shared, &self.client).await) } else { None }
+        if is_due {
+            Some(take_census(self.id, self.clients.report(self.keys.as_deref()), &self.shared, &self.client).await)
+        } else {
+            None
+        }
     }
 
     fn is_upgrade_census_due(&self) -> bool {
@@ -146,7 +159,7 @@ impl Service {
     async fn answer_monitor(&self, peer: &ControlPeer, method: &str, body: Bytes) -> Result<Bytes> {
         self.check_monitor(peer)?;
         let json = match method {
-            CENSUS => serde_json::to_vec(&self.clients.report()),
+            CENSUS => serde_json::to_vec(&self.clients.report(self.keys.as_deref())),
             GENERATION => serde_json::to_vec(&Generation::of(&self.shared)),
             _ => return self.consensus.hear(method, body).await,
         };
@@ -254,7 +267,7 @@ impl Service {
             return reply;
         };
         let Some((address, command)) = manager_request(command, approval) else { return reply };
-        let reply = self.client.call_at(address, ControlRequest::Command(command), PATIENCE).await;
+        let reply = self.managers.call_at(address, ControlRequest::Command(command), PATIENCE).await;
         reply.unwrap_or_else(|error| ControlReply::Failed(error.context("ask the active manager")))
     }
 
@@ -295,6 +308,14 @@ impl EntityKeys for SharedState {
             return Err(Error::retry("this monitor has no cluster map yet; it may be waiting for a quorum"));
         }
         Ok(state.entity(entity)?.map(|entry| entry.key))
+    }
+
+    fn pending_key_of(&self, entity: &EntityName) -> Result<Option<EntityKey>> {
+        self.read().pending_key(entity)
+    }
+
+    fn requires_daemon_keys(&self) -> bool {
+        self.read().requires_daemon_keys()
     }
 }
 

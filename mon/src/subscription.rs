@@ -59,6 +59,9 @@ async fn serve(
             if shared.read().check_release(&peer.entity, peer.release).is_err() {
                 return "the subscriber's release is no longer admitted";
             }
+            if peer.entity.kind != types::EntityKind::Client && shared.read().check_map_access(&peer.entity).is_err() {
+                return "the subscriber's key was revoked";
+            }
             let share = shared.read().share_for(sent, peer.release);
             let reached =
                 share.increments.last().map(|(epoch, _)| *epoch).or(share.full.as_ref().map(|(epoch, _)| *epoch));

@@ -24,6 +24,6 @@ mod worker;
 
 pub use create::{create, is_created};
 pub use settings::{CreateSettings, DeviceSettings, FreeSpace, OsdSettings};
-pub use start::{draw_nonce, run, run_over};
+pub use start::{draw_nonce, run, run_over, run_with_credential};
 pub use stopped::{ArchiveSubject, ImportRequest, PoolCheck, StoppedOsd, StoppedPg, StorePaths};
 pub use worker::DeviceFailed;

@@ -33,6 +33,7 @@ const SUBSCRIBE_AGAIN_AFTER: Duration = Duration::from_millis(200);
 #[derive(Clone)]
 pub(crate) struct Monitors {
     client: ControlClient,
+    managers: ControlClient,
     questions: Arc<Semaphore>,
     events: mpsc::Sender<WorkerEvent>,
     epoch: Arc<AtomicU32>,
@@ -40,7 +41,8 @@ pub(crate) struct Monitors {
 
 impl Monitors {
     pub fn new(client: ControlClient, events: mpsc::Sender<WorkerEvent>) -> Self {
-        Self { client, questions: Arc::new(Semaphore::new(QUESTIONS_MAX)), events, epoch: Arc::default() }
+        let managers = client.for_managers();
+        Self { client, managers, questions: Arc::new(Semaphore::new(QUESTIONS_MAX)), events, epoch: Arc::default() }
     }
 
     /// Remembers which maps the worker has, for the next subscription, and where monitors are by the newest.
@@ -88,7 +90,7 @@ impl Monitors {
         let this = self.clone();
         tokio::task::spawn_local(async move {
             let request = ControlRequest::Statistics(Box::new(report));
-            if let Err(error) = this.client.call_at(manager, request, ANSWER_DEADLINE).await {
+            if let Err(error) = this.managers.call_at(manager, request, ANSWER_DEADLINE).await {
                 tracing::debug!(%error, %manager, "the manager did not take statistics");
             }
             drop(permit);

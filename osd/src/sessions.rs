@@ -3,7 +3,7 @@
 use std::{cell::Cell, rc::Rc};
 
 use net::{
-    ServiceTickets,
+    Credential, ServiceTickets,
     data::{ConnectError, EncryptionRules, Listener, Session, SessionSender},
 };
 use osd_pg::SessionId;
@@ -43,6 +43,7 @@ pub(crate) enum Opener {
 /// What the tasks of all sessions share.
 #[derive(Clone)]
 pub(crate) struct Sessions {
+    own: Credential,
     tickets: ServiceTickets,
     encryption: EncryptionRules,
     events: mpsc::Sender<WorkerEvent>,
@@ -51,8 +52,13 @@ pub(crate) struct Sessions {
 }
 
 impl Sessions {
-    pub fn new(tickets: ServiceTickets, encryption: EncryptionRules, events: mpsc::Sender<WorkerEvent>) -> Self {
-        Self { tickets, encryption, events, count: Rc::default(), activity: Activity::default() }
+    pub fn new(
+        own: Credential,
+        tickets: ServiceTickets,
+        encryption: EncryptionRules,
+        events: mpsc::Sender<WorkerEvent>,
+    ) -> Self {
+        Self { own, tickets, encryption, events, count: Rc::default(), activity: Activity::default() }
     }
 
     /// The way to the worker.
@@ -85,10 +91,12 @@ impl Sessions {
     }
 
     async fn hear(self, id: SessionId, session: Session, opener: Opener) {
-        let Self { tickets, encryption, events, activity, .. } = self;
+        let Self { own, tickets, encryption, events, activity, .. } = self;
         let Session { peer, sender, mut receiver, is_encrypted, .. } = session;
         let name = peer.entity.to_string();
-        let capabilities = match peer.rights.as_ref().map(|rights| rights.capabilities.parse()).transpose() {
+        // The ticket of an OSD only authenticates it.
+        let rights = peer.rights.as_ref().filter(|_| peer.entity.osd_id().is_none());
+        let capabilities = match rights.map(|rights| rights.capabilities.parse()).transpose() {
             Ok(capabilities) => capabilities,
             Err(error) => {
                 tracing::warn!(%error, peer = %name, "cannot parse the capabilities in a client's ticket");
@@ -106,9 +114,9 @@ impl Sessions {
             return;
         }
         while let Some(message) = receiver.next().await {
-            if ends_with.is_some_and(|generation| !tickets.is_good(generation)) {
+            if !ends_with.map_or_else(|| own.has_cluster_key(), |generation| tickets.is_good(generation)) {
                 // Whoever has a new one comes again, and says all again that was not answered.
-                tracing::debug!(peer = %name, "a session ends with its ticket");
+                tracing::debug!(peer = %name, "a session ends with its ticket or key");
                 break;
             }
             if !is_encrypted && encryption.is_required_of(kind) {

@@ -4,7 +4,7 @@ use std::{net::SocketAddr, rc::Rc, sync::Arc};
 
 use anyhow::{Context, Result, anyhow, bail};
 use auth::Service;
-use net::{ClientAccess, Identity, ServiceTickets, control::ControlClient, data::Listener};
+use net::{ClientAccess, Credential, Identity, ServiceTickets, control::ControlClient, data::Listener};
 use osd_pg::{PgConfig, ScrubConfig};
 use osd_state::{Osd, OsdConfig};
 use store::{DiskStore, ObjectStore};
@@ -39,6 +39,18 @@ pub async fn run(
     serving: impl FnOnce(SocketAddr),
     shutdown: impl Future<Output = ()>,
 ) -> Result<()> {
+    let credential = settings.key.clone().into();
+    run_with_credential(settings, credential, device, serving, shutdown).await
+}
+
+/// Like [`run`], but the OSD authenticates with `credential`, and `settings.key` is not used.
+pub async fn run_with_credential(
+    settings: OsdSettings,
+    credential: Credential,
+    device: DeviceSettings,
+    serving: impl FnOnce(SocketAddr),
+    shutdown: impl Future<Output = ()>,
+) -> Result<()> {
     let path = device_path(&device.data);
     let (store, found) = DiskStore::open(&path, &metadata_path(&device.data), &device.store)
         .with_context(|| format!("open {}", path.display()))?;
@@ -57,7 +69,7 @@ pub async fn run(
     if device.free_space == FreeSpace::Discarded {
         store.discard_free_space();
     }
-    serve(settings, Arc::new(store), found.osd_uuid, serving, shutdown).await
+    serve(settings, credential, Arc::new(store), found.osd_uuid, serving, shutdown).await
 }
 
 /// The same over a store that is open already and holds what this OSD, in this life of its number, left in it, on any
@@ -69,23 +81,20 @@ pub async fn run_over(
     serving: impl FnOnce(SocketAddr),
     shutdown: impl Future<Output = ()>,
 ) -> Result<()> {
-    tokio::task::LocalSet::new().run_until(serve(settings, store, uuid, serving, shutdown)).await
+    let credential = settings.key.clone().into();
+    tokio::task::LocalSet::new().run_until(serve(settings, credential, store, uuid, serving, shutdown)).await
 }
 
 async fn serve(
     settings: OsdSettings,
+    credential: Credential,
     store: Arc<dyn ObjectStore>,
     uuid: OsdUuid,
     serving: impl FnOnce(SocketAddr),
     shutdown: impl Future<Output = ()>,
 ) -> Result<()> {
     let nonce = settings.nonce;
-    let identity = Identity {
-        cluster: settings.cluster,
-        entity: EntityName::osd(settings.id),
-        nonce,
-        credential: settings.key.clone().into(),
-    };
+    let identity = Identity { cluster: settings.cluster, entity: EntityName::osd(settings.id), nonce, credential };
     let tickets = ServiceTickets::new(Service::Osd);
     let access = ClientAccess::Tickets(tickets.clone());
     let mut listener = Listener::bind(SocketAddr::new(settings.listen, 0), identity.clone(), access)?;
@@ -116,9 +125,9 @@ async fn serve(
     let (events, inbox) = mpsc::channel(EVENTS_MAX);
     let control = ControlClient::new(identity.clone(), settings.monitors.clone());
     let monitors = Monitors::new(control, events.clone());
-    let sessions = Sessions::new(tickets.clone(), listener.encryption(), events.clone());
+    let sessions = Sessions::new(identity.credential.clone(), tickets.clone(), listener.encryption(), events.clone());
     sessions.activity.declare(&settings.admin);
-    let peers = Peers::new(Rc::new(identity), sessions.clone());
+    let peers = Peers::new(Rc::new(identity.towards_osds(tickets.clone())), sessions.clone());
     let accepting = tokio::task::spawn_local(sessions.accept(listener));
     let worker = Worker::new(machine, actions, store.clone(), peers, monitors.clone(), events, door);
     if let Some(map) = worker.machine.map() {

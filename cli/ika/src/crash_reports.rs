@@ -36,7 +36,7 @@ async fn try_to(config: Config, name: &str, folder: &Path) -> Result<()> {
     if reports.is_empty() {
         return Ok(());
     }
-    // As itself, by the cluster key. Waits for a quorum as long as it takes.
+    // As the daemon itself. Waits for a quorum as long as it takes.
     let name: EntityName = name.parse()?;
     let cluster = Cluster::connect(&Config { name, ..config }).await?;
     for path in reports {

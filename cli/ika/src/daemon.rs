@@ -92,21 +92,41 @@ fn load_config(path: &Path) -> Result<Config> {
     Ok(config)
 }
 
+/// Applies `--keyring`, which must hold the daemon's key.
+pub fn with_keyring(config: Config, role: &str, id: &str, keyring: Option<&Path>) -> Result<Config> {
+    let Some(path) = keyring else { return Ok(config) };
+    anyhow::ensure!(role != "mon", "invalid --keyring: a monitor keeps its keyring in its data directory");
+    let file = net::KeyFile::open(path, format!("{role}.{id}").parse()?, None)?;
+    anyhow::ensure!(file.key().is_some(), "invalid --keyring {}: expected a key for {role}.{id}", path.display());
+    Ok(Config { keyring: Some(file.path().to_owned()), ..config })
+}
+
 fn begin(role: &str, daemon: &Daemon) -> Result<(Config, Admin)> {
     start_log(role, &daemon.id, daemon.log.as_deref(), daemon.log_format)?;
-    let config = load_config(&daemon.config)?;
+    let config = with_keyring(load_config(&daemon.config)?, role, &daemon.id, daemon.keyring.as_deref())?;
+    let config = match role {
+        "mon" => Config { keyring: Some(std::path::absolute(daemon.data.join(::mon::KEYRING_FILE))?), ..config },
+        _ => config,
+    };
     telemetry::crash::watch(&crash_directory(daemon), &format!("{role}.{}", daemon.id));
     let admin = Admin::begin(&config, &format!("{role}.{}", daemon.id));
     serve_tells(&config, &format!("{role}.{}", daemon.id), admin.desk.clone())?;
     Ok((config, admin))
 }
 
-/// Serves `ika tell` on a thread of its own, so that it also works while the daemon is starting or stalled.
+/// Serves `ika tell` and stores pending keys on a thread of its own, so that it also works while the daemon is starting or stalled.
 fn serve_tells(config: &Config, name: &str, desk: AdminDesk) -> Result<()> {
     // The daemon itself reports an invalid name.
-    let Ok(entity) = name.parse() else { return Ok(()) };
-    let (config, runtime) = (config.clone(), current_thread()?);
+    let Ok(entity) = name.parse::<types::EntityName>() else { return Ok(()) };
+    let (config, runtime) = (Config { name: entity.clone(), ..config.clone() }, current_thread()?);
     let serve = move || {
+        if entity.kind != types::EntityKind::Mon {
+            let config = config.clone();
+            runtime.spawn(async move {
+                let Err(error) = config.follow_pending_keys().await;
+                tracing::warn!(%error, "this daemon cannot rotate its key");
+            });
+        }
         let Err(error) = runtime.block_on(::mgr::serve_tells(&config, entity, desk));
         tracing::warn!(%error, "`ika tell` cannot reach this daemon");
     };
@@ -128,7 +148,7 @@ pub fn this_host() -> Result<String> {
 }
 
 /// Prints the readiness line, for which the process that started this daemon waits. That process may have exited.
-fn announce_ready(line: &str) {
+pub fn announce_ready(line: &str) {
     tracing::info!("{line}");
     let mut out = std::io::stdout().lock();
     if let Err(error) = writeln!(out, "{line}").and_then(|()| out.flush()) {

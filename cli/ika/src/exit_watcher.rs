@@ -13,7 +13,7 @@ use std::{
 
 use anyhow::{Context, Result};
 use client::Config;
-use net::{ClusterKey, Identity, control::ControlClient};
+use net::{Identity, control::ControlClient};
 use tokio::{io::AsyncReadExt, net::unix::pipe};
 use types::{BootNonce, EntityName};
 use wire::{ControlReply, ControlRequest};
@@ -55,6 +55,9 @@ impl ExitWatcher {
         let mut command = Command::new(env::current_exe().context("locate the ika executable")?);
         command.args(["osd", "watch-exit", "--id", &daemon.id, "--nonce", &nonce.0.to_string()]);
         command.arg("--config").arg(&daemon.config).arg("--data").arg(&daemon.data);
+        if let Some(keyring) = &daemon.keyring {
+            command.arg("--keyring").arg(keyring);
+        }
         if let Some(log) = &daemon.log {
             command.arg("--log").arg(log);
         }
@@ -96,9 +99,10 @@ pub fn run(arguments: &WatchExit) -> Result<()> {
 
 async fn tell(arguments: &WatchExit) -> Result<()> {
     let daemon = &arguments.daemon;
-    let config = Config::load(&daemon.config)?;
+    let config =
+        crate::daemon::with_keyring(Config::load(&daemon.config)?, "osd", &daemon.id, daemon.keyring.as_deref())?;
     let (osd, nonce) = (osd_id(daemon)?, BootNonce(arguments.nonce));
-    let credential = ClusterKey::new(config.cluster_key()?.0).into();
+    let credential = Config { name: EntityName::osd(osd), ..config.clone() }.credential()?;
     let identity = Identity { cluster: config.cluster, entity: EntityName::osd(osd), nonce, credential };
     let monitors = ControlClient::new(identity, config.monitors);
     tracing::warn!("the process of osd.{osd} died; its exit watcher is reporting that to the monitors");

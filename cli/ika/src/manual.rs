@@ -50,6 +50,9 @@ pub fn commands() -> Command {
         let filled = |command: Command| command.about(*help).args(arguments.split(' ').map(argument));
         all = with_command(all, words, &filled);
     }
+    for (words, help) in cli::KEY_COMMANDS {
+        all = with_command(all, words, &|command| command.about(*help));
+    }
     let filled = command_descriptions()
         .fold(all, |all, described| with_command(all, described.words, &|command| fill(command, &described)));
     // Each source numbers its commands from zero, so only the names give a common order.

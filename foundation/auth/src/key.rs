@@ -36,6 +36,11 @@ impl EntityKey {
         &self.0
     }
 
+    /// Identifies the key without revealing it.
+    pub fn fingerprint(&self) -> String {
+        STANDARD.encode(Self::derived(&self.0, "fingerprint").0)
+    }
+
     /// The text form.
     pub fn to_base64(&self) -> Zeroizing<String> {
         Zeroizing::new(STANDARD.encode(self.0))

@@ -100,6 +100,11 @@ impl Ticket {
         [&head[..], nonce, &body, &seal].concat()
     }
 
+    /// The generation that a sealed ticket names. Only [`Ticket::open`] verifies it.
+    pub fn generation_of(bytes: &[u8]) -> Option<Generation> {
+        bytes.get(2..)?.first_chunk().map(|bytes| Generation(u64::from_le_bytes(*bytes)))
+    }
+
     /// The content of a ticket that the monitors made, and the key that it ends with.
     ///
     /// # Errors
@@ -108,8 +113,7 @@ impl Ticket {
         if bytes.len() > TICKET_BYTES_MAX || bytes.len() < SEALED_AT + SEAL_BYTES {
             return Err(TicketError::Malformed);
         }
-        let generation = bytes[2..].first_chunk().map(|bytes| Generation(u64::from_le_bytes(*bytes)));
-        let generation = generation.ok_or(TicketError::Malformed)?;
+        let generation = Self::generation_of(bytes).ok_or(TicketError::Malformed)?;
         let expected = head(service, generation);
         if bytes[..HEAD_BYTES] != expected {
             return Err(TicketError::Malformed);

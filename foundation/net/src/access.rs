@@ -1,22 +1,38 @@
 //! How an acceptor knows what a client may do: by the client's own key, or by a ticket that the monitors gave it.
 //!
-//! Daemons prove the cluster key to everybody and may do all that their part is. A client has a key of its own, which only
-//! the monitors know besides; they give it tickets for other daemons, which therefore never see that key.
+//! An entity's own key is known only to the monitors besides. They issue tickets for the other daemons, which therefore never
+//! see that key. The cluster key is for monitors, and for daemons that have no key of their own yet.
 
 use std::{
+    convert::Infallible,
     fmt,
     sync::{
         Arc, PoisonError, RwLock,
         atomic::{AtomicU64, Ordering},
     },
+    time::Duration,
 };
 
 use auth::{EntityKey, Generation, Service, ServiceKeys, Ticket, TicketError};
 use bytes::Bytes;
-use tokio::sync::Notify;
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep_until},
+};
 use types::{ClientId, EntityKind, EntityName};
+use wire::{ControlReply, ControlRequest};
 
-use crate::{ClusterKey, Identity, Refusal, RefusalReason, greeting::Greeting};
+use crate::{
+    ChangingKeys, ClusterKey, Identity, Refusal, RefusalReason, control::ControlClient, greeting::Greeting,
+    identity::random_bytes,
+};
+
+/// The shortest time between two requests for service keys.
+const KEYS_PAUSE: Duration = Duration::from_millis(200);
+/// How long the monitors may take to send service keys.
+const KEYS_DEADLINE: Duration = Duration::from_secs(5);
+/// The capabilities in a ticket that one OSD presents to another.
+pub(crate) const OSD_CAPABILITIES: &str = "allow *";
 
 /// What proves who one is.
 #[derive(Clone, PartialEq, Eq)]
@@ -32,6 +48,8 @@ pub enum Credential {
         /// What both ends know.
         secret: EntityKey,
     },
+    /// One of the others, chosen anew for every handshake.
+    Changing(ChangingKeys),
 }
 
 /// Shows which kind it is, never the secret.
@@ -41,6 +59,7 @@ impl fmt::Debug for Credential {
             Self::Cluster(_) => "Cluster(…)",
             Self::Entity(_) => "Entity(…)",
             Self::Ticket { .. } => "Ticket(…)",
+            Self::Changing(_) => "Changing(…)",
         })
     }
 }
@@ -62,6 +81,7 @@ impl Credential {
             Self::Cluster(_) => METHOD_CLUSTER_KEY,
             Self::Entity(_) => METHOD_ENTITY_KEY,
             Self::Ticket { .. } => METHOD_TICKET,
+            Self::Changing(_) => unreachable!("a handshake begins with `Identity::offer`"),
         }
     }
 
@@ -70,6 +90,7 @@ impl Credential {
         match self {
             Self::Cluster(key) => key.as_secret(),
             Self::Entity(key) | Self::Ticket { secret: key, .. } => key.clone(),
+            Self::Changing(_) => unreachable!("a handshake begins with `Identity::offer`"),
         }
     }
 
@@ -77,7 +98,7 @@ impl Credential {
     pub(crate) fn attachment(&self) -> Bytes {
         match self {
             Self::Ticket { ticket, .. } => ticket.clone(),
-            Self::Cluster(_) | Self::Entity(_) => Bytes::new(),
+            Self::Cluster(_) | Self::Entity(_) | Self::Changing(_) => Bytes::new(),
         }
     }
 }
@@ -89,9 +110,19 @@ pub trait EntityKeys: Send + Sync + 'static {
     /// # Errors
     /// `Retry` while that is not known.
     fn key_of(&self, entity: &EntityName) -> types::Result<Option<EntityKey>>;
+
+    /// The key that is about to replace the entity's key. Both are valid until then.
+    fn pending_key_of(&self, _entity: &EntityName) -> types::Result<Option<EntityKey>> {
+        Ok(None)
+    }
+
+    /// Whether only monitors may prove the cluster key.
+    fn requires_daemon_keys(&self) -> bool {
+        false
+    }
 }
 
-/// How clients are let in. Daemons prove the cluster key everywhere.
+/// How clients, and daemons with their own keys, are admitted.
 #[derive(Clone)]
 pub enum ClientAccess {
     /// They prove the cluster key like daemons: between parts of one process, and in tests of sessions.
@@ -126,9 +157,9 @@ pub struct Rights {
     pub client: Option<ClientId>,
 }
 
-/// Whom an acceptor is about to let in, if he proves this secret.
+/// A peer that the acceptor admits if it proves one of these secrets.
 pub(crate) struct Candidate {
-    pub(crate) secret: EntityKey,
+    pub(crate) secrets: Vec<EntityKey>,
     pub(crate) rights: Option<Rights>,
 }
 
@@ -140,45 +171,50 @@ impl ClientAccess {
         greeting: &Greeting,
         attachment: &[u8],
     ) -> Result<Candidate, Refusal> {
-        let refuse = |what: &str| {
-            let message = format!("{} does not accept {what} from {}", own.entity, greeting.entity);
-            Err(Refusal::new(RefusalReason::Method, message))
-        };
-        let is_client = greeting.entity.kind == EntityKind::Client;
-        match (greeting.method, self) {
-            (METHOD_CLUSTER_KEY, Self::ClusterKey) => {}
-            (METHOD_CLUSTER_KEY, _) if !is_client => {}
-            (METHOD_CLUSTER_KEY, _) => return refuse("the cluster key"),
-            (METHOD_ENTITY_KEY, Self::EntityKeys(keys)) if is_client => {
-                let key =
-                    keys.key_of(&greeting.entity).map_err(|error| Refusal::new(RefusalReason::Busy, error.message))?;
-                // A stranger does not learn who exists: his proof fails like one with a wrong key.
-                let secret = match key {
-                    Some(key) => key,
-                    None => EntityKey::new(crate::identity::random_bytes().map_err(internal)?),
-                };
-                return Ok(Candidate { secret, rights: None });
+        let entity = &greeting.entity;
+        if let (METHOD_TICKET, Self::Tickets(tickets)) = (greeting.method, self) {
+            let (ticket, generation) = tickets.open(attachment)?;
+            if ticket.entity != *entity {
+                let message = format!("{entity} presented the ticket of {}", ticket.entity);
+                return Err(Refusal::new(RefusalReason::WrongKey, message));
             }
-            (METHOD_TICKET, Self::Tickets(tickets)) if is_client => {
-                let (ticket, generation) = tickets.open(attachment)?;
-                if ticket.entity != greeting.entity {
-                    let message = format!("{} presented the ticket of {}", greeting.entity, ticket.entity);
-                    return Err(Refusal::new(RefusalReason::WrongKey, message));
-                }
-                let rights = Rights { capabilities: ticket.capabilities, generation, client: ticket.client };
-                return Ok(Candidate { secret: ticket.secret, rights: Some(rights) });
-            }
-            _ => return refuse(&format!("authentication method {}", greeting.method)),
+            let rights = Rights { capabilities: ticket.capabilities, generation, client: ticket.client };
+            return Ok(Candidate { secrets: vec![ticket.secret], rights: Some(rights) });
         }
-        match &own.credential {
-            Credential::Cluster(key) => Ok(Candidate { secret: key.as_secret(), rights: None }),
-            _ => refuse("connections"),
+        self.valid_keys(own, entity, greeting.method).map(|secrets| Candidate { secrets, rights: None })
+    }
+
+    /// The keys that the entity may prove by a method other than a ticket. The list is empty for an unknown entity, whose
+    /// proof then fails like one with a wrong key.
+    pub(crate) fn valid_keys(
+        &self,
+        own: &Identity,
+        entity: &EntityName,
+        method: u8,
+    ) -> Result<Vec<EntityKey>, Refusal> {
+        let refuse = |what: &str| {
+            Err(Refusal::new(RefusalReason::Method, format!("{} does not accept {what} from {entity}", own.entity)))
+        };
+        match (method, self) {
+            (METHOD_CLUSTER_KEY, _) => {
+                let is_admitted = match (entity.kind, self) {
+                    (_, Self::ClusterKey) | (EntityKind::Mon, _) => true,
+                    (EntityKind::Client, _) => false,
+                    (_, Self::EntityKeys(keys)) => !keys.requires_daemon_keys(),
+                    (_, Self::Tickets(_) | Self::Nobody) => true,
+                };
+                let keys = own.credential.cluster_keys();
+                if is_admitted && !keys.is_empty() { Ok(keys) } else { refuse("the cluster key") }
+            }
+            (METHOD_ENTITY_KEY, Self::EntityKeys(keys)) if entity.kind != EntityKind::Mon => {
+                let busy = |error: types::Error| Refusal::new(RefusalReason::Busy, error.message);
+                // In this order, a commit between the two calls hides neither valid key.
+                let pending = keys.pending_key_of(entity).map_err(busy)?;
+                Ok(keys.key_of(entity).map_err(busy)?.into_iter().chain(pending).collect())
+            }
+            _ => refuse(&format!("authentication method {method}")),
         }
     }
-}
-
-fn internal(error: types::Error) -> Refusal {
-    Refusal::new(RefusalReason::Other, error.message)
 }
 
 /// The keys that open tickets for one service, as the monitors gave them last. Clones share them.
@@ -222,6 +258,46 @@ impl ServiceTickets {
     /// Resolves when a ticket came whose key is not known here.
     pub async fn keys_wanted(&self) {
         self.shared.wanted.notified().await;
+    }
+
+    pub(crate) fn want_keys(&self) {
+        self.shared.wanted.notify_one();
+    }
+
+    /// Fetches the keys when the first ticket arrives, and keeps them current from then on.
+    pub async fn follow_on_demand(&self, monitors: &ControlClient) -> Infallible {
+        let mut renew_after = None;
+        loop {
+            let asked = Instant::now();
+            sleep_until(asked + KEYS_PAUSE).await;
+            tokio::select! {
+                () = sleep_until(asked + renew_after.unwrap_or_default()), if renew_after.is_some() => {}
+                () = self.keys_wanted() => {}
+            }
+            match monitors.call(ControlRequest::GetTicketKeys, KEYS_DEADLINE).await {
+                Ok(ControlReply::TicketKeys { keys, renew_after: after }) => match ServiceKeys::decode(&keys.bytes) {
+                    Ok(keys) => {
+                        self.set_keys(keys);
+                        renew_after = Some(after);
+                    }
+                    Err(error) => tracing::warn!(%error, "cannot decode the service keys from the monitors"),
+                },
+                reply => {
+                    tracing::debug!(?reply, "cannot get the service keys");
+                    renew_after = renew_after.map(|_| KEYS_DEADLINE);
+                }
+            }
+        }
+    }
+
+    /// Seals a ticket for a daemon of this service.
+    pub(crate) fn issue(&self, entity: &EntityName) -> types::Result<Credential> {
+        let keys = self.shared.keys.read().unwrap_or_else(PoisonError::into_inner);
+        let keys =
+            keys.as_ref().ok_or_else(|| types::Error::retry("the monitors have not sent the service keys yet"))?;
+        let (capabilities, secret) = (OSD_CAPABILITIES.to_owned(), EntityKey::new(random_bytes()?));
+        let ticket = Ticket { entity: entity.clone(), capabilities, secret: secret.clone(), client: None };
+        Ok(Credential::Ticket { ticket: ticket.seal(self.shared.service, keys, &random_bytes()?).into(), secret })
     }
 
     fn open(&self, bytes: &[u8]) -> Result<(Ticket, Generation), Refusal> {

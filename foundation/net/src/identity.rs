@@ -121,7 +121,7 @@ pub struct Peer {
     pub nonce: BootNonce,
     /// Where its end of the connection is; for an accepted one a port that the kernel chose. `None`: on this host, by a local socket.
     pub address: Option<SocketAddr>,
-    /// What a client may do, by its ticket; `None` for whoever proved the cluster key.
+    /// What the peer may do, by the session's ticket; `None` for a session under the cluster key.
     pub rights: Option<Rights>,
     /// The release that it stated in its greeting.
     pub release: types::Release,

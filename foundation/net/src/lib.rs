@@ -5,7 +5,7 @@
 //! knows the RPC library). Does not know: what a message means, who should be connected to whom, maps.
 //!
 //! Invariants
-//! 1. Nothing of a peer is believed before it proved the cluster key; wrong cluster, wrong peer or wrong key is
+//! 1. Nothing of a peer is believed before it proved a key; wrong cluster, wrong peer or wrong key is
 //!    refused with a reason that both sides log.
 //! 2. A session delivers every message once and in order, or is closed; it never skips one.
 //! 3. Memory per session is bounded, whatever the peer does or does not do.
@@ -16,6 +16,8 @@ pub mod control;
 pub mod data;
 mod greeting;
 mod identity;
+mod key_file;
+mod key_source;
 mod limits;
 mod proof;
 mod slots;
@@ -25,8 +27,11 @@ pub mod untrusted;
 mod visitors;
 
 pub use access::{ClientAccess, Credential, EntityKeys, Rights, ServiceTickets};
+pub use auth::Service;
 pub use greeting::{Refusal, RefusalReason};
 pub use identity::{ClusterKey, Identity, Peer, PeerAddress};
+pub use key_file::KeyFile;
+pub use key_source::ChangingKeys;
 pub use limits::ConnectionLimits;
 pub use socket::listen;
 pub use visitors::{VisitorCounts, Visitors};

@@ -222,6 +222,8 @@ pub enum ControlRequest {
     MdsBeacon(MdsBeacon),
     /// Requests a ticket for metadata servers, bound to the claimed client id.
     GetMdsTicket(ClientClaim),
+    /// A daemon requests a ticket for managers.
+    GetManagerTicket,
 }
 
 /// What is answered.

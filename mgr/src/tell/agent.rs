@@ -4,7 +4,7 @@ use std::{convert::Infallible, net::SocketAddr, time::Duration};
 
 use bytes::Bytes;
 use client::{Config, Error, Result};
-use net::{ClusterKey, Identity, control::ControlClient};
+use net::{Identity, control::ControlClient};
 use serde::Deserialize;
 use telemetry::{
     admin::AdminDesk,
@@ -22,6 +22,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(3);
 
 struct Agent {
     control: ControlClient,
+    managers: ControlClient,
     desk: AdminDesk,
     id: CommandId,
     pause: Duration,
@@ -30,12 +31,18 @@ struct Agent {
 /// Executes the commands of `ika tell` for the daemon `entity`. Admin commands block, so run this on a thread of its own.
 ///
 /// # Errors
-/// Only at the start, when the configuration has no cluster key.
+/// Only at the start, when the configuration has no key for the daemon.
 pub async fn serve_tells(config: &Config, entity: EntityName, desk: AdminDesk) -> Result<Infallible> {
-    let (credential, nonce) = (ClusterKey::new(config.cluster_key()?.0).into(), random_number()?);
+    let (credential, nonce) = (Config { name: entity.clone(), ..config.clone() }.credential()?, random_number()?);
     let identity = Identity { cluster: config.cluster, entity, nonce: BootNonce(nonce), credential };
     let control = ControlClient::new(identity, config.monitors.clone());
-    let mut agent = Agent { control, desk, id: CommandId { asker: nonce, sequence: 0 }, pause: PAUSE_MIN };
+    let mut agent = Agent {
+        managers: control.for_managers(),
+        control,
+        desk,
+        id: CommandId { asker: nonce, sequence: 0 },
+        pause: PAUSE_MIN,
+    };
     loop {
         tokio::time::sleep_until(instant_of(boot_clock_now() + agent.pause).into()).await;
         agent.pause = (agent.pause * 2).min(PAUSE_MAX);
@@ -62,7 +69,7 @@ impl Agent {
         let mut input = Bytes::new();
         loop {
             let request = self.request(POLL, std::mem::take(&mut input));
-            let task = output(self.control.call_at(address, request, POLL_LENGTH * 2).await?)?;
+            let task = output(self.managers.call_at(address, request, POLL_LENGTH * 2).await?)?;
             self.pause = PAUSE_MIN;
             if !task.is_empty() {
                 let Task { id, line } = parse(&task)?;

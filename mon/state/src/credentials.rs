@@ -18,13 +18,14 @@ use types::{EntityKind, EntityName, Error, Result};
 use wire::{ControlReply, Secret};
 
 use crate::{
+    daemon_keys::role_capabilities,
     entry::{decode_versioned, encode_versioned},
     settings::Settings,
     state::{State, reserved},
 };
 
-/// Services with rotating keys. Managers serve no clients on their control plane. Metadata servers use the keys of the
-/// OSDs; the seal covers the service, so a ticket for one is refused by the other.
+/// Services that have rotating keys from the start. Managers and metadata servers get theirs with the first daemon key.
+/// Until then metadata servers use the keys of the OSDs; the seal covers the service, so tickets cannot be swapped.
 const SERVICES: [Service; 1] = [Service::Osd];
 
 /// How old the keys that a daemon has may be: a minute after `auth wipe-rotating-service-keys` no ticket is good. Ten
@@ -34,7 +35,7 @@ const KEYS_AGE_MAX: Duration = Duration::from_secs(60);
 /// What a leader makes secrets from.
 #[derive(Debug, Clone)]
 pub struct Secrets {
-    /// What daemons prove. A host that joins gets it.
+    /// The cluster key that this monitor was configured with.
     pub cluster: EntityKey,
     /// The first key of `client.admin`: whoever founds a cluster has it before there are monitors to ask.
     pub admin: EntityKey,
@@ -99,11 +100,14 @@ impl RotatingKeys {
     }
 
     pub fn of(state: &State) -> Result<Option<Self>> {
-        let Some(stored) = state.keys().get(reserved::SERVICE_KEYS_KEY) else { return Ok(None) };
+        state.keys().get(reserved::SERVICE_KEYS_KEY).map(|stored| Self::decode(stored)).transpose()
+    }
+
+    pub fn decode(stored: &[u8]) -> Result<Self> {
         let stored: StoredKeys = decode_versioned(stored, "the rotating service keys")?;
         let decode = |(service, bytes): (Service, Vec<u8>)| Ok((service, ServiceKeys::decode(&bytes)?));
         let services = stored.services.into_iter().map(decode).collect::<Result<_>>()?;
-        Ok(Some(Self { changed_ms: stored.changed_ms, services }))
+        Ok(Self { changed_ms: stored.changed_ms, services })
     }
 
     pub fn encode(&self) -> (String, Option<Bytes>) {
@@ -152,28 +156,36 @@ impl State {
 
     /// The keys under which tickets for the service are sealed.
     fn service_keys(&self, service: Service) -> Result<ServiceKeys> {
-        let holder = if service == Service::Mds { Service::Osd } else { service };
-        let keys = RotatingKeys::of(self)?.and_then(|mut keys| keys.services.remove(&holder));
+        let mut all = RotatingKeys::of(self)?.map(|keys| keys.services).unwrap_or_default();
+        let keys = all.remove(&service).or_else(|| all.remove(&Service::Osd).filter(|_| service == Service::Mds));
         keys.ok_or_else(|| {
             Error::retry(format!("the ticket keys for {service} have not been generated yet; try again in a moment"))
         })
     }
 
-    /// Whether the asker may do this. Daemons may: they proved the cluster key.
+    /// The capabilities of a client, or those of a daemon's role.
+    fn capabilities(&self, asker: &EntityName, service: Service) -> Result<String> {
+        if asker.kind != EntityKind::Client {
+            return self.is_limited_to_role(asker).map(|_| role_capabilities(asker.kind, service).to_owned());
+        }
+        let entity = self.entity(asker)?.ok_or_else(|| Error::denied(format!("{asker} no longer has a key")))?;
+        Ok(entity.capabilities.text(service).to_owned())
+    }
+
+    /// Whether the asker may do this.
     ///
     /// # Errors
     /// `Denied` with the capability that is lacking.
     pub fn check_access(&self, asker: &EntityName, access: &CommandAccess<'_>) -> Result<()> {
-        if asker.kind != EntityKind::Client {
+        if asker.kind != EntityKind::Client && !self.is_limited_to_role(asker)? {
             return Ok(());
         }
-        let entity = self.entity(asker)?.ok_or_else(|| Error::denied(format!("{asker} no longer has a key")))?;
-        let capabilities: CommandCapabilities = entity.capabilities.text(Service::Mon).parse()?;
+        let capabilities: CommandCapabilities = self.capabilities(asker, Service::Mon)?.parse()?;
         let Err(refusal) = capabilities.may(access) else { return Ok(()) };
         let name = (access.argument)("pool").filter(|_| capabilities.may_in_writable_pools(access));
         let pool = self.map().zip(name).and_then(|(map, name)| map.pools.values().find(|pool| pool.name == name));
         let Some(pool) = pool else { return Err(refusal.of(asker)) };
-        let on_osds: auth::OsdCapabilities = entity.capabilities.text(Service::Osd).parse()?;
+        let on_osds: auth::OsdCapabilities = self.capabilities(asker, Service::Osd)?.parse()?;
         on_osds.in_pool(&pool.name, &pool.applications).may_write_a_namespace().map_err(|refusal| refusal.of(asker))
     }
 
@@ -205,14 +217,15 @@ pub(crate) fn ticket(
     service: Service,
     claim: Option<&wire::ClientClaim>,
 ) -> Result<ControlReply> {
-    let client = claim.map(|claim| secrets.verify_claim(asker, claim)).transpose()?;
+    let client = claim.map(|claim| secrets.verify_claim(state, asker, claim)).transpose()?;
     let secrets = &mut secrets.source;
-    let entity = state.entity(asker)?.ok_or_else(|| Error::denied(format!("{asker} no longer has a key")))?;
-    let held = &entity.capabilities;
+    if service == Service::Mgr && asker.kind == EntityKind::Client {
+        return Err(Error::denied(format!("{asker} is not a daemon")));
+    }
     // An entity that can write the metadata pools directly gains nothing from an MDS.
-    let is_implied =
-        service == Service::Mds && held.text(Service::Osd).parse::<auth::OsdCapabilities>()?.may_do_everything();
-    let capabilities = if is_implied { "allow *" } else { held.text(service) }.to_owned();
+    let is_implied = service == Service::Mds
+        && state.capabilities(asker, Service::Osd)?.parse::<auth::OsdCapabilities>()?.may_do_everything();
+    let capabilities = if is_implied { "allow *".to_owned() } else { state.capabilities(asker, service)? };
     let ticket = Ticket { entity: asker.clone(), capabilities, secret: secrets.draw_key(), client };
     let nonce = *secrets.draw().first_chunk::<NONCE_BYTES>().expect("a secret is longer than a nonce");
     let sealed = ticket.seal(service, &state.service_keys(service)?, &nonce);
@@ -226,15 +239,17 @@ pub(crate) fn ticket(
 /// The keys that open tickets, for a daemon of the service.
 pub(crate) fn ticket_keys(state: &State, settings: &Settings, asker: &EntityName) -> Result<ControlReply> {
     let service = Service::of(asker.kind).ok_or_else(|| Error::denied(format!("{asker} is not a daemon")))?;
+    state.is_limited_to_role(asker)?;
     let keys = Secret { bytes: Bytes::copy_from_slice(&state.service_keys(service)?.encode()) };
     Ok(ControlReply::TicketKeys { keys, renew_after: KEYS_AGE_MAX.min(settings.ticket_interval() / 3) })
 }
 
-/// The cluster key, for a host that joins.
+/// The cluster key, for a host that joins. Once daemon keys are required, `profile join` no longer grants it.
 pub(crate) fn cluster_key(state: &State, secrets: &Secrets, asker: &EntityName) -> Result<ControlReply> {
     let needs = Permissions::READ | Permissions::EXECUTE;
-    let access =
-        CommandAccess { service: Service::Mon, family: "auth", prefix: "auth cluster-key", argument: &|_| None, needs };
+    let prefix = if state.requires_daemon_keys() { "auth monitor-key" } else { "auth cluster-key" };
+    let access = CommandAccess { service: Service::Mon, family: "auth", prefix, argument: &|_| None, needs };
     state.check_access(asker, &access)?;
-    Ok(ControlReply::ClusterKey(Secret { bytes: Bytes::copy_from_slice(secrets.cluster.expose()) }))
+    let key = state.cluster_keys()?.pop().unwrap_or_else(|| secrets.cluster.clone());
+    Ok(ControlReply::ClusterKey(Secret { bytes: Bytes::copy_from_slice(key.expose()) }))
 }

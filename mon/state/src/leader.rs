@@ -178,7 +178,7 @@ impl Leader {
             Event::Request { token, asker, release, request } => {
                 self.handle_request(now, state, Work { token, asker, release, request }, actions);
             }
-            Event::Applied(applied) => self.handle_applied(applied, actions),
+            Event::Applied(applied) => self.handle_applied(state, applied, actions),
             Event::ProposalLost => self.handle_lost(actions),
             Event::Quorum(quorum) => self.memory.quorum = quorum,
             Event::Vitals(vitals) => self.memory.vitals = vitals,
@@ -212,7 +212,7 @@ impl Leader {
         }
     }
 
-    fn handle_applied(&mut self, applied: Applied, actions: &mut Vec<Action>) {
+    fn handle_applied(&mut self, state: &State, applied: Applied, actions: &mut Vec<Action>) {
         let Some(in_flight) = self.in_flight.take() else { return };
         if in_flight.sequence != applied.sequence {
             self.in_flight = Some(in_flight);
@@ -229,7 +229,7 @@ impl Leader {
             let reply = match owed {
                 Owed::Reply(reply) => reply,
                 Owed::ClientNumber(entity) => match self.memory.clients.take() {
-                    Some(id) => self.secrets.issue_client(&entity, id),
+                    Some(id) => self.secrets.issue_client(state, &entity, id),
                     None => ControlReply::Failed(Error::retry("client IDs are temporarily exhausted; try again")),
                 },
             };

@@ -18,6 +18,7 @@ mod availability;
 mod backup;
 mod commands;
 mod credentials;
+mod daemon_keys;
 mod draft;
 mod entry;
 mod hierarchy;

@@ -1,31 +1,37 @@
 //! Binds client ids and command ids to the entity that owns them (docs/internals/fencing.md).
 //!
-//! Both bindings are HMACs under the cluster key, so every monitor can verify them and nothing is stored per client.
+//! Both bindings are HMACs under the first cluster key, so every monitor can verify them and nothing is stored per client.
 
 use auth::EntityKey;
 use bytes::Bytes;
 use types::{ClientId, EntityName, Error, Release, Result};
 use wire::{ClientClaim, CommandId, ControlReply, Secret};
 
-use crate::{answers::Known, credentials::Secrets, state::State};
+use crate::{
+    answers::Known,
+    credentials::Secrets,
+    daemon_keys::decode_keys,
+    state::{State, reserved},
+};
 
 impl Secrets {
     /// An entity name has no spaces, so these labels differ from the labels of derived entity keys.
-    fn bind(&self, what: &str, number: u64, entity: &EntityName) -> EntityKey {
-        EntityKey::derived(self.cluster.expose(), &format!("{what} {number} of {entity}"))
+    fn bind(&self, state: &State, what: &str, number: u64, entity: &EntityName) -> EntityKey {
+        let stored = decode_keys(state.keys().get(reserved::BINDING_KEY)).ok().and_then(|mut keys| keys.pop());
+        EntityKey::derived(stored.as_ref().unwrap_or(&self.cluster).expose(), &format!("{what} {number} of {entity}"))
     }
 
     /// The reply that issues a client id to an entity.
-    pub(crate) fn issue_client(&self, entity: &EntityName, client: ClientId) -> ControlReply {
-        let bytes = Bytes::copy_from_slice(self.bind("client id", client.0, entity).expose());
+    pub(crate) fn issue_client(&self, state: &State, entity: &EntityName, client: ClientId) -> ControlReply {
+        let bytes = Bytes::copy_from_slice(self.bind(state, "client id", client.0, entity).expose());
         ControlReply::Client(client, Some(Secret { bytes }))
     }
 
     /// The claimed client id, if it was issued to this entity together with this proof.
-    pub(crate) fn verify_claim(&self, entity: &EntityName, claim: &ClientClaim) -> Result<ClientId> {
+    pub(crate) fn verify_claim(&self, state: &State, entity: &EntityName, claim: &ClientClaim) -> Result<ClientId> {
         // Comparing digests keeps the comparison's duration independent of the expected proof.
         let digest = |proof: &[u8; EntityKey::BYTES]| EntityKey::derived(proof, "comparison");
-        let expected = digest(self.bind("client id", claim.client.0, entity).expose());
+        let expected = digest(self.bind(state, "client id", claim.client.0, entity).expose());
         if claim.proof.bytes[..].try_into().is_ok_and(|proof| digest(proof) == expected) {
             return Ok(claim.client);
         }
@@ -42,7 +48,7 @@ impl Secrets {
         if !is_upgraded || state.known(id) != Known::New {
             return id;
         }
-        let key = self.bind("command sender", id.asker, entity);
+        let key = self.bind(state, "command sender", id.asker, entity);
         CommandId { asker: u64::from_le_bytes(*key.expose().first_chunk().expect("a key has 32 bytes")), ..id }
     }
 }

@@ -28,6 +28,9 @@ pub struct MonitorReport {
     pub release: Release,
     /// The number of clients that receive maps from this monitor, by release.
     pub clients: BTreeMap<Release, u64>,
+    /// The fingerprint of the newest cluster key that the monitor has stored.
+    #[serde(default)]
+    pub cluster_key: Option<String>,
 }
 
 /// The reports of all monitors that replied.

@@ -72,6 +72,17 @@ pub(crate) mod reserved {
     /// The keys under which tickets are sealed.
     pub(crate) const SERVICE_KEYS_KEY: &str = "auth/service-keys";
 
+    /// Keys that are about to replace an entity's key; the entity's name follows.
+    pub(crate) const PENDING_KEY_PREFIX: &str = "auth/pending/";
+    /// The hosts of enrolled entities; the entity's name follows.
+    pub(crate) const ENROLLMENT_PREFIX: &str = "auth/host/";
+    /// Present once only monitors may prove the cluster key.
+    pub(crate) const DAEMON_KEYS_REQUIRED_KEY: &str = "auth/daemon-keys-required";
+    /// The cluster key and, during a rotation, its successor. Absent until the first rotation.
+    pub(crate) const CLUSTER_KEYS_KEY: &str = "auth/cluster-keys";
+    /// The secret that binds client ids to entities. Absent while the configured cluster key is that secret.
+    pub(crate) const BINDING_KEY: &str = "auth/binding-key";
+
     /// Whether a value is a secret, which only commands of its own show.
     pub(crate) fn is_secret(key: &str) -> bool {
         key.starts_with("auth/")
@@ -317,6 +328,8 @@ impl State {
         self.increments_bytes = steps.iter().map(|(_, bytes)| bytes.len()).sum();
         self.increments = steps.into();
         self.set_key(&key, value);
+        // The rebuilt monitors start with the cluster key of their configuration file.
+        self.set_key(reserved::CLUSTER_KEYS_KEY, None);
         self.log.push_back(line);
         while self.log.len() > LOG_LINES_MAX {
             self.log.pop_front();

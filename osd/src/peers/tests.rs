@@ -36,7 +36,7 @@ impl Node {
         let listener = Listener::bind(([127, 0, 0, 1], 0).into(), identity.clone(), access).expect("listen");
         let address = listener.local_address();
         let (events, inbox) = mpsc::channel(16);
-        let sessions = Sessions::new(tickets, listener.encryption(), events);
+        let sessions = Sessions::new(identity.credential.clone(), tickets, listener.encryption(), events);
         tokio::task::spawn_local(sessions.clone().accept(listener));
         let peers = Peers::new(Rc::new(identity), sessions);
         Self { osd, address, peers, inbox, meets_older, open: BTreeSet::new(), said: 0, heard: Vec::new(), resets: 0 }

@@ -25,6 +25,9 @@ pub struct Daemon {
     /// The daemon's data directory
     #[arg(long, value_name = "DIR")]
     pub data: PathBuf,
+    /// The daemon's keyring [default: NAME.keyring next to the configuration file; without one, the cluster key is used]
+    #[arg(long, value_name = "FILE")]
+    pub keyring: Option<PathBuf>,
     /// Append log lines to this file; SIGHUP reopens it [default: standard error]
     #[arg(long, value_name = "FILE")]
     pub log: Option<PathBuf>,

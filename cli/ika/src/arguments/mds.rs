@@ -24,7 +24,7 @@ pub enum MdsVerb {
 /// `ika mds run`
 #[derive(Debug, Args)]
 pub struct RunMds {
-    /// The cluster configuration file, with the cluster key [default: $IKA_CONFIG, or ika-data/ika.toml]
+    /// The cluster configuration file [default: $IKA_CONFIG, or ika-data/ika.toml]
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// The server's id, such as `a` for mds.a; unique in the cluster [default: the hostname]
@@ -42,6 +42,9 @@ pub struct RunMds {
     /// Blocklist a client that does not respond for this time [default: 20s]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub session_timeout: Option<Duration>,
+    /// The daemon's keyring [default: NAME.keyring next to the configuration file; without one, the cluster key is used]
+    #[arg(long, value_name = "FILE")]
+    pub keyring: Option<PathBuf>,
     /// Append log lines to this file; SIGHUP reopens it [default: standard error]
     #[arg(long, value_name = "FILE")]
     pub log: Option<PathBuf>,

@@ -49,9 +49,11 @@ fn run_osd(arguments: &RunOsd) -> Result<()> {
         Some(host) => host.clone(),
         None => this_host()?,
     };
+    let credential = Config { name: types::EntityName::osd(osd_id(daemon)?), ..config.clone() }.credential()?;
     let settings = OsdSettings {
         cluster: config.cluster,
-        key: ClusterKey::new(config.cluster_key()?.0),
+        // Not used: the OSD authenticates with `credential`.
+        key: ClusterKey::generate()?,
         monitors: config.monitors.clone(),
         id: osd_id(daemon)?,
         nonce: osd::draw_nonce()?,
@@ -76,7 +78,7 @@ fn run_osd(arguments: &RunOsd) -> Result<()> {
     let watcher = ExitWatcher::start(arguments, settings.nonce);
     let runtime = tokio::runtime::LocalRuntime::new().context("start the runtime")?;
     let ended = runtime.block_on(async {
-        let running = osd::run(settings, device, serving, shutdown_signal()?);
+        let running = osd::run_with_credential(settings, credential, device, serving, shutdown_signal()?);
         crash_reports::beside(running, config, &name, &crash_directory(daemon)).await
     });
     // The runtime's tasks own the OSD's sockets.

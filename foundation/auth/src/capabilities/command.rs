@@ -98,7 +98,7 @@ const PROFILES: &[Profile] = &[
         name: "join",
         everything: Permissions::NONE,
         services: &[],
-        commands: &["auth cluster-key", "osd new", "osd getmap"],
+        commands: &["auth cluster-key", "auth enroll", "osd new", "osd getmap"],
     },
 ];
 

@@ -166,18 +166,32 @@ impl Link {
         if let Some(session) = &*slot {
             return Ok(session.clone());
         }
+        let mut last = AttemptError::Final(Error::denied(format!("{} has no key", own.entity)));
+        let mut refused = 0;
+        while let Some(offered) = own.offer(refused).await.map_err(AttemptError::Unreachable)? {
+            match self.handshake(&offered).await {
+                Ok(session) => return Ok(slot.insert(session).clone()),
+                Err(error @ AttemptError::Refused(_)) => (last, refused) = (error, refused + 1),
+                Err(error) => return Err(error),
+            }
+        }
+        Err(last)
+    }
+
+    async fn handshake(&self, own: &Identity) -> Result<Arc<ClientSession>, AttemptError> {
         let refused = |refusal: Refusal| from_refusal(self.address, &refusal, false);
         let malformed = || unreachable(self.address, "its handshake is malformed");
         let challenge = random_bytes().map_err(AttemptError::Final)?;
         let connector = Greeting::of_connector(own, (None, None), challenge).encode();
-        let answer = self.unary(HELLO, Bytes::copy_from_slice(&connector)).await?;
+        let attachment = own.credential.attachment();
+        let answer = self.unary(HELLO, Bytes::from([&connector[..], &attachment].concat())).await?;
         let (number, acceptor) = answer.split_first_chunk::<8>().ok_or_else(malformed)?;
         let acceptor: Block = acceptor.try_into().map_err(|_| malformed())?;
         let Step::Greeting(greeting) = self.read_step(&acceptor)? else { return Err(malformed()) };
         greeting.check(own, Role::Acceptor).map_err(refused)?;
         let anyone = PeerAddress { entity: None, address: self.address, nonce: None };
         greeting.check_expected(own, &anyone).map_err(refused)?;
-        let transcript = Transcript { connector, acceptor, attachment: Bytes::new() };
+        let transcript = Transcript { connector, acceptor, attachment };
         let secret = own.credential.secret();
         let proof = encode_proof(&transcript.prove(&secret, Prover::Connector));
         let answer = self.unary(PROVE, Bytes::from([&number[..], &proof].concat())).await?;
@@ -196,7 +210,6 @@ impl Link {
             counter: AtomicU64::new(0),
         });
         tracing::debug!(address = %self.address, server = %session.server, "a control session begins");
-        *slot = Some(session.clone());
         Ok(session)
     }
 
@@ -261,6 +274,12 @@ impl ControlClient {
             links: Mutex::default(),
         };
         Self { inner: Arc::new(inner) }
+    }
+
+    /// A client for this daemon's calls to managers. It gets its tickets through this client.
+    #[must_use]
+    pub fn for_managers(&self) -> Self {
+        Self::new(self.inner.identity.towards_managers(self.clone()), Vec::new())
     }
 
     /// Whom it asks.

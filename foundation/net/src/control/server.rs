@@ -170,7 +170,9 @@ impl ControlService {
     }
 
     fn hello(&self, message: &Bytes) -> Result<Bytes, Status> {
-        let (number, block) = self.sessions.hello(block(message)?).unwrap_or_else(|refusal| (0, self.refuse(&refusal)));
+        let (greeting, attachment) = message.split_at(BLOCK_BYTES.min(message.len()));
+        let (number, block) =
+            self.sessions.hello(block(greeting)?, attachment).unwrap_or_else(|refusal| (0, self.refuse(&refusal)));
         Ok(Bytes::from([&number.to_le_bytes()[..], &block].concat()))
     }
 
@@ -303,7 +305,7 @@ impl Service<http::Request<Body>> for ControlService {
         };
         match request.uri().path() {
             HELLO => {
-                let mut grpc = grpc(handshake_bytes_max);
+                let mut grpc = grpc(BLOCK_BYTES + auth::TICKET_BYTES_MAX);
                 Box::pin(async move { Ok(grpc.unary(Unary::Hello(service), request).await) })
             }
             PROVE => {

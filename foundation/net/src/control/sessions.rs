@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use auth::EntityKey;
+use auth::{EntityKey, Generation};
 use bytes::Bytes;
 use tokio::time::Instant;
 use types::EntityKind;
@@ -21,6 +21,7 @@ use super::{
 };
 use crate::{
     ClientAccess, Identity, Refusal, RefusalReason,
+    access::Candidate,
     greeting::{Block, Greeting, Role, Step, decode_step, encode_proof},
     identity::random_bytes,
     proof::{Prover, SessionKey, Transcript},
@@ -36,7 +37,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 struct Handshake {
     transcript: Transcript,
     greeting: Greeting,
-    secret: EntityKey,
+    candidate: Candidate,
     begun: Instant,
 }
 
@@ -46,6 +47,9 @@ pub(super) struct ServerSession {
     pub(super) key: SessionKey,
     /// What was proved.
     secret: EntityKey,
+    method: u8,
+    /// The generation of the ticket, if the peer presented one.
+    generation: Option<Generation>,
     counters: Mutex<ReplayWindow>,
     used: Mutex<Instant>,
 }
@@ -82,12 +86,12 @@ impl Sessions {
     }
 
     /// The first call: the client's greeting for a number and the server's greeting.
-    pub(super) fn hello(&self, connector: &Block) -> Result<(u64, Block), Refusal> {
+    pub(super) fn hello(&self, connector: &Block, attachment: &[u8]) -> Result<(u64, Block), Refusal> {
         let Step::Greeting(greeting) = decode_step(connector)? else {
             return Err(Refusal::new(RefusalReason::Malformed, "expected a greeting"));
         };
         greeting.check(&self.identity, Role::Connector)?;
-        let secret = self.access.candidate(&self.identity, &greeting, &[])?.secret;
+        let candidate = self.access.candidate(&self.identity, &greeting, attachment)?;
         let challenge = random_bytes().map_err(internal)?;
         let acceptor = Greeting::of_acceptor(&self.identity, &greeting, challenge).encode();
         let number = u64::from_le_bytes(random_bytes().map_err(internal)?);
@@ -100,8 +104,8 @@ impl Sessions {
                 tables.handshakes.iter().min_by_key(|(_, handshake)| handshake.begun).map(|(number, _)| *number);
             oldest.and_then(|number| tables.handshakes.remove(&number));
         }
-        let transcript = Transcript { connector: *connector, acceptor, attachment: Bytes::new() };
-        tables.handshakes.insert(number, Handshake { transcript, greeting: *greeting, secret, begun });
+        let transcript = Transcript { connector: *connector, acceptor, attachment: Bytes::copy_from_slice(attachment) };
+        tables.handshakes.insert(number, Handshake { transcript, greeting: *greeting, candidate, begun });
         Ok((number, acceptor))
     }
 
@@ -111,15 +115,16 @@ impl Sessions {
             return Err(Refusal::new(RefusalReason::Malformed, "a proof is expected"));
         };
         let mut tables = self.tables.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(Handshake { transcript, greeting, secret, .. }) = tables.handshakes.remove(&number) else {
+        let Some(Handshake { transcript, greeting, candidate, .. }) = tables.handshakes.remove(&number) else {
             return Err(Refusal::new(RefusalReason::Other, "the handshake took too long; try again"));
         };
         let own = &self.identity;
-        if !transcript.is_proof(&secret, Prover::Connector, &proof) {
+        let Candidate { secrets, rights } = candidate;
+        let Some(secret) = secrets.into_iter().find(|key| transcript.is_proof(key, Prover::Connector, &proof)) else {
             let (entity, what) = (&greeting.entity, greeting.secret_name());
             let message = format!("{entity} did not prove {what} that {} has", own.entity);
             return Err(Refusal::new(RefusalReason::WrongKey, message));
-        }
+        };
         if tables.sessions.len() >= SESSIONS_MAX {
             let used = |session: &ServerSession| *session.used.lock().unwrap_or_else(PoisonError::into_inner);
             let oldest = tables.sessions.iter().min_by_key(|(_, session)| used(session)).map(|(number, _)| *number);
@@ -131,6 +136,8 @@ impl Sessions {
             peer: ControlPeer { entity: greeting.entity, release: greeting.release },
             key: transcript.session_key(&secret),
             secret,
+            method: greeting.method,
+            generation: rights.map(|rights| rights.generation),
             counters: Mutex::new(ReplayWindow::new()),
             used: Mutex::new(Instant::now()),
         };
@@ -140,12 +147,11 @@ impl Sessions {
 
     /// Whether what the session's client proved is still its key: one that was taken away ends its sessions.
     fn is_good(&self, session: &ServerSession) -> bool {
-        match &self.access {
-            ClientAccess::EntityKeys(keys) if session.peer.entity.kind == EntityKind::Client => {
-                keys.key_of(&session.peer.entity).is_ok_and(|key| key.as_ref() == Some(&session.secret))
-            }
-            _ => true,
+        if let (ClientAccess::Tickets(tickets), Some(generation)) = (&self.access, session.generation) {
+            return tickets.is_good(generation);
         }
+        let keys = self.access.valid_keys(&self.identity, &session.peer.entity, session.method);
+        keys.is_ok_and(|keys| keys.contains(&session.secret))
     }
 
     /// Who sent the message, its counter and its body; or why it is not believed.
@@ -193,7 +199,7 @@ mod tests {
         let own = identity("client.admin");
         let connector = Greeting::of_connector(&own, (None, None), [9; 32]).encode();
         let secret = own.credential.secret();
-        let (number, acceptor) = sessions.hello(&connector).expect("welcome");
+        let (number, acceptor) = sessions.hello(&connector, &[]).expect("welcome");
         let transcript = Transcript { connector, acceptor, attachment: Bytes::new() };
         let proof = encode_proof(&transcript.prove(&secret, Prover::Connector));
         sessions.prove(number, &proof).expect("proved");
@@ -230,7 +236,7 @@ mod tests {
         let sessions = Sessions::new(identity("mon.a"), ClientAccess::ClusterKey);
         let connector = Greeting::of_connector(&identity("client.x"), (None, None), [9; 32]).encode();
         for _ in 0..HANDSHAKES_MAX {
-            sessions.hello(&connector).expect("just inside");
+            sessions.hello(&connector, &[]).expect("just inside");
         }
         client_session(&sessions);
         assert!(sessions.tables.lock().expect("not poisoned").handshakes.len() < HANDSHAKES_MAX);

@@ -17,7 +17,7 @@ use super::{
     session::Session,
     stream::Connection,
 };
-use crate::{Identity, PeerAddress, Refusal, Visitors, identity::check_entity};
+use crate::{Credential, Identity, PeerAddress, Refusal, RefusalReason, Visitors, identity::check_entity};
 
 /// For the connection and the handshake together. A machine with too few cores answers late, not never.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -85,6 +85,27 @@ pub async fn connect(identity: &Identity, peer: &PeerAddress) -> Result<Session,
     if let Some(entity) = &peer.entity {
         check_entity(entity).map_err(ConnectError::Other)?;
     }
+    let mut last = ConnectError::Other(Error::denied(format!("{} has no key", identity.entity)));
+    let mut refused = 0;
+    while let Some(offered) = identity.offer(refused).await.map_err(ConnectError::Other)? {
+        let refusal = match connect_as(&offered, peer).await {
+            Err(ConnectError::Mismatch(refusal)) => refusal,
+            outcome => return outcome,
+        };
+        match (refusal.reason, &identity.credential) {
+            (RefusalReason::Method, _) => refused += 1,
+            (RefusalReason::ExpiredTicket, Credential::Changing(keys)) => {
+                keys.0.note_expired();
+                return Err(ConnectError::Mismatch(refusal));
+            }
+            _ => return Err(ConnectError::Mismatch(refusal)),
+        }
+        last = ConnectError::Mismatch(refusal);
+    }
+    Err(last)
+}
+
+async fn connect_as(identity: &Identity, peer: &PeerAddress) -> Result<Session, ConnectError> {
     let attempt = async {
         match handshake::connect(reach(peer.address).await?, identity, peer).await {
             Ok((proved, stream)) => {

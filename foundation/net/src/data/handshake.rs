@@ -5,10 +5,10 @@
 
 use std::{fmt, net::SocketAddr};
 
-use auth::EntityKey;
+use auth::{EntityKey, Ticket};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_rustls::TlsAcceptor;
-use types::{Error, Result};
+use types::{EntityKind, Error, Result};
 
 use super::{
     encryption::{self, EncryptionRules},
@@ -16,8 +16,8 @@ use super::{
     stream::{Connection, Stream},
 };
 use crate::{
-    ClientAccess, Identity, Peer, PeerAddress, Refusal, RefusalReason,
-    access::Candidate,
+    ClientAccess, Identity, Peer, PeerAddress, Refusal, RefusalReason, Rights,
+    access::{Candidate, OSD_CAPABILITIES},
     greeting::{
         BLOCK_BYTES, Block, FEATURE_ENCRYPTED_SESSIONS, FEATURE_RECEIPTS, FEATURE_TWO_WAY, Greeting, Role, Step,
         decode_step, encode_proof, encode_refusal,
@@ -160,11 +160,17 @@ async fn connect_steps(
     if !transcript.is_proof(&secret, Prover::Acceptor, &proof) {
         return Err(wrong_key(&greeting, own));
     }
+    // An OSD also receives on the sessions that it opens, so they expire with the ticket on this side, too.
+    let generation = Ticket::generation_of(&transcript.attachment).filter(|_| own.entity.kind == EntityKind::Osd);
     let peer = Peer {
         entity: greeting.entity,
         nonce: greeting.nonce,
         address: Some(wanted.address),
-        rights: None,
+        rights: generation.map(|generation| Rights {
+            capabilities: OSD_CAPABILITIES.to_owned(),
+            generation,
+            client: None,
+        }),
         release: greeting.release,
     };
     Ok(Proved::new(own, peer, &transcript, &secret))
@@ -218,7 +224,7 @@ async fn accept_steps(
     greeting.check(own, Role::Connector).map_err(refused)?;
     let mut attachment = vec![0; usize::from(greeting.attachment_bytes)];
     stream.read_exact(&mut attachment).await?;
-    let Candidate { secret, rights } = access.candidate(own, &greeting, &attachment).map_err(refused)?;
+    let Candidate { secrets, rights } = access.candidate(own, &greeting, &attachment).map_err(refused)?;
     let mut answer = Greeting::of_acceptor(own, &greeting, random_bytes()?);
     if encryption.is_required_of(greeting.entity.kind) {
         answer.features_required |= FEATURE_ENCRYPTED_SESSIONS;
@@ -227,9 +233,8 @@ async fn accept_steps(
     stream.write_all(&acceptor).await?;
     let transcript = Transcript { connector, acceptor, attachment: attachment.into() };
     let proof = read_proof(stream).await?;
-    if !transcript.is_proof(&secret, Prover::Connector, &proof) {
-        return Err(wrong_key(&greeting, own));
-    }
+    let secret = secrets.into_iter().find(|secret| transcript.is_proof(secret, Prover::Connector, &proof));
+    let secret = secret.ok_or_else(|| wrong_key(&greeting, own))?;
     slot.admit(greeting.entity.kind).map_err(refused)?;
     stream.write_all(&encode_proof(&transcript.prove(&secret, Prover::Acceptor))).await?;
     let peer =

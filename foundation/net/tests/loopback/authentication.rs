@@ -99,7 +99,12 @@ fn a_client_proves_its_own_key_and_nothing_else_will_do() {
         // The method of daemons is no way around.
         assert!(refused(identity("client.a")).await.contains("the cluster key"));
         let daemon = refused(client("osd.1", 1)).await;
-        assert!(daemon.contains("authentication method 2"), "{daemon}");
+        assert!(daemon.contains("osd.1 did not prove"), "{daemon}");
+        keys.set("osd.1", 1);
+        assert_eq!(ask(client("osd.1", 1), address).await, echoed, "a daemon may have its own key");
+        keys.set("mon.b", 1);
+        let monitor = refused(client("mon.b", 1)).await;
+        assert!(monitor.contains("authentication method 2"), "{monitor}");
     });
 }
 

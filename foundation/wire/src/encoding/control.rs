@@ -49,6 +49,7 @@ choice!(ControlRequest {
     81 GetTicketKeys,
     82 GetClusterKey,
     83 Died { 1 osd, 2 nonce },
+    84 GetManagerTicket,
 } check check_forwarded);
 
 choice!(ControlReply {

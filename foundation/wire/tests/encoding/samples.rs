@@ -825,6 +825,7 @@ pub fn control_requests() -> Vec<(&'static str, ControlRequest)> {
         ),
         ("get_ticket_keys", ControlRequest::GetTicketKeys),
         ("get_cluster_key", ControlRequest::GetClusterKey),
+        ("get_manager_ticket", ControlRequest::GetManagerTicket),
         (
             "mds_beacon",
             ControlRequest::MdsBeacon(wire::MdsBeacon {

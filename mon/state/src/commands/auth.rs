@@ -8,13 +8,14 @@ use types::{EntityKind, EntityName, Error, Result};
 use wire::CommandAnswer;
 
 use super::{
-    Arguments, config_key,
+    Arguments, config_key, daemon_keys,
     view::{View, answer_json, answer_status},
 };
 use crate::{
-    credentials::{RotatingKeys, decode_entity, encode_entity, entity_end_key, entity_state_key},
+    credentials::{decode_entity, encode_entity, entity_end_key, entity_state_key},
+    daemon_keys::{enrollment_state_key, pending_state_key},
     draft::Draft,
-    state::reserved,
+    state::{State, reserved},
 };
 
 /// Bytes of a keyring that is taken in.
@@ -31,7 +32,7 @@ pub(super) fn planned(view: &View<'_>, draft: &Draft, name: &EntityName) -> Resu
     draft.key(view.state, &entity_state_key(name)).map(|stored| decode_entity(stored)).transpose()
 }
 
-fn unknown(name: &EntityName) -> Error {
+pub(super) fn unknown(name: &EntityName) -> Error {
     Error::not_found(format!("entity {name} does not exist; `auth ls` lists the entities"))
 }
 
@@ -39,13 +40,13 @@ fn existing(view: &View<'_>, name: &EntityName) -> Result<KeyringEntry> {
     view.state.entity(name)?.ok_or_else(|| unknown(name))
 }
 
-/// Daemons prove the cluster key; a key of its own would let a client speak for one.
+/// Only clients have capabilities.
 pub(super) fn check_is_client(name: &EntityName) -> Result<()> {
     if name.kind == EntityKind::Client {
         return Ok(());
     }
     Err(Error::invalid(format!(
-        "{name} is a daemon and authenticates with the cluster key; only clients such as client.{} have their own keys",
+        "{name} is a daemon and has the fixed rights of its role; only clients such as client.{} have capabilities",
         name.id
     )))
 }
@@ -79,6 +80,12 @@ fn input(arguments: &Arguments) -> Result<Option<Keyring>> {
 }
 
 pub(super) fn put(view: &View<'_>, draft: &mut Draft, name: &EntityName, entry: &KeyringEntry) -> Result<()> {
+    if name.kind != EntityKind::Client {
+        if entry.capabilities != Capabilities::default() {
+            check_is_client(name)?;
+        }
+        daemon_keys::prepare(view, draft, name)?;
+    }
     if !entry.capabilities.text(Service::Mds).is_empty() {
         super::fs::check_gate(draft.map())?;
     }
@@ -89,7 +96,7 @@ pub(super) fn put(view: &View<'_>, draft: &mut Draft, name: &EntityName, entry: 
 }
 
 /// Somebody must be able to give rights back.
-fn check_administrator(view: &View<'_>, draft: &Draft) -> Result<()> {
+pub(super) fn check_administrator(view: &View<'_>, draft: &Draft) -> Result<()> {
     let access = CommandAccess {
         service: Service::Mon,
         family: "auth",
@@ -141,7 +148,6 @@ pub(super) fn export(view: &View<'_>, arguments: &Arguments) -> Result<CommandAn
 
 pub(super) fn add(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let name = arguments.entity("entity");
-    check_is_client(name)?;
     let given = input(arguments)?.map(|mut keyring| {
         let entry = keyring.entities.remove(name);
         entry.ok_or_else(|| Error::invalid(format!("the given keyring has no key for {name}")))
@@ -168,7 +174,6 @@ pub(super) fn add(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
 
 fn found_or_made(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<(EntityName, KeyringEntry)> {
     let name = arguments.entity("entity").clone();
-    check_is_client(&name)?;
     let wanted = capabilities(arguments)?;
     if let Some(known) = planned(view, draft, &name)? {
         if wanted.is_some_and(|wanted| wanted != known.capabilities) {
@@ -204,18 +209,29 @@ pub(super) fn rotate(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) 
     let known = planned(view, draft, name)?.ok_or_else(|| unknown(name))?;
     let entry = KeyringEntry { key: draft.secrets.source.draw_key(), ..known };
     put(view, draft, name, &entry)?;
+    remove_value(view.state, draft, pending_state_key(name));
     Ok(CommandAnswer { status: format!("{name} has a new key"), ..answer_json(&json!([describe(name, &entry)])) })
+}
+
+/// Returns whether the value existed.
+pub(super) fn remove_value(state: &State, draft: &mut Draft, key: String) -> bool {
+    let exists = draft.key(state, &key).is_some();
+    if exists {
+        draft.set_key(key, None);
+    }
+    exists
+}
+
+/// Removes all that is stored about an entity. Returns whether there was anything.
+pub(crate) fn remove_entity(state: &State, draft: &mut Draft, name: &EntityName) -> bool {
+    let keys = [entity_state_key(name), entity_end_key(name), pending_state_key(name), enrollment_state_key(name)];
+    keys.map(|key| remove_value(state, draft, key)).contains(&true)
 }
 
 pub(super) fn rm(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let name = arguments.entity("entity");
-    if planned(view, draft, name)?.is_none() {
+    if !remove_entity(view.state, draft, name) {
         return Ok(answer_status(format!("entity {name} does not exist")));
-    }
-    draft.set_key(entity_state_key(name), None);
-    let end = entity_end_key(name);
-    if draft.key(view.state, &end).is_some() {
-        draft.set_key(end, None);
     }
     check_administrator(view, draft)?;
     Ok(answer_status(format!("removed {name}")))
@@ -224,18 +240,12 @@ pub(super) fn rm(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> R
 pub(super) fn import(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let keyring = input(arguments)?.ok_or_else(|| Error::invalid("missing input: give a keyring with -i FILE"))?;
     for (name, entry) in &keyring.entities {
-        check_is_client(name)?;
         put(view, draft, name, entry)?;
     }
     Ok(answer_status(format!("imported keyring with {} entities", keyring.entities.len())))
 }
 
 pub(super) fn wipe(view: &View<'_>, draft: &mut Draft, _: &Arguments) -> Result<CommandAnswer> {
-    let missing = || Error::retry("the rotating service keys have not been generated yet; try again in a moment");
-    let mut keys = RotatingKeys::of(view.state)?.ok_or_else(missing)?;
-    keys.changed_ms = draft.time_ms;
-    keys.services.values_mut().for_each(|keys| keys.replace(&mut draft.secrets.source));
-    let (key, value) = keys.encode();
-    draft.set_key(key, value);
+    daemon_keys::invalidate_tickets(view, draft)?;
     Ok(answer_status("all tickets are invalidated; clients request new ones automatically"))
 }

@@ -28,7 +28,14 @@ pub(super) fn make(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) ->
     let token = JoinToken { cluster: view.map.map().cluster, number, key: draft.secrets.source.draw_key() };
     let name = token.entity();
     let mut capabilities = Capabilities::default();
-    capabilities.set(Service::Mon, "profile join")?;
+    let mut grants = "profile join".to_owned();
+    if view.state.requires_daemon_keys() {
+        grants = format!("{grants}, {}", super::enrollment::READ_HOSTS);
+    }
+    if arguments.is_confirmed("monitor") {
+        grants += r#", allow command "auth monitor-key", allow command "mon add""#;
+    }
+    capabilities.set(Service::Mon, &grants)?;
     entities::put(view, draft, &name, &KeyringEntry { key: token.key.clone(), capabilities })?;
     draft.set_key(entity_end_key(&name), Some(encode_end(end_ms)));
     let answer = answer_json(&json!({ "token": *token.to_text(), "entity": name.to_string(), "end_ms": end_ms }));

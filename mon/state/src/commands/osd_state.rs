@@ -96,7 +96,7 @@ fn check_safe_to_destroy(view: &View<'_>, arguments: &Arguments, osd: OsdId) -> 
     Err(Error::invalid(format!("osd.{osd} is not safe to destroy: {reason}; add --force to proceed anyway")))
 }
 
-pub(super) fn rm(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
+pub(super) fn rm(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let mut done = Vec::new();
     for osd in arguments.osds("ids") {
         check_is_down(draft, *osd)?;
@@ -106,6 +106,7 @@ pub(super) fn rm(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Resu
             )));
         }
         draft.change(Change::OsdRemove { osd: *osd })?;
+        super::remove_entity(view.state, draft, &types::EntityName::osd(*osd));
         done.push(format!("removed osd.{osd}"));
     }
     Ok(join(&done))
@@ -138,6 +139,7 @@ pub(super) fn purge(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -
         check_is_down(draft, osd)?;
         check_safe_to_destroy(view, arguments, osd)?;
         draft.change(Change::OsdRemove { osd })?;
+        super::remove_entity(view.state, draft, &types::EntityName::osd(osd));
     }
     if hierarchy::contains_osd(&draft.map().crush, osd) {
         let mut crush = crush::CrushMap::clone(&draft.map().crush);

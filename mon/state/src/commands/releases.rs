@@ -21,8 +21,10 @@ const NAMED_MAX: usize = 8;
 
 /// Whether the leader needs a current census of the monitors to execute this command.
 pub fn needs_census(request: &CommandRequest) -> bool {
-    parse(request)
-        .is_ok_and(|(spec, _)| super::families::releases::COMMANDS.iter().any(|own| own.prefix == spec.prefix))
+    parse(request).is_ok_and(|(spec, _)| {
+        spec.prefix == "auth commit-cluster-key"
+            || super::families::releases::COMMANDS.iter().any(|own| own.prefix == spec.prefix)
+    })
 }
 
 fn version_name(release: Option<Release>) -> String {

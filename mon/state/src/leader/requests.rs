@@ -64,7 +64,7 @@ impl Leader {
             ControlRequest::NewClient(_) => {
                 state.check_map_access(&work.asker)?;
                 Ok(match memory.clients.take() {
-                    Some(id) => Verdict::Now(self.secrets.issue_client(&work.asker, id)),
+                    Some(id) => Verdict::Now(self.secrets.issue_client(state, &work.asker, id)),
                     None => Verdict::Queue,
                 })
             }
@@ -115,6 +115,11 @@ impl Leader {
             ControlRequest::GetMdsTicket(claim) => {
                 let settings = Settings::of(map, self.memory.quorum.leader);
                 let reply = ticket(state, &settings, &mut self.secrets, &work.asker, Service::Mds, Some(claim));
+                Ok(Verdict::IfLeading(reply.unwrap_or_else(ControlReply::Failed)))
+            }
+            ControlRequest::GetManagerTicket => {
+                let settings = Settings::of(map, self.memory.quorum.leader);
+                let reply = ticket(state, &settings, &mut self.secrets, &work.asker, Service::Mgr, None);
                 Ok(Verdict::IfLeading(reply.unwrap_or_else(ControlReply::Failed)))
             }
             ControlRequest::GetTicketKeys => {

@@ -4,7 +4,7 @@
 use types::Result;
 
 use crate::{
-    credentials::{RotatingKeys, entity_end_key, entity_state_key, first_credentials},
+    credentials::{RotatingKeys, first_credentials},
     draft::Draft,
     entry::LogLevel,
     settings::Settings,
@@ -37,8 +37,7 @@ pub(crate) fn plan_credentials(settings: &Settings, state: &State, draft: &mut D
 /// Removes entities whose time is over: join tokens.
 pub(crate) fn plan_ends(state: &State, draft: &mut Draft) -> Result<()> {
     for name in state.ended_entities(draft.time_ms)? {
-        draft.set_key(entity_state_key(&name), None);
-        draft.set_key(entity_end_key(&name), None);
+        crate::commands::remove_entity(state, draft, &name);
         draft.log(LogLevel::Info, format!("{name} has expired"));
     }
     Ok(())

@@ -68,6 +68,11 @@ impl Beacons {
         Ok(is_new || beacon.is_stopping)
     }
 
+    /// The names of the active and standby daemons.
+    pub fn names(&self) -> impl Iterator<Item = &String> {
+        self.0.keys()
+    }
+
     /// Restarts every grace period, because the leader itself was not running.
     pub fn forgive_silence(&mut self, now: Time) {
         self.0.values_mut().for_each(|received| received.at = now);

@@ -110,7 +110,8 @@ impl Rig {
     /// The first monitors report these releases, and each of them so many clients of the first release.
     pub fn census(&mut self, releases: &[u32], old_clients: u64) {
         let clients: BTreeMap<_, _> = (old_clients > 0).then_some((Release::FIRST, old_clients)).into_iter().collect();
-        let report = |release: &u32| MonitorReport { release: Release(*release), clients: clients.clone() };
+        let report =
+            |release: &u32| MonitorReport { release: Release(*release), clients: clients.clone(), cluster_key: None };
         self.hear(Event::Census((1..).map(MonId).zip(releases.iter().map(report)).collect()));
     }
 

@@ -6,6 +6,7 @@ mod encryption;
 mod erasure;
 mod full;
 mod growth;
+mod keys;
 mod kill;
 mod life;
 mod mgr_commands;

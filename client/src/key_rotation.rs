@@ -1,0 +1,167 @@
+//! Online key rotation and the migration from the cluster key to daemon keys.
+//!
+//! Invariant: a new key is durable in its keyring before the monitors retire the old one, so every step can be interrupted
+//! and repeated.
+
+use std::{convert::Infallible, time::Duration};
+
+use auth::EntityKey;
+use map::{ConfigOption, ConfigSubject};
+use net::{Identity, KeyFile, control::ControlClient};
+use serde::Deserialize;
+use serde_json::Value;
+use tokio::time::{Instant, sleep_until};
+use types::{BootNonce, EntityKind, EntityName, Error, ErrorKind, Result};
+use wire::{CommandRequest, ControlReply, ControlRequest};
+
+use crate::{Cluster, CommandArguments, Config, cluster::random_bits, commands::Asker};
+
+/// How often a daemon checks for a pending key.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a migration or rotation waits for a daemon.
+const DAEMON_TIMEOUT: Duration = Duration::from_secs(30);
+/// The pause between two checks of their progress.
+const PAUSE: Duration = Duration::from_millis(250);
+
+#[derive(Deserialize)]
+struct Status {
+    daemon_keys_required: bool,
+    without_key: Vec<String>,
+    pending: Vec<String>,
+}
+
+pub(crate) fn key_in(reply: &Value) -> Result<EntityKey> {
+    reply["key"].as_str().ok_or_else(|| Error::internal("the monitors' reply has no key"))?.parse()
+}
+
+fn commit_arguments(name: &EntityName, key: &EntityKey) -> CommandArguments {
+    [("entity".to_owned(), name.to_string()), ("fingerprint".to_owned(), key.fingerprint())].into()
+}
+
+impl Config {
+    /// Stores and commits the pending keys of the daemon that this configuration names. Fails only at the start.
+    #[doc(hidden)]
+    pub async fn follow_pending_keys(&self) -> Result<Infallible> {
+        let file = self.key_file()?;
+        let nonce = BootNonce(random_bits()?.max(1));
+        let identity =
+            Identity { cluster: self.cluster, entity: self.name.clone(), nonce, credential: file.credential() };
+        let (monitors, asker) = (ControlClient::new(identity, self.monitors.clone()), Asker::new(random_bits()?));
+        loop {
+            sleep_until(Instant::now() + POLL_INTERVAL).await;
+            // Monitors of earlier releases do not know the command.
+            if let Err(error) = take_pending_key(&monitors, &asker, &self.name, &file).await {
+                tracing::debug!(%error, "cannot check for a pending key");
+            }
+        }
+    }
+}
+
+async fn send(monitors: &ControlClient, asker: &Asker, prefix: &str, arguments: CommandArguments) -> Result<Value> {
+    let request = CommandRequest { id: asker.next(), prefix: prefix.to_owned(), arguments, input: Default::default() };
+    match monitors.call(ControlRequest::Command(request), POLL_INTERVAL).await? {
+        ControlReply::Answer(reply) if reply.output.is_empty() => Ok(Value::Null),
+        ControlReply::Answer(reply) => serde_json::from_slice(&reply.output)
+            .map_err(|error| Error::internal(format!("cannot parse the reply to `{prefix}`: {error}"))),
+        ControlReply::Failed(error) => Err(error),
+        _ => Err(Error::internal("the monitor sent an unexpected reply to a command")),
+    }
+}
+
+async fn take_pending_key(monitors: &ControlClient, asker: &Asker, name: &EntityName, file: &KeyFile) -> Result<()> {
+    let reply = send(monitors, asker, "auth own-pending-key", CommandArguments::new()).await?;
+    if reply["key"].is_null() {
+        return Ok(());
+    }
+    let key = key_in(&reply)?;
+    // A read-only keyring is replaced by its owner.
+    let stored = file.store(key.clone());
+    if stored.is_err() && !(file.reload().is_ok() && file.key().as_ref() == Some(&key)) {
+        return stored.inspect_err(|error| tracing::warn!(%error, "cannot store the pending key"));
+    }
+    send(monitors, asker, "auth commit-pending", commit_arguments(name, &key)).await?;
+    tracing::info!(keyring = %file.path().display(), "this daemon has a new key");
+    Ok(())
+}
+
+impl Cluster {
+    /// Gives every daemon its own key and retires the shared secrets, while the cluster serves. `report` receives a line for
+    /// each step. The connection must be that of `client.admin`, whose keyring is rewritten.
+    pub async fn migrate_to_daemon_keys(&self, report: impl Fn(&str)) -> Result<()> {
+        let config = self.settings().0;
+        if config.name != EntityName::new(EntityKind::Client, "admin") || config.secret.is_some() {
+            return Err(Error::invalid("the migration replaces the key of client.admin; run it with that keyring"));
+        }
+        self.distribute_daemon_keys().await?;
+        self.command("auth require-daemon-keys", CommandArguments::new(), "").await?;
+        report("every daemon has its own key, and only monitors may use the cluster key");
+        self.encrypt_data_sessions(&report).await?;
+        self.rotate_cluster_key().await?;
+        report("the monitors have a new cluster key; remove `key` from the configuration of hosts without a monitor");
+
+        // The first key of client.admin is derived from the old cluster key.
+        let (file, entity) = (config.key_file()?, [("entity".to_owned(), config.name.to_string())]);
+        let key = key_in(&self.command_as::<Value>("auth get-or-create-pending", entity.into()).await?[0])?;
+        file.store(key.clone())?;
+        self.command("auth commit-pending", commit_arguments(&config.name, &key), "").await?;
+        report(&format!("client.admin has a new key; replace your copies of {}", file.path().display()));
+        Ok(())
+    }
+
+    async fn distribute_daemon_keys(&self) -> Result<()> {
+        let mut deadline = Instant::now() + DAEMON_TIMEOUT;
+        loop {
+            let status: Status = self.command_as("auth status", CommandArguments::new()).await?;
+            if status.daemon_keys_required || status.without_key.is_empty() {
+                return Ok(());
+            }
+            for name in status.without_key.iter().filter(|name| !status.pending.contains(name)) {
+                self.command("auth get-or-create-pending", [("entity".to_owned(), name.clone())].into(), "").await?;
+                deadline = Instant::now() + DAEMON_TIMEOUT;
+            }
+            if Instant::now() >= deadline {
+                return Err(Error::retry(format!(
+                    "these daemons have not stored their keys: {}; start them or check their logs, then repeat the command",
+                    status.without_key.join(", ")
+                )));
+            }
+            sleep_until(Instant::now() + PAUSE).await;
+        }
+    }
+
+    /// S3 keys are stored in objects, so they travel on data sessions.
+    async fn encrypt_data_sessions(&self, report: &impl Fn(&str)) -> Result<()> {
+        let set: Vec<Value> = self.command_as("config dump", CommandArguments::new()).await?;
+        let subject = ConfigSubject::new(EntityName::new(EntityKind::Osd, "0"));
+        for (name, option) in
+            [("ms_service_mode", ConfigOption::ServiceMode), ("ms_cluster_mode", ConfigOption::ClusterMode)]
+        {
+            if !set.iter().any(|entry| entry["name"] == name) {
+                self.command_line(&["config", "set", "global", name, "secure"], "").await?;
+                report(&format!("set {name} to secure, because objects hold secrets such as S3 keys"));
+            } else if self.map().configuration.effective(&subject).word(option) != "secure" {
+                report(&format!("warning: {name} is not secure, so S3 keys cross the network in the clear"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces the key that the monitors share. Every monitor must be running.
+    pub async fn rotate_cluster_key(&self) -> Result<()> {
+        self.command("auth stage-cluster-key", CommandArguments::new(), "").await?;
+        let deadline = Instant::now() + DAEMON_TIMEOUT;
+        loop {
+            sleep_until(Instant::now() + PAUSE).await;
+            match self.command("auth commit-cluster-key", CommandArguments::new(), "").await {
+                Err(error) if error.kind == ErrorKind::Exists && Instant::now() < deadline => {}
+                Err(error) if error.kind == ErrorKind::Exists => {
+                    return Err(Error::retry(format!(
+                        "{}; start or remove it, then repeat the command",
+                        error.message
+                    )));
+                }
+                outcome => return outcome.map(drop),
+            }
+        }
+    }
+}

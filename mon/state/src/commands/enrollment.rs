@@ -1,0 +1,151 @@
+//! Keys that belong to a host: a joining host creates them, and they are revoked together (decision 0126).
+//!
+//! Invariant: a join token gets only keys that it created itself, and a host's key only the keys of that host.
+
+use std::collections::BTreeSet;
+
+use auth::{Capabilities, CommandAccess, KeyringEntry, Permissions, Service};
+use serde_json::json;
+use types::{EntityKind, EntityName, Epoch, Error, Result};
+use wire::CommandAnswer;
+
+use super::{
+    Arguments, auth as entities, config_key, daemon_keys,
+    view::{View, answer_json},
+};
+use crate::{
+    daemon_keys::{Enrollment, enrollment_state_key, pending_state_key},
+    draft::Draft,
+    state::reserved,
+};
+
+/// The longest host name that an OSD may report.
+const HOST_BYTES_MAX: usize = 255;
+/// What a host reads to decide which daemons it runs.
+pub(super) const READ_HOSTS: &str = r#"allow command "quorum_status", allow command "auth status", allow command "config-key ls", allow command "config-key exists", allow command "config-key get" with key prefix hosts/"#;
+const GATEWAY_ON_MONITORS: &str = r#"profile simple-rados-client, allow service df r, allow command "osd pool create", allow command "osd pool application enable" with app=rgw, allow command "osd blocklist add", allow command "config-key get" with key prefix s3/, allow command "config-key set" with key prefix s3/, allow command "config-key rm" with key prefix s3/"#;
+const GATEWAY_ON_OSDS: &str = "allow rwx pool=.s3.meta, allow rwx pool=.s3.index, allow rwx pool=.s3.data";
+
+fn host_entity(host: &str) -> EntityName {
+    EntityName::new(EntityKind::Client, format!("host.{host}"))
+}
+
+fn host_capabilities(host: &str) -> String {
+    let services = ["mon", "osd", "pg", "mgr", "mds", "fs", "df", "status", "health", "node", "versions"];
+    let mut grants = services.map(|service| format!("allow service {service} r")).to_vec();
+    grants.push(format!(r#"{READ_HOSTS}, allow command "osd new", allow command "auth enroll" with host={host}"#));
+    grants.push(format!(r#"allow command "config-key set" with key=hosts/status/{host}"#));
+    let verbs = ["get", "set", "rm", "exists"];
+    grants.extend(verbs.map(|verb| format!(r#"allow command "config-key {verb}" with key prefix host/{host}/"#)));
+    grants.join(", ")
+}
+
+fn capabilities(name: &EntityName, host: &str) -> Result<Capabilities> {
+    let mut capabilities = Capabilities::default();
+    match name.kind {
+        EntityKind::Osd | EntityKind::Mgr | EntityKind::Mds => {}
+        EntityKind::Client if *name == host_entity(host) => capabilities.set(Service::Mon, &host_capabilities(host))?,
+        EntityKind::Client if name.id.starts_with("s3.") => {
+            capabilities.set(Service::Mon, GATEWAY_ON_MONITORS)?;
+            capabilities.set(Service::Osd, GATEWAY_ON_OSDS)?;
+        }
+        EntityKind::Client | EntityKind::Mon => {
+            return Err(Error::invalid(format!(
+                "cannot enroll `{name}`: expected osd.N, mgr.ID, mds.ID, client.s3.ID or client.host.{host}"
+            )));
+        }
+    }
+    Ok(capabilities)
+}
+
+fn host(arguments: &Arguments) -> Result<&str> {
+    let host = arguments.text("host");
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
+    if host.len() > HOST_BYTES_MAX || !host.bytes().all(is_allowed) {
+        return Err(Error::invalid(format!("invalid host name `{host}`: expected letters, digits, `-`, `_` and `.`")));
+    }
+    Ok(host)
+}
+
+/// The entities of a host, including those that this entry enrolls.
+fn enrolled(view: &View<'_>, draft: &Draft, host: &str) -> Result<Vec<(EntityName, Enrollment)>> {
+    let mut names: BTreeSet<EntityName> =
+        view.state.by_entity(reserved::ENROLLMENT_PREFIX).map(|(name, _)| name).collect();
+    let planned = draft.planned_keys().keys();
+    names.extend(planned.filter_map(|key| key.strip_prefix(reserved::ENROLLMENT_PREFIX)?.parse::<EntityName>().ok()));
+    let mut found = Vec::new();
+    for name in names {
+        let stored = draft.key(view.state, &enrollment_state_key(&name)).map(|stored| Enrollment::decode(stored));
+        found.extend(stored.transpose()?.filter(|stored| stored.host == host).map(|stored| (name, stored)));
+    }
+    Ok(found)
+}
+
+/// Checks a request from a join token or a host's key.
+fn check_newcomer(view: &View<'_>, draft: &Draft, name: &EntityName, host: &str, exists: bool) -> Result<()> {
+    let is_own = |enrollment: &Enrollment| enrollment.creator == *view.asker || *view.asker == host_entity(host);
+    let enrolled = enrolled(view, draft, host)?;
+    let is_allowed = if exists {
+        enrolled.iter().any(|(other, enrollment)| other == name && is_own(enrollment))
+    } else if draft.key(view.state, &pending_state_key(name)).is_some() {
+        false
+    } else if let Some(osd) = name.osd_id() {
+        let missing = || Error::not_found(format!("{name} does not exist; `osd new` allocates an id"));
+        draft.map().osds.get(&osd).ok_or_else(missing)?.up_from == Epoch::ZERO
+    } else {
+        // A host's key can fetch all keys of that host.
+        *name != host_entity(host) || enrolled.iter().all(|(_, enrollment)| is_own(enrollment))
+    };
+    if is_allowed {
+        return Ok(());
+    }
+    Err(Error::denied(format!(
+        "{} may not get the key of {name}, because that name or the host {host} is already in use; if the host was \
+         reinstalled, run `ika auth rm-host {host}` first",
+        view.asker
+    )))
+}
+
+pub(super) fn enroll(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
+    let (name, host) = (arguments.entity("entity"), host(arguments)?);
+    daemon_keys::check_gate(draft.map())?;
+    let capabilities = capabilities(name, host)?;
+    let known = entities::planned(view, draft, name)?;
+    let needs = Permissions::READ | Permissions::WRITE | Permissions::EXECUTE;
+    let any_key = CommandAccess { service: Service::Mon, family: "auth", prefix: "", argument: &|_| None, needs };
+    if view.state.check_access(view.asker, &any_key).is_err() {
+        check_newcomer(view, draft, name, host, known.is_some())?;
+    }
+    let entry = known.unwrap_or_else(|| KeyringEntry { key: draft.secrets.source.draw_key(), capabilities });
+    entities::put(view, draft, name, &entry)?;
+    if !enrolled(view, draft, host)?.iter().any(|(other, _)| other == name) {
+        let enrollment = Enrollment { host: host.to_owned(), creator: view.asker.clone() };
+        let (key, value) = (enrollment_state_key(name), enrollment.encode());
+        config_key::check_room(view, draft, &key, value.len())?;
+        draft.set_key(key, Some(value));
+    }
+    let status = format!("enrolled {name} for host {host}");
+    Ok(CommandAnswer { status, ..answer_json(&json!([entities::describe(name, &entry)])) })
+}
+
+pub(super) fn rm_host(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
+    let host = host(arguments)?;
+    let mut names = BTreeSet::new();
+    for (name, enrollment) in enrolled(view, draft, host)? {
+        // The host could enroll again with a token that has not expired yet.
+        let is_token = enrollment.creator.kind == EntityKind::Client && enrollment.creator.id.starts_with("join-");
+        names.extend(is_token.then_some(enrollment.creator));
+        names.insert(name);
+    }
+    names.extend(draft.map().osds.iter().filter(|(_, osd)| osd.host == host).map(|(id, _)| EntityName::osd(*id)));
+    names.retain(|name| entities::remove_entity(view.state, draft, name));
+    entities::check_administrator(view, draft)?;
+    // The host's daemons know the service keys, also those of OSDs that were purged before.
+    daemon_keys::invalidate_tickets(view, draft)?;
+    let mut status = format!("revoked {} key(s) of host {host}", names.len());
+    if !view.state.requires_daemon_keys() {
+        status += "; the host can still use the cluster key until you run `ika auth migrate`";
+    }
+    let removed: Vec<String> = names.iter().map(ToString::to_string).collect();
+    Ok(CommandAnswer { status, ..answer_json(&json!({ "removed": removed })) })
+}
