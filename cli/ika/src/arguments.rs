@@ -3,6 +3,7 @@
 pub mod compat;
 pub mod daemon;
 pub mod disk;
+pub mod fleet;
 pub mod host;
 pub mod mds;
 pub mod mgr;
@@ -25,12 +26,20 @@ use clap::{CommandFactory, Parser};
 pub enum Own {
     /// Create or start a cluster on this host
     Up(host::Up),
+    /// Create a production cluster with this host as its first
+    Init(host::Init),
     /// Add this host and its devices to a running cluster, with a token from `ika auth join-token`
     Join(host::Join),
     /// Stop the daemons of a cluster directory
     Down(host::Down),
     /// List, replace or retire the disks of this host
     Disk(disk::Disk),
+    /// List, drain, remove or maintain the hosts of a cluster
+    Host(fleet::Host),
+    /// List the disks of all hosts
+    Device(fleet::Device),
+    /// Restart the daemons with a newly installed program, one host at a time
+    Upgrade(fleet::Upgrade),
     /// Create or run a monitor
     Mon(mon::Mon),
     /// Create or run an OSD

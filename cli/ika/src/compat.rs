@@ -12,12 +12,12 @@ pub fn print_environment(options: &Env) -> Result<()> {
     let config = Config::load(&Config::find(options.config.as_deref())?)?;
     let libraries = match &options.lib_dir {
         Some(directory) => std::path::absolute(directory).context("invalid --lib-dir")?,
-        None => env::current_exe().context("find this program")?.with_file_name("lib"),
+        None => crate::local_cluster::installed_file("lib")?,
     };
     // Otherwise programs would silently load Ceph's own library.
     ensure!(
         libraries.join("librados.so.2").exists(),
-        "{} has no librados.so.2; build it with `./dev libs`, or pass --lib-dir",
+        "{} has no librados.so.2; install the package ika-libs, build it with `./dev libs`, or pass --lib-dir",
         libraries.display()
     );
     let variables = BTreeMap::from([

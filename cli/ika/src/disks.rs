@@ -14,6 +14,7 @@ use types::{Error, ErrorKind, OsdId};
 use crate::{
     arguments::disk::{Disk, DiskVerb, Replace, Retire},
     daemon::{current_thread, shutdown_signal},
+    host_setup::data_directory,
     local_cluster::{own_program, say, start_log},
 };
 
@@ -25,7 +26,7 @@ pub fn run(arguments: &Disk) -> ExitCode {
     let console = Console { format: host.format };
     let command = async {
         match &arguments.verb {
-            DiskVerb::Ls(host) => list(&host.data, console).await,
+            DiskVerb::Ls(host) => list(&data_directory(&host.data), console).await,
             DiskVerb::Retire(retire) => remove(retire, None, console).await,
             DiskVerb::Replace(replace) => remove(&replace.old, Some(replacement(replace)?), console).await,
         }
@@ -66,7 +67,7 @@ async fn list(data: &Path, console: Console) -> Result<()> {
 async fn remove(arguments: &Retire, replacement: Option<Replacement>, console: Console) -> Result<()> {
     let osd = arguments.osd;
     let options = DiskOptions {
-        data: arguments.host.data.clone(),
+        data: data_directory(&arguments.host.data),
         program: own_program()?,
         name: arguments.name.clone(),
         keyring: arguments.keyring.as_ref().map(absolute).transpose()?,

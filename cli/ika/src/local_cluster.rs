@@ -11,13 +11,14 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 use client::JoinToken;
-use local::{JoinOptions, JoinPlan, Launched, PortChoice, RunningProcess, UpOptions, WantedOsds, running_daemons};
+use local::{JoinOptions, JoinPlan, Launched, PortChoice, RunningProcess, UpOptions, running_daemons};
 use nix::sys::signal::Signal;
 use telemetry::logging::{Destination, LineKind};
 
 use crate::{
     arguments::host::{Down, Join, Up},
-    daemon::{current_thread, hangup_signal, shutdown_signal, this_host},
+    daemon::{current_thread, hangup_signal, shutdown_signal},
+    host_setup::{data_directory, join_options, resolve},
 };
 
 /// The pool that a new cluster comes with.
@@ -54,34 +55,25 @@ pub fn up(arguments: &Up) -> Result<()> {
 /// Adds this host to a cluster. In the foreground its OSDs run until SIGINT or SIGTERM.
 pub fn join(arguments: &Join) -> Result<()> {
     start_log("join")?;
-    let osds = match (arguments.osds, arguments.device.as_slice()) {
-        (Some(count), _) => WantedOsds::Count(count),
-        (None, []) => WantedOsds::AsBefore,
-        (None, devices) => {
-            // The path becomes the target of a link in the OSD's data directory.
-            let absolute = |device| std::path::absolute(device).context("resolve --device");
-            WantedOsds::Devices(devices.iter().map(absolute).collect::<Result<_>>()?)
-        }
-    };
-    let options = JoinOptions {
-        data: arguments.data.clone(),
-        program: own_program()?,
-        monitors: arguments.mon.clone(),
-        token: read_token(arguments)?,
-        host: arguments.host.clone().map_or_else(this_host, Ok)?,
-        listen: arguments.listen,
-        osds,
-        osd_size_bytes: arguments.osd_size,
-    };
+    let data = data_directory(&arguments.data);
+    let monitors = arguments.mon.iter().map(|monitor| resolve(monitor)).collect::<Result<Vec<_>>>()?.concat();
+    let options =
+        JoinOptions { monitors, token: read_token(arguments)?, ..join_options(&arguments.setup, data.clone())? };
     current_thread()?.block_on(async {
-        if arguments.dry_run {
+        if local::hosts::is_managed_join(&options).await? {
+            return crate::host_setup::join(&arguments.setup, options).await;
+        }
+        if arguments.setup.needs_agent() {
+            bail!("--role, --supervisor and the port options need a cluster that `ika init` created");
+        }
+        if arguments.setup.dry_run {
             let plan = JoinPlan::make(options).await?;
             print(&(plan.describe().join("\n") + "\n"))?;
             return plan.check();
         }
         let start = async { JoinPlan::make(options).await?.launch(say).await };
         let foreground = (!arguments.detach).then_some("Ctrl-C stops the OSDs of this host; their data is kept.");
-        supervise(&arguments.data, start, host_summary, foreground).await
+        supervise(&data, start, host_summary, foreground).await
     })
 }
 
@@ -149,9 +141,11 @@ fn read_token(arguments: &Join) -> Result<Option<JoinToken>> {
 /// Stops the daemons of a cluster directory.
 pub fn down(arguments: &Down) -> Result<()> {
     start_log("down")?;
-    let (data, only) = (&arguments.data, &arguments.only);
-    // A daemon that has ever been started has a log.
-    if let Some(unknown) = only.iter().find(|name| !data.join("log").join(format!("{name}.log")).exists()) {
+    let (data, only) = (&data_directory(&arguments.data), &arguments.only);
+    // A daemon that has been dropped from the directory still has its log.
+    let has_log = |name: &String| data.join("log").join(format!("{name}.log")).exists();
+    let is_listed = |name: &String| local::daemon_names(data).is_ok_and(|names| names.contains(name));
+    if let Some(unknown) = only.iter().find(|name| !has_log(name) && !is_listed(name)) {
         bail!("{} has no daemon `{unknown}`; expected a name such as osd.3", data.display());
     }
     let selected = |name: &str| only.is_empty() || only.iter().any(|other| other == name);
@@ -165,7 +159,8 @@ fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-fn row(text: &mut String, name: &str, value: impl std::fmt::Display) {
+/// Appends an indented line with a name and its value.
+pub fn row(text: &mut String, name: &str, value: impl std::fmt::Display) {
     writeln!(text, "  {name:<12} {value}").expect("writing to a string succeeds");
 }
 
@@ -239,7 +234,7 @@ fn cluster_summary(started: &Launched) -> String {
 }
 
 /// Writes to standard output. A reader that has gone away is not an error.
-fn print(text: &str) -> Result<()> {
+pub fn print(text: &str) -> Result<()> {
     let mut out = io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
@@ -255,6 +250,13 @@ pub fn say(line: &str) {
 /// The path of this executable.
 pub fn own_program() -> Result<PathBuf> {
     std::env::current_exe().context("locate the ika executable")
+}
+
+/// A file that belongs to this program: in `../lib/ika` where a package installed it, and otherwise next to the program.
+pub fn installed_file(name: &str) -> Result<PathBuf> {
+    let program = own_program()?;
+    let packaged = program.ancestors().nth(2).map(|prefix| prefix.join("lib/ika").join(name));
+    Ok(packaged.filter(|path| path.exists()).unwrap_or_else(|| program.with_file_name(name)))
 }
 
 /// Logs to standard error if `IKA_LOG` is set.

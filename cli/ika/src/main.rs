@@ -10,6 +10,8 @@ mod crash_reports;
 mod daemon;
 mod disks;
 mod exit_watcher;
+mod fleet;
+mod host_setup;
 mod local_cluster;
 mod manual;
 mod simulator;
@@ -45,6 +47,10 @@ fn main() -> ExitCode {
         Own::Man(options) => manual::man(&options.words, options.out.as_deref()),
         Own::Completions { shell } => manual::complete(shell),
         Own::Up(options) => local_cluster::up(&options),
+        Own::Init(options) => host_setup::init(&options),
+        Own::Host(options) => return fleet::host(&options),
+        Own::Device(options) => return fleet::device(&options),
+        Own::Upgrade(options) => return fleet::upgrade(&options),
         Own::Join(options) => local_cluster::join(&options),
         Own::Down(options) => local_cluster::down(&options),
         Own::Disk(options) => return disks::run(&options),

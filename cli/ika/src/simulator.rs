@@ -2,7 +2,7 @@
 //!
 //! Why it is a program of its own: docs/decisions/0050.
 
-use std::{env, os::unix::process::CommandExt, process::Command, thread};
+use std::{os::unix::process::CommandExt, process::Command, thread};
 
 use anyhow::{Context, Result, bail};
 
@@ -12,8 +12,7 @@ const PROGRAM: &str = "ika-simulate";
 
 /// Becomes the simulator; returns only when there is none.
 pub fn run(options: &Sim) -> Result<()> {
-    let own = env::current_exe().context("locate the ika executable")?;
-    let program = own.with_file_name(PROGRAM);
+    let program = crate::local_cluster::installed_file(PROGRAM)?;
     if !program.exists() {
         bail!(
             "the simulator {} is not installed; in a source checkout, `./dev sim` builds and runs it",

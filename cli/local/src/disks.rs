@@ -4,7 +4,7 @@
 //! that it is safe to destroy, stops it, and purges it without `--force`. Only then is its store erased. Every step
 //! derives from the cluster map and `ika.toml`, so repeating an interrupted command continues it.
 
-mod drain;
+pub(crate) mod drain;
 mod list;
 
 use std::{fs, io::ErrorKind, path::PathBuf};
@@ -106,7 +106,7 @@ impl DiskPlan {
             Some(replacement) => Some(plan_replacement(&folder, &cluster, &options, replacement).await?),
             None if uuid.is_some() => {
                 drain::check_placement(&map, osd)?;
-                drain::check_capacity(&cluster, osd).await?;
+                drain::check_capacity(&cluster, &[osd], &format!("osd.{osd}")).await?;
                 None
             }
             None => None,

@@ -17,6 +17,7 @@ use types::{ClusterId, OsdId, Uuid};
 
 use crate::{
     AddedOsd, Medium,
+    hosts::Managed,
     plan::{Daemon, simulated_host},
     port::choose_free,
 };
@@ -85,6 +86,9 @@ struct LocalTable {
     /// The number of metadata servers, if it was ever chosen.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     mds: Option<u8>,
+    /// Present if a host agent runs the daemons.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    managed: Option<Managed>,
     monitor: Vec<MonitorLine>,
     /// OSDs that came later.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -93,8 +97,8 @@ struct LocalTable {
 
 impl LocalTable {
     fn new(topology: Topology) -> Self {
-        let (retired, monitor, osd) = Default::default();
-        Self { is_founded: false, topology, joined_as: None, retired, reduced_pool_size: None, mds: None, monitor, osd }
+        let (joined_as, retired, reduced_pool_size, mds, managed, monitor, osd) = Default::default();
+        Self { is_founded: false, topology, joined_as, retired, reduced_pool_size, mds, managed, monitor, osd }
     }
 }
 
@@ -124,7 +128,7 @@ const LOCK_WAIT_MAX: Duration = Duration::from_secs(3);
 pub struct Folder {
     path: PathBuf,
     file: ClusterFile,
-    _lock: File,
+    _lock: Option<File>,
 }
 
 impl Folder {
@@ -132,28 +136,51 @@ impl Folder {
     pub fn open_or_make(path: &Path, topology: &Topology) -> Result<(Self, Made)> {
         let (path, lock) = prepare(path)?;
         match read_file(&path)? {
-            Some(file) => Ok((Self { path, file, _lock: lock }, Made::Before)),
+            Some(file) => Ok((Self { path, file, _lock: Some(lock) }, Made::Before)),
             None => {
                 refuse_strangers(&path)?;
                 let file = new_file(topology)?;
                 write_private(&path, ADMIN_KEYRING, file.config.admin_keyring()?.as_ref())?;
                 write_file(&path, &file)?;
-                Ok((Self { path, file, _lock: lock }, Made::Now))
+                Ok((Self { path, file, _lock: Some(lock) }, Made::Now))
             }
         }
     }
 
     /// Makes the folder of a host that joins the cluster of this file.
     pub(crate) fn make_joined(path: &Path, config: Config, host: &str, topology: Topology) -> Result<Self> {
+        let local = LocalTable { is_founded: true, joined_as: Some(host.to_owned()), ..LocalTable::new(topology) };
+        Self::make(path, ClusterFile { config, local })
+    }
+
+    /// Creates the directory of a host that an agent manages. `bootstrap` is the name and address of the first monitor
+    /// of a new cluster.
+    pub(crate) fn make_managed(
+        path: &Path,
+        config: Config,
+        host: &str,
+        topology: Topology,
+        managed: Managed,
+        bootstrap: Option<(&str, SocketAddr)>,
+    ) -> Result<Self> {
+        let local = LocalTable {
+            is_founded: bootstrap.is_none(),
+            joined_as: Some(host.to_owned()),
+            managed: Some(managed),
+            monitor: monitor_lines(bootstrap),
+            ..LocalTable::new(topology)
+        };
+        Self::make(path, ClusterFile { config, local })
+    }
+
+    fn make(path: &Path, file: ClusterFile) -> Result<Self> {
         let (path, lock) = prepare(path)?;
         if read_file(&path)?.is_some() {
             bail!("another process has just created a cluster in {}; check it and repeat the command", path.display());
         }
         refuse_strangers(&path)?;
-        let local = LocalTable { is_founded: true, joined_as: Some(host.to_owned()), ..LocalTable::new(topology) };
-        let file = ClusterFile { config, local };
         write_file(&path, &file)?;
-        Ok(Self { path, file, _lock: lock })
+        Ok(Self { path, file, _lock: Some(lock) })
     }
 
     /// Opens a folder if it holds a cluster.
@@ -163,14 +190,42 @@ impl Folder {
 
     /// Opens a folder that holds a cluster.
     pub fn open(path: &Path) -> Result<Self> {
+        let path = Self::snapshot(path)?.path;
+        let lock = lock(&path)?;
+        // Read again, because the previous holder of the lock may have changed the file.
+        Ok(Self { _lock: Some(lock), ..Self::snapshot(&path)? })
+    }
+
+    /// Reads a cluster directory without locking it. The caller must not change the result.
+    pub(crate) fn snapshot(path: &Path) -> Result<Self> {
         let missing = || format!("{} holds no cluster: it has no ika.toml", path.display());
         let path = path.canonicalize().with_context(missing)?;
         if !path.is_dir() {
             bail!(missing());
         }
         let Some(file) = read_file(&path)? else { bail!(missing()) };
-        let lock = lock(&path)?;
-        Ok(Self { path, file, _lock: lock })
+        Ok(Self { path, file, _lock: None })
+    }
+
+    /// The host agent's settings, if an agent runs the daemons.
+    pub(crate) fn managed(&self) -> Option<&Managed> {
+        self.file.local.managed.as_ref()
+    }
+
+    pub(crate) fn set_managed(&mut self, managed: Managed) -> Result<()> {
+        self.file.local.managed = Some(managed);
+        write_file(&self.path, &self.file)
+    }
+
+    /// Records the only monitor of a managed host.
+    pub(crate) fn set_monitor(&mut self, monitor: Option<(&str, SocketAddr)>) -> Result<()> {
+        self.file.local.monitor = monitor_lines(monitor);
+        write_file(&self.path, &self.file)
+    }
+
+    pub(crate) fn change_config(&mut self, change: impl FnOnce(&mut Config)) -> Result<()> {
+        change(&mut self.file.config);
+        write_file(&self.path, &self.file)
     }
 
     /// The folder itself.
@@ -323,11 +378,15 @@ impl Folder {
 
     /// Moves an OSD's data directory into `removed`, and returns its new path. Returns `None` if there is no directory.
     pub(crate) fn set_aside(&self, osd: OsdId) -> Result<Option<PathBuf>> {
-        let (data, removed) = (self.osd_path(osd), self.path.join("removed"));
+        self.set_aside_daemon(&Daemon::osd(osd).name)
+    }
+
+    pub(crate) fn set_aside_daemon(&self, name: &str) -> Result<Option<PathBuf>> {
+        let (data, removed) = (self.data_path(name), self.path.join("removed"));
         if fs::symlink_metadata(&data).is_err() {
             return Ok(None);
         }
-        let mut names = (1..).map(|number| removed.join(format!("osd.{osd}-{number}")));
+        let mut names = (1..).map(|number| removed.join(format!("{name}-{number}")));
         let target = names.find(|path| fs::symlink_metadata(path).is_err()).expect("the names never run out");
         let moved = fs::create_dir_all(&removed).and_then(|()| fs::rename(&data, &target));
         moved.with_context(|| {
@@ -381,6 +440,10 @@ pub enum Made {
     Now,
 }
 
+fn monitor_lines(monitor: Option<(&str, SocketAddr)>) -> Vec<MonitorLine> {
+    monitor.into_iter().map(|(name, address)| MonitorLine { name: name.to_owned(), address }).collect()
+}
+
 /// Makes the folder with its parts, unless they are there, and locks it.
 fn prepare(path: &Path) -> Result<(PathBuf, File)> {
     fs::create_dir_all(path).with_context(|| format!("create directory {}", path.display()))?;
@@ -427,7 +490,7 @@ fn read_file(path: &Path) -> Result<Option<ClusterFile>> {
 
 /// A folder with other things in it and no cluster file is not ours to fill.
 fn refuse_strangers(path: &Path) -> Result<()> {
-    let ours = ["run", "log", "lock", "ika.toml.new", ADMIN_KEYRING, "client.admin.keyring.new"];
+    let ours = ["run", "log", "lock", "ika.toml.new", ADMIN_KEYRING, "client.admin.keyring.new", "lost+found"];
     for entry in fs::read_dir(path).with_context(|| format!("list {}", path.display()))? {
         let name = entry.with_context(|| format!("list {}", path.display()))?.file_name();
         if !ours.iter().any(|known| *known == name) {
@@ -457,7 +520,7 @@ fn write_file(path: &Path, file: &ClusterFile) -> Result<()> {
     write_private(path, CLUSTER_FILE, &text)
 }
 
-fn write_private(path: &Path, name: &str, text: &str) -> Result<()> {
+pub(crate) fn write_private(path: &Path, name: &str, text: &str) -> Result<()> {
     use std::os::unix::fs::OpenOptionsExt;
     let (new, name) = (path.join(format!("{name}.new")), path.join(name));
     let mut out = OpenOptions::new()

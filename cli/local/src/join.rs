@@ -16,6 +16,7 @@ use crate::{
     Failure, Folder, Launched, Report, Topology, WantedOsds,
     added_osds::{AddedOsd, Medium, check_new_device, count_missing},
     devices::{Survey, canonical},
+    hosts::host_entity,
     launch::{Launcher, READY_TIMEOUT},
     monitor_commands::{REPLY_TIMEOUT, connect},
     osds::{Location, Locations, is_in_map, locate_all, report_missing, start_existing, start_new},
@@ -47,11 +48,11 @@ pub struct JoinOptions {
 }
 
 impl JoinOptions {
-    fn devices(&self) -> &[PathBuf] {
+    pub(crate) fn devices(&self) -> &[PathBuf] {
         if let WantedOsds::Devices(devices) = &self.osds { devices } else { &[] }
     }
 
-    fn osd_size_bytes(&self) -> u64 {
+    pub(crate) fn osd_size_bytes(&self) -> u64 {
         self.osd_size_bytes.unwrap_or(OSD_SIZE_BYTES_DEFAULT)
     }
 }
@@ -134,7 +135,7 @@ impl JoinPlan {
             Host::Member(member) => *member,
             Host::New { listen, cluster } => {
                 launcher.say("the monitors accepted the token");
-                let config = cluster.host_config().await.context("get the cluster configuration")?;
+                let config = host_config(&cluster).await?;
                 let osd_size_bytes = options.osd_size_bytes();
                 let topology = Topology {
                     mons: 0,
@@ -227,7 +228,11 @@ async fn plan_member(folder: Folder, options: &JoinOptions, survey: &mut Survey)
     }
     let mut cluster = None;
     if !additions.is_empty() || folder.added_osds().iter().any(|record| record.id.is_none()) {
-        match connect_with_token(options).await {
+        let connected = match folder.managed() {
+            Some(_) => connect_as_osd(&folder, READY_TIMEOUT).await.context("connect to the monitors"),
+            None => connect_with_token(options).await,
+        };
+        match connected {
             Ok(connected) => cluster = Some(connected),
             Err(error) => {
                 additions.clear();
@@ -238,14 +243,14 @@ async fn plan_member(folder: Folder, options: &JoinOptions, survey: &mut Survey)
     Ok((Host::Member(Box::new(Member { folder, locations, purged, cluster, refused })), additions))
 }
 
-fn plan_files(options: &JoinOptions, has: u32, wanted: u32) -> Result<Vec<Medium>> {
+pub(crate) fn plan_files(options: &JoinOptions, has: u32, wanted: u32) -> Result<Vec<Medium>> {
     let missing = count_missing(has, wanted)?;
     check_room(&options.data, options.osd_size_bytes().saturating_mul(missing.into()))?;
     Ok((0..missing).map(|_| Medium::SizeBytes(options.osd_size_bytes())).collect())
 }
 
 /// Each device once, by the first of its names.
-fn distinct(devices: &[PathBuf]) -> Vec<PathBuf> {
+pub(crate) fn distinct(devices: &[PathBuf]) -> Vec<PathBuf> {
     let mut seen = std::collections::BTreeSet::new();
     devices.iter().filter(|device| seen.insert(canonical(device))).cloned().collect()
 }
@@ -262,13 +267,24 @@ fn check_belongs(folder: &Folder, options: &JoinOptions) -> Result<()> {
     Ok(())
 }
 
-/// Connects with the cluster key, because the token may have expired.
+/// The configuration of a new host. It has the cluster key only if the token may fetch that key.
+pub(crate) async fn host_config(cluster: &Cluster) -> Result<Config> {
+    match cluster.host_config().await {
+        Err(error) if error.kind == ErrorKind::Denied => Ok(cluster.host_config_without_key()),
+        config => config.context("get the cluster configuration"),
+    }
+}
+
+/// Connects with a key that the host has stored, because the token may have expired.
 pub(crate) async fn connect_as_osd(folder: &Folder, timeout: Duration) -> client::Result<Cluster> {
+    if folder.managed().is_some() {
+        return connect(&Config { name: host_entity(folder), ..folder.config() }, timeout).await;
+    }
     let name = EntityName::osd(folder.osds().first().copied().unwrap_or(OsdId(0)));
     connect(&Config { name, ..folder.config() }, timeout).await
 }
 
-async fn connect_with_token(options: &JoinOptions) -> Result<Cluster> {
+pub(crate) async fn connect_with_token(options: &JoinOptions) -> Result<Cluster> {
     let Some(token) = &options.token else {
         bail!("a join token is required: create one with `ika auth join-token`, and pass it with --token-file");
     };
@@ -288,7 +304,7 @@ async fn connect_with_token(options: &JoinOptions) -> Result<Cluster> {
 }
 
 /// The source address of packets to the monitor. Nothing is sent.
-fn local_address_towards(monitor: SocketAddr) -> Result<IpAddr> {
+pub(crate) fn local_address_towards(monitor: SocketAddr) -> Result<IpAddr> {
     let any: IpAddr = if monitor.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let find = || {
         let socket = UdpSocket::bind((any, 0))?;
@@ -299,7 +315,7 @@ fn local_address_towards(monitor: SocketAddr) -> Result<IpAddr> {
 }
 
 /// Two hosts of one name would count as one failure domain, and the monitors refuse OSDs with an invalid host name.
-fn check_host(map: &PublishedMap, host: &str, listen: IpAddr) -> Result<()> {
+pub(crate) fn check_host(map: &PublishedMap, host: &str, listen: IpAddr) -> Result<()> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
     if host.is_empty() || host.len() > HOST_BYTES_MAX || !host.bytes().all(is_allowed) {
         bail!("invalid host name `{host}`: expected letters, digits, `-`, `_` and `.`; specify one with --host");

@@ -7,10 +7,11 @@ use telemetry::clock::boot_clock_now;
 
 use crate::{
     Folder, RunningProcess,
+    hosts::{prepare_daemon, start_unit, uses_systemd},
     plan::{Daemon, daemons, fixed_address, run_arguments},
     port::check_free,
     process::Starting,
-    stop::wait_until_ended,
+    stop::{clear_stopped, wait_until_ended},
 };
 
 /// How long daemons may take to become ready. A start takes a few seconds on two busy cores.
@@ -67,7 +68,16 @@ impl Report {
 }
 
 /// Receives progress messages, one line at a time.
-pub(crate) type Progress<'p> = &'p mut (dyn FnMut(&str) + Send);
+pub type Progress<'p> = &'p mut (dyn FnMut(&str) + Send);
+
+/// How a daemon came to run.
+pub(crate) enum Spawned {
+    /// It was already running.
+    Before,
+    Child(Starting),
+    /// systemd started it.
+    Unit,
+}
 
 /// Runs the executable on behalf of one command.
 pub(crate) struct Launcher<'l> {
@@ -114,8 +124,9 @@ impl<'l> Launcher<'l> {
                 continue;
             }
             match self.spawn_unless_running(folder, &daemon).await {
-                Ok(Some(process)) => starting.push((daemon.name, process)),
-                Ok(None) => self.report.running.push(daemon.name),
+                Ok(Spawned::Child(process)) => starting.push((daemon.name, process)),
+                Ok(Spawned::Unit) => self.report.started.push(daemon.name),
+                Ok(Spawned::Before) => self.report.running.push(daemon.name),
                 Err(error) => self.fail(&daemon.name, error),
             }
         }
@@ -128,16 +139,22 @@ impl<'l> Launcher<'l> {
         }
     }
 
-    async fn spawn_unless_running(&mut self, folder: &Folder, daemon: &Daemon) -> Result<Option<Starting>> {
+    pub async fn spawn_unless_running(&mut self, folder: &Folder, daemon: &Daemon) -> Result<Spawned> {
+        clear_stopped(folder, &daemon.name)?;
         if let Some(process) = RunningProcess::find(&folder.run_path(&daemon.name))? {
             if !process.is_ending() {
-                return Ok(None);
+                return Ok(Spawned::Before);
             }
             wait_until_ended(&daemon.name, process).await?;
         }
+        prepare_daemon(folder, daemon)?;
+        if uses_systemd(folder) {
+            self.say(&format!("starting {}", daemon.name));
+            return start_unit(folder, daemon).await.map(|()| Spawned::Unit);
+        }
         fixed_address(folder, daemon).map_or(Ok(()), check_free)?;
         self.say(&format!("starting {}", daemon.name));
-        spawn(folder, self.program, daemon).map(Some)
+        spawn(folder, self.program, daemon).map(Spawned::Child)
     }
 }
 

@@ -1,5 +1,5 @@
 //! Manages the daemons of one host as separate processes under one cluster directory: a whole cluster (`ika up`), or
-//! this host's part of a larger one (`ika join`).
+//! this host's part of a larger one (`ika join`). [`hosts`] adds the host agent and the commands of `ika init` clusters.
 //!
 //! Owns: the directory layout, port selection, starting and stopping processes, finding devices, and replacing disks.
 //! Does not know what the daemons do: it runs the same executable that an operator would run by hand.
@@ -25,6 +25,7 @@ mod devices;
 mod disks;
 mod erasure;
 mod folder;
+pub mod hosts;
 mod join;
 mod launch;
 mod monitor_commands;
@@ -46,9 +47,9 @@ pub use disks::{DiskOptions, DiskOutcome, DiskPlan, DiskRow, DiskState, Replacem
 pub use erasure::ErasureCode;
 pub use folder::{Folder, Topology};
 pub use join::{JoinOptions, JoinPlan};
-pub use launch::{Failure, Report, start_daemon};
+pub use launch::{Failure, Progress, Report, start_daemon};
 pub use process::RunningProcess;
 pub use released::{Daemon, Role};
 pub use start::{Launched, MoreOptions, PortChoice, UpOptions, launch, launch_erasure_coded, launch_with};
 pub use started::{Started, up};
-pub use stop::{StopOrder, down, down_where, kill, running_daemons, stop_daemon};
+pub use stop::{StopOrder, daemon_names, down, down_where, kill, running_daemons, stop_daemon};

@@ -20,6 +20,7 @@ use crate::{
     added_osds::check_new_device,
     devices::{Content, Survey, erase_label, kernel_candidates},
     folder::sync_directory,
+    hosts::enroll,
     launch::{Launcher, READY_TIMEOUT},
     monitor_commands::command,
     plan::{Daemon, Role, create_osd_arguments, host_of, simulated_host},
@@ -123,7 +124,7 @@ pub(crate) async fn start_existing(launcher: &mut Launcher<'_>, folder: &mut Fol
     launcher.start(folder, READY_TIMEOUT, |daemon| usable.contains(daemon)).await;
 }
 
-fn relink(folder: &mut Folder, osd: OsdId, device: &Path) -> Result<()> {
+pub(crate) fn relink(folder: &mut Folder, osd: OsdId, device: &Path) -> Result<()> {
     let uuid = folder.added_osd(osd).context("only an added OSD has a device")?.uuid;
     folder.change_osd(uuid, |record| record.medium = Medium::Device(device.to_owned()))?;
     link_device(folder, osd, device)
@@ -274,7 +275,19 @@ async fn create(launcher: &mut Launcher<'_>, folder: &Folder, cluster: &Cluster,
     } else {
         check_room(folder.path(), unallocated_bytes(folder, osd))?;
     }
+    if needs_daemon_keys(folder, cluster).await {
+        enroll(folder, cluster, &Daemon::osd(osd), &host_of(folder, osd)).await?;
+    }
     launcher.create(&Daemon::osd(osd), create_osd_arguments(folder, osd)).await
+}
+
+/// Whether the monitors refuse the cluster key from an OSD. Earlier releases lack `auth status` and accept the key.
+async fn needs_daemon_keys(folder: &Folder, cluster: &Cluster) -> bool {
+    let has_keyring = |osd: &OsdId| folder.path().join(format!("osd.{osd}.keyring")).exists();
+    folder.managed().is_some()
+        || folder.config().key.is_none()
+        || folder.osds().iter().any(has_keyring)
+        || command(cluster, "auth status", &[]).await.is_ok_and(|status| status["daemon_keys_required"] == true)
 }
 
 /// `ika osd create` locks the data directory, and outlives an interrupted start.

@@ -6,7 +6,10 @@ use std::{ffi::OsString, net::SocketAddr};
 
 use types::OsdId;
 
-use crate::{Folder, Medium};
+use crate::{
+    Folder, Medium,
+    hosts::{HostRole, daemon_config_path, uses_systemd},
+};
 
 /// A kind of daemon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,6 +26,8 @@ pub(crate) enum Role {
     Nbd,
     /// A metadata server.
     Mds,
+    /// The host agent.
+    Agent,
 }
 
 impl Role {
@@ -35,6 +40,7 @@ impl Role {
             Self::S3 => "s3",
             Self::Nbd => "nbd",
             Self::Mds => "mds",
+            Self::Agent => "host",
         }
     }
 
@@ -56,9 +62,13 @@ pub(crate) struct Daemon {
 }
 
 impl Daemon {
-    fn new(role: Role, id: impl Into<String>) -> Self {
+    pub(crate) fn new(role: Role, id: impl Into<String>) -> Self {
         let id = id.into();
         Self { role, name: format!("{}.{id}", role.name()), id }
+    }
+
+    pub(crate) fn agent() -> Self {
+        Self::new(Role::Agent, "agent")
     }
 
     pub(crate) fn osd(osd: OsdId) -> Self {
@@ -70,6 +80,11 @@ impl Daemon {
 pub(crate) fn daemons(folder: &Folder) -> Vec<Daemon> {
     let mons = folder.monitors().map(|(name, _)| Daemon::new(Role::Mon, name));
     let osds = folder.osds().into_iter().map(Daemon::osd);
+    if let (Some(managed), Some(host)) = (folder.managed(), folder.joined_as()) {
+        let services = managed.services.iter().filter_map(|role| service(*role, host));
+        // The agent is first, so that it is stopped before it can restart the others.
+        return [Daemon::agent()].into_iter().chain(mons).chain(osds).chain(services).collect();
+    }
     // A host that joined has only OSDs.
     let mgr = folder.joined_as().is_none().then(|| Daemon::new(Role::Mgr, "x"));
     let s3 = folder.topology().s3.map(|_| Daemon::new(Role::S3, "a"));
@@ -78,11 +93,22 @@ pub(crate) fn daemons(folder: &Folder) -> Vec<Daemon> {
     mons.chain(osds).chain(mgr).chain(s3).chain(nbd).chain(mds).collect()
 }
 
+/// The daemon that a managed host runs for a role other than the monitor's.
+pub(crate) fn service(role: HostRole, host: &str) -> Option<Daemon> {
+    let role = match role {
+        HostRole::Mon => return None,
+        HostRole::Mgr => Role::Mgr,
+        HostRole::S3 => Role::S3,
+        HostRole::Mds => Role::Mds,
+    };
+    Some(Daemon::new(role, host))
+}
+
 /// The address that a daemon keeps across restarts, if it has one.
 pub(crate) fn fixed_address(folder: &Folder, daemon: &Daemon) -> Option<SocketAddr> {
     match daemon.role {
         Role::Mon => folder.monitors().find(|(name, _)| *name == daemon.id).map(|(_, address)| address),
-        Role::Osd | Role::Mds => None,
+        Role::Osd | Role::Mds | Role::Agent => None,
         Role::Mgr => folder.topology().dashboard,
         Role::S3 => folder.topology().s3,
         Role::Nbd => folder.topology().nbd,
@@ -92,7 +118,12 @@ pub(crate) fn fixed_address(folder: &Folder, daemon: &Daemon) -> Option<SocketAd
 /// `ROLE VERB` and the options that identify the daemon.
 fn arguments_for(folder: &Folder, daemon: &Daemon, verb: &str) -> Vec<OsString> {
     let mut arguments: Vec<OsString> = vec![daemon.role.name().into(), verb.into()];
-    add(&mut arguments, "--config", folder.config_path());
+    let is_confined = folder.managed().is_some() && verb == "run";
+    add(
+        &mut arguments,
+        "--config",
+        if is_confined { daemon_config_path(folder, daemon) } else { folder.config_path() },
+    );
     add(&mut arguments, "--id", &daemon.id);
     if !daemon.role.is_service() {
         add(&mut arguments, "--data", folder.data_path(&daemon.name));
@@ -106,13 +137,18 @@ fn add(arguments: &mut Vec<OsString>, option: &str, value: impl Into<OsString>) 
 
 /// The arguments that run a daemon.
 pub(crate) fn run_arguments(folder: &Folder, daemon: &Daemon) -> Vec<OsString> {
+    if daemon.role == Role::Agent {
+        return vec!["host".into(), "run".into(), "--data".into(), folder.path().into()];
+    }
     let mut arguments = arguments_for(folder, daemon, "run");
     let address = fixed_address(folder, daemon);
     add(&mut arguments, "--listen", address.map_or(folder.topology().listen, |address| address.ip()).to_string());
-    add(&mut arguments, "--log", folder.log_path(&daemon.name));
+    if !uses_systemd(folder) {
+        add(&mut arguments, "--log", folder.log_path(&daemon.name));
+    }
     let port = address.map(|address| address.port().to_string());
     let own_option = match daemon.role {
-        Role::Mon | Role::Mds => None,
+        Role::Mon | Role::Mds | Role::Agent => None,
         Role::Osd => daemon.id.parse().ok().map(|osd| ("--host", host_of(folder, OsdId(osd)))),
         Role::Mgr => port.map(|port| ("--dashboard-port", port)),
         Role::S3 | Role::Nbd => port.map(|port| ("--port", port)),
@@ -126,6 +162,9 @@ pub(crate) fn run_arguments(folder: &Folder, daemon: &Daemon) -> Vec<OsString> {
 /// The arguments that create a monitor. The first monitor bootstraps the cluster, and the others join it.
 pub(crate) fn create_mon_arguments(folder: &Folder, mon: &Daemon, bootstraps: bool) -> Vec<OsString> {
     let mut arguments = arguments_for(folder, mon, "create");
+    if let Some(address) = fixed_address(folder, mon) {
+        add(&mut arguments, "--address", address.to_string());
+    }
     arguments.extend((!bootstraps).then(|| "--join".into()));
     arguments
 }

@@ -4,7 +4,10 @@ use std::{
     ffi::OsString,
     fs::{self, File, OpenOptions},
     io::{BufRead, BufReader, ErrorKind, Read, Seek, SeekFrom},
-    os::{fd::AsFd, unix::process::CommandExt},
+    os::{
+        fd::AsFd,
+        unix::{fs::MetadataExt, process::CommandExt},
+    },
     path::{Path, PathBuf},
     process::{Child, ChildStdout, Command, Stdio},
     time::Duration,
@@ -43,6 +46,21 @@ impl RunningProcess {
         let (Ok(pid), Ok(start_ticks)) = (pid.parse(), ticks.parse()) else { return Ok(None) };
         let found = Self { pid, start_ticks };
         Ok(found.is_running().then_some(found))
+    }
+
+    /// Records a process that another program started. Returns false if the process has ended.
+    pub(crate) fn record(pid: i32, run_path: &Path) -> Result<bool> {
+        let Some(start_ticks) = start_ticks_of(pid) else { return Ok(false) };
+        fs::write(run_path, format!("{pid} {start_ticks}\n"))
+            .with_context(|| format!("write {}", run_path.display()))?;
+        Ok(true)
+    }
+
+    /// Whether the process runs another file than `program`, as it does after the package was upgraded.
+    pub(crate) fn is_outdated(&self, program: &Path) -> bool {
+        let identity = |path: &Path| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
+        let running = identity(Path::new(&format!("/proc/{}/exe", self.pid)));
+        running.zip(identity(program)).is_some_and(|(running, installed)| running != installed)
     }
 
     /// Whether this very process still runs.
@@ -133,6 +151,16 @@ impl Starting {
             poll.tick().await;
         }
         self.ready_blocking(deadline)
+    }
+
+    /// Does not wait for readiness. A thread collects the exit status, so that no zombie remains.
+    pub fn detach(mut self, name: String) -> Result<()> {
+        let wait = move || match self.child.wait() {
+            Ok(status) if status.success() => {}
+            Ok(status) => tracing::warn!("{name} exited ({status}): {}", exit_cause(&self.log_path, self.log_start)),
+            Err(error) => tracing::warn!(%error, "cannot wait for {name}"),
+        };
+        std::thread::Builder::new().spawn(wait).map(drop).context("start a thread")
     }
 
     /// [`Self::ready`] for callers without a runtime.

@@ -12,18 +12,18 @@ use types::{OsdId, PgId, PoolId};
 
 use crate::{
     Folder,
-    launch::{Launcher, READY_TIMEOUT},
+    launch::{Launcher, Progress, READY_TIMEOUT},
     monitor_commands::command,
     ready::POLL_INTERVAL,
 };
 
 const OPTION: &str = "osd_pool_default_size";
 /// The default value of [`OPTION`].
-const FULL_SIZE: u32 = 3;
+pub(crate) const FULL_SIZE: u32 = 3;
 /// The id of the default CRUSH rule, which puts replicas on different hosts.
 const HOST_RULE: u32 = 0;
 
-fn configured_size(map: &PublishedMap) -> Option<u32> {
+pub(crate) fn configured_size(map: &PublishedMap) -> Option<u32> {
     map.configuration.iter().find(|(option, ..)| *option == OPTION).and_then(|(.., value)| value.parse().ok())
 }
 
@@ -38,7 +38,7 @@ pub(crate) async fn fit_new_cluster(folder: &mut Folder, cluster: &Cluster) -> R
     set_default_size(cluster, osds).await
 }
 
-async fn set_default_size(cluster: &Cluster, size: u32) -> Result<()> {
+pub(crate) async fn set_default_size(cluster: &Cluster, size: u32) -> Result<()> {
     let size_text = size.to_string();
     let arguments = [("who", "global"), ("name", OPTION), ("value", size_text.as_str())];
     let (prefix, arguments) =
@@ -50,43 +50,16 @@ async fn set_default_size(cluster: &Cluster, size: u32) -> Result<()> {
 /// Returns whether new replicas are still being written, which can take hours.
 pub(crate) async fn raise(launcher: &mut Launcher<'_>, folder: &mut Folder, cluster: &Cluster) -> Result<bool> {
     while let Some(size) = folder.reduced_pool_size() {
-        let map = cluster.refresh_map().await.context("get the cluster map")?;
-        if configured_size(&map) != Some(size) {
-            // The operator has chosen a size since.
-            return folder.set_reduced_pool_size(None).map(|()| false);
-        }
-        let usable = || map.osds.iter().filter(|(_, state)| state.up && state.is_in());
-        let osds: Vec<OsdId> = usable().map(|(osd, _)| *osd).collect();
-        let hosts: BTreeSet<&str> = usable().map(|(_, state)| state.host.as_str()).collect();
         let next = size + 1;
-        if osds.len() < next as usize {
-            return Ok(false);
-        }
-        let pools: Vec<_> = map.pools.values().filter(|pool| pool.size == size).collect();
-        let ids: BTreeSet<PoolId> = pools.iter().map(|pool| pool.id).collect();
-        // The third replica raises min_size to 2, which would block every PG that has only one complete replica.
-        if next == FULL_SIZE && !wait_for_redundancy(cluster, &osds, &ids).await? {
-            launcher.say("the second replicas are not complete yet; run `ika up` again later to add the third");
-            return Ok(true);
-        }
-        for pool in pools {
-            launcher.say(&format!("raising pool {} to {next} replicas", pool.name));
-            let lacks_hosts = pool.crush_rule == HOST_RULE && hosts.len() < next as usize;
-            let is_automatic = pool.options.get("failure_domain").is_none_or(|choice| choice == "auto");
-            let next = next.to_string();
-            let settings = match (lacks_hosts, is_automatic) {
-                (true, true) => vec![("failure_domain", "osd"), ("size", &next), ("failure_domain", "auto")],
-                (true, false) => {
-                    launcher.say(&format!("pool {} keeps its size: its failure domain needs more hosts", pool.name));
-                    continue;
-                }
-                (false, _) => vec![("size", next.as_str())],
-            };
-            for (name, value) in settings {
-                command(cluster, "osd pool set", &[("pool", &pool.name), ("var", name), ("val", value)]).await?;
+        let (osds, ids) = match raise_by_one(cluster, size, &mut |line| launcher.say(line)).await? {
+            Raise::Overridden => return folder.set_reduced_pool_size(None).map(|()| false),
+            Raise::LacksOsds => return Ok(false),
+            Raise::Incomplete => {
+                launcher.say("the second replicas are not complete yet; run `ika up` again later to add the third");
+                return Ok(true);
             }
-        }
-        set_default_size(cluster, next).await?;
+            Raise::Done { osds, pools } => (osds, pools),
+        };
         folder.set_reduced_pool_size((next < FULL_SIZE).then_some(next))?;
         // Health alone would not show this: right after a change it still reflects the earlier statistics.
         launcher.say("waiting for the new replicas");
@@ -99,6 +72,60 @@ pub(crate) async fn raise(launcher: &mut Launcher<'_>, folder: &mut Folder, clus
         }
     }
     Ok(false)
+}
+
+/// The outcome of [`raise_by_one`].
+pub(crate) enum Raise {
+    /// The operator has chosen another default size.
+    Overridden,
+    LacksOsds,
+    /// The second replicas are still being written.
+    Incomplete,
+    Done {
+        osds: Vec<OsdId>,
+        pools: BTreeSet<PoolId>,
+    },
+}
+
+/// Adds one replica to the default size and to the pools that have `size` replicas.
+pub(crate) async fn raise_by_one(cluster: &Cluster, size: u32, say: Progress<'_>) -> Result<Raise> {
+    let map = cluster.refresh_map().await.context("get the cluster map")?;
+    if configured_size(&map) != Some(size) {
+        // The operator has chosen a size since.
+        return Ok(Raise::Overridden);
+    }
+    let usable = || map.osds.iter().filter(|(_, state)| state.up && state.is_in());
+    let osds: Vec<OsdId> = usable().map(|(osd, _)| *osd).collect();
+    let hosts: BTreeSet<&str> = usable().map(|(_, state)| state.host.as_str()).collect();
+    let next = size + 1;
+    if osds.len() < next as usize {
+        return Ok(Raise::LacksOsds);
+    }
+    let pools: Vec<_> = map.pools.values().filter(|pool| pool.size == size).collect();
+    let ids: BTreeSet<PoolId> = pools.iter().map(|pool| pool.id).collect();
+    // The third replica raises min_size to 2, which would block every PG that has only one complete replica.
+    if next == FULL_SIZE && !wait_for_redundancy(cluster, &osds, &ids).await? {
+        return Ok(Raise::Incomplete);
+    }
+    for pool in pools {
+        say(&format!("raising pool {} to {next} replicas", pool.name));
+        let lacks_hosts = pool.crush_rule == HOST_RULE && hosts.len() < next as usize;
+        let is_automatic = pool.options.get("failure_domain").is_none_or(|choice| choice == "auto");
+        let next = next.to_string();
+        let settings = match (lacks_hosts, is_automatic) {
+            (true, true) => vec![("failure_domain", "osd"), ("size", &next), ("failure_domain", "auto")],
+            (true, false) => {
+                say(&format!("pool {} keeps its size: its failure domain needs more hosts", pool.name));
+                continue;
+            }
+            (false, _) => vec![("size", next.as_str())],
+        };
+        for (name, value) in settings {
+            command(cluster, "osd pool set", &[("pool", &pool.name), ("var", name), ("val", value)]).await?;
+        }
+    }
+    set_default_size(cluster, next).await?;
+    Ok(Raise::Done { osds, pools: ids })
 }
 
 /// Waits until the pools would stay available without any one OSD. Returns false on timeout.

@@ -212,7 +212,7 @@ async fn complete(
 }
 
 /// Gives a dashboard without a password a random one, which is saved before it takes effect.
-async fn provide_dashboard_password(folder: &Folder, cluster: &Cluster) -> Result<()> {
+pub(crate) async fn provide_dashboard_password(folder: &Folder, cluster: &Cluster) -> Result<()> {
     if cluster.dashboard_password().await.context("get the dashboard password")?.is_some() {
         return Ok(());
     }

@@ -34,7 +34,35 @@ pub async fn down(path: &Path) -> Result<usize> {
 ///
 /// Services stop first, while they can still finish requests. Monitors stop last, to receive the shutdown notices.
 pub async fn down_where(path: &Path, selected: impl Fn(&str) -> bool) -> Result<usize> {
-    stop_selected(&Folder::open(path)?, selected).await
+    let folder = Folder::open(path)?;
+    for daemon in daemons(&folder).iter().filter(|daemon| selected(&daemon.name)) {
+        mark_stopped(path, &daemon.name)?;
+    }
+    stop_selected(&folder, selected).await
+}
+
+/// Holds one empty file per daemon that the host agent must not restart. Only a managed host has this directory.
+pub(crate) const STOPPED_DIRECTORY: &str = "stopped";
+
+fn mark_stopped(path: &Path, name: &str) -> Result<()> {
+    let directory = path.join(STOPPED_DIRECTORY);
+    if !directory.exists() {
+        return Ok(());
+    }
+    fs::write(directory.join(name), "").with_context(|| format!("write to {}", directory.display()))
+}
+
+pub(crate) fn is_marked_stopped(folder: &Folder, name: &str) -> bool {
+    folder.path().join(STOPPED_DIRECTORY).join(name).exists()
+}
+
+pub(crate) fn clear_stopped(folder: &Folder, name: &str) -> Result<()> {
+    remove_run_file(&folder.path().join(STOPPED_DIRECTORY).join(name))
+}
+
+/// The names of the daemons that a cluster directory has, running or not.
+pub fn daemon_names(path: &Path) -> Result<Vec<String>> {
+    Ok(daemons(&Folder::snapshot(path)?).into_iter().map(|daemon| daemon.name).collect())
 }
 
 pub(crate) async fn stop_selected(folder: &Folder, selected: impl Fn(&str) -> bool) -> Result<usize> {
@@ -82,6 +110,7 @@ async fn stop_group(folder: &Folder, group: &[Daemon], stubborn: &mut Vec<String
 pub async fn stop_daemon(path: &Path, name: &str, order: StopOrder) -> Result<()> {
     let run_path = path.join("run").join(name);
     let Some(process) = RunningProcess::find(&run_path)? else { bail!("{name} is not running") };
+    mark_stopped(path, name)?;
     process.signal(match order {
         StopOrder::Politely => Signal::SIGTERM,
         StopOrder::AtOnce => Signal::SIGKILL,

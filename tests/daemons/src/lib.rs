@@ -14,4 +14,4 @@ pub use hosted_cluster::HostedCluster;
 pub use hosts::{Hosts, OwnNetwork, again_in_own_network, test_in_own_network};
 pub use load::{Load, LoadReport};
 pub use pause::PauseMeter;
-pub use test_cluster::{Processes, TestCluster, built_program, program};
+pub use test_cluster::{Processes, TestCluster, built_program, program, temporary_folder};

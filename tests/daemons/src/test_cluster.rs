@@ -40,7 +40,7 @@ pub fn built_program() -> Result<PathBuf> {
 const KEEP_VARIABLE: &str = "IKA_KEEP";
 
 /// A folder for one test; removed with it, unless `IKA_KEEP` is set.
-pub(crate) fn temporary_folder() -> Result<TempDir> {
+pub fn temporary_folder() -> Result<TempDir> {
     let mut folder = tempfile::tempdir().context("make a temporary folder")?;
     if std::env::var_os(KEEP_VARIABLE).is_some() {
         folder.disable_cleanup(true);

@@ -92,7 +92,9 @@ pub(super) fn check(member: &Member, findings: &mut Findings) {
     }
     for field in INHERITED_FIELDS {
         let value = member.manifest.get("package").and_then(|package| package.get(field));
-        if value.and_then(|value| value.get("workspace")) != Some(&Value::Boolean(true)) {
+        // `cargo package` resolves the client's crates among themselves only if they may be published.
+        let is_published = field == "publish" && value == Some(&Value::Boolean(true));
+        if !is_published && value.and_then(|value| value.get("workspace")) != Some(&Value::Boolean(true)) {
             findings.refuse(&file, "inherited fields", format!("write `{field}.workspace = true`"));
         }
     }

@@ -1,11 +1,8 @@
-//! Arguments of the commands that manage all daemons of this host: `ika up`, `ika join` and `ika down`.
+//! Arguments of the commands that manage all daemons of this host: `ika up`, `ika init`, `ika join` and `ika down`.
 
-use std::{
-    net::{IpAddr, SocketAddr},
-    path::PathBuf,
-};
+use std::{net::IpAddr, path::PathBuf};
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 
 use super::parse_size;
 
@@ -50,25 +47,55 @@ pub struct Up {
     pub detach: bool,
 }
 
+/// `ika init`
+#[derive(Debug, Args)]
+pub struct Init {
+    /// The cluster directory of this host
+    #[arg(long, value_name = "DIR", default_value = local::hosts::SYSTEM_DIRECTORY)]
+    pub data: PathBuf,
+    #[command(flatten)]
+    pub setup: HostSetup,
+}
+
 /// `ika join`
 #[derive(Debug, Args)]
 pub struct Join {
-    /// Monitor addresses, separated by commas
-    #[arg(long, value_name = "IP:PORT", value_delimiter = ',')]
-    pub mon: Vec<SocketAddr>,
+    /// Monitor addresses or DNS names, separated by commas; the default port is 3300
+    #[arg(long, value_name = "HOST[:PORT]", value_delimiter = ',')]
+    pub mon: Vec<String>,
     /// The join token, or `-` to read it from standard input; other local users can see command lines
     #[arg(long, value_name = "TOKEN")]
     pub token: Option<String>,
     /// Read the join token from this file
     #[arg(long, value_name = "FILE", conflicts_with = "token")]
     pub token_file: Option<PathBuf>,
-    /// The cluster directory of this host
+    /// The cluster directory of this host; in a cluster of `ika init`, the default is /var/lib/ika
     #[arg(long, value_name = "DIR", default_value = "ika-data")]
     pub data: PathBuf,
+    /// Leave the OSDs running and return, as always in a cluster of `ika init`; `ika down` stops them
+    #[arg(long)]
+    pub detach: bool,
+    #[command(flatten)]
+    pub setup: HostSetup,
+}
+
+/// What starts and restarts the daemons of a managed host.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub enum SupervisorChoice {
+    /// systemd units, as the user ika
+    Systemd,
+    /// The host agent, as its own user
+    Agent,
+}
+
+/// The options of both `ika init` and `ika join`.
+#[derive(Debug, Args)]
+pub struct HostSetup {
     /// Create an OSD on this empty device; repeat the option for each device
     #[arg(long, value_name = "PATH")]
     pub device: Vec<PathBuf>,
-    /// Number of OSDs, with new ones backed by files; a higher number adds OSDs [default: 1 without --device]
+    /// Number of OSDs, with new ones backed by files; a higher number adds OSDs [default: none, but 1 when joining a
+    /// cluster of `ika up` without --device]
     #[arg(long, value_name = "N", conflicts_with = "device")]
     pub osds: Option<u32>,
     /// Size of each new OSD's backing file, at least 1G [default: 10G]
@@ -77,15 +104,35 @@ pub struct Join {
     /// Name of this host in the CRUSH hierarchy [default: the hostname]
     #[arg(long, value_name = "NAME")]
     pub host: Option<String>,
-    /// Address that the OSDs listen on [default: the local address on the route to the monitors]
-    #[arg(long, value_name = "IP")]
-    pub listen: Option<IpAddr>,
-    /// Leave the OSDs running and return; `ika down` stops them
-    #[arg(long)]
-    pub detach: bool,
+    /// IP address or DNS name to listen on; `ika init` needs it [default: the address on the route to the monitors]
+    #[arg(long, value_name = "ADDRESS")]
+    pub listen: Option<String>,
+    /// Run exactly these daemons besides OSDs, separated by commas; `osd` alone means no others [default: auto]
+    #[arg(long, value_name = "ROLE", value_delimiter = ',', value_parser = ["auto", "mon", "mgr", "s3", "mds", "osd"])]
+    pub role: Vec<String>,
+    /// What runs the daemons [default: systemd, if it is running and the directory is /var/lib/ika]
+    #[arg(long, value_enum, value_name = "KIND")]
+    pub supervisor: Option<SupervisorChoice>,
+    /// Port of a monitor on this host [default: 3300]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    pub mon_port: Option<u16>,
+    /// Port of an S3 gateway on this host [default: 7480]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    pub s3_port: Option<u16>,
+    /// Port of a dashboard on this host [default: 8080]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    pub dashboard_port: Option<u16>,
     /// Run all checks and show the plan without changing anything
     #[arg(long)]
     pub dry_run: bool,
+}
+
+impl HostSetup {
+    /// Whether an option is given that only a managed host has.
+    pub fn needs_agent(&self) -> bool {
+        let has_port = self.mon_port.or(self.s3_port).or(self.dashboard_port).is_some();
+        has_port || self.supervisor.is_some() || self.role.iter().any(|role| role != "osd")
+    }
 }
 
 /// `ika down`

@@ -15,7 +15,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The OSD that is being drained. The UUID distinguishes it from a later OSD with the same id.
-pub(super) struct Drain<'c> {
+pub(crate) struct Drain<'c> {
     pub cluster: &'c Cluster,
     pub osd: OsdId,
     pub uuid: OsdUuid,
@@ -106,7 +106,7 @@ impl Drain<'_> {
     }
 }
 
-fn is_transient(error: &anyhow::Error) -> bool {
+pub(crate) fn is_transient(error: &anyhow::Error) -> bool {
     error.downcast_ref::<Error>().is_some_and(|error| error.kind == ErrorKind::Retry)
 }
 
@@ -118,9 +118,15 @@ pub(super) fn pgs_on(map: &PublishedMap, osd: OsdId) -> usize {
 
 /// Refuses if the other OSDs that are up cannot hold all replicas of every PG, because the drain would never finish.
 pub(super) fn check_placement(map: &PublishedMap, osd: OsdId) -> Result<()> {
+    let advice = format!("add or start an OSD first, or use `ika disk replace {osd}`");
+    check_placement_without(map, &[osd], &format!("osd.{osd}"), &advice)
+}
+
+/// [`check_placement`] for several OSDs, which the error calls `subject`.
+pub(crate) fn check_placement_without(map: &PublishedMap, osds: &[OsdId], subject: &str, advice: &str) -> Result<()> {
     let mut without = map.map().clone();
     let crush = Arc::make_mut(&mut without.crush);
-    for excluded in map.osds.keys().filter(|other| **other == osd || !map.is_up(**other)) {
+    for excluded in map.osds.keys().filter(|other| osds.contains(other) || !map.is_up(**other)) {
         let item = excluded.0.cast_signed();
         // An OSD that has never booted is not in the CRUSH hierarchy.
         if !crush.location_of(item).is_empty() {
@@ -130,12 +136,12 @@ pub(super) fn check_placement(map: &PublishedMap, osd: OsdId) -> Result<()> {
     let without = PublishedMap::new(without)?;
     let mut placer = without.placer();
     for pool in without.pools.values() {
-        let is_short = |pg: &_| placer.place(*pg).up_osds().filter(|up| *up != osd).count() < pool.size as usize;
+        let is_short =
+            |pg: &_| placer.place(*pg).up_osds().filter(|up| !osds.contains(up)).count() < pool.size as usize;
         let short = pool.pgs().filter(is_short).count();
         if short > 0 {
             bail!(Error::exists(format!(
-                "without osd.{osd}, the OSDs that are up cannot hold {} {} of {short} PGs in pool {}; add or \
-                 start an OSD first, or use `ika disk replace {osd}`",
+                "without {subject}, the OSDs that are up cannot hold {} {} of {short} PGs in pool {}; {advice}",
                 pool.size,
                 if pool.erasure().is_some() { "shards" } else { "replicas" },
                 pool.name
@@ -146,10 +152,10 @@ pub(super) fn check_placement(map: &PublishedMap, osd: OsdId) -> Result<()> {
 }
 
 /// Refuses if the data would fill the other OSDs beyond the backfillfull ratio even when spread evenly.
-pub(super) async fn check_capacity(cluster: &Cluster, osd: OsdId) -> Result<()> {
+pub(crate) async fn check_capacity(cluster: &Cluster, osds: &[OsdId], subject: &str) -> Result<()> {
     let (rows, map) = (usage_rows(cluster).await?, cluster.map());
     let remains = |row: &&Value| {
-        let mut others = map.osds.iter().filter(|(other, state)| **other != osd && state.up && state.is_in());
+        let mut others = map.osds.iter().filter(|(other, state)| !osds.contains(other) && state.up && state.is_in());
         others.any(|(other, _)| row["id"] == other.0)
     };
     let used: u64 = rows.iter().filter_map(|row| row["kb_used"].as_u64()).sum();
@@ -158,7 +164,7 @@ pub(super) async fn check_capacity(cluster: &Cluster, osd: OsdId) -> Result<()> 
     // A capacity of 0 means that no statistics have arrived yet.
     if capacity > 0 && used > usable {
         bail!(Error::full(format!(
-            "the cluster stores {} MiB, and without osd.{osd} it holds only {} MiB below the backfillfull ratio; add \
+            "the cluster stores {} MiB, and without {subject} it holds only {} MiB below the backfillfull ratio; add \
              an OSD or delete data first",
             used >> 10,
             usable >> 10

@@ -9,6 +9,7 @@ mod growth;
 mod keys;
 mod kill;
 mod life;
+mod managed_hosts;
 mod mgr_commands;
 mod monitors;
 mod new_host;

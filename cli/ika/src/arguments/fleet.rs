@@ -1,0 +1,132 @@
+//! Arguments of the commands for managed hosts: `ika host`, `ika device` and `ika upgrade`.
+
+use std::{path::PathBuf, time::Duration};
+
+use clap::{Args, Subcommand};
+use cli::Format;
+use types::EntityName;
+
+use super::parse_duration;
+
+/// How a command reaches the cluster and shows its result.
+#[derive(Debug, Args)]
+pub struct Connection {
+    /// Use this configuration file [default: $IKA_CONFIG, or this host's]
+    #[arg(long, global = true, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// Authenticate as this entity [default: client.admin]
+    #[arg(long, short = 'n', global = true, value_name = "ENTITY")]
+    pub name: Option<EntityName>,
+    /// Use this keyring [default: NAME.keyring next to the configuration file]
+    #[arg(long, short = 'k', global = true, value_name = "FILE")]
+    pub keyring: Option<PathBuf>,
+    /// Set the format of output and errors
+    #[arg(long, short = 'f', global = true, value_enum, value_name = "FORMAT", default_value = "plain")]
+    pub format: Format,
+    /// Stop waiting after a duration such as 2h; repeating the command continues [default: no limit]
+    #[arg(long, global = true, value_name = "DURATION", value_parser = parse_duration)]
+    pub timeout: Option<Duration>,
+}
+
+/// `ika host`
+#[derive(Debug, Args)]
+pub struct Host {
+    #[command(flatten)]
+    pub connection: Connection,
+    #[command(subcommand)]
+    pub verb: HostVerb,
+}
+
+/// Commands for the hosts of a cluster that `ika init` created.
+#[derive(Debug, Subcommand)]
+pub enum HostVerb {
+    /// List the hosts with their state and daemons
+    Ls,
+    /// Move a host's data and roles to other hosts, and wait until it can be removed
+    Drain(Named),
+    /// Cancel a drain, and give the host's OSDs their weights back
+    Undrain(Named),
+    /// Remove a drained host: purge its OSDs and revoke its keys
+    Rm(Named),
+    /// Stop a host's daemons for a while, or start them again
+    #[command(subcommand)]
+    Maintenance(Maintenance),
+    /// Run the host agent in the foreground; `ika init` and `ika join` start it
+    Run {
+        /// The cluster directory of this host
+        #[arg(long, value_name = "DIR", default_value = local::hosts::SYSTEM_DIRECTORY)]
+        data: PathBuf,
+    },
+    /// Run one daemon of this host; the unit `ika@NAME.service` uses this command
+    Exec {
+        /// The daemon, such as osd.3
+        #[arg(value_name = "DAEMON")]
+        daemon: String,
+    },
+}
+
+/// `ika host maintenance`
+#[derive(Debug, Subcommand)]
+pub enum Maintenance {
+    /// Stop a host's daemons if all data and the quorum stay available, and keep its OSDs in
+    Enter(Named),
+    /// Start the daemons of a host in maintenance
+    Exit(Named),
+}
+
+/// The host that a command applies to.
+#[derive(Debug, Args)]
+pub struct Named {
+    /// The host's name, as `ika host ls` shows it
+    #[arg(value_name = "HOST")]
+    pub host: String,
+}
+
+/// `ika device`
+#[derive(Debug, Args)]
+pub struct Device {
+    #[command(flatten)]
+    pub connection: Connection,
+    #[command(subcommand)]
+    pub verb: DeviceVerb,
+}
+
+/// Commands for the disks of all hosts.
+#[derive(Debug, Subcommand)]
+pub enum DeviceVerb {
+    /// List the disks of all hosts, or of one, with their class and use
+    Ls {
+        /// Show only this host
+        #[arg(value_name = "HOST")]
+        host: Option<String>,
+    },
+}
+
+/// `ika upgrade`
+#[derive(Debug, Args)]
+pub struct Upgrade {
+    #[command(flatten)]
+    pub connection: Connection,
+    #[command(subcommand)]
+    pub verb: UpgradeVerb,
+}
+
+/// Commands for rolling upgrades.
+#[derive(Debug, Subcommand)]
+pub enum UpgradeVerb {
+    /// Restart the daemons that do not run their host's installed program, as soon as each is safe to stop
+    Start {
+        /// Upgrade the daemons of this `ika up` or `ika join` directory, which has no host agent, to this program
+        #[arg(long, value_name = "DIR")]
+        data: Option<PathBuf>,
+        /// Also restart daemons without which data or the quorum is unavailable, as in a cluster of one host
+        #[arg(long)]
+        accept_downtime: bool,
+    },
+    /// Show the restarts that remain
+    Status,
+    /// Make the upgrade wait before its next restart
+    Pause,
+    /// Let a paused upgrade continue
+    Resume,
+}

@@ -1,0 +1,215 @@
+//! `ika host`, `ika device` and `ika upgrade`: connects, runs the operations of `local::hosts`, and prints the results.
+
+use std::{
+    path::{Path, absolute},
+    process::ExitCode,
+};
+
+use anyhow::{Result, bail};
+use cli::Console;
+use client::{Cluster, Config};
+use local::{
+    Progress,
+    hosts::{self, Host},
+};
+use serde_json::json;
+use types::{Error, ErrorKind};
+
+use crate::{
+    arguments::{
+        daemon::LogFormat,
+        fleet::{self, Connection, Device, DeviceVerb, HostVerb, Maintenance, Named, Upgrade, UpgradeVerb},
+    },
+    daemon::{self, announce_ready, current_thread, shutdown_signal},
+    end,
+    local_cluster::{own_program, say, start_log},
+};
+
+/// An agent reports at least once a minute.
+const SILENT_AFTER_SECONDS: u64 = 150;
+
+/// Runs `ika host`.
+pub fn host(arguments: &fleet::Host) -> ExitCode {
+    match &arguments.verb {
+        HostVerb::Run { data } => return end(run_agent(data)),
+        HostVerb::Exec { daemon } => return end(own_program().and_then(|program| hosts::exec_daemon(&program, daemon))),
+        _ => {}
+    }
+    connected(&arguments.connection, None, async |cluster, console, progress| {
+        let (host, state, text) = match &arguments.verb {
+            HostVerb::Drain(Named { host }) => {
+                hosts::drain_host(cluster, host, progress).await?;
+                (host, "draining", format!("Host {host} is drained; `ika host rm {host}` removes it."))
+            }
+            HostVerb::Undrain(Named { host }) => {
+                hosts::undrain_host(cluster, host).await?;
+                (host, "active", format!("Host {host} is active again."))
+            }
+            HostVerb::Rm(Named { host }) => {
+                if hosts::remove_host(cluster, host, progress).await? {
+                    progress(&format!(
+                        "host {host} had the cluster key; erase its disks, or rotate the cluster key and the key of client.admin"
+                    ));
+                }
+                (host, "removed", format!("Removed host {host} and revoked its keys."))
+            }
+            HostVerb::Maintenance(Maintenance::Enter(Named { host })) => {
+                hosts::enter_maintenance(cluster, host, progress).await?;
+                (host, "maintenance", format!("Host {host} is in maintenance, and its daemons have stopped."))
+            }
+            HostVerb::Maintenance(Maintenance::Exit(Named { host })) => {
+                hosts::exit_maintenance(cluster, host, progress).await?;
+                (host, "active", format!("Host {host} is active, and its daemons are running."))
+            }
+            HostVerb::Ls => {
+                let hosts = hosts::list_hosts(cluster).await?;
+                let header = ["HOST", "ADDRESS", "STATE", "VERSION", "DAEMONS"];
+                return Ok(console.show(|| table(header, hosts.iter().map(host_row)), || json!(hosts))?);
+            }
+            HostVerb::Run { .. } | HostVerb::Exec { .. } => unreachable!("these commands need no connection"),
+        };
+        Ok(console.show(|| text, || json!({ "host": host, "state": state }))?)
+    })
+}
+
+fn run_agent(data: &Path) -> Result<()> {
+    daemon::start_log("host", "agent", None, LogFormat::Text)?;
+    let (data, program) = (absolute(data)?, own_program()?);
+    let ready = || announce_ready(&format!("the host agent manages {}", data.display()));
+    current_thread()?.block_on(async { hosts::run_agent(&data, &program, ready, shutdown_signal()?).await })
+}
+
+fn host_row(host: &Host) -> [String; 5] {
+    let status = &host.status;
+    let silence = telemetry::clock::wall_clock_milliseconds().saturating_sub(status.reported_ms) / 1000;
+    let note =
+        if silence > SILENT_AFTER_SECONDS { format!(" (no report for {} min)", silence / 60) } else { String::new() };
+    let daemons = status.daemons.iter().map(|(name, daemon)| match (daemon.pid, daemon.outdated) {
+        (None, _) => format!("{name} (stopped)"),
+        (Some(_), true) => format!("{name} (outdated)"),
+        (Some(_), false) => name.clone(),
+    });
+    let (address, state) = (status.address.ip().to_string(), format!("{}{note}", host.request.state));
+    [host.name.clone(), address, state, status.version.clone(), daemons.collect::<Vec<_>>().join(", ")]
+}
+
+/// Runs `ika device`.
+pub fn device(arguments: &Device) -> ExitCode {
+    let DeviceVerb::Ls { host: only } = &arguments.verb;
+    connected(&arguments.connection, None, async |cluster, console, _| {
+        let mut hosts = hosts::list_hosts(cluster).await?;
+        hosts.retain(|host| only.as_ref().is_none_or(|only| *only == host.name));
+        if let Some(only) = only.as_ref().filter(|_| hosts.is_empty()) {
+            bail!(Error::not_found(format!("host {only} does not exist; `ika host ls` lists the hosts")));
+        }
+        let devices =
+            || hosts.iter().flat_map(|host| host.status.devices.iter().map(move |device| (&host.name, device)));
+        let row = |(host, device): (&String, &hosts::Device)| {
+            let text = |value: &Option<String>| value.clone().unwrap_or_else(|| "-".to_owned());
+            let size = format!("{:.1} GiB", device.size_bytes as f64 / f64::from(1 << 30));
+            [
+                host.clone(),
+                device.path.display().to_string(),
+                text(&device.class),
+                size,
+                text(&device.model),
+                text(&device.in_use),
+            ]
+        };
+        let value = |(host, device): (&String, &hosts::Device)| {
+            let mut value = json!(device);
+            value["host"] = json!(host);
+            value
+        };
+        let header = ["HOST", "PATH", "CLASS", "SIZE", "MODEL", "USE"];
+        Ok(console.show(|| table(header, devices().map(row)), || devices().map(value).collect())?)
+    })
+}
+
+/// Runs `ika upgrade`.
+pub fn upgrade(arguments: &Upgrade) -> ExitCode {
+    let data = if let UpgradeVerb::Start { data, .. } = &arguments.verb { data.as_deref() } else { None };
+    connected(&arguments.connection, data, async |cluster, console, progress| {
+        let (text, value) = match &arguments.verb {
+            UpgradeVerb::Start { data, accept_downtime } => {
+                let restarted = match data {
+                    Some(data) => {
+                        hosts::upgrade_directory(cluster, data, &own_program()?, *accept_downtime, progress).await?
+                    }
+                    None => hosts::upgrade(cluster, *accept_downtime, progress).await?,
+                };
+                let text =
+                    format!("Daemons restarted: {restarted}. `ika versions` shows the releases that are running.");
+                (text, json!({ "restarted": restarted }))
+            }
+            UpgradeVerb::Status => {
+                let status = hosts::upgrade_status(cluster).await?;
+                let mut lines: Vec<String> = status.steps.iter().map(|step| format!("restart {step}")).collect();
+                if lines.is_empty() {
+                    lines.push("No managed host has an outdated daemon.".to_owned());
+                }
+                lines.extend(status.paused.then(|| "The upgrade is paused.".to_owned()));
+                (lines.join("\n"), json!(status))
+            }
+            UpgradeVerb::Pause | UpgradeVerb::Resume => {
+                let paused = matches!(arguments.verb, UpgradeVerb::Pause);
+                hosts::set_upgrade_paused(cluster, paused).await?;
+                (
+                    format!("The upgrade is {}.", if paused { "paused" } else { "no longer paused" }),
+                    json!({ "paused": paused }),
+                )
+            }
+        };
+        Ok(console.show(|| text, || value)?)
+    })
+}
+
+/// Runs `work` on a connection. Errors and exit codes have the same form as those of cluster commands.
+fn connected(
+    options: &Connection,
+    data: Option<&Path>,
+    work: impl AsyncFnOnce(&Cluster, Console, Progress<'_>) -> Result<()>,
+) -> ExitCode {
+    let console = Console { format: options.format };
+    let mut progress = |line: &str| {
+        if console.format.is_json() { console.remark(&json!({ "progress": line }).to_string()) } else { say(line) }
+    };
+    let command = async {
+        let named = options.config.clone().or_else(|| data.map(|data| data.join("ika.toml")));
+        let mut config = Config::load(&Config::find(named.as_deref())?)?;
+        config.name = options.name.clone().unwrap_or(config.name);
+        config.keyring = options.keyring.as_ref().map(absolute).transpose()?.or(config.keyring);
+        work(&Cluster::connect(&config).await?, console, &mut progress).await
+    };
+    let limited = async {
+        let expired = async {
+            match options.timeout {
+                Some(timeout) => drop(tokio::time::timeout(timeout, std::future::pending::<()>()).await),
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            outcome = command => outcome,
+            () = expired => bail!(Error::retry("timed out; repeating the command continues")),
+            () = shutdown_signal()? => bail!("interrupted; repeating the command continues"),
+        }
+    };
+    match start_log("host").and_then(|()| current_thread()?.block_on(limited)) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            let kind = error.downcast_ref::<Error>().map_or(ErrorKind::Closed, |cause| cause.kind);
+            console.fail(&Error { kind, message: format!("{error:#}") })
+        }
+    }
+}
+
+fn table<const COLUMNS: usize>(header: [&str; COLUMNS], rows: impl Iterator<Item = [String; COLUMNS]>) -> String {
+    let rows: Vec<[String; COLUMNS]> = std::iter::once(header.map(str::to_owned)).chain(rows).collect();
+    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0) + 2;
+    let widths: [usize; COLUMNS] = std::array::from_fn(width);
+    let line = |row: &[String; COLUMNS]| {
+        let cells: String = row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}")).collect();
+        format!("{}\n", cells.trim_end())
+    };
+    rows.iter().map(line).collect()
+}

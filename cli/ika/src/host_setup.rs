@@ -1,0 +1,142 @@
+//! `ika init`, and `ika join` for a cluster that `ika init` created: options and output.
+
+use std::{
+    net::{SocketAddr, ToSocketAddrs},
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context, Result, bail, ensure};
+use local::{
+    JoinOptions, WantedOsds,
+    hosts::{self, HostOptions, SYSTEM_DIRECTORY, SetUp, Supervisor},
+};
+
+use crate::{
+    arguments::host::{HostSetup, Init, SupervisorChoice},
+    daemon::{current_thread, this_host},
+    local_cluster::{own_program, print, row, say, start_log},
+};
+
+/// The default cluster directory of `ika up`.
+pub const LOCAL_DIRECTORY: &str = "ika-data";
+const MONITOR_PORT: u16 = 3300;
+
+/// The directory that `--data` means: if the default `ika-data` does not exist, that of a managed host.
+pub fn data_directory(data: &Path) -> PathBuf {
+    let is_unused_default = data == Path::new(LOCAL_DIRECTORY) && !data.exists();
+    let system = Path::new(SYSTEM_DIRECTORY);
+    if is_unused_default && system.join("ika.toml").exists() { system } else { data }.to_owned()
+}
+
+/// Resolves `HOST` or `HOST:PORT`, where HOST is an IP address or a DNS name.
+pub fn resolve(text: &str) -> Result<Vec<SocketAddr>> {
+    let text = text.trim();
+    let has_port = text.parse::<std::net::IpAddr>().is_err() && !text.ends_with(']') && text.contains(':');
+    let resolved =
+        if has_port { text.to_socket_addrs() } else { (text.trim_matches(['[', ']']), MONITOR_PORT).to_socket_addrs() };
+    let addresses: Vec<SocketAddr> = resolved.with_context(|| format!("invalid address `{text}`"))?.collect();
+    ensure!(!addresses.is_empty(), "invalid address `{text}`: the name has no IP address");
+    Ok(addresses)
+}
+
+/// The options that `ika init` and `ika join` share.
+pub fn join_options(setup: &HostSetup, data: PathBuf) -> Result<JoinOptions> {
+    let osds = match (setup.osds, setup.device.as_slice()) {
+        (Some(count), _) => WantedOsds::Count(count),
+        (None, []) => WantedOsds::AsBefore,
+        (None, devices) => {
+            // The path becomes the target of a link in the OSD's data directory.
+            let absolute = |device| std::path::absolute(device).context("resolve --device");
+            WantedOsds::Devices(devices.iter().map(absolute).collect::<Result<_>>()?)
+        }
+    };
+    Ok(JoinOptions {
+        data,
+        program: own_program()?,
+        monitors: Vec::new(),
+        token: None,
+        host: setup.host.clone().map_or_else(this_host, Ok)?,
+        listen: setup.listen.as_deref().map(resolve).transpose()?.map(|addresses| addresses[0].ip()),
+        osds,
+        osd_size_bytes: setup.osd_size,
+    })
+}
+
+fn host_options(setup: &HostSetup) -> Result<HostOptions> {
+    let mut options = HostOptions::default();
+    options.automatic_roles = setup.role.iter().any(|role| role == "auto");
+    if options.automatic_roles && setup.role.len() > 1 {
+        bail!("invalid --role: `auto` cannot be combined with other roles");
+    }
+    if !options.automatic_roles && !setup.role.is_empty() {
+        let roles = setup.role.iter().filter(|role| *role != "osd").map(|role| role.parse());
+        options.roles = Some(roles.collect::<Result<_, _>>()?);
+    }
+    options.supervisor = setup.supervisor.map(|choice| match choice {
+        SupervisorChoice::Systemd => Supervisor::Systemd,
+        SupervisorChoice::Agent => Supervisor::Agent,
+    });
+    (options.monitor_port, options.s3_port, options.dashboard_port) =
+        (setup.mon_port, setup.s3_port, setup.dashboard_port);
+    options.dry_run = setup.dry_run;
+    Ok(options)
+}
+
+/// Creates a cluster, or completes and starts it.
+pub fn init(arguments: &Init) -> Result<()> {
+    start_log("init")?;
+    let (options, more) =
+        (join_options(&arguments.setup, std::path::absolute(&arguments.data)?)?, host_options(&arguments.setup)?);
+    finish(current_thread()?.block_on(hosts::init(options, &more, &mut say))?)
+}
+
+/// Adds this host to a managed cluster, or adds disks to it and starts its daemons.
+pub async fn join(setup: &HostSetup, mut options: JoinOptions) -> Result<()> {
+    if options.data == Path::new(LOCAL_DIRECTORY) && !options.data.exists() {
+        options.data = SYSTEM_DIRECTORY.into();
+    }
+    options.data = std::path::absolute(&options.data)?;
+    finish(hosts::join(options, &host_options(setup)?, &mut say).await?)
+}
+
+fn finish(set_up: Option<SetUp>) -> Result<()> {
+    let Some(set_up) = set_up else { return print("The checks passed; nothing was changed.\n") };
+    let mut text = format!("Host {} runs {}.\n", set_up.host, set_up.daemons.join(", "));
+    let monitors = set_up.monitors.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+    row(&mut text, "directory", set_up.directory.display());
+    row(&mut text, "monitors", &monitors);
+    if let Some(address) = set_up.s3 {
+        row(&mut text, "s3", format_args!("http://{address}"));
+    }
+    if let Some(address) = set_up.dashboard {
+        let password = set_up.directory.join("dashboard-password");
+        let note =
+            if password.exists() { format!(" (the password is in {})", password.display()) } else { String::new() };
+        row(&mut text, "dashboard", format_args!("http://{address}/{note}"));
+    }
+    if let Some(token) = &set_up.token {
+        text += &format!(
+            "\nTo add a host, run this there within an hour. The token grants full access, so keep it private:\n  \
+             echo {token} | ika join --mon '{monitors}' --token - --device /dev/DISK\n"
+        );
+    }
+    print(&text)?;
+    set_up.report.check()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_may_lack_its_port() {
+        let first = |text| resolve(text).unwrap()[0].to_string();
+        assert_eq!([first("192.0.2.1"), first(" 192.0.2.1:7 ")], ["192.0.2.1:3300", "192.0.2.1:7"]);
+        assert_eq!(
+            [first("2001:db8::1"), first("[::1]"), first("[::1]:7")],
+            ["[2001:db8::1]:3300", "[::1]:3300", "[::1]:7"]
+        );
+        assert!(resolve("localhost").unwrap()[0].ip().is_loopback());
+        assert!(resolve("192.0.2.1:port").unwrap_err().to_string().contains("invalid address"));
+    }
+}

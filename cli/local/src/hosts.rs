@@ -1,0 +1,39 @@
+//! Clusters of managed hosts: `ika init`, `ika join`, the host agent, `ika host`, `ika device` and `ika upgrade`.
+//!
+//! Each host runs an agent. The agent keeps the host's daemons running, reports them to the monitors' key-value store,
+//! and applies the roles and requests that it finds there. The agent next to the leading monitor also assigns the roles.
+//!
+//! ```text
+//! DIR/client.host.HOST.keyring   the agent's key
+//! DIR/etc/NAME/                  one daemon's configuration, keyring and arguments
+//! DIR/stopped/NAME               present while the agent must not restart the daemon
+//! ```
+//!
+//! Invariants
+//! 1. Daemons start from `ika.toml` alone, so a cluster starts without a quorum.
+//! 2. An agent deletes no data. It moves the directory of a removed monitor aside.
+//! 3. Only a monitor's configuration has the cluster key.
+
+mod agent;
+mod confinement;
+mod inventory;
+mod operations;
+mod placement;
+mod planner;
+mod records;
+mod setup;
+mod supervisor;
+mod systemd;
+mod upgrade;
+
+pub use agent::run_agent;
+pub use confinement::exec_daemon;
+pub(crate) use confinement::{daemon_config_path, enroll, host_entity, prepare_daemon};
+pub use inventory::Device;
+pub use operations::{drain_host, enter_maintenance, exit_maintenance, remove_host, undrain_host};
+pub(crate) use records::Managed;
+pub use records::{Assignment, DaemonStatus, Host, HostRole, HostState, HostStatus, Request, list_hosts};
+pub use setup::{HostOptions, SetUp, Supervisor, init, is_managed_join, join};
+pub use systemd::SYSTEM_DIRECTORY;
+pub(crate) use systemd::{start_unit, uses_systemd};
+pub use upgrade::{UpgradeStatus, set_upgrade_paused, upgrade, upgrade_directory, upgrade_status};

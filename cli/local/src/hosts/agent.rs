@@ -1,0 +1,237 @@
+//! The host agent, `ika host run`: applies the host's assignment and request, and reports the host's status.
+
+use std::{
+    collections::BTreeSet, net::SocketAddr, os::unix::process::CommandExt, path::Path, process::Stdio, time::Duration,
+};
+
+use anyhow::{Context, Result, bail, ensure};
+use client::Cluster;
+use telemetry::clock::{boot_clock_now, wall_clock_milliseconds};
+use tokio::time::{Interval, MissedTickBehavior};
+use types::Time;
+
+use super::{
+    Assignment, DaemonStatus, HostRole, HostState, HostStatus, Managed, Request, enroll, inventory,
+    planner::{assign_roles, raise_redundancy, repeat_while_leading},
+    prepare_daemon,
+    records::{Record, monitor_at},
+    supervisor::supervise,
+};
+use crate::{
+    Folder, RunningProcess,
+    join::connect_as_osd,
+    launch::Launcher,
+    monitor_commands::REPLY_TIMEOUT,
+    plan::{Daemon, Role, create_mon_arguments, daemons, run_arguments, service},
+    stop::{clear_stopped, is_marked_stopped, stop_selected},
+};
+
+pub(super) const SYNC_INTERVAL: Duration = Duration::from_secs(1);
+/// How often an unchanged status is reported. Each report is a write on every monitor.
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Paces a task that repeats, and logs an error only when it differs from the previous one.
+pub(super) struct Repeating {
+    name: &'static str,
+    interval: Interval,
+    last_error: Option<String>,
+}
+
+impl Repeating {
+    pub fn new(name: &'static str, period: Duration) -> Self {
+        let mut interval = tokio::time::interval(period);
+        interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        Self { name, interval, last_error: None }
+    }
+
+    pub async fn tick(&mut self) {
+        self.interval.tick().await;
+    }
+
+    pub fn finish<T>(&mut self, outcome: Result<T>) -> Option<T> {
+        let error = outcome.as_ref().err().map(|error| format!("{error:#}"));
+        if let Some(error) = error.as_ref().filter(|_| error != self.last_error) {
+            tracing::warn!("cannot {}: {error}; retrying", self.name);
+        }
+        self.last_error = error;
+        outcome.ok()
+    }
+}
+
+/// Runs the agent until `shutdown` completes. Without systemd, it then stops the daemons.
+pub async fn run_agent(
+    data: &Path,
+    program: &Path,
+    ready: impl FnOnce(),
+    shutdown: impl Future<Output = ()>,
+) -> Result<()> {
+    let folder = Folder::snapshot(data)?;
+    let has_systemd = managed(&folder)?.systemd;
+    let lock = std::fs::File::create(folder.path().join("agent.lock")).context("create agent.lock")?;
+    ensure!(lock.try_lock().is_ok(), "another agent is running in {}", data.display());
+    let (agent, pid) = (Daemon::agent(), i32::try_from(std::process::id())?);
+    RunningProcess::record(pid, &folder.run_path(&agent.name))?;
+    // `ika down` lasts until the agent starts again.
+    if is_marked_stopped(&folder, &agent.name) {
+        daemons(&folder).iter().try_for_each(|daemon| clear_stopped(&folder, &daemon.name))?;
+    }
+    ready();
+    tokio::select! {
+        () = shutdown => {}
+        () = supervise(data, program) => {}
+        () = synchronize(data, program) => {}
+        () = follow_program(&folder, program) => {}
+        () = repeat_while_leading(data, "assign roles", assign_roles) => {}
+        () = repeat_while_leading(data, "raise the replica count", raise_redundancy) => {}
+    }
+    if !has_systemd {
+        stop_selected(&Folder::snapshot(data)?, |name| name != agent.name).await?;
+    }
+    Ok(())
+}
+
+pub(super) fn managed(folder: &Folder) -> Result<Managed> {
+    let missing =
+        || format!("{} has no host agent: its cluster was not created by `ika init`", folder.path().display());
+    folder.managed().cloned().with_context(missing)
+}
+
+/// Replaces this process when a new program has been installed and can run. The daemons keep running.
+async fn follow_program(folder: &Folder, program: &Path) {
+    let (mut repeating, agent) = (Repeating::new("switch to the installed program", SYNC_INTERVAL), Daemon::agent());
+    loop {
+        repeating.tick().await;
+        let once = async {
+            if !RunningProcess::find(&folder.run_path(&agent.name))?.is_some_and(|own| own.is_outdated(program)) {
+                return Ok(());
+            }
+            let mut probe = tokio::process::Command::new(program);
+            let status =
+                probe.args(["host", "run", "--help"]).stdout(Stdio::null()).stderr(Stdio::null()).status().await?;
+            ensure!(status.success(), "{} has no host agent ({status})", program.display());
+            tracing::info!("restarting the agent with the new {}", program.display());
+            bail!(std::process::Command::new(program).args(run_arguments(folder, &agent)).exec())
+        };
+        repeating.finish(once.await);
+    }
+}
+
+async fn synchronize(data: &Path, program: &Path) {
+    let (mut repeating, mut connection) = (Repeating::new("synchronize with the monitors", SYNC_INTERVAL), None);
+    let mut applying = Repeating::new("apply the host's roles", SYNC_INTERVAL);
+    let mut reported: Option<(HostStatus, Time)> = None;
+    loop {
+        repeating.tick().await;
+        let once = async {
+            let folder = Folder::snapshot(data)?;
+            if managed(&folder)?.state == HostState::Removed {
+                return Ok(None);
+            }
+            let cluster = match connection.take() {
+                Some(cluster) => cluster,
+                None => connect_as_osd(&folder, REPLY_TIMEOUT).await?,
+            };
+            let host = folder.joined_as().unwrap_or_default();
+            let request = Request::load(&cluster, host).await?.unwrap_or_default();
+            applying.finish(apply(&folder, program, &cluster, &request).await);
+            let status = status(&Folder::snapshot(data)?, program, request.number)?;
+            if reported.as_ref().is_none_or(|(last, due)| *last != status || boot_clock_now() >= *due) {
+                HostStatus { reported_ms: wall_clock_milliseconds(), ..status.clone() }.store(&cluster, host).await?;
+                reported = Some((status, boot_clock_now() + REPORT_INTERVAL));
+            }
+            Ok(Some(cluster))
+        };
+        let outcome = once.await;
+        connection = repeating.finish(outcome).flatten();
+    }
+}
+
+/// Records changes in `ika.toml` and stops daemons; the supervisor starts them. `seen` is not locked, because the lock
+/// must not be held while the monitors are slow.
+async fn apply(seen: &Folder, program: &Path, cluster: &Cluster, request: &Request) -> Result<()> {
+    let (host, before) = (seen.joined_as().unwrap_or_default(), managed(seen)?);
+    if request.state != before.state {
+        tracing::info!("the host's state is now {}", request.state);
+        let mut folder = Folder::open(seen.path())?;
+        folder.set_managed(Managed { state: request.state, ..managed(&folder)? })?;
+    }
+    let is_requested = |name: &str| {
+        let process = RunningProcess::find(&seen.run_path(name)).ok().flatten();
+        process.is_some_and(|process| request.restart.get(name) == Some(&process.pid) && process.is_outdated(program))
+    };
+    stop_selected(seen, is_requested).await?;
+    if let Some(Assignment { mut roles }) = Assignment::load(cluster, host).await? {
+        roles.remove(&HostRole::Mon);
+        apply_services(seen, cluster, &before.services, roles).await?;
+    }
+    let addresses: Vec<SocketAddr> = cluster.refresh_map().await?.monitor_addresses().collect();
+    if addresses != seen.config().monitors {
+        let mut folder = Folder::open(seen.path())?;
+        folder.change_config(|config| config.monitors = addresses)?;
+        daemons(&folder).iter().try_for_each(|daemon| prepare_daemon(&folder, daemon))?;
+    }
+    apply_monitor(seen, program, cluster, SocketAddr::new(seen.topology().listen, before.monitor_port)).await
+}
+
+async fn apply_services(
+    seen: &Folder,
+    cluster: &Cluster,
+    before: &BTreeSet<HostRole>,
+    services: BTreeSet<HostRole>,
+) -> Result<()> {
+    if services == *before {
+        return Ok(());
+    }
+    let host = seen.joined_as().unwrap_or_default();
+    for daemon in services.difference(before).filter_map(|role| service(*role, host)) {
+        enroll(seen, cluster, &daemon, host).await?;
+    }
+    let dropped: Vec<Daemon> = before.difference(&services).filter_map(|role| service(*role, host)).collect();
+    let mut folder = Folder::open(seen.path())?;
+    stop_selected(&folder, |name| dropped.iter().any(|daemon| daemon.name == name)).await?;
+    folder.set_managed(Managed { services, ..managed(&folder)? })
+}
+
+/// Follows the monitor map: creates the monitor that has this host's address, and retires one that has been removed.
+async fn apply_monitor(seen: &Folder, program: &Path, cluster: &Cluster, address: SocketAddr) -> Result<()> {
+    let (wanted, present) = (monitor_at(cluster, address), seen.monitors().next().map(|(name, _)| name));
+    if let Some(id) = present.filter(|id| cluster.map().monitors.values().all(|monitor| monitor.name != *id)) {
+        let (mut folder, name) = (Folder::open(seen.path())?, Daemon::new(Role::Mon, id).name);
+        stop_selected(&folder, |other| other == name).await?;
+        let kept = folder.set_aside_daemon(&name)?;
+        tracing::info!(?kept, "{name} has been removed from the cluster");
+        return folder.set_monitor(None);
+    }
+    let Some(mon) = wanted.map(|id| Daemon::new(Role::Mon, id)).filter(|mon| !is_monitor_created(seen, mon)) else {
+        return Ok(());
+    };
+    let mut folder = Folder::open(seen.path())?;
+    folder.set_monitor(Some((&mon.id, address)))?;
+    let mut log = |line: &str| tracing::info!("{line}");
+    Launcher::new(program, &mut log).create(&mon, create_mon_arguments(&folder, &mon, false)).await
+}
+
+pub(super) fn is_monitor_created(folder: &Folder, mon: &Daemon) -> bool {
+    folder.data_path(&mon.name).join("monitor.json").exists()
+}
+
+fn status(folder: &Folder, program: &Path, request: u64) -> Result<HostStatus> {
+    let managed = managed(folder)?;
+    let daemon_status = |daemon: Daemon| {
+        let process = RunningProcess::find(&folder.run_path(&daemon.name))?;
+        let outdated = process.is_some_and(|process| process.is_outdated(program));
+        Ok((daemon.name, DaemonStatus { pid: process.map(|process| process.pid), outdated }))
+    };
+    let daemons = daemons(folder).into_iter().filter(|daemon| daemon.role != Role::Agent);
+    Ok(HostStatus {
+        address: SocketAddr::new(folder.topology().listen, managed.monitor_port),
+        roles: managed.roles,
+        has_cluster_key: folder.config().key.is_some(),
+        state: managed.state,
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        reported_ms: 0,
+        request,
+        daemons: daemons.map(daemon_status).collect::<Result<_>>()?,
+        devices: inventory::devices(folder),
+    })
+}

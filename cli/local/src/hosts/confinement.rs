@@ -1,0 +1,155 @@
+//! Gives each daemon of a managed host its own configuration, key and files.
+//!
+//! Under systemd, root prepares files that the user `ika` may change afterwards. Root therefore follows no link below a
+//! directory that it has handed over.
+
+use std::{
+    ffi::OsString,
+    fs::{self, OpenOptions},
+    io::{ErrorKind, Write},
+    os::unix::{
+        fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, chown, fchown, lchown},
+        process::CommandExt,
+    },
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context, Result, ensure};
+use client::{Cluster, Config};
+use nix::unistd::User;
+use types::{EntityKind, EntityName, OsdId};
+
+use super::{SYSTEM_DIRECTORY, systemd::service_user, uses_systemd};
+use crate::{
+    Folder,
+    folder::sync_directory,
+    plan::{Daemon, Role, run_arguments},
+};
+
+const ARGUMENTS_FILE: &str = "arguments.json";
+
+/// The entity of a managed host's agent.
+pub(crate) fn host_entity(folder: &Folder) -> EntityName {
+    EntityName::new(EntityKind::Client, format!("host.{}", folder.joined_as().unwrap_or_default()))
+}
+
+fn entity(daemon: &Daemon) -> Result<EntityName> {
+    Ok(if daemon.role == Role::S3 { format!("client.{}", daemon.name) } else { daemon.name.clone() }.parse()?)
+}
+
+fn daemon_directory(folder: &Folder, daemon: &Daemon) -> PathBuf {
+    folder.path().join("etc").join(&daemon.name)
+}
+
+pub(crate) fn daemon_config_path(folder: &Folder, daemon: &Daemon) -> PathBuf {
+    daemon_directory(folder, daemon).join("ika.toml")
+}
+
+fn owner(folder: &Folder) -> Result<Option<User>> {
+    uses_systemd(folder).then(service_user).transpose()
+}
+
+/// Fetches a daemon's key, and stores it next to the configuration file that the daemon uses.
+pub(crate) async fn enroll(folder: &Folder, cluster: &Cluster, daemon: &Daemon, host: &str) -> Result<()> {
+    let entity = entity(daemon)?;
+    cluster.enroll(&entity, host, folder.path()).await.with_context(|| format!("get a key for {entity}"))?;
+    if folder.managed().is_none() {
+        return Ok(());
+    }
+    let (name, directory, owner) = (format!("{entity}.keyring"), daemon_directory(folder, daemon), owner(folder)?);
+    let fetched = folder.path().join(&name);
+    provide_directory(&directory, owner.as_ref())?;
+    write_owned(&directory, &name, &fs::read(&fetched).context("read the new keyring")?, owner.as_ref())?;
+    fs::remove_file(&fetched).with_context(|| format!("remove {}", fetched.display()))
+}
+
+/// Writes a managed daemon's configuration, and gives the daemon access to its files and device.
+pub(crate) fn prepare_daemon(folder: &Folder, daemon: &Daemon) -> Result<()> {
+    if folder.managed().is_none() || daemon.role == Role::Agent {
+        return Ok(());
+    }
+    let (directory, owner, host) = (daemon_directory(folder, daemon), owner(folder)?, folder.config());
+    provide_directory(&directory, owner.as_ref())?;
+    provide_directory(&host.sockets_directory(), owner.as_ref())?;
+    let config = Config {
+        key: host.key.filter(|_| daemon.role == Role::Mon),
+        name: if daemon.role == Role::S3 { entity(daemon)? } else { host.name.clone() },
+        keyring: None,
+        sockets: Some(host.sockets_directory()),
+        ..host
+    };
+    write_owned(&directory, "ika.toml", config.to_toml().as_bytes(), owner.as_ref())?;
+    let Some(owner) = owner else { return Ok(()) };
+    let arguments = run_arguments(folder, daemon);
+    let arguments: Vec<_> = arguments.iter().map(|argument| argument.to_string_lossy()).collect();
+    write_owned(&directory, ARGUMENTS_FILE, &serde_json::to_vec(&arguments)?, Some(&owner))?;
+    let data = folder.data_path(&daemon.name);
+    if daemon.role == Role::Mgr {
+        provide_directory(&data, Some(&owner))?;
+    }
+    if data.exists() {
+        hand_over(&data, &owner).with_context(|| format!("change the owner of {}", data.display()))?;
+    }
+    // udev resets the owner at boot. The path comes from `ika.toml`, which only root can write.
+    let medium = daemon.id.parse().ok().filter(|_| daemon.role == Role::Osd).map(|osd| folder.medium(OsdId(osd)));
+    if let Some(device) = medium.as_ref().and_then(|medium| medium.device()).filter(|device| device.exists()) {
+        chown(device, Some(owner.uid.as_raw()), None)
+            .with_context(|| format!("change the owner of {}", device.display()))?;
+    }
+    Ok(())
+}
+
+fn provide_directory(path: &Path, owner: Option<&User>) -> Result<()> {
+    let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
+    let owned = created.and_then(|()| owner.map_or(Ok(()), |owner| hand_over(path, owner)));
+    owned.with_context(|| format!("create directory {}", path.display()))
+}
+
+/// Changes the owner of a tree, children first, so that an interrupted change is completed by the next.
+fn hand_over(path: &Path, owner: &User) -> std::io::Result<()> {
+    let file = fs::symlink_metadata(path)?;
+    if file.uid() == owner.uid.as_raw() {
+        return Ok(());
+    }
+    if file.is_dir() {
+        fs::read_dir(path)?.try_for_each(|entry| hand_over(&entry?.path(), owner))?;
+    }
+    lchown(path, Some(owner.uid.as_raw()), Some(owner.gid.as_raw()))
+}
+
+/// Replaces a private file atomically. An unchanged file is left alone, so that daemons also start on a full disk.
+fn write_owned(directory: &Path, name: &str, content: &[u8], owner: Option<&User>) -> Result<()> {
+    let (path, new) = (directory.join(name), directory.join(format!("{name}.{}", std::process::id())));
+    let is_same_kind = |file: fs::Metadata| {
+        file.is_file()
+            && file.len() == content.len() as u64
+            && owner.is_none_or(|owner| owner.uid.as_raw() == file.uid())
+    };
+    if fs::symlink_metadata(&path).is_ok_and(is_same_kind) && fs::read(&path).is_ok_and(|stored| stored == content) {
+        return Ok(());
+    }
+    let write = || {
+        match fs::remove_file(&new) {
+            Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+        let mut file = OpenOptions::new().create_new(true).write(true).mode(0o600).open(&new)?;
+        if let Some(owner) = owner {
+            fchown(&file, Some(owner.uid.as_raw()), Some(owner.gid.as_raw()))?;
+        }
+        file.write_all(content)?;
+        file.sync_all()?;
+        fs::rename(&new, &path)
+    };
+    write().with_context(|| format!("write {}", path.display()))?;
+    sync_directory(directory)
+}
+
+/// Replaces this process with the named daemon, for the unit `ika@NAME.service`. Returns only on failure.
+pub fn exec_daemon(program: &Path, name: &str) -> Result<()> {
+    ensure!(!name.contains('/'), "invalid daemon `{name}`: expected a name such as osd.3");
+    let path = Path::new(SYSTEM_DIRECTORY).join("etc").join(name).join(ARGUMENTS_FILE);
+    let arguments: Vec<String> = serde_json::from_str(&client::read_text_file(&path)?)?;
+    let error = std::process::Command::new(program).args(arguments.into_iter().map(OsString::from)).exec();
+    Err(error).with_context(|| format!("run {}", program.display()))
+}

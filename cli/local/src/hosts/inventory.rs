@@ -1,0 +1,116 @@
+//! Lists a host's disks from sysfs. It reads no disk, so a disk that hangs does not block the agent.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use serde::{Deserialize, Serialize};
+use types::OsdId;
+
+use crate::{Folder, devices::canonical};
+
+/// Keeps a status below the 64 KiB limit of a `config-key` value.
+const DEVICES_MAX: usize = 256;
+
+/// A disk, or another device or file that an OSD uses.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Device {
+    /// The path on its host.
+    pub path: PathBuf,
+    /// The capacity.
+    pub size_bytes: u64,
+    /// The CRUSH device class: `hdd`, `ssd` or `nvme`; `None` for a file.
+    pub class: Option<String>,
+    /// The model that the disk reports.
+    pub model: Option<String>,
+    /// The OSD on the device.
+    pub osd: Option<OsdId>,
+    /// What uses the device. A device without a user may still hold data.
+    pub in_use: Option<String>,
+}
+
+pub(super) fn devices(folder: &Folder) -> Vec<Device> {
+    let mounts = ["/proc/mounts", "/proc/swaps"].map(|path| fs::read_to_string(path).unwrap_or_default()).join("\n");
+    let sysfs = Path::new("/sys/class/block");
+    let mut devices = Vec::new();
+    for osd in folder.osds() {
+        let path = folder.medium(osd).device().map_or_else(|| folder.block_path(osd), canonical);
+        let name = path.strip_prefix("/dev").ok().map(|name| name.to_string_lossy().replace('/', "!"));
+        let device = name.and_then(|name| describe(&sysfs.join(name), &mounts)).unwrap_or_else(|| {
+            let size_bytes = fs::metadata(&path).map_or(0, |file| file.len());
+            Device { path, size_bytes, class: None, model: None, osd: None, in_use: None }
+        });
+        devices.push(Device { osd: Some(osd), in_use: Some(format!("osd.{osd}")), ..device });
+    }
+    let unused: Vec<Device> =
+        disks(sysfs, &mounts).into_iter().filter(|disk| devices.iter().all(|used| used.path != disk.path)).collect();
+    devices.into_iter().chain(unused).take(DEVICES_MAX).collect()
+}
+
+/// Whole disks with a medium. Virtual devices, such as loop and NBD devices, have no `device` link.
+fn disks(sysfs: &Path, mounts: &str) -> Vec<Device> {
+    let entries = fs::read_dir(sysfs).into_iter().flatten().flatten().map(|entry| entry.path());
+    let mut disks: Vec<Device> =
+        entries.filter(|entry| entry.join("device").exists()).filter_map(|entry| describe(&entry, mounts)).collect();
+    disks.sort_by(|left, right| left.path.cmp(&right.path));
+    disks
+}
+
+fn describe(entry: &Path, mounts: &str) -> Option<Device> {
+    let read = |name: &str| fs::read_to_string(entry.join(name)).ok().map(|text| text.trim().to_owned());
+    let children = |name: &str| fs::read_dir(entry.join(name)).into_iter().flatten().flatten();
+    let name = entry.file_name()?.to_string_lossy().replace('!', "/");
+    let path = Path::new("/dev").join(&name);
+    // sysfs counts 512-byte sectors, whatever the disk's sector size.
+    let size_bytes = read("size")?.parse::<u64>().ok().filter(|sectors| *sectors > 0)?.saturating_mul(512);
+    // A partition has the queue of its disk.
+    let class = read("queue/rotational").or_else(|| read("../queue/rotational")).map(|rotational| match &*rotational {
+        "1" => "hdd",
+        _ if name.starts_with("nvme") => "nvme",
+        _ => "ssd",
+    });
+    let uses = [
+        (mounts.lines().any(|line| line.split_whitespace().next() == path.to_str()), "mounted"),
+        (children("holders").next().is_some(), "part of another device"),
+        (children(".").any(|child| child.path().join("partition").exists()), "partitions"),
+        (read("ro").is_some_and(|flag| flag == "1"), "read-only"),
+    ];
+    let in_use = uses.into_iter().find_map(|(applies, reason)| applies.then(|| reason.to_owned()));
+    Some(Device { path, size_bytes, class: class.map(str::to_owned), model: read("device/model"), osd: None, in_use })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn disks_have_a_class_and_a_use() {
+        let sysfs = tempfile::tempdir().unwrap();
+        let write = |path: String, text: &str| {
+            let path = sysfs.path().join(path);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        };
+        for (name, rotational, sectors) in
+            [("sda", "1\n", "8"), ("sdb", "0", "8"), ("nvme0n1", "0", "8"), ("sr0", "1", "0")]
+        {
+            write(format!("{name}/size"), sectors);
+            write(format!("{name}/queue/rotational"), rotational);
+            write(format!("{name}/device/model"), "M  \n");
+        }
+        write("sda/sda1/partition".into(), "1");
+        write("loop0/size".into(), "8");
+        let line = |disk: Device| {
+            format!("{} {} {:?} {:?}", disk.path.display(), disk.size_bytes, disk.class.unwrap(), disk.in_use)
+        };
+        let lines: Vec<String> = disks(sysfs.path(), "/dev/sdb /srv ext4 rw 0 0\n").into_iter().map(line).collect();
+        let expected = [
+            r#"/dev/nvme0n1 4096 "nvme" None"#,
+            r#"/dev/sda 4096 "hdd" Some("partitions")"#,
+            r#"/dev/sdb 4096 "ssd" Some("mounted")"#,
+        ];
+        assert_eq!(lines, expected);
+    }
+}

@@ -1,0 +1,251 @@
+//! `ika host maintenance`, `drain`, `undrain` and `rm`. Each may be interrupted and repeated, and none has a force option.
+
+use std::{path::Path, time::Duration};
+
+use anyhow::{Result, bail};
+use client::{Cluster, Error, ErrorKind};
+use serde_json::Value;
+use types::OsdId;
+
+use super::{
+    Assignment, Host, HostRole, HostState, HostStatus, Request, list_hosts,
+    records::{Record, load_host, send_request},
+};
+use crate::{
+    disks::drain::{Drain, check_capacity, check_placement_without, is_transient},
+    launch::{Launcher, Progress},
+    monitor_commands::command,
+};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Repeats `obstacle` until it finds none, also through a loss of quorum, and shows each new obstacle.
+pub(super) async fn wait_until(
+    say: Progress<'_>,
+    mut obstacle: impl AsyncFnMut() -> Result<Option<String>>,
+) -> Result<()> {
+    let (mut poll, mut shown) = (tokio::time::interval(POLL_INTERVAL), String::new());
+    poll.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        poll.tick().await;
+        let line = match obstacle().await {
+            Ok(None) => return Ok(()),
+            Ok(Some(line)) => line,
+            Err(error) if is_transient(&error) => format!("{error:#}"),
+            Err(error) => return Err(error),
+        };
+        if line != shown {
+            say(&format!("waiting: {line}"));
+            shown = line;
+        }
+    }
+}
+
+/// Runs a command whose last arguments are OSDs. Returns its status line and its JSON output.
+async fn osd_command(cluster: &Cluster, verb: &str, osds: &[OsdId]) -> Result<(String, Value)> {
+    let words: Vec<String> =
+        ["osd", verb].map(str::to_owned).into_iter().chain(osds.iter().map(OsdId::to_string)).collect();
+    let reply = cluster.command_line(&words, Vec::new()).await?;
+    Ok((reply.status, serde_json::from_slice(&reply.output)?))
+}
+
+/// Why these daemons cannot stop now.
+pub(super) enum Obstacle {
+    /// The monitors have no current PG statistics.
+    Unknown(String),
+    Unsafe(String),
+}
+
+pub(super) async fn obstacle_to_stopping(
+    cluster: &Cluster,
+    monitor: Option<&str>,
+    osds: &[OsdId],
+) -> Result<Option<Obstacle>> {
+    if let Some(monitor) = monitor {
+        match cluster.command_line(&["mon", "ok-to-stop", monitor], Vec::new()).await {
+            Err(error) if error.kind == ErrorKind::Exists => return Ok(Some(Obstacle::Unsafe(error.message))),
+            reply => drop(reply?),
+        }
+    }
+    if osds.is_empty() {
+        return Ok(None);
+    }
+    let (status, report) = osd_command(cluster, "ok-to-stop", osds).await?;
+    let has = |list: &str| report[list].as_array().is_some_and(|pgs| !pgs.is_empty());
+    Ok(match report["ok_to_stop"] == true {
+        true => None,
+        false if has("bad_become_inactive") || has("bad_already_inactive") => Some(Obstacle::Unsafe(status)),
+        false => Some(Obstacle::Unknown(status)),
+    })
+}
+
+fn check_state(host: &Host, allowed: &[HostState]) -> Result<()> {
+    if !allowed.contains(&host.request.state) {
+        bail!(Error::exists(format!(
+            "host {} is in the state {}: expected {}",
+            host.name, host.request.state, allowed[0]
+        )));
+    }
+    Ok(())
+}
+
+async fn set_noout(cluster: &Cluster, host: &Host, prefix: &str) -> Result<()> {
+    if !host.osds(cluster).is_empty() {
+        command(cluster, prefix, &[("flags", "noout"), ("who", &host.name)]).await?;
+    }
+    Ok(())
+}
+
+/// Waits until the agent has applied request `number`, and all its daemons run or all are stopped.
+async fn wait_for_daemons(cluster: &Cluster, name: &str, number: u64, say: Progress<'_>) -> Result<()> {
+    let obstacle = async || {
+        let Host { status, request, .. } = load_host(cluster, name).await?;
+        if status.request < number || status.state != request.state {
+            return Ok(Some(format!("the agent of host {name} has not applied the request")));
+        }
+        let (runs, verb) = if request.state.runs_daemons() { (true, "started") } else { (false, "stopped") };
+        let pending = status.daemons.iter().find(|(_, daemon)| daemon.pid.is_some() != runs);
+        Ok(pending.map(|(daemon, _)| format!("{daemon} has not {verb}")))
+    };
+    wait_until(say, obstacle).await
+}
+
+/// Stops a host's daemons, unless that would make data or the quorum unavailable. Its OSDs are not marked out.
+pub async fn enter_maintenance(cluster: &Cluster, name: &str, say: Progress<'_>) -> Result<()> {
+    let host = load_host(cluster, name).await?;
+    check_state(&host, &[HostState::Active, HostState::Maintenance])?;
+    if host.request.state == HostState::Active {
+        let obstacle = async || {
+            // The checks below cannot see daemons that another request is about to stop.
+            let is_stopping = |other: &Host| {
+                other.request.state == HostState::Maintenance
+                    && other.status.daemons.values().any(|daemon| daemon.pid.is_some())
+            };
+            if let Some(other) = list_hosts(cluster).await?.into_iter().find(is_stopping) {
+                return Ok(Some(format!("host {} is entering maintenance", other.name)));
+            }
+            match obstacle_to_stopping(cluster, host.monitor(cluster).as_deref(), &host.osds(cluster)).await? {
+                Some(Obstacle::Unsafe(cause)) => bail!(Error::exists(format!("host {name} cannot stop: {cause}"))),
+                Some(Obstacle::Unknown(cause)) => Ok(Some(cause)),
+                None => Ok(None),
+            }
+        };
+        wait_until(say, obstacle).await?;
+    }
+    set_noout(cluster, &host, "osd set-group").await?;
+    let number = send_request(cluster, name, |request| request.state = HostState::Maintenance).await?;
+    wait_for_daemons(cluster, name, number, say).await
+}
+
+/// Starts a host's daemons again.
+pub async fn exit_maintenance(cluster: &Cluster, name: &str, say: Progress<'_>) -> Result<()> {
+    let host = load_host(cluster, name).await?;
+    check_state(&host, &[HostState::Maintenance, HostState::Active])?;
+    let number = send_request(cluster, name, |request| request.state = HostState::Active).await?;
+    // First, so that an OSD whose disk did not return is marked out in the usual way.
+    set_noout(cluster, &host, "osd unset-group").await?;
+    wait_for_daemons(cluster, name, number, say).await
+}
+
+/// Moves a host's data and roles to other hosts. The host may be down.
+pub async fn drain_host(cluster: &Cluster, name: &str, say: Progress<'_>) -> Result<()> {
+    let (host, map) = (load_host(cluster, name).await?, cluster.refresh_map().await?);
+    check_state(&host, &[HostState::Active, HostState::Draining])?;
+    let (osds, subject) = (host.osds(cluster), format!("host {name}"));
+    if !osds.is_empty() {
+        check_placement_without(&map, &osds, &subject, "add a host first")?;
+        check_capacity(cluster, &osds, &subject).await?;
+    }
+    let usage = command(cluster, "osd df", &[]).await?;
+    let weight = |osd: &OsdId| {
+        let row = usage["nodes"].as_array()?.iter().find(|row| row["id"] == osd.0)?;
+        row["crush_weight"]
+            .as_f64()
+            .filter(|weight| *weight > 0.0)
+            .map(|weight| (format!("osd.{osd}"), format!("{weight:.5}")))
+    };
+    send_request(cluster, name, |request| {
+        request.state = HostState::Draining;
+        request.weights.extend(osds.iter().filter_map(weight));
+    })
+    .await?;
+    say(&format!("draining host {name}; `ika host undrain {name}` cancels"));
+    for osd in &osds {
+        let drain = Drain {
+            cluster,
+            osd: *osd,
+            uuid: map.osds.get(osd).map_or_else(|| cluster.map().osds[osd].uuid, |state| state.uuid),
+        };
+        drain.begin(&mut Launcher::new(Path::new(""), &mut |_| {})).await?;
+    }
+    wait_until(say, async || obstacle_to_removal(cluster, name).await).await
+}
+
+async fn obstacle_to_removal(cluster: &Cluster, name: &str) -> Result<Option<String>> {
+    let host = load_host(cluster, name).await?;
+    check_state(&host, &[HostState::Draining, HostState::Removed])?;
+    cluster.refresh_map().await?;
+    if host.monitor(cluster).is_some() || host.assignment.roles.contains(&HostRole::Mgr) {
+        return Ok(Some(format!("no other host has replaced the monitor or the manager of host {name}")));
+    }
+    let osds = host.osds(cluster);
+    if osds.is_empty() {
+        return Ok(None);
+    }
+    let (status, report) = osd_command(cluster, "safe-to-destroy", &osds).await?;
+    Ok((report["is_safe"] != true).then_some(status))
+}
+
+/// Cancels a drain: the OSDs get their weights back, and the host may receive roles again.
+pub async fn undrain_host(cluster: &Cluster, name: &str) -> Result<()> {
+    let host = load_host(cluster, name).await?;
+    check_state(&host, &[HostState::Draining])?;
+    for osd in host.osds(cluster) {
+        let item = format!("osd.{osd}");
+        let Some(weight) = host.request.weights.get(&item) else { continue };
+        command(cluster, "osd in", &[("ids", &osd.to_string())]).await?;
+        command(cluster, "osd crush reweight", &[("name", &item), ("weight", weight)]).await?;
+    }
+    send_request(cluster, name, |request| *request = Request { number: request.number, ..Request::default() })
+        .await
+        .map(drop)
+}
+
+/// Removes a drained host: purges its OSDs and revokes its keys. Its disks are left as they are.
+/// Returns whether the host had the cluster key.
+pub async fn remove_host(cluster: &Cluster, name: &str, say: Progress<'_>) -> Result<bool> {
+    let host = load_host(cluster, name).await?;
+    if !matches!(host.request.state, HostState::Draining | HostState::Removed) {
+        bail!(Error::exists(format!("host {name} is not drained; run `ika host drain {name}` first")));
+    }
+    wait_until(say, async || obstacle_to_removal(cluster, name).await).await?;
+    let number = send_request(cluster, name, |request| request.state = HostState::Removed).await?;
+    let is_stopped = async || {
+        let map = cluster.refresh_map().await?;
+        Ok(host.osds(cluster).into_iter().find(|osd| map.is_up(*osd)).map(|osd| format!("osd.{osd} is still up")))
+    };
+    wait_until(say, is_stopped).await?;
+    // A host that is down never confirms.
+    let confirmation = async || {
+        Ok((load_host(cluster, name).await?.status.request < number)
+            .then(|| format!("the agent of host {name} has not confirmed")))
+    };
+    match tokio::time::timeout(10 * POLL_INTERVAL, wait_until(&mut |_| {}, confirmation)).await {
+        Ok(confirmed) => confirmed?,
+        Err(_) => say(&format!("the agent of host {name} does not reply; removing the host without it")),
+    }
+    for osd in host.osds(cluster) {
+        wait_until(say, async || obstacle_to_removal(cluster, name).await).await?;
+        command(cluster, "osd purge", &[("id", &osd.to_string()), ("yes_i_really_mean_it", "true")]).await?;
+        say(&format!("purged osd.{osd}"));
+    }
+    cluster.command_line(&["auth", "rm-host", name], Vec::new()).await?;
+    match cluster.command_line(&["osd", "crush", "rm", name], Vec::new()).await {
+        Err(error) if error.kind == ErrorKind::NotFound => {}
+        reply => drop(reply?),
+    }
+    for key in [HostStatus::key(name), Assignment::key(name), Request::key(name)] {
+        command(cluster, "config-key rm", &[("key", &key)]).await?;
+    }
+    Ok(host.status.has_cluster_key)
+}

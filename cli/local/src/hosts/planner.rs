@@ -1,0 +1,122 @@
+//! The duties of the agent next to the leading monitor: roles, monitor membership, device classes and replica counts.
+//!
+//! Every step is idempotent, so two planners may overlap during an election. The planner acts as `client.admin`.
+
+use std::path::Path;
+
+use anyhow::Result;
+use client::Cluster;
+
+use super::{
+    Assignment, Host, HostRole,
+    agent::{Repeating, SYNC_INTERVAL},
+    list_hosts,
+    placement::plan_roles,
+    records::Record,
+};
+use crate::{
+    Folder,
+    monitor_commands::{REPLY_TIMEOUT, command, connect},
+    redundancy::{FULL_SIZE, configured_size, raise_by_one},
+};
+
+/// The value to which ika lowered `osd_pool_default_size`. Any other configured size is the operator's.
+pub(super) const REDUCED_SIZE_KEY: &str = "host-planner/reduced_pool_size";
+
+/// Repeats a duty whenever this host's monitor leads. It never returns.
+pub(super) async fn repeat_while_leading(data: &Path, name: &'static str, duty: impl AsyncFn(&Cluster) -> Result<()>) {
+    let (mut repeating, mut connection) = (Repeating::new(name, SYNC_INTERVAL), None);
+    loop {
+        repeating.tick().await;
+        let once = async {
+            let folder = Folder::snapshot(data)?;
+            let Some((monitor, _)) = folder.monitors().next() else { return Ok(None) };
+            let cluster = match connection.take() {
+                Some(cluster) => cluster,
+                None => connect(&folder.config(), REPLY_TIMEOUT).await?,
+            };
+            if command(&cluster, "quorum_status", &[]).await?["quorum_leader_name"] == monitor {
+                duty(&cluster).await?;
+            }
+            Ok(Some(cluster))
+        };
+        let outcome = once.await;
+        connection = repeating.finish(outcome).flatten();
+    }
+}
+
+pub(super) async fn assign_roles(cluster: &Cluster) -> Result<()> {
+    let mut hosts = list_hosts(cluster).await?;
+    cluster.refresh_map().await?;
+    let stored: Vec<Assignment> = hosts.iter().map(|host| host.assignment.clone()).collect();
+    for host in &mut hosts {
+        if host.monitor(cluster).is_some() {
+            host.assignment.roles.insert(HostRole::Mon);
+        }
+    }
+    let planned = plan_roles(&hosts);
+    for ((host, roles), stored) in hosts.iter_mut().zip(planned).zip(stored) {
+        host.assignment = Assignment { roles };
+        if host.assignment != stored {
+            tracing::info!(roles = ?host.assignment.roles, "assigning roles to host {}", host.name);
+            host.assignment.store(cluster, &host.name).await?;
+        }
+    }
+    set_device_classes(cluster, &hosts).await?;
+    change_monitors(cluster, &hosts).await
+}
+
+/// Adds the assigned monitors. A monitor is removed only when all assigned monitors are in the quorum.
+async fn change_monitors(cluster: &Cluster, hosts: &[Host]) -> Result<()> {
+    let (assigned, others): (Vec<&Host>, Vec<&Host>) =
+        hosts.iter().partition(|host| host.assignment.roles.contains(&HostRole::Mon));
+    for host in assigned.iter().filter(|host| host.monitor(cluster).is_none()) {
+        let (map, mut name) = (cluster.refresh_map().await?, host.name.replace('.', "-"));
+        while map.monitors.values().any(|monitor| monitor.name == name) {
+            name.push('_');
+        }
+        command(cluster, "mon add", &[("name", &name), ("addr", &host.status.address.to_string())]).await?;
+    }
+    let Some(surplus) = others.iter().find_map(|host| host.monitor(cluster)) else { return Ok(()) };
+    let quorum = quorum_names(cluster).await?;
+    if assigned.iter().all(|host| host.monitor(cluster).is_some_and(|name| quorum.contains(&name))) {
+        tracing::info!("removing mon.{surplus}");
+        command(cluster, "mon rm", &[("name", &surplus)]).await?;
+    }
+    Ok(())
+}
+
+pub(super) async fn quorum_names(cluster: &Cluster) -> Result<Vec<String>> {
+    Ok(serde_json::from_value(command(cluster, "quorum_status", &[]).await?["quorum_names"].take())?)
+}
+
+/// Gives each OSD without a class the class of its device.
+async fn set_device_classes(cluster: &Cluster, hosts: &[Host]) -> Result<()> {
+    for host in hosts {
+        let (map, own) = (cluster.map(), host.osds(cluster));
+        for device in &host.status.devices {
+            if let Some(osd) = device.osd.filter(|osd| own.contains(osd) && map.is_up(*osd))
+                && let Some(class) = device.class.as_deref().filter(|class| ["hdd", "ssd", "nvme"].contains(class))
+                && map.crush.class_of(osd.0.cast_signed()).is_none()
+            {
+                command(cluster, "osd crush set-device-class", &[("class", class), ("ids", &osd.to_string())]).await?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Adds a replica to the pools of a cluster that started with fewer than three OSDs, once there are enough OSDs.
+pub(super) async fn raise_redundancy(cluster: &Cluster) -> Result<()> {
+    let Some(size) = cluster.key_value(REDUCED_SIZE_KEY).await? else { return Ok(()) };
+    let size: u32 = size.parse()?;
+    raise_by_one(cluster, size, &mut |line| tracing::info!("{line}")).await?;
+    // The map also shows a step after which an earlier planner was interrupted.
+    match configured_size(&*cluster.refresh_map().await?) {
+        Some(now) if now == size => Ok(()),
+        Some(now) if now == size + 1 && now < FULL_SIZE => {
+            Ok(cluster.set_key_value(REDUCED_SIZE_KEY, now.to_string()).await?)
+        }
+        _ => command(cluster, "config-key rm", &[("key", REDUCED_SIZE_KEY)]).await.map(drop),
+    }
+}

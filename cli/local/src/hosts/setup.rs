@@ -1,0 +1,392 @@
+//! `ika init` and `ika join` on a managed host. Repeating either completes it, adds disks and starts stopped daemons.
+
+use std::{
+    collections::BTreeSet,
+    fs,
+    net::{IpAddr, SocketAddr},
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use anyhow::{Context, Result, bail, ensure};
+use client::{Cluster, ClusterKey, Config, ErrorKind};
+use telemetry::clock::boot_clock_now;
+use types::{ClusterId, Uuid};
+
+use super::{
+    Assignment, HostRole, HostState, HostStatus, Managed, SYSTEM_DIRECTORY,
+    agent::{is_monitor_created, managed},
+    host_entity,
+    planner::REDUCED_SIZE_KEY,
+    records::{CLUSTER_KEY, FORMAT_VERSION, Record},
+    systemd,
+};
+use crate::{
+    Folder, JoinOptions, JoinPlan, Launched, Medium, Report, Topology, WantedOsds,
+    added_osds::check_new_device,
+    devices::Survey,
+    folder::{random_bytes, write_private},
+    join::{check_host, connect_as_osd, connect_with_token, distinct, host_config, local_address_towards, plan_files},
+    launch::{Launcher, Progress, READY_TIMEOUT},
+    monitor_commands::{command, connect},
+    plan::{Daemon, Role, create_mon_arguments, daemons, service},
+    port::check_free,
+    redundancy::{FULL_SIZE, set_default_size},
+    shape::check_osd_size,
+    start::provide_dashboard_password,
+    stop::{STOPPED_DIRECTORY, clear_stopped},
+};
+
+/// `ika mon create` gives the first monitor of a cluster this name.
+const FIRST_MONITOR: &str = "a";
+/// Keeps the path of an admin socket, which has the host's name, below the kernel's limit.
+const HOST_BYTES_MAX: usize = 63;
+
+/// What starts and restarts the daemons.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Supervisor {
+    /// systemd units, as the user `ika`.
+    Systemd,
+    /// The agent's own children, as the agent's user.
+    Agent,
+}
+
+/// The options that `ika init` and `ika join` have for a managed host.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct HostOptions {
+    /// The roles besides OSDs. `None` keeps the previous choice, which on a new host is automatic placement.
+    pub roles: Option<BTreeSet<HostRole>>,
+    /// Returns a host to automatic placement.
+    pub automatic_roles: bool,
+    /// By default systemd, if it is running and the directory is [`SYSTEM_DIRECTORY`].
+    pub supervisor: Option<Supervisor>,
+    /// The port of a monitor on a new host; 3300 by default.
+    pub monitor_port: Option<u16>,
+    /// The port of a gateway on a new host; 7480 by default.
+    pub s3_port: Option<u16>,
+    /// The port of a dashboard on a new host; 8080 by default.
+    pub dashboard_port: Option<u16>,
+    /// Runs the checks and changes nothing.
+    pub dry_run: bool,
+}
+
+/// The result of [`init`] and [`join`].
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct SetUp {
+    /// The host's name.
+    pub host: String,
+    /// The cluster directory.
+    pub directory: PathBuf,
+    /// The monitors' addresses.
+    pub monitors: Vec<SocketAddr>,
+    /// The running daemons.
+    pub daemons: Vec<String>,
+    /// The address of the host's gateway, if it runs one.
+    pub s3: Option<SocketAddr>,
+    /// The address of the host's dashboard, if it runs a manager.
+    pub dashboard: Option<SocketAddr>,
+    /// A token that admits hosts with monitors. Only `ika init` creates one.
+    pub token: Option<String>,
+    /// The failures, if any.
+    pub report: Report,
+}
+
+/// Whether `ika join` concerns a cluster that `ika init` created.
+pub async fn is_managed_join(options: &JoinOptions) -> Result<bool> {
+    if options.data.join("ika.toml").exists() {
+        return Ok(Folder::snapshot(&options.data)?.managed().is_some());
+    }
+    let cluster = connect_with_token(options).await?;
+    let arguments = [("key".to_owned(), CLUSTER_KEY.to_owned())].into();
+    match cluster.command("config-key exists", arguments, Vec::new()).await {
+        Ok(_) => Ok(true),
+        // Monitors of earlier releases refuse the command to a token.
+        Err(error) if matches!(error.kind, ErrorKind::NotFound | ErrorKind::Denied) => Ok(false),
+        Err(error) => Err(error).context("ask the monitors how the cluster is managed"),
+    }
+}
+
+/// Creates a cluster with this host as its first. Returns `None` after a dry run.
+pub async fn init(options: JoinOptions, more: &HostOptions, progress: Progress<'_>) -> Result<Option<SetUp>> {
+    let mut launcher = Launcher::new(&options.program, progress);
+    let mut folder = match open_existing(&options, more, &mut launcher).await? {
+        Some(folder) => folder,
+        None if more.dry_run && options.data.join("ika.toml").exists() => return Ok(None),
+        None => {
+            let listen = options.listen.context("--listen is required: name the address that other hosts will use")?;
+            let has_core = |roles: &BTreeSet<_>| roles.contains(&HostRole::Mon) && roles.contains(&HostRole::Mgr);
+            ensure!(more.roles.as_ref().is_none_or(has_core), "invalid --role: the first host needs mon and mgr");
+            let cluster = ClusterId(Uuid::from_random(random_bytes()?));
+            let (topology, managed) = check_new_host(&options, more, listen, cluster, &mut launcher).await?;
+            if more.dry_run {
+                return Ok(None);
+            }
+            let address = SocketAddr::new(listen, managed.monitor_port);
+            let config = Config::new(cluster, ClusterKey(random_bytes()?), vec![address]);
+            Folder::make_managed(
+                &options.data,
+                config,
+                &options.host,
+                topology,
+                managed,
+                Some((FIRST_MONITOR, address)),
+            )?
+        }
+    };
+    let first = Daemon::new(Role::Mon, FIRST_MONITOR);
+    let is_new = !folder.is_founded();
+    if is_new && !is_monitor_created(&folder, &first) {
+        write_private(folder.path(), "client.admin.keyring", folder.config().admin_keyring()?.as_ref())?;
+        launcher.create(&first, create_mon_arguments(&folder, &first, true)).await?;
+    }
+    start_monitor(&folder, &mut launcher).await?;
+    let admin = connect(&folder.config(), READY_TIMEOUT).await.context("connect to the monitors")?;
+    if is_new {
+        configure_cluster(&folder, &admin, &options).await?;
+        folder.set_founded()?;
+    }
+    let mut set_up = start_host(folder, options.clone(), &mut launcher).await?;
+    let token = command(&admin, "auth join-token", &[("monitor", "true")]).await?;
+    set_up.token = token["token"].as_str().map(str::to_owned);
+    Ok(Some(set_up))
+}
+
+async fn configure_cluster(folder: &Folder, admin: &Cluster, options: &JoinOptions) -> Result<()> {
+    command(admin, "auth require-daemon-keys", &[]).await?;
+    // S3 keys are stored as objects, so they would otherwise cross the network in clear.
+    for name in ["ms_service_mode", "ms_cluster_mode"] {
+        command(admin, "config set", &[("who", "global"), ("name", name), ("value", "secure")]).await?;
+    }
+    let osds = u32::try_from(new_media(options)?.len())?;
+    if (1..FULL_SIZE).contains(&osds) {
+        admin.set_key_value(REDUCED_SIZE_KEY, osds.to_string()).await?;
+        set_default_size(admin, osds).await?;
+    }
+    provide_dashboard_password(folder, admin).await?;
+    admin.set_key_value(CLUSTER_KEY, FORMAT_VERSION.to_owned()).await?;
+    enroll_host(folder, admin).await
+}
+
+/// Adds this host to a cluster that `ika init` created. Returns `None` after a dry run.
+pub async fn join(options: JoinOptions, more: &HostOptions, progress: Progress<'_>) -> Result<Option<SetUp>> {
+    let mut launcher = Launcher::new(&options.program, progress);
+    let mut folder = match open_existing(&options, more, &mut launcher).await? {
+        Some(folder) => folder,
+        None if more.dry_run && options.data.join("ika.toml").exists() => return Ok(None),
+        None => {
+            let cluster = connect_with_token(&options).await?;
+            let listen = options.listen.map_or_else(|| local_address_towards(options.monitors[0]), Ok)?;
+            check_host(&cluster.map(), &options.host, listen)?;
+            let (topology, managed) =
+                check_new_host(&options, more, listen, cluster.map().cluster, &mut launcher).await?;
+            let config = config_for_roles(&cluster, more.roles.as_ref()).await?;
+            if more.dry_run {
+                return Ok(None);
+            }
+            let folder = Folder::make_managed(&options.data, config, &options.host, topology, managed, None)?;
+            if let Err(error) = enroll_host(&folder, &cluster).await {
+                // The name may belong to another host, and the next attempt must be able to choose a new one.
+                fs::remove_file(folder.config_path()).context("remove ika.toml")?;
+                return Err(error);
+            }
+            folder
+        }
+    };
+    ensure!(folder.is_founded(), "`ika init` was interrupted in {}; repeat it", folder.path().display());
+    if !folder.path().join(format!("{}.keyring", host_entity(&folder))).exists() {
+        enroll_host(&folder, &connect_with_token(&options).await?).await?;
+    }
+    if folder.config().key.is_none() && more.roles.as_ref().is_some_and(|roles| roles.contains(&HostRole::Mon)) {
+        let key = config_for_roles(&connect_with_token(&options).await?, more.roles.as_ref()).await?.key;
+        folder.change_config(|config| config.key = key)?;
+    }
+    start_monitor(&folder, &mut launcher).await?;
+    start_host(folder, options.clone(), &mut launcher).await.map(Some)
+}
+
+/// Only a host that may run a monitor fetches the cluster key.
+async fn config_for_roles(cluster: &Cluster, roles: Option<&BTreeSet<HostRole>>) -> Result<Config> {
+    if roles.is_some_and(|roles| !roles.contains(&HostRole::Mon)) {
+        return Ok(cluster.host_config_without_key());
+    }
+    let config = host_config(cluster).await?;
+    if roles.is_some() && config.key.is_none() {
+        bail!(client::Error::denied("--role mon needs a token from `ika auth join-token --monitor`"));
+    }
+    Ok(config)
+}
+
+async fn enroll_host(folder: &Folder, cluster: &Cluster) -> Result<()> {
+    let host = folder.joined_as().unwrap_or_default();
+    let enrolled = cluster.enroll(&host_entity(folder), host, folder.path()).await;
+    enrolled.map(drop).with_context(|| format!("get a key for host {host}; if that name is taken, use --host"))
+}
+
+/// Opens a host that was set up before, and applies `--role`. Returns `None` for a new host and after a dry run.
+async fn open_existing(
+    options: &JoinOptions,
+    more: &HostOptions,
+    launcher: &mut Launcher<'_>,
+) -> Result<Option<Folder>> {
+    if !options.data.join("ika.toml").exists() {
+        return Ok(None);
+    }
+    let seen = Folder::snapshot(&options.data)?;
+    let (before, host) = (managed(&seen)?, seen.joined_as().unwrap_or_default());
+    match before.state {
+        HostState::Removed => bail!("host {host} has been removed; move {} aside to join again", seen.path().display()),
+        HostState::Maintenance => bail!("host {host} is in maintenance; run `ika host maintenance exit {host}`"),
+        HostState::Active | HostState::Draining => {}
+    }
+    if let Some(listen) = options.listen.filter(|listen| *listen != seen.topology().listen) {
+        bail!("invalid --listen {listen}: host {host} listens on {}", seen.topology().listen);
+    }
+    if before.systemd {
+        systemd::check(&options.data, &options.program)?;
+    }
+    if more.dry_run {
+        let plan = JoinPlan::make(options.clone()).await?;
+        plan.describe().iter().for_each(|line| launcher.say(line));
+        return plan.check().map(|()| None);
+    }
+    let mut folder = Folder::open(&options.data)?;
+    if more.roles.is_some() || more.automatic_roles {
+        folder.set_managed(Managed { roles: more.roles.clone(), ..managed(&folder)? })?;
+    }
+    Ok(Some(folder))
+}
+
+fn new_media(options: &JoinOptions) -> Result<Vec<Medium>> {
+    match options.osds {
+        WantedOsds::Count(count) => plan_files(options, 0, count),
+        _ => Ok(distinct(options.devices()).into_iter().map(Medium::Device).collect()),
+    }
+}
+
+/// Checks everything that can be checked before the first change.
+async fn check_new_host(
+    options: &JoinOptions,
+    more: &HostOptions,
+    listen: IpAddr,
+    cluster: ClusterId,
+    launcher: &mut Launcher<'_>,
+) -> Result<(Topology, Managed)> {
+    let host = &options.host;
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    ensure!(
+        host.starts_with(|first: char| first.is_ascii_alphanumeric())
+            && host.len() <= HOST_BYTES_MAX
+            && host.bytes().all(is_allowed),
+        "invalid host name `{host}`: expected up to {HOST_BYTES_MAX} letters, digits, `-`, `_` and `.`; use --host"
+    );
+    ensure!(!listen.is_unspecified(), "invalid --listen {listen}: expected an address that other hosts can reach");
+    let is_systemd_usual = systemd::is_booted() && options.data == Path::new(SYSTEM_DIRECTORY);
+    let systemd = more.supervisor.map_or(is_systemd_usual, |supervisor| supervisor == Supervisor::Systemd);
+    if systemd {
+        systemd::check(&options.data, &options.program)?;
+    }
+    let address = |port: Option<u16>, default| SocketAddr::new(listen, port.unwrap_or(default));
+    let (monitor, s3, dashboard) =
+        (address(more.monitor_port, 3300), address(more.s3_port, 7480), address(more.dashboard_port, 8080));
+    for (role, address) in [(HostRole::Mon, monitor), (HostRole::S3, s3), (HostRole::Mgr, dashboard)] {
+        if more.roles.as_ref().is_none_or(|roles| roles.contains(&role)) {
+            check_free(address)?;
+        }
+    }
+    let osd_size_bytes = options.osd_size_bytes();
+    check_osd_size(osd_size_bytes)?;
+    let (media, mut survey) = (new_media(options)?, Survey::new(&options.program));
+    for device in media.iter().filter_map(Medium::device) {
+        check_new_device(device, &survey.content(device).await, cluster, None)?;
+    }
+    if more.dry_run {
+        launcher.say(&format!("add host {host}, listening on {listen}, in {}", options.data.display()));
+        media.iter().for_each(|medium| launcher.say(&format!("create an OSD on {}", medium.describe())));
+    }
+    let topology = Topology {
+        mons: 0,
+        osds: 0,
+        hosts: 1,
+        osd_size_bytes,
+        listen,
+        s3: Some(s3),
+        dashboard: Some(dashboard),
+        nbd: None,
+    };
+    let (roles, services) = (more.roles.clone(), BTreeSet::new());
+    Ok((topology, Managed { systemd, monitor_port: monitor.port(), roles, services, state: HostState::Active }))
+}
+
+async fn start_monitor(folder: &Folder, launcher: &mut Launcher<'_>) -> Result<()> {
+    fs::create_dir_all(folder.path().join(STOPPED_DIRECTORY)).context("create the directory `stopped`")?;
+    if managed(folder)?.systemd {
+        systemd::install(launcher.program).await?;
+    }
+    launcher
+        .start(folder, READY_TIMEOUT, |daemon| daemon.role == Role::Mon && is_monitor_created(folder, daemon))
+        .await;
+    if folder.is_founded() { Ok(()) } else { launcher.report.check() }
+}
+
+/// Creates and starts the OSDs, starts the agent, and waits for the daemons that the planner assigns.
+async fn start_host(folder: Folder, options: JoinOptions, launcher: &mut Launcher<'_>) -> Result<SetUp> {
+    drop(folder);
+    let Launched { folder, report, .. } = JoinPlan::make(options).await?.launch(|line| launcher.say(line)).await?;
+    launcher.report.failed.extend(report.failed);
+    daemons(&folder).iter().try_for_each(|daemon| clear_stopped(&folder, &daemon.name))?;
+    launcher.start(&folder, READY_TIMEOUT, |daemon| daemon.role == Role::Agent).await;
+    let directory = folder.path().to_owned();
+    drop(folder);
+    if launcher.report.failed.is_empty() {
+        launcher.say("waiting for the host's roles");
+        if let Err(error) = wait_for_roles(&Folder::snapshot(&directory)?).await {
+            launcher.fail(Daemon::agent().name, error);
+        }
+    }
+    let folder = Folder::snapshot(&directory)?;
+    let services = managed(&folder)?.services;
+    Ok(SetUp {
+        host: folder.joined_as().unwrap_or_default().to_owned(),
+        monitors: folder.config().monitors,
+        daemons: crate::running_daemons(&directory).into_keys().collect(),
+        s3: folder.topology().s3.filter(|_| services.contains(&HostRole::S3)),
+        dashboard: folder.topology().dashboard.filter(|_| services.contains(&HostRole::Mgr)),
+        token: None,
+        directory,
+        report: launcher.report.clone(),
+    })
+}
+
+async fn wait_for_roles(folder: &Folder) -> Result<()> {
+    let (cluster, host) = (connect_as_osd(folder, READY_TIMEOUT).await?, folder.joined_as().unwrap_or_default());
+    let (deadline, mut poll) = (boot_clock_now() + READY_TIMEOUT, tokio::time::interval(Duration::from_millis(200)));
+    loop {
+        poll.tick().await;
+        let (assignment, status) = (Assignment::load(&cluster, host).await?, HostStatus::load(&cluster, host).await?);
+        let running = crate::running_daemons(folder.path());
+        let runs = |role: &HostRole| match service(*role, host) {
+            Some(daemon) => running.contains_key(&daemon.name),
+            None => running.keys().any(|name| name.starts_with("mon.")),
+        };
+        let missing =
+            assignment.map(|assignment| assignment.roles.into_iter().filter(|role| !runs(role)).collect::<Vec<_>>());
+        if status.is_some() && missing.as_ref().is_some_and(Vec::is_empty) {
+            return Ok(());
+        }
+        if boot_clock_now() >= deadline {
+            let log = match managed(folder)?.systemd {
+                true => "`journalctl -u ika-host`".to_owned(),
+                false => folder.log_path(&Daemon::agent().name).display().to_string(),
+            };
+            let Some(missing) = missing else {
+                bail!("no roles were assigned; see the agent's log on the leading monitor's host")
+            };
+            bail!(
+                "did not start {}; see {log}",
+                missing.iter().map(HostRole::to_string).collect::<Vec<_>>().join(", ")
+            );
+        }
+    }
+}

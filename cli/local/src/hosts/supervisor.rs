@@ -1,0 +1,128 @@
+//! Keeps the daemons of a managed host running. It needs no monitor.
+
+use std::{collections::BTreeMap, path::Path, time::Duration};
+
+use anyhow::{Result, bail};
+use telemetry::clock::boot_clock_now;
+use types::{OsdId, Time};
+
+use super::agent::{Repeating, is_monitor_created, managed};
+use crate::{
+    Folder, RunningProcess,
+    devices::Survey,
+    folder::Locked,
+    launch::{Launcher, Spawned},
+    osds::{Location, is_created, locate, relink},
+    plan::{Daemon, Role, daemons},
+    stop::{is_marked_stopped, stop_selected},
+};
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+const DELAY_MIN: Duration = Duration::from_secs(1);
+/// The longest delay between two starts. A daemon that runs twice as long has its delay reset.
+const DELAY_MAX: Duration = Duration::from_secs(60);
+
+/// The last start of a daemon, and the time that must pass before the next.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Backoff {
+    started: Time,
+    delay: Duration,
+}
+
+impl Backoff {
+    /// The state after a start at `now`, or `None` if that is too early.
+    fn try_start(last: Option<Self>, now: Time) -> Option<Self> {
+        let delay = match last {
+            Some(last) if now.since(last.started) < last.delay => return None,
+            Some(last) if now.since(last.started) < 2 * DELAY_MAX => (2 * last.delay).min(DELAY_MAX),
+            _ => DELAY_MIN,
+        };
+        Some(Self { started: now, delay })
+    }
+}
+
+/// It never returns.
+pub(super) async fn supervise(data: &Path, program: &Path) {
+    let (mut repeating, mut backoffs) = (Repeating::new("supervise the daemons", CHECK_INTERVAL), BTreeMap::new());
+    loop {
+        repeating.tick().await;
+        repeating.finish(check(data, program, &mut backoffs).await);
+    }
+}
+
+async fn check(data: &Path, program: &Path, backoffs: &mut BTreeMap<String, Backoff>) -> Result<()> {
+    let seen = Folder::snapshot(data)?;
+    if !managed(&seen)?.state.runs_daemons() {
+        return stop_selected(&seen, |name| name != Daemon::agent().name).await.map(drop);
+    }
+    for daemon in daemons(&seen) {
+        if !should_start(&seen, &daemon)? {
+            continue;
+        }
+        let Some(backoff) = Backoff::try_start(backoffs.get(&daemon.name).copied(), boot_clock_now()) else { continue };
+        match start(&seen, program, &daemon).await {
+            // A command is changing the host.
+            Err(error) if error.is::<Locked>() => return Ok(()),
+            Err(error) => tracing::warn!("cannot start {}: {error:#}", daemon.name),
+            Ok(()) => {}
+        }
+        backoffs.insert(daemon.name, backoff);
+    }
+    Ok(())
+}
+
+fn osd_of(daemon: &Daemon) -> Option<OsdId> {
+    daemon.id.parse().ok().map(OsdId).filter(|_| daemon.role == Role::Osd)
+}
+
+fn should_start(folder: &Folder, daemon: &Daemon) -> Result<bool> {
+    let exists = match daemon.role {
+        Role::Agent => false,
+        Role::Mon => is_monitor_created(folder, daemon),
+        _ => osd_of(daemon).is_none_or(|osd| is_created(folder, osd)),
+    };
+    Ok(exists
+        && !is_marked_stopped(folder, &daemon.name)
+        && RunningProcess::find(&folder.run_path(&daemon.name))?.is_none())
+}
+
+async fn start(seen: &Folder, program: &Path, daemon: &Daemon) -> Result<()> {
+    // Without the lock, because a failing disk may take long to reply.
+    let location = match osd_of(daemon) {
+        Some(osd) => Some((osd, locate(seen, &mut Survey::new(program), &[], osd).await)),
+        None => None,
+    };
+    let mut folder = Folder::open(seen.path())?;
+    if !daemons(&folder).contains(daemon) || !should_start(&folder, daemon)? {
+        return Ok(());
+    }
+    match location {
+        Some((_, Location::Missing(cause))) => bail!("{cause}"),
+        Some((osd, Location::Moved(device))) if folder.added_osd(osd) == seen.added_osd(osd) => {
+            relink(&mut folder, osd, &device)?
+        }
+        _ => {}
+    }
+    let mut log = |line: &str| tracing::info!("{line}");
+    match Launcher::new(program, &mut log).spawn_unless_running(&folder, daemon).await? {
+        Spawned::Child(child) => child.detach(daemon.name.clone()),
+        Spawned::Before | Spawned::Unit => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn restarts_slow_down_and_recover_after_a_long_run() {
+        let (mut last, mut starts) = (None, Vec::new());
+        for second in (0..200).chain(1000..1002) {
+            if let Some(backoff) = Backoff::try_start(last, Time::ZERO + Duration::from_secs(second)) {
+                last = Some(backoff);
+                starts.push(second);
+            }
+        }
+        assert_eq!(starts, [0, 1, 3, 7, 15, 31, 63, 123, 183, 1000, 1001]);
+    }
+}
