@@ -4,6 +4,7 @@
 //! anything of what the crates do. Each word stops at the first step that fails and says which; exit code 1.
 
 mod dashboard;
+mod operator;
 mod python;
 mod release;
 mod simulator;
@@ -88,6 +89,7 @@ fn run(word: Word, root: &Path) -> Result<()> {
             tidy::run(root)?;
             dashboard::build(root, dashboard::Difference::Refused)?;
             python::check(root)?;
+            operator::check(root)?;
             let clippy = ["clippy", "--profile=lint", "--workspace", "--all-targets", "--locked", "--keep-going"];
             steps::cargo(root, &[&clippy[..], &["--", "-D", "warnings"]].concat())
         }

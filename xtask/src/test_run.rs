@@ -12,7 +12,7 @@ use std::{
 use anyhow::{Context, Result, ensure};
 
 use crate::{
-    python,
+    operator, python,
     steps::{self, SHARED_FEATURES},
 };
 
@@ -73,6 +73,12 @@ pub(crate) fn run(root: &Path, tier: Tier, arguments: &[String], program: Option
         command.envs(program.map(|program| (PROGRAM_VARIABLE, program)));
         command.envs((tier == Tier::Long).then_some((LONG_VARIABLE, "1")));
         is_success &= run_counting(command, &mut counts)?;
+    }
+    if arguments.is_empty() {
+        is_success &= run_counting(operator::unit_tests(root)?, &mut counts)?;
+        if tier == Tier::Long {
+            is_success &= run_counting(operator::lifecycle_test(root)?, &mut counts)?;
+        }
     }
     let skips = fs::read_to_string(&skips_path).with_context(|| format!("read {}", skips_path.display()))?;
     fs::remove_file(&skips_path).with_context(|| format!("remove {}", skips_path.display()))?;

@@ -1,0 +1,107 @@
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: ikapools.ika.io
+spec:
+  group: ika.io
+  scope: Namespaced
+  names: { kind: IkaPool, plural: ikapools, singular: ikapool, categories: [ika] }
+  versions:
+    - name: v1alpha1
+      served: true
+      storage: true
+      subresources: { status: {} }
+      additionalPrinterColumns:
+        - { name: Ready, type: string, jsonPath: '.status.conditions[?(@.type=="Ready")].status' }
+        - { name: Reason, type: string, jsonPath: '.status.conditions[?(@.type=="Ready")].reason' }
+        - { name: Age, type: date, jsonPath: .metadata.creationTimestamp }
+      schema:
+        openAPIV3Schema:
+          description: A pool with the name of this resource.
+          type: object
+          required: [spec]
+          properties:
+            metadata:
+              type: object
+              properties:
+                name: { type: string, maxLength: 63, pattern: '^[a-z]([-a-z0-9]*[a-z0-9])?$' }
+            spec:
+              type: object
+              required: [cluster]
+              x-kubernetes-validations:
+                - rule: >-
+                    has(self.erasureCode) == has(oldSelf.erasureCode) && (!has(self.erasureCode) ||
+                    (self.erasureCode.k == oldSelf.erasureCode.k && self.erasureCode.m == oldSelf.erasureCode.m))
+                  message: the erasure code cannot be changed
+                - rule: >-
+                    !has(self.erasureCode) ||
+                    (has(self.failureDomain) == has(oldSelf.failureDomain) && has(self.deviceClass) == has(oldSelf.deviceClass) &&
+                    (!has(self.failureDomain) || self.failureDomain == oldSelf.failureDomain) &&
+                    (!has(self.deviceClass) || self.deviceClass == oldSelf.deviceClass))
+                  message: the placement of an erasure-coded pool cannot be changed
+              properties:
+                cluster:
+                  description: The IkaCluster in the same namespace.
+                  type: string
+                  maxLength: 30
+                  pattern: '^[a-z]([-a-z0-9]*[a-z0-9])?$'
+                  x-kubernetes-validations: [{ rule: self == oldSelf, message: the cluster cannot be changed }]
+                deletionPolicy:
+                  description: Whether deleting this resource destroys the pool.
+                  type: string
+                  enum: [Retain, Delete]
+                  default: Retain
+                application:
+                  description: The application that uses the pool; `rbd` for block volumes.
+                  type: string
+                  maxLength: 64
+                  pattern: '^[A-Za-z0-9][-A-Za-z0-9_.]*$'
+                  default: rbd
+                replicas:
+                  description: The number of replicas, unless the pool is erasure-coded.
+                  type: integer
+                  minimum: 2
+                  maximum: 10
+                  default: 3
+                failureDomain:
+                  description: The CRUSH type that separates replicas or shards. By default, that of the cluster.
+                  type: string
+                  enum: [osd, host, rack, zone, region]
+                deviceClass:
+                  description: Use only OSDs of this CRUSH device class.
+                  type: string
+                  maxLength: 32
+                  pattern: '^[A-Za-z0-9][A-Za-z0-9_]*$'
+                compression:
+                  description: The compression mode. Removing the field keeps the current mode.
+                  type: string
+                  enum: [none, passive, aggressive, force]
+                quotaBytes:
+                  description: The quota; 0 removes it. Removing the field keeps the current quota.
+                  type: integer
+                  format: int64
+                  minimum: 0
+                erasureCode:
+                  description: Store k data shards and m parity shards instead of replicas.
+                  type: object
+                  required: [k, m]
+                  properties:
+                    k: { type: integer, minimum: 2, maximum: 16 }
+                    m: { type: integer, minimum: 1, maximum: 4 }
+            status:
+              type: object
+              properties:
+                conditions:
+                  type: array
+                  x-kubernetes-list-type: map
+                  x-kubernetes-list-map-keys: [type]
+                  items:
+                    type: object
+                    required: [type, status]
+                    properties:
+                      type: { type: string }
+                      status: { type: string }
+                      reason: { type: string }
+                      message: { type: string }
+                      observedGeneration: { type: integer, format: int64 }
+                      lastTransitionTime: { type: string, format: date-time }

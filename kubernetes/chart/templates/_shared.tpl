@@ -1,0 +1,58 @@
+{{/* The labels of every object of the release. */}}
+{{- define "ika.labels" -}}
+app.kubernetes.io/name: ika
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+{{- end }}
+
+{{/* The labels that select the pods of a component. Takes (list $ COMPONENT). */}}
+{{- define "ika.selector" -}}
+app.kubernetes.io/instance: {{ (first .).Release.Name | quote }}
+app.kubernetes.io/component: {{ last . }}
+{{- end }}
+
+{{/* The security context of a container that needs no privileges. */}}
+{{- define "ika.unprivileged" -}}
+allowPrivilegeEscalation: false
+readOnlyRootFilesystem: true
+capabilities: { drop: [ALL] }
+seccompProfile: { type: RuntimeDefault }
+{{- end }}
+
+{{/*
+A service account with a Role and a ClusterRole. Takes (list $ COMPONENT ROLE_RULES CLUSTER_RULES); empty rules create
+no role. The names of cluster-wide objects include the namespace, so that several releases can coexist.
+*/}}
+{{- define "ika.account" -}}
+{{- $root := index . 0 }}
+{{- $name := printf "%s-%s" $root.Release.Name (index . 1) }}
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: {{ $name }}
+  namespace: {{ $root.Release.Namespace | quote }}
+  labels: {{- include "ika.labels" $root | nindent 4 }}
+{{- range $kind, $rules := dict "Role" (index . 2) "ClusterRole" (index . 3) }}
+{{- if $rules }}
+{{- $role := eq $kind "Role" | ternary $name (printf "%s.%s" $name $root.Release.Namespace) }}
+{{- range $object := list $kind (print $kind "Binding") }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: {{ $object }}
+metadata:
+  name: {{ $role }}
+  {{- if eq $kind "Role" }}
+  namespace: {{ $root.Release.Namespace | quote }}
+  {{- end }}
+  labels: {{- include "ika.labels" $root | nindent 4 }}
+{{- if eq $object $kind }}
+rules: {{- $rules | nindent 2 }}
+{{- else }}
+roleRef: { apiGroup: rbac.authorization.k8s.io, kind: {{ $kind }}, name: {{ $role }} }
+subjects: [{ kind: ServiceAccount, name: {{ $name }}, namespace: {{ $root.Release.Namespace | quote }} }]
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,95 @@
+{{- /* Only the sidecars call the Kubernetes API. */}}
+{{- define "ika.csi.rules" -}}
+- { apiGroups: [coordination.k8s.io], resources: [leases], verbs: [get, list, watch, create, update] }
+{{- end }}
+{{- define "ika.csi.clusterRules" -}}
+- { apiGroups: [""], resources: [persistentvolumes], verbs: [get, list, watch, create, patch, delete] }
+- { apiGroups: [""], resources: [persistentvolumeclaims], verbs: [get, list, watch, update] }
+- { apiGroups: [""], resources: [persistentvolumeclaims/status], verbs: [patch] }
+- { apiGroups: [""], resources: [nodes, pods], verbs: [get, list, watch] }
+- { apiGroups: [""], resources: [events], verbs: [create, update, patch] }
+- { apiGroups: [storage.k8s.io], resources: [storageclasses, csinodes, volumeattributesclasses], verbs: [get, list, watch] }
+- { apiGroups: [storage.k8s.io], resources: [volumeattachments], verbs: [get, list, watch, patch] }
+- { apiGroups: [storage.k8s.io], resources: [volumeattachments/status], verbs: [patch] }
+{{- if .Values.csi.snapshots }}
+- { apiGroups: [snapshot.storage.k8s.io], resources: [volumesnapshots, volumesnapshotclasses], verbs: [get, list, watch] }
+- { apiGroups: [snapshot.storage.k8s.io], resources: [volumesnapshotcontents], verbs: [get, list, watch, update, patch] }
+- { apiGroups: [snapshot.storage.k8s.io], resources: [volumesnapshotcontents/status], verbs: [update, patch] }
+{{- end }}
+{{- end }}
+{{- if .Values.csi.enabled }}
+{{- include "ika.account" (list $ "csi" (include "ika.csi.rules" $) (include "ika.csi.clusterRules" $)) }}
+{{- range $driver := list "block" "file" }}
+{{- $component := printf "csi-%s-controller" $driver }}
+{{- $sidecars := list "provisioner" "resizer" }}
+{{- if eq $driver "block" }}{{ $sidecars = append $sidecars "attacher" }}{{ end }}
+{{- if $.Values.csi.snapshots }}{{ $sidecars = append $sidecars "snapshotter" }}{{ end }}
+---
+apiVersion: storage.k8s.io/v1
+kind: CSIDriver
+metadata:
+  name: {{ $driver }}.csi.ika.io
+  labels: {{- include "ika.labels" $ | nindent 4 }}
+spec:
+  attachRequired: {{ eq $driver "block" }}
+  fsGroupPolicy: File
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: {{ $.Release.Name }}-{{ $component }}
+  namespace: {{ $.Release.Namespace | quote }}
+  labels: {{- include "ika.labels" $ | nindent 4 }}
+spec:
+  replicas: 1
+  strategy: { type: Recreate }
+  selector:
+    matchLabels: {{- include "ika.selector" (list $ $component) | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "ika.selector" (list $ $component) | nindent 8 }}
+    spec:
+      serviceAccountName: {{ $.Release.Name }}-csi
+      imagePullSecrets: {{ toJson $.Values.imagePullSecrets }}
+      securityContext: { runAsNonRoot: true, runAsUser: 65532, runAsGroup: 65532, fsGroup: 65532 }
+      containers:
+        - name: driver
+          image: {{ $.Values.image | quote }}
+          command: [ika, csi, controller]
+          args: [--driver, {{ $driver }}, --endpoint, "unix:///csi/csi.sock", --config, /etc/ika/ika.toml]
+          securityContext: {{- include "ika.unprivileged" $ | nindent 12 }}
+          volumeMounts: [{ name: socket, mountPath: /csi }, { name: config, mountPath: /etc/ika, readOnly: true }]
+        {{- range $sidecars }}
+        - name: {{ . }}
+          image: {{ index $.Values.csi.sidecars . | quote }}
+          args: [--csi-address=/csi/csi.sock, --leader-election, --timeout=150s]
+          securityContext: {{- include "ika.unprivileged" $ | nindent 12 }}
+          volumeMounts: [{ name: socket, mountPath: /csi }]
+        {{- end }}
+      volumes:
+        - { name: socket, emptyDir: {} }
+        - { name: config, secret: { secretName: {{ $.Values.csi.secretName | quote }}, defaultMode: 288 } }
+{{- if $.Values.csi.snapshots }}
+---
+apiVersion: snapshot.storage.k8s.io/v1
+kind: VolumeSnapshotClass
+metadata:
+  name: {{ $.Release.Name }}-{{ $driver }}
+  labels: {{- include "ika.labels" $ | nindent 4 }}
+driver: {{ $driver }}.csi.ika.io
+deletionPolicy: Delete
+{{- end }}
+{{- end }}
+{{- range $name, $class := .Values.csi.storageClasses }}
+---
+apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata:
+  name: {{ $name | quote }}
+  labels: {{- include "ika.labels" $ | nindent 4 }}
+provisioner: {{ $class.driver }}.csi.ika.io
+parameters: {{ toJson $class.parameters }}
+reclaimPolicy: {{ $class.reclaimPolicy | default "Delete" }}
+allowVolumeExpansion: true
+{{- end }}
+{{- end }}

@@ -1,0 +1,68 @@
+{{- /* The mounter holds the devices and mounts of its node, so only an administrator restarts it. */}}
+{{- if .Values.csi.enabled }}
+{{- $kubelet := .Values.csi.kubeletDir }}
+{{- range $part := list "block" "file" "mounter" }}
+{{- $isMounter := eq $part "mounter" }}
+{{- $component := print "csi-" $part }}
+{{- $plugin := printf "%s/plugins/%s.csi.ika.io" $kubelet $part }}
+---
+apiVersion: apps/v1
+kind: DaemonSet
+metadata:
+  name: {{ $.Release.Name }}-{{ $component }}
+  namespace: {{ $.Release.Namespace | quote }}
+  labels: {{- include "ika.labels" $ | nindent 4 }}
+spec:
+  updateStrategy: { type: {{ $isMounter | ternary "OnDelete" "RollingUpdate" }} }
+  selector:
+    matchLabels: {{- include "ika.selector" (list $ $component) | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "ika.selector" (list $ $component) | nindent 8 }}
+    spec:
+      automountServiceAccountToken: false
+      hostNetwork: {{ $isMounter }}
+      priorityClassName: system-node-critical
+      terminationGracePeriodSeconds: 40
+      imagePullSecrets: {{ toJson $.Values.imagePullSecrets }}
+      nodeSelector: {{ toJson $.Values.csi.nodeSelector }}
+      tolerations: {{ toJson $.Values.csi.tolerations }}
+      securityContext: { runAsUser: 0, runAsGroup: 0 }
+      containers:
+        - name: driver
+          image: {{ $.Values.image | quote }}
+          {{- if $isMounter }}
+          command: [ika, csi, mounter, --config, /etc/ika/ika.toml]
+          {{- else }}
+          command: [ika, csi, node, --driver, {{ $part }}, --endpoint, "unix:///csi/csi.sock", --node-id, $(NODE_NAME)]
+          env: [{ name: NODE_NAME, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }]
+          {{- end }}
+          securityContext: { privileged: true }
+          volumeMounts:
+            - { name: kubelet, mountPath: {{ quote $kubelet }}, mountPropagation: Bidirectional }
+            - { name: dev, mountPath: /dev }
+            - { name: sys, mountPath: /sys }
+            - { name: state, mountPath: /run/ika }
+        {{- if $isMounter }}
+            - { name: config, mountPath: /etc/ika, readOnly: true }
+        {{- else }}
+            - { name: socket, mountPath: /csi }
+        - name: registrar
+          image: {{ $.Values.csi.sidecars.registrar | quote }}
+          args: [--csi-address=/csi/csi.sock, {{ printf "--kubelet-registration-path=%s/csi.sock" $plugin | quote }}]
+          securityContext: {{- include "ika.unprivileged" $ | nindent 12 }}
+          volumeMounts: [{ name: socket, mountPath: /csi }, { name: registration, mountPath: /registration }]
+        {{- end }}
+      volumes:
+        - { name: kubelet, hostPath: { path: {{ quote $kubelet }}, type: Directory } }
+        - { name: dev, hostPath: { path: /dev, type: Directory } }
+        - { name: sys, hostPath: { path: /sys, type: Directory } }
+        - { name: state, hostPath: { path: /run/ika, type: DirectoryOrCreate } }
+        {{- if $isMounter }}
+        - { name: config, secret: { secretName: {{ $.Values.csi.secretName | quote }}, defaultMode: 256 } }
+        {{- else }}
+        - { name: socket, hostPath: { path: {{ quote $plugin }}, type: DirectoryOrCreate } }
+        - { name: registration, hostPath: { path: {{ print $kubelet "/plugins_registry" | quote }}, type: Directory } }
+        {{- end }}
+{{- end }}
+{{- end }}

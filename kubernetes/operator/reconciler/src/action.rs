@@ -1,0 +1,119 @@
+//! What the reconciler asks the operator to do.
+
+use std::net::SocketAddr;
+
+use serde_json::{Value, json};
+
+use crate::{Kind, Object};
+
+/// One request to Kubernetes or to the storage cluster.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Action {
+    /// Create the object. This fails if the name is taken.
+    Create(Kind, Value),
+    /// Replace the object. This fails if its `resourceVersion` is out of date.
+    Replace(Kind, Value),
+    /// Delete the object, unless another object has taken its name.
+    Delete {
+        /// The object's kind.
+        kind: Kind,
+        /// The object's name.
+        name: String,
+        /// The object's UID.
+        uid: String,
+    },
+    /// Run `ika` with these arguments.
+    Run(Vec<String>),
+    /// Run a yes/no command of `ika`. The step continues only after a yes.
+    Require(Vec<String>),
+    /// Run `ika`, and create a Secret with fields of its output.
+    StoreOutput {
+        /// The arguments of `ika`.
+        command: Vec<String>,
+        /// The fields that are added to `stringData`.
+        fields: &'static [&'static str],
+        /// The Secret.
+        secret: Value,
+    },
+    /// Create a bucket.
+    CreateBucket(BucketRequest),
+    /// Delete a bucket if it exists. This fails if the bucket is not empty.
+    DeleteBucket(BucketRequest),
+}
+
+/// A request to an S3 gateway.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BucketRequest {
+    /// The gateway.
+    pub address: SocketAddr,
+    /// The bucket's name.
+    pub bucket: String,
+    /// The owner's access key.
+    pub access_key: String,
+    /// The owner's secret key.
+    pub secret_key: String,
+}
+
+impl Action {
+    pub(crate) fn run(words: &[&str]) -> Self {
+        Self::Run(words.iter().map(|word| (*word).to_owned()).collect())
+    }
+
+    pub(crate) fn require(command: &str, arguments: impl IntoIterator<Item = impl ToString>) -> Self {
+        let arguments = arguments.into_iter().map(|argument| argument.to_string());
+        Self::Require(command.split(' ').map(str::to_owned).chain(arguments).collect())
+    }
+
+    pub(crate) fn delete(kind: Kind, object: &Object) -> Self {
+        Self::Delete { kind, name: object.name().to_owned(), uid: object.uid().to_owned() }
+    }
+}
+
+/// Actions that run in order until one fails. A failed step does not stop other steps.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Step {
+    /// The actions.
+    pub actions: Vec<Action>,
+    /// Runs instead of the remaining actions when an [`Action::Require`] says no.
+    pub otherwise: Vec<Action>,
+    /// The reason and the message of the event that reports the step's success.
+    pub event: Option<(&'static str, String)>,
+}
+
+/// The steps for one custom resource, and its state if they succeed.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Plan {
+    /// The resource's kind.
+    pub kind: Kind,
+    /// The resource.
+    pub resource: Object,
+    /// The steps.
+    pub steps: Vec<Step>,
+    /// The reason and the message of each cause that keeps the resource from being ready.
+    pub(crate) waits: Vec<(&'static str, String)>,
+    /// The fields of the status that change, except for the conditions.
+    pub(crate) status: Value,
+}
+
+impl Plan {
+    pub(crate) fn new(kind: Kind, resource: &Object) -> Self {
+        Self { kind, resource: resource.clone(), steps: Vec::new(), waits: Vec::new(), status: json!({}) }
+    }
+
+    /// Adds a step without an event.
+    pub(crate) fn add(&mut self, actions: impl IntoIterator<Item = Action>) {
+        let actions: Vec<Action> = actions.into_iter().collect();
+        if !actions.is_empty() {
+            self.steps.push(Step { actions, ..Step::default() });
+        }
+    }
+
+    /// Adds a step that is reported as an event.
+    pub(crate) fn announce(&mut self, reason: &'static str, message: String, actions: Vec<Action>) {
+        self.steps.push(Step { actions, otherwise: Vec::new(), event: Some((reason, message)) });
+    }
+
+    pub(crate) fn wait(&mut self, reason: &'static str, message: impl Into<String>) {
+        self.waits.push((reason, message.into()));
+    }
+}

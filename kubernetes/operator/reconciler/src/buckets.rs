@@ -1,0 +1,65 @@
+//! An `IkaBucket`: an S3 user, a Secret with its key, and the bucket.
+
+use serde_json::json;
+
+use crate::{Action, BucketRequest, Kind, Plan, context::Context, object_stores};
+
+const ACCESS_KEY: &str = "AWS_ACCESS_KEY_ID";
+const SECRET_KEY: &str = "AWS_SECRET_ACCESS_KEY";
+
+/// The name depends only on the resource's name, so a recreated resource owns the retained bucket again.
+fn user(plan: &Plan) -> String {
+    format!("k8s.{}", plan.resource.name())
+}
+
+fn secret_name(plan: &Plan) -> String {
+    format!("{}-bucket", plan.resource.name())
+}
+
+/// A request as the bucket's owner. If the user or its Secret is missing, plans their creation.
+fn request(context: &Context<'_>, plan: &mut Plan) -> Option<BucketRequest> {
+    let Some((url, address)) = object_stores::gateway(context.observed) else {
+        plan.wait("WaitingForGateway", format!("cluster {} has no S3 gateway that is ready", context.name()));
+        return None;
+    };
+    let (name, resource) = (secret_name(plan), &plan.resource);
+    let bucket = resource.0["spec"]["bucketName"].as_str().unwrap_or(resource.name()).to_owned();
+    let Some(secret) = context.observed.get(Kind::Secret, &name) else {
+        let secret = json!({
+            "metadata": { "ownerReferences": resource.as_owner(plan.kind) },
+            "stringData": { "AWS_ENDPOINT_URL": url, "BUCKET_NAME": bucket },
+        });
+        plan.add([Action::StoreOutput {
+            command: vec!["s3".to_owned(), "env".to_owned(), "--user".to_owned(), user(plan)],
+            fields: &[ACCESS_KEY, SECRET_KEY, "AWS_DEFAULT_REGION"],
+            secret: context.object(Kind::Secret, &name, secret),
+        }]);
+        plan.wait("Creating", "creating the user");
+        return None;
+    };
+    let Some((access_key, secret_key)) = secret.secret_text(ACCESS_KEY).zip(secret.secret_text(SECRET_KEY)) else {
+        plan.wait("InvalidSecret", format!("Secret {name} has no key; delete it to have it recreated"));
+        return None;
+    };
+    Some(BucketRequest { address, bucket, access_key, secret_key })
+}
+
+pub(crate) fn plan(context: &Context<'_>, plan: &mut Plan) {
+    plan.status["secretName"] = secret_name(plan).into();
+    // Ready is set only after the gateway has confirmed the bucket.
+    if plan.resource.is_ready() && context.observed.get(Kind::Secret, &secret_name(plan)).is_some() {
+        return;
+    }
+    if let Some(request) = request(context, plan) {
+        plan.add([Action::CreateBucket(request)]);
+    }
+}
+
+/// Deletes the bucket, then the Secret and the user. Without the Secret, the next pass provides the user again, so the
+/// deletion can resume after any of these actions.
+pub(crate) fn deletion(context: &Context<'_>, plan: &mut Plan) -> Option<Vec<Action>> {
+    let request = request(context, plan)?;
+    let secret = context.observed.get(Kind::Secret, &secret_name(plan))?;
+    let remove_user = Action::run(&["s3", "user", "rm", &user(plan)]);
+    Some(vec![Action::DeleteBucket(request), Action::delete(Kind::Secret, secret), remove_user])
+}

@@ -1,0 +1,221 @@
+//! The input of the reconciler: Kubernetes objects, and the JSON output of `ika` commands.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+
+use crate::{Kind, Object};
+
+/// How long a restarted daemon must have been ready before the next one stops. By then the map shows the new process.
+pub const SETTLE_SECONDS: i64 = 10;
+
+/// Everything that one pass knows about one cluster.
+#[derive(Debug, Clone)]
+pub struct Observed {
+    /// The name of the `IkaCluster`, which may not exist.
+    pub cluster: String,
+    /// The operator's namespace.
+    pub namespace: String,
+    /// The image of a cluster that names none.
+    pub default_image: String,
+    /// [`SETTLE_SECONDS`] ago, in the format of Kubernetes timestamps, which sort as text.
+    pub settled_before: String,
+    /// Fresh random bytes. Their number limits the OSDs that one pass adds.
+    pub random: Vec<[u8; 16]>,
+    /// The cluster's custom resources and labelled objects, and all nodes, by name.
+    pub objects: BTreeMap<Kind, BTreeMap<String, Object>>,
+    /// The storage cluster's state, or why it is unknown.
+    pub storage: Result<Storage, String>,
+}
+
+impl Observed {
+    /// An object by its name.
+    pub fn get(&self, kind: Kind, name: &str) -> Option<&Object> {
+        self.objects.get(&kind)?.get(name)
+    }
+
+    pub(crate) fn all(&self, kind: Kind) -> impl Iterator<Item = &Object> {
+        self.objects.get(&kind).into_iter().flat_map(BTreeMap::values)
+    }
+}
+
+/// The state of the storage cluster. It is deserialized from an object with the outputs of [`Self::COMMANDS`].
+#[derive(Debug, Clone, Deserialize)]
+pub struct Storage {
+    pub(crate) status: Status,
+    pub(crate) map: Map,
+    pub(crate) tree: Tree,
+    pub(crate) metadata: Vec<OsdMetadata>,
+    pub(crate) rules: Vec<Rule>,
+    pub(crate) file_systems: Vec<Named>,
+    /// Absent if the entity does not exist.
+    #[serde(default)]
+    pub(crate) csi: Vec<Entity>,
+}
+
+impl Storage {
+    /// Each field with its `ika` command. A command that reports `not_found` leaves its field out.
+    pub const COMMANDS: [(&str, &str); 7] = [
+        ("status", "status"),
+        ("map", "osd dump"),
+        ("tree", "osd tree"),
+        ("metadata", "osd metadata"),
+        ("rules", "osd crush rule dump"),
+        ("file_systems", "fs ls"),
+        ("csi", "auth get client.csi"),
+    ];
+
+    pub(crate) fn is_in_quorum(&self, monitor: &str) -> bool {
+        self.status.quorum_names.iter().any(|name| name == monitor)
+    }
+
+    /// Whether every placement group is active and clean.
+    pub(crate) fn is_clean(&self) -> bool {
+        let is_clean = |states: &&PgStates| {
+            let has = |wanted| states.state_name.split('+').any(|state| state == wanted);
+            has("active") && has("clean") && !has("stale")
+        };
+        let pgs = &self.status.pgmap;
+        pgs.pgs_by_state.iter().filter(is_clean).map(|states| states.count).sum::<u64>() == pgs.num_pgs
+    }
+
+    pub(crate) fn osd(&self, uuid: &str) -> Option<&Osd> {
+        self.map.osds.iter().find(|osd| osd.uuid == uuid)
+    }
+
+    /// The host on which the OSD last booted.
+    pub(crate) fn host_of(&self, osd: u32) -> Option<&str> {
+        let found = self.metadata.iter().find(|metadata| metadata.id == osd)?;
+        Some(found.hostname.as_str()).filter(|host| !host.is_empty())
+    }
+
+    pub(crate) fn pool(&self, name: &str) -> Option<&Pool> {
+        self.map.pools.iter().find(|pool| pool.pool_name == name)
+    }
+
+    /// The CRUSH buckets above an item, the nearest first.
+    pub(crate) fn ancestors(&self, item: i64) -> impl Iterator<Item = &TreeNode> {
+        let parent = |item: i64| self.tree.nodes.iter().find(|node| node.children.contains(&item));
+        std::iter::successors(parent(item), move |node| parent(node.id))
+    }
+
+    /// The OSD's CRUSH bucket of this type, or else its host, or else the OSD itself.
+    pub(crate) fn failure_domain(&self, osd: u32, kind: &str) -> String {
+        let bucket = |kind: &str| self.ancestors(osd.into()).find(|node| node.kind == kind);
+        let found = bucket(kind).or_else(|| bucket("host"));
+        found.map_or_else(|| format!("osd.{osd}"), |node| format!("{} {}", node.kind, node.name))
+    }
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct Status {
+    pub health: Health,
+    pub quorum_names: Vec<String>,
+    pub monmap: MonitorMap,
+    pub mgrmap: ManagerMap,
+    pub pgmap: PgMap,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct Health {
+    pub status: String,
+    pub checks: BTreeMap<String, serde::de::IgnoredAny>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct MonitorMap {
+    pub mons: Vec<Named>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct ManagerMap {
+    pub available: bool,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct PgMap {
+    pub num_pgs: u64,
+    pub pgs_by_state: Vec<PgStates>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct PgStates {
+    pub state_name: String,
+    pub count: u64,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct Named {
+    pub name: String,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct Map {
+    pub osds: Vec<Osd>,
+    pub pools: Vec<Pool>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct Osd {
+    #[serde(rename = "osd")]
+    pub id: u32,
+    pub uuid: String,
+    pub up: u8,
+    #[serde(rename = "in")]
+    pub inside: u8,
+    pub up_from: u64,
+}
+
+impl Osd {
+    pub fn is_up(&self) -> bool {
+        self.up != 0
+    }
+
+    pub fn is_in(&self) -> bool {
+        self.inside != 0
+    }
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct Pool {
+    pub pool_name: String,
+    pub size: u32,
+    pub crush_rule: u32,
+    pub quota_max_bytes: u64,
+    pub ec_data_shard_count: Option<u32>,
+    pub ec_coding_shard_count: Option<u32>,
+    pub options: BTreeMap<String, String>,
+    pub application_metadata: BTreeMap<String, serde::de::IgnoredAny>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct Tree {
+    pub nodes: Vec<TreeNode>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct TreeNode {
+    pub id: i64,
+    pub name: String,
+    #[serde(rename = "type")]
+    pub kind: String,
+    #[serde(default)]
+    pub children: Vec<i64>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct OsdMetadata {
+    pub id: u32,
+    pub hostname: String,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct Rule {
+    pub rule_id: u32,
+    pub rule_name: String,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct Entity {
+    pub key: String,
+}

@@ -1,0 +1,249 @@
+//! The pods of the daemons, and the workloads that run them.
+//!
+//! A monitor or an OSD is a StatefulSet of one pod with the update strategy `OnDelete`: Kubernetes never runs two
+//! copies, and only the operator decides when a change restarts the pod. Other daemons are Deployments.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use crate::{
+    Action, CLUSTER_LABEL, CONFIG_FILE, Kind, Object, Plan,
+    context::{Context, Stage},
+    object::digest,
+    secret_name,
+    spec::DaemonSpec,
+};
+
+pub(crate) const ROLE_LABEL: &str = "ika.io/role";
+pub(crate) const ID_LABEL: &str = "ika.io/id";
+pub(crate) const WORKLOAD_LABEL: &str = "ika.io/workload";
+/// The digest of the fields of a pod whose change needs a restart.
+const REVISION: &str = "ika.io/revision";
+/// The digest of the fields that only the scheduler reads.
+const PLACEMENT: &str = "ika.io/placement";
+/// Where a pod finds its volume `data`.
+pub(crate) const DATA_PATH: &str = "/var/lib/ika";
+const CONFIG_PATH: &str = "/etc/ika";
+const UNPRIVILEGED_USER: u32 = 65532;
+const HOST_KEY: &str = "kubernetes.io/hostname";
+pub(crate) const ZONE_KEY: &str = "topology.kubernetes.io/zone";
+
+/// The spec of an unprivileged pod that runs `ika ROLE run ARGUMENTS` with an empty volume `data`.
+pub(crate) fn pod(context: &Context<'_>, role: &str, image: &str, arguments: &[&str], resources: &Value) -> Value {
+    let field = |name: &str, path: &str| json!({ "name": name, "valueFrom": { "fieldRef": { "fieldPath": path } } });
+    json!({
+        "automountServiceAccountToken": false,
+        "enableServiceLinks": false,
+        "hostNetwork": context.spec.host_network,
+        "imagePullSecrets": context.spec.image_pull_secrets,
+        "priorityClassName": context.spec.priority_class_name,
+        "tolerations": context.spec.tolerations,
+        "terminationGracePeriodSeconds": 60,
+        "securityContext": {
+            "runAsUser": UNPRIVILEGED_USER,
+            "runAsGroup": UNPRIVILEGED_USER,
+            "seccompProfile": { "type": "RuntimeDefault" },
+        },
+        "containers": [{
+            "name": role,
+            "image": image,
+            "command": ["ika", role, "run"],
+            "args": arguments,
+            "env": [
+                { "name": "IKA_CONFIG", "value": format!("{CONFIG_PATH}/{CONFIG_FILE}") },
+                field("POD_NAME", "metadata.name"),
+                field("POD_IP", "status.podIP"),
+                field("NODE_NAME", "spec.nodeName"),
+            ],
+            "resources": resources,
+            "terminationMessagePolicy": "FallbackToLogsOnError",
+            "securityContext": {
+                "allowPrivilegeEscalation": false,
+                "capabilities": { "drop": ["ALL"] },
+                "readOnlyRootFilesystem": true,
+            },
+            "volumeMounts": [
+                { "name": "data", "mountPath": DATA_PATH },
+                { "name": "config", "mountPath": CONFIG_PATH, "readOnly": true },
+                { "name": "run", "mountPath": "/run" },
+            ],
+        }],
+        "volumes": [
+            { "name": "data", "emptyDir": {} },
+            { "name": "config", "secret": { "secretName": secret_name(context.name()) } },
+            { "name": "run", "emptyDir": {} },
+        ],
+    })
+}
+
+pub(crate) fn push(list: &mut Value, item: Value) {
+    match list {
+        Value::Array(items) => items.push(item),
+        _ => *list = json!([item]),
+    }
+}
+
+/// Makes the volume `data` durable, and runs `ika-operator ARGUMENTS` on it before the daemon.
+pub(crate) fn make_stateful(pod: &mut Value, mut volume: Value, arguments: &[&str]) {
+    volume["name"] = "data".into();
+    pod["volumes"][0] = volume;
+    // Host directories and devices belong to root.
+    pod["securityContext"]["runAsUser"] = 0.into();
+    pod["securityContext"]["runAsGroup"] = 0.into();
+    let mut prepare = pod["containers"][0].clone();
+    prepare["name"] = "prepare".into();
+    prepare["command"] = json!(["ika-operator"]);
+    prepare["args"] = json!(arguments);
+    pod["initContainers"] = json!([prepare]);
+}
+
+/// A daemon's directory on its node.
+pub(crate) fn host_directory(context: &Context<'_>, name: &str) -> Value {
+    let path = format!("{}/{}/{name}", context.spec.data_dir_host_path.trim_end_matches('/'), context.record.fsid);
+    json!({ "hostPath": { "path": path, "type": "DirectoryOrCreate" } })
+}
+
+/// The scheduling fields of a pod that must run on this node.
+pub(crate) fn on_node(node: &str) -> Value {
+    let term = json!({ "matchFields": [{ "key": "metadata.name", "operator": "In", "values": [node] }] });
+    let required = json!({ "nodeSelectorTerms": [term] });
+    json!({ "affinity": { "nodeAffinity": { "requiredDuringSchedulingIgnoredDuringExecution": required } } })
+}
+
+/// The scheduling fields that spread the pods with these labels over hosts and zones. This is only a preference:
+/// local volumes may exist only on nodes that already have more such pods than others.
+pub(crate) fn spread(labels: &Value, node_selector: &BTreeMap<String, String>) -> Value {
+    let constraints = [HOST_KEY, ZONE_KEY].map(|key| {
+        json!({
+            "maxSkew": 1,
+            "topologyKey": key,
+            "whenUnsatisfiable": "ScheduleAnyway",
+            "nodeTaintsPolicy": "Honor",
+            "labelSelector": { "matchLabels": labels },
+        })
+    });
+    json!({ "nodeSelector": node_selector, "topologySpreadConstraints": constraints })
+}
+
+fn place(pod: &mut Value, placement: &Value) {
+    for (field, value) in placement.as_object().into_iter().flatten() {
+        pod[field] = value.clone();
+    }
+}
+
+pub(crate) fn role_labels(context: &Context<'_>, role: &str) -> Value {
+    json!({ CLUSTER_LABEL: context.name(), ROLE_LABEL: role })
+}
+
+fn pod_labels(context: &Context<'_>, role: &str, workload: &str) -> Value {
+    let mut labels = role_labels(context, role);
+    labels[WORKLOAD_LABEL] = workload.into();
+    labels
+}
+
+/// The name of the StatefulSet of a monitor or an OSD.
+pub(crate) fn set_name(context: &Context<'_>, role: &str, id: &str) -> String {
+    format!("{}-{role}-{id}", context.name())
+}
+
+/// The state of the pod of a monitor or an OSD.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum PodState<'a> {
+    /// The pod is missing, terminating or not yet settled, or its StatefulSet is being changed.
+    Changing,
+    /// The pod must be deleted for its StatefulSet's template to take effect.
+    Outdated(&'a Object),
+    /// The pod is up to date, and has been ready for a while.
+    Settled,
+}
+
+/// Plans the StatefulSet of a monitor or an OSD.
+pub(crate) fn plan_stateful<'a>(
+    context: &Context<'a>,
+    plan: &mut Plan,
+    (role, id): (&str, &str),
+    mut pod: Value,
+    placement: &Value,
+) -> PodState<'a> {
+    let name = set_name(context, role, id);
+    let (revision, placed) = (digest(&pod), digest(placement));
+    place(&mut pod, placement);
+    let mut labels = pod_labels(context, role, &name);
+    labels[ID_LABEL] = id.into();
+    let metadata = json!({ "labels": labels, "annotations": { REVISION: revision, PLACEMENT: placed } });
+    let spec = json!({
+        "replicas": 1,
+        "podManagementPolicy": "Parallel",
+        "updateStrategy": { "type": "OnDelete" },
+        "selector": { "matchLabels": labels },
+        "template": { "metadata": metadata, "spec": pod },
+    });
+    let observed = context.observed;
+    let change = context.ensure(plan, Kind::StatefulSet, &name, json!({ "spec": spec }));
+    let is_applied = change.is_none() && observed.get(Kind::StatefulSet, &name).is_some_and(Object::is_observed);
+    plan.add(change);
+    let pod = observed.get(Kind::Pod, &format!("{name}-0")).filter(|pod| is_applied && !pod.is_deleting());
+    let Some(pod) = pod else { return PodState::Changing };
+    if pod.text("/spec/nodeName").is_empty() && pod.annotation(PLACEMENT) != placed {
+        plan.add([Action::delete(Kind::Pod, pod)]);
+        return PodState::Changing;
+    }
+    if pod.annotation(REVISION) != revision {
+        return PodState::Outdated(pod);
+    }
+    let since = pod.condition("Ready").and_then(|ready| ready["lastTransitionTime"].as_str());
+    let is_settled = pod.is_ready() && since.is_some_and(|since| since <= observed.settled_before.as_str());
+    if is_settled { PodState::Settled } else { PodState::Changing }
+}
+
+/// A daemon without local state.
+pub(crate) struct Stateless<'a> {
+    pub name: &'a str,
+    pub role: &'a str,
+    pub spec: &'a DaemonSpec,
+    /// The arguments besides `--id` and `--listen`.
+    pub arguments: &'a [&'a str],
+    /// The port that a Service of the same name exposes, and the path of the readiness probe.
+    pub http: Option<(u16, &'a str)>,
+}
+
+/// Plans a Deployment and its Service. Returns whether all its pods are available and run the wanted image.
+pub(crate) fn plan_stateless(context: &Context<'_>, plan: &mut Plan, daemon: &Stateless<'_>, stage: Stage) -> bool {
+    let &Stateless { name, role, spec, arguments, http } = daemon;
+    let image = context.image_for(Kind::Deployment, name, stage);
+    let arguments = [&["--id", "$(POD_NAME)", "--listen", "$(POD_IP)"], arguments].concat();
+    let mut pod = pod(context, role, image, &arguments, &spec.resources);
+    let labels = pod_labels(context, role, name);
+    place(&mut pod, &spread(&labels, &spec.node_selector));
+    if let Some((port, path)) = http {
+        let container = &mut pod["containers"][0];
+        container["ports"] = json!([{ "name": "http", "containerPort": port }]);
+        container["readinessProbe"] = json!({ "httpGet": { "path": path, "port": port }, "timeoutSeconds": 5 });
+        let ports = json!([{ "name": "http", "port": port }]);
+        let service = json!({ "metadata": { "labels": labels }, "spec": { "selector": labels, "ports": ports } });
+        plan.add(context.ensure(plan, Kind::Service, name, service));
+    }
+    // On the host's network, a new pod may need the port of the pod that it replaces.
+    let surge = u8::from(!context.spec.host_network);
+    let deployment = json!({ "spec": {
+        "replicas": spec.count,
+        "minReadySeconds": 5,
+        "strategy": { "rollingUpdate": { "maxSurge": surge, "maxUnavailable": 1 - surge } },
+        "selector": { "matchLabels": labels },
+        "template": { "metadata": { "labels": labels }, "spec": pod },
+    } });
+    let change = context.ensure(plan, Kind::Deployment, name, deployment);
+    let is_complete = |deployment: &Object| {
+        let counts = ["replicas", "updatedReplicas", "availableReplicas"];
+        deployment.is_observed() && counts.iter().all(|count| deployment.0["status"][count] == spec.count)
+    };
+    let is_complete = change.is_none() && context.observed.get(Kind::Deployment, name).is_some_and(is_complete);
+    plan.add(change);
+    if image != context.image() {
+        plan.wait("Updating", format!("Deployment {name} is updated after the daemons that it depends on"));
+    } else if !is_complete {
+        plan.wait("WaitingForPods", format!("the pods of Deployment {name} are not all up to date and available"));
+    }
+    is_complete && image == context.image()
+}

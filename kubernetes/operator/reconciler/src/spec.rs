@@ -1,0 +1,130 @@
+//! The specs of the custom resources. The CRDs in the chart validate them, fill in the defaults and document them.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use serde_json::Value;
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ClusterSpec {
+    pub image: Option<String>,
+    #[serde(default)]
+    pub image_pull_secrets: Vec<Value>,
+    pub data_dir_host_path: String,
+    pub host_network: bool,
+    pub failure_domain: String,
+    pub allow_downtime: bool,
+    pub priority_class_name: Option<String>,
+    #[serde(default)]
+    pub tolerations: Vec<Value>,
+    pub monitors: MonitorsSpec,
+    pub managers: DaemonSpec,
+    pub osds: OsdsSpec,
+    #[serde(default)]
+    pub retire: Vec<String>,
+    /// Options by section and name.
+    #[serde(default)]
+    pub config: BTreeMap<String, BTreeMap<String, String>>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct DaemonSpec {
+    pub count: usize,
+    #[serde(default)]
+    pub node_selector: BTreeMap<String, String>,
+    #[serde(default)]
+    pub resources: Value,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct MonitorsSpec {
+    #[serde(flatten)]
+    pub daemon: DaemonSpec,
+    pub port: u16,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct OsdsSpec {
+    pub memory: String,
+    #[serde(default)]
+    pub resources: Value,
+    #[serde(default)]
+    pub nodes: Vec<NodeDevices>,
+    #[serde(default)]
+    pub volume_sets: Vec<VolumeSet>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct NodeDevices {
+    pub name: String,
+    pub devices: Vec<String>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct VolumeSet {
+    pub name: String,
+    pub count: usize,
+    pub data: ClaimSpec,
+    pub metadata: ClaimSpec,
+    #[serde(default)]
+    pub node_selector: BTreeMap<String, String>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ClaimSpec {
+    pub storage_class_name: String,
+    pub size: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+pub(crate) enum DeletionPolicy {
+    Retain,
+    Delete,
+}
+
+/// How a pool stores its objects.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Layout {
+    pub replicas: u32,
+    pub erasure_code: Option<ErasureCode>,
+    pub failure_domain: Option<String>,
+    pub device_class: Option<String>,
+    pub compression: Option<String>,
+    pub quota_bytes: Option<u64>,
+}
+
+#[derive(Debug, Clone, Copy, Deserialize)]
+pub(crate) struct ErasureCode {
+    pub k: u32,
+    pub m: u32,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct PoolSpec {
+    #[serde(flatten)]
+    pub layout: Layout,
+    pub application: String,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct FileSystemSpec {
+    pub metadata_pool: Layout,
+    pub data_pool: Layout,
+    pub metadata_servers: DaemonSpec,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ObjectStoreSpec {
+    pub metadata_pool: Layout,
+    pub data_pool: Layout,
+    pub gateways: DaemonSpec,
+}

@@ -1,0 +1,58 @@
+//! Checks and tests the Kubernetes operator, which is a cargo workspace of its own.
+
+use std::{
+    env,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use anyhow::{Context, Result, ensure};
+
+use crate::steps;
+
+const MANIFEST: &str = "--manifest-path=kubernetes/operator/Cargo.toml";
+/// The variable that names the directory with the Kubernetes programs, etcd and helm.
+const TOOLS_VARIABLE: &str = "IKA_KUBERNETES_TOOLS";
+const TOOLS: [&str; 4] = ["kubernetes-server=1.34", "kubernetes-client=1.34", "kubernetes-helm", "etcd"];
+
+fn target_option() -> Result<String> {
+    Ok(format!("--target-dir={}", steps::target_folder()?.join("operator").display()))
+}
+
+/// Checks formatting and lints.
+pub(crate) fn check(root: &Path) -> Result<()> {
+    steps::cargo(root, &["fmt", MANIFEST, "--all", "--check"])?;
+    let clippy = ["clippy", MANIFEST, "--workspace", "--all-targets", "--locked", &target_option()?];
+    steps::cargo(root, &[&clippy[..], &["--", "-D", "warnings"]].concat())
+}
+
+/// The command that tests the reconciler, which does not need kube to be compiled.
+pub(crate) fn unit_tests(root: &Path) -> Result<Command> {
+    let mut command = steps::cargo_command();
+    command.args(["test", MANIFEST, "--locked", &target_option()?, "--package=ika-reconciler"]).current_dir(root);
+    Ok(command)
+}
+
+/// The command that tests the chart and the operator on a real control plane. It needs root.
+pub(crate) fn lifecycle_test(root: &Path) -> Result<Command> {
+    let mut command = steps::cargo_command();
+    command.args(["test", MANIFEST, "--locked", &target_option()?, "--test=lifecycle", "--", "--ignored"]);
+    let program = env::var_os("IKA_PROGRAM").map(PathBuf::from).unwrap_or(steps::target_folder()?.join("debug/ika"));
+    command.env("IKA_PROGRAM", program).env(TOOLS_VARIABLE, provide_tools()?).current_dir(root);
+    Ok(command)
+}
+
+fn provide_tools() -> Result<PathBuf> {
+    if let Some(directory) = env::var_os(TOOLS_VARIABLE) {
+        return Ok(directory.into());
+    }
+    let prefix = steps::target_folder()?.join("kubernetes-tools");
+    if !prefix.join("bin/kube-apiserver").exists() {
+        let mut install = Command::new("micromamba");
+        install.args(["create", "--quiet", "--yes", "--override-channels", "-c", "conda-forge", "--prefix"]);
+        let status = install.arg(&prefix).args(TOOLS).status();
+        let status = status.with_context(|| format!("start micromamba; install it, or set {TOOLS_VARIABLE}"))?;
+        ensure!(status.success(), "micromamba could not install {}", TOOLS.join(", "));
+    }
+    Ok(prefix.join("bin"))
+}
