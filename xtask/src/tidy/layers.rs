@@ -103,6 +103,7 @@ const TABLE: &[Row] = &[
     ),
     row("ika-fuse", "face", &["ika-fs"]),
     row("ika-nfs", "face", &["ika-client"]),
+    row("ika-csi", "face", &["ika-types", "ika-client", "ika-telemetry", "ika-block", "ika-nbd", "ika-fs", "ika-fuse"]),
     row("ika-python", "face", &["ika-client", "ika-block", "ika-fs", "ika-features"]),
     row("ika-local", "face", &["ika-types", "ika-client", "ika-telemetry"]),
     row("ika-index", "face", &["ika-types", "ika-client"]),

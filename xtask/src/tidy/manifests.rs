@@ -35,9 +35,9 @@ const PURE_PACKAGES: &[&str] = &[
 
 /// Packages that belong to some crates alone: (package, who may use it). A name ending in `*` is a prefix.
 const BOUND_PACKAGES: &[(&str, &[&str])] = &[
-    ("prost*", &["ika-map", "ika-wire", "ika-store", "ika-mon", "ika-net"]),
+    ("prost*", &["ika-map", "ika-wire", "ika-store", "ika-mon", "ika-net", "ika-csi"]),
     ("chacha20poly1305", &["ika-auth"]),
-    ("tonic*", &["ika-net"]),
+    ("tonic*", &["ika-net", "ika-csi"]),
     ("protox", &["ika-net"]),
     ("rocksdb", &["ika-store", "ika-mon"]),
     ("openraft", &["ika-mon"]),

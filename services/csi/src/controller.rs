@@ -1,0 +1,102 @@
+//! The Controller service. It keeps no state of its own: the catalog has everything that a successor needs.
+
+mod attachments;
+mod listing;
+mod snapshots;
+mod volumes;
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use client::Cluster;
+
+pub(crate) use self::attachments::{NODE_KEY, TOKEN_KEY};
+use crate::{
+    ConfigSource, Driver, Kind, Socket,
+    backend::{self, Backend},
+    catalog::Catalog,
+    driver::connect,
+    fault::{Fault, Result, require},
+    locks::Locks,
+    messages::CapabilitiesResponse,
+    rpc::{Handler, decode, encode},
+};
+
+/// After this time, a request to the cluster fails, and the orchestrator retries the call.
+const OPERATION_TIMEOUT: Duration = Duration::from_secs(120);
+/// The length of a Kubernetes name. CSI guarantees 128.
+const NAME_BYTES_MAX: usize = 253;
+
+/// CREATE_DELETE_VOLUME, LIST_VOLUMES, CREATE_DELETE_SNAPSHOT, LIST_SNAPSHOTS, CLONE_VOLUME, EXPAND_VOLUME and
+/// SINGLE_NODE_MULTI_WRITER.
+const CAPABILITIES: &[i32] = &[1, 3, 5, 6, 7, 9, 13];
+/// PUBLISH_UNPUBLISH_VOLUME and PUBLISH_READONLY.
+const BLOCK_CAPABILITIES: &[i32] = &[2, 8];
+
+/// Creates, deletes, expands, snapshots and attaches volumes.
+pub struct Controller {
+    driver: Driver,
+    config: ConfigSource,
+    locks: Locks,
+}
+
+/// The connection of one call.
+struct Session {
+    kind: Kind,
+    cluster: Cluster,
+    backend: Box<dyn Backend>,
+}
+
+impl Session {
+    async fn catalog(&self, location: &str) -> Result<Catalog> {
+        Catalog::open(&self.cluster, self.kind, location).await
+    }
+}
+
+impl Controller {
+    /// Does not connect to the cluster yet.
+    pub fn new(driver: Driver, config: ConfigSource) -> Self {
+        Self { driver, config, locks: Locks::default() }
+    }
+
+    /// Serves the Identity and Controller services until `shutdown` completes.
+    pub async fn serve(self, socket: Socket, shutdown: impl Future<Output = ()>) -> Result<()> {
+        socket.serve(Arc::new(self), shutdown).await
+    }
+
+    async fn session(&self) -> Result<Session> {
+        let (kind, cluster) = (self.driver.kind, connect(&self.config, Some(OPERATION_TIMEOUT)).await?);
+        Ok(Session { kind, backend: backend::of(kind, cluster.clone()), cluster })
+    }
+}
+
+fn check_name(name: &str) -> Result<()> {
+    if require("name", name)?.len() > NAME_BYTES_MAX {
+        return Err(Fault::invalid(format!("the name has {} bytes; the limit is {NAME_BYTES_MAX}", name.len())));
+    }
+    Ok(())
+}
+
+#[async_trait::async_trait]
+impl Handler for Controller {
+    async fn handle(&self, method: &str, request: Bytes) -> Result<Bytes> {
+        let is_block = self.driver.kind == Kind::Block;
+        match method.strip_prefix("/csi.v1.Controller/").unwrap_or_default() {
+            "ControllerGetCapabilities" => {
+                let more = if is_block { BLOCK_CAPABILITIES } else { &[] };
+                encode(Ok(CapabilitiesResponse::of(&[CAPABILITIES, more].concat())))
+            }
+            "CreateVolume" => encode(self.create_volume(decode(request)?).await),
+            "DeleteVolume" => encode(self.delete_volume(decode(request)?).await),
+            "ControllerExpandVolume" => encode(self.expand_volume(decode(request)?).await),
+            "ValidateVolumeCapabilities" => encode(self.validate_capabilities(decode(request)?).await),
+            "ListVolumes" => encode(self.list_volumes(decode(request)?).await),
+            "CreateSnapshot" => encode(self.create_snapshot(decode(request)?).await),
+            "DeleteSnapshot" => encode(self.delete_snapshot(decode(request)?).await),
+            "ListSnapshots" => encode(self.list_snapshots(decode(request)?).await),
+            "ControllerPublishVolume" if is_block => encode(self.attach(decode(request)?).await),
+            "ControllerUnpublishVolume" if is_block => encode(self.detach(decode(request)?).await),
+            _ => self.driver.identify(method),
+        }
+    }
+}
