@@ -1,6 +1,7 @@
 //! The command lines of daemons and host commands, one module per family. The `cli` crate has the cluster commands.
 
 pub mod compat;
+pub mod csi;
 pub mod daemon;
 pub mod disk;
 pub mod fleet;
@@ -56,6 +57,8 @@ pub enum Own {
     S3(s3::S3),
     /// Run an NBD server for block images
     Nbd(nbd::Nbd),
+    /// Run a Container Storage Interface (CSI) driver for Kubernetes
+    Csi(csi::Csi),
     /// Inspect or repair the store of a stopped OSD, or benchmark a store
     Store(store::Store),
     /// Set up programs that were built for Ceph

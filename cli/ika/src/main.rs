@@ -61,6 +61,7 @@ fn main() -> ExitCode {
         Own::Mount(options) => daemon::mount::execute(options),
         Own::Nfs(options) => daemon::nfs::execute(&options),
         Own::Nbd(options) => daemon::nbd::execute(&options),
+        Own::Csi(options) => daemon::csi::execute(&options),
         Own::S3(options) => daemon::s3::execute(&options),
         Own::Store(options) => match &options.verb {
             StoreVerb::Stopped(verb) => return stopped_store::run(verb),
