@@ -4,6 +4,7 @@
 //! anything of what the crates do. Each word stops at the first step that fails and says which; exit code 1.
 
 mod dashboard;
+mod image;
 mod operator;
 mod python;
 mod release;
@@ -57,6 +58,8 @@ enum Word {
     Replay(simulator::Replay),
     /// Build `ika` with PGO and BOLT and test it as real processes; takes an hour on two cores
     Release,
+    /// Build the container image as an OCI archive, without a container engine
+    Image(image::Image),
     /// Run benchmarks on this machine; `--help` lists them and their options
     #[command(disable_help_flag = true)]
     Bench {
@@ -108,6 +111,7 @@ fn run(word: Word, root: &Path) -> Result<()> {
             println!("{}", release::ship(root)?.display());
             Ok(())
         }
+        Word::Image(options) => image::build(root, options),
         Word::Bench { words } => bench(root, &words),
     }
 }

@@ -26,6 +26,13 @@ pub(crate) fn check(root: &Path) -> Result<()> {
     steps::cargo(root, &[&clippy[..], &["--", "-D", "warnings"]].concat())
 }
 
+/// Builds the operator and returns its path.
+pub(crate) fn build(root: &Path, is_release: bool) -> Result<PathBuf> {
+    let (profile, directory) = if is_release { ("--profile=release", "release") } else { ("--profile=dev", "debug") };
+    steps::cargo(root, &["build", MANIFEST, "--locked", &target_option()?, profile, "--package=ika-operator"])?;
+    Ok(steps::target_folder()?.join("operator").join(directory).join("ika-operator"))
+}
+
 /// The command that tests the reconciler, which does not need kube to be compiled.
 pub(crate) fn unit_tests(root: &Path) -> Result<Command> {
     let mut command = steps::cargo_command();
