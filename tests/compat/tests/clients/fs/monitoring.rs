@@ -25,6 +25,7 @@ async fn metrics_with(site: Site<'_>, lines: &[&str]) -> Result<String> {
 async fn an_operator_sees_the_volumes_and_the_loss_of_their_mds() -> Result<()> {
     let cluster = TestCluster::start_with_s3(1, 1, 1 << 30).await?;
     let (site, mut mds) = Site::new(&cluster)?;
+    wait_until("the manager serves", || Ok(site.command("dashboard url").output()?.status.success())).await?;
     site.ika("fs subvolume create home alice 1M")?;
     site.ika("fs subvolume snapshot create home alice first")?;
     let served = [
