@@ -134,7 +134,7 @@ fn bench(root: &Path, words: &[String]) -> Result<()> {
         release::build(root, release::Profile::Kept)?
     };
     let mut command = Command::new(programs.join("ika-bench"));
-    if words[0] == "images" {
+    if matches!(words[0], "images" | "services") {
         command.env("IKA_LIB_DIR", test_run::build_libraries(root)?);
     }
     let status = command.args(&words).status().context("start ika-bench")?;

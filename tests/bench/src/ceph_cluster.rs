@@ -1,4 +1,4 @@
-//! A cluster of Debian's Ceph to measure beside: a monitor, a manager, three OSDs with BlueStore on files, and a gateway.
+//! A cluster of Debian's Ceph to measure beside: a monitor, a manager, OSDs with BlueStore on files, and a gateway.
 //!
 //! Owns: its processes, which end when it is dropped or this program is killed. Does not own: its folder.
 
@@ -18,7 +18,7 @@ use serde_json::Value;
 use telemetry::clock::boot_clock_now;
 
 use crate::{
-    own_cluster::{DEVICES_DEFAULT, write_once},
+    own_cluster::{Devices, write_once},
     program::{Packaged, output_of},
     s3::Service,
 };
@@ -35,14 +35,14 @@ pub(crate) const GATEWAY: Packaged = Packaged { program: "radosgw", package: "ra
 pub(crate) const FILE_SYSTEM: [Packaged; 2] =
     [Packaged { program: "ceph-mds", package: "ceph-mds" }, Packaged { program: "ceph-fuse", package: "ceph-fuse" }];
 
-const DEVICE_BYTES: u64 = (DEVICES_DEFAULT.gib as u64) << 30;
 /// Several times what a start takes on two cores.
-const WAIT_MAX: Duration = Duration::from_secs(120);
+const WAIT_MAX: Duration = Duration::from_secs(300);
 /// Between two looks; each costs Ceph's command line about as much.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 pub(crate) struct CephCluster {
     folder: PathBuf,
+    devices: Devices,
     daemons: Vec<Daemon>,
 }
 
@@ -52,28 +52,37 @@ pub(crate) struct Daemon {
     process: Child,
 }
 
+impl Daemon {
+    pub fn spawn(name: &str, command: &mut Command) -> Result<Self> {
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        // SAFETY: one system call, which neither allocates nor takes a lock.
+        unsafe { command.pre_exec(|| Ok(set_pdeathsig(Signal::SIGKILL)?)) };
+        Ok(Self { name: name.to_owned(), process: command.spawn().with_context(|| format!("start {name}"))? })
+    }
+}
+
 impl Drop for Daemon {
     fn drop(&mut self) {
         if let Err(error) = self.process.kill().and_then(|()| self.process.wait()) {
-            eprintln!("bench: cannot stop Ceph's {}: {error}", self.name);
+            eprintln!("bench: cannot stop {}: {error}", self.name);
         }
     }
 }
 
 impl CephCluster {
     /// Makes one in a new folder, with device files that were written once. Nothing of it runs afterwards.
-    pub fn create(folder: &Path) -> Result<Self> {
+    pub fn create(folder: &Path, devices: Devices) -> Result<Self> {
         fs::create_dir_all(folder.join("mgr.a")).with_context(|| format!("create {}", folder.display()))?;
         let (id, monitor) = (new_uuid()?, format!("v2:{}:{}", Ipv4Addr::LOCALHOST, free_port()?));
         let settings = include_str!("ceph.conf")
             .replace("@FSID@", &id)
             .replace("@MONITOR@", &monitor)
-            .replace("@DEVICE_BYTES@", &DEVICE_BYTES.to_string())
+            .replace("@DEVICE_BYTES@", &devices.bytes().to_string())
             .replace("@FOLDER@", &folder.to_string_lossy());
         fs::write(folder.join("ceph.conf"), settings).context("write Ceph's configuration")?;
-        let cluster = Self { folder: folder.to_owned(), daemons: Vec::new() };
+        let cluster = Self { folder: folder.to_owned(), devices, daemons: Vec::new() };
         cluster.run("ceph-authtool --create-keyring keyring")?;
-        let osds = (0..DEVICES_DEFAULT.count).map(|id| format!("osd.{id}"));
+        let osds = (0..devices.count).map(|id| format!("osd.{id}"));
         for name in ["mon.", "mgr.a", "mds.a", "client.admin", "client.rgw"].map(str::to_owned).into_iter().chain(osds)
         {
             let rights = ["mon", "mgr", "osd", "mds"].into_iter().flat_map(|service| ["--cap", service, "allow *"]);
@@ -82,14 +91,14 @@ impl CephCluster {
         cluster.run(&format!("monmaptool --create --fsid {id} --addv a {monitor} monmap"))?;
         cluster.run("ceph-mon --mkfs --id a --monmap monmap")?;
         let _monitor = cluster.launch("ceph-mon", "mon.a", &[])?;
-        (0..DEVICES_DEFAULT.count).try_for_each(|id| cluster.create_osd(id))?;
+        (0..devices.count).try_for_each(|id| cluster.create_osd(id))?;
         Ok(cluster)
     }
 
     fn create_osd(&self, id: u32) -> Result<()> {
         let data = self.folder.join(format!("osd.{id}"));
         let device = data.join("block");
-        let made = fs::create_dir(&data).and_then(|()| File::create(&device)?.set_len(DEVICE_BYTES));
+        let made = fs::create_dir(&data).and_then(|()| File::create(&device)?.set_len(self.devices.bytes()));
         made.and_then(|()| write_once(&device)).with_context(|| format!("create {}", device.display()))?;
         let uuid = new_uuid()?;
         self.run(&format!("ceph osd new {uuid} {id}"))?;
@@ -100,11 +109,20 @@ impl CephCluster {
     pub fn start(&mut self) -> Result<Duration> {
         let begun = boot_clock_now();
         self.daemons = vec![self.launch("ceph-mon", "mon.a", &[])?, self.launch("ceph-mgr", "mgr.a", &[])?];
-        for id in 0..DEVICES_DEFAULT.count {
+        for id in 0..self.devices.count {
             self.daemons.push(self.launch("ceph-osd", &format!("osd.{id}"), &[])?);
         }
         self.wait_healthy(1)?;
         Ok(boot_clock_now().since(begun))
+    }
+
+    pub fn directory(&self) -> &Path {
+        &self.folder
+    }
+
+    /// Kills a daemon, such as `osd.2`.
+    pub fn kill(&mut self, name: &str) {
+        self.daemons.retain(|daemon| daemon.name != name);
     }
 
     /// Until it has at least so many placement groups, and all are clean.
@@ -130,9 +148,6 @@ impl CephCluster {
         )?;
         wait_until("radosgw listens", || Ok(TcpStream::connect(&host).map(drop)?))?;
         self.run(&format!("radosgw-admin user create --uid b --display-name b --access-key b --secret-key {secret}"))?;
-        // Else the first PUT waits until this pool is made.
-        self.run("ceph osd pool create default.rgw.buckets.data")?;
-        self.run("ceph osd pool application enable default.rgw.buckets.data rgw")?;
         let mut service = Service::new("radosgw", &format!("http://{host}"), "us-east-1", "b", &secret)?;
         service.processes = self.processes("");
         service.processes.push(gateway.process.id());
@@ -179,16 +194,12 @@ impl CephCluster {
 
     fn launch(&self, program: &str, name: &str, arguments: &[&str]) -> Result<Daemon> {
         let mut command = self.command(&format!("{program} -f --name {name}"));
-        command.args(arguments).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        // SAFETY: one system call, which neither allocates nor takes a lock.
-        unsafe { command.pre_exec(|| Ok(set_pdeathsig(Signal::SIGKILL)?)) };
-        let process = command.spawn().with_context(|| format!("start {program}"))?;
-        Ok(Daemon { name: name.to_owned(), process })
+        Daemon::spawn(name, command.args(arguments))
     }
 }
 
 #[expect(clippy::disallowed_methods, reason = "Ceph's daemons tell nobody when they are ready")]
-fn wait_until(what: &str, look: impl Fn() -> Result<()>) -> Result<()> {
+pub(crate) fn wait_until(what: &str, look: impl Fn() -> Result<()>) -> Result<()> {
     let deadline = boot_clock_now() + WAIT_MAX;
     while let Err(error) = look() {
         if boot_clock_now() > deadline {
@@ -199,10 +210,10 @@ fn wait_until(what: &str, look: impl Fn() -> Result<()>) -> Result<()> {
     Ok(())
 }
 
-fn free_port() -> Result<u16> {
+pub(crate) fn free_port() -> Result<u16> {
     Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("find a free port")?.local_addr()?.port())
 }
 
-fn new_uuid() -> Result<String> {
+pub(crate) fn new_uuid() -> Result<String> {
     Ok(fs::read_to_string("/proc/sys/kernel/random/uuid").context("generate a UUID")?.trim().to_owned())
 }

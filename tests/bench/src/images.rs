@@ -1,23 +1,19 @@
 //! Block images under fio's `rbd` engine. The same fio runs on our librbd and, with `--compare`, on Ceph's.
 
-use std::{
-    collections::BTreeMap,
-    env, fs,
-    path::{Path, PathBuf},
-    process::Command,
-};
+use std::path::Path;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::Result;
 use serde_json::Value;
 
 use crate::{
     ceph_cluster::{self, CephCluster},
     device_writes::{SETTLING_MAX, settle},
     figures::{Spread, number_at},
+    fio::Fio,
     options::Options,
-    own_cluster::{OwnCluster, Transport},
+    own_cluster::{DEVICES_DEFAULT, OwnCluster, Transport},
     processor_time,
-    program::{Packaged, check_installed, output_of},
+    program::{Packaged, check_installed},
 };
 
 const FIO: Packaged = Packaged { program: "fio", package: "fio" };
@@ -37,11 +33,9 @@ const WORKLOADS: [(&str, &str, &str, u32); 6] = [
 /// A cluster with the image `rbd/disk`.
 struct System {
     name: &'static str,
-    /// Selects the cluster and the library.
-    variables: Vec<(String, String)>,
+    fio: Fio,
     daemons: Vec<u32>,
     osds: Vec<u32>,
-    report: PathBuf,
 }
 
 impl System {
@@ -50,12 +44,8 @@ impl System {
         cluster.ika(&["osd", "pool", "create", "rbd", &pg_num])?;
         cluster.ika(&["image", "pool", "init", "rbd"])?;
         cluster.ika(&["image", "create", "rbd/disk", "--size", IMAGE_SIZE])?;
-        let libraries = env::var("IKA_LIB_DIR").context("IKA_LIB_DIR is not set; run this through ./dev bench")?;
-        let variables = cluster.ika(&["compat", "env", "--format", "json", "--lib-dir", &libraries])?;
-        let mut variables: Vec<_> = serde_json::from_str::<BTreeMap<String, String>>(&variables)?.into_iter().collect();
-        variables.push(("IKA_NO_LOCAL_SOCKET".to_owned(), "true".to_owned()));
         let (daemons, osds) = (cluster.processes("")?, cluster.processes("osd.")?);
-        Ok(Self { name: "ika", variables, daemons, osds, report: cluster.folder().join("fio.json") })
+        Ok(Self { name: "ika", fio: Fio::own(cluster)?, daemons, osds })
     }
 
     fn ceph(cluster: &CephCluster, directory: &Path) -> Result<Self> {
@@ -65,23 +55,14 @@ impl System {
         cluster.run(&format!("rbd create rbd/disk --size {IMAGE_SIZE}"))?;
         // With its cache, Ceph acknowledges writes that are not durable.
         cluster.run("rbd config image set rbd/disk rbd_cache false")?;
-        let variables = vec![("CEPH_CONF".to_owned(), directory.join("ceph.conf").display().to_string())];
         let (daemons, osds) = (cluster.processes(""), cluster.processes("osd."));
-        Ok(Self { name: "Ceph", variables, daemons, osds, report: directory.join("fio.json") })
+        Ok(Self { name: "Ceph", fio: Fio::ceph(directory), daemons, osds })
     }
 
     /// Runs a job, and waits for the work that the OSDs defer.
     fn fio(&self, job: &str) -> Result<Value> {
-        let mut command = Command::new(FIO.program);
-        command.args("--name=bench --ioengine=rbd --pool=rbd --rbdname=disk --output-format=json".split(' '));
-        command.args(job.split(' ')).arg("--output").arg(&self.report);
-        for name in ["LD_LIBRARY_PATH", "CEPH_ARGS", "CEPH_KEYRING"] {
-            command.env_remove(name);
-        }
-        output_of(command.envs(self.variables.clone()))?;
+        let report = self.fio.run(&format!("--ioengine=rbd --pool=rbd --rbdname=disk {job}"))?;
         settle(&self.osds, SETTLING_MAX)?;
-        let report: Value = serde_json::from_slice(&fs::read(&self.report)?).context("read fio's report")?;
-        ensure!(report["jobs"][0]["error"] == 0, "fio failed on {}: {report}", self.name);
         Ok(report)
     }
 
@@ -110,7 +91,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     if options.compare {
         eprintln!("bench: prewriting the device files of both clusters");
         cluster.write_devices_once()?;
-        ceph.insert(CephCluster::create(&directory)?).start()?;
+        ceph.insert(CephCluster::create(&directory, DEVICES_DEFAULT)?).start()?;
     }
     let mut systems = vec![System::own(&cluster)?];
     systems.extend(ceph.as_ref().map(|ceph| System::ceph(ceph, &directory)).transpose()?);

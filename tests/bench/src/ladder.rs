@@ -21,7 +21,7 @@ use anyhow::{Context, Result};
 use crate::{
     ceph_cluster::CephCluster,
     figures::Figure,
-    own_cluster::{OwnCluster, Transport},
+    own_cluster::{DEVICES_DEFAULT, OwnCluster, Transport},
     s3::Service,
 };
 use contract::Contract;
@@ -52,7 +52,7 @@ fn measure(cluster: &OwnCluster, options: &Options) -> Result<Report> {
     if options.common.compare {
         eprintln!("bench: prewriting the device files of both clusters");
         report.add_start(Side::Ika, cluster.write_devices_once()?);
-        let ceph = ceph.insert(CephCluster::create(&cluster.folder().join("ceph"))?);
+        let ceph = ceph.insert(CephCluster::create(&cluster.folder().join("ceph"), DEVICES_DEFAULT)?);
         report.add_start(Side::Ceph, ceph.start()?);
     }
     let mut targets = vec![Target::own(cluster)?];
@@ -63,7 +63,13 @@ fn measure(cluster: &OwnCluster, options: &Options) -> Result<Report> {
     count_traffic(&targets, options, &mut report)?;
     // Last, so that what gateways do in the background is in no other figure.
     if !options.writes_at(&[Rung::Gateway]).is_empty() {
-        let (_radosgw, theirs) = ceph.as_ref().map(CephCluster::start_gateway).transpose()?.unzip();
+        let start_gateway = |ceph: &CephCluster| {
+            // Otherwise the first PUT waits until this pool is created.
+            ceph.run("ceph osd pool create default.rgw.buckets.data")?;
+            ceph.run("ceph osd pool application enable default.rgw.buckets.data rgw")?;
+            ceph.start_gateway()
+        };
+        let (_radosgw, theirs) = ceph.as_ref().map(start_gateway).transpose()?.unzip();
         let gateways: Vec<_> = targets.iter().zip([Service::of(cluster)?].into_iter().chain(theirs)).collect();
         gateway::measure(&gateways, options, &mut report)?;
     }

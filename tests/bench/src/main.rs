@@ -7,7 +7,7 @@ mod ceph_cluster;
 mod crushtool;
 mod device_writes;
 mod figures;
-mod file_system;
+mod fio;
 mod following;
 mod images;
 mod ladder;
@@ -23,6 +23,7 @@ mod quality;
 mod s3;
 mod sample_cluster;
 mod scaling;
+mod services;
 mod spread;
 
 use std::process::ExitCode;
@@ -50,8 +51,10 @@ enum Command {
     S3(Options),
     /// Measure a block image with fio's rbd engine, on our librbd and with --compare on Ceph's
     Images(Options),
-    /// Measure small and large files on a FUSE mount of a new cluster (needs root)
-    Fs(file_system::Options),
+    /// Measure erasure coding, block images, files and S3 on a new cluster of seven OSDs (needs root and 14 GiB of disk)
+    ///
+    /// With --compare, also measure Ceph 20 or newer and MinIO (16 GiB more).
+    Services(services::Options),
     /// Measure 4 KiB writes and reads against the queue depth, the number of OSDs or the number of objects
     Scaling(scaling::Options),
     /// Compare CRUSH mapping speed with Ceph's crushtool, and measure the cost of adding or removing an OSD
@@ -84,7 +87,7 @@ fn run(command: Command) -> Result<()> {
         Command::Ladder(options) => ladder::run(&options.resolved()),
         Command::Client(options) => library::run(&options),
         Command::Images(options) => images::run(&options),
-        Command::Fs(options) => file_system::run(&options),
+        Command::Services(options) => services::run(&options),
         Command::S3(options) => s3::run(options),
         Command::Scaling(options) => scaling::run(&options.validated()?),
     }

@@ -18,10 +18,11 @@ pub(crate) struct Options {
     /// Default to one round of two seconds
     #[arg(long)]
     quick: bool,
-    /// Also measure the baseline: Debian's Ceph for `ladder` and `images` (18 GiB more disk), PEER_* for `s3`
+    /// Also measure the baseline: Debian's Ceph for `ladder` and `images` (18 GiB more disk), PEER_* for `s3`, Ceph 20
+    /// and MinIO for `services`
     #[arg(long)]
     pub compare: bool,
-    /// Run only the workloads whose name contains this text, such as `4 KiB` or `LIST` (for `ladder`, `images`, `s3`)
+    /// Run only the workloads whose name contains this text, such as `4 KiB` or `LIST` (not for `client`)
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     pub only: String,
 }

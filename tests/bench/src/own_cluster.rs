@@ -41,6 +41,13 @@ pub(crate) struct Devices {
     pub gib: u32,
 }
 
+impl Devices {
+    /// The size of one device.
+    pub fn bytes(self) -> u64 {
+        u64::from(self.gib) << 30
+    }
+}
+
 /// Room for some seconds of the largest objects.
 pub(crate) const DEVICES_DEFAULT: Devices = Devices { count: 3, gib: 6 };
 
@@ -71,11 +78,11 @@ enum Fate {
 impl OwnCluster {
     /// Starts three OSDs with the program that lies beside this one; `./dev bench` has built that.
     pub fn start(transport: Transport) -> Result<Self> {
-        Self::start_with(DEVICES_DEFAULT, None, transport)
+        Self::start_with(DEVICES_DEFAULT, None, transport, &[])
     }
 
-    /// The same with other devices. In a folder that is named it stays when it is stopped, and is started again.
-    pub fn start_with(devices: Devices, kept: Option<&Path>, transport: Transport) -> Result<Self> {
+    /// Starts a cluster with these devices and further options of `ika up`. The directory `kept` outlives the cluster.
+    pub fn start_with(devices: Devices, kept: Option<&Path>, transport: Transport, options: &[&str]) -> Result<Self> {
         let own = env::current_exe().context("find the target directory")?;
         let folder = own.parent().context("the program has no parent directory")?;
         let (data, fate) = match kept {
@@ -88,7 +95,7 @@ impl OwnCluster {
         let (osds, size) = (devices.count.to_string(), format!("{}G", devices.gib));
         let data = cluster.daemons.data.to_string_lossy();
         // When something does not start, what did is ended with the cluster.
-        cluster.ika(&["up", "--detach", "--osds", &osds, "--osd-size", &size, "--data", &data])?;
+        cluster.ika(&[&["up", "--detach", "--osds", &osds, "--osd-size", &size, "--data", &data], options].concat())?;
         Ok(cluster)
     }
 

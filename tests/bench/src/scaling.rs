@@ -65,7 +65,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         // A million objects with data take 4 GiB.
         Along::Growth => Devices { count: u32::try_from(options.objects.len())?.max(3), gib: 7 },
     };
-    let cluster = OwnCluster::start_with(devices, options.data.as_deref(), Transport::Tcp)?;
+    let cluster = OwnCluster::start_with(devices, options.data.as_deref(), Transport::Tcp, &[])?;
     let points = match options.along {
         Along::Depth => measure_depths(&cluster, options),
         Along::Osds => measure_osds(&cluster, options),

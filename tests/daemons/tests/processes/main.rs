@@ -16,6 +16,7 @@ mod new_host;
 mod operator;
 mod quota;
 mod recovery;
+mod rolling_upgrade;
 mod rot;
 mod separation;
 mod signals;

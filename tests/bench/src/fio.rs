@@ -1,0 +1,52 @@
+//! Runs fio on ika's C libraries or on Ceph's.
+
+use std::{
+    collections::BTreeMap,
+    env, fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use anyhow::{Context, Result, ensure};
+use serde_json::Value;
+
+use crate::{own_cluster::OwnCluster, program::output_of};
+
+pub(crate) struct Fio {
+    /// Selects the cluster and the libraries.
+    variables: BTreeMap<String, String>,
+    report: PathBuf,
+}
+
+impl Fio {
+    pub fn own(cluster: &OwnCluster) -> Result<Self> {
+        let libraries = env::var("IKA_LIB_DIR").context("IKA_LIB_DIR is not set; run this through ./dev bench")?;
+        let variables = cluster.ika(&["compat", "env", "--format", "json", "--lib-dir", &libraries])?;
+        let mut variables: BTreeMap<String, String> = serde_json::from_str(&variables)?;
+        variables.insert("IKA_NO_LOCAL_SOCKET".to_owned(), "true".to_owned());
+        Ok(Self { variables, report: cluster.folder().join("fio.json") })
+    }
+
+    /// For the Ceph cluster in this directory.
+    pub fn ceph(directory: &Path) -> Self {
+        let variables = [("CEPH_CONF".to_owned(), directory.join("ceph.conf").display().to_string())].into();
+        Self { variables, report: directory.join("fio.json") }
+    }
+
+    pub fn ceph_conf(&self) -> Result<&String> {
+        self.variables.get("CEPH_CONF").context("`ika compat env` did not print CEPH_CONF")
+    }
+
+    /// Takes fio's options with spaces between them, and returns its JSON report.
+    pub fn run(&self, job: &str) -> Result<Value> {
+        let mut command = Command::new("fio");
+        command.args(["--name=bench", "--output-format=json"]).args(job.split(' ')).arg("--output").arg(&self.report);
+        for name in ["LD_LIBRARY_PATH", "CEPH_ARGS", "CEPH_KEYRING"] {
+            command.env_remove(name);
+        }
+        output_of(command.envs(&self.variables))?;
+        let report: Value = serde_json::from_slice(&fs::read(&self.report)?).context("read fio's report")?;
+        ensure!(report["jobs"][0]["error"] == 0, "fio failed: {report}");
+        Ok(report)
+    }
+}
