@@ -20,6 +20,8 @@ use types::{ClusterId, OsdId, Uuid};
 
 /// Bytes at the start of a device that must be zero. Partition tables, file systems and volumes have signatures there.
 const SIGNATURE_BYTES: usize = 1 << 20;
+const BUSY_WAIT_MAX: Duration = Duration::from_secs(5);
+const BUSY_RETRY: Duration = Duration::from_millis(50);
 /// How long reading a label may take, including the spin-up of a disk.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Labels that are read concurrently.
@@ -159,7 +161,9 @@ fn block_devices(sysfs: &Path, devices: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// Opens a device unless it is mounted, part of another device, or open in an OSD.
+/// Opens a device unless it is mounted, part of another device, or open in an OSD. udev locks a device while
+/// it probes it, after the device appears and after each write, so a busy device is tried again for a while.
+#[expect(clippy::disallowed_methods, reason = "the kernel offers no event for the end of a claim")]
 fn open_exclusively(device: &Path) -> Result<File> {
     let open = || -> io::Result<File> {
         let is_block_device = fs::metadata(device)?.file_type().is_block_device();
@@ -168,12 +172,15 @@ fn open_exclusively(device: &Path) -> Result<File> {
         file.try_lock()?;
         Ok(file)
     };
-    match open() {
-        Err(error) if matches!(error.kind(), ErrorKind::ResourceBusy | ErrorKind::WouldBlock) => {
-            bail!("{} is in use: it is mounted, part of another device, or open in another process", device.display())
+    for _ in 0..BUSY_WAIT_MAX.as_millis() / BUSY_RETRY.as_millis() {
+        match open() {
+            Err(error) if matches!(error.kind(), ErrorKind::ResourceBusy | ErrorKind::WouldBlock) => {
+                std::thread::sleep(BUSY_RETRY);
+            }
+            opened => return opened.with_context(|| format!("open device {}", device.display())),
         }
-        opened => opened.with_context(|| format!("open device {}", device.display())),
     }
+    bail!("{} is in use: it is mounted, part of another device, or open in another process", device.display())
 }
 
 /// Refuses a device that is in use or is not empty. The caller must have checked that the device has no label.
@@ -222,6 +229,20 @@ mod tests {
         check_empty(&device).unwrap();
         assert_eq!(fs::metadata(&device).unwrap().len(), 2 * SIGNATURE_BYTES as u64);
         assert!(check_empty(&directory.path().join("none")).is_err());
+    }
+
+    #[test]
+    #[expect(clippy::disallowed_methods, reason = "the lock must outlast the first attempt")]
+    fn a_device_that_udev_is_probing_is_awaited() {
+        let device = tempfile::NamedTempFile::new().unwrap();
+        device.as_file().set_len(2 * SIGNATURE_BYTES as u64).unwrap();
+        device.as_file().lock_shared().unwrap();
+        std::thread::scope(|scope| {
+            let check = scope.spawn(|| check_empty(device.path()));
+            std::thread::sleep(4 * BUSY_RETRY);
+            device.as_file().unlock().unwrap();
+            check.join().unwrap().unwrap();
+        });
     }
 
     #[test]
