@@ -20,6 +20,17 @@ async fn is_refused(config: &Config) -> bool {
     Cluster::connect(config).await.is_err_and(|error| error.kind == ErrorKind::Denied)
 }
 
+/// Each monitor applies a revocation on its own, shortly after the command has committed it.
+async fn becomes_refused(config: &Config) -> bool {
+    let mut poll = tokio::time::interval(Duration::from_millis(100));
+    let refused = async {
+        while !is_refused(config).await {
+            poll.tick().await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(10), refused).await.is_ok()
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn daemons_get_their_own_keys_under_load() -> Result<()> {
     let cluster = TestCluster::start_with_s3(3, 3, 1 << 30).await?;
@@ -33,7 +44,7 @@ async fn daemons_get_their_own_keys_under_load() -> Result<()> {
     // Without the keyrings, only the old cluster key and the administrator's key derived from it are left.
     for name in ["osd.0", "mon.a", "client.admin"] {
         let old = Config { name: name.parse()?, folder: cluster.scratch().to_owned(), ..shared.clone() };
-        ensure!(is_refused(&old).await, "{name} is admitted with the old cluster key");
+        ensure!(becomes_refused(&old).await, "{name} is admitted with the old cluster key");
     }
     let osd = Config { name: "osd.0".parse()?, key: None, ..shared.clone() };
     let as_osd = Cluster::connect(&osd).await?;
@@ -77,7 +88,7 @@ async fn daemons_get_their_own_keys_under_load() -> Result<()> {
     succeed(cluster.ika(&["auth", "rm-host", "new"])?)?;
     load.wait_for_more(20, PATIENCE).await?;
     for config in &enrolled {
-        ensure!(is_refused(config).await, "{} is still admitted", config.name);
+        ensure!(becomes_refused(config).await, "{} is still admitted", config.name);
     }
     load.finish().await?;
     let errors = cluster.error_lines()?;
