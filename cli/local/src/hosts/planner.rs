@@ -57,7 +57,10 @@ pub(super) async fn assign_roles(cluster: &Cluster) -> Result<()> {
     let planned = plan_roles(&hosts);
     for ((host, roles), stored) in hosts.iter_mut().zip(planned).zip(stored) {
         host.assignment = Assignment { roles };
-        if host.assignment != stored {
+        // `ika join` waits for the record, also on a host that gets no role.
+        if host.assignment != stored
+            || (stored.roles.is_empty() && Assignment::load(cluster, &host.name).await?.is_none())
+        {
             tracing::info!(roles = ?host.assignment.roles, "assigning roles to host {}", host.name);
             host.assignment.store(cluster, &host.name).await?;
         }
