@@ -76,6 +76,7 @@ impl CephCluster {
         let (id, monitor) = (new_uuid()?, format!("v2:{}:{}", Ipv4Addr::LOCALHOST, free_port()?));
         let settings = include_str!("ceph.conf")
             .replace("@FSID@", &id)
+            .replace("@ARCH@", std::env::consts::ARCH)
             .replace("@MONITOR@", &monitor)
             .replace("@DEVICE_BYTES@", &devices.bytes().to_string())
             .replace("@FOLDER@", &folder.to_string_lossy());
@@ -131,9 +132,7 @@ impl CephCluster {
             let status: Value = serde_json::from_str(&self.run("ceph status --format json")?)?;
             let (pgs, commonest) = (&status["pgmap"]["num_pgs"], &status["pgmap"]["pgs_by_state"][0]);
             let is_clean = commonest["state_name"] == "active+clean" && commonest["count"] == *pgs;
-            // Debian's manager modules can fail to load, which does not affect the data path.
-            let checks = status["health"]["checks"].as_object().context("the status has no health checks")?;
-            let is_healthy = checks.keys().all(|check| check.contains("MGR_MODULE"));
+            let is_healthy = status["health"]["status"] == "HEALTH_OK";
             ensure!(is_healthy && is_clean && pgs.as_u64() >= Some(pgs_min), "its status is {status}");
             Ok(())
         })
