@@ -12,7 +12,7 @@ use std::{
     thread,
 };
 
-use tests_machines::{Profile, run_silently};
+use tests_machines::{ERASURE_SEEDS_FROM, Profile, run_silently};
 use types::{
     Seed,
     simulation::{Bug, plant},
@@ -49,6 +49,12 @@ pub(crate) fn named(name: &str) -> Option<Bug> {
     Bug::ALL.iter().copied().find(|bug| format!("{bug:?}") == name)
 }
 
+/// A bug in erasure coding cannot show on a replicated pool, so its search skips those seeds.
+fn first_seed(bug: Bug) -> u64 {
+    let is_erasure = bug.site().contains("/erasure/") || bug.site().ends_with("/shards.rs");
+    if is_erasure { ERASURE_SEEDS_FROM } else { 0 }
+}
+
 impl Plan {
     /// Tries what is left; prints each find as it comes and the whole table in the end. Says whether 95 % were found.
     pub fn carry_out(&self) -> bool {
@@ -67,7 +73,7 @@ impl Plan {
                     }
                     let trial = self.try_seeds(bug, before.seeds..until);
                     if let Some((profile, reason)) = &trial.found {
-                        println!("{name}: seed {} of {profile}: {reason}", trial.seeds - 1);
+                        println!("{name}: seed {} of {profile}: {reason}", first_seed(bug) + trial.seeds - 1);
                     }
                     let mut trials = trials.lock().expect("no holder of this lock panics");
                     trials.insert(name, trial);
@@ -85,7 +91,8 @@ impl Plan {
 
     fn try_seeds(&self, bug: Bug, seeds: std::ops::Range<u64>) -> Trial {
         let end = seeds.end;
-        for seed in seeds {
+        for number in seeds {
+            let seed = first_seed(bug) + number;
             let profile = self.profile.unwrap_or_else(|| Profile::searched_by(seed));
             plant(Some(bug));
             let outcome = run_silently(Seed(seed), profile);
@@ -95,7 +102,7 @@ impl Plan {
                 && run_silently(Seed(seed), profile).is_ok()
             {
                 let sentence: String = reason.lines().next().unwrap_or_default().chars().take(100).collect();
-                return Trial { seeds: seed + 1, found: Some((profile.name.to_owned(), sentence.replace('|', "/"))) };
+                return Trial { seeds: number + 1, found: Some((profile.name.to_owned(), sentence.replace('|', "/"))) };
             }
         }
         Trial { seeds: end, found: None }
