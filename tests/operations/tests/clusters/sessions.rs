@@ -9,6 +9,7 @@
 //! - `decided COMMAND…`: a yes/no command, repeated while it exits with 11 because the answer is not known yet.
 //! - `file NAME`: makes a file with the lines behind it; `show NAME` prints one.
 //! - `figures COMMAND…`: the command, with `N` for each number in what it prints, and `B` for each unit of bytes.
+//! - `logged TEXT`: the recent entries of the cluster log that contain the text.
 //! - `sorted COMMAND…`: the command, with its lines in order: listings have that of the objects' hashes.
 //! - `HOLDER` in a command is who holds the lock `leader` of the object `job`.
 //! - `begin COMMAND…`: the command goes on while others run; `end` interrupts it and shows what it printed. The last word is the
@@ -114,6 +115,11 @@ impl Session<'_> {
                 }
             }
             "figures" => self.run(rest, input).map(|output| without_numbers(&shown(&output))),
+            // The monitors may log health changes at any time, so only the matching entries are shown.
+            "logged" => self.run("log last 20", "").map(|output| {
+                let text = without_numbers(&shown(&output));
+                text.split_inclusive('\n').filter(|entry| entry.contains(rest)).collect()
+            }),
             "sorted" => self.run(rest, input).map(|output| {
                 let text = shown(&output);
                 let mut lines: Vec<&str> = text.lines().collect();
