@@ -29,6 +29,7 @@ pub(crate) const PROGRAMS: [Packaged; 3] = [
     Packaged { program: "ceph-mgr", package: "ceph" },
     Packaged { program: "ceph-osd", package: "ceph" },
 ];
+pub(crate) const RBD: Packaged = Packaged { program: "rbd", package: "ceph-common" };
 /// What [`CephCluster::start_gateway`] needs.
 pub(crate) const GATEWAY: Packaged = Packaged { program: "radosgw", package: "radosgw" };
 /// What [`CephCluster::start_file_system`] and [`CephCluster::mount`] need.

@@ -10,7 +10,12 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use crate::{own_cluster::OwnCluster, program::output_of};
+use crate::{
+    own_cluster::OwnCluster,
+    program::{Packaged, output_of},
+};
+
+pub(crate) const FIO: Packaged = Packaged { program: "fio", package: "fio" };
 
 pub(crate) struct Fio {
     /// Selects the cluster and the libraries.
@@ -39,7 +44,7 @@ impl Fio {
 
     /// Takes fio's options with spaces between them, and returns its JSON report.
     pub fn run(&self, job: &str) -> Result<Value> {
-        let mut command = Command::new("fio");
+        let mut command = Command::new(FIO.program);
         command.args(["--name=bench", "--output-format=json"]).args(job.split(' ')).arg("--output").arg(&self.report);
         for name in ["LD_LIBRARY_PATH", "CEPH_ARGS", "CEPH_KEYRING"] {
             command.env_remove(name);

@@ -6,18 +6,16 @@ use anyhow::Result;
 use serde_json::Value;
 
 use crate::{
-    ceph_cluster::{self, CephCluster},
+    ceph_cluster::{self, CephCluster, RBD},
     device_writes::{SETTLING_MAX, settle},
     figures::{Spread, number_at},
-    fio::Fio,
+    fio::{FIO, Fio},
     options::Options,
     own_cluster::{DEVICES_DEFAULT, OwnCluster, Transport},
     processor_time,
-    program::{Packaged, check_installed},
+    program::check_installed,
 };
 
-const FIO: Packaged = Packaged { program: "fio", package: "fio" };
-const RBD: Packaged = Packaged { program: "rbd", package: "ceph-common" };
 const PG_NUM: u64 = 32;
 const IMAGE_SIZE: &str = "1G";
 /// Each with its name, fio's pattern, the block size and the queue depth.

@@ -14,10 +14,11 @@ use anyhow::{Context, Result};
 use clap::Args;
 
 use crate::{
-    ceph_cluster::{self, CephCluster},
+    ceph_cluster::{self, CephCluster, RBD},
+    fio::FIO,
     options,
     own_cluster::{Devices, OwnCluster, Transport},
-    program::{Packaged, check_installed},
+    program::check_installed,
 };
 use minio::Minio;
 use report::{Row, Sample};
@@ -26,8 +27,6 @@ use workloads::{Kind, WORKLOADS};
 
 /// One OSD is lost in the first measurement. The other six hold the 4+2 pools.
 const DEVICES: Devices = Devices { count: 7, gib: 2 };
-const FIO: Packaged = Packaged { program: "fio", package: "fio" };
-const RBD: Packaged = Packaged { program: "rbd", package: "ceph-common" };
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Options {

@@ -5,9 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum, builder::PossibleValue};
 
 use super::load::{Load, Rung};
-use crate::{ceph_cluster, options, own_cluster::Transport, program::Packaged};
-
-const FIO: Packaged = Packaged { program: "fio", package: "fio" };
+use crate::{ceph_cluster, fio::FIO, options, own_cluster::Transport, program::Packaged};
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Options {
