@@ -48,7 +48,7 @@ pub enum Credential {
         /// What both ends know.
         secret: EntityKey,
     },
-    /// One of the others, chosen anew for every handshake.
+    /// Resolves to one of the other variants at each handshake.
     Changing(ChangingKeys),
 }
 
