@@ -98,6 +98,11 @@ impl Key {
     }
 }
 
+/// The prefix that an entry's key shares with all entries of its directory. `None` for any other key.
+pub(crate) fn directory_prefix(key: &[u8]) -> Option<&[u8]> {
+    matches!(Key::decode(key), Some(Key::Entry(..))).then(|| &key[..key.len() - size_of::<u64>()])
+}
+
 /// The lowest position of a stored directory entry. Clients use lower positions for entries that they make up.
 pub const POSITION_MIN: u64 = 16;
 

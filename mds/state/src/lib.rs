@@ -5,7 +5,7 @@
 //! index, snapshots and the consistency check. Does not know: pools, the cluster map, sockets or tickets.
 //!
 //! Invariants
-//! 1. A reply, a write-back or a removal of data leaves only when every earlier change is durable in the journal.
+//! 1. A reply, a write-back or a removal of data leaves only when the changes that it depends on are durable.
 //! 2. An inode changes only while no other client may cache it.
 //! 3. An inode has at most one writer. The write grant is durable and bounds where the writer can extend the data.
 //! 4. A session loses its leases only by returning them or by staying silent for its whole timeout.

@@ -181,6 +181,7 @@ impl Server {
         if is_new {
             let root = Inode::new(FileKind::Directory, server.config.root_mode, server.config.root_owner, now.wall);
             server.put_inode(ROOT, None, &Inode { parent: ROOT, ..root });
+            server.store.note_new_directory(ROOT);
         }
         Ok(server)
     }
@@ -236,7 +237,11 @@ impl Server {
             Event::Message { connection, message } => self.handle_message(connection, message),
             Event::Closed(connection) => self.disconnect(connection),
             Event::Done(id, result) => self.finish_io(id, result),
-            Event::Tick => self.check_sessions(),
+            Event::Tick => {
+                self.store.require_all();
+                self.orphans.is_due = true;
+                self.check_sessions();
+            }
             Event::Drain => self.drain(),
         }
         self.store.end_record();
@@ -314,7 +319,22 @@ impl Server {
 
     /// Emits an action once every change made so far is durable.
     fn emit(&mut self, action: Action) {
-        self.held_back.push_back((self.store.newest, action));
+        self.store.require_all();
+        self.emit_about([], action);
+    }
+
+    /// Emits an action once every change made so far is durable, except for deferred changes of other inodes.
+    fn emit_about(&mut self, inos: impl IntoIterator<Item = Ino>, action: Action) {
+        inos.into_iter().for_each(|ino| self.store.require(ino));
+        self.held_back.push_back((self.store.required, action));
+    }
+
+    /// Makes changes to an inode that need no journal write of their own, because a new MDS would make them again.
+    fn defer<T>(&mut self, ino: Ino, change: impl FnOnce(&mut Self) -> T) -> T {
+        self.store.deferring = Some(ino);
+        let result = change(self);
+        self.store.deferring = None;
+        result
     }
 
     fn register(&mut self, purpose: Purpose, io: Io) -> Action {
@@ -323,10 +343,12 @@ impl Server {
         Action::Start(self.next_io, io)
     }
 
-    /// Starts an operation once every change made so far is durable.
+    /// Starts an operation once the changes that it may depend on are durable.
     fn start(&mut self, purpose: Purpose, io: Io) {
-        let action = self.register(purpose, io);
-        self.emit(action);
+        match self.register(purpose, io) {
+            action @ Action::Start(_, Io::Trim { ino, .. }) => self.emit_about([ino], action),
+            action => self.emit(action),
+        }
     }
 
     /// Starts an operation that does not depend on the journal.

@@ -2,14 +2,20 @@
 //!
 //! A change is visible at once. It moves from `dirty` to `flushing` when a checkpoint starts, and into the cache when
 //! the index has it. One journal batch and one checkpoint are in flight at most, so the journal has no gaps.
+//!
+//! A batch is appended only once it is *required*. Bookkeeping that a new MDS would redo is *deferred*: it stays in the
+//! open batch until another change, a tick or an action about its inode requires that batch.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     mem,
     ops::Bound,
 };
 
-use crate::format::{self, Change, Entries, RESIDENT_PREFIX};
+use crate::{
+    Ino,
+    format::{self, Change, Entries, Key, RESIDENT_PREFIX},
+};
 
 /// A batch takes no further record at this size. With one more record it still fits the deletion reserve.
 const BATCH_BYTES: u64 = 128 << 10;
@@ -38,10 +44,16 @@ pub(crate) struct Store {
     queue: VecDeque<Batch>,
     /// The newest batch that has a change.
     pub newest: u64,
+    /// The newest batch that has a change that is not deferred.
+    pub required: u64,
+    /// The inodes that have deferred changes.
+    deferred: BTreeSet<Ino>,
+    /// The inode under which changes are being deferred.
+    pub deferring: Option<Ino>,
     pub durable: u64,
     pub checkpoint: u64,
     is_appending: bool,
-    /// Values of the index, absent ones included, with the time of their last use.
+    /// Values of the index, absent ones included, with the time of their last use. See also [`complete_mark`].
     cache: BTreeMap<CacheKey, (Option<Vec<u8>>, u64)>,
     by_use: BTreeMap<u64, CacheKey>,
     uses: u64,
@@ -56,6 +68,11 @@ fn journal_size(key: &[u8], value: Option<&Vec<u8>>) -> u64 {
 
 fn cache_size(key: &CacheKey, value: Option<&Vec<u8>>) -> u64 {
     (2 * key.1.len() + value.map_or(0, Vec::len)) as u64 + ENTRY_OVERHEAD
+}
+
+/// The key that is cached while every entry of the directory is in memory, so that other names need no read.
+fn complete_mark(entry: &CacheKey) -> Option<CacheKey> {
+    format::directory_prefix(&entry.1).map(|prefix| (entry.0, prefix.to_vec()))
 }
 
 impl Store {
@@ -80,7 +97,8 @@ impl Store {
         {
             return Some(value.as_deref());
         }
-        let (value, used) = self.cache.get_mut(key)?;
+        let mark = if self.cache.contains_key(key) { None } else { complete_mark(key) };
+        let (value, used) = self.cache.get_mut(mark.as_ref().unwrap_or(key))?;
         self.uses += 1;
         let key = self.by_use.remove(&mem::replace(used, self.uses)).expect("every cached key has a use");
         self.by_use.insert(self.uses, key);
@@ -89,12 +107,18 @@ impl Store {
 
     /// Caches a value that was read from the index, unless a newer one is known.
     pub fn loaded(&mut self, key: CacheKey, value: Option<Vec<u8>>) {
-        if self.get(&key).is_none() {
+        let is_changed = key.0 == 0 && (self.dirty.contains_key(&key.1) || self.flushing.contains_key(&key.1));
+        if !is_changed && !self.cache.contains_key(&key) {
             self.uses += 1;
             self.cache_bytes += cache_size(&key, value.as_ref());
             self.by_use.insert(self.uses, key.clone());
             self.cache.insert(key, (value, self.uses));
         }
+    }
+
+    /// Records that the index has no entry of a directory.
+    pub fn note_new_directory(&mut self, ino: Ino) {
+        self.loaded(complete_mark(&(0, Key::Entry(ino, 0).encode())).expect("the key is an entry's"), None);
     }
 
     /// Applies the journaled changes to a page of the live index that covers the keys from `from` up to `next`.
@@ -132,6 +156,22 @@ impl Store {
         let key = (0, key);
         self.uncache(&key);
         self.dirty.insert(key.1, value);
+        match self.deferring {
+            Some(ino) => drop(self.deferred.insert(ino)),
+            None => self.require_all(),
+        }
+    }
+
+    pub fn require_all(&mut self) {
+        self.required = self.newest;
+        self.deferred.clear();
+    }
+
+    /// Requires the deferred changes of an inode.
+    pub fn require(&mut self, ino: Ino) {
+        if self.deferred.contains(&ino) {
+            self.require_all();
+        }
     }
 
     pub fn end_record(&mut self) {
@@ -140,9 +180,9 @@ impl Store {
         }
     }
 
-    /// Takes the next batch to append, unless one is in flight.
+    /// Takes the next required batch to append, unless one is in flight.
     pub fn start_append(&mut self) -> Option<(u64, Vec<u8>)> {
-        let batch = if self.is_appending { None } else { self.queue.pop_front() }?;
+        let batch = self.queue.pop_front_if(|batch| !self.is_appending && batch.sequence <= self.required)?;
         self.is_appending = true;
         Some((batch.sequence, format::encode_batch(batch.sequence, &batch.changes)))
     }
@@ -202,7 +242,9 @@ impl Store {
             && let Some((&used, key)) = self.by_use.range(from..).find(|(_, key)| !self.pins.contains_key(*key))
         {
             from = used;
-            self.uncache(&key.clone());
+            for key in complete_mark(key).into_iter().chain([key.clone()]) {
+                self.uncache(&key);
+            }
         }
     }
 

@@ -41,6 +41,8 @@ pub(super) struct Orphans {
     held: BTreeSet<Ino>,
     queued: BTreeSet<Ino>,
     purging: BTreeSet<Ino>,
+    /// The queue is being emptied. Until then orphans accumulate, so that their removals share commits on the OSDs.
+    pub is_due: bool,
     /// The index may have orphans that are in none of these sets.
     needs_scan: bool,
     /// Where the current scan continues.
@@ -204,6 +206,7 @@ impl Server {
     pub(super) fn start_purges(&mut self) {
         let orphans = &mut self.orphans;
         while !self.is_draining
+            && orphans.is_due
             && orphans.purging.len() < PURGES_MAX
             && let Some(ino) = orphans.queued.pop_first()
         {
@@ -211,6 +214,7 @@ impl Server {
                 self.jobs.spawn(Work::Purge(ino));
             }
         }
+        orphans.is_due &= !orphans.queued.is_empty();
         if orphans.queued.is_empty() && !orphans.is_scanning {
             if orphans.cursor.is_none() && mem::take(&mut orphans.needs_scan) {
                 orphans.cursor = Some(Vec::new());

@@ -93,6 +93,8 @@ impl Server {
         for (ino, (old, mut inode)) in edit.inodes {
             if let Some(old) = &old {
                 inode.ctime = self.now.wall.after(old.ctime);
+            } else if inode.is_directory() {
+                self.store.note_new_directory(ino);
             }
             if edit.entries.iter().any(|(name, _)| name.directory == ino) {
                 inode.mtime = inode.ctime;

@@ -156,9 +156,9 @@ impl Server {
             (_, Some(errno)) => Err(Stop::Failed(errno)),
             _ if self.sessions.is_reclaiming() => Err(self.jobs.stall(&job)),
             (Work::Request { client, request }, _) => self.serve(&mut job, *client, request),
-            (&Work::EndGrant(ino), _) => self.finish_grant(&mut job, ino),
+            (&Work::EndGrant(ino), _) => self.defer(ino, |server| server.finish_grant(&mut job, ino)),
             (&Work::Trim(ino), _) => self.trim(&mut job, ino),
-            (&Work::Purge(ino), _) => self.purge(&mut job, ino),
+            (&Work::Purge(ino), _) => self.defer(ino, |server| server.purge(&mut job, ino)),
             (Work::ScanOrphans, _) => self.scan_orphans(&mut job),
             (&Work::RemoveSnapshot(number), _) => self.remove_pool_snapshots(&mut job, number),
         };

@@ -7,7 +7,7 @@ use super::{
     jobs::{Job, Step},
 };
 use crate::{
-    Errno, Ino,
+    Action, Errno, Ino,
     format::{self, Completed, Entry, Key},
     protocol::{
         InodeUpdate, Name, Operation, Outcome, Reply, Request, ServerMessage, SessionInfo, VolumeStatus, WriteGrant,
@@ -40,8 +40,13 @@ impl Server {
         let Updates { inodes, entries, write } = mem::take(&mut self.updates);
         let (slot, sequence, barrier) = (request.slot, request.sequence, self.volume.barrier);
         self.session(client).requests.remove(&slot);
+        let Some(connection) = self.session(client).connection else { return };
+        if !matches!(request.operation, Operation::Lookup(_) | Operation::GetAttr(_)) {
+            self.store.require_all();
+        }
+        let shown: Vec<Ino> = inodes.iter().map(|update| update.ino).collect();
         let reply = Reply { slot, sequence, barrier, result, inodes, entries, write };
-        self.send(client, ServerMessage::Reply(Box::new(reply)));
+        self.emit_about(shown, Action::Send(connection, ServerMessage::Reply(Box::new(reply))));
     }
 
     fn execute(&mut self, job: &mut Job, client: u64, request: &Request) -> Step<Outcome> {

@@ -280,6 +280,8 @@ fn a_stored_volume_of_format_1_opens_whole_and_a_damaged_one_is_refused() {
         assert_eq!(found, Some(Ok(Outcome::Value(expected.to_vec()))));
     }
     done(&mut volume, 3, Operation::SetLock { ino: file, lock: LOCK, is_flock: false });
+    // The orphan is purged at the next tick.
+    volume.wait(1);
     assert_eq!(check(&mut volume, 3, false), CheckReport { inodes: 4, entries: 4, ..CheckReport::default() });
 
     let damages: [fn(&mut Objects); 4] = [
