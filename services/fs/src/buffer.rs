@@ -7,6 +7,8 @@ use mds_state::{OBJECT_BYTES, format::object_extents};
 
 /// The memory of an extent besides its bytes.
 const EXTENT_OVERHEAD: usize = 64;
+/// A write that starts at a multiple of this begins a new extent. Growing a larger one would copy it to new pages.
+const EXTENT_ALIGNMENT: u64 = 1 << 20;
 /// Extents in one operation on an object.
 const PARTS_MAX: usize = 32;
 
@@ -61,8 +63,9 @@ impl Buffer {
                 self.insert(end, tail);
             }
         }
+        let joins = |old_end| old_end > offset || (old_end == offset && !offset.is_multiple_of(EXTENT_ALIGNMENT));
         match self.dirty.range_mut(..offset).next_back() {
-            Some((&start, old)) if start + old.len() as u64 >= offset => {
+            Some((&start, old)) if joins(start + old.len() as u64) => {
                 self.dirty_bytes -= old.len();
                 old.truncate(length(offset - start));
                 old.extend_from_slice(data);

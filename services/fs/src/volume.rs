@@ -246,10 +246,10 @@ impl Volume {
 
     pub async fn lookup(&self, snapshot: u64, directory: Ino, name: &[u8]) -> Result<(Ino, Inode)> {
         loop {
-            let cached = |state: &mut State| match state.nodes.get(&directory).and_then(|node| node.entries.get(name)) {
+            let cached = |state: &mut State| match state.nodes.get(&directory).and_then(|node| node.entry(name)) {
                 _ if snapshot != 0 => Ok(None),
                 Some(0) => Err(Errno::ENOENT),
-                Some(&ino) => Ok(state.cached(ino).map(|inode| (ino, inode))),
+                Some(ino) => Ok(state.cached(ino).map(|inode| (ino, inode))),
                 None => Ok(None),
             };
             if let Some(found) = self.when_valid(cached).await? {

@@ -36,14 +36,32 @@ pub(super) struct Open {
     pub error: Option<Errno>,
 }
 
+/// The cached names of a directory.
+#[derive(Debug, Default)]
+struct Entries {
+    /// Zero stands for a name that does not exist.
+    names: BTreeMap<Vec<u8>, Ino>,
+    existing: u64,
+}
+
+impl Entries {
+    fn insert(&mut self, name: Vec<u8>, ino: Ino) {
+        self.existing += u64::from(ino != 0);
+        self.existing -= u64::from(self.names.insert(name, ino).is_some_and(|old| old != 0));
+    }
+
+    fn clear(&mut self) {
+        *self = Self::default();
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Node {
     pub level: Level,
     serial: u64,
     /// The inode as the MDS last reported it. Cached only under a shared lease, as are `entries`.
     inode: Option<Inode>,
-    /// Zero stands for a name that does not exist.
-    pub entries: BTreeMap<Vec<u8>, Ino>,
+    entries: Entries,
     pub grant: Option<Grant>,
     /// This client's writes that `inode` does not reflect.
     pub written: Option<Written>,
@@ -72,6 +90,13 @@ impl Node {
             written.apply(&mut inode);
         }
         Some(inode)
+    }
+
+    /// The inode of a name in this directory, or zero if the name does not exist. `None` if only the MDS knows.
+    pub fn entry(&self, name: &[u8]) -> Option<Ino> {
+        // The size of a directory is the number of its entries.
+        let is_complete = self.inode.as_ref().is_some_and(|inode| inode.size == self.entries.existing);
+        self.entries.names.get(name).copied().or(is_complete.then_some(0))
     }
 
     pub fn flush_report(&self) -> Option<Flush> {
