@@ -3,7 +3,10 @@
 use std::{
     collections::BTreeMap,
     ops::Deref,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU8, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -19,6 +22,8 @@ use crate::outbox::{Outbox, Outboxes};
 const IDLE_TIME: Duration = Duration::from_secs(120);
 /// How long [`OpenIndex::recent_usage`] may miss the writes of other gateways.
 const USAGE_AGE_MAX: Duration = Duration::from_secs(2);
+/// Consecutive overwrites after which the next PUT is expected to be one too.
+const OVERWRITES_MIN: u8 = 4;
 
 /// The index pool, with a count of its calls.
 #[derive(Debug, Clone)]
@@ -41,6 +46,8 @@ pub(crate) struct OpenIndex {
     pub outbox: Outbox,
     outboxes: Arc<Outboxes>,
     usage: Mutex<Option<(Time, Counters)>>,
+    /// PUTs of existing keys since the last PUT of a new key.
+    overwrites: AtomicU8,
 }
 
 impl Deref for OpenIndex {
@@ -68,6 +75,15 @@ impl OpenIndex {
             *usage = [usage[0] + deltas[0], usage[1] + deltas[1]];
         }
         Ok(updated)
+    }
+
+    /// Whether a PUT should try its update without reading the key. A wrong guess costs a replicated write.
+    pub fn expects_new_keys(&self) -> bool {
+        self.overwrites.load(Relaxed) < OVERWRITES_MIN
+    }
+
+    pub fn note_put(&self, is_overwrite: bool) {
+        self.overwrites.update(Relaxed, Relaxed, |count| if is_overwrite { count.saturating_add(1) } else { 0 });
     }
 
     fn cached_usage(&self) -> MutexGuard<'_, Option<(Time, Counters)>> {
@@ -117,6 +133,7 @@ impl Indexes {
             outbox: Outbox::default(),
             outboxes: Arc::clone(&self.outboxes),
             usage: Mutex::default(),
+            overwrites: AtomicU8::new(0),
         };
         Arc::clone(&self.table().entry(name.to_owned()).or_insert((Arc::new(index), boot_clock_now())).0)
     }

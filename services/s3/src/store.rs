@@ -328,8 +328,12 @@ impl Store {
         let versioning = bucket.versioning();
         version.modified_ms = wall_clock_milliseconds();
         version.lock = version.lock.with_default(&bucket, version.modified_ms)?;
-        // Most keys are new, and then one call suffices.
-        let mut is_guess = condition.matches.is_none() && condition.unchanged.is_none() && completion.is_none();
+        let index = if let Backend::Indexed(Indexed(index)) = self.backend() { Some(index) } else { None };
+        // If the key is new, one call suffices.
+        let mut is_guess = index.as_ref().is_none_or(|index| index.expects_new_keys())
+            && condition.matches.is_none()
+            && condition.unchanged.is_none()
+            && completion.is_none();
         let mut conflicts = Conflicts::default();
         loop {
             let current = if std::mem::take(&mut is_guess) { None } else { self.version(key, None).await? };
@@ -358,6 +362,9 @@ impl Store {
             let (old, new) = (replaced.as_ref(), Some(&version));
             if self.apply(key, Edit { current: Some(current), old, new, completion, events, ..Edit::default() }).await?
             {
+                if let Some(index) = index {
+                    index.note_put(current.is_some());
+                }
                 return Ok(Some(version));
             }
             conflicts.note().await?;

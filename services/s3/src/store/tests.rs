@@ -143,6 +143,20 @@ async fn requests_cost_the_same_in_few_and_many_leaves() {
 }
 
 #[tokio::test]
+async fn a_series_of_overwrites_reads_first_until_a_key_is_new() {
+    let rig = Rig::start().await;
+    let gateway = rig.gateway("a").await;
+    let bucket = create(&gateway, "series", false).await;
+    put(&gateway, &bucket, "a", "").await.unwrap();
+    let (mut calls, mut costs) = (call_counter(&gateway), Vec::new());
+    for key in ["a", "a", "a", "a", "a", "a", "b", "c"] {
+        put(&gateway, &bucket, key, "").await.unwrap();
+        costs.push(calls());
+    }
+    assert_eq!(costs, [3, 3, 3, 3, 2, 2, 2, 1]);
+}
+
+#[tokio::test]
 #[ignore = "fills an index with five million keys"]
 async fn requests_cost_the_same_with_ten_thousand_and_five_million_keys() {
     let rig = Rig::start().await;
