@@ -82,6 +82,14 @@ impl Segment {
     }
 }
 
+/// The part of a logical segment that lies in one data shard. Its bytes are copied only when the plan is finished.
+#[derive(Debug)]
+struct Change {
+    /// In offsets of the shard.
+    extent: Extent,
+    source: Segment,
+}
+
 /// The net effect of a list of ops: the object is cut to `kept`, the segments are applied, and it grows to `size`.
 struct Effect {
     kept: u64,
@@ -134,8 +142,8 @@ enum Method {
 struct Band {
     columns: Extent,
     method: Method,
-    /// The new bytes of each data shard; `None` if it is unchanged or becomes zero.
-    new: Vec<Option<Bytes>>,
+    /// For each data shard, the index of the change that has its new bytes; `None` if it is unchanged or becomes zero.
+    new: Vec<Option<usize>>,
     /// The data shards whose old bytes are needed.
     reads: ShardSet,
 }
@@ -148,7 +156,7 @@ pub struct WritePlan {
     kept: u64,
     new_size: u64,
     /// For each data shard, its sorted and disjoint changes.
-    changes: Vec<Vec<Segment>>,
+    changes: Vec<Vec<Change>>,
     bands: Vec<Band>,
     reads: Vec<Extent>,
 }
@@ -160,9 +168,7 @@ impl Layout {
         let Effect { kept, size, segments } = Effect::of(old_size, ops);
         let changes_of = |shard| {
             let part = |segment: &Segment| {
-                let extent = self.shard_extent(segment.extent, shard)?;
-                let data = segment.data.as_ref().map(|data| self.gather(segment.extent.offset, data, shard, extent));
-                Some(Segment { extent, data })
+                Some(Change { extent: self.shard_extent(segment.extent, shard)?, source: segment.clone() })
             };
             segments.iter().filter_map(part).collect()
         };
@@ -219,9 +225,19 @@ impl WritePlan {
                 known.insert(part.shard, part.extent.offset, gathered);
             }
         }
-        let data = self.changes.iter().map(|changes| changes.iter().cloned().map(Segment::into_op).collect());
-        let shards = data.chain(self.parity_ops(&known)).enumerate();
+        let new: Vec<Vec<Segment>> = (0..layout.data_shards()).map(|shard| self.new_segments(shard)).collect();
+        let parity = self.parity_ops(&known, &new);
+        let data = new.into_iter().map(|segments| segments.into_iter().map(Segment::into_op).collect());
+        let shards = data.chain(parity).enumerate();
         Ok(shards.map(|(shard, ops)| self.with_truncations(shard, ops)).collect())
+    }
+
+    fn new_segments(&self, shard: usize) -> Vec<Segment> {
+        let gather = |Change { extent, source }: &Change| {
+            let data = source.data.as_ref().map(|data| self.layout.gather(source.extent.offset, data, shard, *extent));
+            Segment { extent: *extent, data }
+        };
+        self.changes[shard].iter().map(gather).collect()
     }
 
     /// The length of a data shard that the parity still covers once the parity is cut for `kept`. What lies between
@@ -246,14 +262,14 @@ impl WritePlan {
         let mut new = Vec::with_capacity(self.changes.len());
         for (shard, changes) in self.changes.iter().enumerate() {
             let next = changes.partition_point(|change| change.extent.end() <= columns.offset);
-            let change = changes.get(next).and_then(|change| change.part(columns.offset, columns.end()));
+            let change = changes.get(next).filter(|change| change.extent.offset < columns.end());
             if columns.offset < self.covered(shard) {
                 match change.is_some() || columns.offset >= self.layout.shard_size(self.kept, shard) {
                     true => replaced = replaced.with(shard),
                     false => unchanged = unchanged.with(shard),
                 }
             }
-            new.push(change.and_then(|change| change.data));
+            new.push(change.is_some_and(|change| change.source.data.is_some()).then_some(next));
         }
         let has_data = new.iter().any(Option::is_some);
         let is_delta_cheaper = replaced.len() + self.layout.parity_shards() <= unchanged.len();
@@ -267,7 +283,7 @@ impl WritePlan {
     }
 
     /// One op per parity shard for each run of adjacent bands with the same method.
-    fn parity_ops(&self, old: &ShardData) -> Vec<Vec<ShardOp>> {
+    fn parity_ops(&self, old: &ShardData, new: &[Vec<Segment>]) -> Vec<Vec<ShardOp>> {
         let mut ops = vec![Vec::new(); self.layout.parity_shards()];
         for run in self.bands.chunk_by(|a, b| a.method == b.method && a.columns.end() == b.columns.offset) {
             let (method, offset) = (run[0].method, run[0].columns.offset);
@@ -280,7 +296,7 @@ impl WritePlan {
             for band in run {
                 let range = index(band.columns.offset - offset)..index(band.columns.end() - offset);
                 let mut parity: Vec<&mut [u8]> = buffers.iter_mut().map(|buffer| &mut buffer[range.clone()]).collect();
-                let inputs = band.inputs(old);
+                let inputs = band.inputs(old, new);
                 self.layout.codec().encode(&inputs.iter().map(Option::as_deref).collect::<Vec<_>>(), &mut parity);
             }
             for (ops, buffer) in ops.iter_mut().zip(buffers) {
@@ -313,12 +329,13 @@ impl WritePlan {
 
 impl Band {
     /// What to encode for each data shard: its bytes after the write or, for a delta, their change.
-    fn inputs(&self, old: &ShardData) -> Vec<Option<Bytes>> {
-        let input = |(shard, new): (usize, &Option<Bytes>)| {
+    fn inputs(&self, old: &ShardData, new: &[Vec<Segment>]) -> Vec<Option<Bytes>> {
+        let input = |(shard, change): (usize, &Option<usize>)| {
+            let new = change.and_then(|change| new[shard][change].part(self.columns.offset, self.columns.end())?.data);
             let read = || old.get(shard, self.columns).expect("the plan reads the old bytes of its bands");
             match (self.reads.contains(shard).then(read), new) {
-                (Some(old), Some(new)) => Some(xor(&old, new)),
-                (old, new) => old.or_else(|| new.clone()),
+                (Some(old), Some(new)) => Some(xor(&old, &new)),
+                (old, new) => old.or(new),
             }
         };
         self.new.iter().enumerate().map(input).collect()
