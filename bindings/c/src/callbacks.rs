@@ -5,28 +5,20 @@
 use std::{
     collections::VecDeque,
     io,
-    sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     thread::{self, JoinHandle, ThreadId},
 };
 
 use nix::sys::signal::{SigSet, Signal};
 use tokio::sync::oneshot;
 
-use crate::export::catch;
+use crate::{condition::Condition, export::catch};
 
 type Job = Box<dyn FnOnce() + Send>;
 
 /// Locks a mutex. A caught panic must not disable the handle that the mutex belongs to.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-pub(crate) fn wait_while<'a, T>(
-    changed: &Condvar,
-    guard: MutexGuard<'a, T>,
-    condition: impl FnMut(&mut T) -> bool,
-) -> MutexGuard<'a, T> {
-    changed.wait_while(guard, condition).unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Leaves the delivery of signals to the program's own threads.
@@ -45,10 +37,16 @@ struct Queue {
     is_closed: bool,
 }
 
+impl Queue {
+    fn is_idle(&self) -> bool {
+        self.jobs.is_empty() && !self.is_closed
+    }
+}
+
 #[derive(Default)]
 struct Shared {
     queue: Mutex<Queue>,
-    changed: Condvar,
+    changed: Condition,
 }
 
 pub(crate) struct Callbacks {
@@ -77,12 +75,25 @@ impl Callbacks {
 
     /// Queues a job. After [`Callbacks::close`], the job is dropped and the result is false.
     pub fn push(&self, job: impl FnOnce() + Send + 'static) -> bool {
+        let is_queued = self.push_without_waking(job);
+        self.wake();
+        is_queued
+    }
+
+    /// Queues a job that may not run until the next [`Callbacks::wake`]. One wake-up then serves a batch of jobs.
+    pub fn push_without_waking(&self, job: impl FnOnce() + Send + 'static) -> bool {
         let mut queue = lock(&self.shared.queue);
         if !queue.is_closed {
             queue.jobs.push_back(Box::new(job));
-            self.shared.changed.notify_one();
         }
         !queue.is_closed
+    }
+
+    pub fn wake(&self) {
+        let queue = lock(&self.shared.queue);
+        if !queue.is_idle() {
+            self.shared.changed.notify(queue);
+        }
     }
 
     /// Queues a job now. The future resolves when the job has run or was dropped.
@@ -109,7 +120,7 @@ impl Callbacks {
     /// Runs the queued jobs and ends the thread.
     pub fn close(&self) {
         lock(&self.shared.queue).is_closed = true;
-        self.shared.changed.notify_one();
+        self.wake();
         let thread = lock(&self.thread).take();
         if let Some(thread) = thread.filter(|_| !self.is_current_thread()) {
             thread.join().expect("the thread catches panics");
@@ -119,6 +130,6 @@ impl Callbacks {
 
 impl Shared {
     fn next(&self) -> Option<Job> {
-        wait_while(&self.changed, lock(&self.queue), |queue| queue.jobs.is_empty() && !queue.is_closed).jobs.pop_front()
+        self.changed.wait_while(lock(&self.queue), Queue::is_idle).jobs.pop_front()
     }
 }

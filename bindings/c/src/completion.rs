@@ -2,11 +2,12 @@
 
 use std::{
     ffi::c_int,
-    sync::{Arc, Condvar, Mutex},
+    sync::{Arc, Mutex},
 };
 
 use crate::{
-    callbacks::{Callbacks, lock, wait_while},
+    callbacks::{Callbacks, lock},
+    condition::Condition,
     errno::{Errno, Result},
     pointers::{Handle, Opaque},
 };
@@ -56,12 +57,12 @@ pub(crate) struct Completion {
     argument: Opaque,
     listener: Mutex<Option<Listener>>,
     state: Mutex<State>,
-    changed: Condvar,
+    changed: Condition,
 }
 
 impl Completion {
     pub fn new(argument: Opaque, callbacks: [Callback; 2]) -> Self {
-        Self { callbacks, argument, listener: Mutex::default(), state: Mutex::default(), changed: Condvar::new() }
+        Self { callbacks, argument, listener: Mutex::default(), state: Mutex::default(), changed: Condition::default() }
     }
 
     pub fn argument(&self) -> Opaque {
@@ -78,7 +79,7 @@ impl Completion {
     }
 
     pub fn wait_until(&self, condition: fn(&State) -> bool) {
-        drop(wait_while(&self.changed, lock(&self.state), |state| !condition(state)));
+        drop(self.changed.wait_while(lock(&self.state), |state| !condition(state)));
     }
 
     /// Attaches the completion to a call. Fails with `EBUSY` if another call is in flight on it.
@@ -91,6 +92,7 @@ impl Completion {
         Ok(())
     }
 
+    /// The caller must then wake the callback thread.
     pub fn complete(self: &Arc<Self>, outcome: Outcome, thread: &Callbacks) {
         let mut state = lock(&self.state);
         (state.task, state.outcome) = (None, Some(outcome));
@@ -98,10 +100,9 @@ impl Completion {
         let listener = lock(&self.listener).take();
         if listener.is_some() || self.callbacks.iter().any(Option::is_some) {
             let completion = Arc::clone(self);
-            state.callbacks_due += u32::from(thread.push(move || completion.call_back(listener)));
+            state.callbacks_due += u32::from(thread.push_without_waking(move || completion.call_back(listener)));
         }
-        drop(state);
-        self.changed.notify_all();
+        self.changed.notify(state);
     }
 
     fn call_back(self: Arc<Self>, listener: Option<Listener>) {
@@ -113,7 +114,8 @@ impl Completion {
         if let Some(listener) = listener {
             listener(&self);
         }
-        lock(&self.state).callbacks_due -= 1;
-        self.changed.notify_all();
+        let mut state = lock(&self.state);
+        state.callbacks_due -= 1;
+        self.changed.notify(state);
     }
 }

@@ -7,7 +7,7 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::{
-        Arc, Condvar, Mutex, Weak,
+        Arc, Mutex, Weak,
         atomic::{AtomicU64, Ordering},
     },
     task::{Context, Poll, Wake, Waker},
@@ -17,8 +17,9 @@ use futures::{FutureExt, future::BoxFuture};
 use tokio::sync::{Notify, Semaphore};
 
 use crate::{
-    callbacks::{Callbacks, lock, wait_while},
+    callbacks::{Callbacks, lock},
     completion::{Completion, Outcome},
+    condition::Condition,
     errno::{Errno, Result},
     export::catch,
 };
@@ -72,7 +73,7 @@ pub(crate) struct Executor {
     operations_max: usize,
     bytes_max: usize,
     in_flight: Mutex<InFlight>,
-    room: Condvar,
+    room: Condition,
     ready: Mutex<VecDeque<Arc<Task>>>,
     woken: Notify,
 }
@@ -90,7 +91,7 @@ impl Executor {
         admission: Admission,
         call: impl Future<Output = Outcome> + Send + 'static,
     ) -> Result<()> {
-        let mut in_flight = wait_while(&self.room, lock(&self.in_flight), |in_flight| {
+        let mut in_flight = self.room.wait_while(lock(&self.in_flight), |in_flight| {
             let is_full =
                 |bytes| in_flight.operations >= self.operations_max || in_flight.bytes + bytes > self.bytes_max;
             !in_flight.is_closed && in_flight.operations > 0 && admission.bytes.is_some_and(is_full)
@@ -122,20 +123,20 @@ impl Executor {
     /// Polls the calls that were woken, until the runtime stops.
     pub async fn run(self: Arc<Self>) {
         loop {
-            let next = lock(&self.ready).pop_front();
-            let Some(task) = next else {
-                self.woken.notified().await;
-                continue;
-            };
+            self.woken.notified().await;
+            let batch = std::mem::take(&mut *lock(&self.ready));
             // With an exhausted budget, tokio would send a finished call to the back of the queue.
             tokio::task::unconstrained(async {
-                let mut future = lock(&task.future);
-                if let Some(outcome) = poll(&task, &mut future) {
-                    *future = None;
-                    self.end(&task, outcome);
+                for task in batch {
+                    let mut future = lock(&task.future);
+                    if let Some(outcome) = poll(&task, &mut future) {
+                        *future = None;
+                        self.end(&task, outcome);
+                    }
                 }
             })
             .await;
+            self.callbacks.wake();
             tokio::task::consume_budget().await;
         }
     }
@@ -166,8 +167,7 @@ impl Executor {
         let mut in_flight = lock(&self.in_flight);
         in_flight.is_closed = true;
         let tasks: Vec<_> = in_flight.tasks.values().cloned().collect();
-        drop(in_flight);
-        self.room.notify_all();
+        self.room.notify(in_flight);
         // A flush must not report success because the writes that it waits for were aborted first.
         let (writes, others): (Vec<_>, Vec<_>) = tasks.iter().partition(|task| task.admission.writer.is_some());
         others.into_iter().chain(writes).for_each(|task| self.abort(task, Errno::SHUTDOWN));
@@ -178,6 +178,7 @@ impl Executor {
         let mut future = lock(&task.future);
         if future.take().is_some() {
             self.end(task, Err(errno).into());
+            self.callbacks.wake();
         }
     }
 
@@ -191,7 +192,7 @@ impl Executor {
         in_flight.tasks.remove(&task.number);
         in_flight.operations -= usize::from(task.admission.bytes.is_some());
         in_flight.bytes -= task.admission.bytes.unwrap_or(0);
-        self.room.notify_all();
+        self.room.notify(in_flight);
     }
 }
 

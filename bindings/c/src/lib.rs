@@ -15,6 +15,7 @@ mod export;
 mod callbacks;
 mod cephfs;
 mod completion;
+mod condition;
 mod config;
 mod connection;
 mod errno;
