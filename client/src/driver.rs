@@ -18,7 +18,7 @@ use std::{
 };
 
 use client_ops::{Action, Event, Settings, Submission, Table};
-use map::{ClusterMap, PublishedMap};
+use map::{ClusterMap, MapFollower, PublishedMap};
 use rustc_hash::FxHashMap;
 use telemetry::clock::{boot_clock_now, instant_of};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
@@ -174,10 +174,11 @@ impl Driver {
     }
 
     async fn take_maps(&self, mut shares: mpsc::Receiver<MapShare>) {
+        let mut follower = MapFollower::default();
         while let Some(share) = shares.recv().await {
             let Some(before) = self.enter(|state| state.map()) else { return };
             // Only this task brings maps, so nothing is lost by doing the long part outside.
-            let maps = advance(&before, &share);
+            let maps = advance(&mut follower, &before, &share);
             self.enter(|state| state.take_maps(&before, maps));
         }
     }
@@ -373,7 +374,11 @@ fn place_of(map: &ClusterMap, osd: OsdId) -> Option<Place> {
 }
 
 /// The maps that a share adds, in epoch order.
-fn advance(current: &Arc<PublishedMap>, share: &MapShare) -> Result<Vec<Arc<PublishedMap>>> {
+fn advance(
+    follower: &mut MapFollower,
+    current: &Arc<PublishedMap>,
+    share: &MapShare,
+) -> Result<Vec<Arc<PublishedMap>>> {
     let mut maps: Vec<Arc<PublishedMap>> = Vec::new();
     let mut last = Arc::clone(current);
     if let Some((epoch, bytes)) = &share.full
@@ -389,7 +394,7 @@ fn advance(current: &Arc<PublishedMap>, share: &MapShare) -> Result<Vec<Arc<Publ
         if *epoch != last.epoch().next() {
             return Err(Error::refresh_map(format!("epoch {} is followed by {epoch}", last.epoch())));
         }
-        last = last.apply(&map::decode_increment(bytes)?)?;
+        last = follower.apply(&last, map::decode_increment(bytes)?)?;
         maps.push(Arc::clone(&last));
     }
     Ok(maps)

@@ -8,7 +8,7 @@
 //! 2. Changes apply in order; later ones see what earlier ones did.
 //! 3. No entry of an exception table outlives the pool, the placement group or the OSD that it names.
 
-use std::{collections::btree_map::Entry, sync::Arc};
+use std::{collections::btree_map::Entry, ops::RangeInclusive, sync::Arc};
 
 use crush::CrushMap;
 use types::{Epoch, Error, OsdId, PgId, PoolId, Result, stable_modulo};
@@ -81,6 +81,11 @@ impl ClusterMap {
 
     /// The map after the changes, without looking at its checksum.
     pub(crate) fn changed_by(&self, increment: &Increment) -> Result<Self> {
+        self.clone().into_changed(increment)
+    }
+
+    /// Makes an increment's changes in place, without looking at the checksum.
+    pub(crate) fn into_changed(self, increment: &Increment) -> Result<Self> {
         let doing = || format!("apply map increment {}", increment.epoch);
         if increment.epoch.0 == 0 || increment.epoch.previous() != self.epoch {
             return Err(Error::invalid(format!("{}: the map has epoch {}", doing(), self.epoch)));
@@ -88,7 +93,7 @@ impl ClusterMap {
         if increment.modified_ms < self.modified_ms {
             return Err(Error::invalid(format!("{}: its time lies before the map's", doing())));
         }
-        let mut next = self.clone();
+        let mut next = self;
         next.epoch = increment.epoch;
         next.modified_ms = increment.modified_ms;
         for change in &increment.changes {
@@ -249,8 +254,14 @@ impl ClusterMap {
                 let parent = PgId { pool: id, seed: stable_modulo(seed, present.pg_num) };
                 self.inherit_exceptions(parent, PgId { pool: id, seed });
             }
-            self.forget_pgs(|pg| pg.pool == id && pg.seed >= next.pg_num);
-            self.forget_upmaps(|pg| pg.pool == id && present.placement_seed(*pg) != next.placement_seed(*pg));
+            // Most changes to a pool, such as snapshots, affect no exception and need no walk over the tables.
+            let beyond = PgId { pool: id, seed: next.pg_num }..=PgId { pool: id, seed: u32::MAX };
+            if self.pgs_with_exceptions(&beyond).next().is_some() {
+                self.forget_pgs(|pg| pg.pool == id && pg.seed >= next.pg_num);
+            }
+            if !present.has_same_pgs(&next) {
+                self.forget_upmaps(|pg| pg.pool == id && present.placement_seed(*pg) != next.placement_seed(*pg));
+            }
         } else {
             if id < self.pool_next {
                 return Err(Error::exists(format!("pool id {id} was used before and cannot be reused")));
@@ -285,6 +296,18 @@ impl ClusterMap {
             self.creating_pgs.insert(child);
         }
         inherit(&mut self.renewed_pgs, parent, child);
+    }
+
+    /// The PGs of a range that have an entry in a table, once for each table.
+    pub(crate) fn pgs_with_exceptions(&self, pgs: &RangeInclusive<PgId>) -> impl Iterator<Item = &PgId> {
+        let upmaps = self.pg_upmap.range(pgs.clone()).map(|(pg, _)| pg);
+        upmaps
+            .chain(self.pg_upmap_items.range(pgs.clone()).map(|(pg, _)| pg))
+            .chain(self.pg_upmap_primary.range(pgs.clone()).map(|(pg, _)| pg))
+            .chain(self.pg_temp.range(pgs.clone()).map(|(pg, _)| pg))
+            .chain(self.primary_temp.range(pgs.clone()).map(|(pg, _)| pg))
+            .chain(self.creating_pgs.range(pgs.clone()))
+            .chain(self.renewed_pgs.range(pgs.clone()).map(|(pg, _)| pg))
     }
 
     /// Drops exceptions to what CRUSH said of groups of which it says something else now.
@@ -337,6 +360,14 @@ impl ClusterMap {
             }
             osds.iter().any(|osd| *osd != HOLE)
         });
+    }
+}
+
+impl Pool {
+    /// Whether two versions of a pool have the same PGs with the same placement seeds, and admit the same exceptions.
+    pub(crate) fn has_same_pgs(&self, other: &Self) -> bool {
+        let shape = |pool: &Self| (pool.pg_num, pool.pgp_num, pool.flags, pool.size);
+        shape(self) == shape(other) && self.kind == other.kind
     }
 }
 

@@ -6,13 +6,14 @@
 //! Owns: the list. Does not know: how a map came to be, or whether a change was wise.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
+use std::{fmt, ops::RangeInclusive};
 
-use types::{Epoch, Error, OsdId, PgId, Result, limits};
+use types::{Epoch, Error, OsdId, PgId, PoolId, Result, limits};
 
 use crate::{
     CONFIG_TEXT_BYTES_MAX, CONFIG_VALUES_MAX, ClusterMap, HOLE, OsdState, Pool, PoolKind, Weight,
-    encoding::{POOL_BYTES_MAX, pool_bytes},
+    encoding::{Chunk, POOL_BYTES_MAX, pool_bytes},
+    footprint::Footprint,
     placement::{OBJECT_HASH_LINUX, OBJECT_HASH_RJENKINS},
 };
 
@@ -59,9 +60,29 @@ pub fn breaches(map: &ClusterMap) -> Vec<Breach> {
     let mut list = Breaches::default();
     check_general(map, &mut list);
     check_osds(map, &mut list);
-    check_pools(map, &mut list);
-    check_exceptions(map, &mut list);
+    check_pools(map, |_| true, &mut list);
+    check_exceptions(map, &Chunk::Whole.pgs(), &mut list);
     list.found
+}
+
+/// Whether `map` passes [`check`], given that `base` does and that the two differ only within `footprint`.
+pub(crate) fn is_still_valid(base: &ClusterMap, map: &ClusterMap, footprint: &Footprint) -> bool {
+    let mut list = Breaches::default();
+    check_general(map, &mut list);
+    let osds = || footprint.osds.iter().filter_map(|osd| map.osds.get_key_value(osd));
+    // A new uuid must be compared with all others.
+    if osds().any(|(osd, state)| base.osds.get(osd).is_none_or(|before| before.uuid != state.uuid)) {
+        check_osds(map, &mut list);
+    } else {
+        osds().for_each(|(osd, state)| check_osd(map.epoch, *osd, state, &mut list));
+    }
+    if footprint.has_crush() || !footprint.pools.is_empty() {
+        check_pools(map, |pool| footprint.has_crush() || footprint.pools.contains(&pool), &mut list);
+    }
+    for pg in &footprint.pgs {
+        check_exceptions(map, &(*pg..=*pg), &mut list);
+    }
+    list.found.is_empty()
 }
 
 #[derive(Default)]
@@ -170,7 +191,8 @@ fn check_osd(epoch: Epoch, osd: OsdId, state: &OsdState, list: &mut Breaches) {
     });
 }
 
-fn check_pools(map: &ClusterMap, list: &mut Breaches) {
+/// Checks the ids and names of all pools, and the other fields of the selected pools.
+fn check_pools(map: &ClusterMap, is_selected: impl Fn(PoolId) -> bool, list: &mut Breaches) {
     list.expect(map.pools.len() <= POOLS_MAX, "pool-count-in-range", || {
         format!("{} pools are more than {POOLS_MAX}", map.pools.len())
     });
@@ -184,7 +206,9 @@ fn check_pools(map: &ClusterMap, list: &mut Breaches) {
         if let Some(other) = names.insert(&pool.name, *id) {
             list.expect(false, "pool-name-unique", || format!("pools {other} and {id} are both named {}", pool.name));
         }
-        check_pool(map, pool, list);
+        if is_selected(*id) {
+            check_pool(map, pool, list);
+        }
     }
 }
 
@@ -245,19 +269,13 @@ fn check_pool(map: &ClusterMap, pool: &Pool, list: &mut Breaches) {
     });
 }
 
-fn check_exceptions(map: &ClusterMap, list: &mut Breaches) {
+fn check_exceptions(map: &ClusterMap, pgs: &RangeInclusive<PgId>, list: &mut Breaches) {
     let exists = |osd: OsdId| map.osds.contains_key(&osd);
     let pool_of = |pg: PgId| map.pools.get(&pg.pool).filter(|pool| pg.seed < pool.pg_num);
-    let tables = map.pg_upmap.keys().chain(map.pg_upmap_items.keys()).chain(map.pg_upmap_primary.keys());
-    let tables = tables
-        .chain(map.pg_temp.keys())
-        .chain(map.primary_temp.keys())
-        .chain(&map.creating_pgs)
-        .chain(map.renewed_pgs.keys());
-    for pg in tables {
+    for pg in map.pgs_with_exceptions(pgs) {
         list.expect(pool_of(*pg).is_some(), "exception-pg-exists", || format!("placement group {pg} does not exist"));
     }
-    for (pg, osds) in map.pg_upmap.iter().chain(&map.pg_temp) {
+    for (pg, osds) in map.pg_upmap.range(pgs.clone()).chain(map.pg_temp.range(pgs.clone())) {
         let Some(pool) = pool_of(*pg) else { continue };
         let members: BTreeSet<_> = osds.iter().filter(|osd| **osd != HOLE).collect();
         let holes = osds.iter().filter(|osd| **osd == HOLE).count();
@@ -274,7 +292,7 @@ fn check_exceptions(map: &ClusterMap, list: &mut Breaches) {
             format!("an override for {pg} names {} OSDs; its pool has size {}", members.len(), pool.size)
         });
     }
-    for (pg, pairs) in &map.pg_upmap_items {
+    for (pg, pairs) in map.pg_upmap_items.range(pgs.clone()) {
         let known = pairs.iter().all(|(from, to)| exists(*from) && exists(*to));
         list.expect(known, "exception-osds-exist", || {
             format!("a replacement for {pg} names an OSD that does not exist")
@@ -286,7 +304,7 @@ fn check_exceptions(map: &ClusterMap, list: &mut Breaches) {
             format!("{pg} has {} replacements", pairs.len())
         });
     }
-    for (pg, osd) in map.pg_upmap_primary.iter().chain(&map.primary_temp) {
+    for (pg, osd) in map.pg_upmap_primary.range(pgs.clone()).chain(map.primary_temp.range(pgs.clone())) {
         list.expect(exists(*osd), "exception-osds-exist", || {
             format!("osd.{osd} is named as primary of {pg} but does not exist")
         });

@@ -28,14 +28,18 @@
 //! 4. No bytes make decoding panic, or allocate more than the named bounds justify: on what arrives at once
 //!    ([`types::limits::CONTROL_MESSAGE_BYTES_MAX`]), on entries of a table, on a pool's record, on an increment's changes.
 
+mod checksums;
+mod chunk;
 mod envelope;
 mod increment;
 mod map;
 mod messages;
 mod values;
 
-pub(crate) use envelope::checksum_of;
+pub(crate) use checksums::Checksums;
+pub(crate) use chunk::Chunk;
 pub use increment::{CHANGES_MAX, decode_increment, encode_increment, increment_release};
+pub(crate) use map::record;
 pub use map::{LaterFields, decode_map, encode_map};
 pub(crate) use values::{POOL_BYTES_MAX, pool_bytes};
 

@@ -20,6 +20,8 @@ mod difference;
 mod encoding;
 mod erasure;
 mod first;
+mod follower;
+mod footprint;
 pub mod fs;
 mod gate;
 mod history;
@@ -55,6 +57,7 @@ pub use encoding::{
     CHANGES_MAX, LaterFields, decode_increment, decode_map, encode_increment, encode_map, increment_release,
 };
 pub use erasure::{ERASURE_MATRIX, ErasureLayout, STRIPE_UNIT_DEFAULT};
+pub use follower::MapFollower;
 pub use gate::{EXTENSION_NAME_BYTES_MAX, EXTENSION_VALUE_BYTES_MAX, EXTENSIONS_MAX};
 pub use history::MapHistory;
 pub use increment::{Change, Death, Increment};
@@ -62,7 +65,7 @@ pub use mapping::{Mapping, MappingPart, MappingWork};
 pub use movement::{Movement, OsdMovement, Volume, copies_by_osd, movement, rule_weights};
 pub use placement::Placement;
 pub use pool::{Merge, Pool, PoolFlags, PoolKind, PoolOptions, Resizing};
-pub use published::{Placer, PublishedMap};
+pub use published::{FULL_CHECK_EVERY, Placer, PublishedMap};
 pub use remap::Remapper;
 pub use removed_snapshots::RemovedSnapshots;
 pub use safety::{DestroyReport, PgCondition, StopReport, ok_to_stop, safe_to_destroy};

@@ -20,7 +20,7 @@ use std::{
 use crush::{Rule, Step};
 use types::{OsdId, PgId, PoolId};
 
-use crate::{Placement, Pool, PoolFlags, PublishedMap, Weight};
+use crate::{Placement, Pool, PoolFlags, PublishedMap};
 
 /// Stands for a hole, or for a place that a shorter set does not have.
 const NOBODY: u32 = u32::MAX;
@@ -130,6 +130,23 @@ impl Mapping {
         }
     }
 
+    /// The PGs for which CRUSH or an exception names `osd`. No other PG has it in its up or acting set, or as primary.
+    /// This scans the table, which is much cheaper than placing every PG.
+    pub fn candidate_pgs(&self, osd: OsdId) -> BTreeSet<PgId> {
+        let (map, mut pgs) = (&self.map, BTreeSet::new());
+        for (id, table) in &self.pools {
+            let sets = map.pools[id].pgs().zip(table.devices.chunks_exact(table.size));
+            pgs.extend(sets.filter(|(_, devices)| devices.contains(&osd.0)).map(|(pg, _)| pg));
+        }
+        let sets = map.pg_upmap.iter().chain(&map.pg_temp);
+        pgs.extend(sets.filter(|(_, osds)| osds.contains(&osd)).map(|(pg, _)| pg));
+        let replacements = map.pg_upmap_items.iter();
+        pgs.extend(replacements.filter(|(_, pairs)| pairs.iter().any(|(_, to)| *to == osd)).map(|(pg, _)| pg));
+        let primaries = map.pg_upmap_primary.iter().chain(&map.primary_temp);
+        pgs.extend(primaries.filter(|(_, primary)| **primary == osd).map(|(pg, _)| pg));
+        pgs
+    }
+
     /// Every placement group with where it lives, in order.
     pub fn places(&self) -> impl Iterator<Item = (PgId, Placement)> {
         self.map.pgs().map(|pg| (pg, self.place(pg)))
@@ -183,12 +200,12 @@ struct Reweighted {
 
 fn reweighted(before: &PublishedMap, after: &PublishedMap) -> Reweighted {
     let mut found = Reweighted::default();
-    let weight = |map: &PublishedMap, osd: &OsdId| map.osds.get(osd).map_or(Weight::ZERO, |state| state.weight);
-    for osd in before.osds.keys().chain(after.osds.keys()) {
+    let weight = |map: &PublishedMap, osd: OsdId| map.weights().get(osd.0 as usize).copied().unwrap_or(0);
+    for osd in (0..).map(OsdId).take(before.weights().len().max(after.weights().len())) {
         match weight(before, osd).cmp(&weight(after, osd)) {
             std::cmp::Ordering::Equal => continue,
-            std::cmp::Ordering::Greater => found.lowered.insert(*osd),
-            std::cmp::Ordering::Less => found.raised.insert(*osd),
+            std::cmp::Ordering::Greater => found.lowered.insert(osd),
+            std::cmp::Ordering::Less => found.raised.insert(osd),
         };
     }
     found

@@ -6,6 +6,7 @@
 //! Invariants
 //! 1. The map passed [`check`](crate::check) and every rule of its pools can be run.
 //! 2. `place` is a pure function of the map.
+//! 3. Only a check of the whole map refuses an increment; the check of its footprint can only accept it (decision 0275).
 
 use std::{ops::Deref, sync::Arc};
 
@@ -13,22 +14,27 @@ use crush::{CompiledMap, CrushMap, ITEM_NONE, Workspace};
 use types::{Epoch, Error, ObjectName, OsdId, PgId, PoolId, Result, limits::CONTROL_MESSAGE_BYTES_MAX};
 
 use crate::{
-    ClusterMap, Increment, Placement, Pool,
+    ClusterMap, Increment, OsdState, Placement, Pool,
     apply::compare_checksums,
-    check::check,
+    check::{check, is_still_valid},
     conversion::from_crush,
-    encoding::{checksum_of, encode_map},
+    encoding::Checksums,
+    footprint::Footprint,
     removed_snapshots::{Archives, RemovedSnapshots},
 };
 
 /// Ceph's number of the set of choose arguments that holds for pools without one of their own.
 const DEFAULT_CHOOSE_ARGS: i64 = -1;
 
+/// A map whose epoch is a multiple of this number is encoded and checked in full, whatever its increment changed. This
+/// finds entries that were corrupted in memory after their CRC was cached.
+pub const FULL_CHECK_EVERY: u32 = 32;
+
 /// A map that is published: an epoch that everybody may compute places from.
 #[derive(Debug)]
 pub struct PublishedMap {
     map: ClusterMap,
-    checksum: u32,
+    checksums: Checksums,
     hierarchy: Arc<CompiledMap>,
     /// In/out weights by OSD number; those that do not exist are out.
     weights: Vec<u32>,
@@ -42,38 +48,60 @@ impl PublishedMap {
     /// What [`check`](crate::check) says of it, or that its placement hierarchy cannot be used.
     pub fn new(map: ClusterMap) -> Result<Arc<Self>> {
         let hierarchy = compile(&map.crush)?;
-        let checksum = checksum_within_limit(&map)?;
+        let checksums = checksums_within_limit(&map)?;
         let archives = Arc::new(map.decode_archives()?);
-        Self::publish(map, checksum, hierarchy, archives)
+        check(&map)?;
+        let weights = updated_weights(Vec::new(), &map, map.osds.iter());
+        Ok(Arc::new(Self { map, checksums, hierarchy, weights, archives }))
     }
 
-    /// The map of the next epoch.
+    /// The map of the next epoch. This copies the map; a [`MapFollower`](crate::MapFollower) avoids the copy.
     ///
     /// # Errors
     /// What [`ClusterMap::apply`] and [`PublishedMap::new`] say.
     pub fn apply(&self, increment: &Increment) -> Result<Arc<Self>> {
-        let map = self.map.changed_by(increment)?;
-        let checksum = checksum_within_limit(&map)?;
-        compare_checksums(increment, checksum)?;
+        self.apply_to_copy(self.map.clone(), increment)
+    }
+
+    /// Makes the map of the next epoch from `copy`, which must equal this map.
+    pub(crate) fn apply_to_copy(&self, copy: ClusterMap, increment: &Increment) -> Result<Arc<Self>> {
+        let map = copy.into_changed(increment)?;
+        let (checksums, weights) = if let Some((footprint, checksums)) = self.verify_footprint(&map, increment) {
+            let osds = footprint.osds.iter().filter_map(|osd| map.osds.get_key_value(osd));
+            (checksums, updated_weights(self.weights.clone(), &map, osds))
+        } else {
+            let checksums = checksums_within_limit(&map)?;
+            compare_checksums(increment, checksums.of_map())?;
+            check(&map)?;
+            (checksums, updated_weights(Vec::new(), &map, map.osds.iter()))
+        };
         let hierarchy =
             if Arc::ptr_eq(&map.crush, &self.map.crush) { Arc::clone(&self.hierarchy) } else { compile(&map.crush)? };
         let is_archive_unchanged = map.extensions == self.map.extensions;
         let archives = if is_archive_unchanged { Arc::clone(&self.archives) } else { Arc::new(map.decode_archives()?) };
-        Self::publish(map, checksum, hierarchy, archives)
+        Ok(Arc::new(Self { map, checksums, hierarchy, weights, archives }))
     }
 
-    fn publish(
-        map: ClusterMap,
-        checksum: u32,
-        hierarchy: Arc<CompiledMap>,
-        archives: Arc<Archives>,
-    ) -> Result<Arc<Self>> {
-        check(&map)?;
-        let mut weights = vec![0; map.osds.last_key_value().map_or(0, |(last, _)| last.0 as usize + 1)];
-        for (osd, state) in &map.osds {
-            weights[osd.0 as usize] = state.weight.0;
+    /// Verifies the next map by the entries that the increment changed. `None`: the whole map must be verified.
+    fn verify_footprint(&self, next: &ClusterMap, increment: &Increment) -> Option<(Footprint, Checksums)> {
+        if next.epoch.0.is_multiple_of(FULL_CHECK_EVERY) {
+            return None;
         }
-        Ok(Arc::new(Self { map, checksum, hierarchy, weights, archives }))
+        let footprint = Footprint::of(&self.map, &increment.changes)?;
+        let checksums = self.checksums.updated(next, &footprint.chunks);
+        let is_valid = checksums.of_map() == increment.result_checksum
+            && checksums.map_bytes() <= CONTROL_MESSAGE_BYTES_MAX
+            && is_still_valid(&self.map, next, &footprint);
+        is_valid.then_some((footprint, checksums))
+    }
+
+    /// In/out weights by OSD number.
+    pub(crate) fn weights(&self) -> &[u32] {
+        &self.weights
+    }
+
+    pub(crate) fn into_map(self) -> ClusterMap {
+        self.map
     }
 
     /// The map.
@@ -88,7 +116,7 @@ impl PublishedMap {
 
     /// The CRC-32 of its canonical bytes.
     pub fn checksum(&self) -> u32 {
-        self.checksum
+        self.checksums.of_map()
     }
 
     /// All snapshots that were removed from a pool, the archived ones included.
@@ -133,17 +161,30 @@ impl PublishedMap {
     }
 }
 
-/// The map's checksum, if its bytes are few enough for everybody to read them.
-fn checksum_within_limit(map: &ClusterMap) -> Result<u32> {
-    let bytes = encode_map(map);
-    if bytes.len() > CONTROL_MESSAGE_BYTES_MAX {
+/// Enters the weights of `osds` into the table of a map that passed its check.
+fn updated_weights<'a>(
+    mut weights: Vec<u32>,
+    map: &ClusterMap,
+    osds: impl Iterator<Item = (&'a OsdId, &'a OsdState)>,
+) -> Vec<u32> {
+    weights.resize(map.osds.last_key_value().map_or(0, |(last, _)| last.0 as usize + 1), 0);
+    for (osd, state) in osds {
+        weights[osd.0 as usize] = state.weight.0;
+    }
+    weights
+}
+
+/// The map's checksums, if its bytes are few enough for everybody to read them.
+fn checksums_within_limit(map: &ClusterMap) -> Result<Checksums> {
+    let checksums = Checksums::of(map);
+    if checksums.map_bytes() > CONTROL_MESSAGE_BYTES_MAX {
         return Err(Error::invalid(format!(
             "the map of epoch {} has {} bytes; the limit is {CONTROL_MESSAGE_BYTES_MAX}",
             map.epoch,
-            bytes.len()
+            checksums.map_bytes()
         )));
     }
-    Ok(checksum_of(&bytes))
+    Ok(checksums)
 }
 
 /// The form that places, of a hierarchy that others will decode to the same one: otherwise everybody would refuse the map.
@@ -204,3 +245,6 @@ impl Placer<'_> {
         if pool.kind.shifts() { places.filter(Option::is_some).collect() } else { places.collect() }
     }
 }
+
+#[cfg(test)]
+mod tests;

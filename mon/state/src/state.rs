@@ -17,7 +17,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use map::{ClusterMap, MapHistory, PublishedMap};
+use map::{ClusterMap, MapFollower, MapHistory, PublishedMap};
 use serde::{Deserialize, Serialize};
 use types::{Epoch, Error, Result, limits};
 use wire::{CommandAnswer, CommandId, MapShare};
@@ -132,6 +132,7 @@ pub enum Outcome {
 #[derive(Debug, Clone, Default)]
 pub struct State {
     map: Option<Arc<PublishedMap>>,
+    follower: MapFollower,
     sequence: u64,
     time_ms: u64,
     answers: Answers,
@@ -237,8 +238,9 @@ impl State {
                         entry.sequence, increment.epoch
                     )));
                 };
-                let next = map
-                    .apply(increment)
+                let next = self
+                    .follower
+                    .apply(map, increment.clone())
                     .map_err(|error| Error::internal(format!("apply entry {}: {}", entry.sequence, error.message)))?;
                 self.map = Some(next);
                 let bytes = map::encode_increment(increment);

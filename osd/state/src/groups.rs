@@ -302,7 +302,8 @@ impl Osd {
         if !is_booted(&self.config, Some(map.map())) {
             return;
         }
-        let unknown = map.pgs().filter(|pg| !groups.contains_key(&ShardedPgId::from(*pg)));
+        let candidates = places.candidate_pgs(self.config.whoami);
+        let unknown = candidates.into_iter().filter(|pg| !groups.contains_key(&ShardedPgId::from(*pg)));
         let named = unknown.flat_map(|pg| assigned(map, places, pg, self.config.whoami));
         // Where an old copy of other groups is being removed that had some of its objects, a new group waits for the end.
         let removed = groups.values().map(|group| &group.pg).filter(|pg| pg.is_being_removed());

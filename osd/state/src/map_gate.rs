@@ -9,7 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use map::{PublishedMap, decode_increment, decode_map, encode_map};
+use map::{MapFollower, PublishedMap, decode_increment, decode_map, encode_map};
 use osd_pg::SessionId;
 use types::{Epoch, Error, Result, limits};
 use wire::{MapShare, Message};
@@ -20,8 +20,8 @@ use crate::{
 };
 
 /// A full map is stored every so many epochs: a restarted OSD applies at most this many increments beyond those that
-/// its placement groups need anyway.
-const FULL_MAP_EVERY: u32 = 32;
+/// its placement groups need anyway. The maps of these epochs have just been checked in full.
+const FULL_MAP_EVERY: u32 = map::FULL_CHECK_EVERY;
 /// Increments kept in memory for peers and clients that are behind; whoever is further behind gets a full map.
 const INCREMENTS_REMEMBERED_MAX: usize = 500;
 /// Messages that wait for a newer map, over all sessions. Client operations are bounded by permits before they come
@@ -32,6 +32,7 @@ const WAITING_MESSAGES_MAX: usize = 10_000;
 #[derive(Debug, Default)]
 pub(crate) struct MapGate {
     newest: Option<Arc<PublishedMap>>,
+    follower: MapFollower,
     increments: BTreeMap<Epoch, Bytes>,
     stored_increments: BTreeSet<Epoch>,
     stored_full_maps: BTreeSet<Epoch>,
@@ -115,7 +116,7 @@ impl MapGate {
             if *epoch != current.epoch().next() {
                 continue;
             }
-            let map = current.apply(&decode_increment(bytes)?)?;
+            let map = self.follower.apply(current, decode_increment(bytes)?)?;
             taken.changes.push((increment_key(*epoch), Some(bytes.clone())));
             self.stored_increments.insert(*epoch);
             self.increments.insert(*epoch, bytes.clone());

@@ -18,7 +18,7 @@ pub(super) const VERSION_CONFIGURATION: u16 = 2;
 pub(super) const VERSION_EXTENSIONS: u16 = 3;
 
 /// Bytes before the first record.
-const HEADER_BYTES: usize = 12;
+pub(super) const HEADER_BYTES: usize = 12;
 
 /// Where the CRC stands.
 const CRC_OFFSET: usize = 8;
@@ -80,6 +80,18 @@ impl Writer {
         self.bytes.extend_from_slice(records);
     }
 
+    /// The records that `write` produces. Earlier records are discarded.
+    pub(super) fn only(&mut self, write: impl FnOnce(&mut Self)) -> &[u8] {
+        self.bytes.truncate(HEADER_BYTES);
+        write(self);
+        &self.bytes[HEADER_BYTES..]
+    }
+
+    /// The bytes of the header that the CRC covers.
+    pub(super) fn covered_header(&self) -> &[u8] {
+        &self.bytes[..CRC_OFFSET]
+    }
+
     pub(super) fn finish(mut self) -> Bytes {
         let crc = crc_of(&self.bytes);
         self.bytes[CRC_OFFSET..HEADER_BYTES].copy_from_slice(&crc.to_le_bytes());
@@ -103,7 +115,7 @@ fn crc_of(bytes: &[u8]) -> u32 {
 }
 
 /// The checksum that encoded bytes carry. They must come from [`Writer::finish`] or have passed [`Reader::new`].
-pub(crate) fn checksum_of(bytes: &[u8]) -> u32 {
+pub(super) fn checksum_of(bytes: &[u8]) -> u32 {
     let crc = bytes[CRC_OFFSET..HEADER_BYTES].try_into().expect("an envelope has its header");
     u32::from_le_bytes(crc)
 }

@@ -10,6 +10,7 @@ use crush::CrushMap;
 use types::{ClientId, ClusterId, Epoch, Error, MonId, PoolId, Result};
 
 use super::{
+    chunk::Chunk,
     envelope::{
         Kind, Reader, Record, VERSION, VERSION_CONFIGURATION, VERSION_EXTENSIONS, VERSION_FIRST, Writer, checksum_of,
     },
@@ -18,26 +19,28 @@ use super::{
 use crate::{CONFIG_VALUES_MAX, ClusterFlags, ClusterMap, Configuration, Managers, conversion::from_crush};
 
 /// Record numbers of a map, persistent.
-mod record {
-    pub(super) const GENERAL: u32 = 1;
-    pub(super) const OSD: u32 = 2;
-    pub(super) const POOL: u32 = 3;
+pub(crate) mod record {
+    pub(crate) const GENERAL: u32 = 1;
+    pub(crate) const OSD: u32 = 2;
+    pub(crate) const POOL: u32 = 3;
     /// Ceph's binary placement map, as it is.
-    pub(super) const CRUSH: u32 = 4;
-    pub(super) const PG_UPMAP: u32 = 5;
-    pub(super) const PG_UPMAP_ITEMS: u32 = 6;
-    pub(super) const PG_UPMAP_PRIMARY: u32 = 7;
-    pub(super) const PG_TEMP: u32 = 8;
-    pub(super) const PRIMARY_TEMP: u32 = 9;
-    pub(super) const CREATING_PGS: u32 = 10;
-    pub(super) const MONITOR: u32 = 11;
-    pub(super) const MANAGERS: u32 = 12;
-    pub(super) const BLOCKLISTED: u32 = 13;
-    pub(super) const CONFIGURATION: u32 = 14;
-    pub(super) const RENEWED_PG: u32 = 15;
-    pub(super) const EXTENSION: u32 = 16;
+    pub(crate) const CRUSH: u32 = 4;
+    pub(crate) const PG_UPMAP: u32 = 5;
+    pub(crate) const PG_UPMAP_ITEMS: u32 = 6;
+    pub(crate) const PG_UPMAP_PRIMARY: u32 = 7;
+    pub(crate) const PG_TEMP: u32 = 8;
+    pub(crate) const PRIMARY_TEMP: u32 = 9;
+    pub(crate) const CREATING_PGS: u32 = 10;
+    pub(crate) const MONITOR: u32 = 11;
+    pub(crate) const MANAGERS: u32 = 12;
+    pub(crate) const BLOCKLISTED: u32 = 13;
+    pub(crate) const CONFIGURATION: u32 = 14;
+    pub(crate) const RENEWED_PG: u32 = 15;
+    pub(crate) const EXTENSION: u32 = 16;
     /// The highest number that this version knows.
-    pub(super) const LAST: u32 = EXTENSION;
+    pub(crate) const LAST: u32 = EXTENSION;
+    /// Stands for all records of later versions; never written as a number.
+    pub(crate) const LATER: u32 = LAST + 1;
 }
 
 /// Entries in any one table of a map. Four million placement groups are ten times a cluster of 10,000 OSDs; the bound keeps
@@ -53,6 +56,14 @@ pub struct LaterFields {
 
 /// The canonical bytes of a map.
 pub fn encode_map(map: &ClusterMap) -> Bytes {
+    let mut writer = write_header(map);
+    for number in record::GENERAL..=record::LATER {
+        write_section(&mut writer, map, number, Chunk::Whole);
+    }
+    writer.finish()
+}
+
+pub(super) fn write_header(map: &ClusterMap) -> Writer {
     let own = if !map.extensions.is_empty() {
         VERSION_EXTENSIONS
     } else if !map.configuration.is_empty() {
@@ -60,71 +71,105 @@ pub fn encode_map(map: &ClusterMap) -> Bytes {
     } else {
         VERSION_FIRST
     };
-    let mut writer = Writer::new(Kind::Map, map.later_fields.as_ref().map_or(own, |later| later.version));
-    writer.message(
-        record::GENERAL,
-        &messages::General {
-            cluster: map.cluster.0.0.to_vec(),
-            epoch: map.epoch.0,
-            modified_ms: map.modified_ms,
-            flags: map.flags.0,
-            pool_next: map.pool_next.0,
-            client_next: map.client_next.0,
-            protocol_min: map.protocol_min,
-            require_osd_release: map.require_osd_release,
-            full_ratios: values::full_ratios_message(map.full_ratios),
-        },
-    );
-    for (osd, state) in &map.osds {
-        writer.message(record::OSD, &values::osd_message(*osd, state));
+    Writer::new(Kind::Map, map.later_fields.as_ref().map_or(own, |later| later.version))
+}
+
+/// Writes the records of one number that lie in `chunk`. Tables that are not divided into chunks are written whole.
+pub(super) fn write_section(writer: &mut Writer, map: &ClusterMap, number: u32, chunk: Chunk) {
+    match number {
+        record::GENERAL => writer.message(
+            number,
+            &messages::General {
+                cluster: map.cluster.0.0.to_vec(),
+                epoch: map.epoch.0,
+                modified_ms: map.modified_ms,
+                flags: map.flags.0,
+                pool_next: map.pool_next.0,
+                client_next: map.client_next.0,
+                protocol_min: map.protocol_min,
+                require_osd_release: map.require_osd_release,
+                full_ratios: values::full_ratios_message(map.full_ratios),
+            },
+        ),
+        record::OSD => {
+            for (osd, state) in map.osds.range(chunk.osds()) {
+                writer.message(number, &values::osd_message(*osd, state));
+            }
+        }
+        record::POOL => {
+            for (_, pool) in map.pools.range(chunk.pools()) {
+                writer.message(number, &values::pool_message(pool));
+            }
+        }
+        record::CRUSH => writer.raw(number, &map.crush.encode()),
+        record::PG_UPMAP => {
+            for (pg, osds) in map.pg_upmap.range(chunk.pgs()) {
+                writer.message(number, &values::pg_osds_message(*pg, osds));
+            }
+        }
+        record::PG_UPMAP_ITEMS => {
+            for (pg, pairs) in map.pg_upmap_items.range(chunk.pgs()) {
+                writer.message(number, &values::pg_replacements_message(*pg, pairs));
+            }
+        }
+        record::PG_UPMAP_PRIMARY => {
+            for (pg, osd) in map.pg_upmap_primary.range(chunk.pgs()) {
+                writer.message(number, &values::pg_osd_message(*pg, Some(*osd)));
+            }
+        }
+        record::PG_TEMP => {
+            for (pg, osds) in map.pg_temp.range(chunk.pgs()) {
+                writer.message(number, &values::pg_osds_message(*pg, osds));
+            }
+        }
+        record::PRIMARY_TEMP => {
+            for (pg, osd) in map.primary_temp.range(chunk.pgs()) {
+                writer.message(number, &values::pg_osd_message(*pg, Some(*osd)));
+            }
+        }
+        record::CREATING_PGS => {
+            let mut creating: BTreeMap<PoolId, Vec<u32>> = BTreeMap::new();
+            for pg in map.creating_pgs.range(chunk.pgs()) {
+                creating.entry(pg.pool).or_default().push(pg.seed);
+            }
+            for (pool, seeds) in creating {
+                writer.message(number, &messages::PoolSeeds { pool: pool.0, seeds });
+            }
+        }
+        record::MONITOR => {
+            for (id, entry) in &map.monitors {
+                let entry = Some(values::monitor_entry_message(entry));
+                writer.message(number, &messages::Monitor { id: id.0, entry });
+            }
+        }
+        record::MANAGERS => writer.message(number, &values::managers_message(&map.managers)),
+        record::BLOCKLISTED => {
+            for (entry, until_ms) in &map.blocklist {
+                writer.message(number, &values::blocklisted_message(*entry, Some(*until_ms)));
+            }
+        }
+        record::CONFIGURATION => {
+            for (option, target, value) in map.configuration.iter() {
+                writer.message(number, &values::configured_message(option, target, Some(value)));
+            }
+        }
+        record::RENEWED_PG => {
+            for (pg, epoch) in &map.renewed_pgs {
+                writer.message(number, &messages::PgEpoch { pool: pg.pool.0, seed: pg.seed, epoch: epoch.0 });
+            }
+        }
+        record::EXTENSION => {
+            for (name, value) in &map.extensions {
+                writer.message(number, &messages::Extension { name: name.clone(), value: Some(value.clone()) });
+            }
+        }
+        record::LATER => {
+            if let Some(later) = &map.later_fields {
+                writer.records(&later.records);
+            }
+        }
+        _ => unreachable!("a map has no record {number}"),
     }
-    for pool in map.pools.values() {
-        writer.message(record::POOL, &values::pool_message(pool));
-    }
-    writer.raw(record::CRUSH, &map.crush.encode());
-    for (pg, osds) in &map.pg_upmap {
-        writer.message(record::PG_UPMAP, &values::pg_osds_message(*pg, osds));
-    }
-    for (pg, pairs) in &map.pg_upmap_items {
-        writer.message(record::PG_UPMAP_ITEMS, &values::pg_replacements_message(*pg, pairs));
-    }
-    for (pg, osd) in &map.pg_upmap_primary {
-        writer.message(record::PG_UPMAP_PRIMARY, &values::pg_osd_message(*pg, Some(*osd)));
-    }
-    for (pg, osds) in &map.pg_temp {
-        writer.message(record::PG_TEMP, &values::pg_osds_message(*pg, osds));
-    }
-    for (pg, osd) in &map.primary_temp {
-        writer.message(record::PRIMARY_TEMP, &values::pg_osd_message(*pg, Some(*osd)));
-    }
-    let mut creating: BTreeMap<PoolId, Vec<u32>> = BTreeMap::new();
-    for pg in &map.creating_pgs {
-        creating.entry(pg.pool).or_default().push(pg.seed);
-    }
-    for (pool, seeds) in creating {
-        writer.message(record::CREATING_PGS, &messages::PoolSeeds { pool: pool.0, seeds });
-    }
-    for (id, entry) in &map.monitors {
-        let entry = Some(values::monitor_entry_message(entry));
-        writer.message(record::MONITOR, &messages::Monitor { id: id.0, entry });
-    }
-    writer.message(record::MANAGERS, &values::managers_message(&map.managers));
-    for (entry, until_ms) in &map.blocklist {
-        writer.message(record::BLOCKLISTED, &values::blocklisted_message(*entry, Some(*until_ms)));
-    }
-    for (option, target, value) in map.configuration.iter() {
-        writer.message(record::CONFIGURATION, &values::configured_message(option, target, Some(value)));
-    }
-    for (pg, epoch) in &map.renewed_pgs {
-        writer.message(record::RENEWED_PG, &messages::PgEpoch { pool: pg.pool.0, seed: pg.seed, epoch: epoch.0 });
-    }
-    for (name, value) in &map.extensions {
-        writer.message(record::EXTENSION, &messages::Extension { name: name.clone(), value: Some(value.clone()) });
-    }
-    if let Some(later) = &map.later_fields {
-        writer.records(&later.records);
-    }
-    writer.finish()
 }
 
 /// The map of these bytes.

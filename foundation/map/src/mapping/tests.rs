@@ -6,7 +6,7 @@ use types::{OsdId, PgId, PoolId, SeededRandom};
 
 use super::*;
 use crate::{
-    Change, ClusterMap, Death, Increment, PublishedMap, movement,
+    Change, ClusterMap, Death, Increment, PublishedMap, Weight, movement,
     sample::{self, changed, erasure_pool, pg, replicated_pool},
     stale_exceptions,
 };
@@ -193,4 +193,26 @@ fn copies_are_counted_by_osd() {
     let counts: BTreeMap<_, _> = crate::copies_by_osd(&mapping);
     assert_eq!(counts[&PoolId(1)].values().sum::<u64>(), 96);
     assert_eq!(counts[&PoolId(2)].values().sum::<u64>(), 96);
+}
+
+#[test]
+fn every_pg_is_a_candidate_of_its_members() {
+    tests_kit::for_each_seed(0..20, |seed| {
+        let mut random = SeededRandom::new(seed);
+        let mut mapping = Mapping::of(&PublishedMap::new(sample::full()).unwrap());
+        assert!(mapping.candidate_pgs(OsdId(9)).is_empty(), "osd.9 is out");
+        for _ in 0..60 {
+            let map = mapping.map();
+            let increment = Increment::new(map, 0, vec![sample::random_change(map, &mut random)]);
+            let Ok(next) = increment.and_then(|increment| map.apply(&increment)) else { continue };
+            mapping.follow(&next);
+            let candidates: Vec<_> = (0..10).map(|osd| mapping.candidate_pgs(OsdId(osd))).collect();
+            for (pg, place) in mapping.places() {
+                let primaries = [place.up_primary, place.acting_primary];
+                for osd in place.up.iter().chain(&place.acting).chain(&primaries).flatten() {
+                    assert!(candidates[osd.0 as usize].contains(&pg), "{pg} on osd.{osd}");
+                }
+            }
+        }
+    });
 }
