@@ -3,6 +3,7 @@
 //! Owns: which commands make up a word of `./dev`. Does not know: what a bare machine lacks (that is `./dev`'s), or
 //! anything of what the crates do. Each word stops at the first step that fails and says which; exit code 1.
 
+mod bench;
 mod dashboard;
 mod image;
 mod operator;
@@ -16,10 +17,10 @@ mod tidy;
 use std::{
     env,
     path::{Path, PathBuf},
-    process::{Command, ExitCode},
+    process::ExitCode,
 };
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use clap::{Parser, Subcommand};
 
 #[derive(Parser)]
@@ -112,34 +113,8 @@ fn run(word: Word, root: &Path) -> Result<()> {
             Ok(())
         }
         Word::Image(options) => image::build(root, options),
-        Word::Bench { words } => bench(root, &words),
+        Word::Bench { words } => bench::run(root, &words),
     }
-}
-
-/// Without a word, the ladder is measured. Programs are built as they are shipped, and that is what is measured; the first time
-/// it takes forty minutes, for which nobody waits who asks for help, or for the `--plain` programs that tests use.
-fn bench(root: &Path, words: &[String]) -> Result<()> {
-    let mut words: Vec<&str> = words.iter().map(String::as_str).collect();
-    let is_plain = words.extract_if(.., |word| *word == "--plain").count() > 0;
-    if words.first().is_none_or(|word| word.starts_with("--") && *word != "--help") {
-        words.insert(0, "ladder");
-    }
-    if words.contains(&"--help") {
-        return steps::cargo(root, &["run", "--locked", "--quiet", "--bin", "ika-bench", "--", "--help"]);
-    }
-    let programs = if is_plain {
-        steps::cargo(root, &["build", "--locked", "--workspace", "--bins"])?;
-        steps::target_folder()?.join("debug")
-    } else {
-        release::build(root, release::Profile::Kept)?
-    };
-    let mut command = Command::new(programs.join("ika-bench"));
-    if matches!(words[0], "images" | "services") {
-        command.env("IKA_LIB_DIR", test_run::build_libraries(root)?);
-    }
-    let status = command.args(&words).status().context("start ika-bench")?;
-    ensure!(status.success(), "`ika-bench {}` failed", words.join(" "));
-    Ok(())
 }
 
 #[cfg(test)]

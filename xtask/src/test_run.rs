@@ -99,8 +99,12 @@ pub(crate) fn run(root: &Path, tier: Tier, arguments: &[String], program: Option
 /// Builds the C libraries into `lib` beside the programs, and returns that directory.
 pub(crate) fn build_libraries(root: &Path) -> Result<PathBuf> {
     steps::cargo(root, &["build", "--locked", SHARED_FEATURES, "--package=ika-c"])?;
-    let programs = steps::target_folder()?.join("debug");
-    let status = Command::new(root.join("bindings/c/link")).arg(programs.join("libika_c.a")).arg(&programs).status();
+    link_libraries(root, &steps::target_folder()?.join("debug"))
+}
+
+/// Links the C libraries from the static library in `programs`, and returns their directory.
+pub(crate) fn link_libraries(root: &Path, programs: &Path) -> Result<PathBuf> {
+    let status = Command::new(root.join("bindings/c/link")).arg(programs.join("libika_c.a")).arg(programs).status();
     ensure!(status.context("start bindings/c/link")?.success(), "linking the C libraries failed");
     Ok(programs.join("lib"))
 }

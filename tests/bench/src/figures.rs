@@ -161,6 +161,16 @@ impl Spread {
     }
 }
 
+/// The spread of some values as the cell of a table.
+pub(crate) fn spread_cell(values: impl Iterator<Item = f64>) -> String {
+    Spread::of(values).map_or("–".to_owned(), |spread| spread.to_string())
+}
+
+/// One cell for each column of the rounds, separated as in a Markdown table.
+pub(crate) fn spread_cells<const N: usize>(rounds: &[[f64; N]]) -> String {
+    (0..N).map(|column| spread_cell(rounds.iter().map(|round| round[column]))).collect::<Vec<_>>().join(" | ")
+}
+
 impl fmt::Display for Spread {
     /// With three digits that say something.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -12,6 +12,7 @@ mod following;
 mod images;
 mod ladder;
 mod library;
+mod map_changes;
 mod object_bench;
 mod options;
 mod own_cluster;
@@ -22,9 +23,11 @@ mod program;
 mod quality;
 mod s3;
 mod sample_cluster;
+mod saturation;
 mod scaling;
 mod services;
 mod spread;
+mod tenfold;
 
 use std::process::ExitCode;
 
@@ -34,7 +37,9 @@ use clap::Parser;
 use options::Options;
 
 const AFTER_HELP: &str = "\
-`./dev bench` builds and measures a release. With --plain, it measures the programs that the tests use.";
+`./dev bench` builds and measures a release with PGO. With --plain, it measures the programs that the tests use. With
+--package, it measures the build of `./dev package`; this is the default for all, map-changes, tenfold and saturation.
+Without a command it runs `ladder`, but `./dev bench --compare` runs `all` unless an option of `ladder` or --only is given.";
 
 /// Run ika's benchmarks
 #[derive(Debug, Parser)]
@@ -55,6 +60,14 @@ enum Command {
     ///
     /// With --compare, also measure Ceph 20 or newer and MinIO (16 GiB more).
     Services(services::Options),
+    /// Measure the time to apply map increments, by the number of OSDs
+    MapChanges(map_changes::Options),
+    /// Measure S3, files and an image at one and at ten times the size, from cold caches (needs root and 16 GiB of disk)
+    Tenfold(tenfold::Options),
+    /// Measure where the main thread of one OSD saturates on a memory-backed device (needs 5 GiB in /dev/shm)
+    Saturation(saturation::Options),
+    /// Run services, then map-changes, tenfold and saturation with the same number of rounds
+    All(services::Options),
     /// Measure 4 KiB writes and reads against the queue depth, the number of OSDs or the number of objects
     Scaling(scaling::Options),
     /// Compare CRUSH mapping speed with Ceph's crushtool, and measure the cost of adding or removing an OSD
@@ -88,6 +101,19 @@ fn run(command: Command) -> Result<()> {
         Command::Client(options) => library::run(&options),
         Command::Images(options) => images::run(&options),
         Command::Services(options) => services::run(&options),
+        Command::MapChanges(options) => map_changes::run(&options),
+        Command::Tenfold(options) => tenfold::run(&options),
+        Command::Saturation(options) => saturation::run(&options),
+        Command::All(options) => {
+            let rounds = ["--rounds", &options.common.rounds.to_string()];
+            services::run(&options)?;
+            println!();
+            map_changes::run(&options::parse(&rounds)?)?;
+            println!();
+            tenfold::run(&options::parse(&rounds)?)?;
+            println!();
+            saturation::run(&options::parse(&rounds)?)
+        }
         Command::S3(options) => s3::run(options),
         Command::Scaling(options) => scaling::run(&options.validated()?),
     }

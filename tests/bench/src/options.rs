@@ -35,9 +35,8 @@ pub(crate) fn peer_processes() -> Result<Vec<u32>> {
 }
 
 /// Parses the options of one subcommand.
-#[cfg(test)]
 pub(crate) fn parse<T: Args>(arguments: &[&str]) -> Result<T> {
-    let command = T::augment_args(clap::Command::new("test").no_binary_name(true));
+    let command = T::augment_args(clap::Command::new("ika-bench").no_binary_name(true));
     Ok(T::from_arg_matches(&command.try_get_matches_from(arguments)?)?)
 }
 

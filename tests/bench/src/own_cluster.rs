@@ -83,13 +83,21 @@ impl OwnCluster {
 
     /// Starts a cluster with these devices and further options of `ika up`. The directory `kept` outlives the cluster.
     pub fn start_with(devices: Devices, kept: Option<&Path>, transport: Transport, options: &[&str]) -> Result<Self> {
-        let own = env::current_exe().context("find the target directory")?;
-        let folder = own.parent().context("the program has no parent directory")?;
-        let (data, fate) = match kept {
-            Some(data) => (data.to_owned(), Fate::Kept),
-            None => (folder.join(format!("bench-{}", process::id())), Fate::Removed),
-        };
-        let daemons = Daemons { program: folder.join("ika"), data, fate, is_over: Mutex::new(false) };
+        match kept {
+            Some(data) => Self::launch(data.to_owned(), Fate::Kept, devices, transport, options),
+            None => Self::start_in(&program_directory()?, devices, transport, options),
+        }
+    }
+
+    /// Starts a cluster in a new directory below `parent`, which is removed with the cluster.
+    pub fn start_in(parent: &Path, devices: Devices, transport: Transport, options: &[&str]) -> Result<Self> {
+        let data = tempfile::Builder::new().prefix("bench-").tempdir_in(parent);
+        let data = data.with_context(|| format!("create a directory in {}", parent.display()))?;
+        Self::launch(data.keep(), Fate::Removed, devices, transport, options)
+    }
+
+    fn launch(data: PathBuf, fate: Fate, devices: Devices, transport: Transport, options: &[&str]) -> Result<Self> {
+        let daemons = Daemons { program: program_directory()?.join("ika"), data, fate, is_over: Mutex::new(false) };
         let cluster = Self { daemons: Arc::new(daemons), transport };
         end_when_interrupted(Arc::clone(&cluster.daemons))?;
         let (osds, size) = (devices.count.to_string(), format!("{}G", devices.gib));
@@ -104,7 +112,7 @@ impl OwnCluster {
     /// daemons until the cluster was healthy.
     pub fn write_devices_once(&self) -> Result<Duration> {
         let data = self.daemons.data.to_string_lossy();
-        self.ika(&["down", "--data", &data])?;
+        self.stop()?;
         for osd in fs::read_dir(&self.daemons.data).with_context(|| format!("read {data}"))? {
             let device = osd?.path().join("block");
             if device.exists() {
@@ -112,8 +120,18 @@ impl OwnCluster {
             }
         }
         let begun = boot_clock_now();
-        self.ika(&["up", "--detach", "--data", &data])?;
+        self.resume()?;
         Ok(boot_clock_now().since(begun))
+    }
+
+    /// Stops the daemons and keeps their data.
+    pub fn stop(&self) -> Result<()> {
+        self.ika(&["down", "--data", &self.folder().to_string_lossy()]).map(drop)
+    }
+
+    /// Starts the daemons of a stopped cluster, and waits until it is healthy.
+    pub fn resume(&self) -> Result<()> {
+        self.ika(&["up", "--detach", "--data", &self.folder().to_string_lossy()]).map(drop)
     }
 
     /// Has the OSDs write all that they had put off, and waits for it. Or the second write of small blocks would be in no figure,
@@ -199,6 +217,12 @@ impl Daemons {
     }
 }
 
+/// The directory of this program, which also holds the `ika` that is measured.
+fn program_directory() -> Result<PathBuf> {
+    let own = env::current_exe().context("find the target directory")?;
+    Ok(own.parent().context("the program has no parent directory")?.to_owned())
+}
+
 /// Writes a file over with what it holds.
 pub(crate) fn write_once(path: &Path) -> std::io::Result<()> {
     let file = fs::File::options().read(true).write(true).open(path)?;
@@ -216,6 +240,13 @@ pub(crate) fn write_once(path: &Path) -> std::io::Result<()> {
 
 /// Without this an interrupted measurement would leave its daemons running.
 fn end_when_interrupted(daemons: Arc<Daemons>) -> Result<()> {
+    // One thread ends all clusters, so that the process exits only after the last one.
+    static CLUSTERS: Mutex<Vec<Arc<Daemons>>> = Mutex::new(Vec::new());
+    let mut clusters = CLUSTERS.lock().unwrap_or_else(PoisonError::into_inner);
+    clusters.push(daemons);
+    if clusters.len() > 1 {
+        return Ok(());
+    }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("start a runtime")?;
     let listening = runtime.enter();
     let mut terminate = signal(SignalKind::terminate()).context("listen for SIGTERM")?;
@@ -229,7 +260,8 @@ fn end_when_interrupted(daemons: Arc<Daemons>) -> Result<()> {
             }
         });
         eprintln!("bench: interrupted; stopping the cluster");
-        if let Err(error) = daemons.end() {
+        let clusters = CLUSTERS.lock().unwrap_or_else(PoisonError::into_inner);
+        for error in clusters.iter().filter_map(|daemons| daemons.end().err()) {
             eprintln!("bench: {error:#}");
         }
         process::exit(1);

@@ -5,7 +5,7 @@
 //! every one is measured once a round: a machine that is busy for a while slows all of them, and ratios are made within a
 //! round.
 
-mod many_objects;
+pub(crate) mod many_objects;
 mod options;
 mod report;
 
@@ -116,7 +116,7 @@ fn measure_growth(cluster: &OwnCluster, options: &Options) -> Result<Vec<Point>>
         for (load, way) in [("writes to any", Way::Write), ("reads of any", Way::Read)] {
             cluster.settle()?;
             let time = Duration::from_secs(options.seconds.into());
-            let figures = in_pool(&config, &name, async |pool| keep_busy(pool, way, objects, time).await)?;
+            let figures = in_pool(&config, &name, async |pool| keep_busy(pool, way, objects, IN_FLIGHT, time).await)?;
             round.push((load, figures));
         }
         Ok(round)

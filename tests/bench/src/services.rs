@@ -31,7 +31,7 @@ const DEVICES: Devices = Devices { count: 7, gib: 2 };
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Options {
     #[command(flatten)]
-    common: options::Options,
+    pub common: options::Options,
     /// Write an SVG plot of the ratios to this file
     #[arg(long, value_name = "FILE", requires = "compare")]
     plot: Option<PathBuf>,

@@ -50,6 +50,8 @@ pub(crate) enum Order {
     InTurn(Cell<usize>),
     /// Any of them, again and again.
     Random(RefCell<SeededRandom>),
+    /// Each of these once, from the last to the first.
+    Listed(RefCell<Vec<usize>>),
 }
 
 impl Order {
@@ -64,6 +66,7 @@ impl Order {
     fn next(&self, keys: usize) -> Option<usize> {
         match self {
             Self::InTurn(next) => (next.get() < keys).then(|| next.replace(next.get() + 1)),
+            Self::Listed(numbers) => numbers.borrow_mut().pop(),
             Self::Random(random) => usize::try_from(random.borrow_mut().below(keys as u64)).ok(),
         }
     }

@@ -13,7 +13,6 @@ use futures::{StreamExt, TryStreamExt, future::try_join_all, stream};
 use telemetry::clock::boot_clock_now;
 use types::{Seed, SeededRandom};
 
-use super::IN_FLIGHT;
 use crate::{
     figures::{Figure, Figures},
     object_bench::Way,
@@ -33,7 +32,7 @@ const STRETCH: u32 = 50_000;
 const PROGRESS: &str = "filled";
 
 /// Talks to a pool, on this thread alone, as `ika object bench` does: the daemons shall have the other processors.
-pub(super) fn in_pool<T>(config: &Config, name: &str, talk: impl AsyncFnOnce(&Pool) -> Result<T>) -> Result<T> {
+pub(crate) fn in_pool<T>(config: &Config, name: &str, talk: impl AsyncFnOnce(&Pool) -> Result<T>) -> Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("start the runtime")?;
     runtime.block_on(async { talk(&Cluster::connect(config).await?.pool(name).await?).await })
 }
@@ -43,7 +42,7 @@ fn name_of(number: u32) -> String {
 }
 
 /// Makes objects until there are so many, beginning where an earlier call was interrupted.
-pub(super) async fn fill(pool: &Pool, objects: u32) -> Result<()> {
+pub(crate) async fn fill(pool: &Pool, objects: u32) -> Result<()> {
     let mut filled = match pool.object(PROGRESS).read_all().await {
         Ok(text) => str::from_utf8(&text)?.parse().context("read the pool's fill progress")?,
         Err(error) if error.kind == ErrorKind::NotFound => 0,
@@ -69,12 +68,12 @@ pub(super) async fn fill(pool: &Pool, objects: u32) -> Result<()> {
 }
 
 /// Keeps operations in flight for so long, each on one of so many objects.
-pub(super) async fn keep_busy(pool: &Pool, way: Way, objects: u32, time: Duration) -> Result<Figures> {
+pub(crate) async fn keep_busy(pool: &Pool, way: Way, objects: u32, depth: u32, time: Duration) -> Result<Figures> {
     let begun = boot_clock_now();
     let random = RefCell::new(SeededRandom::new(Seed(begun.as_nanoseconds())));
     let reachable = if way == Way::Write { objects } else { objects.min(WITH_DATA_MAX) };
     let draw = || u32::try_from(random.borrow_mut().below(reachable.into()));
-    let workers = (0..IN_FLIGHT).map(async |_| {
+    let workers = (0..depth).map(async |_| {
         let mut latencies = Vec::new();
         while boot_clock_now().since(begun) < time {
             let object = pool.object(name_of(draw()?));
@@ -117,7 +116,7 @@ mod tests {
             assert!(pool.object(name_of(299)).stat().await.is_err());
             assert_eq!(pool.object(name_of(309)).stat().await?.size, 4096);
             for way in [Way::Write, Way::Read] {
-                let figures = keep_busy(&pool, way, 299, Duration::from_millis(50)).await.expect("measured");
+                let figures = keep_busy(&pool, way, 299, 32, Duration::from_millis(50)).await.expect("measured");
                 assert!(figures.of(Figure::Rate) > 0.0 && figures.of(Figure::P99) > 0.0);
             }
             Ok(())
