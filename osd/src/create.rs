@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 use nix::fcntl::{FallocateFlags, fallocate};
-use store::{DiskStore, Identity};
+use store::{DiskStore, Identity, StoreOptions};
 use types::{OsdUuid, StoreUuid, Uuid};
 
 use crate::settings::{CreateSettings, device_path, metadata_path};
@@ -23,6 +23,18 @@ pub fn is_created(data: &Path) -> bool {
 
 /// Makes an OSD in its folder. A folder in which making was interrupted is made anew: it never held anything.
 pub fn create(settings: &CreateSettings) -> Result<()> {
+    create_with(settings, DiskStore::format)
+}
+
+/// Makes an OSD whose journal is in its data directory, for a directory on a faster device than the OSD's own.
+pub fn create_with_external_journal(settings: &CreateSettings) -> Result<()> {
+    create_with(settings, DiskStore::format_with_external_journal)
+}
+
+fn create_with(
+    settings: &CreateSettings,
+    format_store: impl FnOnce(&Path, &Path, Identity, &StoreOptions) -> types::Result<()>,
+) -> Result<()> {
     if is_created(&settings.data) {
         bail!("{} already holds an OSD", settings.data.display());
     }
@@ -48,7 +60,7 @@ pub fn create(settings: &CreateSettings) -> Result<()> {
         osd_uuid: settings.uuid.map_or_else(|| random_uuid().map(OsdUuid), Ok)?,
         store_uuid: StoreUuid(random_uuid()?),
     };
-    DiskStore::format(&device, &metadata, identity, &settings.store)
+    format_store(&device, &metadata, identity, &settings.store)
         .with_context(|| format!("format {}", device.display()))?;
     let mark =
         File::create(data.join(CREATED_MARK)).with_context(|| format!("mark {} as initialized", data.display()))?;

@@ -22,7 +22,7 @@ mod stopped;
 mod stored;
 mod worker;
 
-pub use create::{create, is_created};
+pub use create::{create, create_with_external_journal, is_created};
 pub use settings::{CreateSettings, DeviceSettings, FreeSpace, OsdSettings};
 pub use start::{draw_nonce, run, run_over, run_with_credential};
 pub use stopped::{ArchiveSubject, ImportRequest, PoolCheck, StoppedOsd, StoppedPg, StorePaths};

@@ -11,6 +11,7 @@ mod profile;
 mod read_queue;
 mod read_ring;
 mod ring;
+mod split;
 mod tally;
 
 pub use buffers::AlignedBuffer;
@@ -20,6 +21,7 @@ pub use memory::MemoryDevice;
 pub(crate) use profile::BLOCK_BYTES_MAX;
 pub use profile::{DeviceProfile, WriteCache};
 pub use read_queue::ReadQueue;
+pub(crate) use split::SplitDevice;
 
 use std::{path::Path, sync::Arc};
 

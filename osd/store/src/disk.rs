@@ -13,6 +13,7 @@ mod changes;
 mod checkpoint;
 pub(crate) mod codec;
 mod engine;
+mod external_journal;
 mod few;
 mod fsck;
 mod group;

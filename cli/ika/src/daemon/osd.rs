@@ -30,7 +30,8 @@ pub fn execute(arguments: &Osd) -> Result<()> {
 
 fn create_osd(arguments: &CreateOsd) -> Result<()> {
     let config = Config::load(&arguments.daemon.config)?;
-    osd::create(&CreateSettings {
+    let create = if arguments.external_journal { osd::create_with_external_journal } else { osd::create };
+    create(&CreateSettings {
         cluster: config.cluster,
         id: osd_id(&arguments.daemon)?,
         uuid: arguments.uuid.map(OsdUuid),

@@ -90,7 +90,16 @@ pub(crate) fn format(
     identity: Identity,
     ring_bytes: Option<u64>,
 ) -> Result<()> {
-    let layout = Layout::plan(device.size_bytes(), ring_bytes)?;
+    format_layout(device, keys, identity, Layout::plan(device.size_bytes(), ring_bytes)?)
+}
+
+/// Writes an empty ring, the database's identity and the superblocks. It does not touch the data area.
+pub(super) fn format_layout(
+    device: &dyn BlockDevice,
+    keys: &dyn KeyValue,
+    identity: Identity,
+    layout: Layout,
+) -> Result<()> {
     let zeroes = AlignedBuffer::zeroed(SEARCH_BYTES);
     let mut at = 0;
     while at < layout.data_start {

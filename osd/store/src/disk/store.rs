@@ -16,11 +16,12 @@ use types::{Error, Result, StoreCounts, StoreRead, StoreReadResult, StoreUsage, 
 use super::{
     checkpoint::Scope,
     engine::Engine,
+    external_journal,
     fsck::{self, FsckDepth, FsckReport, HearProgress, Problem, RepairMode},
     pace::Pace,
     replay::{self, EngineMemory},
     state::{Change, State},
-    superblock::{Identity, SUPERBLOCK_BYTES, SUPERBLOCK_OFFSETS, Superblock},
+    superblock::{Identity, Layout, SUPERBLOCK_BYTES, SUPERBLOCK_OFFSETS, Superblock},
     warm::warm_reads,
 };
 use crate::{
@@ -126,6 +127,28 @@ pub struct DiskStore {
 impl DiskStore {
     /// Makes an empty store. Refuses a device that holds one, and a folder that holds a database.
     pub fn format(device: &Path, db: &Path, identity: Identity, options: &StoreOptions) -> Result<()> {
+        let (device, keys) = Self::open_unformatted(device, db, options)?;
+        replay::format(&*device, &keys, identity, options.journal_bytes)
+    }
+
+    /// Makes an empty store whose journal is a file in `db`, for a database on a faster device than the data. Refuses a
+    /// device that holds a store, and a directory that holds a database.
+    pub fn format_with_external_journal(
+        device: &Path,
+        db: &Path,
+        identity: Identity,
+        options: &StoreOptions,
+    ) -> Result<()> {
+        let (device, keys) = Self::open_unformatted(device, db, options)?;
+        let layout = Layout::plan(device.size_bytes(), options.journal_bytes)?;
+        external_journal::format(&*device, &*external_journal::create_file(db, &layout)?, &keys, identity, layout)
+    }
+
+    fn open_unformatted(
+        device: &Path,
+        db: &Path,
+        options: &StoreOptions,
+    ) -> Result<(Arc<dyn BlockDevice>, RocksKeyValue)> {
         let options = options.checked()?;
         let (device, _) = open_device(device)?;
         match Superblock::read(&*device) {
@@ -140,8 +163,7 @@ impl DiskStore {
             }
             Err(error) => return Err(error),
         }
-        let keys = RocksKeyValue::create(db, options.database_memory_bytes())?;
-        replay::format(&*device, &keys, identity, options.journal_bytes)
+        Ok((device, RocksKeyValue::create(db, options.database_memory_bytes())?))
     }
 
     /// Makes an empty store on these halves, whatever they hold.
@@ -204,14 +226,28 @@ impl DiskStore {
         let (device, DeviceProfile { block_bytes, write_cache }) = open_device(device)?;
         tracing::info!(device = device.name(), block_bytes, %write_cache, "the store's device");
         // The device first: it says in words what is wrong when the two do not belong together.
-        Superblock::read(&*device)?;
+        let device = external_journal::attach_file(device, db)?;
         let keys = RocksKeyValue::open(db, options.database_memory_bytes())?;
         buffers::keep_unused_for(PAYLOAD_MEMORY_KEPT_FOR);
-        Self::open_parts(device, Arc::new(keys), &options)
+        Self::start(device, Arc::new(keys), &options)
     }
 
     /// Opens a store on these halves.
     pub fn open_parts(
+        device: Arc<dyn BlockDevice>,
+        keys: Arc<dyn KeyValue>,
+        options: &StoreOptions,
+    ) -> Result<(Self, Identity)> {
+        if Superblock::read(&*device)?.layout.has_external_journal {
+            return Err(Error::invalid(format!(
+                "the store on {} has an external journal; open it by its paths",
+                device.name()
+            )));
+        }
+        Self::start(device, keys, options)
+    }
+
+    fn start(
         device: Arc<dyn BlockDevice>,
         keys: Arc<dyn KeyValue>,
         options: &StoreOptions,
@@ -267,7 +303,7 @@ impl DiskStore {
         let options = options.checked()?;
         let device_path = device;
         let (device, _) = open_device(device)?;
-        Superblock::read(&*device)?;
+        let device = external_journal::attach_file(device, db)?;
         let keys = match mode {
             RepairMode::Apply => RocksKeyValue::open(db, options.database_memory_bytes())?,
             RepairMode::Never | RepairMode::DryRun => {

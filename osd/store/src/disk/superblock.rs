@@ -46,8 +46,10 @@ const OLDEST_READER: u16 = 1;
 const FEATURE_PACKS: u64 = 1;
 /// Feature bit: headers may have a copy of their first segment (`object.rs`).
 const FEATURE_COPIES: u64 = 2;
+/// Feature bit: the ring is in the database directory (`external_journal.rs`). Only such a store requires it.
+const FEATURE_EXTERNAL_JOURNAL: u64 = 4;
 /// Feature bits that this program knows; a store that requires others is refused.
-const KNOWN_FEATURES: u64 = FEATURE_PACKS | FEATURE_COPIES;
+const KNOWN_FEATURES: u64 = FEATURE_PACKS | FEATURE_COPIES | FEATURE_EXTERNAL_JOURNAL;
 /// Feature bits of every store that this program has made or opened. They are required before anything has them:
 /// a bit that came with the first compressed write would make that write wait for a superblock, and no released program
 /// lacks them.
@@ -114,6 +116,7 @@ pub(crate) struct Layout {
     pub ring_bytes: u64,
     pub data_start: u64,
     pub data_units: u64,
+    pub has_external_journal: bool,
 }
 
 impl Layout {
@@ -135,7 +138,14 @@ impl Layout {
                 data_start + ring_bytes
             )));
         }
-        Ok(Self { device_bytes, ring_start: RING_START, ring_bytes, data_start, data_units })
+        Ok(Self {
+            device_bytes,
+            ring_start: RING_START,
+            ring_bytes,
+            data_start,
+            data_units,
+            has_external_journal: false,
+        })
     }
 
     /// The number of the first unit of the data area; units are numbered from the device's beginning.
@@ -179,7 +189,8 @@ impl Superblock {
             bytes
         };
         let (uuids, osd) = identity.split_at(48);
-        for word in [REQUIRED_FEATURES, 0] {
+        let journal_feature = if self.layout.has_external_journal { FEATURE_EXTERNAL_JOURNAL } else { 0 };
+        for word in [REQUIRED_FEATURES | journal_feature, 0] {
             out.extend_from_slice(&word.to_le_bytes());
         }
         out.extend_from_slice(uuids);
@@ -258,6 +269,7 @@ impl Superblock {
             ring_bytes: decoder.take_u64()?,
             data_start: decoder.take_u64()?,
             data_units: decoder.take_u64()?,
+            has_external_journal: required & FEATURE_EXTERNAL_JOURNAL != 0,
         };
         Ok(Some(Self {
             identity: Identity::decode(&identity),

@@ -11,6 +11,7 @@ mod compressed;
 mod corruption;
 mod crash;
 mod device_full;
+mod external_journal;
 mod golden;
 mod halves;
 mod held;

@@ -37,18 +37,18 @@ const STYLES: [CrashStyle; 4] =
     [CrashStyle::Scramble, CrashStyle::Scramble, CrashStyle::LoseUnflushed, CrashStyle::KeepAll];
 
 /// Each transaction writes its number here, so that an image tells which prefix it holds.
-fn counter() -> ObjectId {
+pub(super) fn counter() -> ObjectId {
     ObjectId::head(PoolId(9), 0, ObjectName::new("counter"))
 }
 
-fn numbered(mut transaction: Transaction, number: u64) -> Transaction {
+pub(super) fn numbered(mut transaction: Transaction, number: u64) -> Transaction {
     let value = Bytes::copy_from_slice(&number.to_le_bytes());
     let xattrs = BTreeMap::from([(b"n".to_vec(), value)]);
     transaction.push(StoreOp::SetXattrs { object: counter(), xattrs });
     transaction
 }
 
-fn number_in(read: Result<StoreReadResult>) -> u64 {
+pub(super) fn number_in(read: Result<StoreReadResult>) -> u64 {
     match read {
         Ok(StoreReadResult::Meta(None)) => 0,
         Ok(StoreReadResult::Meta(Some(meta))) => {
