@@ -165,6 +165,25 @@ fn clients_keep_to_the_goal_in_nearly_all_seconds_on_fast_and_slow_devices_that_
     }
 }
 
+/// The same small objects on flash and on a hard disk, where each costs three seeks of 8 ms. Nothing names the device.
+#[test]
+fn recovery_and_scrub_are_charged_for_the_seeks_of_a_hard_disk() {
+    for class in [WorkClass::Recovery, WorkClass::Scrub] {
+        let items_per_second = |seek_ms: u64| {
+            let (mut bench, mut device) = (Bench::new(&[(0, class), (1, class)]), Device::new(0));
+            let item = Duration::from_millis(1 + 3 * seek_ms);
+            missed_percent(&mut bench, &mut device, 10, item);
+            let before = bench.begun();
+            let missed = missed_percent(&mut bench, &mut device, 100, item);
+            assert!(missed <= 3, "{class:?} with seeks of {seek_ms} ms: {missed}% of the seconds miss the goal");
+            (bench.begun() - before) / 100
+        };
+        let (flash, disk) = (items_per_second(0), items_per_second(8));
+        // 20 items take half of the hard disk's time.
+        assert!((5..=20).contains(&disk) && flash > 10 * disk, "{class:?}: {flash} on flash, {disk} on a hard disk");
+    }
+}
+
 #[test]
 fn without_clients_nothing_is_held_back() {
     let mut bench = Bench::new(&[(0, WorkClass::Backfill), (1, WorkClass::Backfill)]);
