@@ -19,11 +19,13 @@ use crate::{
 /// Keys that decide who can sign in to the dashboard, and with which role.
 const DASHBOARD_ACCOUNT_PREFIXES: [&str; 2] = ["mgr/dashboard/password", "mgr/dashboard/role"];
 
-/// The permissions that a command requires with these arguments. Dashboard accounts also require `x`, like other secrets.
+/// The permissions that a command requires with these arguments. Dashboard accounts and the dm-crypt keys of OSDs also
+/// require `x`, like other secrets.
 pub(crate) fn required_permissions(spec: &CommandSpec, arguments: &Arguments) -> Permissions {
     let key = arguments.given("key").filter(|_| spec.permission.service == "config-key");
     let is_account = key.is_some_and(|key| DASHBOARD_ACCOUNT_PREFIXES.iter().any(|prefix| key.starts_with(prefix)));
-    if is_account { spec.permission.needs.with(Permissions::EXECUTE) } else { spec.permission.needs }
+    let is_disk_key = key.is_some_and(|key| key.starts_with("host/") && key.split('/').nth(2) == Some("dm-crypt"));
+    if is_account || is_disk_key { spec.permission.needs.with(Permissions::EXECUTE) } else { spec.permission.needs }
 }
 
 pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {

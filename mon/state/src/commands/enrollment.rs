@@ -1,6 +1,7 @@
 //! Keys that belong to a host: a joining host creates them, and they are revoked together (decision 0126).
 //!
-//! Invariant: a join token gets only keys that it created itself, and a host's key only the keys of that host.
+//! Invariant: a join token gets only keys that it created itself, and a host's key only the keys of that host. A token
+//! from `--rejoin HOST` also gets the key of that host.
 
 use std::collections::BTreeSet;
 
@@ -23,6 +24,8 @@ use crate::{
 const HOST_BYTES_MAX: usize = 255;
 /// What a host reads to decide which daemons it runs.
 pub(super) const READ_HOSTS: &str = r#"allow command "quorum_status", allow command "auth status", allow command "config-key ls", allow command "config-key exists", allow command "config-key get" with key prefix hosts/"#;
+/// Not a command: the name under which a token is granted the key of an existing host.
+const REJOIN: &str = "auth rejoin";
 const GATEWAY_ON_MONITORS: &str = r#"profile simple-rados-client, allow service df r, allow command "osd pool create", allow command "osd pool application enable" with app=rgw, allow command "osd blocklist add", allow command "config-key get" with key prefix s3/, allow command "config-key set" with key prefix s3/, allow command "config-key rm" with key prefix s3/"#;
 const GATEWAY_ON_OSDS: &str = "allow rwx pool=.s3.meta, allow rwx pool=.s3.index, allow rwx pool=.s3.data";
 
@@ -81,6 +84,14 @@ fn enrolled(view: &View<'_>, draft: &Draft, host: &str) -> Result<Vec<(EntityNam
     Ok(found)
 }
 
+/// The grant that lets a token fetch the key of a host that has lost its copy.
+pub(super) fn rejoin_grant(view: &View<'_>, draft: &Draft, host: &str) -> Result<String> {
+    if enrolled(view, draft, host)?.is_empty() {
+        return Err(Error::not_found(format!("host `{host}` has no keys; `ika host ls` lists the hosts")));
+    }
+    Ok(format!(r#"allow command "{REJOIN}" with host={host}"#))
+}
+
 /// Checks a request from a join token or a host's key.
 fn check_newcomer(view: &View<'_>, draft: &Draft, name: &EntityName, host: &str, exists: bool) -> Result<()> {
     let is_own = |enrollment: &Enrollment| enrollment.creator == *view.asker || *view.asker == host_entity(host);
@@ -101,7 +112,8 @@ fn check_newcomer(view: &View<'_>, draft: &Draft, name: &EntityName, host: &str,
     }
     Err(Error::denied(format!(
         "{} may not get the key of {name}, because that name or the host {host} is already in use; if the host was \
-         reinstalled, run `ika auth rm-host {host}` first",
+         reinstalled, use a token from `ika auth join-token --rejoin {host}`, or revoke its keys with \
+         `ika auth rm-host {host}` if its OSDs are lost",
         view.asker
     )))
 }
@@ -113,12 +125,18 @@ pub(super) fn enroll(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) 
     let known = entities::planned(view, draft, name)?;
     let needs = Permissions::READ | Permissions::WRITE | Permissions::EXECUTE;
     let any_key = CommandAccess { service: Service::Mon, family: "auth", prefix: "", argument: &|_| None, needs };
-    if view.state.check_access(view.asker, &any_key).is_err() {
+    let is_administrator = view.state.check_access(view.asker, &any_key).is_ok();
+    let rejoin =
+        CommandAccess { prefix: REJOIN, argument: &|name| arguments.given(name).map(str::to_owned), ..any_key };
+    let rejoins =
+        !is_administrator && *name == host_entity(host) && view.state.check_access(view.asker, &rejoin).is_ok();
+    if !is_administrator && !rejoins {
         check_newcomer(view, draft, name, host, known.is_some())?;
     }
     let entry = known.unwrap_or_else(|| KeyringEntry { key: draft.secrets.source.draw_key(), capabilities });
     entities::put(view, draft, name, &entry)?;
-    if !enrolled(view, draft, host)?.iter().any(|(other, _)| other == name) {
+    // A token that rejoins is recorded as the creator, so that `auth rm-host` revokes it.
+    if rejoins || !enrolled(view, draft, host)?.iter().any(|(other, _)| other == name) {
         let enrollment = Enrollment { host: host.to_owned(), creator: view.asker.clone() };
         let (key, value) = (enrollment_state_key(name), enrollment.encode());
         config_key::check_room(view, draft, &key, value.len())?;

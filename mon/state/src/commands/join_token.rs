@@ -35,6 +35,9 @@ pub(super) fn make(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) ->
     if arguments.is_confirmed("monitor") {
         grants += r#", allow command "auth monitor-key", allow command "mon add""#;
     }
+    if let Some(host) = arguments.text_if("rejoin") {
+        grants = format!("{grants}, {}", super::enrollment::rejoin_grant(view, draft, host)?);
+    }
     capabilities.set(Service::Mon, &grants)?;
     entities::put(view, draft, &name, &KeyringEntry { key: token.key.clone(), capabilities })?;
     draft.set_key(entity_end_key(&name), Some(encode_end(end_ms)));

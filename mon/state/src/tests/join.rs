@@ -92,3 +92,21 @@ fn a_new_osd_is_told_from_those_that_exist() {
     assert_eq!(output(rig.command(&format!("osd new {UUID}")))["osdid"], 2);
     assert_eq!(kind(&rig.command("osd new nonsense")), Some(ErrorKind::Invalid));
 }
+
+#[test]
+fn only_a_token_for_that_host_gets_the_key_of_a_reinstalled_host() {
+    let (mut rig, plain) = rig_with_token("auth join-token");
+    let key = output(rig.command("auth enroll client.host.a a"));
+    answer(rig.command("auth enroll client.host.b b"));
+    assert_eq!(kind(&rig.command("auth join-token --rejoin c")), Some(ErrorKind::NotFound));
+    let made = output(rig.command("auth join-token --rejoin a"));
+    let token: EntityName = made["entity"].as_str().unwrap().parse().unwrap();
+    let mut enroll = |asker: &EntityName, arguments: &str| {
+        let request = ControlRequest::Command(rig.command_request(&format!("auth enroll {arguments}")));
+        rig.ask(asker.clone(), request)
+    };
+    assert_eq!(kind(&enroll(&plain, "client.host.a a")), Some(ErrorKind::Denied));
+    assert_eq!(kind(&enroll(&token, "client.host.b b")), Some(ErrorKind::Denied));
+    assert_eq!(output(enroll(&token, "client.host.a a")), key);
+    assert!(output(rig.command("auth rm-host a"))["removed"].as_array().unwrap().contains(&made["entity"]));
+}

@@ -99,10 +99,10 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     ),
     change(
         "auth join-token",
-        &[may("ttl", TEXT), may("monitor", Confirm)],
+        &[may("ttl", TEXT), may("monitor", Confirm), may("rejoin", TEXT)],
         write_secrets("auth"),
         DryRun::No,
-        "Create a token for `ika join`, valid for a duration such as 15min (default: 1h)",
+        "Create a token for `ika join`, valid for a duration such as 15min (default: 1h); --rejoin admits a reinstalled host",
         join_token::make,
     ),
     change(
