@@ -5,14 +5,14 @@ use std::{
     process::ExitCode,
 };
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use cli::Console;
-use local::{DiskOptions, DiskOutcome, DiskPlan, DiskRow, DiskState, Medium, Replacement};
+use local::{DiskOptions, DiskOutcome, DiskPlan, DiskRow, DiskState, Medium, Replacement, StorageOptions};
 use serde_json::json;
 use types::{Error, ErrorKind, OsdId};
 
 use crate::{
-    arguments::disk::{Disk, DiskVerb, Replace, Retire},
+    arguments::disk::{Disk, DiskVerb, Replace, Retire, Storage},
     daemon::{current_thread, shutdown_signal},
     host_setup::data_directory,
     local_cluster::{own_program, say, start_log},
@@ -28,7 +28,7 @@ pub fn run(arguments: &Disk) -> ExitCode {
         match &arguments.verb {
             DiskVerb::Ls(host) => list(&data_directory(&host.data), console).await,
             DiskVerb::Retire(retire) => remove(retire, None, console).await,
-            DiskVerb::Replace(replace) => remove(&replace.old, Some(replacement(replace)?), console).await,
+            DiskVerb::Replace(replace) => remove(&replace.old, Some(replace), console).await,
         }
     };
     match start_log("disk").and_then(|()| current_thread()?.block_on(command)) {
@@ -38,6 +38,16 @@ pub fn run(arguments: &Disk) -> ExitCode {
             console.fail(&Error { kind, message: format!("{error:#}") })
         }
     }
+}
+
+/// The options that `ika init`, `ika join` and `ika disk replace` have for new disks.
+pub fn storage_options(arguments: &Storage) -> Result<StorageOptions> {
+    let mut options = StorageOptions::default();
+    options.db_device = arguments.db_device.as_ref().map(absolute).transpose().context("resolve --db-device")?;
+    options.db_size_bytes = arguments.db_size;
+    options.encrypt = arguments.encrypt;
+    options.no_partitions = arguments.no_partitions;
+    Ok(options)
 }
 
 fn replacement(arguments: &Replace) -> Result<Replacement> {
@@ -64,7 +74,7 @@ async fn list(data: &Path, console: Console) -> Result<()> {
     Ok(console.show(|| format!("OSD      STATE    DEVICE\n{}", rows.iter().map(line).collect::<String>()), || value)?)
 }
 
-async fn remove(arguments: &Retire, replacement: Option<Replacement>, console: Console) -> Result<()> {
+async fn remove(arguments: &Retire, replace: Option<&Replace>, console: Console) -> Result<()> {
     let osd = arguments.osd;
     let options = DiskOptions {
         data: data_directory(&arguments.host.data),
@@ -72,9 +82,10 @@ async fn remove(arguments: &Retire, replacement: Option<Replacement>, console: C
         name: arguments.name.clone(),
         keyring: arguments.keyring.as_ref().map(absolute).transpose()?,
         osd,
-        replacement,
+        replacement: replace.map(replacement).transpose()?,
     };
-    let plan = DiskPlan::make(options).await?;
+    let storage = replace.map(|replace| storage_options(&replace.storage)).transpose()?.unwrap_or_default();
+    let plan = DiskPlan::make_with(options, &storage).await?;
     let steps = plan.describe();
     if arguments.dry_run {
         return Ok(console.show(|| steps.join("\n"), || json!({ "dry_run": true, "osd": osd, "steps": steps }))?);

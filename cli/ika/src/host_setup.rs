@@ -14,6 +14,7 @@ use local::{
 use crate::{
     arguments::host::{HostSetup, Init, SupervisorChoice},
     daemon::{current_thread, this_host},
+    disks::storage_options,
     local_cluster::{own_program, print, row, say, start_log},
 };
 
@@ -78,6 +79,10 @@ fn host_options(setup: &HostSetup) -> Result<HostOptions> {
     });
     (options.monitor_port, options.s3_port, options.dashboard_port) =
         (setup.mon_port, setup.s3_port, setup.dashboard_port);
+    if setup.device.is_empty() && setup.storage.needs_partitions() {
+        bail!("--encrypt, --db-device and --db-size need --device: they apply only to the disks of this command");
+    }
+    options.storage = storage_options(&setup.storage)?;
     options.dry_run = setup.dry_run;
     Ok(options)
 }

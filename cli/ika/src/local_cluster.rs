@@ -66,6 +66,9 @@ pub fn join(arguments: &Join) -> Result<()> {
         if arguments.setup.needs_agent() {
             bail!("--role, --supervisor and the port options need a cluster that `ika init` created");
         }
+        if arguments.setup.storage.needs_partitions() {
+            bail!("--encrypt, --db-device and --db-size need a cluster that `ika init` created");
+        }
         if arguments.setup.dry_run {
             let plan = JoinPlan::make(options).await?;
             print(&(plan.describe().join("\n") + "\n"))?;

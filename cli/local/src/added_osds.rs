@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, bail};
 use client::PublishedMap;
 use serde::{Deserialize, Serialize};
-use types::{ClusterId, OsdId, Uuid};
+use types::{ClusterId, Epoch, OsdId, Uuid};
 
 use crate::{
     devices::{Content, Label, check_empty, erase_advice},
@@ -104,6 +104,7 @@ pub(crate) fn check_new_device(
 ) -> Result<()> {
     match content {
         Content::Unlabelled => check_empty(device),
+        Content::Partitioned(osds) => bail!("{}", explain_partitions(device, osds, map)),
         Content::Unreadable(cause) => bail!("{cause}"),
         Content::Store(label) if label.cluster != cluster => bail!(
             "{} holds osd.{} of another cluster, {}. If that cluster no longer needs the data, {}",
@@ -113,6 +114,27 @@ pub(crate) fn check_new_device(
             erase_advice(device)
         ),
         Content::Store(label) => bail!("{}", explain_own_disk(device, label, map)),
+    }
+}
+
+fn explain_partitions(device: &Path, osds: &[Uuid], map: Option<&PublishedMap>) -> String {
+    let path = device.display();
+    let known = map.iter().flat_map(|map| map.osds.iter()).filter(|(_, state)| osds.contains(&state.uuid.0));
+    match known.max_by_key(|(_, state)| state.up_from) {
+        Some((osd, state)) if state.up_from == Epoch::ZERO => format!(
+            "{path} holds osd.{osd} of this cluster, which has never started. After `ika disk retire {osd}`, {}",
+            erase_advice(device)
+        ),
+        Some((osd, state)) => format!(
+            "{path} holds osd.{osd} of host {0}; do not erase it. A reinstalled host gets its OSDs back with \
+             `ika join --host {0}` and a token from `ika auth join-token --rejoin {0}`",
+            state.host
+        ),
+        None => format!(
+            "{path} has the partitions of an OSD; `ika join` brings it back on a reinstalled host of its cluster. If \
+             no cluster needs the data, {}",
+            erase_advice(device)
+        ),
     }
 }
 

@@ -18,12 +18,14 @@ use serde_json::Value;
 use tokio::task::JoinSet;
 use types::{ClusterId, OsdId, Uuid};
 
+use crate::volumes::osds_on;
+
 /// Bytes at the start of a device that must be zero. Partition tables, file systems and volumes have signatures there.
 const SIGNATURE_BYTES: usize = 1 << 20;
 const BUSY_WAIT_MAX: Duration = Duration::from_secs(5);
 const BUSY_RETRY: Duration = Duration::from_millis(50);
 /// How long reading a label may take, including the spin-up of a disk.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Labels that are read concurrently.
 const PROBES_MAX: usize = 16;
 /// The generation of a store that was formatted and never opened.
@@ -52,6 +54,8 @@ impl Label {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Content {
     Store(Label),
+    /// Partitions of the OSDs with these UUIDs.
+    Partitioned(Vec<Uuid>),
     /// The device is readable, and is either empty or holds something other than a store.
     Unlabelled,
     /// The cause, which names the device.
@@ -59,6 +63,12 @@ pub(crate) enum Content {
 }
 
 impl Content {
+    /// Whether the device has the label or a partition of this OSD.
+    pub fn holds(&self, osd: Uuid) -> bool {
+        matches!(self, Self::Partitioned(osds) if osds.contains(&osd))
+            || self.label().is_some_and(|label| label.uuid == osd)
+    }
+
     pub fn label(&self) -> Option<&Label> {
         if let Self::Store(label) = self { Some(label) } else { None }
     }
@@ -125,7 +135,10 @@ async fn read_label(program: &Path, device: &Path) -> Result<Content> {
     }
     let reply: Value = serde_json::from_slice(&output.stderr).unwrap_or_default();
     match (reply["error"]["kind"].as_str(), reply["error"]["message"].as_str()) {
-        (Some("not_found"), _) => Ok(Content::Unlabelled),
+        (Some("not_found"), _) => {
+            let osds = osds_on(device).await?;
+            Ok(if osds.is_empty() { Content::Unlabelled } else { Content::Partitioned(osds) })
+        }
         (_, Some(message)) => bail!("{message}"),
         _ => bail!("reading the label of {} failed ({})", device.display(), output.status),
     }

@@ -17,7 +17,7 @@ use types::{EntityName, OsdId, OsdUuid};
 use crate::{
     AddedOsd, Folder, Medium, StopOrder,
     added_osds::check_new_device,
-    devices::{Content, Survey, canonical, erase_label},
+    devices::{Survey, canonical, erase_label},
     folder::Locked,
     launch::{Launcher, READY_TIMEOUT},
     monitor_commands::{REPLY_TIMEOUT, command, connect},
@@ -26,6 +26,7 @@ use crate::{
     ready::wait_for_osds,
     shape::{check_osd_size, check_room},
     stop::stop_daemon,
+    volumes::{Layout, StorageOptions, deactivate, erase, inherit_options, plan_layouts, remove_key},
 };
 use drain::Drain;
 pub use list::{DiskRow, DiskState, list_disks};
@@ -78,12 +79,17 @@ pub struct DiskPlan {
     /// The OSD's UUID in the cluster map; `None` if the OSD has already been purged.
     uuid: Option<OsdUuid>,
     /// The record of the replacement, which may not be in `ika.toml` yet.
-    new: Option<AddedOsd>,
+    new: Option<(AddedOsd, Layout)>,
 }
 
 impl DiskPlan {
     /// Checks the OSD, the new device and the remaining capacity. Changes nothing.
     pub async fn make(options: DiskOptions) -> Result<Self> {
+        Self::make_with(options, &StorageOptions::default()).await
+    }
+
+    /// Makes a plan with options for the new disk. The replacement of an encrypted OSD is always encrypted.
+    pub async fn make_with(options: DiskOptions, storage: &StorageOptions) -> Result<Self> {
         let (folder, osd) = (Folder::open(&options.data)?, options.osd);
         let stored = folder.config();
         let name = options.name.clone().unwrap_or_else(|| stored.name.clone());
@@ -103,7 +109,11 @@ impl DiskPlan {
         }
         let uuid = state.map(|state| state.uuid);
         let new = match &options.replacement {
-            Some(replacement) => Some(plan_replacement(&folder, &cluster, &options, replacement).await?),
+            Some(replacement) => {
+                let new = plan_replacement(&folder, &cluster, &options, replacement).await?;
+                let layout = plan_layout(&folder, osd, &new, storage).await?;
+                Some((new, layout))
+            }
             None if uuid.is_some() => {
                 drain::check_placement(&map, osd)?;
                 drain::check_capacity(&cluster, &[osd], &format!("osd.{osd}")).await?;
@@ -119,10 +129,10 @@ impl DiskPlan {
         let osd = self.options.osd;
         let mut lines = Vec::new();
         match &self.new {
-            Some(AddedOsd { id: Some(new), .. }) if is_created(&self.folder, *new) => {
+            Some((AddedOsd { id: Some(new), .. }, _)) if is_created(&self.folder, *new) => {
                 lines.push(format!("start the replacement osd.{new} if it is not running"));
             }
-            Some(new) => lines.push(format!("create and start an OSD on {}", new.medium.describe())),
+            Some((new, layout)) => lines.push(format!("create and start an OSD on {}", layout.describe(&new.medium))),
             None => {}
         }
         if self.uuid.is_none() {
@@ -134,7 +144,9 @@ impl DiskPlan {
         lines.push(format!("wait until other OSDs hold every replica and osd.{osd} is safe to destroy"));
         if self.is_local {
             lines.push(format!("stop osd.{osd} and purge it from the cluster"));
-            if self.folder.medium(osd).device().is_some() {
+            if self.folder.volumes(osd).is_some() {
+                lines.push(format!("delete the partitions of osd.{osd}, and its dm-crypt key if it has one"));
+            } else if self.folder.medium(osd).device().is_some() {
                 lines.push(format!("erase the label of osd.{osd} from its device, if the device is readable"));
             }
             lines.push(format!("delete {}", self.folder.osd_path(osd).display()));
@@ -152,11 +164,11 @@ impl DiskPlan {
         let mut outcome = DiskOutcome::default();
         if uuid.is_none() {
             stop_if_running(&mut launcher, &folder, osd).await?;
-            outcome.kept_directory = forget_purged(&mut launcher, &mut folder, osd)?;
+            outcome.kept_directory = forget_purged(&mut launcher, &mut folder, osd).await?;
         }
-        if let Some(new) = new {
+        if let Some((new, layout)) = new {
             let record = AddedOsd { replaces: uuid.map(|_| osd), ..new };
-            outcome.new_osd = Some(start_replacement(&mut launcher, &mut folder, &cluster, record).await?);
+            outcome.new_osd = Some(start_replacement(&mut launcher, &mut folder, &cluster, record, layout).await?);
         }
         drop(folder);
         let Some(uuid) = uuid else { return Ok(outcome) };
@@ -165,7 +177,15 @@ impl DiskPlan {
             drain.hand_over_to(new).await?;
         }
         drain.begin(&mut launcher).await?;
+        let host = cluster.map().osds.get(&osd).map(|state| state.host.clone());
         let (mut folder, is_proven_safe) = purge_when_safe(&mut launcher, &options, &drain, is_local).await?;
+        // An OSD that never started has no host in the map.
+        let host = if is_local { folder.joined_as() } else { host.as_deref() };
+        if let Some(host) = host.filter(|_| is_proven_safe && folder.managed().is_some())
+            && let Err(error) = remove_key(&cluster, host, uuid.0).await
+        {
+            launcher.say(&format!("if osd.{osd} was encrypted, the monitors still have its key: {error:#}"));
+        }
         if !is_local || !folder.osds().contains(&osd) {
             return Ok(outcome);
         }
@@ -173,7 +193,7 @@ impl DiskPlan {
             outcome.erased_device = destroy_store(&mut launcher, &mut folder, osd).await?;
         } else if !is_in_map(&folder, &cluster.map(), osd) {
             stop_if_running(&mut launcher, &folder, osd).await?;
-            outcome.kept_directory = forget_purged(&mut launcher, &mut folder, osd)?;
+            outcome.kept_directory = forget_purged(&mut launcher, &mut folder, osd).await?;
         }
         Ok(outcome)
     }
@@ -206,8 +226,8 @@ async fn plan_replacement(
         Medium::SizeBytes(bytes) => check_osd_size(*bytes).and_then(|()| check_room(folder.path(), *bytes))?,
         Medium::Device(device) => match Survey::new(&options.program).content(device).await {
             // An interrupted attempt formatted the device.
-            Content::Store(label) if earlier.is_some_and(|earlier| earlier.uuid == label.uuid) => {}
-            Content::Store(label) if folder.added_osd(osd).is_some_and(|old| old.uuid == label.uuid) => {
+            content if earlier.is_some_and(|earlier| content.holds(earlier.uuid)) => {}
+            content if folder.added_osd(osd).is_some_and(|old| content.holds(old.uuid)) => {
                 bail!(Error::invalid(format!(
                     "{} still holds osd.{osd}; insert an empty disk, or name one with --device",
                     device.display()
@@ -222,18 +242,34 @@ async fn plan_replacement(
     }
 }
 
+async fn plan_layout(folder: &Folder, old: OsdId, new: &AddedOsd, storage: &StorageOptions) -> Result<Layout> {
+    // An interrupted attempt may have written to the disks, so its layout stands.
+    if let Some(id) = new.id.filter(|id| is_created(folder, *id) || folder.volumes(*id).is_some()) {
+        let volumes = folder.volumes(id).map(|(_, volumes)| volumes.clone());
+        let is_other_disk = folder.medium(id).device().map(canonical) != new.medium.device().map(canonical);
+        if is_other_disk || (storage.encrypt && !volumes.as_ref().is_some_and(|volumes| volumes.encrypted)) {
+            bail!(Error::exists(format!(
+                "osd.{id} is already replacing osd.{old} with other options; `ika disk retire {id}` removes it"
+            )));
+        }
+        return Ok(volumes.map_or(Layout::Directory, Layout::Partitioned));
+    }
+    let storage = inherit_options(folder, old, &new.medium, storage).await?;
+    Ok(plan_layouts(std::slice::from_ref(&new.medium), &storage, folder.managed().is_some()).await?.remove(0))
+}
+
 async fn start_replacement(
     launcher: &mut Launcher<'_>,
     folder: &mut Folder,
     cluster: &Cluster,
     record: AddedOsd,
+    layout: Layout,
 ) -> Result<OsdId> {
     let (uuid, id) = (record.uuid, record.id);
-    if folder.added_osds().iter().any(|known| known.uuid == uuid) {
-        folder.change_osd(uuid, |known| *known = record)?;
-    } else {
-        folder.add_osds(vec![record])?;
+    if id.is_none() && !matches!(layout, Layout::Directory) {
+        launcher.say(&format!("using {}", layout.describe(&record.medium)));
     }
+    folder.put_osd(record, layout.volumes())?;
     let new = match id {
         Some(id) => id,
         None => allocate_id(launcher, folder, cluster, uuid).await?,
@@ -292,7 +328,10 @@ async fn purge_when_safe(
 async fn destroy_store(launcher: &mut Launcher<'_>, folder: &mut Folder, osd: OsdId) -> Result<Option<PathBuf>> {
     launcher.say(&format!("purged osd.{osd}"));
     let mut erased = None;
-    if folder.medium(osd).device().is_some() {
+    if let Some((uuid, _)) = folder.volumes(osd) {
+        deactivate(folder, osd).await?;
+        erased = erase(launcher, folder, uuid).await;
+    } else if folder.medium(osd).device().is_some() {
         // `locate` returns only a device that carries this OSD's label. The path may belong to the replacement by now.
         let block = folder.block_path(osd);
         let device = match locate(folder, &mut Survey::new(launcher.program), &[], osd).await {

@@ -1,6 +1,7 @@
 //! The cluster directory: its layout, its lock, and the file `ika.toml`.
 
 use std::{
+    collections::BTreeMap,
     fmt,
     fs::{self, File, OpenOptions},
     io::Write,
@@ -20,6 +21,7 @@ use crate::{
     hosts::Managed,
     plan::{Daemon, simulated_host},
     port::choose_free,
+    volumes::Volumes,
 };
 
 /// How many of what a local cluster has. Stands in the cluster's file under `[local]`.
@@ -93,12 +95,15 @@ struct LocalTable {
     /// OSDs that came later.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     osd: Vec<AddedOsd>,
+    /// The partitioned OSDs among them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    volumes: BTreeMap<Uuid, Volumes>,
 }
 
 impl LocalTable {
     fn new(topology: Topology) -> Self {
-        let (joined_as, retired, reduced_pool_size, mds, managed, monitor, osd) = Default::default();
-        Self { is_founded: false, topology, joined_as, retired, reduced_pool_size, mds, managed, monitor, osd }
+        let (joined_as, retired, reduced_pool_size, mds, managed, monitor, osd, volumes) = Default::default();
+        Self { is_founded: false, topology, joined_as, retired, reduced_pool_size, mds, managed, monitor, osd, volumes }
     }
 }
 
@@ -354,6 +359,34 @@ impl Folder {
         write_file(&self.path, &self.file)
     }
 
+    /// Adds or replaces the record of an OSD, atomically with that of its volumes.
+    pub(crate) fn put_osd(&mut self, record: AddedOsd, volumes: Option<Volumes>) -> Result<()> {
+        let local = &mut self.file.local;
+        local.volumes.remove(&record.uuid);
+        local.volumes.extend(volumes.map(|volumes| (record.uuid, volumes)));
+        match local.osd.iter_mut().find(|known| known.uuid == record.uuid) {
+            Some(known) => *known = record,
+            None => local.osd.push(record),
+        }
+        write_file(&self.path, &self.file)
+    }
+
+    /// The UUID and the volumes of a partitioned OSD.
+    pub(crate) fn volumes(&self, osd: OsdId) -> Option<(Uuid, &Volumes)> {
+        let uuid = self.added_osd(osd)?.uuid;
+        Some((uuid, self.volumes_by_uuid(uuid)?))
+    }
+
+    pub(crate) fn volumes_by_uuid(&self, uuid: Uuid) -> Option<&Volumes> {
+        self.file.local.volumes.get(&uuid)
+    }
+
+    /// Records that a partitioned OSD has its store. Other OSDs have no such record.
+    pub(crate) fn set_created(&mut self, osd: OsdId) -> Result<()> {
+        let Some((record, (_, volumes))) = self.added_osd(osd).zip(self.volumes(osd)) else { return Ok(()) };
+        self.put_osd(record.clone(), Some(Volumes { created: true, ..volumes.clone() }))
+    }
+
     pub(crate) fn change_osd(&mut self, uuid: Uuid, change: impl FnOnce(&mut AddedOsd)) -> Result<()> {
         let record = self.file.local.osd.iter_mut().find(|record| record.uuid == uuid);
         change(record.with_context(|| format!("{CLUSTER_FILE} has no OSD with UUID {uuid}"))?);
@@ -372,6 +405,7 @@ impl Folder {
             record.replaces = record.replaces.filter(|replaced| *replaced != osd);
         }
         local.osd.retain(|record| record.id != Some(osd));
+        local.volumes.retain(|uuid, _| local.osd.iter().any(|record| record.uuid == *uuid));
         local.retired.extend(is_first.then_some(osd));
         write_file(&self.path, &self.file)
     }

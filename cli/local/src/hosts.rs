@@ -10,7 +10,7 @@
 //! ```
 //!
 //! Invariants
-//! 1. Daemons start from `ika.toml` alone, so a cluster starts without a quorum.
+//! 1. Daemons start from `ika.toml` alone, so a cluster starts without a quorum. Encrypted OSDs wait for one.
 //! 2. An agent deletes no data. It moves the directory of a removed monitor aside.
 //! 3. Only a monitor's configuration has the cluster key.
 
@@ -28,7 +28,7 @@ mod upgrade;
 
 pub use agent::run_agent;
 pub use confinement::exec_daemon;
-pub(crate) use confinement::{daemon_config_path, enroll, host_entity, prepare_daemon};
+pub(crate) use confinement::{daemon_config_path, daemon_user, enroll, host_entity, prepare_daemon};
 pub use inventory::Device;
 pub use operations::{drain_host, enter_maintenance, exit_maintenance, remove_host, undrain_host};
 pub(crate) use records::Managed;

@@ -21,6 +21,7 @@ use crate::{
     monitor_commands::{REPLY_TIMEOUT, connect},
     osds::{Location, Locations, is_in_map, locate_all, report_missing, start_existing, start_new},
     shape::{OSD_SIZE_BYTES_DEFAULT, check_osd_size, check_room},
+    volumes::{Layout, StorageOptions, plan_layouts},
 };
 
 /// The longest host name that the monitors accept.
@@ -62,7 +63,7 @@ impl JoinOptions {
 pub struct JoinPlan {
     options: JoinOptions,
     host: Host,
-    additions: Vec<Medium>,
+    additions: Vec<(Medium, Layout)>,
 }
 
 #[derive(Debug)]
@@ -83,17 +84,50 @@ struct Member {
     refused: Vec<Failure>,
 }
 
+impl Member {
+    /// Reports the devices that already have an OSD without encryption, so that `--encrypt` is never ignored.
+    async fn refuse_unencrypted(&mut self, devices: &[PathBuf], new: &[Medium], survey: &mut Survey) {
+        for device in distinct(devices) {
+            let content = survey.content(&device).await;
+            let is_plain = |osd: &AddedOsd| {
+                (content.holds(osd.uuid) || osd.medium.device().map(canonical) == Some(canonical(&device)))
+                    && !self.folder.volumes_by_uuid(osd.uuid).is_some_and(|volumes| volumes.encrypted)
+            };
+            if !new.contains(&Medium::Device(device.clone())) && self.folder.added_osds().iter().any(is_plain) {
+                let cause = "its OSD is not encrypted; `ika disk replace --encrypt` moves the data to one that is";
+                self.refused.push(Failure::new(device.display(), cause));
+            }
+        }
+    }
+}
+
 impl JoinPlan {
     /// Inspects this host and queries the cluster.
     pub async fn make(options: JoinOptions) -> Result<Self> {
+        Self::make_with(options, &StorageOptions::default()).await
+    }
+
+    pub(crate) async fn make_with(options: JoinOptions, storage: &StorageOptions) -> Result<Self> {
         check_osd_size(options.osd_size_bytes())?;
         let mut survey = Survey::new(&options.program);
         survey.probe(options.devices()).await;
-        let (host, additions) = match Folder::open_if_made(&options.data)? {
+        let (mut host, media) = match Folder::open_if_made(&options.data)? {
             Some(folder) => plan_member(folder, &options, &mut survey).await?,
             None => plan_new_host(&options, &mut survey).await?,
         };
-        Ok(Self { options, host, additions })
+        let layouts = match &mut host {
+            Host::New { .. } => plan_layouts(&media, storage, false).await?,
+            Host::Member(member) => {
+                if storage.encrypt {
+                    member.refuse_unencrypted(options.devices(), &media, &mut survey).await;
+                }
+                plan_layouts(&media, storage, member.folder.managed().is_some()).await.unwrap_or_else(|error| {
+                    member.refused.push(Failure::new("new OSD", error));
+                    Vec::new()
+                })
+            }
+        };
+        Ok(Self { options, host, additions: media.into_iter().zip(layouts).collect() })
     }
 
     /// The steps, one per line.
@@ -110,7 +144,9 @@ impl JoinPlan {
                 }
             }
         }
-        lines.extend(self.additions.iter().map(|medium| format!("create an OSD on {}", medium.describe())));
+        lines.extend(
+            self.additions.iter().map(|(medium, layout)| format!("create an OSD on {}", layout.describe(medium))),
+        );
         lines.push("start every OSD of this host that is not running".to_owned());
         lines
     }
@@ -153,14 +189,19 @@ impl JoinPlan {
             }
         };
         launcher.report.failed = refused;
-        folder.add_osds(additions.into_iter().map(AddedOsd::new).collect::<Result<_>>()?)?;
+        for (medium, layout) in additions {
+            if !matches!(layout, Layout::Directory) {
+                launcher.say(&format!("using {}", layout.describe(&medium)));
+            }
+            folder.put_osd(AddedOsd::new(medium)?, layout.volumes())?;
+        }
         start_existing(&mut launcher, &mut folder, &locations).await;
         let cluster = match cluster {
             Some(cluster) => Ok(cluster),
             None => connect_as_osd(&folder, READY_TIMEOUT).await,
         };
         let map = cluster.as_ref().ok().map(Cluster::map);
-        report_missing(&mut launcher, &mut folder, &locations, map.as_deref())?;
+        report_missing(&mut launcher, &mut folder, &locations, map.as_deref()).await?;
         let completed = match &cluster {
             Ok(cluster) => start_new(&mut launcher, &mut folder, cluster).await,
             Err(error) => Err(anyhow::anyhow!("{error}; the OSDs that started keep trying to reach the monitors")),
@@ -198,7 +239,7 @@ async fn plan_member(folder: Folder, options: &JoinOptions, survey: &mut Survey)
     let mut unknown = Vec::new();
     for device in distinct(options.devices()) {
         let content = survey.content(&device).await;
-        if !content.label().is_some_and(|label| folder.added_osds().iter().any(|osd| osd.uuid == label.uuid)) {
+        if !folder.added_osds().iter().any(|osd| content.holds(osd.uuid)) {
             unknown.push((device, content));
         }
     }

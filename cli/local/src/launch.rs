@@ -12,6 +12,7 @@ use crate::{
     port::check_free,
     process::Starting,
     stop::{clear_stopped, wait_until_ended},
+    volumes::activate,
 };
 
 /// How long daemons may take to become ready. A start takes a few seconds on two busy cores.
@@ -146,6 +147,9 @@ impl<'l> Launcher<'l> {
                 return Ok(Spawned::Before);
             }
             wait_until_ended(&daemon.name, process).await?;
+        }
+        if let Some(osd) = daemon.osd_id() {
+            activate(folder, osd).await?;
         }
         prepare_daemon(folder, daemon)?;
         if uses_systemd(folder) {

@@ -40,6 +40,7 @@ mod shape;
 mod start;
 mod started;
 mod stop;
+mod volumes;
 
 pub use added_osds::{AddedOsd, Medium, WantedOsds};
 pub use ceph_conf::write_ceph_conf;
@@ -53,3 +54,4 @@ pub use released::{Daemon, Role};
 pub use start::{Launched, MoreOptions, PortChoice, UpOptions, launch, launch_erasure_coded, launch_with};
 pub use started::{Started, up};
 pub use stop::{StopOrder, daemon_names, down, down_where, kill, running_daemons, stop_daemon};
+pub use volumes::StorageOptions;

@@ -26,6 +26,7 @@ use crate::{
     plan::{Daemon, Role, create_osd_arguments, host_of, simulated_host},
     ready::{POLL_INTERVAL, wait_for_osds},
     shape::check_room,
+    volumes::{deactivate, find_both, provision},
 };
 
 /// Where the device of a stopped OSD is.
@@ -43,7 +44,8 @@ pub(crate) enum Location {
 pub(crate) type Locations = BTreeMap<OsdId, Location>;
 
 pub(crate) fn is_created(folder: &Folder, osd: OsdId) -> bool {
-    folder.osd_path(osd).join("created").exists()
+    // The data directory of a partitioned OSD may not be mounted.
+    folder.volumes(osd).map_or_else(|| folder.osd_path(osd).join("created").exists(), |(_, volumes)| volumes.created)
 }
 
 pub(crate) fn process_of(folder: &Folder, osd: OsdId) -> Result<Option<RunningProcess>> {
@@ -59,7 +61,8 @@ pub(crate) async fn locate_all(folder: &Folder, survey: &mut Survey, given: &[Pa
             stopped.push(osd);
         }
     }
-    let on_device = stopped.iter().filter(|osd| folder.medium(**osd).device().is_some());
+    let on_device =
+        stopped.iter().filter(|osd| folder.medium(**osd).device().is_some() && folder.volumes(**osd).is_none());
     survey.probe(&on_device.map(|osd| folder.block_path(*osd)).collect::<Vec<_>>()).await;
     let mut locations = Locations::new();
     for osd in stopped {
@@ -74,6 +77,13 @@ pub(crate) async fn locate(folder: &Folder, survey: &mut Survey, given: &[PathBu
         let missing = |error| Location::Missing(format!("cannot access device {}: {error}", block.display()));
         return fs::metadata(&block).map_or_else(missing, |_| Location::InPlace);
     };
+    if folder.volumes(osd).is_some() {
+        return match find_both(folder, *uuid, given).await {
+            Ok([data, _]) if data.disk == *recorded => Location::InPlace,
+            Ok([data, _]) => Location::Moved(data.disk),
+            Err(error) => Location::Missing(format!("{error:#}")),
+        };
+    }
     let cluster = folder.config().cluster;
     let linked = fs::read_link(&block).unwrap_or_else(|_| block.clone());
     let content = survey.content(&block).await;
@@ -101,7 +111,9 @@ pub(crate) async fn locate(folder: &Folder, survey: &mut Survey, given: &[PathBu
             "device {linked} holds osd.{} of cluster {}, and no other device carries the label of osd.{osd}",
             label.osd, label.cluster
         ),
-        ([], Content::Unlabelled) => format!("device {linked} has no ika label, and no other device carries its label"),
+        ([], Content::Unlabelled | Content::Partitioned(_)) => {
+            format!("device {linked} has no ika label, and no other device carries its label")
+        }
         ([], Content::Unreadable(_)) if !block.exists() => {
             format!("device {linked} does not exist, and no other device carries its label")
         }
@@ -127,11 +139,12 @@ pub(crate) async fn start_existing(launcher: &mut Launcher<'_>, folder: &mut Fol
 pub(crate) fn relink(folder: &mut Folder, osd: OsdId, device: &Path) -> Result<()> {
     let uuid = folder.added_osd(osd).context("only an added OSD has a device")?.uuid;
     folder.change_osd(uuid, |record| record.medium = Medium::Device(device.to_owned()))?;
-    link_device(folder, osd, device)
+    // A partitioned OSD gets its link when it is activated.
+    if folder.volumes(osd).is_some() { Ok(()) } else { link_device(folder, osd, device) }
 }
 
 /// Points `block` in the OSD's data directory at the device, atomically.
-fn link_device(folder: &Folder, osd: OsdId, device: &Path) -> Result<()> {
+pub(crate) fn link_device(folder: &Folder, osd: OsdId, device: &Path) -> Result<()> {
     let (data, block) = (folder.osd_path(osd), folder.block_path(osd));
     if fs::symlink_metadata(&block).is_ok_and(|file| !file.is_symlink()) {
         bail!("{} is not a symbolic link; move it away to use {}", block.display(), device.display());
@@ -162,7 +175,7 @@ pub(crate) fn is_in_map(folder: &Folder, map: &PublishedMap, osd: OsdId) -> bool
 }
 
 /// Reports the OSDs whose device is missing. With a map, those that have been purged are forgotten instead.
-pub(crate) fn report_missing(
+pub(crate) async fn report_missing(
     launcher: &mut Launcher<'_>,
     folder: &mut Folder,
     locations: &Locations,
@@ -171,7 +184,7 @@ pub(crate) fn report_missing(
     for (osd, location) in locations {
         let Location::Missing(cause) = location else { continue };
         if map.is_some_and(|map| !is_in_map(folder, map, *osd)) {
-            forget_purged(launcher, folder, *osd)?;
+            forget_purged(launcher, folder, *osd).await?;
         } else {
             let advice = format!("if the disk has failed, run `ika disk replace {osd}` or `ika disk retire {osd}`");
             launcher.fail(Daemon::osd(*osd).name, format!("{cause}; {advice}"));
@@ -182,7 +195,12 @@ pub(crate) fn report_missing(
 
 /// Drops the record of an OSD that is no longer in the cluster map. The purge may have been forced, so the device is
 /// left alone and the data directory is kept. Returns the directory's new path, if there was one.
-pub(crate) fn forget_purged(launcher: &mut Launcher<'_>, folder: &mut Folder, osd: OsdId) -> Result<Option<PathBuf>> {
+pub(crate) async fn forget_purged(
+    launcher: &mut Launcher<'_>,
+    folder: &mut Folder,
+    osd: OsdId,
+) -> Result<Option<PathBuf>> {
+    deactivate(folder, osd).await?;
     let kept = folder.set_aside(osd)?;
     folder.remove_osd(osd)?;
     let suffix = kept.as_ref().map(|path| format!("; its data directory is kept as {}", path.display()));
@@ -202,7 +220,7 @@ pub(crate) async fn start_new(launcher: &mut Launcher<'_>, folder: &mut Folder, 
         // One of the first OSDs enters the map only when it boots.
         let is_expected_in_map = state.is_some() || folder.added_osd(osd).is_some();
         if is_expected_in_map && !is_in_map(folder, &map, osd) {
-            forget_purged(launcher, folder, osd)?;
+            forget_purged(launcher, folder, osd).await?;
         } else if state.is_some_and(|state| state.up_from != Epoch::ZERO) {
             // An empty store under the same identity would hide the loss from peering.
             let path = folder.osd_path(osd);
@@ -241,18 +259,25 @@ pub(crate) async fn allocate_id(
         if process_of(folder, osd)?.is_some() {
             bail!("the monitors allocated id {osd}, but an osd.{osd} is still running here; stop that process first");
         }
-        forget_purged(launcher, folder, osd)?;
+        forget_purged(launcher, folder, osd).await?;
         launcher.report.failed.retain(|failure| failure.subject != Daemon::osd(osd).name);
     }
     folder.change_osd(uuid, |record| record.id = Some(osd))?;
     Ok(osd)
 }
 
-pub(crate) async fn create_and_start(launcher: &mut Launcher<'_>, folder: &Folder, cluster: &Cluster, osds: &[OsdId]) {
+pub(crate) async fn create_and_start(
+    launcher: &mut Launcher<'_>,
+    folder: &mut Folder,
+    cluster: &Cluster,
+    osds: &[OsdId],
+) {
     for osd in osds {
         let created = if is_created(folder, *osd) { Ok(()) } else { create(launcher, folder, cluster, *osd).await };
         // The child of an interrupted start may have completed the store in the meantime.
         if let Some(error) = created.err().filter(|_| !is_created(folder, *osd)) {
+            launcher.fail(Daemon::osd(*osd).name, error);
+        } else if let Err(error) = folder.set_created(*osd) {
             launcher.fail(Daemon::osd(*osd).name, error);
         }
     }
@@ -265,7 +290,10 @@ async fn create(launcher: &mut Launcher<'_>, folder: &Folder, cluster: &Cluster,
     if is_created(folder, osd) {
         return Ok(());
     }
-    if let Some(AddedOsd { uuid, medium: Medium::Device(device), .. }) = folder.added_osd(osd) {
+    if folder.volumes(osd).is_some() {
+        launcher.say(&format!("preparing the partitions of osd.{osd}"));
+        provision(launcher.program, folder, cluster, osd).await?;
+    } else if let Some(AddedOsd { uuid, medium: Medium::Device(device), .. }) = folder.added_osd(osd) {
         // Checked again just before formatting: since the device was recorded, a reboot may have renamed the disks.
         match Survey::new(launcher.program).content(device).await {
             Content::Store(label) if label.uuid == *uuid && label.is_unused() => erase_label(device)?,

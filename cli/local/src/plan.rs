@@ -71,6 +71,11 @@ impl Daemon {
         Self::new(Role::Agent, "agent")
     }
 
+    /// The id, if the daemon is an OSD.
+    pub(crate) fn osd_id(&self) -> Option<OsdId> {
+        self.id.parse().ok().map(OsdId).filter(|_| self.role == Role::Osd)
+    }
+
     pub(crate) fn osd(osd: OsdId) -> Self {
         Self::new(Role::Osd, osd.to_string())
     }
@@ -174,6 +179,9 @@ pub(crate) fn create_osd_arguments(folder: &Folder, osd: OsdId) -> Vec<OsString>
     let mut arguments = arguments_for(folder, &Daemon::osd(osd), "create");
     if let Some(record) = folder.added_osd(osd) {
         add(&mut arguments, "--uuid", record.uuid.to_string());
+    }
+    if folder.volumes(osd).is_some_and(|(_, volumes)| volumes.db_device.is_some()) {
+        arguments.push("--external-journal".into());
     }
     if let Medium::SizeBytes(bytes) = folder.medium(osd) {
         add(&mut arguments, "--size", bytes.to_string());

@@ -145,12 +145,12 @@ pub async fn launch_with(
     let cluster = match connect(&folder.config(), timeout).await {
         Ok(cluster) => cluster,
         Err(error) => {
-            report_missing(&mut launcher, &mut folder, &locations, None)?;
+            report_missing(&mut launcher, &mut folder, &locations, None).await?;
             launcher.fail("monitors", format!("{error}; the manager and the services were not started"));
             return Ok(Launched { report: launcher.report, folder, warnings: Vec::new() });
         }
     };
-    report_missing(&mut launcher, &mut folder, &locations, Some(&cluster.map()))?;
+    report_missing(&mut launcher, &mut folder, &locations, Some(&cluster.map())).await?;
     let warnings =
         complete(&mut launcher, &mut folder, &cluster, &joining, options, code).await.unwrap_or_else(|error| {
             launcher.fail("cluster", error);

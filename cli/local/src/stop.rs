@@ -8,7 +8,9 @@ use telemetry::clock::boot_clock_now;
 
 use crate::{
     Folder, RunningProcess,
+    hosts::HostState,
     plan::{Daemon, Role, daemons},
+    volumes::deactivate,
 };
 
 /// How long a daemon may take to end after it was asked to; flushing a store takes seconds at worst.
@@ -38,7 +40,15 @@ pub async fn down_where(path: &Path, selected: impl Fn(&str) -> bool) -> Result<
     for daemon in daemons(&folder).iter().filter(|daemon| selected(&daemon.name)) {
         mark_stopped(path, &daemon.name)?;
     }
-    stop_selected(&folder, selected).await
+    let osds: Vec<_> = folder.osds().into_iter().filter(|osd| selected(&Daemon::osd(*osd).name)).collect();
+    let stopped = stop_selected(&folder, selected).await?;
+    // Other hosts keep their volumes mounted and unlocked, for `ika store` and `ika mon rebuild`.
+    if folder.managed().is_some_and(|managed| managed.state == HostState::Removed) {
+        for osd in osds {
+            deactivate(&folder, osd).await?;
+        }
+    }
+    Ok(stopped)
 }
 
 /// Holds one empty file per daemon that the host agent must not restart. Only a managed host has this directory.

@@ -73,6 +73,32 @@ pub struct Replace {
     /// Use a new backing file of this size [default: the old size, for a file-backed OSD]
     #[arg(long, value_name = "SIZE", value_parser = parse_size, conflicts_with = "device")]
     pub osd_size: Option<u64>,
+    #[command(flatten)]
+    pub storage: Storage,
+}
+
+/// How a host of an `ika init` cluster sets up the disks of new OSDs.
+#[derive(Debug, Args)]
+pub struct Storage {
+    /// Keep the metadata and journal of each new OSD on this faster disk, which several OSDs can share
+    #[arg(long, value_name = "PATH")]
+    pub db_device: Option<PathBuf>,
+    /// Size of each new OSD's metadata partition, at least 1G [default: 1G plus 2% of the OSD's disk]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    pub db_size: Option<u64>,
+    /// Encrypt each new OSD with dm-crypt; the monitors hold the keys
+    #[arg(long)]
+    pub encrypt: bool,
+    /// Use the whole device for data, and keep the metadata in the cluster directory
+    #[arg(long, conflicts_with_all = ["db_device", "db_size", "encrypt"])]
+    pub no_partitions: bool,
+}
+
+impl Storage {
+    /// Whether an option is given that applies only to a partitioned OSD.
+    pub fn needs_partitions(&self) -> bool {
+        self.encrypt || self.db_device.is_some() || self.db_size.is_some()
+    }
 }
 
 fn parse_osd(text: &str) -> Result<OsdId, String> {

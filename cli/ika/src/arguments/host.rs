@@ -4,7 +4,7 @@ use std::{net::IpAddr, path::PathBuf};
 
 use clap::{Args, ValueEnum};
 
-use super::parse_size;
+use super::{disk::Storage, parse_size};
 
 /// `ika up`
 #[derive(Debug, Args)]
@@ -94,6 +94,8 @@ pub struct HostSetup {
     /// Create an OSD on this empty device; repeat the option for each device
     #[arg(long, value_name = "PATH")]
     pub device: Vec<PathBuf>,
+    #[command(flatten)]
+    pub storage: Storage,
     /// Number of OSDs, with new ones backed by files; a higher number adds OSDs [default: none, but 1 when joining a
     /// cluster of `ika up` without --device]
     #[arg(long, value_name = "N", conflicts_with = "device")]

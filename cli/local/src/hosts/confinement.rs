@@ -17,7 +17,7 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use client::{Cluster, Config};
 use nix::unistd::User;
-use types::{EntityKind, EntityName, OsdId};
+use types::{EntityKind, EntityName};
 
 use super::{SYSTEM_DIRECTORY, systemd::service_user, uses_systemd};
 use crate::{
@@ -45,7 +45,8 @@ pub(crate) fn daemon_config_path(folder: &Folder, daemon: &Daemon) -> PathBuf {
     daemon_directory(folder, daemon).join("ika.toml")
 }
 
-fn owner(folder: &Folder) -> Result<Option<User>> {
+/// The user that runs the daemons, unless that is the agent's user.
+pub(crate) fn daemon_user(folder: &Folder) -> Result<Option<User>> {
     uses_systemd(folder).then(service_user).transpose()
 }
 
@@ -56,7 +57,8 @@ pub(crate) async fn enroll(folder: &Folder, cluster: &Cluster, daemon: &Daemon, 
     if folder.managed().is_none() {
         return Ok(());
     }
-    let (name, directory, owner) = (format!("{entity}.keyring"), daemon_directory(folder, daemon), owner(folder)?);
+    let (name, directory, owner) =
+        (format!("{entity}.keyring"), daemon_directory(folder, daemon), daemon_user(folder)?);
     let fetched = folder.path().join(&name);
     provide_directory(&directory, owner.as_ref())?;
     write_owned(&directory, &name, &fs::read(&fetched).context("read the new keyring")?, owner.as_ref())?;
@@ -68,7 +70,7 @@ pub(crate) fn prepare_daemon(folder: &Folder, daemon: &Daemon) -> Result<()> {
     if folder.managed().is_none() || daemon.role == Role::Agent {
         return Ok(());
     }
-    let (directory, owner, host) = (daemon_directory(folder, daemon), owner(folder)?, folder.config());
+    let (directory, owner, host) = (daemon_directory(folder, daemon), daemon_user(folder)?, folder.config());
     provide_directory(&directory, owner.as_ref())?;
     provide_directory(&host.sockets_directory(), owner.as_ref())?;
     let config = Config {
@@ -91,7 +93,8 @@ pub(crate) fn prepare_daemon(folder: &Folder, daemon: &Daemon) -> Result<()> {
         hand_over(&data, &owner).with_context(|| format!("change the owner of {}", data.display()))?;
     }
     // udev resets the owner at boot. The path comes from `ika.toml`, which only root can write.
-    let medium = daemon.id.parse().ok().filter(|_| daemon.role == Role::Osd).map(|osd| folder.medium(OsdId(osd)));
+    // A partitioned OSD gets only its data volume, when it is activated.
+    let medium = daemon.osd_id().filter(|osd| folder.volumes(*osd).is_none()).map(|osd| folder.medium(osd));
     if let Some(device) = medium.as_ref().and_then(|medium| medium.device()).filter(|device| device.exists()) {
         chown(device, Some(owner.uid.as_raw()), None)
             .with_context(|| format!("change the owner of {}", device.display()))?;

@@ -15,6 +15,7 @@ use crate::{
     disks::drain::{Drain, check_capacity, check_placement_without, is_transient},
     launch::{Launcher, Progress},
     monitor_commands::command,
+    volumes::remove_key,
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -236,7 +237,11 @@ pub async fn remove_host(cluster: &Cluster, name: &str, say: Progress<'_>) -> Re
     }
     for osd in host.osds(cluster) {
         wait_until(say, async || obstacle_to_removal(cluster, name).await).await?;
+        let uuid = cluster.map().osds.get(&osd).map(|state| state.uuid.0);
         command(cluster, "osd purge", &[("id", &osd.to_string()), ("yes_i_really_mean_it", "true")]).await?;
+        if let Some(uuid) = uuid {
+            remove_key(cluster, name, uuid).await?;
+        }
         say(&format!("purged osd.{osd}"));
     }
     cluster.command_line(&["auth", "rm-host", name], Vec::new()).await?;

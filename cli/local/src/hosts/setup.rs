@@ -9,16 +9,16 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use client::{Cluster, ClusterKey, Config, ErrorKind};
+use client::{Cluster, ClusterKey, Config, ErrorKind, PublishedMap};
 use telemetry::clock::boot_clock_now;
 use types::{ClusterId, Uuid};
 
 use super::{
-    Assignment, HostRole, HostState, HostStatus, Managed, SYSTEM_DIRECTORY,
+    Assignment, HostRole, HostState, HostStatus, Managed, Request, SYSTEM_DIRECTORY,
     agent::{is_monitor_created, managed},
     host_entity,
     planner::REDUCED_SIZE_KEY,
-    records::{CLUSTER_KEY, FORMAT_VERSION, Record},
+    records::{CLUSTER_KEY, FORMAT_VERSION, Record, monitor_at},
     systemd,
 };
 use crate::{
@@ -28,13 +28,14 @@ use crate::{
     folder::{random_bytes, write_private},
     join::{check_host, connect_as_osd, connect_with_token, distinct, host_config, local_address_towards, plan_files},
     launch::{Launcher, Progress, READY_TIMEOUT},
-    monitor_commands::{command, connect},
+    monitor_commands::{REPLY_TIMEOUT, command, connect},
     plan::{Daemon, Role, create_mon_arguments, daemons, service},
     port::check_free,
     redundancy::{FULL_SIZE, set_default_size},
     shape::check_osd_size,
     start::provide_dashboard_password,
     stop::{STOPPED_DIRECTORY, clear_stopped},
+    volumes::{StorageOptions, adopt, is_adoptable, plan_layouts},
 };
 
 /// `ika mon create` gives the first monitor of a cluster this name.
@@ -67,6 +68,8 @@ pub struct HostOptions {
     pub s3_port: Option<u16>,
     /// The port of a dashboard on a new host; 8080 by default.
     pub dashboard_port: Option<u16>,
+    /// How the disks of new OSDs are set up.
+    pub storage: StorageOptions,
     /// Runs the checks and changes nothing.
     pub dry_run: bool,
 }
@@ -119,7 +122,7 @@ pub async fn init(options: JoinOptions, more: &HostOptions, progress: Progress<'
             let has_core = |roles: &BTreeSet<_>| roles.contains(&HostRole::Mon) && roles.contains(&HostRole::Mgr);
             ensure!(more.roles.as_ref().is_none_or(has_core), "invalid --role: the first host needs mon and mgr");
             let cluster = ClusterId(Uuid::from_random(random_bytes()?));
-            let (topology, managed) = check_new_host(&options, more, listen, cluster, &mut launcher).await?;
+            let (topology, managed) = check_new_host(&options, more, listen, cluster, None, &mut launcher).await?;
             if more.dry_run {
                 return Ok(None);
             }
@@ -147,7 +150,7 @@ pub async fn init(options: JoinOptions, more: &HostOptions, progress: Progress<'
         configure_cluster(&folder, &admin, &options).await?;
         folder.set_founded()?;
     }
-    let mut set_up = start_host(folder, options.clone(), &mut launcher).await?;
+    let mut set_up = start_host(folder, options.clone(), &more.storage, &mut launcher).await?;
     let token = command(&admin, "auth join-token", &[("monitor", "true")]).await?;
     set_up.token = token["token"].as_str().map(str::to_owned);
     Ok(Some(set_up))
@@ -180,8 +183,15 @@ pub async fn join(options: JoinOptions, more: &HostOptions, progress: Progress<'
             let listen = options.listen.map_or_else(|| local_address_towards(options.monitors[0]), Ok)?;
             check_host(&cluster.map(), &options.host, listen)?;
             let (topology, managed) =
-                check_new_host(&options, more, listen, cluster.map().cluster, &mut launcher).await?;
+                check_new_host(&options, more, listen, cluster.map().cluster, Some(&cluster.map()), &mut launcher)
+                    .await?;
             let config = config_for_roles(&cluster, more.roles.as_ref()).await?;
+            if config.key.is_none()
+                && let Some(name) = monitor_at(&cluster, SocketAddr::new(listen, managed.monitor_port))
+                && more.roles.is_none()
+            {
+                bail!(client::Error::denied(format!("this host ran mon.{name}, so its token needs --monitor")));
+            }
             if more.dry_run {
                 return Ok(None);
             }
@@ -203,7 +213,7 @@ pub async fn join(options: JoinOptions, more: &HostOptions, progress: Progress<'
         folder.change_config(|config| config.key = key)?;
     }
     start_monitor(&folder, &mut launcher).await?;
-    start_host(folder, options.clone(), &mut launcher).await.map(Some)
+    start_host(folder, options.clone(), &more.storage, &mut launcher).await.map(Some)
 }
 
 /// Only a host that may run a monitor fetches the cluster key.
@@ -247,7 +257,7 @@ async fn open_existing(
         systemd::check(&options.data, &options.program)?;
     }
     if more.dry_run {
-        let plan = JoinPlan::make(options.clone()).await?;
+        let plan = JoinPlan::make_with(options.clone(), &more.storage).await?;
         plan.describe().iter().for_each(|line| launcher.say(line));
         return plan.check().map(|()| None);
     }
@@ -271,6 +281,7 @@ async fn check_new_host(
     more: &HostOptions,
     listen: IpAddr,
     cluster: ClusterId,
+    map: Option<&PublishedMap>,
     launcher: &mut Launcher<'_>,
 ) -> Result<(Topology, Managed)> {
     let host = &options.host;
@@ -297,13 +308,24 @@ async fn check_new_host(
     }
     let osd_size_bytes = options.osd_size_bytes();
     check_osd_size(osd_size_bytes)?;
-    let (media, mut survey) = (new_media(options)?, Survey::new(&options.program));
-    for device in media.iter().filter_map(Medium::device) {
-        check_new_device(device, &survey.content(device).await, cluster, None)?;
+    let (mut media, mut survey) = (Vec::new(), Survey::new(&options.program));
+    for medium in new_media(options)? {
+        if let Some(device) = medium.device() {
+            let content = survey.content(device).await;
+            if map.is_some_and(|map| is_adoptable(&content, map, host)) {
+                launcher.say(&format!("{} holds an OSD of host {host}, and keeps its data", device.display()));
+                continue;
+            }
+            check_new_device(device, &content, cluster, map)?;
+        }
+        media.push(medium);
     }
+    let layouts = plan_layouts(&media, &more.storage, true).await?;
     if more.dry_run {
         launcher.say(&format!("add host {host}, listening on {listen}, in {}", options.data.display()));
-        media.iter().for_each(|medium| launcher.say(&format!("create an OSD on {}", medium.describe())));
+        for (medium, layout) in media.iter().zip(layouts) {
+            launcher.say(&format!("create an OSD on {}", layout.describe(medium)));
+        }
     }
     let topology = Topology {
         mons: 0,
@@ -331,9 +353,21 @@ async fn start_monitor(folder: &Folder, launcher: &mut Launcher<'_>) -> Result<(
 }
 
 /// Creates and starts the OSDs, starts the agent, and waits for the daemons that the planner assigns.
-async fn start_host(folder: Folder, options: JoinOptions, launcher: &mut Launcher<'_>) -> Result<SetUp> {
+async fn start_host(
+    mut folder: Folder,
+    options: JoinOptions,
+    storage: &StorageOptions,
+    launcher: &mut Launcher<'_>,
+) -> Result<SetUp> {
+    let given = [options.devices(), storage.db_device.as_slice()].concat();
+    match connect_as_osd(&folder, REPLY_TIMEOUT).await {
+        Ok(cluster) => adopt(launcher, &mut folder, &cluster, &given).await,
+        // The recorded OSDs start without a quorum.
+        Err(error) => launcher.say(&format!("cannot ask the monitors for OSDs of an earlier installation: {error}")),
+    }
     drop(folder);
-    let Launched { folder, report, .. } = JoinPlan::make(options).await?.launch(|line| launcher.say(line)).await?;
+    let Launched { folder, report, .. } =
+        JoinPlan::make_with(options, storage).await?.launch(|line| launcher.say(line)).await?;
     launcher.report.failed.extend(report.failed);
     daemons(&folder).iter().try_for_each(|daemon| clear_stopped(&folder, &daemon.name))?;
     launcher.start(&folder, READY_TIMEOUT, |daemon| daemon.role == Role::Agent).await;
@@ -341,7 +375,7 @@ async fn start_host(folder: Folder, options: JoinOptions, launcher: &mut Launche
     drop(folder);
     if launcher.report.failed.is_empty() {
         launcher.say("waiting for the host's roles");
-        if let Err(error) = wait_for_roles(&Folder::snapshot(&directory)?).await {
+        if let Err(error) = wait_for_roles(&Folder::snapshot(&directory)?, launcher).await {
             launcher.fail(Daemon::agent().name, error);
         }
     }
@@ -359,8 +393,13 @@ async fn start_host(folder: Folder, options: JoinOptions, launcher: &mut Launche
     })
 }
 
-async fn wait_for_roles(folder: &Folder) -> Result<()> {
+async fn wait_for_roles(folder: &Folder, launcher: &mut Launcher<'_>) -> Result<()> {
     let (cluster, host) = (connect_as_osd(folder, READY_TIMEOUT).await?, folder.joined_as().unwrap_or_default());
+    // The host was reinstalled during its maintenance.
+    if Request::load(&cluster, host).await?.is_some_and(|request| request.state == HostState::Maintenance) {
+        launcher.say(&format!("the agent stops the daemons until `ika host maintenance exit {host}`"));
+        return Ok(());
+    }
     let (deadline, mut poll) = (boot_clock_now() + READY_TIMEOUT, tokio::time::interval(Duration::from_millis(200)));
     loop {
         poll.tick().await;

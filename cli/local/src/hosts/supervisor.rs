@@ -1,10 +1,10 @@
-//! Keeps the daemons of a managed host running. It needs no monitor.
+//! Keeps the daemons of a managed host running. It needs the monitors only to unlock an encrypted OSD.
 
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use anyhow::{Result, bail};
 use telemetry::clock::boot_clock_now;
-use types::{OsdId, Time};
+use types::Time;
 
 use super::agent::{Repeating, is_monitor_created, managed};
 use crate::{
@@ -15,6 +15,7 @@ use crate::{
     osds::{Location, is_created, locate, relink},
     plan::{Daemon, Role, daemons},
     stop::{is_marked_stopped, stop_selected},
+    volumes::check_key,
 };
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -71,15 +72,11 @@ async fn check(data: &Path, program: &Path, backoffs: &mut BTreeMap<String, Back
     Ok(())
 }
 
-fn osd_of(daemon: &Daemon) -> Option<OsdId> {
-    daemon.id.parse().ok().map(OsdId).filter(|_| daemon.role == Role::Osd)
-}
-
 fn should_start(folder: &Folder, daemon: &Daemon) -> Result<bool> {
     let exists = match daemon.role {
         Role::Agent => false,
         Role::Mon => is_monitor_created(folder, daemon),
-        _ => osd_of(daemon).is_none_or(|osd| is_created(folder, osd)),
+        _ => daemon.osd_id().is_none_or(|osd| is_created(folder, osd)),
     };
     Ok(exists
         && !is_marked_stopped(folder, &daemon.name)
@@ -87,9 +84,12 @@ fn should_start(folder: &Folder, daemon: &Daemon) -> Result<bool> {
 }
 
 async fn start(seen: &Folder, program: &Path, daemon: &Daemon) -> Result<()> {
-    // Without the lock, because a failing disk may take long to reply.
-    let location = match osd_of(daemon) {
-        Some(osd) => Some((osd, locate(seen, &mut Survey::new(program), &[], osd).await)),
+    // Without the lock, because a failing disk or monitors without a quorum may take long to reply.
+    let location = match daemon.osd_id() {
+        Some(osd) => {
+            check_key(seen, osd).await?;
+            Some((osd, locate(seen, &mut Survey::new(program), &[], osd).await))
+        }
         None => None,
     };
     let mut folder = Folder::open(seen.path())?;

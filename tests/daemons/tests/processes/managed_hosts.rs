@@ -132,7 +132,7 @@ fn stdout(output: Output) -> Result<String> {
     Ok(text)
 }
 
-async fn eventually(what: &str, mut check: impl FnMut() -> Result<()>) -> Result<()> {
+pub(super) async fn eventually(what: &str, mut check: impl FnMut() -> Result<()>) -> Result<()> {
     let (start, mut poll) = (boot_clock_now(), tokio::time::interval(Duration::from_millis(500)));
     poll.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
