@@ -320,3 +320,11 @@ impl ServiceTickets {
         })
     }
 }
+
+impl Refusal {
+    /// Whether the server is still fetching the key of a ticket. This is routine after a start, and the caller retries.
+    /// The reason `Busy` also covers the connection limit, which deserves a warning.
+    pub(crate) fn is_awaiting_ticket_keys(&self) -> bool {
+        self.reason == RefusalReason::Busy && self.message.contains(&TicketError::KeyUnknown.to_string())
+    }
+}

@@ -24,7 +24,7 @@ pub(crate) use frame::{HEADER_BYTES, Header};
 pub use admission::AdmissionLimits;
 pub use connect::{ConnectError, connect};
 pub use encryption::EncryptionRules;
-pub use listener::Listener;
+pub use listener::{Listener, ListenerTemplate};
 pub use receiver::SessionReceiver;
 pub use sender::{SendError, SessionSender};
 pub use session::Session;

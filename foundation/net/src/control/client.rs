@@ -116,7 +116,11 @@ fn from_status(address: SocketAddr, status: &Status) -> AttemptError {
 
 fn from_refusal(address: SocketAddr, refusal: &Refusal, by_peer: bool) -> AttemptError {
     let who = if by_peer { "the server refused" } else { "refused" };
-    tracing::warn!(%address, reason = %refusal, "{who} a control connection");
+    if refusal.is_awaiting_ticket_keys() {
+        tracing::debug!(%address, reason = %refusal, "{who} a control connection");
+    } else {
+        tracing::warn!(%address, reason = %refusal, "{who} a control connection");
+    }
     match refusal.reason {
         RefusalReason::Busy | RefusalReason::Other => unreachable(address, &refusal.message),
         _ => AttemptError::Refused(Error::denied(refusal.message.clone())),

@@ -115,7 +115,11 @@ async fn connect_as(identity: &Identity, peer: &PeerAddress) -> Result<Session, 
             }
             Err(HandshakeError::Refused { refusal, by_peer }) => {
                 let who = if by_peer { "the peer refused" } else { "refused" };
-                tracing::warn!(address = %peer.address, reason = %refusal, "{who} a connection");
+                if refusal.is_awaiting_ticket_keys() {
+                    tracing::debug!(address = %peer.address, reason = %refusal, "{who} a connection");
+                } else {
+                    tracing::warn!(address = %peer.address, reason = %refusal, "{who} a connection");
+                }
                 Err(ConnectError::Mismatch(refusal))
             }
             Err(HandshakeError::Io(error)) => Err(ConnectError::Other(Error::retry(format!(

@@ -42,6 +42,31 @@ pub struct Listener {
     handshakes: JoinSet<Option<Session>>,
 }
 
+/// Creates listeners that share one identity, one admission budget, and the same encryption rules and counters.
+#[derive(Debug)]
+pub struct ListenerTemplate {
+    reception: Arc<Reception>,
+    admission: Arc<Admission>,
+    visitors: Visitors,
+}
+
+impl ListenerTemplate {
+    /// Listens on the address; port zero lets the kernel choose. Must be called within the runtime.
+    pub fn bind(&self, address: SocketAddr) -> Result<Listener> {
+        let (socket, local_address) = listen(address)?;
+        Ok(Listener {
+            socket,
+            local_socket: None,
+            local_address,
+            reception: self.reception.clone(),
+            admission: self.admission.clone(),
+            visitors: self.visitors.clone(),
+            slots: Slots::new(ConnectionLimits::of_process()),
+            handshakes: JoinSet::new(),
+        })
+    }
+}
+
 impl Listener {
     /// Listens at the address; port zero lets the kernel choose. Must be called within the runtime.
     pub fn bind(address: SocketAddr, identity: Identity, access: ClientAccess) -> Result<Self> {
@@ -56,19 +81,19 @@ impl Listener {
         limits: AdmissionLimits,
     ) -> Result<Self> {
         identity.check()?;
-        let (socket, local_address) = listen(address)?;
         let (encryption, tunnels) = (EncryptionRules::default(), encryption::acceptor()?);
         let reception = Reception { own: identity, access, encryption, tunnels };
-        Ok(Self {
-            socket,
-            local_socket: None,
-            local_address,
-            reception: Arc::new(reception),
-            admission: Admission::new(limits),
-            visitors: Visitors::default(),
-            slots: Slots::new(ConnectionLimits::of_process()),
-            handshakes: JoinSet::new(),
-        })
+        let (reception, admission) = (Arc::new(reception), Admission::new(limits));
+        ListenerTemplate { reception, admission, visitors: Visitors::default() }.bind(address)
+    }
+
+    /// A template for listening on further addresses.
+    pub fn template(&self) -> ListenerTemplate {
+        ListenerTemplate {
+            reception: self.reception.clone(),
+            admission: self.admission.clone(),
+            visitors: self.visitors.clone(),
+        }
     }
 
     /// Lets whoever is on the same host come by a local socket, which costs both less. Must be called within the runtime.
@@ -180,7 +205,11 @@ async fn shake_hands(
         Some(Err(HandshakeError::Refused { refusal, by_peer })) => {
             visitors.note_refused(refusal.reason);
             let who = if by_peer { "a peer refused" } else { "refused" };
-            tracing::warn!(address = from, reason = %refusal, "{who} a connection");
+            if refusal.is_awaiting_ticket_keys() {
+                tracing::debug!(address = from, reason = %refusal, "{who} a connection");
+            } else {
+                tracing::warn!(address = from, reason = %refusal, "{who} a connection");
+            }
         }
         Some(Err(HandshakeError::Io(error))) => {
             visitors.note_broken();
