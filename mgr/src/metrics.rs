@@ -167,13 +167,15 @@ fn osds(text: &mut Exposition, map: &ClusterMap, figures: &Figures) {
         let class = i32::try_from(osd.0).ok().and_then(|item| map.crush.class_of(item)).unwrap_or_default();
         // Of an OSD that is down the map has no address.
         let address = state.address.map(|address| address.ip().to_string()).unwrap_or_default();
+        let cluster_address =
+            map.cluster_address(*osd).map_or_else(|| address.clone(), |own| own.address.ip().to_string());
         let name = daemon(osd);
         let labels: [exposition::Label<'_>; 9] = [
             ("ceph_daemon", &name),
             ("hostname", &state.host),
             ("device_class", &class),
             ("public_addr", &address),
-            ("cluster_addr", &address),
+            ("cluster_addr", &cluster_address),
             ("front_iface", &""),
             ("back_iface", &""),
             ("objectstore", &"ika"),

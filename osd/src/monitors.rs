@@ -14,7 +14,7 @@ use map::PublishedMap;
 use net::{ServiceTickets, control::ControlClient};
 use osd_state::Event;
 use telemetry::clock::{boot_clock_now, instant_of};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{Semaphore, mpsc, watch};
 use types::Epoch;
 use wire::{ControlReply, ControlRequest, StatisticsReport};
 
@@ -37,19 +37,33 @@ pub(crate) struct Monitors {
     questions: Arc<Semaphore>,
     events: mpsc::Sender<WorkerEvent>,
     epoch: Arc<AtomicU32>,
+    map: watch::Sender<Option<Arc<PublishedMap>>>,
 }
 
 impl Monitors {
     pub fn new(client: ControlClient, events: mpsc::Sender<WorkerEvent>) -> Self {
         let managers = client.for_managers();
-        Self { client, managers, questions: Arc::new(Semaphore::new(QUESTIONS_MAX)), events, epoch: Arc::default() }
+        Self {
+            client,
+            managers,
+            questions: Arc::new(Semaphore::new(QUESTIONS_MAX)),
+            events,
+            epoch: Arc::default(),
+            map: watch::Sender::new(None),
+        }
+    }
+
+    /// The worker's newest map.
+    pub fn maps(&self) -> watch::Receiver<Option<Arc<PublishedMap>>> {
+        self.map.subscribe()
     }
 
     /// Remembers which maps the worker has, for the next subscription, and where monitors are by the newest.
-    pub fn note_map(&self, map: &PublishedMap) {
+    pub fn note_map(&self, map: &Arc<PublishedMap>) {
         let epoch = map.epoch().0;
         if self.epoch.swap(epoch, Ordering::Relaxed) != epoch {
             self.client.follow(map.map().monitor_addresses());
+            self.map.send_replace(Some(map.clone()));
         }
     }
 

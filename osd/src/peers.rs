@@ -141,7 +141,12 @@ impl Peers {
     /// Sends, opening a session first where there is none.
     pub fn send(&mut self, now: Time, (to, nonce): Life, address: SocketAddr, message: Message, heard: &mut Heard) {
         if self.peers.get(&to).is_none_or(|peer| (peer.address, peer.nonce) != (address, nonce)) {
-            self.peers.remove(&to);
+            // A peer that changes networks starts no new interval, so the machine must repeat what was under way.
+            match self.peers.remove(&to).filter(|peer| peer.nonce == nonce).map(|peer| peer.state) {
+                Some(State::Open(link)) => link.give_up(to, heard),
+                Some(State::Opening { .. } | State::FailedAt(_)) => heard.push_back(Event::PeerReset(to)),
+                None => {}
+            }
             // The visit of one who is known was shared when it began.
             self.share_visit(now, (to, nonce), address, heard);
         }

@@ -15,6 +15,7 @@ use wire::ControlRequest;
 
 use crate::{
     admin::{self, Window},
+    cluster_network::ClusterPort,
     create::random_bytes,
     monitors::Monitors,
     network_stack,
@@ -128,6 +129,8 @@ async fn serve(
     let sessions = Sessions::new(identity.credential.clone(), tickets.clone(), listener.encryption(), events.clone());
     sessions.activity.declare(&settings.admin);
     let peers = Peers::new(Rc::new(identity.towards_osds(tickets.clone())), sessions.clone());
+    let cluster_port = ClusterPort::new(listener.template(), sessions.clone());
+    let cluster_port = tokio::task::spawn_local(cluster_port.run(settings.id, nonce, monitors.clone()));
     let accepting = tokio::task::spawn_local(sessions.accept(listener));
     let worker = Worker::new(machine, actions, store.clone(), peers, monitors.clone(), events, door);
     if let Some(map) = worker.machine.map() {
@@ -148,6 +151,7 @@ async fn serve(
     if outcome.is_ok() && worker.machine.is_booted() {
         monitors.farewell(ControlRequest::Farewell { osd: settings.id, nonce }).await;
     }
+    cluster_port.abort();
     subscribing.abort();
     renewing.abort();
     let closed = tokio::task::spawn_blocking(move || store.close()).await.map_err(|error| anyhow!("close: {error}"))?;

@@ -13,6 +13,7 @@ mod apply;
 mod balance;
 mod check;
 mod cluster;
+mod cluster_network;
 mod compression;
 mod configuration;
 mod conversion;
@@ -36,6 +37,7 @@ mod remap;
 mod removed_snapshots;
 mod safety;
 mod stale;
+mod subnets;
 pub mod tool;
 pub mod views;
 
@@ -44,6 +46,7 @@ pub use check::{Breach, ERASURE_SHARDS_MAX, HOST_NAME_BYTES_MAX, POOLS_MAX, UPMA
 pub use cluster::{
     BlocklistEntry, ClusterFlags, ClusterMap, FullRatios, HOLE, ManagerEntry, Managers, MonitorEntry, OsdState, Weight,
 };
+pub use cluster_network::{CLUSTER_NETWORK, ClusterAddress};
 pub use compression::{
     COMPRESSION_ALGORITHM, COMPRESSION_MODE, COMPRESSION_OPTIONS, COMPRESSION_REQUIRED_RATIO, CompressionMode,
     PoolCompression, check_compression_option,
@@ -70,6 +73,7 @@ pub use remap::Remapper;
 pub use removed_snapshots::RemovedSnapshots;
 pub use safety::{DestroyReport, PgCondition, StopReport, ok_to_stop, safe_to_destroy};
 pub use stale::stale_exceptions;
+pub use subnets::Subnets;
 
 #[cfg(test)]
 mod sample;

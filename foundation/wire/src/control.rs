@@ -60,6 +60,19 @@ pub struct OsdBoot {
     pub newest_map: Epoch,
 }
 
+/// An OSD's report of its listener on the cluster network.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ClusterListener {
+    /// The sender.
+    pub osd: OsdId,
+    /// The sender's process.
+    pub nonce: BootNonce,
+    /// The listening address; `None` if the host has no address on the cluster network.
+    pub address: Option<SocketAddr>,
+    /// Whether the OSD's probe of other hosts has succeeded.
+    pub is_connected: bool,
+}
+
 /// Why an OSD is reported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FailureEvidence {
@@ -224,6 +237,8 @@ pub enum ControlRequest {
     GetMdsTicket(ClientClaim),
     /// A daemon requests a ticket for managers.
     GetManagerTicket,
+    /// An OSD reports its cluster address, until the map shows it as active. Sent only if `cluster_network` is set.
+    ClusterListener(ClusterListener),
 }
 
 /// What is answered.

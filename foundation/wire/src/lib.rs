@@ -28,8 +28,8 @@ pub use client_op::{
     OpFailure, OpFlags, OpSuccess, OpTarget, RecoveryOrder, SnapshotContext, StepSet, SubOp, SubOpResult, Watcher,
 };
 pub use control::{
-    ClientClaim, CommandAnswer, CommandId, CommandRequest, ControlReply, ControlRequest, FailureEvidence, OsdBoot,
-    OsdFailure, Secret,
+    ClientClaim, ClusterListener, CommandAnswer, CommandId, CommandRequest, ControlReply, ControlRequest,
+    FailureEvidence, OsdBoot, OsdFailure, Secret,
 };
 pub use encoding::{
     EncodedMessage, LogBundle, decode_control_reply, decode_control_request, decode_history,

@@ -7,6 +7,7 @@ mod arguments;
 mod auth;
 mod autoscale;
 mod blocklist;
+mod cluster_network;
 mod config;
 mod config_key;
 pub(crate) mod crash;

@@ -19,7 +19,10 @@ use wire::{ClusterDigest, FailureEvidence};
 
 use crate::{
     releases::Releases,
-    services::{failure::Patience, failure_domain::PossibleSince, mds::Beacons, separation::KeptDown, slow::GoodSince},
+    services::{
+        cluster_network::ClusterNetwork, failure::Patience, failure_domain::PossibleSince, mds::Beacons,
+        separation::KeptDown, slow::GoodSince,
+    },
 };
 
 /// Managers known at a time. Real clusters run two or three.
@@ -128,6 +131,7 @@ pub(crate) struct Memory {
     pub replaced: BTreeMap<OsdId, Vec<BootNonce>>,
     pub managers: BTreeMap<String, ManagerHeard>,
     pub mds: Beacons,
+    pub cluster_network: ClusterNetwork,
     pub digest: Option<(Time, Arc<ClusterDigest>)>,
     pub clients: ClientBlock,
     pub quorum: Quorum,

@@ -6,6 +6,7 @@
 pub(crate) mod autoscale;
 pub(crate) mod boot;
 pub(crate) mod clients;
+pub(crate) mod cluster_network;
 pub(crate) mod credentials;
 pub(crate) mod failure;
 pub(crate) mod failure_domain;

@@ -6,6 +6,7 @@
 mod arguments;
 mod availability;
 mod bytes;
+mod cluster_network;
 mod golden;
 mod join;
 mod ownership;

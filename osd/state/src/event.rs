@@ -115,7 +115,7 @@ pub enum Action {
     Send {
         /// To whom.
         to: OsdId,
-        /// Where it is registered.
+        /// Its public or its cluster address. The address can change while the nonce stays the same.
         address: SocketAddr,
         /// Which life of its process is expected there.
         nonce: BootNonce,

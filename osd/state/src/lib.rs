@@ -14,6 +14,7 @@
 
 mod admission;
 mod answered;
+mod cluster_network;
 mod config;
 mod copies;
 mod device_time;
@@ -32,6 +33,7 @@ mod stored;
 mod verify;
 
 pub use answered::{AnsweredOperation, AnsweredOperations};
+pub use cluster_network::ClusterProbe;
 pub use config::OsdConfig;
 pub use device_time::RecoveryGoals;
 pub use event::{Action, ConfigChange, Event, Owner, Peer};

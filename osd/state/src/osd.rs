@@ -22,6 +22,7 @@ use crate::{
     Action, Event, OsdConfig, Owner, StoredOsd,
     admission::Session,
     answered::AnsweredOperations,
+    cluster_network::Routes,
     copies::Copies,
     device_time::{DeviceTime, SHARE_FULL},
     device_work::{CommitFor, DeviceWork},
@@ -70,6 +71,7 @@ pub struct Osd {
     /// Where every placement group lives by the newest map; brought along from map to map.
     pub(crate) places: Option<Mapping>,
     peers: BTreeMap<OsdId, (SocketAddr, BootNonce)>,
+    routes: Routes,
     started: Time,
     /// Whether the map before the newest showed this life of this OSD as up.
     booted_before: bool,
@@ -113,6 +115,7 @@ impl Osd {
             refused_waiting: 0,
             places: None,
             peers: BTreeMap::new(),
+            routes: Routes::default(),
             started: now,
             booted_before: false,
             manager: None,
@@ -303,6 +306,7 @@ impl Osd {
         };
         // To an OSD that is down nothing is sent: the map that says so has told every group, or will.
         let Some((address, nonce)) = self.peer_address(to) else { return };
+        let address = self.routes.address_of(to).unwrap_or(address);
         actions.push(Action::Send { to, address, nonce, message });
     }
 
@@ -387,6 +391,7 @@ impl Osd {
 
     /// Who is up, and where, by this map. Sessions to those that are gone, or that are another process now, end.
     fn set_peers(&mut self, map: &PublishedMap, actions: &mut Vec<Action>) {
+        self.routes.follow(map, self.config.whoami, self.config.nonce);
         let before = std::mem::replace(&mut self.peers, up_addresses(map, self.config.whoami));
         let gone = before.iter().filter(|(osd, place)| self.peers.get(osd) != Some(place));
         actions.extend(gone.map(|(osd, _)| Action::Disconnect(*osd)));
@@ -548,7 +553,8 @@ impl Osd {
         }
         // Only whoever lives in the same network stack can tell a closed port from a network that answers in its place
         // (docs/internals/invariants.md#read-lease); this life of the process said itself where it lives.
-        let lived_here = self.heartbeats.network_stack(osd, nonce).is_same_as(self.config.network_stack);
+        let lived_here = self.heartbeats.network_stack(osd, nonce).is_same_as(self.config.network_stack)
+            && !self.routes.has_used(osd, nonce);
         self.heartbeats.note_reported(osd);
         self.report(osd, if lived_here { FailureEvidence::Refused } else { FailureEvidence::Closed }, actions);
     }

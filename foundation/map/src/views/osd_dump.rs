@@ -96,7 +96,7 @@ pub struct OsdView {
     pub lost_at: u32,
     /// Where clients find it.
     pub public_addrs: AddressVector,
-    /// Where other OSDs find it: the same place.
+    /// Where other OSDs find it: the cluster address while that is active, otherwise the public one.
     pub cluster_addrs: AddressVector,
     /// The same as text: address, `/`, nonce.
     pub public_addr: String,
@@ -223,7 +223,7 @@ pub fn osd_dump(map: &ClusterMap) -> OsdDump {
         require_osd_release: map.require_osd_release,
         require_min_compat_client: map.require_min_compat_client().0,
         pools: pools(map),
-        osds: map.osds.iter().map(|(osd, state)| osd_view(*osd, state)).collect(),
+        osds: map.osds.iter().map(|(osd, state)| osd_view(map, *osd, state)).collect(),
         osd_xinfo: map.osds.iter().map(extra).collect(),
         pg_upmap: pg_osds(&map.pg_upmap),
         pg_upmap_items: replacements.collect(),
@@ -242,12 +242,14 @@ fn pg_osds(table: &BTreeMap<PgId, Vec<OsdId>>) -> Vec<PgOsdsView> {
     table.iter().map(view).collect()
 }
 
-fn osd_view(osd: OsdId, state: &OsdState) -> OsdView {
+fn osd_view(map: &ClusterMap, osd: OsdId, state: &OsdState) -> OsdView {
     let nonce = state.nonce.0;
     let entry = |address: SocketAddr| AddressEntry { kind: "v2", addr: address.to_string(), nonce };
-    let addresses = AddressVector { addrvec: state.address.map(entry).into_iter().collect() };
+    let cluster = map.cluster_address(osd).filter(|own| own.is_active).map(|own| own.address).or(state.address);
+    let addresses = |address: Option<SocketAddr>| AddressVector { addrvec: address.map(entry).into_iter().collect() };
     // Ceph prints this for an OSD without address.
-    let text = state.address.map_or_else(|| ":/0".to_owned(), |address| format!("{address}/{nonce}"));
+    let text =
+        |address: Option<SocketAddr>| address.map_or_else(|| ":/0".to_owned(), |address| format!("{address}/{nonce}"));
     let out_by_itself = state.weight == Weight::ZERO && state.weight_before_out.is_some();
     let words = [("exists", true), ("up", state.up), ("autoout", out_by_itself)];
     let words = words.into_iter().filter(|(_, holds)| *holds).map(|(word, _)| word);
@@ -264,10 +266,10 @@ fn osd_view(osd: OsdId, state: &OsdState) -> OsdView {
         up_thru: state.up_thru.0,
         down_at: state.down_at.0,
         lost_at: state.lost_at.0,
-        public_addrs: addresses.clone(),
-        cluster_addrs: addresses,
-        public_addr: text.clone(),
-        cluster_addr: text,
+        public_addrs: addresses(state.address),
+        cluster_addrs: addresses(cluster),
+        public_addr: text(state.address),
+        cluster_addr: text(cluster),
         state: words.chain(state.flags.names()).collect(),
         host: state.host.clone(),
     }

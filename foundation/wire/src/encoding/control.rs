@@ -9,8 +9,8 @@ use super::{
     stream::{Decoder, Encoder, Shared},
 };
 use crate::{
-    ClientClaim, CommandAnswer, CommandId, CommandRequest, ControlReply, ControlRequest, FailureEvidence, MapShare,
-    MdsBeacon, OsdBoot, OsdFailure, Secret, VolumeReport, VolumeState,
+    ClientClaim, ClusterListener, CommandAnswer, CommandId, CommandRequest, ControlReply, ControlRequest,
+    FailureEvidence, MapShare, MdsBeacon, OsdBoot, OsdFailure, Secret, VolumeReport, VolumeState,
 };
 
 record!(Secret { 1 bytes });
@@ -20,6 +20,7 @@ record!(CommandId { 1 asker, 2 sequence });
 record!(CommandRequest { 1 id, 2 prefix, 3 arguments, 4 input } check check_command);
 record!(CommandAnswer { 1 status, 2 output });
 record!(OsdBoot { 1 osd, 2 uuid, 3 nonce, 4 address, 5 host, 6 total_bytes, 7 newest_map });
+record!(ClusterListener { 1 osd, 2 nonce, 3 address, 4 is_connected });
 choice!(FailureEvidence { 1 Silent(1 duration), 2 Refused, 3 Recovered, 80 Closed });
 record!(OsdFailure { 1 reporter, 2 target, 3 nonce, 4 evidence });
 newtype!(VolumeId);
@@ -50,6 +51,7 @@ choice!(ControlRequest {
     82 GetClusterKey,
     83 Died { 1 osd, 2 nonce },
     84 GetManagerTicket,
+    85 ClusterListener(1 listener),
 } check check_forwarded);
 
 choice!(ControlReply {

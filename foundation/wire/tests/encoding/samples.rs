@@ -827,6 +827,15 @@ pub fn control_requests() -> Vec<(&'static str, ControlRequest)> {
         ("get_cluster_key", ControlRequest::GetClusterKey),
         ("get_manager_ticket", ControlRequest::GetManagerTicket),
         (
+            "cluster_listener",
+            ControlRequest::ClusterListener(wire::ClusterListener {
+                osd,
+                nonce,
+                address: Some(([10, 1, 0, 2], 7000).into()),
+                is_connected: true,
+            }),
+        ),
+        (
             "mds_beacon",
             ControlRequest::MdsBeacon(wire::MdsBeacon {
                 name: "a".into(),

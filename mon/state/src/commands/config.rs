@@ -3,14 +3,14 @@
 //! Values are part of the map (`map::Configuration`); every daemon follows them at the epoch that brings them. What was
 //! changed, when and by whom is kept beside the map, in the key/value store.
 
-use map::{Change, ConfigOption, ConfigSubject, ConfigTarget, Configuration, Takes, Who};
+use map::{CLUSTER_NETWORK, Change, ConfigOption, ConfigSubject, ConfigTarget, Configuration, Takes, Who};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use types::{EntityName, Error, Result};
 use wire::CommandAnswer;
 
 use super::{
-    Arguments,
+    Arguments, cluster_network,
     suggest::nearest,
     view::{View, answer_json, answer_status},
 };
@@ -43,6 +43,12 @@ struct RememberedChange {
 pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let target: ConfigTarget = arguments.text("who").parse()?;
     check_target(view, &target)?;
+    if cluster_network::is_option(arguments.text("name")) {
+        let text = cluster_network::check_value(draft.map(), &target, arguments.text("value"))?;
+        let status = format!("set {CLUSTER_NETWORK} to {text} for {target}");
+        change(view, draft, None, vec![(CLUSTER_NETWORK.to_owned(), target, Some(text))])?;
+        return Ok(answer_status(status));
+    }
     let option = option_by_name(arguments.text("name"))?;
     let spec = option.spec();
     let value = spec.unit.parse(arguments.text("value")).map_err(|error| error.context(spec.name))?;
@@ -99,6 +105,10 @@ pub(super) fn get(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswe
     let target: ConfigTarget = arguments.text("who").parse()?;
     let subject = subject_of(view, &target)?;
     if let Some(name) = arguments.text_if("key") {
+        if cluster_network::is_option(name) {
+            let value = cluster_network::value(view).unwrap_or_default();
+            return Ok(CommandAnswer { status: value.to_owned(), output: encode_json(&json!(value)) });
+        }
         let option = option_by_name(name)?;
         let spec = option.spec();
         let value = match &subject {
@@ -113,6 +123,7 @@ pub(super) fn get(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswe
             let chosen = ConfigOption::ALL.iter().filter_map(|option| Some((option, effective.set_by(*option)?)));
             chosen
                 .map(|(option, by)| row(option.spec().name, by, &option.spec().unit.text(effective.value(*option))))
+                .chain(cluster_network::value(view).map(|value| row(CLUSTER_NETWORK, &cluster_network::TARGET, value)))
                 .collect()
         }
         None => {
@@ -139,14 +150,19 @@ pub(super) fn show(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnsw
         let source = effective.set_by(*option).map_or_else(|| "default".to_owned(), ToString::to_string);
         json!({ "name": spec.name, "value": spec.unit.text(effective.value(*option)), "source": source })
     });
-    Ok(answer_json(&rows.collect()))
+    let network = cluster_network::value(view)
+        .map(|value| json!({ "name": CLUSTER_NETWORK, "value": value, "source": "global" }));
+    Ok(answer_json(&rows.chain(network).collect()))
 }
 
 pub(super) fn ls(_: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
-    Ok(answer_json(&ConfigOption::ALL.iter().map(|option| json!(option.spec().name)).collect()))
+    Ok(answer_json(&option_names().collect()))
 }
 
 pub(super) fn help(_: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
+    if cluster_network::is_option(arguments.text("key")) {
+        return Ok(answer_json(&cluster_network::help()));
+    }
     let spec = option_by_name(arguments.text("key"))?.spec();
     Ok(answer_json(&json!({
         "name": spec.name,
@@ -185,18 +201,21 @@ pub(super) fn log(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswe
 fn row(name: &str, target: &ConfigTarget, value: &str) -> Value {
     let text = target.to_string();
     let (section, mask) = text.split_once('/').unwrap_or((&text, ""));
-    let live = ConfigOption::by_name(name).is_some_and(|option| option.spec().takes == Takes::AtOnce);
+    let live = name == CLUSTER_NETWORK
+        || ConfigOption::by_name(name).is_some_and(|option| option.spec().takes == Takes::AtOnce);
     json!({ "section": section, "mask": mask, "name": name, "value": value, "can_update_at_runtime": live })
+}
+
+fn option_names() -> impl Iterator<Item = &'static str> {
+    ConfigOption::ALL.iter().map(|option| option.spec().name).chain([CLUSTER_NETWORK])
 }
 
 fn option_by_name(name: &str) -> Result<ConfigOption> {
     // Ceph's tools take dashes for underscores.
     let name = name.replace('-', "_");
-    ConfigOption::by_name(&name).ok_or_else(|| {
-        match nearest(&name, ConfigOption::ALL.iter().map(|option| option.spec().name)) {
-            Some(other) => Error::invalid(format!("unknown option `{name}`; did you mean `{other}`?")),
-            None => Error::invalid(format!("unknown option `{name}`; `config ls` lists the options")),
-        }
+    ConfigOption::by_name(&name).ok_or_else(|| match nearest(&name, option_names()) {
+        Some(other) => Error::invalid(format!("unknown option `{name}`; did you mean `{other}`?")),
+        None => Error::invalid(format!("unknown option `{name}`; `config ls` lists the options")),
     })
 }
 

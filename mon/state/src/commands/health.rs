@@ -15,7 +15,7 @@ use types::{PgId, PoolId, Result};
 use wire::{CommandAnswer, PgStateFlags, PgStatistics, SlowOsd};
 
 use super::{
-    Arguments, crash, df, health_mute, health_space, mon, osd_state, releases,
+    Arguments, cluster_network, crash, df, health_mute, health_space, mon, osd_state, releases,
     view::{View, answer_json, object, pool_name},
 };
 use crate::{
@@ -83,6 +83,7 @@ pub(crate) const CODES: &[&str] = &[
     "OBJECT_UNFOUND",
     "OSDMAP_FLAGS",
     "OSD_BACKFILLFULL",
+    "OSD_CLUSTER_NETWORK",
     "OSD_DOWN",
     "OSD_FLAGS",
     "OSD_FULL",
@@ -119,6 +120,7 @@ pub(crate) fn checks(view: &View<'_>) -> Vec<Check> {
         mon_down(view),
         mon_clock_skew(view),
         mgr_down(view),
+        cluster_network::check(view),
         osd_down(view),
         osd_host_down(view),
         osdmap_flags(view),

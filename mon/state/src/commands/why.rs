@@ -62,6 +62,11 @@ pub(crate) const MEANINGS: &[(&str, &str, &str)] = &[
     ("OSDMAP_FLAGS", "an operator has set cluster-wide flags that disable normal behavior", "ika osd unset FLAG"),
     ("OSD_BACKFILLFULL", "these OSDs are too full to accept backfill", "ika osd df"),
     (
+        "OSD_CLUSTER_NETWORK",
+        "replication competes with clients for the public network; check the cluster network of these hosts",
+        "ika health detail",
+    ),
+    (
         "OSD_DOWN",
         "their replicas are unavailable until the OSDs restart, or are marked out and recovered elsewhere",
         "ika osd tree down",

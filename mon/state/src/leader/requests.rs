@@ -87,6 +87,10 @@ impl Leader {
                 self.attention = true;
                 Ok(Verdict::Now(ControlReply::Done))
             }
+            ControlRequest::ClusterListener(listener) => {
+                self.attention |= memory.cluster_network.note_listener(now, map.map(), listener);
+                Ok(Verdict::Now(ControlReply::Done))
+            }
             ControlRequest::MergeReady { osd: _, pgs } => {
                 resizing::note_ready(memory, map.map(), pgs);
                 self.attention = true;
@@ -188,6 +192,7 @@ fn refuse(token: Token, error: Error, actions: &mut Vec<Action>) {
 fn check_identity(asker: &EntityName, request: &ControlRequest) -> Result<()> {
     let speaker = match request {
         ControlRequest::Boot(boot) => EntityName::osd(boot.osd),
+        ControlRequest::ClusterListener(listener) => EntityName::osd(listener.osd),
         ControlRequest::Failure(failure) => EntityName::osd(failure.reporter),
         ControlRequest::Beacon { osd, .. }
         | ControlRequest::Farewell { osd, .. }

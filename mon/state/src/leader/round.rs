@@ -25,8 +25,8 @@ use crate::{
     services::{
         autoscale,
         boot::{self, BootOutcome},
-        clients, credentials, failure, failure_domain, health, history, managers, mds, out, placement_requests, quotas,
-        resizing, slow,
+        clients, cluster_network, credentials, failure, failure_domain, health, history, managers, mds, out,
+        placement_requests, quotas, resizing, slow,
     },
     settings::Settings,
     state::State,
@@ -218,6 +218,7 @@ impl<'a> Round<'a> {
     fn run_services(&mut self) {
         let (now, settings) = (self.input.now, self.input.settings);
         self.run_service("failure", |memory, draft| failure::plan_failures(now, settings, memory, draft));
+        self.run_service("cluster network", |memory, draft| cluster_network::plan_addresses(now, memory, draft));
         self.run_service("out", |memory, draft| out::plan_out(now, settings, memory, draft));
         self.run_service("managers", |memory, draft| managers::plan_managers(now, settings, memory, draft));
         self.run_service("mds", |memory, draft| mds::plan_mds(now, &mut memory.mds, draft));

@@ -19,7 +19,7 @@ use crate::{
     draft::Draft,
     entry::LogLevel,
     memory::{Heard, Memory, Report},
-    services::separation,
+    services::{cluster_network, separation},
     settings::Settings,
 };
 
@@ -62,6 +62,9 @@ pub(crate) fn note_report(now: Time, memory: &mut Memory, map: &ClusterMap, fail
     };
     let reporter_lives = map.osds.get(&failure.reporter).is_some_and(|osd| osd.up);
     if !target_lives || !reporter_lives || failure.reporter == failure.target {
+        return;
+    }
+    if cluster_network::absorb_report(now, memory, map, failure) {
         return;
     }
     let reports = memory.failures.entry(failure.target).or_default();
