@@ -97,7 +97,7 @@ pub(crate) trait Consensus: Send + Sync + 'static {
     /// Whether this monitor is no member by its own log, which may be the only one that says so.
     fn has_left(&self) -> bool;
 
-    /// Where a member listens, as the members agreed.
+    /// The address of a member: the one that it has reported recently, or else the one in the membership.
     fn address_of(&self, member: MonId) -> Option<SocketAddr>;
 
     /// Answers another monitor's words.

@@ -228,6 +228,12 @@ impl DataFolder {
         self.write()
     }
 
+    /// Durably records the address to listen on.
+    pub fn set_address(&mut self, address: SocketAddr) -> Result<()> {
+        self.owner.address = address;
+        self.write()
+    }
+
     /// Where the key/value store lives.
     pub fn store(&self) -> PathBuf {
         self.path.join(STORE_FOLDER)

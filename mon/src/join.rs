@@ -56,7 +56,7 @@ struct Joined {
 }
 
 /// The words with which a folder asks for its number. Repeated, they get the first answer again.
-fn joining(owner: &Owner) -> Result<CommandRequest> {
+pub(crate) fn joining(owner: &Owner) -> Result<CommandRequest> {
     let arguments =
         [("name", owner.name.clone()), ("addr", owner.address.to_string()), ("uuid", owner.uuid.to_string())];
     Ok(CommandRequest {
@@ -67,7 +67,7 @@ fn joining(owner: &Owner) -> Result<CommandRequest> {
     })
 }
 
-async fn ask_for_seat(client: &dyn Calls, request: CommandRequest) -> Result<Seat> {
+pub(crate) async fn ask_for_seat(client: &dyn Calls, request: CommandRequest) -> Result<Seat> {
     match client.call(ControlRequest::Command(request), JOIN_TIMEOUT).await? {
         ControlReply::Answer(answer) => {
             let Joined { id, group } = serde_json::from_slice(&answer.output)

@@ -27,6 +27,7 @@ mod join;
 mod osd_maps;
 mod random;
 mod rebuild;
+mod relocation;
 mod run;
 mod service;
 mod settings;
@@ -35,6 +36,7 @@ mod subscription;
 
 pub use data_folder::{create, is_created};
 pub use rebuild::{RebuildSettings, Rebuilt, rebuild};
+pub use relocation::set_address;
 pub use run::{KEYRING_FILE, run, run_in_memory};
 pub use settings::{Beginning, CreateSettings, Member, MonSettings, Timing, members_in_order};
 

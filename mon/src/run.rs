@@ -33,6 +33,7 @@ use crate::{
     host::{Host, ThisHost},
     join::{Departure, check_unfounded, departure, join},
     random::random_bytes,
+    relocation::follow_addresses,
     service::Service,
     space::{FreeBytes, free_bytes, has_run_out, runs_out, wait_for_room},
 };
@@ -175,15 +176,18 @@ impl Part<'_> {
             client: Arc::clone(&client),
         })
         .await?;
-        let consensus: Arc<dyn Consensus> = Arc::new(consensus);
+        let raft = Arc::new(consensus);
+        let consensus: Arc<dyn Consensus> = raft.clone();
         if let Some(reason) = find_successor(&client, &shared, own.address, &others).await {
             consensus.stop().await;
             return Ok(Ended::Retired(reason));
         }
         let until = {
             let (consensus, shared) = (Arc::clone(&consensus), Arc::clone(&shared));
+            let (itself, others) = (ControlClient::new(identity.clone(), vec![own.address]), others.clone());
             async move {
                 tokio::select! {
+                    never = follow_addresses(&raft, &shared, &itself, (seat.id, own), &others) => match never {},
                     () = shutdown => Ok(Ended::Asked),
                     () = runs_out(&settings.data, free) => Ok(Ended::DiskFull),
                     () = consensus.lost_entries() => {

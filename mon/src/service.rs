@@ -176,10 +176,7 @@ impl Service {
     }
 
     fn address_of(&self, id: MonId) -> Option<SocketAddr> {
-        let state = self.shared.read();
-        let published = state.map().and_then(|map| map.map().monitors.get(&id).map(|monitor| monitor.address));
-        drop(state);
-        published.or_else(|| self.consensus.address_of(id))
+        self.consensus.address_of(id).or_else(|| self.shared.monitor_addresses().remove(&id))
     }
 
     /// Asks this monitor's own desk.

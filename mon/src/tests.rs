@@ -26,6 +26,7 @@ use crate::{Beginning, CreateSettings, MonSettings, Timing, create, is_created, 
 
 mod old_clients;
 mod recovery;
+mod relocation;
 
 /// For one command, elections and restarts included, on a busy machine.
 const COMMAND_DEADLINE: Duration = Duration::from_secs(60);

@@ -41,6 +41,9 @@ pub(super) const HOST: &str = "host";
 pub(super) const PROSPECT: &str = "prospect";
 pub(super) const LOST: &str = "lost";
 
+/// How long a reported address overrides the membership. A monitor repeats its report until the membership has it.
+const REPORTED_ADDRESS_LIFETIME: Duration = Duration::from_secs(15);
+
 /// To whom a call is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Addressee {
@@ -82,6 +85,7 @@ pub(super) struct Contacts {
     last: Mutex<BTreeMap<u64, Instant>>,
     led: Mutex<Option<Instant>>,
     logs: Mutex<BTreeMap<u64, FollowerLog>>,
+    addresses: Mutex<BTreeMap<u64, (SocketAddr, Instant)>>,
 }
 
 /// What a leader knows about a follower's log.
@@ -112,6 +116,17 @@ impl Contacts {
                 if (next_vote, next_position) < (vote, position) => {}
             _ => *known = next,
         }
+    }
+
+    pub fn note_address(&self, member: u64, address: SocketAddr) {
+        self.addresses.lock().unwrap_or_else(PoisonError::into_inner).insert(member, (address, Instant::now()));
+    }
+
+    /// The address that a member has reported recently.
+    pub fn address_of(&self, member: u64) -> Option<SocketAddr> {
+        let mut addresses = self.addresses.lock().unwrap_or_else(PoisonError::into_inner);
+        addresses.retain(|_, (_, at)| at.elapsed() < REPORTED_ADDRESS_LIFETIME);
+        addresses.get(&member).map(|(address, _)| *address)
     }
 
     pub fn note_leader(&self) {
@@ -211,7 +226,7 @@ impl Connection {
     }
 
     pub async fn call<Q: Serialize, R: DeserializeOwned>(&self, method: &str, request: &Q, ttl: Duration) -> Result<R> {
-        let address = self.address.clone()?;
+        let address = self.contacts.address_of(self.to.member).map_or_else(|| self.address.clone(), Ok)?;
         let body = Bytes::from(encode(&(self.to, request))?);
         let request = ControlRequest::Consensus { method: method.to_owned(), body };
         match self.client.call_at(address, request, ttl).await? {

@@ -3,6 +3,8 @@
 //! Owns: the library's configuration and its start, and who leads by its word. This is the only module, with its
 //! siblings, that knows the library.
 
+mod addresses;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     io::Cursor,
@@ -479,7 +481,7 @@ impl Consensus for RaftConsensus {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
         let node = metrics.membership_config.membership().get_node(&member.0)?;
-        node.addr.parse().ok()
+        self.contacts.address_of(member.0).or_else(|| node.addr.parse().ok())
     }
 
     async fn hear(&self, method: &str, body: Bytes) -> Result<Bytes> {
@@ -538,6 +540,7 @@ impl Consensus for RaftConsensus {
                 self.lost_entries.notify_one();
                 encode(&())?
             }
+            addresses::LOCATE => return self.handle_locate(&body),
             other => return Err(Error::invalid(format!("unknown monitor method `{other}`"))),
         };
         Ok(reply.into())

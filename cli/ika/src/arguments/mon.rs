@@ -18,11 +18,22 @@ pub struct Mon {
 #[derive(Debug, Subcommand)]
 pub enum MonVerb {
     /// Run a monitor until it receives SIGTERM or SIGINT
-    Run(Daemon),
+    Run(RunMon),
     /// Create the data directory of a cluster's first monitor, or with --join of an additional monitor
     Create(CreateMon),
     /// Recover from a lost quorum: create a new first monitor from a surviving monitor, a backup or OSDs
     Rebuild(RebuildMon),
+}
+
+/// `ika mon run`
+#[derive(Debug, Args)]
+pub struct RunMon {
+    /// Common daemon options
+    #[command(flatten)]
+    pub daemon: Daemon,
+    /// Move the monitor to this address, which it keeps for later starts [default: its last address]
+    #[arg(long, value_name = "IP:PORT")]
+    pub address: Option<SocketAddr>,
 }
 
 /// `ika mon rebuild`

@@ -21,7 +21,7 @@ use crate::{
 /// Creates or runs a monitor.
 pub fn execute(arguments: &Mon) -> Result<()> {
     match &arguments.verb {
-        MonVerb::Run(daemon) => run_mon(daemon),
+        MonVerb::Run(run) => run_mon(&run.daemon, run.address),
         MonVerb::Create(create) => create_mon(create),
         MonVerb::Rebuild(rebuild) => rebuild_mon(rebuild),
     }
@@ -89,7 +89,7 @@ fn create_mon(arguments: &CreateMon) -> Result<()> {
     Ok(())
 }
 
-fn run_mon(daemon: &Daemon) -> Result<()> {
+fn run_mon(daemon: &Daemon, address: Option<SocketAddr>) -> Result<()> {
     let (config, admin) = begin("mon", daemon)?;
     let mut settings = mon::MonSettings::new(
         config.cluster,
@@ -99,6 +99,9 @@ fn run_mon(daemon: &Daemon) -> Result<()> {
         config.monitors.clone(),
     );
     settings.admin = admin.desk.clone();
+    if let Some(address) = address {
+        mon::set_address(&settings, address)?;
+    }
     let serving = |address: SocketAddr| announce_ready(&format!("mon.{} serves on {address}", daemon.id));
     // One worker: consensus is sequential, and every hand-over between threads costs a wake-up.
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
