@@ -97,6 +97,11 @@ fn parse_size(text: &str) -> Result<u64, String> {
     types::parse_size(text).map_err(|error| error.message)
 }
 
+/// Value parser for lists of subnets.
+fn parse_subnets(text: &str) -> Result<map::Subnets, String> {
+    text.parse().map_err(|error: types::Error| error.message)
+}
+
 /// Value parser for durations.
 fn parse_duration(text: &str) -> Result<std::time::Duration, String> {
     types::parse_duration(text).map_err(|error| error.message)

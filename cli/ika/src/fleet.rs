@@ -21,7 +21,7 @@ use crate::{
         fleet::{self, Connection, Device, DeviceVerb, HostVerb, Maintenance, Named, Upgrade, UpgradeVerb},
     },
     daemon::{self, announce_ready, current_thread, shutdown_signal},
-    end,
+    end, host_network, host_options,
     local_cluster::{own_program, say, start_log},
 };
 
@@ -33,6 +33,16 @@ pub fn host(arguments: &fleet::Host) -> ExitCode {
     match &arguments.verb {
         HostVerb::Run { data } => return end(run_agent(data)),
         HostVerb::Exec { daemon } => return end(own_program().and_then(|program| hosts::exec_daemon(&program, daemon))),
+        HostVerb::SetAddress(change) => {
+            return reported(&arguments.connection, async |console, progress| {
+                host_network::set_address(change, console, progress).await
+            });
+        }
+        HostVerb::Options(options) => {
+            return reported(&arguments.connection, async |console, progress| {
+                host_options::run(options, console, progress).await
+            });
+        }
         _ => {}
     }
     connected(&arguments.connection, None, async |cluster, console, progress| {
@@ -66,7 +76,9 @@ pub fn host(arguments: &fleet::Host) -> ExitCode {
                 let header = ["HOST", "ADDRESS", "STATE", "VERSION", "DAEMONS"];
                 return Ok(console.show(|| table(header, hosts.iter().map(host_row)), || json!(hosts))?);
             }
-            HostVerb::Run { .. } | HostVerb::Exec { .. } => unreachable!("these commands need no connection"),
+            HostVerb::Run { .. } | HostVerb::Exec { .. } | HostVerb::SetAddress(_) | HostVerb::Options(_) => {
+                unreachable!("these commands need no connection")
+            }
         };
         Ok(console.show(|| text, || json!({ "host": host, "state": state }))?)
     })
@@ -164,23 +176,28 @@ pub fn upgrade(arguments: &Upgrade) -> ExitCode {
     })
 }
 
-/// Runs `work` on a connection. Errors and exit codes have the same form as those of cluster commands.
+/// Runs `work` on a connection.
 fn connected(
     options: &Connection,
     data: Option<&Path>,
     work: impl AsyncFnOnce(&Cluster, Console, Progress<'_>) -> Result<()>,
 ) -> ExitCode {
-    let console = Console { format: options.format };
-    let mut progress = |line: &str| {
-        if console.format.is_json() { console.remark(&json!({ "progress": line }).to_string()) } else { say(line) }
-    };
-    let command = async {
+    reported(options, async |console, progress| {
         let named = options.config.clone().or_else(|| data.map(|data| data.join("ika.toml")));
         let mut config = Config::load(&Config::find(named.as_deref())?)?;
         config.name = options.name.clone().unwrap_or(config.name);
         config.keyring = options.keyring.as_ref().map(absolute).transpose()?.or(config.keyring);
-        work(&Cluster::connect(&config).await?, console, &mut progress).await
+        work(&Cluster::connect(&config).await?, console, progress).await
+    })
+}
+
+/// Runs `work` until the timeout or a signal. Errors and exit codes have the same form as those of cluster commands.
+fn reported(options: &Connection, work: impl AsyncFnOnce(Console, Progress<'_>) -> Result<()>) -> ExitCode {
+    let console = Console { format: options.format };
+    let mut progress = |line: &str| {
+        if console.format.is_json() { console.remark(&json!({ "progress": line }).to_string()) } else { say(line) }
     };
+    let command = work(console, &mut progress);
     let limited = async {
         let expired = async {
             match options.timeout {

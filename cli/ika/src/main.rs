@@ -11,6 +11,8 @@ mod daemon;
 mod disks;
 mod exit_watcher;
 mod fleet;
+mod host_network;
+mod host_options;
 mod host_setup;
 mod local_cluster;
 mod manual;

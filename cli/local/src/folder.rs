@@ -91,6 +91,9 @@ struct LocalTable {
     /// Present if a host agent runs the daemons.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     managed: Option<Managed>,
+    /// Extra command-line options, by role or daemon name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    options: BTreeMap<String, Vec<String>>,
     monitor: Vec<MonitorLine>,
     /// OSDs that came later.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -102,8 +105,8 @@ struct LocalTable {
 
 impl LocalTable {
     fn new(topology: Topology) -> Self {
-        let (joined_as, retired, reduced_pool_size, mds, managed, monitor, osd, volumes) = Default::default();
-        Self { is_founded: false, topology, joined_as, retired, reduced_pool_size, mds, managed, monitor, osd, volumes }
+        let (joined_as, retired, reduced_pool_size, mds, managed, options, monitor, osd, volumes) = Default::default();
+        Self { is_founded: false, topology, joined_as, retired, reduced_pool_size, mds, managed, options, monitor, osd, volumes }
     }
 }
 
@@ -225,6 +228,26 @@ impl Folder {
     /// Records the only monitor of a managed host.
     pub(crate) fn set_monitor(&mut self, monitor: Option<(&str, SocketAddr)>) -> Result<()> {
         self.file.local.monitor = monitor_lines(monitor);
+        write_file(&self.path, &self.file)
+    }
+
+    /// Moves all of this host's listeners to `listen`, and replaces the monitor addresses, in one write.
+    pub(crate) fn set_addresses(&mut self, listen: IpAddr, monitors: Vec<SocketAddr>) -> Result<()> {
+        let LocalTable { topology, monitor, .. } = &mut self.file.local;
+        topology.listen = listen;
+        let services = [&mut topology.s3, &mut topology.dashboard, &mut topology.nbd].into_iter().flatten();
+        services.chain(monitor.iter_mut().map(|line| &mut line.address)).for_each(|address| address.set_ip(listen));
+        self.file.config.monitors = monitors;
+        write_file(&self.path, &self.file)
+    }
+
+    pub(crate) fn options(&self) -> &BTreeMap<String, Vec<String>> {
+        &self.file.local.options
+    }
+
+    pub(crate) fn set_options(&mut self, target: &str, options: &[String]) -> Result<()> {
+        self.file.local.options.insert(target.to_owned(), options.to_vec());
+        self.file.local.options.retain(|_, options| !options.is_empty());
         write_file(&self.path, &self.file)
     }
 

@@ -14,10 +14,12 @@
 //! 2. An agent deletes no data. It moves the directory of a removed monitor aside.
 //! 3. Only a monitor's configuration has the cluster key.
 
+mod addresses;
 mod agent;
 mod confinement;
 mod inventory;
 mod operations;
+mod options;
 mod placement;
 mod planner;
 mod records;
@@ -26,11 +28,14 @@ mod supervisor;
 mod systemd;
 mod upgrade;
 
+pub use addresses::set_address;
 pub use agent::run_agent;
 pub use confinement::exec_daemon;
 pub(crate) use confinement::{daemon_config_path, daemon_user, enroll, host_entity, prepare_daemon};
 pub use inventory::Device;
 pub use operations::{drain_host, enter_maintenance, exit_maintenance, remove_host, undrain_host};
+pub(crate) use options::options_of;
+pub use options::{daemon_options, restart_daemons, set_daemon_options};
 pub(crate) use records::Managed;
 pub use records::{Assignment, DaemonStatus, Host, HostRole, HostState, HostStatus, Request, list_hosts};
 pub use setup::{HostOptions, SetUp, Supervisor, init, is_managed_join, join};

@@ -226,7 +226,7 @@ async fn plan_new_host(options: &JoinOptions, survey: &mut Survey) -> Result<(Ho
     for device in additions.iter().filter_map(Medium::device) {
         check_new_device(device, &survey.content(device).await, map.cluster, Some(&map))?;
     }
-    let listen = options.listen.map_or_else(|| local_address_towards(options.monitors[0]), Ok)?;
+    let listen = options.listen.map_or_else(|| local_address_towards(&cluster, &options.monitors), Ok)?;
     check_host(&map, &options.host, listen)?;
     Ok((Host::New { listen, cluster }, additions))
 }
@@ -344,8 +344,10 @@ pub(crate) async fn connect_with_token(options: &JoinOptions) -> Result<Cluster>
     })
 }
 
-/// The source address of packets to the monitor. Nothing is sent.
-pub(crate) fn local_address_towards(monitor: SocketAddr) -> Result<IpAddr> {
+/// The source address of packets to the monitors. Nothing is sent.
+pub(crate) fn local_address_towards(cluster: &Cluster, named: &[SocketAddr]) -> Result<IpAddr> {
+    // A DNS name can also have addresses, even of the other IP version, on which no monitor listens.
+    let monitor = cluster.map().monitor_addresses().find(|address| named.contains(address)).unwrap_or(named[0]);
     let any: IpAddr = if monitor.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let find = || {
         let socket = UdpSocket::bind((any, 0))?;

@@ -1,6 +1,6 @@
 //! The daemons of a cluster directory, and the command line of each.
 //!
-//! A new kind of daemon needs a [`Role`], an entry in [`daemons`], and its arguments in [`run_arguments`].
+//! A new kind of daemon needs a [`Role`], an entry in [`daemons`], and its arguments in [`standard_arguments`].
 
 use std::{ffi::OsString, net::SocketAddr};
 
@@ -8,7 +8,7 @@ use types::OsdId;
 
 use crate::{
     Folder, Medium,
-    hosts::{HostRole, daemon_config_path, uses_systemd},
+    hosts::{HostRole, daemon_config_path, options_of, uses_systemd},
 };
 
 /// A kind of daemon.
@@ -32,7 +32,7 @@ pub(crate) enum Role {
 
 impl Role {
     /// The subcommand, which is also the prefix of daemon names.
-    fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Mon => "mon",
             Self::Osd => "osd",
@@ -142,6 +142,13 @@ fn add(arguments: &mut Vec<OsString>, option: &str, value: impl Into<OsString>) 
 
 /// The arguments that run a daemon.
 pub(crate) fn run_arguments(folder: &Folder, daemon: &Daemon) -> Vec<OsString> {
+    let mut arguments = standard_arguments(folder, daemon);
+    arguments.extend(options_of(folder, daemon).into_iter().map(OsString::from));
+    arguments
+}
+
+/// The arguments that run a daemon, without the operator's extra options.
+pub(crate) fn standard_arguments(folder: &Folder, daemon: &Daemon) -> Vec<OsString> {
     if daemon.role == Role::Agent {
         return vec!["host".into(), "run".into(), "--data".into(), folder.path().into()];
     }
@@ -153,6 +160,7 @@ pub(crate) fn run_arguments(folder: &Folder, daemon: &Daemon) -> Vec<OsString> {
     }
     let port = address.map(|address| address.port().to_string());
     let own_option = match daemon.role {
+        Role::Mon if folder.managed().is_some() => address.map(|address| ("--address", address.to_string())),
         Role::Mon | Role::Mds | Role::Agent => None,
         Role::Osd => daemon.id.parse().ok().map(|osd| ("--host", host_of(folder, OsdId(osd)))),
         Role::Mgr => port.map(|port| ("--dashboard-port", port)),

@@ -51,6 +51,10 @@ pub enum HostVerb {
     /// Stop a host's daemons for a while, or start them again
     #[command(subcommand)]
     Maintenance(Maintenance),
+    /// Restart this host's daemons on another address, or with other monitor addresses; needs no quorum
+    SetAddress(SetAddress),
+    /// Manage extra command-line options of this host's daemons
+    Options(DaemonOptions),
     /// Run the host agent in the foreground; `ika init` and `ika join` start it
     Run {
         /// The cluster directory of this host
@@ -63,6 +67,58 @@ pub enum HostVerb {
         #[arg(value_name = "DAEMON")]
         daemon: String,
     },
+}
+
+/// `ika host set-address`
+#[derive(Debug, Args)]
+pub struct SetAddress {
+    /// The new IP address or DNS name of this host [default: unchanged]
+    #[arg(value_name = "ADDRESS", required_unless_present = "mon")]
+    pub address: Option<String>,
+    /// The new addresses of all monitors, separated by commas, if the known ones no longer lead to a quorum
+    #[arg(long, value_name = "HOST[:PORT]", value_delimiter = ',')]
+    pub mon: Vec<String>,
+    /// The cluster directory of this host
+    #[arg(long, value_name = "DIR", default_value = local::hosts::SYSTEM_DIRECTORY)]
+    pub data: PathBuf,
+}
+
+/// `ika host options`
+#[derive(Debug, Args)]
+pub struct DaemonOptions {
+    /// The cluster directory of this host
+    #[arg(long, global = true, value_name = "DIR", default_value = local::hosts::SYSTEM_DIRECTORY)]
+    pub data: PathBuf,
+    #[command(subcommand)]
+    pub verb: OptionsVerb,
+}
+
+/// Commands for the extra options of this host's daemons.
+#[derive(Debug, Subcommand)]
+pub enum OptionsVerb {
+    /// List the extra options of this host's daemons
+    Ls,
+    /// Replace the extra options of a role or a daemon on this host: `ika host options set osd -- --memory 4G`
+    Set {
+        #[command(flatten)]
+        change: OptionsChange,
+        /// Options of the daemon's `run` command
+        #[arg(value_name = "OPTION", last = true, required = true)]
+        options: Vec<String>,
+    },
+    /// Remove the extra options of a role or a daemon on this host
+    Rm(OptionsChange),
+}
+
+/// The daemons whose options change.
+#[derive(Debug, Args)]
+pub struct OptionsChange {
+    /// A role (mon, osd, mgr, s3 or mds), or a daemon such as osd.3, whose options replace those of its role
+    #[arg(value_name = "TARGET")]
+    pub target: String,
+    /// Restart the running daemons now, one by one, without checking that they are safe to stop
+    #[arg(long)]
+    pub restart: bool,
 }
 
 /// `ika host maintenance`

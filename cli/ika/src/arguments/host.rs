@@ -53,6 +53,9 @@ pub struct Init {
     /// The cluster directory of this host
     #[arg(long, value_name = "DIR", default_value = local::hosts::SYSTEM_DIRECTORY)]
     pub data: PathBuf,
+    /// Use these subnets, separated by commas, for replication, recovery and heartbeats between OSDs
+    #[arg(long, value_name = "CIDR", value_parser = super::parse_subnets)]
+    pub cluster_network: Option<map::Subnets>,
     #[command(flatten)]
     pub setup: HostSetup,
 }

@@ -11,7 +11,7 @@ use super::{
     Assignment, Host, HostRole,
     agent::{Repeating, SYNC_INTERVAL},
     list_hosts,
-    placement::plan_roles,
+    placement::{Site, plan_roles},
     records::Record,
 };
 use crate::{
@@ -54,7 +54,8 @@ pub(super) async fn assign_roles(cluster: &Cluster) -> Result<()> {
             host.assignment.roles.insert(HostRole::Mon);
         }
     }
-    let planned = plan_roles(&hosts);
+    let sites: Vec<Site> = hosts.iter().map(|host| site_of(cluster, host)).collect();
+    let planned = plan_roles(&hosts, &sites);
     for ((host, roles), stored) in hosts.iter_mut().zip(planned).zip(stored) {
         host.assignment = Assignment { roles };
         // `ika join` waits for the record, also on a host that gets no role.
@@ -67,6 +68,13 @@ pub(super) async fn assign_roles(cluster: &Cluster) -> Result<()> {
     }
     set_device_classes(cluster, &hosts).await?;
     change_monitors(cluster, &hosts).await
+}
+
+fn site_of(cluster: &Cluster, host: &Host) -> Site {
+    let map = cluster.map();
+    let location = map.crush.item_by_name(&host.name).map(|item| map.crush.location_of(item)).unwrap_or_default();
+    let rack = location.into_iter().find(|(kind, _)| kind == "rack").map(|(_, name)| name);
+    Site { rack, is_up: host.osds(cluster).into_iter().any(|osd| map.is_up(osd)) }
 }
 
 /// Adds the assigned monitors. A monitor is removed only when all assigned monitors are in the quorum.

@@ -148,6 +148,9 @@ pub struct HostStatus {
     pub daemons: BTreeMap<String, DaemonStatus>,
     /// The host's disks, and the other devices of its OSDs.
     pub devices: Vec<Device>,
+    /// The name of the host's monitor. It identifies the monitor while the map still has an earlier address.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub monitor: Option<String>,
 }
 
 /// What the operator's commands request from a host.
@@ -196,7 +199,8 @@ impl Host {
 
     /// The name of the host's monitor in the cluster map.
     pub(super) fn monitor(&self, cluster: &Cluster) -> Option<String> {
-        monitor_at(cluster, self.status.address)
+        let is_in_map = |name: &String| cluster.map().monitors.values().any(|monitor| monitor.name == *name);
+        self.status.monitor.clone().filter(is_in_map).or_else(|| monitor_at(cluster, self.status.address))
     }
 }
 
@@ -287,6 +291,8 @@ pub(super) mod tests {
         }
         let request = r#"{"number":2,"state":"draining","restart":{"osd.0":7},"weights":{"osd.0":"1.5"}}"#;
         assert_eq!(rewritten::<HostStatus>(STATUS), STATUS);
+        let with_monitor = STATUS.replace("}]}", r#"}],"monitor":"a"}"#);
+        assert_eq!(rewritten::<HostStatus>(&with_monitor), with_monitor);
         assert_eq!(rewritten::<Request>(request), request);
         assert_eq!(rewritten::<Assignment>(r#"{"roles":["mgr"],"later":1}"#), r#"{"roles":["mgr"]}"#);
     }

@@ -1,0 +1,57 @@
+//! The network settings of this host: `--listen`, `ika init --cluster-network` and `ika host set-address`.
+
+use std::{
+    net::{IpAddr, SocketAddr, TcpListener},
+    path::Path,
+    time::Duration,
+};
+
+use anyhow::{Context, Result, bail};
+use cli::Console;
+use client::{Cluster, Config, Options};
+use local::{Progress, hosts};
+use map::{CLUSTER_NETWORK, Subnets};
+use serde_json::json;
+use types::Error;
+
+use crate::{arguments::fleet::SetAddress, host_setup::resolve, local_cluster::own_program};
+
+const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Resolves an address to listen on. Of the addresses of a DNS name, it picks the first that belongs to this host.
+pub fn resolve_listen(text: &str) -> Result<IpAddr> {
+    let addresses: Vec<IpAddr> = resolve(text)?.iter().map(SocketAddr::ip).collect();
+    let text = text.trim();
+    let is_literal = text.trim_matches(['[', ']']).parse::<IpAddr>().is_ok() || text.parse::<SocketAddr>().is_ok();
+    if is_literal || text.split(':').next() == Some("localhost") {
+        return Ok(addresses[0]);
+    }
+    let own: Vec<IpAddr> = addresses.iter().copied().filter(|ip| TcpListener::bind((*ip, 0)).is_ok()).collect();
+    match own.iter().min_by_key(|ip| ip.is_loopback()) {
+        // Debian maps the hostname to 127.0.1.1.
+        Some(ip) if ip.is_loopback() => {
+            crate::local_cluster::say(&format!("warning: `{text}` resolves to {ip}, which other hosts cannot reach"));
+            Ok(*ip)
+        }
+        Some(ip) => Ok(*ip),
+        None => bail!(Error::invalid(format!("`{text}` resolves to {addresses:?}: expected an address of this host"))),
+    }
+}
+
+/// Sets `cluster_network` in the cluster of this directory.
+pub async fn set_cluster_network(directory: &Path, subnets: &Subnets) -> Result<()> {
+    let options = Options { timeout: Some(REPLY_TIMEOUT), ..Options::default() };
+    let cluster = Cluster::connect_with(&Config::load(&directory.join("ika.toml"))?, options).await?;
+    let words = ["config", "set", "global", CLUSTER_NETWORK, &subnets.to_string()];
+    cluster.command_line(&words, Vec::new()).await.map(drop).context("set the cluster network")
+}
+
+/// Runs `ika host set-address`.
+pub async fn set_address(arguments: &SetAddress, console: Console, progress: Progress<'_>) -> Result<()> {
+    let listen = arguments.address.as_deref().map(resolve_listen).transpose()?;
+    let monitors = arguments.mon.iter().map(|monitor| resolve(monitor)).collect::<Result<Vec<_>>>()?.concat();
+    let (address, monitors) = hosts::set_address(&arguments.data, &own_program()?, listen, &monitors, progress).await?;
+    let listed = monitors.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+    let text = format!("This host now uses {address}, and looks for monitors at {listed}. Check `ika health`.");
+    Ok(console.show(|| text, || json!({ "address": address, "monitors": monitors }))?)
+}

@@ -1,0 +1,88 @@
+//! `ika host options`: checks the extra options of this host's daemons with the daemons' own parser, and stores them.
+
+use std::{ffi::OsString, path::Path};
+
+use anyhow::{Result, bail};
+use clap::Parser;
+use cli::Console;
+use local::{Progress, hosts};
+use serde_json::json;
+use store::StoreOptions;
+use types::Error;
+
+use crate::{
+    arguments::{
+        Own,
+        fleet::{DaemonOptions, OptionsVerb},
+        mgr::{Mgr, MgrVerb},
+        osd::{Osd, OsdVerb},
+        s3::{S3, S3Verb},
+    },
+    local_cluster::own_program,
+};
+
+/// The agent decides these, although it does not pass them to every daemon.
+const RESERVED: [&str; 3] = ["--address", "--keyring", "--log"];
+
+/// Runs `ika host options`.
+pub async fn run(arguments: &DaemonOptions, console: Console, progress: Progress<'_>) -> Result<()> {
+    let (change, options) = match &arguments.verb {
+        OptionsVerb::Set { change, options } => (change, options.as_slice()),
+        OptionsVerb::Rm(change) => (change, &[][..]),
+        OptionsVerb::Ls => {
+            let all = hosts::daemon_options(&arguments.data)?;
+            let lines: Vec<String> =
+                all.iter().map(|(target, words)| format!("{target}: {}", words.join(" "))).collect();
+            return Ok(console.show(|| lines.join("\n"), || json!(all))?);
+        }
+    };
+    if let Some(name) = options.iter().filter_map(|word| word.split('=').next()).find(|name| RESERVED.contains(name)) {
+        bail!(Error::invalid(format!("invalid option {name}: the host agent manages it")));
+    }
+    let running = hosts::set_daemon_options(&arguments.data, &change.target, options, check)?;
+    let note = if running.is_empty() {
+        String::new()
+    } else if change.restart {
+        hosts::restart_daemons(&arguments.data, &own_program()?, &running, progress).await?;
+        format!(" Restarted {}.", running.join(", "))
+    } else {
+        format!(" They take effect at the next start of {}; --restart does that now.", running.join(", "))
+    };
+    let value = json!({ "target": change.target, "options": options, "daemons": running, "restarted": change.restart });
+    Ok(console.show(|| format!("Changed the options of {}.{note}", change.target), || value)?)
+}
+
+/// Refuses a command line with which the daemon would not start.
+fn check(arguments: Vec<OsString>) -> Result<()> {
+    match Own::try_parse_from(std::iter::once("ika".into()).chain(arguments)) {
+        Ok(Own::S3(S3 { verb: S3Verb::Run(run) })) => {
+            check_certificate(run.tls_cert.as_deref(), run.tls_key.as_deref())
+        }
+        Ok(Own::Mgr(Mgr { verb: MgrVerb::Run(run) })) => {
+            check_certificate(run.tls_cert.as_deref(), run.tls_key.as_deref())
+        }
+        Ok(Own::Osd(Osd { verb: OsdVerb::Run(run) })) => {
+            Ok(StoreOptions { memory_bytes: usize::try_from(run.memory)?, ..StoreOptions::default() }
+                .checked()
+                .map(drop)?)
+        }
+        Ok(_) => Ok(()),
+        Err(error) => {
+            let text = error.to_string();
+            let cause = text.split("\n\n").next().and_then(|first| first.strip_prefix("error: "));
+            bail!(Error::invalid(format!(
+                "invalid options: {}",
+                cause.unwrap_or("the daemon would only print its help")
+            )))
+        }
+    }
+}
+
+fn check_certificate(chain: Option<&Path>, key: Option<&Path>) -> Result<()> {
+    let Some(chain) = chain else { return Ok(()) };
+    let key = key.unwrap_or(chain);
+    if let Some(path) = [chain, key].into_iter().find(|path| path.is_relative()) {
+        bail!(Error::invalid(format!("invalid path `{}`: expected an absolute path", path.display())));
+    }
+    Ok(s3::Certificate::load(chain, key).map(drop)?)
+}

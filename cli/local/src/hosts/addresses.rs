@@ -1,0 +1,97 @@
+//! Changes the address of a managed host, and keeps its list of monitor addresses current. A change needs no quorum.
+//!
+//! `ika.toml` is the only file that records the change: every daemon gets its address from there when it starts.
+
+use std::{
+    net::{IpAddr, SocketAddr},
+    path::Path,
+    time::Duration,
+};
+
+use anyhow::{Result, bail};
+use client::{Cluster, Error};
+use tokio::{net::TcpStream, time::timeout};
+
+use super::{HostState, agent::managed, prepare_daemon};
+use crate::{
+    Folder,
+    launch::{Launcher, Progress, READY_TIMEOUT},
+    plan::{Daemon, Role, daemons, fixed_address},
+    port::check_free,
+    stop::{clear_stopped, is_marked_stopped, stop_selected},
+};
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Restarts this host's daemons on another address. `monitors` replaces the known monitor addresses unless it is empty.
+/// Returns the host's address and the monitors' addresses, without waiting for the daemons to reach the cluster.
+pub async fn set_address(
+    data: &Path,
+    program: &Path,
+    listen: Option<IpAddr>,
+    monitors: &[SocketAddr],
+    progress: Progress<'_>,
+) -> Result<(IpAddr, Vec<SocketAddr>)> {
+    let mut folder = Folder::open(data)?;
+    if managed(&folder)?.state == HostState::Removed {
+        bail!(Error::invalid("this host has been removed from its cluster"));
+    }
+    let listen = listen.unwrap_or(folder.topology().listen);
+    check_address(&folder, listen)?;
+    let mut monitors = if monitors.is_empty() { folder.config().monitors } else { monitors.to_vec() };
+    for (_, before) in folder.monitors() {
+        let own = SocketAddr::new(listen, before.port());
+        monitors.retain(|address| ![before, own].contains(address));
+        monitors.push(own);
+    }
+    let mut launcher = Launcher::new(program, progress);
+    launcher.say("stopping the daemons of this host");
+    stop_selected(&folder, |_| true).await?;
+    folder.set_addresses(listen, monitors.clone())?;
+    // As at any start of the agent, `ika down` ends and `ika down --only` stays in effect.
+    let was_down = is_marked_stopped(&folder, &Daemon::agent().name);
+    for daemon in daemons(&folder) {
+        prepare_daemon(&folder, &daemon)?;
+        if was_down {
+            clear_stopped(&folder, &daemon.name)?;
+        }
+    }
+    launcher.start(&folder, READY_TIMEOUT, |daemon| daemon.role == Role::Agent).await;
+    launcher.report.check().map(|()| (listen, monitors))
+}
+
+fn check_address(folder: &Folder, listen: IpAddr) -> Result<()> {
+    let (before, monitors) = (folder.topology().listen, folder.config().monitors);
+    if listen.is_unspecified() || listen.is_multicast() || (listen.is_loopback() && !before.is_loopback()) {
+        bail!(Error::invalid(format!("invalid address {listen}: expected an address that other hosts can reach")));
+    }
+    if let Err(error) = std::net::TcpListener::bind((listen, 0)) {
+        bail!(Error::invalid(format!("cannot listen on {listen}: {error}; add the address to an interface first")));
+    }
+    if listen == before {
+        return Ok(());
+    }
+    // The agent would take that monitor for one that has been assigned to this host, and replace it.
+    if folder.monitors().next().is_none() && monitors.contains(&SocketAddr::new(listen, managed(folder)?.monitor_port))
+    {
+        bail!(Error::invalid(format!("{listen} is the address of another host's monitor; move that host first")));
+    }
+    let mut fixed = daemons(folder).into_iter().filter_map(|daemon| fixed_address(folder, &daemon));
+    fixed.try_for_each(|address| check_free(SocketAddr::new(listen, address.port())))
+}
+
+/// The monitor addresses to store in `ika.toml`: those of the map, unless they would cut this host off. Right after a
+/// renumbering, the map still has only the old addresses.
+pub(super) async fn monitors_to_store(folder: &Folder, cluster: &Cluster) -> Result<Vec<SocketAddr>> {
+    let published: Vec<SocketAddr> = cluster.refresh_map().await?.monitor_addresses().collect();
+    let stored = folder.config().monitors;
+    if published.iter().any(|address| stored.contains(address)) {
+        return Ok(published);
+    }
+    for address in &published {
+        if matches!(timeout(PROBE_TIMEOUT, TcpStream::connect(address)).await, Ok(Ok(_))) {
+            return Ok(published);
+        }
+    }
+    Ok(stored)
+}
