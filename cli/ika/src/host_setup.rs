@@ -15,6 +15,7 @@ use crate::{
     arguments::host::{HostSetup, Init, SupervisorChoice},
     daemon::{current_thread, this_host},
     disks::storage_options,
+    host_network::{resolve_listen, set_cluster_network},
     local_cluster::{own_program, print, row, say, start_log},
 };
 
@@ -57,7 +58,7 @@ pub fn join_options(setup: &HostSetup, data: PathBuf) -> Result<JoinOptions> {
         monitors: Vec::new(),
         token: None,
         host: setup.host.clone().map_or_else(this_host, Ok)?,
-        listen: setup.listen.as_deref().map(resolve).transpose()?.map(|addresses| addresses[0].ip()),
+        listen: setup.listen.as_deref().map(resolve_listen).transpose()?,
         osds,
         osd_size_bytes: setup.osd_size,
     })
@@ -92,7 +93,11 @@ pub fn init(arguments: &Init) -> Result<()> {
     start_log("init")?;
     let (options, more) =
         (join_options(&arguments.setup, std::path::absolute(&arguments.data)?)?, host_options(&arguments.setup)?);
-    finish(current_thread()?.block_on(hosts::init(options, &more, &mut say))?)
+    let set_up = current_thread()?.block_on(hosts::init(options, &more, &mut say))?;
+    if let (Some(set_up), Some(subnets)) = (&set_up, &arguments.cluster_network) {
+        current_thread()?.block_on(set_cluster_network(&set_up.directory, subnets))?;
+    }
+    finish(set_up)
 }
 
 /// Adds this host to a managed cluster, or adds disks to it and starts its daemons.

@@ -164,7 +164,7 @@ async fn apply(seen: &Folder, program: &Path, cluster: &Cluster, request: &Reque
         roles.remove(&HostRole::Mon);
         apply_services(seen, cluster, &before.services, roles).await?;
     }
-    let addresses: Vec<SocketAddr> = cluster.refresh_map().await?.monitor_addresses().collect();
+    let addresses = super::addresses::monitors_to_store(seen, cluster).await?;
     if addresses != seen.config().monitors {
         let mut folder = Folder::open(seen.path())?;
         folder.change_config(|config| config.monitors = addresses)?;
@@ -202,6 +202,8 @@ async fn apply_monitor(seen: &Folder, program: &Path, cluster: &Cluster, address
         tracing::info!(?kept, "{name} has been removed from the cluster");
         return folder.set_monitor(None);
     }
+    // While hosts change addresses, the map may show another monitor at this one.
+    let wanted = present.map(str::to_owned).or(wanted);
     let Some(mon) = wanted.map(|id| Daemon::new(Role::Mon, id)).filter(|mon| !is_monitor_created(seen, mon)) else {
         return Ok(());
     };
@@ -225,6 +227,7 @@ fn status(folder: &Folder, program: &Path, request: u64) -> Result<HostStatus> {
     let daemons = daemons(folder).into_iter().filter(|daemon| daemon.role != Role::Agent);
     Ok(HostStatus {
         address: SocketAddr::new(folder.topology().listen, managed.monitor_port),
+        monitor: folder.monitors().next().map(|(name, _)| name.to_owned()),
         roles: managed.roles,
         has_cluster_key: folder.config().key.is_some(),
         state: managed.state,

@@ -180,7 +180,7 @@ pub async fn join(options: JoinOptions, more: &HostOptions, progress: Progress<'
         None if more.dry_run && options.data.join("ika.toml").exists() => return Ok(None),
         None => {
             let cluster = connect_with_token(&options).await?;
-            let listen = options.listen.map_or_else(|| local_address_towards(options.monitors[0]), Ok)?;
+            let listen = options.listen.map_or_else(|| local_address_towards(&cluster, &options.monitors), Ok)?;
             check_host(&cluster.map(), &options.host, listen)?;
             let (topology, managed) =
                 check_new_host(&options, more, listen, cluster.map().cluster, Some(&cluster.map()), &mut launcher)
@@ -251,7 +251,10 @@ async fn open_existing(
         HostState::Active | HostState::Draining => {}
     }
     if let Some(listen) = options.listen.filter(|listen| *listen != seen.topology().listen) {
-        bail!("invalid --listen {listen}: host {host} listens on {}", seen.topology().listen);
+        bail!(
+            "invalid --listen {listen}: host {host} listens on {}; see `ika host set-address`",
+            seen.topology().listen
+        );
     }
     if before.systemd {
         systemd::check(&options.data, &options.program)?;

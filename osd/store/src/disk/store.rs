@@ -73,7 +73,8 @@ impl Default for StoreOptions {
 }
 
 impl StoreOptions {
-    pub(crate) fn checked(&self) -> Result<Self> {
+    /// Refuses options with which a store cannot run.
+    pub fn checked(&self) -> Result<Self> {
         if self.memory_bytes < MEMORY_BYTES_MIN {
             return Err(Error::invalid(format!(
                 "a store needs at least {MEMORY_BYTES_MIN} bytes of memory; {} are given",
