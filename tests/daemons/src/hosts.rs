@@ -7,7 +7,7 @@ use std::{
     ffi::OsStr,
     fs,
     net::{IpAddr, Ipv4Addr},
-    path::Path,
+    path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     time::Duration,
 };
@@ -78,6 +78,8 @@ pub fn again_in_own_network(arguments: impl IntoIterator<Item: AsRef<OsStr>>) ->
 #[derive(Debug)]
 pub struct Hosts {
     hosts: Vec<Host>,
+    /// The file that commands on the hosts see as `/etc/hosts`.
+    names: Option<PathBuf>,
 }
 
 #[derive(Debug)]
@@ -87,12 +89,15 @@ struct Host {
 }
 
 impl Hosts {
+    /// The subnet of [`Hosts::add_cluster_network`].
+    pub const CLUSTER_NETWORK: &str = "10.98.0.0/24";
+
     /// So many hosts on one bridge.
     pub fn start(count: u8) -> Result<Self> {
         run("ip", &["link", "add", "ika0", "type", "bridge"])?;
         run("ip", &["addr", "add", "10.99.0.1/24", "dev", "ika0"])?;
         run("ip", &["link", "set", "ika0", "up"])?;
-        let mut this = Self { hosts: Vec::new() };
+        let mut this = Self { hosts: Vec::new(), names: None };
         for number in 0..count {
             this.add(number)?;
         }
@@ -138,8 +143,58 @@ impl Hosts {
     /// A command that runs on a host.
     pub fn command(&self, host: usize, program: &Path) -> Command {
         let mut command = Command::new("nsenter");
-        command.args(["-t", &self.hosts[host].holder.id().to_string(), "-n", "--"]).arg(program);
+        command.args(["-t", &self.hosts[host].holder.id().to_string(), "-n", "--"]);
+        if let Some(names) = &self.names {
+            let script = r#"mount --bind "$0" /etc/hosts && exec "$@""#;
+            command.args(["unshare", "--mount", "--propagation", "private", "sh", "-c", script]).arg(names);
+        }
+        command.arg(program);
         command
+    }
+
+    /// Gives later commands their own `/etc/hosts`, which is stored at `path`.
+    pub fn set_names(&mut self, path: &Path, lines: &str) -> Result<()> {
+        self.names = Some(path.to_owned());
+        Ok(fs::write(path, lines)?)
+    }
+
+    /// Adds an address in a /64 subnet to a host, or with `None` to the calling process.
+    pub fn add_ipv6(&self, host: Option<usize>, address: IpAddr) -> Result<()> {
+        let address = format!("{address}/64");
+        match host {
+            Some(host) => self.run_on(host, &["addr", "add", &address, "dev", "eth0", "nodad"]),
+            None => run("ip", &["addr", "add", &address, "dev", "ika0", "nodad"]),
+        }
+    }
+
+    /// Removes an address of [`Hosts::add_ipv6`].
+    pub fn remove_ipv6(&self, host: usize, address: IpAddr) -> Result<()> {
+        self.run_on(host, &["addr", "del", &format!("{address}/64"), "dev", "eth0"])
+    }
+
+    /// Connects the hosts by a second bridge, on which the calling process has no address.
+    pub fn add_cluster_network(&self) -> Result<()> {
+        run("ip", &["link", "add", "ika1", "up", "type", "bridge"])?;
+        for (number, host) in self.hosts.iter().enumerate() {
+            let (outside, pid) = (format!("cluster{number}"), host.holder.id().to_string());
+            run("ip", &["link", "add", &outside, "type", "veth", "peer", "name", "eth1", "netns", &pid])?;
+            run("ip", &["link", "set", &outside, "master", "ika1", "up"])?;
+            self.run_on(number, &["addr", "add", &format!("10.98.0.{}/24", number + 11), "dev", "eth1"])?;
+            self.run_on(number, &["link", "set", "eth1", "up"])?;
+        }
+        Ok(())
+    }
+
+    /// Sets a host's port on the second bridge `up` or `down`.
+    pub fn set_cluster_link(&self, host: usize, state: &str) -> Result<()> {
+        run("ip", &["link", "set", &format!("cluster{host}"), state])
+    }
+
+    /// The bytes that all hosts have sent to the second bridge.
+    pub fn cluster_network_bytes(&self) -> Result<usize> {
+        let table = fs::read_to_string("/proc/self/net/dev")?;
+        let ports = table.lines().filter(|line| line.trim_start().starts_with("cluster"));
+        ports.map(|line| Ok(line.split_whitespace().nth(1).context("a byte count")?.parse::<usize>()?)).sum()
     }
 
     fn run_on(&self, host: usize, arguments: &[&str]) -> Result<()> {

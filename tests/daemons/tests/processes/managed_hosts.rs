@@ -16,6 +16,8 @@ use telemetry::clock::boot_clock_now;
 use tempfile::TempDir;
 use tests_daemons::{Hosts, Processes, program, temporary_folder, test_in_own_network};
 
+mod networks;
+
 const PATIENCE: Duration = Duration::from_secs(180);
 
 struct Fleet {
@@ -29,17 +31,27 @@ struct Fleet {
 impl Fleet {
     /// Runs `ika init` on the first host and `ika join` on the next two. A fourth host stays empty.
     async fn start() -> Result<Self> {
-        let directory = temporary_folder()?;
-        let processes = (0..4).map(|host| Processes { folder: directory.path().join(format!("h{host}")) }).collect();
-        let mut fleet = Self { processes, hosts: Hosts::start(4)?, directory, token: String::new() };
-        fleet.install()?;
-        let text = fleet.set_up(0, &["init", "--listen", &fleet.hosts.address(0).to_string()])?;
-        let token = text.split_whitespace().find(|word| word.starts_with("ika-join-"));
-        fleet.token = token.context("`ika init` prints a token")?.to_owned();
+        let mut fleet = Self::empty()?;
+        fleet.init(&["--listen", &fleet.hosts.address(0).to_string()])?;
         fleet.join(1)?;
         fleet.join(2)?;
         fleet.wait_until_redundant().await?;
         Ok(fleet)
+    }
+
+    /// Four hosts that have only the program.
+    fn empty() -> Result<Self> {
+        let directory = temporary_folder()?;
+        let processes = (0..4).map(|host| Processes { folder: directory.path().join(format!("h{host}")) }).collect();
+        let fleet = Self { processes, hosts: Hosts::start(4)?, directory, token: String::new() };
+        fleet.install().map(|()| fleet)
+    }
+
+    fn init(&mut self, options: &[&str]) -> Result<()> {
+        let text = self.set_up(0, &[&["init"], options].concat())?;
+        let token = text.split_whitespace().find(|word| word.starts_with("ika-join-"));
+        self.token = token.context("`ika init` prints a token")?.to_owned();
+        Ok(())
     }
 
     fn program(&self) -> PathBuf {
