@@ -67,8 +67,12 @@ pub(crate) fn absorb_report(now: Time, memory: &mut Memory, map: &ClusterMap, fa
     }
     let (network, pair) = (&mut memory.cluster_network, [failure.reporter, failure.target]);
     if pair.iter().all(|osd| map.cluster_address(*osd).is_some_and(|entry| entry.is_active)) {
-        // Either side may be at fault. The probes tell them apart after the hold.
-        network.failed.extend(pair);
+        // Silence may be either side's fault, and the probes tell them apart after the hold. A closed port usually means
+        // a crash, which must not take every reporter off the cluster network.
+        network.failed.insert(failure.target);
+        if matches!(failure.evidence, FailureEvidence::Silent(_)) {
+            network.failed.insert(failure.reporter);
+        }
         return true;
     }
     pair.iter().any(|osd| network.deactivated.get(osd).is_some_and(|at| now.since(*at) < SWITCH_TIME))

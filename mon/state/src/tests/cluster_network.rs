@@ -84,6 +84,14 @@ fn a_dead_osd_is_marked_down_at_once_and_a_hung_one_after_the_switch() {
 }
 
 #[test]
+fn a_closed_port_leaves_the_reporter_on_the_cluster_network() {
+    let mut rig = started();
+    let failure = OsdFailure { reporter: OsdId(0), target: OsdId(2), nonce: NONCE, evidence: FailureEvidence::Closed };
+    rig.ask(EntityName::osd(failure.reporter), ControlRequest::Failure(failure));
+    assert_eq!((active(&rig), rig.map().up_osds().count()), (vec![0, 1], 3));
+}
+
+#[test]
 fn missing_beacons_move_heartbeats_to_the_public_network() {
     let mut rig = started();
     pass(&mut rig, 7, 2);
