@@ -52,6 +52,14 @@ pub async fn run(arguments: &DaemonOptions, console: Console, progress: Progress
     Ok(console.show(|| format!("Changed the options of {}.{note}", change.target), || value)?)
 }
 
+/// `https` if this host's daemon of that role has a certificate, otherwise `http`.
+pub fn url_scheme(set_up: &hosts::SetUp, role: &str) -> Result<&'static str> {
+    let all = hosts::daemon_options(&set_up.directory)?;
+    let options = all.get(&format!("{role}.{}", set_up.host)).or_else(|| all.get(role));
+    let has_certificate = options.into_iter().flatten().any(|word| word.split('=').next() == Some("--tls-cert"));
+    Ok(if has_certificate { "https" } else { "http" })
+}
+
 /// Refuses a command line with which the daemon would not start.
 fn check(arguments: Vec<OsString>) -> Result<()> {
     match Own::try_parse_from(std::iter::once("ika".into()).chain(arguments)) {

@@ -16,6 +16,7 @@ use crate::{
     daemon::{current_thread, this_host},
     disks::storage_options,
     host_network::{resolve_listen, set_cluster_network},
+    host_options::url_scheme,
     local_cluster::{own_program, print, row, say, start_log},
 };
 
@@ -116,13 +117,13 @@ fn finish(set_up: Option<SetUp>) -> Result<()> {
     row(&mut text, "directory", set_up.directory.display());
     row(&mut text, "monitors", &monitors);
     if let Some(address) = set_up.s3 {
-        row(&mut text, "s3", format_args!("http://{address}"));
+        row(&mut text, "s3", format_args!("{}://{address}", url_scheme(&set_up, "s3")?));
     }
     if let Some(address) = set_up.dashboard {
         let password = set_up.directory.join("dashboard-password");
         let note =
             if password.exists() { format!(" (the password is in {})", password.display()) } else { String::new() };
-        row(&mut text, "dashboard", format_args!("http://{address}/{note}"));
+        row(&mut text, "dashboard", format_args!("{}://{address}/{note}", url_scheme(&set_up, "mgr")?));
     }
     if let Some(token) = &set_up.token {
         text += &format!(

@@ -202,6 +202,8 @@ async fn check_options(fleet: &Fleet) -> Result<()> {
         curl.arg(format!("https://[fd99::11]:{port}/"));
         eventually("HTTPS is available", || stdout(curl.output()?).map(drop)).await?;
     }
+    let summary = fleet.on(0, "init", "--host h0")?;
+    ensure!(summary.matches("https://[fd99::11]").count() == 2, "{summary}");
     fleet.on(0, "host options set", "osd.0 -- --memory 300M")?;
     fleet.on(0, "host options set", "osd -- --memory 200M")?;
     ensure!(fleet.on(0, "host options ls", "")?.contains("osd: --memory 200M\nosd.0: --memory 300M"));
