@@ -106,7 +106,19 @@ struct LocalTable {
 impl LocalTable {
     fn new(topology: Topology) -> Self {
         let (joined_as, retired, reduced_pool_size, mds, managed, options, monitor, osd, volumes) = Default::default();
-        Self { is_founded: false, topology, joined_as, retired, reduced_pool_size, mds, managed, options, monitor, osd, volumes }
+        Self {
+            is_founded: false,
+            topology,
+            joined_as,
+            retired,
+            reduced_pool_size,
+            mds,
+            managed,
+            options,
+            monitor,
+            osd,
+            volumes,
+        }
     }
 }
 
