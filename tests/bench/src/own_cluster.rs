@@ -131,6 +131,9 @@ impl OwnCluster {
 
     /// Starts the daemons of a stopped cluster, and waits until it is healthy.
     pub fn resume(&self) -> Result<()> {
+        // An interrupt waits for the start, because `ika down` refuses a cluster that is starting.
+        let is_over = self.daemons.is_over.lock().unwrap_or_else(PoisonError::into_inner);
+        ensure!(!*is_over, "the cluster was ended by an interrupt");
         self.ika(&["up", "--detach", "--data", &self.folder().to_string_lossy()]).map(drop)
     }
 
