@@ -149,7 +149,8 @@ impl<'l> Launcher<'l> {
             wait_until_ended(&daemon.name, process).await?;
         }
         if let Some(osd) = daemon.osd_id() {
-            activate(folder, osd).await?;
+            // Boxed, to keep the futures of callers within the compiler's depth limit.
+            Box::pin(activate(folder, osd)).await?;
         }
         prepare_daemon(folder, daemon)?;
         if uses_systemd(folder) {

@@ -78,7 +78,7 @@ pub(crate) async fn locate(folder: &Folder, survey: &mut Survey, given: &[PathBu
         return fs::metadata(&block).map_or_else(missing, |_| Location::InPlace);
     };
     if folder.volumes(osd).is_some() {
-        return match find_both(folder, *uuid, given).await {
+        return match Box::pin(find_both(folder, *uuid, given)).await {
             Ok([data, _]) if data.disk == *recorded => Location::InPlace,
             Ok([data, _]) => Location::Moved(data.disk),
             Err(error) => Location::Missing(format!("{error:#}")),
@@ -200,7 +200,7 @@ pub(crate) async fn forget_purged(
     folder: &mut Folder,
     osd: OsdId,
 ) -> Result<Option<PathBuf>> {
-    deactivate(folder, osd).await?;
+    Box::pin(deactivate(folder, osd)).await?;
     let kept = folder.set_aside(osd)?;
     folder.remove_osd(osd)?;
     let suffix = kept.as_ref().map(|path| format!("; its data directory is kept as {}", path.display()));
@@ -292,7 +292,7 @@ async fn create(launcher: &mut Launcher<'_>, folder: &Folder, cluster: &Cluster,
     }
     if folder.volumes(osd).is_some() {
         launcher.say(&format!("preparing the partitions of osd.{osd}"));
-        provision(launcher.program, folder, cluster, osd).await?;
+        Box::pin(provision(launcher.program, folder, cluster, osd)).await?;
     } else if let Some(AddedOsd { uuid, medium: Medium::Device(device), .. }) = folder.added_osd(osd) {
         // Checked again just before formatting: since the device was recorded, a reboot may have renamed the disks.
         match Survey::new(launcher.program).content(device).await {

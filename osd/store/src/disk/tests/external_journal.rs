@@ -115,7 +115,7 @@ fn a_store_opens_only_with_its_own_journal() {
 fn the_journal_file_keeps_its_bytes() {
     let (device, journal, _) = formatted(identity());
     assert_eq!(device.content()[16..24], 7u64.to_le_bytes(), "earlier programs know only the features 1 and 2");
-    assert_eq!(crc32fast::hash(&journal.content()), 0);
+    assert_eq!(crc32fast::hash(&journal.content()), 1_035_808_410);
 }
 
 #[test]
