@@ -137,8 +137,12 @@ pub(crate) async fn start_existing(launcher: &mut Launcher<'_>, folder: &mut Fol
 }
 
 pub(crate) fn relink(folder: &mut Folder, osd: OsdId, device: &Path) -> Result<()> {
-    let uuid = folder.added_osd(osd).context("only an added OSD has a device")?.uuid;
-    folder.change_osd(uuid, |record| record.medium = Medium::Device(device.to_owned()))?;
+    let record = folder.added_osd(osd).context("only an added OSD has a device")?.clone();
+    let mut volumes = folder.volumes_by_uuid(record.uuid).cloned();
+    if let Some(volumes) = &mut volumes {
+        volumes.former_paths.extend(record.medium.device().map(Path::to_owned));
+    }
+    folder.put_osd(AddedOsd { medium: Medium::Device(device.to_owned()), ..record }, volumes)?;
     // A partitioned OSD gets its link when it is activated.
     if folder.volumes(osd).is_some() { Ok(()) } else { link_device(folder, osd, device) }
 }

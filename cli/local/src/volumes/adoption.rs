@@ -1,6 +1,6 @@
 //! Restores the records and keys of a host's OSDs after the host has lost its cluster directory. Writes to no disk.
 
-use std::path::PathBuf;
+use std::{collections::BTreeSet, path::PathBuf};
 
 use anyhow::{Context, Result};
 use client::{Cluster, PublishedMap};
@@ -69,6 +69,7 @@ async fn restore(
         db_size_bytes: metadata.extent.size_bytes,
         encrypted: data.encrypted,
         created: true,
+        former_paths: BTreeSet::new(),
     };
     let record = AddedOsd { uuid, id: Some(osd), host: None, replaces: None, medium: Medium::Device(data.disk) };
     folder.put_osd(record, Some(volumes))

@@ -1,6 +1,9 @@
 //! Chooses where a new OSD keeps its metadata, and checks that it fits. Changes nothing.
 
-use std::path::{Path, PathBuf};
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+};
 
 use anyhow::{Context, Result, bail, ensure};
 use nix::unistd::Uid;
@@ -56,6 +59,9 @@ pub(crate) struct Volumes {
     pub encrypted: bool,
     /// Set once the store exists, and before the OSD first starts.
     pub created: bool,
+    /// Earlier paths of the data disk. After disks have exchanged names, these lead to the host's other disks.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub former_paths: BTreeSet<PathBuf>,
 }
 
 /// Where a new OSD keeps its metadata.
@@ -132,6 +138,7 @@ fn plan_volumes(disk: &Path, bytes: u64, options: &StorageOptions) -> Result<Vol
         db_size_bytes: size / MIB * MIB,
         encrypted: options.encrypt,
         created: false,
+        former_paths: BTreeSet::new(),
     };
     divide_data_disk(disk, &volumes).map(|_| volumes)
 }

@@ -28,7 +28,10 @@ pub(super) async fn find(folder: &Folder, osd: Uuid, part: Part, given: &[PathBu
     let records = folder.added_osds().iter();
     let recorded =
         records.clone().filter(|record| record.uuid == osd).filter_map(|record| disk_of(record, part)).collect();
-    let others = records.flat_map(|record| Part::BOTH.map(|part| disk_of(record, part))).flatten().collect();
+    let volumes = records.clone().filter_map(|record| folder.volumes_by_uuid(record.uuid));
+    let former = volumes.flat_map(|volumes| volumes.former_paths.iter().cloned());
+    let others =
+        records.flat_map(|record| Part::BOTH.map(|part| disk_of(record, part))).flatten().chain(former).collect();
     let (mut seen, mut causes) = (Vec::new(), String::new());
     for disks in [recorded, [given, &reported_disks(osd, part)].concat(), others] {
         let (read_before, mut found) = (seen.len(), Vec::<Partition>::new());
