@@ -101,15 +101,32 @@ pub(crate) async fn raise_by_one(cluster: &Cluster, size: u32, say: Progress<'_>
     if osds.len() < next as usize {
         return Ok(Raise::LacksOsds);
     }
-    let pools: Vec<_> = map.pools.values().filter(|pool| pool.size == size).collect();
-    let ids: BTreeSet<PoolId> = pools.iter().map(|pool| pool.id).collect();
+    let ids: BTreeSet<PoolId> = map.pools.values().filter(|pool| pool.size == size).map(|pool| pool.id).collect();
     // The third replica raises min_size to 2, which would block every PG that has only one complete replica.
     if next == FULL_SIZE && !wait_for_redundancy(cluster, &osds, &ids).await? {
         return Ok(Raise::Incomplete);
     }
+    let mut pools = BTreeSet::new();
+    raise_pools(cluster, size, hosts.len(), &mut pools, say).await?;
+    set_default_size(cluster, next).await?;
+    // A pool that was created before the default changed has the old size too.
+    raise_pools(cluster, size, hosts.len(), &mut pools, say).await?;
+    Ok(Raise::Done { osds, pools })
+}
+
+/// Adds one replica to each pool of the latest map that has `size` replicas and is not yet in `handled`.
+async fn raise_pools(
+    cluster: &Cluster,
+    size: u32,
+    hosts: usize,
+    handled: &mut BTreeSet<PoolId>,
+    say: Progress<'_>,
+) -> Result<()> {
+    let (map, next) = (cluster.refresh_map().await.context("get the cluster map")?, size + 1);
+    let pools: Vec<_> = map.pools.values().filter(|pool| pool.size == size && handled.insert(pool.id)).collect();
     for pool in pools {
         say(&format!("raising pool {} to {next} replicas", pool.name));
-        let lacks_hosts = pool.crush_rule == HOST_RULE && hosts.len() < next as usize;
+        let lacks_hosts = pool.crush_rule == HOST_RULE && hosts < next as usize;
         let is_automatic = pool.options.get("failure_domain").is_none_or(|choice| choice == "auto");
         let next = next.to_string();
         let settings = match (lacks_hosts, is_automatic) {
@@ -124,8 +141,7 @@ pub(crate) async fn raise_by_one(cluster: &Cluster, size: u32, say: Progress<'_>
             command(cluster, "osd pool set", &[("pool", &pool.name), ("var", name), ("val", value)]).await?;
         }
     }
-    set_default_size(cluster, next).await?;
-    Ok(Raise::Done { osds, pools: ids })
+    Ok(())
 }
 
 /// Waits until the pools would stay available without any one OSD. Returns false on timeout.
