@@ -63,6 +63,11 @@ impl Report {
         }
     }
 
+    /// Whether the daemon was started, was found running, or has failed.
+    pub(crate) fn has_outcome(&self, daemon: &str) -> bool {
+        self.started.iter().chain(&self.running).any(|name| name == daemon) || self.has_failed(daemon)
+    }
+
     pub(crate) fn has_failed(&self, daemon: &str) -> bool {
         self.failed.iter().any(|failure| failure.subject == daemon)
     }

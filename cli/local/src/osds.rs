@@ -218,6 +218,8 @@ pub(crate) async fn start_new(launcher: &mut Launcher<'_>, folder: &mut Folder, 
     let mut new = Vec::new();
     for osd in folder.osds() {
         if is_created(folder, osd) {
+            // The child of an interrupted start may have completed the store since the existing OSDs were started.
+            new.extend((!launcher.report.has_outcome(&Daemon::osd(osd).name)).then_some(osd));
             continue;
         }
         let state = map.osds.get(&osd);
