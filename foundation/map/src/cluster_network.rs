@@ -116,6 +116,7 @@ mod tests {
     #[test]
     fn version_1_keeps_its_bytes_and_a_record_ends_with_its_process() {
         let mut map = sample::with_osds(2);
+        map.require_osd_release = 2;
         let state = crate::OsdState { up: true, nonce: BootNonce(7), ..map.osds[&OsdId(1)].clone() };
         map.osds.extend([(OsdId(1), state.clone()), (OsdId(1024), state)]);
         let entry =
