@@ -1,6 +1,6 @@
 //! `ika-bench tenfold`: rates and memory with ten times the S3 keys, files and image size.
 //!
-//! Two clusters hold the two sizes, and run in turn. Each round starts the daemons anew with their files evicted from the
+//! Two clusters hold the two sizes, and run in turn. Each round restarts the daemons with their files evicted from the
 //! page cache, and makes the same number of operations on both. A timed run would soon serve the small size from memory.
 
 mod workloads;
