@@ -136,7 +136,8 @@ impl Server {
     fn read_dir(&mut self, job: &mut Job, directory: Ino, position: u64) -> Step<Outcome> {
         // The page comes first: a page is dropped if the job has to wait after it.
         let from = Key::Entry(directory, position).encode();
-        let (page, next) = self.scan(job, &from[..from.len() - size_of::<u64>()], &from, PAGE_ENTRIES)?;
+        let prefix = format::directory_prefix(&from).expect("the key is an entry's");
+        let (page, next) = self.scan(job, prefix, &from, PAGE_ENTRIES)?;
         let mut entries = Vec::new();
         for (key, value) in page {
             let (Some(Key::Entry(_, position)), Ok(entry)) = (Key::decode(&key), format::decode::<Entry>(&value))
