@@ -19,8 +19,10 @@ impl Release {
     pub const SECOND: Self = Self(2);
     /// Adds erasure-coded pools and the file system.
     pub const THIRD: Self = Self(3);
+    /// Adds cluster time.
+    pub const FOURTH: Self = Self(4);
     /// The release of this program.
-    pub const CURRENT: Self = Self::THIRD;
+    pub const CURRENT: Self = Self::FOURTH;
 }
 
 impl fmt::Display for Release {
