@@ -10,30 +10,30 @@
 //! | how a shard of an object is rebuilt | `load_part`, `complete_pulled`, [`Backend::stored_bytes`] |
 //! | how shards are verified against each other | [`Digester`], [`Backend::compare`] |
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
 use map::ClusterMap;
 use osd_erasure::Layout;
-use types::{ObjectId, OsdId, PoolId, ShardId, StoreRead, Transaction};
-use wire::{LogEntry, PgInfo};
+use types::{LogVersion, ObjectId, PgId, PoolId, ShardId, StoreRead, Transaction};
+use wire::{ClientOp, LogEntry, PgInfo, PgLogSlice, Undo};
 
 use crate::{
     ClassCalls, PeerId,
-    erasure::{self, Change, ShardWrite},
-    peering::{Choice, Wish, choose_among_replicas, choose_among_shards},
-    pg::{Pending, Pg},
-    recovery::Arrival,
+    erasure::{self, Change, Erasure, ShardWrite},
+    metadata::Metadata,
+    outbox::{Outbox, Pending},
+    peering::{Choice, choose_among_replicas, choose_among_shards},
     scrub::{Copy, Verdict, compare_replicas, compare_shards},
-    turn::Turn,
+    stored::Changes,
     write::{Existing, Loaded},
 };
 
-/// How a pool stores its objects. It never changes.
-#[derive(Debug, Clone, Copy)]
+/// How a pool stores its objects. The variant never changes.
+#[derive(Debug)]
 pub(crate) enum Backend {
     Replicated,
-    Erasure(Layout),
+    Erasure(Box<Erasure>),
 }
 
 /// What a digest must know about the replica or shard that it reads.
@@ -45,29 +45,29 @@ impl Backend {
     pub fn of(map: &ClusterMap, pool: PoolId) -> Self {
         let Some(code) = map.pools.get(&pool).and_then(|pool| pool.erasure()) else { return Self::Replicated };
         let layout = Layout::new(code.data_shards, code.parity_shards, code.stripe_unit);
-        Self::Erasure(layout.expect("the monitors accept only layouts that the codec supports"))
+        Self::Erasure(Box::new(Erasure::new(layout.expect("the monitors accept only layouts that the codec supports"))))
     }
 
     /// The layout and the position of a shard; `None` for a replica.
-    pub fn shard(self, shard: ShardId) -> Option<(Layout, usize)> {
+    pub fn shard(&self, shard: ShardId) -> Option<(Layout, usize)> {
         match self {
             Self::Replicated => None,
-            Self::Erasure(layout) => Some((layout, shard.position()?)),
+            Self::Erasure(erasure) => Some((erasure.layout(), shard.position()?)),
         }
     }
 
     /// Whether this replica or shard stores the omaps of objects.
-    pub fn holds_omap(self, shard: ShardId) -> bool {
+    pub fn holds_omap(&self, shard: ShardId) -> bool {
         self.shard(shard).is_none_or(|(layout, position)| erasure::holds_omap(layout, position))
     }
 
     /// How many bytes of an object of this size the replica or shard stores.
-    pub fn stored_bytes(self, size: u64, shard: ShardId) -> u64 {
+    pub fn stored_bytes(&self, size: u64, shard: ShardId) -> u64 {
         self.shard(shard).map_or(size, |(layout, position)| layout.shard_size(size, position))
     }
 
     /// The writes that store recovered bytes. Decoding turns holes into zeroes, so a shard skips blocks of zeroes.
-    pub fn recovered_writes(self, offset: u64, data: Bytes) -> Vec<(u64, Bytes)> {
+    pub fn recovered_writes(&self, offset: u64, data: Bytes) -> Vec<(u64, Bytes)> {
         match self {
             Self::Replicated => vec![(offset, data)],
             Self::Erasure(_) => osd_erasure::data_runs(offset, &data),
@@ -75,12 +75,12 @@ impl Backend {
     }
 
     /// Whether recovery may copy only the changed bytes. The log has logical ranges, which do not apply to a shard.
-    pub fn recovers_changes(self) -> bool {
+    pub fn recovers_changes(&self) -> bool {
         matches!(self, Self::Replicated)
     }
 
     /// Whose log is authoritative.
-    pub fn choose_log(self, infos: &[(PeerId, &PgInfo)], own: PeerId) -> Choice {
+    pub fn choose_log(&self, infos: &[(PeerId, &PgInfo)], own: PeerId) -> Choice {
         match self {
             Self::Replicated => choose_among_replicas(infos, own),
             Self::Erasure(_) => choose_among_shards(infos, own),
@@ -89,7 +89,7 @@ impl Backend {
 
     /// Compares the replicas or shards of one object. `parity` gives a member's parity digest.
     pub fn compare<'d>(
-        self,
+        &self,
         object: &ObjectId,
         newest: Option<&LogEntry>,
         copies: &[Copy<'_>],
@@ -97,85 +97,136 @@ impl Backend {
     ) -> Option<Verdict> {
         match self {
             Self::Replicated => compare_replicas(object, newest, copies),
-            Self::Erasure(layout) => compare_shards(layout, object, newest, copies, parity),
+            Self::Erasure(erasure) => compare_shards(erasure.layout(), object, newest, copies, parity),
         }
     }
-}
 
-impl Pg {
-    /// For digests of what this member stores.
-    pub fn digester(&self) -> Digester {
-        Digester(self.backend.shard(self.me.shard))
+    pub fn erasure(&self) -> Option<&Erasure> {
+        match self {
+            Self::Replicated => None,
+            Self::Erasure(erasure) => Some(erasure),
+        }
     }
 
-    /// The acting set that can serve with the authority's log.
-    pub(crate) fn wanted_acting(&self, authority: PeerId) -> Wish {
-        match self.backend {
-            Backend::Replicated => self.wanted_replicas(authority),
-            Backend::Erasure(layout) => self.wanted_shards(layout, authority),
+    pub fn erasure_mut(&mut self) -> Option<&mut Erasure> {
+        match self {
+            Self::Replicated => None,
+            Self::Erasure(erasure) => Some(erasure),
         }
+    }
+
+    pub fn digester(&self, shard: ShardId) -> Digester {
+        Digester(self.shard(shard))
     }
 
     /// Reads an object as a client sees it, and runs the operation's class methods.
-    pub(crate) fn load(
+    pub fn load(
         &mut self,
         object: &ObjectId,
         reads: Vec<StoreRead>,
         calls: Option<Box<ClassCalls>>,
         pending: Pending,
-        turn: &mut Turn<'_>,
+        out: &mut Outbox,
     ) {
-        match self.backend {
-            Backend::Replicated => self.read_and_call(reads, calls, pending, turn),
-            Backend::Erasure(_) => self.load_from_shards(object, reads, calls, pending, turn),
+        match self {
+            Self::Replicated => out.read_and_call(reads, calls, pending),
+            Self::Erasure(erasure) => erasure.load_from_shards(object, reads, calls, pending, out),
         }
     }
 
     /// Reads a part of an object as the target must store it.
-    pub(crate) fn load_part(&mut self, object: &ObjectId, target: PeerId, reads: Vec<StoreRead>, turn: &mut Turn<'_>) {
+    pub fn load_part(&mut self, object: &ObjectId, target: PeerId, reads: Vec<StoreRead>, out: &mut Outbox) {
         let pending = Pending::PushLoad(object.clone(), target);
-        match self.backend.shard(target.shard) {
-            None => self.read(reads, pending, turn),
-            Some((_, position)) => self.load_shard(object, position, reads, pending, turn),
+        match self.erasure_mut().zip(target.shard.position()) {
+            None => out.read(reads, pending),
+            Some((erasure, position)) => erasure.load_shard(object, position, reads, pending, out),
         }
     }
 
-    /// Handles a part that the primary pulled. Another shard sends no data, so the primary decodes its own first.
-    pub(crate) fn complete_pulled(&mut self, from: PeerId, arrival: Arrival, turn: &mut Turn<'_>) {
-        match self.backend.shard(self.me.shard) {
-            None => self.receive_pulled(from, &arrival, turn),
-            Some((layout, position)) => self.decode_pulled(layout, position, from, arrival.into_chunk(), turn),
-        }
-    }
-
-    /// Returns `loaded` if the first write in the object's queue can run now. Otherwise starts to read the old content
-    /// that the write needs; `resume_write` follows.
-    pub(crate) fn prepare_write(&mut self, object: &ObjectId, loaded: Loaded, turn: &mut Turn<'_>) -> Option<Loaded> {
-        match self.backend {
-            Backend::Erasure(layout) if loaded.old.is_none() => self.load_old_content(layout, object, loaded, turn),
-            Backend::Erasure(_) | Backend::Replicated => Some(loaded),
+    /// Returns `loaded` if the write can run now. Otherwise starts to read the old content that the write needs.
+    pub fn prepare_write(
+        &mut self,
+        object: &ObjectId,
+        op: &ClientOp,
+        loaded: Loaded,
+        out: &mut Outbox,
+    ) -> Option<Loaded> {
+        match self {
+            Self::Erasure(erasure) if loaded.old.is_none() => erasure.load_old_content(object, op, loaded, out),
+            Self::Erasure(_) | Self::Replicated => Some(loaded),
         }
     }
 
     /// The transaction of each shard, by position; empty if every member commits the planned transaction itself.
     /// `before` is the object of the last entry, as it was.
-    pub(crate) fn shard_writes(
+    pub fn shard_writes(
         &mut self,
+        pg: PgId,
         (entries, transaction): (&[Arc<LogEntry>], &Transaction),
         before: Option<&Existing>,
         loaded: &Loaded,
     ) -> Vec<ShardWrite> {
-        let Backend::Erasure(layout) = self.backend else { return Vec::new() };
-        let writes = Change { layout, pg: self.pg, entries, transaction, before, loaded }.encode();
-        self.erasure.counters.note_writes(&writes);
-        writes
+        let Self::Erasure(erasure) = self else { return Vec::new() };
+        let layout = erasure.layout();
+        erasure.encode(&Change { layout, pg, entries, transaction, before, loaded })
     }
 
-    /// The pg_temp that `Wish` asks for, if any.
-    pub(crate) fn acting_wish(&self, authority: PeerId) -> Option<Vec<OsdId>> {
-        match self.wanted_acting(authority) {
-            Wish::Change(osds) => Some(osds),
-            Wish::Keep | Wish::Impossible => None,
+    /// The object is about to change.
+    pub fn cancel_loads(&mut self, object: &ObjectId) {
+        if let Self::Erasure(erasure) = self {
+            erasure.cancel_loads(object);
+        }
+    }
+
+    /// Keeps the undo records of a write.
+    pub fn add_undo(&mut self, records: &[Undo], changes: &mut Changes) {
+        if let Self::Erasure(erasure) = self {
+            records.iter().for_each(|undo| erasure.undo_mut().add(undo, changes));
+        }
+    }
+
+    /// Discards all undo records.
+    pub fn clear_undo(&mut self, changes: &mut Changes) {
+        if let Self::Erasure(erasure) = self {
+            erasure.undo_mut().clear(changes);
+        }
+    }
+
+    /// All members have committed the entries up to this version.
+    pub fn raise_commit_floor(&mut self, meta: &mut Metadata, committed: LogVersion) {
+        if let Self::Erasure(erasure) = self {
+            erasure.raise_commit_floor(meta, committed);
+        }
+    }
+
+    /// Reverses divergent entries from undo records. Returns the transaction and the objects that it restores.
+    pub fn roll_back(&mut self, meta: &mut Metadata, authoritative: &PgLogSlice) -> (Transaction, BTreeSet<ObjectId>) {
+        self.erasure_mut().map(|erasure| erasure.roll_back(meta, authoritative)).unwrap_or_default()
+    }
+
+    /// The objects of which too few shards are reachable.
+    pub fn undecodable(&self) -> impl Iterator<Item = &ObjectId> {
+        self.erasure().into_iter().flat_map(|erasure| erasure.undecodable().objects())
+    }
+
+    pub fn is_undecodable(&self, object: &ObjectId) -> bool {
+        self.erasure().is_some_and(|erasure| erasure.undecodable().contains(object))
+    }
+
+    /// The undecodable object of this name for which reads wait.
+    pub fn blocking_reads_of(&self, head: &ObjectId) -> Option<&ObjectId> {
+        self.erasure()?.undecodable().blocking_reads_of(head)
+    }
+
+    /// Returns the version that could not be decoded.
+    pub fn forget_undecodable(&mut self, object: &ObjectId) -> Option<LogVersion> {
+        self.erasure_mut()?.undecodable_mut().remove(object)
+    }
+
+    /// Lets all objects be tried again.
+    pub fn clear_undecodable(&mut self) {
+        if let Self::Erasure(erasure) = self {
+            erasure.undecodable_mut().clear();
         }
     }
 }

@@ -13,15 +13,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use types::{Error, ObjectId, ObjectName, Result, SnapshotId, XattrMap};
+use types::{Error, ObjectName, Result, SnapshotId, XattrMap};
 use wire::SubOp;
-
-use crate::{
-    Action,
-    pg::{Pending, Pg},
-    turn::Turn,
-    write::CopyStage,
-};
 
 /// What is copied.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -95,30 +88,4 @@ pub fn check_copy(ops: &[SubOp]) -> Result<()> {
         return Err(Error::invalid("a copy cannot be combined with a class method or a rollback; send two operations"));
     }
     Ok(())
-}
-
-impl Pg {
-    /// Asks for what the write in front copies, unless that is known. Says whether it waits.
-    pub(crate) fn find_copy(&mut self, object: &ObjectId, turn: &mut Turn<'_>) -> bool {
-        let Some(queue) = self.writes.objects.get_mut(object) else { return false };
-        let Some(source) = queue.waiting.front().and_then(|front| copy_of(&front.op.ops)) else { return false };
-        match queue.copy {
-            CopyStage::Known(_) => false,
-            CopyStage::Awaited => true,
-            CopyStage::Unasked => {
-                queue.copy = CopyStage::Awaited;
-                let ticket = self.ticket(Pending::Copy(object.clone()));
-                turn.act(Action::Copy { ticket, source: Box::new(source) });
-                true
-            }
-        }
-    }
-
-    /// The OSD has read the source, or says why it cannot be copied.
-    pub(crate) fn continue_copy(&mut self, object: &ObjectId, copied: Result<Box<CopiedObject>>, turn: &mut Turn<'_>) {
-        if let Some(queue) = self.writes.objects.get_mut(object) {
-            queue.copy = CopyStage::Known(copied);
-        }
-        self.pump(object, turn);
-    }
 }

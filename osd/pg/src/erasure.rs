@@ -28,22 +28,64 @@ use osd_erasure::Layout;
 use types::{LogVersion, ObjectId};
 
 pub(crate) use self::{
-    load::Loads,
+    load::{Loads, Waiter},
     undo::UndoLog,
     write::{Change, OldContent, ShardWrite},
 };
-use crate::Pg;
+use crate::{metadata::Metadata, outbox::Outbox, peer::Peers, view::View};
 
-/// The state of the erasure backend. It stays empty in a replicated pool.
-#[derive(Debug, Default)]
+/// The state of the erasure backend.
+#[derive(Debug)]
 pub(crate) struct Erasure {
-    pub undo: UndoLog,
-    pub loads: Loads,
-    pub undecodable: Undecodable,
-    pub counters: ShardCounters,
+    layout: Layout,
+    undo: UndoLog,
+    loads: Loads,
+    undecodable: Undecodable,
+    counters: ShardCounters,
 }
 
 impl Erasure {
+    pub fn new(layout: Layout) -> Self {
+        Self {
+            layout,
+            undo: UndoLog::default(),
+            loads: Loads::default(),
+            undecodable: Undecodable::default(),
+            counters: ShardCounters::default(),
+        }
+    }
+
+    pub fn layout(&self) -> Layout {
+        self.layout
+    }
+
+    pub fn counters(&self) -> ShardCounters {
+        self.counters
+    }
+
+    pub fn undo(&self) -> &UndoLog {
+        &self.undo
+    }
+
+    pub fn undo_mut(&mut self) -> &mut UndoLog {
+        &mut self.undo
+    }
+
+    pub fn undecodable(&self) -> &Undecodable {
+        &self.undecodable
+    }
+
+    pub fn undecodable_mut(&mut self) -> &mut Undecodable {
+        &mut self.undecodable
+    }
+
+    /// The transaction of each shard, by position.
+    pub fn encode(&mut self, change: &Change<'_>) -> Vec<ShardWrite> {
+        let writes = change.encode();
+        self.counters.note_writes(&writes);
+        writes
+    }
+
     pub fn end_interval(&mut self) {
         self.loads.clear();
         self.undecodable.clear();
@@ -63,7 +105,7 @@ pub(crate) struct Undecodable {
 }
 
 impl Undecodable {
-    fn insert(&mut self, object: ObjectId, version: LogVersion, blocks_reads: bool) {
+    pub fn insert(&mut self, object: ObjectId, version: LogVersion, blocks_reads: bool) {
         self.objects.entry(object).or_insert((version, false)).1 |= blocks_reads;
     }
 
@@ -117,16 +159,15 @@ impl ShardCounters {
     }
 }
 
-impl Pg {
-    /// The counters of an erasure-coded PG; `None` in a replicated pool.
-    pub fn shard_counters(&self) -> Option<ShardCounters> {
-        self.interval.shards.map(|_| self.erasure.counters)
-    }
-
-    /// Whether the primary cannot produce the object now: it lacks the object, or too few shards have it.
-    pub(crate) fn is_unavailable(&self, object: &ObjectId) -> bool {
-        self.missing.contains(object) || self.erasure.undecodable.contains(object)
-    }
+/// Reads from shards, with the context that they need. Results return as follow-ups.
+pub(crate) struct ErasureHandler<'a> {
+    pub erasure: &'a mut Erasure,
+    pub view: &'a View,
+    pub meta: &'a Metadata,
+    pub peers: &'a Peers,
+    /// Every member has committed the log up to this version.
+    pub committed_to: LogVersion,
+    pub out: &'a mut Outbox,
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use map::{EffectiveSettings, PublishedMap};
 use types::{Epoch, LogVersion, OsdId, Result, StoreRead, StoreReadResult, Transaction};
-use wire::{ClientOp, ClientReply, Notification, PgMessage, Urgency};
+use wire::{ClientOp, ClientReply, Notification, OpTarget, PgBody, PgMessage, Urgency};
 
 use crate::{CallOutcomes, ClassCalls, CopiedObject, CopySource, OpenOp, WorkClass};
 
@@ -208,4 +208,17 @@ pub enum Action {
     ReleaseScrubPlace,
     /// The PG's copy here has been removed from the store; forget the machine.
     Removed,
+}
+
+impl Event {
+    /// Whether it is a step of a client's operation that has gone well so far, where a group without other work hears it.
+    pub(crate) fn is_routine(&self) -> bool {
+        match self {
+            Self::ClientOp { op, .. } => op.target != OpTarget::Pg,
+            Self::ReadDone { results, .. } => results.iter().all(Result::is_ok),
+            Self::Committed(_) => true,
+            Self::Peer { message, .. } => matches!(message.body, PgBody::Replicated { .. }),
+            _ => false,
+        }
+    }
 }

@@ -4,10 +4,10 @@
 //! when it starts, and the client's watches are removed (docs/internals/fencing.md).
 
 use map::{BlocklistEntry, ClusterMap};
-use types::{ClientId, Error, ErrorCode};
+use types::{ClientId, Error, ErrorCode, Result};
 use wire::SubOpResult;
 
-use crate::pg::Pg;
+use crate::view::View;
 
 /// Refuses a client that is on the map's blocklist.
 #[inline]
@@ -23,7 +23,7 @@ pub(crate) fn is_blocklisted(map: &ClusterMap, client: ClientId) -> bool {
     map.blocklist.contains_key(&BlocklistEntry::Client(client))
 }
 
-impl Pg {
+impl View {
     /// Hides the watches of blocklisted clients, whose removal may not be committed yet.
     pub(crate) fn hide_fenced_watchers(&self, results: &mut [SubOpResult]) {
         for result in results {

@@ -8,20 +8,27 @@
 use std::time::Duration;
 
 use types::{
-    Time,
+    LogVersion, Time,
     simulation::{Bug, planted},
 };
 use wire::PgBody;
 
-use crate::{PeerId, config::with_margin, peering::Stage, pg::Pg, turn::Turn};
+use crate::{
+    PeerId,
+    config::with_margin,
+    outbox::Outbox,
+    peer::{Peer, Peers},
+    peering::{Peering, Stage},
+    view::View,
+};
 
 /// Grants.
 #[derive(Debug)]
 pub struct Leases {
     /// When the last grant that this member gave to anybody ends.
-    pub granted_until: Time,
+    granted_until: Time,
     /// As primary: when the next requests are due; `None` while nothing is served.
-    pub renew_at: Option<Time>,
+    renew_at: Option<Time>,
 }
 
 impl Leases {
@@ -34,73 +41,70 @@ impl Leases {
     pub fn end_interval(&mut self) {
         self.renew_at = None;
     }
+
+    pub fn granted_until(&self) -> Time {
+        self.granted_until
+    }
+
+    pub fn renew_at(&self) -> Time {
+        self.renew_at.unwrap_or(Time::FAR_FUTURE)
+    }
+
+    /// Takes over the grants of a PG that merges into this one.
+    pub fn merge(&mut self, source: &Self) {
+        self.granted_until = self.granted_until.max(source.granted_until);
+    }
+
+    /// The primary requests a lease from every other acting OSD.
+    pub fn request_all(&mut self, view: &View, committed_to: LogVersion, out: &mut Outbox) {
+        self.renew_at = Some(out.now.next_beat(view.config.lease_renewal));
+        view.others_acting().for_each(|peer| Self::request(view, peer, committed_to, out));
+    }
+
+    pub fn request(view: &View, peer: PeerId, committed_to: LogVersion, out: &mut Outbox) {
+        let (sent_nanoseconds, duration) = (out.now.as_nanoseconds(), view.config.lease);
+        out.send(view, peer, PgBody::LeaseRequest { sent_nanoseconds, duration, committed_to });
+    }
+
+    /// A replica grants the primary's request.
+    pub fn grant(&mut self, view: &View, to: PeerId, sent_nanoseconds: u64, duration: Duration, out: &mut Outbox) {
+        let duration = duration.min(view.config.lease);
+        if !planted(Bug::LeaseForgottenByGiver) {
+            self.granted_until = self.granted_until.max(out.now + with_margin(duration));
+        }
+        out.send(view, to, PgBody::LeaseGrant { sent_nanoseconds, duration });
+        // The report of a change may have been lost.
+        if view.is_space_told {
+            out.send(view, to, view.fullness.report());
+        }
+    }
+
+    /// The primary records a peer's grant for the request that it sent at `sent`.
+    pub fn receive(peer: &mut Peer, sent: Time, duration: Duration, now: Time) {
+        let sent = if planted(Bug::LeaseCountedFromReceipt) { now } else { sent };
+        peer.granted_until = peer.granted_until.max(sent + duration);
+    }
 }
 
-impl Pg {
-    /// Until when the acting set lets this primary serve reads.
-    pub fn leased_until(&self) -> Time {
-        self.others_acting()
-            .map(|osd| self.peers.get(&osd).map_or(Time::ZERO, |peer| peer.granted_until))
-            .min()
-            .unwrap_or(Time::FAR_FUTURE)
+/// The primary's permission to serve reads.
+pub(crate) struct ReadLease<'a> {
+    view: &'a View,
+    peers: &'a Peers,
+    is_active: bool,
+}
+
+impl<'a> ReadLease<'a> {
+    pub fn new(view: &'a View, peers: &'a Peers, peering: &Peering) -> Self {
+        Self { view, peers, is_active: peering.stage() == Stage::Active }
     }
 
-    /// Whether a read may leave now.
-    pub(crate) fn may_read(&self, now: Time) -> bool {
-        self.peering.stage == Stage::Active && (now < self.leased_until() || planted(Bug::LeaseIgnored))
+    /// When the first grant of the acting set expires.
+    pub fn until(&self) -> Time {
+        let granted_until = |id| self.peers.get(&id).map_or(Time::ZERO, |peer| peer.granted_until);
+        self.view.others_acting().map(granted_until).min().unwrap_or(Time::FAR_FUTURE)
     }
 
-    pub(crate) fn renew_leases(&mut self, turn: &mut Turn<'_>) {
-        if self.leases.renew_at.is_none_or(|at| turn.now < at) || !self.is_primary() {
-            return;
-        }
-        self.request_leases(turn);
-    }
-
-    pub(crate) fn request_leases(&mut self, turn: &mut Turn<'_>) {
-        self.leases.renew_at = Some(turn.now.next_beat(self.config.lease_renewal));
-        self.raise_commit_floor(self.writes.committed_to);
-        let others: Vec<PeerId> = self.others_acting().collect();
-        for osd in others {
-            self.request_lease(osd, turn);
-        }
-    }
-
-    pub(crate) fn request_lease(&self, osd: PeerId, turn: &mut Turn<'_>) {
-        let body = PgBody::LeaseRequest {
-            sent_nanoseconds: turn.now.as_nanoseconds(),
-            duration: self.config.lease,
-            committed_to: self.writes.committed_to,
-        };
-        self.send(osd, body, turn);
-    }
-
-    /// A member answers the primary, once it serves under it.
-    pub(crate) fn grant_lease(&mut self, from: PeerId, sent_nanoseconds: u64, duration: Duration, turn: &mut Turn<'_>) {
-        if !self.peering.is_replica() {
-            return;
-        }
-        let duration = duration.min(self.config.lease);
-        if !planted(Bug::LeaseForgottenByGiver) {
-            self.leases.granted_until = self.leases.granted_until.max(turn.now + with_margin(duration));
-        }
-        self.send(from, PgBody::LeaseGrant { sent_nanoseconds, duration }, turn);
-        // Said again with each grant: the word that it changed may have been lost.
-        if self.is_space_told {
-            self.send(from, self.fullness.report(), turn);
-        }
-    }
-
-    /// The primary hears a grant: reads that waited for it go on.
-    pub(crate) fn hear_grant(&mut self, from: PeerId, sent: Time, duration: Duration, turn: &mut Turn<'_>) {
-        // A request that this primary cannot have sent yet is somebody's nonsense.
-        if sent > turn.now {
-            return;
-        }
-        if let Some(peer) = self.peers.get_mut(&from) {
-            let sent = if planted(Bug::LeaseCountedFromReceipt) { turn.now } else { sent };
-            peer.granted_until = peer.granted_until.max(sent + duration.min(self.config.lease));
-        }
-        self.release_reads(turn);
+    pub fn is_valid(&self, now: Time) -> bool {
+        self.is_active && (now < self.until() || planted(Bug::LeaseIgnored))
     }
 }

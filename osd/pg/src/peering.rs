@@ -14,19 +14,29 @@
 
 mod activate;
 mod authority;
+mod clean;
 mod get_info;
 mod get_log;
 mod proof;
 mod replica;
+mod resend;
 mod shards;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use types::{Epoch, OsdId, Time};
+use types::{Cursor, Epoch, OsdId, Time};
 
-use crate::{PeerId, pg::Pg, turn::Turn};
-
-pub use authority::{Choice, Wish, choose as choose_among_replicas};
+use crate::{
+    PeerId,
+    backend::Backend,
+    lease::Leases,
+    metadata::Metadata,
+    outbox::{FollowUp, Outbox},
+    peer::Peers,
+    view::View,
+};
+pub use authority::{Choice, choose as choose_among_replicas};
+pub(crate) use get_info::absent_account;
 pub use shards::choose as choose_among_shards;
 
 /// Where a member stands in the present interval.
@@ -68,27 +78,27 @@ impl Stage {
 #[derive(Debug, Default)]
 pub struct Peering {
     /// Where this member stands.
-    pub stage: Stage,
+    stage: Stage,
     /// Whether the interval's beginning is on disk here.
-    pub interval_stored: bool,
+    interval_stored: bool,
     /// Primary: who was asked for its account, and when.
-    pub queried: BTreeMap<PeerId, Time>,
+    queried: BTreeMap<PeerId, Time>,
     /// Primary: OSDs whose return would unblock.
-    pub blocked_by: BTreeSet<OsdId>,
+    blocked_by: BTreeSet<OsdId>,
     /// Primary: the acting set that is wished for.
-    pub acting_wanted: Option<Vec<OsdId>>,
+    acting_wanted: Option<Vec<OsdId>>,
     /// Primary: whose log is asked for, and when.
-    pub log_from: Option<(PeerId, Time)>,
+    log_from: Option<(PeerId, Time)>,
     /// Primary: when reads by earlier primaries have ended.
-    pub readable_after: Option<Time>,
+    readable_after: Option<Time>,
     /// Primary: whether its own activation is on disk. Others: the same.
-    pub activation_stored: bool,
+    activation_stored: bool,
     /// Others: the activation that was carried out, by its epoch.
-    pub activated_in: Option<Epoch>,
+    activated_in: Option<Epoch>,
     /// Primary: whether the monitors were told that the PG exists.
-    pub created_said: bool,
+    created_said: bool,
     /// Whether the interval has been found clean.
-    pub clean: bool,
+    clean: bool,
 }
 
 impl Peering {
@@ -96,19 +106,125 @@ impl Peering {
     pub fn is_replica(&self) -> bool {
         self.stage == Stage::Replica
     }
-}
 
-impl Pg {
-    /// Whether the PG has never served anybody, by the map: it may be made empty.
-    ///
-    /// The primary serves only under a map that no longer says so. Hence while any map says so, no earlier primary had
-    /// served, and nothing of the past matters.
-    pub(crate) fn is_creating(&self) -> bool {
-        self.map.creating_pgs.contains(&self.pg)
+    /// Whether this member is a replica whose activation is durable.
+    pub fn is_activated_replica(&self) -> bool {
+        self.is_replica() && self.activation_stored
     }
 
+    pub fn stage(&self) -> Stage {
+        self.stage
+    }
+
+    /// Whether the PG has been clean in this interval. A scrub or a read may have found damage since.
+    pub fn was_clean(&self) -> bool {
+        self.clean
+    }
+
+    /// Whether the start of the interval is durable.
+    pub fn is_interval_stored(&self) -> bool {
+        self.interval_stored
+    }
+
+    pub fn note_interval_stored(&mut self) {
+        self.interval_stored = true;
+    }
+
+    pub fn note_activation_stored(&mut self) {
+        self.activation_stored = true;
+    }
+
+    /// The peers whose PG info is awaited.
+    pub fn queried(&self) -> impl Iterator<Item = &PeerId> {
+        self.queried.keys()
+    }
+
+    /// The OSDs whose return would let peering continue.
+    pub fn blocked_by(&self) -> &BTreeSet<OsdId> {
+        &self.blocked_by
+    }
+
+    /// When the leases of earlier primaries expire, if peering waits only for that.
+    pub fn deadline(&self, view: &View) -> Time {
+        self.readable_after.filter(|_| self.stage == Stage::WaitProof && view.is_proven()).unwrap_or(Time::FAR_FUTURE)
+    }
+
+    /// What the PG waits for, in a sentence.
+    pub(crate) fn stage_sentence(&self, view: &View) -> String {
+        let osds = |osds: Vec<&OsdId>| {
+            let names: Vec<String> = osds.iter().map(|osd| format!("osd.{osd}")).collect();
+            names.join(", ")
+        };
+        match self.stage {
+            Stage::Waiting | Stage::Replica => "this OSD is not the primary".to_owned(),
+            Stage::GetInfo => {
+                format!("waiting for PG info from {}", osds(self.queried.keys().map(|peer| &peer.osd).collect()))
+            }
+            Stage::Down if self.blocked_by.is_empty() => {
+                "no running OSD knows the past intervals of this placement group".to_owned()
+            }
+            Stage::Down => format!(
+                "writes may exist only on {}: start one of them, or mark them lost",
+                osds(self.blocked_by.iter().collect())
+            ),
+            Stage::Incomplete if view.interval.shards.is_some() => {
+                "the running OSDs have too few complete shards with the newest history".to_owned()
+            }
+            Stage::Incomplete => "no running OSD has a complete replica with the newest history".to_owned(),
+            Stage::WaitActing => "waiting for a map with the new acting set".to_owned(),
+            Stage::GetLog => "waiting for the authoritative log".to_owned(),
+            Stage::WaitProof => "waiting for up_thru and for the previous primary's read lease to expire".to_owned(),
+            Stage::Activating => "waiting for every acting OSD to commit the log".to_owned(),
+            Stage::Active if view.interval.is_read_only() => {
+                "serves reads; writes wait because the acting set is smaller than min_size".to_owned()
+            }
+            Stage::Active => "serves".to_owned(),
+            Stage::Peered => "the acting set is smaller than min_size".to_owned(),
+        }
+    }
+
+    /// Invariant 2 of `pg.rs`.
+    pub(crate) fn assert_roles(&self, view: &View, meta: &Metadata, peers: &Peers) {
+        let stage = self.stage;
+        if view.is_primary() {
+            assert!(stage != Stage::Replica, "role.primary: the primary is not a replica of itself");
+        } else {
+            assert!(stage <= Stage::Replica, "role.member: only the primary is in stage {stage:?}");
+        }
+        if stage >= Stage::Activating {
+            assert!(self.interval_stored, "peering.stored: the interval's beginning is on disk");
+            assert!(meta.info.backfill == Cursor::End, "peering.whole: a primary's copy is whole");
+            let state = view.map.osds.get(&view.me.osd);
+            let proven = state.is_some_and(|state| state.up_thru >= view.interval.since);
+            assert!(proven, "peering.proven: the map proves that the primary may serve");
+        }
+        if stage == Stage::Active {
+            assert!(view.interval.may_serve(), "peering.enough: {:?} act", view.interval.acting);
+            assert!(!view.is_creating(), "peering.created: the map says that the PG exists");
+        }
+        if stage.is_serving() {
+            for osd in view.write_members() {
+                let activated = peers.get(&osd).is_some_and(|peer| peer.activated);
+                assert!(activated, "peering.activated: osd.{osd} has the authoritative log on disk");
+            }
+        }
+    }
+}
+
+/// Peering, with the context that it needs.
+pub(crate) struct PeeringHandler<'a> {
+    pub peering: &'a mut Peering,
+    pub view: &'a View,
+    pub leases: &'a Leases,
+    pub meta: &'a mut Metadata,
+    pub peers: &'a mut Peers,
+    pub backend: &'a mut Backend,
+    pub out: &'a mut Outbox,
+}
+
+impl PeeringHandler<'_> {
     /// Goes through the stages as far as what is known allows.
-    pub(crate) fn progress_peering(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn progress_peering(&mut self) {
         if self.peering.stage == Stage::Waiting {
             self.peering.stage = Stage::GetInfo;
         }
@@ -117,39 +233,39 @@ impl Pg {
             match before {
                 // The log comes by message, the last two by nothing but a new interval.
                 Stage::Waiting | Stage::Replica | Stage::GetLog | Stage::Active | Stage::Peered => {}
-                Stage::GetInfo | Stage::Down | Stage::Incomplete | Stage::WaitActing => self.progress_get_info(turn),
-                Stage::WaitProof => self.progress_proof(turn),
-                Stage::Activating => self.progress_activating(turn),
+                Stage::GetInfo | Stage::Down | Stage::Incomplete | Stage::WaitActing => self.progress_get_info(),
+                Stage::WaitProof => self.progress_proof(),
+                Stage::Activating => self.progress_activating(),
             }
             if self.peering.stage == before {
                 return;
             }
-            tracing::debug!(pg = %self.pg, ?before, now = ?self.peering.stage, "peering goes on");
+            tracing::debug!(pg = %self.view.pg, ?before, now = ?self.peering.stage, "peering goes on");
         }
     }
 
     /// A map that changes nothing about the sets may still take away who was heard, or bring somebody back.
-    pub(crate) fn note_map_of_same_interval(&mut self, turn: &mut Turn<'_>) {
-        let map = self.map.clone();
-        let is_member = |osd: PeerId| self.interval.is_member(osd);
+    pub(crate) fn note_map_of_same_interval(&mut self) {
+        let map = self.view.map.clone();
+        let is_member = |osd: PeerId| self.view.interval.is_member(osd);
         let gone: Vec<PeerId> =
             self.peers.keys().copied().filter(|osd| !is_member(*osd) && !map.is_up(osd.osd)).collect();
         for osd in gone {
             self.peers.remove(&osd);
-            self.forget_source(osd);
+            self.out.follow_up(FollowUp::PeerChanged(osd));
         }
         self.peering.queried.retain(|osd, _| map.is_up(osd.osd));
         if let Some((from, _)) = self.peering.log_from
-            && !self.map.is_up(from.osd)
+            && !self.view.map.is_up(from.osd)
         {
             self.peering.log_from = None;
             self.peering.stage = Stage::GetInfo;
         }
         // The proof that an earlier primary is dead may come after the map that marked it down: then nobody waits for it.
         if self.peering.stage == Stage::WaitProof {
-            self.begin_proof(turn);
+            self.begin_proof();
         }
         // A flag or a quota may have let operations wait.
-        self.pump_all(turn);
+        self.out.follow_up(FollowUp::ResumeAll);
     }
 }

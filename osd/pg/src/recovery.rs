@@ -15,12 +15,15 @@
 //! 3. `passed` of a backfill never goes back: before it the target is equal, or the object is on its way or held.
 //! 4. A target's stored cursor is never past an object that is on its way or held, or whose log entry it lacks.
 
+mod availability;
 mod backfill;
+mod damage;
 mod difference;
 mod left;
 mod pull;
 mod push;
 mod receive;
+mod resend;
 mod reserve;
 mod scan;
 mod schedule;
@@ -28,11 +31,15 @@ mod schedule;
 use std::collections::{BTreeMap, BTreeSet};
 
 use types::{Cursor, LogVersion, ObjectId, StoreOp, Time, Transaction};
-use wire::PushSource;
+use wire::{IoCounters, PushSource};
 
-use crate::{Action, PeerId, RecoverySide, pg::Pg, turn::Turn};
-
+use self::damage::Damage;
+use crate::{
+    Action, PeerId, RecoverySide, backend::Backend, metadata::Metadata, outbox::Outbox, peer::Peers, peering::Peering,
+    view::View, write::Writes,
+};
 pub use backfill::Backfill;
+pub(crate) use damage::is_damaged;
 pub use difference::{Difference, PlannedPart, union};
 pub use receive::Arrival;
 pub use reserve::{Forced, Given, Reservation};
@@ -54,41 +61,41 @@ pub struct Position {
 #[derive(Debug, Clone)]
 pub struct Pull {
     /// From whom.
-    pub from: PeerId,
+    from: PeerId,
     /// Which version.
-    pub version: LogVersion,
+    version: LogVersion,
     /// The version here that changes may build upon; `None` once the object is fetched whole.
-    pub have: Option<LogVersion>,
+    have: Option<LogVersion>,
     /// What has been asked for.
-    pub position: Position,
+    position: Position,
     /// When.
-    pub asked_at: Time,
+    asked_at: Time,
 }
 
 /// An object on its way from the primary to a member.
 #[derive(Debug, Clone)]
 pub struct Push {
     /// Why.
-    pub source: PushSource,
+    source: PushSource,
     /// Whether the member shall remove it.
-    pub removes: Option<LogVersion>,
+    removes: Option<LogVersion>,
     /// What the member gets instead of the whole object, when it has something to build upon.
-    pub difference: Option<Difference>,
+    difference: Option<Difference>,
     /// The part that was sent last, or is being read.
-    pub position: Position,
+    position: Position,
     /// The part that the store is being asked for, if it is.
-    pub loading: Option<Position>,
+    loading: Option<Position>,
     /// When it was sent.
-    pub sent_at: Time,
+    sent_at: Time,
 }
 
 /// An object that is being received here.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Receiving {
     /// Which version.
-    pub version: LogVersion,
+    version: LogVersion,
     /// What is here.
-    pub position: Position,
+    position: Position,
 }
 
 /// Somebody asks for a part of an object.
@@ -110,27 +117,34 @@ pub struct PullRequest {
 #[derive(Debug, Default)]
 pub struct Recovery {
     /// Objects that a client waits for.
-    pub wanted: BTreeSet<ObjectId>,
+    wanted: BTreeSet<ObjectId>,
     /// To the primary.
-    pub pulls: BTreeMap<ObjectId, Pull>,
+    pulls: BTreeMap<ObjectId, Pull>,
     /// From the primary.
-    pub pushes: BTreeMap<(ObjectId, PeerId), Push>,
+    pushes: BTreeMap<(ObjectId, PeerId), Push>,
     /// Put in their place here by commits that are under way.
-    pub settling: BTreeSet<ObjectId>,
+    settling: BTreeSet<ObjectId>,
     /// Gathering here.
-    pub receiving: BTreeMap<ObjectId, Receiving>,
+    receiving: BTreeMap<ObjectId, Receiving>,
     /// Who was asked for an object and has not got it.
-    pub failed_sources: BTreeMap<ObjectId, BTreeSet<PeerId>>,
+    failed_sources: BTreeMap<ObjectId, BTreeSet<PeerId>>,
     /// Parts that a life of the process before this one gathered.
-    pub forgotten_parts: Vec<(LogVersion, ObjectId)>,
+    forgotten_parts: Vec<(LogVersion, ObjectId)>,
     /// As primary: places for this work.
-    pub reservation: Reservation,
+    reservation: Reservation,
     /// As a member: a place for the primary's work.
-    pub given: Given,
+    given: Given,
     /// As primary: scans, by target.
-    pub backfills: BTreeMap<PeerId, Backfill>,
+    backfills: BTreeMap<PeerId, Backfill>,
     /// Objects listed in scans whose versions are being read.
-    pub listed: BTreeMap<ScanOwner, (Vec<ObjectId>, Cursor)>,
+    listed: BTreeMap<ScanOwner, (Vec<ObjectId>, Cursor)>,
+    damage: Damage,
+    /// The operator's priorities. They last for as long as this member is primary.
+    forced: Forced,
+    /// Objects recovered since the PG was opened.
+    recovered_objects: u64,
+    /// Bytes pulled or pushed since the PG was opened.
+    recovered_bytes: u64,
 }
 
 /// Where the parts of an object gather.
@@ -138,20 +152,114 @@ pub fn temporary_of(object: &ObjectId) -> ObjectId {
     ObjectId { generation: TEMPORARY_GENERATION, ..object.clone() }
 }
 
-impl Pg {
+/// Recovery and backfill, with the context that they need.
+pub(crate) struct RecoveryHandler<'a> {
+    pub recovery: &'a mut Recovery,
+    pub view: &'a View,
+    pub peering: &'a Peering,
+    pub writes: &'a Writes,
+    pub meta: &'a mut Metadata,
+    pub peers: &'a mut Peers,
+    pub backend: &'a mut Backend,
+    pub out: &'a mut Outbox,
+}
+
+/// Read-only queries: which members have which objects, and what remains to be recovered.
+#[derive(Clone, Copy)]
+pub(crate) struct Availability<'a> {
+    pub recovery: &'a Recovery,
+    pub view: &'a View,
+    pub peering: &'a Peering,
+    pub meta: &'a Metadata,
+    pub peers: &'a Peers,
+    pub backend: &'a Backend,
+}
+
+impl RecoveryHandler<'_> {
+    fn availability(&self) -> Availability<'_> {
+        let Self { recovery, view, peering, meta, peers, backend, .. } = self;
+        Availability { recovery, view, peering, meta, peers, backend }
+    }
+
     /// The interval ended: what was on its way is dropped, with what of it lies in the store.
-    pub(crate) fn abandon_recovery(&mut self, transaction: &mut Transaction, turn: &mut Turn<'_>) {
-        let old = std::mem::take(&mut self.recovery);
+    pub(crate) fn abandon_recovery(&mut self, transaction: &mut Transaction) {
+        let old = std::mem::take(self.recovery);
+        (self.recovery.recovered_objects, self.recovery.recovered_bytes) = (old.recovered_objects, old.recovered_bytes);
+        if self.view.is_primary() {
+            self.recovery.forced = old.forced;
+        }
         let receiving = old.receiving.into_iter().map(|(object, part)| (part.version, object));
         for (version, object) in old.forgotten_parts.into_iter().chain(receiving) {
             transaction.push(StoreOp::Remove { object: temporary_of(&object) });
-            self.changes.remove_temporary(&object, version);
+            self.meta.changes.remove_temporary(&object, version);
         }
         if old.reservation.holds_place() {
-            turn.act(Action::ReleaseRecoveryPlace(RecoverySide::Leading));
+            self.out.act(Action::ReleaseRecoveryPlace(RecoverySide::Leading));
         }
         if old.given.holds_place() {
-            turn.act(Action::ReleaseRecoveryPlace(RecoverySide::Receiving));
+            self.out.act(Action::ReleaseRecoveryPlace(RecoverySide::Receiving));
         }
+    }
+}
+
+impl Recovery {
+    /// `temporaries` are the partly received objects that a restart found in the store.
+    pub fn new(temporaries: Vec<(LogVersion, ObjectId)>) -> Self {
+        Self { forgotten_parts: temporaries, ..Self::default() }
+    }
+
+    /// Recovers these objects first, because a client waits for them.
+    pub fn prioritize(&mut self, objects: impl IntoIterator<Item = ObjectId>) {
+        self.wanted.extend(objects);
+    }
+
+    /// Takes the prioritized objects, for [`RecoveryHandler::recover_wanted`].
+    pub fn take_wanted(&mut self) -> BTreeSet<ObjectId> {
+        std::mem::take(&mut self.wanted)
+    }
+
+    pub fn has_wanted(&self) -> bool {
+        !self.wanted.is_empty()
+    }
+
+    /// The pulled objects whose commits are in flight.
+    pub fn settling(&self) -> &BTreeSet<ObjectId> {
+        &self.settling
+    }
+
+    /// A pulled object is durable.
+    pub fn settle(&mut self, object: &ObjectId) {
+        self.settling.remove(object);
+    }
+
+    /// Returns whether the object was being pulled.
+    pub fn cancel_pull(&mut self, object: &ObjectId) -> bool {
+        self.pulls.remove(object).is_some()
+    }
+
+    /// Ends `force-recovery` and `force-backfill`.
+    pub fn clear_forced(&mut self) {
+        self.forced = Forced::default();
+    }
+
+    /// The number of backfills that have not completed.
+    pub fn backfill_count(&self) -> usize {
+        self.backfills.len()
+    }
+
+    /// Adds the recovery counters to those of client I/O.
+    pub fn counters(&self, io: IoCounters) -> IoCounters {
+        IoCounters { recovered_objects: self.recovered_objects, recovered_bytes: self.recovered_bytes, ..io }
+    }
+
+    /// A summary for [`crate::Pg::dump`].
+    pub fn describe(&self) -> String {
+        let backfills = self
+            .backfills
+            .iter()
+            .map(|(peer, scan)| format!("osd.{peer}: passed {:?}, stored {:?}", scan.passed, scan.stored));
+        let (pulls, pushes, backfills) =
+            (self.pulls.len(), self.pushes.len(), backfills.collect::<Vec<_>>().join("; "));
+        format!("{pulls} pulls, {pushes} pushes, {:?}, backfills [{backfills}]", self.reservation)
     }
 }

@@ -8,9 +8,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use types::{ClientId, LogVersion, RequestId};
-use wire::RequestOutcome;
+use wire::{ClientOp, RequestOutcome};
 
 use crate::stored::Changes;
+
+/// Clients whose `lowest_open` is known at once. Ids are given in order and never again, so those dropped beyond it are the
+/// oldest; without the figure a client's stale operation is still caught while the log or the table remembers it.
+const CLIENTS_KNOWN_MAX: usize = 10_000;
 
 /// The table.
 #[derive(Debug, Clone, Default)]
@@ -18,13 +22,52 @@ pub struct RememberedRequests {
     outcomes: BTreeMap<RequestId, RequestOutcome>,
     /// Two groups that were merged may both have given a version.
     by_version: BTreeSet<(LogVersion, RequestId)>,
+    /// The oldest request that each client still waits for, as reported in this interval. Not stored.
+    lowest_open: BTreeMap<ClientId, u64>,
 }
 
 impl RememberedRequests {
     /// From what was stored.
     pub fn new(outcomes: Vec<RequestOutcome>) -> Self {
         let by_version = outcomes.iter().map(|outcome| (outcome.version, outcome.request)).collect();
-        Self { outcomes: outcomes.into_iter().map(|outcome| (outcome.request, outcome)).collect(), by_version }
+        Self {
+            outcomes: outcomes.into_iter().map(|outcome| (outcome.request, outcome)).collect(),
+            by_version,
+            lowest_open: BTreeMap::new(),
+        }
+    }
+
+    /// Whether the operation is a late copy, from a session of the past, of one whose answer the client has: the memory
+    /// of it may be gone, so it must not be carried out. Notes what the client says of its requests.
+    pub fn is_given_up(&mut self, op: &ClientOp) -> bool {
+        // A copy's reads change nothing, and are told apart from each other by nobody's count.
+        if op.request.client.is_osd() {
+            return false;
+        }
+        if self.has_answer(op.request) {
+            return true;
+        }
+        self.note_lowest_open(op.request.client, op.lowest_open);
+        false
+    }
+
+    /// Whether the client said that it waits for this request no longer.
+    pub fn has_answer(&self, request: RequestId) -> bool {
+        self.lowest_open.get(&request.client).is_some_and(|lowest_open| request.sequence < *lowest_open)
+    }
+
+    /// Notes from which request on a client waits for answers.
+    pub fn note_lowest_open(&mut self, client: ClientId, lowest_open: u64) {
+        let known = self.lowest_open.entry(client).or_default();
+        *known = lowest_open.max(*known);
+        if self.lowest_open.len() > CLIENTS_KNOWN_MAX {
+            self.lowest_open.pop_first();
+        }
+    }
+
+    /// Forgets what clients have reported.
+    pub fn end_interval(&mut self) {
+        self.lowest_open.clear();
     }
 
     /// The answer to this request.

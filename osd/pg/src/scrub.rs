@@ -30,13 +30,21 @@ mod shards;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use types::{Cursor, LogVersion, ObjectId, SnapshotId, Time, Transaction};
-use wire::{InconsistentObject, ObjectDigest, PgBody, ScrubDepth, ScrubOrder, ScrubRecord};
+use wire::{InconsistentObject, ObjectDigest, ScrubDepth, ScrubOrder, ScrubRecord};
 
-use crate::{Action, PeerId, pg::Pg, turn::Turn};
-
+use self::job::DigestJob;
+use crate::{
+    Action, PeerId,
+    backend::Backend,
+    metadata::Metadata,
+    outbox::{Outbox, Pending},
+    peer::Peers,
+    peering::{Peering, Stage},
+    view::View,
+    write::Writes,
+};
 pub(crate) use compare::{Copy, Verdict, compare as compare_replicas};
 pub use digest::{Digesting, Progress};
-use job::DigestJob;
 pub(crate) use shards::compare as compare_shards;
 
 /// This OSD's place for a scrub of this PG.
@@ -65,14 +73,10 @@ pub(crate) enum Phase {
 /// Everything about scrubs of one member.
 #[derive(Debug, Default)]
 pub(crate) struct Scrub {
-    /// Stored.
-    pub record: ScrubRecord,
-    /// Stored: what the last scrub that this member led has found.
-    pub found: Vec<InconsistentObject>,
     /// What an operator asked for and has not begun.
-    pub ordered: Option<ScrubOrder>,
+    ordered: Option<ScrubOrder>,
     /// As primary.
-    pub run: Option<Run>,
+    run: Option<Run>,
     /// The page of digests that is being made here.
     job: Option<DigestJob>,
     /// This OSD's place.
@@ -91,10 +95,10 @@ pub(crate) struct Scrub {
 #[derive(Debug)]
 pub(crate) struct Run {
     /// How deep it looks.
-    pub depth: ScrubDepth,
+    depth: ScrubDepth,
     /// Who asked for it; nobody did when it was due.
-    pub order: Option<ScrubOrder>,
-    pub phase: Phase,
+    order: Option<ScrubOrder>,
+    phase: Phase,
     stamp_ms: u64,
     version: LogVersion,
     /// Members that were asked for a place, and whether they gave it.
@@ -184,14 +188,13 @@ impl Run {
 }
 
 impl Scrub {
-    /// From what was stored.
-    pub fn new(record: ScrubRecord, found: Vec<InconsistentObject>) -> Self {
-        Self { record, found, ..Self::default() }
+    pub fn gate(&mut self) -> ScrubGate<'_> {
+        ScrubGate(self)
     }
 
     /// A read met a damaged shard. A deep scrub checks the other shards before it rebuilds that one.
-    pub fn note_damage(&mut self, object: &ObjectId) {
-        let is_known = self.found.iter().any(|found| found.object == *object);
+    pub fn note_damage(&mut self, object: &ObjectId, inconsistent: &[InconsistentObject]) {
+        let is_known = inconsistent.iter().any(|found| found.object == *object);
         if !is_known && self.run.is_none() && self.ordered.is_none() {
             self.ordered = Some(ScrubOrder::DeepScrub);
         }
@@ -202,92 +205,91 @@ impl Scrub {
         self.run.as_ref().is_some_and(|run| run.chunk.is_some())
     }
 
-    /// Whether a run has its places and works.
-    pub fn active_run(&self) -> Option<&Run> {
-        self.run.as_ref().filter(|run| run.phase > Phase::Places)
+    /// Whether no scrub is running or requested.
+    pub fn is_idle(&self) -> bool {
+        self.run.is_none() && self.ordered.is_none()
     }
-}
 
-impl Pg {
+    /// The depth of the run that has its reservations, and the operator's request for it.
+    pub fn active_run(&self) -> Option<(ScrubDepth, Option<ScrubOrder>)> {
+        self.run.as_ref().filter(|run| run.phase > Phase::Places).map(|run| (run.depth, run.order))
+    }
+
     /// Whether a chunk keeps the object from being written.
-    pub(crate) fn is_held_by_scrub(&self, object: &ObjectId) -> bool {
-        let chunk = self.scrub.run.as_ref().and_then(|run| run.chunk.as_ref());
+    fn is_held_by_scrub(&self, object: &ObjectId) -> bool {
+        let chunk = self.run.as_ref().and_then(|run| run.chunk.as_ref());
         chunk.is_some_and(|chunk| !matches!(chunk.step, Step::Listing) && chunk.contains(object))
     }
 
+    /// Asserts the invariants of this module.
+    pub(crate) fn assert_scrub(&self, view: &View, stage: Stage, writes: &Writes) {
+        let Some(run) = &self.run else { return };
+        assert!(view.is_primary(), "scrub.primary: only the primary scrubs");
+        assert!(stage == Stage::Active, "scrub.active: only a PG that serves is scrubbed");
+        for object in writes.objects_in_flight().filter(|_| run.is_comparing()) {
+            assert!(!self.is_held_by_scrub(object), "scrub.still: {object} is written while it is compared");
+        }
+    }
+}
+
+/// Scrubbing, with the context that it needs. A repair changes the missing sets in `meta` and `peers`.
+pub(crate) struct ScrubHandler<'a> {
+    pub scrub: &'a mut Scrub,
+    pub view: &'a View,
+    pub peering: &'a Peering,
+    pub backend: &'a Backend,
+    pub writes: &'a Writes,
+    pub meta: &'a mut Metadata,
+    pub peers: &'a mut Peers,
+    pub out: &'a mut Outbox,
+}
+
+/// All that the write path may do with a scrub.
+pub(crate) struct ScrubGate<'a>(&'a mut Scrub);
+
+impl ScrubGate<'_> {
+    /// Whether a write of the object may start. Preempts the chunk that holds the object, if that is allowed.
+    pub fn admits(&mut self, object: &ObjectId, view: &View, now: Time) -> bool {
+        !self.0.is_held_by_scrub(object) || self.0.preempt_scrub(view, now)
+    }
+}
+
+impl ScrubHandler<'_> {
     /// The interval ended, or the copy goes: nobody scrubs any more.
-    pub(crate) fn end_scrub_interval(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn end_scrub_interval(&mut self) {
         self.scrub.run = None;
         self.scrub.job = None;
         self.scrub.place_for = None;
-        self.scrub.look_at = turn.now;
+        self.scrub.look_at = self.out.now;
         if std::mem::take(&mut self.scrub.place) != Place::None {
-            turn.act(Action::ReleaseScrubPlace);
+            self.out.act(Action::ReleaseScrubPlace);
         }
-    }
-
-    /// Whether there is anything that a scrub could rely on: every member has everything by its own account.
-    fn may_scrub(&self) -> bool {
-        self.peering.stage == crate::peering::Stage::Active && self.peering.clean && self.is_all_there()
     }
 
     /// The record changed: on disk here, and told to all members.
-    fn publish_scrub_record(&mut self, turn: &mut Turn<'_>) {
-        self.scrub.record.number += 1;
-        self.changes.put_scrub_record(&self.scrub.record);
-        let members: Vec<PeerId> = self.write_members();
+    fn publish_scrub_record(&mut self) {
+        self.meta.scrub_record.number += 1;
+        self.meta.changes.put_scrub_record(&self.meta.scrub_record);
+        let members: Vec<PeerId> = self.view.write_members();
         for osd in members {
-            self.tell_scrub_record(osd, turn);
-        }
-    }
-
-    /// Nobody needs to answer: who misses it scrubs earlier than it must.
-    pub(crate) fn tell_scrub_record(&self, osd: PeerId, turn: &mut Turn<'_>) {
-        if self.scrub.record.number > 0 {
-            self.send(osd, PgBody::ScrubNote(self.scrub.record.clone()), turn);
+            self.meta.tell_scrub_record(self.view, osd, self.out);
         }
     }
 
     /// Somebody has a newer record.
     pub(crate) fn hear_scrub_record(&mut self, record: ScrubRecord) {
-        if record.number > self.scrub.record.number && self.scrub.run.is_none() {
+        if record.number > self.meta.scrub_record.number && self.scrub.run.is_none() {
             // What this member found itself is of an older scrub.
-            self.set_found(Vec::new());
-            self.changes.put_scrub_record(&record);
+            self.meta.set_found(Vec::new());
+            self.meta.changes.put_scrub_record(&record);
             // A cursor is its owner's: it knows what it has looked at.
-            self.scrub.record = ScrubRecord { cursor: None, cursor_depth: None, ..record };
+            self.meta.scrub_record = ScrubRecord { cursor: None, cursor_depth: None, ..record };
         }
-    }
-
-    fn set_found(&mut self, found: Vec<InconsistentObject>) {
-        let old = std::mem::replace(&mut self.scrub.found, found);
-        self.changes.put_inconsistent_objects(old.len(), &self.scrub.found);
-    }
-
-    /// An object of which no copy can be read was met outside of scrubs.
-    pub(crate) fn note_inconsistent(&mut self, object: InconsistentObject) {
-        let is_known = self.scrub.found.iter().any(|known| known.object == object.object);
-        if is_known || self.scrub.found.len() >= types::limits::INCONSISTENT_OBJECTS_MAX {
-            return;
-        }
-        let mut found = self.scrub.found.clone();
-        found.push(object);
-        self.set_found(found);
-        self.scrub.record.errors += 1;
-        self.scrub.record.number += 1;
-        self.changes.put_scrub_record(&self.scrub.record);
-    }
-
-    /// A damaged copy was replaced outside of scrubs.
-    pub(crate) fn note_repaired(&mut self) {
-        self.scrub.record.repaired += 1;
-        self.scrub.record.number += 1;
-        self.changes.put_scrub_record(&self.scrub.record);
     }
 
     /// Commits what changed of the record or the missing set with nothing else.
-    fn commit_scrub_changes(&mut self, transaction: Transaction, turn: &mut Turn<'_>) {
-        self.commit(transaction, crate::pg::Pending::Logged(self.log.head()), Vec::new(), turn);
+    fn commit_scrub_changes(&mut self, transaction: Transaction) {
+        self.meta.commit(self.out, transaction, Pending::Logged(self.meta.log.head()), Vec::new());
     }
 }
 

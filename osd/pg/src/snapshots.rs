@@ -12,7 +12,6 @@
 //!
 //! After a crash: the index and the clones are one transaction; a trim goes on with what the index still names.
 
-pub mod find;
 pub mod index;
 pub mod trim;
 
@@ -21,7 +20,7 @@ use std::collections::BTreeMap;
 use types::{Cursor, Error, ErrorCode, ObjectId, Result, SnapshotId, StoreReadResult};
 use wire::{ClientOp, SnapshotContext, SubOp};
 
-use crate::{pg::Pg, write::Existing};
+use crate::{view::View, write::Existing};
 
 /// Per step that goes back to a snapshot: the object that may hold it, a clone or the live object.
 pub type Candidates = BTreeMap<usize, Option<ObjectId>>;
@@ -63,7 +62,7 @@ pub fn before_name(object: &ObjectId) -> Cursor {
     Cursor::Before(ObjectId { generation: 0, ..first })
 }
 
-impl Pg {
+impl View {
     /// The snapshots newer than `since` that a write preserves, and the newest number of all: as the pool says, or as the
     /// client does where clients manage them. What was removed is not preserved any more.
     pub(crate) fn context_of(&self, op: &ClientOp, since: u64) -> SnapshotContext {
@@ -97,30 +96,6 @@ impl Pg {
             Some(snapshot) => Err(Error::coded(ErrorCode::NoSnapshot, format!("snapshot {snapshot} was removed"))),
             None => Ok(()),
         }
-    }
-
-    /// Objects of this name that are missing here.
-    pub(crate) fn missing_of_name(&self, object: &ObjectId) -> Vec<ObjectId> {
-        let Cursor::Before(first) = before_name(object) else { return Vec::new() };
-        self.missing.objects().range(first..=object.head_of_name()).map(|(missing, _)| missing.clone()).collect()
-    }
-
-    /// Whether every object of this name is where it should be, and none is on its way: a write that makes the live object of
-    /// a clone needs both everywhere. Gives back what must be recovered first.
-    pub(crate) fn unwritable_of_name(&self, object: &ObjectId) -> Vec<ObjectId> {
-        let Cursor::Before(first) = before_name(object) else { return Vec::new() };
-        let head = object.head_of_name();
-        let mut names: std::collections::BTreeSet<ObjectId> = self.missing_of_name(object).into_iter().collect();
-        for peer in self.write_members().iter().filter_map(|osd| self.peers.get(osd)) {
-            names.extend(peer.missing.range(first.clone()..=head.clone()).map(|(missing, _)| missing.clone()));
-        }
-        let pushed = (first, crate::PeerId::FIRST)..=(head.clone(), crate::PeerId::LAST);
-        names.extend(self.recovery.pushes.range(pushed).map(|((object, _), _)| object.clone()));
-        names.extend(self.erasure.undecodable.objects().filter(|other| other.is_of_same_name(object)).cloned());
-        if !self.is_writable(&head) {
-            names.insert(head);
-        }
-        names.into_iter().collect()
     }
 }
 

@@ -15,7 +15,7 @@
 //! inc/<index, 4 bytes>                     InconsistentObject, as the last scrub here has listed them
 //! tmp/<epoch, 4><number, 8><hash, 4 bytes> the object that is being received beside its place, at this version
 //! undo/<epoch, 4 bytes><number, 8 bytes>   Undo: how a shard reverses that entry (`erasure/undo.rs`)
-//! survey                                   empty: see `survey.rs`
+//! survey                                   empty: see `rescan.rs`
 //! ```
 //! A version and a placement hash belong to one object, so they name missing and half-received objects in fewer bytes than
 //! their names would take (a name and locator key together may exceed the limit of an omap key). The version alone would
@@ -52,7 +52,7 @@ const TEMPORARY: &[u8] = b"tmp/";
 const SCRUB: &[u8] = b"scrub";
 const INCONSISTENT: &[u8] = b"inc/";
 const UNDO: &[u8] = b"undo/";
-const SURVEY: &[u8] = b"survey";
+const RESCAN: &[u8] = b"survey";
 
 fn inconsistent_key(index: usize) -> Vec<u8> {
     let index = u32::try_from(index).unwrap_or(u32::MAX);
@@ -86,6 +86,11 @@ fn request_key(request: RequestId) -> Vec<u8> {
 /// An object id in the bytes of a log entry: the one encoding of ids that is fixed for the disk.
 pub(crate) fn encode_object(object: &ObjectId, version: LogVersion) -> Bytes {
     encode_log_entry(&LogEntry::new(LogEntryKind::Modify, object.clone(), version))
+}
+
+/// Removes objects, in object order.
+pub(crate) fn remove_ops(objects: impl IntoIterator<Item = ObjectId>) -> Transaction {
+    Transaction::of(objects.into_iter().map(|object| StoreOp::Remove { object }).collect())
 }
 
 /// Keys to set and to remove with the next commit.
@@ -186,9 +191,9 @@ impl Changes {
         self.remove(object_key(TEMPORARY, version, object));
     }
 
-    /// The copy must be surveyed before this member relies on its counts and its index of snapshots, or no longer.
-    pub fn put_survey(&mut self, is_due: bool) {
-        if is_due { self.put(SURVEY.to_vec(), Bytes::new()) } else { self.remove(SURVEY.to_vec()) }
+    /// The copy must be rescanned before this member relies on its counts and its index of snapshots, or no longer.
+    pub fn put_rescan(&mut self, is_due: bool) {
+        if is_due { self.put(RESCAN.to_vec(), Bytes::new()) } else { self.remove(RESCAN.to_vec()) }
     }
 
     /// Stores an undo record.
@@ -248,7 +253,7 @@ pub struct StoredPg {
     pub(crate) temporary: Vec<(LogVersion, ObjectId)>,
     pub(crate) scrub: ScrubRecord,
     pub(crate) inconsistent: Vec<InconsistentObject>,
-    pub(crate) survey: bool,
+    pub(crate) rescan: bool,
     pub(crate) undo: Vec<Undo>,
 }
 
@@ -291,8 +296,8 @@ impl StoredPg {
                 stored.temporary.push((named(digits)?.0, decode_log_entry(&value)?.object));
             } else if key.starts_with(UNDO) {
                 stored.undo.push(decode_undo(&value)?);
-            } else if key == SURVEY {
-                stored.survey = true;
+            } else if key == RESCAN {
+                stored.rescan = true;
             } else if key == SCRUB {
                 stored.scrub = decode_scrub_record(&value)?;
             } else if key.starts_with(INCONSISTENT) {

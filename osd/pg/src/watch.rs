@@ -26,9 +26,9 @@ use wire::{ClientOp, Notification, NotifyAnswer, OpSuccess, OpTarget, StepSet, S
 use crate::{
     Action, SessionId,
     fence::is_blocklisted,
-    peering::Stage,
-    pg::Pg,
-    turn::Turn,
+    lease::ReadLease,
+    outbox::{FollowUp, Outbox},
+    view::View,
     write::{ObjectState, OpenOp},
 };
 
@@ -167,16 +167,33 @@ impl Watches {
             }
         }
     }
+
+    /// A session is gone: its watchers are waited for until their time is over.
+    pub(crate) fn lose_watchers(&mut self, session: SessionId) {
+        for watch in self.objects.values_mut().flat_map(BTreeMap::values_mut) {
+            if watch.session == Some(session) {
+                watch.session = None;
+            }
+        }
+    }
 }
 
 fn duration_of(watcher: &Watcher) -> Duration {
     Duration::from_millis(u64::from(watcher.timeout_ms))
 }
 
-impl Pg {
+/// The watches, with the context that they need.
+pub(crate) struct WatchHandler<'a> {
+    pub watches: &'a mut Watches,
+    pub view: &'a View,
+    pub lease: ReadLease<'a>,
+    pub out: &'a mut Outbox,
+}
+
+impl WatchHandler<'_> {
     /// The object's watchers as somebody just read or wrote them: those unknown here are given their time from now on,
     /// those that are no more are forgotten.
-    pub(crate) fn note_watchers(&mut self, object: &ObjectId, state: &ObjectState, turn: &mut Turn<'_>) {
+    pub(crate) fn note_watchers(&mut self, object: &ObjectId, state: &ObjectState) {
         let watchers = state.existing.as_ref().map_or(&[][..], |existing| &existing.info.watchers);
         if watchers.is_empty() && !self.watches.objects.contains_key(object) {
             return;
@@ -190,20 +207,22 @@ impl Pg {
             self.watches.remove(object, *key);
         }
         for (key, watcher) in present.iter().filter(|(key, _)| !known.contains(key)) {
-            let timeout = if is_blocklisted(&self.map, watcher.client) { Duration::ZERO } else { duration_of(watcher) };
-            self.watches.hear(object, *key, timeout, None, turn.now);
+            let timeout =
+                if is_blocklisted(&self.view.map, watcher.client) { Duration::ZERO } else { duration_of(watcher) };
+            self.watches.hear(object, *key, timeout, None, self.out.now);
         }
-        self.finish_notifies(turn);
+        self.finish_notifies();
     }
 
     /// Expires the known watches of blocklisted clients now. The next tick removes them from their objects.
-    pub(crate) fn expire_fenced_watches(&mut self, now: Time) {
-        if self.map.blocklist.is_empty() {
+    pub(crate) fn expire_fenced_watches(&mut self) {
+        let now = self.out.now;
+        if self.view.map.blocklist.is_empty() {
             return;
         }
-        let Watches { objects, expiries, .. } = &mut self.watches;
+        let Watches { objects, expiries, .. } = &mut *self.watches;
         for (object, watches) in objects {
-            for (key, watch) in watches.iter_mut().filter(|(key, _)| is_blocklisted(&self.map, key.0)) {
+            for (key, watch) in watches.iter_mut().filter(|(key, _)| is_blocklisted(&self.view.map, key.0)) {
                 watch.session = None;
                 if let Some(at) = &mut watch.expires {
                     expiries.remove(&(std::mem::replace(at, now), object.clone(), *key));
@@ -215,12 +234,12 @@ impl Pg {
 
     /// A watcher registered or said that it is there: it is reached by this session, also with what it has not
     /// acknowledged.
-    pub(crate) fn hear_watcher(&mut self, open: &OpenOp, object: &ObjectId, state: &ObjectState, turn: &mut Turn<'_>) {
+    pub(crate) fn hear_watcher(&mut self, open: &OpenOp, object: &ObjectId, state: &ObjectState) {
         let watchers = state.existing.as_ref().map_or(&[][..], |existing| &existing.info.watchers);
         for step in &open.op.ops {
             let (SubOp::Watch { cookie, .. } | SubOp::WatchPing { cookie }) = step else { continue };
             let key = (open.op.request.client, *cookie);
-            if is_blocklisted(&self.map, key.0) {
+            if is_blocklisted(&self.view.map, key.0) {
                 return;
             }
             let Some(watcher) = watchers.iter().find(|watcher| (watcher.client, watcher.cookie) == key) else {
@@ -228,37 +247,35 @@ impl Pg {
             };
             let watch = self.watches.objects.get(object).and_then(|watches| watches.get(&key));
             let moved = watch.is_none_or(|watch| watch.session != Some(open.session));
-            self.watches.hear(object, key, duration_of(watcher), Some(open.session), turn.now);
+            self.watches.hear(object, key, duration_of(watcher), Some(open.session), self.out.now);
             if moved {
-                self.send_notifies_to(object, key, turn);
+                self.send_notifies_to(object, key);
             }
         }
     }
 
-    fn send_notifies_to(&self, object: &ObjectId, key: WatchKey, turn: &mut Turn<'_>) {
-        let waits = |notify: &&u64| {
-            let notify = &self.watches.notifies[*notify];
-            notify.object == *object && notify.waiting.contains(&key)
-        };
-        for number in self.watches.notifies.keys().filter(waits) {
-            self.send_notify(*number, key, turn);
+    fn send_notifies_to(&mut self, object: &ObjectId, key: WatchKey) {
+        let waits = |notify: &PendingNotify| notify.object == *object && notify.waiting.contains(&key);
+        let waiting = self.watches.notifies.iter().filter(|(_, notify)| waits(notify));
+        for number in waiting.map(|(number, _)| *number).collect::<Vec<_>>() {
+            self.send_notify(number, key);
         }
     }
 
-    fn send_notify(&self, number: u64, key: WatchKey, turn: &mut Turn<'_>) {
+    fn send_notify(&mut self, number: u64, key: WatchKey) {
         let notify = &self.watches.notifies[&number];
         let watch = self.watches.objects.get(&notify.object).and_then(|watches| watches.get(&key));
         let Some(session) = watch.and_then(|watch| watch.session) else { return };
         let notification = Notification {
-            pg: self.pg,
-            epoch: self.map.epoch(),
+            pg: self.view.pg,
+            epoch: self.view.map.epoch(),
             object: (*notify.object.name).clone(),
             cookie: key.1,
             notify: number,
             notifier: notify.open.op.request.client,
             payload: notify.payload.clone(),
         };
-        turn.act(Action::Notify { session, notification: Box::new(notification) });
+        self.out.act(Action::Notify { session, notification: Box::new(notification) });
     }
 
     /// A notification has been read: its object exists, and `success` is what it answers but for its result.
@@ -268,18 +285,17 @@ impl Pg {
         object: &ObjectId,
         (timeout, payload): (Duration, Bytes),
         success: OpSuccess,
-        turn: &mut Turn<'_>,
     ) {
         // Unique among all primaries of the group: no two lead in one epoch.
         self.watches.notify_next += 1;
-        let number = u64::from(self.interval.since.0) << 32 | self.watches.notify_next;
+        let number = u64::from(self.view.interval.since.0) << 32 | self.watches.notify_next;
         let mut keys: BTreeSet<WatchKey> = self
             .watches
             .objects
             .get(object)
             .map(|watches| watches.iter().filter(|(_, watch)| watch.expires.is_some()).map(|(key, _)| *key).collect())
             .unwrap_or_default();
-        keys.retain(|(client, _)| !is_blocklisted(&self.map, *client));
+        keys.retain(|(client, _)| !is_blocklisted(&self.view.map, *client));
         let notify = PendingNotify {
             open,
             object: object.clone(),
@@ -287,18 +303,18 @@ impl Pg {
             waiting: keys.clone(),
             missed: BTreeSet::new(),
             answers: Vec::new(),
-            deadline: turn.now + timeout,
+            deadline: self.out.now + timeout,
             success,
         };
         self.watches.notifies.insert(number, notify);
         for key in keys {
-            self.send_notify(number, key, turn);
+            self.send_notify(number, key);
         }
-        self.finish_notifies(turn);
+        self.finish_notifies();
     }
 
     /// A watcher has heard a notification. Late and repeated words change nothing.
-    pub(crate) fn hear_acknowledgement(&mut self, open: OpenOp, turn: &mut Turn<'_>) {
+    pub(crate) fn hear_acknowledgement(&mut self, open: OpenOp) {
         for step in &open.op.ops {
             let SubOp::NotifyAcknowledge { notify, cookie, payload } = step else { continue };
             let client = open.op.request.client;
@@ -310,12 +326,12 @@ impl Pg {
         }
         let results = vec![SubOpResult::Done; open.op.ops.len()];
         let success = OpSuccess { version: types::LogVersion::ZERO, user_version: 0, results };
-        self.reply(open, Ok(success), turn);
-        self.finish_notifies(turn);
+        self.out.reply(self.view, open, Ok(success));
+        self.finish_notifies();
     }
 
-    fn finish_notifies(&mut self, turn: &mut Turn<'_>) {
-        let is_over = |notify: &PendingNotify| notify.waiting.is_empty() || notify.deadline <= turn.now;
+    pub(crate) fn finish_notifies(&mut self) {
+        let is_over = |notify: &PendingNotify| notify.waiting.is_empty() || notify.deadline <= self.out.now;
         let over: Vec<u64> =
             self.watches.notifies.iter().filter(|(_, notify)| is_over(notify)).map(|(number, _)| *number).collect();
         for number in over {
@@ -327,44 +343,27 @@ impl Pg {
             let results = vec![SubOpResult::Notified { answers, missed }];
             self.watches.finished.push((notify.open, OpSuccess { results, ..notify.success }));
         }
-        self.release_notifies(turn);
+        self.release_notifies();
     }
 
     /// Called when a lease allows reads: who watched was read, and is answered as a read is.
-    pub(crate) fn release_notifies(&mut self, turn: &mut Turn<'_>) {
-        if !self.may_read(turn.now) {
+    pub(crate) fn release_notifies(&mut self) {
+        if !self.lease.is_valid(self.out.now) {
             return;
         }
         for (open, success) in std::mem::take(&mut self.watches.finished) {
             // Watchers took their time, not this OSD.
-            self.reply(OpenOp { since: turn.now, ..open }, Ok(success), turn);
+            self.out.reply(self.view, OpenOp { since: self.out.now, ..open }, Ok(success));
         }
-    }
-
-    /// The clock: watches that were not heard are removed, notifications whose time is over are answered.
-    pub(crate) fn tick_watches(&mut self, turn: &mut Turn<'_>) {
-        if self.peering.stage != Stage::Active {
-            return;
-        }
-        while let Some((at, object, key)) = self.watches.expiries.first().cloned()
-            && at <= turn.now
-        {
-            self.watches.expiries.pop_first();
-            if let Some(watch) = self.watches.objects.get_mut(&object).and_then(|watches| watches.get_mut(&key)) {
-                watch.expires = None;
-            }
-            self.remove_watch(&object, key, turn);
-        }
-        self.finish_notifies(turn);
     }
 
     /// A write of the primary's own: nobody is answered, and a new primary finds the watch again if it is lost.
-    fn remove_watch(&mut self, object: &ObjectId, (client, cookie): WatchKey, turn: &mut Turn<'_>) {
+    fn remove_watch(&mut self, object: &ObjectId, (client, cookie): WatchKey) {
         let op = ClientOp {
             request: types::RequestId { client, sequence: 0 },
             lowest_open: 0,
-            epoch: self.map.epoch(),
-            pg: self.pg,
+            epoch: self.view.map.epoch(),
+            pg: self.view.pg,
             target: OpTarget::Object { name: object.name.clone(), hash: object.hash },
             snapshot: types::SnapshotId::HEAD,
             snapshot_context: wire::SnapshotContext::default(),
@@ -373,15 +372,18 @@ impl Pg {
             modified_ms: 0,
             ops: vec![SubOp::Unwatch { cookie }],
         };
-        self.begin_own(object, op, turn);
+        self.out.follow_up(FollowUp::Submit(object.clone(), Box::new(op)));
     }
 
-    /// A session is gone: its watchers are waited for until their time is over.
-    pub(crate) fn lose_watchers(&mut self, session: SessionId) {
-        for watch in self.watches.objects.values_mut().flat_map(BTreeMap::values_mut) {
-            if watch.session == Some(session) {
-                watch.session = None;
-            }
+    /// Starts to remove one watch that has timed out. Returns whether there was one.
+    pub(crate) fn expire_next(&mut self) -> bool {
+        let expired = self.watches.expiries.first().filter(|(at, ..)| *at <= self.out.now);
+        let Some((_, object, key)) = expired.cloned() else { return false };
+        self.watches.expiries.pop_first();
+        if let Some(watch) = self.watches.objects.get_mut(&object).and_then(|watches| watches.get_mut(&key)) {
+            watch.expires = None;
         }
+        self.remove_watch(&object, key);
+        true
     }
 }

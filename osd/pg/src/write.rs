@@ -5,32 +5,54 @@
 //!
 //! Invariants
 //! 1. Operations on one object are carried out in the order of their arrival; different objects do not wait for each other.
-//!    The one exception: other clients' operations pass a write that waits for space (`space.rs`).
+//!    The one exception: other clients' operations pass a write that waits for space (`write/space.rs`).
 //! 2. A write begins only when no read of the object is under way; a read only when no write of it is.
 //! 3. Writes are answered in version order, each when everybody has it on disk.
 //! 4. A request is in at most one of: waiting, in a queue, in flight. A repeat replaces where the answer goes.
 
 mod admit;
 mod calls;
+mod find;
+mod list;
 mod load;
 mod object;
+mod operations;
 mod plan;
+mod read;
 mod replicate;
+mod space;
+mod trim;
+mod unfound;
 
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::Arc,
 };
 
-use types::{ClientId, LogVersion, ObjectId, RequestId, StoreRead, Time};
-use wire::{ClientOp, OpFailure, Replicate, SubOpResult};
+use types::{LogVersion, ObjectId, RequestId, Result, StoreRead, Time};
+use wire::{ClientOp, IoCounters, OpFailure, Replicate, SubOpResult};
 
-use crate::{CopiedObject, PeerId, SessionId, Stamps, snapshots::Candidates};
-
+use self::space::QuotaCeiling;
+use crate::{
+    CopiedObject, PeerId, SessionId,
+    backend::Backend,
+    lease::ReadLease,
+    metadata::Metadata,
+    outbox::Outbox,
+    peer::Peers,
+    peering::{Peering, Stage},
+    recovery::{Availability, Recovery, RecoveryHandler},
+    scrub::ScrubGate,
+    snapshots::Candidates,
+    view::View,
+    watch::{WatchHandler, Watches},
+};
 pub use calls::{CallOutcomes, ClassCalls};
 pub(crate) use calls::{may_change, writes};
+pub(crate) use list::is_users;
 pub use load::{Loaded, reads_of};
 pub use object::{Existing, ObjectState};
+pub use operations::{DONE, OperationView, Stamps};
 pub use plan::{Numbers, plan, version_mismatch};
 
 /// The attribute that holds an object's [`wire::ObjectInfo`]. Users cannot name it: their names may not begin with a zero
@@ -68,30 +90,30 @@ pub enum CopyStage {
     /// The OSD reads it.
     Awaited,
     /// What there is to copy, or why that cannot be.
-    Known(types::Result<Box<CopiedObject>>),
+    Known(Result<Box<CopiedObject>>),
 }
 
 /// What is under way for one object.
 #[derive(Debug, Default)]
 pub struct ObjectQueue {
     /// The object as the newest write left it, known while anything is under way.
-    pub state: Option<ObjectState>,
+    state: Option<ObjectState>,
     /// Operations that have not begun.
-    pub waiting: VecDeque<OpenOp>,
+    waiting: VecDeque<OpenOp>,
     /// Whether the write in front has asked the store for what it must look at.
-    pub loading: bool,
+    loading: bool,
     /// What it has asked for, with the step that asks.
-    pub asked: Vec<(Option<usize>, StoreRead)>,
+    asked: Vec<(Option<usize>, StoreRead)>,
     /// What the write in front may go back to, once that is known.
-    pub candidates: Option<Candidates>,
+    candidates: Option<Candidates>,
     /// What the write in front copies.
-    pub copy: CopyStage,
+    copy: CopyStage,
     /// Reads for copies of the object that have not begun. They go before what waits (`copy.rs`, invariant 1).
-    pub ahead: VecDeque<OpenOp>,
+    ahead: VecDeque<OpenOp>,
     /// Reads that have begun.
-    pub reads: u32,
+    reads: u32,
     /// Writes that are not on everybody's disk.
-    pub in_flight: u32,
+    in_flight: u32,
 }
 
 impl ObjectQueue {
@@ -104,49 +126,49 @@ impl ObjectQueue {
 #[derive(Debug)]
 pub struct InFlight {
     /// Whose it is.
-    pub open: OpenOp,
+    open: OpenOp,
     /// The live object of the name that it changes, whose turn it has.
-    pub object: ObjectId,
+    object: ObjectId,
     /// What is sent to members.
-    pub replicate: Arc<Replicate>,
+    replicate: Arc<Replicate>,
     /// Erasure-coded pools: what is sent to each shard instead, by position.
-    pub shards: Vec<Arc<Replicate>>,
+    shards: Vec<Arc<Replicate>>,
     /// Backfill targets that got the log entry only; a repeat must not bring more than the first time did.
-    pub log_only: Vec<PeerId>,
+    log_only: Vec<PeerId>,
     /// The answer.
-    pub outcome: Result<Vec<SubOpResult>, OpFailure>,
+    outcome: Result<Vec<SubOpResult>, OpFailure>,
     /// The object's version as users see it.
-    pub user_version: u64,
+    user_version: u64,
     /// When it was last sent.
-    pub sent_at: Time,
+    sent_at: Time,
 }
 
 /// A read that has begun.
 #[derive(Debug)]
 pub struct ActiveRead {
     /// Whose it is.
-    pub open: OpenOp,
+    open: OpenOp,
     /// The live object of its name, whose turn it has.
-    pub object: ObjectId,
+    object: ObjectId,
     /// The object that is read: the same, or a clone of it.
-    pub source: ObjectId,
+    source: ObjectId,
     /// The objects of a listing of clones.
-    pub listed: Vec<ObjectId>,
+    listed: Vec<ObjectId>,
     /// The answer, once the store gave it; it leaves under a lease.
-    pub outcome: Option<Result<wire::OpSuccess, OpFailure>>,
+    outcome: Option<Result<wire::OpSuccess, OpFailure>>,
 }
 
 /// A listing that has begun.
 #[derive(Debug)]
 pub struct ActiveList {
     /// Whose it is.
-    pub open: OpenOp,
+    open: OpenOp,
     /// At a snapshot: the objects of the page, when the store was asked last.
-    pub listed: Option<Vec<ObjectId>>,
+    listed: Option<Vec<ObjectId>>,
     /// What of the page was missing here when the store was asked last.
-    pub missing: Vec<ObjectId>,
+    missing: Vec<ObjectId>,
     /// The answer, once the store gave it, and the version that must be on everybody's disk before it leaves.
-    pub outcome: Option<(LogVersion, Vec<SubOpResult>)>,
+    outcome: Option<(LogVersion, Vec<SubOpResult>)>,
 }
 
 impl ActiveList {
@@ -160,60 +182,87 @@ impl ActiveList {
 #[derive(Debug, Default)]
 pub struct Writes {
     /// Operations that came while the PG could not serve.
-    pub waiting: VecDeque<OpenOp>,
+    waiting: VecDeque<OpenOp>,
     /// Per object.
-    pub objects: BTreeMap<ObjectId, ObjectQueue>,
+    objects: BTreeMap<ObjectId, ObjectQueue>,
     /// In version order.
-    pub in_flight: VecDeque<InFlight>,
+    in_flight: VecDeque<InFlight>,
     /// Versions of requests in flight.
-    pub in_flight_requests: BTreeMap<RequestId, LogVersion>,
+    in_flight_requests: BTreeMap<RequestId, LogVersion>,
     /// By arrival.
-    pub reads: BTreeMap<u64, ActiveRead>,
+    reads: BTreeMap<u64, ActiveRead>,
     /// By arrival.
-    pub lists: BTreeMap<u64, ActiveList>,
+    lists: BTreeMap<u64, ActiveList>,
     /// Everything up to here is on this OSD's disk.
-    pub own_committed: LogVersion,
+    own_committed: LogVersion,
     /// As primary: everything up to here is on everybody's disk.
-    pub committed_to: LogVersion,
+    committed_to: LogVersion,
     /// Whether a reserve write waits for writes in flight to commit.
-    pub waits_for_commit: bool,
+    waits_for_commit: bool,
     /// The next arrival's count.
-    pub arrival_next: u64,
-    /// What each client said last, in this interval, of the requests that it still waits for.
-    pub lowest_open: BTreeMap<ClientId, u64>,
+    arrival_next: u64,
+    /// Set by the first write that finds the pool over its quota.
+    quota_ceiling: Option<QuotaCeiling>,
+    /// Client I/O since the PG was opened.
+    counters: IoCounters,
 }
 
-/// Clients whose `lowest_open` is known at once. Ids are given in order and never again, so those dropped beyond it are the
-/// oldest; without the figure a client's stale operation is still caught while the log or the table remembers it.
-const CLIENTS_KNOWN_MAX: usize = 10_000;
-
 impl Writes {
-    /// Whether the operation is a late copy, from a session of the past, of one whose answer the client has: the memory
-    /// of it may be gone, so it must not be carried out. Notes what the client says of its requests.
-    pub fn is_given_up(&mut self, op: &ClientOp) -> bool {
-        // A copy's reads change nothing, and are told apart from each other by nobody's count.
-        if op.request.client.is_osd() {
-            return false;
-        }
-        if self.has_answer(op.request) {
-            return true;
-        }
-        self.note_lowest_open(op.request.client, op.lowest_open);
-        false
+    /// On the primary: the version up to which every member has committed the log.
+    pub fn committed_to(&self) -> LogVersion {
+        self.committed_to
     }
 
-    /// Whether the client said that it waits for this request no longer.
-    pub fn has_answer(&self, request: RequestId) -> bool {
-        self.lowest_open.get(&request.client).is_some_and(|lowest_open| request.sequence < *lowest_open)
+    pub fn counters(&self) -> IoCounters {
+        self.counters
     }
 
-    /// Notes from which request on a client waits for answers.
-    pub fn note_lowest_open(&mut self, client: ClientId, lowest_open: u64) {
-        let known = self.lowest_open.entry(client).or_default();
-        *known = lowest_open.max(*known);
-        if self.lowest_open.len() > CLIENTS_KNOWN_MAX {
-            self.lowest_open.pop_first();
-        }
+    /// This member has committed the authoritative log, which ends at `head`.
+    pub fn note_own_activation(&mut self, head: LogVersion) {
+        self.own_committed = head;
+    }
+
+    /// All members have committed the authoritative log, which ends at `head`.
+    pub fn note_activation(&mut self, head: LogVersion) {
+        self.committed_to = head;
+    }
+
+    /// Whether an operation on this head object is queued or running.
+    pub fn is_in_use(&self, head: &ObjectId) -> bool {
+        self.objects.contains_key(head)
+    }
+
+    /// Whether some member has not committed a write of this head object.
+    pub fn is_in_flight(&self, head: &ObjectId) -> bool {
+        self.objects.get(head).is_some_and(|queue| queue.in_flight > 0)
+    }
+
+    /// The head object of each write in flight.
+    pub fn objects_in_flight(&self) -> impl Iterator<Item = &ObjectId> {
+        self.in_flight.iter().map(|write| &write.object)
+    }
+
+    /// The head objects for which a write is reading or in flight.
+    pub fn objects_being_written(&self) -> impl Iterator<Item = &ObjectId> {
+        self.objects.iter().filter(|(_, queue)| queue.loading || queue.in_flight > 0).map(|(object, _)| object)
+    }
+
+    /// The objects of the writes after a version that a backfill target got as log entries only.
+    pub fn sent_as_log_only(&self, target: PeerId, after: LogVersion) -> impl Iterator<Item = &ObjectId> {
+        let newer = self.in_flight.iter().filter(move |write| write.replicate.version > after);
+        newer.filter(move |write| write.log_only.contains(&target)).map(|write| &write.object)
+    }
+
+    /// The object as its last write left it, while the object is in use.
+    pub fn cached(&self, object: &ObjectId) -> Option<&Existing> {
+        self.objects.get(object)?.state.as_ref()?.existing.as_ref()
+    }
+
+    /// A summary for [`crate::Pg::dump`].
+    pub fn describe(&self) -> String {
+        let (waiting, in_flight, objects) = (self.waiting.len(), self.in_flight.len(), self.objects.len());
+        let (own, all) = (self.own_committed, self.committed_to);
+        format!("{waiting} waiting, {in_flight} in flight, {objects} objects, committed here {own}, by all {all}")
     }
 
     /// Whether a write waits for the object that it copies.
@@ -224,7 +273,7 @@ impl Writes {
     /// The interval ended: what has no answer, in the order of arrival.
     pub fn take_open_ops(&mut self) -> Vec<OpenOp> {
         let old = std::mem::take(self);
-        self.arrival_next = old.arrival_next;
+        (self.arrival_next, self.quota_ceiling, self.counters) = (old.arrival_next, old.quota_ceiling, old.counters);
         let mut open: Vec<OpenOp> = old.waiting.into();
         open.extend(old.objects.into_values().flat_map(|queue| queue.waiting.into_iter().chain(queue.ahead)));
         open.extend(old.in_flight.into_iter().map(|write| write.open));
@@ -232,5 +281,73 @@ impl Writes {
         open.extend(old.lists.into_values().map(|list| list.open));
         open.sort_by_key(|open| open.arrival);
         open
+    }
+
+    /// Invariants 1, 4 and 5 of `pg.rs`.
+    pub(crate) fn assert_writes(&self, view: &View, stage: Stage, meta: &Metadata, peers: &Peers) {
+        if !view.is_primary() {
+            assert!(self.in_flight.is_empty(), "role.member: only the primary writes");
+            assert!(self.waiting.is_empty(), "role.member: only the primary keeps clients waiting");
+        }
+        let mut before = LogVersion::ZERO;
+        for write in &self.in_flight {
+            let version = write.replicate.version;
+            assert!(version > before, "writes.order: {version} follows {before}");
+            assert!(meta.log.knows(version), "writes.logged: {version} is in the log");
+            let known = self.in_flight_requests.get(&write.open.op.request);
+            let is_own = write.open.session == SessionId::OWN;
+            assert!(is_own || known == Some(&version), "writes.once: a request in flight is known");
+            before = version;
+        }
+        if stage.is_serving() {
+            let committed = self.committed_by_all(view, meta, peers);
+            assert!(self.committed_to <= committed, "writes.committed: {} was said too early", self.committed_to);
+        }
+        for (object, queue) in &self.objects {
+            let in_flight = self.in_flight.iter().filter(|write| write.object == *object).count();
+            assert_eq!(queue.in_flight as usize, in_flight, "writes.counted: {object}");
+            let reads = self.reads.values().filter(|read| read.object == *object).count();
+            assert_eq!(queue.reads as usize, reads, "reads.counted: {object}");
+            assert!(queue.in_flight == 0 || queue.reads == 0, "writes.exclusive: {object} is read while it is written");
+        }
+        for (version, request) in self.in_flight_requests.iter().map(|(request, version)| (version, request)) {
+            assert!(meta.remembered.get(*request).is_none(), "writes.once: {request} at {version} was answered before");
+        }
+    }
+}
+
+/// Client operations, with the context that they need. An operation can register a watch, preempt a scrub and start
+/// the recovery of its object. The state of those parts stays private to them.
+pub(crate) struct WriteHandler<'a> {
+    pub writes: &'a mut Writes,
+    pub view: &'a View,
+    pub peering: &'a Peering,
+    pub meta: &'a mut Metadata,
+    pub peers: &'a mut Peers,
+    pub backend: &'a mut Backend,
+    pub recovery: &'a mut Recovery,
+    pub watches: &'a mut Watches,
+    pub scrub: ScrubGate<'a>,
+    pub out: &'a mut Outbox,
+}
+
+impl WriteHandler<'_> {
+    fn availability(&self) -> Availability<'_> {
+        let Self { recovery, view, peering, meta, peers, backend, .. } = self;
+        Availability { recovery, view, peering, meta, peers, backend }
+    }
+
+    fn read_lease(&self) -> ReadLease<'_> {
+        ReadLease::new(self.view, self.peers, self.peering)
+    }
+
+    fn watch_handler(&mut self) -> WatchHandler<'_> {
+        let Self { watches, view, peers, peering, out, .. } = self;
+        WatchHandler { watches, view, lease: ReadLease::new(view, peers, peering), out }
+    }
+
+    fn recovery_handler(&mut self) -> RecoveryHandler<'_> {
+        let Self { recovery, view, peering, writes, meta, peers, backend, out, .. } = self;
+        RecoveryHandler { recovery, view, peering, writes, meta, peers, backend, out }
     }
 }

@@ -4,24 +4,22 @@
 
 use std::collections::BTreeMap;
 
-use osd_erasure::{Layout, ShardExtent};
+use osd_erasure::ShardExtent;
 use types::{
-    Epoch, Error, Extent, ObjectId, Result, StoreRead, StoreReadResult, Time,
+    Epoch, Error, Extent, LogVersion, ObjectId, Result, StoreRead, StoreReadResult, Time,
     simulation::{Bug, planted},
 };
-use wire::{PgBody, PushChunk, ShardReply};
+use wire::{ClientOp, PgBody, PushChunk, ShardReply};
 
 use super::{
+    Erasure, ErasureHandler,
     gather::{Gather, Progress, Source, Version},
     write::{Needs, OldContent},
 };
 use crate::{
     CallOutcomes, ClassCalls, PeerId,
-    backend::Backend,
-    pg::{Pending, Pg},
-    recovery::Arrival,
+    outbox::{FollowUp, Outbox, Pending},
     snapshots::is_trim,
-    turn::Turn,
     write::{Loaded, Numbers, ObjectState, plan},
 };
 
@@ -55,6 +53,23 @@ enum Purpose {
     Write(Box<Loaded>, Needs),
     /// The primary's own data for a part that it pulled.
     Pull(PeerId, Box<PushChunk>, ShardExtent),
+}
+
+/// The work that waits for a load.
+#[derive(Debug)]
+pub(crate) enum Waiter {
+    /// A client's read, by its arrival number.
+    Read(u64),
+    /// The first write in this object's queue.
+    Write(ObjectId),
+    Push(PeerId),
+    Pull,
+}
+
+impl Waiter {
+    pub fn is_client(&self) -> bool {
+        matches!(self, Self::Read(_) | Self::Write(_))
+    }
 }
 
 /// Store reads whose results go to `pending` as if the store had the whole object.
@@ -121,18 +136,6 @@ impl Loads {
         self.open.clear();
     }
 
-    /// The object is about to change. Only loads of recovery that was abandoned can still be open for it.
-    pub fn cancel(&mut self, object: &ObjectId) {
-        self.open.retain(|_, load| {
-            let is_recovery = match &load.purpose {
-                Purpose::Reads(reads) => reads.shard.is_some(),
-                Purpose::Write(..) => false,
-                Purpose::Pull(..) => true,
-            };
-            !is_recovery || load.object != *object
-        });
-    }
-
     fn add(&mut self, object: &ObjectId, purpose: Purpose) -> u64 {
         self.next += 1;
         self.open.insert(self.next, Load { object: object.clone(), purpose, gather: None, is_settled: false });
@@ -140,7 +143,7 @@ impl Loads {
     }
 }
 
-impl Pg {
+impl Erasure {
     /// Reads an object by logical offsets.
     pub(crate) fn load_from_shards(
         &mut self,
@@ -148,16 +151,16 @@ impl Pg {
         reads: Vec<StoreRead>,
         mut calls: Option<Box<ClassCalls>>,
         pending: Pending,
-        turn: &mut Turn<'_>,
+        out: &mut Outbox,
     ) {
         if calls.is_none() && !reads.iter().any(is_of_data) {
-            return self.read(reads, pending, turn);
+            return out.read(reads, pending);
         }
         if let Some(calls) = &mut calls {
             calls.use_fetched_data();
         }
         let reads = Reads { reads, calls, pending, shard: None, local: Vec::new(), outcomes: CallOutcomes::new() };
-        self.begin_reads(object, Box::new(reads), turn);
+        self.begin_reads(object, Box::new(reads), out);
     }
 
     /// Reads an object by the offsets of one shard.
@@ -167,78 +170,90 @@ impl Pg {
         shard: usize,
         reads: Vec<StoreRead>,
         pending: Pending,
-        turn: &mut Turn<'_>,
+        out: &mut Outbox,
     ) {
         let (calls, shard) = (None, Some(shard));
         let reads = Reads { reads, calls, pending, shard, local: Vec::new(), outcomes: CallOutcomes::new() };
-        self.begin_reads(object, Box::new(reads), turn);
+        self.begin_reads(object, Box::new(reads), out);
     }
 
-    fn begin_reads(&mut self, object: &ObjectId, reads: Box<Reads>, turn: &mut Turn<'_>) {
+    fn begin_reads(&mut self, object: &ObjectId, reads: Box<Reads>, out: &mut Outbox) {
         let local = reads.reads.iter().filter(|read| !is_of_data(read)).cloned();
         let local = local.chain([StoreRead::Meta { object: object.clone() }]).collect();
         let calls = reads.calls.clone();
-        let number = self.erasure.loads.add(object, Purpose::Reads(reads));
-        self.read_and_call(local, calls, Pending::Load(number), turn);
+        let number = self.loads.add(object, Purpose::Reads(reads));
+        out.read_and_call(local, calls, Pending::Load(number));
     }
 
-    /// Returns `loaded` if the first write in the object's queue needs no old content.
+    /// Returns `loaded` if the write needs no old content. Otherwise starts to read that content.
     pub(crate) fn load_old_content(
         &mut self,
-        layout: Layout,
+
         object: &ObjectId,
+        op: &ClientOp,
         mut loaded: Loaded,
-        turn: &mut Turn<'_>,
+        out: &mut Outbox,
     ) -> Option<Loaded> {
-        let open = self.writes.objects.get(object)?.waiting.front()?;
-        if is_trim(&open.op.ops) || loaded.state.existing.is_none() && loaded.candidates.is_empty() {
+        if is_trim(&op.ops) || loaded.state.existing.is_none() && loaded.candidates.is_empty() {
             return Some(loaded);
         }
         // The plan is a pure function of `loaded`, so the real plan will make the same changes to data and omap.
-        let numbers = Numbers { version: self.log.head(), user_version: 0 };
-        let effect = plan(object, &open.op, &loaded, numbers).ok().and_then(|plan| plan.effect);
-        let needs = effect.map(|effect| Needs::of(layout, object, &effect.transaction, &loaded));
+        let numbers = Numbers { version: LogVersion::ZERO, user_version: 0 };
+        let effect = plan(object, op, &loaded, numbers).ok().and_then(|plan| plan.effect);
+        let needs = effect.map(|effect| Needs::of(self.layout, object, &effect.transaction, &loaded));
         let Some(needs) = needs.filter(|needs| needs.base.is_some() || !needs.omap_keys.is_empty()) else {
             return Some(loaded);
         };
-        self.writes.objects.get_mut(object)?.loading = true;
+
         loaded.old = Some(Box::default());
         let keys = needs.omap_keys.clone();
-        let number = self.erasure.loads.add(object, Purpose::Write(Box::new(loaded), needs));
+        let number = self.loads.add(object, Purpose::Write(Box::new(loaded), needs));
         // Even without keys the load begins with a store read, so that it never ends inside the caller.
         let reads = if keys.is_empty() {
             StoreRead::Meta { object: object.clone() }
         } else {
             StoreRead::OmapKeys { object: object.clone(), keys }
         };
-        self.read(vec![reads], Pending::Load(number), turn);
+        out.read(vec![reads], Pending::Load(number));
         None
     }
 
+    /// The numbers of the loads in progress.
+    pub(crate) fn open_loads(&self) -> Vec<u64> {
+        self.loads.open.keys().copied().collect()
+    }
+
+    /// The object is about to change. Only loads of abandoned recovery can still be open for it.
+    pub(crate) fn cancel_loads(&mut self, object: &ObjectId) {
+        self.loads.open.retain(|_, load| {
+            let is_recovery = match &load.purpose {
+                Purpose::Reads(reads) => reads.shard.is_some(),
+                Purpose::Write(..) => false,
+                Purpose::Pull(..) => true,
+            };
+            !is_recovery || load.object != *object
+        });
+    }
+}
+
+impl ErasureHandler<'_> {
     /// Decodes the primary's data for a part whose metadata and omap another shard sent.
-    pub(crate) fn decode_pulled(
-        &mut self,
-        layout: Layout,
-        shard: usize,
-        from: PeerId,
-        chunk: PushChunk,
-        turn: &mut Turn<'_>,
-    ) {
+    pub(crate) fn decode_pulled(&mut self, from: PeerId, chunk: PushChunk) {
         let is_same =
             |load: &Load| matches!(&load.purpose, Purpose::Pull(source, open, _) if *source == from && **open == chunk);
-        let Some(info) = &chunk.info else { return };
-        if !self.awaits_part(from, &chunk) || self.erasure.loads.open.values().any(is_same) {
+        let (Some(info), Some(shard)) = (&chunk.info, self.view.me.shard.position()) else { return };
+        if self.erasure.loads.open.values().any(is_same) {
             return;
         }
         // The sender adds omap, or ends the object, once it counts the data as complete.
         let is_rest = chunk.last || !chunk.omap.is_empty();
-        let length = if is_rest { info.size } else { self.config.recovery_chunk_bytes };
+        let length = if is_rest { info.size } else { self.view.config.recovery_chunk_bytes };
         let range = ShardExtent { shard, extent: Extent { offset: chunk.data_offset, length } };
         let of = Version { object: chunk.object.clone(), version: chunk.version, size: info.size };
         let number = self.erasure.loads.add(&of.object, Purpose::Pull(from, Box::new(chunk), range));
-        let mut gather = Gather::new(layout, of, number << REQUEST_BITS);
+        let mut gather = Gather::new(self.erasure.layout, of, number << REQUEST_BITS);
         gather.want_shard(range);
-        self.begin_gather(number, gather, turn);
+        self.begin_gather(number, gather);
     }
 
     /// The local store has replied.
@@ -247,9 +262,8 @@ impl Pg {
         number: u64,
         mut results: Vec<Result<StoreReadResult>>,
         outcomes: CallOutcomes,
-        turn: &mut Turn<'_>,
     ) {
-        let Backend::Erasure(layout) = self.backend else { return };
+        let layout = self.erasure.layout;
         let Some(load) = self.erasure.loads.open.get_mut(&number) else { return };
         let last = results.pop().unwrap_or_else(|| Err(Error::internal("the store returned too few results")));
         let new_gather = |of| Gather::new(layout, of, number << REQUEST_BITS);
@@ -274,27 +288,27 @@ impl Pg {
             Purpose::Pull(..) => return,
         };
         match gather {
-            Ok(Some(gather)) => self.begin_gather(number, gather, turn),
-            Ok(None) => self.finish_load(number, Ok(()), turn),
-            Err(error) => self.finish_load(number, Err(error), turn),
+            Ok(Some(gather)) => self.begin_gather(number, gather),
+            Ok(None) => self.finish_load(number, Ok(())),
+            Err(error) => self.finish_load(number, Err(error)),
         }
     }
 
-    fn begin_gather(&mut self, number: u64, gather: Gather, turn: &mut Turn<'_>) {
+    fn begin_gather(&mut self, number: u64, gather: Gather) {
         let Some(load) = self.erasure.loads.open.get_mut(&number) else { return };
-        load.is_settled = gather.of().version <= self.writes.committed_to;
+        load.is_settled = gather.of().version <= self.committed_to;
         load.gather = Some(gather);
-        self.advance_load(number, turn);
+        self.advance_load(number);
     }
 
     /// The peers that may have a version, in order of preference: this member, the acting set, all others.
     fn shard_sources(&self, of: &Version) -> Vec<Source> {
-        let own = (!self.missing.contains(&of.object)).then_some(Source { peer: self.me, is_likely: true });
-        let others = self.peers.keys().copied().filter(|peer| !self.interval.is_acting(*peer));
-        let sources = self.others_acting().chain(others).filter_map(|id| {
+        let own = (!self.meta.missing.contains(&of.object)).then_some(Source { peer: self.view.me, is_likely: true });
+        let others = self.peers.keys().copied().filter(|peer| !self.view.interval.is_acting(*peer));
+        let sources = self.view.others_acting().chain(others).filter_map(|id| {
             let peer = self.peers.get(&id)?;
             let lacks = peer.missing.get(&of.object).is_some_and(|missing| missing.have != Some(of.version));
-            let is_current = self.interval.is_member(id) || peer.info.last_update >= of.version;
+            let is_current = self.view.interval.is_member(id) || peer.info.last_update >= of.version;
             let is_likely = is_current && peer.info.backfill.is_past(&of.object);
             let has_copy = peer.info.history.epoch_created > Epoch::ZERO;
 
@@ -303,63 +317,47 @@ impl Pg {
         own.into_iter().chain(sources).collect()
     }
 
-    fn advance_load(&mut self, number: u64, turn: &mut Turn<'_>) {
+    fn advance_load(&mut self, number: u64) {
         let Some(gather) = self.erasure.loads.open.get(&number).and_then(|load| load.gather.as_ref()) else { return };
         let sources = self.shard_sources(gather.of());
         let Some(Load { gather: Some(gather), is_settled, .. }) = self.erasure.loads.open.get_mut(&number) else {
             return;
         };
-        match gather.advance(&sources, turn.now) {
+        match gather.advance(&sources, self.out.now) {
             Progress::Waiting(requests) => {
                 for (peer, read) in requests {
                     if !read.extents_only {
                         self.erasure.counters.shard_reads += 1;
                         self.erasure.counters.shard_read_bytes += read.extent.length;
                     }
-                    if peer == self.me {
-                        self.read_shard(peer, read, turn);
+                    if peer == self.view.me {
+                        self.read_shard(peer, read);
                     } else {
-                        self.send(peer, PgBody::ShardRead(read), turn);
+                        self.out.send(self.view, peer, PgBody::ShardRead(read));
                     }
                 }
             }
             Progress::Done => {
                 self.erasure.counters.decoded_reads += u64::from(gather.decodes());
-                self.finish_load(number, Ok(()), turn);
+                self.finish_load(number, Ok(()));
             }
-            Progress::Exhausted if *is_settled => self.fail_load(number, turn),
-            // A shard may still be waiting for the write. `repeat_loads` asks again.
+            Progress::Exhausted if *is_settled => self.fail_load(number),
+            // A shard may still be waiting for the write. `resend_loads` asks again.
             Progress::Exhausted => {}
         }
     }
 
-    pub(crate) fn hear_shard_reply(&mut self, from: PeerId, request: u64, reply: ShardReply, turn: &mut Turn<'_>) {
+    pub(crate) fn hear_shard_reply(&mut self, from: PeerId, request: u64, reply: ShardReply) {
         let number = request >> REQUEST_BITS;
         let Some(Load { gather: Some(gather), .. }) = self.erasure.loads.open.get_mut(&number) else { return };
-        if reply == ShardReply::Damaged && self.interval.is_member(from) {
-            self.scrub.note_damage(&gather.of().object);
+        if reply == ShardReply::Damaged && self.view.interval.is_member(from) {
+            self.out.follow_up(FollowUp::ShardDamaged(gather.of().object.clone()));
         }
         gather.take(from, request, reply);
-        self.advance_load(number, turn);
+        self.advance_load(number);
     }
 
-    /// Turns from slow shards to others, and repeats requests that may be lost: to one peer, or to all.
-    pub(crate) fn repeat_loads(&mut self, peer: Option<PeerId>, (slow, lost): (Time, Time), turn: &mut Turn<'_>) {
-        let numbers: Vec<u64> = self.erasure.loads.open.keys().copied().collect();
-        for number in numbers {
-            let Some(Load { gather: Some(gather), is_settled, .. }) = self.erasure.loads.open.get_mut(&number) else {
-                continue;
-            };
-            gather.expire(peer, slow, lost);
-            if !*is_settled {
-                *is_settled = gather.of().version <= self.writes.committed_to;
-                gather.forgive();
-            }
-            self.advance_load(number, turn);
-        }
-    }
-
-    fn finish_load(&mut self, number: u64, outcome: Result<()>, turn: &mut Turn<'_>) {
+    fn finish_load(&mut self, number: u64, outcome: Result<()>) {
         let Some(Load { object, purpose, gather, .. }) = self.erasure.loads.open.remove(&number) else { return };
         match purpose {
             Purpose::Reads(mut reads) => {
@@ -368,69 +366,75 @@ impl Pg {
                 {
                     let bytes = gather.ok_or_else(|| Error::internal("a class method read an absent object"));
                     calls.add_fetched(extent, outcome.and(bytes).and_then(|gather| gather.bytes(extent)));
-                    return self.begin_reads(&object, reads, turn);
+                    return self.erasure.begin_reads(&object, reads, self.out);
                 }
                 let results = reads.results(outcome.map(|()| gather.as_ref()));
-                self.continue_pending(reads.pending, results, reads.outcomes, turn);
+                self.out.follow_up(FollowUp::ShardsRead(reads.pending, results, reads.outcomes));
             }
             Purpose::Write(mut loaded, _) => {
                 if let (Some(old), Some(gather)) = (&mut loaded.old, gather) {
+                    let base = gather.of();
+                    let current = loaded.state.existing.as_ref().map(|existing| existing.info.version);
+                    assert!(
+                        base.object.is_clone() || current == Some(base.version),
+                        "erasure.version: a write of {object} at {current:?} read shards of {}",
+                        base.version
+                    );
                     old.set_data(gather.into_data());
                 }
-                self.resume_write(&object, outcome.map(|()| *loaded), turn);
+                self.out.follow_up(FollowUp::OldContentRead(object, outcome.map(|()| loaded)));
             }
             Purpose::Pull(from, mut chunk, range) => {
                 let Some(gather) = gather else { return };
                 match gather.shard_bytes(range) {
                     Ok(data) => {
                         chunk.data = data;
-                        self.receive_pulled(from, &Arrival::whole(*chunk), turn);
+                        self.out.follow_up(FollowUp::Decoded(from, chunk));
                     }
                     // The pull is repeated later.
-                    Err(error) => tracing::warn!(pg = %self.pg, %object, %error, "cannot decode a shard"),
+                    Err(error) => tracing::warn!(pg = %self.view.pg, %object, %error, "cannot decode a shard"),
                 }
             }
         }
     }
 
     /// The reachable shards do not suffice.
-    fn fail_load(&mut self, number: u64, turn: &mut Turn<'_>) {
-        let Some(Load { gather: Some(gather), purpose, .. }) = self.erasure.loads.open.get(&number) else { return };
-        let Version { object, version, .. } = gather.of().clone();
-        let is_clients = match purpose {
-            Purpose::Reads(reads) => reads.shard.is_none(),
-            Purpose::Write(..) => true,
-            Purpose::Pull(..) => false,
-        };
-        if is_clients && gather.has_met_damage() && self.absent_witnesses().is_empty() {
-            // No OSD can return with another shard, so waiting is useless. Other ranges of the object stay readable.
-            self.give_damaged_up(object.clone(), version);
-            let error = Error::damaged(format!("too few intact shards of object {} remain to decode it", object.name));
-            return self.finish_load(number, Err(error), turn);
-        }
-        let Some(Load { object: head, purpose, .. }) = self.erasure.loads.open.remove(&number) else { return };
-        let is_wanted = match &purpose {
-            Purpose::Reads(reads) => match &reads.pending {
-                Pending::PushLoad(_, target) => self.hold_push(&object, *target),
-                _ => true,
-            },
-            Purpose::Write(..) => true,
-            Purpose::Pull(..) => self.recovery.pulls.remove(&object).is_some(),
-        };
-        if !is_wanted {
+    fn fail_load(&mut self, number: u64) {
+        let Some(Load { object: head, gather: Some(gather), purpose, .. }) = self.erasure.loads.open.get(&number)
+        else {
             return;
-        }
-        tracing::warn!(pg = %self.pg, %object, %version, "too few shards are reachable to decode an object");
-        self.erasure.undecodable.insert(object.clone(), version, is_clients);
-        match purpose {
+        };
+        let Version { object, version, .. } = gather.of().clone();
+        let waiter = match purpose {
             Purpose::Reads(reads) => match reads.pending {
-                Pending::ReadLoad(arrival) => self.read_later(arrival, turn),
-                Pending::WriteLoad(_) => self.restart_write(&head, turn),
-                _ => {}
+                Pending::ReadLoad(arrival) => Waiter::Read(arrival),
+                Pending::PushLoad(_, target) => Waiter::Push(target),
+                _ => Waiter::Write(head.clone()),
             },
-            Purpose::Write(..) => self.restart_write(&head, turn),
-            Purpose::Pull(..) => self.note_source_failed(&object, turn),
+            Purpose::Write(..) => Waiter::Write(head.clone()),
+            Purpose::Pull(..) => Waiter::Pull,
+        };
+        if waiter.is_client() && gather.has_met_damage() && self.meta.absent_witnesses(&self.view.map).is_empty() {
+            // No OSD can return with another shard, so waiting is useless. Other ranges of the object stay readable.
+            let error = Error::damaged(format!("too few intact shards of object {} remain to decode it", object.name));
+            self.out.follow_up(FollowUp::Unreadable(object, version));
+            return self.finish_load(number, Err(error));
         }
+        self.erasure.loads.open.remove(&number);
+        self.out.follow_up(FollowUp::Undecodable(object, version, waiter));
+    }
+
+    /// Turns from slow shards to others, and repeats requests that may be lost: to one peer, or to all.
+    pub(crate) fn resend_load(&mut self, number: u64, peer: Option<PeerId>, (slow, lost): (Time, Time)) {
+        let Some(Load { gather: Some(gather), is_settled, .. }) = self.erasure.loads.open.get_mut(&number) else {
+            return;
+        };
+        gather.expire(peer, slow, lost);
+        if !*is_settled {
+            *is_settled = gather.of().version <= self.committed_to;
+            gather.forgive();
+        }
+        self.advance_load(number);
     }
 }
 

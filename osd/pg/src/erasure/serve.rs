@@ -9,31 +9,21 @@ use types::{
 };
 use wire::{PgBody, ShardRead, ShardReply};
 
-use crate::{
-    PeerId,
-    pg::{Pending, Pg},
-    turn::Turn,
-    write::ObjectState,
-};
+use super::ErasureHandler;
+use crate::{PeerId, outbox::Pending, write::ObjectState};
 
-impl Pg {
-    pub(crate) fn handle_shard_read(&mut self, from: PeerId, read: ShardRead, turn: &mut Turn<'_>) {
+impl ErasureHandler<'_> {
+    pub(crate) fn handle_shard_read(&mut self, from: PeerId, read: ShardRead) {
         // A shard that a scrub rejected is still in the store, with the right version.
-        let is_missing = self.missing.get(&read.object).is_some_and(|missing| missing.have != Some(read.version));
+        let is_missing = self.meta.missing.get(&read.object).is_some_and(|missing| missing.have != Some(read.version));
         if is_missing && !planted(Bug::ShardVersionIgnored) {
-            return self.reply_to_shard_read(from, read.number, ShardReply::Absent, turn);
+            return self.reply_to_shard_read(from, read.number, ShardReply::Absent);
         }
         let meta = StoreRead::Meta { object: read.object.clone() };
-        self.read(vec![meta], Pending::ShardVersion(from, Box::new(read)), turn);
+        self.out.read(vec![meta], Pending::ShardVersion(from, Box::new(read)));
     }
 
-    pub(crate) fn check_shard_version(
-        &mut self,
-        to: PeerId,
-        read: ShardRead,
-        results: Vec<Result<StoreReadResult>>,
-        turn: &mut Turn<'_>,
-    ) {
+    pub(crate) fn check_shard_version(&mut self, to: PeerId, read: ShardRead, results: Vec<Result<StoreReadResult>>) {
         let version = match results.into_iter().next() {
             Some(Ok(StoreReadResult::Meta(meta))) => {
                 ObjectState::new(meta).map(|state| state.existing.map(|existing| existing.info.version))
@@ -43,47 +33,41 @@ impl Pg {
         };
         match version {
             Ok(Some(version)) if version == read.version || planted(Bug::ShardVersionIgnored) => {
-                self.read_shard(to, read, turn);
+                self.read_shard(to, read);
             }
-            Ok(_) => self.reply_to_shard_read(to, read.number, ShardReply::Absent, turn),
-            Err(error) => self.reply_damaged(to, &read, &error, turn),
+            Ok(_) => self.reply_to_shard_read(to, read.number, ShardReply::Absent),
+            Err(error) => self.reply_damaged(to, &read, &error),
         }
     }
 
     /// Reads the range. The caller has established that the object has the requested version.
-    pub(super) fn read_shard(&mut self, to: PeerId, read: ShardRead, turn: &mut Turn<'_>) {
+    pub(super) fn read_shard(&mut self, to: PeerId, read: ShardRead) {
         let (object, extent) = (read.object.clone(), read.extent);
         let range =
             if read.extents_only { StoreRead::Extents { object, extent } } else { StoreRead::Data { object, extent } };
-        self.read(vec![range], Pending::ShardRange(to, Box::new(read)), turn);
+        self.out.read(vec![range], Pending::ShardRange(to, Box::new(read)));
     }
 
-    pub(crate) fn finish_shard_read(
-        &mut self,
-        to: PeerId,
-        read: &ShardRead,
-        results: Vec<Result<StoreReadResult>>,
-        turn: &mut Turn<'_>,
-    ) {
+    pub(crate) fn finish_shard_read(&mut self, to: PeerId, read: &ShardRead, results: Vec<Result<StoreReadResult>>) {
         let reply = match results.into_iter().next() {
             Some(Ok(StoreReadResult::Data(data))) => ShardReply::Data(data),
             Some(Ok(StoreReadResult::Extents(extents))) => ShardReply::Extents(extents),
-            Some(Err(error)) => return self.reply_damaged(to, read, &error, turn),
+            Some(Err(error)) => return self.reply_damaged(to, read, &error),
             _ => ShardReply::Absent,
         };
-        self.reply_to_shard_read(to, read.number, reply, turn);
+        self.reply_to_shard_read(to, read.number, reply);
     }
 
-    fn reply_damaged(&mut self, to: PeerId, read: &ShardRead, error: &types::Error, turn: &mut Turn<'_>) {
-        tracing::warn!(pg = %self.sharded_id(), object = %read.object, %error, "cannot read a shard");
-        self.reply_to_shard_read(to, read.number, ShardReply::Damaged, turn);
+    fn reply_damaged(&mut self, to: PeerId, read: &ShardRead, error: &types::Error) {
+        tracing::warn!(pg = %self.view.sharded_id(), object = %read.object, %error, "cannot read a shard");
+        self.reply_to_shard_read(to, read.number, ShardReply::Damaged);
     }
 
-    fn reply_to_shard_read(&mut self, to: PeerId, number: u64, reply: ShardReply, turn: &mut Turn<'_>) {
-        if to == self.me {
-            self.hear_shard_reply(to, number, reply, turn);
+    fn reply_to_shard_read(&mut self, to: PeerId, number: u64, reply: ShardReply) {
+        if to == self.view.me {
+            self.hear_shard_reply(to, number, reply);
         } else {
-            self.send(to, PgBody::ShardReply { number, reply }, turn);
+            self.out.send(self.view, to, PgBody::ShardReply { number, reply });
         }
     }
 }

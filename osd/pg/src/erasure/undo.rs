@@ -10,15 +10,10 @@ use types::{
     LogVersion, ObjectId, PgRange, Transaction,
     simulation::{Bug, planted},
 };
-use wire::{PgBody, PgLogSlice, Undo};
+use wire::{PgLogSlice, Undo};
 
-use crate::{
-    PeerId,
-    missing::newest_common,
-    pg::{Pending, Pg},
-    stored::Changes,
-    turn::Turn,
-};
+use super::Erasure;
+use crate::{metadata::Metadata, missing::newest_common, stored::Changes};
 
 /// The undo records by version. Every change is noted in [`Changes`].
 #[derive(Debug, Clone, Default)]
@@ -42,6 +37,7 @@ impl UndoLog {
 
     pub fn add(&mut self, undo: &Undo, changes: &mut Changes) {
         changes.put_undo(undo);
+        assert!(self.newest() < Some(undo.version), "undo.order: {} is not the newest record", undo.version);
         self.records.insert(undo.version, undo.clone());
     }
 
@@ -77,33 +73,33 @@ impl UndoLog {
     }
 }
 
-impl Pg {
+impl Erasure {
     /// All shards have committed the entries up to this version, so none of them will be rolled back.
-    pub(crate) fn raise_commit_floor(&mut self, committed: LogVersion) {
-        if self.interval.shards.is_none() {
-            return;
-        }
-        let floor = committed.min(self.log.head());
-        let released = if planted(Bug::UndoDroppedEarly) { self.log.head() } else { floor };
-        self.info.commit_floor = self.info.commit_floor.max(Some(floor));
-        self.info_changed |= self.erasure.undo.release(released, &mut self.changes);
+    pub(crate) fn raise_commit_floor(&mut self, meta: &mut Metadata, committed: LogVersion) {
+        let floor = committed.min(meta.log.head());
+        let released = if planted(Bug::UndoDroppedEarly) { meta.log.head() } else { floor };
+        meta.info.commit_floor = meta.info.commit_floor.max(Some(floor));
+        meta.info_changed |= self.undo.release(released, &mut meta.changes);
     }
 
     /// Reverses the entries that the authoritative log lacks, where undo records allow it. Returns the transaction and
     /// the objects that it restores. Log merging marks the other objects as missing.
-    pub(crate) fn roll_back(&mut self, authoritative: &PgLogSlice) -> (Transaction, BTreeSet<ObjectId>) {
+    pub(crate) fn roll_back(
+        &mut self,
+        meta: &mut Metadata,
+        authoritative: &PgLogSlice,
+    ) -> (Transaction, BTreeSet<ObjectId>) {
         let (mut transaction, mut restored) = (Transaction::new(), BTreeSet::new());
-        let common = self.erasure.undo.newest().and_then(|_| newest_common(&self.log, authoritative));
+        let common = self.undo.newest().and_then(|_| newest_common(&meta.log, authoritative));
         let Some(common) = common else { return (transaction, restored) };
-        let records: BTreeMap<_, _> =
-            self.erasure.undo.records.extract_if(.., |version, _| *version > common).collect();
+        let records: BTreeMap<_, _> = self.undo.records.extract_if(.., |version, _| *version > common).collect();
         // An undo record applies only on top of its entry. A missing object, or one that backfill has not reached, is
         // not known to be at that version.
-        let divergent = self.log.entries().rev().take_while(|entry| entry.version > common);
+        let divergent = meta.log.entries().rev().take_while(|entry| entry.version > common);
         let irreversible: BTreeSet<&ObjectId> = divergent
             .filter(|entry| entry.kind.changes_object())
             .filter(|entry| {
-                let is_current = !self.missing.contains(&entry.object) && self.is_past_cursor(&entry.object);
+                let is_current = !meta.missing.contains(&entry.object) && meta.is_past_cursor(&entry.object);
                 !is_current || !records.contains_key(&entry.version)
             })
             .map(|entry| &entry.object)
@@ -112,40 +108,26 @@ impl Pg {
             if !irreversible.contains(&undo.object) {
                 transaction.append(std::mem::take(&mut undo.restore));
                 restored.insert(undo.object.clone());
-                self.erasure.counters.rolled_back_entries += 1;
+                self.counters.rolled_back_entries += 1;
             }
-            discard(undo, &mut self.changes);
+            discard(undo, &mut meta.changes);
         }
         (transaction, restored)
     }
 
-    /// Tells a stray shard to roll back, if it has entries that this log lacks. Until it does, it cannot give the
-    /// authoritative versions of the objects that those entries changed.
-    pub(crate) fn rewind_stray(&self, stray: PeerId, turn: &mut Turn<'_>) {
-        let is_divergent = |head: LogVersion| head > self.log.tail() && !self.log.knows(head);
-        if self.interval.shards.is_some()
-            && self.peering.stage.is_serving()
-            && !self.interval.is_member(stray)
-            && self.peers.get(&stray).is_some_and(|peer| is_divergent(peer.info.last_update))
-        {
-            self.send(stray, PgBody::Rewind(self.log.slice_after(self.log.tail(), Vec::new())), turn);
-        }
-    }
-
-    /// A stray shard rolls back, takes no new entries, and reports again.
-    pub(crate) fn handle_rewind(&mut self, from: PeerId, mut log: PgLogSlice, turn: &mut Turn<'_>) {
-        let common = newest_common(&self.log, &log).filter(|common| *common < self.log.head());
-        let Some(common) = common.filter(|_| self.peering.interval_stored && !self.interval.is_member(self.me)) else {
-            return;
-        };
-        log.entries.retain(|entry| entry.version <= common);
-        match self.merge_slice(&log) {
-            Ok(transaction) => {
-                let info = self.own_account(turn.now);
-                let then = vec![self.after_commit(from, info)];
-                self.commit(transaction, Pending::Logged(common), then, turn);
-            }
-            Err(error) => tracing::error!(pg = %self.sharded_id(), %error, "cannot roll back a stray shard"),
+    /// Asserts invariant 3 of `erasure.rs`, as far as the log can tell.
+    pub(crate) fn assert_undo(&self, meta: &Metadata) {
+        for (version, undo) in &self.undo.records {
+            assert!(
+                Some(*version) > meta.info.commit_floor,
+                "undo.released: {version} is at or below the commit floor"
+            );
+            let logged = meta.log.entry(*version).map(|entry| &entry.object);
+            assert_eq!(
+                logged,
+                Some(&undo.object),
+                "undo.logged: the log entry {version} is not that of the undo record"
+            );
         }
     }
 }

@@ -160,6 +160,7 @@ impl Change<'_> {
         let none = OldContent::default();
         let old = self.loaded.old.as_deref().unwrap_or(&none);
         let data = self.encode_data(&entry.object, old).expect("the old content was read for this very plan");
+        assert_eq!(data.len(), self.layout.shards(), "erasure.shards: every shard gets a transaction");
         let encode = |(position, data): (usize, Vec<StoreOp>)| {
             let is_kept = |op: &&StoreOp| match op {
                 StoreOp::Write { .. } | StoreOp::Zero { .. } | StoreOp::Truncate { .. } => false,
@@ -181,6 +182,11 @@ impl Change<'_> {
                 });
                 undo.push(make_reversible(self.pg, entry, before, &mut ops));
             }
+            let changing = self.entries.iter().filter(|entry| entry.kind.changes_object()).map(|entry| entry.version);
+            assert!(
+                changing.eq(undo.iter().map(|undo| undo.version)),
+                "erasure.reversible: an entry has no undo record"
+            );
             ShardWrite { transaction: Transaction { ops, compression: self.transaction.compression }, undo }
         };
         data.into_iter().enumerate().map(encode).collect()
@@ -222,6 +228,13 @@ impl Change<'_> {
             if is_resized {
                 ops.push(StoreOp::Truncate { object: object.clone(), size: new_size });
             }
+            let end = layout.shard_size(new_size.max(old_size), shard);
+            let is_past_end =
+                |op: &StoreOp| matches!(op, StoreOp::Write { offset, data, .. } if offset + data.len() as u64 > end);
+            assert!(
+                !ops.iter().any(is_past_end),
+                "erasure.hole: shard {shard} of {object} is written past its end, {end}"
+            );
             shards.push(ops);
         }
         Ok(shards)

@@ -6,37 +6,36 @@ use types::{
 };
 use wire::{ActivatePg, MissingSet, PgBody, PgInfo};
 
-use super::{Stage, authority::is_reached};
+use super::{PeeringHandler, Stage, authority::is_reached};
 use crate::{
     Action, PeerId,
-    pg::{Pending, Pg},
-    turn::Turn,
+    outbox::{FollowUp, Pending},
 };
 
-impl Pg {
+impl PeeringHandler<'_> {
     /// Everything is proven: the interval gets its beginning in everybody's account.
-    pub(crate) fn activate(&mut self, turn: &mut Turn<'_>) {
-        if self.is_creating() {
+    pub(super) fn activate(&mut self) {
+        if self.view.is_creating() {
             // Nothing of the past matters to a PG that never served.
-            self.past.clear();
-            self.changes.put_past(self.past.list());
+            self.meta.past.clear();
+            self.meta.changes.put_past(self.meta.past.list());
         }
-        self.info.last_epoch_started = self.map.epoch();
-        self.info.last_interval_started = self.interval.since;
-        self.info.backfill = Cursor::End;
+        self.meta.info.last_epoch_started = self.view.map.epoch();
+        self.meta.info.last_interval_started = self.view.interval.since;
+        self.meta.info.backfill = Cursor::End;
         self.adopt_history();
-        self.info_changed = true;
+        self.meta.info_changed = true;
         self.peering.stage = Stage::Activating;
-        self.commit(types::Transaction::new(), Pending::Activation, Vec::new(), turn);
-        for osd in self.write_members() {
-            self.order_activation(osd, turn);
+        self.meta.commit(self.out, types::Transaction::new(), Pending::Activation, Vec::new());
+        for osd in self.view.write_members() {
+            self.order_activation(osd);
         }
     }
 
     /// The common past, from whoever knows most of it.
     fn adopt_history(&mut self) {
-        let made_in = self.made_in();
-        let history = &mut self.info.history;
+        let made_in = self.view.made_in();
+        let history = &mut self.meta.info.history;
         if made_in > Epoch::ZERO {
             history.epoch_created = made_in;
         }
@@ -54,7 +53,7 @@ impl Pg {
 
     /// Where a member's scan goes on, if it must be scanned at all.
     fn scan_start(&self, info: &PgInfo) -> Option<Cursor> {
-        match (is_reached(info, self.log.tail(), self.log.head()), info.is_whole()) {
+        match (is_reached(info, self.meta.log.tail(), self.meta.log.head()), info.is_whole()) {
             (true, true) => None,
             (true, false) => Some(info.backfill.clone()),
             (false, _) if planted(Bug::OldCursorKept) => Some(info.backfill.clone()),
@@ -62,33 +61,34 @@ impl Pg {
         }
     }
 
-    fn order_activation(&mut self, osd: PeerId, turn: &mut Turn<'_>) {
+    fn order_activation(&mut self, osd: PeerId) {
         let Some(peer) = self.peers.get(&osd) else { return };
         let backfill = self.scan_start(&peer.info);
         // Whole even for a copy that is filled from the start: should this history be overruled, the entries tell what to undo,
         // and which answers were never given.
         let since = if backfill == Some(Cursor::Start) { LogVersion::ZERO } else { peer.info.last_update };
         let log = if since == LogVersion::ZERO {
-            self.log.slice_after(self.log.tail(), self.remembered.to_vec())
+            self.meta.log.slice_after(self.meta.log.tail(), self.meta.remembered.to_vec())
         } else {
-            self.log.slice_after(since, self.remembered.to_vec())
+            self.meta.log.slice_after(since, self.meta.remembered.to_vec())
         };
-        let order = ActivatePg { info: self.info.clone(), log, past_intervals: self.past.list().to_vec(), backfill };
-        self.send(osd, PgBody::Activate(Box::new(order)), turn);
+        let order =
+            ActivatePg { info: self.meta.info.clone(), log, past_intervals: self.meta.past.list().to_vec(), backfill };
+        self.out.send(self.view, osd, PgBody::Activate(Box::new(order)));
         if let Some(peer) = self.peers.get_mut(&osd) {
-            peer.asked_at = turn.now;
+            peer.asked_at = self.out.now;
         }
     }
 
-    pub(crate) fn repeat_activation(&mut self, osd: PeerId, turn: &mut Turn<'_>) {
-        if self.peers.get(&osd).is_some_and(|peer| !peer.activated) && self.write_members().contains(&osd) {
-            self.order_activation(osd, turn);
+    pub(super) fn resend_activation(&mut self, osd: PeerId) {
+        if self.peers.get(&osd).is_some_and(|peer| !peer.activated) && self.view.write_members().contains(&osd) {
+            self.order_activation(osd);
         }
     }
 
     /// A member has the log on disk.
-    pub(crate) fn hear_activated(&mut self, from: PeerId, info: PgInfo, missing: MissingSet, turn: &mut Turn<'_>) {
-        if self.peering.stage != Stage::Activating || info.last_epoch_started != self.info.last_epoch_started {
+    pub(crate) fn hear_activated(&mut self, from: PeerId, info: PgInfo, missing: MissingSet) {
+        if self.peering.stage != Stage::Activating || info.last_epoch_started != self.meta.info.last_epoch_started {
             return;
         }
         if let Some(peer) = self.peers.get_mut(&from).filter(|peer| !peer.activated) {
@@ -96,39 +96,34 @@ impl Pg {
             peer.committed = info.last_update;
             peer.info = info;
             peer.missing = missing;
-            if self.interval.is_acting(from) {
-                self.request_lease(from, turn);
+            if self.view.interval.is_acting(from) {
+                self.out.follow_up(FollowUp::PeerActivated(from));
             }
         }
     }
 
-    pub(crate) fn note_own_activation(&mut self) {
-        self.peering.activation_stored = true;
-        self.writes.own_committed = self.log.head();
-    }
-
-    pub(crate) fn progress_activating(&mut self, turn: &mut Turn<'_>) {
+    pub(super) fn progress_activating(&mut self) {
         let is_activated =
             |osd: &PeerId| self.peers.get(osd).is_some_and(|peer| peer.activated) || planted(Bug::ActivatedWithoutAll);
-        if !self.peering.activation_stored || !self.write_members().iter().all(is_activated) {
+        if !self.peering.activation_stored || !self.view.write_members().iter().all(is_activated) {
             return;
         }
-        if self.is_creating() {
+        if self.view.is_creating() {
             if !self.peering.created_said {
                 self.peering.created_said = true;
-                turn.act(Action::Created);
+                self.out.act(Action::Created);
             }
             return;
         }
-        self.info.history.last_epoch_started = self.info.last_epoch_started;
-        self.info.history.last_interval_started = self.info.last_interval_started;
-        self.info_changed = true;
-        self.writes.committed_to = self.log.head();
-        let is_enough = self.interval.may_serve() || planted(Bug::MinSizeIgnored);
+        self.meta.info.history.last_epoch_started = self.meta.info.last_epoch_started;
+        self.meta.info.history.last_interval_started = self.meta.info.last_interval_started;
+        self.meta.info_changed = true;
+
+        let is_enough = self.view.interval.may_serve() || planted(Bug::MinSizeIgnored);
         self.peering.stage = if is_enough { Stage::Active } else { Stage::Peered };
-        self.peers.keys().for_each(|peer| self.rewind_stray(*peer, turn));
-        self.begin_recovery();
-        self.request_leases(turn);
-        self.admit_waiting(turn);
+        for peer in self.peers.keys().copied().collect::<Vec<_>>() {
+            self.rewind_stray(peer);
+        }
+        self.out.follow_up(FollowUp::Activated);
     }
 }

@@ -6,8 +6,8 @@ use types::{
 };
 use wire::PgInfo;
 
-use super::Stage;
-use crate::{Action, PeerId, pg::Pg, turn::Turn};
+use super::{PeeringHandler, Stage};
+use crate::{Action, PeerId, backend::Backend};
 
 /// What one choice came to.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -96,10 +96,10 @@ pub fn is_reached(info: &PgInfo, tail: LogVersion, head: LogVersion) -> bool {
     info.last_update >= tail && !is_empty
 }
 
-impl Pg {
+impl PeeringHandler<'_> {
     /// The account of a member that has answered, or of this one.
-    pub(crate) fn info_of(&self, osd: PeerId) -> Option<&PgInfo> {
-        if osd == self.me { Some(&self.info) } else { self.peers.get(&osd).map(|peer| &peer.info) }
+    fn info_of(&self, osd: PeerId) -> Option<&PgInfo> {
+        if osd == self.view.me { Some(&self.meta.info) } else { self.peers.get(&osd).map(|peer| &peer.info) }
     }
 
     /// Tells whether a peer is complete and can be brought up to date by the authority's log.
@@ -109,22 +109,22 @@ impl Pg {
             ruling.map_or((LogVersion::ZERO, LogVersion::ZERO), |info| (info.log_tail, info.last_update));
         move |peer: PeerId| {
             let reached = |info: &PgInfo| info.is_whole() && is_reached(info, tail, head);
-            peer == authority || self.map.is_up(peer.osd) && self.info_of(peer).is_some_and(reached)
+            peer == authority || self.view.map.is_up(peer.osd) && self.info_of(peer).is_some_and(reached)
         }
     }
 
     /// The acting set of a replicated PG when that log rules.
-    pub(crate) fn wanted_replicas(&self, authority: PeerId) -> Wish {
+    fn wanted_replicas(&self, authority: PeerId) -> Wish {
         let reaches = self.reached_by(authority);
-        let up: Vec<PeerId> = self.interval.up_peers().collect();
-        let acting: Vec<PeerId> = self.interval.acting_peers().collect();
+        let up: Vec<PeerId> = self.view.interval.up_peers().collect();
+        let acting: Vec<PeerId> = self.view.interval.acting_peers().collect();
         let others: Vec<PeerId> = self.peers.keys().copied().collect();
-        let size = usize::try_from(self.interval.size).unwrap_or(usize::MAX);
-        let wanted = acting_for(self.interval.up_primary, &up, &acting, &others, size, authority, reaches);
-        if is_same_set(&wanted, &acting, self.interval.primary) {
+        let size = usize::try_from(self.view.interval.size).unwrap_or(usize::MAX);
+        let wanted = acting_for(self.view.interval.up_primary, &up, &acting, &others, size, authority, reaches);
+        if is_same_set(&wanted, &acting, self.view.interval.primary) {
             return Wish::Keep;
         }
-        Wish::Change(if is_same_set(&wanted, &up, self.interval.up_primary) {
+        Wish::Change(if is_same_set(&wanted, &up, self.view.interval.up_primary) {
             Vec::new()
         } else {
             wanted.iter().map(|peer| peer.osd).collect()
@@ -132,13 +132,13 @@ impl Pg {
     }
 
     /// Decides whose log rules and whether the acting set can serve; asks for another one when it cannot.
-    pub(crate) fn choose_authority(&mut self, turn: &mut Turn<'_>) {
-        self.info.last_update = self.log.head();
-        self.info.log_tail = self.log.tail();
-        let infos: Vec<(PeerId, &PgInfo)> = std::iter::once((self.me, &self.info))
+    pub(super) fn choose_authority(&mut self) {
+        self.meta.info.last_update = self.meta.log.head();
+        self.meta.info.log_tail = self.meta.log.tail();
+        let infos: Vec<(PeerId, &PgInfo)> = std::iter::once((self.view.me, &self.meta.info))
             .chain(self.peers.iter().map(|(osd, peer)| (*osd, &peer.info)))
             .collect();
-        let authority = match self.backend.choose_log(&infos, self.me) {
+        let authority = match self.backend.choose_log(&infos, self.view.me) {
             Choice::Authority(osd) => osd,
             Choice::Nobody => {
                 self.peering.stage = Stage::Incomplete;
@@ -153,7 +153,7 @@ impl Pg {
         if let Wish::Change(wish) = wish {
             if self.peering.acting_wanted.as_ref() != Some(&wish) {
                 self.peering.acting_wanted = Some(wish.clone());
-                turn.act(Action::WantPgTemp(wish));
+                self.out.act(Action::WantPgTemp(wish));
             }
             self.peering.stage = Stage::WaitActing;
             return;
@@ -162,13 +162,29 @@ impl Pg {
         let (head, tail) = self
             .info_of(authority)
             .map_or((LogVersion::ZERO, LogVersion::ZERO), |info| (info.last_update, info.log_tail));
-        if authority != self.me && (head, tail) != (self.log.head(), self.log.tail()) {
-            self.peering.log_from = Some((authority, turn.now));
-            self.ask_log(authority, turn);
+        if authority != self.view.me && (head, tail) != (self.meta.log.head(), self.meta.log.tail()) {
+            self.peering.log_from = Some((authority, self.out.now));
+            self.ask_log(authority);
             self.peering.stage = Stage::GetLog;
             return;
         }
-        self.begin_proof(turn);
+        self.begin_proof();
+    }
+
+    /// The acting set that can serve with the authority's log.
+    fn wanted_acting(&self, authority: PeerId) -> Wish {
+        match &*self.backend {
+            Backend::Replicated => self.wanted_replicas(authority),
+            Backend::Erasure(erasure) => self.wanted_shards(erasure.layout(), authority),
+        }
+    }
+
+    /// The pg_temp that `Wish` asks for, if any.
+    pub(super) fn acting_wish(&self, authority: PeerId) -> Option<Vec<OsdId>> {
+        match self.wanted_acting(authority) {
+            Wish::Change(osds) => Some(osds),
+            Wish::Keep | Wish::Impossible => None,
+        }
     }
 }
 

@@ -3,54 +3,53 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use types::{
-    Epoch, Time,
+    Epoch,
     simulation::{Bug, planted},
 };
 use wire::{PastInterval, PgBody, PgInfo};
 
-use super::{Stage, authority::newest_activation};
+use super::{PeeringHandler, Stage, authority::newest_activation};
 use crate::{
     PeerId,
     interval::{Prior, Testimony, testimony},
+    outbox::FollowUp,
     peer::Peer,
-    pg::Pg,
-    turn::Turn,
 };
 
-impl Pg {
-    /// What this member says of itself.
-    pub(crate) fn own_account(&mut self, now: Time) -> PgBody {
-        self.info.last_update = self.log.head();
-        self.info.log_tail = self.log.tail();
-        self.info.last_complete = self.missing.complete_to(&self.log);
-        PgBody::Info {
-            info: self.info.clone(),
-            past_intervals: self.past.list().to_vec(),
-            lease_remaining: self.leases.granted_until.since(now),
-        }
-    }
+/// What is said of a copy that does not exist, or no longer.
+pub(crate) fn absent_account(pg: types::PgId) -> PgBody {
+    PgBody::Info { info: PgInfo::empty(pg), past_intervals: Vec::new(), lease_remaining: Duration::ZERO }
+}
 
-    /// What is said of a copy that does not exist, or no longer.
-    pub(crate) fn absent_account(pg: types::PgId) -> PgBody {
-        PgBody::Info { info: PgInfo::empty(pg), past_intervals: Vec::new(), lease_remaining: Duration::ZERO }
+impl PeeringHandler<'_> {
+    /// What this member says of itself.
+    pub(crate) fn own_account(&mut self) -> PgBody {
+        self.meta.info.last_update = self.meta.log.head();
+        self.meta.info.log_tail = self.meta.log.tail();
+        self.meta.info.last_complete = self.meta.missing.complete_to(&self.meta.log);
+        PgBody::Info {
+            info: self.meta.info.clone(),
+            past_intervals: self.meta.past.list().to_vec(),
+            lease_remaining: self.leases.granted_until().since(self.out.now),
+        }
     }
 
     /// A stray, or a member that was not asked yet, tells the primary what it has.
-    pub(crate) fn announce(&mut self, turn: &mut Turn<'_>) {
-        if let Some(primary) = self.interval.primary
-            && primary != self.me
+    pub(crate) fn announce(&mut self) {
+        if let Some(primary) = self.view.interval.primary
+            && primary != self.view.me
             && self.peering.interval_stored
-            && self.is_booted()
+            && self.view.is_booted()
         {
-            self.answer_info(primary, turn);
+            self.answer_info(primary);
         }
     }
 
-    pub(crate) fn answer_info(&mut self, to: PeerId, turn: &mut Turn<'_>) {
+    pub(crate) fn answer_info(&mut self, to: PeerId) {
         // Before that is durable, the account waits for it: it leaves with the commit of the interval.
         if self.peering.interval_stored {
-            let body = self.own_account(turn.now);
-            self.send(to, body, turn);
+            let body = self.own_account();
+            self.out.send(self.view, to, body);
         }
     }
 
@@ -61,54 +60,54 @@ impl Pg {
         info: PgInfo,
         past_intervals: &[PastInterval],
         lease_remaining: Duration,
-        turn: &mut Turn<'_>,
     ) {
-        let serving_together = self.peering.stage >= Stage::Activating && self.interval.is_member(from);
+        let serving_together = self.peering.stage >= Stage::Activating && self.view.interval.is_member(from);
         if serving_together {
             return;
         }
         if !planted(Bug::PastNotAdopted) {
-            self.past.adopt(past_intervals, self.interval.since);
+            self.meta.past.adopt(past_intervals, self.view.interval.since);
         }
-        let earlier_grants_end = turn.now + lease_remaining;
-        self.peers.insert(from, Peer::new(info, earlier_grants_end, turn.now));
+        let earlier_grants_end = self.out.now + lease_remaining;
+        self.peers.insert(from, Peer::new(info, earlier_grants_end, self.out.now));
         self.peering.queried.remove(&from);
         // It may be the one that has what nobody else has.
-        self.forget_source(from);
-        self.rewind_stray(from, turn);
+        self.out.follow_up(FollowUp::PeerChanged(from));
+        self.rewind_stray(from);
     }
 
     /// The newest activation on all members that anybody has heard of.
-    pub(crate) fn last_epoch_started(&self) -> Epoch {
+    pub(super) fn last_epoch_started(&self) -> Epoch {
         let of_peers = self.peers.values().map(|peer| peer.info.history.last_epoch_started);
-        of_peers.max().unwrap_or(Epoch::ZERO).max(self.info.history.last_epoch_started)
+        of_peers.max().unwrap_or(Epoch::ZERO).max(self.meta.info.history.last_epoch_started)
     }
 
     /// The newest interval in which any of the accounts was activated, although nobody heard that all were.
     fn last_interval_activated(&self) -> Epoch {
         let of_peers = self.peers.values().map(|peer| peer.info.last_interval_started);
-        of_peers.max().unwrap_or(Epoch::ZERO).max(self.info.last_interval_started)
+        of_peers.max().unwrap_or(Epoch::ZERO).max(self.meta.info.last_interval_started)
     }
 
     fn testimony_of(&self, osd: PeerId, interval: &PastInterval) -> Testimony {
-        if osd == self.me {
-            return testimony(&self.info, interval);
+        if osd == self.view.me {
+            return testimony(&self.meta.info, interval);
         }
         self.peers.get(&osd).map_or(Testimony::Awaited, |peer| testimony(&peer.info, interval))
     }
 
-    pub(crate) fn progress_get_info(&mut self, turn: &mut Turn<'_>) {
+    pub(super) fn progress_get_info(&mut self) {
         let started = self.last_epoch_started();
-        let activated = newest_activation(self.peers.values().map(|peer| &peer.info).chain([&self.info]));
-        let prior = Prior::build(&self.past, &self.interval, &self.map, started, activated, |osd, interval| {
-            self.testimony_of(osd, interval)
-        });
+        let activated = newest_activation(self.peers.values().map(|peer| &peer.info).chain([&self.meta.info]));
+        let prior =
+            Prior::build(&self.meta.past, &self.view.interval, &self.view.map, started, activated, |osd, interval| {
+                self.testimony_of(osd, interval)
+            });
         let unheard: BTreeSet<PeerId> =
-            prior.probe.iter().copied().filter(|osd| *osd != self.me && !self.peers.contains_key(osd)).collect();
+            prior.probe.iter().copied().filter(|osd| *osd != self.view.me && !self.peers.contains_key(osd)).collect();
         for osd in &unheard {
             if !self.peering.queried.contains_key(osd) {
-                self.peering.queried.insert(*osd, turn.now);
-                self.send(*osd, PgBody::QueryInfo, turn);
+                self.peering.queried.insert(*osd, self.out.now);
+                self.out.send(self.view, *osd, PgBody::QueryInfo);
             }
         }
         self.peering.blocked_by.clear();
@@ -116,7 +115,7 @@ impl Pg {
             self.peering.stage = Stage::GetInfo;
             return;
         }
-        if !self.is_creating() {
+        if !self.view.is_creating() {
             // A primary may die between the last member's activation and the news of it: then nobody has heard that the PG
             // ever was active. Since no account bounds the past from below, every interval in the list is asked about, and
             // what must be shown is that nothing before the list could matter.
@@ -126,15 +125,15 @@ impl Pg {
             // names. So the list of whoever was activated last reaches back far enough, it has been adopted here with
             // the account, and it begins no later than that activation.
             let known_from =
-                if started > Epoch::ZERO { started } else { self.made_in().max(self.last_interval_activated()) };
-            let past_is_known = self.past.known_since(self.interval.since) <= known_from;
+                if started > Epoch::ZERO { started } else { self.view.made_in().max(self.last_interval_activated()) };
+            let past_is_known = self.meta.past.known_since(self.view.interval.since) <= known_from;
             if (!prior.blocked_by.is_empty() || !past_is_known) && !planted(Bug::DownMembersIgnored) {
                 self.peering.blocked_by = prior.blocked_by;
                 self.peering.stage = Stage::Down;
                 return;
             }
         }
-        self.want_up_thru(turn);
-        self.choose_authority(turn);
+        self.want_up_thru();
+        self.choose_authority();
     }
 }

@@ -6,40 +6,33 @@ use types::{
 };
 use wire::{MissingSet, PgBody, PgInfo, PgLogSlice};
 
-use super::Stage;
+use super::{PeeringHandler, Stage};
 use crate::{
     PeerId,
     missing::{Divergence, merge},
-    pg::{Pending, Pg, remove_ops},
-    turn::Turn,
+    outbox::Pending,
+    stored::remove_ops,
 };
 
-impl Pg {
-    pub(crate) fn ask_log(&self, from: PeerId, turn: &mut Turn<'_>) {
+impl PeeringHandler<'_> {
+    pub(super) fn ask_log(&mut self, from: PeerId) {
         // The whole log: only the entries themselves tell where the two logs part.
-        self.send(from, PgBody::QueryLog { since: LogVersion::ZERO }, turn);
+        self.out.send(self.view, from, PgBody::QueryLog { since: LogVersion::ZERO });
     }
 
     /// Asked by a primary.
-    pub(crate) fn answer_log(&mut self, from: PeerId, since: LogVersion, turn: &mut Turn<'_>) {
+    pub(crate) fn answer_log(&mut self, from: PeerId, since: LogVersion) {
         if !self.peering.interval_stored {
             return;
         }
-        let PgBody::Info { info, .. } = self.own_account(turn.now) else { unreachable!("an account is an `Info`") };
-        let log = self.log.slice_after(since, self.remembered.to_vec());
-        let body = PgBody::Log { info, log, missing: self.missing.objects().clone() };
-        self.send(from, body, turn);
+        let PgBody::Info { info, .. } = self.own_account() else { unreachable!("an account is an `Info`") };
+        let log = self.meta.log.slice_after(since, self.meta.remembered.to_vec());
+        let body = PgBody::Log { info, log, missing: self.meta.missing.objects().clone() };
+        self.out.send(self.view, from, body);
     }
 
     /// The authoritative log has come.
-    pub(crate) fn hear_log(
-        &mut self,
-        from: PeerId,
-        info: PgInfo,
-        slice: &PgLogSlice,
-        missing: MissingSet,
-        turn: &mut Turn<'_>,
-    ) {
+    pub(crate) fn hear_log(&mut self, from: PeerId, info: PgInfo, slice: &PgLogSlice, missing: MissingSet) {
         let awaited = self.peering.stage == Stage::GetLog && self.peering.log_from.is_some_and(|(osd, _)| osd == from);
         if !awaited {
             return;
@@ -47,49 +40,43 @@ impl Pg {
         let transaction = match self.merge_slice(slice) {
             Ok(transaction) => transaction,
             Err(error) => {
-                tracing::error!(pg = %self.pg, %from, %error, "the authoritative log does not overlap the local log");
+                tracing::error!(pg = %self.view.pg, %from, %error, "the authoritative log does not overlap the local log");
                 return;
             }
         };
         // One commit: a copy with the authority's log and other counts must not survive a crash.
-        self.info.last_user_version = self.info.last_user_version.max(info.last_user_version);
-        self.info.objects = info.objects;
-        self.info.bytes = info.bytes;
-        self.commit(transaction, Pending::Logged(self.log.head()), Vec::new(), turn);
+        self.meta.info.last_user_version = self.meta.info.last_user_version.max(info.last_user_version);
+        self.meta.info.objects = info.objects;
+        self.meta.info.bytes = info.bytes;
+        self.meta.commit(self.out, transaction, Pending::Logged(self.meta.log.head()), Vec::new());
         if let Some(peer) = self.peers.get_mut(&from) {
             peer.info = info;
             peer.missing = missing;
         }
         self.peering.log_from = None;
-        self.begin_proof(turn);
+        self.begin_proof();
     }
 
     /// Merges log, missing set and remembered requests; returns the changes to objects that must be committed with them.
-    pub(crate) fn merge_slice(&mut self, slice: &PgLogSlice) -> types::Result<types::Transaction> {
-        let (mut transaction, restored) = self.roll_back(slice);
+    pub(super) fn merge_slice(&mut self, slice: &PgLogSlice) -> types::Result<types::Transaction> {
+        let (mut transaction, restored) = self.backend.roll_back(self.meta, slice);
         let divergence =
             if planted(Bug::DivergentEntriesKept) { Divergence::Kept } else { Divergence::Undone(&restored) };
-        let cursor = self.info.backfill.clone();
-        let remove = merge(&mut self.log, &mut self.missing, &cursor, slice, divergence, &mut self.changes)?;
+        let cursor = self.meta.info.backfill.clone();
+        let remove =
+            merge(&mut self.meta.log, &mut self.meta.missing, &cursor, slice, divergence, &mut self.meta.changes)?;
         self.take_answers(slice);
-        self.info_changed = true;
-        self.info.last_update = self.log.head();
+        self.meta.info_changed = true;
+        self.meta.info.last_update = self.meta.log.head();
         transaction.append(remove_ops(remove));
         Ok(transaction)
     }
 
     /// The answers that the giver remembers beyond its log. A copy that the log reaches has seen those writes itself; one that is
     /// filled from the start knows of them from here alone.
-    pub(crate) fn take_answers(&mut self, slice: &PgLogSlice) {
+    pub(super) fn take_answers(&mut self, slice: &PgLogSlice) {
         if !planted(Bug::RememberedAnswersNotCopied) {
-            self.remember(&slice.requests);
-        }
-    }
-
-    /// Remembers answers, but for those that their clients are known to have.
-    pub(crate) fn remember(&mut self, outcomes: &[wire::RequestOutcome]) {
-        for outcome in outcomes.iter().filter(|outcome| !self.writes.has_answer(outcome.request)) {
-            self.remembered.insert(outcome.clone(), self.config.requests_remembered_max, &mut self.changes);
+            self.meta.remember(&slice.requests, &self.view.config);
         }
     }
 }

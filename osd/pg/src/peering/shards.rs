@@ -7,10 +7,13 @@ use types::{
     LogVersion, OsdId,
     simulation::{Bug, planted},
 };
-use wire::PgInfo;
+use wire::{PgBody, PgInfo, PgLogSlice};
 
-use super::authority::{Choice, Wish, newest_activation};
-use crate::{PeerId, pg::Pg};
+use super::{
+    PeeringHandler,
+    authority::{Choice, Wish, newest_activation},
+};
+use crate::{PeerId, missing::newest_common, outbox::Pending};
 
 /// Chooses the *oldest* log among the complete shards of the newest activation.
 ///
@@ -32,24 +35,61 @@ pub fn choose(infos: &[(PeerId, &PgInfo)], own: PeerId) -> Choice {
     chosen.map_or(Choice::Nobody, |(peer, _)| Choice::Authority(*peer))
 }
 
-impl Pg {
+impl PeeringHandler<'_> {
     /// For each shard: the up OSD if the log reaches it, else the acting OSD, else any OSD that has the shard.
-    pub(crate) fn wanted_shards(&self, layout: Layout, authority: PeerId) -> Wish {
+    pub(super) fn wanted_shards(&self, layout: Layout, authority: PeerId) -> Wish {
         let reaches = self.reached_by(authority);
-        let known = self.interval.up_peers().chain(self.interval.acting_peers()).chain(self.peers.keys().copied());
+        let known =
+            self.view.interval.up_peers().chain(self.view.interval.acting_peers()).chain(self.peers.keys().copied());
         let usable: Vec<PeerId> = known.filter(|peer| reaches(*peer)).collect();
         let holder = |position| usable.iter().find(|peer| peer.shard.position() == Some(position)).map(|peer| peer.osd);
         let wanted: Vec<Option<OsdId>> = (0..layout.shards()).map(holder).collect();
         let is_same = |set: &[Option<OsdId>]| (0..wanted.len()).all(|at| wanted[at] == set.get(at).copied().flatten());
         if wanted.iter().flatten().count() < layout.data_shards() {
             Wish::Impossible
-        } else if is_same(&self.interval.acting) {
+        } else if is_same(&self.view.interval.acting) {
             // Class methods and omap reads run on the primary's own store.
-            if self.backend.holds_omap(self.me.shard) { Wish::Keep } else { Wish::Impossible }
-        } else if is_same(&self.interval.up) {
+            if self.backend.holds_omap(self.view.me.shard) { Wish::Keep } else { Wish::Impossible }
+        } else if is_same(&self.view.interval.up) {
             Wish::Change(Vec::new())
         } else {
             Wish::Change(wanted.into_iter().map(|osd| osd.unwrap_or(map::HOLE)).collect())
+        }
+    }
+
+    /// Tells a stray shard to roll back, if it has entries that this log lacks. Until it does, it cannot give the
+    /// authoritative versions of the objects that those entries changed.
+    pub(super) fn rewind_stray(&mut self, stray: PeerId) {
+        let is_divergent = |head: LogVersion| head > self.meta.log.tail() && !self.meta.log.knows(head);
+        if self.view.interval.shards.is_some()
+            && self.peering.stage.is_serving()
+            && !self.view.interval.is_member(stray)
+            && self.peers.get(&stray).is_some_and(|peer| is_divergent(peer.info.last_update))
+        {
+            self.out.send(
+                self.view,
+                stray,
+                PgBody::Rewind(self.meta.log.slice_after(self.meta.log.tail(), Vec::new())),
+            );
+        }
+    }
+
+    /// A stray shard rolls back, takes no new entries, and reports again.
+    pub(crate) fn handle_rewind(&mut self, from: PeerId, mut log: PgLogSlice) {
+        let common = newest_common(&self.meta.log, &log).filter(|common| *common < self.meta.log.head());
+        let Some(common) =
+            common.filter(|_| self.peering.interval_stored && !self.view.interval.is_member(self.view.me))
+        else {
+            return;
+        };
+        log.entries.retain(|entry| entry.version <= common);
+        match self.merge_slice(&log) {
+            Ok(transaction) => {
+                let info = self.own_account();
+                let then = vec![self.view.after_commit(from, info)];
+                self.meta.commit(self.out, transaction, Pending::Logged(common), then);
+            }
+            Err(error) => tracing::error!(pg = %self.view.sharded_id(), %error, "cannot roll back a stray shard"),
         }
     }
 }

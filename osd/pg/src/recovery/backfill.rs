@@ -16,14 +16,8 @@ use types::{
 };
 use wire::{BackfillPage, LogEntry, LogEntryKind, PgBody, PushSource};
 
-use super::ScanOwner;
-use crate::{
-    PeerId, WorkClass,
-    pg::{Pending, Pg},
-    snapshots::before_name,
-    turn::Turn,
-    write::InFlight,
-};
+use super::{Recovery, RecoveryHandler, ScanOwner};
+use crate::{PeerId, WorkClass, outbox::Pending, snapshots::before_name};
 
 /// Objects after which the target stores how far it is: a restart repeats at most the comparison of these.
 const OBJECTS_PER_CURSOR: usize = 64;
@@ -161,36 +155,38 @@ enum Step {
     AllDone,
 }
 
-impl Pg {
+impl Recovery {
     /// A clone is about to be made: no scan stands between it and its live object, so that a target gets both or neither.
     pub(crate) fn leave_name_of(&mut self, clone: &ObjectId) {
-        for (target, backfill) in &mut self.recovery.backfills {
+        for (target, backfill) in &mut self.backfills {
             if backfill.leave_name(clone) {
-                self.recovery.pushes.retain(|(object, to), _| to != target || !object.is_of_same_name(clone));
+                self.pushes.retain(|(object, to), _| to != target || !object.is_of_same_name(clone));
             }
         }
     }
 
     /// A write changes what a listed page says.
     pub(crate) fn note_scanned_change(&mut self, entry: &LogEntry) {
-        for backfill in self.recovery.backfills.values_mut() {
+        for backfill in self.backfills.values_mut() {
             backfill.note_change(entry);
         }
     }
 
     /// What was missing here has been found: pages that were listed before lack it, or have what it was.
-    pub(crate) fn note_scanned_find(&mut self, object: &ObjectId, version: LogVersion) {
-        for backfill in self.recovery.backfills.values_mut() {
+    pub(super) fn note_scanned_find(&mut self, object: &ObjectId, version: LogVersion) {
+        for backfill in self.backfills.values_mut() {
             backfill.note_version(object, Some(version));
         }
     }
+}
 
+impl RecoveryHandler<'_> {
     /// Goes on with a target as far as pages and places for objects allow.
-    pub(crate) fn advance_backfill(&mut self, target: PeerId, turn: &mut Turn<'_>) {
-        self.push_held(target, turn);
-        self.push_again(target, turn);
+    pub(super) fn advance_backfill(&mut self, target: PeerId) {
+        self.push_held(target);
+        self.push_again(target);
         loop {
-            self.want_pages(target, turn);
+            self.want_pages(target);
             match self.next_step(target) {
                 Step::Wait => break,
                 Step::PageDone => {}
@@ -200,46 +196,46 @@ impl Pg {
                     }
                     break;
                 }
-                Step::Compare { object, own, theirs } => self.compare(target, &object, own, theirs, turn),
+                Step::Compare { object, own, theirs } => self.compare(target, &object, own, theirs),
             }
         }
         self.hold_missing(target);
-        self.tell_progress(target, turn);
+        self.tell_progress(target);
     }
 
     /// What the scan has passed and is missing here cannot be compared.
     fn hold_missing(&mut self, target: PeerId) {
         let Some(backfill) = self.recovery.backfills.get_mut(&target) else { return };
         let (passed, told) = (&backfill.passed, &backfill.told);
-        let missing = self.missing.objects().keys().chain(self.erasure.undecodable.objects());
+        let missing = self.meta.missing.objects().keys().chain(self.backend.undecodable());
         let missing = missing.filter(|object| passed.is_past(object) && !told.is_past(object));
         backfill.held.extend(missing.cloned());
     }
 
     /// What was held and is no longer missing here follows now.
-    fn push_held(&mut self, target: PeerId, turn: &mut Turn<'_>) {
+    fn push_held(&mut self, target: PeerId) {
         let Some(backfill) = self.recovery.backfills.get_mut(&target) else { return };
         let found: Vec<ObjectId> = backfill
             .held
-            .extract_if(.., |object| !self.missing.contains(object) && !self.erasure.undecodable.contains(object))
+            .extract_if(.., |object| !self.meta.missing.contains(object) && !self.backend.is_undecodable(object))
             .collect();
         backfill.in_flight.extend(found.iter().cloned());
         for object in found {
-            self.begin_push(&object, target, PushSource::Backfill, None, turn);
+            self.begin_push(&object, target, PushSource::Backfill, None);
         }
     }
 
     /// What was on its way when the copy here was found damaged; a good one is in its place now.
-    fn push_again(&mut self, target: PeerId, turn: &mut Turn<'_>) {
+    fn push_again(&mut self, target: PeerId) {
         let Some(backfill) = self.recovery.backfills.get(&target) else { return };
         let is_pushed = |object: &&ObjectId| self.recovery.pushes.contains_key(&((*object).clone(), target));
         let halted: Vec<ObjectId> = backfill.in_flight.iter().filter(|object| !is_pushed(object)).cloned().collect();
         for object in halted {
-            self.begin_push(&object, target, PushSource::Backfill, None, turn);
+            self.begin_push(&object, target, PushSource::Backfill, None);
         }
     }
 
-    fn want_pages(&mut self, target: PeerId, turn: &mut Turn<'_>) {
+    fn want_pages(&mut self, target: PeerId) {
         let Some(backfill) = self.recovery.backfills.get_mut(&target) else { return };
         if backfill.passed == Cursor::End {
             return;
@@ -251,24 +247,24 @@ impl Pg {
         }
         let ask = backfill.theirs.is_none() && backfill.asked.is_none();
         if ask {
-            backfill.asked = Some((begin.clone(), turn.now));
+            backfill.asked = Some((begin.clone(), self.out.now));
         }
-        let objects_max = self.config.scan_page_objects;
+        let objects_max = self.view.config.scan_page_objects;
         if list_own {
-            self.begin_scan(ScanOwner::Own(target), begin.clone(), objects_max, turn);
+            self.begin_scan(ScanOwner::Own(target), begin.clone(), objects_max);
         }
         if ask {
-            self.ask_scan(target, begin, turn);
+            self.ask_scan(target, begin);
         }
     }
 
-    fn ask_scan(&self, target: PeerId, begin: Cursor, turn: &mut Turn<'_>) {
-        let objects_max = u32::try_from(self.config.scan_page_objects).unwrap_or(u32::MAX);
-        self.send(target, PgBody::BackfillScan { begin, objects_max }, turn);
+    fn ask_scan(&mut self, target: PeerId, begin: Cursor) {
+        let objects_max = u32::try_from(self.view.config.scan_page_objects).unwrap_or(u32::MAX);
+        self.out.send(self.view, target, PgBody::BackfillScan { begin, objects_max });
     }
 
     fn next_step(&mut self, target: PeerId) -> Step {
-        let limit = self.config.recovery_objects_in_flight;
+        let limit = self.view.config.recovery_objects_in_flight;
         let Some(backfill) = self.recovery.backfills.get_mut(&target) else { return Step::Wait };
         if backfill.in_flight.len() >= limit || backfill.passed == Cursor::End {
             return Step::Wait;
@@ -278,7 +274,7 @@ impl Pg {
         let first = own.objects.keys().next().into_iter().chain(theirs.objects.keys().next()).min().cloned();
         if let Some(object) = first.filter(|object| bound.is_past(object)) {
             let differs = own.objects.get(&object) != theirs.objects.get(&object);
-            if differs && !self.pieces.may_begin(WorkClass::Backfill) {
+            if differs && !self.out.permits.may_begin(WorkClass::Backfill) {
                 return Step::Wait;
             }
             let (own, theirs) = (own.objects.remove(&object), theirs.objects.remove(&object));
@@ -297,30 +293,29 @@ impl Pg {
         Step::PageDone
     }
 
-    fn compare(
+    pub(crate) fn compare(
         &mut self,
         target: PeerId,
         object: &ObjectId,
         own: Option<LogVersion>,
         theirs: Option<LogVersion>,
-        turn: &mut Turn<'_>,
     ) {
         let Some(backfill) = self.recovery.backfills.get_mut(&target) else { return };
         backfill.passed = Cursor::after(object);
         backfill.since_told += 1;
-        if self.missing.contains(object)
-            || self.erasure.undecodable.contains(object)
+        if self.meta.missing.contains(object)
+            || self.backend.is_undecodable(object)
             || own == theirs
             || own.is_none() && planted(Bug::ScanKeepsRemoved)
         {
             return;
         }
         backfill.in_flight.insert(object.clone());
-        let removes = own.is_none().then(|| self.log.head());
-        self.begin_push(object, target, PushSource::Backfill, removes, turn);
+        let removes = own.is_none().then(|| self.meta.log.head());
+        self.begin_push(object, target, PushSource::Backfill, removes);
     }
 
-    pub(crate) fn take_own_page(&mut self, target: PeerId, objects: Vec<(ObjectId, LogVersion)>, end: Cursor) {
+    pub(super) fn take_own_page(&mut self, target: PeerId, objects: Vec<(ObjectId, LogVersion)>, end: Cursor) {
         let Some(backfill) = self.recovery.backfills.get_mut(&target) else { return };
         let Some(changed) = backfill.own_listing.take() else { return };
         if std::mem::take(&mut backfill.own_listing_void) {
@@ -335,7 +330,7 @@ impl Pg {
         backfill.own = Some(page);
     }
 
-    pub(crate) fn forget_own_scan(&mut self, owner: &ScanOwner) {
+    pub(super) fn forget_own_scan(&mut self, owner: &ScanOwner) {
         if let ScanOwner::Own(target) = owner
             && let Some(backfill) = self.recovery.backfills.get_mut(target)
         {
@@ -353,32 +348,29 @@ impl Pg {
         }
     }
 
-    fn tell_progress(&mut self, target: PeerId, turn: &mut Turn<'_>) {
+    fn tell_progress(&mut self, target: PeerId) {
         let Some(backfill) = self.recovery.backfills.get_mut(&target) else { return };
         let good_to = backfill.good_to();
         // The scan has copied the effects of writes that the target got as log entries only. If the target stored its
         // cursor without those entries, and peering then discarded the writes, it would not know that it must undo them.
         let committed = self.peers.get(&target).map_or(LogVersion::ZERO, |peer| peer.committed);
-        let is_unlogged = |write: &InFlight| {
-            write.replicate.version > committed && write.log_only.contains(&target) && good_to.is_past(&write.object)
-        };
-        if self.writes.in_flight.iter().any(is_unlogged) {
+        if self.writes.sent_as_log_only(target, committed).any(|object| good_to.is_past(object)) {
             return;
         }
         let is_due = backfill.passed == Cursor::End || backfill.since_told >= OBJECTS_PER_CURSOR;
         if good_to > backfill.told && is_due {
             backfill.told = good_to;
             backfill.since_told = 0;
-            self.say_progress(target, turn);
+            self.say_progress(target);
         }
     }
 
-    fn say_progress(&mut self, target: PeerId, turn: &mut Turn<'_>) {
+    fn say_progress(&mut self, target: PeerId) {
         let Some(backfill) = self.recovery.backfills.get_mut(&target) else { return };
-        backfill.told_at = turn.now;
+        backfill.told_at = self.out.now;
         let cursor = backfill.told.clone();
-        let (objects, bytes) = (self.info.objects, self.info.bytes);
-        self.send(target, PgBody::BackfillProgress { cursor, objects, bytes }, turn);
+        let (objects, bytes) = (self.meta.info.objects, self.meta.info.bytes);
+        self.out.send(self.view, target, PgBody::BackfillProgress { cursor, objects, bytes });
     }
 
     /// The target has stored its cursor.
@@ -397,32 +389,32 @@ impl Pg {
     }
 
     /// On the target: the copy is good up to here.
-    pub(crate) fn handle_backfill_progress(&mut self, from: PeerId, cursor: Cursor, turn: &mut Turn<'_>) {
-        if !self.peering.is_replica() || !self.peering.activation_stored {
+    pub(crate) fn handle_backfill_progress(&mut self, from: PeerId, cursor: Cursor) {
+        if !self.peering.is_activated_replica() {
             return;
         }
-        if cursor > self.info.backfill {
-            self.info.backfill = cursor;
-            self.info_changed = true;
+        if cursor > self.meta.info.backfill {
+            self.meta.info.backfill = cursor;
+            self.meta.info_changed = true;
         }
-        let body = PgBody::BackfillProgressed { cursor: self.info.backfill.clone() };
-        let then = vec![self.after_commit(from, body)];
-        self.commit(types::Transaction::new(), Pending::Logged(self.log.head()), then, turn);
+        let body = PgBody::BackfillProgressed { cursor: self.meta.info.backfill.clone() };
+        let then = vec![self.view.after_commit(from, body)];
+        self.meta.commit(self.out, types::Transaction::new(), Pending::Logged(self.meta.log.head()), then);
     }
 
     /// Sends again what the target has not answered for this long.
-    pub(crate) fn repeat_backfill(&mut self, target: PeerId, sent_before: Time, turn: &mut Turn<'_>) {
+    pub(crate) fn resend_backfill(&mut self, target: PeerId, sent_before: Time) {
         let Some(backfill) = self.recovery.backfills.get_mut(&target) else { return };
         if let Some((begin, asked_at)) = &mut backfill.asked
             && *asked_at <= sent_before
         {
-            *asked_at = turn.now;
+            *asked_at = self.out.now;
             let begin = begin.clone();
-            self.ask_scan(target, begin, turn);
+            self.ask_scan(target, begin);
         }
         let Some(backfill) = self.recovery.backfills.get(&target) else { return };
         if backfill.told > backfill.stored && backfill.told_at <= sent_before {
-            self.say_progress(target, turn);
+            self.say_progress(target);
         }
     }
 }

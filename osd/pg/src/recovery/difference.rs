@@ -8,7 +8,7 @@ use types::{Error, Extent, LogVersion, ObjectId, Result, StoreRead, StoreReadRes
 use wire::{ChangedPart, LogEntryKind, PushChunk, PushSource};
 
 use super::Position;
-use crate::{log::PgLog, pg::Pg, write::ObjectState};
+use crate::{log::PgLog, metadata::Metadata, write::ObjectState};
 
 /// What changed, from one version to another.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -150,9 +150,9 @@ fn joined(pieces: Vec<Bytes>) -> Bytes {
     all.freeze()
 }
 
-impl Pg {
+impl Metadata {
     /// What changed of the object since a version, by the log here.
-    pub(crate) fn difference(&self, object: &ObjectId, base: LogVersion) -> Option<Difference> {
+    pub(super) fn difference(&self, object: &ObjectId, base: LogVersion) -> Option<Difference> {
         let to = self.log.newest_of(object)?.version;
         Difference::of(&self.log, object, base, to)
     }

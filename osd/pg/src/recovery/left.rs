@@ -7,40 +7,40 @@
 use types::{Cursor, ObjectId, PgRange};
 use wire::{MissingObject, PushSource};
 
-use super::Difference;
-use crate::pg::Pg;
+use super::{Availability, Difference};
 
 /// Missing objects that are looked at one by one; the rest is taken to be like them.
 const LOOKED_AT_MAX: usize = 256;
 
-impl Pg {
+impl Availability<'_> {
     /// Bytes that members which are there still lack, as their primary knows.
-    pub fn left_bytes(&self) -> u64 {
-        if !self.is_primary() || !self.peering.stage.is_serving() {
+    pub(crate) fn left_bytes(&self) -> u64 {
+        if !self.view.is_primary() || !self.peering.stage().is_serving() {
             return 0;
         }
-        let mut left = self.missing_bytes(self.missing.objects().iter(), self.missing.len());
-        for osd in self.write_members() {
+        let mut left = self.missing_bytes(self.meta.missing.objects().iter(), self.meta.missing.len());
+        for osd in self.view.write_members() {
             if let Some(peer) = self.peers.get(&osd) {
                 left = left.saturating_add(self.missing_bytes(peer.missing.iter(), peer.missing.len()));
             }
         }
         for backfill in self.recovery.backfills.values() {
-            let ahead = ahead_permille(&self.range(), &backfill.passed);
+            let ahead = ahead_permille(&self.view.range(), &backfill.passed);
             let pushed = self.recovery.pushes.values().filter(|push| push.source == PushSource::Backfill).count();
             let on_their_way = self.mean_object_bytes().saturating_mul(pushed as u64);
-            left = left.saturating_add((self.info.bytes / 1000).saturating_mul(ahead)).saturating_add(on_their_way);
+            left =
+                left.saturating_add((self.meta.info.bytes / 1000).saturating_mul(ahead)).saturating_add(on_their_way);
         }
         left
     }
 
     fn mean_object_bytes(&self) -> u64 {
-        self.info.bytes / self.info.objects.max(1)
+        self.meta.info.bytes / self.meta.info.objects.max(1)
     }
 
-    fn missing_bytes<'a>(&self, objects: impl Iterator<Item = (&'a ObjectId, &'a MissingObject)>, count: usize) -> u64 {
+    fn missing_bytes<'m>(&self, objects: impl Iterator<Item = (&'m ObjectId, &'m MissingObject)>, count: usize) -> u64 {
         let bytes_of = |(object, missing): (&ObjectId, &MissingObject)| {
-            let difference = missing.have.and_then(|base| Difference::of(&self.log, object, base, missing.need));
+            let difference = missing.have.and_then(|base| Difference::of(&self.meta.log, object, base, missing.need));
             match difference {
                 Some(difference) => difference.extents.iter().map(|extent| extent.length).sum(),
                 None if missing.deleted => 0,

@@ -6,25 +6,21 @@ use types::{
 };
 use wire::{PgBody, PushSource};
 
-use super::{Difference, Position, Pull, PullRequest};
-use crate::{
-    PeerId,
-    pg::{Pending, Pg},
-    turn::Turn,
-};
+use super::{Availability, Difference, Position, Pull, PullRequest, RecoveryHandler};
+use crate::{PeerId, outbox::Pending};
 
-impl Pg {
+impl Availability<'_> {
     /// Who may have the version that is missing here: members that have it by their own account, then strays that do,
     /// then anybody with a copy. What is asked for is one version, and nobody gives another; so to ask in vain costs a
     /// message. A copy that is to be filled from the start may still hold the last good version of an object.
-    pub(crate) fn source_of(&self, object: &ObjectId) -> Option<PeerId> {
-        let need = self.missing.get(object).filter(|_| !self.erasure.undecodable.contains(object))?.need;
+    pub(super) fn source_of(&self, object: &ObjectId) -> Option<PeerId> {
+        let need = self.meta.missing.get(object).filter(|_| !self.backend.is_undecodable(object))?.need;
         let failed = self.recovery.failed_sources.get(object);
         let may_be_asked = |osd: &PeerId| {
             let has_copy = self.peers.get(osd).is_some_and(|peer| peer.info.history.epoch_created > Epoch::ZERO);
             has_copy
                 && self.backend.holds_omap(osd.shard)
-                && self.map.is_up(osd.osd)
+                && self.view.map.is_up(osd.osd)
                 && !failed.is_some_and(|failed| failed.contains(osd))
         };
         let should_have = |osd: &PeerId| {
@@ -34,26 +30,30 @@ impl Pg {
                     && (peer.info.is_whole() || peer.info.backfill.is_past(object))
             })
         };
-        let members = self.others_acting().chain(self.backfill_targets());
+        let members = self.view.others_acting().chain(self.view.backfill_targets());
         let candidates: Vec<PeerId> = members.chain(self.peers.keys().copied()).filter(may_be_asked).collect();
         candidates.iter().find(|osd| should_have(osd)).or(candidates.first()).copied()
     }
+}
 
-    pub(crate) fn begin_pull(&mut self, object: &ObjectId, turn: &mut Turn<'_>) {
+impl RecoveryHandler<'_> {
+    pub(super) fn begin_pull(&mut self, object: &ObjectId) {
         if self.recovery.pulls.contains_key(object) {
             return;
         }
-        let (Some(from), Some(missing)) = (self.source_of(object), self.missing.get(object)) else { return };
+        let (Some(from), Some(missing)) = (self.availability().source_of(object), self.meta.missing.get(object)) else {
+            return;
+        };
         let (version, have) = (missing.need, missing.have.filter(|_| self.backend.recovers_changes()));
-        let pull = Pull { from, version, have, position: Position::default(), asked_at: turn.now };
+        let pull = Pull { from, version, have, position: Position::default(), asked_at: self.out.now };
         self.recovery.pulls.insert(object.clone(), pull);
-        self.ask_part(object, turn);
+        self.ask_part(object);
     }
 
     /// Asks for the part at the pull's position.
-    pub(crate) fn ask_part(&mut self, object: &ObjectId, turn: &mut Turn<'_>) {
+    pub(super) fn ask_part(&mut self, object: &ObjectId) {
         let Some(pull) = self.recovery.pulls.get_mut(object) else { return };
-        pull.asked_at = turn.now;
+        pull.asked_at = self.out.now;
         let body = PgBody::Pull {
             object: object.clone(),
             version: pull.version,
@@ -62,20 +62,19 @@ impl Pg {
             have: pull.have,
         };
         let from = pull.from;
-        self.send(from, body, turn);
+        self.out.send(self.view, from, body);
     }
 
     /// The part before is on disk here.
-    pub(crate) fn continue_pull(&mut self, object: &ObjectId, turn: &mut Turn<'_>) {
+    pub(crate) fn continue_pull(&mut self, object: &ObjectId) {
         let Some(receiving) = self.recovery.receiving.get(object) else { return };
         if let Some(pull) = self.recovery.pulls.get_mut(object) {
             pull.position = receiving.position.clone();
         }
-        self.ask_part(object, turn);
+        self.ask_part(object);
     }
 
     /// Asked by the primary.
-    #[expect(clippy::too_many_arguments, reason = "the fields of one message")]
     pub(crate) fn handle_pull(
         &mut self,
         from: PeerId,
@@ -84,42 +83,36 @@ impl Pg {
         data_offset: u64,
         omap_after: Vec<u8>,
         have: Option<LogVersion>,
-        turn: &mut Turn<'_>,
     ) {
         // A copy that counts as missing here may lie in its place all the same, damaged; it is given to nobody.
-        if self.missing.get(&object).is_some_and(|missing| missing.have != Some(version)) {
-            self.send(from, PgBody::PullFailed { object, version }, turn);
+        if self.meta.missing.get(&object).is_some_and(|missing| missing.have != Some(version)) {
+            self.out.send(self.view, from, PgBody::PullFailed { object, version });
             return;
         }
         let position = Position { data_offset, omap_after };
-        let difference = have.and_then(|base| Difference::of(&self.log, &object, base, version));
-        let changes = difference.map(|difference| difference.part(&position, self.config.recovery_chunk_bytes));
+        let difference = have.and_then(|base| Difference::of(&self.meta.log, &object, base, version));
+        let changes = difference.map(|difference| difference.part(&position, self.view.config.recovery_chunk_bytes));
         if changes.is_none() && have.is_some() && position != Position::default() {
             // The log was trimmed between two parts: what was begun cannot be gone on with.
-            self.send(from, PgBody::PullFailed { object, version }, turn);
+            self.out.send(self.view, from, PgBody::PullFailed { object, version });
             return;
         }
         let reads = match &changes {
             Some(part) => part.reads(&object),
             // Another shard's data is of no use to the primary, which decodes its own.
-            None => self.part_reads(&object, &position, self.interval.shards.is_none()),
+            None => self.part_reads(&object, &position, self.view.interval.shards.is_none()),
         };
         let request = PullRequest { to: from, object, version, position, changes };
-        self.read(reads, Pending::PullLoad(Box::new(request)), turn);
+        self.out.read(reads, Pending::PullLoad(Box::new(request)));
     }
 
-    pub(crate) fn answer_pull(
-        &mut self,
-        request: PullRequest,
-        results: Vec<types::Result<StoreReadResult>>,
-        turn: &mut Turn<'_>,
-    ) {
+    pub(crate) fn answer_pull(&mut self, request: PullRequest, results: Vec<types::Result<StoreReadResult>>) {
         if let Some(part) = request.changes {
             let body = match part.fill(&request.object, &request.position, PushSource::Recovery, results) {
                 Ok(changed) => PgBody::PushChanges(Box::new(changed)),
                 Err(_) => PgBody::PullFailed { object: request.object, version: request.version },
             };
-            self.send(request.to, body, turn);
+            self.out.send(self.view, request.to, body);
             return;
         }
         let chunk = self.part(&request.object, request.to, &request.position, PushSource::Recovery, results);
@@ -133,33 +126,27 @@ impl Pg {
             // given.
             Ok(_) | Err(_) => PgBody::PullFailed { object: request.object.clone(), version: request.version },
         };
-        self.send(request.to, body, turn);
+        self.out.send(self.view, request.to, body);
     }
 
-    pub(crate) fn hear_pull_failed(
-        &mut self,
-        from: PeerId,
-        object: &ObjectId,
-        version: LogVersion,
-        turn: &mut Turn<'_>,
-    ) {
+    pub(crate) fn hear_pull_failed(&mut self, from: PeerId, object: &ObjectId, version: LogVersion) {
         let pull = self.recovery.pulls.get_mut(object);
         if let Some(pull) = pull.filter(|pull| pull.from == from && pull.version == version) {
             // Changes alone it could not give; it may well have the whole.
             if pull.have.take().is_some() {
                 pull.position = Position::default();
-                self.ask_part(object, turn);
+                self.ask_part(object);
                 return;
             }
             self.recovery.pulls.remove(object);
             self.recovery.failed_sources.entry(object.clone()).or_default().insert(from);
-            self.note_source_failed(object, turn);
+            self.note_source_failed(object);
         }
     }
 
     /// The OSD may have what it had not before, or is gone: it is asked anew, or no longer.
     pub(crate) fn forget_source(&mut self, osd: PeerId) {
-        self.erasure.undecodable.clear();
+        self.backend.clear_undecodable();
         self.recovery.failed_sources.retain(|_, failed| {
             failed.remove(&osd);
             !failed.is_empty()

@@ -3,80 +3,85 @@
 use types::{Error, Extent, LogVersion, ObjectId, Result, StoreRead, StoreReadResult, XattrMap, limits};
 use wire::{PgBody, PushChunk, PushSource};
 
-use super::{Position, Push};
-use crate::{PeerId, damage::is_damaged, pg::Pg, turn::Turn, write::ObjectState};
+use super::{Position, Push, Recovery, RecoveryHandler, is_damaged};
+use crate::{PeerId, outbox::FollowUp, write::ObjectState};
 
 /// Omap keys asked for one part; a part carries as many of them as fit `OMAP_BATCH_BYTES_MAX`.
 const PART_KEYS: usize = 256;
 
-impl Pg {
+impl Recovery {
+    /// Ends a push whose object cannot be decoded; a backfill holds the object. Returns whether there was a push.
+    pub(crate) fn hold_push(&mut self, object: &ObjectId, target: PeerId) -> bool {
+        if let Some(backfill) = self.backfills.get_mut(&target)
+            && backfill.in_flight.remove(object)
+        {
+            backfill.held.insert(object.clone());
+        }
+        self.pushes.remove(&(object.clone(), target)).is_some()
+    }
+}
+
+impl RecoveryHandler<'_> {
     /// Begins to bring the object to a member; `removes` at a version when it should not have it.
-    pub(crate) fn begin_push(
+    pub(super) fn begin_push(
         &mut self,
         object: &ObjectId,
         target: PeerId,
         source: PushSource,
         removes: Option<LogVersion>,
-        turn: &mut Turn<'_>,
     ) {
         let lacking = self.peers.get(&target).and_then(|peer| peer.missing.get(object));
         let base = lacking.and_then(|missing| missing.have).filter(|_| source == PushSource::Recovery);
-        let difference = base.filter(|_| removes.is_none()).and_then(|base| self.difference(object, base));
+        let difference = base.filter(|_| removes.is_none()).and_then(|base| self.meta.difference(object, base));
         let push =
-            Push { source, removes, difference, position: Position::default(), loading: None, sent_at: turn.now };
+            Push { source, removes, difference, position: Position::default(), loading: None, sent_at: self.out.now };
         self.recovery.pushes.insert((object.clone(), target), push);
-        self.send_part(object, target, turn);
+        self.send_part(object, target);
     }
 
     /// Sends the part at the push's position.
-    pub(crate) fn send_part(&mut self, object: &ObjectId, target: PeerId, turn: &mut Turn<'_>) {
+    pub(super) fn send_part(&mut self, object: &ObjectId, target: PeerId) {
         let Some(push) = self.recovery.pushes.get_mut(&(object.clone(), target)) else { return };
-        push.sent_at = turn.now;
+        push.sent_at = self.out.now;
         if let Some(version) = push.removes {
             let chunk = removal(object, version, push.source);
-            self.send(target, PgBody::Push(Box::new(chunk)), turn);
+            self.out.send(self.view, target, PgBody::Push(Box::new(chunk)));
         } else if push.loading.is_none() {
             let position = push.position.clone();
             push.loading = Some(position.clone());
-            let bytes_max = self.config.recovery_chunk_bytes;
+            let bytes_max = self.view.config.recovery_chunk_bytes;
             let reads = match &push.difference {
                 Some(difference) => difference.part(&position, bytes_max).reads(object),
                 None => self.part_reads(object, &position, true),
             };
-            self.load_part(object, target, reads, turn);
+            self.backend.load_part(object, target, reads, self.out);
         }
     }
 
     /// The store has answered.
-    pub(crate) fn continue_push(
-        &mut self,
-        object: &ObjectId,
-        target: PeerId,
-        results: Vec<Result<StoreReadResult>>,
-        turn: &mut Turn<'_>,
-    ) {
+    pub(crate) fn continue_push(&mut self, object: &ObjectId, target: PeerId, results: Vec<Result<StoreReadResult>>) {
         let key = (object.clone(), target);
         let Some(push) = self.recovery.pushes.get_mut(&key) else { return };
         // A late or doubled answer may have moved the push while the store was asked for another part.
         if push.loading.take().as_ref() != Some(&push.position) {
-            self.send_part(object, target, turn);
+            self.send_part(object, target);
             return;
         }
-        push.sent_at = turn.now;
-        if is_damaged(&results) && self.fetch_instead(object, &results, turn) {
+        push.sent_at = self.out.now;
+        if is_damaged(&results) && self.fetch_instead(object, &results) {
             return;
         }
         let Some(push) = self.recovery.pushes.get_mut(&key) else { return };
         if let Some(difference) = &push.difference {
-            let part = difference.part(&push.position, self.config.recovery_chunk_bytes);
+            let part = difference.part(&push.position, self.view.config.recovery_chunk_bytes);
             match part.fill(object, &push.position, push.source, results) {
                 Ok(changed) => {
-                    self.counters.note_recovered_bytes(changed.part.data.len());
-                    self.send(target, PgBody::PushChanges(Box::new(changed)), turn);
+                    self.recovery.recovered_bytes += changed.part.data.len() as u64;
+                    self.out.send(self.view, target, PgBody::PushChanges(Box::new(changed)));
                 }
                 Err(error) => {
-                    tracing::info!(pg = %self.pg, %object, %error, "cannot push only the changes; pushing the whole object");
-                    self.push_whole(object, target, turn);
+                    tracing::info!(pg = %self.view.pg, %object, %error, "cannot push only the changes; pushing the whole object");
+                    self.push_whole(object, target);
                 }
             }
             return;
@@ -85,60 +90,43 @@ impl Pg {
         let chunk = self.part(object, target, &position, source, results);
         match chunk {
             Ok(Some(chunk)) => {
-                self.counters.note_recovered_bytes(chunk.data.len());
-                self.send(target, PgBody::Push(Box::new(chunk)), turn);
+                self.recovery.recovered_bytes += chunk.data.len() as u64;
+                self.out.send(self.view, target, PgBody::Push(Box::new(chunk)));
             }
             Ok(None) => {
                 // The object was removed since; the member shall not have it either.
-                let version = self.log.newest_of(object).map_or(self.log.head(), |entry| entry.version);
+                let version = self.meta.log.newest_of(object).map_or(self.meta.log.head(), |entry| entry.version);
                 if let Some(push) = self.recovery.pushes.get_mut(&key) {
                     push.removes = Some(version);
                 }
-                self.send_part(object, target, turn);
+                self.send_part(object, target);
             }
             Err(error) => {
                 // docs/internals/invariants.md#recovery-safety. The push stays, and is tried again by `retry`.
-                tracing::warn!(pg = %self.pg, %object, %error, "cannot read an object that a replica is missing");
+                tracing::warn!(pg = %self.view.pg, %object, %error, "cannot read an object that a replica is missing");
             }
         }
     }
 
-    /// Ends a push whose object cannot be decoded; a backfill holds the object. Returns whether there was a push.
-    pub(crate) fn hold_push(&mut self, object: &ObjectId, target: PeerId) -> bool {
-        if let Some(backfill) = self.recovery.backfills.get_mut(&target)
-            && backfill.in_flight.remove(object)
-        {
-            backfill.held.insert(object.clone());
-        }
-        self.recovery.pushes.remove(&(object.clone(), target)).is_some()
-    }
-
     /// Begins the push anew, with the whole object.
-    fn push_whole(&mut self, object: &ObjectId, target: PeerId, turn: &mut Turn<'_>) {
+    fn push_whole(&mut self, object: &ObjectId, target: PeerId) {
         if let Some(push) = self.recovery.pushes.get_mut(&(object.clone(), target)) {
             push.difference = None;
             push.position = Position::default();
             push.loading = None;
-            self.send_part(object, target, turn);
+            self.send_part(object, target);
         }
     }
 
     /// The member has not what the changes build upon.
-    pub(crate) fn hear_changes_unusable(
-        &mut self,
-        from: PeerId,
-        object: &ObjectId,
-        version: LogVersion,
-        turn: &mut Turn<'_>,
-    ) {
+    pub(crate) fn hear_changes_unusable(&mut self, from: PeerId, object: &ObjectId, version: LogVersion) {
         let push = self.recovery.pushes.get(&(object.clone(), from));
         if push.and_then(|push| push.difference.as_ref()).is_some_and(|difference| difference.to == version) {
-            self.push_whole(object, from, turn);
+            self.push_whole(object, from);
         }
     }
 
     /// The member has a part.
-    #[expect(clippy::too_many_arguments, reason = "the fields of one message")]
     pub(crate) fn hear_pushed(
         &mut self,
         from: PeerId,
@@ -147,20 +135,19 @@ impl Pg {
         data_offset: u64,
         omap_after: Vec<u8>,
         complete: bool,
-        turn: &mut Turn<'_>,
     ) {
         let key = (object.clone(), from);
         let Some(push) = self.recovery.pushes.get_mut(&key) else { return };
         if complete {
             let source = push.source;
             // A late answer to an earlier push of the same object says nothing about this one.
-            let newest = self.log.newest_of(object).map(|entry| entry.version);
+            let newest = self.meta.log.newest_of(object).map(|entry| entry.version);
             let removes = push.removes;
             if removes.is_none() && newest.is_some_and(|newest| version < newest) {
                 return;
             }
             self.recovery.pushes.remove(&key);
-            self.finish_push(object, from, source, turn);
+            self.finish_push(object, from, source);
             return;
         }
         let position = Position { data_offset, omap_after };
@@ -169,11 +156,11 @@ impl Pg {
             return;
         }
         push.position = position;
-        self.send_part(object, from, turn);
+        self.send_part(object, from);
     }
 
-    fn finish_push(&mut self, object: &ObjectId, target: PeerId, source: PushSource, turn: &mut Turn<'_>) {
-        self.counters.recovered_objects += 1;
+    fn finish_push(&mut self, object: &ObjectId, target: PeerId, source: PushSource) {
+        self.recovery.recovered_objects += 1;
         match source {
             PushSource::Recovery => {
                 if let Some(peer) = self.peers.get_mut(&target) {
@@ -186,12 +173,12 @@ impl Pg {
                 }
             }
         }
-        self.pump(object, turn);
+        self.out.follow_up(FollowUp::Resume(object.clone()));
     }
 
     /// The questions for one part.
-    pub(crate) fn part_reads(&self, object: &ObjectId, position: &Position, with_data: bool) -> Vec<StoreRead> {
-        let length = if with_data { self.config.recovery_chunk_bytes } else { 0 };
+    pub(super) fn part_reads(&self, object: &ObjectId, position: &Position, with_data: bool) -> Vec<StoreRead> {
+        let length = if with_data { self.view.config.recovery_chunk_bytes } else { 0 };
         vec![
             StoreRead::Meta { object: object.clone() },
             StoreRead::Data { object: object.clone(), extent: Extent { offset: position.data_offset, length } },
@@ -205,7 +192,7 @@ impl Pg {
     }
 
     /// One part, from the store's answers; `None` when the object does not exist.
-    pub(crate) fn part(
+    pub(super) fn part(
         &self,
         object: &ObjectId,
         to: PeerId,
@@ -226,7 +213,7 @@ impl Pg {
             (page, existing.meta.omap_header) = Default::default();
         }
         let is_first = *position == Position::default();
-        let bytes_end = position.data_offset + self.config.recovery_chunk_bytes
+        let bytes_end = position.data_offset + self.view.config.recovery_chunk_bytes
             >= self.backend.stored_bytes(existing.info.size, to.shard);
         let mut chunk = PushChunk {
             object: object.clone(),

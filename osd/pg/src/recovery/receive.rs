@@ -9,12 +9,11 @@ use types::{
 };
 use wire::{ChangedPart, PgBody, PushChunk, PushSource, encode_object_info};
 
-use super::{Position, Receiving, temporary_of};
+use super::{Position, Receiving, RecoveryHandler, temporary_of};
 use crate::{
     PeerId,
-    pg::{Pending, Pg},
+    outbox::{FollowUp, Pending},
     snapshots::index,
-    turn::Turn,
     write::OBJECT_INFO_XATTR,
 };
 
@@ -34,10 +33,6 @@ impl Arrival {
     /// Of what changed.
     pub fn changes(changed: ChangedPart) -> Self {
         Self { chunk: changed.part, changes: Some((changed.base, changed.extents)) }
-    }
-
-    pub fn into_chunk(self) -> PushChunk {
-        self.chunk
     }
 
     /// The version that it builds upon.
@@ -86,26 +81,26 @@ enum Welcome {
     Stale,
 }
 
-impl Pg {
-    pub(crate) fn hear_push(&mut self, from: PeerId, arrival: Arrival, turn: &mut Turn<'_>) {
-        if self.is_primary() {
-            self.complete_pulled(from, arrival, turn);
-        } else if self.peering.is_replica() && self.peering.activation_stored {
-            self.receive_pushed(from, &arrival, turn);
+impl RecoveryHandler<'_> {
+    pub(crate) fn hear_push(&mut self, from: PeerId, arrival: Arrival) {
+        if self.view.is_primary() {
+            self.complete_pulled(from, arrival);
+        } else if self.peering.is_activated_replica() {
+            self.receive_pushed(from, &arrival);
         }
     }
 
     /// Whether the primary has asked this peer for exactly this part.
-    pub(crate) fn awaits_part(&self, from: PeerId, chunk: &PushChunk) -> bool {
+    fn awaits_part(&self, from: PeerId, chunk: &PushChunk) -> bool {
         let is_asked = |pull: &super::Pull| {
             pull.from == from && pull.version == chunk.version && pull.position == position_of(chunk)
         };
         self.recovery.pulls.get(&chunk.object).is_some_and(is_asked)
-            && self.missing.get(&chunk.object).is_some_and(|missing| missing.need == chunk.version)
+            && self.meta.missing.get(&chunk.object).is_some_and(|missing| missing.need == chunk.version)
             && chunk.info.is_some()
     }
 
-    pub(crate) fn receive_pulled(&mut self, from: PeerId, arrival: &Arrival, turn: &mut Turn<'_>) {
+    pub(crate) fn receive_pulled(&mut self, from: PeerId, arrival: &Arrival) {
         let chunk = &arrival.chunk;
         let object = chunk.object.clone();
         if !self.awaits_part(from, chunk) {
@@ -118,42 +113,46 @@ impl Pg {
             // Whoever was asked gives all of it, and goes on so.
             None => pull.have = None,
         }
-        self.counters.note_recovered_bytes(chunk.data.len());
+        self.recovery.recovered_bytes += chunk.data.len() as u64;
         let mut transaction = Transaction::new();
         self.take_part(arrival, &mut transaction);
         if !chunk.last {
-            self.commit(transaction, Pending::PulledPart(object), Vec::new(), turn);
+            self.meta.commit(self.out, transaction, Pending::PulledPart(object), Vec::new());
             return;
         }
         self.finish_part(chunk, &mut transaction);
         self.recovery.pulls.remove(&object);
         self.recovery.failed_sources.remove(&object);
         self.note_fetched(&object);
-        self.note_scanned_find(&object, chunk.version);
-        self.counters.recovered_objects += 1;
+        self.recovery.note_scanned_find(&object, chunk.version);
+        self.recovery.recovered_objects += 1;
         self.recovery.settling.insert(object.clone());
-        self.commit(transaction, Pending::Pulled(object.clone(), self.log.head()), Vec::new(), turn);
-        self.pump(&object, turn);
+        self.meta.commit(self.out, transaction, Pending::Pulled(object.clone(), self.meta.log.head()), Vec::new());
+        self.out.follow_up(FollowUp::Resume(object));
     }
 
-    fn receive_pushed(&mut self, from: PeerId, arrival: &Arrival, turn: &mut Turn<'_>) {
+    fn receive_pushed(&mut self, from: PeerId, arrival: &Arrival) {
         let chunk = &arrival.chunk;
         match self.welcome(chunk) {
             Welcome::Stale => return,
             // Behind the commit that put it there, which may still be under way.
             Welcome::Had => {
                 let body = pushed(chunk, Position::default(), Completeness::Whole);
-                let then = vec![self.after_commit(from, body)];
-                self.commit(Transaction::new(), Pending::Logged(self.log.head()), then, turn);
+                let then = vec![self.view.after_commit(from, body)];
+                self.meta.commit(self.out, Transaction::new(), Pending::Logged(self.meta.log.head()), then);
                 return;
             }
             Welcome::Needed => {}
         }
         if let Some(base) = arrival.base()
-            && self.missing.get(&chunk.object).is_none_or(|here| here.have != Some(base) || here.need != chunk.version)
+            && self
+                .meta
+                .missing
+                .get(&chunk.object)
+                .is_none_or(|here| here.have != Some(base) || here.need != chunk.version)
         {
             let (object, version) = (chunk.object.clone(), chunk.version);
-            self.send(from, PgBody::ChangesUnusable { object, version }, turn);
+            self.out.send(self.view, from, PgBody::ChangesUnusable { object, version });
             return;
         }
         let here = self.recovery.receiving.get(&chunk.object).filter(|here| here.version == chunk.version);
@@ -161,7 +160,7 @@ impl Pg {
         let position = arrival.position();
         if position != Position::default() && position != here {
             // Not the part that comes next: the primary goes on where we are.
-            self.send(from, pushed(chunk, here, Completeness::Part), turn);
+            self.out.send(self.view, from, pushed(chunk, here, Completeness::Part));
             return;
         }
         let mut transaction = Transaction::new();
@@ -172,24 +171,24 @@ impl Pg {
         }
         let body = pushed(chunk, arrival.position_after(), completeness);
         if planted(Bug::PushAnsweredBeforeCommit) {
-            self.send(from, body.clone(), turn);
+            self.out.send(self.view, from, body.clone());
         }
-        let then = vec![self.after_commit(from, body)];
-        self.commit(transaction, Pending::Logged(self.log.head()), then, turn);
+        let then = vec![self.view.after_commit(from, body)];
+        self.meta.commit(self.out, transaction, Pending::Logged(self.meta.log.head()), then);
     }
 
     /// Receivers decide by versions: a part may arrive twice, or after the object has been written again.
     fn welcome(&self, chunk: &PushChunk) -> Welcome {
         let object = &chunk.object;
         match chunk.source {
-            PushSource::Recovery => match self.missing.get(object) {
+            PushSource::Recovery => match self.meta.missing.get(object) {
                 None => Welcome::Had,
                 Some(missing) if chunk.version < missing.need => Welcome::Stale,
                 Some(_) => Welcome::Needed,
             },
             PushSource::Backfill => {
-                let newest = self.log.newest_of(object).map(|entry| entry.version);
-                if self.is_past_cursor(object) {
+                let newest = self.meta.log.newest_of(object).map(|entry| entry.version);
+                if self.meta.is_past_cursor(object) {
                     Welcome::Had
                 } else if newest.is_some_and(|newest| newest > chunk.version) {
                     Welcome::Stale
@@ -211,7 +210,7 @@ impl Pg {
         let place = if gathers { temporary_of(object) } else { object.clone() };
         if is_first && let Some(old) = self.recovery.receiving.remove(object) {
             transaction.push(StoreOp::Remove { object: temporary_of(object) });
-            self.changes.remove_temporary(object, old.version);
+            self.meta.changes.remove_temporary(object, old.version);
         }
         if is_first {
             match (builds_on, gathers) {
@@ -221,7 +220,7 @@ impl Pg {
             }
         }
         let Some(info) = &chunk.info else { return };
-        transaction.compression = self.compression_of(info);
+        transaction.compression = self.view.compression_of(info);
         if is_first {
             transaction.push(StoreOp::Touch { object: place.clone() });
             let mut xattrs: XattrMap = chunk.xattrs.clone();
@@ -242,7 +241,7 @@ impl Pg {
             transaction.push(StoreOp::OmapSet { object: place, entries: chunk.omap.clone() });
         }
         if gathers {
-            self.changes.put_temporary(object, chunk.version);
+            self.meta.changes.put_temporary(object, chunk.version);
             let receiving = Receiving { version: chunk.version, position: arrival.position_after() };
             self.recovery.receiving.insert(object.clone(), receiving);
         }
@@ -253,13 +252,22 @@ impl Pg {
         let object = &chunk.object;
         if let Some(receiving) = self.recovery.receiving.remove(object) {
             transaction.rename(temporary_of(object), object.clone());
-            self.changes.remove_temporary(object, receiving.version);
+            self.meta.changes.remove_temporary(object, receiving.version);
         }
         if let Some(info) = &chunk.info {
-            transaction.ops.extend(index::enter(self.pg, object, info));
+            transaction.ops.extend(index::enter(self.view.pg, object, info));
         }
-        self.missing.remove(object, &mut self.changes);
-        self.info_changed = true;
+        self.meta.missing.remove(object, &mut self.meta.changes);
+        self.meta.info_changed = true;
+    }
+
+    /// Handles a part that the primary pulled. Another shard sends no data, so the primary decodes its own first.
+    fn complete_pulled(&mut self, from: PeerId, arrival: Arrival) {
+        if self.backend.shard(self.view.me.shard).is_none() {
+            self.receive_pulled(from, &arrival);
+        } else if self.awaits_part(from, &arrival.chunk) {
+            self.out.follow_up(FollowUp::Decode(from, Box::new(arrival.chunk)));
+        }
     }
 }
 

@@ -10,7 +10,8 @@ use std::collections::BTreeMap;
 use map::ClusterFlags;
 use wire::{PgBody, PushSource, RecoveryOrder, Urgency};
 
-use crate::{Action, Fullness, PeerId, RecoverySide, pg::Pg, turn::Turn};
+use super::{Availability, RecoveryHandler};
+use crate::{Action, Fullness, PeerId, RecoverySide};
 
 /// A place at an OSD.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -79,24 +80,10 @@ impl Given {
     }
 }
 
-impl Pg {
-    /// What should be done now.
-    fn work_wanted(&self) -> Option<PushSource> {
-        let flags = self.map.flags;
-        if self.has_recoverable() {
-            return (!flags.contains(ClusterFlags::NORECOVER)).then_some(PushSource::Recovery);
-        }
-        let acting = u32::try_from(self.interval.acting_peers().count()).unwrap_or(u32::MAX);
-        let is_misplaced_only = acting >= self.interval.size;
-        let held_back =
-            flags.contains(ClusterFlags::NOBACKFILL) || flags.contains(ClusterFlags::NOREBALANCE) && is_misplaced_only;
-        let is_wanted = !held_back && !self.receivers(PushSource::Backfill).is_empty();
-        is_wanted.then_some(PushSource::Backfill)
-    }
-
+impl Availability<'_> {
     /// Those that get copies by this work now, by their numbers. A scan waits, without a place, for a device that is too
     /// full, and for objects that cannot be found when it has passed everything else.
-    pub(crate) fn receivers(&self, work: PushSource) -> Vec<PeerId> {
+    pub(super) fn receivers(&self, work: PushSource) -> Vec<PeerId> {
         match work {
             PushSource::Backfill => {
                 let has_room = |osd: &PeerId| self.peers.get(osd).is_some_and(|peer| peer.fullness == Fullness::Room);
@@ -108,11 +95,35 @@ impl Pg {
             }
             PushSource::Recovery => {
                 let lacks = |osd: &PeerId| self.peers.get(osd).is_some_and(|peer| !peer.missing.is_empty());
-                let mut lacking: Vec<PeerId> = self.write_members().into_iter().filter(lacks).collect();
+                let mut lacking: Vec<PeerId> = self.view.write_members().into_iter().filter(lacks).collect();
                 lacking.sort_unstable();
                 lacking
             }
         }
+    }
+
+    /// The work that has all its places.
+    pub(super) fn reserved_work(&self) -> Option<PushSource> {
+        let reservation = &self.recovery.reservation;
+        let work = reservation.work?;
+        let has = |peer: &PeerId| reservation.is_granted(*peer);
+        (reservation.local == Place::Granted && self.receivers(work).iter().all(has)).then_some(work)
+    }
+}
+
+impl RecoveryHandler<'_> {
+    /// What should be done now.
+    fn work_wanted(&self) -> Option<PushSource> {
+        let flags = self.view.map.flags;
+        if self.availability().has_recoverable() {
+            return (!flags.contains(ClusterFlags::NORECOVER)).then_some(PushSource::Recovery);
+        }
+        let acting = u32::try_from(self.view.interval.acting_peers().count()).unwrap_or(u32::MAX);
+        let is_misplaced_only = acting >= self.view.interval.size;
+        let held_back =
+            flags.contains(ClusterFlags::NOBACKFILL) || flags.contains(ClusterFlags::NOREBALANCE) && is_misplaced_only;
+        let is_wanted = !held_back && !self.availability().receivers(PushSource::Backfill).is_empty();
+        is_wanted.then_some(PushSource::Backfill)
     }
 
     /// What an operator forces goes first, then who has the fewest whole copies; of those with as many, who lacks objects that
@@ -121,28 +132,28 @@ impl Pg {
     fn urgency_of(&self, work: PushSource) -> Urgency {
         const FORCED: u32 = 1 << 16;
         let is_whole = |osd: &PeerId| self.peers.get(osd).is_some_and(|peer| peer.missing.is_empty());
-        let whole = usize::from(self.missing.is_empty()) + self.others_acting().filter(is_whole).count();
-        let lacking = self.interval.size.saturating_sub(u32::try_from(whole).unwrap_or(u32::MAX));
-        let forced = if self.forced.is_forced(work) { FORCED } else { 0 };
+        let whole = usize::from(self.meta.missing.is_empty()) + self.view.others_acting().filter(is_whole).count();
+        let lacking = self.view.interval.size.saturating_sub(u32::try_from(whole).unwrap_or(u32::MAX));
+        let forced = if self.recovery.forced.is_forced(work) { FORCED } else { 0 };
         Urgency(forced + lacking * 2 + u32::from(work == PushSource::Recovery))
     }
 
     /// An operator's word on what goes first. It counts until the group is clean, so of a clean one not at all.
     pub(crate) fn order_recovery(&mut self, order: RecoveryOrder) {
-        let has_work = !self.peering.clean;
+        let has_work = !self.peering.was_clean();
         match order {
-            RecoveryOrder::ForceRecovery => self.forced.recovery = has_work,
-            RecoveryOrder::ForceBackfill => self.forced.backfill = has_work,
-            RecoveryOrder::CancelForceRecovery => self.forced.recovery = false,
-            RecoveryOrder::CancelForceBackfill => self.forced.backfill = false,
+            RecoveryOrder::ForceRecovery => self.recovery.forced.recovery = has_work,
+            RecoveryOrder::ForceBackfill => self.recovery.forced.backfill = has_work,
+            RecoveryOrder::CancelForceRecovery => self.recovery.forced.recovery = false,
+            RecoveryOrder::CancelForceBackfill => self.recovery.forced.backfill = false,
         }
     }
 
     /// Asks for places, or gives them back when the work is done or another.
-    pub(crate) fn arrange_reservation(&mut self, turn: &mut Turn<'_>) {
+    pub(super) fn arrange_reservation(&mut self) {
         let work = self.work_wanted();
         if self.recovery.reservation.work != work {
-            self.release_reservation(turn);
+            self.release_reservation();
             self.recovery.reservation.work = work;
         }
         let Some(work) = work else { return };
@@ -153,16 +164,16 @@ impl Pg {
             Place::Asked if !has_changed => {}
             Place::None | Place::Asked => {
                 reservation.local = Place::Asked;
-                turn.act(Action::RequestRecoveryPlace(RecoverySide::Leading, urgency));
+                self.out.act(Action::RequestRecoveryPlace(RecoverySide::Leading, urgency));
             }
-            Place::Granted => self.ask_next_receiver(work, turn),
+            Place::Granted => self.ask_next_receiver(work),
         }
     }
 
     /// Asks for the first place that is not there yet. Those of greater numbers, which can only be held when the work has grown
     /// meanwhile, are given back before.
-    fn ask_next_receiver(&mut self, work: PushSource, turn: &mut Turn<'_>) {
-        let receivers = self.receivers(work);
+    fn ask_next_receiver(&mut self, work: PushSource) {
+        let receivers = self.availability().receivers(work);
         let reservation = &mut self.recovery.reservation;
         let Some(next) = receivers.iter().find(|peer| !reservation.is_granted(**peer)).copied() else { return };
         let behind: Vec<PeerId> =
@@ -170,71 +181,58 @@ impl Pg {
         let is_asked = reservation.remote.insert(next, Place::Asked).is_some();
         let urgency = reservation.urgency;
         for osd in behind {
-            self.send(osd, PgBody::ReservationRelease, turn);
+            self.out.send(self.view, osd, PgBody::ReservationRelease);
         }
         if !is_asked {
-            self.send(next, PgBody::ReservationRequest { source: work, urgency }, turn);
+            self.out.send(self.view, next, PgBody::ReservationRequest { source: work, urgency });
         }
     }
 
-    fn release_reservation(&mut self, turn: &mut Turn<'_>) {
+    fn release_reservation(&mut self) {
         let old = std::mem::take(&mut self.recovery.reservation);
         if old.holds_place() {
-            turn.act(Action::ReleaseRecoveryPlace(RecoverySide::Leading));
+            self.out.act(Action::ReleaseRecoveryPlace(RecoverySide::Leading));
         }
         for osd in old.remote.into_keys() {
-            self.send(osd, PgBody::ReservationRelease, turn);
+            self.out.send(self.view, osd, PgBody::ReservationRelease);
         }
     }
 
-    /// The work that has all its places.
-    pub(crate) fn reserved_work(&self) -> Option<PushSource> {
-        let reservation = &self.recovery.reservation;
-        let work = reservation.work?;
-        let has = |peer: &PeerId| reservation.is_granted(*peer);
-        (reservation.local == Place::Granted && self.receivers(work).iter().all(has)).then_some(work)
-    }
-
-    pub(crate) fn handle_recovery_place(&mut self, side: RecoverySide, turn: &mut Turn<'_>) {
+    pub(crate) fn handle_recovery_place(&mut self, side: RecoverySide) {
         let place = match side {
             RecoverySide::Leading => &mut self.recovery.reservation.local,
             RecoverySide::Receiving => &mut self.recovery.given.place,
         };
         if *place == Place::None {
             // Nobody wants it any more.
-            turn.act(Action::ReleaseRecoveryPlace(side));
+            self.out.act(Action::ReleaseRecoveryPlace(side));
             return;
         }
         *place = Place::Granted;
         if let (RecoverySide::Receiving, Some(to)) = (side, self.recovery.given.to) {
-            self.send(to, PgBody::ReservationGrant, turn);
+            self.out.send(self.view, to, PgBody::ReservationGrant);
         }
     }
 
-    pub(crate) fn hear_reservation_grant(&mut self, from: PeerId, turn: &mut Turn<'_>) {
+    pub(crate) fn hear_reservation_grant(&mut self, from: PeerId) {
         match self.recovery.reservation.remote.get_mut(&from) {
             Some(place) => *place = Place::Granted,
             // It was given back, and that got lost.
-            None => self.send(from, PgBody::ReservationRelease, turn),
+            None => self.out.send(self.view, from, PgBody::ReservationRelease),
         }
     }
 
     /// On a member: a place that is given is offered again now and then, so that none stays with a primary that has
     /// given it back by a message that got lost. Without that it would be gone until the interval ends, and on an OSD with
     /// few places nothing would be recovered any more.
-    pub(crate) fn repeat_grant(&self, turn: &mut Turn<'_>) {
+    pub(crate) fn resend_grant(&mut self) {
         if let (Some(to), Place::Granted) = (self.recovery.given.to, self.recovery.given.place) {
-            self.send(to, PgBody::ReservationGrant, turn);
+            self.out.send(self.view, to, PgBody::ReservationGrant);
         }
     }
 
     /// On a member.
-    pub(crate) fn handle_reservation_request(
-        &mut self,
-        from: PeerId,
-        wish: (PushSource, Urgency),
-        turn: &mut Turn<'_>,
-    ) {
+    pub(crate) fn handle_reservation_request(&mut self, from: PeerId, wish: (PushSource, Urgency)) {
         if !self.peering.is_replica() {
             return;
         }
@@ -242,34 +240,34 @@ impl Pg {
         given.to = Some(from);
         let has_changed = given.wish.replace(wish) != Some(wish);
         match given.place {
-            Place::Granted => self.send(from, PgBody::ReservationGrant, turn),
-            Place::Asked if has_changed => turn.act(Action::RequestRecoveryPlace(RecoverySide::Receiving, wish.1)),
+            Place::Granted => self.out.send(self.view, from, PgBody::ReservationGrant),
+            Place::Asked if has_changed => self.out.act(Action::RequestRecoveryPlace(RecoverySide::Receiving, wish.1)),
             Place::Asked => {}
-            Place::None => self.grant_reservation(turn),
+            Place::None => self.grant_reservation(),
         }
     }
 
     /// Asks for a place for the primary's work, unless the device is too full for it.
-    pub(crate) fn grant_reservation(&mut self, turn: &mut Turn<'_>) {
-        let fullness = self.fullness;
+    pub(crate) fn grant_reservation(&mut self) {
+        let fullness = self.view.fullness;
         let given = &mut self.recovery.given;
         let Some((source, urgency)) = given.wish else { return };
         let has_room = source == PushSource::Recovery || fullness == Fullness::Room;
         if given.place == Place::None && has_room {
             given.place = Place::Asked;
-            turn.act(Action::RequestRecoveryPlace(RecoverySide::Receiving, urgency));
+            self.out.act(Action::RequestRecoveryPlace(RecoverySide::Receiving, urgency));
         }
     }
 
-    pub(crate) fn handle_reservation_release(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn handle_reservation_release(&mut self) {
         let old = std::mem::take(&mut self.recovery.given);
         if old.holds_place() {
-            turn.act(Action::ReleaseRecoveryPlace(RecoverySide::Receiving));
+            self.out.act(Action::ReleaseRecoveryPlace(RecoverySide::Receiving));
         }
     }
 
     /// Asks again for the place that has not been given.
-    pub(crate) fn repeat_reservation(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn resend_reservation(&mut self) {
         let Some(work) = self.recovery.reservation.work else { return };
         let urgency = self.recovery.reservation.urgency;
         let asked: Vec<PeerId> = self
@@ -281,7 +279,7 @@ impl Pg {
             .map(|(osd, _)| *osd)
             .collect();
         for osd in asked {
-            self.send(osd, PgBody::ReservationRequest { source: work, urgency }, turn);
+            self.out.send(self.view, osd, PgBody::ReservationRequest { source: work, urgency });
         }
     }
 }

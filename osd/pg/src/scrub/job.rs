@@ -5,12 +5,8 @@ use std::collections::VecDeque;
 use types::{Cursor, GENERATION_NONE, ObjectId, Result, StoreRead, StoreReadResult, limits};
 use wire::{ObjectDigest, PgBody, ScrubDepth};
 
-use super::{Digesting, Digests, Progress};
-use crate::{
-    Digester, PeerId,
-    pg::{Pending, Pg},
-    turn::Turn,
-};
+use super::{Digesting, Digests, Progress, ScrubHandler};
+use crate::{Digester, PeerId, outbox::Pending};
 
 /// A page in the making.
 #[derive(Debug)]
@@ -66,7 +62,7 @@ pub(super) fn is_content(object: &ObjectId) -> bool {
     !object.is_pg_meta() && object.generation == GENERATION_NONE
 }
 
-impl Pg {
+impl ScrubHandler<'_> {
     /// Begins a page; one that is being made for an earlier chunk is dropped.
     pub(super) fn begin_digests(
         &mut self,
@@ -75,9 +71,8 @@ impl Pg {
         begin: &Cursor,
         end: &Cursor,
         depth: ScrubDepth,
-        turn: &mut Turn<'_>,
     ) {
-        let range = self.range();
+        let range = self.view.range();
         let (begin, end) = (begin.clone().max(range.begin()), end.clone().min(range.end()));
         let job = DigestJob {
             number,
@@ -88,27 +83,27 @@ impl Pg {
             objects: VecDeque::new(),
             current: None,
             digests: Vec::new(),
-            digester: self.digester(),
+            digester: self.backend.digester(self.view.me.shard),
             parity_digests: Vec::new(),
         };
         self.scrub.job = Some(job);
         let read = StoreRead::List { begin, end, objects_max: limits::SCAN_PAGE_OBJECTS };
-        self.read(vec![read], Pending::ScrubDigest(number), turn);
+        self.out.read(vec![read], Pending::ScrubDigest(number));
     }
 
     /// The store has answered.
-    pub(crate) fn continue_digests(&mut self, number: u64, results: Vec<Result<StoreReadResult>>, turn: &mut Turn<'_>) {
+    pub(crate) fn continue_digests(&mut self, number: u64, results: Vec<Result<StoreReadResult>>) {
         let Some(job) = self.scrub.job.as_mut().filter(|job| job.number == number) else { return };
         for result in results {
             if let Err(error) = job.take(result) {
                 // Whoever waits for the page asks again.
-                tracing::warn!(pg = %self.pg, %error, "cannot list the objects of a scrub");
+                tracing::warn!(pg = %self.view.pg, %error, "cannot list the objects of a scrub");
                 self.scrub.job = None;
                 return;
             }
         }
         if let Some(reads) = job.questions() {
-            self.read(reads, Pending::ScrubDigest(number), turn);
+            self.out.read(reads, Pending::ScrubDigest(number));
             return;
         }
         let Some(job) = self.scrub.job.take() else { return };
@@ -120,7 +115,7 @@ impl Pg {
                     objects: job.digests,
                     parity_digests: job.parity_digests,
                 };
-                self.send(to, body, turn);
+                self.out.send(self.view, to, body);
             }
             None => self.take_own_digests(number, Digests::new(job.end, job.digests, job.parity_digests)),
         }

@@ -9,14 +9,10 @@ use types::{LogVersion, ObjectId, limits};
 use wire::{MissingObject, PgBody};
 
 use super::{
-    Chunk, Marking, Step,
+    Chunk, Marking, ScrubHandler, Step,
     compare::{Cure, Verdict},
 };
-use crate::{
-    PeerId,
-    pg::{Pg, remove_ops},
-    turn::Turn,
-};
+use crate::{PeerId, outbox::FollowUp, stored::remove_ops};
 
 impl Marking {
     /// What members are told.
@@ -25,9 +21,9 @@ impl Marking {
     }
 }
 
-impl Pg {
+impl ScrubHandler<'_> {
     /// The second look at one name.
-    pub(super) fn take_verdicts(&mut self, mut chunk: Chunk, verdicts: Vec<Verdict>, turn: &mut Turn<'_>) {
+    pub(super) fn take_verdicts(&mut self, mut chunk: Chunk, verdicts: Vec<Verdict>) {
         let may_repair = self.may_repair();
         let Some(run) = &mut self.scrub.run else { return };
         let is_new = |verdict: &&Verdict| verdict.cure.is_some() && !run.attempted.contains(&verdict.found.object);
@@ -37,8 +33,8 @@ impl Pg {
             // Once it is done the whole name is looked at again.
             run.targets.push_front(found.object.clone());
             chunk.step = Step::Marking(self.begin_marking(&found.object, cure));
-            chunk.asked_at = turn.now;
-            self.send_marks(chunk, turn);
+            chunk.asked_at = self.out.now;
+            self.send_marks(chunk);
             return;
         }
         let still_wrong: BTreeSet<&ObjectId> = verdicts.iter().map(|verdict| &verdict.found.object).collect();
@@ -58,11 +54,11 @@ impl Pg {
                 run.found.push(verdict.found);
             }
         }
-        self.pump_all(turn);
+        self.out.follow_up(FollowUp::ResumeAll);
     }
 
     fn begin_marking(&self, object: &ObjectId, cure: &Cure) -> Marking {
-        let whoami = self.me;
+        let whoami = self.view.me;
         Marking {
             object: object.clone(),
             version: cure.version,
@@ -73,10 +69,10 @@ impl Pg {
         }
     }
 
-    fn send_marks(&mut self, chunk: Chunk, turn: &mut Turn<'_>) {
+    fn send_marks(&mut self, chunk: Chunk) {
         if let Step::Marking(marking) = &chunk.step {
             for osd in &marking.awaited {
-                self.send(*osd, marking.order(), turn);
+                self.out.send(self.view, *osd, marking.order());
             }
         }
         if let Some(run) = &mut self.scrub.run {
@@ -94,7 +90,7 @@ impl Pg {
     }
 
     /// All marks are on disk: what is bad is missing from here on, in one turn, so that no bad copy is a source of another.
-    pub(super) fn finish_marking(&mut self, turn: &mut Turn<'_>) -> bool {
+    pub(super) fn finish_marking(&mut self) -> bool {
         let Some(run) = &mut self.scrub.run else { return false };
         let Some(Chunk { step: Step::Marking(marking), .. }) = &run.chunk else { return false };
         if !marking.awaited.is_empty() {
@@ -106,7 +102,7 @@ impl Pg {
         run.chunk = None;
         if deleted {
             if own {
-                self.commit_scrub_changes(remove_ops([object]), turn);
+                self.commit_scrub_changes(remove_ops([object]));
             }
         } else {
             for osd in taken {
@@ -114,12 +110,12 @@ impl Pg {
                     peer.missing.insert(object.clone(), missing);
                 }
             }
-            if own && !self.missing.contains(&object) {
-                self.missing.insert(object, missing, &mut self.changes);
-                self.info_changed = true;
+            if own && !self.meta.missing.contains(&object) {
+                self.meta.missing.insert(object, missing, &mut self.meta.changes);
+                self.meta.info_changed = true;
             }
         }
-        self.pump_all(turn);
+        self.out.follow_up(FollowUp::ResumeAll);
         true
     }
 }

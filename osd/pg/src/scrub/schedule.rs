@@ -11,7 +11,7 @@ use map::ClusterFlags;
 use types::Time;
 use wire::{ScrubDepth, ScrubOrder};
 
-use crate::pg::Pg;
+use super::ScrubHandler;
 
 /// How often the schedule is looked at when nothing is due, so that changed flags and settings are met.
 const LOOK_EVERY: Duration = Duration::from_secs(30);
@@ -20,39 +20,39 @@ fn milliseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-impl Pg {
+impl ScrubHandler<'_> {
     /// The wall clock of this OSD, in milliseconds since 1970.
     pub(super) fn wall_ms(&self, now: Time) -> u64 {
-        self.config.scrub.wall_ms_at_zero.saturating_add(now.as_nanoseconds() / 1_000_000)
+        self.view.config.scrub.wall_ms_at_zero.saturating_add(now.as_nanoseconds() / 1_000_000)
     }
 
     fn interval_of(&self, depth: ScrubDepth) -> Duration {
         match depth {
-            ScrubDepth::Metadata => self.config.scrub.metadata_every,
-            ScrubDepth::Data => self.config.scrub.data_every,
+            ScrubDepth::Metadata => self.view.config.scrub.metadata_every,
+            ScrubDepth::Data => self.view.config.scrub.data_every,
         }
     }
 
     /// A group that never was scrubbed gets its place within the intervals. Says whether there was anything to do.
     pub(super) fn plan_first_scrubs(&mut self, now: Time) -> bool {
-        if self.scrub.record.deep_due_ms > 0 {
+        if self.meta.scrub_record.deep_due_ms > 0 {
             return false;
         }
         let wall = self.wall_ms(now);
         // Fibonacci hashing spreads neighbours; 1/1024 of an interval is fine enough.
-        let name = self.pg.pool.0.wrapping_shl(32) ^ u64::from(self.pg.seed);
+        let name = self.view.pg.pool.0.wrapping_shl(32) ^ u64::from(self.view.pg.seed);
         let place = name.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 54;
         let within = |interval: Duration| milliseconds(interval).saturating_mul(place + 1) / 1024;
-        self.scrub.record.scrub_due_ms = wall + within(self.interval_of(ScrubDepth::Metadata));
-        self.scrub.record.deep_due_ms = wall + within(self.interval_of(ScrubDepth::Data));
+        self.meta.scrub_record.scrub_due_ms = wall + within(self.interval_of(ScrubDepth::Metadata));
+        self.meta.scrub_record.deep_due_ms = wall + within(self.interval_of(ScrubDepth::Data));
         true
     }
 
     /// When the next scrub of this depth is due, in milliseconds since 1970.
-    pub(super) fn scrub_due_ms(&self, depth: ScrubDepth, now: Time) -> u64 {
+    fn scrub_due_ms(&self, depth: ScrubDepth, now: Time) -> u64 {
         let due = match depth {
-            ScrubDepth::Metadata => self.scrub.record.scrub_due_ms,
-            ScrubDepth::Data => self.scrub.record.deep_due_ms,
+            ScrubDepth::Metadata => self.meta.scrub_record.scrub_due_ms,
+            ScrubDepth::Data => self.meta.scrub_record.deep_due_ms,
         };
         due.min(self.wall_ms(now).saturating_add(milliseconds(self.interval_of(depth))))
     }
@@ -61,7 +61,7 @@ impl Pg {
     pub(super) fn scrub_wanted(&self, now: Time) -> Option<(ScrubDepth, Option<ScrubOrder>)> {
         if let Some(order) = self.scrub.ordered {
             // Only reading the data again tells whether known errors are still there.
-            let blind = self.scrub.record.errors > 0 && self.scrub.found.is_empty();
+            let blind = self.meta.scrub_record.errors > 0 && self.meta.inconsistent.is_empty();
             let depth = match order {
                 ScrubOrder::Scrub if !blind => ScrubDepth::Metadata,
                 ScrubOrder::Scrub | ScrubOrder::DeepScrub | ScrubOrder::Repair => ScrubDepth::Data,
@@ -69,11 +69,11 @@ impl Pg {
             return Some((depth, Some(order)));
         }
         let wall = self.wall_ms(now);
-        let is_due = |depth, flag| !self.map.flags.contains(flag) && self.scrub_due_ms(depth, now) <= wall;
+        let is_due = |depth, flag| !self.view.map.flags.contains(flag) && self.scrub_due_ms(depth, now) <= wall;
         if is_due(ScrubDepth::Data, ClusterFlags::NODEEP_SCRUB) {
             return Some((ScrubDepth::Data, None));
         }
-        let blind = self.scrub.record.errors > 0 && self.scrub.found.is_empty();
+        let blind = self.meta.scrub_record.errors > 0 && self.meta.inconsistent.is_empty();
         (!blind && is_due(ScrubDepth::Metadata, ClusterFlags::NOSCRUB)).then_some((ScrubDepth::Metadata, None))
     }
 
@@ -81,7 +81,7 @@ impl Pg {
     pub(super) fn next_look(&self, now: Time) -> Time {
         let wall = self.wall_ms(now);
         let due = self.scrub_due_ms(ScrubDepth::Data, now).min(self.scrub_due_ms(ScrubDepth::Metadata, now));
-        let until = Duration::from_millis(due.saturating_sub(wall)).max(self.config.retry);
+        let until = Duration::from_millis(due.saturating_sub(wall)).max(self.view.config.retry);
         now + until.min(LOOK_EVERY)
     }
 

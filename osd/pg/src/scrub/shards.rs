@@ -9,7 +9,7 @@ use types::{LogVersion, ObjectId};
 use wire::{InconsistencyFlags, InconsistentCopy, InconsistentObject, LogEntry, LogEntryKind, ObjectDigest};
 
 use super::compare::{Copy, Cure, Verdict, compare_removed, describe, differences, intact};
-use crate::{PeerId, backend::Backend};
+use crate::{PeerId, erasure};
 
 fn decode_parity_digest(bytes: &[u8]) -> Option<[u32; 4]> {
     let words: Vec<u32> = bytes.as_chunks().0.iter().map(|word| u32::from_le_bytes(*word)).collect();
@@ -27,7 +27,7 @@ pub fn compare<'d>(
     if let Some(entry) = newest.filter(|entry| entry.kind == LogEntryKind::Delete) {
         return compare_removed(object, entry.version, copies);
     }
-    let holds_omap = |peer: PeerId| Backend::Erasure(layout).holds_omap(peer.shard);
+    let holds_omap = |peer: PeerId| peer.shard.position().is_some_and(|position| erasure::holds_omap(layout, position));
     let readable = || copies.iter().filter_map(|(peer, digest)| Some((*peer, intact(*digest)?)));
     let expected = newest.map(|entry| entry.version).or_else(|| readable().map(|(_, digest)| digest.version).max());
     let good: Vec<(PeerId, &ObjectDigest)> =

@@ -1,10 +1,10 @@
 //! What a part of a copy is.
 
-use types::{LogVersion, ObjectName, PoolId};
+use types::{Epoch, LogVersion, ObjectId, ObjectName, PoolId};
 use wire::{InconsistencyFlags, LogEntry, LogEntryKind, RequestOutcome};
 
 use super::*;
-use crate::log::PgLog;
+use crate::{log::PgLog, stored::Changes};
 
 const POOL: PoolId = PoolId(1);
 

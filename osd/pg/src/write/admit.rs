@@ -1,49 +1,49 @@
 //! An operation arrives: is it for us, has it been done already, may its object be used?
 
 use types::{
-    Cursor, Error, ObjectId, RequestId, SnapshotId, StoreRead, StoreReadResult, limits,
+    Cursor, Error, ObjectId, Result, SnapshotId, StoreRead, StoreReadResult, limits,
     simulation::{Bug, planted},
 };
-use wire::{ClientOp, ClientReply, OpFailure, OpSuccess, OpTarget, RequestOutcome, SubOp, SubOpResult};
+use wire::{ClientOp, OpFailure, OpSuccess, OpTarget, RequestOutcome, SubOp, SubOpResult};
 
-use super::{ActiveRead, CallOutcomes, ClassCalls, CopyStage, Loaded, OpenOp, calls::writes, load::reads_of};
+use super::{
+    ActiveRead, CallOutcomes, ClassCalls, CopyStage, Loaded, OpenOp, WriteHandler, calls::writes, load::reads_of,
+};
 use crate::{
     Action, SessionId,
     copy::check_copy,
-    damage::is_damaged,
     fence::{check_blocklist, is_blocklisted},
-    log::outcome_of,
+    outbox::{FollowUp, Pending},
     peering::Stage,
-    pg::{Pending, Pg},
-    snapshots::{Candidates, check_snapshots, is_trim, rollback_of},
-    turn::Turn,
+    recovery::is_damaged,
+    snapshots::{Candidates, check_snapshots, is_trim, rollback_of, trim::TrimProgress},
 };
 
-impl Pg {
-    pub(crate) fn handle_client_op(&mut self, session: SessionId, op: Box<ClientOp>, turn: &mut Turn<'_>) {
+impl WriteHandler<'_> {
+    /// Numbers an operation, unless it is misdirected or a stale duplicate.
+    pub(crate) fn accept(&mut self, session: SessionId, op: Box<ClientOp>) -> Option<OpenOp> {
         // An operation sent by a map of an earlier interval could overtake one that the client sent before it. A client
         // sends everything again when the sets have changed, but it does not know of members that were restarted.
-        if !self.is_primary() || op.epoch < self.clients_since && !planted(Bug::OldTargetAccepted) {
-            turn.act(Action::ShareMap { session, have: op.epoch });
-            return;
+        if !self.view.is_primary() || op.epoch < self.view.clients_since && !planted(Bug::OldTargetAccepted) {
+            self.out.act(Action::ShareMap { session, have: op.epoch });
+            return None;
         }
-        if self.writes.is_given_up(&op) {
-            return;
+        if self.meta.remembered.is_given_up(&op) {
+            return None;
         }
-        let mut open = OpenOp::new(self.writes.arrival_next, turn.now, session, op);
+        let open = OpenOp::new(self.writes.arrival_next, self.out.now, session, op);
         self.writes.arrival_next += 1;
-        if open.op.target == OpTarget::Pg {
-            match self.answer_order(open, turn) {
-                Some(unanswered) => open = unanswered,
-                None => return,
-            }
-        }
-        if self.peering.stage == Stage::Active {
-            self.begin_op(open, turn);
+        Some(open)
+    }
+
+    /// Starts an operation, or queues it until the PG is active.
+    pub(crate) fn enqueue(&mut self, open: OpenOp) {
+        if self.peering.stage() == Stage::Active {
+            self.begin_op(open);
             return;
         }
         if let Some(known) = self.writes.waiting.iter_mut().find(|known| known.op.request == open.op.request) {
-            known.session = session;
+            known.session = open.session;
         } else {
             // Bounded by the permits of sessions. A bound here would refuse one operation and take the next of the same
             // client, and so break their order.
@@ -53,9 +53,9 @@ impl Pg {
 
     /// The interval ended. Who still leads goes on with what is open; who does not, or no longer has the object since a split,
     /// sends the clients to whoever does.
-    pub(crate) fn place_open_ops(&mut self, open_ops: Vec<OpenOp>, turn: &mut Turn<'_>) {
-        let range = self.range();
-        let leads = self.is_primary();
+    pub(crate) fn place_open_ops(&mut self, open_ops: Vec<OpenOp>) {
+        let range = self.view.range();
+        let leads = self.view.is_primary();
         for open in open_ops {
             let is_here = match &open.op.target {
                 OpTarget::Object { hash, .. } => range.contains_hash(*hash),
@@ -65,59 +65,59 @@ impl Pg {
                 self.writes.waiting.push_back(open);
                 continue;
             }
-            turn.act(Action::ShareMap { session: open.session, have: open.op.epoch });
+            self.out.act(Action::ShareMap { session: open.session, have: open.op.epoch });
         }
     }
 
     /// The PG can serve: what waited for that goes on.
-    pub(crate) fn admit_waiting(&mut self, turn: &mut Turn<'_>) {
-        if self.peering.stage != Stage::Active {
+    pub(crate) fn admit_waiting(&mut self) {
+        if self.peering.stage() != Stage::Active {
             return;
         }
         for open in std::mem::take(&mut self.writes.waiting) {
-            self.begin_op(OpenOp { since: turn.now, ..open }, turn);
+            self.begin_op(OpenOp { since: self.out.now, ..open });
         }
     }
 
     /// Begins an operation of the group's own on an object: nobody is answered, and it is not repeated after the
     /// interval's end.
-    pub(crate) fn begin_own(&mut self, object: &ObjectId, op: ClientOp, turn: &mut Turn<'_>) {
-        let open = OpenOp::new(self.writes.arrival_next, turn.now, SessionId::OWN, Box::new(op));
+    pub(crate) fn begin_own(&mut self, object: &ObjectId, op: Box<ClientOp>) {
+        let open = OpenOp::new(self.writes.arrival_next, self.out.now, SessionId::OWN, op);
         self.writes.arrival_next += 1;
         self.writes.objects.entry(object.clone()).or_default().waiting.push_back(open);
-        self.pump(object, turn);
+        self.pump(object);
     }
 
-    fn begin_op(&mut self, open: OpenOp, turn: &mut Turn<'_>) {
+    fn begin_op(&mut self, open: OpenOp) {
         let (name, hash) = match &open.op.target {
             OpTarget::Object { name, hash } => (name.clone(), *hash),
             OpTarget::Pg => {
                 match open.op.ops.as_slice() {
-                    [SubOp::MarkUnfoundLost(fate)] => self.give_up_unfound(open.clone(), *fate, turn),
-                    _ => self.begin_list(open, turn),
+                    [SubOp::MarkUnfoundLost(fate)] => self.give_up_unfound(open.clone(), *fate),
+                    _ => self.begin_list(open),
                 }
                 return;
             }
         };
         if let Err(error) = check_op(&open.op) {
-            self.reply(open, Err(OpFailure { error, step: None }), turn);
+            self.out.reply(self.view, open, Err(OpFailure { error, step: None }));
             return;
         }
-        let object = ObjectId::head(self.pg.pool, hash, name);
+        let object = ObjectId::head(self.view.pg.pool, hash, name);
         // Nobody waits for the object to say that a watcher has heard.
         if open.op.ops.iter().all(|step| matches!(step, SubOp::NotifyAcknowledge { .. })) {
-            self.hear_acknowledgement(open, turn);
+            self.watch_handler().hear_acknowledgement(open);
             return;
         }
-        if self.is_repeat(&open, &object, turn) {
+        if self.is_repeat(&open, &object) {
             return;
         }
         // A snapshot that was removed never comes back, so this need not be remembered either. What was done before it was
         // removed has been done.
-        if let Err(error) = self.check_not_removed(&open.op)
-            && self.known_outcome(open.op.request).is_none()
+        if let Err(error) = self.view.check_not_removed(&open.op)
+            && self.meta.known_outcome(open.op.request).is_none()
         {
-            self.reply(open, Err(OpFailure { error, step: None }), turn);
+            self.out.reply(self.view, open, Err(OpFailure { error, step: None }));
             return;
         }
         let queue = self.writes.objects.entry(object.clone()).or_default();
@@ -126,12 +126,12 @@ impl Pg {
         } else {
             queue.waiting.push_back(open)
         }
-        self.pump(&object, turn);
+        self.pump(&object);
     }
 
     /// docs/internals/invariants.md#at-most-once-writes: a repeat is attached to the first attempt while that has no
     /// answer, and gets its answer afterwards.
-    pub(crate) fn is_repeat(&mut self, open: &OpenOp, object: &ObjectId, turn: &mut Turn<'_>) -> bool {
+    pub(super) fn is_repeat(&mut self, open: &OpenOp, object: &ObjectId) -> bool {
         let request = open.op.request;
         if let Some(queue) = self.writes.objects.get_mut(object)
             && let Some(known) =
@@ -156,49 +156,40 @@ impl Pg {
             write.expect("a request in flight belongs to a write in flight").open.session = open.session;
             return true;
         }
-        let Some(known) = self.known_outcome(request) else { return false };
+        let Some(known) = self.meta.known_outcome(request) else { return false };
         // Decision 0062: an answer promises the copies of a write, not its log entry alone. It waits in the object's queue.
-        let has_copies =
-            self.is_writable(object) && !self.recovery.settling.contains(object) && !self.interval.is_read_only();
+        let has_copies = self.availability().is_writable(object)
+            && !self.recovery.settling().contains(object)
+            && !self.view.interval.is_read_only();
         if known.failure.is_none() && !has_copies && !planted(Bug::RepeatAnsweredByLog) {
             return false;
         }
-        self.reply(open.clone(), answer_again(known, open.op.ops.len()), turn);
+        self.out.reply(self.view, open.clone(), answer_again(known, open.op.ops.len()));
         true
     }
 
-    /// What became of the request, as far as the log and the memory of answers reach.
-    pub(crate) fn known_outcome(&self, request: RequestId) -> Option<RequestOutcome> {
-        if planted(Bug::RequestsForgotten) {
-            return None;
-        }
-        let in_log = self.log.entry_of_request(request).and_then(outcome_of);
-        let known = in_log.or_else(|| self.remembered.get(request).cloned());
-        known.filter(|known| known.failure.is_none() || !planted(Bug::FailedWritesForgotten))
-    }
-
     /// Begins what can begin on the object, in order.
-    pub(crate) fn pump(&mut self, object: &ObjectId, turn: &mut Turn<'_>) {
+    pub(crate) fn pump(&mut self, object: &ObjectId) {
         if object.is_clone() {
-            return self.pump(&object.head_of_name(), turn);
+            return self.pump(&object.head_of_name());
         }
-        while self.begin_next(object, turn) {}
+        while self.begin_next(object) {}
         if self.writes.objects.get(object).is_some_and(super::ObjectQueue::is_idle) {
             self.writes.objects.remove(object);
         }
     }
 
     /// Everything that waits for something other than its object: space, a flag of the map.
-    pub(crate) fn pump_all(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn pump_all(&mut self) {
         let objects: Vec<ObjectId> = self.writes.objects.keys().cloned().collect();
         for object in objects {
-            self.pump(&object, turn);
+            self.pump(&object);
         }
     }
 
     /// Begins the operation in front, if it can begin. Says whether there may be a next one.
-    fn begin_next(&mut self, object: &ObjectId, turn: &mut Turn<'_>) -> bool {
-        if self.peering.stage != Stage::Active || self.map.flags.contains(map::ClusterFlags::PAUSE) {
+    fn begin_next(&mut self, object: &ObjectId) -> bool {
+        if self.peering.stage() != Stage::Active || self.view.map.flags.contains(map::ClusterFlags::PAUSE) {
             return false;
         }
         let Some(queue) = self.writes.objects.get(object) else { return false };
@@ -206,27 +197,27 @@ impl Pg {
             return false;
         }
         if !queue.ahead.is_empty() {
-            return self.begin_read(object, turn);
+            return self.begin_read(object);
         }
         let Some(front) = queue.waiting.front() else { return false };
         if !writes(&front.op) {
-            return self.begin_read(object, turn);
+            return self.begin_read(object);
         }
         // The log of a group that is about to be merged stays as it is.
-        if self.is_merging() {
+        if self.view.is_merging() {
             return false;
         }
-        if self.interval.is_read_only() {
+        if self.view.interval.is_read_only() {
             return self.promote_unblocked(object);
         }
-        self.begin_write(object, turn)
+        self.begin_write(object)
     }
 
-    fn begin_write(&mut self, object: &ObjectId, turn: &mut Turn<'_>) -> bool {
+    fn begin_write(&mut self, object: &ObjectId) -> bool {
         let Some(queue) = self.writes.objects.get(object) else { return false };
         let Some(front) = queue.waiting.front() else { return false };
-        if self.must_put_trim_off(front) {
-            self.put_trim_off();
+        if is_trim(&front.op.ops) && !self.availability().is_clean() {
+            self.out.follow_up(FollowUp::Trim(TrimProgress::Postponed));
             return self.pop_waiting(object).is_some();
         }
         if queue.reads > 0 {
@@ -234,7 +225,7 @@ impl Pg {
         }
         let unwritable = self.unwritable(object, &front.op);
         if !unwritable.is_empty() {
-            self.recovery.wanted.extend(unwritable);
+            self.recovery.prioritize(unwritable);
             return false;
         }
         let Some(front) = queue.waiting.front() else { return false };
@@ -244,32 +235,32 @@ impl Pg {
         }
         let is_own = front.session == SessionId::OWN;
         // A repeat may have waited here until the memory of its first answer was gone, since its client said that it has it.
-        if !is_own && self.writes.has_answer(front.op.request) {
+        if !is_own && self.meta.remembered.has_answer(front.op.request) {
             return self.pop_waiting(object).is_some();
         }
-        if let Some(known) = self.known_outcome(front.op.request).filter(|_| !is_own) {
-            if self.recovery.settling.contains(object) {
+        if let Some(known) = self.meta.known_outcome(front.op.request).filter(|_| !is_own) {
+            if self.recovery.settling().contains(object) {
                 return false;
             }
             let Some(open) = self.pop_waiting(object) else { return false };
             let answer = answer_again(known, open.op.ops.len());
-            self.reply(open, answer, turn);
+            self.out.reply(self.view, open, answer);
             return true;
         }
-        if !is_own && let Err(error) = check_blocklist(&self.map, front.op.request.client) {
+        if !is_own && let Err(error) = check_blocklist(&self.view.map, front.op.request.client) {
             let Some(open) = self.pop_waiting(object) else { return false };
-            self.reply(open, Err(OpFailure { error, step: None }), turn);
+            self.out.reply(self.view, open, Err(OpFailure { error, step: None }));
             return true;
         }
-        if self.is_held_by_scrub(object) && !self.preempt_scrub(turn.now) {
+        if !self.scrub.admits(object, self.view, self.out.now) {
             return false;
         }
         if self.is_full()
-            && let Some(has_changed) = self.hold_for_space(object, turn)
+            && let Some(has_changed) = self.hold_for_space(object)
         {
             return has_changed;
         }
-        if self.find_candidates(object, turn) || self.find_copy(object, turn) {
+        if self.find_candidates(object) || self.find_copy(object) {
             return false;
         }
         let Some(queue) = self.writes.objects.get(object) else { return false };
@@ -277,92 +268,97 @@ impl Pg {
         let none = Candidates::new();
         let mut asked = reads_of(object, &front.op, queue.state.is_some(), queue.candidates.as_ref().unwrap_or(&none));
         let is_absent = queue.state.as_ref().is_none_or(|state| state.existing.is_none());
-        if is_absent && self.has_snapshots(&front.op) {
-            asked.push((None, newer_clones(object, self.context_of(&front.op, 0).sequence)));
+        if is_absent && self.view.has_snapshots(&front.op) {
+            asked.push((None, newer_clones(object, self.view.context_of(&front.op, 0).sequence)));
         }
-        let calls = ClassCalls::of(object, self.me.shard, &front.op, queue.state.as_ref());
+        let calls = ClassCalls::of(object, self.view.me.shard, &front.op, queue.state.as_ref());
         if !asked.is_empty() || calls.is_some() {
             let reads = asked.iter().map(|(_, read)| read.clone()).collect();
             if let Some(queue) = self.writes.objects.get_mut(object) {
                 queue.loading = true;
                 queue.asked = asked.into_vec();
                 if let Some(front) = queue.waiting.front_mut() {
-                    front.stamps.begun = turn.now;
+                    front.stamps.begun = self.out.now;
                 }
             }
-            self.load(object, reads, calls, Pending::WriteLoad(object.clone()), turn);
+            self.backend.load(object, reads, calls, Pending::WriteLoad(object.clone()), self.out);
             return false;
         }
         let state = queue.state.clone().unwrap_or_default();
         let candidates = queue.candidates.clone().unwrap_or_default();
         let copy = queue.copy.clone();
-        self.run_write(object, Loaded { state, candidates, copy, ..Loaded::default() }, turn)
+        self.run_write(object, Loaded { state, candidates, copy, ..Loaded::default() })
     }
 
     /// Runs the first write in the queue, unless the backend must read more first. Returns whether it ran.
-    fn run_write(&mut self, object: &ObjectId, loaded: Loaded, turn: &mut Turn<'_>) -> bool {
-        let Some(loaded) = self.prepare_write(object, loaded, turn) else { return false };
+    fn run_write(&mut self, object: &ObjectId, loaded: Loaded) -> bool {
+        let Some(queue) = self.writes.objects.get_mut(object) else { return false };
+        let Some(front) = queue.waiting.front() else { return false };
+        let Some(loaded) = self.backend.prepare_write(object, &front.op, loaded, self.out) else {
+            queue.loading = true;
+            return false;
+        };
         let Some(open) = self.pop_waiting(object) else { return false };
-        self.execute_write(open, object, loaded, turn);
+        self.execute_write(open, object, loaded);
         true
     }
 
     /// What must be recovered, or have arrived, before the write in front may begin.
     fn unwritable(&self, object: &ObjectId, op: &ClientOp) -> Vec<ObjectId> {
         if rollback_of(&op.ops).is_some() || is_trim(&op.ops) {
-            return self.unwritable_of_name(object);
+            return self.availability().unwritable_of_name(object);
         }
-        if self.is_writable(object) { Vec::new() } else { vec![object.clone()] }
+        if self.availability().is_writable(object) { Vec::new() } else { vec![object.clone()] }
     }
 
-    fn begin_read(&mut self, object: &ObjectId, turn: &mut Turn<'_>) -> bool {
+    fn begin_read(&mut self, object: &ObjectId) -> bool {
         let Some(queue) = self.writes.objects.get(object) else { return false };
         if queue.in_flight > 0 && !planted(Bug::ReadDuringWrite) {
             return false;
         }
         let Some(front) = queue.ahead.front().or(queue.waiting.front()) else { return false };
-        if let Some(undecodable) = self.erasure.undecodable.blocking_reads_of(object) {
-            self.recovery.wanted.insert(undecodable.clone());
+        if let Some(undecodable) = self.backend.blocking_reads_of(object) {
+            self.recovery.prioritize([undecodable.clone()]);
             return false;
         }
         let looks_at_clones =
             front.op.snapshot != SnapshotId::HEAD || matches!(front.op.ops[..], [SubOp::ListSnapshots { .. }]);
         if looks_at_clones {
-            let missing = self.missing_of_name(object);
+            let missing = self.meta.missing_of_name(object);
             if !missing.is_empty() {
-                self.recovery.wanted.extend(missing);
+                self.recovery.prioritize(missing);
                 return false;
             }
-        } else if self.missing.contains(object) && !planted(Bug::MissingObjectRead) {
-            self.recovery.wanted.insert(object.clone());
+        } else if self.meta.missing.contains(object) && !planted(Bug::MissingObjectRead) {
+            self.recovery.prioritize([object.clone()]);
             return false;
         }
         let Some(queue) = self.writes.objects.get_mut(object) else { return false };
         let Some(mut open) = queue.ahead.pop_front().or_else(|| queue.waiting.pop_front()) else { return false };
         queue.reads += 1;
-        open.stamps.begun = turn.now;
+        open.stamps.begun = self.out.now;
         let arrival = open.arrival;
         let (object, source, listed) = (object.clone(), object.clone(), Vec::new());
         self.writes.reads.insert(arrival, ActiveRead { open, object, source, listed, outcome: None });
         if looks_at_clones {
-            self.find_snapshot(arrival, turn);
+            self.find_snapshot(arrival);
         } else {
-            self.load_read(arrival, turn);
+            self.load_read(arrival);
         }
         true
     }
 
     /// Asks for what a read wants of the object that it has found.
-    pub(crate) fn load_read(&mut self, arrival: u64, turn: &mut Turn<'_>) {
+    pub(super) fn load_read(&mut self, arrival: u64) {
         let Some(read) = self.writes.reads.get(&arrival) else { return };
         let reads = reads_of(&read.source, &read.open.op, false, &Candidates::new());
         let reads = reads.into_iter().map(|(_, read)| read).collect();
-        let calls = ClassCalls::of(&read.source, self.me.shard, &read.open.op, None);
+        let calls = ClassCalls::of(&read.source, self.view.me.shard, &read.open.op, None);
         let source = read.source.clone();
-        self.load(&source, reads, calls, Pending::ReadLoad(arrival), turn);
+        self.backend.load(&source, reads, calls, Pending::ReadLoad(arrival), self.out);
     }
 
-    pub(crate) fn pop_waiting(&mut self, object: &ObjectId) -> Option<OpenOp> {
+    pub(super) fn pop_waiting(&mut self, object: &ObjectId) -> Option<OpenOp> {
         let queue = self.writes.objects.get_mut(object)?;
         queue.candidates = None;
         queue.copy = CopyStage::Unasked;
@@ -373,9 +369,8 @@ impl Pg {
     pub(crate) fn continue_write(
         &mut self,
         object: &ObjectId,
-        results: Vec<types::Result<StoreReadResult>>,
+        results: Vec<Result<StoreReadResult>>,
         outcomes: CallOutcomes,
-        turn: &mut Turn<'_>,
     ) {
         let Some(queue) = self.writes.objects.get_mut(object) else { return };
         queue.loading = false;
@@ -383,26 +378,26 @@ impl Pg {
         // A copy is replaced when nothing is on its way to it: the write before this one wakes it.
         let is_awaited = queue.in_flight > 0;
         if let Some(damaged) = damaged_object(&asked, &results)
-            && (is_awaited || self.fetch_instead(&damaged, &results, turn))
+            && (is_awaited || self.recovery_handler().fetch_instead(&damaged, &results))
         {
             return;
         }
         let Some(queue) = self.writes.objects.get(object) else { return };
         let (candidates, copy) = (queue.candidates.clone().unwrap_or_default(), queue.copy.clone());
         let loaded = Loaded::new(&asked, results, queue.state.clone(), outcomes);
-        self.resume_write(object, loaded.map(|loaded| Loaded { candidates, copy, ..loaded }), turn);
+        self.resume_write(object, loaded.map(|loaded| Loaded { candidates, copy, ..loaded }));
     }
 
     /// What the first write in the queue has read is void. It starts again when its object is available.
-    pub(crate) fn restart_write(&mut self, object: &ObjectId, turn: &mut Turn<'_>) {
+    pub(crate) fn restart_write(&mut self, object: &ObjectId) {
         if let Some(queue) = self.writes.objects.get_mut(object) {
             queue.loading = false;
         }
-        self.pump(object, turn);
+        self.pump(object);
     }
 
     /// The first write in the queue has what it asked for.
-    pub(crate) fn resume_write(&mut self, object: &ObjectId, loaded: types::Result<Loaded>, turn: &mut Turn<'_>) {
+    pub(crate) fn resume_write(&mut self, object: &ObjectId, loaded: Result<Loaded>) {
         let Some(queue) = self.writes.objects.get_mut(object) else { return };
         queue.loading = false;
         let Some(queue) = self.writes.objects.get(object) else { return };
@@ -410,37 +405,29 @@ impl Pg {
         // A write whose client was blocklisted meanwhile also starts again, and is then refused.
         let may_run = |front: &OpenOp| {
             self.unwritable(object, &front.op).is_empty()
-                && (front.session == SessionId::OWN || !is_blocklisted(&self.map, front.op.request.client))
+                && (front.session == SessionId::OWN || !is_blocklisted(&self.view.map, front.op.request.client))
         };
-        let is_writable = !self.is_merging() && queue.waiting.front().is_some_and(may_run);
+        let is_writable = !self.view.is_merging() && queue.waiting.front().is_some_and(may_run);
         match loaded {
             _ if !is_writable => {}
-            Ok(loaded) => drop(self.run_write(object, loaded, turn)),
+            Ok(loaded) => drop(self.run_write(object, loaded)),
             // What the store cannot read is the same at a repeat; nothing took effect.
             Err(error) => {
                 let Some(open) = self.pop_waiting(object) else { return };
                 if is_trim(&open.op.ops) {
-                    tracing::warn!(pg = %self.pg, %object, %error, "cannot read a clone that is to be trimmed");
-                    self.leave_trim();
+                    tracing::warn!(pg = %self.view.pg, %object, %error, "cannot read a clone that is to be trimmed");
+                    self.out.follow_up(FollowUp::Trim(TrimProgress::Dequeued));
                 }
-                self.reply(open, Err(OpFailure { error, step: None }), turn);
+                self.out.reply(self.view, open, Err(OpFailure { error, step: None }));
             }
         }
-        self.pump(object, turn);
+        self.pump(object);
     }
 
     pub(crate) fn handle_session_closed(&mut self, session: SessionId) {
         // Reads of nobody need not be done. Writes have begun to count: their client asks again over another session.
-        self.lose_watchers(session);
+        self.watches.lose_watchers(session);
         self.writes.waiting.retain(|open| open.session != session || writes(&open.op));
-    }
-
-    pub(crate) fn reply(&self, open: OpenOp, outcome: Result<OpSuccess, OpFailure>, turn: &mut Turn<'_>) {
-        if open.session == SessionId::OWN {
-            return;
-        }
-        let reply = ClientReply { request: open.op.request, epoch: self.map.epoch(), outcome };
-        turn.act(Action::Reply { session: open.session, reply: Box::new(reply), open });
     }
 }
 

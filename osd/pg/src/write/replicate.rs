@@ -5,24 +5,25 @@
 
 use std::sync::Arc;
 
-use map::PoolCompression;
 use smallvec::SmallVec;
 use types::{
-    Compression, LogVersion, ObjectId, Time, Transaction,
+    LogVersion, ObjectId, Result, Time, Transaction,
     simulation::{Bug, planted},
 };
-use wire::{LogEntry, LogEntryKind, ObjectInfo, OpFailure, OpSuccess, PgBody, Replicate, SubOpResult};
+use wire::{LogEntry, LogEntryKind, OpFailure, OpSuccess, PgBody, Replicate, SubOpResult};
 
 use super::{
-    Existing, InFlight, Loaded, OpenOp, plan,
-    plan::{NewClone, Numbers},
+    Existing, InFlight, Loaded, OpenOp, WriteHandler, Writes,
+    plan::{NewClone, Numbers, plan},
 };
 use crate::{
     PeerId, SessionId,
     erasure::ShardWrite,
-    pg::{Pending, Pg},
+    metadata::Metadata,
+    outbox::{FollowUp, Outbox, Pending},
+    peer::Peers,
     snapshots::is_trim,
-    turn::Turn,
+    view::View,
 };
 
 /// A write with its entry, before it is numbered among those in flight.
@@ -44,15 +45,39 @@ fn entry_of_clone(clone: NewClone, write: &LogEntry) -> LogEntry {
     }
 }
 
-impl Pg {
+impl InFlight {
+    fn send(&self, view: &View, osd: PeerId, out: &mut Outbox) {
+        let of_shard = osd.shard.position().and_then(|position| self.shards.get(position));
+        let mut replicate = Arc::clone(of_shard.unwrap_or(&self.replicate));
+        if self.log_only.contains(&osd) {
+            let replicate = Arc::make_mut(&mut replicate);
+            (replicate.transaction, replicate.undo) = Default::default();
+        }
+        out.send(view, osd, PgBody::Replicate(replicate));
+    }
+}
+
+impl Writes {
+    /// What everybody who must commit a write has on disk (docs/internals/invariants.md#commit-set).
+    pub(super) fn committed_by_all(&self, view: &View, meta: &Metadata, peers: &Peers) -> LogVersion {
+        let awaited = view.members().count().saturating_sub(usize::from(planted(Bug::AcknowledgeOneMemberEarly)));
+        let members = view.members().take(awaited);
+        let theirs = members.map(|osd| peers.get(&osd).map_or(LogVersion::ZERO, |peer| peer.committed));
+        let theirs = theirs.filter(|_| !planted(Bug::AcknowledgeOnOwnCommit));
+        let own = if planted(Bug::AcknowledgeWithoutOwnCommit) { meta.log.head() } else { self.own_committed };
+        theirs.fold(own, LogVersion::min)
+    }
+}
+
+impl WriteHandler<'_> {
     /// Plans the write on what was loaded and sends it on its way.
-    pub(super) fn execute_write(&mut self, open: OpenOp, object: &ObjectId, loaded: Loaded, turn: &mut Turn<'_>) {
+    pub(super) fn execute_write(&mut self, open: OpenOp, object: &ObjectId, loaded: Loaded) {
         if is_trim(&open.op.ops) {
-            return self.execute_trim(open, object, &loaded, turn);
+            return self.execute_trim(open, object, &loaded);
         }
         let loaded = self.with_snapshots(&open, object, loaded);
-        let version = self.log.head().next_in(self.map.epoch());
-        let numbers = Numbers { version, user_version: self.info.last_user_version + 1 };
+        let version = self.meta.log.head().next_in(self.view.map.epoch());
+        let numbers = Numbers { version, user_version: self.meta.info.last_user_version + 1 };
         let before = loaded.state.existing.as_ref();
         let mut entry = LogEntry {
             prior_version: before.map_or(LogVersion::ZERO, |existing| existing.info.version),
@@ -72,21 +97,24 @@ impl Pg {
                 entry.changed = effect.changed.filter(|_| self.backend.recovers_changes());
                 entry.outputs = effect.outputs;
                 entry.failed_steps = effect.failed_steps;
-                self.info.last_user_version = self.info.last_user_version.max(entry.user_version);
-                self.info.objects =
-                    (self.info.objects + u64::from(after.is_some())).saturating_sub(u64::from(before.is_some()));
+                self.meta.info.last_user_version = self.meta.info.last_user_version.max(entry.user_version);
+                self.meta.info.objects =
+                    (self.meta.info.objects + u64::from(after.is_some())).saturating_sub(u64::from(before.is_some()));
                 let size = |existing: Option<&Existing>| existing.map_or(0, |existing| existing.meta.size);
-                self.info.bytes = (self.info.bytes + size(after)).saturating_sub(size(before));
-                self.survey.note_write(object, before.map(|_| size(before)), after.map(|_| size(after)));
-                self.note_watchers(object, &effect.next, turn);
-                self.hear_watcher(&open, object, &effect.next, turn);
-                let compression = after.and_then(|existing| self.compression_of(&existing.info));
+                self.meta.info.bytes = (self.meta.info.bytes + size(after)).saturating_sub(size(before));
+                if self.meta.is_rescan_due {
+                    let (before, after) = (before.map(|_| size(before)), after.map(|_| size(after)));
+                    self.out.follow_up(FollowUp::Resized { object: object.clone(), before, after });
+                }
+                self.watch_handler().note_watchers(object, &effect.next);
+                self.watch_handler().hear_watcher(&open, object, &effect.next);
+                let compression = after.and_then(|existing| self.view.compression_of(&existing.info));
                 let queue = self.writes.objects.entry(object.clone()).or_default();
                 queue.state = Some(effect.next);
                 let clone = effect.clone.map(|clone| entry_of_clone(clone, &entry));
                 let entries: Vec<_> = clone.into_iter().chain([entry]).map(Arc::new).collect();
                 let transaction = Transaction { compression, ..effect.transaction };
-                let shards = self.shard_writes((&entries, &transaction), before, &loaded);
+                let shards = self.backend.shard_writes(self.view.pg, (&entries, &transaction), before, &loaded);
                 Planned { entries, transaction, shards, outcome: Ok(plan.results) }
             }
             Err(failure) => {
@@ -102,78 +130,64 @@ impl Pg {
             }
         };
         let theirs = planned.transaction.clone();
-        self.submit(open, planned, theirs, turn);
-    }
-
-    /// Whether and how the data of an object is compressed. The primary decides it for all members.
-    pub(crate) fn compression_of(&self, info: &ObjectInfo) -> Option<Compression> {
-        let pool = self.map.pools.get(&self.pg.pool)?;
-        PoolCompression::of(&pool.options).of_object(info.allocation_hint.map_or(0, |hint| hint.flags))
+        self.submit(open, planned, theirs);
     }
 
     /// What the plan must know of the name's snapshots besides.
     fn with_snapshots(&self, open: &OpenOp, object: &ObjectId, mut loaded: Loaded) -> Loaded {
         let existing = loaded.state.existing.as_ref();
         let since = existing.map_or(0, |existing| existing.info.snapshot_context.sequence);
-        loaded.context = self.context_of(&open.op, since);
+        loaded.context = self.view.context_of(&open.op, since);
         // A clone that is missing here is not listed, but its number is known.
         if existing.is_none() {
-            let missing = self.missing_of_name(object).into_iter().filter(ObjectId::is_clone);
+            let missing = self.meta.missing_of_name(object).into_iter().filter(ObjectId::is_clone);
             loaded.newest_clone = missing.map(|clone| clone.snapshot).chain(loaded.newest_clone).max();
         }
         loaded
     }
 
     /// The write of a trim.
-    pub(crate) fn submit_trim(
-        &mut self,
-        open: OpenOp,
-        entry: LogEntry,
-        transaction: Transaction,
-        before: &Existing,
-        turn: &mut Turn<'_>,
-    ) {
+    pub(super) fn submit_trim(&mut self, open: OpenOp, entry: LogEntry, transaction: Transaction, before: &Existing) {
         let (entries, theirs) = (vec![Arc::new(entry)], transaction.clone());
-        let shards = self.shard_writes((&entries, &transaction), Some(before), &Loaded::default());
-        self.submit(open, Planned { entries, transaction, shards, outcome: Ok(vec![SubOpResult::Done]) }, theirs, turn);
+        let shards =
+            self.backend.shard_writes(self.view.pg, (&entries, &transaction), Some(before), &Loaded::default());
+        self.submit(open, Planned { entries, transaction, shards, outcome: Ok(vec![SubOpResult::Done]) }, theirs);
     }
 
     /// An entry by which an object that cannot be found is given up. `theirs` empty: every other member lacks the object
     /// still, at the new version.
-    pub(crate) fn submit_given_up(
+    pub(super) fn submit_given_up(
         &mut self,
         open: OpenOp,
         entry: LogEntry,
         (own, theirs): (Transaction, Transaction),
         results: Vec<SubOpResult>,
-        turn: &mut Turn<'_>,
     ) {
         self.submit(
             open,
             Planned { entries: vec![Arc::new(entry)], transaction: own, shards: Vec::new(), outcome: Ok(results) },
             theirs,
-            turn,
         );
     }
 
     /// Local commit and messages to all leave together.
-    fn submit(&mut self, mut open: OpenOp, planned: Planned, theirs: Transaction, turn: &mut Turn<'_>) {
-        assert!(!self.is_merging(), "merge.still: nothing is written any more");
+    fn submit(&mut self, mut open: OpenOp, planned: Planned, theirs: Transaction) {
+        assert!(!self.view.is_merging(), "merge.still: nothing is written any more");
         let Planned { entries, mut transaction, shards, outcome } = planned;
         let entry = entries.last().expect("a write has an entry");
         let (object, version) = (entry.object.clone(), entry.version);
         let user_version = entry.user_version;
         if let [clone, _] = &entries[..] {
-            self.leave_name_of(&clone.object);
+            self.recovery.leave_name_of(&clone.object);
         }
-        let is_copied = entries.iter().any(|entry| self.is_on_its_way(&entry.object));
+        let is_copied = entries.iter().any(|entry| self.recovery.is_on_its_way(&entry.object));
         assert!(!is_copied, "recovery.still: {object} is written while it is being copied");
-        self.erasure.loads.cancel(&object);
-        let previous = self.log.head();
-        let trim_to = self.log.trim_target(
-            self.config.log_entries_max,
-            self.config.log_entries_min,
-            self.config.log_bytes_max,
+        self.backend.cancel_loads(&object);
+        let previous = self.meta.log.head();
+        let trim_to = self.meta.log.trim_target(
+            self.view.config.log_entries_max,
+            self.view.config.log_entries_min,
+            self.view.config.log_bytes_max,
             self.writes.committed_to,
         );
         let replicate = Replicate {
@@ -184,26 +198,28 @@ impl Pg {
             trim_to,
             committed_to: self.writes.committed_to,
             lowest_open: open.op.lowest_open,
-            objects: self.info.objects,
-            bytes: self.info.bytes,
+            objects: self.meta.info.objects,
+            bytes: self.meta.info.bytes,
             undo: Vec::new(),
         };
-        self.counters.note_write(transaction.data_bytes());
+        self.writes.counters.write_ops += 1;
+        self.writes.counters.write_bytes += transaction.data_bytes() as u64;
         let of_shard = |ShardWrite { transaction, undo }| {
             Arc::new(Replicate { transaction, undo, entries: replicate.entries.clone(), ..replicate })
         };
         let shards: Vec<Arc<Replicate>> = shards.into_iter().map(of_shard).collect();
-        let own = self.me.shard.position().and_then(|position| shards.get(position));
+        let own = self.view.me.shard.position().and_then(|position| shards.get(position));
         if let Some(own) = own {
             transaction = own.transaction.clone();
         }
         self.take_entries(own.map_or(&replicate, Arc::as_ref));
-        let log_only: Vec<PeerId> = self.backfill_targets().filter(|osd| !self.has_passed(*osd, &object)).collect();
+        let log_only: Vec<PeerId> =
+            self.view.backfill_targets().filter(|osd| !self.recovery.has_passed(*osd, &object)).collect();
         if open.session != SessionId::OWN {
             self.writes.in_flight_requests.insert(open.op.request, version);
         }
         open.stamps.begun = open.stamps.begun.max(open.since);
-        open.stamps.prepared = turn.now;
+        open.stamps.prepared = self.out.now;
         let object = object.head_of_name();
         self.writes.objects.entry(object.clone()).or_default().in_flight += 1;
         let write = InFlight {
@@ -214,110 +230,90 @@ impl Pg {
             log_only,
             outcome,
             user_version,
-            sent_at: turn.now,
+            sent_at: self.out.now,
         };
-        for osd in self.members() {
-            self.send_write(osd, &write, turn);
+        for osd in self.view.members() {
+            write.send(self.view, osd, self.out);
         }
         self.writes.in_flight.push_back(write);
-        self.commit(transaction, Pending::Logged(version), Vec::new(), turn);
-    }
-
-    fn send_write(&self, osd: PeerId, write: &InFlight, turn: &mut Turn<'_>) {
-        let of_shard = osd.shard.position().and_then(|position| write.shards.get(position));
-        let mut replicate = Arc::clone(of_shard.unwrap_or(&write.replicate));
-        if write.log_only.contains(&osd) {
-            let replicate = Arc::make_mut(&mut replicate);
-            (replicate.transaction, replicate.undo) = Default::default();
-        }
-        self.send(osd, PgBody::Replicate(replicate), turn);
+        self.meta.commit(self.out, transaction, Pending::Logged(version), Vec::new());
     }
 
     /// Log, account and memory of requests after a write: the same on every member.
     fn take_entries(&mut self, write: &Replicate) {
         for entry in &write.entries {
-            self.note_scanned_change(entry);
+            self.recovery.note_scanned_change(entry);
             self.note_given_up(entry);
-            self.log.append(Arc::clone(entry), &mut self.changes);
+            self.meta.log.append(Arc::clone(entry), &mut self.meta.changes);
             if let Some(request) = entry.request {
-                self.writes.note_lowest_open(request.client, write.lowest_open);
-                self.remembered.forget_below(request.client, write.lowest_open, &mut self.changes);
+                self.meta.remembered.note_lowest_open(request.client, write.lowest_open);
+                self.meta.remembered.forget_below(request.client, write.lowest_open, &mut self.meta.changes);
             }
-            self.info.last_user_version = self.info.last_user_version.max(entry.user_version);
+            self.meta.info.last_user_version = self.meta.info.last_user_version.max(entry.user_version);
         }
-        write.undo.iter().for_each(|undo| self.erasure.undo.add(undo, &mut self.changes));
-        self.raise_commit_floor(write.committed_to);
-        let outcomes = self.log.trim(write.trim_to, &mut self.changes);
+        self.backend.add_undo(&write.undo, &mut self.meta.changes);
+        self.backend.raise_commit_floor(self.meta, write.committed_to);
+        let outcomes = self.meta.log.trim(write.trim_to, &mut self.meta.changes);
         if !planted(Bug::TrimmedAnswersForgotten) {
-            self.remember(&outcomes);
+            self.meta.remember(&outcomes, &self.view.config);
         }
-        self.info.objects = write.objects;
-        self.info.bytes = write.bytes;
-        self.info.last_update = self.log.head();
-        self.info.log_tail = self.log.tail();
-        self.info_changed = true;
+        self.meta.info.objects = write.objects;
+        self.meta.info.bytes = write.bytes;
+        self.meta.info.last_update = self.meta.log.head();
+        self.meta.info.log_tail = self.meta.log.tail();
+        self.meta.info_changed = true;
     }
 
     /// A member gets a write. It takes them in order; a repeat is answered again once it is on disk.
-    pub(crate) fn handle_replicate(&mut self, from: PeerId, write: Replicate, turn: &mut Turn<'_>) {
-        if !self.peering.is_replica() || !self.peering.activation_stored {
+    pub(crate) fn handle_replicate(&mut self, from: PeerId, write: Replicate) {
+        if !self.peering.is_activated_replica() {
             return;
         }
-        if write.version <= self.log.head() {
+        if write.version <= self.meta.log.head() {
             if write.version <= self.writes.own_committed || planted(Bug::RepeatedWriteAnsweredAtOnce) {
                 let version = self.writes.own_committed.max(write.version);
-                self.send(from, PgBody::Replicated { version }, turn);
+                self.out.send(self.view, from, PgBody::Replicated { version });
             }
             return;
         }
-        if write.previous != self.log.head() && !planted(Bug::GapTaken) {
-            self.send(from, PgBody::ReplicateGap { have: self.log.head() }, turn);
+        if write.previous != self.meta.log.head() && !planted(Bug::GapTaken) {
+            self.out.send(self.view, from, PgBody::ReplicateGap { have: self.meta.log.head() });
             return;
         }
         self.take_entries(&write);
         let body = PgBody::Replicated { version: write.version };
         if planted(Bug::MemberAnswersBeforeCommit) {
-            self.send(from, body.clone(), turn);
+            self.out.send(self.view, from, body.clone());
         }
-        let then = vec![self.after_commit(from, body)];
-        self.commit(write.transaction, Pending::Logged(write.version), then, turn);
+        let then = vec![self.view.after_commit(from, body)];
+        self.meta.commit(self.out, write.transaction, Pending::Logged(write.version), then);
     }
 
     /// The log here is on disk up to this version.
-    pub(crate) fn note_own_commit(&mut self, version: LogVersion, turn: &mut Turn<'_>) {
+    pub(crate) fn note_own_commit(&mut self, version: LogVersion) {
         let before = self.writes.own_committed;
         self.writes.own_committed = before.max(version);
         let first = self.writes.in_flight.partition_point(|write| write.replicate.version <= before);
         for write in self.writes.in_flight.range_mut(first..).take_while(|write| write.replicate.version <= version) {
-            write.open.stamps.stored = turn.now;
+            write.open.stamps.stored = self.out.now;
         }
-        self.answer_committed(turn);
+        self.answer_committed();
     }
 
-    pub(crate) fn hear_replicated(&mut self, from: PeerId, version: LogVersion, turn: &mut Turn<'_>) {
+    pub(crate) fn hear_replicated(&mut self, from: PeerId, version: LogVersion) {
         if let Some(peer) = self.peers.get_mut(&from).filter(|peer| peer.activated) {
-            peer.committed = peer.committed.max(version.min(self.log.head()));
+            peer.committed = peer.committed.max(version.min(self.meta.log.head()));
             peer.info.last_update = peer.info.last_update.max(peer.committed);
         }
-        self.answer_committed(turn);
-    }
-
-    /// What everybody who must commit a write has on disk (docs/internals/invariants.md#commit-set).
-    pub(crate) fn committed_by_all(&self) -> LogVersion {
-        let awaited = self.members().count().saturating_sub(usize::from(planted(Bug::AcknowledgeOneMemberEarly)));
-        let members = self.members().take(awaited);
-        let theirs = members.map(|osd| self.peers.get(&osd).map_or(LogVersion::ZERO, |peer| peer.committed));
-        let theirs = theirs.filter(|_| !planted(Bug::AcknowledgeOnOwnCommit));
-        let own = if planted(Bug::AcknowledgeWithoutOwnCommit) { self.log.head() } else { self.writes.own_committed };
-        theirs.fold(own, LogVersion::min)
+        self.answer_committed();
     }
 
     /// Answers, in version order, what everybody has.
-    fn answer_committed(&mut self, turn: &mut Turn<'_>) {
-        if !self.peering.stage.is_serving() {
+    fn answer_committed(&mut self) {
+        if !self.peering.stage().is_serving() {
             return;
         }
-        let committed = self.committed_by_all();
+        let committed = self.writes.committed_by_all(self.view, self.meta, self.peers);
         self.writes.committed_to = self.writes.committed_to.max(committed);
         let mut touched = SmallVec::<[ObjectId; 4]>::new();
         while let Some(write) = self.writes.in_flight.pop_front_if(|write| write.replicate.version <= committed) {
@@ -329,43 +325,43 @@ impl Pg {
             }
             let (version, user_version) = (write.replicate.version, write.user_version);
             let outcome = write.outcome.map(|results| OpSuccess { version, user_version, results });
-            self.reply(write.open, outcome, turn);
+            self.out.reply(self.view, write.open, outcome);
             touched.push(write.object);
         }
         for object in touched {
-            self.pump(&object, turn);
+            self.pump(&object);
         }
         if std::mem::take(&mut self.writes.waits_for_commit) {
-            self.pump_all(turn);
+            self.pump_all();
         }
-        self.release_reads(turn);
+        self.release_reads();
     }
 
     /// A member lacks what comes after this version.
-    pub(crate) fn resend_writes(&mut self, to: PeerId, have: LogVersion, turn: &mut Turn<'_>) {
-        if !self.peering.stage.is_serving() || !self.members().any(|osd| osd == to) {
+    pub(crate) fn resend_writes(&mut self, to: PeerId, have: LogVersion) {
+        if !self.peering.stage().is_serving() || !self.view.members().any(|osd| osd == to) {
             return;
         }
-        let now = turn.now;
+        let now = self.out.now;
         for write in self.writes.in_flight.iter_mut().filter(|write| write.replicate.version > have) {
             write.sent_at = now;
         }
         for write in self.writes.in_flight.iter().filter(|write| write.replicate.version > have) {
-            self.send_write(to, write, turn);
+            write.send(self.view, to, self.out);
         }
     }
 
     /// The oldest write that nobody acknowledged for long is sent again: its receiver says what else it lacks.
-    pub(crate) fn repeat_oldest_write(&mut self, turn: &mut Turn<'_>) {
-        let is_due = |sent_at: Time| turn.now >= sent_at + self.config.replicate_retry;
+    pub(crate) fn resend_oldest_write(&mut self) {
+        let is_due = |sent_at: Time| self.out.now >= sent_at + self.view.config.replicate_retry;
         let Some(oldest) = self.writes.in_flight.front().filter(|write| is_due(write.sent_at)) else { return };
         let version = oldest.replicate.version;
         let lacks = |osd: &PeerId| self.peers.get(osd).is_some_and(|peer| peer.committed < version);
-        for osd in self.write_members().into_iter().filter(lacks) {
-            self.send_write(osd, oldest, turn);
+        for osd in self.view.write_members().into_iter().filter(lacks) {
+            oldest.send(self.view, osd, self.out);
         }
         if let Some(oldest) = self.writes.in_flight.front_mut() {
-            oldest.sent_at = turn.now;
+            oldest.sent_at = self.out.now;
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Steps that only look: reads, and guards that fail the operation when they do not hold.
 
 use bytes::Bytes;
-use types::{Error, ErrorCode, Extent, OmapPage, StoreReadResult, limits};
+use types::{Error, ErrorCode, Extent, OmapPage, Result, StoreReadResult, limits};
 use wire::{Comparison, SubOp, SubOpResult};
 
 use super::{Planner, checksum::checksums};
@@ -132,7 +132,7 @@ impl Planner<'_> {
             SubOp::ListWatchers => existing.map(|_| SubOpResult::Watchers(self.watchers.clone())),
             // The result comes when everybody has heard it (`watch.rs`).
             SubOp::Notify { .. } => existing.map(|_| SubOpResult::Done),
-            // Answered where clones are found (`snapshots/find.rs`).
+            // Answered where clones are found (`write/find.rs`).
             SubOp::ListSnapshots { .. } => Err(Error::internal("a listing of clones was planned as a read")),
             step if step.is_of_pg() => {
                 Err(Error::invalid("this sub-operation applies to a placement group, not to an object"))

@@ -9,30 +9,27 @@ use types::{
     ObjectId, SnapshotId, StoreReadResult,
     simulation::{Bug, planted},
 };
-use wire::{OpFailure, OpSuccess, SubOp};
+use wire::{OpFailure, OpSuccess, SubOp, SubOpResult};
 
+use super::{CallOutcomes, Existing, Loaded, WriteHandler, plan, reads_of};
 use crate::{
-    damage::is_damaged,
-    pg::Pg,
+    recovery::is_damaged,
     snapshots::{Candidates, holds},
-    turn::Turn,
-    write::{CallOutcomes, Existing, Loaded, plan, reads_of},
 };
 
-impl Pg {
+impl WriteHandler<'_> {
     /// The store has answered a read.
     pub(crate) fn continue_read(
         &mut self,
         arrival: u64,
         results: Vec<types::Result<StoreReadResult>>,
         outcomes: CallOutcomes,
-        turn: &mut Turn<'_>,
     ) {
         let Some(read) = self.writes.reads.get(&arrival) else { return };
         if is_damaged(&results) {
             let object = read.source.clone();
-            if self.fetch_instead(&object, &results, turn) {
-                self.read_later(arrival, turn);
+            if self.recovery_handler().fetch_instead(&object, &results) {
+                self.read_later(arrival);
                 return;
             }
         }
@@ -62,33 +59,33 @@ impl Pg {
         if let Some(state) = watched {
             let (open, object) = (read.open.clone(), read.object.clone());
             if let Ok(success) = &mut outcome {
-                self.hide_fenced_watchers(&mut success.results);
+                self.view.hide_fenced_watchers(&mut success.results);
             }
-            self.note_watchers(&object, &state, turn);
-            self.hear_watcher(&open, &object, &state, turn);
+            self.watch_handler().note_watchers(&object, &state);
+            self.watch_handler().hear_watcher(&open, &object, &state);
         }
         if let Some(read) = self.writes.reads.get_mut(&arrival) {
             read.outcome = Some(outcome);
-            read.open.stamps.prepared = turn.now;
+            read.open.stamps.prepared = self.out.now;
         }
-        self.tell_watchers(arrival, turn);
+        self.tell_watchers(arrival);
         // Others that have an answer wait for a lease, and leave when it comes.
-        self.release_among([arrival], turn);
+        self.release_among([arrival]);
     }
 
     /// A notification that found its object goes to who watches, and is answered when they have heard it.
-    fn tell_watchers(&mut self, arrival: u64, turn: &mut Turn<'_>) {
+    fn tell_watchers(&mut self, arrival: u64) {
         let Some(read) = self.writes.reads.get(&arrival) else { return };
         let [SubOp::Notify { timeout_ms, payload }] = read.open.op.ops.as_slice() else { return };
         let Some(Ok(success)) = read.outcome.clone() else { return };
         let told = (Duration::from_millis(u64::from(*timeout_ms)), payload.clone());
         let Some(read) = self.writes.reads.remove(&arrival) else { return };
-        self.end_read(&read.object, turn);
-        self.begin_notify(read.open, &read.object, told, success, turn);
+        self.end_read(&read.object);
+        self.watch_handler().begin_notify(read.open, &read.object, told, success);
     }
 
     /// The read waits for a good copy, in its place among the operations on its object.
-    pub(crate) fn read_later(&mut self, arrival: u64, turn: &mut Turn<'_>) {
+    pub(crate) fn read_later(&mut self, arrival: u64) {
         let Some(read) = self.writes.reads.remove(&arrival) else { return };
         let object = read.object;
         if let Some(queue) = self.writes.objects.get_mut(&object) {
@@ -97,37 +94,39 @@ impl Pg {
             let at = waiting.iter().position(|waiting| waiting.arrival > arrival).unwrap_or(waiting.len());
             waiting.insert(at, read.open);
         }
-        self.recovery.wanted.insert(read.source);
-        self.pump(&object, turn);
+        self.recovery.prioritize([read.source]);
+        self.pump(&object);
     }
 
     /// Lets out what has an answer, if a lease allows it now.
-    pub(crate) fn release_reads(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn release_reads(&mut self) {
         let answered = self.writes.reads.iter().filter(|(_, read)| read.outcome.is_some());
-        self.release_among(answered.map(|(arrival, _)| *arrival).collect::<Vec<_>>(), turn);
+        self.release_among(answered.map(|(arrival, _)| *arrival).collect::<Vec<_>>());
     }
 
     /// The same for these reads, which have their answers or have left; and for notifications and listings.
-    fn release_among(&mut self, arrivals: impl IntoIterator<Item = u64>, turn: &mut Turn<'_>) {
-        if !self.may_read(turn.now) {
+    fn release_among(&mut self, arrivals: impl IntoIterator<Item = u64>) {
+        if !self.read_lease().is_valid(self.out.now) {
             return;
         }
         for arrival in arrivals {
             let Some(read) = self.writes.reads.remove(&arrival) else { continue };
             let Some(outcome) = read.outcome else { continue };
-            self.counters.note_read(outcome.as_ref().map_or(&[], |success| success.results.as_slice()));
-            self.reply(read.open, outcome, turn);
-            self.end_read(&read.object, turn);
+            let data = outcome.iter().flat_map(|success| &success.results).filter_map(SubOpResult::bulk);
+            self.writes.counters.read_ops += 1;
+            self.writes.counters.read_bytes += data.map(|data| data.len() as u64).sum::<u64>();
+            self.out.reply(self.view, read.open, outcome);
+            self.end_read(&read.object);
         }
-        self.release_notifies(turn);
-        self.release_lists(turn);
+        self.watch_handler().release_notifies();
+        self.release_lists();
     }
 
     /// A read of the object is over: what waits for that goes on.
-    fn end_read(&mut self, object: &ObjectId, turn: &mut Turn<'_>) {
+    fn end_read(&mut self, object: &ObjectId) {
         if let Some(queue) = self.writes.objects.get_mut(object) {
             queue.reads -= 1;
         }
-        self.pump(object, turn);
+        self.pump(object);
     }
 }

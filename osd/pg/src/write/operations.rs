@@ -9,12 +9,8 @@ use std::time::Duration;
 use types::{RequestId, Time};
 use wire::{ClientOp, OpTarget, SubOp};
 
-use crate::{
-    PeerId, SessionId,
-    peering::Stage,
-    pg::Pg,
-    write::{CopyStage, ObjectQueue, OpenOp, writes},
-};
+use super::{CopyStage, ObjectQueue, OpenOp, Writes, writes};
+use crate::{PeerId, SessionId, peering::Stage, recovery::Availability, view::View};
 
 /// When an operation reached its phases; `Time::ZERO` where it has not.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -68,64 +64,65 @@ impl OpenOp {
     }
 }
 
-impl Pg {
+impl Writes {
     /// Clients' operations that have no answer yet, each with what it waits for.
-    pub fn operations(&self) -> Vec<OperationView> {
-        let writes = &self.writes;
-        let unserved = writes.waiting.iter().map(|open| open.view(format!("{}: {}", self.pg, self.stage_sentence())));
-        let queued = writes.objects.iter().flat_map(|(object, queue)| {
-            let is_missing = !self.is_writable(object);
+    pub(crate) fn operations(&self, availability: Availability<'_>) -> Vec<OperationView> {
+        let Availability { view, peering, peers, .. } = availability;
+        let unserved =
+            self.waiting.iter().map(|open| open.view(format!("{}: {}", view.pg, peering.stage_sentence(view))));
+        let queued = self.objects.iter().flat_map(|(object, queue)| {
+            let is_missing = !availability.is_writable(object);
             queue.ahead.iter().chain(&queue.waiting).enumerate().map(move |(place, open)| {
-                let state = if place == 0 { self.front_waits_for(queue, is_missing) } else { BEHIND_OTHERS };
+                let state =
+                    if place == 0 { front_waits_for(view, peering.stage(), queue, is_missing) } else { BEHIND_OTHERS };
                 open.view(state.to_owned())
             })
         });
-        let in_flight = writes.in_flight.iter().map(|write| {
+        let in_flight = self.in_flight.iter().map(|write| {
             let version = write.replicate.version;
-            let lacks = |osd: &PeerId| self.peers.get(osd).is_none_or(|peer| peer.committed < version);
-            let own = (writes.own_committed < version).then_some(self.me);
-            let lacking = own.into_iter().chain(self.write_members().into_iter().filter(lacks));
+            let lacks = |osd: &PeerId| peers.get(osd).is_none_or(|peer| peer.committed < version);
+            let own = (self.own_committed < version).then_some(view.me);
+            let lacking = own.into_iter().chain(view.write_members().into_iter().filter(lacks));
             let names: Vec<String> = lacking.map(|osd| osd.to_string()).collect();
             write.open.view(format!("waiting for subops from {}", names.join(",")))
         });
         let answer = |has_answer: bool| if has_answer { "waiting for a read lease" } else { "waiting for the store" };
-        let reads = writes.reads.values().map(|read| (&read.open, read.outcome.is_some()));
-        let lists = writes.lists.values().map(|list| (&list.open, list.outcome.is_some()));
+        let reads = self.reads.values().map(|read| (&read.open, read.outcome.is_some()));
+        let lists = self.lists.values().map(|list| (&list.open, list.outcome.is_some()));
         let looking = reads.chain(lists).map(|(open, has_answer)| open.view(answer(has_answer).to_owned()));
-        let notifies = self.watches.open_notifies().map(|open| open.view("waiting for watchers".to_owned()));
-        unserved.chain(queued).chain(in_flight).chain(looking).chain(notifies).collect()
+
+        unserved.chain(queued).chain(in_flight).chain(looking).collect()
     }
 
     /// How many of clients' operations have waited for an answer for so long. Those that wait for watchers do not count.
-    pub fn count_waiting(&self, now: Time, for_at_least: Duration) -> usize {
-        let writes = &self.writes;
-        let queued = writes.objects.values().flat_map(|queue| queue.ahead.iter().chain(&queue.waiting));
-        let active = writes.in_flight.iter().map(|write| &write.open);
-        let looking = writes.reads.values().map(|read| &read.open).chain(writes.lists.values().map(|list| &list.open));
-        let all = writes.waiting.iter().chain(queued).chain(active).chain(looking);
+    pub(crate) fn count_waiting(&self, now: Time, for_at_least: Duration) -> usize {
+        let queued = self.objects.values().flat_map(|queue| queue.ahead.iter().chain(&queue.waiting));
+        let active = self.in_flight.iter().map(|write| &write.open);
+        let looking = self.reads.values().map(|read| &read.open).chain(self.lists.values().map(|list| &list.open));
+        let all = self.waiting.iter().chain(queued).chain(active).chain(looking);
         let is_slow = |open: &&OpenOp| now.since(open.stamps.arrived) >= for_at_least;
         all.filter(|open| open.session != SessionId::OWN).filter(is_slow).count()
     }
+}
 
-    /// Why the operation in front of an object's queue has not begun, or not gone on.
-    fn front_waits_for(&self, queue: &ObjectQueue, is_missing: bool) -> &'static str {
-        if self.peering.stage != Stage::Active {
-            "waiting for the placement group to become active"
-        } else if self.map.flags.contains(map::ClusterFlags::PAUSE) {
-            "the cluster is paused"
-        } else if matches!(queue.copy, CopyStage::Awaited) {
-            "waiting for the copy source"
-        } else if queue.loading {
-            "waiting for the store"
-        } else if self.interval.is_read_only() && queue.waiting.front().is_some_and(|open| writes(&open.op)) {
-            "waiting for the acting set to reach min_size"
-        } else if is_missing {
-            "waiting for missing object"
-        } else if queue.in_flight > 0 || queue.reads > 0 {
-            BEHIND_OTHERS
-        } else {
-            "waiting for space, or for a scrub of the object"
-        }
+/// Why the operation in front of an object's queue has not begun, or not gone on.
+fn front_waits_for(view: &View, stage: Stage, queue: &ObjectQueue, is_missing: bool) -> &'static str {
+    if stage != Stage::Active {
+        "waiting for the placement group to become active"
+    } else if view.map.flags.contains(map::ClusterFlags::PAUSE) {
+        "the cluster is paused"
+    } else if matches!(queue.copy, CopyStage::Awaited) {
+        "waiting for the copy source"
+    } else if queue.loading {
+        "waiting for the store"
+    } else if view.interval.is_read_only() && queue.waiting.front().is_some_and(|open| writes(&open.op)) {
+        "waiting for the acting set to reach min_size"
+    } else if is_missing {
+        "waiting for missing object"
+    } else if queue.in_flight > 0 || queue.reads > 0 {
+        BEHIND_OTHERS
+    } else {
+        "waiting for space, or for a scrub of the object"
     }
 }
 

@@ -1,7 +1,7 @@
 //! What two copies become.
 
-use types::{ClientId, ClusterId, Epoch, MonId, ObjectName, OsdId, PoolId, RequestId, Uuid};
-use wire::{LogEntry, LogEntryKind, MissingObject, RequestOutcome};
+use types::{ClientId, ClusterId, MonId, ObjectName, OsdId, PoolId, RequestId, Uuid};
+use wire::{LogEntry, LogEntryKind, MissingObject, RequestOutcome, ScrubRecord};
 
 use super::*;
 use crate::{PgConfig, StoredPg};
@@ -39,16 +39,16 @@ fn copy(seed: u32, entries: Vec<LogEntry>) -> Pg {
     let map = map::ClusterMap::first(ClusterId(Uuid([1; 16])), monitors, 0).and_then(PublishedMap::new);
     let map = map.expect("a first map is sound");
     let now = Time::from_milliseconds(1_000);
-    let mut copy = Pg::bare(PgConfig::new(OsdId(0)), pg(seed).into(), map, wire::PgInfo::empty(pg(seed)), now, now);
-    copy.log = crate::log::PgLog::new(LogVersion::ZERO, entries);
-    copy.info.backfill = Cursor::End;
+    let mut copy = Pg::bare(PgConfig::new(OsdId(0)), pg(seed).into(), map, PgInfo::empty(pg(seed)), now, now);
+    copy.meta.log = crate::log::PgLog::new(LogVersion::ZERO, entries);
+    copy.meta.info.backfill = Cursor::End;
     copy
 }
 
 /// What a restart would find.
 fn stored(copy: &mut Pg) -> StoredPg {
     let (mut transaction, mut entries) = (Transaction::new(), std::collections::BTreeMap::new());
-    copy.changes.write_into(copy.pg, &mut transaction);
+    copy.meta.changes.write_into(copy.view.pg, &mut transaction);
     for op in transaction.ops {
         if let StoreOp::OmapSet { entries: set, .. } = op {
             entries.extend(set);
@@ -69,13 +69,13 @@ fn a_merged_copy_remembers_the_answers_of_both_and_lacks_what_either_lacked() {
         outputs: Vec::new(),
         failed_steps: Vec::new(),
     };
-    other.remember(&[trimmed]);
+    other.meta.remember(&[trimmed], &other.view.config);
     let lacking = MissingObject { need: at(2, 9), have: None, deleted: false };
-    other.missing.insert(object(1), lacking, &mut crate::stored::Changes::default());
+    other.meta.missing.insert(object(1), lacking, &mut Changes::default());
     one.take_in(&other);
-    assert_eq!((one.log.len(), one.log.tail(), one.log.head()), (0, at(3, 7), at(3, 7)));
-    assert!((1..=3).all(|sequence| one.remembered.get(request(sequence)).is_some()));
-    assert_eq!(one.missing.get(&object(1)), Some(&lacking));
+    assert_eq!((one.meta.log.len(), one.meta.log.tail(), one.meta.log.head()), (0, at(3, 7), at(3, 7)));
+    assert!((1..=3).all(|sequence| one.meta.remembered.get(request(sequence)).is_some()));
+    assert_eq!(one.meta.missing.get(&object(1)), Some(&lacking));
     let stored = stored(&mut one);
     assert_eq!(
         (stored.requests.len(), stored.missing.len(), stored.log.bundles.len() + stored.log.slots.len()),
@@ -89,7 +89,7 @@ fn a_copy_that_may_lack_something_counts_as_empty() {
     let other = copy(1, vec![entry(at(2, 9), 1, 2)]);
     assert!(!one.fits(&other), "the map names no merge with these ends");
     one.count_as_empty();
-    assert_eq!(one.info.backfill, Cursor::Start);
+    assert_eq!(one.meta.info.backfill, Cursor::Start);
 }
 
 #[test]

@@ -6,12 +6,13 @@
 use types::{Cursor, Error, ObjectId, Result, SnapshotId, StoreRead, StoreReadResult, limits};
 use wire::{CloneRecord, OpFailure, OpSuccess, SubOp, SubOpResult};
 
-use super::{before_name, listed_of_name, rollback_of};
+use super::{CopyStage, ObjectState, WriteHandler};
 use crate::{
-    damage::is_damaged,
-    pg::{Pending, Pg},
-    turn::Turn,
-    write::ObjectState,
+    Action, CopiedObject,
+    copy::copy_of,
+    outbox::Pending,
+    recovery::is_damaged,
+    snapshots::{before_name, listed_of_name, rollback_of},
 };
 
 /// Objects listed to find the first whole one: a copy that is being received may lie beside it.
@@ -24,9 +25,9 @@ fn candidates_read(object: &ObjectId, snapshot: SnapshotId) -> StoreRead {
     StoreRead::List { begin: Cursor::Before(first), end, objects_max: LISTED_FOR_ONE }
 }
 
-impl Pg {
+impl WriteHandler<'_> {
     /// A read of a snapshot has begun: where is it?
-    pub(crate) fn find_snapshot(&mut self, arrival: u64, turn: &mut Turn<'_>) {
+    pub(super) fn find_snapshot(&mut self, arrival: u64) {
         let Some(read) = self.writes.reads.get(&arrival) else { return };
         let question = match read.open.op.ops.as_slice() {
             [SubOp::ListSnapshots { after }] => {
@@ -39,43 +40,38 @@ impl Pg {
             }
             _ => candidates_read(&read.object, read.open.op.snapshot),
         };
-        self.read(vec![question], Pending::SnapshotFind(arrival), turn);
+        self.out.read(vec![question], Pending::SnapshotFind(arrival));
     }
 
     /// The store has listed what the name has.
-    pub(crate) fn continue_find(&mut self, arrival: u64, results: Vec<Result<StoreReadResult>>, turn: &mut Turn<'_>) {
+    pub(crate) fn continue_find(&mut self, arrival: u64, results: Vec<Result<StoreReadResult>>) {
         let Some(read) = self.writes.reads.get_mut(&arrival) else { return };
         let listed = match listed_of_name(&read.object, results) {
             Ok(listed) => listed,
             Err(error) => {
                 read.outcome = Some(Err(OpFailure { error, step: None }));
-                self.release_reads(turn);
+                self.release_reads();
                 return;
             }
         };
         if matches!(read.open.op.ops.as_slice(), [SubOp::ListSnapshots { .. }]) {
             let reads = listed.iter().map(|object| StoreRead::Meta { object: object.clone() }).collect();
             read.listed = listed;
-            self.read(reads, Pending::SnapshotList(arrival), turn);
+            self.out.read(reads, Pending::SnapshotList(arrival));
             return;
         }
         read.source = listed.into_iter().next().unwrap_or_else(|| read.object.clone());
-        self.load_read(arrival, turn);
+        self.load_read(arrival);
     }
 
     /// The store has said what each clone is.
-    pub(crate) fn continue_snapshot_list(
-        &mut self,
-        arrival: u64,
-        results: Vec<Result<StoreReadResult>>,
-        turn: &mut Turn<'_>,
-    ) {
+    pub(crate) fn continue_snapshot_list(&mut self, arrival: u64, results: Vec<Result<StoreReadResult>>) {
         let Some(read) = self.writes.reads.get(&arrival) else { return };
         if is_damaged(&results) {
             let damaged = read.listed.iter().zip(&results).find(|(_, result)| is_damaged(std::slice::from_ref(result)));
             let damaged = damaged.map(|(object, _)| object.clone());
-            if damaged.is_some_and(|object| self.fetch_instead(&object, &results, turn)) {
-                self.read_later(arrival, turn);
+            if damaged.is_some_and(|object| self.recovery_handler().fetch_instead(&object, &results)) {
+                self.read_later(arrival);
                 return;
             }
         }
@@ -86,11 +82,11 @@ impl Pg {
             results: vec![result],
         });
         read.outcome = Some(page.map_err(|error| OpFailure { error, step: None }));
-        self.release_reads(turn);
+        self.release_reads();
     }
 
     /// Asks which object a rollback in front of the queue goes back to, unless that is known. Says whether it waits.
-    pub(crate) fn find_candidates(&mut self, object: &ObjectId, turn: &mut Turn<'_>) -> bool {
+    pub(super) fn find_candidates(&mut self, object: &ObjectId) -> bool {
         let Some(queue) = self.writes.objects.get_mut(object) else { return false };
         let Some(front) = queue.waiting.front() else { return false };
         let Some((_, snapshot)) = rollback_of(&front.op.ops) else { return false };
@@ -98,17 +94,12 @@ impl Pg {
             return false;
         }
         queue.loading = true;
-        self.read(vec![candidates_read(object, snapshot)], Pending::CandidateLoad(object.clone()), turn);
+        self.out.read(vec![candidates_read(object, snapshot)], Pending::CandidateLoad(object.clone()));
         true
     }
 
     /// The store has listed what a rollback may go back to.
-    pub(crate) fn continue_candidates(
-        &mut self,
-        object: &ObjectId,
-        results: Vec<Result<StoreReadResult>>,
-        turn: &mut Turn<'_>,
-    ) {
+    pub(crate) fn continue_candidates(&mut self, object: &ObjectId, results: Vec<Result<StoreReadResult>>) {
         let Some(queue) = self.writes.objects.get_mut(object) else { return };
         queue.loading = false;
         match listed_of_name(object, results) {
@@ -118,11 +109,35 @@ impl Pg {
             }
             Err(error) => {
                 if let Some(open) = self.pop_waiting(object) {
-                    self.reply(open, Err(OpFailure { error, step: None }), turn);
+                    self.out.reply(self.view, open, Err(OpFailure { error, step: None }));
                 }
             }
         }
-        self.pump(object, turn);
+        self.pump(object);
+    }
+
+    /// Asks for what the write in front copies, unless that is known. Says whether it waits.
+    pub(super) fn find_copy(&mut self, object: &ObjectId) -> bool {
+        let Some(queue) = self.writes.objects.get_mut(object) else { return false };
+        let Some(source) = queue.waiting.front().and_then(|front| copy_of(&front.op.ops)) else { return false };
+        match queue.copy {
+            CopyStage::Known(_) => false,
+            CopyStage::Awaited => true,
+            CopyStage::Unasked => {
+                queue.copy = CopyStage::Awaited;
+                let ticket = self.out.ticket(Pending::Copy(object.clone()));
+                self.out.act(Action::Copy { ticket, source: Box::new(source) });
+                true
+            }
+        }
+    }
+
+    /// The OSD has read the source, or says why it cannot be copied.
+    pub(crate) fn continue_copy(&mut self, object: &ObjectId, copied: Result<Box<CopiedObject>>) {
+        if let Some(queue) = self.writes.objects.get_mut(object) {
+            queue.copy = CopyStage::Known(copied);
+        }
+        self.pump(object);
     }
 }
 

@@ -10,7 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use types::{ErrorKind, LogVersion, ObjectId, Result, StoreReadResult};
 use wire::{InconsistencyFlags, InconsistentCopy, InconsistentObject, LogEntryKind, MissingObject};
 
-use crate::{pg::Pg, turn::Turn, write::ObjectState};
+use super::RecoveryHandler;
+use crate::{outbox::FollowUp, write::ObjectState};
 
 /// Damage that was met in this interval.
 #[derive(Debug, Default)]
@@ -26,38 +27,36 @@ pub(crate) fn is_damaged(results: &[Result<StoreReadResult>]) -> bool {
     results.iter().any(|result| result.as_ref().is_err_and(|error| error.kind == ErrorKind::Damaged))
 }
 
-impl Pg {
+impl RecoveryHandler<'_> {
     /// The store cannot read the object's copy here. Says whether a good one is on its way, so that it is worth waiting.
-    pub(crate) fn fetch_instead(
-        &mut self,
-        object: &ObjectId,
-        results: &[Result<StoreReadResult>],
-        turn: &mut Turn<'_>,
-    ) -> bool {
-        if self.missing.contains(object) {
+    pub(crate) fn fetch_instead(&mut self, object: &ObjectId, results: &[Result<StoreReadResult>]) -> bool {
+        if self.meta.missing.contains(object) {
             return true;
         }
         let queue = object.head_of_name();
-        let in_flight = self.writes.objects.get(&queue).map_or(0, |queue| queue.in_flight);
-        if self.damage.hopeless.contains(object) || in_flight > 0 || !self.is_past_cursor(object) {
+
+        if self.recovery.damage.hopeless.contains(object)
+            || self.writes.is_in_flight(&queue)
+            || !self.meta.is_past_cursor(object)
+        {
             return false;
         }
         let Some(version) = self.version_here(object, results) else { return false };
         let missing = MissingObject { need: version, have: None, deleted: false };
-        self.missing.insert(object.clone(), missing, &mut self.changes);
-        if self.source_of(object).is_none() {
-            self.missing.remove(object, &mut self.changes);
+        self.meta.missing.insert(object.clone(), missing, &mut self.meta.changes);
+        if self.availability().source_of(object).is_none() {
+            self.meta.missing.remove(object, &mut self.meta.changes);
             self.give_damaged_up(object.clone(), version);
             return false;
         }
-        tracing::warn!(pg = %self.pg, %object, %version, "the local replica is damaged; recovering it from another replica");
-        self.info_changed = true;
-        self.damage.fetched.insert(object.clone(), version);
+        tracing::warn!(pg = %self.view.pg, %object, %version, "the local replica is damaged; recovering it from another replica");
+        self.meta.info_changed = true;
+        self.recovery.damage.fetched.insert(object.clone(), version);
         self.forget_pushes(object);
-        if self.writes.objects.contains_key(&queue) {
+        if self.writes.is_in_use(&queue) {
             self.recovery.wanted.insert(object.clone());
         }
-        self.begin_pull(object, turn);
+        self.begin_pull(object);
         true
     }
 
@@ -68,11 +67,8 @@ impl Pg {
             _ => None,
         });
         // A write that finds the object's state still in memory does not ask the store for it.
-        let by_queue = || {
-            let queue = self.writes.objects.get(object)?;
-            queue.state.as_ref()?.existing.clone()
-        };
-        let by_log = self.log.newest_of(object).filter(|entry| entry.kind == LogEntryKind::Modify);
+        let by_queue = || self.writes.cached(object).cloned();
+        let by_log = self.meta.log.newest_of(object).filter(|entry| entry.kind == LogEntryKind::Modify);
         match (by_info.or_else(by_queue), by_log) {
             // A copy that is older than the log says is not merely damaged; scrub will tell.
             (Some(existing), Some(entry)) if existing.info.version != entry.version => None,
@@ -88,35 +84,35 @@ impl Pg {
     }
 
     /// Somebody who was asked cannot give it. When nobody is left, the copy here is better than none.
-    pub(crate) fn note_source_failed(&mut self, object: &ObjectId, turn: &mut Turn<'_>) {
-        let Some(version) = self.damage.fetched.get(object).copied() else { return };
-        let is_same = self.missing.get(object).is_some_and(|missing| missing.need == version);
-        if !is_same || self.source_of(object).is_some() {
+    pub(crate) fn note_source_failed(&mut self, object: &ObjectId) {
+        let Some(version) = self.recovery.damage.fetched.get(object).copied() else { return };
+        let is_same = self.meta.missing.get(object).is_some_and(|missing| missing.need == version);
+        if !is_same || self.availability().source_of(object).is_some() {
             return;
         }
-        self.missing.remove(object, &mut self.changes);
-        self.erasure.undecodable.remove(object);
-        self.info_changed = true;
+        self.meta.missing.remove(object, &mut self.meta.changes);
+        self.backend.forget_undecodable(object);
+        self.meta.info_changed = true;
         self.give_damaged_up(object.clone(), version);
-        self.pump(object, turn);
+        self.out.follow_up(FollowUp::Resume(object.clone()));
     }
 
     pub(crate) fn give_damaged_up(&mut self, object: ObjectId, version: LogVersion) {
-        self.damage.fetched.remove(&object);
-        if !self.damage.hopeless.insert(object.clone()) {
+        self.recovery.damage.fetched.remove(&object);
+        if !self.recovery.damage.hopeless.insert(object.clone()) {
             return;
         }
         // ERROR: a person must look. Bytes that were acknowledged cannot be read from any copy.
-        tracing::error!(pg = %self.pg, %object, %version, "every replica is damaged; its intact blocks can still be read");
+        tracing::error!(pg = %self.view.pg, %object, %version, "every replica is damaged; its intact blocks can still be read");
         let errors = InconsistencyFlags::READ_ERROR;
-        let copy = InconsistentCopy { osd: self.me.osd, errors, digest: None };
-        self.note_inconsistent(InconsistentObject { object, version, errors, proven: None, copies: vec![copy] });
+        let copy = InconsistentCopy { osd: self.view.me.osd, errors, digest: None };
+        self.meta.note_inconsistent(InconsistentObject { object, version, errors, proven: None, copies: vec![copy] });
     }
 
     /// The good copy is in its place.
-    pub(crate) fn note_fetched(&mut self, object: &ObjectId) {
-        if self.damage.fetched.remove(object).is_some() {
-            self.note_repaired();
+    pub(super) fn note_fetched(&mut self, object: &ObjectId) {
+        if self.recovery.damage.fetched.remove(object).is_some() {
+            self.meta.note_repaired();
         }
     }
 }

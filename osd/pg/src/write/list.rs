@@ -14,12 +14,8 @@ use std::{collections::BTreeSet, sync::Arc};
 use types::{Cursor, Error, GENERATION_NONE, ObjectId, SnapshotId, StoreRead, StoreReadResult, limits};
 use wire::{OpFailure, OpSuccess, SubOp, SubOpResult};
 
-use crate::{
-    pg::{Pending, Pg},
-    snapshots::holds,
-    turn::Turn,
-    write::{ActiveList, ObjectState, OpenOp},
-};
+use super::{ActiveList, ObjectState, OpenOp, WriteHandler};
+use crate::{outbox::Pending, snapshots::holds};
 
 /// Whether users see the object: no metadata, no half-received copy, no snapshot.
 pub fn is_users(object: &ObjectId) -> bool {
@@ -37,45 +33,40 @@ fn objects_of_page(objects_max: u32, snapshot: SnapshotId) -> usize {
     usize::try_from(objects_max).unwrap_or(usize::MAX).clamp(1, most)
 }
 
-impl Pg {
-    pub(crate) fn begin_list(&mut self, open: OpenOp, turn: &mut Turn<'_>) {
-        if let Err(error) = self.check_not_removed(&open.op) {
-            return self.reply(open, Err(OpFailure { error, step: None }), turn);
+impl WriteHandler<'_> {
+    pub(super) fn begin_list(&mut self, open: OpenOp) {
+        if let Err(error) = self.view.check_not_removed(&open.op) {
+            return self.out.reply(self.view, open, Err(OpFailure { error, step: None }));
         }
         if !matches!(open.op.ops.as_slice(), [SubOp::ListObjects { .. }]) {
             let error = Error::invalid("a listing must be the only sub-operation of its operation");
-            self.reply(open, Err(OpFailure { error, step: None }), turn);
+            self.out.reply(self.view, open, Err(OpFailure { error, step: None }));
             return;
         }
         let arrival = open.arrival;
         self.writes.lists.insert(arrival, ActiveList::new(open));
-        self.ask_for_page(arrival, None, turn);
+        self.ask_for_page(arrival, None);
     }
 
     /// Asks the store for the page, and what these objects are.
-    fn ask_for_page(&mut self, arrival: u64, listed: Option<Vec<ObjectId>>, turn: &mut Turn<'_>) {
-        let range = self.range();
+    fn ask_for_page(&mut self, arrival: u64, listed: Option<Vec<ObjectId>>) {
+        let range = self.view.range();
         let Some(list) = self.writes.lists.get_mut(&arrival) else { return };
         let [SubOp::ListObjects { begin, objects_max, .. }] = list.open.op.ops.as_slice() else { return };
         let most = objects_of_page(*objects_max, list.open.op.snapshot);
         // What is asked for may belong to a group that has split off since; the asker will notice.
         let begin = begin.clone().clamp(range.begin(), range.end());
-        list.missing = self.missing.from(&begin).take(most + 1).cloned().collect();
+        list.missing = self.meta.missing.from(&begin).take(most + 1).cloned().collect();
         let beyond = if list.missing.len() > most { list.missing.pop() } else { None };
         let end = beyond.map_or(range.end(), Cursor::Before);
         let candidates = listed.iter().flatten().filter(|object| may_hold(object, list.open.op.snapshot));
         let metas = candidates.map(|object| StoreRead::Meta { object: object.clone() });
         let reads = std::iter::once(StoreRead::List { begin, end, objects_max: most }).chain(metas).collect();
         list.listed = listed;
-        self.read(reads, Pending::ListLoad(arrival), turn);
+        self.out.read(reads, Pending::ListLoad(arrival));
     }
 
-    pub(crate) fn continue_list(
-        &mut self,
-        arrival: u64,
-        results: Vec<types::Result<StoreReadResult>>,
-        turn: &mut Turn<'_>,
-    ) {
+    pub(crate) fn continue_list(&mut self, arrival: u64, results: Vec<types::Result<StoreReadResult>>) {
         let Some(list) = self.writes.lists.get(&arrival) else { return };
         let [SubOp::ListObjects { namespace, objects_max, .. }] = list.open.op.ops.as_slice() else { return };
         let snapshot = list.open.op.snapshot;
@@ -87,7 +78,7 @@ impl Pg {
         };
         let (objects, mut next) = match page {
             Ok(page) => page,
-            Err(error) => return self.refuse_list(arrival, error, turn),
+            Err(error) => return self.refuse_list(arrival, error),
         };
         let within: Vec<ObjectId> = list.missing.iter().filter(|object| next.is_past(object)).cloned().collect();
         let shown: BTreeSet<ObjectId> = if snapshot == SnapshotId::HEAD {
@@ -99,22 +90,23 @@ impl Pg {
             all.into_iter().filter(is_users).collect()
         } else if within.is_empty() {
             if list.listed.as_ref() != Some(&objects) {
-                return self.ask_for_page(arrival, Some(objects), turn);
+                return self.ask_for_page(arrival, Some(objects));
             }
             let candidates = objects.iter().filter(|object| may_hold(object, snapshot));
             match held_at(snapshot, candidates.zip(results)) {
                 Ok(held) => held,
-                Err(error) => return self.refuse_list(arrival, error, turn),
+                Err(error) => return self.refuse_list(arrival, error),
             }
         } else {
-            let lacking: Vec<ObjectId> = within.into_iter().filter(|object| self.missing.contains(object)).collect();
+            let lacking: Vec<ObjectId> =
+                within.into_iter().filter(|object| self.meta.missing.contains(object)).collect();
             if lacking.is_empty() {
-                return self.ask_for_page(arrival, None, turn);
+                return self.ask_for_page(arrival, None);
             }
             // Only the object itself says what it holds; its client asks again.
-            self.recovery.wanted.extend(lacking);
+            self.recovery.prioritize(lacking);
             let error = Error::retry("objects that may have been there at the snapshot are being recovered");
-            return self.refuse_list(arrival, error, turn);
+            return self.refuse_list(arrival, error);
         };
         let names = shown
             .into_iter()
@@ -122,22 +114,22 @@ impl Pg {
             .filter(|name| namespace.as_ref().is_none_or(|wanted| name.namespace == *wanted))
             .map(Arc::unwrap_or_clone)
             .collect();
-        let next = (next != Cursor::End && next < self.range().end()).then_some(next);
-        let head = self.log.head();
+        let next = (next != Cursor::End && next < self.view.range().end()).then_some(next);
+        let head = self.meta.log.head();
         if let Some(list) = self.writes.lists.get_mut(&arrival) {
             list.outcome = Some((head, vec![SubOpResult::List { names, next }]));
         }
-        self.release_reads(turn);
+        self.release_reads();
     }
 
-    fn refuse_list(&mut self, arrival: u64, error: Error, turn: &mut Turn<'_>) {
+    fn refuse_list(&mut self, arrival: u64, error: Error) {
         if let Some(list) = self.writes.lists.remove(&arrival) {
-            self.reply(list.open, Err(OpFailure { error, step: None }), turn);
+            self.out.reply(self.view, list.open, Err(OpFailure { error, step: None }));
         }
     }
 
     /// Called when a lease allows reads.
-    pub(crate) fn release_lists(&mut self, turn: &mut Turn<'_>) {
+    pub(super) fn release_lists(&mut self) {
         let committed = self.writes.committed_to;
         let is_ready = |list: &ActiveList| list.outcome.as_ref().is_some_and(|(version, _)| *version <= committed);
         let ready: Vec<u64> =
@@ -145,8 +137,8 @@ impl Pg {
         for arrival in ready {
             let Some(list) = self.writes.lists.remove(&arrival) else { continue };
             let Some((version, results)) = list.outcome else { continue };
-            let success = OpSuccess { version, user_version: self.info.last_user_version, results };
-            self.reply(list.open, Ok(success), turn);
+            let success = OpSuccess { version, user_version: self.meta.info.last_user_version, results };
+            self.out.reply(self.view, list.open, Ok(success));
         }
     }
 }
