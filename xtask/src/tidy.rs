@@ -7,6 +7,7 @@
 //! A new crate gets its row in `layers.rs`; a new outside package of a pure crate its word in `manifests.rs`.
 
 mod documents;
+mod encapsulation;
 mod layers;
 mod links;
 mod manifests;
@@ -89,6 +90,7 @@ fn look(root: &Path) -> Result<Findings> {
             sources::check(member, source, &mut findings);
         }
         sources::check_machine(member, &mut findings);
+        encapsulation::check(member, &mut findings);
     }
     documents::check(&workspace, &mut findings);
     links::check(&workspace, &mut findings);
