@@ -180,7 +180,8 @@ mod tests {
         for unit in 0..units {
             file.write_all_at(&[unit.to_le_bytes()[0]; 4096], unit * 4096).expect("write");
         }
-        Some((ReadRing::new().ok()?, Arc::new(file)))
+        let ring = ReadRing::new().inspect_err(|error| tests_kit::skip(format!("io_uring is unavailable: {error}")));
+        Some((ring.ok()?, Arc::new(file)))
     }
 
     #[test]
