@@ -19,6 +19,7 @@
 //!
 //! How to add: an operation, `workload.rs`; a fault, `faults.rs`; a kind of world, `profile.rs`; a bug to plant,
 //! `foundation/types/src/simulation.rs`. A new action of a machine is carried out in `osds.rs`.
+//! A test of one particular sequence of events uses [`Script`].
 
 mod audit;
 mod campaign;
@@ -33,6 +34,7 @@ mod promises;
 mod recorder;
 mod run;
 mod scenario;
+mod script;
 mod unchecked;
 mod workload;
 mod world;
@@ -42,4 +44,5 @@ pub use profile::{Clocks, Fault, Links, PROFILES, Profile};
 pub use recorder::{Coverage, Recorder};
 pub use run::{Failure, Report, describe_at, run, run_silently, run_until};
 pub use scenario::{ERASURE_SEEDS_FROM, Place, Scenario, Snapshots};
+pub use script::Script;
 pub use world::Node;

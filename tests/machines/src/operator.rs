@@ -30,7 +30,7 @@ const ASKER: u64 = 1;
 struct Command {
     line: String,
     /// Whether the world cannot go on without it.
-    is_founding: bool,
+    must_succeed: bool,
 }
 
 /// The operator.
@@ -90,7 +90,13 @@ impl Operator {
         }));
         let kind = if scenario.erasure.is_some() { "erasure code" } else { "replicated" };
         lines.push(format!("osd pool create {POOL} {pg_num} {pg_num} {kind} --rule apart --size {size}"));
-        self.queue = lines.into_iter().map(|line| Command { line, is_founding: true }).collect();
+        self.queue = lines.into_iter().map(|line| Command { line, must_succeed: true }).collect();
+    }
+
+    /// Queues a command whose failure fails the run.
+    pub fn require(&mut self, stage: &mut Stage, line: &str) {
+        self.queue.push_back(Command { line: line.to_owned(), must_succeed: true });
+        self.ask_if_idle(stage);
     }
 
     /// Nothing is under way.
@@ -194,7 +200,7 @@ impl Operator {
     }
 
     fn push(&mut self, stage: &mut Stage, line: String) {
-        self.queue.push_back(Command { line, is_founding: false });
+        self.queue.push_back(Command { line, must_succeed: false });
         self.ask_if_idle(stage);
     }
 
@@ -238,7 +244,7 @@ impl Operator {
             if error.kind == types::ErrorKind::Retry {
                 return Ok(());
             }
-            if command.is_founding {
+            if command.must_succeed {
                 return Err(format!("`{}` was refused: {error}", command.line));
             }
             stage.note(format_args!("operator was refused: {error}"));

@@ -133,6 +133,30 @@ impl Osds {
         self.nodes[&osd].store.applied()
     }
 
+    pub fn store(&self, osd: OsdId) -> &FaultyStore {
+        &self.nodes[&osd].store
+    }
+
+    /// The operator has given up data, so earlier writes may be gone.
+    pub fn accept_loss(&mut self) {
+        self.acknowledged.clear();
+        self.written.clear();
+    }
+
+    /// Gives an OSD a full map, as the monitors do when they have trimmed the increments that it lacks.
+    pub fn skip_to_map(&mut self, stage: &mut Stage, osd: OsdId, map: &map::PublishedMap) {
+        let node = self.node(osd);
+        let machine = node.machine.as_mut().expect("the OSD is running");
+        assert!(map.epoch() > epoch_of(machine).next(), "there is no epoch to skip");
+        let full = Some((map.epoch(), map::encode_map(map.map())));
+        let reply = ControlReply::Maps(wire::MapShare { newest: map.epoch(), full, increments: Vec::new() });
+        let mut actions = Vec::new();
+        machine.handle(stage.now(), Event::MonitorsAnswered(Box::new(reply)), &mut actions);
+        assert_eq!(epoch_of(machine), map.epoch());
+        let done = node.carry_out(stage, actions, VecDeque::new());
+        self.follow(stage, osd, done);
+    }
+
     /// What every OSD that lives would tell the manager.
     pub fn statistics(&self) -> impl Iterator<Item = StatisticsReport> {
         self.nodes.values().filter_map(|node| Some(node.machine.as_ref()?.statistics()))

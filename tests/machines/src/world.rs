@@ -354,7 +354,7 @@ impl World {
         self.osds.frozen_until(osd, self.stage.now())
     }
 
-    fn happen(&mut self, happening: Happening) -> Result<(), String> {
+    pub fn happen(&mut self, happening: Happening) -> Result<(), String> {
         match happening {
             Happening::Packet(packet) => {
                 if let Some(arrival) = self.stage.network.arrive(packet) {

@@ -1,11 +1,10 @@
 //! Whole clusters from seeds: what must hold in every one of them. More seeds: `./dev sim`.
 
-use tests_kit::for_each_seed_in_parallel;
+mod scripted;
+
+use tests_kit::{count, for_each_seed_in_parallel};
 use tests_machines::{ERASURE_SEEDS_FROM, Profile, run};
 use types::Seed;
-
-/// Every profile has its turn; the number is what fits a minute of two processors beside everything else.
-const SEEDS: std::ops::Range<u64> = 0..400;
 
 fn must_hold(seed: Seed, profile: &Profile) {
     if let Err(failure) = run(seed, profile) {
@@ -15,13 +14,13 @@ fn must_hold(seed: Seed, profile: &Profile) {
 
 #[test]
 fn nothing_acknowledged_is_lost_whatever_happens() {
-    for_each_seed_in_parallel(SEEDS, |seed| must_hold(seed, Profile::of_seed(seed.0)));
+    for_each_seed_in_parallel(0..count(60, 2000), |seed| must_hold(seed, Profile::of_seed(seed.0)));
 }
 
 /// The profiles that are not among the default ones, with erasure-coded pools only.
 #[test]
 fn erasure_coded_pools_survive_rot_separation_short_faults_and_long_absences() {
-    for_each_seed_in_parallel(ERASURE_SEEDS_FROM..ERASURE_SEEDS_FROM + 60, |seed| {
+    for_each_seed_in_parallel(ERASURE_SEEDS_FROM..ERASURE_SEEDS_FROM + count(15, 300), |seed| {
         let name = ["rotting", "separated", "hasty", "hasty", "absences"][usize::try_from(seed.0 % 5).expect("small")];
         must_hold(seed, Profile::named(name).expect("there is such a profile"));
     });
@@ -31,18 +30,18 @@ fn erasure_coded_pools_survive_rot_separation_short_faults_and_long_absences() {
 #[test]
 fn what_rots_is_found_and_repaired() {
     let rotting = Profile::named("rotting").expect("there is such a profile");
-    for_each_seed_in_parallel(0..60, |seed| must_hold(seed, rotting));
+    for_each_seed_in_parallel(0..count(10, 300), |seed| must_hold(seed, rotting));
 }
 
 /// One host does not hear another, for ever: one side of the two goes, and writes go on.
 #[test]
 fn who_is_not_heard_by_one_host_stops_nobody_for_long() {
     let separated = Profile::named("separated").expect("there is such a profile");
-    for_each_seed_in_parallel(0..60, |seed| must_hold(seed, separated));
+    for_each_seed_in_parallel(0..count(5, 100), |seed| must_hold(seed, separated));
 }
 
 /// A primary let the only member of the interval before remove its copy, and died before its disk knew that the new interval had begun:
-/// the group waited for that witness for ever. `osd/pg/tests/cluster/world/activated.rs` holds the rule, should this seed
+/// the group waited for that witness for ever. `scripted/peering.rs` holds the rule, should this seed
 /// come to tell another story.
 #[test]
 fn a_primary_that_dies_as_it_lets_strays_go_needs_them_no_more() {
@@ -71,7 +70,7 @@ fn peering_does_not_wait_for_a_shard_that_was_never_created() {
 
 #[test]
 fn one_seed_run_twice_is_one_story() {
-    for_each_seed_in_parallel(0..20, |seed| {
+    for_each_seed_in_parallel(0..count(3, 20), |seed| {
         let profile = Profile::named("everything").expect("there is such a profile");
         let first = run(seed, profile).unwrap_or_else(|failure| panic!("{failure}"));
         let second = run(seed, profile).unwrap_or_else(|failure| panic!("{failure}"));

@@ -8,7 +8,7 @@ use store::ObjectStore;
 use types::{Cursor, ErrorKind, Extent, ObjectId, SnapshotId, StoreRead, StoreReadResult};
 use wire::{CloneRecord, SnapshotContext, SubOp, SubOpResult};
 
-use crate::{monitor::PG, single::Single};
+use super::{monitor::PG, single::Single};
 
 const WHOLE: Extent = Extent { offset: 0, length: 1 << 20 };
 

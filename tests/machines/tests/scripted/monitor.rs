@@ -1,54 +1,46 @@
-//! The one who changes maps: grants wishes after a while, marks OSDs down and up.
+//! The maps for [`super::single`]: a pool with one PG on one OSD.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     net::{Ipv4Addr, SocketAddr},
     sync::Arc,
 };
 
-use map::{Change, ClusterMap, Death, Increment, MonitorEntry, Pool, PoolFlags, PoolKind, PublishedMap, Weight};
+use map::{Change, ClusterMap, Increment, MonitorEntry, Pool, PoolFlags, PoolKind, PublishedMap, Weight};
 use types::{BootNonce, ClusterId, Epoch, MonId, OsdId, OsdUuid, PgId, PoolId, Uuid};
 
 pub const PG: PgId = PgId { pool: PoolId(1), seed: 0 };
 
-fn uuid_of(osd: OsdId, life: u8) -> OsdUuid {
-    let mut bytes = [life; 16];
-    bytes[..4].copy_from_slice(&osd.0.to_le_bytes());
-    OsdUuid(Uuid(bytes))
-}
-
 pub struct Monitor {
     pub maps: Vec<Arc<PublishedMap>>,
     pub up_thru: BTreeMap<OsdId, Epoch>,
-    pub pg_temp: Option<(OsdId, Vec<OsdId>)>,
+
     pub created: bool,
-    lives: BTreeMap<OsdId, u8>,
 }
 
 impl Monitor {
-    pub fn new(osds: u32, size: u32, min_size: u32) -> Self {
+    pub fn new() -> Self {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 3300));
         let monitors = BTreeMap::from([(MonId(0), MonitorEntry { name: "a".to_owned(), address })]);
         let mut map = ClusterMap::first(ClusterId(Uuid([7; 16])), monitors, 0).expect("first map");
         let mut crush = crush::CrushMap::clone(&map.crush);
-        let mut changes = Vec::new();
-        for osd in (0..osds).map(OsdId) {
-            let host = format!("host{osd}");
-            let number = i32::try_from(osd.0).expect("small");
-            crush.add_osd(number, 0x10000, &[("host", &host), ("root", "default")]).expect("place an OSD");
-            changes.push(Change::OsdCreate { osd, uuid: uuid_of(osd, 1) });
-            changes.push(boot(osd, 1, BootNonce(1)));
-            changes.push(Change::OsdWeight { osd, weight: Weight::ONE, weight_before_out: None });
-        }
-        changes.push(Change::Crush(Arc::new(crush)));
+        crush.add_osd(0, 0x10000, &[("host", "host0"), ("root", "default")]).expect("place an OSD");
+        let (osd, uuid) = (OsdId(0), OsdUuid(Uuid([1; 16])));
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 6800));
+        let changes = vec![
+            Change::OsdCreate { osd, uuid },
+            Change::OsdUp { osd, uuid, address, nonce: BootNonce(1), host: "host0".to_owned() },
+            Change::OsdWeight { osd, weight: Weight::ONE, weight_before_out: None },
+            Change::Crush(Arc::new(crush)),
+        ];
         let increment = Increment::new(&map, 1, changes).expect("second map");
         map = map.apply(&increment).expect("second map");
         let pool = Pool {
             id: PG.pool,
             name: "pool".to_owned(),
             kind: PoolKind::Replicated,
-            size,
-            min_size,
+            size: 1,
+            min_size: 1,
             crush_rule: 0,
             object_hash: 2,
             pg_num: 1,
@@ -67,13 +59,7 @@ impl Monitor {
             changed: Epoch::ZERO,
         };
         let first = PublishedMap::new(map).expect("publish");
-        let mut this = Self {
-            maps: vec![first],
-            up_thru: BTreeMap::new(),
-            pg_temp: None,
-            created: false,
-            lives: (0..osds).map(|osd| (OsdId(osd), 1)).collect(),
-        };
+        let mut this = Self { maps: vec![first], up_thru: BTreeMap::new(), created: false };
         this.publish(vec![Change::PoolSet(Arc::new(pool))]);
         this
     }
@@ -117,13 +103,7 @@ impl Monitor {
                 changes.push(Change::OsdUpThru { osd, epoch: newest.epoch() });
             }
         }
-        if let Some((from, wanted)) = self.pg_temp.take() {
-            let leads = newest.place(PG).acting_primary == Some(from);
-            let now = newest.pg_temp.get(&PG).cloned().unwrap_or_default();
-            if leads && now != wanted && wanted.iter().all(|osd| newest.is_up(*osd)) {
-                changes.push(Change::PgTemp(PG, (!wanted.is_empty()).then_some(wanted)));
-            }
-        }
+
         if std::mem::take(&mut self.created) && newest.creating_pgs.contains(&PG) {
             changes.push(Change::PgCreated(PG));
         }
@@ -132,42 +112,5 @@ impl Monitor {
             self.publish(changes);
         }
         any
-    }
-
-    pub fn mark_down(&mut self, osd: OsdId, dead: Death) {
-        if self.newest().is_up(osd) {
-            self.publish(vec![Change::OsdDown { osd, dead }]);
-        }
-    }
-
-    pub fn mark_up(&mut self, osd: OsdId, nonce: BootNonce) {
-        self.publish(vec![boot(osd, self.lives[&osd], nonce)]);
-    }
-
-    pub fn wipe(&mut self, osd: OsdId) {
-        if let Some(life) = self.lives.get_mut(&osd) {
-            *life += 1;
-        }
-    }
-
-    pub fn weigh(&mut self, osd: OsdId, weight: Weight) {
-        if self.newest().osds[&osd].weight != weight {
-            self.publish(vec![Change::OsdWeight { osd, weight, weight_before_out: None }]);
-        }
-    }
-
-    pub fn all_up(&self, osds: &BTreeSet<OsdId>) -> bool {
-        osds.iter().all(|osd| self.newest().is_up(*osd))
-    }
-}
-
-fn boot(osd: OsdId, life: u8, nonce: BootNonce) -> Change {
-    let port = 6800 + u16::try_from(osd.0).expect("small");
-    Change::OsdUp {
-        osd,
-        uuid: uuid_of(osd, life),
-        address: SocketAddr::from((Ipv4Addr::LOCALHOST, port)),
-        nonce,
-        host: format!("host{osd}"),
     }
 }

@@ -6,7 +6,7 @@ use osd_pg::{Event, Fullness};
 use types::{ErrorCode, ErrorKind, Extent, limits};
 use wire::{OpFlags, SubOp, SubOpResult};
 
-use crate::single::Single;
+use super::single::Single;
 
 const RESERVE: OpFlags = OpFlags(OpFlags::USE_RESERVE.0 | OpFlags::FULL_TRY.0);
 

@@ -7,7 +7,7 @@ use osd_pg::{Event, Fullness};
 use types::{ClientId, ErrorCode, Extent};
 use wire::{SubOp, SubOpResult};
 
-use crate::single::Single;
+use super::single::Single;
 
 fn set_blocklisted(single: &mut Single, client: u64, until_ms: Option<u64>) {
     single.monitor.publish(vec![Change::Blocklist(BlocklistEntry::Client(ClientId(client)), until_ms)]);

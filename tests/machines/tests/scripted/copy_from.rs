@@ -7,7 +7,7 @@ use osd_pg::{CopiedObject, Event};
 use types::{BootNonce, ClientId, Error, ErrorKind, ObjectName, OsdId, SnapshotId, limits};
 use wire::{OpSuccess, StepSet, SubOp, SubOpResult};
 
-use crate::single::Single;
+use super::single::Single;
 
 fn copy() -> SubOp {
     SubOp::CopyFrom { source: ObjectName::new("source"), snapshot: SnapshotId::HEAD, version: Some(7) }

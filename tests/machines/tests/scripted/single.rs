@@ -13,7 +13,7 @@ use wire::{
     StepSet, SubOp, SubOpResult, Watcher,
 };
 
-use crate::monitor::{Monitor, PG};
+use super::monitor::{Monitor, PG};
 
 const OBJECT: &str = "o";
 
@@ -39,7 +39,7 @@ impl Single {
     }
 
     fn with(checks: Checks) -> Self {
-        let monitor = Monitor::new(1, 1, 1);
+        let monitor = Monitor::new();
         let mut actions = Vec::new();
         let config = PgConfig { checks, ..PgConfig::new(OsdId(0)) };
         let now = Time::from_milliseconds(1_000);

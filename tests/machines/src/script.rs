@@ -1,0 +1,276 @@
+//! The simulated cluster under a test's control: the test chooses each operation, command and fault.
+//!
+//! The monitors, the OSDs and the checks of `promises.rs` are those of a random run. The pool has one PG.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use map::{ErasureLayout, PublishedMap};
+use osd_pg::Pg;
+use tests_kit::{Arrival, Content};
+use types::{
+    ClientId, ErrorKind, Extent, ObjectId, ObjectName, OsdId, PgId, PoolId, RequestId, Seed, ShardId, SnapshotId,
+};
+use wire::{
+    ClientOp, Message, OpFailure, OpFlags, OpSuccess, OpTarget, PgInfo, PgStateFlags, SnapshotContext, StepSet, SubOp,
+    SubOpResult,
+};
+
+use crate::{
+    Place, Profile, Recorder, Scenario, audit,
+    scenario::STRIPE_UNIT,
+    world::{Happening, Letter, Node, World},
+};
+
+const PG: PgId = PgId { pool: PoolId(1), seed: 0 };
+const CLIENT: Node = Node::Client(0);
+/// The simulated time after which a wait fails the test.
+const WAIT_MAX: Duration = Duration::from_secs(240);
+/// Longer than any script.
+const FOREVER: Duration = Duration::from_secs(1_000_000);
+
+/// A cluster with one spare OSD per replica, or one in all for an erasure-coded pool. The pool is named `p`.
+pub struct Script {
+    world: World,
+    replies: BTreeMap<u64, Result<OpSuccess, OpFailure>>,
+    /// The number of the last request. A test lowers it to send a duplicate.
+    pub sequence: u64,
+    /// The oldest request that the client says it still waits for.
+    pub lowest_open: u64,
+}
+
+impl Script {
+    /// A clean pool with `size` replicas and a `min_size` of 1.
+    pub fn replicated(size: u32) -> Self {
+        let mut script = Self::new(size, 2 * size, None);
+        script.command("osd pool set p min_size 1");
+        script.wait_until_healed();
+        script
+    }
+
+    /// A clean erasure-coded pool with a stripe unit of 4 KiB.
+    pub fn erasure(data_shards: u32, parity_shards: u32) -> Self {
+        let size = data_shards + parity_shards;
+        Self::new(size, size + 1, Some(ErasureLayout { data_shards, parity_shards, stripe_unit: STRIPE_UNIT }))
+    }
+
+    fn new(size: u32, osds: u32, erasure: Option<ErasureLayout>) -> Self {
+        let scenario = Scenario {
+            mons: 1,
+            osds: (0..osds).map(|host| (OsdId(host), Place { host, rack: 0 })).collect(),
+            domain: "host",
+            has_racks: false,
+            pg_num: 1,
+            size,
+            erasure,
+            clients: 0,
+            log_entries_max: 24,
+            recovery_chunk_bytes: 16 << 10,
+            scan_page_objects: 4,
+            down_out_ms: 3_600_000,
+            ..Scenario::draw(Profile::named("quiet").expect("there is such a profile"), Seed(0))
+        };
+        let mut script = Self {
+            world: World::new(Seed(0), scenario, Recorder::none()),
+            replies: BTreeMap::new(),
+            sequence: 0,
+            lowest_open: 1,
+        };
+        script.world.stage.queue.schedule_after(Duration::from_secs(1), Happening::ManagerReports);
+        script.wait_until_healed();
+        script
+    }
+
+    /// Runs the cluster until the condition holds.
+    #[track_caller]
+    pub fn wait_until(&mut self, condition: impl Fn(&Self) -> bool) {
+        let end = self.world.stage.now() + WAIT_MAX;
+        while !condition(self) {
+            assert!(self.world.stage.now() < end, "timed out:\n{}", self.world.osds.describe_pg(PG).join("\n"));
+            match self.world.stage.queue.pop().expect("timers are always pending") {
+                Happening::Packet(packet) if packet.to == CLIENT => {
+                    if let Some(Arrival { content: Content::Message(letter), .. }) =
+                        self.world.stage.network.arrive(packet)
+                        && let Letter::Data { message: Message::ClientReply(reply), .. } = letter
+                    {
+                        self.replies.insert(reply.request.sequence, reply.outcome);
+                    }
+                }
+                other => self.world.happen(other).unwrap_or_else(|reason| panic!("{reason}")),
+            }
+        }
+    }
+
+    /// Runs the cluster for at least this long.
+    pub fn pass(&mut self, time: Duration) {
+        let end = self.world.stage.now() + time;
+        self.wait_until(|script| script.world.stage.now() >= end);
+    }
+
+    /// Waits until the PG has these state flags.
+    #[track_caller]
+    pub fn wait_for(&mut self, state: PgStateFlags) {
+        self.wait_until(|script| script.state().contains(state));
+    }
+
+    /// Waits until the PG is clean on its up set, and checks that the replicas or shards agree.
+    #[track_caller]
+    pub fn wait_until_healed(&mut self) {
+        self.wait_until(|script| script.world.unclean().is_some_and(|unclean| unclean.is_empty()));
+        // Shards drop their undo records with the next lease renewal.
+        self.pass(Duration::from_secs(3));
+        assert_eq!(audit::compare_replicas(&self.map(), &self.world.osds), Ok(()));
+    }
+
+    /// Runs a monitor command, which must succeed.
+    pub fn command(&mut self, line: &str) {
+        self.world.operator.require(&mut self.world.stage, line);
+        self.wait_until(|script| script.world.operator.is_idle());
+    }
+
+    /// The newest map.
+    pub fn map(&self) -> Arc<PublishedMap> {
+        self.world.monitors.newest_map().expect("the cluster exists")
+    }
+
+    /// The acting set, without holes.
+    pub fn acting(&self) -> Vec<OsdId> {
+        self.map().place(PG).acting_osds().collect()
+    }
+
+    /// The up set, without holes.
+    pub fn up(&self) -> Vec<OsdId> {
+        self.map().place(PG).up_osds().collect()
+    }
+
+    /// The primary, if it has the newest map.
+    pub fn primary(&self) -> Option<&Pg> {
+        let map = self.map();
+        self.world
+            .osds
+            .serving(map.place(PG).acting_primary?, PG)
+            .filter(|pg| pg.is_primary() && pg.epoch() == map.epoch())
+    }
+
+    /// The state that [`Self::primary`] reports.
+    pub fn state(&self) -> PgStateFlags {
+        self.primary().map(|pg| pg.statistics().state).unwrap_or_default()
+    }
+
+    /// The durable PG info of a replica.
+    pub fn stored_info(&self, osd: OsdId) -> Option<PgInfo> {
+        self.world.osds.committed_info(osd, PG.into())
+    }
+
+    /// The bytes of object data in an OSD's store.
+    pub fn used_bytes(&self, osd: OsdId) -> u64 {
+        store::ObjectStore::usage(&self.world.osds.content(osd)).expect("the store is open").used_bytes
+    }
+
+    /// Kills an OSD and marks it down.
+    pub fn kill(&mut self, osd: OsdId) {
+        self.world.kill_for(Node::Osd(osd), FOREVER);
+        self.command(&format!("osd down {osd}"));
+    }
+
+    /// Starts an OSD and waits until it is up.
+    pub fn restart(&mut self, osd: OsdId) {
+        self.world.restart(Node::Osd(osd));
+        self.wait_until(|script| script.map().is_up(osd));
+    }
+
+    /// Starts an OSD that gets the newest map, but none of those that it has missed.
+    pub fn restart_with_map_gap(&mut self, osd: OsdId) {
+        let map = self.map();
+        self.world.restart(Node::Osd(osd));
+        self.world.osds.skip_to_map(&mut self.world.stage, osd, &map);
+        self.wait_until(|script| script.map().is_up(osd));
+    }
+
+    /// Declares a dead OSD lost. The checkers no longer expect the writes that were acknowledged so far.
+    pub fn mark_lost(&mut self, osd: OsdId) {
+        self.world.osds.accept_loss();
+        self.command(&format!("osd lost {osd} --yes-i-really-mean-it"));
+    }
+
+    /// Corrupts one block of the replica or shard at a position of the acting set.
+    pub fn damage(&mut self, position: usize, name: &str, offset: u64) {
+        let shard = if self.world.scenario.erasure.is_some() { ShardId::at(position) } else { ShardId::WHOLE };
+        let object = ObjectId { pool: PG.pool.of_shard(shard), ..self.object(name) };
+        assert!(self.world.osds.store(self.acting()[position]).damage(&object, offset), "{object} has no such block");
+    }
+
+    fn object(&self, name: &str) -> ObjectId {
+        let name = ObjectName::new(name);
+        ObjectId::head(PG.pool, self.map().object_pg(PG.pool, &name).expect("the pool exists").1, name)
+    }
+
+    /// Sends an operation on an object once, and returns its number.
+    pub fn send(&mut self, name: &str, ops: Vec<SubOp>) -> u64 {
+        let ObjectId { name, hash, .. } = self.object(name);
+        self.send_to(OpTarget::Object { name, hash }, ops)
+    }
+
+    /// Sends an operation on the PG once, and returns its number.
+    pub fn send_to_pg(&mut self, op: SubOp) -> u64 {
+        self.send_to(OpTarget::Pg, vec![op])
+    }
+
+    fn send_to(&mut self, target: OpTarget, ops: Vec<SubOp>) -> u64 {
+        self.wait_until(|script| script.primary().is_some());
+        self.sequence += 1;
+        let map = self.map();
+        let op = ClientOp {
+            request: RequestId { client: ClientId(1), sequence: self.sequence },
+            lowest_open: self.lowest_open,
+            epoch: map.epoch(),
+            pg: PG,
+            target,
+            snapshot: SnapshotId::HEAD,
+            snapshot_context: SnapshotContext::default(),
+            flags: OpFlags::default(),
+            may_fail: StepSet::default(),
+            modified_ms: self.sequence,
+            ops,
+        };
+        let primary = map.place(PG).acting_primary.expect("the PG has a primary");
+        let letter = Letter::Data { nonce: None, message: Message::ClientOp(Box::new(op)) };
+        self.world.osds.receive(&mut self.world.stage, primary, CLIENT, letter);
+        self.sequence
+    }
+
+    /// Whether the reply to a request has arrived.
+    pub fn has_reply(&self, request: u64) -> bool {
+        self.replies.contains_key(&request)
+    }
+
+    /// Waits for the reply to a request, and returns the result of its last sub-operation.
+    #[track_caller]
+    pub fn reply(&mut self, request: u64) -> types::Result<SubOpResult> {
+        self.wait_until(|script| script.has_reply(request));
+        let mut success = self.replies[&request].clone().map_err(|failure| failure.error)?;
+        Ok(success.results.pop().expect("an operation has a sub-operation"))
+    }
+
+    /// Runs one sub-operation on an object.
+    #[track_caller]
+    pub fn run(&mut self, name: &str, op: SubOp) -> Result<SubOpResult, ErrorKind> {
+        let request = self.send(name, vec![op]);
+        self.reply(request).map_err(|error| error.kind)
+    }
+
+    /// Replaces an object's data.
+    #[track_caller]
+    pub fn write(&mut self, name: &str, data: impl Into<Bytes>) {
+        assert_eq!(self.run(name, SubOp::WriteFull(data.into())), Ok(SubOpResult::Done));
+    }
+
+    /// A read of a whole object.
+    pub const READ: SubOp = SubOp::Read(Extent { offset: 0, length: 8 << 20 });
+
+    /// Reads a whole object.
+    #[track_caller]
+    pub fn read(&mut self, name: &str) -> Result<Bytes, ErrorKind> {
+        self.run(name, Self::READ).map(|result| result.bulk().expect("a read returns data").clone())
+    }
+}

@@ -1,0 +1,10 @@
+//! Scripted cases. Those with one OSD drive a PG directly (`single`); the others use [`tests_machines::Script`].
+
+mod copy_from;
+mod fencing;
+mod monitor;
+mod peering;
+mod recovery;
+mod single;
+mod snapshots;
+mod space;
