@@ -15,34 +15,33 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
+use s3_http::{
+    errors::{
+        access_denied, internal_error, invalid_argument, invalid_request, no_such_bucket, not_implemented, refuse,
+    },
+    tags::Tags,
+};
 use s3_policy::{Acl, Context, Decision, Operation, Ownership, Resource, Scope, authorize};
+use s3_store::{Storage, buckets::BucketInfo};
 use s3s::{S3Error, S3ErrorCode, S3Result, dto::CopySource};
 
-pub(crate) use crate::notifications::events;
 use crate::{
+    access::settings::AccessSettings,
     access_log::AccessLog,
     auth::Keys,
-    buckets::BucketInfo,
-    destinations::Destinations,
-    errors::{
-        access_denied, internal_error, invalid_argument, invalid_request, no_such_bucket, not_implemented, of_cluster,
-        refuse,
-    },
-    iam::{Accounts, SigningKeys},
+    errors::of_cluster,
+    iam::SigningKeys,
     limits::{AccountUsage, Throttle},
     request::Request,
     service::Service,
-    tags::Tags,
-    users::Users,
 };
 use settings::Settings;
 
 /// A gateway's state for authentication, authorization, limits and access logs.
 pub(crate) struct Access {
-    pub accounts: Arc<Accounts>,
     pub keys: Keys,
     pub signing_keys: SigningKeys,
-    pub destinations: Destinations,
+
     pub throttle: Throttle,
     pub usage: AccountUsage,
     pub log: AccessLog,
@@ -55,27 +54,15 @@ impl std::fmt::Debug for Access {
 }
 
 impl Access {
-    pub fn new(users: &Users) -> Self {
-        let object = users.object();
-        let accounts = Arc::new(Accounts::new(object.clone()));
+    pub fn new(storage: &Storage) -> Self {
         Self {
-            keys: Keys::new(users.clone(), Arc::clone(&accounts)),
-            accounts,
+            keys: Keys::new(storage.users.clone(), Arc::clone(&storage.accounts)),
             signing_keys: SigningKeys::default(),
-            destinations: Destinations::new(object.clone()),
+
             throttle: Throttle::default(),
             usage: AccountUsage::default(),
             log: AccessLog::default(),
         }
-    }
-}
-
-impl crate::gateway::Gateway {
-    /// Fails until no gateway of an earlier release can serve the cluster's new buckets.
-    pub async fn require_upgrade(&self) -> client::Result<()> {
-        let message =
-            "this feature needs a finished upgrade: upgrade all gateways, and run `ika osd require-osd-release 3`";
-        if self.upgrade().await? { Ok(()) } else { Err(client::Error::invalid(message)) }
     }
 }
 
@@ -181,7 +168,7 @@ impl Service {
     }
 
     async fn side(&self, name: &str, key: &str, version: Option<&str>) -> S3Result<Side> {
-        let bucket = self.gateway.buckets.find(name).await.map_err(of_cluster)?.ok_or_else(no_such_bucket)?;
+        let bucket = self.gateway.storage.buckets.find(name).await.map_err(of_cluster)?.ok_or_else(no_such_bucket)?;
         let (settings, version) = (bucket.access_settings()?, version.filter(|id| !id.is_empty()).map(str::to_owned));
         let (is_looked_up, is_permitted, tags) = Default::default();
         Ok(Side { bucket, settings, key: key.to_owned(), version, is_looked_up, is_permitted, tags })

@@ -6,26 +6,30 @@ use std::{
     time::Duration,
 };
 
-use futures::StreamExt;
+use futures::{StreamExt, future::BoxFuture};
 use hyper::{
     HeaderMap, Method,
     header::{CONTENT_RANGE, HOST, REFERER, USER_AGENT},
 };
+use s3_http::{
+    errors::{access_denied, refuse},
+    head::{encode_path, header_text},
+    times::seconds,
+};
 use s3_policy::{Caller, Context, Resource, authorize};
+use s3_store::{buckets::BucketInfo, users::random_bytes};
+use s3_workers::{Progress, Worker};
 use s3s::{S3ErrorCode, S3Result, dto::LoggingEnabled};
 use telemetry::clock::{boot_clock_now, wall_clock_milliseconds};
 use time::{OffsetDateTime, macros::format_description};
 use types::Time;
 
 use crate::{
-    buckets::BucketInfo,
-    errors::{access_denied, of_cluster, refuse},
+    access::settings::AccessSettings,
+    errors::of_cluster,
     gateway::Gateway,
-    head::{encode_path, header_text},
     request::{Exchange, Notes},
     service::Service,
-    times::{pause, seconds},
-    users::random_bytes,
 };
 
 /// How long a bucket's first record waits for others.
@@ -203,7 +207,7 @@ impl Gateway {
     pub async fn log_target(&self, source: &BucketInfo, target: &LoggingEnabled) -> S3Result<Arc<BucketInfo>> {
         let missing =
             || refuse(S3ErrorCode::InvalidTargetBucketForLogging, "The target bucket for logging does not exist.");
-        let bucket = self.buckets.find(&target.target_bucket).await.map_err(of_cluster)?.ok_or_else(missing)?;
+        let bucket = self.storage.buckets.find(&target.target_bucket).await.map_err(of_cluster)?.ok_or_else(missing)?;
         let (service, mut context) = (Caller::service("logging.s3.amazonaws.com"), Context::default());
         service.describe(&mut context);
         context.add("aws:SourceArn", format!("arn:aws:s3:::{}", source.name));
@@ -258,11 +262,23 @@ impl Gateway {
     }
 }
 
-/// Writes batches as they become due. Never returns.
-pub(crate) async fn write_access_logs(gateway: Arc<Gateway>) {
-    loop {
-        pause(POLL_INTERVAL).await;
-        gateway.flush_access_logs(BATCH_AGE).await;
+/// Writes batches as they become due, and all of them at shutdown.
+pub(crate) struct LogWriter(pub Arc<Gateway>);
+
+impl Worker for LogWriter {
+    fn name(&self) -> &'static str {
+        "access-log"
+    }
+
+    fn work(&mut self) -> BoxFuture<'_, client::Result<Progress>> {
+        Box::pin(async move {
+            self.0.flush_access_logs(BATCH_AGE).await;
+            Ok(Progress::Idle(POLL_INTERVAL))
+        })
+    }
+
+    fn finish(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(self.0.flush_access_logs(Duration::ZERO))
     }
 }
 

@@ -25,5 +25,13 @@ impl Server {
             help: "Show the metrics since the gateway started",
         };
         desk.declare(question, move |_| Ok(json!({ "s3": gateway.metrics.registry.figures() })));
+        let workers = self.gateway.workers.clone();
+        let question = Question {
+            words: "workers",
+            also: &[],
+            argument: "",
+            help: "List the background workers with their states and last errors",
+        };
+        desk.declare(question, move |_| Ok(json!(workers.list())));
     }
 }

@@ -3,14 +3,15 @@
 mod storage;
 
 use client::{Cluster, Error, Result};
-
-use crate::{
+use futures::future::BoxFuture;
+use s3_store::{
     buckets::Bucket,
     garbage::Collected,
-    gateway::{Gateway, REGION_DEFAULT, Settings},
-    sweep::Swept,
     users::{User, UserKey, Users},
 };
+use s3_workers::Swept;
+
+use crate::gateway::{Gateway, REGION_DEFAULT, Settings};
 
 pub use storage::SharedOptions;
 
@@ -52,7 +53,7 @@ impl Administration {
 
     /// The same where a gateway has made the pools; `None` where none ever ran. Makes nothing.
     pub async fn open_existing(cluster: Cluster) -> Result<Option<Self>> {
-        if !crate::pools::exist(&cluster) {
+        if !s3_store::pools::exist(&cluster) {
             return Ok(None);
         }
         Self::open(cluster).await.map(Some)
@@ -60,68 +61,76 @@ impl Administration {
 
     /// Where the gateway that started last is found; `None` when none has.
     pub async fn endpoint(&self) -> Result<Option<String>> {
-        Ok(self.gateway.endpoints().await?.pop().map(|(_, endpoint)| endpoint))
+        Ok(self.gateway.storage.endpoints().await?.pop().map(|(_, endpoint)| endpoint))
     }
 
     /// Users and keys.
     pub fn users(&self) -> &Users {
-        &self.gateway.users
+        &self.gateway.storage.users
     }
 
     /// The user of that name, made if there is none, with a key.
-    pub async fn provide_user(&self, name: &str) -> Result<(User, UserKey)> {
-        // Reading first needs no space, so an existing user is found on a full cluster.
-        let user = match self.users().user(name).await {
-            Err(error) if error.kind == client::ErrorKind::NotFound => match self.users().create(name).await {
-                Err(error) if error.kind == client::ErrorKind::Exists => self.users().user(name).await?,
-                created => created?,
-            },
-            found => found?,
-        };
-        let key = match self.users().keys(name).await?.into_iter().next() {
-            Some(key) => key,
-            None => self.users().create_key(name).await?,
-        };
-        Ok((user, key))
+    pub fn provide_user<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(User, UserKey)>> {
+        Box::pin(async move {
+            // Reading first needs no space, so an existing user is found on a full cluster.
+            let user = match self.users().user(name).await {
+                Err(error) if error.kind == client::ErrorKind::NotFound => match self.users().create(name).await {
+                    Err(error) if error.kind == client::ErrorKind::Exists => self.users().user(name).await?,
+                    created => created?,
+                },
+                found => found?,
+            };
+            let key = match self.users().keys(name).await?.into_iter().next() {
+                Some(key) => key,
+                None => self.users().create_key(name).await?,
+            };
+            Ok((user, key))
+        })
     }
 
     /// Removes a user that owns no bucket, with its keys.
-    pub async fn remove_user(&self, name: &str) -> Result<()> {
-        let buckets = self.gateway.buckets.list(Some(name)).await?;
-        if let Some(bucket) = buckets.first() {
-            let (count, bucket) = (buckets.len(), &bucket.name);
-            return Err(Error::invalid(format!(
-                "user `{name}` still owns buckets ({count}, including `{bucket}`); remove them first"
-            )));
-        }
-        self.users().remove(name).await
+    pub fn remove_user<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let buckets = self.gateway.storage.buckets.list(Some(name)).await?;
+            if let Some(bucket) = buckets.first() {
+                let (count, bucket) = (buckets.len(), &bucket.name);
+                return Err(Error::invalid(format!(
+                    "user `{name}` still owns buckets ({count}, including `{bucket}`); remove them first"
+                )));
+            }
+            self.users().remove(name).await
+        })
     }
 
     /// Buckets with what is in them, at most so many of them.
-    pub async fn buckets(&self, count_max: usize) -> Result<Vec<BucketUsage>> {
-        let mut usages = Vec::new();
-        for bucket in self.gateway.buckets.list_records(None).await?.into_iter().take(count_max) {
-            // The bucket may have been removed since it was listed.
-            let Some((objects, bytes)) = crate::indexes::unless_missing(self.gateway.usage(&bucket).await)? else {
-                continue;
-            };
-            usages.push(BucketUsage { bucket: Bucket::clone(&bucket), objects, bytes });
-        }
-        Ok(usages)
+    pub fn buckets(&self, count_max: usize) -> BoxFuture<'_, Result<Vec<BucketUsage>>> {
+        Box::pin(async move {
+            let mut usages = Vec::new();
+            for bucket in self.gateway.storage.buckets.list_records(None).await?.into_iter().take(count_max) {
+                // The bucket may have been removed since it was listed.
+                let Some((objects, bytes)) =
+                    s3_store::indexes::unless_missing(self.gateway.storage.usage(&bucket).await)?
+                else {
+                    continue;
+                };
+                usages.push(BucketUsage { bucket: Bucket::clone(&bucket), objects, bytes });
+            }
+            Ok(usages)
+        })
     }
 
     /// The name of the bucket whose index objects are named `b.ID.…` or `ID.SHARD`.
     pub async fn bucket_name(&self, id: &str) -> Result<Option<String>> {
         let Ok(id) = id.parse() else { return Ok(None) };
-        self.gateway.buckets.name_of(id).await
+        self.gateway.storage.buckets.name_of(id).await
     }
 
     /// Collects garbage now.
     pub async fn collect(&self, collection: Collection) -> Result<(Collected, Swept)> {
         let swept = match collection {
             Collection::Garbage => Swept::default(),
-            Collection::GarbageAndHalfWritten => self.gateway.sweep_once().await?,
+            Collection::GarbageAndHalfWritten => self.gateway.background.scan_for_orphans().await?,
         };
-        Ok((self.gateway.collect().await?, swept))
+        Ok((self.gateway.background.collect().await?, swept))
     }
 }

@@ -3,9 +3,6 @@
 //! After [`Keys::authenticate`], every `x-amz-*` header of the head is covered by the signature, and the signature's
 //! own parameters are gone.
 
-pub(crate) mod sigv2;
-pub(crate) mod sigv4;
-
 use std::{
     collections::HashMap,
     sync::{Arc, Mutex, PoisonError},
@@ -13,27 +10,24 @@ use std::{
 };
 
 use hyper::Method;
+use s3_http::{
+    errors::{access_denied, invalid_argument, refuse},
+    head::Head,
+    signature::{sigv2, sigv4},
+};
 use s3_policy::{AccountSettings, CLUSTER_ACCOUNT, Caller, Session, Subject};
-use s3s::{S3Error, S3ErrorCode, S3Result};
+use s3_store::{accounts::Accounts, users::Users};
+use s3s::{S3ErrorCode, S3Result};
 use telemetry::clock::{boot_clock_now, wall_clock_milliseconds};
 use types::Time;
 
-use crate::{
-    errors::{access_denied, invalid_argument, of_cluster, refuse},
-    head::Head,
-    iam::{Accounts, Tokens},
-    users::Users,
-};
+use crate::{errors::of_cluster, iam::Tokens};
 
 /// How long keys and IAM policies are cached, and so how long other gateways may miss a change.
 pub(crate) const CACHE_LIFETIME: Duration = Duration::from_secs(5);
 pub(crate) const TOKEN_HEADER: &str = "x-amz-security-token";
 /// Cached keys. The cache is cleared when it is full.
 const CACHED_MAX: usize = 10_000;
-/// The largest accepted difference between a client's clock and the gateway's.
-pub(crate) const SKEW_SECONDS_MAX: i64 = 15 * 60;
-/// The longest lifetime of a presigned URL or form: seven days, as on AWS.
-pub(crate) const LIFETIME_SECONDS_MAX: i64 = 7 * 24 * 3600;
 
 /// How a request was signed.
 #[derive(Debug, Clone, Copy)]
@@ -228,46 +222,3 @@ impl Keys {
 fn place(is_in_query: bool) -> &'static str {
     if is_in_query { "REST-QUERY-STRING" } else { "REST-HEADER" }
 }
-
-/// Refuses a request whose time differs too much from the gateway's. This bounds how long it can be replayed.
-fn check_skew(signed_at: i64, now: i64) -> S3Result<()> {
-    if signed_at < 0 {
-        return Err(missing_date());
-    }
-    let skew = signed_at.abs_diff(now);
-    if skew > SKEW_SECONDS_MAX.unsigned_abs() {
-        let message = format!("The request time differs from the gateway's by {skew} seconds; the limit is 900.");
-        return Err(refuse(S3ErrorCode::RequestTimeTooSkewed, message));
-    }
-    Ok(())
-}
-
-/// Refuses `x-amz-*` headers for which `is_signed` is false.
-pub(crate) fn check_signed_headers(head: &Head, is_signed: impl Fn(&str) -> bool) -> S3Result<()> {
-    // These cannot change what the request does.
-    const EXEMPT: [&str; 3] = ["x-amz-content-sha256", "x-amz-date", "x-amz-user-agent"];
-    let names = head.headers.keys().map(hyper::header::HeaderName::as_str);
-    let unsigned = |name: &&str| name.starts_with("x-amz-") && !EXEMPT.contains(name) && !is_signed(name);
-    let unsigned: Vec<&str> = names.filter(unsigned).collect();
-    if unsigned.is_empty() {
-        return Ok(());
-    }
-    Err(access_denied(format!("The request has headers that are not signed: {}.", unsigned.join(", "))))
-}
-
-pub(crate) fn expired() -> S3Error {
-    access_denied("Request has expired")
-}
-
-fn missing_date() -> S3Error {
-    access_denied("A signed request needs a valid Date or x-amz-date header.")
-}
-
-pub(crate) fn signature_mismatch() -> S3Error {
-    let message = "The signature does not match the request. Check the secret key, and that no proxy changes the \
-                   Host header or the path.";
-    refuse(S3ErrorCode::SignatureDoesNotMatch, message)
-}
-
-#[cfg(test)]
-mod tests;

@@ -1,13 +1,12 @@
 //! Cross-origin resource sharing (CORS): a bucket's rules, and the reply headers that they give to a browser.
 
 use hyper::{HeaderMap, StatusCode, header::HeaderValue};
-use s3s::{S3ErrorCode, S3Result, dto::CORSRule};
-use serde::{Deserialize, Serialize};
-
-use crate::{
+use s3_http::{
     errors::{custom, invalid_request, refuse},
     head::Head,
 };
+use s3_store::cors::Rule;
+use s3s::{S3ErrorCode, S3Result, dto::CORSRule};
 
 /// Rules of one bucket, as on AWS.
 const RULES_MAX: usize = 100;
@@ -15,58 +14,12 @@ const RULES_MAX: usize = 100;
 pub(crate) const DOCUMENT_BYTES_MAX: usize = 64 << 10;
 const METHODS: [&str; 5] = ["GET", "PUT", "POST", "DELETE", "HEAD"];
 
-/// A stored rule. Origins and headers may contain one `*`.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(crate) struct Rule {
-    pub id: Option<String>,
-    pub origins: Vec<String>,
-    pub methods: Vec<String>,
-    pub headers: Vec<String>,
-    pub exposed: Vec<String>,
-    pub max_age_seconds: Option<i32>,
-}
-
-impl From<Rule> for CORSRule {
-    fn from(rule: Rule) -> Self {
-        let present = |list: Vec<String>| Some(list).filter(|list| !list.is_empty());
-        Self {
-            id: rule.id,
-            allowed_origins: rule.origins,
-            allowed_methods: rule.methods,
-            allowed_headers: present(rule.headers),
-            expose_headers: present(rule.exposed),
-            max_age_seconds: rule.max_age_seconds,
-        }
-    }
-}
-
 /// Validates the rules of PutBucketCors.
 pub(crate) fn rules_of(rules: Vec<CORSRule>) -> S3Result<Vec<Rule>> {
     if !(1..=RULES_MAX).contains(&rules.len()) {
         return Err(refuse(S3ErrorCode::MalformedXML, format!("A CORS configuration has 1 to {RULES_MAX} rules.")));
     }
-    rules.into_iter().map(Rule::validate).collect()
-}
-
-impl Rule {
-    fn validate(rule: CORSRule) -> S3Result<Self> {
-        let CORSRule { id, allowed_origins, allowed_methods, allowed_headers, expose_headers, max_age_seconds } = rule;
-        let (headers, exposed) = (allowed_headers.unwrap_or_default(), expose_headers.unwrap_or_default());
-        if let Some(method) = allowed_methods.iter().find(|method| !METHODS.contains(&method.as_str())) {
-            return Err(invalid_request(format!("Invalid AllowedMethod `{method}`: expected {}.", METHODS.join(", "))));
-        }
-        if let Some(pattern) = allowed_origins.iter().chain(&headers).find(|pattern| pattern.matches('*').count() > 1) {
-            return Err(invalid_request(format!("Invalid pattern `{pattern}`: expected at most one `*`.")));
-        }
-        let is_name = |name: &str| hyper::header::HeaderName::try_from(name).is_ok();
-        if let Some(name) = exposed.iter().find(|name| !is_name(name)) {
-            return Err(invalid_request(format!("Invalid ExposeHeader `{name}`: expected a header name.")));
-        }
-        if max_age_seconds.is_some_and(i32::is_negative) {
-            return Err(invalid_request("MaxAgeSeconds must not be negative."));
-        }
-        Ok(Self { id, origins: allowed_origins, methods: allowed_methods, headers, exposed, max_age_seconds })
-    }
+    rules.into_iter().map(validate).collect()
 }
 
 fn matches(pattern: &str, text: &str) -> bool {
@@ -123,6 +76,37 @@ pub(crate) fn reply_headers(rules: &[Rule], head: &Head) -> S3Result<HeaderMap> 
 pub(crate) fn not_a_preflight() -> s3s::S3Error {
     let message = "An OPTIONS request needs a bucket and the headers Origin and Access-Control-Request-Method.";
     custom("BadRequest", StatusCode::BAD_REQUEST, message)
+}
+
+fn validate(rule: CORSRule) -> S3Result<Rule> {
+    let CORSRule { id, allowed_origins, allowed_methods, allowed_headers, expose_headers, max_age_seconds } = rule;
+    let (headers, exposed) = (allowed_headers.unwrap_or_default(), expose_headers.unwrap_or_default());
+    if let Some(method) = allowed_methods.iter().find(|method| !METHODS.contains(&method.as_str())) {
+        return Err(invalid_request(format!("Invalid AllowedMethod `{method}`: expected {}.", METHODS.join(", "))));
+    }
+    if let Some(pattern) = allowed_origins.iter().chain(&headers).find(|pattern| pattern.matches('*').count() > 1) {
+        return Err(invalid_request(format!("Invalid pattern `{pattern}`: expected at most one `*`.")));
+    }
+    let is_name = |name: &str| hyper::header::HeaderName::try_from(name).is_ok();
+    if let Some(name) = exposed.iter().find(|name| !is_name(name)) {
+        return Err(invalid_request(format!("Invalid ExposeHeader `{name}`: expected a header name.")));
+    }
+    if max_age_seconds.is_some_and(i32::is_negative) {
+        return Err(invalid_request("MaxAgeSeconds must not be negative."));
+    }
+    Ok(Rule { id, origins: allowed_origins, methods: allowed_methods, headers, exposed, max_age_seconds })
+}
+
+pub(crate) fn show(rule: Rule) -> CORSRule {
+    let present = |list: Vec<String>| Some(list).filter(|list| !list.is_empty());
+    CORSRule {
+        id: rule.id,
+        allowed_origins: rule.origins,
+        allowed_methods: rule.methods,
+        allowed_headers: present(rule.headers),
+        expose_headers: present(rule.exposed),
+        max_age_seconds: rule.max_age_seconds,
+    }
 }
 
 #[cfg(test)]

@@ -1,69 +1,28 @@
-//! Server-side encryption: which key a request asks for, and the envelope that stores an object's key.
-//!
-//! ```text
-//! master key (monitors) ─ wraps ─ named key (meta pool) ─┐
-//!                               customer key (request) ──┴ wraps ─ object key (index) ─ derives ─ key of one blob
-//! ```
-
-mod cipher;
-mod keys;
+//! Server-side encryption in requests and replies: which key a request asks for.
 
 use md5::{Digest, Md5};
-use s3s::{S3Error, S3ErrorCode, S3Result};
-use serde::{Deserialize, Serialize};
-
-use crate::{
+use s3_http::{
+    errors::{invalid_argument, invalid_request, refuse},
+    head::Head,
+};
+use s3_store::{
     buckets::BucketInfo,
     checksum::{base64, from_base64},
-    errors::{invalid_argument, invalid_request, of_cluster, refuse},
-    head::Head,
+    encryption::{BucketDefault, Choice, DEFAULT_KEY, Envelope, KeySource, Keys, ObjectKey, SETTING, Secret},
+};
+use s3s::{S3ErrorCode, S3Result};
+
+use crate::{
+    errors::{of_cluster, of_store},
     request::Request,
 };
-pub(crate) use cipher::{Encryptor, ObjectKey, Salt, decrypt};
-use cipher::{Secret, unwrap_key, wrap_key};
-pub use keys::EncryptionKey;
-pub(crate) use keys::Keys;
-#[cfg(test)]
-pub(crate) use keys::{Keyring, NamedKey};
 
-/// The name of the setting that holds a bucket's [`BucketDefault`].
-pub(crate) const SETTING: &str = "encryption";
-/// The named key of SSE-S3, and of SSE-KMS without a key id. It is created on first use.
-pub(crate) const DEFAULT_KEY: &str = "aws/s3";
 pub(crate) const AES256: &str = "AES256";
 pub(crate) const KMS: &str = "aws:kms";
-
 const ALGORITHM: &str = "x-amz-server-side-encryption";
 const KEY_ID: &str = "x-amz-server-side-encryption-aws-kms-key-id";
 const CONTEXT: &str = "x-amz-server-side-encryption-context";
 const CONTEXT_BYTES_MAX: usize = 2048;
-
-/// What wraps an object's key.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum KeySource {
-    /// SSE-C. Nothing about the customer's key is stored.
-    Customer,
-    /// SSE-S3: this version of the default key.
-    Server { version: u32 },
-    /// SSE-KMS. `key_id` is as the client wrote it. The context is authenticated with the object's key.
-    Named { key_id: String, version: u32, context: Option<String> },
-}
-
-/// The wrapped key of one object version or upload.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Envelope {
-    pub source: KeySource,
-    pub wrapped: Vec<u8>,
-}
-
-/// How a bucket encrypts objects whose requests do not say.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct BucketDefault {
-    pub uses_kms: bool,
-    pub key_id: Option<String>,
-    /// Only stored and shown.
-    pub bucket_key: Option<bool>,
-}
 
 /// Which headers hold a customer's key.
 #[derive(Debug, Clone, Copy)]
@@ -109,10 +68,6 @@ pub(crate) fn check_read(head: &Head) -> S3Result<()> {
     }
 }
 
-fn kms_error(code: &'static str, message: String) -> S3Error {
-    crate::errors::custom(code, hyper::StatusCode::BAD_REQUEST, message)
-}
-
 fn context_of(head: &Head) -> S3Result<Option<String>> {
     let Some(context) = head.header(CONTEXT) else { return Ok(None) };
     let pairs = from_base64(&context).filter(|_| context.len() <= CONTEXT_BYTES_MAX);
@@ -124,124 +79,85 @@ fn context_of(head: &Head) -> S3Result<Option<String>> {
     }
 }
 
-/// How a new object is to be encrypted.
-pub(crate) enum Choice {
-    Customer(Secret),
-    Server,
-    Named { key_id: String, context: Option<String> },
-}
-
-impl Choice {
-    /// What the request's headers, or else the bucket's default, ask for.
-    pub fn of(head: Option<&Head>, bucket: &BucketInfo) -> S3Result<Option<Self>> {
-        let default = bucket.decoded::<BucketDefault>(SETTING).map_err(of_cluster)?;
-        let named = |key_id: Option<String>, context| {
-            let key_id = key_id.or_else(|| default.as_ref()?.key_id.clone()).unwrap_or_else(|| DEFAULT_KEY.to_owned());
-            Self::Named { key_id, context }
-        };
-        let by_default =
-            default.as_ref().map(|default| if default.uses_kms { named(None, None) } else { Self::Server });
-        let Some(head) = head else { return Ok(by_default) };
-        let (algorithm, key_id, context) = (head.header(ALGORITHM), head.header(KEY_ID), context_of(head)?);
-        match (customer_key(head, Headers::Target)?, algorithm.as_deref()) {
-            (None, Some(KMS)) => Ok(Some(named(key_id, context))),
-            (Some(_), Some(_)) => Err(invalid_argument(format!("SSE-C cannot be combined with {ALGORITHM}."))),
-            _ if key_id.is_some() || context.is_some() => {
-                Err(invalid_argument(format!("A KMS key id or context needs the header `{ALGORITHM}: aws:kms`.")))
-            }
-            (Some(key), None) => Ok(Some(Self::Customer(key))),
-            (None, Some(AES256)) => Ok(Some(Self::Server)),
-            (None, Some(other)) => {
-                Err(invalid_argument(format!("Invalid {ALGORITHM} `{other}`: expected AES256 or aws:kms.")))
-            }
-            (None, None) => Ok(by_default),
+/// What the request's headers, or else the bucket's default, ask for.
+pub(crate) fn choose(head: Option<&Head>, bucket: &BucketInfo) -> S3Result<Option<Choice>> {
+    let default = bucket.decoded::<BucketDefault>(SETTING).map_err(of_cluster)?;
+    let named = |key_id: Option<String>, context| {
+        let key_id = key_id.or_else(|| default.as_ref()?.key_id.clone()).unwrap_or_else(|| DEFAULT_KEY.to_owned());
+        Choice::Named { key_id, context }
+    };
+    let by_default = default.as_ref().map(|default| if default.uses_kms { named(None, None) } else { Choice::Server });
+    let Some(head) = head else { return Ok(by_default) };
+    let (algorithm, key_id, context) = (head.header(ALGORITHM), head.header(KEY_ID), context_of(head)?);
+    match (customer_key(head, Headers::Target)?, algorithm.as_deref()) {
+        (None, Some(KMS)) => Ok(Some(named(key_id, context))),
+        (Some(_), Some(_)) => Err(invalid_argument(format!("SSE-C cannot be combined with {ALGORITHM}."))),
+        _ if key_id.is_some() || context.is_some() => {
+            Err(invalid_argument(format!("A KMS key id or context needs the header `{ALGORITHM}: aws:kms`.")))
         }
-    }
-
-    /// Generates an object's key and wraps it.
-    pub async fn seal(self, keys: &Keys) -> S3Result<(Envelope, ObjectKey)> {
-        let (source, wrapping) = match self {
-            Self::Customer(key) => (KeySource::Customer, key),
-            Self::Server => {
-                let (version, key) = keys.key(DEFAULT_KEY, None).await?;
-                (KeySource::Server { version }, key)
-            }
-            Self::Named { key_id, context } => {
-                let (version, key) = keys.key(&key_id, None).await?;
-                (KeySource::Named { key_id, version, context }, key)
-            }
-        };
-        let key = Secret::generate().map_err(of_cluster)?;
-        let wrapped = wrap_key(&wrapping, &key, source.context()).map_err(of_cluster)?;
-        Ok((Envelope { source, wrapped }, ObjectKey(key)))
+        (Some(key), None) => Ok(Some(Choice::Customer(key))),
+        (None, Some(AES256)) => Ok(Some(Choice::Server)),
+        (None, Some(other)) => {
+            Err(invalid_argument(format!("Invalid {ALGORITHM} `{other}`: expected AES256 or aws:kms.")))
+        }
+        (None, None) => Ok(by_default),
     }
 }
 
-impl KeySource {
-    fn context(&self) -> &[u8] {
-        match self {
-            Self::Named { context: Some(context), .. } => context.as_bytes(),
-            _ => &[],
+/// Checks that the request has the customer's key exactly if the object needs one, and returns the object's key.
+pub(crate) fn check_customer(
+    envelope: Option<&Envelope>,
+    head: &Head,
+    headers: Headers,
+) -> S3Result<Option<ObjectKey>> {
+    match (envelope.filter(|envelope| envelope.source == KeySource::Customer), customer_key(head, headers)?) {
+        (None, None) => Ok(None),
+        (None, Some(_)) => Err(invalid_request("The object is not encrypted with a customer-provided key.")),
+        (Some(_), None) => {
+            Err(invalid_request("The object is encrypted with a customer-provided key, which the request lacks."))
         }
+        (Some(envelope), Some(key)) => match envelope.unwrap_with(&key) {
+            Some(key) => Ok(Some(key)),
+            None => Err(invalid_request("The provided key is not the one that the object is encrypted with.")),
+        },
     }
 }
 
-impl Envelope {
-    /// As on AWS, the ETag is the MD5 digest of the data only with SSE-S3.
-    pub fn hides_digest(&self) -> bool {
-        !matches!(self.source, KeySource::Server { .. })
-    }
+/// The key of an object or upload, or `None` if it is not encrypted.
+pub(crate) async fn open(
+    envelope: Option<&Envelope>,
+    keys: &Keys,
+    head: &Head,
+    headers: Headers,
+) -> S3Result<Option<ObjectKey>> {
+    let customer = check_customer(envelope, head, headers)?;
+    let Some(envelope) = envelope else { return Ok(None) };
+    let (_, wrapping) = match &envelope.source {
+        KeySource::Customer => return Ok(customer),
+        KeySource::Server { version } => keys.key(DEFAULT_KEY, Some(*version)).await.map_err(of_store)?,
+        KeySource::Named { key_id, version, .. } => keys.key(key_id, Some(*version)).await.map_err(of_store)?,
+    };
+    envelope
+        .unwrap_with(&wrapping)
+        .map(Some)
+        .ok_or_else(|| of_cluster(client::Error::damaged("cannot unwrap an object's key")))
+}
 
-    /// Checks that the request has the customer's key exactly if the object needs one, and returns the object's key.
-    pub fn check_customer(envelope: Option<&Self>, head: &Head, headers: Headers) -> S3Result<Option<ObjectKey>> {
-        match (envelope.filter(|envelope| envelope.source == KeySource::Customer), customer_key(head, headers)?) {
-            (None, None) => Ok(None),
-            (None, Some(_)) => Err(invalid_request("The object is not encrypted with a customer-provided key.")),
-            (Some(_), None) => {
-                Err(invalid_request("The object is encrypted with a customer-provided key, which the request lacks."))
-            }
-            (Some(envelope), Some(key)) => match unwrap_key(&key, &envelope.wrapped, &[]) {
-                Some(key) => Ok(Some(ObjectKey(key))),
-                None => Err(invalid_request("The provided key is not the one that the object is encrypted with.")),
-            },
+/// Sets the reply headers that describe the encryption.
+pub(crate) fn show(envelope: Option<&Envelope>, request: &Request) -> S3Result<()> {
+    match envelope.map(|envelope| &envelope.source) {
+        None => Ok(()),
+        Some(KeySource::Customer) => {
+            const DIGEST: &str = "x-amz-server-side-encryption-customer-key-md5";
+            request.set_reply_header("x-amz-server-side-encryption-customer-algorithm", AES256)?;
+            request.head.header(DIGEST).map_or(Ok(()), |digest| request.set_reply_header(DIGEST, &digest))
         }
-    }
-
-    /// The key of an object or upload, or `None` if it is not encrypted.
-    pub async fn open(
-        envelope: Option<&Self>,
-        keys: &Keys,
-        head: &Head,
-        headers: Headers,
-    ) -> S3Result<Option<ObjectKey>> {
-        let customer = Self::check_customer(envelope, head, headers)?;
-        let Some(envelope) = envelope else { return Ok(None) };
-        let (_, wrapping) = match &envelope.source {
-            KeySource::Customer => return Ok(customer),
-            KeySource::Server { version } => keys.key(DEFAULT_KEY, Some(*version)).await?,
-            KeySource::Named { key_id, version, .. } => keys.key(key_id, Some(*version)).await?,
-        };
-        let key = unwrap_key(&wrapping, &envelope.wrapped, envelope.source.context());
-        key.map(|key| Some(ObjectKey(key)))
-            .ok_or_else(|| of_cluster(client::Error::damaged("cannot unwrap an object's key")))
-    }
-
-    /// Sets the reply headers that describe the encryption.
-    pub fn show(envelope: Option<&Self>, request: &Request) -> S3Result<()> {
-        match envelope.map(|envelope| &envelope.source) {
-            None => Ok(()),
-            Some(KeySource::Customer) => {
-                const DIGEST: &str = "x-amz-server-side-encryption-customer-key-md5";
-                request.set_reply_header("x-amz-server-side-encryption-customer-algorithm", AES256)?;
-                request.head.header(DIGEST).map_or(Ok(()), |digest| request.set_reply_header(DIGEST, &digest))
-            }
-            Some(KeySource::Server { .. }) => request.set_reply_header(ALGORITHM, AES256),
-            Some(KeySource::Named { key_id, context, .. }) => {
-                request.set_reply_header(ALGORITHM, KMS)?;
-                request.set_reply_header(KEY_ID, key_id)?;
-                let context = context.as_ref().filter(|_| request.head.header(CONTEXT).is_some());
-                context.map_or(Ok(()), |context| request.set_reply_header(CONTEXT, context))
-            }
+        Some(KeySource::Server { .. }) => request.set_reply_header(ALGORITHM, AES256),
+        Some(KeySource::Named { key_id, context, .. }) => {
+            request.set_reply_header(ALGORITHM, KMS)?;
+            request.set_reply_header(KEY_ID, key_id)?;
+            let context = context.as_ref().filter(|_| request.head.header(CONTEXT).is_some());
+            context.map_or(Ok(()), |context| request.set_reply_header(CONTEXT, context))
         }
     }
 }

@@ -1,28 +1,29 @@
 //! Browser uploads (PostObject). A form is signed by its policy or is anonymous. It is served as a PUT of its file.
 
-mod multipart;
 mod policy;
 
-use std::{collections::BTreeMap, ops::RangeInclusive};
+use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use futures::StreamExt;
 use hyper::{
     HeaderMap, Method, StatusCode,
     header::{CONTENT_TYPE, ETAG, HeaderValue, LOCATION},
 };
+use s3_http::{
+    errors::{access_denied, invalid_argument, refuse},
+    head::{Head, encode_component, encode_path, header_text},
+    multipart::{Event, FormFile, Multipart, malformed},
+    parameters::is_s3_parameter,
+    payload::{Payload, RawBody},
+    signature::check_signed_headers,
+    tags,
+};
 use s3s::{HttpResponse, S3ErrorCode, S3Result, dto::PostResponse, path::S3Path, xml};
 
 use crate::{
     attributes::STORED_HEADERS,
-    auth::{Identity, Keys, check_signed_headers},
-    errors::{access_denied, invalid_argument, refuse},
-    head::{Head, encode_component, encode_path, header_text},
-    parameters::is_s3_parameter,
-    payload::{Payload, RawBody},
-    tags,
+    auth::{Identity, Keys},
 };
-use multipart::{Event, Multipart, malformed};
 
 /// Bytes of all field names and values before the file. They are held in memory before the client is authenticated.
 const FIELD_BYTES_MAX: usize = 64 << 10;
@@ -78,7 +79,7 @@ impl Form {
         let mut parts: Vec<(String, Vec<u8>)> = Vec::new();
         let mut size = 0;
         let filename = loop {
-            match parser.next()? {
+            match parser.next_event()? {
                 None => parser.push(&raw.next().await.ok_or_else(|| malformed("the body ends before the file"))??),
                 Some(Event::End) => return Err(invalid_argument("The form has no field `file`.")),
                 Some(Event::Part { name, filename }) if name.eq_ignore_ascii_case("file") => break filename,
@@ -151,60 +152,13 @@ impl Form {
             }
         }
         let success = Success::new(fields, bucket, &key)?;
-        let file = FormFile { parser: self.parser, sizes, size: 0, has_ended: false };
+        let file = FormFile::new(self.parser, sizes);
         Ok(FormUpload {
             user: user.unwrap_or_default(),
             target: S3Path::object(bucket, &key),
             payload: Payload::of_form(self.raw, file),
             success,
         })
-    }
-}
-
-/// Extracts the file from the rest of a form. Fields after the file are skipped, as on AWS.
-#[derive(Debug)]
-pub(crate) struct FormFile {
-    parser: Multipart,
-    sizes: RangeInclusive<u64>,
-    size: u64,
-    has_ended: bool,
-}
-
-impl FormFile {
-    /// Returns `None` when more input is needed.
-    pub fn decode(&mut self, input: &[u8]) -> S3Result<Option<Bytes>> {
-        if self.has_ended {
-            return Ok(None);
-        }
-        self.parser.push(input);
-        match self.parser.next()? {
-            Some(Event::Data(data)) => {
-                self.size += data.len() as u64;
-                if self.size > *self.sizes.end() {
-                    let message = format!("The policy permits at most {} bytes.", self.sizes.end());
-                    return Err(refuse(S3ErrorCode::EntityTooLarge, message));
-                }
-                return Ok(Some(data));
-            }
-            Some(Event::Part { name, .. }) if name.eq_ignore_ascii_case("file") => {
-                return Err(invalid_argument("A form uploads exactly one file."));
-            }
-            Some(Event::Part { .. } | Event::End) => self.has_ended = true,
-            None => {}
-        }
-        Ok(None)
-    }
-
-    /// Call at the end of the input.
-    pub fn finish(self) -> S3Result<()> {
-        if !self.has_ended {
-            return Err(malformed("the body ends inside the file"));
-        }
-        if self.size < *self.sizes.start() {
-            let message = format!("The policy requires at least {} bytes.", self.sizes.start());
-            return Err(refuse(S3ErrorCode::EntityTooSmall, message));
-        }
-        Ok(())
     }
 }
 

@@ -14,20 +14,17 @@ use std::{
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use client::{Error, ErrorKind, Result};
-use futures::{StreamExt, TryStreamExt};
+use futures::{StreamExt, TryStreamExt, future::BoxFuture};
 use hyper::{HeaderMap, Method};
 use md5::{Digest, Md5};
+use s3_http::{head::header_text, payload::incomplete, xml::Element};
 use s3_policy::{element, text_element};
+use s3_store::{body::SINGLE_BYTES_MAX, timers::pause};
 
 use crate::{
     attributes::STORED_HEADERS,
-    body::SINGLE_BYTES_MAX,
-    head::header_text,
-    payload::incomplete,
     request::Content,
-    times::pause,
     user_client::{Call, ListedObject, UserClient},
-    xml::Element,
 };
 use source::Remote;
 
@@ -169,48 +166,53 @@ impl UserClient {
 }
 
 impl Import<'_> {
-    async fn object(&self, listed: &ListedObject) -> Result<Imported> {
-        let key = listed.key.as_str();
-        if key.is_empty() {
-            return Err(Error::invalid("the source lists an empty key"));
-        }
-        let existing = match self.client.send(Call::new(Method::HEAD, self.bucket, key, &[]), Content::empty()).await {
-            Err(error) if error.kind == ErrorKind::NotFound => None,
-            found => Some(found?.into_parts().0.headers),
-        };
-        if let Some(existing) = &existing {
-            let is_copy =
-                ["etag", SOURCE_ETAG].iter().any(|name| header(existing, name).as_ref() == Some(&listed.etag));
-            if is_copy && length(existing)? == listed.size {
-                return Ok(Imported::Skipped);
+    fn object<'a>(&'a self, listed: &'a ListedObject) -> BoxFuture<'a, Result<Imported>> {
+        Box::pin(async move {
+            let key = listed.key.as_str();
+            if key.is_empty() {
+                return Err(Error::invalid("the source lists an empty key"));
             }
-            if !self.overwrite {
-                return Err(Error::exists("the destination has another object with this key; --overwrite replaces it"));
+            let existing =
+                match self.client.send(Call::new(Method::HEAD, self.bucket, key, &[]), Content::empty()).await {
+                    Err(error) if error.kind == ErrorKind::NotFound => None,
+                    found => Some(found?.into_parts().0.headers),
+                };
+            if let Some(existing) = &existing {
+                let is_copy =
+                    ["etag", SOURCE_ETAG].iter().any(|name| header(existing, name).as_ref() == Some(&listed.etag));
+                if is_copy && length(existing)? == listed.size {
+                    return Ok(Imported::Skipped);
+                }
+                if !self.overwrite {
+                    return Err(Error::exists(
+                        "the destination has another object with this key; --overwrite replaces it",
+                    ));
+                }
             }
-        }
-        let headers = self.remote.head(key, &[]).await?;
-        let etag = header(&headers, "etag").ok_or_else(|| Error::invalid("the source object has no ETag"))?;
-        let original = Original { key, size: length(&headers)?, etag, headers };
-        if let Some(pieces) = self.pieces_of_etag(&original).await? {
-            match self.copy(&original, &pieces, true).await {
-                // The ETag of an encrypted object may only look like an MD5 sum.
-                Err(error) if error.kind == ErrorKind::Damaged && original.may_be_encrypted() => {}
-                outcome => return outcome.map(|()| Imported::Copied),
+            let headers = self.remote.head(key, &[]).await?;
+            let etag = header(&headers, "etag").ok_or_else(|| Error::invalid("the source object has no ETag"))?;
+            let original = Original { key, size: length(&headers)?, etag, headers };
+            if let Some(pieces) = self.pieces_of_etag(&original).await? {
+                match self.copy(&original, &pieces, true).await {
+                    // The ETag of an encrypted object may only look like an MD5 sum.
+                    Err(error) if error.kind == ErrorKind::Damaged && original.may_be_encrypted() => {}
+                    outcome => return outcome.map(|()| Imported::Copied),
+                }
             }
-        }
-        let mut pieces = Vec::new();
-        let step = if original.size <= SINGLE_BYTES_MAX {
-            SINGLE_BYTES_MAX
-        } else {
-            PART_BYTES.max(original.size.div_ceil(PARTS_MAX))
-        };
-        for start in (0..original.size.div_ceil(step).max(1)).map(|number| number * step) {
-            let length = step.min(original.size - start);
-            let bytes = self.remote.read(key, &original.etag, original.range(start, length)).await?;
-            let md5 = bytes.try_fold(Md5::new(), async |md5, bytes| Ok(md5.chain_update(&bytes))).await?;
-            pieces.push((length, Some(md5.finalize().into())));
-        }
-        self.copy(&original, &pieces, false).await.map(|()| Imported::Copied)
+            let mut pieces = Vec::new();
+            let step = if original.size <= SINGLE_BYTES_MAX {
+                SINGLE_BYTES_MAX
+            } else {
+                PART_BYTES.max(original.size.div_ceil(PARTS_MAX))
+            };
+            for start in (0..original.size.div_ceil(step).max(1)).map(|number| number * step) {
+                let length = step.min(original.size - start);
+                let bytes = self.remote.read(key, &original.etag, original.range(start, length)).await?;
+                let md5 = bytes.try_fold(Md5::new(), async |md5, bytes| Ok(md5.chain_update(&bytes))).await?;
+                pieces.push((length, Some(md5.finalize().into())));
+            }
+            self.copy(&original, &pieces, false).await.map(|()| Imported::Copied)
+        })
     }
 
     /// The pieces whose upload should reproduce the source's ETag. `None` when they cannot be known.

@@ -1,59 +1,226 @@
-//! Applies lifecycle rules in the background.
-//!
-//! Each configuration has one task in the catalog's lifecycle queue, which is stored together with it. The task lists
-//! the prefixes that the rules cover, a page at a time, and then waits for the next day. It ends when its configuration
-//! has been replaced.
+//! Converts between lifecycle rules and their XML form, and validates them as AWS does.
 
-pub(crate) mod document;
-pub(crate) mod rules;
+use std::collections::BTreeSet;
 
-use std::sync::Arc;
-
-use bytes::Bytes;
-use client::{
-    Error, Result,
-    classes::s3_index::{Data, Tag, decode, encode},
+use s3_http::{
+    errors::{invalid_argument, invalid_request, refuse},
+    tags,
+    times::{milliseconds, timestamp},
 };
-use futures::{StreamExt, stream};
-use s3s::{S3Error, S3ErrorCode, S3Result};
-use serde::{Deserialize, Serialize};
+use s3_store::{
+    lifecycle::rules::{Clock, Filter, Form, Noncurrent, Rule, When},
+    options::DAY_MS,
+};
+use s3s::{S3Error, S3ErrorCode, S3Result, dto};
 use telemetry::clock::wall_clock_milliseconds;
 
-use crate::{
-    blobs::Written,
-    body::Body,
-    buckets::BucketInfo,
-    errors::{of_body, of_cluster},
-    gateway::Gateway,
-    options::DAY_MS,
-    queue::Next,
-    store::{Deletion, Item, Part, Placement, Precondition, Query, Scope, Store, Version, VersionsAfter},
-};
-pub(crate) use rules::Configuration;
-use rules::{Action, Clock, Standing};
+const RULES_MAX: usize = 1000;
+const ID_CHARACTERS_MAX: usize = 255;
+const TRANSITIONS_MAX: usize = 16;
+const NEWER_VERSIONS_MAX: i32 = 100;
 
-/// The name of the setting that holds a bucket's [`Configuration`].
-pub(crate) const SETTING: &str = "lifecycle";
-const PAGE_ITEMS: u32 = 1000;
-const ACTIONS_AT_ONCE: usize = 8;
-
-/// The progress of a pass over one bucket.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Pass {
-    pub bucket: String,
-    pub id: Tag,
-    pub generation: u64,
-    /// All versions of the keys up to this one have been examined.
-    pub after: String,
+fn malformed(message: &'static str) -> S3Error {
+    refuse(S3ErrorCode::MalformedXML, message)
 }
 
-impl BucketInfo {
-    pub fn lifecycle(&self) -> Result<Option<&Configuration>> {
-        if self.lifecycle.get().is_none() {
-            let decoded = self.decoded(SETTING)?;
-            return Ok(self.lifecycle.get_or_init(|| decoded).as_ref());
+fn days(name: &str, value: i32, least: u32) -> S3Result<u32> {
+    let days = u32::try_from(value).ok().filter(|days| *days >= least);
+    days.ok_or_else(|| invalid_argument(format!("Invalid {name} `{value}`: expected at least {least}.")))
+}
+
+fn when(date: Option<dto::Timestamp>, count: Option<i32>, least: u32) -> S3Result<Option<When>> {
+    match (date, count) {
+        (None, None) => Ok(None),
+        (None, Some(count)) => Ok(Some(When::Days(days("Days", count, least)?))),
+        (Some(date), None) => match u64::try_from(milliseconds(date)) {
+            Ok(time) if time.is_multiple_of(DAY_MS) => Ok(Some(When::Date(time))),
+            _ => Err(invalid_argument("A Date must be at midnight UTC, and not before 1970.")),
+        },
+        (Some(_), Some(_)) => Err(malformed("An action has either Date or Days.")),
+    }
+}
+
+fn noncurrent(count: Option<i32>, newer: Option<i32>, least: u32) -> S3Result<Noncurrent> {
+    if count.or(newer).is_none() {
+        return Err(malformed("An action on noncurrent versions needs NoncurrentDays."));
+    }
+    if let Some(newer) = newer.filter(|newer| *newer > NEWER_VERSIONS_MAX) {
+        return Err(invalid_argument(format!("Invalid NewerNoncurrentVersions `{newer}`: expected 1 to 100.")));
+    }
+    Ok(Noncurrent {
+        days: count.map(|count| days("NoncurrentDays", count, least)).transpose()?,
+        newer_versions: newer.map(|newer| days("NewerNoncurrentVersions", newer, 1)).transpose()?,
+    })
+}
+
+fn filter(prefix: Option<String>, filter: Option<dto::LifecycleRuleFilter>) -> S3Result<Filter> {
+    let Some(filter) = filter else { return Ok(Filter { form: Form::Prefix, prefix, ..Filter::default() }) };
+    let dto::LifecycleRuleFilter { and, object_size_greater_than, object_size_less_than, prefix: own, tag } = filter;
+    let form = if and.is_some() { Form::And } else { Form::Filter };
+    let and = and.unwrap_or_default();
+    // AWS accepts only one element beside `And`. Several are taken to mean that all must match.
+    let twice = |first: bool, second: bool| first && second;
+    if prefix.is_some()
+        || own
+            .as_ref()
+            .zip(and.prefix.as_ref())
+            .is_some_and(|(own, and)| !own.starts_with(and) && !and.starts_with(own))
+        || twice(object_size_greater_than.is_some(), and.object_size_greater_than.is_some())
+        || twice(object_size_less_than.is_some(), and.object_size_less_than.is_some())
+    {
+        return Err(malformed("A rule has either Prefix or Filter, and a filter has each condition once."));
+    }
+    let size = |size: Option<i64>| {
+        size.map(u64::try_from).transpose().map_err(|_| invalid_argument("An object size must not be negative."))
+    };
+    let filter = Filter {
+        form,
+        // Of two prefixes, the longer one implies the other.
+        prefix: own.max(and.prefix),
+        tags: tags::of_document(dto::Tagging { tag_set: and.tags.into_iter().flatten().chain(tag).collect() })?,
+        larger_than: size(object_size_greater_than.or(and.object_size_greater_than))?,
+        smaller_than: size(object_size_less_than.or(and.object_size_less_than))?,
+    };
+    if filter.larger_than.zip(filter.smaller_than).is_some_and(|(larger, smaller)| larger >= smaller) {
+        return Err(invalid_request("ObjectSizeLessThan must be greater than ObjectSizeGreaterThan."));
+    }
+    Ok(filter)
+}
+
+fn class(class: Option<dto::TransitionStorageClass>) -> S3Result<String> {
+    class.map(|class| class.as_str().to_owned()).ok_or_else(|| malformed("A transition needs a StorageClass."))
+}
+
+fn rule(document: dto::LifecycleRule, default_id: String) -> S3Result<Rule> {
+    let expiration = document.expiration.unwrap_or_default();
+    let mut rule = Rule {
+        id: document.id.filter(|id| !id.is_empty()).unwrap_or(default_id),
+        is_enabled: match document.status.as_str() {
+            "Enabled" => true,
+            "Disabled" => false,
+            _ => return Err(malformed("The Status of a rule is Enabled or Disabled.")),
+        },
+        filter: filter(document.prefix, document.filter)?,
+        expiration: when(expiration.date, expiration.days, 1)?,
+        removes_markers: expiration.expired_object_delete_marker,
+        ..Rule::default()
+    };
+    for transition in document.transitions.into_iter().flatten() {
+        let when =
+            when(transition.date, transition.days, 0)?.ok_or_else(|| malformed("A transition needs Date or Days."));
+        rule.transitions.push((when?, class(transition.storage_class)?));
+    }
+    for transition in document.noncurrent_version_transitions.into_iter().flatten() {
+        let after = noncurrent(transition.noncurrent_days, transition.newer_noncurrent_versions, 0)?;
+        rule.noncurrent_transitions.push((after, class(transition.storage_class)?));
+    }
+    if let Some(expiration) = document.noncurrent_version_expiration {
+        rule.noncurrent_expiration =
+            Some(noncurrent(expiration.noncurrent_days, expiration.newer_noncurrent_versions, 1)?);
+    }
+    if let Some(abort) = document.abort_incomplete_multipart_upload {
+        rule.abort_after_days = Some(days("DaysAfterInitiation", abort.days_after_initiation.unwrap_or(0), 1)?);
+    }
+    check(&rule).map(|()| rule)
+}
+
+fn check(rule: &Rule) -> S3Result<()> {
+    let Rule { id, is_enabled, filter, .. } = rule.clone();
+    let filters_objects = !filter.tags.is_empty() || filter.larger_than.or(filter.smaller_than).is_some();
+    let times = || rule.transitions.iter().map(|(when, _)| when).chain(&rule.expiration);
+    if id.chars().count() > ID_CHARACTERS_MAX {
+        Err(invalid_argument(format!("The ID of a rule has at most {ID_CHARACTERS_MAX} characters.")))
+    } else if filter.prefix.as_ref().is_some_and(|prefix| prefix.len() > client::classes::s3_index::KEY_BYTES_MAX) {
+        Err(invalid_request("A prefix has at most 1024 bytes."))
+    } else if rule.transitions.len().max(rule.noncurrent_transitions.len()) > TRANSITIONS_MAX {
+        Err(invalid_request(format!("A rule has at most {TRANSITIONS_MAX} transitions of each kind.")))
+    } else if rule.expiration.is_some() && rule.removes_markers == Some(true) {
+        Err(malformed("ExpiredObjectDeleteMarker cannot be combined with Days or Date."))
+    } else if filters_objects && (rule.abort_after_days.is_some() || rule.removes_markers == Some(true)) {
+        Err(invalid_request(
+            "AbortIncompleteMultipartUpload and ExpiredObjectDeleteMarker cannot be combined with tags or sizes.",
+        ))
+    } else if times().any(|when| matches!(when, When::Date(_))) && times().any(|when| matches!(when, When::Days(_))) {
+        Err(invalid_request("The expiration and the transitions of a rule use either Date or Days."))
+    } else if *rule == (Rule { id, is_enabled, filter, ..Rule::default() }) {
+        Err(invalid_request("A rule needs at least one action."))
+    } else {
+        Ok(())
+    }
+}
+
+/// `generation` makes the IDs of rules that have none.
+pub(crate) fn parse(documents: Vec<dto::LifecycleRule>, generation: u64) -> S3Result<Vec<Rule>> {
+    if !(1..=RULES_MAX).contains(&documents.len()) {
+        return Err(malformed("A lifecycle configuration has 1 to 1000 rules."));
+    }
+    let rules =
+        documents.into_iter().enumerate().map(|(at, document)| rule(document, format!("{generation:016x}-{at}")));
+    let rules = rules.collect::<S3Result<Vec<Rule>>>()?;
+    let mut ids = BTreeSet::new();
+    match rules.iter().find(|rule| !ids.insert(&rule.id)) {
+        Some(rule) => Err(invalid_argument(format!("The rule ID `{}` appears more than once.", rule.id))),
+        None => Ok(rules),
+    }
+}
+
+fn signed(number: Option<u32>) -> Option<i32> {
+    number.map(u32::cast_signed)
+}
+
+fn date_and_days(when: Option<When>) -> (Option<dto::Timestamp>, Option<i32>) {
+    match when {
+        Some(When::Date(time)) => (Some(timestamp(time)), None),
+        Some(When::Days(days)) => (None, signed(Some(days))),
+        None => (None, None),
+    }
+}
+
+fn show_filter(filter: &Filter) -> Option<dto::LifecycleRuleFilter> {
+    let mut tags = tags::to_document(filter.tags.clone());
+    let prefix = filter.prefix.clone();
+    let [object_size_greater_than, object_size_less_than] =
+        [filter.larger_than, filter.smaller_than].map(|size| size.map(u64::cast_signed));
+    match filter.form {
+        Form::Prefix => None,
+        Form::Filter => {
+            let tag = tags.pop();
+            Some(dto::LifecycleRuleFilter { and: None, object_size_greater_than, object_size_less_than, prefix, tag })
         }
-        Ok(self.lifecycle.get().and_then(Option::as_ref))
+        Form::And => {
+            let tags = Some(tags).filter(|tags| !tags.is_empty());
+            let and = dto::LifecycleRuleAndOperator { object_size_greater_than, object_size_less_than, prefix, tags };
+            Some(dto::LifecycleRuleFilter { and: Some(and), ..Default::default() })
+        }
+    }
+}
+
+pub(crate) fn show(rule: &Rule) -> dto::LifecycleRule {
+    let (date, days) = date_and_days(rule.expiration);
+    let expiration = dto::LifecycleExpiration { date, days, expired_object_delete_marker: rule.removes_markers };
+    let transitions = rule.transitions.iter().map(|(when, class)| {
+        let (date, days) = date_and_days(Some(*when));
+        dto::Transition { date, days, storage_class: Some(class.clone().into()) }
+    });
+    let noncurrent = rule.noncurrent_transitions.iter().map(|(after, class)| dto::NoncurrentVersionTransition {
+        newer_noncurrent_versions: signed(after.newer_versions),
+        noncurrent_days: signed(after.days),
+        storage_class: Some(class.clone().into()),
+    });
+    dto::LifecycleRule {
+        id: Some(rule.id.clone()),
+        status: dto::ExpirationStatus::from_static(if rule.is_enabled { "Enabled" } else { "Disabled" }),
+        prefix: rule.filter.prefix.clone().filter(|_| rule.filter.form == Form::Prefix),
+        filter: show_filter(&rule.filter),
+        expiration: (rule.expiration.is_some() || rule.removes_markers.is_some()).then_some(expiration),
+        transitions: (!rule.transitions.is_empty()).then(|| transitions.collect()),
+        noncurrent_version_transitions: (!rule.noncurrent_transitions.is_empty()).then(|| noncurrent.collect()),
+        noncurrent_version_expiration: rule.noncurrent_expiration.map(|after| dto::NoncurrentVersionExpiration {
+            newer_noncurrent_versions: signed(after.newer_versions),
+            noncurrent_days: signed(after.days),
+        }),
+        abort_incomplete_multipart_upload: (rule.abort_after_days)
+            .map(|days| dto::AbortIncompleteMultipartUpload { days_after_initiation: signed(Some(days)) }),
     }
 }
 
@@ -62,213 +229,49 @@ pub(crate) fn calendar() -> Clock {
     Clock { now_ms: wall_clock_milliseconds(), day_ms: DAY_MS }
 }
 
-fn describe(error: &S3Error) -> String {
-    let cause = error.source().map(ToString::to_string);
-    cause.unwrap_or_else(|| format!("{}: {}", error.code().as_str(), error.message().unwrap_or_default()))
-}
+#[cfg(test)]
+mod tests {
+    use s3s::xml;
 
-/// Runs one step of a pass.
-pub(crate) async fn run(gateway: &Arc<Gateway>, payload: Bytes) -> Result<Next> {
-    let pass: Pass = decode(&payload)?;
-    let Some(bucket) = gateway.buckets.look(&pass.bucket).await?.filter(|bucket| bucket.id == pass.id) else {
-        return Ok(Next::Done);
-    };
-    let Some(rules) = bucket.lifecycle()?.filter(|rules| rules.generation == pass.generation) else {
-        return Ok(Next::Done);
-    };
-    let clock = Clock { now_ms: wall_clock_milliseconds(), day_ms: gateway.options.recent().await?.lifecycle_day_ms };
-    let step = async {
-        let worker = Worker { gateway, store: gateway.store(&bucket).await?, rules, clock };
-        match worker.apply_to_versions(&pass.after).await? {
-            None => worker.abort_uploads().await.map(|()| None),
-            more => Ok(more),
-        }
-    };
-    let (after, due_ms) = match step.await {
-        Ok(Some(after)) => (after, 0),
-        Ok(None) if clock.day_ms == DAY_MS => {
-            // The buckets are spread over the first hour of the day.
-            (String::new(), clock.after_days(clock.now_ms + 1, 0) + pass.generation % 3_600_000)
-        }
-        Ok(None) => (String::new(), clock.now_ms + clock.day_ms / 4),
-        Err(error) if *error.code() == S3ErrorCode::NoSuchBucket => return Ok(Next::Done),
-        Err(error) => return Err(Error::internal(format!("lifecycle of `{}`: {}", pass.bucket, describe(&error)))),
-    };
-    Ok(Next::Again { due_ms: due_ms.max(wall_clock_milliseconds()), payload: encode(&Pass { after, ..pass }) })
-}
+    use super::*;
 
-struct Worker<'a> {
-    gateway: &'a Arc<Gateway>,
-    store: Store,
-    rules: &'a Configuration,
-    clock: Clock,
-}
+    const SAMPLE: &str = "<LifecycleConfiguration><Rule><ID>a</ID><Status>Enabled</Status><Filter><And><Prefix>p</Prefix>\
+        <Tag><Key>k</Key><Value>v</Value></Tag><ObjectSizeLessThan>90</ObjectSizeLessThan></And></Filter><Expiration>\
+        <Days>2147483647</Days></Expiration><NoncurrentVersionTransition><NoncurrentDays>3</NoncurrentDays>\
+        <StorageClass>GLACIER</StorageClass></NoncurrentVersionTransition></Rule><Rule><Status>Disabled</Status><Prefix>\
+        q</Prefix><Transition><Date>2030-01-01T00:00:00Z</Date><StorageClass>GLACIER</StorageClass></Transition></Rule>\
+        </LifecycleConfiguration>";
 
-impl Worker<'_> {
-    /// The prefixes of the rules that concern versions, in order and without those that others cover.
-    fn prefixes(&self) -> Vec<&str> {
-        let concerns_versions = |rule: &&rules::Rule| {
-            rule.expiration.is_some()
-                || rule.removes_markers == Some(true)
-                || rule.noncurrent_expiration.is_some()
-                || rule.transitions.len() + rule.noncurrent_transitions.len() > 0
-        };
-        let rules = self.rules.enabled().filter(concerns_versions);
-        let mut prefixes: Vec<&str> = rules.map(|rule| rule.filter.prefix.as_deref().unwrap_or_default()).collect();
-        prefixes.sort_unstable();
-        prefixes.dedup_by(|longer, shorter| longer.starts_with(*shorter));
-        prefixes
+    fn rules_of(text: &[u8]) -> Option<Vec<Rule>> {
+        let document: dto::BucketLifecycleConfiguration =
+            xml::Deserialize::deserialize(&mut xml::Deserializer::new(text)).ok()?;
+        parse(document.rules, 1).ok()
     }
 
-    /// Examines about a page of whole keys above `after`. Returns the last key if more follow.
-    async fn apply_to_versions(&self, after: &str) -> S3Result<Option<String>> {
-        for prefix in self.prefixes().into_iter().filter(|prefix| after <= *prefix || after.starts_with(prefix)) {
-            let mut query =
-                Query { prefix: prefix.into(), delimiter: Vec::new(), after: after.into(), items_max: PAGE_ITEMS };
-            let mut resume = VersionsAfter::Key;
-            // The key of the previous version, and the standing of the next older version of that key.
-            let mut previous: Option<(String, Standing)> = None;
-            loop {
-                let page = self.store.list(&query, Some(resume)).await?;
-                let mut versions: Vec<(String, Version)> = (page.items.into_iter())
-                    .filter_map(
-                        |item| if let Item::Entry { key, value, .. } = item { Some((key, value)) } else { None },
-                    )
-                    .collect();
-                // A step ends between keys. Only a key that fills a whole page continues within the step.
-                let last_key = versions.last().map(|(key, _)| key.clone()).filter(|_| page.more);
-                let whole = versions.iter().rposition(|(key, _)| Some(key) != last_key.as_ref()).map(|at| at + 1);
-                versions.truncate(whole.unwrap_or(versions.len()));
-                let mut due = Vec::new();
-                for (at, (key, version)) in versions.iter().enumerate() {
-                    let is_sole = versions.get(at + 1).is_none_or(|(next, _)| next != key);
-                    let standing =
-                        previous.take().filter(|(previous, _)| previous == key).map(|(_, standing)| standing);
-                    let standing = standing.unwrap_or(Standing::Current { is_sole });
-                    let newer_versions = match standing {
-                        Standing::Current { .. } => 0,
-                        Standing::Noncurrent { newer_versions, .. } => newer_versions.saturating_add(1),
-                    };
-                    previous =
-                        Some((key.clone(), Standing::Noncurrent { since_ms: version.modified_ms, newer_versions }));
-                    let action = self.rules.action(key, version, standing, self.clock);
-                    due.extend(action.map(|action| self.act(key, version, standing, action)));
-                }
-                stream::iter(due).for_each_concurrent(ACTIONS_AT_ONCE, |action| action).await;
-                match (versions.pop().filter(|_| page.more), whole) {
-                    (None, _) => break,
-                    (Some((key, _)), Some(_)) => return Ok(Some(key)),
-                    (Some((key, version)), None) => {
-                        // The position names the version even if it is the null version and has just been removed.
-                        let id = crate::store::VersionId::Unique { position: version.position, nonce: 0 };
-                        (query.after, resume) = (key.into(), VersionsAfter::Version(id));
-                    }
-                }
-            }
-        }
-        Ok(None)
-    }
-
-    /// Whether the rules have not been replaced meanwhile.
-    async fn is_in_force(&self) -> S3Result<bool> {
-        let bucket = self.gateway.bucket_again(&self.store.bucket).await?;
-        Ok(bucket.lifecycle().map_err(of_cluster)?.is_some_and(|rules| rules.generation == self.rules.generation))
-    }
-
-    /// A failure is logged, and the next pass tries again. Nothing happens to a version that has changed.
-    async fn act(&self, key: &str, version: &Version, standing: Standing, action: Action<'_>) {
-        let condition = Precondition { unchanged: Some(version.guard.clone()), ..Precondition::default() };
-        let scope = if matches!(standing, Standing::Current { .. }) { Scope::Sole } else { Scope::Noncurrent };
-        let acting = async {
-            if !self.is_in_force().await? {
-                return Ok(None);
-            }
-            let (name, deletion) = match action {
-                Action::Transition(class) => {
-                    return Ok(self.transition(key, version, class).await?.then_some("transition"));
-                }
-                Action::Remove if version.lock.check_removal(false).is_err() => return Ok(None),
-                Action::Remove => {
-                    ("remove", Deletion { id: Some(version.id), condition, scope, ..Deletion::default() })
-                }
-                Action::Expire => ("expire", Deletion { condition, ..Deletion::default() }),
-            };
-            S3Result::<_>::Ok(self.store.delete(key, &deletion, None).await?.map(|_| name))
-        };
-        match acting.await {
-            Ok(Some(name)) => self.gateway.metrics.lifecycle_actions.with(name).increment(),
-            Ok(None) => {}
-            Err(error) => {
-                self.gateway.metrics.lifecycle_actions.with("failed").increment();
-                tracing::warn!(
-                    bucket = self.store.bucket.name,
-                    key,
-                    error = describe(&error),
-                    "a lifecycle action failed"
-                );
-            }
+    #[test]
+    fn whatever_is_accepted_is_returned_with_the_same_meaning() {
+        assert_eq!(rules_of(SAMPLE.as_bytes()).unwrap().len(), 2);
+        for rules in tests_kit::mutations(SAMPLE.as_bytes()).filter_map(|text| rules_of(&text)) {
+            assert_eq!(parse(rules.iter().map(show).collect(), 2).unwrap(), rules);
+            let configuration = s3_store::lifecycle::Configuration { generation: 1, rules, skips_small_objects: false };
+            let mut version = s3_store::objects::Version::default();
+            version.attributes.extension.tags.insert("k".into(), "v".into());
+            let expiry = configuration.expiry("p", &version, calendar());
+            expiry.map(|(time, _)| s3_http::times::format_http_date(s3_http::times::seconds(time)));
         }
     }
 
-    /// Copies the stored bytes of a part to another pool. Encrypted data stays encrypted.
-    async fn copy(&self, key: &str, version: &Version, part: &Part, pool: Option<u64>) -> S3Result<Option<Written>> {
-        let Data::Blob(blob) = part.data else { return Ok(None) };
-        if part.placement.pool == pool {
-            return Ok(None);
+    /// A condition that is skipped would make a rule delete more than was asked for.
+    #[test]
+    fn a_filter_is_never_widened() {
+        for (valid, invalid) in [
+            ("<Prefix>p</Prefix>", "<Prefx>p</Prefx>"),
+            ("<Prefix>p</Prefix>", "<Prefix>p</Prefix><Prefix>r</Prefix>"),
+            ("<Prefix>q</Prefix>", "<Prefx>q</Prefx>"),
+            ("<Prefix>q</Prefix>", "<Filter><Suffix>q</Suffix></Filter>"),
+            ("<Prefix>q</Prefix>", "<Prefix>q</Prefix><Filter></Filter>"),
+        ] {
+            assert_eq!(rules_of(SAMPLE.replace(valid, invalid).as_bytes()), None, "{invalid}");
         }
-        let stored = vec![Part { size: blob.size, ..part.clone() }];
-        let bytes = self.gateway.blobs.read(version.data, stored, 0..blob.size, None).map_err(of_cluster)?;
-        let upload = if let Data::Parts { upload, .. } = version.data { Some((upload, part.number)) } else { None };
-        let (owner, mut body) = (self.store.data_owner(key, upload), Body::of_object(bytes, blob.size, None));
-        self.gateway.blobs.write(pool, &owner, &mut body).await.map(Some).map_err(of_body)
-    }
-
-    async fn settle(&self, written: Option<Written>, outcome: S3Result<bool>) -> S3Result<bool> {
-        self.gateway.blobs.settle(written, matches!(outcome, Ok(true)), outcome).await
-    }
-
-    /// Moves the parts one by one, and then changes the class. An interrupted transition continues in the next pass.
-    async fn transition(&self, key: &str, version: &Version, class: &str) -> S3Result<bool> {
-        let pool = self.gateway.pool_of(Some(class)).await?;
-        let Some(parts) = self.store.parts_of(key, version).await? else { return Ok(false) };
-        let (mut moved, mut whole) = (version.clone(), None);
-        for part in parts {
-            let Some(written) = self.copy(key, version, &part, pool).await? else { continue };
-            let (data, placement) = (written.data, Placement { pool, ..part.placement });
-            if matches!(version.data, Data::Parts { .. }) {
-                let outcome =
-                    self.store.move_part(key, version, &part, &Part { data, placement, ..part.clone() }).await;
-                if !self.settle(Some(written), outcome).await? {
-                    return Ok(false);
-                }
-            } else {
-                (moved.data, moved.placement, whole) = (data, placement, Some(written));
-            }
-        }
-        moved.attributes.storage_class = Some(class.to_owned());
-        self.settle(whole, self.store.replace(key, version, &moved, (None, Some("LifecycleTransition"))).await).await
-    }
-
-    async fn abort_uploads(&self) -> S3Result<()> {
-        let (mut query, mut after) = (Query { items_max: PAGE_ITEMS, ..Query::default() }, None);
-        while self.rules.enabled().any(|rule| rule.abort_after_days.is_some()) {
-            let page = self.store.uploads(&query, after).await?;
-            for item in page.items {
-                let Item::Entry { key, value: upload, .. } = item else { continue };
-                let time = self.rules.abortion(&key, upload.started_ms, self.clock);
-                if time.is_some_and(|(time, _)| time <= self.clock.now_ms) && self.is_in_force().await? {
-                    match self.store.abort(&key, upload.id).await {
-                        Ok(()) => self.gateway.metrics.lifecycle_actions.with("abort").increment(),
-                        Err(error) if *error.code() == S3ErrorCode::NoSuchUpload => {}
-                        Err(error) => return Err(error),
-                    }
-                }
-                (query.after, after) = (key.into(), Some(upload.id));
-            }
-            if !page.more {
-                break;
-            }
-        }
-        Ok(())
     }
 }

@@ -7,15 +7,17 @@ use std::{
 };
 
 use hyper::{Method, StatusCode};
+use s3_http::errors::{custom, refuse};
 use s3_policy::{Quota, RateLimit};
+use s3_store::buckets::BucketInfo;
 use s3s::{S3ErrorCode, S3Result};
 use telemetry::clock::boot_clock_now;
 use types::Time;
 
 use crate::{
+    access::settings::AccessSettings,
     auth::{CACHE_LIFETIME, Identity},
-    buckets::BucketInfo,
-    errors::{custom, of_cluster, refuse},
+    errors::of_cluster,
     gateway::Gateway,
 };
 
@@ -147,13 +149,13 @@ impl Gateway {
     pub async fn check_quota(&self, bucket: &Arc<BucketInfo>, objects: u64, bytes: u64) -> S3Result<()> {
         let (quota, added) = (bucket.access_settings()?.quota, (objects, bytes));
         if quota != Quota::default()
-            && check(quota, "bucket", self.recent_usage(bucket).await.map_err(of_cluster)?, added).is_err()
+            && check(quota, "bucket", self.storage.recent_usage(bucket).await.map_err(of_cluster)?, added).is_err()
         {
-            check(quota, "bucket", self.usage(bucket).await.map_err(of_cluster)?, added)?;
+            check(quota, "bucket", self.storage.usage(bucket).await.map_err(of_cluster)?, added)?;
         }
         let owner = &bucket.owner;
         let quota =
-            self.access.accounts.recent(owner, CACHE_LIFETIME).await.map_err(of_cluster)?.account.settings.quota;
+            self.storage.accounts.recent(owner, CACHE_LIFETIME).await.map_err(of_cluster)?.account.settings.quota;
         if quota == Quota::default() {
             return Ok(());
         }
@@ -162,7 +164,7 @@ impl Gateway {
             now.since(*at) < CACHE_LIFETIME && check(quota, "user", *usage, added).is_ok()
         };
         if !lock().get(owner).is_some_and(fits) {
-            let usage = self.account_usage(owner).await.map_err(of_cluster)?;
+            let usage = self.storage.account_usage(owner).await.map_err(of_cluster)?;
             lock().insert(owner.clone(), (now, usage));
             check(quota, "user", usage, added)?;
         }
@@ -170,18 +172,6 @@ impl Gateway {
             *usage = (usage.0.saturating_add(objects), usage.1.saturating_add(bytes));
         }
         Ok(())
-    }
-
-    /// The objects and bytes in all buckets of an account.
-    pub async fn account_usage(&self, account: &str) -> client::Result<(u64, u64)> {
-        let mut sum = (0, 0);
-        for listed in self.buckets.list(Some(account)).await? {
-            if let Some(bucket) = self.buckets.find(&listed.name).await? {
-                let (objects, bytes) = self.usage(&bucket).await?;
-                sum = (sum.0 + objects, sum.1 + bytes);
-            }
-        }
-        Ok(sum)
     }
 }
 

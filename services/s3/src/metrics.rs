@@ -14,7 +14,6 @@ pub(crate) struct Metrics {
     pub requests: CounterBy,
     pub errors: CounterBy,
     pub responses: CounterBy,
-    pub events: CounterBy,
     pub log_records: CounterBy,
     pub received: Counter,
     pub sent: Counter,
@@ -23,12 +22,6 @@ pub(crate) struct Metrics {
     /// The value of `connections`.
     pub open_connections: Mutex<i32>,
     pub broken_connections: Counter,
-    pub garbage_removed: Counter,
-    pub garbage_waiting: Gauge,
-    pub swept: Counter,
-    pub index_calls: CounterBy,
-    pub buckets_converted: Counter,
-    pub lifecycle_actions: CounterBy,
 }
 
 impl Default for Metrics {
@@ -38,7 +31,6 @@ impl Default for Metrics {
             requests: registry.counter_by("requests", "", "operation", "Authenticated requests by operation."),
             errors: registry.counter_by("errors", "", "code", "Authenticated requests that failed, by S3 error code."),
             responses: registry.counter_by("responses", "", "status", "Responses by HTTP status."),
-            events: registry.counter_by("events", "", "outcome", "Attempts to deliver an event, by outcome."),
             log_records: registry.counter_by("access_log_records", "", "outcome", "Access log records by outcome."),
             received: registry.counter("received", "bytes", "Bytes of object data received."),
             sent: registry.counter("sent", "bytes", "Bytes of object data in responses."),
@@ -55,20 +47,6 @@ impl Default for Metrics {
                 "",
                 "Connections that ended with a protocol error, a timeout or a reset.",
             ),
-            garbage_removed: registry.counter(
-                "garbage_removed",
-                "",
-                "Replaced or deleted objects and parts whose data was removed.",
-            ),
-            garbage_waiting: registry.gauge(
-                "garbage_waiting",
-                "",
-                "Batches of garbage that wait for removal, up to 1000.",
-            ),
-            swept: registry.counter("swept", "", "Orphaned uploads of dead gateways that were removed."),
-            index_calls: registry.counter_by("index_calls", "", "method", "Calls of ordered bucket indexes."),
-            buckets_converted: registry.counter("buckets_converted", "", "Buckets converted to an ordered index."),
-            lifecycle_actions: registry.counter_by("lifecycle_actions", "", "action", "Actions of lifecycle rules."),
             registry,
         }
     }

@@ -1,37 +1,23 @@
-//! Event notifications: which changes become events, and their delivery to the webhooks of a topic.
+//! Event notifications: a bucket's rules, and which changes become events.
 //!
-//! An event is written in the index transaction of its change and then moves to the queue `events`. It leaves the queue
-//! when the webhook has accepted it, so it is delivered at least once, in no particular order.
+//! An event is written in the index transaction of its change, and then moves to the queue `events`.
 
-use std::{
-    collections::HashMap,
-    sync::{
-        Arc, Mutex, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
+use client::classes::s3_index::encode;
+use s3_http::{
+    errors::{invalid_argument, not_implemented},
+    head::encode_path,
 };
-
-use bytes::Bytes;
-use client::classes::s3_index::{decode, encode};
-use s3_policy::{format_time, parse_arn};
+use s3_policy::format_time;
+use s3_store::{
+    buckets::BucketInfo,
+    objects::{Actor, Event},
+};
+use s3_workers::Delivery;
 use s3s::{S3Result, dto};
-use serde::{Deserialize, Serialize};
 use serde_json::json;
 use telemetry::clock::wall_clock_milliseconds;
-use tokio::sync::{Semaphore, SemaphorePermit};
 
-use crate::{
-    buckets::BucketInfo,
-    destinations::Purpose,
-    errors::{invalid_argument, not_implemented},
-    gateway::Gateway,
-    head::encode_path,
-    queue::Next,
-    request::Request,
-    store::Event,
-    times::within,
-};
+use crate::{access::settings::AccessSettings, request::Request};
 
 /// The events that a configuration may name, without the prefix `s3:`.
 const EVENTS: &str = "ObjectCreated:Put ObjectCreated:Post ObjectCreated:Copy ObjectCreated:CompleteMultipartUpload \
@@ -39,23 +25,6 @@ const EVENTS: &str = "ObjectCreated:Put ObjectCreated:Post ObjectCreated:Copy Ob
     LifecycleExpiration:Delete LifecycleExpiration:DeleteMarkerCreated LifecycleTransition";
 /// Rules of a bucket, as on AWS.
 const RULES_MAX: usize = 100;
-const DELIVERIES_AT_ONCE: usize = 64;
-/// Of those, to one server. A slow server cannot occupy them all.
-const DELIVERIES_PER_SERVER: usize = 8;
-const RETRY_MS_MIN: u64 = 1000;
-const RETRY_MS_MAX: u64 = 300_000;
-/// An event that has not been delivered for this long is dropped.
-const LIFETIME_MS: u64 = 7 * 86_400_000;
-
-/// A queued event.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-struct Delivery {
-    topic: String,
-    /// `None` until the event has been copied for each of the topic's subscriptions.
-    subscription: Option<String>,
-    created_ms: u64,
-    json: String,
-}
 
 fn selects(pattern: &dto::Event, name: &str) -> bool {
     let pattern = pattern.as_ref().strip_prefix("s3:").unwrap_or_default();
@@ -127,7 +96,7 @@ pub(crate) fn complete(configuration: &mut dto::NotificationConfiguration) -> S3
 }
 
 /// The records to queue for a change. `request` is `None` for the work of lifecycle rules.
-pub(crate) fn events(request: Option<&Request>, bucket: &BucketInfo, event: &Event<'_>) -> Vec<Vec<u8>> {
+fn events(request: Option<&Request>, bucket: &BucketInfo, event: &Event<'_>) -> Vec<Vec<u8>> {
     let Ok(settings) = bucket.access_settings() else { return Vec::new() };
     let is_form = request.is_some_and(|request| request.is_form);
     let name = if is_form && event.name == "ObjectCreated:Put" { "ObjectCreated:Post" } else { event.name };
@@ -179,92 +148,31 @@ pub(crate) fn events(request: Option<&Request>, bucket: &BucketInfo, event: &Eve
     rules.filter(applies).map(record).collect()
 }
 
-/// Limits the concurrent deliveries to one server.
-struct Server {
-    slots: Semaphore,
-    /// Whether the last wait for a slot timed out.
-    is_stalled: AtomicBool,
-}
+impl Actor for Request {
+    fn events(&self, bucket: &BucketInfo, event: &Event<'_>) -> Vec<Vec<u8>> {
+        events(Some(self), bucket, event)
+    }
 
-impl Server {
-    /// `None` if the server is busy. Deliveries do not wait for a stalled server, because its backlog would occupy the
-    /// workers that other servers need.
-    async fn slot(&self) -> Option<SemaphorePermit<'_>> {
-        let slot = match self.is_stalled.load(Ordering::Relaxed) {
-            true => self.slots.try_acquire().ok(),
-            false => within(Duration::from_millis(RETRY_MS_MIN), self.slots.acquire()).await.and_then(Result::ok),
-        };
-        self.is_stalled.store(slot.is_none(), Ordering::Relaxed);
-        slot
+    fn is_client(&self) -> bool {
+        true
+    }
+
+    fn marker_access(&self) -> Vec<u8> {
+        self.new_object_access()
     }
 }
 
-/// The servers with deliveries in progress, by host and port.
-#[derive(Default)]
-struct Servers(Mutex<HashMap<String, Arc<Server>>>);
+/// The gateway itself, when it applies lifecycle rules or writes access logs.
+pub(crate) struct Internal;
 
-impl Servers {
-    fn of(&self, url: &str) -> Arc<Server> {
-        let mut servers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        servers.retain(|_, server| Arc::strong_count(server) > 1);
-        let new = || Server { slots: Semaphore::new(DELIVERIES_PER_SERVER), is_stalled: AtomicBool::new(false) };
-        let name = url.split('/').nth(2).unwrap_or_default().to_ascii_lowercase();
-        Arc::clone(servers.entry(name).or_insert_with(|| Arc::new(new())))
+impl Actor for Internal {
+    fn events(&self, bucket: &BucketInfo, event: &Event<'_>) -> Vec<Vec<u8>> {
+        events(None, bucket, event)
     }
-}
-
-/// Delivers queued events. Never returns.
-pub(crate) async fn deliver_events(gateway: Arc<Gateway>) {
-    let servers = Servers::default();
-    gateway.queue("events").work(DELIVERIES_AT_ONCE, |payload| deliver(&gateway, &servers, payload)).await;
-}
-
-async fn deliver(gateway: &Gateway, servers: &Servers, payload: Bytes) -> client::Result<Next> {
-    let (delivery, now_ms): (Delivery, _) = (decode(&payload)?, wall_clock_milliseconds());
-    let count = |outcome: &str| gateway.metrics.events.with(outcome).increment();
-    let (_, account, _) = parse_arn(&delivery.topic).unwrap_or_default();
-    let stored = gateway.access.accounts.load(account).await?;
-    let subscriptions = stored.account.topic(&delivery.topic).into_iter().flat_map(|topic| &topic.subscriptions);
-    let is_wanted = |(id, _): &(&String, &String)| delivery.subscription.as_ref().is_none_or(|wanted| wanted == *id);
-    let subscriptions: Vec<_> = subscriptions.filter(is_wanted).collect();
-    let for_one =
-        |(id, _): &(&String, &String)| encode(&Delivery { subscription: Some((*id).clone()), ..delivery.clone() });
-    let subscription @ (_, url) = match subscriptions[..] {
-        [only] => only,
-        [] => {
-            count("unsubscribed");
-            return Ok(Next::Done);
-        }
-        _ => {
-            gateway.queue("events").push_on_reserve(now_ms, subscriptions.iter().map(for_one).collect()).await?;
-            return Ok(Next::Done);
-        }
-    };
-    let age_ms = now_ms.saturating_sub(delivery.created_ms);
-    let again = || Next::Again {
-        due_ms: wall_clock_milliseconds() + (age_ms / 2).clamp(RETRY_MS_MIN, RETRY_MS_MAX),
-        payload: for_one(&subscription),
-    };
-    let server = servers.of(url);
-    let Some(_slot) = server.slot().await else { return Ok(again()) };
-    match gateway.access.destinations.send(Purpose::Webhook, url, Some(delivery.json.clone().into())).await {
-        Ok(_) => count("delivered"),
-        Err(error) if age_ms > LIFETIME_MS => {
-            tracing::warn!(topic = delivery.topic, %error, "an event was dropped after 7 days of failed deliveries");
-            count("expired");
-        }
-        Err(error) => {
-            tracing::info!(topic = delivery.topic, %error, "the delivery of an event failed and will be retried");
-            count("failed");
-            return Ok(again());
-        }
-    }
-    Ok(Next::Done)
 }
 
 #[cfg(test)]
 mod tests {
-    use futures::FutureExt;
 
     use super::*;
 
@@ -279,7 +187,7 @@ mod tests {
             "<NotificationConfiguration>{}</NotificationConfiguration>",
             rules.iter().map(rule).collect::<String>()
         );
-        complete(&mut crate::xml::parse(text.as_bytes()).unwrap()).is_ok()
+        complete(&mut s3_http::xml::parse(text.as_bytes()).unwrap()).is_ok()
     }
 
     #[test]
@@ -289,28 +197,5 @@ mod tests {
         assert!(!rules(&[created, ("ObjectCreated:Put", "prefix", "a/b/")]));
         assert!(!rules(&[created, ("ObjectCreated:Copy", "suffix", ".jpg")]));
         assert!(!rules(&[("ObjectRestore:*", "prefix", "")]) && !rules(&[("ObjectCreated:*", "regex", "")]));
-    }
-
-    #[tokio::test]
-    async fn the_backlog_of_a_stalled_server_does_not_wait() {
-        let servers = Servers::default();
-        let (stalled, other) = (servers.of("http://stalled.test/a"), servers.of("http://other.test/a"));
-        let mut taken = futures::future::join_all((0..DELIVERIES_PER_SERVER).map(|_| stalled.slot())).await;
-        assert!(taken.iter().all(Option::is_some) && stalled.slot().await.is_none());
-        assert!(matches!(servers.of("http://STALLED.test/b").slot().now_or_never(), Some(None)));
-        assert!(other.slot().await.is_some());
-        taken.pop();
-        assert!(stalled.slot().await.is_some());
-    }
-
-    #[test]
-    fn the_queued_record_is_fixed() {
-        let delivery = Delivery {
-            topic: "t".to_owned(),
-            subscription: Some("s".to_owned()),
-            created_ms: 5,
-            json: "{}".to_owned(),
-        };
-        assert_eq!(encode(&delivery), b"\x01\x01t\x01\x01s\x05\x02{}"[..]);
     }
 }

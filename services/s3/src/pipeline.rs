@@ -20,6 +20,17 @@ use hyper::{
     header::{CACHE_CONTROL, CONNECTION, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, EXPECT, HOST, HeaderValue},
     http::request::Parts,
 };
+use s3_http::{
+    errors::{internal_error, invalid_argument, refuse},
+    head::{Head, encode_component, encode_path, host_name},
+    payload::{Payload, RawBody, raw_body},
+    times::seconds,
+    xml,
+};
+use s3_store::{
+    memory::{Budget, PRIVATE_BYTES},
+    timers::within,
+};
 use s3s::{
     HttpResponse, S3Error, S3ErrorCode, S3Result,
     path::S3Path,
@@ -29,24 +40,19 @@ use telemetry::clock::{boot_clock_now, wall_clock_milliseconds};
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::{
-    access::encode_copy_source,
+    access::{encode_copy_source, settings::AccessSettings},
     access_log::Summary,
-    body::Body,
+    body::request_body,
     checksum::Claim,
     cors,
-    errors::{internal_error, invalid_argument, of_body, of_cluster, refuse},
+    errors::{of_cluster, of_store},
     form::{self, Form},
     gateway::Gateway,
-    head::{Head, encode_component, encode_path, host_name},
     iam,
-    memory::{Budget, PRIVATE_BYTES},
-    payload::{Payload, RawBody, raw_body},
     request::{Content, Exchange, Request},
     server::HttpOptions,
     service::Service,
-    times::{seconds, within},
     website::Visit,
-    xml,
 };
 
 /// Bytes of a request's XML: enough for a thousand escaped keys of 1,024 bytes.
@@ -98,7 +104,7 @@ impl Pipeline {
     }
 
     pub fn next_id(&self) -> String {
-        format!("{:X}-{:X}", self.gateway.client_id(), self.requests.fetch_add(1, Ordering::Relaxed))
+        format!("{:X}-{:X}", self.gateway.storage.client_id(), self.requests.fetch_add(1, Ordering::Relaxed))
     }
 
     fn exchange(&self, headers: &HeaderMap, connection: &Connection) -> Exchange {
@@ -206,7 +212,7 @@ impl Pipeline {
         }
         let target = head.target()?;
         if let Some(bucket) = target.get_bucket_name().filter(|_| head.headers.contains_key("origin")) {
-            *cors = cors::reply_headers(&self.gateway.cors_rules(bucket).await.map_err(of_cluster)?, &head)?;
+            *cors = cors::reply_headers(&self.gateway.storage.cors_rules(bucket).await.map_err(of_cluster)?, &head)?;
         }
         if head.method == Method::OPTIONS {
             return if cors.is_empty() { Err(cors::not_a_preflight()) } else { Ok(HttpResponse::default()) };
@@ -257,9 +263,9 @@ impl Pipeline {
     async fn read_document(&self, head: &Head, payload: Payload, limit: usize) -> S3Result<Content> {
         // The checksum headers of CompleteMultipartUpload describe the object.
         let claim = if head.query.contains_key("uploadId") { Claim::md5_of(head)? } else { Claim::of(head)? };
-        let mut body = Body::of_request(payload, claim.algorithm)?;
+        let mut body = request_body(payload, claim)?;
         let (mut bytes, mut memory) = (BytesMut::new(), Vec::new());
-        while let Some(extent) = body.extent(PRIVATE_BYTES, &self.documents).await.map_err(of_body)? {
+        while let Some(extent) = body.extent(PRIVATE_BYTES, &self.documents).await.map_err(of_store)? {
             if bytes.len() + extent.bytes.len() > limit {
                 let message = "An XML body may have at most 8 MiB, or 128 KiB in an anonymous request.";
                 return Err(refuse(S3ErrorCode::MaxMessageLengthExceeded, message));
@@ -270,7 +276,7 @@ impl Pipeline {
             }
             bytes.extend_from_slice(&extent.bytes);
         }
-        body.finish(&claim)?;
+        body.finish().map_err(of_store)?;
         if !head.query.contains_key("policy") {
             xml::check(&bytes)?;
         }
@@ -299,7 +305,7 @@ impl Pipeline {
     }
 
     fn health(&self) -> HttpResponse {
-        let (status, text) = if self.gateway.ledger.reaches_cluster() {
+        let (status, text) = if self.gateway.storage.intents.reaches_cluster() {
             (StatusCode::OK, "ok\n")
         } else {
             (StatusCode::SERVICE_UNAVAILABLE, "the gateway cannot reach the cluster\n")
@@ -365,7 +371,8 @@ pub(crate) fn error_code(response: &HttpResponse) -> Option<String> {
     if response.status().as_u16() < 400 {
         return None;
     }
-    let in_header = response.headers().get("x-amz-error-code").map(|code| crate::head::header_text(code).into_owned());
+    let in_header =
+        response.headers().get("x-amz-error-code").map(|code| s3_http::head::header_text(code).into_owned());
     in_header.or_else(|| Some(xml::Element::parse(&response.body().bytes()?)?.text("Code")?.to_owned()))
 }
 

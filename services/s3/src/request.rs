@@ -10,18 +10,16 @@ use hyper::{
     HeaderMap,
     header::{HeaderName, HeaderValue},
 };
+use s3_http::{
+    errors::{invalid_argument, invalid_request},
+    head::Head,
+    payload::Payload,
+};
+use s3_store::{buckets::BucketInfo, memory::Share};
 use s3s::{S3Result, path::S3Path};
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::{
-    access::Authorization,
-    auth::Identity,
-    buckets::BucketInfo,
-    errors::{invalid_argument, invalid_request},
-    head::Head,
-    memory::Share,
-    payload::Payload,
-};
+use crate::{access::Authorization, auth::Identity};
 
 /// One HTTP request and its reply. A request to a website makes several [`Request`]s.
 #[derive(Default)]

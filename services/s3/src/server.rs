@@ -1,33 +1,32 @@
 //! The gateway's HTTP server: accepts connections, limits them, and shuts down in order.
 
-mod socket;
-
 use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use client::Cluster;
+use futures::future::BoxFuture;
 use hyper::{Response, body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::{
     rt::{TokioIo, TokioTimer},
     server::graceful::{GracefulShutdown, Watcher},
 };
+use s3_http::socket::Socket;
+use s3_store::{memory::PRIVATE_BYTES, timers::within};
 use s3s::StdError;
 use telemetry::clock::{boot_clock_now, instant_of};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
-    sync::{OwnedSemaphorePermit, Semaphore},
+    sync::{OwnedSemaphorePermit, Semaphore, oneshot},
     task::JoinSet,
 };
 
 use crate::{
     gateway::{Gateway, Settings},
-    memory::PRIVATE_BYTES,
     metrics::Format,
     pipeline::{Connection, Pipeline},
-    times::within,
 };
-use socket::Socket;
+
 pub use tls::Certificate;
 
 /// Concurrent connections for metrics; more wait to be accepted.
@@ -102,54 +101,71 @@ impl Server {
         metrics: Option<TcpListener>,
         shutdown: impl Future<Output = ()>,
     ) -> client::Result<()> {
-        let pipeline = Arc::new(Pipeline::new(Arc::clone(&self.gateway), &self.options));
-        let graceful = GracefulShutdown::new();
-        let slots = Arc::new(Semaphore::new(self.options.connections_max));
-        // Dropping the set ends its tasks.
-        let mut background = JoinSet::new();
-        if let Some(listener) = metrics {
-            background.spawn(serve_metrics(listener, Arc::clone(&self.gateway)));
+        // Only these lines are generic, so the caller's crate does not compile the server.
+        let (stop, stopped) = oneshot::channel();
+        let mut serving = self.serve_until(listener, metrics, stopped);
+        tokio::select! {
+            outcome = &mut serving => return outcome,
+            () = shutdown => drop(stop),
         }
-        if let Some(certificate) = self.options.certificate.clone() {
-            background.spawn(certificate.reload_on_change());
-        }
-        let mut running = Box::pin(self.gateway.run());
-        tokio::pin!(shutdown);
-        loop {
-            let accepted = async {
-                let slot = Arc::clone(&slots).acquire_owned().await.expect("the semaphore is never closed");
-                (listener.accept().await, slot)
+        serving.await
+    }
+
+    fn serve_until(
+        &self,
+        listener: TcpListener,
+        metrics: Option<TcpListener>,
+        mut stopped: oneshot::Receiver<()>,
+    ) -> BoxFuture<'_, client::Result<()>> {
+        Box::pin(async move {
+            let pipeline = Arc::new(Pipeline::new(Arc::clone(&self.gateway), &self.options));
+            let graceful = GracefulShutdown::new();
+            let slots = Arc::new(Semaphore::new(self.options.connections_max));
+            // Dropping the set ends its tasks.
+            let mut background = JoinSet::new();
+            if let Some(listener) = metrics {
+                background.spawn(serve_metrics(listener, Arc::clone(&self.gateway)));
+            }
+            if let Some(certificate) = self.options.certificate.clone() {
+                background.spawn(certificate.reload_on_change());
+            }
+            let (workers, mut running) = (self.gateway.start_workers(), self.gateway.storage.keep_alive());
+            loop {
+                let accepted = async {
+                    let slot = Arc::clone(&slots).acquire_owned().await.expect("the semaphore is never closed");
+                    (listener.accept().await, slot)
+                };
+                tokio::select! {
+                    _ = &mut stopped => break,
+                    error = &mut running => return Err(error),
+                    (accepted, slot) = accepted => match accepted {
+                        Ok((stream, _)) => {
+                            tokio::spawn(self.clone().serve(stream, slot, Arc::clone(&pipeline), graceful.watcher()));
+                        }
+                        Err(error) => {
+                            tracing::warn!(%error, "cannot accept a connection");
+                            rest().await;
+                        }
+                    },
+                }
+            }
+            drop(listener);
+            let deadline = instant_of(boot_clock_now() + SHUTDOWN_TIMEOUT).into();
+            let finishing = async {
+                graceful.shutdown().await;
+                workers.shutdown().await;
             };
+            // The heartbeat continues meanwhile. It may hold the lock of the record, so it must not be left suspended.
             tokio::select! {
-                () = &mut shutdown => break,
-                error = &mut running => return Err(error),
-                (accepted, slot) = accepted => match accepted {
-                    Ok((stream, _)) => {
-                        tokio::spawn(self.clone().serve(stream, slot, Arc::clone(&pipeline), graceful.watcher()));
-                    }
-                    Err(error) => {
-                        tracing::warn!(%error, "cannot accept a connection");
-                        rest().await;
-                    }
+                error = running => return Err(error),
+                finished = tokio::time::timeout_at(deadline, finishing) => if finished.is_err() {
+                    tracing::warn!("shutting down with unfinished requests");
                 },
             }
-        }
-        drop(listener);
-        let deadline = instant_of(boot_clock_now() + SHUTDOWN_TIMEOUT).into();
-        let finishing = async {
-            graceful.shutdown().await;
-            self.gateway.flush_access_logs(Duration::ZERO).await;
-        };
-        // The heartbeat continues meanwhile. It may hold the ledger's lock, so it must not be left suspended.
-        tokio::select! {
-            error = running => return Err(error),
-            finished = tokio::time::timeout_at(deadline, finishing) => if finished.is_err() {
-                tracing::warn!("shutting down with unfinished requests");
-            },
-        }
-        tokio::time::timeout_at(deadline, self.gateway.ledger.close()).await.unwrap_or_else(|_| {
-            tracing::warn!("the gateway's record was not removed in time; another gateway will remove it");
-            Ok(())
+            tokio::time::timeout_at(deadline, self.gateway.storage.intents.close()).await.unwrap_or_else(|_| {
+                tracing::warn!("the gateway's record was not removed in time; another gateway will remove it");
+                Ok(())
+            })
         })
     }
 

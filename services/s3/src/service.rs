@@ -18,53 +18,58 @@ mod upload_listings;
 mod uploads;
 mod versioning;
 
-use std::sync::Arc;
+use std::{any::Any, sync::Arc};
 
+use futures::future::BoxFuture;
+use s3_http::{
+    errors::{access_denied, internal_error},
+    parameters::{self, Accepted},
+};
 use s3s::{S3, S3Request, S3Response, S3Result, dto};
 use telemetry::clock::boot_clock_now;
 
-use crate::{
-    errors::{access_denied, internal_error},
-    gateway::Gateway,
-    parameters::{self, Accepted},
-    request::Request,
-};
+use crate::{gateway::Gateway, request::Request};
 
 #[derive(Debug, Clone)]
 pub(crate) struct Service {
     pub gateway: Arc<Gateway>,
 }
 
+type Output = Box<dyn Any + Send>;
+
 impl Service {
     /// Authorizes an operation and runs it in its own task. If the client disconnects, the task sees the body end early
     /// and removes what it wrote, instead of being cancelled halfway.
-    async fn run<I, O, F>(
-        &self,
+    ///
+    /// The output's type is erased, so that this code is compiled once and not for each operation.
+    fn run<'a>(
+        &'a self,
         operation: &'static str,
-        accepted: &Accepted,
-        mut parsed: S3Request<I>,
-        execute: impl FnOnce(Self, Arc<Request>, I) -> F,
-    ) -> S3Result<S3Response<O>>
-    where
-        O: Send + 'static,
-        F: Future<Output = S3Result<O>> + Send + 'static,
-    {
-        let started = boot_clock_now();
-        let request: Arc<Request> = parsed.extensions.remove().ok_or_else(|| access_denied("Access Denied"))?;
-        let outcome = async {
-            accepted.check(operation, &request.head)?;
-            self.authorize(&request, operation).await?;
-            let task = tokio::spawn(execute(self.clone(), Arc::clone(&request), parsed.input));
-            request.conclude(task.await.unwrap_or_else(|error| {
-                tracing::error!(%error, operation, "a request's task failed");
-                Err(internal_error())
-            }))
-        };
-        let outcome = outcome.await;
-        let code = outcome.as_ref().err().map(|error| error.code().as_str());
-        self.gateway.metrics.note(operation, boot_clock_now().since(started), code);
-        outcome.map(S3Response::new)
+        accepted: &'a Accepted,
+        request: Arc<Request>,
+        execution: BoxFuture<'static, S3Result<Output>>,
+    ) -> BoxFuture<'a, S3Result<Output>> {
+        Box::pin(async move {
+            let started = boot_clock_now();
+            let outcome = async {
+                accepted.check(operation, &request.head)?;
+                self.authorize(&request, operation).await?;
+                let task = tokio::spawn(execution);
+                request.conclude(task.await.unwrap_or_else(|error| {
+                    tracing::error!(%error, operation, "a request's task failed");
+                    Err(internal_error())
+                }))
+            };
+            let outcome = outcome.await;
+            let code = outcome.as_ref().err().map(|error| error.code().as_str());
+            self.gateway.metrics.note(operation, boot_clock_now().since(started), code);
+            outcome
+        })
     }
+}
+
+fn request_of(extensions: &hyper::http::Extensions) -> S3Result<Arc<Request>> {
+    extensions.get().cloned().ok_or_else(|| access_denied("Access Denied"))
 }
 
 /// Each row: the library's method and types, the operation's name, its accepted parameters, and the method that runs
@@ -77,10 +82,13 @@ macro_rules! operations {
         #[async_trait::async_trait]
         impl S3 for Service {
             $(async fn $name(&self, parsed: S3Request<dto::$input>) -> S3Result<S3Response<dto::$output>> {
-                self.run($title, &parameters::$accepted, parsed, |service, request, input| async move {
-                    service.$method(&request, input).await
-                })
-                .await
+                let request = request_of(&parsed.extensions)?;
+                let (service, own, input) = (self.clone(), Arc::clone(&request), parsed.input);
+                let execution = Box::pin(async move {
+                    Ok(Box::<dto::$output>::new(service.$method(&own, input).await?) as Output)
+                });
+                let output = self.run($title, &parameters::$accepted, request, execution).await?;
+                Ok(S3Response::new(*output.downcast().expect("an operation returns its own output type")))
             })*
         }
     };

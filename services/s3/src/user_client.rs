@@ -5,21 +5,23 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use client::{Cluster, Error, ErrorKind, Result};
-use futures::{StreamExt, TryStreamExt, stream::BoxStream};
+use futures::{StreamExt, TryStreamExt, future::BoxFuture, stream::BoxStream};
 use http_body_util::BodyExt;
 use hyper::{Method, StatusCode};
+use s3_http::{
+    head::Head,
+    payload::{Payload, RawBody},
+    xml::Element,
+};
 use s3_policy::{Session, Subject};
 use s3s::{HttpResponse, path::S3Path};
 use tokio::task::AbortHandle;
 
 use crate::{
     gateway::{Gateway, REGION_DEFAULT, Settings},
-    head::Head,
-    payload::{Payload, RawBody},
     pipeline::{Pipeline, error_response},
     request::{Content, Exchange, Request},
     server::HttpOptions,
-    xml::Element,
 };
 
 /// An object in a [`Listing`].
@@ -64,7 +66,7 @@ impl Listing {
             Some(ListedObject {
                 key: decode(entry.text("Key")?)?,
                 size: entry.text("Size")?.parse().ok()?,
-                modified_ms: u64::try_from(crate::times::milliseconds(modified.ok()?)).unwrap_or(0),
+                modified_ms: u64::try_from(s3_http::times::milliseconds(modified.ok()?)).unwrap_or(0),
                 etag: entry.text("ETag").unwrap_or_default().trim_matches('"').to_owned(),
             })
         };
@@ -119,8 +121,8 @@ impl Drop for UserClient {
         heartbeat.abort();
         // Otherwise a gateway removes the record after a minute.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            let ledger = Arc::clone(&self.pipeline.gateway.ledger);
-            runtime.spawn(async move { ledger.close().await });
+            let intents = Arc::clone(&self.pipeline.gateway.storage.intents);
+            runtime.spawn(async move { intents.close().await });
         }
     }
 }
@@ -153,17 +155,19 @@ impl Call {
 }
 
 impl UserClient {
-    pub(crate) async fn open(cluster: &Cluster, user: &str) -> Result<Self> {
-        let cluster = cluster.connect_again().await?;
-        let name = format!("administration-{}", cluster.client_id());
-        let gateway =
-            Gateway::open(cluster, Settings { name, endpoint: String::new(), region: REGION_DEFAULT.to_owned() })
-                .await?;
-        gateway.users.user(user).await?;
-        Ok(Self {
-            pipeline: Pipeline::new(gateway, &HttpOptions::default()),
-            user: user.to_owned(),
-            heartbeat: OnceLock::new(),
+    pub(crate) fn open<'a>(cluster: &'a Cluster, user: &'a str) -> BoxFuture<'a, Result<Self>> {
+        Box::pin(async move {
+            let cluster = cluster.connect_again().await?;
+            let name = format!("administration-{}", cluster.client_id());
+            let gateway =
+                Gateway::open(cluster, Settings { name, endpoint: String::new(), region: REGION_DEFAULT.to_owned() })
+                    .await?;
+            gateway.storage.users.user(user).await?;
+            Ok(Self {
+                pipeline: Pipeline::new(gateway, &HttpOptions::default()),
+                user: user.to_owned(),
+                heartbeat: OnceLock::new(),
+            })
         })
     }
 
@@ -171,30 +175,33 @@ impl UserClient {
     pub async fn close(mut self) -> Result<()> {
         let Some(heartbeat) = self.heartbeat.take() else { return Ok(()) };
         heartbeat.abort();
-        self.pipeline.gateway.ledger.close().await
+        self.pipeline.gateway.storage.intents.close().await
     }
 
     /// Executes a request. A status of 400 or more is an error.
-    pub(crate) async fn send(&self, Call { head, target }: Call, content: Content) -> Result<HttpResponse> {
-        let gateway = &self.pipeline.gateway;
-        if !s3s::path::check_bucket_name(target.get_bucket_name().unwrap_or_default()) {
-            return Err(Error::invalid(
-                "invalid bucket name: expected 3 to 63 lower-case letters, digits, dots and hyphens",
-            ));
-        }
-        if !matches!(head.method, Method::GET | Method::HEAD) {
-            let gateway = Arc::clone(gateway);
-            self.heartbeat.get_or_init(|| tokio::spawn(async move { gateway.keep_alive().await }).abort_handle());
-        }
-        let found = gateway.access.keys.identity(&Session::permanent(&self.user, Subject::Root)).await?;
-        let (user, _) = found.ok_or_else(|| Error::not_found(format!("user `{}` does not exist", self.user)))?;
-        let exchange = Arc::new(Exchange { id: self.pipeline.next_id(), is_secure: true, ..Exchange::default() });
-        let response = self.pipeline.execute(Request::new(head, target, user, content, &exchange)).await;
-        let response = response.unwrap_or_else(error_response);
-        if response.status().as_u16() < 400 {
-            return Ok(response);
-        }
-        Err(error_of(response.status(), &response.body().bytes().unwrap_or_default()))
+    pub(crate) fn send(&self, Call { head, target }: Call, content: Content) -> BoxFuture<'_, Result<HttpResponse>> {
+        Box::pin(async move {
+            let gateway = &self.pipeline.gateway;
+            if !s3s::path::check_bucket_name(target.get_bucket_name().unwrap_or_default()) {
+                return Err(Error::invalid(
+                    "invalid bucket name: expected 3 to 63 lower-case letters, digits, dots and hyphens",
+                ));
+            }
+            if !matches!(head.method, Method::GET | Method::HEAD) {
+                let gateway = Arc::clone(gateway);
+                self.heartbeat
+                    .get_or_init(|| tokio::spawn(async move { gateway.storage.keep_alive().await }).abort_handle());
+            }
+            let found = gateway.access.keys.identity(&Session::permanent(&self.user, Subject::Root)).await?;
+            let (user, _) = found.ok_or_else(|| Error::not_found(format!("user `{}` does not exist", self.user)))?;
+            let exchange = Arc::new(Exchange { id: self.pipeline.next_id(), is_secure: true, ..Exchange::default() });
+            let response = self.pipeline.execute(Request::new(head, target, user, content, &exchange)).await;
+            let response = response.unwrap_or_else(error_response);
+            if response.status().as_u16() < 400 {
+                return Ok(response);
+            }
+            Err(error_of(response.status(), &response.body().bytes().unwrap_or_default()))
+        })
     }
 
     /// Executes a request with a document or no body, and returns the reply's document.
@@ -216,7 +223,7 @@ impl UserClient {
         let call = call.with("content-length", &size.to_string())?;
         let payload = Payload::new(data, &call.head, None).map_err(|error| Error::invalid(error.to_string()))?;
         let response = self.send(call, Content::data(payload)).await?;
-        let etag = response.headers().get("etag").map(crate::head::header_text);
+        let etag = response.headers().get("etag").map(s3_http::head::header_text);
         Ok(etag.unwrap_or_default().trim_matches('"').to_owned())
     }
 

@@ -6,6 +6,10 @@ use hyper::{
     Method, StatusCode,
     header::{ALLOW, CONTENT_TYPE, HOST, HeaderValue, LOCATION},
 };
+use s3_http::{
+    errors::{invalid_argument, invalid_request, no_such_bucket, refuse},
+    head::{Head, encode_path, header_text},
+};
 use s3_policy::text_element;
 use s3s::{
     HttpResponse, S3ErrorCode, S3Result,
@@ -14,9 +18,9 @@ use s3s::{
 };
 
 use crate::{
+    access::settings::AccessSettings,
     auth::Identity,
-    errors::{invalid_argument, invalid_request, no_such_bucket, of_cluster, refuse},
-    head::{Head, encode_path, header_text},
+    errors::of_cluster,
     pipeline::{Pipeline, error_code, error_response},
     request::{Content, Exchange, Request},
 };
@@ -125,7 +129,7 @@ impl Visit<'_> {
         if !matches!(self.head.method, Method::GET | Method::HEAD) {
             return Err(refuse(S3ErrorCode::MethodNotAllowed, "A website serves only GET and HEAD."));
         }
-        let bucket = self.pipeline.gateway.buckets.find(self.bucket).await.map_err(of_cluster)?;
+        let bucket = self.pipeline.gateway.storage.buckets.find(self.bucket).await.map_err(of_cluster)?;
         let settings = bucket.ok_or_else(no_such_bucket)?.access_settings()?;
         let site = settings.website.as_ref().ok_or_else(no_website)?;
         let path = self.head.path.strip_prefix('/').unwrap_or_default();

@@ -44,6 +44,7 @@ const BOUND_PACKAGES: &[(&str, &[&str])] = &[
     ("reed-solomon-erasure", &["ika-osd-erasure"]),
     ("rusty_erasure", &["ika-osd-erasure"]),
     ("pyo3", &["ika-python"]),
+    ("s3s", &["ika-s3", "ika-s3-http"]),
     ("io-uring", &["ika-store"]),
     ("clap*", &["ika", "ika-cli", "ika-xtask", "ika-bench", "ika-tests-machines"]),
     ("comfy-table", &["ika-cli"]),

@@ -2,16 +2,16 @@
 
 use client::classes::s3_index::{decode, encode};
 use hyper::StatusCode;
+use s3_http::{
+    errors::{custom, invalid_argument, invalid_request, refuse},
+    head::Head,
+};
 use s3_policy::{Acl, BucketAccess, Grant, Grantee, Ownership, Permission};
+use s3_store::buckets::BucketInfo;
 use s3s::{S3Error, S3ErrorCode, S3Result, dto};
 
 use super::{acls_are_disabled, denied};
-use crate::{
-    buckets::BucketInfo,
-    errors::{custom, invalid_argument, invalid_request, of_cluster, refuse},
-    head::Head,
-    service::Service,
-};
+use crate::{access::settings::AccessSettings, errors::of_cluster, service::Service};
 
 /// Grants of an ACL, as on AWS.
 const GRANTS_MAX: usize = 100;
@@ -120,7 +120,7 @@ impl Service {
     }
 
     async fn grantee(&self, kind: &str, value: String) -> S3Result<Grantee> {
-        let users = &self.gateway.users;
+        let users = &self.gateway.storage.users;
         let found = match kind {
             "uri" => Grantee::of_uri(&value),
             "id" => users.find(&value).await.map_err(of_cluster)?.map(|user| Grantee::Account(user.name)),

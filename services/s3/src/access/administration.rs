@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use client::{Error, Result};
+use futures::future::BoxFuture;
 use s3_policy::{AccountSettings, Quota, RateLimit};
+use s3_store::buckets::BucketInfo;
 
 use crate::{
     Administration, Destinations, UserClient,
-    access::settings::{self, encode},
-    buckets::BucketInfo,
+    access::settings::{self, AccessSettings, encode},
     pipeline::error_response,
     user_client::error_of,
 };
@@ -33,16 +34,17 @@ impl Administration {
     /// # Errors
     /// `NotFound` when the user does not exist.
     pub async fn as_user(&self, user: &str) -> Result<UserClient> {
-        UserClient::open(&self.gateway.cluster, user).await
+        UserClient::open(&self.gateway.storage.cluster, user).await
     }
 
     /// The URLs that gateways may send requests to.
     pub fn destinations(&self) -> &Destinations {
-        &self.gateway.access.destinations
+        &self.gateway.background.destinations
     }
 
     async fn existing_bucket(&self, name: &str) -> Result<Arc<BucketInfo>> {
         self.gateway
+            .storage
             .buckets
             .look(name)
             .await?
@@ -63,12 +65,12 @@ impl Administration {
         if found.setting(settings::POLICY).is_none() {
             return Err(Error::not_found(format!("bucket `{bucket}` has no policy")));
         }
-        self.gateway.set_setting(&found, settings::POLICY, None).await.map_err(of_s3)
+        self.gateway.storage.set_setting(&found, settings::POLICY, None).await.map_err(Error::from)
     }
 
     async fn user_settings(&self, user: &str) -> Result<AccountSettings> {
         self.users().user(user).await?;
-        Ok(self.gateway.access.accounts.load(user).await?.account.settings)
+        Ok(self.gateway.storage.accounts.load(user).await?.account.settings)
     }
 
     async fn change_user(&self, user: &str, change: impl Fn(&mut AccountSettings)) -> Result<()> {
@@ -77,7 +79,7 @@ impl Administration {
             change(&mut account.settings);
             Ok(())
         };
-        self.gateway.access.accounts.change(user, self.gateway.require_upgrade(), change).await?
+        self.gateway.storage.accounts.change(user, self.gateway.storage.require_upgrade(), change).await?
     }
 
     /// Whether the user's IAM calls address the cluster-wide account.
@@ -86,13 +88,13 @@ impl Administration {
     }
 
     /// Makes a user an administrator of the cluster-wide account, who can grant any access to any bucket.
-    pub async fn set_admin(&self, user: &str, is_admin: bool) -> Result<()> {
-        self.change_user(user, |settings| settings.is_admin = is_admin).await
+    pub fn set_admin<'a>(&'a self, user: &'a str, is_admin: bool) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move { self.change_user(user, |settings| settings.is_admin = is_admin).await })
     }
 
     /// Fails unless the cluster is ready for IAM, quotas and rate limits.
     pub async fn require_upgrade(&self) -> Result<()> {
-        self.gateway.require_upgrade().await
+        self.gateway.storage.require_upgrade().await
     }
 
     /// The quota and the rate limit.
@@ -109,25 +111,29 @@ impl Administration {
     /// The objects and bytes that count against the quota.
     pub async fn usage(&self, holder: Holder<'_>) -> Result<(u64, u64)> {
         match holder {
-            Holder::User(user) => self.gateway.account_usage(user).await,
-            Holder::Bucket(bucket) => self.gateway.usage(&*self.existing_bucket(bucket).await?).await,
+            Holder::User(user) => self.gateway.storage.account_usage(user).await,
+            Holder::Bucket(bucket) => self.gateway.storage.usage(&*self.existing_bucket(bucket).await?).await,
         }
     }
 
     /// Replaces a quota. Gateways apply it within 5 seconds.
-    pub async fn set_quota(&self, holder: Holder<'_>, quota: Quota) -> Result<()> {
-        match holder {
-            Holder::User(user) => self.change_user(user, |settings| settings.quota = quota).await,
-            Holder::Bucket(bucket) => self.set_limit(bucket, settings::QUOTA, quota).await,
-        }
+    pub fn set_quota<'a>(&'a self, holder: Holder<'a>, quota: Quota) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            match holder {
+                Holder::User(user) => self.change_user(user, |settings| settings.quota = quota).await,
+                Holder::Bucket(bucket) => self.set_limit(bucket, settings::QUOTA, quota).await,
+            }
+        })
     }
 
     /// Replaces a rate limit. Gateways apply it within 5 seconds.
-    pub async fn set_rate_limit(&self, holder: Holder<'_>, limit: RateLimit) -> Result<()> {
-        match holder {
-            Holder::User(user) => self.change_user(user, |settings| settings.rate_limit = limit).await,
-            Holder::Bucket(bucket) => self.set_limit(bucket, settings::RATE_LIMIT, limit).await,
-        }
+    pub fn set_rate_limit<'a>(&'a self, holder: Holder<'a>, limit: RateLimit) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            match holder {
+                Holder::User(user) => self.change_user(user, |settings| settings.rate_limit = limit).await,
+                Holder::Bucket(bucket) => self.set_limit(bucket, settings::RATE_LIMIT, limit).await,
+            }
+        })
     }
 
     async fn set_limit<T: Default + PartialEq + serde::Serialize>(
@@ -137,6 +143,6 @@ impl Administration {
         limit: T,
     ) -> Result<()> {
         let value = (limit != T::default()).then(|| encode(&limit));
-        self.gateway.set_setting(&*self.existing_bucket(bucket).await?, name, value).await.map_err(of_s3)
+        self.gateway.storage.set_setting(&*self.existing_bucket(bucket).await?, name, value).await.map_err(Error::from)
     }
 }

@@ -1,18 +1,18 @@
 //! The condition keys of a request.
 
+use s3_http::{
+    errors::invalid_argument,
+    head::Head,
+    tags,
+    times::{milliseconds, seconds},
+    xml,
+};
 use s3_policy::{Caller, Context, Permission, format_time};
 use s3s::{S3Result, dto};
 use telemetry::clock::wall_clock_milliseconds;
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
-use crate::{
-    errors::invalid_argument,
-    head::Head,
-    request::{Exchange, Request},
-    tags,
-    times::{milliseconds, seconds},
-    xml,
-};
+use crate::request::{Exchange, Request};
 
 /// Bytes of a value that a policy is evaluated against. It bounds the cost of wildcards.
 const VALUE_BYTES_MAX: usize = 2048;

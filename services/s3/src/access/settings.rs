@@ -6,12 +6,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use client::classes::s3_index::decode;
-pub(crate) use client::classes::s3_index::encode;
+use s3_http::{errors::internal_error, xml};
 use s3_policy::{BucketAccess, Policy, Quota, RateLimit};
+use s3_store::buckets::BucketInfo;
 use s3s::{S3Result, dto};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::{buckets::BucketInfo, errors::internal_error, xml};
+pub(crate) use client::classes::s3_index::encode;
 
 pub(crate) const ACL: &str = "acl";
 pub(crate) const POLICY: &str = "policy";
@@ -77,17 +78,15 @@ impl Settings {
     }
 }
 
-impl BucketInfo {
+pub(crate) trait AccessSettings {
     /// Decoded once per cached bucket. A setting that cannot be decoded fails every request, because it might deny it.
-    pub(crate) fn access_settings(&self) -> S3Result<Arc<Settings>> {
-        let decoded = self.access.get_or_init(|| {
-            let settings = Settings::decode(self);
-            settings
-                .inspect_err(|error| tracing::error!(bucket = self.name, error, "a bucket setting cannot be decoded"))
-                .ok()
-                .map(Arc::new)
-        });
-        decoded.clone().ok_or_else(internal_error)
+    fn access_settings(&self) -> S3Result<Arc<Settings>>;
+}
+
+impl AccessSettings for BucketInfo {
+    fn access_settings(&self) -> S3Result<Arc<Settings>> {
+        let log = |error: &String| tracing::error!(bucket = self.name, error, "a bucket setting cannot be decoded");
+        self.derived(|bucket| Settings::decode(bucket).inspect_err(log).ok()).ok_or_else(internal_error)
     }
 }
 
@@ -109,5 +108,42 @@ mod tests {
         assert_eq!(encode(&block), b"\x01\x00\x01\x00\x00"[..]);
         assert_eq!(encode(&Quota { bytes: Some(5), objects: None }), b"\x01\x01\x05\x00"[..]);
         assert_eq!(encode(&RateLimit { write_ops: Some(5), ..RateLimit::default() }), b"\x01\x00\x01\x05\x00\x00"[..]);
+    }
+
+    /// What is accepted can be stored and read again.
+    fn fuzz<T>(sample: &str, check: impl Fn(&mut T) -> S3Result<()>)
+    where
+        T: for<'xml> s3s::xml::Deserialize<'xml> + s3s::xml::Serialize + PartialEq + std::fmt::Debug,
+    {
+        check(&mut xml::parse(sample.as_bytes()).unwrap()).unwrap();
+        for document in tests_kit::mutations(sample.as_bytes()) {
+            if let Ok(mut value) = xml::parse::<T>(&document)
+                && check(&mut value).is_ok()
+            {
+                assert_eq!(xml::parse::<T>(xml::format(&value).unwrap().as_bytes()).unwrap(), value);
+            }
+        }
+    }
+
+    #[test]
+    fn damaged_documents_are_refused_or_survive_storage() {
+        fuzz(
+            "<WebsiteConfiguration><IndexDocument><Suffix>i&amp;x</Suffix></IndexDocument><RoutingRules><RoutingRule>\
+             <Condition><KeyPrefixEquals>a/</KeyPrefixEquals></Condition><Redirect><HttpRedirectCode>302\
+             </HttpRedirectCode></Redirect></RoutingRule></RoutingRules></WebsiteConfiguration>",
+            |site| crate::website::check(site),
+        );
+        fuzz(
+            "<NotificationConfiguration><TopicConfiguration><Topic>arn:aws:sns:r:a:t</Topic><Event>s3:ObjectCreated:*\
+             </Event><Filter><S3Key><FilterRule><Name>prefix</Name><Value>a</Value></FilterRule></S3Key></Filter>\
+             </TopicConfiguration></NotificationConfiguration>",
+            crate::notifications::complete,
+        );
+        fuzz::<dto::AccessControlPolicy>(
+            "<AccessControlPolicy><AccessControlList><Grant><Grantee xsi:type='CanonicalUser'><ID>a</ID></Grantee>\
+             <Permission>READ</Permission></Grant></AccessControlList></AccessControlPolicy>",
+            |_| Ok(()),
+        );
+        fuzz::<dto::Delete>("<Delete><Object><Key>a&#10;</Key><Size>1</Size></Object></Delete>", |_| Ok(()));
     }
 }

@@ -3,16 +3,17 @@
 use std::time::Duration;
 
 use client::{Error, Result};
-use telemetry::clock::wall_clock_milliseconds;
-
-use super::Administration;
-use crate::{
+use futures::future::BoxFuture;
+use s3_store::{
     attributes::STANDARD,
     encryption::EncryptionKey,
     options::{DAY_MS, Options},
     queue::Next,
     storage_classes::BUILT_IN,
 };
+use telemetry::clock::wall_clock_milliseconds;
+
+use super::Administration;
 
 const CLASS_BYTES_MAX: usize = 64;
 /// Storage classes, and pools that they have ever used.
@@ -31,7 +32,7 @@ pub struct SharedOptions {
 
 impl Administration {
     async fn require_new_formats(&self) -> Result<()> {
-        if self.gateway.is_upgraded().await? {
+        if self.gateway.storage.is_upgraded().await? {
             return Ok(());
         }
         Err(Error::invalid(
@@ -41,113 +42,127 @@ impl Administration {
 
     /// All storage classes, each with the name of the pool that receives its new data.
     pub async fn storage_classes(&self) -> Result<Vec<(String, String)>> {
-        let (options, map) = (self.gateway.options.read().await?, self.gateway.cluster.map());
+        let (options, map) = (self.gateway.storage.options.read().await?, self.gateway.storage.cluster.map());
         let own = options.storage_classes.keys().map(String::as_str).filter(|own| !BUILT_IN.contains(own));
         let pool_of = |class: &str| match options.storage_classes.get(class).or(options.storage_classes.get(STANDARD)) {
             Some(Some(id)) => (map.pools.values().find(|pool| pool.id.0 == *id))
                 .map_or_else(|| format!("(deleted pool {id})"), |pool| pool.name.clone()),
-            _ => self.gateway.pools.data.name().to_owned(),
+            _ => self.gateway.storage.pools.data.name().to_owned(),
         };
         Ok(BUILT_IN.into_iter().chain(own).map(|class| (class.to_owned(), pool_of(class))).collect())
     }
 
     /// Stores the new data of a storage class in a pool, and creates the class if needed. Existing data stays where it
     /// is. Gateways follow within two seconds.
-    pub async fn set_storage_class(&self, class: &str, pool: &str) -> Result<()> {
-        let is_plain = |byte: u8| byte.is_ascii_uppercase() || byte.is_ascii_digit() || b"_-".contains(&byte);
-        if !(1..=CLASS_BYTES_MAX).contains(&class.len()) || !class.bytes().all(is_plain) {
-            return Err(Error::invalid(format!(
-                "invalid storage class `{class}`: expected 1 to {CLASS_BYTES_MAX} capital letters, digits, `_` or `-`"
-            )));
-        }
-        self.require_new_formats().await?;
-        let (id, pools) = (self.gateway.cluster.pool(pool).await?.id(), &self.gateway.pools);
-        if [pools.meta.id(), pools.index.id()].contains(&id) {
-            return Err(Error::invalid(format!("invalid pool `{pool}`: it holds the gateways' metadata")));
-        }
-        let id = (id != pools.data.id()).then_some(id.0);
-        let set = |options: &mut Options| {
-            options.storage_classes.insert(class.to_owned(), id);
-            options.pools.extend(id.filter(|id| !options.pools.contains(id)));
-            if options.storage_classes.len().max(options.pools.len()) > CLASSES_MAX {
-                return Err(Error::invalid(format!("at most {CLASSES_MAX} storage classes and pools are supported")));
+    pub fn set_storage_class<'a>(&'a self, class: &'a str, pool: &'a str) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let is_plain = |byte: u8| byte.is_ascii_uppercase() || byte.is_ascii_digit() || b"_-".contains(&byte);
+            if !(1..=CLASS_BYTES_MAX).contains(&class.len()) || !class.bytes().all(is_plain) {
+                return Err(Error::invalid(format!(
+                    "invalid storage class `{class}`: expected 1 to {CLASS_BYTES_MAX} capital letters, digits, `_` or `-`"
+                )));
             }
-            Ok(())
-        };
-        self.gateway.options.change(set).await
+            self.require_new_formats().await?;
+            let (id, pools) = (self.gateway.storage.cluster.pool(pool).await?.id(), &self.gateway.storage.pools);
+            if [pools.meta.id(), pools.index.id()].contains(&id) {
+                return Err(Error::invalid(format!("invalid pool `{pool}`: it holds the gateways' metadata")));
+            }
+            let id = (id != pools.data.id()).then_some(id.0);
+            let set = |options: &mut Options| {
+                options.storage_classes.insert(class.to_owned(), id);
+                options.pools.extend(id.filter(|id| !options.pools.contains(id)));
+                if options.storage_classes.len().max(options.pools.len()) > CLASSES_MAX {
+                    return Err(Error::invalid(format!(
+                        "at most {CLASSES_MAX} storage classes and pools are supported"
+                    )));
+                }
+                Ok(())
+            };
+            self.gateway.storage.options.change(set).await
+        })
     }
 
     /// Removes the pool of a storage class. A class of AWS then follows STANDARD; another class takes no new objects.
-    pub async fn remove_storage_class(&self, class: &str) -> Result<()> {
-        let missing = || Error::not_found(format!("storage class `{class}` has no pool of its own"));
-        self.gateway.options.change(|options| options.storage_classes.remove(class).map(drop).ok_or_else(missing)).await
+    pub fn remove_storage_class<'a>(&'a self, class: &'a str) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let missing = || Error::not_found(format!("storage class `{class}` has no pool of its own"));
+            self.gateway
+                .storage
+                .options
+                .change(|options| options.storage_classes.remove(class).map(drop).ok_or_else(missing))
+                .await
+        })
     }
 
     /// The options that all gateways share.
     pub async fn options(&self) -> Result<SharedOptions> {
-        let options = self.gateway.options.read().await?;
+        let options = self.gateway.storage.options.read().await?;
         let lifecycle_day = Duration::from_millis(options.lifecycle_day_ms);
         Ok(SharedOptions { index_leaf_keys: options.leaf_keys, lifecycle_day })
     }
 
     /// Replaces the shared options.
-    pub async fn set_options(&self, new: &SharedOptions) -> Result<()> {
-        index::Settings { leaf_keys: new.index_leaf_keys, ..index::Settings::default() }.check()?;
-        let day = new.lifecycle_day;
-        let day_ms = (u64::try_from(day.as_millis()).ok().filter(|day| (1000..=DAY_MS).contains(day)))
-            .ok_or_else(|| Error::invalid(format!("invalid lifecycle day `{day:?}`: expected 1s to 24h")))?;
-        let set = |options: &mut Options| {
-            options.leaf_keys = new.index_leaf_keys;
-            Ok(std::mem::replace(&mut options.lifecycle_day_ms, day_ms))
-        };
-        if self.gateway.options.change(set).await? != day_ms {
-            self.start_lifecycle().await?;
-        }
-        Ok(())
+    pub fn set_options<'a>(&'a self, new: &'a SharedOptions) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            index::Settings { leaf_keys: new.index_leaf_keys, ..index::Settings::default() }.check()?;
+            let day = new.lifecycle_day;
+            let day_ms = (u64::try_from(day.as_millis()).ok().filter(|day| (1000..=DAY_MS).contains(day)))
+                .ok_or_else(|| Error::invalid(format!("invalid lifecycle day `{day:?}`: expected 1s to 24h")))?;
+            let set = |options: &mut Options| {
+                options.leaf_keys = new.index_leaf_keys;
+                Ok(std::mem::replace(&mut options.lifecycle_day_ms, day_ms))
+            };
+            if self.gateway.storage.options.change(set).await? != day_ms {
+                self.start_lifecycle().await?;
+            }
+            Ok(())
+        })
     }
 
     /// Makes the gateways apply the lifecycle rules of all buckets now. Does not wait for them.
-    pub async fn start_lifecycle(&self) -> Result<()> {
-        let (queue, now) = (&self.gateway.buckets.lifecycle, wall_clock_milliseconds());
-        // A pass that is running, or due within the length of a lease, is left alone.
-        let mut after = queue.task(now + crate::queue::LEASE_MS, &[])?.key;
-        loop {
-            let tasks = queue.due(u64::MAX, &after, 100).await?;
-            let Some(last) = tasks.last() else { return Ok(()) };
-            after.clone_from(&last.key);
-            for task in tasks {
-                queue.run(task, |payload| async move { Ok(Next::Again { due_ms: now, payload }) }).await?;
+    pub fn start_lifecycle(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let (queue, now) = (&self.gateway.storage.buckets.lifecycle, wall_clock_milliseconds());
+            // A pass that is running, or due within the length of a lease, is left alone.
+            let mut after = queue.task(now + s3_store::queue::LEASE_MS, &[])?.key;
+            loop {
+                let tasks = queue.due(u64::MAX, &after, 100).await?;
+                let Some(last) = tasks.last() else { return Ok(()) };
+                after.clone_from(&last.key);
+                for task in tasks {
+                    queue.run(task, |payload| async move { Ok(Next::Again { due_ms: now, payload }) }).await?;
+                }
             }
-        }
+        })
     }
 
     /// The named keys of SSE-KMS and SSE-S3.
     pub async fn encryption_keys(&self) -> Result<Vec<EncryptionKey>> {
-        self.gateway.keys.list().await
+        self.gateway.storage.keys.list().await
     }
 
     /// Generates a named key.
     pub async fn create_encryption_key(&self, name: &str) -> Result<()> {
-        self.gateway.keys.create(name).await
+        self.gateway.storage.keys.create(name).await
     }
 
     /// Generates a new version of a key for new objects. Older versions are kept, and still decrypt their objects.
     pub async fn rotate_encryption_key(&self, name: &str) -> Result<()> {
-        self.gateway.keys.rotate(name).await
+        self.gateway.storage.keys.rotate(name).await
     }
 
     /// Objects of a disabled key can be neither read nor written. Gateways follow within two seconds.
-    pub async fn enable_encryption_key(&self, name: &str, is_enabled: bool) -> Result<()> {
-        self.gateway.keys.set_enabled(name, is_enabled).await
+    pub fn enable_encryption_key<'a>(&'a self, name: &'a str, is_enabled: bool) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move { self.gateway.storage.keys.set_enabled(name, is_enabled).await })
     }
 
     /// The name of the master key in the monitors' key-value store. `None` until a key is first needed.
     pub async fn master_key_name(&self) -> Result<Option<String>> {
-        self.gateway.keys.master_key_name().await
+        self.gateway.storage.keys.master_key_name().await
     }
 
     /// Wraps all named keys with a new master key, removes the old one, and returns the new one's name.
     pub async fn rotate_master_key(&self) -> Result<String> {
-        self.gateway.keys.rotate_master().await
+        self.gateway.storage.keys.rotate_master().await
     }
 }

@@ -3,6 +3,11 @@
 use std::ops::RangeInclusive;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use s3_http::{
+    errors::{access_denied, invalid_argument, refuse},
+    signature::{LIFETIME_SECONDS_MAX, SKEW_SECONDS_MAX, expired, sigv2, sigv4},
+    times::{milliseconds, parse_amz_date},
+};
 use s3s::{
     S3ErrorCode, S3Result,
     post_policy::{PostPolicy, PostPolicyCondition},
@@ -10,11 +15,7 @@ use s3s::{
 use serde_json::Value;
 
 use super::Fields;
-use crate::{
-    auth::{Identity, Keys, LIFETIME_SECONDS_MAX, SKEW_SECONDS_MAX, TOKEN_HEADER, expired, sigv2, sigv4},
-    errors::{access_denied, invalid_argument, refuse},
-    times::{milliseconds, parse_amz_date},
-};
+use crate::auth::{Identity, Keys, TOKEN_HEADER};
 
 /// Fields that need no condition in the policy.
 const EXEMPT: [&str; 5] = ["policy", "x-amz-signature", "signature", "awsaccesskeyid", "submit"];

@@ -7,10 +7,16 @@ use hyper::{
     Method, StatusCode,
     header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue},
 };
+use s3_http::{
+    head::{Head, parse_pairs},
+    times::seconds,
+};
 use s3_policy::{
     CLUSTER_ACCOUNT, Call, Caller, CallerKind, Context, Fault, IamKey, Resource, Session, authorize, element,
     format_time, parse_arn, text_element,
 };
+use s3_store::users::{UserKey, random_bytes};
+use s3_workers::Purpose;
 use s3s::{HttpResponse, S3Error, S3ErrorCode};
 use telemetry::clock::wall_clock_milliseconds;
 
@@ -18,13 +24,9 @@ use super::tokens::Ticket;
 use crate::{
     access::context::{of_caller, of_exchange},
     auth::Identity,
-    destinations::Purpose,
     errors::of_cluster,
     gateway::Gateway,
-    head::{Head, parse_pairs},
     request::Exchange,
-    times::seconds,
-    users::{UserKey, random_bytes},
 };
 
 const STS_ACTIONS: [&str; 4] = ["AssumeRole", "AssumeRoleWithWebIdentity", "GetCallerIdentity", "GetSessionToken"];
@@ -115,9 +117,12 @@ async fn dispatch(
 ) -> Result<String, Failure> {
     let access = &gateway.access;
     if call.action == "AssumeRoleWithWebIdentity" {
-        let stored = access.accounts.load(account_in(call.required("RoleArn")?)?).await?;
+        let stored = gateway.storage.accounts.load(account_in(call.required("RoleArn")?)?).await?;
         let text = call.required("WebIdentityToken")?;
-        let token = access.signing_keys.verify(&access.destinations, &stored.account, text, call.now_ms / 1000).await?;
+        let token = access
+            .signing_keys
+            .verify(&gateway.background.destinations, &stored.account, text, call.now_ms / 1000)
+            .await?;
         let context = of_exchange(head, exchange);
         let mut xml = issue(gateway, stored.account.assume_with_token(&token, &context, call)?, call).await?;
         for (name, claim) in [("SubjectFromWebIdentityToken", "sub"), ("Audience", "aud")] {
@@ -145,7 +150,7 @@ async fn dispatch(
             + &text_element("Account", &caller.account)),
         "GetSessionToken" => issue(gateway, Session::of_caller(caller, call)?, call).await,
         "AssumeRole" => {
-            let stored = access.accounts.load(account_in(call.required("RoleArn")?)?).await?;
+            let stored = gateway.storage.accounts.load(account_in(call.required("RoleArn")?)?).await?;
             issue(gateway, stored.account.assume_role(caller, &context, call)?, call).await
         }
         action
@@ -168,7 +173,7 @@ fn account_in(arn: &str) -> Result<&str, Fault> {
 
 /// Creates temporary credentials.
 async fn issue(gateway: &Gateway, session: Session, call: &Call) -> Result<String, Failure> {
-    gateway.require_upgrade().await?;
+    gateway.storage.require_upgrade().await?;
     let unknown = || Fault::missing(format!("account `{}`", session.account));
     let (identity, account_created_ms) = gateway.access.keys.identity(&session).await?.ok_or_else(unknown)?;
     let expires_ms = session.lifetime_ms.map_or(0, |(_, expires_ms)| expires_ms);
@@ -189,21 +194,21 @@ async fn execute_on_account(
     context: &Context,
     call: &Call,
 ) -> Result<String, Failure> {
-    let (access, caller) = (&gateway.access, &*identity.caller);
+    let caller = &*identity.caller;
     let user = call.optional("UserName");
     let is_about_own_account = user == Some(&caller.account)
         && call.action != "CreateUser"
-        && !access.accounts.load(&caller.account).await?.account.has_user(&caller.account);
+        && !gateway.storage.accounts.load(&caller.account).await?.account.has_user(&caller.account);
     let name = match call.is_for_topics() {
         true => call.topic_arn().map_or(Ok(&*caller.account), account_in)?,
         false if caller.is_admin || is_about_own_account => CLUSTER_ACCOUNT,
         false => &caller.account,
     };
     for url in call.webhooks() {
-        access.destinations.check(Purpose::Webhook, url).await?;
+        gateway.background.destinations.check(Purpose::Webhook, url).await?;
     }
     let enrolled = match user.filter(|_| name == CLUSTER_ACCOUNT) {
-        Some(user) => gateway.users.find(user).await?,
+        Some(user) => gateway.storage.users.find(user).await?,
         None => None,
     };
     let is_read = call.action.starts_with("Get") || call.action.starts_with("List");
@@ -214,9 +219,9 @@ async fn execute_on_account(
         account.execute(caller, context, call)
     };
     if is_read {
-        return Ok(execute(&mut access.accounts.load(name).await?.account.clone())?);
+        return Ok(execute(&mut gateway.storage.accounts.load(name).await?.account.clone())?);
     }
-    Ok(access.accounts.change(name, gateway.require_upgrade(), execute).await??)
+    Ok(gateway.storage.accounts.change(name, gateway.storage.require_upgrade(), execute).await??)
 }
 
 /// The root user is a user of `ika s3 user`, and its keys are those of `ika s3 key`.
@@ -226,7 +231,7 @@ async fn execute_on_root(
     context: &Context,
     call: &Call,
 ) -> Result<String, Failure> {
-    let (action, name, users) = (format!("iam:{}", call.action), &caller.account, &gateway.users);
+    let (action, name, users) = (format!("iam:{}", call.action), &caller.account, &gateway.storage.users);
     let resource = Resource::Other { arn: &caller.arn, owner: name, policy: None };
     if caller.is_temporary || !authorize(caller, &action, resource, context).is_allowed() {
         return Err(Fault::not_authorized(caller, &action, &caller.arn).into());
@@ -256,6 +261,6 @@ async fn execute_on_root(
         "DeleteAccessKey" => users.remove_key(&named()?.access).await?,
         _ => return Err(call.unknown_action().into()),
     }
-    gateway.access.accounts.note_change();
+    gateway.storage.accounts.note_change();
     Ok(String::new())
 }

@@ -7,10 +7,9 @@ use bytes::Bytes;
 use client::{Comparison, Error, Object, OpBuilder, Result};
 use ring::{aead, hmac};
 use s3_policy::Session;
+use s3_store::users::random_bytes;
 use serde::{Deserialize, Serialize};
 use tokio::sync::OnceCell;
-
-use crate::users::random_bytes;
 
 const VERSION: u8 = 1;
 /// The omap key of the cluster's secret.
@@ -102,7 +101,7 @@ mod tests {
     use s3_policy::Subject;
 
     use super::*;
-    use crate::mutations::mutations;
+    use tests_kit::mutations;
 
     #[test]
     fn a_token_opens_only_unchanged_with_its_access_key_in_its_cluster() {

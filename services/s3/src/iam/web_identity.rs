@@ -9,11 +9,10 @@ use std::{
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use ring::signature;
 use s3_policy::{Account, Fault, WebIdentity};
+use s3_workers::{Destinations, Purpose};
 use serde_json::Value;
 use telemetry::clock::boot_clock_now;
 use types::Time;
-
-use crate::destinations::{Destinations, Purpose};
 
 /// As on AWS.
 const TOKEN_BYTES_MAX: usize = 20_000;
@@ -189,7 +188,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::mutations::mutations;
+    use tests_kit::mutations;
 
     /// A token and the key that verifies it.
     fn issue(algorithm: &str, claims: &Value) -> (String, Value) {

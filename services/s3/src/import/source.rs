@@ -7,20 +7,20 @@ use std::{
 
 use bytes::Bytes;
 use client::{Error, ErrorKind, Result};
-use futures::{StreamExt, stream::BoxStream};
+use futures::{StreamExt, future::BoxFuture, stream::BoxStream};
 use http_body_util::BodyExt;
 use hyper::{HeaderMap, Method, Request, StatusCode, body::Incoming};
+use s3_http::{
+    head::{encode_component, encode_path},
+    outbound::{Channel, Url, in_time},
+    signature::sigv4,
+    times::{format_amz_date, seconds},
+    xml::Element,
+};
 use telemetry::clock::wall_clock_milliseconds;
 
 use super::ImportSource;
-use crate::{
-    auth::sigv4,
-    head::{encode_component, encode_path},
-    outbound::{Channel, Url, in_time},
-    times::{format_amz_date, seconds},
-    user_client::{Listing, error_of},
-    xml::Element,
-};
+use crate::user_client::{Listing, error_of};
 
 /// How long the server may be silent.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -107,10 +107,12 @@ impl Remote {
         Ok(document)
     }
 
-    pub async fn list(&self, prefix: &str, token: Option<&str>) -> Result<Listing> {
-        let mut query = vec![("list-type", "2"), ("encoding-type", "url"), ("prefix", prefix)];
-        query.extend(token.map(|token| ("continuation-token", token)));
-        Listing::parse(&self.document("", &query).await?)
+    pub fn list<'a>(&'a self, prefix: &'a str, token: Option<&'a str>) -> BoxFuture<'a, Result<Listing>> {
+        Box::pin(async move {
+            let mut query = vec![("list-type", "2"), ("encoding-type", "url"), ("prefix", prefix)];
+            query.extend(token.map(|token| ("continuation-token", token)));
+            Listing::parse(&self.document("", &query).await?)
+        })
     }
 
     pub async fn head(&self, key: &str, query: &[(&str, &str)]) -> Result<HeaderMap> {

@@ -1,6 +1,17 @@
 //! Operations on buckets and their configuration.
 
 use client::classes::s3_index::encode;
+use s3_http::{
+    errors::{invalid_argument, invalid_request, no_such_bucket, not_implemented, refuse},
+    head::Addressing,
+    times::timestamp,
+};
+use s3_store::{
+    StoreError,
+    buckets::{BucketInfo, Layout, Made, NewBucket, Removed, VERSIONING, Versioning},
+    lock,
+    objects::{Item, Query, VersionsAfter},
+};
 use s3s::{
     S3ErrorCode, S3Result,
     dto::{
@@ -14,14 +25,9 @@ use s3s::{
 use super::Service;
 use crate::{
     access::settings::{ACL, OWNERSHIP},
-    buckets::{BucketInfo, Layout, Made, NewBucket, Removed, VERSIONING, Versioning, conversion::not_upgraded},
     cors,
-    errors::{invalid_argument, invalid_request, no_such_bucket, not_implemented, of_cluster, refuse},
-    head::Addressing,
-    lock,
+    errors::{not_upgraded, of_cluster, of_store},
     request::Request,
-    store::{Item, Query, VersionsAfter},
-    times::timestamp,
 };
 
 /// The region for which S3 keeps its original behavior: an empty location, and an idempotent CreateBucket.
@@ -59,24 +65,24 @@ impl Service {
             settings.push((VERSIONING, encode(&Versioning::Enabled).into()));
             settings.push((lock::SETTING, encode(&lock::Configuration::default()).into()));
         }
-        let gateway = &self.gateway;
+        let storage = &self.gateway.storage;
         // Only its owner can use a bucket in the released format, so all ownership controls mean the same there.
         let has_settings = settings.iter().any(|(name, _)| *name != OWNERSHIP);
         let requested = settings.clone();
         let new = NewBucket {
             name: &input.bucket,
-            id: gateway.unique_id().await?,
+            id: storage.unique_id().await.map_err(of_store)?,
             owner: user,
             region: region.as_deref(),
             settings,
         };
-        let made = if gateway.upgrade().await.map_err(of_cluster)? {
-            let leaf_keys = gateway.options.read().await.map_err(of_cluster)?.leaf_keys;
-            gateway.buckets.create(new, &gateway.indexes, leaf_keys).await
+        let made = if storage.upgrade().await.map_err(of_cluster)? {
+            let leaf_keys = storage.options.read().await.map_err(of_cluster)?.leaf_keys;
+            storage.buckets.create(new, &storage.indexes, leaf_keys).await
         } else if has_settings {
             return Err(not_upgraded());
         } else {
-            gateway.buckets.create_sharded(new).await
+            storage.buckets.create_sharded(new).await
         };
         match made.map_err(of_cluster)? {
             Made::Now => {}
@@ -109,7 +115,7 @@ impl Service {
     /// request if the host name begins with another bucket of the user.
     async fn check_host(&self, request: &Request, name: &str) -> S3Result<()> {
         let Addressing::UnknownHost(host) = &request.head.addressing else { return Ok(()) };
-        let buckets = self.gateway.buckets.list(Some(request.account())).await.map_err(of_cluster)?;
+        let buckets = self.gateway.storage.buckets.list(Some(request.account())).await.map_err(of_cluster)?;
         let others = buckets.iter().filter(|bucket| bucket.name != name);
         match others.filter_map(|bucket| host.strip_prefix(&bucket.name)?.strip_prefix('.')).next() {
             Some(domain) => Err(invalid_request(format!(
@@ -121,7 +127,7 @@ impl Service {
     }
 
     async fn region(&self, bucket: &BucketInfo) -> S3Result<String> {
-        let stored = self.gateway.buckets.region(bucket).await.map_err(of_cluster)?;
+        let stored = self.gateway.storage.buckets.region(bucket).await.map_err(of_cluster)?;
         Ok(stored.unwrap_or_else(|| self.gateway.settings.region.clone()))
     }
 
@@ -145,11 +151,11 @@ impl Service {
         input: GetBucketCorsInput,
     ) -> S3Result<GetBucketCorsOutput> {
         self.bucket(request).await?;
-        let rules = self.gateway.cors_rules(&input.bucket).await.map_err(of_cluster)?;
+        let rules = self.gateway.storage.cors_rules(&input.bucket).await.map_err(of_cluster)?;
         if rules.is_empty() {
             return Err(refuse(S3ErrorCode::NoSuchCORSConfiguration, "The bucket has no CORS configuration."));
         }
-        Ok(GetBucketCorsOutput { cors_rules: Some(rules.into_iter().map(Into::into).collect()) })
+        Ok(GetBucketCorsOutput { cors_rules: Some(rules.into_iter().map(cors::show).collect()) })
     }
 
     pub(super) async fn write_cors(
@@ -161,7 +167,7 @@ impl Service {
             return Err(refuse(S3ErrorCode::MaxMessageLengthExceeded, "A CORS configuration may have at most 64 KiB."));
         }
         let rules = cors::rules_of(input.cors_configuration.cors_rules)?;
-        self.gateway.set_cors_rules(&*self.bucket(request).await?, &rules).await?;
+        self.gateway.storage.set_cors_rules(&*self.bucket(request).await?, &rules).await.map_err(of_store)?;
         Ok(PutBucketCorsOutput::default())
     }
 
@@ -170,7 +176,7 @@ impl Service {
         request: &Request,
         _: DeleteBucketCorsInput,
     ) -> S3Result<DeleteBucketCorsOutput> {
-        self.gateway.set_cors_rules(&*self.bucket(request).await?, &[]).await?;
+        self.gateway.storage.set_cors_rules(&*self.bucket(request).await?, &[]).await.map_err(of_store)?;
         Ok(DeleteBucketCorsOutput::default())
     }
 
@@ -181,7 +187,7 @@ impl Service {
         let prefix = input.prefix.clone().unwrap_or_default();
         let after = input.continuation_token.unwrap_or_default();
         let mut buckets = Vec::new();
-        for bucket in self.gateway.buckets.list_records(Some(request.account())).await.map_err(of_cluster)? {
+        for bucket in self.gateway.storage.buckets.list_records(Some(request.account())).await.map_err(of_cluster)? {
             if !bucket.name.starts_with(&prefix) || bucket.name <= after {
                 continue;
             }
@@ -200,29 +206,37 @@ impl Service {
 
     /// Incomplete multipart uploads do not prevent the removal.
     pub(super) async fn remove_bucket(&self, request: &Request, _: DeleteBucketInput) -> S3Result<DeleteBucketOutput> {
-        let gateway = &self.gateway;
-        let bucket = gateway.bucket_now(&*self.bucket(request).await?).await?;
-        let store = gateway.store(&bucket).await?;
+        let storage = &self.gateway.storage;
+        let bucket = storage.bucket_now(&*self.bucket(request).await?).await.map_err(of_store)?;
+        let store = storage.store(&bucket).await.map_err(of_store)?;
         let not_empty = || refuse(S3ErrorCode::BucketNotEmpty, "The bucket you tried to delete is not empty");
-        if !store.list(&Query { items_max: 1, ..Query::default() }, Some(VersionsAfter::Key)).await?.items.is_empty() {
+        if !store
+            .list(&Query { items_max: 1, ..Query::default() }, Some(VersionsAfter::Key))
+            .await
+            .map_err(of_store)?
+            .items
+            .is_empty()
+        {
             return Err(not_empty());
         }
         let removed = match &bucket.layout {
-            Layout::Indexed(record) => gateway.buckets.remove(&bucket.name, record, &gateway.indexes).await,
+            Layout::Indexed(record) => storage.buckets.remove(&bucket.name, record, &storage.indexes).await,
             Layout::Sharded => {
                 let (mut query, mut after, mut more) = (Query { items_max: 1000, ..Query::default() }, None, true);
                 while more {
-                    let page = store.uploads(&query, after).await?;
+                    let page = store.uploads(&query, after).await.map_err(of_store)?;
                     for item in page.items {
                         let Item::Entry { key, value: upload, .. } = item else { continue };
                         match store.abort(&key, upload.id).await {
-                            Err(error) if *error.code() != S3ErrorCode::NoSuchUpload => return Err(error),
-                            _ => (query.after, after) = (key.into(), Some(upload.id)),
+                            Ok(()) | Err(StoreError::NoSuchUpload) => {
+                                (query.after, after) = (key.into(), Some(upload.id))
+                            }
+                            Err(error) => return Err(of_store(error)),
                         }
                     }
                     more = page.more;
                 }
-                gateway.buckets.remove_sharded(&bucket, gateway.unique_id().await?).await
+                storage.buckets.remove_sharded(&bucket, storage.unique_id().await.map_err(of_store)?).await
             }
         };
         match removed.map_err(of_cluster)? {

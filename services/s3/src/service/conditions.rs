@@ -1,13 +1,12 @@
 //! Conditional requests (RFC 9110, section 13).
 
-use s3s::S3Result;
-
-use crate::{
+use s3_http::{
     errors::{condition_failed, invalid_argument, not_implemented},
     head::Head,
-    store::{Precondition, Version},
     times::{parse_http_date, seconds},
 };
+use s3_store::objects::{Precondition, Version};
+use s3s::S3Result;
 
 /// An entity tag that no object has.
 const NO_ETAG: &str = "none";

@@ -2,6 +2,20 @@
 
 use std::ops::Range;
 
+use s3_http::{
+    errors::{busy, condition_failed, invalid_argument, invalid_request, not_implemented, refuse, too_large},
+    times::timestamp,
+};
+use s3_store::{
+    StoreError,
+    attributes::Attributes,
+    blobs::Written,
+    body::{Body, SINGLE_BYTES_MAX},
+    buckets::Versioning,
+    checksum::Algorithm,
+    objects::{Actor, Part, Version},
+    storage::BEGINNINGS_MAX,
+};
 use s3s::{
     S3ErrorCode, S3Result,
     dto::{
@@ -18,17 +32,11 @@ use super::{
 };
 use crate::{
     access::Subject,
-    attributes::Attributes,
-    blobs::Written,
-    body::{Body, BodyError, SINGLE_BYTES_MAX, too_large},
-    buckets::Versioning,
-    checksum::{Algorithm, Claim, show_checksum},
-    encryption::{self, Envelope, Headers},
-    errors::{condition_failed, invalid_argument, invalid_request, not_implemented, of_body, refuse},
-    gateway::{BEGINNINGS_MAX, busy},
+    attributes::requested_attributes,
+    checksum::{parse_algorithm, show_checksum},
+    encryption::{self, Headers},
+    errors::of_store,
     request::Request,
-    store::{Part, Version},
-    times::timestamp,
 };
 
 /// The key and version of a copy's source.
@@ -54,7 +62,7 @@ impl Service {
     /// Looks up the source and evaluates the `x-amz-copy-source-if-*` conditions.
     async fn find_source(&self, request: &Request, (key, id): (&str, Option<&str>)) -> S3Result<Found> {
         let found = self.find(request, Subject::Source, key, id).await?;
-        Envelope::check_customer(found.version.encryption.as_ref(), &request.head, Headers::CopySource)?;
+        encryption::check_customer(found.version.encryption.as_ref(), &request.head, Headers::CopySource)?;
         if is_modified(&request.head, "x-amz-copy-source-", &found.version)? {
             Ok(found)
         } else {
@@ -73,31 +81,32 @@ impl Service {
         let length = range.end - range.start;
         self.check_quota(request, &target.store.bucket, length).await?;
         let envelope = found.version.encryption.as_ref();
-        let key = Envelope::open(envelope, &self.gateway.keys, &request.head, Headers::CopySource).await?;
+        let key = encryption::open(envelope, &self.gateway.storage.keys, &request.head, Headers::CopySource).await?;
         let Some(bytes) = self.open(found, range, key.as_ref()).await? else { return Ok(None) };
-        match self.write_data(target, Body::of_object(bytes, length, checksum), &Claim::default()).await {
-            Err(BodyError::Cluster(error)) if error.kind == client::ErrorKind::NotFound => Ok(None),
-            written => written.map(Some).map_err(of_body),
+        match self.write_data(target, Body::of_object(bytes, length, checksum)).await {
+            Err(StoreError::Cluster(error)) if error.kind == client::ErrorKind::NotFound => Ok(None),
+            written => written.map(Some).map_err(of_store),
         }
     }
 
     /// Whether a copy of an object onto itself can keep the stored data.
     async fn can_keep_data(&self, source: &Version, target: &Target) -> S3Result<bool> {
         let class = source.attributes.storage_class.as_deref();
-        Ok(self.gateway.bucket_again(&target.store.bucket).await?.versioning() == Versioning::Never
+        Ok(self.gateway.storage.bucket_again(&target.store.bucket).await.map_err(of_store)?.versioning()
+            == Versioning::Never
             && source.encryption.is_none()
             && target.object.encryption.is_none()
             && source.placement.pool == target.object.placement.pool
-            && self.gateway.pool_of(class).await.is_ok_and(|pool| pool == source.placement.pool))
+            && self.gateway.storage.pool_of(class).await.is_ok_and(|pool| pool == source.placement.pool))
     }
 
     pub(super) async fn copy(&self, request: &Request, input: CopyObjectInput) -> S3Result<CopyObjectOutput> {
         let head = &request.head;
         let source = source_of(&input.copy_source)?;
-        let requested = Attributes::of_request(head, input.metadata)?;
+        let requested = requested_attributes(head, input.metadata)?;
         let replaces_metadata = replaces(request, "x-amz-metadata-directive")?;
         let replaces_tags = replaces(request, "x-amz-tagging-directive")?;
-        let algorithm = head.header("x-amz-checksum-algorithm").as_deref().map(Algorithm::parse).transpose()?;
+        let algorithm = head.header("x-amz-checksum-algorithm").as_deref().map(parse_algorithm).transpose()?;
         let mut condition = write_condition(head)?;
         let mut target =
             self.new_object(Some(request), &self.bucket(request).await?, &input.key, requested.clone()).await?;
@@ -150,7 +159,7 @@ impl Service {
                     };
                     (Some(written), target.object_of(part))
                 };
-            let cause = (Some(request), "ObjectCreated:Copy");
+            let cause: (&dyn Actor, _) = (request, "ObjectCreated:Copy");
             let Some(version) = self.commit(&target, version, &condition, written, cause).await? else { continue };
             show_written(request, &target.store.bucket, &target.key, &version)?;
             let mut result = CopyObjectResult {

@@ -1,6 +1,8 @@
 //! DeleteObject and DeleteObjects.
 
 use futures::{StreamExt, stream};
+use s3_http::{errors::refuse, times::milliseconds};
+use s3_store::objects::{Deletion, Precondition, Store};
 use s3s::{
     S3ErrorCode, S3Result,
     dto::{
@@ -15,12 +17,7 @@ use super::{
     lookup::version_id,
     objects::check_key,
 };
-use crate::{
-    errors::refuse,
-    request::Request,
-    store::{Deletion, Precondition, Store},
-    times::milliseconds,
-};
+use crate::{errors::of_store, request::Request};
 
 /// Objects in one DeleteObjects, as on AWS.
 const DELETIONS_MAX: usize = 1000;
@@ -42,7 +39,7 @@ async fn delete(
     check_key(key)?;
     let bypasses_governance = request.bypasses_governance(key);
     let deletion = Deletion { id: version_id(id)?, condition, bypasses_governance, ..Deletion::default() };
-    let version = store.delete(key, &deletion, Some(request)).await?;
+    let version = store.delete(key, &deletion, request).await.map_err(of_store)?;
     Ok(version.filter(|version| version.is_marker).map(|marker| marker.id.to_string()))
 }
 
@@ -76,7 +73,7 @@ impl Service {
     pub(super) async fn remove_one(&self, request: &Request, input: DeleteObjectInput) -> S3Result<DeleteObjectOutput> {
         let matches = write_condition(&request.head)?.matches;
         let condition = condition(matches, input.if_match_size, input.if_match_last_modified_time);
-        let store = self.gateway.store(&self.bucket(request).await?).await?;
+        let store = self.gateway.storage.store(&self.bucket(request).await?).await.map_err(of_store)?;
         let marker = delete(request, &store, &input.key, input.version_id.as_deref(), condition).await?;
         let delete_marker = marker.as_ref().map(|_| true);
         let version_id = marker.or(input.version_id).filter(|id| !id.is_empty());
@@ -95,7 +92,7 @@ impl Service {
                 format!("One request deletes 1 to {DELETIONS_MAX} objects."),
             ));
         }
-        let store = self.gateway.store(&self.bucket(request).await?).await?;
+        let store = self.gateway.storage.store(&self.bucket(request).await?).await.map_err(of_store)?;
         let mut outcomes =
             stream::iter(objects).map(|object| delete_listed(request, &store, object)).buffered(DELETIONS_AT_ONCE);
         let mut output = DeleteObjectsOutput::default();

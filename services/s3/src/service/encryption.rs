@@ -1,12 +1,14 @@
 //! The default encryption of a bucket.
 
 use client::classes::s3_index::encode;
+use s3_http::errors::{invalid_argument, not_implemented, refuse};
+use s3_store::encryption::{BucketDefault, SETTING};
 use s3s::{S3ErrorCode, S3Result, dto};
 
 use super::Service;
 use crate::{
-    encryption::{AES256, BucketDefault, KMS, SETTING},
-    errors::{invalid_argument, not_implemented, of_cluster, refuse},
+    encryption::{AES256, KMS},
+    errors::{of_cluster, of_store},
     request::Request,
 };
 
@@ -67,7 +69,11 @@ impl Service {
             return Err(invalid_argument("A KMSMasterKeyID has at most 2048 printable ASCII characters."));
         }
         let stored = encode(&BucketDefault { uses_kms, key_id, bucket_key: rule.bucket_key_enabled });
-        self.gateway.set_setting(&*self.bucket(request).await?, SETTING, Some(stored)).await?;
+        self.gateway
+            .storage
+            .set_setting(&*self.bucket(request).await?, SETTING, Some(stored))
+            .await
+            .map_err(of_store)?;
         Ok(dto::PutBucketEncryptionOutput {})
     }
 
@@ -76,7 +82,7 @@ impl Service {
         request: &Request,
         _: dto::DeleteBucketEncryptionInput,
     ) -> S3Result<dto::DeleteBucketEncryptionOutput> {
-        self.gateway.set_setting(&*self.bucket(request).await?, SETTING, None).await?;
+        self.gateway.storage.set_setting(&*self.bucket(request).await?, SETTING, None).await.map_err(of_store)?;
         Ok(dto::DeleteBucketEncryptionOutput {})
     }
 }

@@ -1,13 +1,14 @@
 //! Operations on a bucket's website, notification and logging configurations.
 
 use bytes::Bytes;
+use s3_http::errors::{access_denied, invalid_argument, not_implemented, refuse};
 use s3_policy::{Caller, Context, parse_arn};
 use s3s::{S3ErrorCode, S3Result, dto};
 
 use super::Service;
 use crate::{
     access::{context::of_caller, settings},
-    errors::{access_denied, invalid_argument, not_implemented, of_cluster, refuse},
+    errors::of_cluster,
     notifications,
     request::Request,
     website,
@@ -82,7 +83,7 @@ impl Service {
     async fn check_topic(&self, request: &Request, arn: &str) -> S3Result<()> {
         let missing = || invalid_argument(format!("The topic `{arn}` does not exist."));
         let (_, account, _) = parse_arn(arn).ok_or_else(missing)?;
-        let account = &self.gateway.access.accounts.load(account).await.map_err(of_cluster)?.account;
+        let account = &self.gateway.storage.accounts.load(account).await.map_err(of_cluster)?.account;
         let (bucket, caller) = (self.bucket(request).await?, &*request.user.caller);
         let (service, mut of_service) = (Caller::service("s3.amazonaws.com"), Context::default());
         service.describe(&mut of_service);

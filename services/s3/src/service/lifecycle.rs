@@ -1,17 +1,21 @@
 //! The lifecycle configuration of a bucket.
 
 use client::classes::s3_index::encode;
+use s3_http::errors::{invalid_argument, no_such_bucket, refuse};
+use s3_store::{
+    attributes::STANDARD,
+    buckets::SettingsChange,
+    lifecycle::{Configuration, Pass, SETTING},
+    objects::records::random,
+};
 use s3s::{S3ErrorCode, S3Result, dto};
 use telemetry::clock::wall_clock_milliseconds;
 
 use super::Service;
 use crate::{
-    attributes::STANDARD,
-    buckets::SettingsChange,
-    errors::{invalid_argument, no_such_bucket, of_cluster, refuse},
-    lifecycle::{Configuration, Pass, SETTING, document},
+    errors::{of_cluster, of_store},
+    lifecycle,
     request::Request,
-    store::records::random,
 };
 
 /// Bytes of an encoded configuration. Gateways read it with the bucket.
@@ -38,7 +42,7 @@ impl Service {
             || refuse(S3ErrorCode::NoSuchLifecycleConfiguration, "The bucket has no lifecycle configuration.");
         let stored = bucket.lifecycle().map_err(of_cluster)?.ok_or_else(missing)?;
         Ok(dto::GetBucketLifecycleConfigurationOutput {
-            rules: Some(stored.rules.iter().map(document::show).collect()),
+            rules: Some(stored.rules.iter().map(lifecycle::show).collect()),
             transition_default_minimum_object_size: minimum_size(stored),
         })
     }
@@ -50,7 +54,7 @@ impl Service {
     ) -> S3Result<dto::PutBucketLifecycleConfigurationOutput> {
         let generation = random().map_err(of_cluster)?;
         let rules =
-            document::parse(input.lifecycle_configuration.map(|all| all.rules).unwrap_or_default(), generation)?;
+            lifecycle::parse(input.lifecycle_configuration.map(|all| all.rules).unwrap_or_default(), generation)?;
         let skips_small_objects = match input.transition_default_minimum_object_size.as_ref().map(|size| size.as_str())
         {
             None | Some(MOVE_ALL) => false,
@@ -70,14 +74,17 @@ impl Service {
             return Err(refuse(S3ErrorCode::InvalidStorageClass, "A transition cannot move objects to STANDARD."));
         }
         for class in classes {
-            self.gateway.pool_of(Some(&class)).await?;
+            self.gateway.storage.pool_of(Some(&class)).await.map_err(of_store)?;
         }
         let configuration = Configuration { generation, rules, skips_small_objects };
         let stored = encode(&configuration);
         if stored.len() > STORED_BYTES_MAX {
             return Err(refuse(S3ErrorCode::MaxMessageLengthExceeded, "The lifecycle rules have more than 512 KiB."));
         }
-        let (buckets, bucket) = (&self.gateway.buckets, self.gateway.converted(&*self.bucket(request).await?).await?);
+        let (buckets, bucket) = (
+            &self.gateway.storage.buckets,
+            self.gateway.storage.converted(&*self.bucket(request).await?).await.map_err(of_store)?,
+        );
         let pass = Pass { bucket: bucket.name.clone(), id: bucket.id, generation, after: String::new() };
         let task = Some(buckets.lifecycle.task(wall_clock_milliseconds(), &encode(&pass)).map_err(of_cluster)?);
         let change = SettingsChange { values: vec![(SETTING, Some(stored))], unchanged: &[], task };
@@ -94,7 +101,7 @@ impl Service {
         request: &Request,
         _: dto::DeleteBucketLifecycleInput,
     ) -> S3Result<dto::DeleteBucketLifecycleOutput> {
-        self.gateway.set_setting(&*self.bucket(request).await?, SETTING, None).await?;
+        self.gateway.storage.set_setting(&*self.bucket(request).await?, SETTING, None).await.map_err(of_store)?;
         Ok(dto::DeleteBucketLifecycleOutput {})
     }
 }

@@ -3,6 +3,11 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use client::classes::s3_index::{PAGE_ITEMS_MAX, behind_all};
+use s3_http::{errors::invalid_argument, times::timestamp};
+use s3_store::{
+    buckets::BucketInfo,
+    objects::{Item, Page, Query, Version, VersionId, VersionsAfter},
+};
 use s3s::{
     S3Result,
     dto::{
@@ -12,13 +17,7 @@ use s3s::{
 };
 
 use super::{Service, objects::shown_scope, uploads::shown_algorithm};
-use crate::{
-    buckets::BucketInfo,
-    errors::invalid_argument,
-    request::Request,
-    store::{Item, Page, Query, Version, VersionId, VersionsAfter},
-    times::timestamp,
-};
+use crate::{errors::of_store, request::Request};
 
 /// Names as the client wants them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -149,7 +148,8 @@ struct Shown {
 impl Service {
     async fn listing(&self, request: &Request, query: &Query, names: Names, with_owners: bool) -> S3Result<Shown> {
         let bucket = self.bucket(request).await?;
-        let listing = self.gateway.store(&bucket).await?.list(query, None).await?;
+        let listing =
+            self.gateway.storage.store(&bucket).await.map_err(of_store)?.list(query, None).await.map_err(of_store)?;
         let (mut contents, mut prefixes, mut owners) = (Vec::new(), Vec::new(), Owners::new(self, &bucket));
         for item in &listing.items {
             match item {
@@ -238,7 +238,15 @@ impl Service {
             _ => VersionsAfter::Key,
         };
         let bucket = self.bucket(request).await?;
-        let listing = self.gateway.store(&bucket).await?.list(&query, Some(after)).await?;
+        let listing = self
+            .gateway
+            .storage
+            .store(&bucket)
+            .await
+            .map_err(of_store)?
+            .list(&query, Some(after))
+            .await
+            .map_err(of_store)?;
         let (mut versions, mut markers, mut prefixes) = (Vec::new(), Vec::new(), Vec::new());
         let mut owners = Owners::new(self, &bucket);
         for item in &listing.items {

@@ -4,19 +4,26 @@ use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use client::{ErrorKind, Result};
-use futures::{StreamExt, stream, stream::BoxStream};
+use futures::{
+    StreamExt,
+    stream::{self, BoxStream},
+};
+use s3_http::{
+    errors::{busy, invalid_request, no_such_key, refuse},
+    times::{format_http_date, seconds},
+};
+use s3_store::{
+    buckets::{BucketInfo, Versioning},
+    encryption::ObjectKey,
+    objects::{Store, Version, VersionId},
+};
 use s3s::{S3ErrorCode, S3Result};
 
 use super::Service;
 use crate::{
     access::{ObjectFacts, Subject},
-    buckets::{BucketInfo, Versioning},
-    encryption::ObjectKey,
-    errors::{invalid_request, no_such_key, of_cluster, refuse},
-    gateway::busy,
+    errors::{of_cluster, of_store},
     request::Request,
-    store::{Store, Version, VersionId},
-    times::{format_http_date, seconds},
 };
 
 /// Concurrent changes of a version after which an update gives up.
@@ -60,9 +67,9 @@ impl Service {
             Subject::Target => self.bucket(request).await?,
             Subject::Source => self.source_bucket(request).await?,
         };
-        let (store, id) = (self.gateway.store(&bucket).await?, version_id(id));
+        let (store, id) = (self.gateway.storage.store(&bucket).await.map_err(of_store)?, version_id(id));
         let version = match &id {
-            Ok(id) => store.version(key, *id).await?,
+            Ok(id) => store.version(key, *id).await.map_err(of_store)?,
             Err(_) => None,
         };
         let object = version.as_ref().filter(|version| !version.is_marker);
@@ -93,7 +100,7 @@ impl Service {
             let found = self.find(request, Subject::Target, key, id).await?;
             let mut version = found.version.clone();
             edit(&mut version)?;
-            if found.store.replace(key, &found.version, &version, (Some(request), event)).await? {
+            if found.store.replace(key, &found.version, &version, (request, event)).await.map_err(of_store)? {
                 return Ok(Found { version, ..found });
             }
         }
@@ -111,9 +118,11 @@ impl Service {
         if range.is_empty() {
             return Ok(Some(stream::empty().boxed()));
         }
-        let Some(parts) = found.store.parts_of(&found.key, &found.version).await? else { return Ok(None) };
+        let Some(parts) = found.store.parts_of(&found.key, &found.version).await.map_err(of_store)? else {
+            return Ok(None);
+        };
         let length = range.end - range.start;
-        let mut bytes = self.gateway.blobs.read(found.version.data, parts, range, key).map_err(of_cluster)?;
+        let mut bytes = self.gateway.storage.blobs.read(found.version.data, parts, range, key).map_err(of_cluster)?;
         match bytes.next().await {
             Some(Err(error)) if error.kind == ErrorKind::NotFound => Ok(None),
             Some(Err(error)) => Err(of_cluster(error)),

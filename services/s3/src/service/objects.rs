@@ -5,6 +5,20 @@ use std::sync::Arc;
 use bytes::Bytes;
 use client::classes::s3_index::{KEY_BYTES_MAX, Tag};
 use futures::{StreamExt, stream};
+use s3_http::{
+    errors::{busy, invalid_request, refuse},
+    times::{format_http_date, seconds},
+};
+use s3_store::{
+    StoreResult,
+    attributes::Attributes,
+    blobs::Written,
+    body::Body,
+    buckets::BucketInfo,
+    checksum::{Checksum, Scope},
+    encryption::{Envelope, ObjectKey},
+    objects::{Actor, Part, Placement, Precondition, Store, Version, VersionId},
+};
 use s3s::{
     S3ErrorCode, S3Result,
     dto::{ChecksumType, ETag, PutObjectInput, PutObjectOutput},
@@ -13,19 +27,15 @@ use telemetry::clock::wall_clock_milliseconds;
 
 use super::{Service, conditions::write_condition};
 use crate::{
-    attributes::Attributes,
-    blobs::Written,
-    body::{Body, BodyError},
-    buckets::BucketInfo,
-    checksum::{Checksum, Claim, Scope, show_checksum},
-    encryption::{Choice, Envelope, ObjectKey},
-    errors::{invalid_request, of_body, of_cluster, refuse},
-    gateway::busy,
+    attributes::requested_attributes,
+    body::request_body,
+    checksum::{Claim, show_checksum},
+    encryption,
+    errors::{of_cluster, of_store},
     lifecycle::calendar,
-    lock::Lock,
+    lock::requested_lock,
+    notifications::Internal,
     request::Request,
-    store::{Part, Placement, Precondition, Store, Version, VersionId},
-    times::{format_http_date, seconds},
 };
 
 /// Where and how new data is stored.
@@ -60,19 +70,22 @@ impl Service {
         check_key(key)?;
         let head = request.map(|request| &request.head);
         let mut object = Version {
-            placement: Placement { pool: self.gateway.pool_of(attributes.storage_class.as_deref()).await?, salt: None },
+            placement: Placement {
+                pool: self.gateway.storage.pool_of(attributes.storage_class.as_deref()).await.map_err(of_store)?,
+                salt: None,
+            },
             access: request.map(Request::new_object_access).unwrap_or_default(),
-            lock: head.map(|head| Lock::of_request(head, bucket)).transpose()?.unwrap_or_default(),
+            lock: head.map(|head| requested_lock(head, bucket)).transpose()?.unwrap_or_default(),
             attributes,
             ..Version::default()
         };
         let mut object_key = None;
-        if let Some(choice) = Choice::of(head, bucket)? {
-            let (envelope, key) = choice.seal(&self.gateway.keys).await?;
+        if let Some(choice) = encryption::choose(head, bucket)? {
+            let (envelope, key) = choice.seal(&self.gateway.storage.keys).await.map_err(of_store)?;
             (object.encryption, object_key) = (Some(envelope), Some(key));
         }
-        let store = self.gateway.store(bucket).await?;
-        store.make_room_for(&object).await?;
+        let store = self.gateway.storage.store(bucket).await.map_err(of_store)?;
+        store.make_room_for(&object).await.map_err(of_store)?;
         Ok(Target { store, key: key.to_owned(), object, object_key, part: None })
     }
 
@@ -80,11 +93,11 @@ impl Service {
         let head = &request.head;
         check_checksum_type(request, Some(Scope::Whole))?;
         let claim = Claim::of(head)?;
-        let body = Body::of_request(request.take_payload()?, claim.algorithm)?;
-        let (attributes, condition) = (Attributes::of_request(head, input.metadata)?, write_condition(head)?);
+        let body = request_body(request.take_payload()?, claim)?;
+        let (attributes, condition) = (requested_attributes(head, input.metadata)?, write_condition(head)?);
         let target = self.new_object(Some(request), &self.bucket(request).await?, &input.key, attributes).await?;
-        let (written, part) = self.receive(request, &target, body, &claim).await?;
-        let cause = (Some(request), "ObjectCreated:Put");
+        let (written, part) = self.receive(request, &target, body).await?;
+        let cause: (&dyn Actor, _) = (request, "ObjectCreated:Put");
         let version = self.commit(&target, target.object_of(part), &condition, Some(written), cause).await?;
         let version = version.ok_or_else(busy)?;
         show_written(request, &target.store.bucket, &target.key, &version)?;
@@ -102,18 +115,13 @@ impl Service {
         let target = self.new_object(None, bucket, key, Attributes::default()).await?;
         let length = bytes.len() as u64;
         let body = Body::of_object(stream::iter([Ok(bytes)]).boxed(), length, None);
-        let (written, part) = self.write_data(&target, body, &Claim::default()).await.map_err(of_body)?;
-        let (condition, cause) = (Precondition::default(), (None, "ObjectCreated:Put"));
+        let (written, part) = self.write_data(&target, body).await.map_err(of_store)?;
+        let (condition, cause) = (Precondition::default(), (&Internal as &dyn Actor, "ObjectCreated:Put"));
         self.commit(&target, target.object_of(part), &condition, Some(written), cause).await?.map(drop).ok_or_else(busy)
     }
 
-    /// Stores a body and verifies it against `claim`. Nothing remains of a body that is refused.
-    pub(super) async fn write_data(
-        &self,
-        target: &Target,
-        mut body: Body,
-        claim: &Claim,
-    ) -> Result<(Written, Part), BodyError> {
+    /// Stores a body and verifies it. Nothing remains of a body that is refused.
+    pub(super) async fn write_data(&self, target: &Target, mut body: Body) -> StoreResult<(Written, Part)> {
         let number = target.part.map_or(0, |(_, number)| number);
         let mut placement = Placement { salt: None, ..target.object.placement };
         if let Some(key) = &target.object_key {
@@ -122,10 +130,12 @@ impl Service {
             body.encrypt(encryptor);
         }
         let owner = target.store.data_owner(&target.key, target.part);
-        let written = self.gateway.blobs.write(placement.pool, &owner, &mut body).await?;
-        let digests = match body.finish(claim) {
+        let written = self.gateway.storage.blobs.write(placement.pool, &owner, &mut body).await?;
+        let digests = match body.finish() {
             Ok(digests) => digests,
-            Err(refusal) => return self.gateway.blobs.undo(written).await.map_err(Into::into).and(Err(refusal.into())),
+            Err(refusal) => {
+                return self.gateway.storage.blobs.undo(written).await.map_err(Into::into).and(Err(refusal));
+            }
         };
         let hiding = target.object_key.as_ref().filter(|_| target.object.encryption.iter().any(Envelope::hides_digest));
         let etag = hex::encode(hiding.map_or(digests.md5, |key| key.etag(&digests.md5)));
@@ -135,21 +145,15 @@ impl Service {
     }
 
     /// Stores a client's upload, within the quotas.
-    pub(super) async fn receive(
-        &self,
-        request: &Request,
-        target: &Target,
-        body: Body,
-        claim: &Claim,
-    ) -> S3Result<(Written, Part)> {
+    pub(super) async fn receive(&self, request: &Request, target: &Target, body: Body) -> S3Result<(Written, Part)> {
         let length = body.length();
         self.check_quota(request, &target.store.bucket, length.unwrap_or(0)).await?;
-        let (written, part) = self.write_data(target, body, claim).await.map_err(of_body)?;
+        let (written, part) = self.write_data(target, body).await.map_err(of_store)?;
         self.gateway.metrics.received.add(part.size);
         if length.is_none()
             && let Err(refusal) = self.check_quota(request, &target.store.bucket, part.size).await
         {
-            return self.gateway.blobs.undo(written).await.map_err(of_cluster).and(Err(refusal));
+            return self.gateway.storage.blobs.undo(written).await.map_err(of_cluster).and(Err(refusal));
         }
         Ok((written, part))
     }
@@ -161,10 +165,10 @@ impl Service {
         version: Version,
         condition: &Precondition,
         written: Option<Written>,
-        cause: (Option<&Request>, &'static str),
+        cause: (&dyn Actor, &'static str),
     ) -> S3Result<Option<Version>> {
         let outcome = target.store.put(&target.key, version, condition, None, cause).await;
-        self.gateway.blobs.settle(written, matches!(outcome, Ok(Some(_))), outcome).await
+        self.gateway.storage.blobs.settle(written, matches!(outcome, Ok(Some(_))), outcome).await.map_err(of_store)
     }
 }
 
@@ -174,7 +178,7 @@ pub(super) fn show_written(request: &Request, bucket: &BucketInfo, key: &str, ve
         request.set_reply_header("x-amz-version-id", &version.id.to_string())?;
     }
     show_expiry(request, bucket, key, version)?;
-    Envelope::show(version.encryption.as_ref(), request)
+    encryption::show(version.encryption.as_ref(), request)
 }
 
 /// Sets `x-amz-expiration` if a lifecycle rule will expire a current version.
@@ -183,7 +187,7 @@ pub(super) fn show_expiry(request: &Request, bucket: &BucketInfo, key: &str, ver
     let Some((date, rule)) = expiry.and_then(|(time, rule)| Some((format_http_date(seconds(time))?, rule))) else {
         return Ok(());
     };
-    let rule = crate::head::encode_path(rule);
+    let rule = s3_http::head::encode_path(rule);
     request.set_reply_header("x-amz-expiration", &format!("expiry-date=\"{date}\", rule-id=\"{rule}\""))
 }
 

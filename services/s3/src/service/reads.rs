@@ -4,6 +4,11 @@ use std::ops::Range;
 
 use client::classes::s3_index::Data;
 use hyper::StatusCode;
+use s3_http::{
+    errors::{busy, custom, internal_error, invalid_argument, refuse},
+    times::{format_http_date, seconds, timestamp},
+};
+use s3_store::{attributes::Attributes, checksum::Checksum, storage::BEGINNINGS_MAX};
 use s3s::{
     S3Error, S3ErrorCode, S3Result,
     dto::{
@@ -22,13 +27,12 @@ use super::{
 };
 use crate::{
     access::Subject,
-    attributes::{Attributes, STORED_HEADERS},
-    checksum::{Checksum, show_checksum},
-    encryption::{self, Envelope, Headers},
-    errors::{custom, internal_error, invalid_argument, refuse},
-    gateway::{BEGINNINGS_MAX, busy},
+    attributes::{STORED_HEADERS, headers_of, metadata_of},
+    checksum::show_checksum,
+    encryption::{self, Headers},
+    errors::of_store,
+    lock::show_lock,
     request::Request,
-    times::{format_http_date, seconds, timestamp},
 };
 
 /// The range or part that a read asks for.
@@ -94,7 +98,7 @@ impl Service {
     async fn find_readable(&self, request: &Request, key: &str, id: Option<&str>) -> S3Result<Found> {
         let found = self.find(request, Subject::Target, key, id).await?;
         encryption::check_read(&request.head)?;
-        Envelope::check_customer(found.version.encryption.as_ref(), &request.head, Headers::Target)?;
+        encryption::check_customer(found.version.encryption.as_ref(), &request.head, Headers::Target)?;
         Ok(found)
     }
 
@@ -104,7 +108,7 @@ impl Service {
             let found = self.find_readable(request, &input.key, input.version_id.as_deref()).await?;
             let section = select(request, &found, Wanted { range: input.range, part: input.part_number })?;
             let envelope = found.version.encryption.as_ref();
-            let key = Envelope::open(envelope, &self.gateway.keys, &request.head, Headers::Target).await?;
+            let key = encryption::open(envelope, &self.gateway.storage.keys, &request.head, Headers::Target).await?;
             let Some(bytes) = self.open(&found, section.range.clone(), key.as_ref()).await? else {
                 if missed.replace(found.version.data) == Some(found.version.data) {
                     tracing::error!(bucket = input.bucket, key = input.key, "a listed object has no data");
@@ -120,7 +124,7 @@ impl Service {
                 body: Some(outgoing(bytes, length)),
                 content_length: i64::try_from(length).ok(),
                 content_range: section.content_range,
-                metadata: found.version.attributes.metadata(),
+                metadata: metadata_of(&found.version.attributes),
                 checksum_type: shown_scope(checksum.as_ref()),
                 ..GetObjectOutput::default()
             };
@@ -138,7 +142,7 @@ impl Service {
         let mut output = HeadObjectOutput {
             content_length: i64::try_from(section.range.end - section.range.start).ok(),
             content_range: section.content_range,
-            metadata: found.version.attributes.metadata(),
+            metadata: metadata_of(&found.version.attributes),
             checksum_type: shown_scope(checksum.as_ref()),
             ..HeadObjectOutput::default()
         };
@@ -157,7 +161,7 @@ impl Service {
             return Ok((section.range == (0..found.version.size)).then(|| object.clone()));
         };
         // Parts are missing if the object has been replaced and collected meanwhile.
-        let parts = found.store.parts_of(&found.key, &found.version).await?;
+        let parts = found.store.parts_of(&found.key, &found.version).await.map_err(of_store)?;
         let checksum = parts.and_then(|parts| parts.into_iter().nth(position)).ok_or_else(busy)?.checksum;
         // The checksum type describes the object, also in a reply for one part.
         Ok(checksum.map(|checksum| Checksum { scope: object.scope, ..checksum }))
@@ -208,7 +212,7 @@ impl Service {
         let limit = page_size(input.max_parts)?;
         let marker = input.part_number_marker.unwrap_or(0);
         let skipped = usize::try_from(marker).map_err(|_| invalid_argument("The part number marker is negative."))?;
-        let stored = found.store.parts_of(&found.key, &found.version).await?.ok_or_else(busy)?;
+        let stored = found.store.parts_of(&found.key, &found.version).await.map_err(of_store)?.ok_or_else(busy)?;
         let mut parts = Vec::new();
         for (number, part) in (1..).zip(stored).skip(skipped).take(limit as usize) {
             let size = i64::try_from(part.size).ok();
@@ -245,7 +249,7 @@ fn select(request: &Request, found: &Found, mut wanted: Wanted) -> S3Result<Sect
 /// The object's stored headers, each replaced by its `response-*` query parameter if there is one.
 fn stored_headers(request: &Request, found: &Found) -> Vec<(&'static str, String)> {
     let replaced = |name: &'static str| Some((name, request.head.parameter(&format!("response-{name}"))?.to_owned()));
-    found.version.attributes.headers().chain(STORED_HEADERS.into_iter().filter_map(replaced)).collect()
+    headers_of(&found.version.attributes).chain(STORED_HEADERS.into_iter().filter_map(replaced)).collect()
 }
 
 /// The headers that a reply has even when it is `304 Not Modified`.
@@ -271,8 +275,8 @@ fn set_headers(request: &Request, found: &Found, section: &Section) -> S3Result<
     if request.head.parameter("versionId").is_none_or(str::is_empty) {
         show_expiry(request, &found.bucket, &found.key, &found.version)?;
     }
-    found.version.lock.show(request)?;
-    Envelope::show(found.version.encryption.as_ref(), request)
+    show_lock(&found.version.lock, request)?;
+    encryption::show(found.version.encryption.as_ref(), request)
 }
 
 #[cfg(test)]

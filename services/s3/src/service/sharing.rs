@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hyper::StatusCode;
+use s3_http::errors::{access_denied, busy, custom, not_implemented, refuse};
 use s3_policy::{Acl, Ownership, Policy, PolicyKind, PublicAccessBlock};
 use s3s::{S3Error, S3ErrorCode, S3Result, dto};
 
@@ -13,10 +14,9 @@ use crate::{
         Subject,
         acls::{check_public, conflicts_with_ownership, effective_acl, encode_object_acl, parse_ownership},
         acls_are_disabled,
-        settings::{self, Settings, StoredPolicy, encode},
+        settings::{self, AccessSettings, Settings, StoredPolicy, encode},
     },
-    errors::{access_denied, custom, not_implemented, refuse},
-    gateway::busy,
+    errors::of_store,
     request::Request,
 };
 
@@ -39,7 +39,7 @@ impl Service {
         let bucket = self.bucket(request).await?;
         // Nothing to remove. This also works for a bucket that cannot have settings yet.
         if value.is_some() || bucket.setting(name).is_some() {
-            self.gateway.set_setting(&bucket, name, value).await?;
+            self.gateway.storage.set_setting(&bucket, name, value).await.map_err(of_store)?;
         }
         Ok(O::default())
     }

@@ -1,14 +1,17 @@
 //! The tags of objects and buckets.
 
 use client::classes::s3_index::encode;
+use s3_http::{
+    errors::refuse,
+    tags::{self, Tags},
+};
 use s3s::{S3ErrorCode, S3Result, dto};
 
 use super::Service;
 use crate::{
     access::Subject,
-    errors::{of_cluster, refuse},
+    errors::{of_cluster, of_store},
     request::Request,
-    tags::{self, Tags},
 };
 
 /// The name of the setting that holds a bucket's tags.
@@ -80,7 +83,11 @@ impl Service {
         input: dto::PutBucketTaggingInput,
     ) -> S3Result<dto::PutBucketTaggingOutput> {
         let tags = Some(tags::of_bucket_document(input.tagging)?).filter(|tags| !tags.is_empty());
-        self.gateway.set_setting(&*self.bucket(request).await?, SETTING, tags.as_ref().map(encode)).await?;
+        self.gateway
+            .storage
+            .set_setting(&*self.bucket(request).await?, SETTING, tags.as_ref().map(encode))
+            .await
+            .map_err(of_store)?;
         Ok(dto::PutBucketTaggingOutput {})
     }
 
@@ -89,7 +96,7 @@ impl Service {
         request: &Request,
         _: dto::DeleteBucketTaggingInput,
     ) -> S3Result<dto::DeleteBucketTaggingOutput> {
-        self.gateway.set_setting(&*self.bucket(request).await?, SETTING, None).await?;
+        self.gateway.storage.set_setting(&*self.bucket(request).await?, SETTING, None).await.map_err(of_store)?;
         Ok(dto::DeleteBucketTaggingOutput {})
     }
 }

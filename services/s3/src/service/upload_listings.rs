@@ -1,5 +1,7 @@
 //! ListParts and ListMultipartUploads.
 
+use s3_http::{errors::invalid_argument, times::timestamp};
+use s3_store::objects::Item;
 use s3s::{
     S3Result,
     dto::{
@@ -15,18 +17,16 @@ use super::{
 };
 use crate::{
     checksum::show_checksum,
-    encryption::{self, Envelope, Headers},
-    errors::invalid_argument,
+    encryption::{self, Headers},
+    errors::of_store,
     request::Request,
-    store::Item,
-    times::timestamp,
 };
 
 impl Service {
     pub(super) async fn show_parts(&self, request: &Request, input: ListPartsInput) -> S3Result<ListPartsOutput> {
         let (store, upload) = self.upload(request, &input.key, &input.upload_id).await?;
         if encryption::is_requested(&request.head) {
-            Envelope::check_customer(upload.object.encryption.as_ref(), &request.head, Headers::Target)?;
+            encryption::check_customer(upload.object.encryption.as_ref(), &request.head, Headers::Target)?;
         }
         let (id, owner) = (upload.id, self.owner_of(&store.bucket, &upload.object.access).await?);
         show_abortion(request, &store.bucket, &input.key, &upload)?;
@@ -36,7 +36,7 @@ impl Service {
             .map_err(|_| invalid_argument(format!("Invalid part-number-marker `{after}`: expected a part number.")))?;
         let (parts, more) = match most {
             0 => (Vec::new(), false),
-            most => store.parts(&input.key, id, after, most as usize).await?,
+            most => store.parts(&input.key, id, after, most as usize).await.map_err(of_store)?,
         };
         let next = parts.last().filter(|_| more).map(|part| i32::from(part.number));
         let mut shown = Vec::with_capacity(parts.len());
@@ -83,7 +83,15 @@ impl Service {
             .as_deref()
             .filter(|id| !id.is_empty() && marker.map(str::as_bytes) == Some(&query.after));
         let bucket = self.bucket(request).await?;
-        let page = self.gateway.store(&bucket).await?.uploads(&query, id.map(upload_id).transpose()?).await?;
+        let page = self
+            .gateway
+            .storage
+            .store(&bucket)
+            .await
+            .map_err(of_store)?
+            .uploads(&query, id.map(upload_id).transpose()?)
+            .await
+            .map_err(of_store)?;
         let (most, more) = (query.items_max, page.more);
         let last = page.items.last().filter(|_| more);
         let next_key_marker = last.map(|last| names.show(last.name()));

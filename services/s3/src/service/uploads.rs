@@ -2,6 +2,19 @@
 
 use client::classes::s3_index::{Data, Tag};
 use md5::{Digest, Md5};
+use s3_http::{
+    errors::{busy, condition_failed, invalid_argument, invalid_request, no_such_upload, refuse},
+    head::{encode_component, encode_path},
+    times::{format_http_date, milliseconds, seconds},
+};
+use s3_store::{
+    StoreError,
+    blobs::Written,
+    buckets::BucketInfo,
+    checksum::{Algorithm, Scope, of_parts},
+    objects::{Actor, Completion, Item, Part, Query, Store, Upload, Version, VersionsAfter},
+    storage::BEGINNINGS_MAX,
+};
 use s3s::{
     S3ErrorCode, S3Result,
     dto::{
@@ -18,19 +31,13 @@ use super::{
     objects::{Target, check_checksum_type, check_key, show_written, shown_scope},
 };
 use crate::{
-    attributes::Attributes,
-    blobs::Written,
-    body::Body,
-    buckets::BucketInfo,
-    checksum::{Algorithm, Claim, Scope, of_parts, show_checksum},
-    encryption::{self, Envelope, Headers},
-    errors::{condition_failed, invalid_argument, invalid_request, no_such_upload, of_cluster, refuse},
-    gateway::{BEGINNINGS_MAX, busy},
-    head::{encode_component, encode_path},
+    attributes::requested_attributes,
+    body::request_body,
+    checksum::{Claim, parse_algorithm, show_checksum, verify_checksum},
+    encryption::{self, Headers},
+    errors::{of_cluster, of_store},
     lifecycle::calendar,
     request::Request,
-    store::{Completion, Item, Part, Query, Store, Upload, Version, VersionsAfter},
-    times::{format_http_date, milliseconds, seconds},
 };
 
 /// Parts of an upload: S3's own bound.
@@ -68,8 +75,8 @@ impl Service {
     /// The bucket's store and an upload that is in progress.
     pub(super) async fn upload(&self, request: &Request, key: &str, id: &str) -> S3Result<(Store, Upload)> {
         check_key(key)?;
-        let store = self.gateway.store(&self.bucket(request).await?).await?;
-        let upload = store.upload(key, upload_id(id)?).await?.ok_or_else(no_such_upload)?;
+        let store = self.gateway.storage.store(&self.bucket(request).await?).await.map_err(of_store)?;
+        let upload = store.upload(key, upload_id(id)?).await.map_err(of_store)?.ok_or_else(no_such_upload)?;
         Ok((store, upload))
     }
 
@@ -78,19 +85,19 @@ impl Service {
         request: &Request,
         mut input: CreateMultipartUploadInput,
     ) -> S3Result<CreateMultipartUploadOutput> {
-        let attributes = Attributes::of_request(&request.head, input.metadata.take())?;
-        let algorithm = input.checksum_algorithm.as_ref().map(|name| Algorithm::parse(name.as_str())).transpose()?;
+        let attributes = requested_attributes(&request.head, input.metadata.take())?;
+        let algorithm = input.checksum_algorithm.as_ref().map(|name| parse_algorithm(name.as_str())).transpose()?;
         let kind = input.checksum_type.as_ref().map(ChecksumType::as_str);
         let checksum =
             algorithm.map(|algorithm| scope_of(algorithm, kind).map(|scope| (algorithm, scope))).transpose()?;
         check_checksum_type(request, checksum.map(|(_, scope)| scope))?;
         let Target { store, object, .. } =
             self.new_object(Some(request), &self.bucket(request).await?, &input.key, attributes).await?;
-        let id = self.gateway.unique_id().await?;
+        let id = self.gateway.storage.unique_id().await.map_err(of_store)?;
         let upload = Upload { id, started_ms: wall_clock_milliseconds(), size: 0, checksum, object, guard: Vec::new() };
-        store.begin(&input.key, &upload).await?;
+        store.begin(&input.key, &upload).await.map_err(of_store)?;
         show_abortion(request, &store.bucket, &input.key, &upload)?;
-        Envelope::show(upload.object.encryption.as_ref(), request)?;
+        encryption::show(upload.object.encryption.as_ref(), request)?;
         Ok(CreateMultipartUploadOutput {
             bucket: Some(input.bucket),
             key: Some(input.key),
@@ -115,7 +122,8 @@ impl Service {
         check_encryption(request, &upload)?;
         let Upload { id, object, checksum, .. } = upload;
         let object_key =
-            Envelope::open(object.encryption.as_ref(), &self.gateway.keys, &request.head, Headers::Target).await?;
+            encryption::open(object.encryption.as_ref(), &self.gateway.storage.keys, &request.head, Headers::Target)
+                .await?;
         Ok((Target { store, key: key.to_owned(), object, object_key, part: Some((id, number)) }, checksum))
     }
 
@@ -129,8 +137,8 @@ impl Service {
         {
             return Err(invalid_request(format!("The parts of this upload need {} checksums.", algorithm.name())));
         }
-        let body = Body::of_request(request.take_payload()?, claim.algorithm)?;
-        let (written, part) = self.receive(request, &target, body, &claim).await?;
+        let body = request_body(request.take_payload()?, claim)?;
+        let (written, part) = self.receive(request, &target, body).await?;
         self.commit_part(request, &target, written, &part).await?;
         let mut output = UploadPartOutput { e_tag: Some(ETag::Strong(part.etag)), ..UploadPartOutput::default() };
         show_checksum!(output, &part.checksum);
@@ -146,10 +154,10 @@ impl Service {
     ) -> S3Result<()> {
         let outcome = match target.part {
             Some((upload, _)) => target.store.put_part(&target.key, upload, part).await,
-            None => Err(no_such_upload()),
+            None => Err(StoreError::NoSuchUpload),
         };
-        self.gateway.blobs.settle(Some(written), outcome.is_ok(), outcome).await?;
-        Envelope::show(target.object.encryption.as_ref(), request)
+        self.gateway.storage.blobs.settle(Some(written), outcome.is_ok(), outcome).await.map_err(of_store)?;
+        encryption::show(target.object.encryption.as_ref(), request)
     }
 
     pub(super) async fn complete_upload(
@@ -167,25 +175,26 @@ impl Service {
         if wanted.is_empty() {
             return Err(refuse(S3ErrorCode::MalformedXML, "You must specify at least one part"));
         }
-        let (store, key) = (self.gateway.store(&self.bucket(request).await?).await?, input.key.as_str());
+        let (store, key) =
+            (self.gateway.storage.store(&self.bucket(request).await?).await.map_err(of_store)?, input.key.as_str());
         for _ in 0..BEGINNINGS_MAX {
-            let Some(upload) = store.upload(key, id).await? else {
+            let Some(upload) = store.upload(key, id).await.map_err(of_store)? else {
                 let version = completed_before(&store, key, &wanted, id).await?;
                 check_object(request, input.mpu_object_size, &version)?;
                 return completed(request, &store, &input, &version);
             };
             check_encryption(request, &upload)?;
-            let (parts, _) = store.parts(key, id, 0, usize::MAX).await?;
+            let (parts, _) = store.parts(key, id, 0, usize::MAX).await.map_err(of_store)?;
             // As on AWS, the customer's key is needed only if checksums of the plaintext are involved.
             if encryption::is_requested(&request.head) || parts.iter().any(|part| part.checksum.is_some()) {
-                Envelope::check_customer(upload.object.encryption.as_ref(), &request.head, Headers::Target)?;
+                encryption::check_customer(upload.object.encryption.as_ref(), &request.head, Headers::Target)?;
             }
             let version = assemble(&upload, &parts, &wanted, stated)?;
             check_object(request, input.mpu_object_size, &version)?;
             let unused = version.unused_parts.clone();
             let completion = Some(Completion { upload: &upload, unused: &unused });
-            let cause = (Some(request), "ObjectCreated:CompleteMultipartUpload");
-            if let Some(version) = store.put(key, version, &condition, completion, cause).await? {
+            let cause: (&dyn Actor, _) = (request, "ObjectCreated:CompleteMultipartUpload");
+            if let Some(version) = store.put(key, version, &condition, completion, cause).await.map_err(of_store)? {
                 return completed(request, &store, &input, &version);
             }
         }
@@ -202,17 +211,17 @@ impl Service {
         if initiated.is_some_and(|initiated| initiated != seconds(upload.started_ms)) {
             return Err(condition_failed());
         }
-        store.abort(&input.key, upload.id).await.map(|()| AbortMultipartUploadOutput::default())
+        store.abort(&input.key, upload.id).await.map_err(of_store).map(|()| AbortMultipartUploadOutput::default())
     }
 }
 
 /// A retry succeeds if the upload has become a version, with the same parts.
 async fn completed_before(store: &Store, key: &str, wanted: &[CompletedPart], id: Tag) -> S3Result<Version> {
     let is_it = |version: &Version| matches!(version.data, Data::Parts { upload, .. } if upload == id);
-    let mut found = store.version(key, None).await?.filter(is_it);
+    let mut found = store.version(key, None).await.map_err(of_store)?.filter(is_it);
     if found.is_none() {
         let query = Query { prefix: key.into(), items_max: RECENT_VERSIONS, ..Query::default() };
-        let mut items = store.list(&query, Some(VersionsAfter::Key)).await?.items.into_iter();
+        let mut items = store.list(&query, Some(VersionsAfter::Key)).await.map_err(of_store)?.items.into_iter();
         found = items.find_map(|item| match item {
             Item::Entry { key: other, value, .. } if other == key && is_it(&value) => Some(value),
             _ => None,
@@ -307,7 +316,7 @@ fn check_object(request: &Request, size: Option<i64>, entry: &Version) -> S3Resu
     match (&entry.attributes.checksum, claim.algorithm) {
         (Some(checksum), algorithm) if algorithm.is_none_or(|algorithm| algorithm == checksum.algorithm) => {
             check_checksum_type(request, Some(checksum.scope))?;
-            claim.value.map_or(Ok(()), |value| checksum.verify(&value))
+            claim.value.map_or(Ok(()), |value| verify_checksum(checksum, &value))
         }
         (_, Some(algorithm)) => Err(invalid_request(format!("The upload has no {} checksum.", algorithm.name()))),
         (_, None) => check_checksum_type(request, None),

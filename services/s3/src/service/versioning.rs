@@ -1,18 +1,24 @@
 //! The versioning and the object lock of buckets, and the retention and legal hold of versions.
 
 use client::classes::s3_index::encode;
+use s3_http::{
+    errors::{busy, custom, not_implemented, refuse},
+    times::timestamp,
+};
+use s3_store::{
+    buckets::{BucketInfo, SettingsChange, VERSIONING, Versioning},
+    lock::{Configuration, Mode, Period},
+    storage::BEGINNINGS_MAX,
+};
 use s3s::{S3Error, S3ErrorCode, S3Result, dto};
 use telemetry::clock::wall_clock_milliseconds;
 
 use super::Service;
 use crate::{
     access::Subject,
-    buckets::{BucketInfo, SettingsChange, VERSIONING, Versioning},
-    errors::{custom, not_implemented, of_cluster, refuse},
-    gateway::{BEGINNINGS_MAX, busy},
-    lock::{self, Configuration, Mode, Period, Retention},
+    errors::{of_cluster, of_store},
+    lock::{self, lock_configuration, new_retention},
     request::Request,
-    times::timestamp,
 };
 
 fn malformed(message: &'static str) -> S3Error {
@@ -52,11 +58,11 @@ impl Service {
     ) -> S3Result<()> {
         let bucket = self.bucket(request).await?;
         for _ in 0..BEGINNINGS_MAX {
-            let bucket = self.gateway.converted(&bucket).await?;
+            let bucket = self.gateway.storage.converted(&bucket).await.map_err(of_store)?;
             check(&bucket)?;
             let values = vec![(name, Some(value.clone()))];
-            let change = SettingsChange { values, unchanged: &[VERSIONING, lock::SETTING], task: None };
-            if self.gateway.buckets.change_settings(&bucket, change).await.map_err(of_cluster)? {
+            let change = SettingsChange { values, unchanged: &[VERSIONING, s3_store::lock::SETTING], task: None };
+            if self.gateway.storage.buckets.change_settings(&bucket, change).await.map_err(of_cluster)? {
                 return Ok(());
             }
         }
@@ -96,7 +102,7 @@ impl Service {
                 return Err(refuse(S3ErrorCode::IllegalVersioningConfigurationException, "The Status is missing."));
             }
         };
-        let check = |bucket: &BucketInfo| match bucket.setting(lock::SETTING) {
+        let check = |bucket: &BucketInfo| match bucket.setting(s3_store::lock::SETTING) {
             Some(_) if versioning != Versioning::Enabled => {
                 Err(refuse(S3ErrorCode::InvalidBucketState, "A bucket with object lock cannot suspend versioning."))
             }
@@ -111,7 +117,8 @@ impl Service {
         request: &Request,
         _: dto::GetObjectLockConfigurationInput,
     ) -> S3Result<dto::GetObjectLockConfigurationOutput> {
-        let stored: Option<Configuration> = self.bucket(request).await?.decoded(lock::SETTING).map_err(of_cluster)?;
+        let stored: Option<Configuration> =
+            self.bucket(request).await?.decoded(s3_store::lock::SETTING).map_err(of_cluster)?;
         let missing = || refuse(S3ErrorCode::ObjectLockConfigurationNotFoundError, "The bucket has no object lock.");
         let rule = stored.ok_or_else(missing)?.default.map(|(mode, period)| {
             let (days, years) = match period {
@@ -141,14 +148,14 @@ impl Service {
             Versioning::Enabled => Ok(()),
             _ => Err(refuse(S3ErrorCode::InvalidBucketState, "Object lock needs a bucket with versioning enabled.")),
         };
-        self.set_checked(request, lock::SETTING, encode(&Configuration { default }), check).await?;
+        self.set_checked(request, s3_store::lock::SETTING, encode(&Configuration { default }), check).await?;
         Ok(dto::PutObjectLockConfigurationOutput::default())
     }
 
     /// The lock of a version in a bucket that has object lock enabled.
-    async fn lock_of(&self, request: &Request, key: &str, id: Option<&str>) -> S3Result<lock::Lock> {
+    async fn lock_of(&self, request: &Request, key: &str, id: Option<&str>) -> S3Result<s3_store::lock::Lock> {
         let found = self.find(request, Subject::Target, key, id).await?;
-        Configuration::of(&found.bucket).map(|_| found.version.lock)
+        lock_configuration(&found.bucket).map(|_| found.version.lock)
     }
 
     pub(super) async fn read_retention(
@@ -171,13 +178,16 @@ impl Service {
         let bucket = self.bucket(request).await?;
         let document = input.retention.ok_or_else(|| malformed("The request has no Retention."))?;
         let updated = self.update_object(request, &input.key, input.version_id.as_deref(), None, |version| {
-            Configuration::of(&bucket)?;
+            lock_configuration(&bucket)?;
             let retention = match (&document.mode, document.retain_until_date.clone()) {
                 (None, None) => None,
-                (name, Some(until)) => Some(Retention::new(mode(name.as_ref())?, until)?),
+                (name, Some(until)) => Some(new_retention(mode(name.as_ref())?, until)?),
                 (Some(_), None) => return Err(malformed("A retention needs a RetainUntilDate.")),
             };
-            version.lock.set_retention(retention, request.bypasses_governance(&input.key), wall_clock_milliseconds())
+            version
+                .lock
+                .set_retention(retention, request.bypasses_governance(&input.key), wall_clock_milliseconds())
+                .map_err(of_store)
         });
         updated.await.map(|_| dto::PutObjectRetentionOutput::default())
     }
@@ -203,7 +213,7 @@ impl Service {
         let is_on = is_on.ok_or_else(|| malformed("The Status of a legal hold is ON or OFF."))?;
         let updated = self.update_object(request, &input.key, input.version_id.as_deref(), None, |version| {
             version.lock.legal_hold = Some(is_on);
-            Configuration::of(&bucket).map(drop)
+            lock_configuration(&bucket).map(drop)
         });
         updated.await.map(|_| dto::PutObjectLegalHoldOutput::default())
     }

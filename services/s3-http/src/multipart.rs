@@ -1,0 +1,239 @@
+//! A streaming parser for `multipart/form-data` (RFC 7578).
+
+use std::ops::RangeInclusive;
+
+use bytes::{Buf, Bytes, BytesMut};
+use memchr::memmem;
+use s3s::{S3Error, S3ErrorCode, S3Result};
+
+use crate::errors::{invalid_argument, refuse};
+
+/// Bytes of the headers of one part.
+const HEADER_BYTES_MAX: usize = 4096;
+/// Bytes of a boundary (RFC 2046).
+const BOUNDARY_BYTES_MAX: usize = 70;
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Event {
+    /// A part begins, and the previous part has ended.
+    Part { name: String, filename: Option<String> },
+    /// Non-empty bytes of the current part, or of the preamble.
+    Data(Bytes),
+    /// The last part has ended.
+    End,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum State {
+    Data,
+    AfterDelimiter,
+    Headers,
+    Ended,
+}
+
+#[derive(Debug)]
+pub struct Multipart {
+    delimiter: Vec<u8>,
+    buffer: BytesMut,
+    state: State,
+}
+
+pub fn malformed(reason: &str) -> S3Error {
+    refuse(S3ErrorCode::MalformedPOSTRequest, format!("The form is not valid multipart/form-data: {reason}."))
+}
+
+impl Multipart {
+    pub fn new(content_type: &str) -> S3Result<Self> {
+        let boundary =
+            parameter(content_type, "boundary").filter(|text| (1..=BOUNDARY_BYTES_MAX).contains(&text.len()));
+        let boundary = boundary.ok_or_else(|| malformed("Content-Type needs a boundary of 1 to 70 characters"))?;
+        // The first delimiter needs no line break before it.
+        let buffer = BytesMut::from("\r\n");
+        Ok(Self { delimiter: format!("\r\n--{boundary}").into_bytes(), buffer, state: State::Data })
+    }
+
+    /// Adds input. Call [`Self::next_event`] until it returns `None` before adding more.
+    pub fn push(&mut self, input: &[u8]) {
+        if self.state != State::Ended {
+            self.buffer.extend_from_slice(input);
+        }
+    }
+
+    /// The next event, or `None` when more input is needed.
+    pub fn next_event(&mut self) -> S3Result<Option<Event>> {
+        loop {
+            match self.state {
+                State::Data => {
+                    let found = memmem::find(&self.buffer, &self.delimiter);
+                    // The end of the buffer may be the beginning of a delimiter.
+                    let length = found.unwrap_or(self.buffer.len().saturating_sub(self.delimiter.len() - 1));
+                    if length > 0 {
+                        return Ok(Some(Event::Data(self.buffer.split_to(length).freeze())));
+                    }
+                    if found.is_none() {
+                        return Ok(None);
+                    }
+                    self.buffer.advance(self.delimiter.len());
+                    self.state = State::AfterDelimiter;
+                }
+                State::AfterDelimiter => match self.buffer.get(..2) {
+                    None => return Ok(None),
+                    Some(b"\r\n") => self.state = State::Headers,
+                    Some(b"--") => {
+                        self.state = State::Ended;
+                        return Ok(Some(Event::End));
+                    }
+                    Some(_) => return Err(malformed("the boundary occurs inside a part")),
+                },
+                State::Headers => {
+                    let searched = &self.buffer[..self.buffer.len().min(HEADER_BYTES_MAX)];
+                    let Some(length) = memmem::find(searched, b"\r\n\r\n") else {
+                        let is_too_long = searched.len() == HEADER_BYTES_MAX;
+                        return if is_too_long {
+                            Err(malformed("a part's headers exceed 4096 bytes"))
+                        } else {
+                            Ok(None)
+                        };
+                    };
+                    self.state = State::Data;
+                    return part(&self.buffer.split_to(length + 4)).map(Some);
+                }
+                State::Ended => return Ok(None),
+            }
+        }
+    }
+}
+
+fn part(headers: &[u8]) -> S3Result<Event> {
+    let headers = std::str::from_utf8(headers).map_err(|_| malformed("a part's headers are not UTF-8"))?;
+    let mut headers = headers.split("\r\n").filter_map(|line| line.split_once(':'));
+    let disposition = headers.find(|(name, _)| name.eq_ignore_ascii_case("content-disposition"));
+    let disposition = disposition.map_or("", |(_, value)| value);
+    let name = parameter(disposition, "name").ok_or_else(|| malformed("a part has no name"))?;
+    Ok(Event::Part { name, filename: parameter(disposition, "filename") })
+}
+
+/// A parameter of a header value such as `form-data; name="file"`. Browsers do not escape backslashes in file names, so
+/// only `\"` is an escape sequence.
+fn parameter(header: &str, wanted: &str) -> Option<String> {
+    let mut rest = header;
+    loop {
+        let (name, value) = rest.split_once(';')?.1.split_once('=')?;
+        let value = value.trim_start();
+        let (value, after) = match value.strip_prefix('"') {
+            Some(quoted) => {
+                let (end, _) = quoted.match_indices('"').find(|(at, _)| !quoted[..*at].ends_with('\\'))?;
+                (quoted[..end].replace("\\\"", "\""), &quoted[end + 1..])
+            }
+            None => {
+                let (token, after) = value.split_at(value.find(';').unwrap_or(value.len()));
+                (token.trim_end().to_owned(), after)
+            }
+        };
+        if name.trim().eq_ignore_ascii_case(wanted) {
+            return Some(value);
+        }
+        rest = after;
+    }
+}
+
+/// Extracts the file from the rest of a form. Fields after the file are skipped, as on AWS.
+#[derive(Debug)]
+pub struct FormFile {
+    parser: Multipart,
+    sizes: RangeInclusive<u64>,
+    size: u64,
+    has_ended: bool,
+}
+
+impl FormFile {
+    /// `parser` is at the start of the file, which must have one of `sizes`.
+    pub fn new(parser: Multipart, sizes: RangeInclusive<u64>) -> Self {
+        Self { parser, sizes, size: 0, has_ended: false }
+    }
+
+    /// Returns `None` when more input is needed.
+    pub fn decode(&mut self, input: &[u8]) -> S3Result<Option<Bytes>> {
+        if self.has_ended {
+            return Ok(None);
+        }
+        self.parser.push(input);
+        match self.parser.next_event()? {
+            Some(Event::Data(data)) => {
+                self.size += data.len() as u64;
+                if self.size > *self.sizes.end() {
+                    let message = format!("The policy permits at most {} bytes.", self.sizes.end());
+                    return Err(refuse(S3ErrorCode::EntityTooLarge, message));
+                }
+                return Ok(Some(data));
+            }
+            Some(Event::Part { name, .. }) if name.eq_ignore_ascii_case("file") => {
+                return Err(invalid_argument("A form uploads exactly one file."));
+            }
+            Some(Event::Part { .. } | Event::End) => self.has_ended = true,
+            None => {}
+        }
+        Ok(None)
+    }
+
+    /// Call at the end of the input.
+    pub fn finish(self) -> S3Result<()> {
+        if !self.has_ended {
+            return Err(malformed("the body ends inside the file"));
+        }
+        if self.size < *self.sizes.start() {
+            let message = format!("The policy requires at least {} bytes.", self.sizes.start());
+            return Err(refuse(S3ErrorCode::EntityTooSmall, message));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tests_kit::mutations;
+
+    const BODY: &[u8] = b"--xyz\r\nContent-Disposition: form-data; name=key\r\n\r\nk\r\n\
+        --xyz\r\ncontent-disposition: form-data; filename=\"a; name=\\\"b\"; name=\"file\"\r\nContent-Type: a/b\r\n\r\n\
+        \r\n--xy\r\n\r\n--xyz--\r\n";
+
+    /// Name, file name and content.
+    type Part = (String, Option<String>, Vec<u8>);
+
+    /// `None` for a malformed or truncated body.
+    fn parse(body: &[u8], step: usize) -> Option<Vec<Part>> {
+        let mut parser = Multipart::new("multipart/form-data; charset=utf-8; Boundary=\"xyz\"").unwrap();
+        let mut parts = Vec::new();
+        for input in body.chunks(step) {
+            parser.push(input);
+            while let Some(event) = parser.next_event().ok()? {
+                match event {
+                    Event::Part { name, filename } => parts.push((name, filename, Vec::new())),
+                    Event::Data(data) => parts.last_mut().into_iter().for_each(|part| part.2.extend(&data)),
+                    Event::End => return Some(parts),
+                }
+            }
+        }
+        None
+    }
+
+    #[test]
+    fn parts_are_found_wherever_the_input_is_split() {
+        let expected = vec![
+            ("key".to_owned(), None, b"k".to_vec()),
+            ("file".to_owned(), Some("a; name=\"b".to_owned()), b"\r\n--xy\r\n".to_vec()),
+        ];
+        for step in 1..=BODY.len() {
+            assert_eq!(parse(BODY, step).as_ref(), Some(&expected), "{step}");
+        }
+        assert_eq!(parse(&BODY[..BODY.len() - 3], 5), None);
+    }
+
+    #[test]
+    fn damaged_input_gives_the_same_result_however_it_is_split() {
+        for body in mutations(BODY) {
+            assert_eq!(parse(&body, 3), parse(&body, 1000), "{}", body.escape_ascii());
+        }
+    }
+}

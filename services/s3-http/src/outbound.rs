@@ -1,0 +1,168 @@
+//! An HTTP/1.1 client for webhooks, identity providers and imports. It follows no redirects and uses no proxy.
+
+use std::{
+    path::PathBuf,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::{Request, Response, Uri, body::Incoming, client::conn::http1, header::HOST};
+use hyper_util::rt::TokioIo;
+use rustls::{
+    ClientConfig, RootCertStore,
+    pki_types::{CertificateDer, ServerName, pem::PemObject},
+};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::TcpStream,
+};
+use types::{Error, Result};
+
+/// Where Linux distributions keep the certificates of the trusted authorities.
+const SYSTEM_BUNDLES: [&str; 3] =
+    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem"];
+
+/// An absolute HTTP or HTTPS URL.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Url {
+    pub is_secure: bool,
+    /// In lower case. An IPv6 address is in brackets.
+    pub host: String,
+    pub port: u16,
+    /// Begins with a slash.
+    pub path: String,
+    pub query: Option<String>,
+}
+
+impl Url {
+    pub fn parse(text: &str) -> Result<Self> {
+        let invalid =
+            || Error::invalid("invalid URL: expected http[s]://HOST[:PORT][/PATH] without a user name or fragment");
+        let uri: Uri = text.parse().map_err(|_| invalid())?;
+        let (is_secure, default_port) = match uri.scheme_str() {
+            Some("https") => (true, 443),
+            Some("http") => (false, 80),
+            _ => return Err(invalid()),
+        };
+        let authority = uri.authority().filter(|authority| !authority.host().is_empty()).ok_or_else(invalid)?;
+        let port = match authority.as_str().strip_prefix(authority.host()).ok_or_else(invalid)? {
+            "" => default_port,
+            port => port.strip_prefix(':').and_then(|port| port.parse().ok()).ok_or_else(invalid)?,
+        };
+        if text.contains('#') || authority.as_str().contains('@') {
+            return Err(invalid());
+        }
+        let (host, path) = (authority.host().to_ascii_lowercase(), uri.path().to_owned());
+        Ok(Self { is_secure, host, port, path, query: uri.query().map(str::to_owned) })
+    }
+
+    /// The value of the `Host` header.
+    pub fn authority(&self) -> String {
+        if self.port == if self.is_secure { 443 } else { 80 } {
+            self.host.clone()
+        } else {
+            format!("{}:{}", self.host, self.port)
+        }
+    }
+
+    /// The scheme and the authority. Paths and queries may hold secrets, so messages show only this.
+    pub fn origin(&self) -> String {
+        format!("{}://{}", if self.is_secure { "https" } else { "http" }, self.authority())
+    }
+}
+
+/// The certificate authorities that a server's certificate is verified against.
+#[derive(Debug, Clone)]
+pub struct Trust(Arc<ClientConfig>);
+
+impl Trust {
+    /// Only the authorities in `pem`, or else those of `SSL_CERT_FILE` or the operating system.
+    pub fn new(pem: Option<&str>) -> Result<Self> {
+        static SYSTEM: OnceLock<Result<Trust>> = OnceLock::new();
+        let Some(pem) = pem else {
+            let load = || {
+                let named = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
+                let path = named.or_else(|| SYSTEM_BUNDLES.iter().map(PathBuf::from).find(|path| path.exists()));
+                let path =
+                    path.ok_or_else(|| Error::invalid("no CA certificates were found; install ca-certificates"))?;
+                let unreadable = |error| Error::invalid(format!("read {}: {error}", path.display()));
+                Self::new(Some(&std::fs::read_to_string(&path).map_err(unreadable)?))
+            };
+            return SYSTEM.get_or_init(load).clone();
+        };
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem.as_bytes()).flatten());
+        if roots.is_empty() {
+            return Err(Error::invalid("invalid CA file: expected at least one certificate in PEM format"));
+        }
+        #[expect(deprecated, reason = "ring has no post-quantum key exchange: decision 0122")]
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let builder = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .map_err(|error| Error::internal(format!("configure TLS: {error}")))?;
+        Ok(Self(Arc::new(builder.with_root_certificates(roots).with_no_client_auth())))
+    }
+}
+
+/// One connection to a server. It closes when it is dropped.
+pub struct Channel {
+    sender: http1::SendRequest<Full<Bytes>>,
+    url: Url,
+    driver: tokio::task::AbortHandle,
+}
+
+impl Drop for Channel {
+    fn drop(&mut self) {
+        self.driver.abort();
+    }
+}
+
+fn failed(url: &Url, error: impl std::fmt::Display) -> Error {
+    Error::retry(format!("request to {}: {error}", url.origin()))
+}
+
+/// Fails with `Retry` when `future` takes longer than `limit`.
+pub async fn in_time<T>(url: &Url, limit: Duration, future: impl Future<Output = Result<T>>) -> Result<T> {
+    tokio::time::timeout(limit, future).await.map_err(|_| failed(url, format!("no reply within {limit:?}")))?
+}
+
+impl Channel {
+    /// `authorities` is as for [`Trust::new`].
+    pub async fn connect(url: &Url, authorities: Option<&str>) -> Result<Self> {
+        let host = url.host.trim_matches(['[', ']']);
+        let stream = TcpStream::connect((host, url.port)).await.map_err(|error| failed(url, error))?;
+        stream.set_nodelay(true).map_err(|error| failed(url, error))?;
+        if !url.is_secure {
+            return Self::handshake(url, stream).await;
+        }
+        let name = ServerName::try_from(host.to_owned()).map_err(|error| failed(url, error))?;
+        let connecting = tokio_rustls::TlsConnector::from(Trust::new(authorities)?.0).connect(name, stream);
+        Self::handshake(url, connecting.await.map_err(|error| failed(url, error))?).await
+    }
+
+    async fn handshake(url: &Url, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> Result<Self> {
+        let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|error| failed(url, error))?;
+        // A failure of the connection is reported to the request that it affects.
+        Ok(Self { sender, url: url.clone(), driver: tokio::spawn(connection).abort_handle() })
+    }
+
+    /// Waits until the previous exchange has ended. False if the connection ended with it.
+    pub async fn is_reusable(&mut self) -> bool {
+        self.sender.ready().await.is_ok()
+    }
+
+    /// Sends a request whose URI is a path and a query.
+    pub async fn send(&mut self, request: hyper::http::request::Builder, body: Bytes) -> Result<Response<Incoming>> {
+        let request: Request<_> = (request.header(HOST, self.url.authority()).body(Full::new(body)))
+            .map_err(|error| Error::invalid(format!("invalid request to {}: {error}", self.url.origin())))?;
+        self.sender.ready().await.map_err(|error| failed(&self.url, error))?;
+        self.sender.send_request(request).await.map_err(|error| failed(&self.url, error))
+    }
+
+    /// Reads a body of at most `limit` bytes.
+    pub async fn collect(&self, body: Incoming, limit: usize) -> Result<Bytes> {
+        Ok(Limited::new(body, limit).collect().await.map_err(|error| failed(&self.url, error))?.to_bytes())
+    }
+}

@@ -1,0 +1,190 @@
+//! The headers and query parameters that each operation implements. Everything else that S3 defines is refused.
+//!
+//! The lists are allow-lists, so a header that AWS or the protocol library adds later is refused until it is
+//! implemented. This also catches requests that the library routes to the wrong operation: without the check,
+//! `DELETE /bucket/key?acl` would delete the object.
+
+use hyper::Method;
+use s3s::S3Result;
+
+use crate::{errors::not_implemented, head::Head};
+
+/// What one operation accepts. Names are separated by spaces, and a trailing `*` matches any suffix.
+#[derive(Debug)]
+pub struct Accepted {
+    headers: &'static [&'static str],
+    query: &'static str,
+}
+
+/// Headers that the request pipeline handles for every operation, or that only describe the client. Nothing is billed,
+/// so `x-amz-request-payer` has no effect.
+const EVERYWHERE: &str = "x-amz-date x-amz-content-sha256 x-amz-decoded-content-length x-amz-trailer x-amz-user-agent \
+    x-amz-api-version x-amz-te x-amz-sdk-checksum-algorithm x-amz-checksum-algorithm x-amz-checksum-crc32 \
+    x-amz-checksum-crc32c x-amz-checksum-crc64nvme x-amz-checksum-sha1 x-amz-checksum-sha256 x-amz-request-payer \
+    x-amz-expected-bucket-owner x-amz-security-token";
+/// The headers of S3 whose names have a single word. AWS ignores unknown headers. The gateway ignores only those with a
+/// single word, because S3 gives its new features longer names.
+const SINGLE_WORDS: &str = "x-amz-acl x-amz-mfa x-amz-restore x-amz-tagging";
+const ACL: &str = "x-amz-acl x-amz-grant-full-control x-amz-grant-read x-amz-grant-read-acp x-amz-grant-write \
+    x-amz-grant-write-acp";
+/// Standard headers that change the meaning of a request. Like `x-amz-*` headers, they must be listed to be accepted.
+const GUARDED: &str = "x-amz-* if-match if-none-match if-modified-since if-unmodified-since if-range content-range";
+const NEW_OBJECT: &str = "x-amz-meta-* x-amz-storage-class x-amz-tagging x-amz-website-redirect-location \
+    x-amz-object-lock-mode x-amz-object-lock-retain-until-date x-amz-object-lock-legal-hold";
+/// Operations other than those that create an object check these headers against the object.
+const ENCRYPTION: &str = "x-amz-server-side-encryption x-amz-server-side-encryption-aws-kms-key-id \
+    x-amz-server-side-encryption-context x-amz-server-side-encryption-bucket-key-enabled \
+    x-amz-server-side-encryption-customer-algorithm x-amz-server-side-encryption-customer-key \
+    x-amz-server-side-encryption-customer-key-md5";
+const WRITE_CONDITIONS: &str = "if-match if-none-match";
+const COPY_SOURCE: &str = "x-amz-copy-source x-amz-copy-source-if-match x-amz-copy-source-if-none-match \
+    x-amz-copy-source-if-modified-since x-amz-copy-source-if-unmodified-since x-amz-source-expected-bucket-owner \
+    x-amz-copy-source-server-side-encryption-customer-algorithm x-amz-copy-source-server-side-encryption-customer-key \
+    x-amz-copy-source-server-side-encryption-customer-key-md5";
+/// Its only value asks for the restore status of archived objects, and no object is ever archived.
+const LISTING: &str = "x-amz-optional-object-attributes";
+const DELETION: &str = "x-amz-bypass-governance-retention";
+
+const fn accepts(headers: &'static [&'static str], query: &'static str) -> Accepted {
+    Accepted { headers, query }
+}
+
+pub const LIST_BUCKETS: Accepted = accepts(&[], "bucket-region continuation-token max-buckets prefix");
+pub const CREATE_BUCKET: Accepted = accepts(&[ACL, "x-amz-object-ownership", "x-amz-bucket-object-lock-enabled"], "");
+pub const BUCKET: Accepted = accepts(&[], "");
+pub const BUCKET_LOCATION: Accepted = accepts(&[], "location");
+pub const BUCKET_VERSIONING: Accepted = accepts(&[], "versioning");
+pub const BUCKET_LOCK: Accepted = accepts(&["x-amz-bucket-object-lock-token"], "object-lock");
+pub const BUCKET_LIFECYCLE: Accepted = accepts(&["x-amz-transition-default-minimum-object-size"], "lifecycle");
+pub const BUCKET_ENCRYPTION: Accepted = accepts(&[], "encryption");
+pub const BUCKET_TAGGING: Accepted = accepts(&[], "tagging");
+pub const RETENTION: Accepted = accepts(&[DELETION], "retention versionId");
+pub const LEGAL_HOLD: Accepted = accepts(&[], "legal-hold versionId");
+pub const BUCKET_CORS: Accepted = accepts(&[], "cors");
+pub const LIST_OBJECTS: Accepted = accepts(&[LISTING], "delimiter encoding-type marker max-keys prefix");
+pub const LIST_OBJECTS_V2: Accepted =
+    accepts(&[LISTING], "list-type continuation-token delimiter encoding-type fetch-owner max-keys prefix start-after");
+pub const LIST_VERSIONS: Accepted =
+    accepts(&[LISTING], "versions delimiter encoding-type key-marker max-keys prefix version-id-marker");
+pub const READ_OBJECT: Accepted = accepts(
+    &[ENCRYPTION, "if-match if-none-match if-modified-since if-unmodified-since if-range x-amz-checksum-mode"],
+    "partNumber versionId response-cache-control response-content-disposition response-content-encoding \
+     response-content-language response-content-type response-expires",
+);
+pub const OBJECT_ATTRIBUTES: Accepted =
+    accepts(&[ENCRYPTION, "x-amz-object-attributes x-amz-max-parts x-amz-part-number-marker"], "attributes versionId");
+pub const OBJECT_TAGGING: Accepted = accepts(&[], "tagging versionId");
+pub const PUT_OBJECT: Accepted = accepts(&[ACL, NEW_OBJECT, ENCRYPTION, WRITE_CONDITIONS, "x-amz-checksum-type"], "");
+pub const COPY_OBJECT: Accepted = accepts(
+    &[ACL, NEW_OBJECT, ENCRYPTION, WRITE_CONDITIONS, COPY_SOURCE, "x-amz-metadata-directive x-amz-tagging-directive"],
+    "",
+);
+pub const DELETE_OBJECT: Accepted =
+    accepts(&[DELETION, "if-match x-amz-if-match-size x-amz-if-match-last-modified-time"], "versionId");
+pub const DELETE_OBJECTS: Accepted = accepts(&[DELETION], "delete");
+pub const CREATE_UPLOAD: Accepted = accepts(&[ACL, NEW_OBJECT, ENCRYPTION, "x-amz-checksum-type"], "uploads");
+pub const UPLOAD_PART: Accepted = accepts(&[ENCRYPTION, "x-amz-checksum-type"], "partNumber uploadId");
+pub const COPY_PART: Accepted = accepts(&[ENCRYPTION, COPY_SOURCE, "x-amz-copy-source-range"], "partNumber uploadId");
+pub const COMPLETE_UPLOAD: Accepted =
+    accepts(&[ENCRYPTION, WRITE_CONDITIONS, "x-amz-checksum-type x-amz-mp-object-size"], "uploadId");
+pub const ABORT_UPLOAD: Accepted = accepts(&["x-amz-if-match-initiated-time"], "uploadId");
+pub const LIST_PARTS: Accepted = accepts(&[ENCRYPTION], "uploadId max-parts part-number-marker");
+pub const LIST_UPLOADS: Accepted =
+    accepts(&[], "uploads delimiter encoding-type key-marker max-uploads prefix upload-id-marker");
+pub const BUCKET_POLICY: Accepted = accepts(&["x-amz-confirm-remove-self-bucket-access"], "policy");
+pub const POLICY_STATUS: Accepted = accepts(&[], "policyStatus");
+pub const BUCKET_ACL: Accepted = accepts(&[ACL], "acl");
+pub const OBJECT_ACL: Accepted = accepts(&[ACL], "acl versionId");
+pub const OWNERSHIP: Accepted = accepts(&[], "ownershipControls");
+pub const ACCESS_BLOCK: Accepted = accepts(&[], "publicAccessBlock");
+pub const PAYER: Accepted = accepts(&[], "requestPayment");
+pub const WEBSITE: Accepted = accepts(&[], "website");
+pub const NOTIFICATION: Accepted = accepts(&["x-amz-skip-destination-validation"], "notification");
+pub const LOGGING: Accepted = accepts(&[], "logging");
+
+/// Query parameters that S3 defines for some operation.
+const S3_PARAMETERS: &str = "abac accelerate acl analytics attributes bucket-region continuation-token cors delete \
+    delimiter encoding-type encryption fetch-owner intelligent-tiering inventory key-marker legal-hold lifecycle \
+    list-type location logging marker max-buckets max-keys max-parts max-uploads metadataConfiguration \
+    metadataInventoryTable metadataJournalTable metadataTable metrics notification object-lock ownershipControls \
+    part-number-marker partNumber policy policyStatus prefix publicAccessBlock renameObject replication requestPayment \
+    response-* restore retention select select-type session start-after tagging torrent upload-id-marker uploadId \
+    uploads version-id-marker versionId versioning versions website x-amz-* X-Amz-*";
+
+fn lists(list: &str, name: &str) -> bool {
+    let is_match = |listed: &str| listed.strip_suffix('*').map_or(listed == name, |prefix| name.starts_with(prefix));
+    list.split_ascii_whitespace().any(is_match)
+}
+
+pub fn is_s3_parameter(name: &str) -> bool {
+    lists(S3_PARAMETERS, name)
+}
+
+impl Accepted {
+    /// Refuses whatever `operation` would otherwise ignore.
+    pub fn check(&self, operation: &str, head: &Head) -> S3Result<()> {
+        let is_read = matches!(head.method, Method::GET | Method::HEAD);
+        for (name, value) in &head.headers {
+            let name = name.as_str();
+            let is_guarded = lists(GUARDED, name) || (name == "range" && !is_read);
+            // An empty value asks for nothing, but an empty condition must not make a request unconditional.
+            if !is_guarded || (value.is_empty() && name.starts_with("x-amz-")) {
+                continue;
+            }
+            match name {
+                _ if lists(EVERYWHERE, name) || self.headers.iter().any(|list| lists(list, name)) => {}
+                _ if name.starts_with("x-amz-") && name.split('-').count() == 3 && !lists(SINGLE_WORDS, name) => {}
+                _ => return Err(not_implemented(format!("{operation} does not support the header `{name}`."))),
+            }
+        }
+        // S3 reserves `x-` names for applications. Reads also allow other names, such as those that defeat caches.
+        let is_own = |name: &str| !is_s3_parameter(name) && (is_read || name.starts_with("x-"));
+        match head.query.keys().find(|name| !lists(self.query, name) && !is_own(name)) {
+            Some(name) => Err(not_implemented(format!("{operation} does not support the query parameter `{name}`."))),
+            None => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn code(accepted: &Accepted, method: &str, query: &str, headers: &[(&str, &str)]) -> String {
+        let head = Head::for_test(method, &format!("/bucket/key?{query}"), headers);
+        accepted.check("Operation", &head).map_or_else(|error| error.code().as_str().to_owned(), |()| String::new())
+    }
+
+    #[test]
+    fn headers_are_implemented_or_refused() {
+        for (name, value, expected) in [
+            ("x-amz-meta-anything", "1", ""),
+            ("user-agent", "any", ""),
+            ("if-none-match", "*", ""),
+            ("x-amz-expected-bucket-owner", "ada", ""),
+            ("x-amz-server-side-encryption", "", ""),
+            ("x-amz-custom", "1", ""),
+            ("x-amz-mfa", "1", "NotImplemented"),
+            ("x-amz-server-side-encryption-aws-kms-key-id", "key", ""),
+            ("x-amz-write-offset-bytes", "5", "NotImplemented"),
+            ("x-amz-checksum-sha512", "AAAA", "NotImplemented"),
+            ("x-amz-not-invented-yet", "1", "NotImplemented"),
+            ("if-unmodified-since", "Fri, 24 May 2013 00:00:00 GMT", "NotImplemented"),
+            ("content-range", "bytes 5-9/10", "NotImplemented"),
+            ("range", "bytes=5-9", "NotImplemented"),
+        ] {
+            assert_eq!(code(&PUT_OBJECT, "PUT", "", &[(name, value)]), expected, "{name}: {value}");
+        }
+    }
+
+    #[test]
+    fn a_subresource_is_never_mistaken_for_its_object_or_bucket() {
+        for query in ["acl", "uploadId=1", "renameObject", "notInventedYet"] {
+            assert_eq!(code(&PUT_OBJECT, "PUT", query, &[]), "NotImplemented", "{query}");
+            assert_eq!(code(&BUCKET, "DELETE", query, &[]), "NotImplemented", "{query}");
+        }
+        assert_eq!(code(&LIST_BUCKETS, "GET", "list-type=2", &[]), "NotImplemented");
+        assert_eq!(code(&PUT_OBJECT, "PUT", "x-id=PutObject", &[]), "");
+        assert_eq!(code(&READ_OBJECT, "GET", "v=123&response-expires=0", &[]), "");
+    }
+}

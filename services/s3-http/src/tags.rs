@@ -1,0 +1,103 @@
+//! Tags of objects and buckets, and their limits, which are those of AWS.
+
+use std::collections::BTreeMap;
+
+use s3s::{S3Error, S3ErrorCode, S3Result, dto, xml};
+
+use crate::{
+    errors::{invalid_argument, refuse},
+    head::{Head, encode_component, parse_pairs},
+};
+
+const TAGS_MAX: usize = 10;
+const BUCKET_TAGS_MAX: usize = 50;
+const KEY_CHARACTERS_MAX: usize = 128;
+const VALUE_CHARACTERS_MAX: usize = 256;
+
+/// Values by key.
+pub type Tags = BTreeMap<String, String>;
+
+fn invalid(message: String) -> S3Error {
+    refuse(S3ErrorCode::InvalidTag, message)
+}
+
+fn collect(pairs: impl IntoIterator<Item = (String, String)>, limit: usize) -> S3Result<Tags> {
+    let fits = |text: &str, limit| text.chars().count() <= limit && !text.contains(char::is_control);
+    let mut tags = Tags::new();
+    for (key, value) in pairs {
+        if key.is_empty() || !fits(&key, KEY_CHARACTERS_MAX) {
+            return Err(invalid(format!("Invalid tag key `{key}`: expected 1 to 128 printable characters.")));
+        }
+        if !fits(&value, VALUE_CHARACTERS_MAX) {
+            return Err(invalid(format!(
+                "Invalid value of the tag `{key}`: expected at most 256 printable characters."
+            )));
+        }
+        if tags.insert(key.clone(), value).is_some() {
+            return Err(invalid(format!("The tag `{key}` appears more than once.")));
+        }
+        if tags.len() > limit {
+            return Err(invalid(format!("At most {limit} tags are allowed.")));
+        }
+    }
+    Ok(tags)
+}
+
+/// The tags in the `x-amz-tagging` header.
+pub fn of_request(head: &Head) -> S3Result<Tags> {
+    let pairs = parse_pairs(&head.header("x-amz-tagging").unwrap_or_default());
+    collect(pairs.ok_or_else(|| invalid_argument("The x-amz-tagging header is not percent-encoded UTF-8."))?, TAGS_MAX)
+}
+
+pub fn of_document(tagging: dto::Tagging) -> S3Result<Tags> {
+    collect(tagging.tag_set.into_iter().map(pair), TAGS_MAX)
+}
+
+pub fn of_bucket_document(tagging: dto::Tagging) -> S3Result<Tags> {
+    collect(tagging.tag_set.into_iter().map(pair), BUCKET_TAGS_MAX)
+}
+
+fn pair(tag: dto::Tag) -> (String, String) {
+    (tag.key.unwrap_or_default(), tag.value.unwrap_or_default())
+}
+
+pub fn to_document(tags: Tags) -> Vec<dto::Tag> {
+    tags.into_iter().map(|(key, value)| dto::Tag { key: Some(key), value: Some(value) }).collect()
+}
+
+/// Converts the `tagging` field of a form into the value of an `x-amz-tagging` header.
+pub fn xml_to_header(document: &str) -> S3Result<String> {
+    let tagging = <dto::Tagging as xml::Deserialize>::deserialize(&mut xml::Deserializer::new(document.as_bytes()));
+    let tagging =
+        tagging.map_err(|_| refuse(S3ErrorCode::MalformedXML, "The field `tagging` is not a Tagging document."))?;
+    let pair = |(key, value): (String, String)| format!("{}={}", encode_component(&key), encode_component(&value));
+    Ok(of_document(tagging)?.into_iter().map(pair).collect::<Vec<_>>().join("&"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(header: &str) -> Option<Tags> {
+        of_request(&Head::for_test("PUT", "/b/k", &[("x-amz-tagging", header)])).ok()
+    }
+
+    #[test]
+    fn tags_are_bounded_and_unique() {
+        let many = |count: usize| (0..count).map(|number| format!("k{number}=v")).collect::<Vec<_>>().join("&");
+        for valid in [many(10), format!("{}={}", "%C3%BC".repeat(128), "v".repeat(256)), "flag".to_owned()] {
+            assert!(parse(&valid).is_some(), "{valid}");
+        }
+        for invalid in [&many(11), &"k".repeat(129), &format!("k={}", "v".repeat(257)), "a=1&a=2", "=v", "a=%00", "%ff"]
+        {
+            assert_eq!(parse(invalid), None, "{invalid}");
+        }
+    }
+
+    #[test]
+    fn the_tags_of_a_form_become_a_header() {
+        let document = "<Tagging><TagSet><Tag><Key>a&amp;b</Key><Value>1 2</Value></Tag></TagSet></Tagging>";
+        assert_eq!(parse(&xml_to_header(document).unwrap()), Some(Tags::from([("a&b".to_owned(), "1 2".to_owned())])));
+        assert!(xml_to_header("<Tagging>").is_err());
+    }
+}

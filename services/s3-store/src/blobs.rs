@@ -1,0 +1,387 @@
+//! Object data in the data pool, striped over RADOS objects ("pieces").
+//!
+//! ```text
+//! <tag>        the first piece, with the attribute `owner`: where the index references this blob, or will
+//! <tag>.<n>    the n-th piece, from 1 on
+//! ```
+//! The first write of a blob is durable before any other is sent. Writes are sent in order, with at most
+//! [`PIECES_IN_FLIGHT`] outstanding. So a partly written blob has no piece after that many missing ones.
+
+mod download;
+
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
+
+use bytes::Bytes;
+use client::{
+    Error, ErrorKind, Object, OpBuilder, Pool, Result, SubOpResult,
+    classes::s3_index::{Blob, Data, Tag},
+};
+use futures::{
+    StreamExt, TryStreamExt,
+    future::BoxFuture,
+    stream::{self, BoxStream, FuturesUnordered},
+};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    StoreError, StoreResult,
+    body::Body,
+    encryption::{self, ObjectKey},
+    memory::{Budget, Extent},
+    objects::Part,
+    write_intents::{Lease, WriteIntents},
+};
+use download::Span;
+
+/// Bytes in a piece: large enough that the cost of an operation is small beside that of its bytes, small enough that
+/// a piece's way through memory is short.
+pub(crate) const PIECE_BYTES: u32 = 4 << 20;
+/// Pieces of one blob that are written at once: enough to keep three OSDs busy.
+pub(crate) const PIECES_IN_FLIGHT: usize = 4;
+/// Bytes of all shared buffers of uploads.
+const WRITE_MEMORY_BYTES: usize = 192 << 20;
+/// Bytes of all shared buffers of downloads.
+const READ_MEMORY_BYTES: usize = 192 << 20;
+/// Pieces removed at once.
+const REMOVALS_AT_ONCE: usize = 8;
+/// The attribute of a first piece that says who owns it.
+pub(crate) const OWNER_ATTRIBUTE: &str = "owner";
+
+/// Where the shard of a bucket in the released format references a blob, or will.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Owner {
+    /// The object of the bucket's shard.
+    pub shard: String,
+    /// Where in it.
+    pub place: Place,
+}
+
+/// Where in a shard.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Place {
+    /// The entry of this key.
+    Entry(Vec<u8>),
+    /// A part.
+    Part(Tag, u16),
+}
+
+/// The data pools. A pool is given by its id, or as `None` for the default one.
+#[derive(Debug)]
+pub struct Blobs {
+    pool: Pool,
+    intents: Arc<WriteIntents>,
+    write_memory: Budget,
+    read_memory: Budget,
+}
+
+/// What was written, with its tag until the index names it.
+#[derive(Debug)]
+#[must_use = "written data is either committed or undone"]
+pub struct Written {
+    pub data: Data,
+    pool: Option<u64>,
+    lease: Option<Lease>,
+}
+
+impl Written {
+    /// The index names it now.
+    pub fn committed(self) {
+        if let Some(lease) = self.lease {
+            lease.settle();
+        }
+    }
+}
+
+impl Blobs {
+    pub fn new(pool: Pool, intents: Arc<WriteIntents>) -> Self {
+        Self {
+            pool,
+            intents,
+            write_memory: Budget::new(WRITE_MEMORY_BYTES),
+            read_memory: Budget::new(READ_MEMORY_BYTES),
+        }
+    }
+
+    /// `None` if the pool has been deleted.
+    async fn pool(&self, id: Option<u64>) -> Result<Option<Pool>> {
+        let Some(id) = id else { return Ok(Some(self.pool.clone())) };
+        let cluster = self.pool.cluster();
+        let name = |map: &client::PublishedMap| Some(map.pools.values().find(|pool| pool.id.0 == id)?.name.clone());
+        let name = match name(&cluster.map()) {
+            None => name(&*cluster.refresh_map().await?),
+            found => found,
+        };
+        let Some(name) = name else { return Ok(None) };
+        let pool = cluster.pool(&name).await?;
+        if pool.id().0 == id { Ok(Some(pool)) } else { Err(Error::retry(format!("pool `{name}` is being renamed"))) }
+    }
+
+    async fn existing_pool(&self, id: Option<u64>) -> Result<Pool> {
+        let missing = || Error::damaged(format!("pool {} of a storage class has been deleted", id.unwrap_or_default()));
+        self.pool(id).await?.ok_or_else(missing)
+    }
+
+    /// Writes a body to its end. After an error, the data has been removed or will be found by an orphan scan.
+    pub fn write<'a>(
+        &'a self,
+        pool: Option<u64>,
+        owner: &'a Bytes,
+        body: &'a mut Body,
+    ) -> BoxFuture<'a, StoreResult<Written>> {
+        Box::pin(async move {
+            let Some(first) = body.extent(PIECE_BYTES as usize, &self.write_memory).await? else {
+                return Ok(Written { data: Data::Nothing, pool, lease: None });
+            };
+            let target = self.existing_pool(pool).await?;
+            let lease = self.intents.take().await?;
+            let tag = lease.tag();
+            match self.write_extents(&target, tag, owner, first, body).await {
+                Ok(size) => {
+                    let data = Data::Blob(Blob { tag, size, piece_bytes: PIECE_BYTES });
+                    Ok(Written { data, pool, lease: Some(lease) })
+                }
+                Err(error) => {
+                    self.remove_half(pool, tag).await?;
+                    lease.settle();
+                    Err(error)
+                }
+            }
+        })
+    }
+
+    /// Returns the size of the blob. No write is outstanding on return, so a removal cannot overtake one.
+    async fn write_extents(
+        &self,
+        pool: &Pool,
+        tag: Tag,
+        owner: &Bytes,
+        first: Extent,
+        body: &mut Body,
+    ) -> StoreResult<u64> {
+        let mut in_flight = FuturesUnordered::new();
+        let mut size = 0;
+        let sending = async {
+            let mut next = Some(first);
+            while let Some(extent) = next {
+                let is_first = size == 0;
+                // An upload has one private buffer, which must be written before the next is filled.
+                let limit = if extent.share.is_some() { PIECES_IN_FLIGHT - 1 } else { 0 };
+                let offset = size;
+                size += extent.bytes.len() as u64;
+                in_flight.push(Self::write_extent(
+                    pool,
+                    tag,
+                    offset,
+                    extent,
+                    body.is_at_end(),
+                    is_first.then_some(owner),
+                ));
+                while in_flight.len() > limit {
+                    in_flight.try_next().await?;
+                }
+                let room = u64::from(PIECE_BYTES) - size % u64::from(PIECE_BYTES);
+                let receiving = body.extent(usize::try_from(room).expect("a piece fits usize"), &self.write_memory);
+                tokio::pin!(receiving);
+                // Writes must complete and return their memory while the client is silent.
+                next = loop {
+                    tokio::select! {
+                        extent = &mut receiving => break extent?,
+                        Some(written) = in_flight.next() => written?,
+                    }
+                };
+                if is_first {
+                    in_flight.try_next().await?;
+                }
+            }
+            Ok::<(), StoreError>(())
+        };
+        let mut outcome = sending.await;
+        while let Some(written) = in_flight.next().await {
+            outcome = outcome.and(written.map_err(StoreError::from));
+        }
+        outcome.map(|()| size)
+    }
+
+    /// Writes an extent at `offset` of a blob. The first write records the `owner`.
+    async fn write_extent(
+        pool: &Pool,
+        tag: Tag,
+        offset: u64,
+        extent: Extent,
+        is_last: bool,
+        owner: Option<&Bytes>,
+    ) -> Result<()> {
+        let (number, offset) = (offset / u64::from(PIECE_BYTES), offset % u64::from(PIECE_BYTES));
+        let Extent { bytes, share: _share } = extent;
+        let is_whole_piece = offset == 0 && (is_last || bytes.len() == PIECE_BYTES as usize);
+        let operation = OpBuilder::new().full_try();
+        let mut operation =
+            if is_whole_piece { operation.write_full(bytes) } else { operation.write_at(offset, bytes) };
+        if let Some(owner) = owner {
+            operation = operation.set_xattr(OWNER_ATTRIBUTE, owner.clone());
+        }
+        piece(pool, tag, number)
+            .operate(operation)
+            .await
+            .map(drop)
+            .map_err(|failure| failure.error.context("write data"))
+    }
+
+    /// Removes data that the index has refused.
+    pub async fn undo(&self, written: Written) -> Result<()> {
+        self.remove(written.pool, &written.data).await?;
+        written.committed();
+        Ok(())
+    }
+
+    /// Keeps written data if the index has taken it, and removes it if the index has refused it. If the outcome is
+    /// unknown, the data stays and its tag remains in the write-intent record for an orphan scan.
+    pub async fn settle<T>(&self, written: Option<Written>, is_taken: bool, outcome: StoreResult<T>) -> StoreResult<T> {
+        match written {
+            Some(written) if is_taken => written.committed(),
+            Some(written) if !outcome.as_ref().is_err_and(StoreError::may_have_been_applied) => {
+                self.undo(written).await?
+            }
+            _ => {}
+        }
+        outcome
+    }
+
+    /// Removes a blob, and returns whether it existed.
+    pub fn remove<'a>(&'a self, pool: Option<u64>, data: &'a Data) -> BoxFuture<'a, Result<bool>> {
+        Box::pin(async move {
+            let Data::Blob(blob) = data else { return Ok(false) };
+            let Some(pool) = self.pool(pool).await? else { return Ok(false) };
+            let pieces = blob.size.div_ceil(u64::from(blob.piece_bytes)).max(1);
+            // The first stripe object goes last, because it has the owner record.
+            let others = stream::iter((1..pieces).map(|number| remove_piece(piece(&pool, blob.tag, number))));
+            others.buffer_unordered(REMOVALS_AT_ONCE).try_for_each(|_| async { Ok(()) }).await?;
+            remove_piece(piece(&pool, blob.tag, 0)).await
+        })
+    }
+
+    /// Removes a blob of unknown size.
+    pub async fn remove_half(&self, pool: Option<u64>, tag: Tag) -> Result<()> {
+        let Some(pool) = self.pool(pool).await? else { return Ok(()) };
+        let (mut number, mut missing) = (1, 0);
+        while missing <= PIECES_IN_FLIGHT {
+            let was_there = remove_piece(piece(&pool, tag, number)).await?;
+            missing = if was_there { 0 } else { missing + 1 };
+            number += 1;
+        }
+        remove_piece(piece(&pool, tag, 0)).await.map(drop)
+    }
+
+    /// The owner record of a blob, or `None` if the pool has nothing under this tag.
+    pub async fn owner(&self, pool: Option<u64>, tag: Tag) -> Result<Option<Bytes>> {
+        let Some(pool) = self.pool(pool).await? else { return Ok(None) };
+        match piece(&pool, tag, 0).operate(OpBuilder::new().stat().get_xattr(OWNER_ATTRIBUTE)).await {
+            Ok(mut success) => match success.results.pop() {
+                Some(SubOpResult::Data(bytes)) => Ok(Some(bytes)),
+                _ => Err(Error::internal("the OSD's reply does not match the request")),
+            },
+            Err(failure) if failure.error.kind == ErrorKind::NotFound => Ok(None),
+            Err(failure) => Err(failure.error),
+        }
+    }
+
+    /// A range of the concatenated `parts`, decrypted if `key` is given. The stream pins `data` until it is dropped,
+    /// and fails with `NotFound` if the data had been removed before.
+    pub fn read(
+        self: &Arc<Self>,
+        data: Data,
+        parts: Vec<Part>,
+        range: Range<u64>,
+        key: Option<&ObjectKey>,
+    ) -> Result<BoxStream<'static, Result<Bytes>>> {
+        let pin = match data {
+            Data::Nothing => return Ok(stream::empty().boxed()),
+            Data::Blob(Blob { tag, .. }) | Data::Parts { upload: tag, .. } => self.intents.pin(tag),
+        };
+        let (mut ranges, mut pools, mut sections) = (Vec::new(), BTreeMap::new(), Vec::new());
+        for (part, blob, mut range) in part_ranges(&parts, range) {
+            if let Some(key) = key {
+                let section = key.section(part, range)?;
+                range = section.stored_range();
+                sections.push(section);
+            }
+            pools.extend(part.placement.pool.map(|pool| (blob.tag, pool)));
+            ranges.push((blob, range));
+        }
+        let blobs = Arc::clone(self);
+        let bytes = download::stream(ranges, self.read_memory.clone(), move |span| {
+            Arc::clone(&blobs).read_span(pools.get(&span.tag).copied(), span)
+        });
+        let bytes = if key.is_some() { encryption::decrypt(bytes, sections) } else { bytes };
+        Ok(bytes
+            .inspect(move |_| {
+                let _pinned = &pin;
+            })
+            .boxed())
+    }
+
+    async fn read_span(self: Arc<Self>, pool: Option<u64>, span: Span) -> Result<Bytes> {
+        let Span { tag, piece: number, range } = span;
+        let wanted = range.end - range.start;
+        let object = piece(&self.existing_pool(pool).await?, tag, number);
+        let bytes = object.read(range).await.map_err(|error| error.context("read data"))?;
+        if bytes.len() as u64 != wanted {
+            return Err(Error::damaged(format!("piece {number} of {tag} returned {} of {wanted} bytes", bytes.len())));
+        }
+        Ok(bytes)
+    }
+}
+
+fn piece(pool: &Pool, tag: Tag, number: u64) -> Object {
+    if number == 0 { pool.object(tag.to_string()) } else { pool.object(format!("{tag}.{number}")) }
+}
+
+/// Returns whether the stripe object existed.
+async fn remove_piece(piece: Object) -> Result<bool> {
+    match piece.operate(OpBuilder::new().remove().full_try()).await {
+        Ok(_) => Ok(true),
+        Err(failure) if failure.error.kind == ErrorKind::NotFound => Ok(false),
+        Err(failure) => Err(failure.error.context("remove data")),
+    }
+}
+
+/// The parts that a range of their concatenation touches, with the range in each.
+fn part_ranges(parts: &[Part], range: Range<u64>) -> Vec<(&Part, Blob, Range<u64>)> {
+    let mut begin = 0;
+    let mut found = Vec::new();
+    for part in parts {
+        let end = begin + part.size;
+        let overlap = range.start.max(begin)..range.end.min(end);
+        if let Data::Blob(blob) = part.data
+            && !overlap.is_empty()
+        {
+            found.push((part, blob, overlap.start - begin..overlap.end - begin));
+        }
+        begin = end;
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ranges_are_cut_at_parts() {
+        let part = |sequence, size| {
+            let data = match size {
+                0 => Data::Nothing,
+                size => Data::Blob(Blob { tag: Tag { writer: 1, sequence }, size, piece_bytes: 10 }),
+            };
+            Part { data, size, ..Part::default() }
+        };
+        let parts = [part(1, 10), part(2, 0), part(3, 5), part(4, 10)];
+        let cut = |range| -> Vec<(u64, Range<u64>)> {
+            part_ranges(&parts, range).into_iter().map(|(_, blob, range)| (blob.tag.sequence, range)).collect()
+        };
+        assert_eq!(cut(0..25), [(1, 0..10), (3, 0..5), (4, 0..10)]);
+        assert_eq!(cut(9..11), [(1, 9..10), (3, 0..1)]);
+        assert_eq!(cut(15..16), [(4, 0..1)]);
+        assert!(cut(25..30).is_empty());
+    }
+}

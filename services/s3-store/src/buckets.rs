@@ -1,0 +1,531 @@
+//! The catalog of buckets: the object `buckets` in the meta pool.
+//!
+//! ```text
+//! b                    bool      the catalog is upgraded; whether all released buckets have been converted
+//! b NAME               Record    a bucket with an ordered index, or `Bucket` for one in the released format
+//! i ID                 NAME      of a bucket with an ordered index
+//! o OWNER 00 NAME      empty     lists that bucket for its owner
+//! s NAME 00 SETTING    bytes     one of its settings
+//! q…, y…                         the queues of cleanup and of lifecycle work
+//! l…, n…, r…, v…                 see `legacy`
+//! ```
+//! The first two have the version byte 2, so a released gateway refuses them instead of misreading them.
+//!
+//! A gateway caches a bucket for [`CACHE_TIME`]. If other gateways are running, a change waits that long before it
+//! returns, so no gateway uses old settings after a change has been acknowledged.
+
+use std::{
+    any::Any,
+    collections::BTreeMap,
+    ops::Deref,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use client::{
+    Comparison, Error, Object, OpBuilder, Pool, Result, SubOpResult,
+    classes::s3_index::{Tag, decode, encode},
+};
+use futures::future::BoxFuture;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use telemetry::clock::{boot_clock_now, wall_clock_milliseconds};
+use types::Time;
+
+use crate::{
+    garbage::{Cleanup, GRACE_MS},
+    indexes::{Indexes, unless_missing},
+    objects::records::{VERSION, decode_second, encode_second, index_name},
+    pools::{all_entries, provide_object},
+    queue::{Queue, Task},
+    timers::pause,
+    write_intents::WriteIntents,
+};
+
+const CACHE_TIME: Duration = Duration::from_secs(1);
+/// Buckets in the cache. It starts over when it is full.
+const CACHED_MAX: usize = 10_000;
+/// Buckets of one user.
+const BUCKETS_OF_USER_MAX: usize = 1000;
+/// How long the creation of a bucket may take before its index is removed again.
+const CREATION_TIME_MAX_MS: u64 = 3_600_000;
+pub(crate) const FORMAT_KEY: &[u8] = b"b";
+pub(crate) const SCAN_STOP_KEY: &[u8] = b"n";
+
+/// The name of the setting that holds the [`Versioning`].
+pub const VERSIONING: &str = "versioning";
+
+/// A bucket.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Bucket {
+    /// The bucket's name.
+    pub name: String,
+    /// Names its index. Never used again.
+    #[doc(hidden)]
+    pub id: Tag,
+    /// The user who owns it.
+    pub owner: String,
+    /// In milliseconds since 1970.
+    pub created_ms: u64,
+    /// Hash shards of its index. 0 for an ordered index.
+    pub shards: u32,
+    /// The removal that has marked a bucket in the released format.
+    pub(crate) removal: Option<Tag>,
+}
+
+/// A bucket with an ordered index.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Record {
+    pub id: Tag,
+    pub owner: String,
+    pub created_ms: u64,
+    /// What CreateBucket named.
+    pub region: Option<String>,
+    /// The conversion that made the index, or 0.
+    pub attempt: u64,
+    /// The shards that the bucket had before its conversion.
+    pub former_shards: u32,
+    /// Attempts to remove the bucket. Each seals the index with its number.
+    pub removals: u64,
+    /// Whether the newest attempt may still succeed.
+    pub is_removing: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Layout {
+    Sharded,
+    Indexed(Record),
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Versioning {
+    #[default]
+    Never,
+    Enabled,
+    Suspended,
+}
+
+/// A bucket with its settings.
+#[derive(Debug)]
+pub struct BucketInfo {
+    pub(crate) bucket: Bucket,
+    pub layout: Layout,
+    settings: BTreeMap<String, Bytes>,
+    versioning: Versioning,
+    /// Decoded on first use.
+    derived: std::sync::OnceLock<Option<Arc<dyn Any + Send + Sync>>>,
+    /// Decoded on first use.
+    pub lifecycle: std::sync::OnceLock<Option<crate::lifecycle::Configuration>>,
+}
+
+impl Deref for BucketInfo {
+    type Target = Bucket;
+
+    fn deref(&self) -> &Bucket {
+        &self.bucket
+    }
+}
+
+impl BucketInfo {
+    fn of_record(name: &str, value: &[u8], settings: BTreeMap<String, Bytes>) -> Result<Self> {
+        let (bucket, layout) = match decode_second::<Record>(value).transpose()? {
+            None => (decode(value)?, Layout::Sharded),
+            Some(record) => {
+                let (name, owner, Record { id, created_ms, .. }) = (name.to_owned(), record.owner.clone(), &record);
+                (
+                    Bucket { name, id: *id, owner, created_ms: *created_ms, shards: 0, removal: None },
+                    Layout::Indexed(record),
+                )
+            }
+        };
+        let versioning = settings.get(VERSIONING).map(|value| decode(value)).transpose()?.unwrap_or_default();
+        Ok(Self {
+            bucket,
+            layout,
+            settings,
+            versioning,
+            derived: std::sync::OnceLock::new(),
+            lifecycle: std::sync::OnceLock::new(),
+        })
+    }
+
+    /// Caches what the caller decodes from the settings. All callers must use the same `T`.
+    pub fn derived<T: Any + Send + Sync>(&self, decode: impl FnOnce(&Self) -> Option<T>) -> Option<Arc<T>> {
+        let derived = self.derived.get_or_init(|| Some(Arc::new(decode(self)?))).clone()?;
+        Some(derived.downcast().expect("a bucket has one type of derived value"))
+    }
+
+    pub fn setting(&self, name: &str) -> Option<&Bytes> {
+        self.settings.get(name)
+    }
+
+    /// A setting that was stored with `encode`.
+    pub fn decoded<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>> {
+        self.setting(name).map(|value| decode(value)).transpose()
+    }
+
+    pub fn versioning(&self) -> Versioning {
+        self.versioning
+    }
+}
+
+/// What CreateBucket specifies.
+#[derive(Debug)]
+pub struct NewBucket<'a> {
+    pub name: &'a str,
+    /// Has never been used.
+    pub id: Tag,
+    pub owner: &'a str,
+    pub region: Option<&'a str>,
+    pub settings: Vec<(&'static str, Vec<u8>)>,
+}
+
+/// The outcome of a creation.
+#[derive(Debug)]
+pub enum Made {
+    Now,
+    /// A bucket of that name exists.
+    Before(Arc<BucketInfo>),
+    TooMany,
+}
+
+/// The outcome of a removal.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Removed {
+    Done,
+    Missing,
+    NotEmpty,
+    /// A concurrent write or removal has cancelled it.
+    Disturbed,
+}
+
+/// One atomic change of a bucket's settings.
+#[derive(Debug, Default)]
+pub struct SettingsChange<'a> {
+    /// New values; `None` removes a setting.
+    pub values: Vec<(&'a str, Option<Bytes>)>,
+    /// Settings that must still be as the caller saw them.
+    pub unchanged: &'a [&'a str],
+    pub task: Option<Task>,
+}
+
+#[derive(Debug, Default)]
+struct Cache {
+    /// With the time before the read.
+    buckets: BTreeMap<String, (Arc<BucketInfo>, Time)>,
+    /// Counts this gateway's changes, so that a read that overlaps one is not cached.
+    changes: u64,
+}
+
+#[derive(Debug)]
+pub struct Buckets {
+    pub(crate) object: Object,
+    pub(crate) index_pool: Pool,
+    intents: Arc<WriteIntents>,
+    cache: Mutex<Cache>,
+    /// Removed buckets and indexes.
+    pub cleanup: Queue,
+    pub lifecycle: Queue,
+}
+
+pub fn bucket_key(name: &str) -> Vec<u8> {
+    [b"b", name.as_bytes()].concat()
+}
+
+pub(crate) fn id_key(letter: u8, id: Tag) -> Vec<u8> {
+    [&[letter], id.to_bytes().as_slice()].concat()
+}
+
+pub(crate) fn pair_key(letter: u8, first: &str, second: &str) -> Vec<u8> {
+    [&[letter], first.as_bytes(), &[0], second.as_bytes()].concat()
+}
+
+fn text(bytes: &[u8]) -> Result<String> {
+    String::from_utf8(bytes.to_vec()).map_err(|_| Error::damaged("a name in the catalog of buckets is not UTF-8"))
+}
+
+/// Everything that the catalog stores about a bucket with an ordered index, except its settings.
+pub(crate) fn entries_of(name: &str, record: &Record) -> BTreeMap<Vec<u8>, Bytes> {
+    BTreeMap::from([
+        (bucket_key(name), encode_second(record)),
+        (id_key(b'i', record.id), name.to_owned().into()),
+        (pair_key(b'o', &record.owner, name), Bytes::new()),
+    ])
+}
+
+impl Buckets {
+    pub async fn open(object: Object, index_pool: Pool, intents: Arc<WriteIntents>) -> Result<Self> {
+        provide_object(&object).await?;
+        let (cleanup, lifecycle) = (Queue::new(object.clone(), b'q'), Queue::new(object.clone(), b'y'));
+        Ok(Self { object, index_pool, intents, cache: Mutex::default(), cleanup, lifecycle })
+    }
+
+    fn cache(&self) -> MutexGuard<'_, Cache> {
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) async fn value(&self, key: Vec<u8>) -> Result<Option<Bytes>> {
+        Ok(self.object.omap_values([key]).await?.into_values().next())
+    }
+
+    /// Runs an operation whose first `comparisons` sub-operations are conditions. Returns whether they held.
+    pub(crate) async fn change(&self, name: &str, comparisons: usize, operation: OpBuilder) -> Result<bool> {
+        let outcome = self.object.operate(operation.full_try()).await;
+        let mut cache = self.cache();
+        cache.buckets.remove(name);
+        cache.changes += 1;
+        match outcome {
+            Ok(_) => Ok(true),
+            Err(failure) if failure.step.is_some_and(|step| (step as usize) < comparisons) => Ok(false),
+            Err(failure) => Err(failure.error),
+        }
+    }
+
+    /// Waits until no other gateway has a cached bucket from before the call.
+    pub(crate) async fn outwait_caches(&self) -> Result<()> {
+        if self.intents.gateways().await?.iter().any(|gateway| gateway.writer != self.intents.writer()) {
+            pause(CACHE_TIME + CACHE_TIME / 20).await;
+        }
+        Ok(())
+    }
+
+    /// A bucket, possibly from the cache.
+    pub async fn find(&self, name: &str) -> Result<Option<Arc<BucketInfo>>> {
+        if let Some((bucket, read)) = self.cache().buckets.get(name)
+            && boot_clock_now().since(*read) < CACHE_TIME
+        {
+            return Ok(Some(Arc::clone(bucket)));
+        }
+        self.look(name).await
+    }
+
+    /// A bucket as it is stored now.
+    pub fn look<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Arc<BucketInfo>>>> {
+        Box::pin(async move {
+            if name.is_empty() {
+                return Ok(None);
+            }
+            // Other gateways wait only for the caches of gateways that they can see.
+            let (may_cache, changes, started) =
+                (self.intents.is_visible_gateway(), self.cache().changes, boot_clock_now());
+            let prefix = pair_key(b's', name, "");
+            let operation = OpBuilder::new().omap_get_keys([bucket_key(name)]).omap_get(b"", prefix.clone(), 1000);
+            let results = self.object.operate(operation).await?.results;
+            let [SubOpResult::Omap(record), SubOpResult::Omap(page)] = &results[..] else {
+                return Err(Error::internal("the OSD's reply does not match the request"));
+            };
+            let Some((_, record)) = record.entries.first() else {
+                self.cache().buckets.remove(name);
+                return Ok(None);
+            };
+            let entries = if page.more { all_entries(&self.object, &prefix).await? } else { page.entries.clone() };
+            let settings = entries.into_iter().map(|(key, value)| Ok((text(&key[prefix.len()..])?, value)));
+            let bucket = Arc::new(BucketInfo::of_record(name, record, settings.collect::<Result<_>>()?)?);
+            let mut cache = self.cache();
+            if may_cache && cache.changes == changes {
+                if cache.buckets.len() >= CACHED_MAX {
+                    cache.buckets.clear();
+                }
+                cache.buckets.insert(name.to_owned(), (Arc::clone(&bucket), started));
+            }
+            Ok(Some(bucket))
+        })
+    }
+
+    /// The name of the bucket with this id.
+    pub async fn name_of(&self, id: Tag) -> Result<Option<String>> {
+        match self.value(id_key(b'i', id)).await? {
+            Some(name) => text(&name).map(Some),
+            None if self.format().await? == Some(true) => Ok(None),
+            None => Ok(self.list(None).await?.into_iter().find(|bucket| bucket.id == id).map(|bucket| bucket.name)),
+        }
+    }
+
+    /// `None` before the upgrade; afterwards whether every released bucket has been converted.
+    pub async fn format(&self) -> Result<Option<bool>> {
+        self.value(FORMAT_KEY.to_vec()).await?.and_then(|value| decode_second(&value)).transpose()
+    }
+
+    /// Sets the format if it is still `old`. Released gateways cannot list or create buckets afterwards.
+    pub(crate) async fn advance_format(&self, old: Option<bool>, is_converted: bool) -> Result<()> {
+        let operation = OpBuilder::new()
+            .compare_omap(FORMAT_KEY, Comparison::Equal, old.as_ref().map(encode_second).unwrap_or_default())
+            .omap_set(BTreeMap::from([(FORMAT_KEY.to_vec(), encode_second(&is_converted))]))
+            // The orphan scan of a released gateway stops at this key, before it removes anything.
+            .omap_set(BTreeMap::from([(SCAN_STOP_KEY.to_vec(), Bytes::new())]));
+        self.change("", 1, operation).await.map(drop)
+    }
+
+    /// The buckets of one owner, or all buckets, by name.
+    pub async fn list(&self, owner: Option<&str>) -> Result<Vec<Bucket>> {
+        Ok(self.list_records(owner).await?.into_iter().map(|info| info.bucket).collect())
+    }
+
+    /// The buckets of one owner, or all buckets, by name and without their settings.
+    pub fn list_records<'a>(&'a self, owner: Option<&'a str>) -> BoxFuture<'a, Result<Vec<BucketInfo>>> {
+        Box::pin(async move {
+            let mut entries = Vec::new();
+            match owner {
+                Some(owner) if self.format().await? == Some(true) => {
+                    let prefix = pair_key(b'o', owner, "");
+                    for listed in all_entries(&self.object, &prefix).await?.chunks(500) {
+                        let keys = listed.iter().map(|(key, _)| [b"b", &key[prefix.len()..]].concat());
+                        entries.extend(self.object.omap_values(keys).await?);
+                    }
+                }
+                _ => entries = all_entries(&self.object, b"b").await?,
+            }
+            let mut buckets = Vec::new();
+            for (key, value) in entries.iter().filter(|(key, _)| key != FORMAT_KEY) {
+                buckets.push(BucketInfo::of_record(&text(&key[1..])?, value, BTreeMap::new())?);
+            }
+            buckets.retain(|bucket| owner.is_none_or(|owner| bucket.owner == owner));
+            Ok(buckets)
+        })
+    }
+
+    /// The region that CreateBucket named, if any.
+    pub async fn region(&self, bucket: &BucketInfo) -> Result<Option<String>> {
+        match &bucket.layout {
+            Layout::Indexed(record) => Ok(record.region.clone()),
+            Layout::Sharded => self.value(id_key(b'l', bucket.id)).await?.map(|value| decode(&value)).transpose(),
+        }
+    }
+
+    /// The outcome of a creation that need not begin.
+    pub(crate) async fn refuse_creation(&self, new: &NewBucket<'_>) -> Result<Option<Made>> {
+        if let Some(bucket) = self.look(new.name).await? {
+            return Ok(Some(Made::Before(bucket)));
+        }
+        Ok((self.list(Some(new.owner)).await?.len() >= BUCKETS_OF_USER_MAX).then_some(Made::TooMany))
+    }
+
+    /// The outcome of a creation whose commit was refused.
+    pub(crate) async fn lost_creation(&self, name: &str) -> Result<Made> {
+        let other = self.look(name).await?.map(Made::Before);
+        other.ok_or_else(|| Error::retry(format!("the creation of bucket `{name}` met a concurrent change")))
+    }
+
+    /// Creates a bucket with an ordered index.
+    pub fn create<'a>(
+        &'a self,
+        new: NewBucket<'a>,
+        indexes: &'a Indexes,
+        leaf_keys: u64,
+    ) -> BoxFuture<'a, Result<Made>> {
+        Box::pin(async move {
+            if let Some(refusal) = self.refuse_creation(&new).await? {
+                return Ok(refusal);
+            }
+            let (index, created_ms) = (index_name(new.id, 0), wall_clock_milliseconds());
+            // The commit withdraws this task. If the task has started, the commit fails.
+            let undo =
+                self.cleanup.task(created_ms + CREATION_TIME_MAX_MS, &encode(&Cleanup::Destroy(index.clone())))?;
+            self.object.operate(OpBuilder::new().omap_set([(undo.key.clone(), undo.value)].into()).full_try()).await?;
+            indexes.create(&index, leaf_keys).await?;
+            let record = Record {
+                id: new.id,
+                owner: new.owner.to_owned(),
+                created_ms,
+                region: new.region.map(str::to_owned),
+                attempt: 0,
+                former_shards: 0,
+                removals: 0,
+                is_removing: false,
+            };
+            let mut entries = entries_of(new.name, &record);
+            entries
+                .extend(new.settings.into_iter().map(|(name, value)| (pair_key(b's', new.name, name), value.into())));
+            let operation = OpBuilder::new()
+                .compare_omap(bucket_key(new.name), Comparison::Equal, Bytes::new())
+                .compare_omap(undo.key.clone(), Comparison::NotEqual, Bytes::new())
+                .omap_remove([undo.key])
+                .omap_set(entries);
+            if self.change(new.name, 2, operation).await? { Ok(Made::Now) } else { self.lost_creation(new.name).await }
+        })
+    }
+
+    /// Returns `false` if the bucket has been removed, or a setting in `unchanged` has changed.
+    pub fn change_settings<'a>(
+        &'a self,
+        bucket: &'a BucketInfo,
+        change: SettingsChange<'a>,
+    ) -> BoxFuture<'a, Result<bool>> {
+        Box::pin(async move {
+            let key = |setting: &str| pair_key(b's', &bucket.name, setting);
+            let mut operation =
+                OpBuilder::new().compare_omap(id_key(b'i', bucket.id), Comparison::NotEqual, Bytes::new());
+            for name in change.unchanged {
+                let seen = bucket.setting(name).cloned().unwrap_or_default();
+                operation = operation.compare_omap(key(name), Comparison::Equal, seen);
+            }
+            let task = change.task.map(|task| (task.key, task.value));
+            let stored = change.values.iter().filter_map(|(name, value)| Some((key(name), value.clone()?)));
+            let stored: BTreeMap<_, _> = stored.chain(task).collect();
+            let removed = change.values.iter().filter(|(_, value)| value.is_none()).map(|(name, _)| key(name));
+            operation = operation.omap_remove(removed);
+            operation = if stored.is_empty() { operation.use_reserve() } else { operation.omap_set(stored) };
+            let changed = self.change(&bucket.name, 1 + change.unchanged.len(), operation).await?;
+            if changed {
+                self.outwait_caches().await?;
+            }
+            Ok(changed)
+        })
+    }
+
+    async fn replace_record(&self, name: &str, old: &Record, new: &Record) -> Result<bool> {
+        let operation = OpBuilder::new()
+            .compare_omap(bucket_key(name), Comparison::Equal, encode_second(old))
+            .omap_set(BTreeMap::from([(bucket_key(name), encode_second(new))]));
+        self.change(name, 1, operation.use_reserve()).await
+    }
+
+    /// Removes a bucket that has no versions: marks its record, seals its index, and removes the record if the mark is
+    /// still there. A writer that meets the seal takes the mark away.
+    pub fn remove<'a>(
+        &'a self,
+        name: &'a str,
+        record: &'a Record,
+        indexes: &'a Indexes,
+    ) -> BoxFuture<'a, Result<Removed>> {
+        Box::pin(async move {
+            let marked = Record { removals: record.removals + 1, is_removing: true, ..record.clone() };
+            if !self.replace_record(name, record, &marked).await? {
+                return Ok(if self.look(name).await?.is_some() { Removed::Disturbed } else { Removed::Missing });
+            }
+            let index = index_name(record.id, record.attempt);
+            let sealing = async { indexes.open(&index).await?.seal(marked.removals, VERSION).await };
+            if unless_missing(sealing.await)? == Some(false) {
+                let was_marked =
+                    self.replace_record(name, &marked, &Record { is_removing: false, ..marked.clone() }).await?;
+                return Ok(if was_marked { Removed::NotEmpty } else { Removed::Disturbed });
+            }
+            let purge = Cleanup::Purge { index, bucket: record.id, shards: record.former_shards };
+            let purge = self.cleanup.task(wall_clock_milliseconds() + GRACE_MS, &encode(&purge))?;
+            let operation = OpBuilder::new()
+                .compare_omap(bucket_key(name), Comparison::Equal, encode_second(&marked))
+                .omap_remove(entries_of(name, &marked).into_keys())
+                .omap_remove_range(pair_key(b's', name, ""), [b"s", name.as_bytes(), &[1]].concat())
+                .omap_set(BTreeMap::from([(purge.key, purge.value)]));
+            if !self.change(name, 1, operation.use_reserve()).await? {
+                return Ok(Removed::Disturbed);
+            }
+            self.outwait_caches().await.map(|()| Removed::Done)
+        })
+    }
+
+    /// Ensures that the removal with this number cannot succeed any more. Returns `false` if the bucket is gone.
+    pub async fn cancel_removal(&self, bucket: &Bucket, removal: u64) -> Result<bool> {
+        loop {
+            let now = self.look(&bucket.name).await?.filter(|now| now.id == bucket.id);
+            let Some(Layout::Indexed(record)) = now.as_ref().map(|now| &now.layout) else { return Ok(false) };
+            let unmarked = Record { is_removing: false, ..record.clone() };
+            if !record.is_removing
+                || record.removals != removal
+                || self.replace_record(&bucket.name, record, &unmarked).await?
+            {
+                return Ok(true);
+            }
+        }
+    }
+}

@@ -1,0 +1,236 @@
+//! A bucket's records in an ordered index.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use client::{
+    Result,
+    classes::s3_index::{Data, Tag, encode},
+};
+use index::{Batch, Expectation, Update, Updated};
+
+use super::{
+    Completion, Edit, Part, Placement, Served, Stop, Upload, Version, VersionId,
+    records::{self, IndexOwner, LISTED_UPLOAD, PART, successor},
+};
+use crate::{garbage::Garbage, indexes::OpenIndex, outbox::Message};
+
+#[derive(Debug, Clone)]
+pub struct Indexed(pub Arc<OpenIndex>);
+
+/// Requires that the record still has this guard.
+fn unchanged(key: Vec<u8>, guard: &[u8]) -> Expectation {
+    Expectation { from: key.clone(), to: successor(&key), first: Some((key, guard.to_vec())) }
+}
+
+fn add(update: &mut Update, sign: i64, weight: [i64; 2]) {
+    update.deltas = [update.deltas[0] + sign * weight[0], update.deltas[1] + sign * weight[1]];
+}
+
+impl Indexed {
+    pub fn data_owner(&self, key: &str, part: Option<(Tag, u16)>) -> Bytes {
+        records::encode_second(&IndexOwner { index: self.0.name.clone(), key: key.to_owned(), part })
+    }
+
+    async fn update(&self, update: Update) -> Served<bool> {
+        match self.0.update(update).await? {
+            Updated::Applied(_) => Ok(true),
+            Updated::Conflict => Ok(false),
+            Updated::Sealed(leaf, seal) => Err(Stop::Sealed(leaf, seal)),
+        }
+    }
+
+    /// Records that `data` is no longer referenced. `upload` is set if the data is a part.
+    fn discard(&self, update: &mut Update, key: &str, data: Data, placement: Placement, upload: Option<Tag>) {
+        let garbage = match data {
+            Data::Nothing => return,
+            Data::Blob(blob) => Garbage::Blob { pool: placement.pool, blob, pin: upload.unwrap_or(blob.tag) },
+            Data::Parts { upload, .. } => {
+                Garbage::Parts { index: self.0.name.clone(), key: key.to_owned(), upload, only: None }
+            }
+        };
+        update.messages.push(encode(&Message::Garbage(garbage)).into());
+    }
+
+    pub async fn newest(&self, key: &str) -> Result<Option<Version>> {
+        let page = self.0.scan(&records::versions_prefix(key), b"", 1).await?;
+        page.entries.first().map(|(key, value)| Version::of_record(key, value)).transpose()
+    }
+
+    async fn at(&self, key: &str, position: u64, id: VersionId) -> Result<Option<Version>> {
+        let key = records::version_key(key, position);
+        let version = self.0.get(&key).await?.map(|value| Version::of_record(&key, &value)).transpose()?;
+        Ok(version.filter(|version| version.id == id))
+    }
+
+    async fn null_position(&self, key: &str) -> Result<u64> {
+        self.0.get(&records::null_key(key)).await?.map_or(Ok(0), |value| Ok(records::record(&value)?.0))
+    }
+
+    pub async fn version(&self, key: &str, id: Option<VersionId>) -> Served<Option<Version>> {
+        Ok(match id {
+            None => self.newest(key).await?,
+            Some(id @ VersionId::Unique { position, .. }) => self.at(key, position, id).await?,
+            Some(VersionId::Null) => {
+                let mut position = 0;
+                // The null version moves when it is replaced, so its absence counts only if the pointer agrees.
+                loop {
+                    let found = self.at(key, position, VersionId::Null).await?;
+                    let pointer = if found.is_some() { position } else { self.null_position(key).await? };
+                    if std::mem::replace(&mut position, pointer) == pointer {
+                        break found;
+                    }
+                }
+            }
+        })
+    }
+
+    pub(super) async fn apply(&self, key: &str, edit: &Edit<'_>) -> Served<bool> {
+        let mut update = Update::default();
+        let mut batch = Batch::default();
+        if let Some(current) = edit.current {
+            let first = current.map(|current| (records::version_key(key, current.position), current.guard.clone()));
+            let (from, to) = (records::versions_prefix(key), records::versions_end(key));
+            update.expectations.push(Expectation { from, to, first });
+        }
+        if let Some(old) = edit.old {
+            let record = records::version_key(key, old.position);
+            if edit.is_oldest {
+                let (from, to) = (successor(&record), records::versions_end(key));
+                update.expectations.push(Expectation { from, to, first: None });
+            }
+            update.expectations.push(unchanged(record.clone(), &old.guard));
+            batch = batch.delete(record);
+            if old.id == VersionId::Null && old.position != 0 {
+                batch = batch.delete(records::null_key(key));
+            }
+            add(&mut update, -1, old.weight());
+            if edit.new.is_none_or(|new| new.data != old.data) {
+                self.discard(&mut update, key, old.data, old.placement, None);
+            }
+        }
+        if let Some(new) = edit.new {
+            batch = batch.put(records::version_key(key, new.position), new.to_value()?);
+            if new.id == VersionId::Null && new.position != 0 {
+                batch = batch.put(records::null_key(key), records::value(0, &new.position)?);
+            }
+            add(&mut update, 1, new.weight());
+        }
+        if let Some(Completion { upload, unused }) = edit.completion {
+            batch = batch.delete(records::upload_key(key, upload.id));
+            update.expectations.push(unchanged(records::upload_key(key, upload.id), &upload.guard));
+            add(&mut update, -1, [0, upload.size.cast_signed()]);
+            if !unused.is_empty() {
+                let (index, key, only) = (self.0.name.clone(), key.to_owned(), Some(unused.to_vec()));
+                let garbage = Garbage::Parts { index, key, upload: upload.id, only };
+                update.messages.push(encode(&Message::Garbage(garbage)).into());
+            }
+        }
+        update.messages.extend(edit.events.iter().map(|event| encode(&Message::Event(event.clone())).into()));
+        batch.use_reserve = edit.new.is_none_or(|new| new.is_marker);
+        let applied = self.update(Update { batch, ..update }).await?;
+        if let Some(completion) = edit.completion.filter(|_| applied) {
+            self.unlist(key, completion.upload.id).await;
+        }
+        Ok(applied)
+    }
+
+    pub async fn upload(&self, key: &str, id: Tag) -> Served<Option<Upload>> {
+        Ok(self.0.get(&records::upload_key(key, id)).await?.map(|value| Upload::of_value(&value)).transpose()?)
+    }
+
+    /// Lists the upload first, so that no upload exists without being listed.
+    pub(super) async fn begin(&self, key: &str, upload: &Upload) -> Served<()> {
+        for (key, value) in [
+            (records::listed_upload_key(key.as_bytes(), upload.id), records::value(LISTED_UPLOAD, &())?),
+            (records::upload_key(key, upload.id), records::value(0, upload)?),
+        ] {
+            self.update(Update { batch: Batch::default().put(key, value), ..Update::default() }).await?;
+        }
+        Ok(())
+    }
+
+    /// The upload has ended, so a failure is only logged: listings skip the entry.
+    async fn unlist(&self, key: &str, id: Tag) {
+        let batch = Batch::default().delete(records::listed_upload_key(key.as_bytes(), id));
+        if let Err(error) = self.0.update(Update { batch, ..Update::default() }).await {
+            tracing::warn!(%error, key, "cannot remove a finished upload from the list of uploads");
+        }
+    }
+
+    pub async fn part(&self, key: &str, id: Tag, number: u16) -> Result<Option<Part>> {
+        self.0.get(&records::part_key(key, id, number)).await?.map(|value| Part::of_value(&value)).transpose()
+    }
+
+    pub(super) async fn put_part(&self, key: &str, upload: &Upload, part: &Part) -> Served<bool> {
+        let mut update = Update::default();
+        let old = self.part(key, upload.id, part.number).await?.unwrap_or_default();
+        if old.data != part.data {
+            self.discard(&mut update, key, old.data, old.placement, Some(upload.id));
+        }
+        let grown = Upload { size: (upload.size + part.size).saturating_sub(old.size), ..upload.clone() };
+        add(&mut update, 1, [0, grown.size.cast_signed() - upload.size.cast_signed()]);
+        update.expectations.push(unchanged(records::upload_key(key, upload.id), &upload.guard));
+        let batch = Batch::default()
+            .put(records::upload_key(key, upload.id), records::value(0, &grown)?)
+            .put(records::part_key(key, upload.id, part.number), records::value(PART, part)?);
+        self.update(Update { batch, ..update }).await
+    }
+
+    pub(super) async fn move_part(&self, key: &str, version: &Version, old: &Part, new: &Part) -> Served<bool> {
+        let Data::Parts { upload, .. } = version.data else { return Ok(false) };
+        let record = records::part_key(key, upload, old.number);
+        let expectations = vec![
+            unchanged(records::version_key(key, version.position), &version.guard),
+            unchanged(record.clone(), &old.guard),
+        ];
+        let batch = Batch::default().put(record, records::value(PART, new)?);
+        let mut update = Update { batch, expectations, ..Update::default() };
+        self.discard(&mut update, key, old.data, old.placement, Some(upload));
+        self.update(update).await
+    }
+
+    pub(super) async fn abort(&self, key: &str, upload: &Upload) -> Served<bool> {
+        let record = records::upload_key(key, upload.id);
+        let mut update = Update { batch: Batch::default().delete(record.clone()), ..Update::default() };
+        update.expectations.push(unchanged(record, &upload.guard));
+        add(&mut update, -1, [0, upload.size.cast_signed()]);
+        self.discard(&mut update, key, Data::Parts { upload: upload.id, count: 0 }, Placement::default(), None);
+        let applied = self.update(update).await?;
+        if applied {
+            self.unlist(key, upload.id).await;
+        }
+        Ok(applied)
+    }
+
+    /// A page of the parts with numbers above `after`, and whether more may follow.
+    pub async fn parts(&self, key: &str, id: Tag, after: u16) -> Served<(Vec<Part>, bool)> {
+        Ok(self.parts_page(key, id, after).await?)
+    }
+
+    pub async fn parts_page(&self, key: &str, id: Tag, after: u16) -> Result<(Vec<Part>, bool)> {
+        let from = successor(&records::part_key(key, id, after));
+        let page = self.0.scan(&records::parts_prefix(key, id), &from, 1000).await?;
+        let parts = page.entries.iter().map(|(_, value)| Part::of_value(value));
+        Ok((parts.collect::<Result<_>>()?, page.next.is_some()))
+    }
+
+    /// Whether a version or part of `key` references the blob. Records never move within a key, so none is missed.
+    pub async fn references(&self, key: &str, part: Option<(Tag, u16)>, tag: Tag) -> Result<bool> {
+        let is_this = |data: Data| matches!(data, Data::Blob(blob) if blob.tag == tag);
+        if let Some((upload, number)) = part {
+            return Ok(self.part(key, upload, number).await?.is_some_and(|part| is_this(part.data)));
+        }
+        let mut next = Some(Vec::new());
+        while let Some(from) = next {
+            let page = self.0.scan(&records::versions_prefix(key), &from, 1000).await?;
+            for (key, value) in &page.entries {
+                if is_this(Version::of_record(key, value)?.data) {
+                    return Ok(true);
+                }
+            }
+            next = page.next;
+        }
+        Ok(false)
+    }
+}

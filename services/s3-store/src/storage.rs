@@ -1,0 +1,225 @@
+//! One process's handle on everything that S3 stores in a cluster.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use client::{
+    Cluster, Error, ErrorKind, Result,
+    classes::s3_index::{Tag, encode},
+};
+use futures::future::BoxFuture;
+use telemetry::{Counter, MetricRegistry};
+
+use crate::{
+    StoreError, StoreResult,
+    accounts::Accounts,
+    blobs::Blobs,
+    buckets::{BucketInfo, Buckets, Layout, SettingsChange},
+    cors::{CORS, Rule},
+    encryption::Keys,
+    indexes::Indexes,
+    key_locks::KeyLocks,
+    legacy::shards::Seen,
+    options::{Options, Shared},
+    outbox::Outboxes,
+    pools::{Pools, provide_object},
+    queue::Queue,
+    users::Users,
+    write_intents::WriteIntents,
+};
+
+/// How often a request starts over because its object or its bucket's index was replaced.
+pub const BEGINNINGS_MAX: usize = 8;
+
+#[derive(Debug)]
+pub struct Storage {
+    pub cluster: Cluster,
+    pub pools: Pools,
+    pub intents: Arc<WriteIntents>,
+    pub blobs: Arc<Blobs>,
+    pub buckets: Buckets,
+    pub indexes: Indexes,
+    pub users: Users,
+    pub accounts: Arc<Accounts>,
+    pub options: Shared<Options>,
+    pub keys: Keys,
+    pub(crate) key_locks: KeyLocks,
+    pub(crate) buckets_converted: Counter,
+}
+
+fn queue(pools: &Pools, name: &str) -> Queue {
+    Queue::new(pools.meta.object(format!("queue.{name}")), b't')
+}
+
+impl Storage {
+    /// Creates missing pools. A writer takes over from an earlier one with its `name`. Only gateways have an `endpoint`.
+    pub fn open<'a>(
+        cluster: Cluster,
+        name: &'a str,
+        endpoint: &'a str,
+        registry: &'a MetricRegistry,
+    ) -> BoxFuture<'a, Result<Arc<Self>>> {
+        Box::pin(async move {
+            let pools = Pools::open(&cluster).await?;
+            let writers = pools.meta.object("writers");
+            provide_object(&writers).await?;
+            let intents =
+                Arc::new(WriteIntents::new(writers, name.to_owned(), endpoint.to_owned(), cluster.client_id().0));
+            let (garbage, events) = (queue(&pools, "garbage"), queue(&pools, "events"));
+            let outboxes = Outboxes::new(pools.meta.object("outboxes"), Arc::clone(&intents), garbage, events);
+            let index_calls = registry.counter_by("index_calls", "", "method", "Calls of ordered bucket indexes.");
+            Ok(Arc::new(Self {
+                blobs: Arc::new(Blobs::new(pools.data.clone(), Arc::clone(&intents))),
+                buckets: Buckets::open(pools.meta.object("buckets"), pools.index.clone(), Arc::clone(&intents)).await?,
+                users: Users::open(pools.meta.object("users")).await?,
+                accounts: Arc::new(Accounts::new(pools.meta.object("users"))),
+                indexes: Indexes::new(pools.index.clone(), index_calls, outboxes),
+                options: Shared::new(pools.meta.object("config"), "options"),
+                keys: Keys::new(cluster.clone(), pools.meta.object("config")),
+                key_locks: KeyLocks::default(),
+                buckets_converted: registry.counter("buckets_converted", "", "Buckets converted to an ordered index."),
+                intents,
+                cluster,
+                pools,
+            }))
+        })
+    }
+
+    /// Fails until no gateway of an earlier release can serve the cluster's new buckets.
+    pub async fn require_upgrade(&self) -> Result<()> {
+        if self.upgrade().await? { Ok(()) } else { Err(StoreError::NotUpgraded.into()) }
+    }
+
+    /// Unique among all gateways that ever ran on the cluster.
+    pub fn client_id(&self) -> u64 {
+        self.cluster.client_id().0
+    }
+
+    /// An id under which no data is written, for a bucket or an upload.
+    pub async fn unique_id(&self) -> StoreResult<Tag> {
+        let lease = self.intents.take().await?;
+        let id = lease.tag();
+        lease.settle();
+        Ok(id)
+    }
+
+    /// The queue of this name, which all gateways share.
+    pub fn queue(&self, name: &str) -> Queue {
+        queue(&self.pools, name)
+    }
+
+    /// The names and endpoints of the running gateways, the newest last.
+    pub async fn endpoints(&self) -> Result<Vec<(String, String)>> {
+        Ok(self.intents.gateways().await?.into_iter().map(|other| (other.record.name, other.record.endpoint)).collect())
+    }
+
+    /// Does what a process must do for as long as it writes objects: renews its record, so that it is not fenced, and
+    /// forwards its garbage and events. Ends when the cluster refuses this client.
+    pub fn keep_alive(&self) -> BoxFuture<'_, Error> {
+        Box::pin(async move {
+            tokio::select! {
+                error = self.intents.run() => error,
+                () = self.indexes.outboxes.run(&self.indexes) => Error::internal("the forwarding of garbage has stopped"),
+            }
+        })
+    }
+
+    /// A bucket's object versions, and the bytes of its versions and uploaded parts.
+    pub fn usage<'a>(&'a self, bucket: &'a BucketInfo) -> BoxFuture<'a, Result<(u64, u64)>> {
+        Box::pin(async move {
+            if let Some(name) = bucket.index_name() {
+                return self.indexes.open(&name).await?.usage().await;
+            }
+            let (shards, mut usage) = (self.buckets.shards(bucket), (0, 0));
+            for shard in shards.shards() {
+                match shards.shard_record(shard).await {
+                    Err(error) if error.kind == ErrorKind::Invalid && self.await_conversion(bucket).await? => {
+                        let Some(now) = self.buckets.look(&bucket.name).await? else { return Ok((0, 0)) };
+                        return Box::pin(self.usage(&now)).await;
+                    }
+                    record => {
+                        usage = record?.map_or(usage, |record| (usage.0 + record.objects, usage.1 + record.bytes))
+                    }
+                }
+            }
+            Ok(usage)
+        })
+    }
+
+    /// A bucket's usage, which may lack the last two seconds of other gateways' writes.
+    pub async fn recent_usage(&self, bucket: &BucketInfo) -> Result<(u64, u64)> {
+        match bucket.index_name() {
+            Some(name) => self.indexes.open(&name).await?.recent_usage().await,
+            None => self.usage(bucket).await,
+        }
+    }
+
+    /// Stores or removes one setting. All gateways use the new value when this returns.
+    pub async fn set_setting(
+        self: &Arc<Self>,
+        bucket: &BucketInfo,
+        name: &str,
+        value: Option<Bytes>,
+    ) -> StoreResult<()> {
+        if value.is_none() && self.bucket_now(bucket).await?.setting(name).is_none() {
+            return Ok(());
+        }
+        let change = SettingsChange { values: vec![(name, value)], ..SettingsChange::default() };
+        let changed = self.buckets.change_settings(&*self.converted(bucket).await?, change).await;
+        if changed? { Ok(()) } else { Err(StoreError::NoSuchBucket) }
+    }
+
+    /// A bucket's CORS rules. Empty when the bucket has none or does not exist.
+    pub fn cors_rules<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Vec<Rule>>> {
+        Box::pin(async move {
+            let mut found = self.buckets.find(name).await?;
+            for _ in 0..BEGINNINGS_MAX {
+                let Some(bucket) = found else { break };
+                if bucket.layout != Layout::Sharded {
+                    return Ok(bucket.decoded(CORS)?.unwrap_or_default());
+                }
+                match self.buckets.shards(&bucket).cors_rules().await {
+                    Ok(Seen::Open(rules)) => return Ok(rules),
+                    Err(error) if error.kind != ErrorKind::Invalid || !self.await_conversion(&bucket).await? => {
+                        return Err(error);
+                    }
+                    _ => found = self.buckets.look(name).await?,
+                }
+            }
+            Ok(Vec::new())
+        })
+    }
+
+    /// An empty list removes the rules. Released gateways share the rules of a bucket in their format.
+    pub fn set_cors_rules<'a>(
+        self: &'a Arc<Self>,
+        bucket: &'a BucketInfo,
+        rules: &'a [Rule],
+    ) -> BoxFuture<'a, StoreResult<()>> {
+        Box::pin(async move {
+            for _ in 0..BEGINNINGS_MAX {
+                let bucket = self.bucket_now(bucket).await?;
+                if bucket.layout != Layout::Sharded {
+                    return self.set_setting(&bucket, CORS, (!rules.is_empty()).then(|| encode(&rules))).await;
+                }
+                if self.buckets.shards(&bucket).set_cors_rules(rules).await? {
+                    return Ok(());
+                }
+                self.await_conversion(&bucket).await?;
+            }
+            Err(StoreError::Busy)
+        })
+    }
+
+    /// The objects and bytes in all buckets of an account.
+    pub async fn account_usage(&self, account: &str) -> Result<(u64, u64)> {
+        let mut sum = (0, 0);
+        for listed in self.buckets.list(Some(account)).await? {
+            if let Some(bucket) = self.buckets.find(&listed.name).await? {
+                let (objects, bytes) = self.usage(&bucket).await?;
+                sum = (sum.0 + objects, sum.1 + bytes);
+            }
+        }
+        Ok(sum)
+    }
+}

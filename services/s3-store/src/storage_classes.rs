@@ -1,0 +1,41 @@
+//! Storage classes, and the pools that hold their data.
+
+use crate::{Storage, StoreError, StoreResult, attributes::STANDARD};
+
+/// The classes of AWS, in the order in which lifecycle rules may move an object. They exist without configuration.
+pub const BUILT_IN: [&str; 8] = [
+    STANDARD,
+    "REDUCED_REDUNDANCY",
+    "STANDARD_IA",
+    "INTELLIGENT_TIERING",
+    "ONEZONE_IA",
+    "GLACIER_IR",
+    "GLACIER",
+    "DEEP_ARCHIVE",
+];
+
+/// Whether a transition may move an object. Operators' own classes have no order.
+pub(crate) fn may_follow(from: &str, to: &str) -> bool {
+    let rank = |class| BUILT_IN.iter().position(|other| *other == class);
+    from != to && rank(from).zip(rank(to)).is_none_or(|(from, to)| from < to)
+}
+
+impl Storage {
+    /// The pool for new data of a storage class. `None` stands for STANDARD, and for the default data pool.
+    pub async fn pool_of(&self, class: Option<&str>) -> StoreResult<Option<u64>> {
+        let class = class.unwrap_or(STANDARD);
+        let mut options = self.options.recent().await?;
+        if !BUILT_IN.contains(&class) && !options.storage_classes.contains_key(class) {
+            options = self.options.read().await?;
+        }
+        match options.storage_classes.get(class) {
+            Some(pool) => Ok(*pool),
+            None if BUILT_IN.contains(&class) => Ok(options.storage_classes.get(STANDARD).copied().flatten()),
+            None => {
+                let own = options.storage_classes.keys().map(String::as_str).filter(|own| !BUILT_IN.contains(own));
+                let known = BUILT_IN.into_iter().chain(own).collect::<Vec<_>>().join(", ");
+                Err(StoreError::UnknownStorageClass { class: class.to_owned(), known })
+            }
+        }
+    }
+}

@@ -1,0 +1,381 @@
+//! Write-intent records, by which an orphan scan finds the partly written data of a dead gateway (decision 0081).
+//!
+//! A gateway records a range of tags before it uses the first of them, so one write covers many objects. A tag is
+//! *settled* when its data is referenced by a bucket index or has been removed. The record is also the gateway's
+//! heartbeat, and lists the data that its long downloads need.
+//!
+//! Invariants
+//! 1. A tag is issued only while its range is in the stored record.
+//! 2. A range leaves the record only when each of its tags is settled or will never be issued.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use bytes::Bytes;
+use client::{
+    Error, ErrorKind, Object, OpBuilder, Result,
+    classes::s3_index::{Tag, decode, decode_with_rest, encode},
+};
+use serde::{Deserialize, Serialize};
+use telemetry::clock::boot_clock_now;
+use tokio::sync::Notify;
+use types::{Release, Time};
+
+use crate::pools::all_entries;
+
+/// Tags in a range. A larger range needs fewer writes of the record, and a longer orphan scan after a crash.
+const RANGE_TAGS: u64 = 1024;
+/// How often the record is renewed, as a heartbeat.
+pub(crate) const BEAT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A download that has run for this long pins its data. The grace period of garbage covers shorter ones.
+const PIN_AFTER: Duration = Duration::from_secs(10);
+
+/// After this long without a reply to a renewal, the gateway reports itself as unhealthy.
+const RENEWAL_AGE_MAX: Duration = Duration::from_secs(20);
+
+/// The stored write-intent record of one gateway.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WriterRecord {
+    /// The gateway's name. Two gateways with the same name never run at once.
+    pub name: String,
+    /// The URL for clients. Empty if the writer is not a gateway.
+    pub endpoint: String,
+    /// Counts its renewals.
+    pub beat: u64,
+    /// Ranges of tags that may be in use, each with an exclusive end.
+    pub ranges: Vec<(u64, u64)>,
+}
+
+/// What gateways of release 3 append to their record. Released gateways skip it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WriterExtension {
+    pub release: Release,
+    /// Blobs and uploads that long downloads are reading.
+    pub pins: Vec<Tag>,
+}
+
+/// A gateway or another client that has a record.
+#[derive(Debug, Clone)]
+pub struct Writer {
+    pub writer: u64,
+    pub record: WriterRecord,
+    pub release: Release,
+    pub pins: Vec<Tag>,
+}
+
+/// The omap key of a gateway's record.
+pub fn record_key(writer: u64) -> Vec<u8> {
+    writer.to_be_bytes().to_vec()
+}
+
+/// This gateway's tags.
+#[derive(Debug)]
+pub struct WriteIntents {
+    name: String,
+    endpoint: String,
+    writer: u64,
+    object: Object,
+    state: Mutex<State>,
+    /// Held while the record is written, so that an older one never replaces a newer one.
+    writing: tokio::sync::Mutex<u64>,
+    /// Signals that few tags are left.
+    low: Notify,
+    /// When the cluster last replied to a write of the record, and whether it had space for the record.
+    last_reply: Mutex<(Time, bool)>,
+    /// Whether the record has been stored.
+    is_registered: AtomicBool,
+    /// For each tag, the number of its downloads and the start of the first.
+    downloads: Mutex<BTreeMap<Tag, (usize, Time)>>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    next: u64,
+    /// By exclusive end.
+    ranges: BTreeMap<u64, Range>,
+}
+
+#[derive(Debug)]
+struct Range {
+    first: u64,
+    open: u64,
+}
+
+impl State {
+    fn end(&self) -> u64 {
+        self.ranges.last_key_value().map_or(self.next, |(end, _)| *end)
+    }
+
+    fn take(&mut self) -> Option<u64> {
+        if self.next >= self.end() {
+            return None;
+        }
+        let sequence = self.next;
+        self.next += 1;
+        self.range_of(sequence).open += 1;
+        Some(sequence)
+    }
+
+    fn range_of(&mut self, sequence: u64) -> &mut Range {
+        let found = self.ranges.range_mut(sequence + 1..).next();
+        found.expect("a tag that is not settled has its range").1
+    }
+
+    fn settle(&mut self, sequence: u64) {
+        let range = self.range_of(sequence);
+        range.open = range.open.checked_sub(1).expect("a tag is settled once");
+    }
+
+    /// Forgets ranges whose tags are all handed out and settled.
+    fn forget_settled(&mut self) {
+        let next = self.next;
+        self.ranges.retain(|end, range| range.open > 0 || next < *end);
+    }
+}
+
+impl WriteIntents {
+    pub fn new(object: Object, name: String, endpoint: String, writer: u64) -> Self {
+        Self {
+            name,
+            endpoint,
+            writer,
+            object,
+            state: Mutex::new(State { next: 1, ranges: BTreeMap::new() }),
+            writing: tokio::sync::Mutex::new(0),
+            low: Notify::new(),
+            last_reply: Mutex::new((boot_clock_now(), true)),
+            is_registered: AtomicBool::new(false),
+            downloads: Mutex::default(),
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub fn writer(&self) -> u64 {
+        self.writer
+    }
+
+    /// The records of all writers, the newest last.
+    pub async fn writers(&self) -> Result<Vec<Writer>> {
+        all_entries(&self.object, b"").await?.iter().map(|(key, value)| decode_record(key, value)).collect()
+    }
+
+    /// The writers that serve clients.
+    pub async fn gateways(&self) -> Result<Vec<Writer>> {
+        Ok(self.writers().await?.into_iter().filter(|writer| !writer.record.endpoint.is_empty()).collect())
+    }
+
+    /// Whether [`Self::gateways`] lists this writer.
+    pub fn is_visible_gateway(&self) -> bool {
+        !self.endpoint.is_empty() && self.is_registered.load(Ordering::Acquire)
+    }
+
+    /// Stores the record unless that has been done.
+    pub async fn register(&self) -> Result<()> {
+        if self.is_registered.load(Ordering::Acquire) {
+            return Ok(());
+        }
+        self.write(&mut *self.writing.lock().await, None).await
+    }
+
+    /// Removes the record of a dead writer.
+    pub async fn forget(&self, writer: u64) -> Result<()> {
+        self.object.omap_remove([record_key(writer)]).await
+    }
+
+    fn downloads(&self) -> MutexGuard<'_, BTreeMap<Tag, (usize, Time)>> {
+        self.downloads.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Keeps a blob, or the parts of an upload, from being collected.
+    pub fn pin(self: &Arc<Self>, tag: Tag) -> Pin {
+        self.downloads().entry(tag).or_insert((0, boot_clock_now())).0 += 1;
+        Pin { intents: Arc::clone(self), tag }
+    }
+
+    /// A unique tag. Waits for the record only when tags are used faster than it is written.
+    pub async fn take(self: &Arc<Self>) -> Result<Lease> {
+        loop {
+            {
+                let mut state = self.state();
+                let taken = state.take();
+                if state.end() - state.next < RANGE_TAGS / 2 {
+                    self.low.notify_one();
+                }
+                if let Some(sequence) = taken {
+                    return Ok(Lease { intents: Arc::clone(self), tag: Tag { writer: self.writer, sequence } });
+                }
+            }
+            self.extend().await?;
+        }
+    }
+
+    /// Records another range, unless there are enough tags by now.
+    async fn extend(&self) -> Result<()> {
+        let mut beat = self.writing.lock().await;
+        let (first, end) = {
+            let state = self.state();
+            (state.end(), state.end() + RANGE_TAGS)
+        };
+        if first - self.state().next >= RANGE_TAGS / 2 {
+            return Ok(());
+        }
+        self.write(&mut beat, Some((first, end))).await?;
+        self.state().ranges.insert(end, Range { first, open: 0 });
+        Ok(())
+    }
+
+    async fn write(&self, beat: &mut u64, more: Option<(u64, u64)>) -> Result<()> {
+        *beat += 1;
+        let ranges = {
+            let mut state = self.state();
+            state.forget_settled();
+            state.ranges.iter().map(|(end, range)| (range.first, *end)).chain(more).collect()
+        };
+        let record = WriterRecord { name: self.name.clone(), endpoint: self.endpoint.clone(), beat: *beat, ranges };
+        let now = boot_clock_now();
+        let is_long = |(tag, (_, since)): (&Tag, &(usize, Time))| (now.since(*since) >= PIN_AFTER).then_some(*tag);
+        let pins = self.downloads().iter().filter_map(is_long).collect();
+        let value = [encode(&record), encode(&WriterExtension { release: Release::CURRENT, pins })].concat();
+        let entries = BTreeMap::from([(record_key(self.writer), value.into())]);
+        // A gateway must stay alive on a full cluster, and removing a bucket needs a tag.
+        let written = self.object.operate(OpBuilder::new().omap_set(entries).use_reserve().full_try()).await;
+        let written = written.map(drop).map_err(Error::from);
+        self.is_registered.fetch_or(written.is_ok(), Ordering::Release);
+        if written.as_ref().err().is_none_or(|error| error.kind == ErrorKind::Full) {
+            *self.last_reply.lock().unwrap_or_else(PoisonError::into_inner) = (boot_clock_now(), written.is_ok());
+        }
+        written
+    }
+
+    /// Whether the cluster has recently replied to this gateway.
+    pub fn reaches_cluster(&self) -> bool {
+        boot_clock_now().since(self.last_reply.lock().unwrap_or_else(PoisonError::into_inner).0) < RENEWAL_AGE_MAX
+    }
+
+    /// Whether this gateway can renew its record. If it cannot, other gateways probably cannot either.
+    pub fn is_renewed(&self) -> bool {
+        self.reaches_cluster() && self.last_reply.lock().unwrap_or_else(PoisonError::into_inner).1
+    }
+
+    /// Renews the record for as long as the gateway lives. Ends with an error when the cluster refuses this gateway:
+    /// another gateway has fenced it.
+    pub async fn run(&self) -> Error {
+        let mut beats = tokio::time::interval(BEAT_INTERVAL);
+        beats.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            let written = tokio::select! {
+                _ = beats.tick() => {
+                    let mut beat = self.writing.lock().await;
+                    self.write(&mut beat, None).await
+                }
+                () = self.low.notified() => self.extend().await,
+            };
+            match written {
+                Err(error) if error.kind == ErrorKind::Denied => return error.context("renew the gateway's record"),
+                Err(error) => tracing::warn!(%error, "cannot renew the gateway's record"),
+                Ok(()) => {}
+            }
+        }
+    }
+
+    /// Removes the record if every tag is settled. What is left is found by another gateway.
+    pub async fn close(&self) -> Result<()> {
+        let _writing = self.writing.lock().await;
+        let open = {
+            let mut state = self.state();
+            // No tag is handed out any more.
+            state.next = state.end();
+            state.forget_settled();
+            state.ranges.len()
+        };
+        if open > 0 {
+            return Ok(());
+        }
+        self.is_registered.store(false, Ordering::Release);
+        self.forget(self.writer).await
+    }
+}
+
+/// A tag in use. If the lease is dropped unsettled, the tag stays in the record for an orphan scan.
+#[derive(Debug)]
+#[must_use = "a tag is settled once its data is named by an index or removed"]
+pub struct Lease {
+    intents: Arc<WriteIntents>,
+    tag: Tag,
+}
+
+impl Lease {
+    pub fn tag(&self) -> Tag {
+        self.tag
+    }
+
+    /// What was written under the tag is named by an index, or removed, or nothing was written.
+    pub fn settle(self) {
+        self.intents.state().settle(self.tag.sequence);
+    }
+}
+
+/// A running download.
+#[derive(Debug)]
+pub struct Pin {
+    intents: Arc<WriteIntents>,
+    tag: Tag,
+}
+
+impl Drop for Pin {
+    fn drop(&mut self) {
+        let mut downloads = self.intents.downloads();
+        match downloads.get_mut(&self.tag) {
+            Some((count, _)) if *count > 1 => *count -= 1,
+            _ => drop(downloads.remove(&self.tag)),
+        }
+    }
+}
+
+fn decode_record(key: &[u8], value: &Bytes) -> Result<Writer> {
+    let writer = key.try_into().map_err(|_| Error::damaged("the key of a gateway record is not a client id"))?;
+    let (record, rest) = decode_with_rest(value)?;
+    let WriterExtension { release, pins } =
+        if rest.is_empty() { WriterExtension { release: Release::FIRST, pins: Vec::new() } } else { decode(rest)? };
+    Ok(Writer { writer: u64::from_be_bytes(writer), record, release, pins })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_range_is_forgotten_when_its_last_tag_is_settled() {
+        let mut state = State { next: 1, ranges: BTreeMap::new() };
+        assert_eq!(state.take(), None);
+        state.ranges.insert(3, Range { first: 1, open: 0 });
+        state.ranges.insert(5, Range { first: 3, open: 0 });
+        assert_eq!([state.take(), state.take(), state.take()], [Some(1), Some(2), Some(3)]);
+        state.settle(2);
+        state.settle(3);
+        state.forget_settled();
+        assert_eq!(state.ranges.keys().copied().collect::<Vec<_>>(), [3, 5], "tag 1 is open, tag 4 not handed out");
+        state.settle(1);
+        state.forget_settled();
+        assert_eq!(state.ranges.keys().copied().collect::<Vec<_>>(), [5]);
+        assert_eq!([state.take(), state.take()], [Some(4), None]);
+        state.settle(4);
+        state.forget_settled();
+        assert!(state.ranges.is_empty());
+        assert_eq!(state.end(), 5, "numbers are not used again");
+    }
+}

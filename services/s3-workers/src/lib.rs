@@ -1,0 +1,23 @@
+//! The background work of the S3 gateway: garbage collection, the orphan scan, lifecycle rules and event delivery.
+//!
+//! Owns: when that work runs. Does not know: client requests. All gateways run all workers, so every task tolerates a
+//! crash and a second, concurrent run. This crate is off the data path, and development builds do not optimize it.
+
+#![allow(missing_docs, reason = "internal to the gateway, whose public API is `ika-s3`")]
+
+mod background;
+mod delivery;
+mod destinations;
+mod garbage;
+mod lifecycle;
+mod orphan_scan;
+mod queue_worker;
+#[cfg(test)]
+mod tests;
+mod worker;
+
+pub use background::Background;
+pub use delivery::Delivery;
+pub use destinations::{Destination, Destinations, Purpose};
+pub use orphan_scan::Swept;
+pub use worker::{Progress, Status, Statuses, Supervisor, Worker};

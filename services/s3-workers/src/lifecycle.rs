@@ -1,0 +1,244 @@
+//! Applies lifecycle rules in the background.
+//!
+//! Each configuration has one task in the catalog's lifecycle queue, which is stored together with it. The task lists
+//! the prefixes that the rules cover, a page at a time, and then waits for the next day. It ends when its configuration
+//! has been replaced.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use client::{
+    Error, Result,
+    classes::s3_index::{Data, decode, encode},
+};
+use futures::{StreamExt, stream};
+use s3_store::{
+    Storage, StoreError, StoreResult,
+    blobs::Written,
+    body::Body,
+    lifecycle::{
+        Configuration, Pass,
+        rules::{self, Action, Clock, Standing},
+    },
+    objects::{Actor, Deletion, Item, Part, Placement, Precondition, Query, Scope, Store, Version, VersionsAfter},
+    options::DAY_MS,
+    queue::Next,
+};
+use telemetry::{CounterBy, clock::wall_clock_milliseconds};
+
+const PAGE_ITEMS: u32 = 1000;
+const ACTIONS_AT_ONCE: usize = 8;
+
+/// Runs one step of a pass.
+pub(crate) async fn run(
+    storage: &Arc<Storage>,
+    actor: &dyn Actor,
+    actions: &CounterBy,
+    payload: Bytes,
+) -> Result<Next> {
+    let pass: Pass = decode(&payload)?;
+    let Some(bucket) = storage.buckets.look(&pass.bucket).await?.filter(|bucket| bucket.id == pass.id) else {
+        return Ok(Next::Done);
+    };
+    let Some(rules) = bucket.lifecycle()?.filter(|rules| rules.generation == pass.generation) else {
+        return Ok(Next::Done);
+    };
+    let clock = Clock { now_ms: wall_clock_milliseconds(), day_ms: storage.options.recent().await?.lifecycle_day_ms };
+    let outcome = async {
+        let step = Step { storage, actor, actions, store: storage.store(&bucket).await?, rules, clock };
+        match step.apply_to_versions(&pass.after).await? {
+            None => step.abort_uploads().await.map(|()| None),
+            more => Ok(more),
+        }
+    };
+    let (after, due_ms) = match outcome.await {
+        Ok(Some(after)) => (after, 0),
+        Ok(None) if clock.day_ms == DAY_MS => {
+            // The buckets are spread over the first hour of the day.
+            (String::new(), clock.after_days(clock.now_ms + 1, 0) + pass.generation % 3_600_000)
+        }
+        Ok(None) => (String::new(), clock.now_ms + clock.day_ms / 4),
+        Err(StoreError::NoSuchBucket) => return Ok(Next::Done),
+        Err(error) => return Err(Error::from(error).context(format_args!("lifecycle of `{}`", pass.bucket))),
+    };
+    Ok(Next::Again { due_ms: due_ms.max(wall_clock_milliseconds()), payload: encode(&Pass { after, ..pass }) })
+}
+
+struct Step<'a> {
+    storage: &'a Arc<Storage>,
+    actor: &'a dyn Actor,
+    actions: &'a CounterBy,
+    store: Store,
+    rules: &'a Configuration,
+    clock: Clock,
+}
+
+impl Step<'_> {
+    /// The prefixes of the rules that concern versions, in order and without those that others cover.
+    fn prefixes(&self) -> Vec<&str> {
+        let concerns_versions = |rule: &&rules::Rule| {
+            rule.expiration.is_some()
+                || rule.removes_markers == Some(true)
+                || rule.noncurrent_expiration.is_some()
+                || rule.transitions.len() + rule.noncurrent_transitions.len() > 0
+        };
+        let rules = self.rules.enabled().filter(concerns_versions);
+        let mut prefixes: Vec<&str> = rules.map(|rule| rule.filter.prefix.as_deref().unwrap_or_default()).collect();
+        prefixes.sort_unstable();
+        prefixes.dedup_by(|longer, shorter| longer.starts_with(*shorter));
+        prefixes
+    }
+
+    /// Examines about a page of whole keys above `after`. Returns the last key if more follow.
+    async fn apply_to_versions(&self, after: &str) -> StoreResult<Option<String>> {
+        for prefix in self.prefixes().into_iter().filter(|prefix| after <= *prefix || after.starts_with(prefix)) {
+            let mut query =
+                Query { prefix: prefix.into(), delimiter: Vec::new(), after: after.into(), items_max: PAGE_ITEMS };
+            let mut resume = VersionsAfter::Key;
+            // The key of the previous version, and the standing of the next older version of that key.
+            let mut previous: Option<(String, Standing)> = None;
+            loop {
+                let page = self.store.list(&query, Some(resume)).await?;
+                let mut versions: Vec<(String, Version)> = (page.items.into_iter())
+                    .filter_map(
+                        |item| if let Item::Entry { key, value, .. } = item { Some((key, value)) } else { None },
+                    )
+                    .collect();
+                // A step ends between keys. Only a key that fills a whole page continues within the step.
+                let last_key = versions.last().map(|(key, _)| key.clone()).filter(|_| page.more);
+                let whole = versions.iter().rposition(|(key, _)| Some(key) != last_key.as_ref()).map(|at| at + 1);
+                versions.truncate(whole.unwrap_or(versions.len()));
+                let mut due = Vec::new();
+                for (at, (key, version)) in versions.iter().enumerate() {
+                    let is_sole = versions.get(at + 1).is_none_or(|(next, _)| next != key);
+                    let standing =
+                        previous.take().filter(|(previous, _)| previous == key).map(|(_, standing)| standing);
+                    let standing = standing.unwrap_or(Standing::Current { is_sole });
+                    let newer_versions = match standing {
+                        Standing::Current { .. } => 0,
+                        Standing::Noncurrent { newer_versions, .. } => newer_versions.saturating_add(1),
+                    };
+                    previous =
+                        Some((key.clone(), Standing::Noncurrent { since_ms: version.modified_ms, newer_versions }));
+                    let action = self.rules.action(key, version, standing, self.clock);
+                    due.extend(action.map(|action| self.act(key, version, standing, action)));
+                }
+                stream::iter(due).for_each_concurrent(ACTIONS_AT_ONCE, |action| action).await;
+                match (versions.pop().filter(|_| page.more), whole) {
+                    (None, _) => break,
+                    (Some((key, _)), Some(_)) => return Ok(Some(key)),
+                    (Some((key, version)), None) => {
+                        // The position names the version even if it is the null version and has just been removed.
+                        let id = s3_store::objects::VersionId::Unique { position: version.position, nonce: 0 };
+                        (query.after, resume) = (key.into(), VersionsAfter::Version(id));
+                    }
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Whether the rules have not been replaced meanwhile.
+    async fn is_in_force(&self) -> StoreResult<bool> {
+        let bucket = self.storage.bucket_again(&self.store.bucket).await?;
+        Ok(bucket.lifecycle()?.is_some_and(|rules| rules.generation == self.rules.generation))
+    }
+
+    /// A failure is logged, and the next pass tries again. Nothing happens to a version that has changed.
+    async fn act(&self, key: &str, version: &Version, standing: Standing, action: Action<'_>) {
+        let condition = Precondition { unchanged: Some(version.guard.clone()), ..Precondition::default() };
+        let scope = if matches!(standing, Standing::Current { .. }) { Scope::Sole } else { Scope::Noncurrent };
+        let acting = async {
+            if !self.is_in_force().await? {
+                return Ok(None);
+            }
+            let (name, deletion) = match action {
+                Action::Transition(class) => {
+                    return Ok(self.transition(key, version, class).await?.then_some("transition"));
+                }
+                Action::Remove if version.lock.check_removal(false).is_err() => return Ok(None),
+                Action::Remove => {
+                    ("remove", Deletion { id: Some(version.id), condition, scope, ..Deletion::default() })
+                }
+                Action::Expire => ("expire", Deletion { condition, ..Deletion::default() }),
+            };
+            StoreResult::<_>::Ok(self.store.delete(key, &deletion, self.actor).await?.map(|_| name))
+        };
+        match acting.await {
+            Ok(Some(name)) => self.actions.with(name).increment(),
+            Ok(None) => {}
+            Err(error) => {
+                self.actions.with("failed").increment();
+                tracing::warn!(
+                    bucket = self.store.bucket.name,
+                    key,
+                    %error,
+                    "a lifecycle action failed"
+                );
+            }
+        }
+    }
+
+    /// Copies the stored bytes of a part to another pool. Encrypted data stays encrypted.
+    async fn copy(&self, key: &str, version: &Version, part: &Part, pool: Option<u64>) -> StoreResult<Option<Written>> {
+        let Data::Blob(blob) = part.data else { return Ok(None) };
+        if part.placement.pool == pool {
+            return Ok(None);
+        }
+        let stored = vec![Part { size: blob.size, ..part.clone() }];
+        let bytes = self.storage.blobs.read(version.data, stored, 0..blob.size, None)?;
+        let upload = if let Data::Parts { upload, .. } = version.data { Some((upload, part.number)) } else { None };
+        let (owner, mut body) = (self.store.data_owner(key, upload), Body::of_object(bytes, blob.size, None));
+        self.storage.blobs.write(pool, &owner, &mut body).await.map(Some)
+    }
+
+    async fn settle(&self, written: Option<Written>, outcome: StoreResult<bool>) -> StoreResult<bool> {
+        self.storage.blobs.settle(written, matches!(outcome, Ok(true)), outcome).await
+    }
+
+    /// Moves the parts one by one, and then changes the class. An interrupted transition continues in the next pass.
+    async fn transition(&self, key: &str, version: &Version, class: &str) -> StoreResult<bool> {
+        let pool = self.storage.pool_of(Some(class)).await?;
+        let Some(parts) = self.store.parts_of(key, version).await? else { return Ok(false) };
+        let (mut moved, mut whole) = (version.clone(), None);
+        for part in parts {
+            let Some(written) = self.copy(key, version, &part, pool).await? else { continue };
+            let (data, placement) = (written.data, Placement { pool, ..part.placement });
+            if matches!(version.data, Data::Parts { .. }) {
+                let outcome =
+                    self.store.move_part(key, version, &part, &Part { data, placement, ..part.clone() }).await;
+                if !self.settle(Some(written), outcome).await? {
+                    return Ok(false);
+                }
+            } else {
+                (moved.data, moved.placement, whole) = (data, placement, Some(written));
+            }
+        }
+        moved.attributes.storage_class = Some(class.to_owned());
+        self.settle(whole, self.store.replace(key, version, &moved, (self.actor, Some("LifecycleTransition"))).await)
+            .await
+    }
+
+    async fn abort_uploads(&self) -> StoreResult<()> {
+        let (mut query, mut after) = (Query { items_max: PAGE_ITEMS, ..Query::default() }, None);
+        while self.rules.enabled().any(|rule| rule.abort_after_days.is_some()) {
+            let page = self.store.uploads(&query, after).await?;
+            for item in page.items {
+                let Item::Entry { key, value: upload, .. } = item else { continue };
+                let time = self.rules.abortion(&key, upload.started_ms, self.clock);
+                if time.is_some_and(|(time, _)| time <= self.clock.now_ms) && self.is_in_force().await? {
+                    match self.store.abort(&key, upload.id).await {
+                        Ok(()) => self.actions.with("abort").increment(),
+                        Err(StoreError::NoSuchUpload) => {}
+                        Err(error) => return Err(error),
+                    }
+                }
+                (query.after, after) = (key.into(), Some(upload.id));
+            }
+            if !page.more {
+                break;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,164 @@
+//! The orphan scan: finds the data that dead gateways wrote and no index references.
+//!
+//! A gateway counts as dead when its write-intent record has not changed for [`DEAD_AFTER`] by the scanner's monotonic
+//! clock, or when a gateway with the same name has started. The scanner blocklists it first, in case it was only frozen.
+//! It then checks every tag in the record, and queues unreferenced data as garbage.
+//!
+//! The record is removed last, so an interrupted scan is repeated.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use client::{
+    CommandArguments, Error, ErrorKind, Result,
+    classes::s3_index::{Content, Data, Tag, decode, encode, entry_key, part_key},
+};
+use s3_store::{
+    Storage,
+    blobs::{Owner, Place},
+    garbage::{GRACE_MS, Garbage},
+    indexes::unless_missing,
+    legacy::conversion::Progress,
+    objects::{
+        Indexed,
+        records::{IndexOwner, decode_second, index_name},
+    },
+    write_intents::WriterRecord,
+};
+use telemetry::clock::{boot_clock_now, wall_clock_milliseconds};
+use types::Time;
+
+/// How long a gateway's record may stay unchanged: twelve heartbeats, to allow for a busy host.
+pub(crate) const DEAD_AFTER: Duration = Duration::from_secs(60);
+/// How long a dead gateway stays blocklisted: a year, which is the limit.
+const FENCE_SECONDS: u64 = 365 * 24 * 3600;
+
+/// The result of an orphan scan.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Swept {
+    /// Gateways that had died.
+    pub gateways: u64,
+    /// Orphaned blobs that were queued for removal.
+    pub removed: u64,
+    /// Blobs of the dead gateways that an index references.
+    pub kept: u64,
+}
+
+/// Watches the records of all gateways.
+#[derive(Debug)]
+pub(crate) struct OrphanScan {
+    storage: Arc<Storage>,
+    seen: BTreeMap<u64, (u64, Time)>,
+}
+
+impl OrphanScan {
+    pub fn new(storage: Arc<Storage>) -> Self {
+        Self { storage, seen: BTreeMap::new() }
+    }
+
+    /// Reads all records once, and cleans up after the gateways that are dead or have ended.
+    pub async fn round(&mut self) -> Result<Swept> {
+        let Storage { intents, indexes, .. } = &*Arc::clone(&self.storage);
+        let mut report = Swept::default();
+        // A writer registers before it announces an index, so the announcements are read first.
+        let announced = indexes.outboxes.announcements().await?;
+        let (writers, now) = (intents.writers().await?, boot_clock_now());
+        self.seen.retain(|writer, _| writers.iter().any(|other| other.writer == *writer));
+        let mut alive = std::collections::BTreeSet::from([intents.writer()]);
+        for other in writers.iter().filter(|other| other.writer != intents.writer()) {
+            if self.is_dead(other.writer, &other.record, now) {
+                tracing::info!(other.writer, name = other.record.name, "scanning for orphaned data of a dead gateway");
+                self.scan(other.writer, &mut report).await?;
+            } else {
+                alive.insert(other.writer);
+            }
+        }
+        indexes.outboxes.take_over(indexes, announced, &alive).await?;
+        Ok(report)
+    }
+
+    fn is_dead(&mut self, writer: u64, record: &WriterRecord, now: Time) -> bool {
+        if record.name == self.storage.intents.name() && writer < self.storage.intents.writer() {
+            return true;
+        }
+        let (beat, since) = self.seen.entry(writer).or_insert((record.beat, now));
+        if *beat != record.beat {
+            (*beat, *since) = (record.beat, now);
+        }
+        now.since(*since) >= DEAD_AFTER
+    }
+
+    async fn scan(&self, writer: u64, report: &mut Swept) -> Result<()> {
+        let Storage { intents, buckets, blobs, options, .. } = &*self.storage;
+        self.fence(writer).await?;
+        // After the fence, the record cannot change any more.
+        let Some(dead) = intents.writers().await?.into_iter().find(|other| other.writer == writer) else {
+            return Ok(());
+        };
+        buckets.forget_makings_of(writer).await?;
+        let pools: Vec<_> = [None].into_iter().chain(options.read().await?.pools.iter().copied().map(Some)).collect();
+        for sequence in dead.record.ranges.into_iter().flat_map(|(first, end)| first..end) {
+            let tag = Tag { writer, sequence };
+            for pool in pools.clone() {
+                let Some(owner) = blobs.owner(pool, tag).await? else { continue };
+                let (is_referenced, part) = self.is_referenced(&owner, tag).await?;
+                if is_referenced {
+                    report.kept += 1;
+                    continue;
+                }
+                // The blob may have been replaced a moment ago, and still have readers.
+                let garbage = [Garbage::Orphan { pool, tag, pin: part.map_or(tag, |(upload, _)| upload) }];
+                let (queue, due_ms) = (self.storage.queue("garbage"), wall_clock_milliseconds() + GRACE_MS);
+                queue.push_on_reserve(due_ms, vec![encode(&garbage.as_slice())]).await?;
+                report.removed += 1;
+            }
+        }
+        intents.forget(writer).await?;
+        report.gateways += 1;
+        Ok(())
+    }
+
+    async fn fence(&self, writer: u64) -> Result<()> {
+        let cluster = &self.storage.cluster;
+        let arguments = [("client".to_owned(), writer.to_string()), ("expire".to_owned(), FENCE_SECONDS.to_string())];
+        cluster.command("osd blocklist add", CommandArguments::from(arguments), Vec::new()).await?;
+        // From here on this client's operations carry an epoch that has the fence.
+        cluster.refresh_map().await.map(drop)
+    }
+
+    /// Whether the index that a blob's owner record names references the blob. Also returns the part that it is.
+    async fn is_referenced(&self, owner: &[u8], tag: Tag) -> Result<(bool, Option<(Tag, u16)>)> {
+        if let Some(IndexOwner { index, key, part }) = decode_second(owner).transpose()? {
+            return Ok((self.is_in_index(&index, &key, part, tag).await?, part));
+        }
+        let Owner { shard, place } = decode(owner)?;
+        let damaged = || Error::damaged(format!("the owner of blob {tag} is not a shard: `{shard}`"));
+        let bucket: Tag = shard.split_once('.').and_then(|(id, _)| id.parse().ok()).ok_or_else(damaged)?;
+        let (record, part) = match &place {
+            Place::Entry(key) => (entry_key(key), None),
+            Place::Part(upload, number) => (part_key(*upload, *number), Some((*upload, *number))),
+        };
+        let found = match self.storage.pools.index.object(&shard).omap_values([record]).await {
+            Err(error) if error.kind == ErrorKind::NotFound => None,
+            found => found?.into_values().next().map(|value| decode::<Content>(&value)).transpose()?,
+        };
+        // The shard is authoritative only if the bucket had not been converted when the shard was read.
+        let converted =
+            self.storage.buckets.attempt(bucket).await?.filter(|attempt| attempt.progress == Progress::Done);
+        let is_referenced = match (converted, place) {
+            (None, _) => found.is_some_and(|entry| matches!(entry.data, Data::Blob(blob) if blob.tag == tag)),
+            (Some(attempt), Place::Entry(key)) => {
+                let key = String::from_utf8(key).map_err(|_| damaged())?;
+                self.is_in_index(&index_name(bucket, attempt.number), &key, None, tag).await?
+            }
+            // The owner record of a part lacks the key that the index needs. Keeping the part is the safe choice.
+            (Some(_), Place::Part(..)) => true,
+        };
+        Ok((is_referenced, part))
+    }
+
+    /// Only the index of a removed bucket is missing.
+    async fn is_in_index(&self, index: &str, key: &str, part: Option<(Tag, u16)>, tag: Tag) -> Result<bool> {
+        let Some(index) = unless_missing(self.storage.indexes.open(index).await)? else { return Ok(false) };
+        Ok(unless_missing(Indexed(index).references(key, part, tag).await)?.unwrap_or(false))
+    }
+}

@@ -1,0 +1,188 @@
+//! The interface of background work, and the supervisor that runs it with status, back-off and shutdown.
+
+use std::{
+    collections::BTreeMap,
+    panic::AssertUnwindSafe,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use client::{Error, Result};
+use futures::{FutureExt, future::BoxFuture};
+use s3_store::{
+    objects::records::random,
+    timers::{pause, within},
+};
+use serde::Serialize;
+use telemetry::{CounterBy, MetricRegistry, clock::wall_clock_milliseconds};
+use tokio::{sync::watch, task::JoinSet};
+
+/// The pause after a first failure. It doubles with each further failure in a row.
+const BACKOFF_MIN: Duration = Duration::from_secs(1);
+const BACKOFF_MAX: Duration = Duration::from_secs(30);
+/// How long a shutdown waits for running work before it cancels the work.
+pub(crate) const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
+
+/// When a worker needs its next step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Progress {
+    /// At once.
+    Busy,
+    /// After this pause.
+    Idle(Duration),
+    /// Never.
+    Done,
+}
+
+/// A background job that runs in steps.
+pub trait Worker: Send {
+    /// The name in the status, the log and the metrics.
+    fn name(&self) -> &'static str;
+
+    /// Runs one step. A shutdown may cancel the step at any await point, as a crash would.
+    fn work(&mut self) -> BoxFuture<'_, Result<Progress>>;
+
+    /// Called once at an orderly shutdown.
+    fn finish(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
+}
+
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct Status {
+    /// `busy`, `idle`, `backoff`, `done` or `stopped`.
+    pub state: &'static str,
+    pub errors: u64,
+    pub consecutive_errors: u32,
+    pub last_error: Option<String>,
+    /// In milliseconds since 1970.
+    pub last_error_ms: Option<u64>,
+}
+
+impl Status {
+    /// Returns the pause before the next step, or `None` if the worker is done.
+    fn record(&mut self, outcome: Result<Progress>) -> Option<Duration> {
+        let earlier_errors = std::mem::take(&mut self.consecutive_errors);
+        let (state, wait) = match outcome {
+            Ok(Progress::Busy) => ("busy", Some(Duration::ZERO)),
+            Ok(Progress::Idle(wait)) => ("idle", Some(wait)),
+            Ok(Progress::Done) => ("done", None),
+            Err(error) => {
+                (self.errors, self.consecutive_errors) = (self.errors + 1, earlier_errors.saturating_add(1));
+                (self.last_error, self.last_error_ms) = (Some(error.message), Some(wall_clock_milliseconds()));
+                let jitter = Duration::from_millis(random().unwrap_or(0) % 250);
+                ("backoff", Some((BACKOFF_MIN * 2_u32.saturating_pow(earlier_errors)).min(BACKOFF_MAX) + jitter))
+            }
+        };
+        self.state = state;
+        wait
+    }
+}
+
+/// The status of each worker of a gateway. Clones share it.
+#[derive(Debug, Clone)]
+pub struct Statuses {
+    by_name: Arc<Mutex<BTreeMap<&'static str, Status>>>,
+    errors: CounterBy,
+}
+
+impl Statuses {
+    pub fn new(registry: &MetricRegistry) -> Self {
+        let errors = registry.counter_by("worker_errors", "", "worker", "Failed steps of background workers.");
+        Self { by_name: Arc::default(), errors }
+    }
+
+    pub fn list(&self) -> BTreeMap<&'static str, Status> {
+        self.by_name.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn update<T>(&self, name: &'static str, change: impl FnOnce(&mut Status) -> T) -> T {
+        change(self.by_name.lock().unwrap_or_else(PoisonError::into_inner).entry(name).or_default())
+    }
+}
+
+/// Runs workers. Dropping the supervisor cancels them.
+#[derive(Debug)]
+pub struct Supervisor {
+    tasks: JoinSet<()>,
+    running: watch::Sender<()>,
+}
+
+impl Supervisor {
+    pub fn start(workers: Vec<Box<dyn Worker>>, statuses: &Statuses) -> Self {
+        let (running, stop) = watch::channel(());
+        let tasks = workers.into_iter().map(|worker| supervise(worker, statuses.clone(), stop.clone())).collect();
+        Self { tasks, running }
+    }
+
+    /// Lets each worker end its step and finish.
+    pub async fn shutdown(self) {
+        drop(self.running);
+        self.tasks.join_all().await;
+    }
+}
+
+async fn supervise(mut worker: Box<dyn Worker>, statuses: Statuses, mut stop: watch::Receiver<()>) {
+    let name = worker.name();
+    loop {
+        statuses.update(name, |status| status.state = "busy");
+        let mut step = AssertUnwindSafe(worker.work()).catch_unwind();
+        let outcome = tokio::select! {
+            outcome = &mut step => Some(outcome),
+            _ = stop.changed() => within(SHUTDOWN_GRACE, &mut step).await,
+        };
+        let Some(outcome) = outcome else { break };
+        let outcome = outcome.unwrap_or_else(|_| Err(Error::internal("the worker panicked")));
+        if let Err(error) = &outcome {
+            tracing::warn!(%error, worker = name, "background work failed");
+            statuses.errors.with(name).increment();
+        }
+        let Some(wait) = statuses.update(name, |status| status.record(outcome)) else { return };
+        tokio::select! {
+            biased;
+            _ = stop.changed() => break,
+            () = pause(wait) => {}
+        }
+    }
+    worker.finish().await;
+    statuses.update(name, |status| status.state = "stopped");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Fails three times, succeeds once, and then hangs.
+    struct Flaky(u32);
+
+    impl Worker for Flaky {
+        fn name(&self) -> &'static str {
+            "flaky"
+        }
+
+        fn work(&mut self) -> BoxFuture<'_, Result<Progress>> {
+            self.0 += 1;
+            Box::pin(async move {
+                match self.0 {
+                    1..=3 => Err(Error::retry(format!("failure {}", self.0))),
+                    4 => Ok(Progress::Idle(Duration::from_secs(60))),
+                    _ => std::future::pending().await,
+                }
+            })
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_worker_backs_off_keeps_its_last_error_and_cannot_block_a_shutdown() {
+        let statuses = Statuses::new(&MetricRegistry::new("test"));
+        let supervisor = Supervisor::start(vec![Box::new(Flaky(0))], &statuses);
+        for (seconds, expected) in [(2, ("backoff", 2)), (4, ("backoff", 3)), (2, ("idle", 0)), (60, ("busy", 0))] {
+            pause(Duration::from_secs(seconds)).await;
+            let status = &statuses.list()["flaky"];
+            assert_eq!((status.state, status.consecutive_errors), expected);
+        }
+        supervisor.shutdown().await;
+        let status = &statuses.list()["flaky"];
+        assert_eq!((status.state, status.errors, status.last_error.as_deref()), ("stopped", 3, Some("failure 3")));
+    }
+}
