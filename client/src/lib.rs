@@ -26,6 +26,7 @@
 mod backlog;
 pub mod blocking;
 pub mod classes;
+mod clock;
 mod cluster;
 mod commands;
 mod config;
@@ -56,6 +57,7 @@ mod verify;
 mod vocabulary;
 mod watch;
 
+pub use clock::{ClusterClock, ClusterTime};
 pub use cluster::{Cluster, Options};
 pub use commands::CommandArguments;
 pub use config::{CONFIG_PATH_DEFAULT, CONFIG_VARIABLE, ClusterKey, Config};

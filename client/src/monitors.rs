@@ -12,7 +12,7 @@ use std::{
 use map::PublishedMap;
 use net::{Identity, control::ControlClient};
 use telemetry::clock::{boot_clock_now, instant_of};
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{Notify, OnceCell, mpsc, watch};
 use types::{Epoch, Error, ErrorKind, Result, Time};
 use wire::{ControlReply, ControlRequest, MapShare};
 
@@ -34,6 +34,8 @@ pub(crate) struct MapWanted {
 /// The monitors, whichever of them answers.
 pub(crate) struct Monitors {
     control: ControlClient,
+    /// Started by the first request for the cluster time.
+    pub clock: OnceCell<crate::ClusterClock>,
 }
 
 impl std::fmt::Debug for Monitors {
@@ -44,7 +46,12 @@ impl std::fmt::Debug for Monitors {
 
 impl Monitors {
     pub fn new(identity: Identity, addresses: Vec<SocketAddr>) -> Self {
-        Self { control: ControlClient::new(identity, addresses) }
+        Self { control: ControlClient::new(identity, addresses), clock: OnceCell::new() }
+    }
+
+    /// A handle on the same sessions that does not keep the clock's task alive.
+    pub fn detached(&self) -> Self {
+        Self { control: self.control.clone(), clock: OnceCell::new() }
     }
 
     /// Asks until there is an answer that is not `Retry`, or until the deadline.

@@ -19,6 +19,7 @@ mod wal_check;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -84,8 +85,9 @@ pub(crate) trait Consensus: Send + Sync + 'static {
     /// Takes a step towards another membership. An error leaves open whether it was taken.
     async fn change_members(&self, step: MembershipStep) -> Result<()>;
 
-    /// What the members that answer say of their hosts, this one included.
-    async fn vitals(&self) -> BTreeMap<MonId, Vitals>;
+    /// What the members that answer say of their hosts, this one included. Once a majority has replied, the others have
+    /// `grace` to reply.
+    async fn vitals(&self, grace: Duration) -> BTreeMap<MonId, Vitals>;
 
     /// Whether the leader says that this one was taken out. Who was does not hear of it by itself, and may not know who leads.
     /// Besides those that this one knows, these are asked.

@@ -40,6 +40,9 @@ const OUTCOMES_MAX: usize = 16;
 /// Before the lead is tried to be confirmed once more; less than a heartbeat.
 const BEGIN_PAUSE: Duration = Duration::from_millis(100);
 
+/// How long a new leader waits for the clocks of a minority. A dead host delays each election by this much.
+const FIRST_VITALS_GRACE: Duration = Duration::from_millis(50);
+
 /// How often members say how their clocks and disks are.
 const ASK_HOSTS_EVERY: Duration = Duration::from_secs(10);
 
@@ -61,8 +64,8 @@ struct Reign(u64);
 
 /// What a task that the desk started comes to.
 enum Outcome {
-    /// The lead of this term is confirmed.
-    Begun(u64),
+    /// The lead of this term is confirmed, and these members have reported their clocks.
+    Begun(u64, BTreeMap<MonId, Vitals>),
     /// The lead of this term could not be confirmed yet.
     NotBegun(u64),
     /// The proposal of this machine.
@@ -186,8 +189,9 @@ impl Desk {
         self.beginning = Some(term);
         let (consensus, outcomes) = (Arc::clone(&self.consensus), self.outcome_sender.clone());
         tokio::spawn(async move {
+            let vitals = consensus.vitals(FIRST_VITALS_GRACE).await;
             let outcome = match consensus.read_index().await {
-                Ok(()) => Outcome::Begun(term),
+                Ok(()) => Outcome::Begun(term, vitals),
                 Err(error) => {
                     tracing::debug!(%error, term, "the lead is not confirmed yet");
                     time::sleep_until(time::Instant::now() + BEGIN_PAUSE).await;
@@ -238,7 +242,7 @@ impl Desk {
         }
         let (consensus, outcomes, reign) = (Arc::clone(&self.consensus), self.outcome_sender.clone(), leading.reign);
         tokio::spawn(async move {
-            let outcome = Outcome::Vitals(reign, consensus.vitals().await);
+            let outcome = Outcome::Vitals(reign, consensus.vitals(ASK_HOSTS_EVERY).await);
             let _ = outcomes.send(outcome).await;
         });
     }
@@ -275,9 +279,9 @@ impl Desk {
                 // The next look at the standing begins again, if this monitor still leads.
                 self.beginning.take_if(|beginning| *beginning == term);
             }
-            Outcome::Begun(term) => {
+            Outcome::Begun(term, vitals) => {
                 if self.beginning.take_if(|beginning| *beginning == term).is_some() {
-                    self.lead(term);
+                    self.lead(term, vitals);
                 }
             }
             Outcome::Proposed(reign, outcome) if reigns(reign, &self.leading) => match outcome {
@@ -301,9 +305,10 @@ impl Desk {
         }
     }
 
-    fn lead(&mut self, term: u64) {
+    fn lead(&mut self, term: u64, vitals: BTreeMap<MonId, Vitals>) {
         tracing::info!(term, "this monitor is now the leader");
-        let machine = Leader::new(self.host.now(), self.founding.clone(), self.secrets.fork(), Checks::Off);
+        let machine =
+            Leader::new(self.host.now(), self.founding.clone(), self.secrets.fork(), Checks::Off).with_vitals(vitals);
         self.reign_next += 1;
         self.leading = Some(Leading {
             reign: Reign(self.reign_next),

@@ -5,7 +5,6 @@ use std::cell::Cell;
 use osd_pg::{CallOutcomes, ClassCalls, Ticket};
 use osd_state::Event;
 use store::TryRead;
-use telemetry::clock::wall_clock_milliseconds;
 use types::{Error, ShardedPgId, StoreRead};
 
 use crate::worker::{Worker, WorkerEvent};
@@ -19,7 +18,7 @@ impl Worker {
     /// Runs class methods: on this thread where memory has all that they ask, else from the beginning on another one.
     /// A method has no effect but what it gives back, so that running it twice is running it once.
     pub(crate) fn call(&mut self, pg: ShardedPgId, ticket: Ticket, reads: Vec<StoreRead>, calls: Box<ClassCalls>) {
-        let now_ms = wall_clock_milliseconds();
+        let now_ms = self.monitors.clock.now_ms();
         let waits = Cell::new(false);
         let ask = |read: &StoreRead| match self.store.try_read(read) {
             TryRead::Answer(result) => result,

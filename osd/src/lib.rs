@@ -8,6 +8,7 @@
 mod activity;
 mod admin;
 mod class_calls;
+mod clock;
 mod cluster_network;
 mod completions;
 mod create;

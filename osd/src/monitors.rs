@@ -18,7 +18,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use types::Epoch;
 use wire::{ControlReply, ControlRequest, StatisticsReport};
 
-use crate::worker::WorkerEvent;
+use crate::{clock::Clock, worker::WorkerEvent};
 
 /// Questions to monitors in flight. What finds no place is dropped: the machine asks again for all it still wants.
 const QUESTIONS_MAX: usize = 64;
@@ -32,6 +32,7 @@ const SUBSCRIBE_AGAIN_AFTER: Duration = Duration::from_millis(200);
 /// The OSD's side of the control plane.
 #[derive(Clone)]
 pub(crate) struct Monitors {
+    pub clock: Clock,
     client: ControlClient,
     managers: ControlClient,
     questions: Arc<Semaphore>,
@@ -44,6 +45,7 @@ impl Monitors {
     pub fn new(client: ControlClient, events: mpsc::Sender<WorkerEvent>) -> Self {
         let managers = client.for_managers();
         Self {
+            clock: Clock::new(client.clone()),
             client,
             managers,
             questions: Arc::new(Semaphore::new(QUESTIONS_MAX)),
@@ -75,6 +77,12 @@ impl Monitors {
         };
         let this = self.clone();
         tokio::task::spawn_local(async move {
+            if let ControlRequest::Boot(boot) = &request
+                && let Err(error) = this.clock.prepare(&boot.host).await
+            {
+                tracing::debug!(%error, "cannot read the cluster time; the boot request will be repeated");
+                return;
+            }
             match this.client.call(request, ANSWER_DEADLINE).await {
                 Ok(ControlReply::Failed(error)) => tracing::debug!(%error, "monitors refused"),
                 Ok(reply) => {

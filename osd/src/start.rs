@@ -146,6 +146,7 @@ async fn serve(
     serving(address);
     let subscribing = tokio::task::spawn_local(monitors.clone().subscribe());
     let renewing = tokio::task::spawn_local(monitors.clone().renew_ticket_keys(tickets));
+    let clock = tokio::task::spawn_local(monitors.clock.clone().follow(settings.host.clone()));
     let (worker, outcome) = run_as_task(worker, inbox, shutdown).await;
     accepting.abort();
     if outcome.is_ok() && worker.machine.is_booted() {
@@ -154,6 +155,7 @@ async fn serve(
     cluster_port.abort();
     subscribing.abort();
     renewing.abort();
+    clock.abort();
     let closed = tokio::task::spawn_blocking(move || store.close()).await.map_err(|error| anyhow!("close: {error}"))?;
     outcome?;
     closed.map_err(|error| anyhow!("close the store: {error}"))

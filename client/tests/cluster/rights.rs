@@ -131,3 +131,15 @@ async fn tickets_end_and_clients_go_on_with_new_ones() {
     }
     assert!(["before", "late"].contains(&read(&pool).await.unwrap().as_str()), "reading goes on");
 }
+
+#[tokio::test]
+async fn the_least_key_reads_a_cluster_time_that_outlasts_the_monitors() {
+    let memory = testing::Cluster::start(testing::Settings { osds: 1, ..testing::Settings::default() }).await.unwrap();
+    let config = client_with(&memory, "least", "profile join", "allow r").await;
+    let cluster = Cluster::connect(&config).await.unwrap();
+    let reply: client::ClusterTime = cluster.command_as("mon time", CommandArguments::new()).await.unwrap();
+    assert_eq!(reply.earliest_ms(), reply.latest_ms());
+    let before = cluster.time().await.unwrap();
+    drop(memory);
+    assert!(cluster.time().await.unwrap().now_ms() >= before.now_ms());
+}

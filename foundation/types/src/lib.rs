@@ -10,6 +10,7 @@
 //! 2. `LogVersion` sorts by epoch first, then by number.
 //! 3. No value here carries a hidden default that means "unknown"; absence is an `Option`.
 
+mod cluster_time;
 mod counts;
 mod error;
 mod error_code;
@@ -27,6 +28,7 @@ mod time;
 mod units;
 mod version;
 
+pub use cluster_time::{ClusterTime, TimeReading};
 pub use counts::{CacheCounts, DeviceCounts, KeyValueCounts, StoreCounts};
 pub use error::{Error, ErrorKind, Result};
 pub use error_code::ErrorCode;

@@ -67,7 +67,7 @@ impl Consensus for Alone {
         Err(Error::invalid("an in-memory monitor cannot have other members"))
     }
 
-    async fn vitals(&self) -> BTreeMap<MonId, Vitals> {
+    async fn vitals(&self, _: std::time::Duration) -> BTreeMap<MonId, Vitals> {
         BTreeMap::new()
     }
 

@@ -29,7 +29,7 @@ use tokio::{
     task::JoinHandle,
     time,
 };
-use types::{Epoch, Error, ErrorKind, MonId, Result};
+use types::{ClusterTime, Epoch, Error, ErrorKind, MonId, Result, TimeReading};
 
 use super::{
     Consensus, Standing, Voters,
@@ -441,15 +441,22 @@ impl Consensus for RaftConsensus {
         self.raft.change_membership(changes, false).await.map(drop).map_err(|error| not_leading(&error))
     }
 
-    async fn vitals(&self) -> BTreeMap<MonId, Vitals> {
-        let mut vitals = BTreeMap::new();
-        if let Ok(free_bytes) = self.host.free_bytes() {
-            vitals.insert(self.id, Vitals { clock_ahead_ms: 0, free_bytes });
-        }
+    async fn vitals(&self, grace: Duration) -> BTreeMap<MonId, Vitals> {
+        let (sent, mut vitals) = (self.host.now(), BTreeMap::new());
+        let reading = |wall_ms| TimeReading::new(ClusterTime::exact(wall_ms), sent, self.host.now());
+        let clock = reading(self.host.wall_ms());
+        vitals.extend(self.host.free_bytes().map(|free_bytes| (self.id, Vitals { clock, free_bytes })));
+        let mut pending = tokio::task::JoinSet::new();
         for (id, connection) in self.connections(&self.others()) {
-            let sent = self.host.wall_ms();
-            if let Ok(HostReport { wall_ms, free_bytes }) = connection.host(QUESTION_TIMEOUT).await {
-                vitals.insert(MonId(id), Vitals::new(sent, self.host.wall_ms(), wall_ms, free_bytes));
+            pending.spawn(async move { (MonId(id), connection.host(QUESTION_TIMEOUT).await) });
+        }
+        let (members, mut deadline) = (pending.len() + 1, tokio::time::Instant::now() + QUESTION_TIMEOUT);
+        while let Ok(Some(joined)) = tokio::time::timeout_at(deadline, pending.join_next()).await {
+            if let Ok((id, Ok(HostReport { wall_ms, free_bytes }))) = joined {
+                vitals.insert(id, Vitals { clock: reading(wall_ms), free_bytes });
+            }
+            if vitals.len() * 2 > members {
+                deadline = deadline.min(tokio::time::Instant::now() + grace);
             }
         }
         vitals

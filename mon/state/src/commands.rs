@@ -48,6 +48,7 @@ mod releases;
 mod status;
 mod suggest;
 mod table;
+pub(crate) mod time;
 pub(crate) mod view;
 mod why;
 

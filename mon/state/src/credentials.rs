@@ -142,16 +142,13 @@ impl State {
             .filter_map(|(name, stored)| Some((name.parse().ok()?, decode_entity(stored))))
     }
 
-    /// Entities whose time is over.
-    pub(crate) fn ended_entities(&self, now_ms: u64) -> Result<Vec<EntityName>> {
-        let mut ended = Vec::new();
-        for (key, stored) in self.keys().range(reserved::ENTITY_END_PREFIX.to_owned()..) {
-            let Some(name) = key.strip_prefix(reserved::ENTITY_END_PREFIX) else { break };
-            if decode_versioned::<u64>(stored, "an entity's expiry time")? <= now_ms {
-                ended.push(name.parse()?);
-            }
-        }
-        Ok(ended)
+    /// The entities that expire, with their expiry times.
+    pub(crate) fn entity_ends(&self) -> Result<Vec<(EntityName, u64)>> {
+        let stored = self.keys().range(reserved::ENTITY_END_PREFIX.to_owned()..);
+        stored
+            .map_while(|(key, stored)| Some((key.strip_prefix(reserved::ENTITY_END_PREFIX)?, stored)))
+            .map(|(name, stored)| Ok((name.parse()?, decode_versioned(stored, "an entity's expiry time")?)))
+            .collect()
     }
 
     /// The keys under which tickets for the service are sealed.

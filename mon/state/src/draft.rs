@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use bytes::Bytes;
 use crush::{CompiledMap, CrushMap};
 use map::{Change, ClusterMap, Increment, PublishedMap};
-use types::{Epoch, Result};
+use types::{ClusterTime, Epoch, Result};
 use wire::{CommandAnswer, CommandId};
 
 use crate::{
@@ -50,7 +50,9 @@ pub(crate) struct Draft {
     is_whole: bool,
     changes: Vec<Change>,
     sequence: u64,
-    pub time_ms: u64,
+    pub time: ClusterTime,
+    /// Whether the operator has confirmed the step in `time`.
+    pub confirms_time: bool,
     pub answers: Vec<(CommandId, CommandAnswer)>,
     keys: BTreeMap<String, Option<Bytes>>,
     log: Vec<LogLine>,
@@ -60,14 +62,15 @@ pub(crate) struct Draft {
 }
 
 impl Draft {
-    pub fn new(state: &State, base: Arc<PublishedMap>, wall_ms: u64, secrets: Secrets) -> Self {
+    pub fn new(state: &State, base: Arc<PublishedMap>, time: ClusterTime, secrets: Secrets) -> Self {
         Self {
             working: begin(&base),
             is_whole: true,
             base,
             changes: Vec::new(),
             sequence: state.sequence() + 1,
-            time_ms: wall_ms.max(state.time_ms()),
+            time,
+            confirms_time: false,
             answers: Vec::new(),
             keys: BTreeMap::new(),
             log: Vec::new(),
@@ -153,7 +156,7 @@ impl Draft {
             let cut = (0..=LOG_LINE_BYTES_MAX).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0);
             text.truncate(cut);
         }
-        self.log.push(LogLine { time_ms: self.time_ms, level, text });
+        self.log.push(LogLine { time_ms: self.time.now_ms(), level, text });
     }
 
     pub fn is_empty(&self) -> bool {
@@ -168,14 +171,14 @@ impl Draft {
         let map = if self.changes.is_empty() {
             MapStep::Keep
         } else {
-            let increment = Increment::new(self.base.map(), self.time_ms, self.changes)?;
+            let increment = Increment::new(self.base.map(), self.time.confirmed_ms(), self.changes)?;
             map::check(&self.working)?;
             MapStep::Increment(increment)
         };
         Ok(Entry {
             sequence: self.sequence,
             base: self.base.epoch(),
-            time_ms: self.time_ms,
+            time_ms: self.time.confirmed_ms(),
             map,
             answers: self.answers,
             keys: self.keys.into_iter().collect(),

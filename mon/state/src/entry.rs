@@ -78,7 +78,7 @@ pub struct Entry {
     pub sequence: u64,
     /// The epoch of the map it was planned on.
     pub base: Epoch,
-    /// Wall time in milliseconds since 1970: the leader's, but never before the previous entry's.
+    /// The confirmed cluster time in milliseconds since 1970.
     pub time_ms: u64,
     /// The map's part.
     pub map: MapStep,

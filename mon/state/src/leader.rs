@@ -30,6 +30,7 @@ use crate::{
     memory::{ClientBlock, Memory, Quorum, Vitals},
     releases::Census,
     roster::Founding,
+    services,
     settings::Settings,
     state::{Applied, Outcome, State},
 };
@@ -166,6 +167,13 @@ impl Leader {
         }
     }
 
+    /// Adds the monitors' first reports, so that the cluster time does not start from this monitor's clock alone.
+    #[must_use]
+    pub fn with_vitals(mut self, vitals: BTreeMap<MonId, Vitals>) -> Self {
+        self.memory.vitals = vitals;
+        self
+    }
+
     /// Hears one event. `state` is what this monitor has applied, including what the event speaks of; `wall_ms` is
     /// its wall clock in milliseconds since 1970.
     pub fn handle(&mut self, now: Time, wall_ms: u64, state: &State, event: Event, actions: &mut Vec<Action>) {
@@ -174,6 +182,7 @@ impl Leader {
         }
         self.heard_at = now;
         self.memory.note_epoch(now, state.epoch());
+        self.memory.clock.advance(now, wall_ms, state, &self.memory.vitals);
         match event {
             Event::Request { token, asker, release, request } => {
                 self.handle_request(now, state, Work { token, asker, release, request }, actions);
@@ -181,7 +190,7 @@ impl Leader {
             Event::Applied(applied) => self.handle_applied(state, applied, actions),
             Event::ProposalLost => self.handle_lost(actions),
             Event::Quorum(quorum) => self.memory.quorum = quorum,
-            Event::Vitals(vitals) => self.memory.vitals = vitals,
+            Event::Vitals(vitals) => self.memory.note_vitals(now, wall_ms, state, vitals),
             Event::Census(census) => self.memory.releases.census = census,
             Event::Tick => {}
         }
@@ -191,7 +200,7 @@ impl Leader {
             if tick {
                 self.next_tick = now + TICK;
             }
-            self.plan(now, wall_ms, state, actions);
+            self.plan(now, state, actions);
         }
         if self.checks == Checks::On {
             self.assert_invariants(state);
@@ -245,9 +254,9 @@ impl Leader {
     }
 
     /// Plans entries until one is in flight or nothing is left to plan.
-    fn plan(&mut self, now: Time, wall_ms: u64, state: &State, actions: &mut Vec<Action>) {
+    fn plan(&mut self, now: Time, state: &State, actions: &mut Vec<Action>) {
         let Some(map) = state.map() else {
-            self.plan_founding(wall_ms, state, actions);
+            self.plan_founding(now, state, actions);
             return;
         };
         let settings = Settings::of(map, self.memory.quorum.leader);
@@ -256,7 +265,6 @@ impl Leader {
             let batch: Vec<Work> = self.queue.drain(..batch_len).collect();
             let planned = round::plan_round(round::Input {
                 now,
-                wall_ms,
                 state,
                 settings: &settings,
                 memory: &self.memory,
@@ -298,11 +306,13 @@ impl Leader {
         fitting.count().max(1).min(self.queue.len())
     }
 
-    fn plan_founding(&mut self, wall_ms: u64, state: &State, actions: &mut Vec<Action>) {
+    fn plan_founding(&mut self, now: Time, state: &State, actions: &mut Vec<Action>) {
         let Some(first) = &self.first else { return };
-        let time_ms = wall_ms.max(state.time_ms());
+        let time = self.memory.clock.at(now);
+        let time_ms = time.confirmed_ms();
         let mut keys = first_credentials(&mut self.secrets, time_ms);
         keys.push(first.roster.encode());
+        keys.extend(services::time::record(&first.map, time));
         let entry = Entry {
             sequence: state.sequence() + 1,
             base: state.epoch(),

@@ -16,6 +16,7 @@
 mod answers;
 mod availability;
 mod backup;
+mod clock;
 mod commands;
 mod credentials;
 mod daemon_keys;

@@ -14,15 +14,18 @@ use std::{
 };
 
 use map::ManagerEntry;
-use types::{BootNonce, ClientId, Epoch, LogVersion, MonId, OsdId, PgId, PoolId, StoreUsage, Time};
+use types::{BootNonce, ClientId, Epoch, LogVersion, MonId, OsdId, PgId, PoolId, StoreUsage, Time, TimeReading};
 use wire::{ClusterDigest, FailureEvidence};
 
 use crate::{
+    clock::Clock,
+    commands::time::WrongClocks,
     releases::Releases,
     services::{
         cluster_network::ClusterNetwork, failure::Patience, failure_domain::PossibleSince, mds::Beacons,
         separation::KeptDown, slow::GoodSince,
     },
+    state::State,
 };
 
 /// Managers known at a time. Real clusters run two or three.
@@ -76,26 +79,13 @@ pub struct Quorum {
     pub term: u64,
 }
 
-/// What a monitor says of its host. Its clock is only warned of: nothing is decided by it
-/// (docs/internals/invariants.md#replicated-results).
+/// What a monitor reports about its host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Vitals {
-    /// How far its wall clock is ahead of the leader's, in milliseconds; what the way there took is given in its favour.
-    pub clock_ahead_ms: i64,
+    /// Its wall clock, with the request and the reply timed on the leader's monotonic clock.
+    pub clock: TimeReading,
     /// Free bytes on its disk.
     pub free_bytes: u64,
-}
-
-impl Vitals {
-    /// From an answer that said `theirs_ms`, to a question that was sent at `sent_ms` and answered at `received_ms` by the
-    /// leader's wall clock.
-    pub fn new(sent_ms: u64, received_ms: u64, theirs_ms: u64, free_bytes: u64) -> Self {
-        // Any moment in between may have been the one at which the other looked at its clock.
-        let (earliest, latest) = (sent_ms.min(received_ms), received_ms.max(sent_ms));
-        let nearest = theirs_ms.clamp(earliest, latest);
-        let ahead = i128::from(theirs_ms) - i128::from(nearest);
-        Self { clock_ahead_ms: i64::try_from(ahead).unwrap_or(i64::MAX), free_bytes }
-    }
 }
 
 /// Client ids that are reserved and not yet given.
@@ -138,6 +128,10 @@ pub(crate) struct Memory {
     pub releases: Releases,
     /// What members last said of their hosts.
     pub vitals: BTreeMap<MonId, Vitals>,
+    pub clock: Clock,
+    /// How far each monitor's clock was ahead of the cluster time when `vitals` arrived.
+    pub mon_skews_ms: BTreeMap<MonId, i64>,
+    pub wrong_clocks: WrongClocks,
     /// The epoch of the published map, and since when this leader knows it.
     pub epoch_since: Option<(Epoch, Time)>,
     /// Since when this leader leads.
@@ -159,6 +153,15 @@ pub(crate) struct Memory {
 }
 
 impl Memory {
+    /// Notes the monitors' reports, and follows their clocks.
+    pub fn note_vitals(&mut self, now: Time, wall_ms: u64, state: &State, vitals: BTreeMap<MonId, Vitals>) {
+        self.clock.advance(now, wall_ms, state, &vitals);
+        let cluster_ms = self.clock.at(now).wall_ms();
+        let skews = vitals.iter().map(|(id, host)| (*id, host.clock.skew_ms(now, cluster_ms).saturating_neg()));
+        self.mon_skews_ms = skews.collect();
+        self.vitals = vitals;
+    }
+
     /// Notes the published epoch.
     pub fn note_epoch(&mut self, now: Time, epoch: Epoch) {
         self.begun.get_or_insert(now);
@@ -192,16 +195,5 @@ impl Memory {
         }
         self.mds.forgive_silence(now);
         self.failures.clear();
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_clock_is_blamed_only_for_what_the_way_there_cannot_explain() {
-        let ahead = |theirs| Vitals::new(1000, 1040, theirs, 0).clock_ahead_ms;
-        assert_eq!([ahead(1000), ahead(1040), ahead(1041), ahead(999), ahead(61_040)], [0, 0, 1, -1, 60_000]);
     }
 }

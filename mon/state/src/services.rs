@@ -20,3 +20,4 @@ pub(crate) mod quotas;
 pub(crate) mod resizing;
 pub(crate) mod separation;
 pub(crate) mod slow;
+pub(crate) mod time;

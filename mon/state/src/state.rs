@@ -52,6 +52,8 @@ pub(crate) mod reserved {
     pub(crate) const HISTORY_PREFIX: &str = "config-history/";
     /// Which folder each monitor's number belongs to.
     pub(crate) const ROSTER_KEY: &str = "monitors/roster";
+    /// The cluster time of the newest entry, as JSON. Written from release 4 on.
+    pub(crate) const TIME_KEY: &str = "monitors/time";
     /// What was wrong when the leader looked last.
     pub(crate) const HEALTH_KEY: &str = "health/checks";
     /// OSDs that lead nobody because their device is slow, with the primary affinity that they had.
@@ -176,7 +178,7 @@ impl State {
         self.sequence
     }
 
-    /// Wall time of the newest entry in milliseconds since 1970.
+    /// The highest time of any entry, in milliseconds since 1970.
     pub fn time_ms(&self) -> u64 {
         self.time_ms
     }

@@ -17,5 +17,6 @@ mod releases;
 mod rig;
 mod snapshots;
 mod text;
+mod time;
 
 pub(crate) use rig::{founded, monitor_uuid, used};

@@ -10,8 +10,7 @@ use crate::{Access, Effect, ObjectView};
 /// What a call brings besides its input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Circumstances {
-    /// The primary's wall clock in milliseconds since 1970. Two hosts' clocks differ: durations that a class measures
-    /// with it may be off by that much when the primary changes.
+    /// The confirmed cluster time in milliseconds since 1970 (docs/operating/time.md).
     pub now_ms: u64,
     /// Whose operation it is, and which.
     pub request: RequestId,

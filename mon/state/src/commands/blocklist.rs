@@ -35,7 +35,7 @@ pub(super) fn add(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
     let is_permanent = |map: &ClusterMap| map.blocklist.get(&entry) == Some(&PERMANENT_UNTIL_MS);
     if !wants_permanent && !is_permanent(draft.map()) {
         let seconds = expire.unwrap_or(EXPIRE_DEFAULT_SECONDS);
-        let until_ms = draft.time_ms.saturating_add(seconds.saturating_mul(1000));
+        let until_ms = draft.time.confirmed_ms().saturating_add(seconds.saturating_mul(1000));
         draft.change(Change::Blocklist(entry, Some(until_ms)))?;
         return Ok(answer_status(format!("blocklisting client.{client} for {seconds} s")));
     }

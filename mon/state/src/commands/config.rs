@@ -283,7 +283,7 @@ fn change(
     }
     let version = newest_version(view, draft) + 1;
     let entry =
-        Remembered { version, time_ms: draft.time_ms, by: view.asker.to_string(), reset_to, changes: remembered };
+        Remembered { version, time_ms: draft.time.now_ms(), by: view.asker.to_string(), reset_to, changes: remembered };
     draft.set_key(history_key(version), Some(encode_json(&entry)));
     // Several commands may share this entry; each forgets one, so the bound holds.
     if let Some(oldest) = version.checked_sub(HISTORY_MAX as u64).filter(|oldest| *oldest > 0) {

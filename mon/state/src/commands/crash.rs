@@ -135,7 +135,7 @@ pub(super) fn info(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnsw
 }
 
 fn archive_one(draft: &mut Draft, key: String, mut crash: Crash) {
-    crash.archived = Some(timestamp(draft.time_ms));
+    crash.archived = Some(timestamp(draft.time.now_ms()));
     draft.set_key(key, Some(encode_json(&crash)));
 }
 
@@ -164,7 +164,7 @@ pub(super) fn rm(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> R
 
 pub(super) fn prune(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let days = arguments.integer("keep");
-    let before_ms = draft.time_ms.saturating_sub(days.saturating_mul(DAY_MS));
+    let before_ms = draft.time.earliest_ms().saturating_sub(days.saturating_mul(DAY_MS));
     let all: Vec<Crash> = crashes(view.state).collect::<Result<_>>()?;
     let old = all.iter().filter(|crash| crash.timestamp_ms < before_ms).map(|crash| key(&crash.crash_id));
     let count = old.map(|key| draft.set_key(key, None)).count();

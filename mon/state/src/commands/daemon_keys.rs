@@ -50,7 +50,7 @@ fn change_service_keys(view: &View<'_>, draft: &mut Draft, change: fn(&mut Rotat
 
 pub(super) fn invalidate_tickets(view: &View<'_>, draft: &mut Draft) -> Result<()> {
     change_service_keys(view, draft, |keys, draft| {
-        keys.changed_ms = draft.time_ms;
+        keys.changed_ms = draft.time.latest_ms();
         keys.services.values_mut().for_each(|keys| keys.replace(&mut draft.secrets.source));
     })
 }

@@ -130,10 +130,10 @@ fn add_file_system(draft: &mut Draft, name: &str, [metadata, data]: [&str; 2], a
         data_pools: vec![claim_pool(draft, data, "data", name, arguments)?],
         max_mds: 1,
         standby_count_wanted: 0,
-        created_ms: draft.time_ms,
+        created_ms: draft.time.now_ms(),
     };
     fs_map.file_systems.insert(name.to_owned(), entry);
-    add_volume(&mut fs_map, name, draft.time_ms)?;
+    add_volume(&mut fs_map, name, draft.time.now_ms())?;
     mds::store(fs_map, draft)
 }
 

@@ -3,10 +3,7 @@
 //! Owns: the list of checks. Each check is one function that finds nothing or one [`Check`]. Does not know: what was
 //! wrong before (`services/health.rs`), or how mutes come and go (`health_mute.rs`).
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use map::{ClusterFlags, PoolFlags};
 use serde::{Deserialize, Serialize};
@@ -20,7 +17,6 @@ use super::{
 };
 use crate::{
     availability,
-    memory::Vitals,
     services::{
         autoscale::{self, Mode, Proposal, Wishes},
         failure_domain, quotas,
@@ -29,9 +25,6 @@ use crate::{
 
 /// Lines of detail of one check; the count says how many there are in all.
 const DETAIL_MAX: usize = 50;
-
-/// Ceph's `mon_clock_drift_allowed`.
-const CLOCK_SKEW_MAX: Duration = Duration::from_millis(50);
 
 /// How bad it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -71,6 +64,7 @@ pub(crate) const CODES: &[&str] = &[
     "DAEMON_OLD_VERSION",
     "FS_DEGRADED",
     "FS_VOLUME_FULL",
+    "HOST_CLOCK_SKEW",
     "MDS_ALL_DOWN",
     "MDS_DAMAGE",
     "MDS_INSUFFICIENT_STANDBY",
@@ -80,6 +74,7 @@ pub(crate) const CODES: &[&str] = &[
     "MON_DISK_CRIT",
     "MON_DISK_LOW",
     "MON_DOWN",
+    "MON_TIME_UNCONFIRMED",
     "OBJECT_UNFOUND",
     "OSDMAP_FLAGS",
     "OSD_BACKFILLFULL",
@@ -118,7 +113,6 @@ pub(crate) const CODES: &[&str] = &[
 pub(crate) fn checks(view: &View<'_>) -> Vec<Check> {
     let mut checks: Vec<Check> = [
         mon_down(view),
-        mon_clock_skew(view),
         mgr_down(view),
         cluster_network::check(view),
         osd_down(view),
@@ -150,6 +144,7 @@ pub(crate) fn checks(view: &View<'_>) -> Vec<Check> {
     ]
     .into_iter()
     .chain(health_space::checks(view))
+    .chain(super::time::checks(view))
     .flatten()
     .chain(super::fs::health::checks(view))
     .collect();
@@ -177,18 +172,6 @@ fn mon_down(view: &View<'_>) -> Option<Check> {
     let summary =
         format!("{}/{} mons down, quorum {}", detail.len(), monitors.len(), mon::quorum_names(view).join(","));
     (!detail.is_empty()).then(|| Check::new("MON_DOWN", Severity::Warning, summary, detail))
-}
-
-fn mon_clock_skew(view: &View<'_>) -> Option<Check> {
-    let ahead = |vitals: &Vitals| Duration::from_millis(vitals.clock_ahead_ms.unsigned_abs());
-    let skewed: Vec<_> = view.memory.vitals.iter().filter(|(_, vitals)| ahead(vitals) > CLOCK_SKEW_MAX).collect();
-    let names: Vec<String> = skewed.iter().map(|(id, _)| format!("mon.{}", mon::name_of(view, **id))).collect();
-    let detail = skewed.iter().zip(&names).map(|((_, vitals), name)| {
-        let direction = if vitals.clock_ahead_ms > 0 { "ahead of" } else { "behind" };
-        format!("{name} clock is {:?} {direction} the leader's; the allowed skew is {CLOCK_SKEW_MAX:?}", ahead(vitals))
-    });
-    let summary = format!("clock skew detected on {}", names.join(", "));
-    (!names.is_empty()).then(|| Check::new("MON_CLOCK_SKEW", Severity::Warning, summary, detail.collect()))
 }
 
 fn mgr_down(view: &View<'_>) -> Option<Check> {

@@ -25,7 +25,7 @@ use crate::{
 /// One mute.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Mute {
-    /// Wall time in milliseconds at which it ends.
+    /// Confirmed cluster time in milliseconds at which it ends.
     pub until_ms: Option<u64>,
     /// Whether it outlives the check.
     pub sticky: bool,
@@ -44,7 +44,7 @@ pub(super) fn mute(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) ->
             "health check {code} is not currently raised; add --sticky to mute it in advance"
         )));
     }
-    let until_ms = arguments.text_if("ttl").map(|text| end(draft.time_ms, text)).transpose()?;
+    let until_ms = arguments.text_if("ttl").map(|text| end(draft.time.confirmed_ms(), text)).transpose()?;
     let (count, summary) = check.map_or((0, String::new()), |check| (check.count, check.summary));
     let mute = Mute { until_ms, sticky, count, summary };
     draft.set_key(key(code), Some(encode_json(&mute)));

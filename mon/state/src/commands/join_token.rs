@@ -22,7 +22,7 @@ const TTL_DEFAULT: &str = "1h";
 
 pub(super) fn make(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let ttl = arguments.text_if("ttl").unwrap_or(TTL_DEFAULT);
-    let end_ms = health_mute::end(draft.time_ms, ttl)?;
+    let end_ms = health_mute::end(draft.time.latest_ms(), ttl)?;
     let number = draft.secrets.source.draw();
     let number = u64::from_le_bytes(*number.first_chunk().expect("a secret has 32 bytes"));
     let token = JoinToken { cluster: view.map.map().cluster, number, key: draft.secrets.source.draw_key() };

@@ -3,7 +3,7 @@
 //! Owns: that choice. Invariant: only what changes the replicated state is queued.
 
 use auth::{CommandAccess, Service};
-use types::{EntityKind, EntityName, Error, Result, Time};
+use types::{EntityKind, EntityName, Error, Result, Time, TimeReading};
 use wire::{CommandRequest, ControlReply, ControlRequest};
 
 use super::{Action, Leader, QUEUE_MAX, Token, Work};
@@ -148,7 +148,7 @@ impl Leader {
         }
     }
 
-    fn judge_command(&self, now: Time, state: &State, work: &Work, command: &CommandRequest) -> Result<Verdict> {
+    fn judge_command(&mut self, now: Time, state: &State, work: &Work, command: &CommandRequest) -> Result<Verdict> {
         let map =
             state.map().ok_or_else(|| Error::retry("the cluster is still bootstrapping; try again in a moment"))?;
         let (spec, arguments) = commands::parse(command)?;
@@ -160,7 +160,10 @@ impl Leader {
             argument: &argument,
             needs: commands::required_permissions(spec, &arguments),
         };
-        if let Err(error) = state.check_access(&work.asker, &access) {
+        // Every key that may connect may read the time.
+        if spec.prefix == TimeReading::COMMAND && state.check_map_access(&work.asker).is_ok() {
+            self.memory.wrong_clocks.note(now, state, &work.asker, &arguments)?;
+        } else if let Err(error) = state.check_access(&work.asker, &access) {
             return Ok(Verdict::IfLeading(ControlReply::Failed(error)));
         }
         match state.known(self.secrets.command_key(state, &work.asker, command.id)) {

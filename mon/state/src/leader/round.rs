@@ -26,7 +26,7 @@ use crate::{
         autoscale,
         boot::{self, BootOutcome},
         clients, cluster_network, credentials, failure, failure_domain, health, history, managers, mds, out,
-        placement_requests, quotas, resizing, slow,
+        placement_requests, quotas, resizing, slow, time,
     },
     settings::Settings,
     state::State,
@@ -36,7 +36,6 @@ use types::ErrorKind;
 /// What a round begins with.
 pub(super) struct Input<'a> {
     pub now: Time,
-    pub wall_ms: u64,
     pub state: &'a State,
     pub settings: &'a Settings,
     pub memory: &'a Memory,
@@ -107,7 +106,7 @@ impl<'a> Round<'a> {
             input,
             map,
             memory: input.memory.clone(),
-            draft: Draft::new(input.state, Arc::clone(map), input.wall_ms, input.secrets.clone()),
+            draft: Draft::new(input.state, Arc::clone(map), input.memory.clock.at(input.now), input.secrets.clone()),
             care,
             owed: Vec::new(),
             again: Vec::new(),
@@ -117,6 +116,8 @@ impl<'a> Round<'a> {
     }
 
     fn run(mut self) -> Result<Planned> {
+        let (now, state) = (self.input.now, self.input.state);
+        self.run_service("deadlines", |memory, draft| time::plan_deadlines(now, &memory.clock, state, draft));
         self.run_service("exceptions", placement_requests::plan_stale_exceptions);
         for work in &self.input.batch {
             let checkpoint = self.draft.checkpoint();
@@ -132,6 +133,11 @@ impl<'a> Round<'a> {
         }
         self.run_services();
         history::plan_forget(self.input.state, &self.memory, &mut self.draft);
+        time::plan_record(now, &self.memory.clock, &mut self.draft);
+        if self.draft.confirms_time {
+            // The next round moves the deadlines and stores the result, as it does after any other step.
+            self.memory.clock.confirm(now, self.draft.time.wall_ms());
+        }
         let entry = if self.draft.is_empty() { None } else { Some(self.draft.finish()?) };
         Ok(Planned { memory: self.memory, entry, owed: self.owed, again: self.again, clients: self.clients })
     }

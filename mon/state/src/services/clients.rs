@@ -21,7 +21,7 @@ pub(crate) fn plan_client_block(draft: &mut Draft) -> Result<ClientBlock> {
 
 /// Lifts fences whose time is over.
 pub(crate) fn plan_blocklist(draft: &mut Draft) -> Result<()> {
-    let now_ms = draft.time_ms;
+    let now_ms = draft.time.confirmed_ms();
     let over: Vec<BlocklistEntry> =
         draft.map().blocklist.iter().filter(|(_, until_ms)| **until_ms <= now_ms).map(|(entry, _)| *entry).collect();
     for entry in over {

@@ -3,6 +3,7 @@
 
 use types::Result;
 
+use super::time::STEP_MS_MIN;
 use crate::{
     credentials::{RotatingKeys, first_credentials},
     draft::Draft,
@@ -14,7 +15,7 @@ use crate::{
 /// Makes the first credentials where there are none (in a cluster that is older than they are, or whose monitors were
 /// rebuilt), and replaces the oldest keys when it is time.
 pub(crate) fn plan_credentials(settings: &Settings, state: &State, draft: &mut Draft) -> Result<()> {
-    let now_ms = draft.time_ms;
+    let now_ms = draft.time.latest_ms();
     let Some(mut keys) = RotatingKeys::of(state)? else {
         for (key, value) in first_credentials(&mut draft.secrets, now_ms) {
             draft.set_key(key, value);
@@ -24,7 +25,9 @@ pub(crate) fn plan_credentials(settings: &Settings, state: &State, draft: &mut D
     let interval_ms = u64::try_from(settings.ticket_interval().as_millis()).unwrap_or(u64::MAX);
     // A command of this very entry may have replaced them already.
     let is_planned = draft.planned_keys().contains_key(reserved::SERVICE_KEYS_KEY);
-    if is_planned || now_ms < keys.changed_ms.saturating_add(interval_ms) {
+    // Keys from the future are replaced too: the time has stepped back, so their age is unknown.
+    let lifetime = keys.changed_ms.saturating_sub(STEP_MS_MIN)..keys.changed_ms.saturating_add(interval_ms);
+    if is_planned || lifetime.contains(&now_ms) {
         return Ok(());
     }
     keys.changed_ms = now_ms;
@@ -36,7 +39,8 @@ pub(crate) fn plan_credentials(settings: &Settings, state: &State, draft: &mut D
 
 /// Removes entities whose time is over: join tokens.
 pub(crate) fn plan_ends(state: &State, draft: &mut Draft) -> Result<()> {
-    for name in state.ended_entities(draft.time_ms)? {
+    let now_ms = draft.time.latest_ms();
+    for (name, _) in state.entity_ends()?.into_iter().filter(|(_, end_ms)| *end_ms <= now_ms) {
         crate::commands::remove_entity(state, draft, &name);
         draft.log(LogLevel::Info, format!("{name} has expired"));
     }

@@ -55,7 +55,7 @@ pub(crate) fn plan_health(view: &View<'_>, draft: &mut Draft) -> Result<()> {
     }
     for (code, mute) in health_mute::mutes(view.state)? {
         let count = checks.iter().find(|check| check.code == code).map(|check| check.count);
-        if let Some(why) = why_over(&mute, count, draft.time_ms) {
+        if let Some(why) = why_over(&mute, count, draft.time.confirmed_ms()) {
             draft.set_key(health_mute::key(&code), None);
             draft.log(LogLevel::Info, format!("{code} is no longer muted: {why}"));
         }

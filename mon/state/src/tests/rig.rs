@@ -5,7 +5,8 @@ use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 use auth::{EntityKey, SecretSource};
 use map::{ClusterMap, MonitorEntry};
 use types::{
-    BootNonce, ClusterId, EntityKind, EntityName, Epoch, MonGroup, MonId, MonUuid, OsdId, OsdUuid, Release, Time, Uuid,
+    BootNonce, ClusterId, ClusterTime, EntityKind, EntityName, Epoch, MonGroup, MonId, MonUuid, OsdId, OsdUuid,
+    Release, Time, TimeReading, Uuid,
 };
 use wire::{CommandId, CommandRequest, ControlReply, ControlRequest, OsdBoot};
 
@@ -115,7 +116,7 @@ impl Rig {
         self.hear(Event::Census((1..).map(MonId).zip(releases.iter().map(report)).collect()));
     }
 
-    fn with(founding: Founding) -> Self {
+    pub fn with(founding: Founding) -> Self {
         let now = Time::from_milliseconds(1000);
         let mut rig = Self {
             states: std::array::from_fn(|_| State::new()),
@@ -141,6 +142,11 @@ impl Rig {
         self.proposals.clear();
         self.take(actions);
         self.hear(Event::Quorum(quorum(&[1, 2, 3])));
+    }
+
+    /// A monitor's wall clock, read without delay.
+    pub fn reading(&self, wall_ms: u64) -> TimeReading {
+        TimeReading::new(ClusterTime::exact(wall_ms), self.now, self.now)
     }
 
     pub fn hear(&mut self, event: Event) {

@@ -122,6 +122,11 @@ fn run(rig: &mut Rig, command: &Command) -> String {
             rig.wait(Duration::from_millis(command.required("ms")));
             String::new()
         }
+        "step-clock" => {
+            rig.wall_ms = rig.wall_ms.saturating_add_signed(command.required::<i64>("days") * 86_400_000);
+            rig.wait(Duration::from_secs(1));
+            String::new()
+        }
         "elect" => {
             rig.elect();
             String::new()
@@ -142,7 +147,7 @@ fn run(rig: &mut Rig, command: &Command) -> String {
         }
         "host" => {
             let vitals = Vitals {
-                clock_ahead_ms: command.optional("ahead_ms").unwrap_or(0),
+                clock: rig.reading(rig.wall_ms + command.optional("ahead_ms").unwrap_or(0)),
                 free_bytes: command.optional("free_mib").unwrap_or(10_000u64) << 20,
             };
             rig.hear(Event::Vitals([(MonId(command.required("mon")), vitals)].into()));
@@ -183,7 +188,8 @@ fn beacon(rig: &Rig, osd: u32, nonce: u64, usage: StoreUsage) -> ControlRequest 
 }
 
 fn ask(rig: &mut Rig, line: &str, command: &Command) -> String {
-    let reply = rig.command(line);
+    let request = ControlRequest::Command(rig.command_request(line));
+    let reply = rig.ask(command.optional("as").unwrap_or_else(admin), request);
     show(&reply, command)
 }
 

@@ -4,8 +4,8 @@
 //! that two parts of one client can compete. Nobody is hindered from writing: who must write only under the lock puts
 //! `assert_locked` in front of the other steps of the operation.
 //!
-//! A lock with a duration runs out by the primary's clock (see [`crate::Circumstances::now_ms`]): choose durations
-//! well above what two hosts' clocks differ by. A lock that ran out is as if it were not held.
+//! A lock with a duration runs out by the cluster time (see [`crate::Circumstances::now_ms`]).
+//! A lock that ran out is as if it were not held.
 
 use std::time::Duration;
 

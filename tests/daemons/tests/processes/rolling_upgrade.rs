@@ -106,7 +106,7 @@ async fn the_first_release_is_upgraded_under_load() -> Result<()> {
     for (name, process) in &before {
         ensure!(after.get(name).is_some_and(|now| now != process), "{name} was not restarted");
     }
-    new.run("osd require-osd-release 3")?;
+    new.run("osd require-osd-release 4")?;
     let versions: Value = serde_json::from_str(&new.run("versions --format json")?)?;
     ensure!(versions["overall"].as_object().is_some_and(|releases| releases.len() == 1), "{versions}");
 

@@ -1,8 +1,13 @@
 //! Commands about monitors and managers.
 
+use types::TimeReading;
+
 use crate::commands::{
     mon, mon_members,
-    table::{ArgumentKind::Words, CommandSpec, DryRun, TEXT, change, need, query, read, read_secrets, write},
+    table::{
+        ArgumentKind::Words, CONFIRM, CommandSpec, DryRun, TEXT, change, may, need, query, read, read_secrets, write,
+    },
+    time,
 };
 
 pub(super) const COMMANDS: &[CommandSpec] = &[
@@ -61,6 +66,21 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         DryRun::No,
         "Register a new monitor (sent by the monitor on its first start)",
         mon_members::join,
+    ),
+    query(
+        TimeReading::COMMAND,
+        &[may("host", TEXT), may("skew_ms", TEXT)],
+        read("mon"),
+        "Show the cluster time (daemons use the arguments to report a wrong clock)",
+        time::show,
+    ),
+    change(
+        "mon confirm-time",
+        &[CONFIRM],
+        write("mon"),
+        DryRun::No,
+        "Confirm a clock step or a long downtime, so that it counts toward deletions",
+        time::confirm,
     ),
     query("mgr stat", &[], read("mgr"), "Show the active manager", mon::mgr_stat),
     query("mgr dump", &[], read("mgr"), "Show the active and standby managers", mon::mgr_dump),

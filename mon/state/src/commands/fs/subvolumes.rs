@@ -46,7 +46,7 @@ pub(crate) fn create(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
     if fs_map.subvolume(file_system, name).is_ok() {
         return Ok(answer_status(format!("subvolume '{name}' already exists; its settings are unchanged")));
     }
-    let volume = add_volume(&mut fs_map, file_system, draft.time_ms)?;
+    let volume = add_volume(&mut fs_map, file_system, draft.time.now_ms())?;
     volume.subvolume = Some(name.to_owned());
     volume.quota_bytes = arguments.text_if("size").map_or(Ok(0), parse_quota)?;
     volume.uid = arguments.small_integer_if("uid").unwrap_or(0);

@@ -1,0 +1,63 @@
+//! Stores the cluster time for the next leader, and keeps deadlines from being prolonged when it steps back.
+
+use bytes::Bytes;
+use map::{Change, ClusterMap};
+use types::{ClusterTime, Release, Result, Time};
+
+use crate::{
+    clock::Clock,
+    commands::{PERMANENT_UNTIL_MS, health_mute},
+    credentials::{encode_end, entity_end_key},
+    draft::Draft,
+    entry::encode_json,
+    state::{State, reserved::TIME_KEY},
+};
+
+/// How often an idle cluster stores its time.
+const STORE_INTERVAL_MS: u64 = 60_000;
+/// Smaller differences are jitter.
+pub(crate) const STEP_MS_MIN: u64 = 1000;
+
+/// The key and value that store the time; `None` below the upgrade gate.
+pub(crate) fn record(map: &ClusterMap, time: ClusterTime) -> Option<(String, Option<Bytes>)> {
+    map.daemons_support(Release::FOURTH).then(|| (TIME_KEY.to_owned(), Some(encode_json(&time))))
+}
+
+/// Moves stored deadlines back with the time. Runs before the commands of a round, whose deadlines are already right.
+pub(crate) fn plan_deadlines(now: Time, clock: &Clock, state: &State, draft: &mut Draft) -> Result<()> {
+    let Some((_, expected)) = clock.stored(now) else { return Ok(()) };
+    let back_ms = expected.latest_ms().saturating_sub(draft.time.latest_ms());
+    if back_ms >= STEP_MS_MIN {
+        for (name, end_ms) in state.entity_ends()? {
+            draft.set_key(entity_end_key(&name), Some(encode_end(end_ms.saturating_sub(back_ms))));
+        }
+    }
+    let back_ms = expected.confirmed_ms().saturating_sub(draft.time.confirmed_ms());
+    if back_ms >= STEP_MS_MIN {
+        for (code, mut mute) in health_mute::mutes(state)? {
+            mute.until_ms = mute.until_ms.map(|until_ms| until_ms.saturating_sub(back_ms));
+            draft.set_key(health_mute::key(&code), Some(encode_json(&mute)));
+        }
+        let timed = draft.map().blocklist.iter().filter(|(_, until_ms)| **until_ms != PERMANENT_UNTIL_MS);
+        let moved: Vec<_> = timed.map(|(entry, until_ms)| (*entry, until_ms.saturating_sub(back_ms))).collect();
+        for (entry, until_ms) in moved {
+            draft.change(Change::Blocklist(entry, Some(until_ms)))?;
+        }
+    }
+    Ok(())
+}
+
+/// Adds the time to every entry, and causes an entry after a step or an idle interval. Runs last in a round.
+pub(crate) fn plan_record(now: Time, clock: &Clock, draft: &mut Draft) {
+    let time = draft.time;
+    let step_ms = |time: ClusterTime| i128::from(time.wall_ms()) - i128::from(time.confirmed_ms());
+    let is_due = clock.stored(now).is_none_or(|(stored, _)| {
+        stored.confirmed_ms().abs_diff(time.confirmed_ms()) >= STORE_INTERVAL_MS
+            || step_ms(stored).abs_diff(step_ms(time)) >= u128::from(STEP_MS_MIN)
+    });
+    if (is_due || !draft.is_empty())
+        && let Some((key, value)) = record(draft.map(), time)
+    {
+        draft.set_key(key, value);
+    }
+}

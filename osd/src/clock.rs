@@ -1,0 +1,68 @@
+//! The cluster time that class methods see (decision 0340).
+
+use net::control::ControlClient;
+use telemetry::clock::{boot_clock_now, instant_of, wall_clock_milliseconds};
+use tokio::sync::watch;
+use types::{Error, ErrorKind, Result, TimeReading};
+use wire::{CommandId, CommandRequest, ControlReply, ControlRequest};
+
+/// The last reading from the monitors. Clones share it.
+#[derive(Clone)]
+pub(crate) struct Clock {
+    monitors: ControlClient,
+    reading: watch::Sender<Option<TimeReading>>,
+}
+
+impl Clock {
+    pub fn new(monitors: ControlClient) -> Self {
+        Self { monitors, reading: watch::Sender::new(None) }
+    }
+
+    /// The confirmed cluster time, by which locks and tokens last for their duration. With monitors before release 4
+    /// it is the local wall clock.
+    pub fn now_ms(&self) -> u64 {
+        let wall_ms = wall_clock_milliseconds();
+        self.reading.borrow().map_or(wall_ms, |reading| reading.estimate(boot_clock_now(), wall_ms).confirmed_ms())
+    }
+
+    /// Takes the first reading, unless there is one. The OSD must not boot before this succeeds.
+    pub async fn prepare(&self, host: &str) -> Result<()> {
+        if self.reading.borrow().is_some() { Ok(()) } else { self.read(host).await }
+    }
+
+    /// Takes readings for ever.
+    pub async fn follow(self, host: String) {
+        loop {
+            tokio::time::sleep_until(instant_of(boot_clock_now().next_beat(TimeReading::INTERVAL)).into()).await;
+            if let Err(error) = self.read(&host).await {
+                tracing::debug!(%error, "cannot read the cluster time; continuing from the last reading");
+            }
+        }
+    }
+
+    async fn read(&self, host: &str) -> Result<()> {
+        let (sent, last) = (boot_clock_now(), *self.reading.borrow());
+        let request = CommandRequest {
+            // The monitors do not record the ids of read-only commands.
+            id: CommandId { asker: 0, sequence: u64::MAX },
+            prefix: TimeReading::COMMAND.to_owned(),
+            arguments: last.map(|reading| reading.report(sent, wall_clock_milliseconds(), host)).unwrap_or_default(),
+            input: Vec::new().into(),
+        };
+        let output = match self.monitors.call(ControlRequest::Command(request), TimeReading::ROUND_TRIP_MAX).await? {
+            ControlReply::Answer(reply) => reply.output,
+            // The leader is too old to know the command.
+            ControlReply::Failed(error) if error.kind == ErrorKind::Invalid => return Ok(()),
+            ControlReply::Failed(error) => return Err(error),
+            _ => return Err(Error::internal("the monitor sent an unexpected reply to a request for the time")),
+        };
+        let received = boot_clock_now();
+        if received.since(sent) > TimeReading::ROUND_TRIP_MAX {
+            return Err(Error::retry("the cluster time arrived too late to be used"));
+        }
+        let time = serde_json::from_slice(&output)
+            .map_err(|error| Error::internal(format!("cannot parse the cluster time: {error}")))?;
+        self.reading.send_replace(Some(TimeReading::new(time, sent, received)));
+        Ok(())
+    }
+}
