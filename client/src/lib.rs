@@ -23,6 +23,7 @@
 //!
 //! This crate holds the configuration, the driver around `client_ops::Table`, the sessions and the map subscription.
 
+mod announcement;
 mod backlog;
 pub mod blocking;
 pub mod classes;
@@ -57,6 +58,7 @@ mod verify;
 mod vocabulary;
 mod watch;
 
+pub use announcement::Announcement;
 pub use clock::{ClusterClock, ClusterTime};
 pub use cluster::{Cluster, Options};
 pub use commands::CommandArguments;

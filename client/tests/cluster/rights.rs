@@ -143,3 +143,17 @@ async fn the_least_key_reads_a_cluster_time_that_outlasts_the_monitors() {
     drop(memory);
     assert!(cluster.time().await.unwrap().now_ms() >= before.now_ms());
 }
+
+#[tokio::test]
+async fn an_announced_pool_is_guarded_until_the_announcement_ends() {
+    let (_memory, pool) = testing::Cluster::with_pool("vms").await.unwrap();
+    let run = async |line: &str| pool.cluster().command(line, CommandArguments::new(), "").await;
+    run("osd pool mksnap vms taken").await.unwrap();
+    let announcement = pool.cluster().announce_image("vms/a", [pool.id()]);
+    // The name is taken, so this fails before the announcement arrives too.
+    while !run("osd pool mksnap vms taken").await.unwrap_err().message.contains("image 'vms/a'") {}
+    let remove = "osd pool rm vms vms --yes-i-really-really-mean-it";
+    assert_eq!(run(remove).await.unwrap_err().code(), Some(client::ErrorCode::Busy));
+    announcement.end().await;
+    run(remove).await.unwrap();
+}

@@ -161,7 +161,7 @@ impl State {
     }
 
     /// The capabilities of a client, or those of a daemon's role.
-    fn capabilities(&self, asker: &EntityName, service: Service) -> Result<String> {
+    pub(crate) fn capabilities(&self, asker: &EntityName, service: Service) -> Result<String> {
         if asker.kind != EntityKind::Client {
             return self.is_limited_to_role(asker).map(|_| role_capabilities(asker.kind, service).to_owned());
         }

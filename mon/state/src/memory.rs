@@ -19,7 +19,7 @@ use wire::{ClusterDigest, FailureEvidence};
 
 use crate::{
     clock::Clock,
-    commands::time::WrongClocks,
+    commands::{pool_users::Announcements, time::WrongClocks},
     releases::Releases,
     services::{
         cluster_network::ClusterNetwork, failure::Patience, failure_domain::PossibleSince, mds::Beacons,
@@ -128,6 +128,7 @@ pub(crate) struct Memory {
     pub releases: Releases,
     /// What members last said of their hosts.
     pub vitals: BTreeMap<MonId, Vitals>,
+    pub announcements: Announcements,
     pub clock: Clock,
     /// How far each monitor's clock was ahead of the cluster time when `vitals` arrived.
     pub mon_skews_ms: BTreeMap<MonId, i64>,
@@ -194,6 +195,7 @@ impl Memory {
             manager.at = now;
         }
         self.mds.forgive_silence(now);
+        self.announcements.forgive_silence(now);
         self.failures.clear();
     }
 }

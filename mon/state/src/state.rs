@@ -54,6 +54,8 @@ pub(crate) mod reserved {
     pub(crate) const ROSTER_KEY: &str = "monitors/roster";
     /// The cluster time of the newest entry, as JSON. Written from release 4 on.
     pub(crate) const TIME_KEY: &str = "monitors/time";
+    /// The ids of the pools that S3 gateways have announced, as JSON. Written from release 4 on.
+    pub(crate) const S3_POOLS_KEY: &str = "monitors/s3-pools";
     /// What was wrong when the leader looked last.
     pub(crate) const HEALTH_KEY: &str = "health/checks";
     /// OSDs that lead nobody because their device is slow, with the primary affinity that they had.

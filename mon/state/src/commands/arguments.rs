@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use map::ClusterFlags;
-use types::{ClientId, EntityName, Error, OsdId, PgId, Result, limits};
+use types::{ClientId, EntityName, Error, OsdId, PgId, Release, Result, limits};
 use wire::CommandRequest;
 
 use super::{
@@ -53,6 +53,8 @@ pub(crate) struct Arguments {
     /// As they were written.
     texts: BTreeMap<&'static str, String>,
     pub input: Bytes,
+    /// Known only to changing commands.
+    pub sender_release: Option<Release>,
 }
 
 /// Finds the command that a request means and its arguments.
@@ -107,7 +109,7 @@ pub(crate) fn parse(request: &CommandRequest) -> Result<(&'static CommandSpec, A
             None => {}
         }
     }
-    Ok((spec, Arguments { values, texts, input: request.input.clone() }))
+    Ok((spec, Arguments { values, texts, input: request.input.clone(), sender_release: None }))
 }
 
 fn unknown_command(words: &[&str]) -> Error {

@@ -3,29 +3,65 @@
 use auth::Permissions;
 use bytes::Bytes;
 use serde_json::{Value, json};
-use types::{Error, Result};
+use types::{EntityName, Error, ErrorCode, Release, Result};
 use wire::CommandAnswer;
 
 use super::{
-    Arguments,
-    table::CommandSpec,
+    Arguments, pool_users,
+    table::{CommandSpec, FORCE},
     view::{View, answer_json, answer_status},
 };
 use crate::{
     draft::Draft,
-    state::{KEY_VALUE_BYTES_MAX, KEYS_MAX, KEYS_SUM_BYTES_MAX, reserved},
+    state::{KEY_VALUE_BYTES_MAX, KEYS_MAX, KEYS_SUM_BYTES_MAX, State, reserved},
 };
 
-/// Keys that decide who can sign in to the dashboard, and with which role.
-const DASHBOARD_ACCOUNT_PREFIXES: [&str; 2] = ["mgr/dashboard/password", "mgr/dashboard/role"];
+const MASTER_KEY_PREFIX: &str = "s3/master-key/";
 
-/// The permissions that a command requires with these arguments. Dashboard accounts and the dm-crypt keys of OSDs also
-/// require `x`, like other secrets.
-pub(crate) fn required_permissions(spec: &CommandSpec, arguments: &Arguments) -> Permissions {
+/// The permissions that a command requires with these arguments. Keys that hold secrets also require `x`.
+pub(crate) fn required_permissions(
+    state: &State,
+    sender: &EntityName,
+    spec: &CommandSpec,
+    arguments: &Arguments,
+) -> Result<Permissions> {
     let key = arguments.given("key").filter(|_| spec.permission.service == "config-key");
-    let is_account = key.is_some_and(|key| DASHBOARD_ACCOUNT_PREFIXES.iter().any(|prefix| key.starts_with(prefix)));
-    let is_disk_key = key.is_some_and(|key| key.starts_with("host/") && key.split('/').nth(2) == Some("dm-crypt"));
-    if is_account || is_disk_key { spec.permission.needs.with(Permissions::EXECUTE) } else { spec.permission.needs }
+    let path: Vec<&str> = key.unwrap_or_default().split('/').collect();
+    let is_secret = match path[..] {
+        ["mgr", "dashboard", "url"] => false,
+        ["mgr", "dashboard", ..] | ["host", _, "dm-crypt", ..] => true,
+        // Keys that were made by hand for gateways have never needed `x`.
+        ["s3", ..] => !pool_users::is_gateway(state, sender)?,
+        _ => false,
+    };
+    Ok(if is_secret { spec.permission.needs.with(Permissions::EXECUTE) } else { spec.permission.needs })
+}
+
+/// Refuses to `verb` an encryption key that data may depend on, unless the command has `--force`.
+fn check_unused(draft: &Draft, arguments: &Arguments, verb: &str) -> Result<()> {
+    let key = arguments.text("key");
+    let user = match key.split('/').collect::<Vec<_>>()[..] {
+        _ if arguments.is_confirmed(FORCE.name) => None,
+        ["s3", "master-key", _] => Some("the encrypted objects of S3".to_owned()),
+        ["host", _, "dm-crypt", uuid] => {
+            let mut osds = draft.map().osds.iter();
+            osds.find(|(_, osd)| osd.uuid.to_string() == uuid).map(|(id, _)| format!("osd.{id}"))
+        }
+        _ => None,
+    };
+    let Some(user) = user else { return Ok(()) };
+    Err(Error::coded(
+        ErrorCode::Busy,
+        format!("{user} cannot be decrypted without key `{key}`; add --force to {verb} it anyway"),
+    ))
+}
+
+/// Whether this is how a program before release 4 ends a rotation: it removes one of two master keys, without `--force`.
+fn is_old_rotation(view: &View<'_>, draft: &Draft, arguments: &Arguments) -> bool {
+    let stored = view.state.keys().keys().filter(|key| key.starts_with(MASTER_KEY_PREFIX));
+    arguments.sender_release < Some(Release::FOURTH)
+        && arguments.text("key").starts_with(MASTER_KEY_PREFIX)
+        && stored.filter(|key| draft.key(view.state, key).is_some()).count() > 1
 }
 
 pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
@@ -37,6 +73,9 @@ pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
     };
     if value.len() > KEY_VALUE_BYTES_MAX {
         return Err(Error::invalid(format!("the value has {} bytes; the limit is {KEY_VALUE_BYTES_MAX}", value.len())));
+    }
+    if draft.key(view.state, key).is_some_and(|old| old.trim_ascii() != value.trim_ascii()) {
+        check_unused(draft, arguments, "replace")?;
     }
     check_room(view, draft, key, value.len())?;
     draft.set_key(key.to_owned(), Some(value));
@@ -93,6 +132,9 @@ pub(super) fn rm(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> R
     check_writable(key)?;
     if draft.key(view.state, key).is_none() {
         return Ok(answer_status(format!("key `{key}` does not exist")));
+    }
+    if !is_old_rotation(view, draft, arguments) {
+        check_unused(draft, arguments, "remove")?;
     }
     draft.set_key(key.to_owned(), None);
     Ok(answer_status(format!("removed {key}")))

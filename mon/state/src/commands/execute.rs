@@ -1,6 +1,6 @@
 //! Executes a changing command, with `--dry-run` and the availability guard if the command can change placement.
 
-use types::{Error, Result};
+use types::{EntityKind, EntityName, Error, Result};
 use wire::CommandAnswer;
 
 use super::{
@@ -48,4 +48,17 @@ pub(crate) fn execute(
         "this change would block client I/O: {}; add --yes-i-really-mean-it to make it anyway",
         availability::describe(&outages)
     )))
+}
+
+/// Whether daemons send this command so often that logging it would push the audit entries out of the cluster log.
+pub(crate) fn is_routine(spec: &CommandSpec, sender: &EntityName, arguments: &Arguments) -> bool {
+    match spec.prefix {
+        "config-key set" => {
+            let path: Vec<&str> = arguments.text("key").split('/').collect();
+            matches!(path[..], ["host", _, "status"] | ["mgr", "history"])
+        }
+        // The balancer logs one summary for each round.
+        "osd pg-upmap-items" | "osd rm-pg-upmap-items" | "osd pg-upmap-primary" => sender.kind == EntityKind::Mgr,
+        _ => false,
+    }
 }

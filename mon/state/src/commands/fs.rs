@@ -73,8 +73,10 @@ fn claim_pool(draft: &mut Draft, name: &str, role: &str, file_system: &str, argu
     if role == "metadata" && pool.kind != PoolKind::Replicated {
         return Err(Error::invalid(format!("invalid metadata pool `{name}`: expected a replicated pool")));
     }
-    if !pool.snapshots.is_empty() {
-        return Err(Error::invalid(format!("pool '{name}' has pool snapshots, which exclude file system snapshots")));
+    if pool.flags.contains(map::PoolFlags::POOL_SNAPSHOTS) {
+        return Err(Error::invalid(format!(
+            "pool '{name}' has had pool snapshots, which exclude file system snapshots"
+        )));
     }
     if let Some(other) = pool.applications.keys().find(|application| *application != APPLICATION)
         && !arguments.is_confirmed("force")

@@ -75,6 +75,7 @@ pub(crate) const CODES: &[&str] = &[
     "MON_DISK_LOW",
     "MON_DOWN",
     "MON_TIME_UNCONFIRMED",
+    "MON_TOO_FEW",
     "OBJECT_UNFOUND",
     "OSDMAP_FLAGS",
     "OSD_BACKFILLFULL",
@@ -104,6 +105,7 @@ pub(crate) const CODES: &[&str] = &[
     "POOL_TOO_MANY_PGS",
     "POOL_UNPLACEABLE",
     "RECENT_CRASH",
+    "S3_GATEWAY_DOWN",
     "SLOW_OPS",
     "TOO_FEW_OSDS",
     "TOO_MANY_PGS",
@@ -113,6 +115,8 @@ pub(crate) const CODES: &[&str] = &[
 pub(crate) fn checks(view: &View<'_>) -> Vec<Check> {
     let mut checks: Vec<Check> = [
         mon_down(view),
+        mon_too_few(view),
+        super::pool_users::gateway_down(view),
         mgr_down(view),
         cluster_network::check(view),
         osd_down(view),
@@ -172,6 +176,16 @@ fn mon_down(view: &View<'_>) -> Option<Check> {
     let summary =
         format!("{}/{} mons down, quorum {}", detail.len(), monitors.len(), mon::quorum_names(view).join(","));
     (!detail.is_empty()).then(|| Check::new("MON_DOWN", Severity::Warning, summary, detail))
+}
+
+/// One monitor is a choice for a single host. Two lose their quorum twice as often.
+fn mon_too_few(view: &View<'_>) -> Option<Check> {
+    (view.map.monitors.len() == 2).then(|| {
+        let summary = "the cluster has 2 monitors and loses its quorum if either one stops".to_owned();
+        let detail =
+            "add a third monitor; a managed host needs a token from `ika auth join-token --monitor` to run one";
+        Check::new("MON_TOO_FEW", Severity::Warning, summary, vec![detail.to_owned()])
+    })
 }
 
 fn mgr_down(view: &View<'_>) -> Option<Check> {

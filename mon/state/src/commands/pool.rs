@@ -14,7 +14,7 @@ use types::{Error, Result, limits, parse_size};
 use wire::CommandAnswer;
 
 use super::{
-    Arguments, erasure_pools,
+    Arguments, erasure_pools, pool_users,
     suggest::nearest,
     view::{View, answer_json, answer_status, answer_value, pool_by_name},
 };
@@ -189,6 +189,7 @@ pub(super) fn rm(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> R
         return Err(Error::denied(format!("pool '{name}' has nodelete set; unset it first")));
     }
     super::fs::check_pool_unused(draft.map(), pool.id)?;
+    pool_users::check_unused(view, draft.map(), pool, arguments, "remove")?;
     let pool = Arc::clone(pool);
     draft.map().drop_snapshot_archive(pool.id).into_iter().try_for_each(|change| draft.change(change))?;
     draft.change(Change::PoolRemove(pool.id))?;
@@ -196,12 +197,15 @@ pub(super) fn rm(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> R
     Ok(answer_status(format!("pool '{name}' removed")))
 }
 
-pub(super) fn rename(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
+pub(super) fn rename(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let (from, to) = (arguments.text("srcpool"), arguments.text("destpool"));
     check_name(to)?;
     let mut pool = Pool::clone(pool_by_name(draft.map(), from)?);
     if from != to && draft.map().pools.values().any(|other| other.name == to) {
         return Err(Error::exists(format!("pool '{to}' already exists")));
+    }
+    if from != to && pool_users::has_s3_name(draft.map(), &pool) {
+        pool_users::check_unused(view, draft.map(), &pool, arguments, "rename")?;
     }
     to.clone_into(&mut pool.name);
     draft.change(Change::PoolSet(Arc::new(pool)))?;

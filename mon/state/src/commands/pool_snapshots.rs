@@ -24,7 +24,7 @@ const REMOVED_RANGES_MAX: usize = 20_000;
 /// Above this number the ranges are pruned from the pool's record and moved into the map's archive.
 const REMOVED_RANGES_ARCHIVED_ABOVE: usize = 1024;
 
-pub(super) fn make_named(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
+pub(super) fn make_named(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let (mut pool, name) = (pool_of(draft, arguments)?, arguments.text("snap"));
     check_name(name)?;
     // Ceph: a pool that clients make snapshots in never takes named ones, even when all of theirs were removed: their
@@ -35,6 +35,7 @@ pub(super) fn make_named(_: &View<'_>, draft: &mut Draft, arguments: &Arguments)
             pool.name
         )));
     }
+    super::pool_users::check_unused(view, draft.map(), &pool, arguments, "snapshot")?;
     // Unlike Ceph, whose answer is success: whoever asks for a snapshot of now would take an old one for it.
     if pool.snapshots.values().any(|present| present == name) {
         return Err(Error::exists(format!("pool '{}' already has a snapshot '{name}'", pool.name)));

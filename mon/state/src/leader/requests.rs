@@ -9,7 +9,7 @@ use wire::{CommandRequest, ControlReply, ControlRequest};
 use super::{Action, Leader, QUEUE_MAX, Token, Work};
 use crate::{
     answers::Known,
-    commands::{self, Handler, view::View},
+    commands::{self, Handler, pool_users::ANNOUNCE, view::View},
     credentials::{cluster_key, ticket, ticket_keys},
     memory::{Heard, Said},
     releases::check_release,
@@ -158,13 +158,18 @@ impl Leader {
             family: spec.permission.service,
             prefix: spec.prefix,
             argument: &argument,
-            needs: commands::required_permissions(spec, &arguments),
+            needs: commands::required_permissions(state, &work.asker, spec, &arguments)?,
         };
-        // Every key that may connect may read the time.
-        if spec.prefix == TimeReading::COMMAND && state.check_map_access(&work.asker).is_ok() {
-            self.memory.wrong_clocks.note(now, state, &work.asker, &arguments)?;
-        } else if let Err(error) = state.check_access(&work.asker, &access) {
+        let is_for_every_client = [TimeReading::COMMAND, ANNOUNCE].contains(&spec.prefix);
+        if !(is_for_every_client && state.check_map_access(&work.asker).is_ok())
+            && let Err(error) = state.check_access(&work.asker, &access)
+        {
             return Ok(Verdict::IfLeading(ControlReply::Failed(error)));
+        }
+        match spec.prefix {
+            TimeReading::COMMAND => self.memory.wrong_clocks.note(now, state, &work.asker, &arguments)?,
+            ANNOUNCE => self.memory.announcements.note(now, state, &work.asker, &arguments)?,
+            _ => {}
         }
         match state.known(self.secrets.command_key(state, &work.asker, command.id)) {
             Known::New => {}

@@ -198,7 +198,8 @@ impl<'a> Round<'a> {
     }
 
     fn plan_command(&mut self, work: &Work, command: &wire::CommandRequest, key: CommandId) -> Result<Option<Owed>> {
-        let (spec, arguments) = commands::parse(command)?;
+        let (spec, mut arguments) = commands::parse(command)?;
+        arguments.sender_release = work.release;
         let view = View {
             now: self.input.now,
             asker: &work.asker,
@@ -215,7 +216,9 @@ impl<'a> Round<'a> {
         if bytes > ANSWER_BYTES_MAX {
             return Err(Error::internal(format!("the reply has {bytes} bytes; the limit is {ANSWER_BYTES_MAX}")));
         }
-        self.draft.log(LogLevel::Info, format!("{}: {}: {}", work.asker, spec.prefix, answer.status));
+        if !commands::is_routine(spec, &work.asker, &arguments) {
+            self.draft.log(LogLevel::Info, format!("{}: {}: {}", work.asker, spec.prefix, answer.status));
+        }
         self.draft.answers.push((key, answer.clone()));
         Ok(Some(Owed::Reply(ControlReply::Answer(answer))))
     }
@@ -237,6 +240,9 @@ impl<'a> Round<'a> {
         let asker = &EntityName::new(EntityKind::Mon, "");
         self.run_service("quotas", |memory, draft| {
             quotas::plan_quotas(&View { now, asker, state, map, memory, settings }, draft)
+        });
+        self.run_service("S3 pools", |memory, draft| {
+            commands::pool_users::plan_s3_pools(&View { now, asker, state, map, memory, settings }, draft)
         });
         self.run_service("slow", |memory, draft| {
             let mut good_since = std::mem::take(&mut memory.good_since);

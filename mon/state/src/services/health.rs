@@ -68,6 +68,11 @@ pub(crate) fn next_look(now: types::Time) -> types::Time {
     now + INTERVAL
 }
 
+/// Whether the last stored health report, possibly of an earlier leader, had this check.
+pub(crate) fn was_raised(view: &View<'_>, code: &str) -> bool {
+    known(view).is_ok_and(|checks| checks.contains_key(code))
+}
+
 fn known(view: &View<'_>) -> Result<BTreeMap<String, Severity>> {
     let Some(stored) = view.state.keys().get(reserved::HEALTH_KEY) else { return Ok(BTreeMap::new()) };
     serde_json::from_slice(stored)

@@ -7,7 +7,7 @@ use crate::{
         config, config_key,
         table::{
             ArgumentKind::{self, Integer, Text},
-            CommandSpec, DryRun, TEXT, change, may, need, query, read, write,
+            CommandSpec, DryRun, FORCE, TEXT, change, may, need, query, read, write,
         },
     },
     state::{KEY_BYTES_MAX, KEY_VALUE_BYTES_MAX},
@@ -74,7 +74,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     ),
     change(
         "config-key set",
-        &[need("key", KEY), may("val", Text { bytes_max: KEY_VALUE_BYTES_MAX })],
+        &[need("key", KEY), may("val", Text { bytes_max: KEY_VALUE_BYTES_MAX }), FORCE],
         write("config-key"),
         DryRun::No,
         "Store a value under a key; without a value, store the input given with -i",
@@ -89,5 +89,12 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         config_key::exists,
     ),
     query("config-key ls", &[], read("config-key"), "List the keys", config_key::ls),
-    change("config-key rm", &[need("key", KEY)], write("config-key"), DryRun::No, "Remove a key", config_key::rm),
+    change(
+        "config-key rm",
+        &[need("key", KEY), FORCE],
+        write("config-key"),
+        DryRun::No,
+        "Remove a key",
+        config_key::rm,
+    ),
 ];

@@ -3,9 +3,10 @@
 use types::TimeReading;
 
 use crate::commands::{
-    mon, mon_members,
+    mon, mon_members, pool_users,
     table::{
-        ArgumentKind::Words, CONFIRM, CommandSpec, DryRun, TEXT, change, may, need, query, read, read_secrets, write,
+        ArgumentKind::{Choice, Text, Words},
+        CONFIRM, CommandSpec, DryRun, TEXT, change, may, need, query, read, read_secrets, write,
     },
     time,
 };
@@ -81,6 +82,18 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         DryRun::No,
         "Confirm a clock step or a long downtime, so that it counts toward deletions",
         time::confirm,
+    ),
+    query(
+        pool_users::ANNOUNCE,
+        &[
+            need("kind", Choice(&["image", "s3"])),
+            need("id", Text { bytes_max: 64 }),
+            need("name", TEXT),
+            may("pool_ids", Words),
+        ],
+        read("mon"),
+        "Report the pools in use (sent by open images and S3 gateways)",
+        pool_users::announced,
     ),
     query("mgr stat", &[], read("mgr"), "Show the active manager", mon::mgr_stat),
     query("mgr dump", &[], read("mgr"), "Show the active and standby managers", mon::mgr_dump),

@@ -6,7 +6,7 @@ use crate::commands::{
     autoscale, df, pool, pool_snapshots,
     table::{
         ArgumentKind::{self, Choice, Integer, Pool, Text},
-        CONFIRM, CONFIRM_TWICE, CommandSpec, DryRun, TEXT, change, may, need, query, read, write,
+        CONFIRM, CONFIRM_TWICE, CommandSpec, DryRun, FORCE, TEXT, change, may, need, query, read, write,
     },
 };
 
@@ -45,7 +45,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     ),
     change(
         "osd pool rm",
-        &[need("pool", Pool), may("pool2", Pool), CONFIRM_TWICE],
+        &[need("pool", Pool), may("pool2", Pool), CONFIRM_TWICE, FORCE],
         write("osd"),
         DryRun::No,
         "Remove a pool and all its data",
@@ -53,7 +53,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     ),
     change(
         "osd pool delete",
-        &[need("pool", Pool), may("pool2", Pool), CONFIRM_TWICE],
+        &[need("pool", Pool), may("pool2", Pool), CONFIRM_TWICE, FORCE],
         write("osd"),
         DryRun::No,
         "Remove a pool and all its data (alias of `osd pool rm`)",
@@ -61,7 +61,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     ),
     change(
         "osd pool rename",
-        &[need("srcpool", Pool), need("destpool", POOL_NAME)],
+        &[need("srcpool", Pool), need("destpool", POOL_NAME), FORCE],
         write("osd"),
         DryRun::No,
         "Rename a pool",
@@ -100,7 +100,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     query("osd pool get-quota", &[need("pool", Pool)], read("osd"), "Show the quotas of a pool", pool::get_quota),
     change(
         "osd pool mksnap",
-        &[need("pool", Pool), need("snap", SNAPSHOT_NAME)],
+        &[need("pool", Pool), need("snap", SNAPSHOT_NAME), FORCE],
         write("osd"),
         DryRun::No,
         "Create a named snapshot of a pool",
