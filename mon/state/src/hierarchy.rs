@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use crush::{CrushMap, ErrorKind};
+use crush::{CrushMap, ErrorKind, Mode, Rule, RuleType, Step};
 use types::{Error, OsdId, Result};
 
 /// The root under which hosts of new OSDs are put. Ceph's name.
@@ -100,4 +100,26 @@ pub(crate) fn osds_below(crush: &CrushMap, bucket: i32) -> BTreeSet<OsdId> {
         }
     }
     osds
+}
+
+/// Adds a rule that takes `root`, or its devices of `class`, and applies `choices`.
+pub(crate) fn add_rule(
+    crush: &mut CrushMap,
+    name: &str,
+    (root, class): (&str, Option<&str>),
+    rule_type: RuleType,
+    choices: [Step; 2],
+) -> Result<u32> {
+    // A simple rule on a copy validates the names and resolves the class.
+    let mut copy = crush.clone();
+    let id = copy.create_simple_rule(name, root, "", Mode::Indep, class).map_err(from_crush)?;
+    let simple = copy.rule(id).expect("the rule was just created");
+    let take = simple.steps.iter().copied().filter(|step| matches!(step, Step::Take { .. }));
+    let steps = take.chain(choices).chain([Step::Emit]).collect();
+    crush.add_rule(name, Rule { steps, rule_type, min_size: 1, ..simple.clone() }, None).map_err(from_crush)
+}
+
+/// The number of a bucket type such as `host`.
+pub(crate) fn type_by_name(crush: &CrushMap, name: &str) -> Result<i32> {
+    crush.type_by_name(name).ok_or_else(|| Error::invalid(format!("unknown CRUSH type `{name}`")))
 }

@@ -115,6 +115,8 @@ pub(crate) struct Memory {
     pub kept_down: BTreeMap<OsdId, KeptDown>,
     /// How much longer than others an OSD may be silent, since when.
     pub patience: BTreeMap<OsdId, Patience>,
+    /// When OSDs that had been down booted, if that was recently.
+    pub rejoined: BTreeMap<OsdId, Time>,
     /// Since when an OSD is seen down and in.
     pub down_since: BTreeMap<OsdId, Time>,
     /// Processes that another process of the same OSD replaced, oldest first.

@@ -10,6 +10,7 @@ mod cluster_network;
 mod golden;
 mod join;
 mod ownership;
+mod partitions;
 mod permissions;
 mod quorum;
 mod random;

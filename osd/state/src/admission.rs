@@ -63,7 +63,7 @@ impl Osd {
                     network_stack: self.config.network_stack,
                     background_share: self.device_time.share(now),
                 };
-                self.send(from, Message::Pong(pong), actions);
+                self.send_pong(session, from, pong, actions);
             }
             (Message::Pong(pong), Some(from)) => self.hear_pong(now, from, nonce, &pong, actions),
             (Message::MapShare(share), Some(_)) => self.handle(now, Event::Maps(share), actions),

@@ -122,6 +122,11 @@ impl Heartbeats {
         }
     }
 
+    /// The peers that were reported and have not replied since.
+    pub fn unreachable(&self) -> Vec<OsdId> {
+        self.watched.iter().filter(|(_, watched)| watched.reported).map(|(osd, _)| *osd).collect()
+    }
+
     /// The next round is due at once.
     pub fn hasten(&mut self, now: Time) {
         self.next = self.next.min(now);

@@ -75,6 +75,8 @@ pub struct Osd {
     started: Time,
     /// Whether the map before the newest showed this life of this OSD as up.
     booted_before: bool,
+    /// Whether the last boot request was withheld.
+    is_cut_off: bool,
     /// The manager that the newest map names.
     manager: Option<BootNonce>,
     /// Groups that this OSD leads and that do not serve yet.
@@ -118,6 +120,7 @@ impl Osd {
             routes: Routes::default(),
             started: now,
             booted_before: false,
+            is_cut_off: false,
             manager: None,
             peering: BTreeSet::new(),
             device_work: DeviceWork::new(now),
@@ -409,7 +412,7 @@ impl Osd {
         watch.retain(|osd| self.peers.contains_key(osd));
         self.heartbeats.watch(now, &watch);
         self.follow_settings(now, map, actions);
-        // Nobody answers an OSD that is down by the map; whoever has just come up asks again at once.
+        // Before release 4, peers do not reply to an OSD that is down, so it pings again as soon as it is up.
         let booted = self.is_booted();
         if booted && !self.booted_before {
             self.heartbeats.hasten(now);
@@ -468,7 +471,8 @@ impl Osd {
         self.wake_groups(now, actions);
         self.ping_round(now, actions);
         let map = self.gate.newest().cloned();
-        let requests = self.requests.round(now, &self.config, map.as_ref().map(|map| map.map()));
+        let mut requests = self.requests.round(now, &self.config, map.as_ref().map(|map| map.map()));
+        requests.retain(|request| !matches!(request, ControlRequest::Boot(_)) || self.may_boot());
         actions.extend(requests.into_iter().map(|request| Action::AskMonitors(Box::new(request))));
         if now >= self.beacon_next {
             self.beacon_next = now.next_beat(self.config.beacon_interval);
@@ -524,6 +528,32 @@ impl Osd {
         }
         for (osd, silence) in round.silent {
             self.report(osd, FailureEvidence::Silent(silence), actions);
+        }
+    }
+
+    /// A process that was marked down stays down until it reaches its peers (decision 0066). `nodown` lifts this,
+    /// because a dead peer then stays up in the map.
+    fn may_boot(&mut self) -> bool {
+        let Some(map) = self.gate.newest().filter(|map| map.daemons_support(types::Release::FOURTH)) else {
+            return true;
+        };
+        let was_up = map.osds.get(&self.config.whoami).is_some_and(|own| own.nonce == self.config.nonce);
+        let can_go_down = |peer: &map::OsdState| !map.flags.with(peer.flags).contains(map::ClusterFlags::NODOWN);
+        let mut peers = self.heartbeats.unreachable();
+        peers.retain(|peer| was_up && map.osds.get(peer).is_some_and(can_go_down));
+        if !peers.is_empty() && !self.is_cut_off {
+            tracing::warn!(?peers, "staying down until these peers reply to heartbeats; check the network");
+        }
+        self.is_cut_off = !peers.is_empty();
+        peers.is_empty()
+    }
+
+    /// An OSD that is down gets its reply on its own session, and so learns when it may boot again.
+    pub(crate) fn send_pong(&mut self, session: SessionId, to: OsdId, pong: Pong, actions: &mut Vec<Action>) {
+        if self.peers.contains_key(&to) {
+            self.send(to, Message::Pong(pong), actions);
+        } else if self.gate.newest().is_some_and(|map| map.daemons_support(types::Release::FOURTH)) {
+            actions.push(Action::Reply { session, message: Message::Pong(pong) });
         }
     }
 

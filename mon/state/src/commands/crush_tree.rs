@@ -190,6 +190,21 @@ pub(super) fn rule_create_replicated(_: &View<'_>, draft: &mut Draft, arguments:
     Ok(rule_created(draft.map(), name))
 }
 
+pub(super) fn rule_create_stretch(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
+    let (name, kind, crush) = (arguments.text("name"), arguments.text("type"), &draft.map().crush);
+    if crush.rule_by_name(name).is_some() {
+        return Ok(answer_status(format!("rule {name} already exists")));
+    }
+    let (site, host) = (hierarchy::type_by_name(crush, kind)?, hierarchy::type_by_name(crush, "host")?);
+    if site <= host {
+        return Err(Error::invalid(format!("invalid type `{kind}`: expected a type above host, such as room")));
+    }
+    let choices = [Step::ChooseFirstN { count: 0, type_id: site }, Step::ChooseLeafFirstN { count: 2, type_id: host }];
+    let devices = (arguments.text("root"), arguments.text_if("class"));
+    edit(draft, |crush| hierarchy::add_rule(crush, name, devices, crush::RuleType::REPLICATED, choices).map(drop))?;
+    Ok(rule_created(draft.map(), name))
+}
+
 /// Ceph: create crush rule <name> for an erasure coded pool; its two settings let a choice among few hosts succeed.
 pub(super) fn rule_create_erasure(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let name = arguments.text("name");

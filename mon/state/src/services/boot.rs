@@ -69,6 +69,7 @@ pub(crate) fn plan_boot(now: Time, memory: &mut Memory, draft: &mut Draft, boot:
     plan_location(draft, boot)?;
     draft.log(LogLevel::Info, format!("osd.{} [{}] on {} boot", boot.osd, boot.address, boot.host));
     memory.osds.insert(boot.osd, Heard { at: now, nonce: boot.nonce, said: None });
+    memory.rejoined.extend(known.filter(|osd| osd.up_from > Epoch::ZERO).map(|_| (boot.osd, now)));
     memory.down_since.remove(&boot.osd);
     Ok(BootOutcome::Up)
 }

@@ -29,6 +29,12 @@ const PATIENCE_FIRST: u32 = 8;
 const PATIENCE_LAST: u32 = 2;
 /// An OSD that did not come back by itself for so long is like any other.
 const PATIENCE_ENDS_AFTER: Duration = Duration::from_secs(600);
+/// OSDs send a beacon every second.
+const ALIVE_WITHIN: Duration = Duration::from_millis(2500);
+/// The time between the first and the last report of a partition: a ping interval on each side.
+const BOTH_SIDES_REPORT_WITHIN: Duration = Duration::from_secs(2);
+/// For this long an OSD that was down loses against OSDs that stayed up, because those have the newer data.
+const REJOINED_FOR: Duration = Duration::from_secs(30);
 
 /// An OSD was marked down and came back as the same process: it had not died but was slow.
 ///
@@ -85,13 +91,42 @@ pub(crate) fn plan_failures(now: Time, settings: &Settings, memory: &mut Memory,
     if draft.map().flags.contains(ClusterFlags::NODOWN) {
         return Ok(());
     }
-    let targets: Vec<OsdId> = memory.failures.keys().copied().collect();
-    for target in targets {
+    plan_reported(now, settings, memory, draft)?;
+    separation::plan_separated(now, memory, draft)?;
+    plan_silent(now, settings, memory, draft)
+}
+
+/// Marks down the OSDs with enough reports. In a network partition these are the OSDs of both sides (decision 0066).
+///
+/// The weakest OSD goes first and its own reports go with it, so one side stays up.
+fn plan_reported(now: Time, settings: &Settings, memory: &mut Memory, draft: &mut Draft) -> Result<()> {
+    let (mut live, others): (BTreeSet<OsdId>, BTreeSet<OsdId>) =
+        memory.failures.keys().copied().partition(|osd| may_be_cut_off(now, memory, *osd));
+    for target in others {
         let Some((dead, why)) = judge(now, settings, memory, draft.map(), target) else { continue };
         plan_down(memory, draft, target, dead, &why)?;
     }
-    separation::plan_separated(now, memory, draft)?;
-    plan_silent(now, settings, memory, draft)
+    live.retain(|osd| judge(now, settings, memory, draft.map(), *osd).is_some());
+    let mut reports = live.iter().filter_map(|osd| memory.failures.get(osd)).flat_map(BTreeMap::values);
+    if !reports.any(|report| now.since(report.since) >= BOTH_SIDES_REPORT_WITHIN) {
+        return Ok(());
+    }
+    let weakness = |memory: &Memory, osd: OsdId| {
+        (memory.rejoined.contains_key(&osd), memory.failures.get(&osd).map(BTreeMap::len), osd)
+    };
+    while let Some(target) = live.iter().copied().max_by_key(|osd| weakness(memory, *osd)) {
+        live.remove(&target);
+        let Some((dead, why)) = judge(now, settings, memory, draft.map(), target) else { continue };
+        plan_down(memory, draft, target, dead, &format!("{why}, although it still reaches the monitors"))?;
+    }
+    Ok(())
+}
+
+/// Whether the OSD has sent a beacon during the silence that its peers report.
+fn may_be_cut_off(now: Time, memory: &Memory, osd: OsdId) -> bool {
+    let mut reports = memory.failures.get(&osd).into_iter().flat_map(BTreeMap::values);
+    memory.osds.get(&osd).is_some_and(|heard| heard.said.is_some() && now.since(heard.at) < ALIVE_WITHIN)
+        && reports.all(|report| matches!(report.evidence, FailureEvidence::Silent(_)))
 }
 
 /// An OSD stops on purpose.
@@ -131,6 +166,7 @@ fn forget_stale_reports(now: Time, settings: &Settings, memory: &mut Memory, map
     memory
         .patience
         .retain(|osd, patience| map.osds.contains_key(osd) && now.since(patience.since) < PATIENCE_ENDS_AFTER);
+    memory.rejoined.retain(|_, at| now.since(*at) < REJOINED_FOR);
     memory.failures.retain(|target, reports| {
         reports
             .retain(|reporter, report| up(reporter) && now.since(report.at) < settings.osd_failure_report_lifetime());
@@ -163,7 +199,7 @@ fn judge(now: Time, settings: &Settings, memory: &Memory, map: &ClusterMap, targ
     if let Some((witness, _)) = witness {
         return Some((Death::Proven, format!("osd.{witness} on the same host reports that its port is closed")));
     }
-    if !state.up {
+    if !state.up || reports.is_empty() {
         return None;
     }
     let others = || map.osds.iter().filter(|(id, state)| **id != target && state.up);

@@ -131,3 +131,29 @@ fn a_session_may_use_only_the_client_id_that_it_proved() {
     assert_eq!(kind(&map, None, ClientId(6)), denied);
     assert_eq!(kind(&map, Some(6), ClientId(6)), None);
 }
+
+#[test]
+fn an_osd_that_was_marked_down_boots_only_when_its_peers_reply() {
+    let (mut map, mut actions) = (copies::tests::map().map().clone(), Vec::new());
+    let (peer, uuid, nonce) = (OsdId(9), OsdUuid(Uuid([9; 16])), BootNonce(9));
+    let changes = vec![
+        Change::OsdCreate { osd: peer, uuid },
+        Change::OsdUp { osd: peer, uuid, address: ([127, 0, 0, 9], 7000).into(), nonce, host: "far".to_owned() },
+        Change::OsdDown { osd: OsdId(0), dead: map::Death::Possible },
+    ];
+    map = map.apply(&Increment::new(&map, 1, changes).unwrap()).unwrap();
+    let mut osd = started(BootNonce(1), &map, Time::ZERO, &mut actions);
+    let boots = |osd: &mut Osd, second: u64| {
+        let mut actions = Vec::new();
+        osd.handle(Time::from_milliseconds(second * 1000), Event::Tick, &mut actions);
+        actions
+            .iter()
+            .any(|action| matches!(action, Action::AskMonitors(sent) if matches!(**sent, ControlRequest::Boot(_))))
+    };
+    assert_eq!((0..60).filter(|second| boots(&mut osd, *second)).max(), Some(4), "the grace is 4 s");
+    let now = Time::from_milliseconds(59_000);
+    for peer in osd.heartbeats.unreachable() {
+        osd.heartbeats.heard(now, peer, now);
+    }
+    assert!(boots(&mut osd, 60));
+}

@@ -30,6 +30,14 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         crush_tree::rule_create_replicated,
     ),
     change(
+        "osd crush rule create-stretch",
+        &[need("name", TEXT), need("root", TEXT), need("type", TEXT), may("class", TEXT)],
+        write("osd"),
+        DryRun::Placement,
+        "Create a rule that places replicas on two hosts in each bucket of the given type",
+        crush_tree::rule_create_stretch,
+    ),
+    change(
         "osd crush rule rm",
         &[need("name", TEXT)],
         write("osd"),
