@@ -1,6 +1,7 @@
 //! Runs the balancer: when a round may start, and how its plan reaches the monitors.
 //!
 //! A round starts only when every placement group (PG) is clean, so the plan's bound is a bound on all misplaced data.
+//! Until then, the balancer only redirects backfill that waits for space.
 
 use std::{
     convert::Infallible,
@@ -152,7 +153,11 @@ impl Manager {
         let (limits, collector) = (self.limits(), Arc::clone(&self.collector));
         let plan = move |situation: &mgr_planning::Situation, _: &_| {
             let unsettled = lock(&collector).unsettled_pgs(boot_clock_now(), &situation.mapping);
-            Ok(if unsettled == 0 { Ok(mgr_planning::plan(situation, limits)) } else { Err(unsettled) })
+            if unsettled == 0 {
+                return Ok(Ok(mgr_planning::plan(situation, limits)));
+            }
+            let relief = mgr_planning::relieve_backfill(situation, limits.changes);
+            Ok(if relief.changes.is_empty() { Err(unsettled) } else { Ok(relief) })
         };
         let Plan { changes, bytes } = match self.calculate(plan).await? {
             Err(unsettled) => return Ok(Outcome::Waiting(format!("waiting for {unsettled} PGs to become clean"))),

@@ -296,9 +296,9 @@ fn placement_groups(text: &mut Exposition, figures: &Figures) {
 }
 
 fn pools(text: &mut Exposition, map: &ClusterMap, figures: &Figures) {
-    let total: u64 = figures.digest.osds.iter().map(|osd| osd.usage.total_bytes).sum();
-    let used: u64 = figures.digest.osds.iter().map(|osd| osd.usage.used_bytes).sum();
-    let free = total.saturating_sub(used);
+    let allocated: u64 = figures.digest.osds.iter().map(|osd| osd.usage.used_bytes + osd.usage.metadata_bytes).sum();
+    let usage = figures.digest.osds.iter().map(|osd| (osd.osd, osd.usage)).collect();
+    let free = |pool: &map::Pool| pool.raw_bytes(map::available_bytes(map, pool, &usage));
     let mut family = text.family("ceph_pool_metadata", Kind::Gauge, "Pools");
     for pool in map.pools.values() {
         let (kind, description) = match &pool.kind {
@@ -319,18 +319,19 @@ fn pools(text: &mut Exposition, map: &ClusterMap, figures: &Figures) {
     }
     type Of<'a> = &'a dyn Fn(&map::Pool, &PoolFigures) -> u64;
     let raw = |pool: &map::Pool, own: &PoolFigures| pool.raw_bytes(own.bytes);
+    let used = |pool: &map::Pool, own: &PoolFigures| raw(pool, own).min(allocated);
     let rows: [(&str, Kind, &str, Of<'_>); 17] = [
         ("stored", Kind::Gauge, "Bytes of user data, before replication", &|_, own| own.bytes),
         ("stored_raw", Kind::Gauge, "Bytes of user data, including all replicas", &raw),
-        ("bytes_used", Kind::Gauge, "Bytes of user data, including all replicas", &raw),
+        ("bytes_used", Kind::Gauge, "Bytes of user data, including all replicas", &used),
         ("objects", Kind::Gauge, "Objects", &|_, own| own.objects),
         (
             "max_avail",
             Kind::Gauge,
-            "Bytes of user data that can still be stored, assuming that OSDs fill evenly",
-            &|pool, _| pool.stored_bytes(free),
+            "Bytes of user data that can still be stored before an OSD of the pool is full",
+            &|pool, _| map::available_bytes(map, pool, &usage),
         ),
-        ("avail_raw", Kind::Gauge, "Raw bytes available, for all replicas", &|_, _| free),
+        ("avail_raw", Kind::Gauge, "Raw bytes available, for all replicas", &|pool, _| free(pool)),
         ("quota_bytes", Kind::Gauge, "Quota in bytes; 0 means no quota", &|pool, _| pool.quota_bytes),
         ("quota_objects", Kind::Gauge, "Quota in objects; 0 means no quota", &|pool, _| pool.quota_objects),
         ("rd", Kind::Counter, "Client reads since this manager became active", &|_, own| own.done.read_ops),
@@ -364,7 +365,7 @@ fn pools(text: &mut Exposition, map: &ClusterMap, figures: &Figures) {
     let mut family =
         text.family("ceph_pool_percent_used", Kind::Gauge, "Fraction of the pool's capacity that is used, 0 to 1");
     for pool in map.pools.values() {
-        family.sample(&[("pool_id", &pool.id)], share(raw(pool, own(pool)), free));
+        family.sample(&[("pool_id", &pool.id)], share(used(pool, own(pool)), free(pool)));
     }
 }
 

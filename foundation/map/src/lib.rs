@@ -11,6 +11,7 @@
 
 mod apply;
 mod balance;
+mod capacity;
 mod check;
 mod cluster;
 mod cluster_network;
@@ -42,6 +43,7 @@ pub mod tool;
 pub mod views;
 
 pub use balance::{UpmapGoal, balance};
+pub use capacity::available_bytes;
 pub use check::{Breach, ERASURE_SHARDS_MAX, HOST_NAME_BYTES_MAX, POOLS_MAX, UPMAP_ITEMS_PER_PG_MAX, breaches, check};
 pub use cluster::{
     BlocklistEntry, ClusterFlags, ClusterMap, FullRatios, HOLE, ManagerEntry, Managers, MonitorEntry, OsdState, Weight,

@@ -129,12 +129,13 @@ impl Domains {
                 Step::ChooseFirstN { type_id, .. }
                 | Step::ChooseIndep { type_id, .. }
                 | Step::ChooseLeafFirstN { type_id, .. }
-                | Step::ChooseLeafIndep { type_id, .. } => types.push(type_id),
+                | Step::ChooseLeafIndep { type_id, .. }
+                | Step::ChooseMsr { type_id, .. } => types.push(type_id),
                 _ => {}
             }
         }
         let [root] = takes.as_slice() else { return None };
-        if emits != 1 || rule.rule_type.is_msr() {
+        if emits != 1 {
             return None;
         }
         let last_is_bucket = *types.last()? != 0;

@@ -10,14 +10,16 @@ use map::{Change, Remapper, rule_weights};
 use serde::Serialize;
 use types::{OsdId, PgId};
 
-use crate::{Situation, primaries, situation::whole};
+use crate::{
+    Situation, primaries,
+    situation::whole,
+    sizes::{FILL_MIN, Sizes},
+};
 
 /// OSDs that are less than this above their share are left alone.
 const TOLERANCE: f64 = 0.01;
 /// The least by which a move must lower the fill. Smaller gains are not worth the peering.
 const GAIN_MIN: f64 = 0.001;
-/// Every PG counts as if the cluster were at least this full, so that empty pools are balanced by their PG counts.
-const FILL_MIN: f64 = 0.002;
 
 /// Bounds of one round.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -91,16 +93,17 @@ struct Loads {
 }
 
 impl Loads {
-    fn of(situation: &Situation) -> Self {
+    fn of(situation: &Situation, sizes: &Sizes<'_>) -> Self {
         let map = situation.map();
         let capacity: f64 = situation.usage.values().map(|usage| usage.total_bytes as f64).sum();
         let shards: f64 = map.pools.values().map(|pool| f64::from(pool.pg_num) * f64::from(pool.size)).sum();
+        // Every PG has a least weight, so that empty pools are balanced by their PG counts.
         let weight_min = (capacity * FILL_MIN / shards).max(1.0);
         let (mut osds, mut pgs) = (BTreeMap::<OsdId, Osd>::new(), BTreeMap::new());
         for pool in map.pools.values() {
             let mut pool_load = 0.0;
             for pg in pool.pgs() {
-                let (weight, place) = (weight_min.max(situation.shard_bytes(pg) as f64), situation.mapping.place(pg));
+                let (weight, place) = (weight_min.max(sizes.shard_bytes(pg) as f64), situation.mapping.place(pg));
                 for id in place.up_osds() {
                     let osd = osds.entry(id).or_default();
                     osd.load += weight;
@@ -124,24 +127,26 @@ impl Loads {
 
 /// Measures how evenly the up sets spread the data.
 pub fn distribution(situation: &Situation) -> Distribution {
+    let sizes = Sizes::of(situation);
     let row = |(id, osd): (OsdId, Osd)| OsdShare {
         osd: id,
-        bytes: osd.pgs.iter().map(|pg| situation.shard_bytes(*pg)).sum(),
+        bytes: osd.pgs.iter().map(|pg| sizes.shard_bytes(*pg)).sum(),
         fill: osd.fill_with(0.0),
         pgs: osd.pgs.len(),
         primaries: osd.primaries,
     };
-    let osds: Vec<OsdShare> = Loads::of(situation).osds.into_iter().map(row).collect();
+    let osds: Vec<OsdShare> = Loads::of(situation, &sizes).osds.into_iter().map(row).collect();
     Distribution { excess: osds.iter().map(|osd| osd.fill - 1.0).fold(0.0, f64::max), osds }
 }
 
 /// Plans one round. The plan is empty when no allowed change helps.
 pub fn plan(situation: &Situation, limits: Limits) -> Plan {
-    let loads = Loads::of(situation);
+    let sizes = Sizes::of(situation);
+    let loads = Loads::of(situation, &sizes);
     let permille = situation.map().full_ratios.backfillfull_permille;
     let total: f64 = loads.osds.values().map(|osd| osd.load).sum();
     let mut search = Search {
-        situation,
+        sizes,
         remapper: Remapper::new(&situation.mapping),
         ranking: loads.osds.iter().map(|(id, osd)| (osd.rank(), *id)).collect(),
         room: loads.osds.keys().map(|id| (*id, situation.room(*id, permille).unwrap_or(0.0))).collect(),
@@ -166,7 +171,7 @@ pub fn plan(situation: &Situation, limits: Limits) -> Plan {
 }
 
 struct Search<'a> {
-    situation: &'a Situation,
+    sizes: Sizes<'a>,
     remapper: Remapper<'a>,
     loads: Loads,
     /// OSDs from the emptiest to the fullest.
@@ -193,10 +198,14 @@ impl Search<'_> {
             if to.fill_with(weight_min) >= ceiling {
                 return None;
             }
+            // Where the estimates miss what the devices report, a move must also help by the reports.
+            let (reported_ceiling, unexplained) =
+                (from.fill_with(self.sizes.unexplained_bytes(source)), self.sizes.unexplained_bytes(target));
             let candidates = from.pgs.iter().filter_map(|id| {
                 let pg = &self.loads.pgs[id];
                 let fill = from.fill_with(-pg.weight).max(to.fill_with(pg.weight));
                 let is_possible = fill < ceiling
+                    && to.fill_with(pg.weight + unexplained) < reported_ceiling
                     && (is_first || pg.weight <= self.budget)
                     && pg.weight < self.room[&target]
                     && self.remapper.allows(id.pool, &pg.up, source, target);
@@ -222,6 +231,6 @@ impl Search<'_> {
         }
         *self.room.entry(target).or_default() -= pg.weight;
         self.budget -= pg.weight;
-        self.moved += self.situation.shard_bytes(id) as f64;
+        self.moved += self.sizes.shard_bytes(id) as f64;
     }
 }

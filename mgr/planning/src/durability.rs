@@ -54,7 +54,7 @@ pub struct PoolDurability {
     pub pg: PgId,
     /// Whether some OSDs of that PG are still missing objects.
     pub recovering: bool,
-    /// The smallest set of hosts whose failure loses data.
+    /// The smallest set of hosts whose failure loses data. While `recovering`, only its size is certain.
     pub hosts: Vec<String>,
     /// The time from a failure until redundancy is restored.
     pub repair_seconds: u64,
@@ -78,15 +78,11 @@ fn of_pool(situation: &Situation, pool: &Pool, assumptions: Assumptions) -> Opti
     let holders: BTreeMap<PgId, Vec<OsdId>> =
         pgs.map(|pg| (pg, situation.mapping.place(pg).acting_osds().collect())).collect();
     let fatal_count = |osds: &[OsdId]| (osds.len() + 1).saturating_sub(pool.data_shards() as usize);
-    // Missing copies beyond those of empty positions belong to acting OSDs.
-    let incomplete = |pg: PgId, osds: &[OsdId]| {
-        let load = situation.load(pg);
-        let positions = usize::try_from(load.degraded_copies.div_ceil(load.objects.max(1))).unwrap_or(usize::MAX);
-        positions.saturating_sub((pool.size as usize).saturating_sub(osds.len()))
-    };
+    let incomplete = |pg: PgId, osds: &[OsdId]| situation.incomplete(pg, osds.len());
     let failures = |pg: PgId, osds: &[OsdId]| fatal_count(osds).saturating_sub(incomplete(pg, osds));
     let (pg, weakest) = holders.iter().min_by_key(|(pg, osds)| failures(**pg, osds))?;
-    let hosts = holders.values().map(|osds| fewest_hosts(situation, osds, fatal_count(osds))).min_by_key(Vec::len)?;
+    let hosts =
+        holders.iter().map(|(pg, osds)| fewest_hosts(situation, osds, failures(*pg, osds))).min_by_key(Vec::len)?;
     let (repair_seconds, annual_loss_probability) = annual_loss(situation, pool, &holders, assumptions);
     Some(PoolDurability {
         pool_id: pool.id,

@@ -6,7 +6,7 @@ use map::Pool;
 use serde::Serialize;
 use types::{OsdId, PoolId};
 
-use crate::{History, Situation};
+use crate::{History, Situation, sizes::Sizes};
 
 const DAY_SECONDS: f64 = 86_400.0;
 
@@ -30,13 +30,14 @@ pub struct PoolForecast {
 /// Forecasts every pool. Pools that share OSDs fill them together.
 pub fn forecast(situation: &Situation, history: &History) -> Vec<PoolForecast> {
     let map = situation.map();
+    let sizes = Sizes::of(situation);
     let shards = map::copies_by_osd(&situation.mapping);
     let mut osd_growth: BTreeMap<OsdId, f64> = BTreeMap::new();
     for (id, counts) in &shards {
         let pool = &map.pools[id];
         let per_shard = history.growth(*id).unwrap_or(0.0) / f64::from(pool.pg_num) / f64::from(pool.data_shards());
         for (osd, count) in counts {
-            *osd_growth.entry(*osd).or_default() += per_shard * *count as f64;
+            *osd_growth.entry(*osd).or_default() += per_shard * sizes.density(*id) * *count as f64;
         }
     }
     let days = |room: f64, growth: f64| (growth > 0.0 || room <= 0.0).then(|| (room / growth / DAY_SECONDS).max(0.0));

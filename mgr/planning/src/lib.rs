@@ -8,13 +8,16 @@ mod durability;
 mod forecast;
 mod history;
 mod primaries;
+mod relief;
 mod situation;
+mod sizes;
 mod what_if;
 
 pub use balancer::{Distribution, Limits, OsdShare, Plan, distribution, plan};
 pub use durability::{Assumptions, Durability, PoolDurability, durability};
 pub use forecast::{PoolForecast, forecast};
 pub use history::{History, Observation, RecoverySpeed};
+pub use relief::relieve_backfill;
 pub use situation::{PgLoad, Situation};
 pub use what_if::{Event, OsdFill, PoolImpact, WhatIf, what_if};
 

@@ -12,7 +12,7 @@ pub struct PgLoad {
     pub objects: u64,
     /// Bytes of user data, without redundancy.
     pub bytes: u64,
-    /// Missing replicas or shards, summed over all objects.
+    /// Missing or damaged replicas or shards, summed over all objects.
     pub degraded_copies: u64,
 }
 
@@ -36,7 +36,14 @@ impl Situation {
         self.pgs.get(&pg).copied().unwrap_or_default()
     }
 
-    /// Bytes of one replica or shard of a PG.
+    /// How many of a PG's `acting` OSDs lack a good copy of some object, at least. The reports do not say which.
+    pub(crate) fn incomplete(&self, pg: PgId, acting: usize) -> usize {
+        let (load, size) = (self.load(pg), self.map().pools.get(&pg.pool).map_or(0, |pool| pool.size as usize));
+        let positions = usize::try_from(load.degraded_copies.div_ceil(load.objects.max(1))).unwrap_or(usize::MAX);
+        positions.saturating_sub(size.saturating_sub(acting))
+    }
+
+    /// Logical bytes of one replica or shard of a PG.
     pub(crate) fn shard_bytes(&self, pg: PgId) -> u64 {
         self.map().pools.get(&pg.pool).map_or(0, |pool| self.load(pg).bytes / u64::from(pool.data_shards()))
     }

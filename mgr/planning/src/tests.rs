@@ -272,3 +272,54 @@ fn the_history_measures_recovery_and_keeps_its_stored_form() {
     assert_eq!(History::decode(STORED).unwrap(), history);
     assert!(History::decode(&STORED.replace("\"version\":1", "\"version\":2")).is_err());
 }
+
+/// The same devices, but the PGs of the first pool report sizes that are wrong by this factor.
+fn misreported(situation: &Situation, factor: f64) -> Situation {
+    let mut reported = situation.clone();
+    for (_, load) in reported.pgs.iter_mut().filter(|(pg, _)| pg.pool == PoolId(1)) {
+        load.bytes = situation::whole(load.bytes as f64 * factor);
+    }
+    reported
+}
+
+#[test]
+fn thin_compressed_and_snapshotted_data_counts_as_allocated() {
+    for factor in [1000.0, 3.0, 0.2] {
+        let mut real = cluster(10, 1, 100);
+        let moved = |situation: &_| what_if(situation, Event::Fail, &["osd.3"], SPEED).unwrap().bytes_to_move as f64;
+        assert!((moved(&misreported(&real, factor)) / moved(&real) - 1.0).abs() < 0.1, "{factor}");
+        for _ in 0..10 {
+            real = apply(&real, plan(&misreported(&real, factor), LIMITS).changes);
+        }
+        assert!(fullest_over_mean(&real) <= 1.03, "{factor}: {}", fullest_over_mean(&real));
+    }
+}
+
+#[test]
+fn what_if_does_not_count_on_an_incomplete_replica() {
+    let mut situation = cluster(3, 1, 10);
+    situation.pgs.values_mut().next().unwrap().degraded_copies = 1;
+    let lost = |osds: &[&str]| what_if(&situation, Event::Fail, osds, SPEED).unwrap().pools[0].pgs_lost;
+    assert_eq!((lost(&["0"]), lost(&["0", "1"])), (0, 1));
+    assert_eq!(durability(&situation, assumptions()).pools[0].hosts.len(), 2);
+}
+
+#[test]
+fn backfill_to_a_backfillfull_osd_is_redirected() {
+    let start = cluster(8, 1, 50);
+    let out = apply(&start, vec![Change::OsdWeight { osd: OsdId(0), weight: Weight::ZERO, weight_before_out: None }]);
+    let moving = start.mapping.places().filter(|(pg, place)| out.mapping.place(*pg).up != place.up);
+    let held = moving.map(|(pg, place)| Change::PgTemp(pg, Some(place.up_osds().collect()))).collect();
+    let mut waiting = Situation { usage: start.usage.clone(), ..apply(&out, held) };
+    assert_eq!(relieve_backfill(&waiting, 256), Plan::default());
+    let full = OsdId(2);
+    waiting.usage.entry(full).and_modify(|usage| usage.used_bytes = usage.total_bytes / 100 * 91);
+    let is_blocked = |situation: &Situation| {
+        situation
+            .mapping
+            .places()
+            .any(|(_, place)| place.up.contains(&Some(full)) && !place.acting.contains(&Some(full)))
+    };
+    let after = apply(&waiting, relieve_backfill(&waiting, 256).changes);
+    assert!(is_blocked(&waiting) && !is_blocked(&after) && has_distinct_hosts(&after.mapping));
+}

@@ -9,6 +9,7 @@ use types::{Error, OsdId, PgId, PoolId, Result};
 use crate::{
     RecoverySpeed, Situation,
     situation::{changed, whole},
+    sizes::Sizes,
 };
 
 /// What happens to the OSDs.
@@ -87,14 +88,18 @@ pub fn what_if(situation: &Situation, event: Event, targets: &[&str], speed: Rec
         let acting = before.place(pg).acting.into_iter().flatten();
         acting.filter(|osd| event == Event::Remove || !osds.contains(osd)).count()
     };
-    let is_lost = |pg: PgId| survivors(pg) < map.pools[&pg.pool].data_shards() as usize;
-    let moved = movement(before, &after, |pg| if is_lost(pg) { 0 } else { situation.shard_bytes(pg) });
+    // The OSDs with missing or damaged objects may be among the survivors.
+    let complete =
+        |pg: PgId| survivors(pg).saturating_sub(situation.incomplete(pg, before.place(pg).acting_osds().count()));
+    let is_lost = |pg: PgId| complete(pg) < map.pools[&pg.pool].data_shards() as usize;
+    let sizes = Sizes::of(situation);
+    let moved = movement(before, &after, |pg| if is_lost(pg) { 0 } else { sizes.shard_bytes(pg) });
 
     let impact = |pool: &Pool| {
         let count = |is: &dyn Fn(PgId) -> bool| {
             pool.pgs().filter(|pg| is(*pg)).fold((0, 0), |(pgs, bytes), pg| (pgs + 1, bytes + situation.load(pg).bytes))
         };
-        let serves = |pg| survivors(pg) >= pool.write_min_size() as usize;
+        let serves = |pg| !is_lost(pg) && survivors(pg) >= pool.write_min_size() as usize;
         let (pgs_lost, bytes_lost) = count(&is_lost);
         let (pgs_unavailable, bytes_unavailable) = count(&|pg| !serves(pg) && !is_lost(pg));
         PoolImpact {

@@ -26,8 +26,11 @@ impl Collector {
 
     /// The input of the planning functions. A PG that was never reported gets the mean size of its pool's other PGs.
     pub(crate) fn situation(&self, mapping: Mapping) -> Situation {
-        let load =
-            |pg: &PgStatistics| PgLoad { objects: pg.objects, bytes: pg.bytes, degraded_copies: pg.degraded_copies };
+        let load = |pg: &PgStatistics| PgLoad {
+            objects: pg.objects,
+            bytes: pg.bytes,
+            degraded_copies: pg.degraded_copies + pg.scrub.as_ref().map_or(0, |scrub| scrub.errors),
+        };
         let pgs = mapping.map().pools.values().flat_map(|pool| {
             let known: Vec<&PgStatistics> = pool.pgs().filter_map(|pg| self.reported(pg)).collect();
             let mean = |of: fn(&PgStatistics) -> u64| {

@@ -12,6 +12,7 @@ mod join;
 mod ownership;
 mod partitions;
 mod permissions;
+mod placement;
 mod quorum;
 mod random;
 mod releases;

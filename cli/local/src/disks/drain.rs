@@ -125,6 +125,8 @@ pub(super) fn check_placement(map: &PublishedMap, osd: OsdId) -> Result<()> {
 /// [`check_placement`] for several OSDs, which the error calls `subject`.
 pub(crate) fn check_placement_without(map: &PublishedMap, osds: &[OsdId], subject: &str, advice: &str) -> Result<()> {
     let mut without = map.map().clone();
+    // The manager removes the upmap items that point to a drained OSD.
+    without.pg_upmap_items.clear();
     let crush = Arc::make_mut(&mut without.crush);
     for excluded in map.osds.keys().filter(|other| osds.contains(other) || !map.is_up(**other)) {
         let item = excluded.0.cast_signed();

@@ -70,18 +70,29 @@ pub(crate) fn pool_sums(view: &View<'_>) -> BTreeMap<PoolId, (u64, u64)> {
         .collect()
 }
 
+/// The raw bytes that a pool uses, and the bytes of user data that it can still take.
+///
+/// PGs report logical sizes, which include holes, so the use is limited to what all OSDs have allocated.
+pub(super) fn pool_space(
+    map: &map::ClusterMap,
+    pool: &map::Pool,
+    stored: u64,
+    usages: &BTreeMap<OsdId, StoreUsage>,
+) -> (u64, u64) {
+    let allocated = usages.values().map(|usage| usage.used_bytes + usage.metadata_bytes).sum();
+    (pool.raw_bytes(stored).min(allocated), map::available_bytes(map, pool, usages))
+}
+
 pub(super) fn df(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
     let usage = Usage::of(view);
-    let sums = pool_sums(view);
+    let (sums, usages) = (pool_sums(view), usages(view));
     let map = view.map.map();
     let pools: Vec<Value> = map
         .pools
         .iter()
         .map(|(id, pool)| {
             let (objects, stored) = sums.get(id).copied().unwrap_or_default();
-            let raw = pool.raw_bytes(stored);
-            // What fits if all OSDs fill alike; one that is fuller than the others makes it less.
-            let max_avail = pool.stored_bytes(usage.available_bytes());
+            let (raw, max_avail) = pool_space(map, pool, stored, &usages);
             json!({
                 "name": pool.name,
                 "id": id,
@@ -90,7 +101,7 @@ pub(super) fn df(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer
                     "objects": objects,
                     "kb_used": raw.div_ceil(1024),
                     "bytes_used": raw,
-                    "percent_used": decimal_of(raw, raw.saturating_add(usage.available_bytes())),
+                    "percent_used": decimal_of(raw, raw.saturating_add(pool.raw_bytes(max_avail))),
                     "max_avail": max_avail,
                     "quota_objects": pool.quota_objects,
                     "quota_bytes": pool.quota_bytes,

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use crush::{CrushMap, Mode};
+use crush::{CrushMap, Mode, RuleType, Step};
 use map::{Change, ClusterMap, ERASURE_MATRIX, EXTENSION_VALUE_BYTES_MAX, ErasureLayout, STRIPE_UNIT_DEFAULT};
 use serde::{Deserialize, Serialize};
 use types::{Error, Release, Result, parse_size};
@@ -28,10 +28,12 @@ const EXTENSION: &str = "erasure_code_profiles.1";
 pub(super) const DEFAULT: &str = "default";
 
 const FAILURE_DOMAIN: &str = "crush-failure-domain";
+const DOMAINS: &str = "crush-num-failure-domains";
+const OSDS_PER_DOMAIN: &str = "crush-osds-per-failure-domain";
 const KEYS: [&str; 6] = ["k", "m", "stripe_unit", FAILURE_DOMAIN, "crush-device-class", "crush-root"];
 /// Keys of Ceph's profiles that select an implementation of Reed-Solomon, with the values that are accepted. They are
 /// recorded, but have no effect. An empty list accepts any value.
-const INERT_KEYS: [(&str, &[&str]); 9] = [
+const INERT_KEYS: [(&str, &[&str]); 7] = [
     ("plugin", &["jerasure", "isa"]),
     (
         "technique",
@@ -50,8 +52,6 @@ const INERT_KEYS: [(&str, &[&str]); 9] = [
     ("packetsize", &[]),
     ("directory", &[]),
     ("jerasure-per-chunk-alignment", &[]),
-    ("crush-num-failure-domains", &["0"]),
-    ("crush-osds-per-failure-domain", &["0"]),
     ("matrix", &[ERASURE_MATRIX]),
 ];
 
@@ -88,15 +88,16 @@ impl Profile {
         let (key, value) = setting.split_once('=').ok_or_else(|| {
             Error::invalid(format!("invalid profile setting `{setting}`: expected KEY=VALUE, such as k=4"))
         })?;
+        let known = [&KEYS[..], &[DOMAINS, OSDS_PER_DOMAIN]].concat();
         let value = match INERT_KEYS.iter().find(|(inert, _)| *inert == key) {
             Some((_, accepted)) if !accepted.is_empty() && !accepted.contains(&value) => {
                 return Err(Error::invalid(format!("unsupported {key} `{value}`: expected {}", accepted.join(" or "))));
             }
             None if key == "stripe_unit" => parse_size(value)?.to_string(),
-            None if !KEYS.contains(&key) => {
-                return Err(Error::invalid(match nearest(key, KEYS.into_iter()) {
+            None if !known.contains(&key) => {
+                return Err(Error::invalid(match nearest(key, known.iter().copied()) {
                     Some(other) => format!("unknown profile setting `{key}`; did you mean `{other}`?"),
-                    None => format!("unknown profile setting `{key}`: expected one of {}", KEYS.join(", ")),
+                    None => format!("unknown profile setting `{key}`: expected one of {}", known.join(", ")),
                 }));
             }
             _ => value.to_owned(),
@@ -119,11 +120,46 @@ impl Profile {
         layout.check().map(|()| layout)
     }
 
+    /// The number of failure domains and of shards in each; `None` if each shard has its own failure domain.
+    fn grouping(&self) -> Result<Option<(u8, u8)>> {
+        let number = |key: &str| {
+            let text = self.0.get(key).map_or("0", String::as_str);
+            text.parse::<u8>()
+                .map_err(|_| Error::invalid(format!("invalid {key} `{text}`: expected an integer from 0 to 255")))
+        };
+        let (domains, each, layout) = (number(DOMAINS)?, number(OSDS_PER_DOMAIN)?, self.layout()?);
+        let (shards, m) = (layout.data_shards + layout.parity_shards, layout.parity_shards);
+        if u32::from(each) > m {
+            return Err(Error::invalid(format!(
+                "invalid {OSDS_PER_DOMAIN} `{each}`: expected at most m={m}, or the loss of one failure domain loses data"
+            )));
+        }
+        let needed = shards.div_ceil(each.max(1).into());
+        if u32::from(domains) != needed && (domains > 0 || each > 1) {
+            return Err(Error::invalid(format!(
+                "invalid {DOMAINS} `{domains}`: expected {needed} for {shards} shards with {OSDS_PER_DOMAIN}={}",
+                each.max(1)
+            )));
+        }
+        if each > 1 && self.value(FAILURE_DOMAIN) == "osd" {
+            return Err(Error::invalid(format!("{OSDS_PER_DOMAIN} needs a {FAILURE_DOMAIN} above osd, such as host")));
+        }
+        Ok((each > 1).then_some((domains, each)))
+    }
+
     /// Adds the rule that this profile describes.
     pub fn create_rule(&self, crush: &mut CrushMap, name: &str) -> Result<u32> {
         let class = Some(self.value("crush-device-class")).filter(|class| !class.is_empty());
         let (root, domain) = (self.value("crush-root"), self.value(FAILURE_DOMAIN));
-        crush.create_simple_rule(name, root, domain, Mode::Indep, class).map_err(from_crush)
+        let Some((domains, each)) = self.grouping()? else {
+            return crush.create_simple_rule(name, root, domain, Mode::Indep, class).map_err(from_crush);
+        };
+        // Ceph: a multi-step retry (MSR) rule, which chooses another failure domain when the OSDs of one are out.
+        let choices = [
+            Step::ChooseMsr { count: domains.into(), type_id: hierarchy::type_by_name(crush, domain)? },
+            Step::ChooseMsr { count: each.into(), type_id: 0 },
+        ];
+        hierarchy::add_rule(crush, name, (root, class), RuleType::MSR_INDEP, choices)
     }
 
     /// Why the cluster cannot place all shards of this profile today, if it cannot.
@@ -198,7 +234,12 @@ pub(super) fn set(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Res
     // The default depends on the number of hosts, but repeating a command must not conflict with its first run.
     profile.0.extend(existing.iter().map(|old| (FAILURE_DOMAIN.to_owned(), old.value(FAILURE_DOMAIN).to_owned())));
     arguments.words("profile").iter().try_for_each(|setting| profile.set(setting))?;
-    let layout = profile.layout()?;
+    let (layout, grouping) = (profile.layout()?, profile.grouping()?);
+    if grouping.is_some() && !map.daemons_support(Release::FOURTH) {
+        return Err(Error::invalid(format!(
+            "{OSDS_PER_DOMAIN} needs release 4 on all daemons; upgrade them and run `ika osd require-osd-release 4`"
+        )));
+    }
     if map.crush.type_by_name(profile.value(FAILURE_DOMAIN)).is_none() {
         let types: Vec<&str> = map.crush.types().values().map(String::as_str).collect();
         let value = profile.value(FAILURE_DOMAIN);
@@ -222,8 +263,14 @@ pub(super) fn set(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Res
     }
     let defect = profile.defect(map, name, layout.data_shards + layout.parity_shards);
     let warning = defect.map(|defect| format!("; warning: the cluster cannot place it yet: {defect}"));
+    let note = match grouping {
+        Some((_, each)) if u32::from(each) == layout.parity_shards => {
+            "; with the default min_size, writes stop while one failure domain is down"
+        }
+        _ => "",
+    };
     store(draft, name, Some(profile))?;
-    Ok(answer_status(format!("set erasure code profile {name}{}", warning.unwrap_or_default())))
+    Ok(answer_status(format!("set erasure code profile {name}{note}{}", warning.unwrap_or_default())))
 }
 
 pub(super) fn get(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {

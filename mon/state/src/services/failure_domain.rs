@@ -92,7 +92,8 @@ pub(crate) fn of_rule<'m>(map: &'m ClusterMap, pool: &Pool) -> Option<&'m str> {
         Step::ChooseFirstN { type_id, .. }
         | Step::ChooseIndep { type_id, .. }
         | Step::ChooseLeafFirstN { type_id, .. }
-        | Step::ChooseLeafIndep { type_id, .. } => Some(*type_id),
+        | Step::ChooseLeafIndep { type_id, .. }
+        | Step::ChooseMsr { type_id, .. } => Some(*type_id),
         _ => None,
     })?;
     map.crush.type_name(type_id)

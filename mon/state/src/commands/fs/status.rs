@@ -96,7 +96,7 @@ pub(crate) fn status(view: &View<'_>, arguments: &Arguments) -> Result<CommandAn
         Some(name) => vec![overview.fs_map.file_system(name)?],
         None => overview.fs_map.file_systems.values().collect(),
     };
-    let (sums, available) = (df::pool_sums(view), df::Usage::of(view).available_bytes());
+    let (sums, usages) = (df::pool_sums(view), df::usages(view));
     let (mut clients, mut mdsmap, mut pools, mut volumes) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for entry in entries {
         let all: Vec<&Volume> = overview.fs_map.volumes_of(&entry.name).collect();
@@ -115,8 +115,7 @@ pub(crate) fn status(view: &View<'_>, arguments: &Arguments) -> Result<CommandAn
         }
         let describe_pool = |(id, kind): (&PoolId, &str)| {
             let stored = sums.get(id).map_or(0, |(_, stored)| *stored);
-            let (used, avail) =
-                map.pools.get(id).map_or((0, 0), |pool| (pool.raw_bytes(stored), pool.stored_bytes(available)));
+            let (used, avail) = map.pools.get(id).map_or((0, 0), |pool| df::pool_space(map, pool, stored, &usages));
             json!({ "fs": entry.name, "id": id, "name": pool_name(map, *id), "type": kind, "used": used, "avail": avail })
         };
         let data = entry.data_pools.iter().map(|id| (id, "data"));
