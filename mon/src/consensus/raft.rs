@@ -450,13 +450,13 @@ impl Consensus for RaftConsensus {
         for (id, connection) in self.connections(&self.others()) {
             pending.spawn(async move { (MonId(id), connection.host(QUESTION_TIMEOUT).await) });
         }
-        let (members, mut deadline) = (pending.len() + 1, tokio::time::Instant::now() + QUESTION_TIMEOUT);
-        while let Ok(Some(joined)) = tokio::time::timeout_at(deadline, pending.join_next()).await {
+        let (members, mut deadline) = (pending.len() + 1, time::Instant::now() + QUESTION_TIMEOUT);
+        while let Ok(Some(joined)) = time::timeout_at(deadline, pending.join_next()).await {
             if let Ok((id, Ok(HostReport { wall_ms, free_bytes }))) = joined {
                 vitals.insert(id, Vitals { clock: reading(wall_ms), free_bytes });
             }
             if vitals.len() * 2 > members {
-                deadline = deadline.min(tokio::time::Instant::now() + grace);
+                deadline = deadline.min(time::Instant::now() + grace);
             }
         }
         vitals

@@ -107,8 +107,12 @@ fn plan_reported(now: Time, settings: &Settings, memory: &mut Memory, draft: &mu
         plan_down(memory, draft, target, dead, &why)?;
     }
     live.retain(|osd| judge(now, settings, memory, draft.map(), *osd).is_some());
-    let mut reports = live.iter().filter_map(|osd| memory.failures.get(osd)).flat_map(BTreeMap::values);
-    if !reports.any(|report| now.since(report.since) >= BOTH_SIDES_REPORT_WITHIN) {
+    let up = draft.map().up_osds().count();
+    let is_decided = |reports: &BTreeMap<OsdId, Report>| {
+        let is_majority = reports.keys().filter(|reporter| !memory.rejoined.contains_key(reporter)).count() * 2 > up;
+        is_majority || reports.values().any(|report| now.since(report.since) >= BOTH_SIDES_REPORT_WITHIN)
+    };
+    if !live.iter().filter_map(|osd| memory.failures.get(osd)).any(is_decided) {
         return Ok(());
     }
     let weakness = |memory: &Memory, osd: OsdId| {
