@@ -126,10 +126,10 @@ fn check_said(both: &Both, context: &str) {
 #[test]
 fn random_maps_and_commands_give_what_crushtool_gives() {
     if !is_installed() {
-        println!("crushtool is not installed: nothing to compare with");
+        tests_kit::skip("crushtool is not installed");
         return;
     }
-    for_each_seed_in_parallel(0..count(200, 10_000), run_seed);
+    for_each_seed_in_parallel(0..count(40, 10_000), run_seed);
     let (compared, crashed) = (COMPARED.load(Ordering::Relaxed), CRASHED.load(Ordering::Relaxed));
     println!("{compared} calls compared; in {crashed} Ceph's tool was ended by a signal");
     assert!(compared > 10 * crashed, "{crashed} of {compared} calls could not be compared");

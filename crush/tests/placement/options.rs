@@ -44,7 +44,7 @@ fn is_known(option: &str) -> bool {
 fn every_option_that_crushtool_names_is_taken() {
     assert!(!is_known("--bogus"), "what is unknown is found out");
     let Some(help) = help() else {
-        println!("crushtool is not installed: nothing to compare with");
+        tests_kit::skip("crushtool is not installed");
         return;
     };
     let words = help.split(|letter: char| !(letter.is_ascii_alphanumeric() || "-_".contains(letter)));
@@ -62,7 +62,7 @@ fn every_option_that_crushtool_names_is_taken() {
 #[test]
 fn every_format_is_written_as_crushtool_writes_it() {
     let Some(help) = help() else {
-        println!("crushtool is not installed: nothing to compare with");
+        tests_kit::skip("crushtool is not installed");
         return;
     };
     let (_, formats) = help.split_once("can be one of ").expect("the help lists the formats");

@@ -68,7 +68,7 @@ fn random_hierarchy(random: &mut SeededRandom) -> (u32, CrushMap) {
 fn it_answers_as_cephs_tool_does() {
     let folder = tempfile::tempdir().unwrap();
     if run_ceph(folder.path(), "--help").is_none() {
-        println!("{NAME} is not installed; nothing was compared");
+        tests_kit::skip(format!("{NAME} is not installed"));
         return;
     }
     let mut compared = 0;

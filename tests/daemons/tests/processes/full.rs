@@ -15,11 +15,8 @@ const OBJECT_BYTES: usize = 1 << 20;
 const DAEMONS: [&str; 5] = ["mon.a", "osd.0", "osd.1", "osd.2", "mgr.x"];
 
 fn content(writer: u64, number: u64) -> Bytes {
-    let mut bytes = vec![0; OBJECT_BYTES];
-    for (at, byte) in bytes.iter_mut().enumerate() {
-        *byte = (at as u64 * 31 + writer * 7 + number).to_le_bytes()[0];
-    }
-    bytes.into()
+    let period: Vec<u8> = (0..256).map(|at| (at * 31 + writer * 7 + number).to_le_bytes()[0]).collect();
+    period.repeat(OBJECT_BYTES / period.len()).into()
 }
 
 fn name(writer: u64, number: u64) -> String {
