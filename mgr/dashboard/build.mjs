@@ -1,11 +1,13 @@
-// Builds dist/ from src/: one script, one style sheet, the page and the icon. Called by `./dev dashboard`.
+// Builds src/ into dist/, or into the directory that the argument names. Called by `./dev dashboard`.
 import { build } from "esbuild";
 import { copyFile, mkdir } from "node:fs/promises";
+import { argv } from "node:process";
 
-await mkdir("dist", { recursive: true });
+const outdir = argv[2] ?? "dist";
+await mkdir(outdir, { recursive: true });
 await build({
   entryPoints: { dashboard: "src/main.jsx" },
-  outdir: "dist",
+  outdir,
   bundle: true,
   minify: true,
   target: ["es2021"],
@@ -15,4 +17,4 @@ await build({
   jsxImportSource: "preact",
   logLevel: "info",
 });
-for (const file of ["index.html", "icon.svg"]) await copyFile(`src/${file}`, `dist/${file}`);
+for (const file of ["index.html", "icon.svg"]) await copyFile(`src/${file}`, `${outdir}/${file}`);

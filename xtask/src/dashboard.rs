@@ -4,6 +4,8 @@ use std::{collections::BTreeMap, fs, path::Path, process::Command};
 
 use anyhow::{Context, Result, ensure};
 
+use crate::steps;
+
 /// What becomes of a difference between the committed files and the built ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Difference {
@@ -16,30 +18,29 @@ pub(crate) enum Difference {
 /// Installs what the build needs, exactly as the lock file says, runs the type checker and the linter, and builds.
 pub(crate) fn build(root: &Path, difference: Difference) -> Result<()> {
     let folder = root.join("mgr/dashboard");
-    let before = files(&folder.join("dist"))?;
+    let (dist, built) = (folder.join("dist"), tempfile::tempdir().context("create a temporary directory")?);
     npm(&folder, &["ci", "--no-audit", "--no-fund"])?;
     npm(&folder, &["run", "check"])?;
-    npm(&folder, &["run", "build"])?;
-    let after = files(&folder.join("dist"))?;
+    // Rewriting an unchanged file in `dist` would make cargo compile the manager again.
+    npm(&folder, &["run", "build", "--", &built.path().to_string_lossy()])?;
+    let (before, after) = (files(&dist)?, files(built.path())?);
     let changed: Vec<&str> =
         after.iter().filter(|(name, text)| before.get(*name) != Some(text)).map(|(name, _)| name.as_str()).collect();
     if changed.is_empty() {
         eprintln!("dev: mgr/dashboard/dist is what its sources say");
         return Ok(());
     }
-    let sentence = format!("mgr/dashboard/dist was not what its sources say: {}", changed.join(", "));
-    ensure!(difference == Difference::Kept, "{sentence}; commit what was built now");
-    eprintln!("dev: {sentence}; commit what was built now, and build the manager");
+    let names = changed.join(", ");
+    ensure!(difference == Difference::Kept, "mgr/dashboard/dist is outdated ({names}); run ./dev dashboard");
+    for name in changed {
+        fs::write(dist.join(name), &after[name]).with_context(|| format!("write mgr/dashboard/dist/{name}"))?;
+    }
+    eprintln!("dev: updated {names} in mgr/dashboard/dist; commit the result");
     Ok(())
 }
 
 fn npm(folder: &Path, arguments: &[&str]) -> Result<()> {
-    let shown = format!("npm {}", arguments.join(" "));
-    eprintln!("dev: {shown}");
-    let status = Command::new("npm").args(arguments).current_dir(folder).status();
-    let status = status.with_context(|| format!("start {shown}; Debian's packages nodejs and npm have it"))?;
-    ensure!(status.success(), "`{shown}` failed");
-    Ok(())
+    steps::run(&format!("npm {}", arguments.join(" ")), Command::new("npm").args(arguments).current_dir(folder))
 }
 
 fn files(folder: &Path) -> Result<BTreeMap<String, Vec<u8>>> {

@@ -3,6 +3,7 @@
 //! Owns: which commands make up a word of `./dev`. Does not know: what a bare machine lacks (that is `./dev`'s), or
 //! anything of what the crates do. Each word stops at the first step that fails and says which; exit code 1.
 
+mod api;
 mod bench;
 mod dashboard;
 mod image;
@@ -35,7 +36,11 @@ enum Word {
     /// Check the house rules: layers, manifests, sources and links
     Tidy,
     /// Check formatting, the house rules and lints
-    Check,
+    Check {
+        /// Compare the libraries' public API with the last release's instead
+        #[arg(long)]
+        api: bool,
+    },
     /// Build the Python package
     Wheel,
     /// Build the dashboard from its sources with npm
@@ -87,7 +92,8 @@ fn main() -> ExitCode {
 fn run(word: Word, root: &Path) -> Result<()> {
     match word {
         Word::Tidy => tidy::run(root),
-        Word::Check => {
+        Word::Check { api: true } => api::check(root),
+        Word::Check { api: false } => {
             steps::cargo(root, &["fmt", "--all", "--check"])
                 .context("some files are not formatted: cargo fmt --all")?;
             tidy::run(root)?;

@@ -2,7 +2,7 @@
 
 use std::{env, fs, path::Path};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 
 use crate::steps;
 
@@ -29,8 +29,5 @@ pub(crate) fn build_wheel(root: &Path) -> Result<()> {
 fn run(directory: &Path, tool: &str, arguments: &[&str]) -> Result<()> {
     let tools = env::var_os("IKA_PYTHON_TOOLS").context("IKA_PYTHON_TOOLS is not set; run this through ./dev")?;
     let shown = format!("{tool} {}", arguments.join(" "));
-    eprintln!("dev: {shown}");
-    let status = steps::builder_command(Path::new(&tools).join(tool)).args(arguments).current_dir(directory).status();
-    ensure!(status.with_context(|| format!("start {tool}"))?.success(), "`{shown}` failed");
-    Ok(())
+    steps::run(&shown, steps::builder_command(Path::new(&tools).join(tool)).args(arguments).current_dir(directory))
 }

@@ -21,17 +21,23 @@ pub(crate) fn cargo(root: &Path, arguments: &[&str]) -> Result<()> {
 /// The same with these variables set.
 pub(crate) fn cargo_with(root: &Path, arguments: &[&str], variables: &[(&str, &str)]) -> Result<()> {
     let shown = format!("cargo {}", arguments.join(" "));
+    run(&shown, cargo_command().args(arguments).envs(variables.iter().copied()).current_dir(root))
+}
+
+/// Runs a command that must succeed, as the step `shown`.
+pub(crate) fn run(shown: &str, command: &mut Command) -> Result<()> {
+    let status = timed(shown, || command.status()).with_context(|| format!("start {shown}"))?;
+    ensure!(status.success(), "`{shown}` failed");
+    Ok(())
+}
+
+/// Prints the name of a step before it runs, and its duration afterwards. `.ci/run` collects the durations.
+pub(crate) fn timed<T>(shown: &str, step: impl FnOnce() -> T) -> T {
     let begun = now();
     eprintln!("dev: {shown}");
-    let status = cargo_command()
-        .args(arguments)
-        .envs(variables.iter().copied())
-        .current_dir(root)
-        .status()
-        .with_context(|| format!("start {shown}"))?;
-    ensure!(status.success(), "`{shown}` failed");
-    eprintln!("dev: {shown}: {}", seconds(begun.elapsed()));
-    Ok(())
+    let outcome = step();
+    eprintln!("dev: took {:>8}: {shown}", seconds(begun.elapsed()));
+    outcome
 }
 
 /// What a program prints that answers at once; what it complains of goes to the user.

@@ -57,10 +57,14 @@ pub(crate) fn run(root: &Path, tier: Tier, arguments: &[String], program: Option
     let revision = if tier == Tier::Long { Some(revision(root)?) } else { None };
     let selection = Selection::of(arguments);
     if selection.needs_programs {
-        let programs = ["--package=ika", "--package=ika-tests-machines", "--bins"];
+        let programs = ["--package=ika", "--package=ika-tests-machines", "--package=ika-c"];
         steps::cargo(root, &[&["build", "--locked", SHARED_FEATURES], &programs[..]].concat())?;
-        build_libraries(root)?;
+        link_libraries(root, &steps::target_folder()?.join("debug"))?;
         python::build_wheel(root)?;
+    }
+    if arguments.is_empty() {
+        // A separate step, so that compiling and running are timed separately.
+        steps::cargo(root, &["build", "--locked", "--workspace", "--tests"])?;
     }
     let skips_path = steps::target_folder()?.join(format!("skipped-tests.{}", std::process::id()));
     File::create(&skips_path).with_context(|| format!("create {}", skips_path.display()))?;
@@ -104,8 +108,8 @@ pub(crate) fn build_libraries(root: &Path) -> Result<PathBuf> {
 
 /// Links the C libraries from the static library in `programs`, and returns their directory.
 pub(crate) fn link_libraries(root: &Path, programs: &Path) -> Result<PathBuf> {
-    let status = Command::new(root.join("bindings/c/link")).arg(programs.join("libika_c.a")).arg(programs).status();
-    ensure!(status.context("start bindings/c/link")?.success(), "linking the C libraries failed");
+    let script = "bindings/c/link";
+    steps::run(script, Command::new(root.join(script)).arg(programs.join("libika_c.a")).arg(programs))?;
     Ok(programs.join("lib"))
 }
 
@@ -143,7 +147,9 @@ impl Selection {
             // More tests than cores, because many tests wait for timers and disks.
             let threads = thread::available_parallelism().map_or(1, usize::from) + 1;
             let long = if tier == Tier::Long { "--profile=long --run-ignored=all" } else { "" };
-            runners.push(format!("nextest run --no-tests=pass --test-threads={threads} {long}"));
+            // Cargo's default selection also compiles the examples, which `./dev check` lints.
+            let targets = if self.has_documentation { "--tests" } else { "" };
+            runners.push(format!("nextest run --no-tests=pass --test-threads={threads} {long} {targets}"));
         }
         if self.has_documentation {
             runners.push(format!("test --no-fail-fast {}", if self.has_binaries { "--doc" } else { "" }));
@@ -153,7 +159,12 @@ impl Selection {
 }
 
 /// Runs a test runner, passes its output on and adds its closing counts to `counts`. Returns whether it succeeded.
-fn run_counting(mut command: Command, counts: &mut Counts) -> Result<bool> {
+fn run_counting(command: Command, counts: &mut Counts) -> Result<bool> {
+    let words: Vec<_> = command.get_args().map(|word| word.to_string_lossy()).collect();
+    steps::timed(&format!("cargo {}", words.join(" ")), || count_output(command, counts))
+}
+
+fn count_output(mut command: Command, counts: &mut Counts) -> Result<bool> {
     let (reader, writer) = pipe().context("create a pipe")?;
     command.env("CARGO_TERM_COLOR", "never").stdout(writer.try_clone().context("share a pipe")?).stderr(writer);
     let mut child = command.spawn().context("start the test runner")?;
