@@ -79,7 +79,7 @@ fn provide_baseline(root: &Path) -> Result<PathBuf> {
 /// Writes rustdoc's JSON description of each library into `directory`.
 fn describe(root: &Path, cargo: &mut Command, directory: &Path) -> Result<()> {
     let target = steps::target_folder()?;
-    cargo.args(["doc", "--profile=lint", "--locked", "--no-deps", "--lib", SHARED_FEATURES]);
+    cargo.args(["doc", "--locked", "--no-deps", "--lib", SHARED_FEATURES]);
     cargo.args(LIBRARIES.map(|(package, _)| format!("--package={package}")));
     steps::run("cargo doc", cargo.env("RUSTDOC", root.join("xtask/rustdoc-json")).env("CARGO_TARGET_DIR", &target))?;
     fs::create_dir_all(directory).with_context(|| format!("create {}", directory.display()))?;

@@ -100,7 +100,7 @@ fn run(word: Word, root: &Path) -> Result<()> {
             dashboard::build(root, dashboard::Difference::Refused)?;
             python::check(root)?;
             operator::check(root)?;
-            let clippy = ["clippy", "--profile=lint", "--workspace", "--all-targets", "--locked", "--keep-going"];
+            let clippy = ["clippy", "--workspace", "--all-targets", "--locked", "--keep-going"];
             steps::cargo(root, &[&clippy[..], &["--", "-D", "warnings"]].concat())
         }
         Word::Wheel => python::build_wheel(root),
