@@ -12,6 +12,16 @@ tests:
       - expr: count(ALERTS{alertname="IkaNoActiveManager",alertstate="firing"})
         eval_time: 20m
         exp_samples: [{ labels: "{}", value: 1 }]
+  - name: IkaQuorumLost
+    interval: 1m
+    input_series:
+      - { series: 'ika_mgr_reaches_quorum{job="ika",instance="a"}', values: 1x9 0x490 }
+      - { series: 'ika_mgr_reaches_quorum{job="ika",instance="b"}', values: 0x500 }
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 9m, exp_samples: [] }
+      - expr: count(ALERTS{alertname="IkaQuorumLost",alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{ labels: "{}", value: 1 }]
   - name: IkaHealthError
     interval: 1m
     input_series:

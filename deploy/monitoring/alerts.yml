@@ -10,6 +10,13 @@ groups:
         annotations:
           summary: "No manager is active or reachable"
           description: "All other alerts are blind. Clients are not affected. Check `ika mgr stat`."
+      - alert: IkaQuorumLost
+        expr: >-
+          max by (job) (ika_mgr_reaches_quorum) == 0
+        labels: { severity: critical }
+        annotations:
+          summary: "No manager reaches a monitor quorum"
+          description: "New clients cannot connect, and all other metrics are stale. Start the missing monitors."
       - alert: IkaHealthError
         expr: >-
           ceph_health_status == 2

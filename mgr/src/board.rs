@@ -76,7 +76,7 @@ impl Board {
     pub fn stand_by(&self) {
         let mut view = self.view();
         if view.role == Role::Active {
-            *view = View::default();
+            *view = View { standing: view.standing.take(), ..View::default() };
         }
     }
 
@@ -89,11 +89,13 @@ impl Board {
         view.map = Some(Arc::clone(&map));
         view.figures = Arc::new(figures);
         if self.is_watched() {
+            let now = boot_clock_now();
+            let standing = view.standing.as_ref().map(|standing| standing.shown_at(now));
             let sources = Sources {
-                now: boot_clock_now(),
+                now,
                 map: &map,
                 figures: &view.figures,
-                standing: view.standing.as_deref(),
+                standing: standing.as_deref(),
                 buckets: view.buckets.as_deref(),
                 point,
             };
@@ -152,13 +154,17 @@ impl Board {
                 view.outlook.clone(),
             )
         };
-        match map {
+        let now = boot_clock_now();
+        let has_quorum = standing.as_ref().map(|standing| standing.is_recent(now));
+        let standing = standing.map(|standing| standing.shown_at(now));
+        let text = match map {
             Some(map) => {
                 metrics::cluster_text(process.as_ref(), &map, &figures, standing.as_deref())
                     + &metrics::planning::text(&served, outlook.as_deref())
             }
             None => metrics::process_text(process.as_ref(), role == Role::Active),
-        }
+        };
+        text + &has_quorum.map(metrics::quorum_text).unwrap_or_default()
     }
 }
 

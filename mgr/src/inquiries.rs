@@ -30,10 +30,9 @@ pub(crate) async fn ask_monitors(cluster: &Cluster, board: &Board, own_url: &str
     let mut was_active = false;
     loop {
         interval.tick().await;
+        // A standby asks too: it may be the only manager that is left to report a lost quorum.
+        note(within(ANSWER_DEADLINE, ask_status(cluster)).await, |standing| board.set_standing(standing));
         let is_active = board.role() == Role::Active;
-        if is_active {
-            note(within(ANSWER_DEADLINE, ask_status(cluster)).await, |standing| board.set_standing(standing));
-        }
         if is_active && !was_active {
             // Said again until it is known.
             note(within(ANSWER_DEADLINE, say_where(cluster, own_url)).await, |()| was_active = true);

@@ -35,6 +35,14 @@ pub(crate) fn process_text(process: Option<&ProcessStatistics>, is_active: bool)
     text.finish()
 }
 
+/// The gauge with which active and standby managers report a lost quorum.
+pub(crate) fn quorum_text(has_quorum: bool) -> String {
+    let mut text = Exposition::default();
+    text.family("ika_mgr_reaches_quorum", Kind::Gauge, "Whether a monitor quorum has recently replied to this manager")
+        .sample(&[], u8::from(has_quorum));
+    text.finish()
+}
+
 /// Everything that the working manager knows.
 pub(crate) fn cluster_text(
     process: Option<&ProcessStatistics>,

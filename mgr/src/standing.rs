@@ -1,5 +1,7 @@
 //! What the monitors say of the cluster, as far as it is shown: health with its checks, and who agrees.
 
+use std::{sync::Arc, time::Duration};
+
 use client::{CommandReply, Error, Result};
 use serde::{Deserialize, Serialize};
 use types::Time;
@@ -8,6 +10,9 @@ use crate::metrics::file_systems::FsStatus;
 
 /// Lines of detail that are kept of one check.
 const DETAIL_MAX: usize = 20;
+
+/// The age at which a status no longer counts: several times the duration of an election.
+const AGE_MAX: Duration = Duration::from_secs(15);
 
 /// Something that is wrong.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -76,6 +81,28 @@ struct Detail {
 }
 
 impl Standing {
+    pub(crate) fn is_recent(&self, now: Time) -> bool {
+        now.since(self.at) < AGE_MAX
+    }
+
+    /// The status to show at `now`. Monitors without a quorum cannot report that, so their silence is an error.
+    pub(crate) fn shown_at(self: &Arc<Self>, now: Time) -> Arc<Self> {
+        if self.is_recent(now) {
+            return Arc::clone(self);
+        }
+        let status = "HEALTH_ERR".to_owned();
+        let check = HealthCheck {
+            code: "MON_NO_QUORUM".to_owned(),
+            severity: status.clone(),
+            message: "the monitors have no quorum, or this manager cannot reach it".to_owned(),
+            count: 1,
+            detail: vec![format!("all other information is at least {} s old", now.since(self.at).as_secs())],
+            muted: false,
+        };
+        let checks = [check].into_iter().chain(self.checks.iter().cloned()).collect();
+        Arc::new(Self { at: self.at, status, checks, quorum: Vec::new(), leader: None, file_systems: None })
+    }
+
     /// Understands the answer to `status`.
     pub(crate) fn of(at: Time, answer: &CommandReply) -> Result<Self> {
         let answer: Answer = serde_json::from_slice(&answer.output)

@@ -229,7 +229,11 @@ async fn logout(State(site): State<Arc<Site>>, headers: HeaderMap) -> Response {
     if headers.get(header::CONTENT_TYPE).is_none_or(|kind| kind != "application/json") {
         return say(StatusCode::UNSUPPORTED_MEDIA_TYPE, "expected a JSON request");
     }
-    with_cookie(say(StatusCode::OK, "signed out"), &site.accounts.cookie(None))
+    let response = match site.accounts.sign_out(&headers).await {
+        Ok(()) => say(StatusCode::OK, "signed out"),
+        Err(error) => say(StatusCode::SERVICE_UNAVAILABLE, &format!("signed out on this manager only: {error}")),
+    };
+    with_cookie(response, &site.accounts.cookie(None))
 }
 
 fn with_cookie(mut response: Response, cookie: &str) -> Response {

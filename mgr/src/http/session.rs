@@ -1,13 +1,19 @@
-//! Dashboard sessions. A session is a signed cookie and nothing else, so it survives a manager failover.
+//! Dashboard sessions. A session is a signed cookie, so it survives a manager failover. The monitors store which
+//! sessions were ended by signing out.
 //!
 //! The cookie is `USER:EXPIRY:OUTER:INNER`. Both signatures use a key derived from the cluster key. The outer one is checked
 //! first, so that forged cookies cause no requests to the monitors. The inner one also covers the password's hash, so
 //! changing the password ends the user's sessions.
 
-use std::{collections::BTreeMap, convert::Infallible, sync::Mutex, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    sync::Mutex,
+    time::Duration,
+};
 
 use axum::http::{HeaderMap, header};
-use client::{Cluster, ClusterKey, DashboardUser, PasswordHash, Result};
+use client::{Cluster, ClusterKey, DashboardUser, Error, PasswordHash, Result};
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 use telemetry::clock::wall_clock_milliseconds;
@@ -26,6 +32,30 @@ const PURPOSE: &[u8] = b"ika dashboard session 2";
 const COOKIES_MAX: usize = 4;
 /// How often cached accounts are read again.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The sign-outs that are stored for each user.
+const SIGN_OUTS_MAX: usize = 256;
+
+/// The sessions that a user has ended, by their expiry. Once the list is full, all older sessions have ended too.
+#[derive(Debug, Default)]
+struct SignOuts(BTreeSet<u64>);
+
+impl SignOuts {
+    fn key(user: &str) -> String {
+        format!("mgr/dashboard/signed_out/{user}")
+    }
+
+    fn extend(&mut self, expiries_ms: impl IntoIterator<Item = u64>) {
+        self.0.extend(expiries_ms);
+        while self.0.len() > SIGN_OUTS_MAX {
+            self.0.pop_first();
+        }
+    }
+
+    fn covers(&self, expires_ms: u64) -> bool {
+        self.0.contains(&expires_ms) || (self.0.len() == SIGN_OUTS_MAX && self.0.first() > Some(&expires_ms))
+    }
+}
 
 /// A cookie with a valid outer signature.
 #[derive(Debug, Clone)]
@@ -72,21 +102,51 @@ pub(crate) struct Accounts {
     signer: Signer,
     is_https: bool,
     cached: Mutex<BTreeMap<String, DashboardUser>>,
+    sign_outs: Mutex<BTreeMap<String, SignOuts>>,
 }
 
 impl Accounts {
     pub(super) fn new(cluster: Cluster, key: &ClusterKey, is_https: bool) -> Self {
-        Self { cluster, signer: Signer::new(key), is_https, cached: Mutex::default() }
+        Self { cluster, signer: Signer::new(key), is_https, cached: Mutex::default(), sign_outs: Mutex::default() }
     }
 
     /// Reads an account from the monitors.
     pub(super) async fn read(&self, name: &str) -> Result<Option<DashboardUser>> {
         let user = within(MONITORS_DEADLINE, self.cluster.dashboard_user(name)).await?;
+        if user.is_some() {
+            within(MONITORS_DEADLINE, self.merge_sign_outs(name)).await?;
+        }
         match user.clone() {
             Some(user) => lock(&self.cached).insert(name.to_owned(), user),
             None => lock(&self.cached).remove(name),
         };
         Ok(user)
+    }
+
+    /// Gives this manager and the monitors the sign-outs that only the other has.
+    async fn merge_sign_outs(&self, name: &str) -> Result<()> {
+        let key = SignOuts::key(name);
+        let text = self.cluster.key_value(&key).await?;
+        let stored: BTreeSet<u64> = serde_json::from_str(text.as_deref().unwrap_or("[]"))
+            .map_err(|error| Error::damaged(format!("invalid config-key {key}: {error}")))?;
+        let merged = {
+            let mut sign_outs = lock(&self.sign_outs);
+            let known = sign_outs.entry(name.to_owned()).or_default();
+            known.extend(stored.iter().copied());
+            known.0.clone()
+        };
+        if merged == stored {
+            Ok(())
+        } else {
+            self.cluster.set_key_value(&key, serde_json::json!(merged).to_string()).await
+        }
+    }
+
+    /// Ends a request's session. After an error, it has ended only on this manager until the monitors reply again.
+    pub(super) async fn sign_out(&self, headers: &HeaderMap) -> Result<()> {
+        let Some(claim) = self.claim(headers) else { return Ok(()) };
+        lock(&self.sign_outs).entry(claim.user.clone()).or_default().extend([claim.expires_ms]);
+        self.read(&claim.user).await.map(drop)
     }
 
     /// Keeps the cached accounts up to date.
@@ -114,6 +174,9 @@ impl Accounts {
 
     /// The user of a session, by the cached account.
     pub(super) fn cached_user(&self, claim: &Claim) -> Option<DashboardUser> {
+        if lock(&self.sign_outs).get(&claim.user).is_some_and(|ended| ended.covers(claim.expires_ms)) {
+            return None;
+        }
         let user = lock(&self.cached).get(&claim.user).cloned();
         user.filter(|user| self.signer.admits(claim, &user.password, wall_clock_milliseconds()))
     }
@@ -139,6 +202,15 @@ impl Accounts {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_session_stays_ended_when_the_list_of_sign_outs_overflows() {
+        let mut ended = SignOuts::default();
+        ended.extend([10]);
+        assert_eq!([9, 10, 11].map(|session| ended.covers(session)), [false, true, false]);
+        ended.extend((20..).step_by(2).take(SIGN_OUTS_MAX));
+        assert_eq!([10, 20, 21].map(|session| ended.covers(session)), [true, true, false]);
+    }
 
     #[test]
     fn a_session_is_bound_to_its_user_time_cluster_and_password() {

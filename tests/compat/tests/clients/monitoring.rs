@@ -41,7 +41,7 @@ async fn series(port: u16, query: &str) -> Result<Vec<Value>> {
 }
 
 #[tokio::test]
-async fn prometheus_fires_an_alert_when_an_osd_is_killed() -> Result<()> {
+async fn prometheus_fires_alerts_when_an_osd_is_killed_and_the_quorum_is_lost() -> Result<()> {
     let Some(prometheus) = Tools::new()?.find(Tool::Prometheus) else { return Ok(()) };
     let cluster = TestCluster::start_with_s3(1, 3, 2 << 30).await?;
     let url = url_of(&cluster.connect().await?).await?;
@@ -83,5 +83,12 @@ async fn prometheus_fires_an_alert_when_an_osd_is_killed() -> Result<()> {
     for name in names.into_iter().filter(|name| *name != "ceph_daemon") {
         ensure!(metrics.contains(&format!("# TYPE {name} ")), "the alerts use {name}, which is not exported");
     }
+
+    cluster.kill("mon.a").await?;
+    series(port, "ALERTS{alertname='IkaQuorumLost',alertstate='firing'}").await?;
+    series(port, "ceph_health_status == 2").await?;
+    series(port, "ceph_mon_quorum_status == 0").await?;
+    cluster.start_daemon("mon.a")?;
+    series(port, "absent(ALERTS{alertname='IkaQuorumLost'})").await?;
     Ok(())
 }

@@ -85,6 +85,13 @@ async fn curl_uses_the_api_over_tls() -> Result<()> {
             && log.to_string().contains("failed (not_found)"),
         "{log}"
     );
+
+    let cookies = fs::read(cluster.scratch().join("jar"))?;
+    ensure!(status("POST", "logout", Some(json!({})))? == 200);
+    fs::write(cluster.scratch().join("jar"), cookies)?;
+    ensure!(status("GET", "v1/log", None)? == 401, "a copy of the cookie outlives the sign-out");
+    ensure!(status("POST", "login", Some(json!({ "user": "ada", "password": password })))? == 200);
+    ensure!(status("GET", "v1/log", None)? == 200);
     ensure!(cluster.ika(&["dashboard", "user", "rm", "ada"])?.status.success());
     ensure!(status("POST", "v1/flags/noout", None)? == 401);
     Ok(())
