@@ -2,7 +2,7 @@
 
 mod access;
 mod failures;
-mod fixture;
+pub(crate) mod fixture;
 mod libcephfs;
 mod monitoring;
 mod programs;

@@ -16,9 +16,10 @@ mod protocol;
 mod python_package;
 mod sharing;
 mod stored_cluster;
+mod stored_erasure;
+mod stored_release_3;
 
 /// Whether the tests shall do their full counts.
 fn is_long() -> bool {
     std::env::var_os("IKA_LONG").is_some()
 }
-mod stored_erasure;

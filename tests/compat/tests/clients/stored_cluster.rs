@@ -48,12 +48,16 @@ async fn upgrade(python: &Path) -> Result<()> {
     Ok(())
 }
 
-fn check_content(cluster: &TestCluster, python: &Path, arguments: &[&str]) -> Result<()> {
-    let mut command = Command::new(python);
-    command.arg(CHECKS).args(arguments).env("HOME", cluster.scratch());
+pub fn check_content(cluster: &TestCluster, python: &Path, arguments: &[&str]) -> Result<()> {
+    run_checks(cluster, Command::new(python).arg(CHECKS).args(arguments), 14)
+}
+
+/// Runs a script that must pass `count` checks.
+pub fn run_checks(cluster: &TestCluster, command: &mut Command, count: usize) -> Result<()> {
+    command.env("HOME", cluster.scratch());
     let output = run(command.env("IKA", cluster.program()).env("IKA_CONFIG", cluster.path().join("ika.toml")))?;
     let report = String::from_utf8_lossy(&output.stdout);
-    ensure!(report.lines().filter(|line| line.starts_with("PASS ")).count() == 14, "not all checks ran:\n{report}");
+    ensure!(report.lines().filter(|line| line.starts_with("PASS ")).count() == count, "not all checks ran:\n{report}");
     Ok(())
 }
 
@@ -71,7 +75,7 @@ async fn wait_for_conversion(cluster: &TestCluster) -> Result<()> {
     }
 }
 
-async fn wait_for_reminder(cluster: &TestCluster) -> Result<()> {
+pub async fn wait_for_reminder(cluster: &TestCluster) -> Result<()> {
     let deadline = Instant::now() + Duration::from_secs(120);
     let mut pace = interval(Duration::from_millis(250));
     loop {
