@@ -59,6 +59,13 @@ pub(crate) async fn carry_out(cluster: &Cluster, command: &MonitorCommand, conso
     if let ["mon", "backup", path] = words[..] {
         return write_backup(cluster, Path::new(path), console).await.map(|()| ExitCode::SUCCESS);
     }
+    if let (["auth", "rotate", entity], Some(path)) = (&words[..], &command.output)
+        && !console.format.is_json()
+        && auth::rotate_own_key(cluster, entity, path).await?
+    {
+        console.remark(&format!("{entity} has a new key"));
+        return Ok(ExitCode::SUCCESS);
+    }
     if words.first() == Some(&"top")
         && !console.format.is_json()
         && command.output.is_none()
@@ -79,6 +86,10 @@ pub(crate) async fn carry_out(cluster: &Cluster, command: &MonitorCommand, conso
         Some(path) => write_reply(cluster, path, &words, &reply, console).await,
         None => show(&words, &reply, console),
     };
+    if printed.is_err() && command.output.is_some() && matches!(words[..], ["auth", "rotate", ..]) {
+        console.remark("the old key is no longer valid; store this one:");
+        show(&words, &reply, console)?;
+    }
     match question.map_or(0, |question| question.exit_code(&reply.output)) {
         0 => printed.map(|()| ExitCode::SUCCESS),
         // A closed pipe normally counts as success, but it must not turn a no into a yes.

@@ -3,7 +3,7 @@
 //! Invariant: a new key is durable in its keyring before the monitors retire the old one, so every step can be interrupted
 //! and repeated.
 
-use std::{convert::Infallible, time::Duration};
+use std::{convert::Infallible, path::Path, time::Duration};
 
 use auth::EntityKey;
 use map::{ConfigOption, ConfigSubject};
@@ -11,7 +11,7 @@ use net::{Identity, KeyFile, control::ControlClient};
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::{Instant, sleep_until};
-use types::{BootNonce, EntityKind, EntityName, Error, ErrorKind, Result};
+use types::{BootNonce, EntityKind, EntityName, Error, ErrorKind, Release, Result};
 use wire::{CommandRequest, ControlReply, ControlRequest};
 
 use crate::{Cluster, CommandArguments, Config, cluster::random_bits, commands::Asker};
@@ -100,12 +100,30 @@ impl Cluster {
         report("the monitors have a new cluster key; remove `key` from the configuration of hosts without a monitor");
 
         // The first key of client.admin is derived from the old cluster key.
-        let (file, entity) = (config.key_file()?, [("entity".to_owned(), config.name.to_string())]);
-        let key = key_in(&self.command_as::<Value>("auth get-or-create-pending", entity.into()).await?[0])?;
-        file.store(key.clone())?;
-        self.command("auth commit-pending", commit_arguments(&config.name, &key), "").await?;
+        let file = config.key_file()?;
+        self.replace_own_key(&file).await?;
         report(&format!("client.admin has a new key; replace your copies of {}", file.path().display()));
         Ok(())
+    }
+
+    /// If `entity` is this connection's, replaces its key and stores the new one in `keyring` before the old one ends.
+    /// Returns false, and changes nothing, for another entity and where the cluster has no pending keys yet.
+    #[doc(hidden)]
+    pub async fn rotate_own_key(&self, entity: &str, keyring: &Path) -> Result<bool> {
+        let name = self.settings().0.name.clone();
+        if entity != name.to_string() || !self.map().daemons_support(Release::THIRD) {
+            return Ok(false);
+        }
+        let file = KeyFile::open(keyring, name, None)?;
+        self.replace_own_key(&file).await.map(|()| true)
+    }
+
+    async fn replace_own_key(&self, file: &KeyFile) -> Result<()> {
+        let name = self.settings().0.name.clone();
+        let entity = [("entity".to_owned(), name.to_string())];
+        let key = key_in(&self.command_as::<Value>("auth get-or-create-pending", entity.into()).await?[0])?;
+        file.store(key.clone())?;
+        self.command("auth commit-pending", commit_arguments(&name, &key), "").await.map(drop)
     }
 
     async fn distribute_daemon_keys(&self) -> Result<()> {
