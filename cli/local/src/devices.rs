@@ -18,7 +18,7 @@ use serde_json::Value;
 use tokio::task::JoinSet;
 use types::{ClusterId, OsdId, Uuid};
 
-use crate::volumes::osds_on;
+use crate::volumes::{osds_on, signatures};
 
 /// Bytes at the start of a device that must be zero. Partition tables, file systems and volumes have signatures there.
 const SIGNATURE_BYTES: usize = 1 << 20;
@@ -208,6 +208,13 @@ pub(crate) fn check_empty(device: &Path) -> Result<()> {
             erase_advice(device)
         );
     }
+    // Some RAID formats have their signature at the end of the disk.
+    if let Some(kind) = signatures(device)?.first() {
+        bail!(
+            "{0} is not empty: it has a {kind} signature. If the data is not needed, `wipefs --all {0}` removes it",
+            device.display()
+        );
+    }
     Ok(())
 }
 
@@ -256,6 +263,19 @@ mod tests {
             device.as_file().unlock().unwrap();
             check.join().unwrap().unwrap();
         });
+    }
+
+    #[test]
+    fn a_raid_member_with_its_superblock_at_the_end_is_refused() {
+        const SIZE: u32 = 64 << 20;
+        // An MD 1.0 superblock: magic, major version, its own sector and the checksum.
+        let mut words = [0_u32; 64];
+        (words[0], words[1], words[36]) = (0xa92b_4efc, 1, (SIZE - 8192) / 512);
+        words[54] = words.iter().sum();
+        let (device, superblock) = (tempfile::NamedTempFile::new().unwrap(), words.map(u32::to_le_bytes).concat());
+        device.as_file().set_len(SIZE.into()).unwrap();
+        std::os::unix::fs::FileExt::write_all_at(device.as_file(), &superblock, (SIZE - 8192).into()).unwrap();
+        assert!(check_empty(device.path()).unwrap_err().to_string().contains("linux_raid_member"));
     }
 
     #[test]

@@ -28,3 +28,4 @@ pub(crate) use layout::{Layout, Volumes, inherit_options, plan_layouts};
 pub(crate) use partitions::osds_on;
 pub(crate) use provisioning::{erase, provision};
 pub(crate) use search::find_both;
+pub(crate) use tools::signatures;

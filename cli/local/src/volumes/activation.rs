@@ -14,7 +14,7 @@ use super::{
     encryption::{Key, lock, mapping},
     find_both,
     partitions::{Part, sysfs_of},
-    tools::{Tool, settle},
+    tools::{Tool, check_file_system, settle},
 };
 use crate::{
     Folder,
@@ -95,6 +95,7 @@ pub(super) async fn mount(folder: &Folder, device: &Path, directory: &Path) -> R
         return Ok(());
     }
     unmount(folder, directory).await?;
+    check_file_system(device).await?;
     fs::create_dir(directory).with_context(|| format!("create directory {}", directory.display()))?;
     let tool = mount_tool(folder, "mount -t ext4 -o noatime,nodev,nosuid,noexec,errors=remount-ro")?;
     tool.arg(device).arg(directory).run().await?;
