@@ -3,7 +3,7 @@
 use std::{
     ffi::OsString,
     fs::{self, File, OpenOptions},
-    io::{BufRead, BufReader, ErrorKind, Read, Seek, SeekFrom},
+    io::{BufRead, BufReader, ErrorKind, Read, Seek, SeekFrom, Write},
     os::{
         fd::AsFd,
         unix::{fs::MetadataExt, process::CommandExt},
@@ -51,9 +51,19 @@ impl RunningProcess {
     /// Records a process that another program started. Returns false if the process has ended.
     pub(crate) fn record(pid: i32, run_path: &Path) -> Result<bool> {
         let Some(start_ticks) = start_ticks_of(pid) else { return Ok(false) };
-        fs::write(run_path, format!("{pid} {start_ticks}\n"))
-            .with_context(|| format!("write {}", run_path.display()))?;
-        Ok(true)
+        // Reuses the block of the previous record, so that a daemon can be restarted on a full file system.
+        let write = || {
+            rename_if_exists(&spare_path(run_path), run_path)?;
+            let mut file = OpenOptions::new().create(true).truncate(false).write(true).open(run_path)?;
+            let line = format!("{pid} {start_ticks}\n");
+            file.write_all(line.as_bytes()).and_then(|()| file.set_len(line.len() as u64))
+        };
+        write().map(|()| true).with_context(|| format!("write {}", run_path.display()))
+    }
+
+    /// Removes the record of a process that has ended.
+    pub(crate) fn forget(run_path: &Path) -> Result<()> {
+        rename_if_exists(run_path, &spare_path(run_path)).with_context(|| format!("remove {}", run_path.display()))
     }
 
     /// Whether the process runs another file than `program`, as it does after the package was upgraded.
@@ -88,6 +98,16 @@ impl RunningProcess {
             Err(error) => bail!("cannot send {signal} to process {}: {error}", self.pid),
         }
     }
+}
+
+/// Where the record `DIR/run/NAME` is kept while its daemon is stopped: `DIR/.run.NAME`.
+fn spare_path(run_path: &Path) -> PathBuf {
+    let name = run_path.file_name().unwrap_or_default().to_string_lossy();
+    run_path.parent().unwrap_or(run_path).with_file_name(format!(".run.{name}"))
+}
+
+fn rename_if_exists(from: &Path, to: &Path) -> std::io::Result<()> {
+    fs::rename(from, to).or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
 /// The start time of a process that runs; a zombie has ended when none of its threads is left.
@@ -133,12 +153,10 @@ impl Starting {
             .spawn()
             .with_context(|| format!("run {}", program.display()))?;
         let pid = i32::try_from(child.id()).context("a process id fits 31 bits")?;
-        if let Some(start_ticks) = start_ticks_of(pid)
-            && let Err(error) = fs::write(run_path, format!("{pid} {start_ticks}\n"))
-        {
+        if let Err(error) = RunningProcess::record(pid, run_path) {
             // `ika down` could never stop a process without a record.
             child.kill().and_then(|()| child.wait()).context("stop a daemon whose process could not be recorded")?;
-            return Err(error).with_context(|| format!("write {}", run_path.display()));
+            return Err(error);
         }
         let stdout = child.stdout.take().context("the daemon's standard output is piped")?;
         Ok(Self { child, stdout, log_path: log_path.to_owned(), log_start })

@@ -67,7 +67,11 @@ pub(crate) fn is_marked_stopped(folder: &Folder, name: &str) -> bool {
 }
 
 pub(crate) fn clear_stopped(folder: &Folder, name: &str) -> Result<()> {
-    remove_run_file(&folder.path().join(STOPPED_DIRECTORY).join(name))
+    let path = folder.path().join(STOPPED_DIRECTORY).join(name);
+    match fs::remove_file(&path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        removed => removed.with_context(|| format!("remove {}", path.display())),
+    }
 }
 
 /// The names of the daemons that a cluster directory has, running or not.
@@ -109,7 +113,7 @@ async fn stop_group(folder: &Folder, group: &[Daemon], stubborn: &mut Vec<String
     }
     for (daemon, process) in &running {
         match wait_until_ended(&daemon.name, *process).await {
-            Ok(()) => remove_run_file(&folder.run_path(&daemon.name))?,
+            Ok(()) => RunningProcess::forget(&folder.run_path(&daemon.name))?,
             Err(error) => stubborn.push(error.to_string()),
         }
     }
@@ -126,7 +130,7 @@ pub async fn stop_daemon(path: &Path, name: &str, order: StopOrder) -> Result<()
         StopOrder::AtOnce => Signal::SIGKILL,
     })?;
     wait_until_ended(name, process).await?;
-    remove_run_file(&run_path)
+    RunningProcess::forget(&run_path)
 }
 
 /// Ends every daemon of a folder at once, as a power cut would.
@@ -141,7 +145,7 @@ pub async fn kill(path: &Path) -> Result<()> {
     }
     for (name, process) in running {
         wait_until_ended(&name, process).await?;
-        remove_run_file(&folder.run_path(&name))?;
+        RunningProcess::forget(&folder.run_path(&name))?;
     }
     Ok(())
 }
@@ -156,13 +160,4 @@ pub(crate) async fn wait_until_ended(name: &str, process: RunningProcess) -> Res
         look.tick().await;
     }
     Ok(())
-}
-
-fn remove_run_file(run_path: &Path) -> Result<()> {
-    match fs::remove_file(run_path) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(error).with_context(|| format!("remove {}", run_path.display()))
-        }
-        _ => Ok(()),
-    }
 }

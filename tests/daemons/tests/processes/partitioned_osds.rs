@@ -76,7 +76,7 @@ impl Rack {
 
     fn unmount(&self) -> Result<()> {
         let mounts = fs::read_to_string("/proc/mounts")?;
-        let points = mounts.lines().filter_map(|line| line.split(' ').nth(1));
+        let points = mounts.lines().rev().filter_map(|line| line.split(' ').nth(1));
         let mut own = points.filter(|point| Path::new(point).starts_with(&self.directory));
         own.try_for_each(|point| run(Command::new("umount").args(["--lazy", point])).map(drop))
     }
@@ -209,6 +209,22 @@ fn disks_are_checked_set_up_after_an_interruption_and_replaced() -> Result<()> {
         for disk in ["b", "ssd"] {
             ensure!(rack.first_mebibyte(disk)?.iter().all(|byte| *byte == 0), "{disk} can be reused");
         }
+        rack.check_objects().await
+    })
+}
+
+#[test]
+fn osds_restart_while_the_system_disk_is_full() -> Result<()> {
+    test_with_loop_devices("osds_restart_while_the_system_disk_is_full", async {
+        let mut rack = Rack::start()?;
+        rack.add_disk("a", 2)?;
+        fs::create_dir(rack.path("h3"))?;
+        run(Command::new("mount").args(["-t", "tmpfs", "-o", "size=4M", "system"]).arg(rack.path("h3")))?;
+        rack.join(3, "", "--role osd --device a")?;
+        rack.write_objects().await?;
+        rack.ika("down --data h3")?;
+        ensure!(fs::write(rack.path("h3/filler"), vec![0; 4 << 20]).is_err());
+        rack.ika("join --data h3")?;
         rack.check_objects().await
     })
 }
