@@ -92,6 +92,19 @@ pub fn is_own(arguments: &[OsString]) -> bool {
     !SHARED_FAMILIES.contains(&word(1)) || has_verb()
 }
 
+/// Moves the connection options that precede the command behind it. Returns `None` if there are none.
+pub fn with_options_last(arguments: &[OsString]) -> Option<Vec<OsString>> {
+    const OPTIONS: [&str; 8] = ["--config", "--name", "-n", "--keyring", "-k", "--format", "-f", "--timeout"];
+    let mut command = 1;
+    while let Some(word) = arguments.get(command)?.to_str()
+        && OPTIONS.contains(&word.split('=').next()?)
+    {
+        command += if word.contains('=') { 1 } else { 2 };
+    }
+    let end = (command..arguments.len()).find(|at| arguments[*at] == "--").unwrap_or(arguments.len());
+    (command > 1).then(|| [0..1, command..end, 1..command, end..arguments.len()].map(|part| &arguments[part]).concat())
+}
+
 /// Value parser for sizes. clap prints the message without the error kind.
 fn parse_size(text: &str) -> Result<u64, String> {
     types::parse_size(text).map_err(|error| error.message)
@@ -127,6 +140,21 @@ mod tests {
         assert!(!is_own(&words("ika osd tree")));
         assert!(!is_own(&words("ika status")));
         assert!(!is_own(&words("ika mon stat")));
+    }
+
+    #[test]
+    fn connection_options_may_precede_a_host_command() {
+        let words = |text: &str| -> Vec<OsString> { text.split(' ').map(OsString::from).collect() };
+        let moved = |text| with_options_last(&words(text));
+        assert_eq!(
+            moved("ika --config host --format=json host ls"),
+            Some(words("ika host ls --config host --format=json"))
+        );
+        assert_eq!(
+            moved("ika -f json host options set osd -- -x"),
+            Some(words("ika host options set osd -f json -- -x"))
+        );
+        assert_eq!([moved("ika host ls"), moved("ika --config"), moved("ika")], [None, None, None]);
     }
 
     #[test]

@@ -40,6 +40,7 @@ fn main() -> ExitCode {
     if let Some(words) = asked_for_help(&arguments) {
         return end(manual::help(&words));
     }
+    let arguments = arguments::with_options_last(&arguments).filter(|moved| is_own(moved)).unwrap_or(arguments);
     if !is_own(&arguments) {
         return cli::run(arguments);
     }
