@@ -11,7 +11,9 @@ pub mod osd;
 pub mod s3;
 
 use std::{
+    fs::{self, Permissions},
     io::Write,
+    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
 };
 
@@ -122,11 +124,7 @@ fn serve_tells(config: &Config, name: &str, desk: AdminDesk) -> Result<()> {
     let (config, runtime) = (Config { name: entity.clone(), ..config.clone() }, current_thread()?);
     let serve = move || {
         if entity.kind != types::EntityKind::Mon {
-            let config = config.clone();
-            runtime.spawn(async move {
-                let Err(error) = config.follow_pending_keys().await;
-                tracing::warn!(%error, "this daemon cannot rotate its key");
-            });
+            runtime.spawn(follow_pending_keys(config.clone()));
         }
         let Err(error) = runtime.block_on(::mgr::serve_tells(&config, entity, desk));
         tracing::warn!(%error, "`ika tell` cannot reach this daemon");
@@ -136,6 +134,18 @@ fn serve_tells(config: &Config, name: &str, desk: AdminDesk) -> Result<()> {
         .spawn(serve)
         .map(drop)
         .context("start the thread for `ika tell`")
+}
+
+async fn follow_pending_keys(config: Config) {
+    let Err(error) = config.follow_pending_keys().await;
+    tracing::warn!(%error, "this daemon cannot rotate its key");
+}
+
+/// Closes a data directory to other users: a monitor's store has every key, and an OSD's has objects.
+fn make_private(data: &Path) {
+    if let Err(error) = fs::set_permissions(data, Permissions::from_mode(0o700)) {
+        tracing::warn!(%error, "cannot close {} to other users", data.display());
+    }
 }
 
 fn crash_directory(daemon: &Daemon) -> PathBuf {

@@ -43,6 +43,14 @@ pub fn host(arguments: &fleet::Host) -> ExitCode {
                 host_options::run(options, console, progress).await
             });
         }
+        HostVerb::Maintenance(Maintenance::Exit(Named { host })) => {
+            // The quorum may depend on this host's monitor. `connected` reports a missing configuration.
+            if let Ok(config) = Config::find(arguments.connection.config.as_deref())
+                && let Err(error) = hosts::leave_maintenance_locally(&config.with_file_name("."), host)
+            {
+                say(&format!("the daemons start only when the monitors reply: {error:#}"));
+            }
+        }
         _ => {}
     }
     connected(&arguments.connection, None, async |cluster, console, progress| {

@@ -138,7 +138,7 @@ impl std::error::Error for Locked {}
 const CLUSTER_FILE: &str = "ika.toml";
 
 /// Where clients find the administrator's key by themselves.
-const ADMIN_KEYRING: &str = "client.admin.keyring";
+pub(crate) const ADMIN_KEYRING: &str = "client.admin.keyring";
 
 /// How long the lock of a folder is waited for: longer than a killed process takes to end, shorter than patience.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(3);

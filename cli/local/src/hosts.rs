@@ -7,6 +7,7 @@
 //! DIR/client.host.HOST.keyring   the agent's key
 //! DIR/etc/NAME/                  one daemon's configuration, keyring and arguments
 //! DIR/stopped/NAME               present while the agent must not restart the daemon
+//! DIR/leaving-maintenance        present until the monitors know that this host has left maintenance
 //! ```
 //!
 //! Invariants
@@ -16,7 +17,9 @@
 
 mod addresses;
 mod agent;
+mod cluster_key;
 mod confinement;
+mod disruption;
 mod inventory;
 mod operations;
 mod options;
@@ -29,7 +32,7 @@ mod systemd;
 mod upgrade;
 
 pub use addresses::set_address;
-pub use agent::run_agent;
+pub use agent::{leave_maintenance_locally, run_agent};
 pub use confinement::exec_daemon;
 pub(crate) use confinement::{daemon_config_path, daemon_user, enroll, host_entity, prepare_daemon};
 pub use inventory::Device;

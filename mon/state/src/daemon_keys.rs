@@ -35,6 +35,12 @@ pub(crate) fn role_capabilities(kind: EntityKind, service: Service) -> &'static 
     }
 }
 
+/// Whether an enrolled gateway or host agent fetches or commits its own pending key, which needs no capability.
+pub(crate) fn is_own_rotation(state: &State, asker: &EntityName, prefix: &str, entity: Option<&str>) -> bool {
+    let commits_own = prefix == "auth commit-pending" && entity == Some(&asker.to_string());
+    (prefix == "auth own-pending-key" || commits_own) && state.keys().contains_key(&enrollment_state_key(asker))
+}
+
 /// The host that an entity was enrolled for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Enrollment {

@@ -9,7 +9,7 @@ use net::ClusterKey;
 use osd::{StoppedOsd, StorePaths};
 use store::StoreOptions;
 
-use super::{announce_ready, begin, crash_directory, current_thread, shutdown_signal};
+use super::{announce_ready, begin, crash_directory, current_thread, make_private, shutdown_signal};
 use crate::{
     arguments::{
         daemon::Daemon,
@@ -54,6 +54,7 @@ fn rebuild_mon(arguments: &RebuildMon) -> Result<()> {
         survivors: arguments.from_monitor.clone(),
         accept_unconfirmed_map: arguments.yes_i_really_mean_it,
     }))?;
+    make_private(&arguments.data);
     println!(
         "created mon.{} in {}; the newest map found has epoch {}, and the new monitors continue at epoch {}",
         arguments.id,
@@ -91,6 +92,9 @@ fn create_mon(arguments: &CreateMon) -> Result<()> {
 
 fn run_mon(daemon: &Daemon, address: Option<SocketAddr>) -> Result<()> {
     let (config, admin) = begin("mon", daemon)?;
+    if mon::is_created(&daemon.data) {
+        make_private(&daemon.data);
+    }
     let mut settings = mon::MonSettings::new(
         config.cluster,
         ClusterKey::new(config.cluster_key()?.0),

@@ -9,7 +9,7 @@ use osd::{CreateSettings, DeviceSettings, FreeSpace, OsdSettings};
 use store::StoreOptions;
 use types::{OsdId, OsdUuid};
 
-use super::{announce_ready, begin, crash_directory, shutdown_signal, this_host};
+use super::{announce_ready, begin, crash_directory, make_private, shutdown_signal, this_host};
 use crate::{
     arguments::{
         daemon::Daemon,
@@ -46,6 +46,9 @@ fn create_osd(arguments: &CreateOsd) -> Result<()> {
 fn run_osd(arguments: &RunOsd) -> Result<()> {
     let daemon = &arguments.daemon;
     let (config, admin) = begin("osd", daemon)?;
+    if osd::is_created(&daemon.data) {
+        make_private(&daemon.data);
+    }
     let host = match &arguments.host {
         Some(host) => host.clone(),
         None => this_host()?,

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result};
 use client::Cluster;
 
-use super::{Admin, announce_ready, load_config, shutdown_signal, start_log};
+use super::{Admin, announce_ready, follow_pending_keys, load_config, shutdown_signal, start_log};
 use crate::arguments::s3::{S3, S3Verb};
 
 /// Runs an S3 gateway.
@@ -23,6 +23,10 @@ pub fn execute(arguments: &S3) -> Result<()> {
     let scheme = if http.certificate.is_some() { "https" } else { "http" };
     let admin = Admin::begin(&config, &format!("s3.{}", options.id));
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context("start the runtime")?;
+    // Other programs may share any other key, so the gateway must not retire it.
+    if config.name.id == format!("s3.{}", options.id) {
+        runtime.spawn(follow_pending_keys(config.clone()));
+    }
     runtime.block_on(async {
         let shutdown = shutdown_signal()?;
         let listener = s3::listen((options.listen, options.port).into())?;

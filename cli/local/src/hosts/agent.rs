@@ -5,16 +5,17 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use client::Cluster;
+use client::{Cluster, Config};
 use telemetry::clock::{boot_clock_now, wall_clock_milliseconds};
 use tokio::time::{Interval, MissedTickBehavior};
 use types::Time;
 
 use super::{
-    Assignment, DaemonStatus, HostRole, HostState, HostStatus, Managed, Request, enroll, inventory,
+    Assignment, DaemonStatus, HostRole, HostState, HostStatus, Managed, Request, cluster_key, enroll, host_entity,
+    inventory,
     planner::{assign_roles, raise_redundancy, repeat_while_leading},
     prepare_daemon,
-    records::{Record, monitor_at},
+    records::{Record, monitor_at, send_request},
     supervisor::supervise,
 };
 use crate::{
@@ -29,6 +30,8 @@ use crate::{
 pub(super) const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 /// How often an unchanged status is reported. Each report is a write on every monitor.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
+
+const LEAVING_MAINTENANCE: &str = "leaving-maintenance";
 
 /// Paces a task that repeats, and logs an error only when it differs from the previous one.
 pub(super) struct Repeating {
@@ -80,6 +83,7 @@ pub async fn run_agent(
         () = shutdown => {}
         () = supervise(data, program) => {}
         () = synchronize(data, program) => {}
+        () = follow_pending_keys(data) => {}
         () = follow_program(&folder, program) => {}
         () = repeat_while_leading(data, "assign roles", assign_roles) => {}
         () = repeat_while_leading(data, "raise the replica count", raise_redundancy) => {}
@@ -94,6 +98,39 @@ pub(super) fn managed(folder: &Folder) -> Result<Managed> {
     let missing =
         || format!("{} has no host agent: its cluster was not created by `ika init`", folder.path().display());
     folder.managed().cloned().with_context(missing)
+}
+
+/// Makes the agent start the daemons without waiting for a quorum, if `data` is the directory of `host` and that host is
+/// in maintenance. The agent updates the host's request once the monitors reply.
+pub fn leave_maintenance_locally(data: &Path, host: &str) -> Result<()> {
+    if !data.join("agent.lock").exists() {
+        return Ok(());
+    }
+    let folder = Folder::snapshot(data)?;
+    if folder.joined_as() != Some(host) || managed(&folder)?.state != HostState::Maintenance {
+        return Ok(());
+    }
+    std::fs::write(data.join(LEAVING_MAINTENANCE), "").with_context(|| format!("write to {}", data.display()))
+}
+
+pub(super) fn is_leaving_maintenance(folder: &Folder) -> bool {
+    folder.path().join(LEAVING_MAINTENANCE).exists()
+}
+
+/// Stores and commits the agent's pending keys. It never returns.
+async fn follow_pending_keys(data: &Path) {
+    let mut repeating = Repeating::new("check for a pending key", SYNC_INTERVAL);
+    loop {
+        repeating.tick().await;
+        let follow = async {
+            let folder = Folder::snapshot(data)?;
+            Ok(Config { name: host_entity(&folder), ..folder.config() }.follow_pending_keys().await?)
+        };
+        // Starts again from time to time, because the monitors' addresses may change.
+        if let Ok(outcome) = tokio::time::timeout(REPORT_INTERVAL, follow).await {
+            repeating.finish(outcome);
+        }
+    }
 }
 
 /// Replaces this process when a new program has been installed and can run. The daemons keep running.
@@ -133,6 +170,14 @@ async fn synchronize(data: &Path, program: &Path) {
             };
             let host = folder.joined_as().unwrap_or_default();
             let request = Request::load(&cluster, host).await?.unwrap_or_default();
+            if is_leaving_maintenance(&folder) {
+                if managed(&folder)?.state != HostState::Maintenance {
+                    std::fs::remove_file(data.join(LEAVING_MAINTENANCE)).context("finish leaving maintenance")?;
+                } else if request.state == HostState::Maintenance {
+                    send_request(&cluster, host, |request| request.state = HostState::Active).await?;
+                    return Ok(Some(cluster));
+                }
+            }
             applying.finish(apply(&folder, program, &cluster, &request).await);
             let status = status(&Folder::snapshot(data)?, program, request.number)?;
             if reported.as_ref().is_none_or(|(last, due)| *last != status || boot_clock_now() >= *due) {
@@ -207,6 +252,9 @@ async fn apply_monitor(seen: &Folder, program: &Path, cluster: &Cluster, address
     let Some(mon) = wanted.map(|id| Daemon::new(Role::Mon, id)).filter(|mon| !is_monitor_created(seen, mon)) else {
         return Ok(());
     };
+    if let Err(error) = cluster_key::refresh(seen).await {
+        tracing::warn!("cannot check the cluster key: {error:#}; after a rotation, repeat `ika join` with a new token");
+    }
     let mut folder = Folder::open(seen.path())?;
     folder.set_monitor(Some((&mon.id, address)))?;
     let mut log = |line: &str| tracing::info!("{line}");

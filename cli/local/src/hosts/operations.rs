@@ -8,7 +8,8 @@ use serde_json::Value;
 use types::OsdId;
 
 use super::{
-    Assignment, Host, HostRole, HostState, HostStatus, Request, list_hosts,
+    Assignment, Host, HostRole, HostState, HostStatus, Request,
+    disruption::request_stop,
     records::{Record, load_host, send_request},
 };
 use crate::{
@@ -115,26 +116,18 @@ async fn wait_for_daemons(cluster: &Cluster, name: &str, number: u64, say: Progr
 pub async fn enter_maintenance(cluster: &Cluster, name: &str, say: Progress<'_>) -> Result<()> {
     let host = load_host(cluster, name).await?;
     check_state(&host, &[HostState::Active, HostState::Maintenance])?;
-    if host.request.state == HostState::Active {
-        let obstacle = async || {
-            // The checks below cannot see daemons that another request is about to stop.
-            let is_stopping = |other: &Host| {
-                other.request.state == HostState::Maintenance
-                    && other.status.daemons.values().any(|daemon| daemon.pid.is_some())
-            };
-            if let Some(other) = list_hosts(cluster).await?.into_iter().find(is_stopping) {
-                return Ok(Some(format!("host {} is entering maintenance", other.name)));
-            }
-            match obstacle_to_stopping(cluster, host.monitor(cluster).as_deref(), &host.osds(cluster)).await? {
-                Some(Obstacle::Unsafe(cause)) => bail!(Error::exists(format!("host {name} cannot stop: {cause}"))),
-                Some(Obstacle::Unknown(cause)) => Ok(Some(cause)),
-                None => Ok(None),
-            }
-        };
-        wait_until(say, obstacle).await?;
-    }
+    let obstacle = async || {
+        if host.request.state == HostState::Maintenance {
+            return Ok(None);
+        }
+        match obstacle_to_stopping(cluster, host.monitor(cluster).as_deref(), &host.osds(cluster)).await? {
+            Some(Obstacle::Unsafe(cause)) => bail!(Error::exists(format!("host {name} cannot stop: {cause}"))),
+            Some(Obstacle::Unknown(cause)) => Ok(Some(cause)),
+            None => Ok(None),
+        }
+    };
+    let number = request_stop(cluster, name, obstacle, |request| request.state = HostState::Maintenance, say).await?;
     set_noout(cluster, &host, "osd set-group").await?;
-    let number = send_request(cluster, name, |request| request.state = HostState::Maintenance).await?;
     wait_for_daemons(cluster, name, number, say).await
 }
 

@@ -1,6 +1,6 @@
 //! The duties of the agent next to the leading monitor: roles, monitor membership, device classes and replica counts.
 //!
-//! Every step is idempotent, so two planners may overlap during an election. The planner acts as `client.admin`.
+//! Every step is idempotent, so two planners may overlap during an election. The planner acts as its monitor.
 
 use std::path::Path;
 
@@ -10,6 +10,7 @@ use client::Cluster;
 use super::{
     Assignment, Host, HostRole,
     agent::{Repeating, SYNC_INTERVAL},
+    cluster_key::monitor_config,
     list_hosts,
     placement::{Site, plan_roles},
     records::Record,
@@ -33,7 +34,7 @@ pub(super) async fn repeat_while_leading(data: &Path, name: &'static str, duty: 
             let Some((monitor, _)) = folder.monitors().next() else { return Ok(None) };
             let cluster = match connection.take() {
                 Some(cluster) => cluster,
-                None => connect(&folder.config(), REPLY_TIMEOUT).await?,
+                None => connect(&monitor_config(&folder, monitor), REPLY_TIMEOUT).await?,
             };
             if command(&cluster, "quorum_status", &[]).await?["quorum_leader_name"] == monitor {
                 duty(&cluster).await?;

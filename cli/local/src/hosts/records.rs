@@ -250,9 +250,13 @@ pub(super) async fn load_host(cluster: &Cluster, name: &str) -> Result<Host> {
     Ok(Host { name: name.to_owned(), status, request, assignment })
 }
 
+pub(super) async fn list_keys(cluster: &Cluster) -> Result<Vec<String>> {
+    Ok(serde_json::from_value(command(cluster, "config-key ls", &[]).await?)?)
+}
+
 /// The managed hosts, by name. A host with an invalid record is logged and omitted, so that it cannot block the others.
 pub async fn list_hosts(cluster: &Cluster) -> Result<Vec<Host>> {
-    let keys: Vec<String> = serde_json::from_value(command(cluster, "config-key ls", &[]).await?)?;
+    let keys = list_keys(cluster).await?;
     let mut hosts = Vec::new();
     for name in keys.iter().filter_map(|key| key.strip_prefix("host/")?.strip_suffix("/status")) {
         match load_host(cluster, name).await {

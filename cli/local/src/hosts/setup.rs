@@ -16,7 +16,7 @@ use types::{ClusterId, Uuid};
 use super::{
     Assignment, HostRole, HostState, HostStatus, Managed, Request, SYSTEM_DIRECTORY,
     agent::{is_monitor_created, managed},
-    host_entity,
+    cluster_key, host_entity,
     planner::REDUCED_SIZE_KEY,
     records::{CLUSTER_KEY, FORMAT_VERSION, Record, monitor_at},
     systemd,
@@ -201,6 +201,9 @@ pub async fn join(options: JoinOptions, more: &HostOptions, progress: Progress<'
                 fs::remove_file(folder.config_path()).context("remove ika.toml")?;
                 return Err(error);
             }
+            if let Some(key) = folder.config().key {
+                cluster_key::provide_admin_keyring(&folder, key).await?;
+            }
             folder
         }
     };
@@ -208,9 +211,17 @@ pub async fn join(options: JoinOptions, more: &HostOptions, progress: Progress<'
     if !folder.path().join(format!("{}.keyring", host_entity(&folder))).exists() {
         enroll_host(&folder, &connect_with_token(&options).await?).await?;
     }
-    if folder.config().key.is_none() && more.roles.as_ref().is_some_and(|roles| roles.contains(&HostRole::Mon)) {
-        let key = config_for_roles(&connect_with_token(&options).await?, more.roles.as_ref()).await?.key;
-        folder.change_config(|config| config.key = key)?;
+    if more.roles.as_ref().is_some_and(|roles| roles.contains(&HostRole::Mon)) {
+        let has_key = folder.config().key.is_some();
+        let fetch = async { config_for_roles(&connect_with_token(&options).await?, more.roles.as_ref()).await };
+        if !has_key || options.token.is_some() {
+            match fetch.await {
+                Ok(config) => cluster_key::store(&mut folder, config.cluster_key()?).await?,
+                // The first command may be repeated after its token has expired, and without a quorum.
+                Err(error) if has_key => launcher.say(&format!("keeping the stored cluster key: {error:#}")),
+                Err(error) => return Err(error),
+            }
+        }
     }
     start_monitor(&folder, &mut launcher).await?;
     start_host(folder, options.clone(), &more.storage, &mut launcher).await.map(Some)

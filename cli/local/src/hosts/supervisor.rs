@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 use telemetry::clock::boot_clock_now;
 use types::Time;
 
-use super::agent::{Repeating, is_monitor_created, managed};
+use super::agent::{Repeating, is_leaving_maintenance, is_monitor_created, managed};
 use crate::{
     Folder, RunningProcess,
     devices::Survey,
@@ -53,7 +53,7 @@ pub(super) async fn supervise(data: &Path, program: &Path) {
 
 async fn check(data: &Path, program: &Path, backoffs: &mut BTreeMap<String, Backoff>) -> Result<()> {
     let seen = Folder::snapshot(data)?;
-    if !managed(&seen)?.state.runs_daemons() {
+    if !managed(&seen)?.state.runs_daemons() && !is_leaving_maintenance(&seen) {
         return stop_selected(&seen, |name| name != Daemon::agent().name).await.map(drop);
     }
     for daemon in daemons(&seen) {

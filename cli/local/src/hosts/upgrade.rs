@@ -11,7 +11,9 @@ use serde::Serialize;
 use types::{Epoch, OsdId};
 
 use super::{
-    Host, HostState, list_hosts,
+    Host, HostState,
+    disruption::request_stop,
+    list_hosts,
     operations::{Obstacle, obstacle_to_stopping, wait_until},
     planner::quorum_names,
     records::{load_host, send_request},
@@ -92,25 +94,22 @@ pub async fn set_upgrade_paused(cluster: &Cluster, paused: bool) -> Result<()> {
     command(cluster, "config-key rm", &[("key", PAUSED_KEY)]).await.map(drop)
 }
 
-/// Waits until the step is safe. With `accept_downtime`, a step that makes data or the quorum unavailable goes ahead.
-async fn wait_until_safe(cluster: &Cluster, step: &Step, accept_downtime: bool, say: Progress<'_>) -> Result<()> {
-    let obstacle = async || {
-        if cluster.key_value(PAUSED_KEY).await?.is_some() {
-            return Ok(Some("the upgrade is paused; `ika upgrade resume` continues it".to_owned()));
-        }
-        if accept_downtime {
-            return Ok(None);
-        }
-        let (monitor, monitors) = (step.ids("mon.").next(), cluster.map().monitors.len());
-        if monitor.is_some() && monitors < 3 {
-            bail!(Error::exists(format!(
-                "restarting one of {monitors} monitors interrupts the quorum; add hosts, or pass --accept-downtime"
-            )));
-        }
-        let obstacle = obstacle_to_stopping(cluster, monitor, &step.osds()).await?;
-        Ok(obstacle.map(|(Obstacle::Unknown(cause) | Obstacle::Unsafe(cause))| cause))
-    };
-    wait_until(say, obstacle).await
+/// Why the step must wait. With `accept_downtime`, a step that makes data or the quorum unavailable goes ahead.
+async fn obstacle_to_step(cluster: &Cluster, step: &Step, accept_downtime: bool) -> Result<Option<String>> {
+    if cluster.key_value(PAUSED_KEY).await?.is_some() {
+        return Ok(Some("the upgrade is paused; `ika upgrade resume` continues it".to_owned()));
+    }
+    if accept_downtime {
+        return Ok(None);
+    }
+    let (monitor, monitors) = (step.ids("mon.").next(), cluster.map().monitors.len());
+    if monitor.is_some() && monitors < 3 {
+        bail!(Error::exists(format!(
+            "restarting one of {monitors} monitors interrupts the quorum; add hosts, or pass --accept-downtime"
+        )));
+    }
+    let obstacle = obstacle_to_stopping(cluster, monitor, &step.osds()).await?;
+    Ok(obstacle.map(|(Obstacle::Unknown(cause) | Obstacle::Unsafe(cause))| cause))
 }
 
 /// Why the restarted daemons of a step do not serve yet. `before` is an epoch from before the restart.
@@ -149,10 +148,10 @@ pub async fn upgrade(cluster: &Cluster, accept_downtime: bool, say: Progress<'_>
     }
     let mut restarted = 0;
     while let Some(step) = steps_of(&list_hosts(cluster).await?).into_iter().next() {
-        wait_until_safe(cluster, &step, accept_downtime, say).await?;
-        say(&format!("restarting {}", step.describe()));
         let before = cluster.refresh_map().await?.epoch;
-        send_request(cluster, &step.host, |request| request.restart.clone_from(&step.daemons)).await?;
+        let obstacle = async || obstacle_to_step(cluster, &step, accept_downtime).await;
+        request_stop(cluster, &step.host, obstacle, |request| request.restart.clone_from(&step.daemons), say).await?;
+        say(&format!("restarting {}", step.describe()));
         // A daemon that fails soon after its start must stop the upgrade, so the new process has to last.
         let (mut last, mut unchanged) = (BTreeMap::new(), 0);
         let obstacle = async || {
@@ -202,7 +201,7 @@ pub async fn upgrade_directory(
         step.daemons.into_iter().map(move |daemon| Step { host: step.host.clone(), daemons: [daemon].into() })
     };
     for step in plan_steps(outdated).into_iter().flat_map(single) {
-        wait_until_safe(cluster, &step, accept_downtime, say).await?;
+        wait_until(say, async || obstacle_to_step(cluster, &step, accept_downtime).await).await?;
         let before = cluster.refresh_map().await?.epoch;
         let (folder, mut launcher) = (Folder::open(data)?, Launcher::new(program, say));
         stop_selected(&folder, |name| step.daemons.contains_key(name)).await?;

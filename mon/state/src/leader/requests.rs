@@ -163,6 +163,7 @@ impl Leader {
         let is_for_every_client = [TimeReading::COMMAND, ANNOUNCE].contains(&spec.prefix);
         if !(is_for_every_client && state.check_map_access(&work.asker).is_ok())
             && let Err(error) = state.check_access(&work.asker, &access)
+            && !crate::daemon_keys::is_own_rotation(state, &work.asker, spec.prefix, arguments.given("entity"))
         {
             return Ok(Verdict::IfLeading(ControlReply::Failed(error)));
         }

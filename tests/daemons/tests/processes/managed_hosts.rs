@@ -16,6 +16,7 @@ use telemetry::clock::boot_clock_now;
 use tempfile::TempDir;
 use tests_daemons::{Hosts, Processes, program, temporary_folder, test_in_own_network};
 
+mod failures;
 mod networks;
 
 const PATIENCE: Duration = Duration::from_secs(180);

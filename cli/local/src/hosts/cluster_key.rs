@@ -1,0 +1,58 @@
+//! Keeps a host that has the cluster key usable after `ika auth rotate-cluster-key`.
+
+use std::path::PathBuf;
+
+use anyhow::{Context, Result};
+use client::{ClusterKey, Config};
+use types::{EntityKind, EntityName};
+
+use crate::{
+    Folder,
+    folder::{ADMIN_KEYRING, write_private},
+    monitor_commands::{REPLY_TIMEOUT, command, connect},
+    plan::{Daemon, Role},
+    stop::stop_selected,
+};
+
+/// The file in which a monitor stores the cluster key after a rotation.
+fn monitor_keyring(folder: &Folder, id: &str) -> PathBuf {
+    folder.data_path(&Daemon::new(Role::Mon, id).name).join("keyring")
+}
+
+/// Authenticates as a monitor. The key of this host's monitor follows every rotation.
+pub(super) fn monitor_config(folder: &Folder, id: &str) -> Config {
+    Config { name: EntityName::new(EntityKind::Mon, id), keyring: Some(monitor_keyring(folder, id)), ..folder.config() }
+}
+
+/// Fetches the current cluster key as `client.admin`, and stores it.
+pub(super) async fn refresh(seen: &Folder) -> Result<()> {
+    let key = connect(&seen.config(), REPLY_TIMEOUT).await?.host_config().await?.cluster_key()?;
+    store(&mut Folder::open(seen.path())?, key).await
+}
+
+/// Stores the current cluster key.
+pub(super) async fn store(folder: &mut Folder, key: ClusterKey) -> Result<()> {
+    if folder.config().key == Some(key) {
+        return Ok(());
+    }
+    provide_admin_keyring(folder, key).await?;
+    folder.change_config(|config| config.key = Some(key))?;
+    // A monitor that missed the rotation is outside the quorum, and reads the key when the agent restarts it.
+    let outdated = folder.monitors().map(|(id, _)| id).find(|id| !monitor_keyring(folder, id).exists());
+    let outdated = outdated.map(|id| Daemon::new(Role::Mon, id).name);
+    stop_selected(folder, |name| Some(name) == outdated.as_deref()).await.map(drop)
+}
+
+/// Stores the key of `client.admin`, which can be derived only from the cluster's first key.
+pub(super) async fn provide_admin_keyring(folder: &Folder, key: ClusterKey) -> Result<()> {
+    if folder.path().join(ADMIN_KEYRING).exists() {
+        return Ok(());
+    }
+    let cluster = connect(&Config { key: Some(key), ..monitor_config(folder, "joining") }, REPLY_TIMEOUT).await?;
+    let entities = command(&cluster, "auth ls", &[]).await?;
+    let entities = entities["auth_dump"].as_array().context("the reply to `auth ls` has no entities")?;
+    match entities.iter().find(|entry| entry["entity"] == "client.admin").and_then(|entry| entry["key"].as_str()) {
+        Some(key) => write_private(folder.path(), ADMIN_KEYRING, &format!("[client.admin]\n\tkey = {key}\n")),
+        None => Ok(()),
+    }
+}
