@@ -9,6 +9,7 @@ use std::{
 
 use anyhow::{Context, Result};
 use client::{Cluster, Config};
+use futures::future::BoxFuture;
 use map::{ClusterMap, ConfigOption, ConfigSubject};
 use net::{
     ClientAccess, Identity, Service, ServiceTickets,
@@ -145,54 +146,61 @@ fn listen_for_browsers(address: SocketAddr) -> Result<TcpListener> {
     })
 }
 
-async fn work(
-    settings: &ManagerSettings,
+/// The future is boxed so that it is compiled in this crate, without optimization, and not in the caller's.
+fn work<'a>(
+    settings: &'a ManagerSettings,
     extensions: Extensions,
-    control: &ControlClient,
-    handler: &Handler,
-    board: &Arc<Board>,
+    control: &'a ControlClient,
+    handler: &'a Handler,
+    board: &'a Arc<Board>,
     own: (SocketAddr, BootNonce),
     dashboard: Option<TcpListener>,
-) -> Result<()> {
-    let name = EntityName::new(EntityKind::Mgr, settings.name.clone());
-    let config = Config { name: name.clone(), ..settings.config.clone() };
-    let cluster = Cluster::connect(&config).await.context("cannot connect to the monitors")?;
-    admin::declare_settings(&settings.admin, &settings.name, &cluster);
-    let manager = handler.manager.get_or_init(|| Manager {
-        cluster: cluster.clone(),
-        subject: ConfigSubject::new(name),
-        collector: Arc::clone(&handler.collector),
-        board: Arc::clone(board),
-        balancer: Default::default(),
-        tells: Default::default(),
-        owners: extensions.owners,
-        history: Mutex::default(),
-        mapping: Arc::default(),
-    });
-    let managing = async {
+) -> BoxFuture<'a, Result<()>> {
+    Box::pin(async move {
+        let name = EntityName::new(EntityKind::Mgr, settings.name.clone());
+        let config = Config { name: name.clone(), ..settings.config.clone() };
+        let cluster = Cluster::connect(&config).await.context("cannot connect to the monitors")?;
+        admin::declare_settings(&settings.admin, &settings.name, &cluster);
+        let manager = handler.manager.get_or_init(|| Manager {
+            cluster: cluster.clone(),
+            subject: ConfigSubject::new(name),
+            collector: Arc::clone(&handler.collector),
+            board: Arc::clone(board),
+            balancer: Default::default(),
+            tells: Default::default(),
+            owners: extensions.owners,
+            history: Mutex::default(),
+            mapping: Arc::default(),
+        });
+        let managing = async {
+            tokio::select! {
+                never = beat(&settings.name, manager, control, &handler.all_serve, own) => never,
+                never = manager.record_history() => never,
+                never = manager.update_outlook() => never,
+                never = manager.balance() => never,
+                never = manager.repair_upmaps() => never,
+            }
+        };
+        let Some((listener, dashboard)) = dashboard.zip(settings.dashboard.as_ref()) else { match managing.await {} };
+        let address = listener.local_addr().context("cannot get the dashboard's listening address")?;
+        let scheme = if extensions.certificate.is_some() { "https" } else { "http" };
+        let url = dashboard.url.clone().unwrap_or_else(|| format!("{scheme}://{address}/"));
+        tracing::info!(url, "serving the dashboard");
+        let site = Arc::new(Site::new(
+            Arc::clone(board),
+            cluster.clone(),
+            &session_key(&config, &cluster).await?,
+            url.clone(),
+        ));
+        let routes = router(Arc::clone(&site), &extensions.endpoints);
         tokio::select! {
-            never = beat(&settings.name, manager, control, &handler.all_serve, own) => never,
-            never = manager.record_history() => never,
-            never = manager.update_outlook() => never,
-            never = manager.balance() => never,
-            never = manager.repair_upmaps() => never,
+            never = managing => match never {},
+            never = serve(listener, extensions.certificate, routes, board.broken_connections.clone()) => match never {},
+            never = site.accounts.refresh() => match never {},
+            never = inquiries::ask_monitors(&cluster, board, &url) => match never {},
+            never = inquiries::ask_for_buckets(&cluster, board, dashboard.buckets.as_deref()) => match never {},
         }
-    };
-    let Some((listener, dashboard)) = dashboard.zip(settings.dashboard.as_ref()) else { match managing.await {} };
-    let address = listener.local_addr().context("cannot get the dashboard's listening address")?;
-    let scheme = if extensions.certificate.is_some() { "https" } else { "http" };
-    let url = dashboard.url.clone().unwrap_or_else(|| format!("{scheme}://{address}/"));
-    tracing::info!(url, "serving the dashboard");
-    let site =
-        Arc::new(Site::new(Arc::clone(board), cluster.clone(), &session_key(&config, &cluster).await?, url.clone()));
-    let routes = router(Arc::clone(&site), &extensions.endpoints);
-    tokio::select! {
-        never = managing => match never {},
-        never = serve(listener, extensions.certificate, routes, board.broken_connections.clone()) => match never {},
-        never = site.accounts.refresh() => match never {},
-        never = inquiries::ask_monitors(&cluster, board, &url) => match never {},
-        never = inquiries::ask_for_buckets(&cluster, board, dashboard.buckets.as_deref()) => match never {},
-    }
+    })
 }
 
 /// The secret behind dashboard sessions, which all managers share.

@@ -125,10 +125,15 @@ pub(crate) struct RaftConsensus {
 
 impl RaftConsensus {
     /// Takes part. The founder begins alone; everybody else listens until a leader admits him.
-    pub async fn start(settings: RaftSettings) -> Result<(Self, Arc<SharedState>)> {
-        let machine = StateMachine::load(settings.store.clone())?;
-        let shared = machine.shared();
-        Ok((Self::start_with(settings, machine).await?, shared))
+    ///
+    /// The future is boxed so that the Raft library is compiled here, and not again in each crate that runs a monitor.
+    #[inline(never)]
+    pub fn start(settings: RaftSettings) -> futures::future::BoxFuture<'static, Result<(Self, Arc<SharedState>)>> {
+        Box::pin(async {
+            let machine = StateMachine::load(settings.store.clone())?;
+            let shared = machine.shared();
+            Ok((Self::start_with(settings, machine).await?, shared))
+        })
     }
 
     /// The same with what is agreed on going to this state machine.
