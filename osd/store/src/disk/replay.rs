@@ -161,15 +161,19 @@ pub(crate) fn open(device: Arc<dyn BlockDevice>, keys: Arc<dyn KeyValue>, memory
     journal.fetch_outside(&mut groups, applied)?;
     redo_metadata(&*keys, &groups, applied)?;
 
+    let layout = superblock.layout.grown_to(device.size_bytes());
+    if layout != superblock.layout {
+        tracing::info!(from = superblock.layout.device_bytes, to = layout.device_bytes, "the device has grown");
+    }
     let mut journaled = journal.newest_units(&groups);
     let moment = Moment { generation: database_generation, sequence: last_sequence };
     let saved = match groups.iter().any(|group| group.header.record_count > 0) {
         true => None,
-        false => Allocation::load(&*keys, &superblock.layout, moment)?,
+        false => Allocation::load(&*keys, &layout, moment)?,
     };
     let allocation = match saved {
         Some(allocation) => allocation,
-        None => walk_metadata(&*keys, &superblock.layout, &mut journaled)?,
+        None => walk_metadata(&*keys, &layout, &mut journaled)?,
     };
     journal.write_back(&journaled)?;
     device.flush()?;
@@ -178,12 +182,13 @@ pub(crate) fn open(device: Arc<dyn BlockDevice>, keys: Arc<dyn KeyValue>, memory
     let renewed = Superblock {
         // The device is never more than one opening ahead, however often an opening is cut short.
         generation: database_generation + 1,
+        layout,
         tail_position: end_position,
         tail_sequence: last_sequence + 1,
         flushed_through: last_sequence,
         ..superblock.clone()
     };
-    let (identity, layout, generation) = (renewed.identity, renewed.layout, renewed.generation);
+    let (identity, generation) = (renewed.identity, renewed.generation);
     let superblock_writes = renewed.writes + 2;
     write_both(&*device, renewed)?;
     keys.write(&[KeyChange::Put { key: IDENTITY, value: &encode_identity(&identity, generation) }])?;

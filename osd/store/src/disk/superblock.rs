@@ -148,6 +148,14 @@ impl Layout {
         })
     }
 
+    /// The layout on a device that may have been enlarged. The data area is last, so only its end moves.
+    pub fn grown_to(self, device_bytes: u64) -> Self {
+        if device_bytes <= self.device_bytes {
+            return self;
+        }
+        Self { device_bytes, data_units: (device_bytes - self.data_start) / UNIT_BYTES, ..self }
+    }
+
     /// The number of the first unit of the data area; units are numbered from the device's beginning.
     pub fn first_unit(&self) -> u64 {
         self.data_start / UNIT_BYTES

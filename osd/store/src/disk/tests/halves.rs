@@ -162,3 +162,27 @@ fn the_opening_after_an_orderly_end_need_not_walk_the_metadata() {
     drop(open(&device, &keys).expect("nobody walked"));
     assert!(open(&device, &keys).is_err(), "what was saved counts once");
 }
+
+#[test]
+fn an_enlarged_device_is_used_and_keeps_its_data() {
+    let (device, keys) = formatted(6 << 20);
+    let (mut content, keys, model) = (device.content(), Arc::new(keys), MemoryStore::new());
+    // Each object alone takes most of the original device.
+    for number in 1..=3 {
+        content.resize(usize::from(number) * (6 << 20), 0);
+        let device = Arc::new(MemoryDevice::with_content(content));
+        let engine = open(&device, &keys).expect("open");
+        let write = Transaction::of(vec![StoreOp::Write {
+            object: object(number.into()),
+            offset: 0,
+            data: vec![number; 3 << 20].into(),
+        }]);
+        model.apply(&write).expect("a valid transaction");
+        engine.submit(Change::Objects(write), Box::new(|result| assert_eq!(result, Ok(()))));
+        settle(&engine);
+        assert_eq!(difference(&|read| engine.read(read), &model, None), None);
+        content = device.content();
+    }
+    content.truncate(12 << 20);
+    assert!(open(&Arc::new(MemoryDevice::with_content(content)), &keys).is_err(), "a device must not shrink again");
+}
