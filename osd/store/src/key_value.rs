@@ -7,6 +7,7 @@
 mod bloom;
 mod credit;
 mod filtered;
+mod log_check;
 mod memory;
 mod rocks;
 

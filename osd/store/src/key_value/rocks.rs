@@ -13,7 +13,9 @@ use rocksdb::{
 };
 use types::{CacheCounts, Error, KeyValueCounts, Result};
 
-use super::{KeyChange, KeyValue, KeyValueUsage, KeyValueView, Lookup, ReadTier, ScanEnd, credit::Credit};
+use super::{
+    KeyChange, KeyValue, KeyValueUsage, KeyValueView, Lookup, ReadTier, ScanEnd, credit::Credit, log_check::check_logs,
+};
 
 /// A share of the memory budget: cached blocks get three quarters, write buffers one.
 const WRITE_BUFFER_SHARE: usize = 4;
@@ -53,6 +55,7 @@ impl RocksKeyValue {
 
     /// Opens the database in the folder to look at it: no content changes, and writes are refused.
     pub fn open_read_only(folder: &Path, memory_bytes: usize) -> Result<Self> {
+        check_logs(folder)?;
         let options = Self::options(memory_bytes, Existing::Required);
         let db = DB::open_for_read_only(&options, folder, false)
             .map_err(|error| failed(&format!("open {} read-only", folder.display()), &error))?;
@@ -60,6 +63,7 @@ impl RocksKeyValue {
     }
 
     fn open_with(folder: &Path, memory_bytes: usize, existing: Existing) -> Result<Self> {
+        check_logs(folder)?;
         let options = Self::options(memory_bytes, existing);
         let db = DB::open(&options, folder).map_err(|error| failed(&format!("open {}", folder.display()), &error))?;
         Ok(Self::of(db, folder, options))
