@@ -291,7 +291,7 @@ fn placement_groups(text: &mut Exposition, figures: &Figures) {
     }
     let count =
         |pool: &PoolFigures, is: &dyn Fn(PgStateFlags) -> bool| pool.states.iter().filter(|state| is(**state)).count();
-    for (name, flag) in PgStateFlags::NAMES {
+    for (name, flag) in PgStateFlags::names() {
         let mut family = text.family(&format!("ceph_pg_{name}"), Kind::Gauge, "Placement groups in this state");
         for (pool, figures) in &figures.pools {
             family.sample(&[("pool_id", pool)], count(figures, &|state| state.contains(flag)));

@@ -87,6 +87,8 @@ impl PgStateFlags {
     pub const SNAPTRIM: Self = Self(1 << 26);
     /// There may be such clones, and other work goes first.
     pub const SNAPTRIM_WAIT: Self = Self(1 << 27);
+    /// Recovery waits because an OSD that lacks objects is full. Reported from release 4 on.
+    pub const RECOVERY_TOOFULL: Self = Self(1 << 28);
 
     /// Every bit with its name, in the order in which Ceph prints them.
     pub const NAMES: [(&'static str, Self); 28] = [
@@ -120,6 +122,11 @@ impl PgStateFlags {
         ("laggy", Self::LAGGY),
     ];
 
+    /// Every flag with its name: [`Self::NAMES`], whose length is fixed, and the flags of later releases.
+    pub fn names() -> impl Iterator<Item = (&'static str, Self)> {
+        Self::NAMES.into_iter().chain([("recovery_toofull", Self::RECOVERY_TOOFULL)])
+    }
+
     /// Whether nothing is wrong or under way but a scrub or the removal of snapshots.
     pub fn is_healthy(self) -> bool {
         let housekeeping = Self::SCRUBBING.with(Self::DEEP).with(Self::SNAPTRIM).with(Self::SNAPTRIM_WAIT);
@@ -130,7 +137,7 @@ impl PgStateFlags {
 impl std::fmt::Display for PgStateFlags {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let mut separator = "";
-        for (name, flag) in Self::NAMES {
+        for (name, flag) in Self::names() {
             if self.contains(flag) {
                 write!(f, "{separator}{name}")?;
                 separator = "+";

@@ -400,10 +400,9 @@ fn pg_words(view: &View<'_>, is: &impl Fn(PgStateFlags) -> bool) -> String {
         all = all.with(*state);
     }
     let quiet = [PgStateFlags::ACTIVE, PgStateFlags::CLEAN];
-    let names: Vec<&str> = PgStateFlags::NAMES
-        .iter()
+    let names: Vec<&str> = PgStateFlags::names()
         .filter(|(_, flag)| all.contains(*flag) && !quiet.contains(flag))
-        .map(|(name, _)| *name)
+        .map(|(name, _)| name)
         .collect();
     if names.is_empty() { "unknown".to_owned() } else { names.join(", ") }
 }

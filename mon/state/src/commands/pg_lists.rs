@@ -20,10 +20,10 @@ impl<'a> Filter<'a> {
     fn of(words: &'a [String]) -> Result<Self> {
         let pool = words.first().and_then(|word| word.parse().ok());
         let states: Vec<&str> = words.iter().skip(usize::from(pool.is_some())).map(String::as_str).collect();
-        let is_known = |state: &str| state == "unknown" || PgStateFlags::NAMES.iter().any(|(name, _)| *name == state);
+        let is_known = |state: &str| state == "unknown" || PgStateFlags::names().any(|(name, _)| name == state);
         match states.iter().find(|state| !is_known(state)) {
             Some(state) => {
-                let names: Vec<&str> = PgStateFlags::NAMES.iter().map(|(name, _)| *name).collect();
+                let names: Vec<&str> = PgStateFlags::names().map(|(name, _)| name).collect();
                 Err(Error::invalid(format!("invalid PG state `{state}`: expected one of {}", names.join(", "))))
             }
             None => Ok(Self { pool, states }),
