@@ -12,7 +12,6 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use bytes::Bytes;
 use map::ClusterMap;
 use osd_erasure::Layout;
 use types::{LogVersion, ObjectId, PgId, PoolId, ShardId, StoreRead, Transaction};
@@ -64,14 +63,6 @@ impl Backend {
     /// How many bytes of an object of this size the replica or shard stores.
     pub fn stored_bytes(&self, size: u64, shard: ShardId) -> u64 {
         self.shard(shard).map_or(size, |(layout, position)| layout.shard_size(size, position))
-    }
-
-    /// The writes that store recovered bytes. Decoding turns holes into zeroes, so a shard skips blocks of zeroes.
-    pub fn recovered_writes(&self, offset: u64, data: Bytes) -> Vec<(u64, Bytes)> {
-        match self {
-            Self::Replicated => vec![(offset, data)],
-            Self::Erasure(_) => osd_erasure::data_runs(offset, &data),
-        }
     }
 
     /// Whether recovery may copy only the changed bytes. The log has logical ranges, which do not apply to a shard.
@@ -138,7 +129,8 @@ impl Backend {
     pub fn load_part(&mut self, object: &ObjectId, target: PeerId, reads: Vec<StoreRead>, out: &mut Outbox) {
         let pending = Pending::PushLoad(object.clone(), target);
         match self.erasure_mut().zip(target.shard.position()) {
-            None => out.read(reads, pending),
+            // A push can be cancelled, and its object written, while the store still reads.
+            None => out.read_unchanged(reads, pending),
             Some((erasure, position)) => erasure.load_shard(object, position, reads, pending, out),
         }
     }
@@ -178,10 +170,15 @@ impl Backend {
         }
     }
 
-    /// Keeps the undo records of a write.
-    pub fn add_undo(&mut self, records: &[Undo], changes: &mut Changes) {
-        if let Self::Erasure(erasure) = self {
-            records.iter().for_each(|undo| erasure.undo_mut().add(undo, changes));
+    /// Keeps the undo records of a write. The deletion of a missing object has none: it would restore stale content.
+    pub fn add_undo(&mut self, records: &[Undo], meta: &mut Metadata) {
+        let Self::Erasure(erasure) = self else { return };
+        for undo in records {
+            if !meta.missing.contains(&undo.object) {
+                erasure.undo_mut().add(undo, &mut meta.changes);
+            } else if let Some(stash) = &undo.stash {
+                meta.changes.remove_object(stash.clone());
+            }
         }
     }
 
@@ -202,31 +199,5 @@ impl Backend {
     /// Reverses divergent entries from undo records. Returns the transaction and the objects that it restores.
     pub fn roll_back(&mut self, meta: &mut Metadata, authoritative: &PgLogSlice) -> (Transaction, BTreeSet<ObjectId>) {
         self.erasure_mut().map(|erasure| erasure.roll_back(meta, authoritative)).unwrap_or_default()
-    }
-
-    /// The objects of which too few shards are reachable.
-    pub fn undecodable(&self) -> impl Iterator<Item = &ObjectId> {
-        self.erasure().into_iter().flat_map(|erasure| erasure.undecodable().objects())
-    }
-
-    pub fn is_undecodable(&self, object: &ObjectId) -> bool {
-        self.erasure().is_some_and(|erasure| erasure.undecodable().contains(object))
-    }
-
-    /// The undecodable object of this name for which reads wait.
-    pub fn blocking_reads_of(&self, head: &ObjectId) -> Option<&ObjectId> {
-        self.erasure()?.undecodable().blocking_reads_of(head)
-    }
-
-    /// Returns the version that could not be decoded.
-    pub fn forget_undecodable(&mut self, object: &ObjectId) -> Option<LogVersion> {
-        self.erasure_mut()?.undecodable_mut().remove(object)
-    }
-
-    /// Lets all objects be tried again.
-    pub fn clear_undecodable(&mut self) {
-        if let Self::Erasure(erasure) = self {
-            erasure.undecodable_mut().clear();
-        }
     }
 }

@@ -4,7 +4,6 @@
 //! ```text
 //! gather   which shard ranges to request from which peers, until the wanted bytes can be decoded
 //! load     the primary's reads: for clients, for partial writes and for recovery
-//! serve    a shard's replies to those reads
 //! write    one planned transaction becomes one transaction per shard
 //! inverse  the transaction that reverses a shard's write
 //! undo     the inverse transactions that a shard keeps, and rollback in peering
@@ -18,14 +17,12 @@
 mod gather;
 mod inverse;
 mod load;
-mod serve;
+
 mod undo;
 mod write;
 
-use std::collections::BTreeMap;
-
 use osd_erasure::Layout;
-use types::{LogVersion, ObjectId};
+use types::LogVersion;
 
 pub(crate) use self::{
     load::{Loads, Waiter},
@@ -40,19 +37,13 @@ pub(crate) struct Erasure {
     layout: Layout,
     undo: UndoLog,
     loads: Loads,
-    undecodable: Undecodable,
+
     counters: ShardCounters,
 }
 
 impl Erasure {
     pub fn new(layout: Layout) -> Self {
-        Self {
-            layout,
-            undo: UndoLog::default(),
-            loads: Loads::default(),
-            undecodable: Undecodable::default(),
-            counters: ShardCounters::default(),
-        }
+        Self { layout, undo: UndoLog::default(), loads: Loads::default(), counters: ShardCounters::default() }
     }
 
     pub fn layout(&self) -> Layout {
@@ -71,14 +62,6 @@ impl Erasure {
         &mut self.undo
     }
 
-    pub fn undecodable(&self) -> &Undecodable {
-        &self.undecodable
-    }
-
-    pub fn undecodable_mut(&mut self) -> &mut Undecodable {
-        &mut self.undecodable
-    }
-
     /// The transaction of each shard, by position.
     pub fn encode(&mut self, change: &Change<'_>) -> Vec<ShardWrite> {
         let writes = change.encode();
@@ -88,49 +71,12 @@ impl Erasure {
 
     pub fn end_interval(&mut self) {
         self.loads.clear();
-        self.undecodable.clear();
     }
 }
 
 /// Whether the shard at this position stores omaps. Any k positions include one that does.
 pub(crate) fn holds_omap(layout: Layout, position: usize) -> bool {
     position <= layout.parity_shards()
-}
-
-/// The objects of which the reachable peers have too few shards. They count as unfound until another peer reports.
-#[derive(Debug, Default)]
-pub(crate) struct Undecodable {
-    /// The version, and whether reads wait. Reads go on while only recovery has failed: their ranges may be intact.
-    objects: BTreeMap<ObjectId, (LogVersion, bool)>,
-}
-
-impl Undecodable {
-    pub fn insert(&mut self, object: ObjectId, version: LogVersion, blocks_reads: bool) {
-        self.objects.entry(object).or_insert((version, false)).1 |= blocks_reads;
-    }
-
-    /// Returns the version that could not be decoded.
-    pub fn remove(&mut self, object: &ObjectId) -> Option<LogVersion> {
-        self.objects.remove(object).map(|(version, _)| version)
-    }
-
-    pub fn clear(&mut self) {
-        self.objects.clear();
-    }
-
-    pub fn contains(&self, object: &ObjectId) -> bool {
-        self.objects.contains_key(object)
-    }
-
-    pub fn objects(&self) -> impl Iterator<Item = &ObjectId> {
-        self.objects.keys()
-    }
-
-    /// The object of this name, head or clone, for which reads wait.
-    pub fn blocking_reads_of(&self, head: &ObjectId) -> Option<&ObjectId> {
-        let mut blocking = self.objects.iter().filter(|(_, (_, blocks_reads))| *blocks_reads).map(|(object, _)| object);
-        blocking.find(|object| object.is_of_same_name(head))
-    }
 }
 
 /// The work of an erasure-coded PG's member since its OSD started.

@@ -150,6 +150,11 @@ impl Interval {
         self.shards.is_some_and(|shards| self.acting_peers().count() < shards.write)
     }
 
+    /// Whether the acting set is large enough for writes.
+    pub fn accepts_writes(&self) -> bool {
+        self.may_serve() && !self.is_read_only()
+    }
+
     /// Whether the OSD serves.
     pub fn is_acting(&self, peer: PeerId) -> bool {
         self.acting_peers().any(|acting| acting == peer)

@@ -8,6 +8,7 @@
 
 mod backend;
 mod background;
+mod blocks;
 mod boundary;
 mod config;
 mod copy;
@@ -24,6 +25,7 @@ mod outbox;
 mod peer;
 mod peering;
 mod pg;
+mod ranges;
 mod recovery;
 mod requests;
 mod rescan;

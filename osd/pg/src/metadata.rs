@@ -171,7 +171,10 @@ impl Metadata {
                 "missing.known: {object} is needed at {} beyond the log",
                 missing.need
             );
-            assert!(self.is_past_cursor(object), "missing.cursor: {object} lies behind the cursor");
+            assert!(
+                self.is_past_cursor(object) || missing.have.is_none(),
+                "missing.cursor: {object} lies behind the cursor"
+            );
             assert!(missing.have != Some(missing.need), "missing.lacked: {object} is there at {}", missing.need);
             if let Some(newest) = self.log.newest_of(object) {
                 assert!(missing.need >= newest.version, "missing.newest: {object} is needed at {}", missing.need);

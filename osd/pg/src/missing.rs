@@ -5,7 +5,8 @@
 //!
 //! Invariants
 //! 1. Before the copy's cursor, each object is in the store at its newest version, or it is in the set.
-//! 2. Behind the cursor nothing is in the set: the scan brings what lies there.
+//! 2. When an interval begins, nothing behind the cursor is in the set: backfill brings what lies there. Later the
+//!    primary may add unfound objects, so that the cursor can pass them.
 //! 3. A deletion is never missing: whoever learns of it by log removes the object in the same transaction.
 
 use std::{
@@ -94,6 +95,13 @@ impl Missing {
     pub fn narrow(&mut self, range: &PgRange, changes: &mut Changes) {
         let others: Vec<ObjectId> = self.objects.keys().filter(|object| !range.contains(object)).cloned().collect();
         for object in others {
+            self.remove(&object, changes);
+        }
+    }
+
+    /// Forgets the objects that backfill has not passed.
+    pub fn forget_from(&mut self, cursor: &Cursor, changes: &mut Changes) {
+        for object in self.from(cursor).cloned().collect::<Vec<_>>() {
             self.remove(&object, changes);
         }
     }

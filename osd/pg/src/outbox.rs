@@ -6,22 +6,24 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use types::{Epoch, LogVersion, ObjectId, Result, ShardId, StoreRead, StoreReadResult, Time, Transaction};
-use wire::{ClientOp, ClientReply, OpFailure, OpSuccess, PgBody, PushChunk, ShardRead};
+use types::{
+    Epoch, Error, Extent, LogVersion, ObjectId, Result, ShardId, StoreRead, StoreReadResult, Time, Transaction,
+};
+use wire::{ClientOp, ClientReply, OpFailure, OpSuccess, PgBody, PushChunk, ShardRead, ShardReply};
 
 use crate::{
     Action, AfterCommit, CallOutcomes, ClassCalls, OpenOp, PeerId, SessionId, Ticket,
     background::Permits,
     boundary,
     erasure::Waiter,
-    recovery::{PullRequest, ScanOwner},
+    recovery::{Arrival, PullRequest, ScanOwner},
     snapshots::trim::TrimProgress,
     view::View,
     write::Loaded,
 };
 
 /// The work that waits for a store request.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug)]
 pub(crate) enum Pending {
     /// The present interval's beginning, and with it everything before, is durable.
     IntervalStored,
@@ -39,6 +41,14 @@ pub(crate) enum Pending {
     PushLoad(ObjectId, PeerId),
     /// A part of an object that somebody pulls.
     PullLoad(Box<PullRequest>),
+    /// The objects with the same name as a part that a peer sent.
+    Neighbours(PeerId, Box<Arrival>),
+    /// The data of these neighbours in the ranges of that part.
+    NeighbourData(PeerId, Box<Arrival>, Vec<ObjectId>),
+    /// A local read of a salvage, by its request number.
+    Salvage(u64),
+    /// A range of an object that a scrub tries to decode, by the chunk's number.
+    ScrubProbe(u64),
     /// A pulled part is durable.
     PulledPart(ObjectId),
     /// The last one is, and the log up to this version.
@@ -113,7 +123,11 @@ pub(crate) enum FollowUp {
     ShardsRead(Pending, Vec<Result<StoreReadResult>>, CallOutcomes),
     /// The old content that a write needs has been read from shards.
     OldContentRead(ObjectId, Result<Box<Loaded>>),
-    /// A member's shard of the object failed its checksum.
+    /// The primary's own reply to one of its range reads.
+    OwnRange(u64, ShardReply),
+    /// A scrub, by its chunk's number, must know whether this range can be decoded.
+    Probe(u64, ObjectId, Extent),
+    /// A member's replica or shard of the object failed its checksum.
     ShardDamaged(ObjectId),
     /// The reachable shards do not suffice to decode this version.
     Undecodable(ObjectId, LogVersion, Waiter),
@@ -131,6 +145,8 @@ pub(crate) struct Outbox {
     follow_ups: VecDeque<FollowUp>,
     tickets: BTreeMap<Ticket, Pending>,
     ticket_next: u64,
+    /// The object of each read of [`Self::read_unchanged`]; `None` once a transaction has changed it.
+    guarded: BTreeMap<Ticket, Vec<Option<ObjectId>>>,
 }
 
 impl Outbox {
@@ -143,6 +159,7 @@ impl Outbox {
             actions: Vec::new(),
             follow_ups: VecDeque::new(),
             tickets: BTreeMap::new(),
+            guarded: BTreeMap::new(),
             ticket_next: (u64::from(epoch.0) << 32) + 1,
         }
     }
@@ -202,10 +219,14 @@ impl Outbox {
     /// Ignores the completions of all open requests.
     pub fn forget_tickets(&mut self) {
         self.tickets.clear();
+        self.guarded.clear();
     }
 
     /// Commits a transaction without the pending metadata changes. Most callers need `Metadata::commit`.
     pub fn commit_alone(&mut self, mut transaction: Transaction, pending: Pending, then: Vec<AfterCommit>) {
+        for guarded in self.guarded.values_mut().flatten() {
+            guarded.take_if(|object| transaction.ops.iter().any(|op| op.object() == object));
+        }
         boundary::store_transaction(self.shard, &mut transaction);
         let ticket = self.ticket(pending);
         self.act(Action::Commit { ticket, transaction, then });
@@ -213,6 +234,21 @@ impl Outbox {
 
     pub fn read(&mut self, reads: Vec<StoreRead>, pending: Pending) {
         self.read_and_call(reads, None, pending);
+    }
+
+    /// Reads objects that are not locked. A read fails if its object changes before the result is handled.
+    pub fn read_unchanged(&mut self, reads: Vec<StoreRead>, pending: Pending) {
+        self.guarded.insert(Ticket(self.ticket_next), reads.iter().map(|read| read.object().cloned()).collect());
+        self.read(reads, pending);
+    }
+
+    /// Fails the outdated results of [`Self::read_unchanged`].
+    pub fn reject_changed(&mut self, ticket: Ticket, results: &mut [Result<StoreReadResult>]) {
+        for (object, result) in self.guarded.remove(&ticket).into_iter().flatten().zip(results) {
+            if object.is_none() {
+                *result = Err(Error::retry("the object changed while it was read"));
+            }
+        }
     }
 
     /// Reads from the local store, and runs class methods on the same state.

@@ -274,13 +274,17 @@ impl Pg {
     /// The deadline of everything except watches.
     fn own_deadline(&self) -> Time {
         let (is_primary, permits) = (self.view.is_primary(), &self.out.permits);
-        let deadline =
-            self.retry_at.min(self.scrub.scrub_deadline(is_primary && self.peering.stage().is_serving(), permits));
+        let is_clean = self.availability().is_clean();
+        let deadline = self.retry_at.min(self.scrub.scrub_deadline(
+            is_primary && self.peering.stage().is_serving(),
+            is_clean,
+            permits,
+        ));
         if !is_primary {
             return deadline;
         }
         // Work that waits for a permit needs no timer.
-        let trim = if permits.is_waiting(WorkClass::Trim) || !self.availability().is_clean() {
+        let trim = if permits.is_waiting(WorkClass::Trim) || !is_clean {
             Time::FAR_FUTURE
         } else if self.meta.is_rescan_due {
             self.rescan.deadline()
@@ -444,6 +448,7 @@ impl Pg {
         if !self.peering.stage().is_serving() {
             return;
         }
+        self.recovery_handler().cancel_without_space();
         for object in self.recovery.take_wanted() {
             self.recovery_handler().recover_wanted(object);
             self.run_follow_ups();
@@ -451,13 +456,21 @@ impl Pg {
         self.recovery_handler().progress_recovery();
         if self.availability().is_all_there() {
             self.peering_handler().progress_clean();
+        } else if !self.view.interval.accepts_writes() && self.recovery.backfill_count() == 0 {
+            self.peering_handler().request_acting();
+        } else {
+            self.peering_handler().hand_over_if_full();
         }
         self.run_follow_ups();
         self.progress_scrub();
+        if !self.scrub.is_idle() {
+            // A repair marks objects as missing.
+            self.recovery_handler().progress_recovery();
+        }
         let (is_clean, committed_to) = (self.availability().is_clean(), self.writes.committed_to());
         self.rescan_handler().progress_rescan(is_clean);
-        if is_clean && !self.meta.is_rescan_due {
-            self.trim_handler().progress_trim(committed_to);
+        if is_clean && !self.meta.is_rescan_due || self.availability().trims_for_space() {
+            self.trim_handler().progress_trim(committed_to, is_clean);
         }
         self.progress_merge();
     }
@@ -566,7 +579,7 @@ impl Pg {
             meta: &mut self.meta,
             peers: &mut self.peers,
             backend: &mut self.backend,
-            recovery: &mut self.recovery,
+            recovery: self.recovery.gate(),
             watches: &mut self.watches,
             scrub: self.scrub.gate(),
             out: &mut self.out,

@@ -19,28 +19,34 @@ mod availability;
 mod backfill;
 mod damage;
 mod difference;
+mod gate;
 mod left;
 mod pull;
 mod push;
 mod receive;
 mod resend;
 mod reserve;
+mod salvage;
 mod scan;
 mod schedule;
+mod sharing;
+mod space;
+mod unreadable;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use types::{Cursor, LogVersion, ObjectId, StoreOp, Time, Transaction};
 use wire::{IoCounters, PushSource};
 
-use self::damage::Damage;
+use self::{damage::Damage, salvage::Salvages, unreadable::Unreadable};
 use crate::{
     Action, PeerId, RecoverySide, backend::Backend, metadata::Metadata, outbox::Outbox, peer::Peers, peering::Peering,
-    view::View, write::Writes,
+    stored::Changes, view::View, write::Writes,
 };
 pub use backfill::Backfill;
 pub(crate) use damage::is_damaged;
 pub use difference::{Difference, PlannedPart, union};
+pub(crate) use gate::RecoveryGate;
 pub use receive::Arrival;
 pub use reserve::{Forced, Given, Reservation};
 pub use scan::ScanOwner;
@@ -139,6 +145,8 @@ pub struct Recovery {
     /// Objects listed in scans whose versions are being read.
     listed: BTreeMap<ScanOwner, (Vec<ObjectId>, Cursor)>,
     damage: Damage,
+    unreadable: Unreadable,
+    salvages: Salvages,
     /// The operator's priorities. They last for as long as this member is primary.
     forced: Forced,
     /// Objects recovered since the PG was opened.
@@ -188,6 +196,7 @@ impl RecoveryHandler<'_> {
         if self.view.is_primary() {
             self.recovery.forced = old.forced;
         }
+        self.meta.missing.forget_from(&self.meta.info.backfill, &mut self.meta.changes);
         let receiving = old.receiving.into_iter().map(|(object, part)| (part.version, object));
         for (version, object) in old.forgotten_parts.into_iter().chain(receiving) {
             transaction.push(StoreOp::Remove { object: temporary_of(&object) });
@@ -208,11 +217,6 @@ impl Recovery {
         Self { forgotten_parts: temporaries, ..Self::default() }
     }
 
-    /// Recovers these objects first, because a client waits for them.
-    pub fn prioritize(&mut self, objects: impl IntoIterator<Item = ObjectId>) {
-        self.wanted.extend(objects);
-    }
-
     /// Takes the prioritized objects, for [`RecoveryHandler::recover_wanted`].
     pub fn take_wanted(&mut self) -> BTreeSet<ObjectId> {
         std::mem::take(&mut self.wanted)
@@ -230,6 +234,27 @@ impl Recovery {
     /// A pulled object is durable.
     pub fn settle(&mut self, object: &ObjectId) {
         self.settling.remove(object);
+    }
+
+    /// Whether the primary is pulling or salvaging the object.
+    fn is_fetching(&self, object: &ObjectId) -> bool {
+        self.pulls.contains_key(object) || self.salvages.contains(object)
+    }
+
+    /// Whether the object is being copied to or from the primary.
+    pub fn is_copying(&self, object: &ObjectId) -> bool {
+        self.is_fetching(object) || self.is_on_its_way(object)
+    }
+
+    /// The object needs no recovery any more. Drops its received parts and what is known about its damage.
+    fn forget_object(&mut self, object: &ObjectId, changes: &mut Changes) {
+        self.unreadable.remove(object);
+        self.failed_sources.remove(object);
+        self.damage.forget(object);
+        if let Some(receiving) = self.receiving.remove(object) {
+            changes.remove_temporary(object, receiving.version);
+            changes.remove_object(temporary_of(object));
+        }
     }
 
     /// Returns whether the object was being pulled.

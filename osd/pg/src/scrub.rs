@@ -24,12 +24,13 @@ mod member;
 mod orders;
 mod repair;
 mod run;
+mod salvage;
 mod schedule;
 mod shards;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use types::{Cursor, LogVersion, ObjectId, SnapshotId, Time, Transaction};
+use types::{Cursor, Extent, LogVersion, ObjectId, SnapshotId, Time, Transaction};
 use wire::{InconsistentObject, ObjectDigest, ScrubDepth, ScrubOrder, ScrubRecord};
 
 use self::job::DigestJob;
@@ -111,6 +112,8 @@ pub(crate) struct Run {
     found: Vec<InconsistentObject>,
     /// Objects of which copies were marked as bad and have not been seen whole since.
     attempted: BTreeSet<ObjectId>,
+    /// Objects without an intact replica, or without k intact shards, whose repair was tried.
+    salvaged: BTreeSet<ObjectId>,
     repaired: u64,
     chunk: Option<Chunk>,
     chunk_objects: usize,
@@ -140,6 +143,8 @@ enum Step {
     Quieting,
     /// Everybody digests.
     Comparing,
+    /// The primary checks that this remaining range can be decoded, before it marks any shard.
+    Probing(Marking, Extent),
     /// Bad copies are being marked.
     Marking(Marking),
 }

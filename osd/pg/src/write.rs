@@ -19,6 +19,7 @@ mod object;
 mod operations;
 mod plan;
 mod read;
+mod remove;
 mod replicate;
 mod space;
 mod trim;
@@ -41,7 +42,7 @@ use crate::{
     outbox::Outbox,
     peer::Peers,
     peering::{Peering, Stage},
-    recovery::{Availability, Recovery, RecoveryHandler},
+    recovery::{Availability, RecoveryGate},
     scrub::ScrubGate,
     snapshots::Candidates,
     view::View,
@@ -325,7 +326,7 @@ pub(crate) struct WriteHandler<'a> {
     pub meta: &'a mut Metadata,
     pub peers: &'a mut Peers,
     pub backend: &'a mut Backend,
-    pub recovery: &'a mut Recovery,
+    pub recovery: RecoveryGate<'a>,
     pub watches: &'a mut Watches,
     pub scrub: ScrubGate<'a>,
     pub out: &'a mut Outbox,
@@ -344,10 +345,5 @@ impl WriteHandler<'_> {
     fn watch_handler(&mut self) -> WatchHandler<'_> {
         let Self { watches, view, peers, peering, out, .. } = self;
         WatchHandler { watches, view, lease: ReadLease::new(view, peers, peering), out }
-    }
-
-    fn recovery_handler(&mut self) -> RecoveryHandler<'_> {
-        let Self { recovery, view, peering, writes, meta, peers, backend, out, .. } = self;
-        RecoveryHandler { recovery, view, peering, writes, meta, peers, backend, out }
     }
 }

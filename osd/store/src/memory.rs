@@ -389,6 +389,14 @@ impl MemoryStore {
         true
     }
 
+    /// The bytes of object data, with each unit that clones share counted once.
+    pub fn allocated_bytes(&self) -> u64 {
+        let state = self.state();
+        let units =
+            state.objects.iter().flat_map(|(id, object)| object.units.values().map(|unit| (&id.name, unit.as_ptr())));
+        units.collect::<BTreeSet<_>>().len() as u64 * UNIT_BYTES
+    }
+
     /// Whether two stores hold the same objects and values, damage included.
     pub fn is_same(&self, other: &Self) -> bool {
         let (own, other) = (self.state().clone(), other.state().clone());

@@ -14,6 +14,9 @@ use wire::decode_object_info;
 
 use crate::osds::Osds;
 
+/// How much the replicas of an object may differ in space. Recovery turns a block that clients zeroed into a hole.
+const ALLOCATION_SLACK_BYTES: u64 = 4 * 4096;
+
 #[derive(Debug, PartialEq, Eq)]
 struct Copy {
     data: Bytes,
@@ -42,6 +45,12 @@ pub(crate) fn compare_replicas(map: &PublishedMap, osds: &Osds) -> Result<(), St
                     members[0],
                     first_difference(&copies[0], copy)
                 ));
+            }
+        }
+        for object in copies.iter().take(1).flat_map(BTreeMap::keys) {
+            let allocated: Vec<u64> = members.iter().map(|osd| allocated_bytes(&contents[osd], object)).collect();
+            if allocated.iter().any(|bytes| bytes.abs_diff(allocated[0]) > ALLOCATION_SLACK_BYTES) {
+                return Err(format!("the replicas of {object} on {members:?} take {allocated:?} bytes"));
             }
         }
     }
@@ -137,6 +146,12 @@ fn copy_of(store: &MemoryStore, object: &ObjectId) -> Copy {
     let omap = StoreRead::Omap { object: object.clone(), after: vec![], prefix: vec![], keys_max: usize::MAX };
     let Ok(StoreReadResult::Omap(omap)) = store.read(&omap) else { panic!("an omap is read as an omap") };
     Copy { data: read_data(store, object), xattrs: meta.xattrs, omap: omap.entries, omap_header: meta.omap_header }
+}
+
+fn allocated_bytes(store: &MemoryStore, object: &ObjectId) -> u64 {
+    let read = StoreRead::Extents { object: object.clone(), extent: Extent { offset: 0, length: u64::MAX } };
+    let Ok(StoreReadResult::Extents(extents)) = store.read(&read) else { panic!("extents are read as extents") };
+    extents.iter().map(|extent| extent.length).sum()
 }
 
 fn read_data(store: &MemoryStore, object: &ObjectId) -> Bytes {

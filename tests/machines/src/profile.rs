@@ -95,6 +95,8 @@ pub struct Profile {
     pub fault_lasts: (Duration, Duration),
     /// For how many seconds there are faults, at least and at most.
     pub faults_for_s: (u64, u64),
+    /// Whether replicated objects span many blocks, most of them holes. Erasure-coded objects always do.
+    pub is_thin: bool,
 }
 
 /// See [`Profile::fault_lasts`].
@@ -103,7 +105,16 @@ const USUAL_FAULT: (Duration, Duration) = (Duration::from_millis(500), Duration:
 const fn profile(name: &'static str, links: Links, faults: &'static [(Fault, u64)], every_ms: u64) -> Profile {
     let fault_every = Duration::from_millis(every_ms);
     let clocks = Clocks::Exact;
-    Profile { name, links, clocks, faults, fault_every, fault_lasts: USUAL_FAULT, faults_for_s: (10, 39) }
+    Profile {
+        name,
+        links,
+        clocks,
+        faults,
+        fault_every,
+        fault_lasts: USUAL_FAULT,
+        faults_for_s: (10, 39),
+        is_thin: false,
+    }
 }
 
 /// All profiles. A seed without a profile gets the one of its number, modulo their count.
@@ -220,6 +231,17 @@ pub const ABSENCES: Profile = Profile {
     )
 };
 
+/// Sparse objects with snapshots move between OSDs, some of which are full.
+pub const THIN: Profile = Profile {
+    is_thin: true,
+    ..profile(
+        "thin",
+        Links::Flaky,
+        &[(Fault::KillOsd, 4), (Fault::FullDisk, 4), (Fault::WipeDisk, 1), (Fault::Operator, 2)],
+        1_000,
+    )
+};
+
 /// Those in which planted bugs are looked for: all kinds of world but those that are about one thing.
 pub const SEARCHED: [&Profile; 12] = {
     let [a, b, c, d, e, f, g, h, i, j] = &PROFILES;
@@ -249,7 +271,7 @@ impl Profile {
 
     /// The profile of this name.
     pub fn named(name: &str) -> Option<&'static Self> {
-        PROFILES.iter().chain([&ROTTING, &SEPARATED, &HASTY, &ABSENCES]).find(|profile| profile.name == name)
+        PROFILES.iter().chain([&ROTTING, &SEPARATED, &HASTY, &ABSENCES, &THIN]).find(|profile| profile.name == name)
     }
 
     /// The profile that a seed gets when nobody asks for one.

@@ -151,6 +151,9 @@ impl Scenario {
             wall_skew_ms: Vec::new(),
             snapshots: if random.chance(2, 3) { Snapshots::Numbered } else { Snapshots::Named },
         };
+        if profile.is_thin {
+            scenario.recovery_chunk_bytes = pick(&mut random, &[10_000, 16_384, 1 << 20]);
+        }
         if is_erasure_seed(seed) {
             scenario.use_erasure_code(&mut random);
         }
@@ -194,7 +197,7 @@ impl Scenario {
 
     /// The factor for the sizes and offsets of the workload, which makes erasure-coded objects span a few stripes.
     pub fn scale(&self) -> u32 {
-        self.erasure.map_or(1, |layout| 32 * layout.data_shards + 1)
+        self.erasure.map_or(if self.profile.is_thin { 257 } else { 1 }, |layout| 32 * layout.data_shards + 1)
     }
 
     fn skew_clocks(&mut self, random: &mut SeededRandom) {

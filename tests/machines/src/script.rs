@@ -164,7 +164,17 @@ impl Script {
 
     /// The bytes of object data in an OSD's store.
     pub fn used_bytes(&self, osd: OsdId) -> u64 {
-        store::ObjectStore::usage(&self.world.osds.content(osd)).expect("the store is open").used_bytes
+        self.world.osds.content(osd).allocated_bytes()
+    }
+
+    /// Gives a stopped OSD a finite device. A transaction that does not fit fails the test, as it would stop the OSD.
+    pub fn set_capacity(&mut self, osd: OsdId, bytes: u64) {
+        self.world.osds.store(osd).set_capacity(bytes);
+    }
+
+    /// Whether a block on any OSD fails its checksum.
+    pub fn has_damage(&self) -> bool {
+        self.world.osds.are_rotten()
     }
 
     /// Kills an OSD and marks it down.

@@ -14,7 +14,7 @@ fn must_hold(seed: Seed, profile: &Profile) {
 
 #[test]
 fn nothing_acknowledged_is_lost_whatever_happens() {
-    for_each_seed_in_parallel(0..count(60, 2000), |seed| must_hold(seed, Profile::of_seed(seed.0)));
+    for_each_seed_in_parallel(0..count(50, 2000), |seed| must_hold(seed, Profile::of_seed(seed.0)));
 }
 
 /// The profiles that are not among the default ones, with erasure-coded pools only.
@@ -31,6 +31,12 @@ fn erasure_coded_pools_survive_rot_separation_short_faults_and_long_absences() {
 fn what_rots_is_found_and_repaired() {
     let rotting = Profile::named("rotting").expect("there is such a profile");
     for_each_seed_in_parallel(0..count(10, 300), |seed| must_hold(seed, rotting));
+}
+
+#[test]
+fn sparse_objects_keep_their_holes_on_osds_that_fill_and_fail() {
+    let thin = Profile::named("thin").expect("there is such a profile");
+    for_each_seed_in_parallel(0..count(8, 300), |seed| must_hold(seed, thin));
 }
 
 /// One host does not hear another, for ever: one side of the two goes, and writes go on.

@@ -1,7 +1,8 @@
 //! Collects ranges of shards of one object version, from whichever peers can give them. Pure: it does no I/O.
 //!
 //! A range comes from the shard that holds it. If that shard is absent, damaged or slow, the same columns come from k
-//! other shards instead.
+//! other shards instead. If damage leaves too few shards, the gather bisects the columns and decodes one window after
+//! the other. It fails only if the same block is unavailable on more than m shards.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +11,10 @@ use osd_erasure::{Layout, ShardData, ShardExtent, ShardSet};
 use types::{Extent, LogVersion, ObjectId, Result, Time};
 use wire::{ShardRead, ShardReply};
 
-use crate::PeerId;
+use crate::{
+    PeerId,
+    blocks::{middle, span},
+};
 
 /// The largest range in one request. It keeps a reply far below the frame limit.
 const REQUEST_BYTES_MAX: u64 = 4 << 20;
@@ -65,6 +69,12 @@ pub(super) struct Gather {
     slow: BTreeSet<PeerId>,
     failed: BTreeSet<PeerId>,
     has_met_damage: bool,
+    /// The columns before this offset are complete.
+    window_start: u64,
+    /// The ends of the windows that bisection has made, the current one last. The final window has no end.
+    window_ends: Vec<u64>,
+    /// The peers that have a damaged block in the current window.
+    damaged: BTreeSet<PeerId>,
 }
 
 fn covers(outer: Extent, inner: Extent) -> bool {
@@ -92,6 +102,9 @@ impl Gather {
             slow: BTreeSet::new(),
             failed: BTreeSet::new(),
             has_met_damage: false,
+            window_start: 0,
+            window_ends: Vec::new(),
+            damaged: BTreeSet::new(),
         }
     }
 
@@ -121,7 +134,44 @@ impl Gather {
 
     /// Plans with the sources, which are in order of preference.
     pub fn advance(&mut self, sources: &[Source], now: Time) -> Progress {
-        let usable = || sources.iter().filter(|source| !self.failed.contains(&source.peer));
+        loop {
+            match self.advance_window(sources, now) {
+                Progress::Exhausted if !self.damaged.is_empty() => {
+                    let hull = self
+                        .wanted_in_window()
+                        .map(|range| range.extent)
+                        .reduce(|all, one| span(all.offset.min(one.offset), all.end().max(one.end())));
+                    let Some(middle) = hull.and_then(middle) else { return Progress::Exhausted };
+                    self.window_ends.push(middle);
+                }
+                Progress::Done if self.window_start > 0 || !self.window_ends.is_empty() => {
+                    for range in self.wanted_in_window().collect::<Vec<_>>() {
+                        let bytes = self.shard_bytes(range).expect("every range of the window's plan was fetched");
+                        self.data.insert(range.shard, range.extent.offset, bytes);
+                    }
+                    let Some(end) = self.window_ends.pop() else { return Progress::Done };
+                    self.window_start = end;
+                }
+                progress => return progress,
+            }
+            self.damaged.clear();
+            self.requests.retain(|_, request| request.extents_only);
+        }
+    }
+
+    fn wanted_in_window(&self) -> impl Iterator<Item = ShardExtent> {
+        self.wanted.iter().filter_map(|ShardExtent { shard, extent }| {
+            let end = self.window_ends.last().map_or(extent.end(), |end| extent.end().min(*end));
+            let extent =
+                span(extent.offset.max(self.window_start), end.min(self.layout.shard_size(self.of.size, *shard)));
+            (extent.length > 0).then_some(ShardExtent { shard: *shard, extent })
+        })
+    }
+
+    fn advance_window(&mut self, sources: &[Source], now: Time) -> Progress {
+        let usable = || {
+            sources.iter().filter(|source| !self.failed.contains(&source.peer) && !self.damaged.contains(&source.peer))
+        };
         let preferred = || usable().filter(|source| source.is_likely && !self.slow.contains(&source.peer));
         let first = by_position(preferred());
         let (peers, plan) = match self.plan(&first) {
@@ -154,8 +204,8 @@ impl Gather {
     fn plan(&self, peers: &BTreeMap<usize, PeerId>) -> Result<Vec<ShardExtent>> {
         let available: ShardSet = peers.keys().copied().collect();
         let mut plan = Vec::new();
-        for wanted in &self.wanted {
-            plan.extend(self.layout.plan_rebuild(self.of.size, *wanted, available)?);
+        for wanted in self.wanted_in_window() {
+            plan.extend(self.layout.plan_rebuild(self.of.size, wanted, available)?);
         }
         // Long ranges first, so that they cover the short ones.
         plan.sort_by_key(|range| std::cmp::Reverse(range.extent.length));
@@ -194,6 +244,10 @@ impl Gather {
                     self.allocations.iter_mut().filter(|(range, _)| (range.shard, range.extent) == (shard, extent));
                 asked.for_each(|(_, result)| *result = Some(extents.clone()));
             }
+            ShardReply::Damaged if !extents_only => {
+                self.has_met_damage = true;
+                self.damaged.insert(from);
+            }
             other => {
                 self.has_met_damage |= other == ShardReply::Damaged;
                 self.failed.insert(from);
@@ -214,6 +268,7 @@ impl Gather {
     /// Lets the peers that failed be asked again.
     pub fn forgive(&mut self) {
         self.failed.clear();
+        self.damaged.clear();
         self.has_met_damage = false;
     }
 
@@ -228,7 +283,7 @@ impl Gather {
             let extent = Extent { length: end.saturating_sub(range.extent.offset), ..range.extent };
             pieces(extent).any(|piece| self.data.get(range.shard, piece).is_none())
         };
-        self.wanted.iter().any(is_absent)
+        self.window_start > 0 || self.wanted.iter().any(is_absent)
     }
 
     /// The bytes of a range given to [`Self::want_bytes`], up to the end of the object.

@@ -14,15 +14,14 @@ use types::{
 use wire::{LogEntry, Undo, encode_object_info, encode_undo};
 
 use crate::{
+    blocks::BLOCK_BYTES,
     recovery::union,
     snapshots::index,
     write::{Existing, OBJECT_INFO_XATTR},
 };
 
-/// The store shares data in blocks of this size.
-const BLOCK_BYTES: u64 = 4096;
 /// The largest undo record. It is one omap value, and it travels in the write's frame.
-const UNDO_BYTES_MAX: usize = 256 << 10;
+pub(super) const UNDO_BYTES_MAX: usize = 256 << 10;
 
 /// An object as it was on one shard.
 #[derive(Clone, Copy)]
@@ -32,14 +31,13 @@ pub(super) struct Before<'a> {
     pub shard_size: u64,
     /// Of the omap keys that the write sets or removes, those that existed.
     pub omap: &'a BTreeMap<Vec<u8>, Bytes>,
+    /// Whether `omap` also has all keys of the ranges that the write removes.
+    pub has_ranges: bool,
 }
 
 /// Whether only the whole old object can reverse the change.
 pub(super) fn replaces_whole(op: &StoreOp) -> bool {
-    matches!(
-        op,
-        StoreOp::Remove { .. } | StoreOp::Clone { .. } | StoreOp::OmapClear { .. } | StoreOp::OmapRemoveRange { .. }
-    )
+    matches!(op, StoreOp::Remove { .. } | StoreOp::Clone { .. } | StoreOp::OmapClear { .. })
 }
 
 /// A stash has an empty name, so listings, scans and scrubs skip it. It has the object's hash, so a split moves both.
@@ -55,7 +53,8 @@ pub(super) fn make_reversible(pg: PgId, entry: &LogEntry, before: Option<Before<
         return undo(Transaction::of(vec![StoreOp::Remove { object: object.clone() }]), None);
     };
     let own: Vec<&StoreOp> = ops.iter().filter(|op| op.object() == object).collect();
-    let partial = (!own.iter().any(|op| replaces_whole(op))).then(|| {
+    let is_unknown = |op: &StoreOp| matches!(op, StoreOp::OmapRemoveRange { .. }) && !before.has_ranges;
+    let partial = (!own.iter().any(|op| replaces_whole(op) || is_unknown(op))).then(|| {
         let (keep, mut restore) = reverse_data(object, &stash, before, &own);
         restore.extend(reverse_metadata(object, before, &own));
         let record = undo(Transaction::of(restore), (!keep.is_empty()).then(|| stash.clone()));
@@ -124,6 +123,9 @@ fn reverse_metadata(object: &ObjectId, before: Before<'_>, ops: &[&StoreOp]) -> 
             StoreOp::RemoveXattr { name, .. } => names.extend([name]),
             StoreOp::OmapSet { entries, .. } => keys.extend(entries.keys()),
             StoreOp::OmapRemove { keys: removed, .. } => keys.extend(removed),
+            StoreOp::OmapRemoveRange { begin, end, .. } => {
+                keys.extend(before.omap.keys().filter(|key| (begin..end).contains(key)))
+            }
             _ => {}
         }
     }

@@ -9,16 +9,17 @@ use types::{
     Epoch, Error, Extent, LogVersion, ObjectId, Result, StoreRead, StoreReadResult, Time,
     simulation::{Bug, planted},
 };
-use wire::{ClientOp, PgBody, PushChunk, ShardReply};
+use wire::{ClientOp, MissingObject, PgBody, PushChunk, ShardReply};
 
 use super::{
     Erasure, ErasureHandler,
     gather::{Gather, Progress, Source, Version},
-    write::{Needs, OldContent},
+    write::Needs,
 };
 use crate::{
     CallOutcomes, ClassCalls, PeerId,
     outbox::{FollowUp, Outbox, Pending},
+    ranges::RangeServer,
     snapshots::is_trim,
     write::{Loaded, Numbers, ObjectState, plan},
 };
@@ -64,6 +65,8 @@ pub(crate) enum Waiter {
     Write(ObjectId),
     Push(PeerId),
     Pull,
+    /// A scrub, by its chunk's number.
+    Probe(u64),
 }
 
 impl Waiter {
@@ -201,7 +204,9 @@ impl Erasure {
         let numbers = Numbers { version: LogVersion::ZERO, user_version: 0 };
         let effect = plan(object, op, &loaded, numbers).ok().and_then(|plan| plan.effect);
         let needs = effect.map(|effect| Needs::of(self.layout, object, &effect.transaction, &loaded));
-        let Some(needs) = needs.filter(|needs| needs.base.is_some() || !needs.omap_keys.is_empty()) else {
+        let Some(needs) =
+            needs.filter(|needs| needs.base.is_some() || !needs.omap_keys.is_empty() || !needs.omap_ranges.is_empty())
+        else {
             return Some(loaded);
         };
 
@@ -223,11 +228,11 @@ impl Erasure {
         self.loads.open.keys().copied().collect()
     }
 
-    /// The object is about to change. Only loads of abandoned recovery can still be open for it.
+    /// The object is about to change. Only loads of abandoned recovery or scrubs can still be open for it.
     pub(crate) fn cancel_loads(&mut self, object: &ObjectId) {
         self.loads.open.retain(|_, load| {
             let is_recovery = match &load.purpose {
-                Purpose::Reads(reads) => reads.shard.is_some(),
+                Purpose::Reads(reads) => reads.shard.is_some() || matches!(reads.pending, Pending::ScrubProbe(_)),
                 Purpose::Write(..) => false,
                 Purpose::Pull(..) => true,
             };
@@ -266,6 +271,11 @@ impl ErasureHandler<'_> {
         let layout = self.erasure.layout;
         let Some(load) = self.erasure.loads.open.get_mut(&number) else { return };
         let last = results.pop().unwrap_or_else(|| Err(Error::internal("the store returned too few results")));
+        if let (Purpose::Write(loaded, needs), Ok(result)) = (&mut load.purpose, &last)
+            && let Some(read) = needs.read_omap(&load.object, result, loaded.old.get_or_insert_default())
+        {
+            return self.out.read(vec![read], Pending::Load(number));
+        }
         let new_gather = |of| Gather::new(layout, of, number << REQUEST_BITS);
         let gather = match &mut load.purpose {
             Purpose::Reads(reads) => {
@@ -276,10 +286,7 @@ impl ErasureHandler<'_> {
                     Some(gather)
                 })
             }
-            Purpose::Write(loaded, needs) => needs.check().and(last).map(|result| {
-                if let StoreReadResult::Omap(page) = result {
-                    loaded.old = Some(Box::new(OldContent::with_omap(page.entries)));
-                }
+            Purpose::Write(_, needs) => needs.check().and(last).map(|_| {
                 let mut gather = new_gather(needs.base.clone()?);
                 needs.data.iter().for_each(|extent| gather.want_bytes(*extent));
                 needs.parity.iter().for_each(|range| gather.want_shard(*range));
@@ -303,16 +310,22 @@ impl ErasureHandler<'_> {
 
     /// The peers that may have a version, in order of preference: this member, the acting set, all others.
     fn shard_sources(&self, of: &Version) -> Vec<Source> {
-        let own = (!self.meta.missing.contains(&of.object)).then_some(Source { peer: self.view.me, is_likely: true });
+        // A shard that is marked as damaged is missing without an older version. Its other blocks are intact.
+        let is_stale = |missing: &MissingObject| missing.have.is_some_and(|have| have != of.version);
+        let missing = self.meta.missing.get(&of.object);
+        let own =
+            (!missing.is_some_and(is_stale)).then_some(Source { peer: self.view.me, is_likely: missing.is_none() });
         let others = self.peers.keys().copied().filter(|peer| !self.view.interval.is_acting(*peer));
         let sources = self.view.others_acting().chain(others).filter_map(|id| {
             let peer = self.peers.get(&id)?;
-            let lacks = peer.missing.get(&of.object).is_some_and(|missing| missing.have != Some(of.version));
+            let missing = peer.missing.get(&of.object).filter(|_| !planted(Bug::ShardVersionIgnored));
             let is_current = self.view.interval.is_member(id) || peer.info.last_update >= of.version;
-            let is_likely = is_current && peer.info.backfill.is_past(&of.object);
+            let is_likely = is_current
+                && missing.is_none_or(|missing| missing.have == Some(of.version))
+                && peer.info.backfill.is_past(&of.object);
             let has_copy = peer.info.history.epoch_created > Epoch::ZERO;
 
-            (has_copy && (!lacks || planted(Bug::ShardVersionIgnored))).then_some(Source { peer: id, is_likely })
+            (has_copy && !missing.is_some_and(is_stale)).then_some(Source { peer: id, is_likely })
         });
         own.into_iter().chain(sources).collect()
     }
@@ -331,7 +344,12 @@ impl ErasureHandler<'_> {
                         self.erasure.counters.shard_read_bytes += read.extent.length;
                     }
                     if peer == self.view.me {
-                        self.read_shard(peer, read);
+                        let mut server = RangeServer { view: self.view, out: self.out };
+                        if self.meta.missing.contains(&read.object) {
+                            server.handle_shard_read(peer, read)
+                        } else {
+                            server.read_shard(peer, read)
+                        }
                     } else {
                         self.out.send(self.view, peer, PgBody::ShardRead(read));
                     }
@@ -409,6 +427,7 @@ impl ErasureHandler<'_> {
             Purpose::Reads(reads) => match reads.pending {
                 Pending::ReadLoad(arrival) => Waiter::Read(arrival),
                 Pending::PushLoad(_, target) => Waiter::Push(target),
+                Pending::ScrubProbe(number) => Waiter::Probe(number),
                 _ => Waiter::Write(head.clone()),
             },
             Purpose::Write(..) => Waiter::Write(head.clone()),

@@ -94,10 +94,12 @@ impl Shards {
         let mut loaded = Loaded { state: self.state(), ..Loaded::default() };
         let numbers = Numbers { version: self.version, user_version: self.version.number };
         let transaction = plan(&object(), &op, &loaded, numbers).ok()?.effect?.transaction;
-        let needs = Needs::of(self.layout, &object(), &transaction, &loaded);
-        let keys = StoreRead::OmapKeys { object: object(), keys: needs.omap_keys };
-        let StoreReadResult::Omap(page) = read(&self.stores[0], &keys) else { panic!() };
-        let mut old = OldContent::with_omap(page.entries);
+        let mut needs = Needs::of(self.layout, &object(), &transaction, &loaded);
+        let mut next = Some(StoreRead::OmapKeys { object: object(), keys: needs.omap_keys.clone() });
+        let mut old = OldContent::default();
+        while let Some(page) = next {
+            next = needs.read_omap(&object(), &read(&self.stores[0], &page), &mut old);
+        }
         old.set_data(needs.base.map_or_else(ShardData::default, |base| {
             let mut gather = Gather::new(self.layout, base, 0);
             needs.data.iter().for_each(|extent| gather.want_bytes(*extent));
@@ -254,4 +256,19 @@ fn a_slow_shard_is_bypassed_and_its_late_reply_still_counts() {
     gather.take(*slow, request.number, ShardReply::Data(data(&shards.stores[0], first)));
     assert_eq!(gather.advance(&shards.sources(), Time::ZERO), Progress::Done);
     assert!(!gather.decodes());
+}
+
+#[test]
+fn an_omap_range_removal_keeps_only_the_removed_keys() {
+    let mut shards = Shards::new(2, 1);
+    let key = |number: u32| format!("{number:04}").into_bytes();
+    shards.write(SubOp::OmapSet((0..3000).map(|number| (key(number), vec![1; 200].into())).collect()));
+    let mut undo =
+        |begin, end| shards.encode(vec![SubOp::OmapRemoveRange(key(begin), key(end))]).unwrap().1[0].undo.remove(0);
+    for (begin, end) in [(7, 8), (7, 1100), (2990, 3000)] {
+        let undo = undo(begin, end);
+        let Some(StoreOp::OmapSet { entries, .. }) = undo.restore.ops.last() else { panic!("{undo:?}") };
+        assert!(undo.stash.is_none() && entries.keys().cloned().eq((begin..end).map(key)));
+    }
+    assert!(undo(0, 2900).stash.is_some(), "too large for an undo record");
 }

@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use bytes::Bytes;
 use osd_erasure::{DataOp, Layout, ParityUpdate, ShardData, ShardExtent, ShardOp, WritePlan};
 use types::{
-    Error, ErrorCode, Extent, ObjectId, PgId, Result, StoreOp, StoreReadResult, Transaction,
+    Error, ErrorCode, Extent, ObjectId, PgId, Result, StoreOp, StoreRead, StoreReadResult, Transaction, limits,
     simulation::{Bug, planted},
 };
 use wire::{LogEntry, Undo};
@@ -17,7 +17,7 @@ use wire::{LogEntry, Undo};
 use super::{
     gather::Version,
     holds_omap,
-    inverse::{Before, make_reversible, replaces_whole},
+    inverse::{Before, UNDO_BYTES_MAX, make_reversible, replaces_whole},
 };
 use crate::write::{Existing, Loaded, ObjectState};
 
@@ -38,13 +38,11 @@ pub struct OldContent {
     data: Arc<ShardData>,
     /// The keys that exist.
     omap: BTreeMap<Vec<u8>, Bytes>,
+    /// Whether `omap` has all keys of the ranges that the write removes.
+    has_ranges: bool,
 }
 
 impl OldContent {
-    pub(super) fn with_omap(entries: Vec<(Vec<u8>, Bytes)>) -> Self {
-        Self { omap: entries.into_iter().collect(), ..Self::default() }
-    }
-
     pub(super) fn set_data(&mut self, data: ShardData) {
         self.data = Arc::new(data);
     }
@@ -66,6 +64,10 @@ pub(super) struct Needs {
     pub parity: Vec<ShardExtent>,
     /// The omap keys that change, whose old values go into the undo records.
     pub omap_keys: Vec<Vec<u8>>,
+    /// The removed omap ranges that remain to be read: the key after which each continues, and its end.
+    pub omap_ranges: Vec<(Vec<u8>, Vec<u8>)>,
+    /// The size of the last page that was requested from those ranges.
+    page_keys: usize,
     /// See [`EXTRA_PARITY_BYTES_MAX`]. Not zero only if `base` is set.
     extra_parity_bytes: u64,
 }
@@ -85,6 +87,10 @@ impl Needs {
                 match op {
                     StoreOp::OmapSet { entries, .. } => needs.omap_keys.extend(entries.keys().cloned()),
                     StoreOp::OmapRemove { keys, .. } => needs.omap_keys.extend(keys.iter().cloned()),
+                    StoreOp::OmapRemoveRange { begin, end, .. } => {
+                        needs.omap_keys.extend((!begin.is_empty()).then(|| begin.clone()));
+                        needs.omap_ranges.push((begin.clone(), end.clone()));
+                    }
                     _ => {}
                 }
             }
@@ -92,6 +98,33 @@ impl Needs {
             needs.omap_keys.dedup();
         }
         needs
+    }
+
+    /// Takes the result of the read of `omap_keys`, or of the page that this function returned last. Returns the next
+    /// page to read. Pages double in size, so the cost follows the number of removed keys.
+    pub fn read_omap(
+        &mut self,
+        object: &ObjectId,
+        result: &StoreReadResult,
+        old: &mut OldContent,
+    ) -> Option<StoreRead> {
+        if let StoreReadResult::Omap(page) = result {
+            let end = self.omap_ranges.pop_if(|_| self.page_keys > 0).map(|(_, end)| end);
+            old.omap.extend(page.entries.iter().filter(|(key, _)| end.as_ref().is_none_or(|end| key < end)).cloned());
+            let rest = page.entries.last().map(|(last, _)| last.clone()).zip(end);
+            self.omap_ranges.extend(rest.filter(|(last, end)| page.more && last < end));
+        }
+        old.has_ranges = self.omap_ranges.is_empty();
+        let (after, _) = self.omap_ranges.last()?;
+        let bytes: usize = old.omap.iter().map(|(key, value)| key.len() + value.len()).sum();
+        self.page_keys = (old.omap.len() + 2).min(limits::PAGE_KEYS_MAX);
+        // More would not fit an undo record. The write then stashes the whole object.
+        (bytes <= UNDO_BYTES_MAX).then(|| StoreRead::Omap {
+            object: object.clone(),
+            after: after.clone(),
+            prefix: Vec::new(),
+            keys_max: self.page_keys,
+        })
     }
 
     /// Refuses a write whose parity could not be sent. Such a write would block every later write of its PG.
@@ -179,6 +212,7 @@ impl Change<'_> {
                     existing,
                     shard_size: self.layout.shard_size(existing.meta.size, position),
                     omap: &old.omap,
+                    has_ranges: old.has_ranges,
                 });
                 undo.push(make_reversible(self.pg, entry, before, &mut ops));
             }

@@ -7,7 +7,7 @@ use types::{
 use wire::PgInfo;
 
 use super::{PeeringHandler, Stage};
-use crate::{Action, PeerId, backend::Backend};
+use crate::{PeerId, backend::Backend};
 
 /// What one choice came to.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -120,7 +120,12 @@ impl PeeringHandler<'_> {
         let acting: Vec<PeerId> = self.view.interval.acting_peers().collect();
         let others: Vec<PeerId> = self.peers.keys().copied().collect();
         let size = usize::try_from(self.view.interval.size).unwrap_or(usize::MAX);
-        let wanted = acting_for(self.view.interval.up_primary, &up, &acting, &others, size, authority, reaches);
+        // After `hand_over_if_full`, the new primary stays until recovery has ended.
+        let is_recovering =
+            |id: &PeerId| self.peers.get(id).is_some_and(|peer| peer.info.last_complete < peer.info.last_update);
+        let stays = !self.peering.stage.is_serving() && reaches(self.view.me) && acting.iter().any(is_recovering);
+        let preferred = if stays { Some(self.view.me) } else { self.view.interval.up_primary };
+        let wanted = acting_for(preferred, &up, &acting, &others, size, authority, reaches);
         if is_same_set(&wanted, &acting, self.view.interval.primary) {
             return Wish::Keep;
         }
@@ -151,10 +156,7 @@ impl PeeringHandler<'_> {
             return;
         }
         if let Wish::Change(wish) = wish {
-            if self.peering.acting_wanted.as_ref() != Some(&wish) {
-                self.peering.acting_wanted = Some(wish.clone());
-                self.out.act(Action::WantPgTemp(wish));
-            }
+            self.request_pg_temp(wish);
             self.peering.stage = Stage::WaitActing;
             return;
         }

@@ -1,27 +1,16 @@
 //! The end of recovery: the up set takes over, the PG becomes clean, and strays are removed.
 
+use types::{OsdId, Release};
 use wire::PgBody;
 
 use super::{PeeringHandler, Stage};
-use crate::{Action, PeerId, outbox::FollowUp};
+use crate::{Action, Fullness, PeerId, outbox::FollowUp};
 
 impl PeeringHandler<'_> {
     /// Nothing is missing: the up set takes over, and when it serves the PG is clean.
     pub(crate) fn progress_clean(&mut self) {
-        // Ceph: a temporary set is given back when the up set would be chosen today, and kept when it would be chosen
-        // again: else a group whose up set is too small would ask for it and give it back without end.
-        if self.view.interval.up != self.view.interval.acting
-            || self.view.interval.up_primary != self.view.interval.primary
-        {
-            let acts_as_up = self.view.interval.acts_as_up();
-            let wish = self.acting_wish(self.view.me).or_else(|| acts_as_up.then(Vec::new));
-            if let Some(wish) = wish.filter(|_| self.view.interval.up_peers().next().is_some()) {
-                if self.peering.acting_wanted.as_ref() != Some(&wish) {
-                    self.peering.acting_wanted = Some(wish.clone());
-                    self.out.act(Action::WantPgTemp(wish));
-                }
-                return;
-            }
+        if self.request_acting() {
+            return;
         }
         let acting = u32::try_from(self.view.interval.acting_peers().count()).unwrap_or(u32::MAX);
         if self.peering.stage != Stage::Active || acting < self.view.interval.size {
@@ -31,6 +20,48 @@ impl PeeringHandler<'_> {
             self.mark_clean();
         }
         self.remove_strays();
+    }
+
+    /// Requests the acting set that peering would choose now. Returns whether it differs from the current one.
+    ///
+    /// Ceph: a pg_temp stays if it would be chosen again. Otherwise a PG whose up set is too small would alternate.
+    pub(crate) fn request_acting(&mut self) -> bool {
+        let interval = &self.view.interval;
+        if interval.up == interval.acting && interval.up_primary == interval.primary
+            || interval.up_peers().next().is_none()
+        {
+            return false;
+        }
+        let Some(osds) = self.acting_wish(self.view.me).or_else(|| interval.acts_as_up().then(Vec::new)) else {
+            return false;
+        };
+        self.request_pg_temp(osds);
+        true
+    }
+
+    /// A full primary cannot pull the objects that clients read, so it lets a complete replica be primary.
+    pub(crate) fn hand_over_if_full(&mut self) {
+        let view = self.view;
+        let may_hand_over = view.interval.shards.is_none()
+            && self.peering.stage == Stage::Active
+            && view.map.daemons_support(Release::FOURTH);
+        if view.fullness < Fullness::Full
+            || !may_hand_over
+            || self.meta.missing.complete_to(&self.meta.log) == self.meta.log.head()
+        {
+            return;
+        }
+        let is_complete = |id: &PeerId| self.peers.get(id).is_some_and(|peer| peer.missing.is_empty());
+        let Some(next) = view.others_acting().find(is_complete) else { return };
+        let rest = view.interval.acting_peers().filter(|peer| *peer != next);
+        self.request_pg_temp(std::iter::once(next).chain(rest).map(|peer| peer.osd).collect());
+    }
+
+    pub(super) fn request_pg_temp(&mut self, osds: Vec<OsdId>) {
+        if self.peering.acting_wanted.as_ref() != Some(&osds) {
+            self.peering.acting_wanted = Some(osds.clone());
+            self.out.act(Action::WantPgTemp(osds));
+        }
     }
 
     fn mark_clean(&mut self) {

@@ -60,6 +60,10 @@ impl PeeringHandler<'_> {
         if planted(Bug::ActivationAnsweredBeforeCommit) {
             self.out.send(self.view, from, body.clone());
         }
+        // The primary must know this before it admits writes.
+        if self.view.is_space_told {
+            self.out.send(self.view, from, self.view.fullness.report());
+        }
         let mut then = vec![self.view.after_commit(from, body)];
         if self.meta.scrub_record.number > 0 {
             then.push(self.view.after_commit(from, PgBody::ScrubNote(self.meta.scrub_record.clone())));

@@ -3,17 +3,20 @@
 use std::{sync::Arc, time::Duration};
 
 use types::{
-    LogVersion, ObjectId, OsdId, Result, StoreReadResult, Time, Transaction,
+    LogVersion, ObjectId, OsdId, Result, StoreRead, StoreReadResult, Time, Transaction,
     simulation::{Bug, planted},
 };
-use wire::{ClientOp, OpFailure, OpSuccess, OpTarget, PgBody, PgMessage, SubOp, SubOpResult};
+use wire::{ClientOp, OpFailure, OpSuccess, OpTarget, PgBody, PgMessage, ShardReply, SubOp, SubOpResult};
 
 use crate::{
-    Action, CallOutcomes, Event, Fullness, OpenOp, PeerId, Pg, SessionId, Ticket, boundary,
+    Action, CallOutcomes, Event, Fullness, OpenOp, PeerId, Pg, SessionId, Ticket,
+    backend::Backend,
+    boundary,
     erasure::Waiter,
     lease::Leases,
     outbox::{FollowUp, Pending},
     peering::{Stage, absent_account},
+    ranges::RangeServer,
     recovery::Arrival,
     scrub::Digests,
 };
@@ -67,10 +70,15 @@ impl Pg {
                 }
                 FollowUp::Clean => self.recovery.clear_forced(),
                 FollowUp::Decode(from, chunk) => self.with_erasure(|erasure| erasure.decode_pulled(from, *chunk)),
-                FollowUp::Decoded(from, chunk) => self.recovery_handler().receive_pulled(from, &Arrival::whole(*chunk)),
+                FollowUp::Decoded(from, chunk) => self.recovery_handler().receive(from, Arrival::whole(*chunk)),
                 FollowUp::ShardsRead(pending, results, outcomes) => self.continue_pending(pending, results, outcomes),
                 FollowUp::OldContentRead(object, loaded) => {
                     self.write_handler().resume_write(&object, loaded.map(|loaded| *loaded))
+                }
+                FollowUp::OwnRange(number, reply) => self.hear_shard_reply(self.view.me, number, reply),
+                FollowUp::Probe(number, object, extent) => {
+                    let reads = vec![StoreRead::Data { object: object.clone(), extent }];
+                    self.backend.load(&object, reads, None, Pending::ScrubProbe(number), &mut self.out);
                 }
                 FollowUp::ShardDamaged(object) => self.scrub.note_damage(&object, &self.meta.inconsistent),
                 FollowUp::Undecodable(object, version, waiter) => self.handle_undecodable(&object, version, waiter),
@@ -84,15 +92,18 @@ impl Pg {
             Waiter::Push(target) => self.recovery.hold_push(object, target),
             Waiter::Pull => self.recovery.cancel_pull(object),
             Waiter::Read(_) | Waiter::Write(_) => true,
+            Waiter::Probe(number) => return self.scrub_handler().continue_probe(number, false),
         };
-        let Some(erasure) = self.backend.erasure_mut().filter(|_| is_wanted) else { return };
+        if !is_wanted {
+            return;
+        }
         tracing::warn!(pg = %self.view.pg, %object, %version, "too few shards are reachable to decode an object");
-        erasure.undecodable_mut().insert(object.clone(), version, waiter.is_client());
+        self.recovery.mark_unreadable(object.clone(), version, waiter.is_client());
         match waiter {
             Waiter::Read(arrival) => self.write_handler().read_later(arrival),
             Waiter::Write(head) => self.write_handler().restart_write(&head),
             Waiter::Pull => self.recovery_handler().note_source_failed(object),
-            Waiter::Push(_) => {}
+            Waiter::Push(_) | Waiter::Probe(_) => {}
         }
     }
 
@@ -131,13 +142,19 @@ impl Pg {
         None
     }
 
+    fn report_fullness(&mut self) {
+        if let Some(primary) =
+            self.view.interval.primary.filter(|_| self.peering.is_replica() && self.view.is_space_told)
+        {
+            self.out.send(&self.view, primary, self.view.fullness.report());
+        }
+    }
+
     fn handle_fullness(&mut self, fullness: Fullness) {
         self.view.fullness = fullness;
         self.view.is_space_told |= fullness != Fullness::Room;
         // Writes that are already in flight use the space above the limit.
-        if let Some(primary) = self.view.interval.primary.filter(|_| self.peering.is_replica()) {
-            self.out.send(&self.view, primary, fullness.report());
-        }
+        self.report_fullness();
         self.write_handler().pump_all();
         self.recovery_handler().grant_reservation();
     }
@@ -192,14 +209,15 @@ impl Pg {
             PgBody::BackfillProgressed { cursor } => self.recovery_handler().hear_progressed(from, &cursor),
             PgBody::ReservationGrant => self.recovery_handler().hear_reservation_grant(from),
             PgBody::ScrubReserved { granted } => self.scrub_handler().hear_scrub_reserved(from, granted),
-            PgBody::ShardReply { number, reply } => {
-                self.with_erasure(|erasure| erasure.hear_shard_reply(from, number, reply))
-            }
+            PgBody::ShardReply { number, reply } => self.hear_shard_reply(from, number, reply),
             PgBody::ScrubDigests { number, end, objects, parity_digests } => {
                 self.scrub_handler().hear_scrub_digests(from, number, Digests::new(end, objects, parity_digests));
             }
             PgBody::ScrubMarked { object, version, taken } => {
-                self.scrub_handler().hear_scrub_marked(from, &object, version, taken)
+                self.scrub_handler().hear_scrub_marked(from, &object, version, taken);
+                if taken {
+                    self.recovery_handler().hear_marked_unfound(from, &object, version);
+                }
             }
             PgBody::ScrubNote(record) => self.scrub_handler().hear_scrub_record(record),
             // Only a primary says these; the sender's view of who leads is not ours and will be corrected by its map.
@@ -253,7 +271,7 @@ impl Pg {
             PgBody::ReservationRelease => self.recovery_handler().handle_reservation_release(),
             PgBody::Clean { info } => self.peering_handler().handle_clean(&info),
             PgBody::RemoveStray => self.handle_remove_stray(),
-            PgBody::ShardRead(read) => self.with_erasure(|erasure| erasure.handle_shard_read(from, read)),
+            PgBody::ShardRead(read) => self.range_server().handle_shard_read(from, read),
             PgBody::Rewind(log) => self.peering_handler().handle_rewind(from, log),
             PgBody::ScrubReserve => self.scrub_handler().handle_scrub_reserve(from),
             PgBody::ScrubRelease => self.scrub_handler().release_scrub_place(),
@@ -329,6 +347,10 @@ impl Pg {
             | Pending::CandidateLoad(_)
             | Pending::Copy(_)
             | Pending::TrimLook
+            | Pending::Neighbours(..)
+            | Pending::NeighbourData(..)
+            | Pending::Salvage(_)
+            | Pending::ScrubProbe(_)
             | Pending::RescanList(_)
             | Pending::RescanMeta(_)
             | Pending::ScrubList(_)
@@ -339,6 +361,7 @@ impl Pg {
 
     fn handle_read_done(&mut self, ticket: Ticket, mut results: Vec<Result<StoreReadResult>>, outcomes: CallOutcomes) {
         let Some(pending) = self.out.complete(ticket) else { return };
+        self.out.reject_changed(ticket, &mut results);
         boundary::plain_results(self.view.me.shard, &mut results);
         self.continue_pending(pending, results, outcomes);
     }
@@ -352,10 +375,8 @@ impl Pg {
             Pending::PushLoad(object, target) => self.recovery_handler().continue_push(&object, target, results),
             Pending::PullLoad(request) => self.recovery_handler().answer_pull(*request, results),
             Pending::Load(number) => self.with_erasure(|erasure| erasure.continue_load(number, results, outcomes)),
-            Pending::ShardVersion(to, read) => {
-                self.with_erasure(|erasure| erasure.check_shard_version(to, *read, results))
-            }
-            Pending::ShardRange(to, read) => self.with_erasure(|erasure| erasure.finish_shard_read(to, &read, results)),
+            Pending::ShardVersion(to, read) => self.range_server().check_shard_version(to, *read, results),
+            Pending::ShardRange(to, read) => self.range_server().finish_shard_read(to, &read, results),
             Pending::ScanList(owner) => self.recovery_handler().continue_scan(owner, results),
             Pending::ScanMeta(owner) => self.recovery_handler().finish_scan(owner, results),
             Pending::RemovalList => {
@@ -366,6 +387,14 @@ impl Pg {
             Pending::SnapshotFind(arrival) => self.write_handler().continue_find(arrival, results),
             Pending::SnapshotList(arrival) => self.write_handler().continue_snapshot_list(arrival, results),
             Pending::CandidateLoad(object) => self.write_handler().continue_candidates(&object, results),
+            Pending::Neighbours(from, arrival) => self.recovery_handler().read_neighbours(from, arrival, results),
+            Pending::NeighbourData(from, arrival, neighbours) => {
+                self.recovery_handler().compare_neighbours(from, *arrival, &neighbours, &results)
+            }
+            Pending::Salvage(number) => self.recovery_handler().continue_salvage(number, results),
+            Pending::ScrubProbe(number) => {
+                self.scrub_handler().continue_probe(number, results.iter().all(Result::is_ok))
+            }
             Pending::TrimLook => self.trim_handler().continue_trim(results),
             Pending::RescanList(number) => self.rescan_handler().continue_rescan(number, results),
             Pending::RescanMeta(number) => self.rescan_handler().finish_rescan_page(number, results),
@@ -407,6 +436,7 @@ impl Pg {
             self.retry_at = self.out.now.next_beat(self.view.config.stray_announcement);
             if self.peering.is_replica() {
                 self.recovery_handler().resend_grant();
+                self.report_fullness();
             } else {
                 self.peering_handler().announce();
             }
@@ -496,6 +526,17 @@ impl Pg {
 
     fn request_lease(&mut self, peer: PeerId) {
         Leases::request(&self.view, peer, self.writes.committed_to(), &mut self.out);
+    }
+
+    fn hear_shard_reply(&mut self, from: PeerId, number: u64, reply: ShardReply) {
+        match self.backend {
+            Backend::Replicated => self.recovery_handler().hear_block(from, number, reply),
+            Backend::Erasure(_) => self.with_erasure(|erasure| erasure.hear_shard_reply(from, number, reply)),
+        }
+    }
+
+    fn range_server(&mut self) -> RangeServer<'_> {
+        RangeServer { view: &self.view, out: &mut self.out }
     }
 
     fn hear_grant(&mut self, from: PeerId, sent: Time, duration: Duration) {

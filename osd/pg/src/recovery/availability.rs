@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use types::{
-    Cursor, ObjectId,
+    Cursor, LogVersion, ObjectId, Release,
     simulation::{Bug, planted},
 };
 use wire::{PgStateFlags, PushSource};
@@ -13,8 +13,8 @@ use crate::{Fullness, PeerId, peering::Stage, snapshots::before_name};
 
 impl<'a> Availability<'a> {
     /// Whether the primary cannot produce the object now: it lacks the object, or too few shards have it.
-    pub(super) fn is_unavailable(&self, object: &ObjectId) -> bool {
-        self.meta.missing.contains(object) || self.backend.is_undecodable(object)
+    pub(crate) fn is_unavailable(&self, object: &ObjectId) -> bool {
+        self.meta.missing.contains(object) || self.recovery.unreadable.contains(object)
     }
 
     /// Whether the object is where it should be, and is not on its way anywhere.
@@ -35,7 +35,7 @@ impl<'a> Availability<'a> {
         }
         let pushed = (first, PeerId::FIRST)..=(head.clone(), PeerId::LAST);
         names.extend(self.recovery.pushes.range(pushed).map(|((object, _), _)| object.clone()));
-        names.extend(self.backend.undecodable().filter(|other| other.is_of_same_name(object)).cloned());
+        names.extend(self.recovery.unreadable.objects().filter(|other| other.is_of_same_name(object)).cloned());
         if !self.is_writable(&head) {
             names.insert(head);
         }
@@ -53,19 +53,30 @@ impl<'a> Availability<'a> {
 
     /// Whether some object can be recovered by log.
     pub(super) fn has_recoverable(&self) -> bool {
-        let lacking = self.view.members().filter_map(|osd| self.peers.get(&osd)).flat_map(|peer| peer.missing.keys());
-        self.meta.missing.objects().keys().chain(lacking).any(|object| self.is_recoverable(object))
-            || !self.recovery.pulls.is_empty()
+        self.recoverable().next().is_some() || !self.recovery.pulls.is_empty()
+    }
+
+    /// The missing objects that have a source, and space on a member that lacks them. The primary's come first.
+    pub(super) fn recoverable(&self) -> impl Iterator<Item = &ObjectId> {
+        let with_space = self.missing_sets().filter(|(id, _)| self.fullness_of(*id) < Fullness::Full);
+        let may_pull = self.view.fullness < Fullness::Full;
+        with_space
+            .flat_map(|(_, missing)| missing.keys())
+            .filter(move |object| (may_pull || !self.meta.missing.contains(object)) && self.is_recoverable(object))
+    }
+
+    /// The version of an object that [`Self::is_unavailable`].
+    pub(crate) fn unavailable_version(&self, object: &ObjectId) -> Option<LogVersion> {
+        self.meta.missing.get(object).map(|missing| missing.need).or(self.recovery.unreadable.version(object))
     }
 
     /// Objects of which no copy can be found now.
     pub(crate) fn unfound_objects(self) -> impl Iterator<Item = &'a ObjectId> {
-        let is_unfound =
-            move |object: &&ObjectId| !self.recovery.pulls.contains_key(*object) && !self.is_recoverable(object);
-        let undecodable = self.backend.undecodable();
-        let undecodable = undecodable
+        let is_unfound = move |object: &&ObjectId| !self.recovery.is_fetching(object) && !self.is_recoverable(object);
+        let unreadable = self.recovery.unreadable.objects();
+        let unreadable = unreadable
             .filter(move |object| !self.meta.missing.contains(object) && !self.recovery.is_on_its_way(object));
-        self.meta.missing.objects().keys().filter(is_unfound).chain(undecodable)
+        self.meta.missing.objects().keys().filter(is_unfound).chain(unreadable)
     }
 
     /// How many those are.
@@ -109,6 +120,10 @@ impl<'a> Availability<'a> {
                 set(PgStateFlags::BACKFILL_UNFOUND, !self.recovery.backfills.is_empty());
             }
             None => {}
+        }
+        if self.is_too_full() {
+            set(PgStateFlags::RECOVERY_WAIT, running.is_none());
+            set(PgStateFlags::RECOVERY_TOOFULL, self.view.map.daemons_support(Release::FOURTH));
         }
         set(PgStateFlags::FORCED_RECOVERY, self.recovery.forced.recovery);
         set(PgStateFlags::FORCED_BACKFILL, self.recovery.forced.backfill);

@@ -6,15 +6,16 @@
 //! primary goes on from there.
 //!
 //! An object that is missing here too, since no copy of it can be found, does not stop the scan. It is held: the target gets
-//! it when it is found or given up, and until then the stored cursor stays before it.
+//! it when it is found or given up, and until then the stored cursor stays before it. If the PG cannot accept writes
+//! without the target, the object goes into the target's missing set instead, and the backfill completes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use types::{
-    Cursor, LogVersion, ObjectId, Time,
+    Cursor, LogVersion, ObjectId, Time, limits,
     simulation::{Bug, planted},
 };
-use wire::{BackfillPage, LogEntry, LogEntryKind, PgBody, PushSource};
+use wire::{BackfillPage, LogEntry, LogEntryKind, MissingObject, PgBody, PushSource};
 
 use super::{Recovery, RecoveryHandler, ScanOwner};
 use crate::{PeerId, WorkClass, outbox::Pending, snapshots::before_name};
@@ -49,7 +50,7 @@ pub struct Backfill {
     asked: Option<(Cursor, Time)>,
     /// On their way.
     pub in_flight: BTreeSet<ObjectId>,
-    /// Passed, though they are missing here.
+    /// Passed, but not sent yet: unavailable here, or without space on the target.
     pub held: BTreeSet<ObjectId>,
 }
 
@@ -76,6 +77,12 @@ impl Backfill {
     pub fn waits_for_unfound(&self, is_unavailable: impl Fn(&ObjectId) -> bool) -> bool {
         let is_done_but_for_them = self.passed == Cursor::End && self.in_flight.is_empty() && self.told == self.stored;
         is_done_but_for_them && !self.held.is_empty() && self.held.iter().all(is_unavailable)
+    }
+
+    /// Whether the head or a clone of this name is held. A write can copy one to the other, so the target then gets only
+    /// the log entries for the whole name.
+    pub fn holds_name(&self, object: &ObjectId) -> bool {
+        self.held.iter().any(|held| held.is_of_same_name(object))
     }
 
     /// Up to where the target's copy is good.
@@ -107,6 +114,9 @@ impl Backfill {
             LogEntryKind::Delete => None,
             LogEntryKind::Failed | LogEntryKind::Elsewhere => return,
         };
+        if self.passed.is_past(&entry.object) && self.holds_name(&entry.object) {
+            self.held.insert(entry.object.clone());
+        }
         if !planted(Bug::ScanIgnoresWrites) {
             self.note_version(&entry.object, version);
         }
@@ -157,7 +167,7 @@ enum Step {
 
 impl Recovery {
     /// A clone is about to be made: no scan stands between it and its live object, so that a target gets both or neither.
-    pub(crate) fn leave_name_of(&mut self, clone: &ObjectId) {
+    pub(super) fn leave_name_of(&mut self, clone: &ObjectId) {
         for (target, backfill) in &mut self.backfills {
             if backfill.leave_name(clone) {
                 self.pushes.retain(|(object, to), _| to != target || !object.is_of_same_name(clone));
@@ -166,7 +176,7 @@ impl Recovery {
     }
 
     /// A write changes what a listed page says.
-    pub(crate) fn note_scanned_change(&mut self, entry: &LogEntry) {
+    pub(super) fn note_scanned_change(&mut self, entry: &LogEntry) {
         for backfill in self.backfills.values_mut() {
             backfill.note_change(entry);
         }
@@ -184,7 +194,7 @@ impl RecoveryHandler<'_> {
     /// Goes on with a target as far as pages and places for objects allow.
     pub(super) fn advance_backfill(&mut self, target: PeerId) {
         self.push_held(target);
-        self.push_again(target);
+
         loop {
             self.want_pages(target);
             match self.next_step(target) {
@@ -207,9 +217,35 @@ impl RecoveryHandler<'_> {
     fn hold_missing(&mut self, target: PeerId) {
         let Some(backfill) = self.recovery.backfills.get_mut(&target) else { return };
         let (passed, told) = (&backfill.passed, &backfill.told);
-        let missing = self.meta.missing.objects().keys().chain(self.backend.undecodable());
+        let missing = self.meta.missing.objects().keys().chain(self.recovery.unreadable.objects());
         let missing = missing.filter(|object| passed.is_past(object) && !told.is_past(object));
-        backfill.held.extend(missing.cloned());
+        let is_marked =
+            |object: &ObjectId| self.peers.get(&target).is_some_and(|peer| peer.missing.contains_key(object));
+        backfill.held.extend(missing.filter(|object| !is_marked(object)).cloned());
+    }
+
+    /// If writes wait for this backfill and only unfound objects remain, has the target record those as missing.
+    pub(super) fn mark_unfound(&mut self, target: PeerId) {
+        let Some(backfill) = self.recovery.backfills.get(&target) else { return };
+        if self.view.interval.accepts_writes()
+            || !backfill.waits_for_unfound(|object| self.availability().is_unavailable(object))
+        {
+            return;
+        }
+        for object in backfill.held.iter().take(limits::SCAN_PAGE_OBJECTS) {
+            let Some(version) = self.availability().unavailable_version(object) else { continue };
+            self.out.send(self.view, target, PgBody::ScrubMark { object: object.clone(), version, deleted: false });
+        }
+    }
+
+    /// The target has recorded a held object as missing, so its cursor may pass the object.
+    pub(crate) fn hear_marked_unfound(&mut self, from: PeerId, object: &ObjectId, version: LogVersion) {
+        if self.availability().unavailable_version(object) == Some(version)
+            && let Some(peer) = self.peers.get_mut(&from)
+            && self.recovery.backfills.get_mut(&from).is_some_and(|backfill| backfill.held.remove(object))
+        {
+            peer.missing.insert(object.clone(), MissingObject { need: version, have: None, deleted: false });
+        }
     }
 
     /// What was held and is no longer missing here follows now.
@@ -217,20 +253,10 @@ impl RecoveryHandler<'_> {
         let Some(backfill) = self.recovery.backfills.get_mut(&target) else { return };
         let found: Vec<ObjectId> = backfill
             .held
-            .extract_if(.., |object| !self.meta.missing.contains(object) && !self.backend.is_undecodable(object))
+            .extract_if(.., |object| !self.meta.missing.contains(object) && !self.recovery.unreadable.contains(object))
             .collect();
         backfill.in_flight.extend(found.iter().cloned());
         for object in found {
-            self.begin_push(&object, target, PushSource::Backfill, None);
-        }
-    }
-
-    /// What was on its way when the copy here was found damaged; a good one is in its place now.
-    fn push_again(&mut self, target: PeerId) {
-        let Some(backfill) = self.recovery.backfills.get(&target) else { return };
-        let is_pushed = |object: &&ObjectId| self.recovery.pushes.contains_key(&((*object).clone(), target));
-        let halted: Vec<ObjectId> = backfill.in_flight.iter().filter(|object| !is_pushed(object)).cloned().collect();
-        for object in halted {
             self.begin_push(&object, target, PushSource::Backfill, None);
         }
     }
@@ -274,7 +300,9 @@ impl RecoveryHandler<'_> {
         let first = own.objects.keys().next().into_iter().chain(theirs.objects.keys().next()).min().cloned();
         if let Some(object) = first.filter(|object| bound.is_past(object)) {
             let differs = own.objects.get(&object) != theirs.objects.get(&object);
-            if differs && !self.out.permits.may_begin(WorkClass::Backfill) {
+            // The objects of one name go one by one, so that each can share blocks with the one before.
+            let follows = backfill.in_flight.iter().any(|other| other.is_of_same_name(&object));
+            if differs && (follows || !self.out.permits.may_begin(WorkClass::Backfill)) {
                 return Step::Wait;
             }
             let (own, theirs) = (own.objects.remove(&object), theirs.objects.remove(&object));
@@ -304,7 +332,7 @@ impl RecoveryHandler<'_> {
         backfill.passed = Cursor::after(object);
         backfill.since_told += 1;
         if self.meta.missing.contains(object)
-            || self.backend.is_undecodable(object)
+            || self.recovery.unreadable.contains(object)
             || own == theirs
             || own.is_none() && planted(Bug::ScanKeepsRemoved)
         {

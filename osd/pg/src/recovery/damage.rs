@@ -11,7 +11,7 @@ use types::{ErrorKind, LogVersion, ObjectId, Result, StoreReadResult};
 use wire::{InconsistencyFlags, InconsistentCopy, InconsistentObject, LogEntryKind, MissingObject};
 
 use super::RecoveryHandler;
-use crate::{outbox::FollowUp, write::ObjectState};
+use crate::{PeerId, outbox::FollowUp, write::ObjectState};
 
 /// Damage that was met in this interval.
 #[derive(Debug, Default)]
@@ -22,6 +22,18 @@ pub(crate) struct Damage {
     hopeless: BTreeSet<ObjectId>,
 }
 
+impl Damage {
+    pub fn forget(&mut self, object: &ObjectId) {
+        self.fetched.remove(object);
+        self.hopeless.remove(object);
+    }
+
+    /// Another peer may have the damaged blocks.
+    pub fn retry(&mut self) {
+        self.hopeless.clear();
+    }
+}
+
 /// Whether the store says that what was asked for is damaged.
 pub(crate) fn is_damaged(results: &[Result<StoreReadResult>]) -> bool {
     results.iter().any(|result| result.as_ref().is_err_and(|error| error.kind == ErrorKind::Damaged))
@@ -29,7 +41,7 @@ pub(crate) fn is_damaged(results: &[Result<StoreReadResult>]) -> bool {
 
 impl RecoveryHandler<'_> {
     /// The store cannot read the object's copy here. Says whether a good one is on its way, so that it is worth waiting.
-    pub(crate) fn fetch_instead(&mut self, object: &ObjectId, results: &[Result<StoreReadResult>]) -> bool {
+    pub(super) fn fetch_instead(&mut self, object: &ObjectId, results: &[Result<StoreReadResult>]) -> bool {
         if self.meta.missing.contains(object) {
             return true;
         }
@@ -80,18 +92,51 @@ impl RecoveryHandler<'_> {
 
     /// An object that is being pushed must come here first.
     fn forget_pushes(&mut self, object: &ObjectId) {
-        self.recovery.pushes.retain(|(pushed, _), _| pushed != object);
+        for target in self.view.members() {
+            self.recovery.hold_push(object, target);
+        }
     }
 
-    /// Somebody who was asked cannot give it. When nobody is left, the copy here is better than none.
+    /// Holds the push of an object that has a lost block, so that other objects go on. Returns whether it did.
+    pub(super) fn hold_lost(&mut self, object: &ObjectId, target: PeerId, results: &[Result<StoreReadResult>]) -> bool {
+        let version = self.version_here(object, results).filter(|_| self.recovery.damage.hopeless.contains(object));
+        let Some(version) = version else { return false };
+        self.recovery.mark_unreadable(object.clone(), version, false);
+        self.recovery.hold_push(object, target)
+    }
+
+    /// A source could not supply the object. If it was the last, the replicas may still have all blocks between them.
     pub(crate) fn note_source_failed(&mut self, object: &ObjectId) {
+        let Some(missing) = self.meta.missing.get(object) else { return };
+        if self.view.interval.shards.is_none()
+            && missing.have.is_none()
+            && self.availability().source_of(object).is_none()
+        {
+            self.begin_salvage(object, missing.need);
+        } else {
+            self.keep_damaged(object);
+        }
+    }
+
+    /// A salvage has left damage in the local replica, which has the needed version.
+    pub(super) fn note_salvage_failed(&mut self, object: &ObjectId, version: LogVersion) {
+        if self.meta.absent_witnesses(&self.view.map).is_empty() {
+            self.recovery.damage.fetched.insert(object.clone(), version);
+        }
+        self.keep_damaged(object);
+    }
+
+    /// Serves the damaged local object again, if no source is left.
+    pub(super) fn keep_damaged(&mut self, object: &ObjectId) {
         let Some(version) = self.recovery.damage.fetched.get(object).copied() else { return };
         let is_same = self.meta.missing.get(object).is_some_and(|missing| missing.need == version);
         if !is_same || self.availability().source_of(object).is_some() {
             return;
         }
         self.meta.missing.remove(object, &mut self.meta.changes);
-        self.backend.forget_undecodable(object);
+        self.recovery.unreadable.remove(object);
+        self.recovery.failed_sources.remove(object);
+        self.recovery.note_scanned_find(object, version);
         self.meta.info_changed = true;
         self.give_damaged_up(object.clone(), version);
         self.out.follow_up(FollowUp::Resume(object.clone()));
@@ -111,6 +156,7 @@ impl RecoveryHandler<'_> {
 
     /// The good copy is in its place.
     pub(super) fn note_fetched(&mut self, object: &ObjectId) {
+        self.recovery.damage.hopeless.remove(object);
         if self.recovery.damage.fetched.remove(object).is_some() {
             self.meta.note_repaired();
         }

@@ -6,15 +6,15 @@ use types::{
 };
 use wire::{PgBody, PushSource};
 
-use super::{Availability, Difference, Position, Pull, PullRequest, RecoveryHandler};
-use crate::{PeerId, outbox::Pending};
+use super::{Availability, Difference, Position, Pull, PullRequest, RecoveryHandler, sharing::push_body};
+use crate::{Fullness, PeerId, outbox::Pending};
 
 impl Availability<'_> {
     /// Who may have the version that is missing here: members that have it by their own account, then strays that do,
     /// then anybody with a copy. What is asked for is one version, and nobody gives another; so to ask in vain costs a
     /// message. A copy that is to be filled from the start may still hold the last good version of an object.
     pub(super) fn source_of(&self, object: &ObjectId) -> Option<PeerId> {
-        let need = self.meta.missing.get(object).filter(|_| !self.backend.is_undecodable(object))?.need;
+        let need = self.meta.missing.get(object).filter(|_| !self.recovery.unreadable.contains(object))?.need;
         let failed = self.recovery.failed_sources.get(object);
         let may_be_asked = |osd: &PeerId| {
             let has_copy = self.peers.get(osd).is_some_and(|peer| peer.info.history.epoch_created > Epoch::ZERO);
@@ -38,7 +38,7 @@ impl Availability<'_> {
 
 impl RecoveryHandler<'_> {
     pub(super) fn begin_pull(&mut self, object: &ObjectId) {
-        if self.recovery.pulls.contains_key(object) {
+        if self.recovery.is_fetching(object) || self.view.fullness == Fullness::Exhausted {
             return;
         }
         let (Some(from), Some(missing)) = (self.availability().source_of(object), self.meta.missing.get(object)) else {
@@ -84,11 +84,7 @@ impl RecoveryHandler<'_> {
         omap_after: Vec<u8>,
         have: Option<LogVersion>,
     ) {
-        // A copy that counts as missing here may lie in its place all the same, damaged; it is given to nobody.
-        if self.meta.missing.get(&object).is_some_and(|missing| missing.have != Some(version)) {
-            self.out.send(self.view, from, PgBody::PullFailed { object, version });
-            return;
-        }
+        // An object that is marked as missing is served too. Its version and its checksums decide.
         let position = Position { data_offset, omap_after };
         let difference = have.and_then(|base| Difference::of(&self.meta.log, &object, base, version));
         let changes = difference.map(|difference| difference.part(&position, self.view.config.recovery_chunk_bytes));
@@ -117,7 +113,7 @@ impl RecoveryHandler<'_> {
         }
         let chunk = self.part(&request.object, request.to, &request.position, PushSource::Recovery, results);
         let body = match chunk {
-            Ok(Some(chunk)) if chunk.version == request.version => PgBody::Push(Box::new(chunk)),
+            Ok(Some(chunk)) if chunk.version == request.version => push_body(self.view, chunk),
             Ok(Some(mut chunk)) if planted(Bug::AnyVersionGiven) => {
                 chunk.version = request.version;
                 PgBody::Push(Box::new(chunk))
@@ -146,7 +142,8 @@ impl RecoveryHandler<'_> {
 
     /// The OSD may have what it had not before, or is gone: it is asked anew, or no longer.
     pub(crate) fn forget_source(&mut self, osd: PeerId) {
-        self.backend.clear_undecodable();
+        self.recovery.unreadable.clear();
+        self.recovery.damage.retry();
         self.recovery.failed_sources.retain(|_, failed| {
             failed.remove(&osd);
             !failed.is_empty()

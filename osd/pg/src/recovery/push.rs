@@ -3,14 +3,14 @@
 use types::{Error, Extent, LogVersion, ObjectId, Result, StoreRead, StoreReadResult, XattrMap, limits};
 use wire::{PgBody, PushChunk, PushSource};
 
-use super::{Position, Push, Recovery, RecoveryHandler, is_damaged};
+use super::{Position, Push, Recovery, RecoveryHandler, is_damaged, sharing::push_body};
 use crate::{PeerId, outbox::FollowUp, write::ObjectState};
 
 /// Omap keys asked for one part; a part carries as many of them as fit `OMAP_BATCH_BYTES_MAX`.
 const PART_KEYS: usize = 256;
 
 impl Recovery {
-    /// Ends a push whose object cannot be decoded; a backfill holds the object. Returns whether there was a push.
+    /// Ends a push that cannot continue; a backfill holds the object. Returns whether there was a push.
     pub(crate) fn hold_push(&mut self, object: &ObjectId, target: PeerId) -> bool {
         if let Some(backfill) = self.backfills.get_mut(&target)
             && backfill.in_flight.remove(object)
@@ -68,7 +68,7 @@ impl RecoveryHandler<'_> {
             return;
         }
         push.sent_at = self.out.now;
-        if is_damaged(&results) && self.fetch_instead(object, &results) {
+        if is_damaged(&results) && (self.fetch_instead(object, &results) || self.hold_lost(object, target, &results)) {
             return;
         }
         let Some(push) = self.recovery.pushes.get_mut(&key) else { return };
@@ -91,7 +91,7 @@ impl RecoveryHandler<'_> {
         match chunk {
             Ok(Some(chunk)) => {
                 self.recovery.recovered_bytes += chunk.data.len() as u64;
-                self.out.send(self.view, target, PgBody::Push(Box::new(chunk)));
+                self.out.send(self.view, target, push_body(self.view, chunk));
             }
             Ok(None) => {
                 // The object was removed since; the member shall not have it either.
@@ -142,8 +142,7 @@ impl RecoveryHandler<'_> {
             let source = push.source;
             // A late answer to an earlier push of the same object says nothing about this one.
             let newest = self.meta.log.newest_of(object).map(|entry| entry.version);
-            let removes = push.removes;
-            if removes.is_none() && newest.is_some_and(|newest| version < newest) {
+            if push.removes.or(newest).is_some_and(|newest| version < newest) {
                 return;
             }
             self.recovery.pushes.remove(&key);

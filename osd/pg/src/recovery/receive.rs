@@ -9,9 +9,13 @@ use types::{
 };
 use wire::{ChangedPart, PgBody, PushChunk, PushSource, encode_object_info};
 
-use super::{Position, Receiving, RecoveryHandler, temporary_of};
+use super::{
+    Position, Receiving, RecoveryHandler,
+    sharing::{Shared, plan_store},
+    temporary_of,
+};
 use crate::{
-    PeerId,
+    Fullness, PeerId,
     outbox::{FollowUp, Pending},
     snapshots::index,
     write::OBJECT_INFO_XATTR,
@@ -20,24 +24,25 @@ use crate::{
 /// A part that arrived: of a whole object, or of what changed of one.
 #[derive(Debug, Clone)]
 pub struct Arrival {
-    chunk: PushChunk,
+    pub(super) chunk: PushChunk,
+    pub(super) shared: Shared,
     changes: Option<(LogVersion, Vec<Extent>)>,
 }
 
 impl Arrival {
     /// Of a whole object.
     pub fn whole(chunk: PushChunk) -> Self {
-        Self { chunk, changes: None }
+        Self { chunk, changes: None, shared: Shared::new() }
     }
 
     /// Of what changed.
     pub fn changes(changed: ChangedPart) -> Self {
-        Self { chunk: changed.part, changes: Some((changed.base, changed.extents)) }
+        Self { chunk: changed.part, changes: Some((changed.base, changed.extents)), shared: Shared::new() }
     }
 
     /// The version that it builds upon.
     fn base(&self) -> Option<LogVersion> {
-        self.changes.as_ref().map(|(base, _)| *base)
+        self.changes.as_ref().map(|(base, _)| *base).filter(|base| *base != LogVersion::ZERO)
     }
 
     fn position(&self) -> Position {
@@ -56,7 +61,7 @@ impl Arrival {
     }
 
     /// The bytes and where they belong.
-    fn writes(&self) -> Vec<(u64, bytes::Bytes)> {
+    pub(super) fn writes(&self) -> Vec<(u64, bytes::Bytes)> {
         let data = &self.chunk.data;
         let Some((_, extents)) = &self.changes else {
             return if data.is_empty() { Vec::new() } else { vec![(self.chunk.data_offset, data.clone())] };
@@ -86,8 +91,16 @@ impl RecoveryHandler<'_> {
         if self.view.is_primary() {
             self.complete_pulled(from, arrival);
         } else if self.peering.is_activated_replica() {
-            self.receive_pushed(from, &arrival);
+            self.receive(from, arrival);
         }
+    }
+
+    /// An OSD without space drops the part. The primary stops the transfer when it learns of that.
+    pub(super) fn store_part(&mut self, from: PeerId, arrival: &Arrival) {
+        if self.view.fullness == Fullness::Exhausted && arrival.chunk.info.is_some() {
+            return;
+        }
+        if self.view.is_primary() { self.receive_pulled(from, arrival) } else { self.receive_pushed(from, arrival) }
     }
 
     /// Whether the primary has asked this peer for exactly this part.
@@ -100,7 +113,7 @@ impl RecoveryHandler<'_> {
             && chunk.info.is_some()
     }
 
-    pub(crate) fn receive_pulled(&mut self, from: PeerId, arrival: &Arrival) {
+    fn receive_pulled(&mut self, from: PeerId, arrival: &Arrival) {
         let chunk = &arrival.chunk;
         let object = chunk.object.clone();
         if !self.awaits_part(from, chunk) {
@@ -232,10 +245,10 @@ impl RecoveryHandler<'_> {
                 transaction.push(StoreOp::OmapSetHeader { object: place.clone(), header });
             }
         }
-        for (offset, data) in
-            arrival.writes().into_iter().flat_map(|(offset, data)| self.backend.recovered_writes(offset, data))
-        {
-            transaction.push(StoreOp::Write { object: place.clone(), offset, data });
+        for (offset, data) in arrival.writes() {
+            let changes = plan_store(&place, offset, &data, &arrival.shared).into_iter();
+            // A new object is all holes already.
+            transaction.ops.extend(changes.filter(|op| builds_on || !matches!(op, StoreOp::Zero { .. })));
         }
         if !chunk.omap.is_empty() && !planted(Bug::PushWithoutOmap) {
             transaction.push(StoreOp::OmapSet { object: place, entries: chunk.omap.clone() });
@@ -264,7 +277,7 @@ impl RecoveryHandler<'_> {
     /// Handles a part that the primary pulled. Another shard sends no data, so the primary decodes its own first.
     fn complete_pulled(&mut self, from: PeerId, arrival: Arrival) {
         if self.backend.shard(self.view.me.shard).is_none() {
-            self.receive_pulled(from, &arrival);
+            self.receive(from, arrival);
         } else if self.awaits_part(from, &arrival.chunk) {
             self.out.follow_up(FollowUp::Decode(from, Box::new(arrival.chunk)));
         }

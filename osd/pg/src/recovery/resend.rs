@@ -8,6 +8,7 @@ use crate::PeerId;
 impl RecoveryHandler<'_> {
     /// Resends the pulls and pushes that were sent at or before a time: those of one peer, or all.
     pub(crate) fn resend_copies(&mut self, of: Option<PeerId>, sent_before: Time) {
+        self.resend_salvages(sent_before);
         let is_meant = |osd: PeerId| of.is_none_or(|of| of == osd);
         let pulls = self.recovery.pulls.iter();
         let pulls: Vec<_> = pulls
@@ -31,6 +32,7 @@ impl RecoveryHandler<'_> {
     pub(crate) fn resend_backfills(&mut self, sent_before: Time) {
         for target in self.recovery.backfills.keys().copied().collect::<Vec<_>>() {
             self.resend_backfill(target, sent_before);
+            self.mark_unfound(target);
         }
     }
 }

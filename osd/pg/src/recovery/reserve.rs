@@ -94,7 +94,9 @@ impl Availability<'_> {
                 at_work.filter(has_room).collect()
             }
             PushSource::Recovery => {
-                let lacks = |osd: &PeerId| self.peers.get(osd).is_some_and(|peer| !peer.missing.is_empty());
+                let lacks = |osd: &PeerId| {
+                    self.peers.get(osd).is_some_and(|peer| !peer.missing.is_empty() && peer.fullness < Fullness::Full)
+                };
                 let mut lacking: Vec<PeerId> = self.view.write_members().into_iter().filter(lacks).collect();
                 lacking.sort_unstable();
                 lacking

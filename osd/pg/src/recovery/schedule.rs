@@ -8,7 +8,7 @@ use types::{
 use wire::PushSource;
 
 use super::{Backfill, Recovery, RecoveryHandler};
-use crate::{PeerId, WorkClass, outbox::FollowUp};
+use crate::{Fullness, PeerId, WorkClass, outbox::FollowUp};
 
 /// How many times the usual number of objects may be in flight for clients that wait: they do not queue behind the rest.
 const WANTED_IN_FLIGHT_FACTOR: usize = 4;
@@ -25,7 +25,7 @@ impl Recovery {
     pub(crate) fn has_passed(&self, osd: PeerId, object: &ObjectId) -> bool {
         match self.backfills.get(&osd) {
             Some(_) if planted(Bug::BackfillTargetForgotten) => false,
-            Some(backfill) => backfill.passed.is_past(object) && !backfill.held.contains(object),
+            Some(backfill) => backfill.passed.is_past(object) && !backfill.holds_name(object),
             None => true,
         }
     }
@@ -70,7 +70,11 @@ impl RecoveryHandler<'_> {
             return self.out.follow_up(FollowUp::Resume(object));
         }
         if self.recovery.in_flight() < limit {
-            self.recover(&object);
+            self.recover(&object, Fullness::Exhausted);
+        }
+        if self.availability().is_stalled(&object) {
+            // A deletion need not wait.
+            self.out.follow_up(FollowUp::Resume(object.clone()));
         }
         self.recovery.wanted.insert(object);
     }
@@ -81,24 +85,22 @@ impl RecoveryHandler<'_> {
             if !self.out.permits.may_begin(WorkClass::Recovery) {
                 return;
             }
-            self.recover(&object);
+            self.recover(&object, Fullness::Full);
         }
     }
 
     fn next_to_recover(&self) -> Option<ObjectId> {
-        let members = self.view.write_members();
-        let theirs = members.iter().filter_map(|osd| self.peers.get(osd)).flat_map(|peer| peer.missing.keys());
+        // The objects of one name go one by one, so that each can share blocks with the one before.
+        let copying = || self.recovery.pulls.keys().chain(self.recovery.pushes.keys().map(|(object, _)| object));
         let is_next = |object: &&ObjectId| {
-            !self.recovery.pulls.contains_key(*object)
-                && !self.recovery.is_on_its_way(object)
-                && self.availability().is_recoverable(object)
+            !self.recovery.is_fetching(object) && !copying().any(|other| other.is_of_same_name(object))
         };
-        self.meta.missing.objects().keys().chain(theirs).find(is_next).cloned()
+        self.availability().recoverable().find(is_next).cloned()
     }
 
-    /// Brings the object here, or from here to whoever lacks it.
-    fn recover(&mut self, object: &ObjectId) {
-        if self.backend.is_undecodable(object) {
+    /// Brings the object here, or from here to the members that lack it and are less full than `limit`.
+    fn recover(&mut self, object: &ObjectId, limit: Fullness) {
+        if self.recovery.unreadable.contains(object) {
             return;
         }
         if self.meta.missing.contains(object) {
@@ -106,7 +108,10 @@ impl RecoveryHandler<'_> {
             return;
         }
         for osd in self.view.write_members() {
-            if self.availability().lacks(osd, object) && !self.recovery.pushes.contains_key(&(object.clone(), osd)) {
+            if self.availability().lacks(osd, object)
+                && self.availability().fullness_of(osd) < limit
+                && !self.recovery.pushes.contains_key(&(object.clone(), osd))
+            {
                 self.begin_push(object, osd, PushSource::Recovery, None);
             }
         }

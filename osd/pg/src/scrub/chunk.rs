@@ -97,7 +97,7 @@ impl ScrubHandler<'_> {
     pub(super) fn step_chunk(&mut self) -> bool {
         let Some(chunk) = self.scrub.chunk() else { return false };
         match &chunk.step {
-            Step::Listing => false,
+            Step::Listing | Step::Probing(..) => false,
             Step::Quieting => self.ask_digests(),
             Step::Comparing => self.compare_chunk(),
             Step::Marking(_) => self.finish_marking(),
@@ -207,7 +207,7 @@ impl ScrubHandler<'_> {
         chunk.asked_at = self.out.now;
         let is_meant = |osd: &PeerId| of.is_none_or(|of| of == *osd);
         let (osds, body): (Vec<PeerId>, PgBody) = match &chunk.step {
-            Step::Listing | Step::Quieting => return,
+            Step::Listing | Step::Quieting | Step::Probing(..) => return,
             Step::Comparing => {
                 let silent = chunk.theirs.iter().filter(|(_, digests)| digests.is_none()).map(|(osd, _)| *osd);
                 let (begin, end) = (chunk.begin.clone(), chunk.end.clone());

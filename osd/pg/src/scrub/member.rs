@@ -85,11 +85,11 @@ impl ScrubHandler<'_> {
             return;
         }
         let newest = self.meta.log.newest_of(&object);
-        let agrees = match newest {
+        let taken = match newest {
             Some(entry) => entry.version == version && (entry.kind == LogEntryKind::Delete) == deleted,
             None => !deleted && version <= self.meta.log.head(),
         };
-        let taken = agrees && self.meta.is_past_cursor(&object);
+
         let mut transaction = Transaction::new();
         if taken && deleted {
             transaction = remove_ops([object.clone()]);

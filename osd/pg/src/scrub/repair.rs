@@ -11,6 +11,7 @@ use wire::{MissingObject, PgBody};
 use super::{
     Chunk, Marking, ScrubHandler, Step,
     compare::{Cure, Verdict},
+    salvage::plan_salvage,
 };
 use crate::{PeerId, outbox::FollowUp, stored::remove_ops};
 
@@ -36,6 +37,13 @@ impl ScrubHandler<'_> {
             chunk.asked_at = self.out.now;
             self.send_marks(chunk);
             return;
+        }
+        let mut untried =
+            verdicts.iter().filter(|verdict| verdict.cure.is_none() && !run.salvaged.contains(&verdict.found.object));
+        if may_repair
+            && let Some((marking, size)) = untried.find_map(|verdict| plan_salvage(self.view, &chunk, &verdict.found))
+        {
+            return self.begin_salvage(chunk, marking, size);
         }
         let still_wrong: BTreeSet<&ObjectId> = verdicts.iter().map(|verdict| &verdict.found.object).collect();
         let healed: Vec<ObjectId> = run
@@ -69,7 +77,7 @@ impl ScrubHandler<'_> {
         }
     }
 
-    fn send_marks(&mut self, chunk: Chunk) {
+    pub(super) fn send_marks(&mut self, chunk: Chunk) {
         if let Step::Marking(marking) = &chunk.step {
             for osd in &marking.awaited {
                 self.out.send(self.view, *osd, marking.order());

@@ -10,7 +10,7 @@ use crate::{Action, PeerId, WorkClass, background::Permits};
 
 impl Scrub {
     /// When a scrub wants to be woken.
-    pub(crate) fn scrub_deadline(&self, is_serving: bool, permits: &Permits) -> Time {
+    pub(crate) fn scrub_deadline(&self, is_serving: bool, is_clean: bool, permits: &Permits) -> Time {
         if let Some((_, until)) = self.place_for {
             return until;
         }
@@ -18,7 +18,12 @@ impl Scrub {
             return Time::FAR_FUTURE;
         }
         match &self.run {
-            Some(run) if run.chunk.is_none() && run.phase > Phase::Places && !permits.is_waiting(WorkClass::Scrub) => {
+            Some(run)
+                if is_clean
+                    && run.chunk.is_none()
+                    && run.phase > Phase::Places
+                    && !permits.is_waiting(WorkClass::Scrub) =>
+            {
                 run.pause_until
             }
             // Answers and the OSD's word wake it, and `retry` asks for answers again.
@@ -74,6 +79,7 @@ impl ScrubHandler<'_> {
             suspects_beyond: 0,
             found: Vec::new(),
             attempted: BTreeSet::new(),
+            salvaged: BTreeSet::new(),
             repaired: 0,
             chunk: None,
             chunk_objects: self.view.config.scrub.chunk_objects(depth),
@@ -104,11 +110,7 @@ impl ScrubHandler<'_> {
 
     /// Somebody lacks something: the run waits until everything is there again.
     fn hold_run(&mut self) {
-        let retry = self.view.config.retry;
-        let Some(run) = &mut self.scrub.run else { return };
-        if run.pause_until <= self.out.now {
-            run.pause_until = self.out.now + retry;
-        }
+        let Some(run) = &self.scrub.run else { return };
         if run.chunk.as_ref().is_some_and(|chunk| !chunk.is_marking()) {
             self.drop_chunk();
         }

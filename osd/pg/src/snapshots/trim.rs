@@ -5,7 +5,8 @@
 //! group's own; a clone that preserves nothing any more is removed -> when the OSD permits it, the next few
 //! ```
 //! What is done is gone from the index, so a new primary goes on where the one before it was, and needs no other record.
-//! Trims wait until the group is clean: then every member has every clone and its entries.
+//! Trims wait until the group is clean: then every member has every clone and its entries. If recovery waits for
+//! space, the names that every member has are trimmed at once, and the index is read again when the PG is clean.
 
 use types::{LogVersion, Result, SnapshotId, StoreRead, StoreReadResult, Time, Transaction};
 use wire::{ClientOp, OpFlags, OpTarget, SnapshotContext, StepSet, SubOp};
@@ -32,6 +33,8 @@ pub(crate) struct Trim {
     looking: bool,
     /// Whether the walk has begun anew since: then the answer says nothing of where it goes on.
     is_answer_void: bool,
+    /// Whether the walk may have left out clones, because the PG was not clean.
+    is_partial: bool,
     /// Trims that have not been carried out.
     open: usize,
     /// The newest trim's entry.
@@ -47,6 +50,8 @@ pub(crate) enum TrimProgress {
     Dequeued,
     /// The PG is no longer clean. The index is read again from the start once it is.
     Postponed,
+    /// A member lacks an object of this name.
+    Skipped,
     /// The trim became this log entry.
     Logged(LogVersion),
 }
@@ -76,6 +81,7 @@ impl Trim {
         match progress {
             TrimProgress::Dequeued => self.open = self.open.saturating_sub(1),
             TrimProgress::Postponed => (self.open, self.walked_for) = (self.open.saturating_sub(1), 0),
+            TrimProgress::Skipped => (self.open, self.is_partial) = (self.open.saturating_sub(1), true),
             TrimProgress::Logged(version) => self.version = version,
         }
     }
@@ -90,8 +96,11 @@ pub(crate) struct TrimHandler<'a> {
 }
 
 impl TrimHandler<'_> {
-    /// Starts the next batch. The PG must be clean, and no rescan may be due.
-    pub(crate) fn progress_trim(&mut self, committed_to: LogVersion) {
+    /// Starts the next batch. If the PG is clean, no rescan may be due.
+    pub(crate) fn progress_trim(&mut self, committed_to: LogVersion, is_clean: bool) {
+        if std::mem::replace(&mut self.trim.is_partial, !is_clean) && is_clean {
+            self.trim.walked_for = 0;
+        }
         let removed = self.view.map.removed_snapshots(self.view.pg.pool);
         if self.trim.walked_for != removed.count() {
             self.trim.walked_for = removed.count();

@@ -15,7 +15,7 @@ use crate::{
     fence::{check_blocklist, is_blocklisted},
     outbox::{FollowUp, Pending},
     peering::Stage,
-    recovery::is_damaged,
+    recovery::{RecoveryGate, is_damaged},
     snapshots::{Candidates, check_snapshots, is_trim, rollback_of, trim::TrimProgress},
 };
 
@@ -217,8 +217,15 @@ impl WriteHandler<'_> {
         let Some(queue) = self.writes.objects.get(object) else { return false };
         let Some(front) = queue.waiting.front() else { return false };
         if is_trim(&front.op.ops) && !self.availability().is_clean() {
-            self.out.follow_up(FollowUp::Trim(TrimProgress::Postponed));
-            return self.pop_waiting(object).is_some();
+            let needs_space = self.availability().trims_for_space();
+            if !needs_space || !self.unwritable(object, &front.op).is_empty() {
+                self.out.follow_up(FollowUp::Trim(if needs_space {
+                    TrimProgress::Skipped
+                } else {
+                    TrimProgress::Postponed
+                }));
+                return self.pop_waiting(object).is_some();
+            }
         }
         if queue.reads > 0 {
             return false;
@@ -259,6 +266,9 @@ impl WriteHandler<'_> {
             && let Some(has_changed) = self.hold_for_space(object)
         {
             return has_changed;
+        }
+        if let Some(state) = self.stand_in_for_missing(object) {
+            return self.run_write(object, Loaded { state, ..Loaded::default() });
         }
         if self.find_candidates(object) || self.find_copy(object) {
             return false;
@@ -308,7 +318,11 @@ impl WriteHandler<'_> {
         if rollback_of(&op.ops).is_some() || is_trim(&op.ops) {
             return self.availability().unwritable_of_name(object);
         }
-        if self.availability().is_writable(object) { Vec::new() } else { vec![object.clone()] }
+        if self.availability().is_writable(object) || self.skips_recovery(object, op) {
+            Vec::new()
+        } else {
+            vec![object.clone()]
+        }
     }
 
     fn begin_read(&mut self, object: &ObjectId) -> bool {
@@ -317,8 +331,8 @@ impl WriteHandler<'_> {
             return false;
         }
         let Some(front) = queue.ahead.front().or(queue.waiting.front()) else { return false };
-        if let Some(undecodable) = self.backend.blocking_reads_of(object) {
-            self.recovery.prioritize([undecodable.clone()]);
+        if let Some(unreadable) = self.recovery.unreadable().blocking_reads_of(object) {
+            self.recovery.prioritize([unreadable.clone()]);
             return false;
         }
         let looks_at_clones =
@@ -378,7 +392,7 @@ impl WriteHandler<'_> {
         // A copy is replaced when nothing is on its way to it: the write before this one wakes it.
         let is_awaited = queue.in_flight > 0;
         if let Some(damaged) = damaged_object(&asked, &results)
-            && (is_awaited || self.recovery_handler().fetch_instead(&damaged, &results))
+            && (is_awaited || RecoveryGate::repair(self, &damaged, &results))
         {
             return;
         }

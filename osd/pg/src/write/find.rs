@@ -11,7 +11,7 @@ use crate::{
     Action, CopiedObject,
     copy::copy_of,
     outbox::Pending,
-    recovery::is_damaged,
+    recovery::{RecoveryGate, is_damaged},
     snapshots::{before_name, listed_of_name, rollback_of},
 };
 
@@ -70,7 +70,7 @@ impl WriteHandler<'_> {
         if is_damaged(&results) {
             let damaged = read.listed.iter().zip(&results).find(|(_, result)| is_damaged(std::slice::from_ref(result)));
             let damaged = damaged.map(|(object, _)| object.clone());
-            if damaged.is_some_and(|object| self.recovery_handler().fetch_instead(&object, &results)) {
+            if damaged.is_some_and(|object| RecoveryGate::repair(self, &object, &results)) {
                 self.read_later(arrival);
                 return;
             }

@@ -13,7 +13,7 @@ use wire::{OpFailure, OpSuccess, SubOp, SubOpResult};
 
 use super::{CallOutcomes, Existing, Loaded, WriteHandler, plan, reads_of};
 use crate::{
-    recovery::is_damaged,
+    recovery::{RecoveryGate, is_damaged},
     snapshots::{Candidates, holds},
 };
 
@@ -28,7 +28,7 @@ impl WriteHandler<'_> {
         let Some(read) = self.writes.reads.get(&arrival) else { return };
         if is_damaged(&results) {
             let object = read.source.clone();
-            if self.recovery_handler().fetch_instead(&object, &results) {
+            if RecoveryGate::repair(self, &object, &results) {
                 self.read_later(arrival);
                 return;
             }

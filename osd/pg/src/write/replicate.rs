@@ -178,7 +178,7 @@ impl WriteHandler<'_> {
         let (object, version) = (entry.object.clone(), entry.version);
         let user_version = entry.user_version;
         if let [clone, _] = &entries[..] {
-            self.recovery.leave_name_of(&clone.object);
+            self.recovery.note_clone(&clone.object);
         }
         let is_copied = entries.iter().any(|entry| self.recovery.is_on_its_way(&entry.object));
         assert!(!is_copied, "recovery.still: {object} is written while it is being copied");
@@ -241,8 +241,12 @@ impl WriteHandler<'_> {
 
     /// Log, account and memory of requests after a write: the same on every member.
     fn take_entries(&mut self, write: &Replicate) {
+        self.backend.add_undo(&write.undo, self.meta);
         for entry in &write.entries {
-            self.recovery.note_scanned_change(entry);
+            if entry.kind == LogEntryKind::Delete {
+                self.note_deleted(&entry.object);
+            }
+            self.recovery.note_entry(entry, &mut self.meta.changes);
             self.note_given_up(entry);
             self.meta.log.append(Arc::clone(entry), &mut self.meta.changes);
             if let Some(request) = entry.request {
@@ -251,7 +255,7 @@ impl WriteHandler<'_> {
             }
             self.meta.info.last_user_version = self.meta.info.last_user_version.max(entry.user_version);
         }
-        self.backend.add_undo(&write.undo, &mut self.meta.changes);
+
         self.backend.raise_commit_floor(self.meta, write.committed_to);
         let outcomes = self.meta.log.trim(write.trim_to, &mut self.meta.changes);
         if !planted(Bug::TrimmedAnswersForgotten) {

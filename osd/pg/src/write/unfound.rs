@@ -64,6 +64,12 @@ impl WriteHandler<'_> {
                 Error::invalid("an erasure-coded pool cannot revert unfound objects; use `mark_unfound_lost delete`");
             return self.out.reply(self.view, open, Err(OpFailure { error, step: None }));
         }
+        if fate == UnfoundFate::Revert && !self.meta.missing.contains(&object) {
+            let error = Error::invalid(format!(
+                "cannot revert {object}: it is damaged, not missing; save its intact ranges and delete it"
+            ));
+            return self.out.reply(self.view, open, Err(OpFailure { error, step: None }));
+        }
         let own = self.meta.missing.get(&object).and_then(|missing| missing.have);
         let elsewhere = self.peers.iter().filter_map(|(osd, peer)| {
             peer.missing.get(&object).and_then(|missing| missing.have).map(|have| (have, *osd))
@@ -97,8 +103,7 @@ impl WriteHandler<'_> {
     }
 
     fn remove_unfound(&mut self, open: OpenOp, object: ObjectId, count: usize) {
-        let undecodable = self.backend.forget_undecodable(&object);
-        let prior = self.meta.missing.get(&object).map(|missing| missing.need).or(undecodable).unwrap_or_default();
+        let prior = self.availability().unavailable_version(&object).unwrap_or_default();
         if let Some(queue) = self.writes.objects.get_mut(&object) {
             queue.state = None;
         }
@@ -106,9 +111,7 @@ impl WriteHandler<'_> {
         tracing::warn!(pg = %self.view.pg, %object, version = %prior, "deleting an unfound object at the operator's request");
         // Its bytes are not known any more; the count of objects is.
         self.meta.info.objects = self.meta.info.objects.saturating_sub(u64::from(!object.is_clone()));
-        for peer in self.peers.values_mut() {
-            peer.missing.remove(&object);
-        }
+
         let change = remove_ops([object]);
         self.submit_given_up(open, entry, (change.clone(), change), vec![number_of(count)]);
     }

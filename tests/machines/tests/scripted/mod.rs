@@ -1,10 +1,12 @@
 //! Scripted cases. Those with one OSD drive a PG directly (`single`); the others use [`tests_machines::Script`].
 
 mod copy_from;
+mod damage;
 mod fencing;
 mod monitor;
 mod peering;
 mod recovery;
+mod recovery_space;
 mod single;
 mod snapshots;
 mod space;

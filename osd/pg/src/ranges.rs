@@ -1,4 +1,5 @@
-//! A shard replies to the primary's reads. Strays reply too: they may hold the only other shards of an object.
+//! A replica or shard replies to the primary's reads of ranges. Strays reply too, and so does a member whose object a
+//! scrub has marked as missing: either may hold the last intact copy of a block.
 //!
 //! The version is read first and the data afterwards. The parts of one store read can see different moments, so
 //! reading both together could pair the new version of an object with its old data.
@@ -9,16 +10,20 @@ use types::{
 };
 use wire::{PgBody, ShardRead, ShardReply};
 
-use super::ErasureHandler;
-use crate::{PeerId, outbox::Pending, write::ObjectState};
+use crate::{
+    PeerId,
+    outbox::{FollowUp, Outbox, Pending},
+    view::View,
+    write::ObjectState,
+};
 
-impl ErasureHandler<'_> {
+pub(crate) struct RangeServer<'a> {
+    pub view: &'a View,
+    pub out: &'a mut Outbox,
+}
+
+impl RangeServer<'_> {
     pub(crate) fn handle_shard_read(&mut self, from: PeerId, read: ShardRead) {
-        // A shard that a scrub rejected is still in the store, with the right version.
-        let is_missing = self.meta.missing.get(&read.object).is_some_and(|missing| missing.have != Some(read.version));
-        if is_missing && !planted(Bug::ShardVersionIgnored) {
-            return self.reply_to_shard_read(from, read.number, ShardReply::Absent);
-        }
         let meta = StoreRead::Meta { object: read.object.clone() };
         self.out.read(vec![meta], Pending::ShardVersion(from, Box::new(read)));
     }
@@ -41,7 +46,7 @@ impl ErasureHandler<'_> {
     }
 
     /// Reads the range. The caller has established that the object has the requested version.
-    pub(super) fn read_shard(&mut self, to: PeerId, read: ShardRead) {
+    pub(crate) fn read_shard(&mut self, to: PeerId, read: ShardRead) {
         let (object, extent) = (read.object.clone(), read.extent);
         let range =
             if read.extents_only { StoreRead::Extents { object, extent } } else { StoreRead::Data { object, extent } };
@@ -65,7 +70,7 @@ impl ErasureHandler<'_> {
 
     fn reply_to_shard_read(&mut self, to: PeerId, number: u64, reply: ShardReply) {
         if to == self.view.me {
-            self.hear_shard_reply(to, number, reply);
+            self.out.follow_up(FollowUp::OwnRange(number, reply));
         } else {
             self.out.send(self.view, to, PgBody::ShardReply { number, reply });
         }

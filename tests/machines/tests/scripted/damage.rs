@@ -1,0 +1,118 @@
+//! Corrupt blocks on several replicas or shards of one object.
+
+use std::time::Duration;
+
+use tests_machines::Script;
+use types::{ErrorKind, Extent};
+use wire::{PgStateFlags, ScrubOrder, SubOp, SubOpResult, UnfoundFate};
+
+use super::{
+    recovery::give_up,
+    recovery_space::{BLOCK, blocks},
+};
+
+const VICTIM: &str = "object-victim";
+
+/// The last block is partial.
+fn content() -> bytes::Bytes {
+    blocks(1, 40).slice(100..)
+}
+
+/// Damages the given block at each given position.
+fn damaged(mut script: Script, damage: &[(usize, u64)]) -> Script {
+    script.write(VICTIM, content());
+    damage.iter().for_each(|(position, block)| script.damage(*position, VICTIM, block * BLOCK));
+    script
+}
+
+fn decodable() -> [Script; 4] {
+    [
+        damaged(Script::replicated(2), &[(0, 3), (1, 4), (0, 39)]),
+        damaged(Script::erasure(2, 1), &[(0, 3), (1, 4)]),
+        damaged(Script::erasure(2, 1), &[(1, 19), (2, 0)]),
+        damaged(Script::erasure(2, 1), &[(0, 0), (1, 1), (2, 2), (0, 3)]),
+    ]
+}
+
+fn assert_repaired(mut script: Script) {
+    script.pass(Duration::from_secs(10));
+    assert!(!script.has_damage());
+    script.wait_until_healed();
+    assert!(script.read(VICTIM) == Ok(content()));
+}
+
+#[test]
+fn a_read_succeeds_and_repairs_if_every_block_is_intact_somewhere() {
+    for mut script in decodable() {
+        assert!(script.read(VICTIM) == Ok(content()));
+        assert_repaired(script);
+    }
+}
+
+#[test]
+fn a_scrub_repairs_if_every_block_is_intact_somewhere() {
+    for mut script in decodable() {
+        script.send_to_pg(SubOp::ScrubPg(ScrubOrder::Repair));
+        assert_repaired(script);
+    }
+}
+
+fn assert_partly_readable(script: &mut Script) {
+    assert_eq!(script.read(VICTIM).err(), Some(ErrorKind::Damaged));
+    assert_eq!(
+        script.run(VICTIM, SubOp::Read(Extent { offset: 0, length: 16 })),
+        Ok(SubOpResult::Data(content().slice(..16)))
+    );
+}
+
+#[test]
+fn a_failed_repair_leaves_the_intact_blocks_readable() {
+    for script in [Script::replicated(2), Script::erasure(2, 1)] {
+        let mut script = damaged(script, &[(0, 3), (1, 3)]);
+        script.send_to_pg(SubOp::ScrubPg(ScrubOrder::Repair));
+        script.pass(Duration::from_secs(10));
+        assert_eq!(script.state().to_string(), "active+clean+inconsistent");
+        assert_partly_readable(&mut script);
+    }
+}
+
+#[test]
+fn a_lost_block_does_not_stop_the_writes_of_its_pg() {
+    for is_given_up in [false, true] {
+        let mut replicated = Script::replicated(2);
+        replicated.command("osd pool set p min_size 2");
+        for script in [replicated, Script::erasure(2, 1)] {
+            let mut script = damaged(script, &[(0, 3)]);
+            (0..5).for_each(|number| script.write(&format!("other-{number}"), "old"));
+            let (size, lost) = (script.acting().len(), *script.acting().last().unwrap());
+            script.kill(lost);
+            script.command(&format!("osd out {lost}"));
+            script.mark_lost(lost);
+            script.wait_for(PgStateFlags::ACTIVE.with(PgStateFlags::RECOVERY_UNFOUND));
+            assert_eq!(script.acting().len(), size);
+            script.write("other-0", "new");
+            assert_partly_readable(&mut script);
+
+            assert!(give_up(&mut script, UnfoundFate::Revert).is_err(), "there is no older version");
+            if is_given_up {
+                give_up(&mut script, UnfoundFate::Delete).unwrap();
+            } else {
+                script.run(VICTIM, SubOp::Remove).unwrap();
+            }
+            script.send_to_pg(SubOp::ScrubPg(ScrubOrder::DeepScrub));
+            script.wait_until_healed();
+        }
+    }
+}
+
+#[test]
+fn repair_does_not_pause_between_objects() {
+    let mut script = Script::replicated(2);
+    for name in (0..60).map(|number| format!("o{number}")) {
+        script.write(&name, "data");
+        script.damage(1, &name, 0);
+    }
+    script.send_to_pg(SubOp::ScrubPg(ScrubOrder::Repair));
+    script.pass(Duration::from_secs(15));
+    assert!(!script.has_damage());
+}
