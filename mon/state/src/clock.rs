@@ -7,7 +7,10 @@
 //! 2. It steps by more than [`TOLERANCE_MS`] only for a majority of two or more hosts, for the operator, or for the
 //!    downtime before this leader began.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use types::{ClusterTime, MonId, Time};
 
@@ -20,6 +23,8 @@ use crate::{
 const TOLERANCE_MS: u64 = 60_000;
 /// The longest downtime that is accepted on the word of one clock.
 const DOWNTIME_MS_MAX: u64 = 7 * 24 * 3_600_000;
+/// How long that clock can take the downtime back. NTP corrects a clock within minutes of a boot.
+const DOWNTIME_REVOCABLE_FOR: Duration = Duration::from_secs(3600);
 
 /// A time that advances with the monotonic clock.
 #[derive(Debug, Clone, Copy)]
@@ -82,8 +87,9 @@ pub(crate) struct Clock {
     sequence: u64,
     /// The previous leader's time, until the downtime since then is known.
     inherited: Option<Running>,
-    /// Downtime that only one clock vouches for. That clock may take it back.
+    /// Downtime that only one clock vouches for. That clock may take it back until `revocable_until`.
     assumed_ms: u64,
+    revocable_until: Time,
 }
 
 impl Clock {
@@ -127,12 +133,13 @@ impl Clock {
         let inherited = self.inherited.filter(|_| clocks.values.len() * 2 > clocks.hosts);
         if let Some(downtime_ms) = inherited.and_then(|inherited| downtime_ms(inherited.at(now), wall_ms)) {
             (self.inherited, self.assumed_ms) = (None, downtime_ms);
+            self.revocable_until = now + DOWNTIME_REVOCABLE_FOR;
             confirmed_ms = confirmed_ms.saturating_add(downtime_ms);
         }
         let back_ms = confirmed_ms.saturating_sub(wall_ms);
         if wall_ms.abs_diff(confirmed_ms) <= TOLERANCE_MS {
             (self.inherited, confirmed_ms) = (None, wall_ms);
-        } else if (1..=self.assumed_ms + TOLERANCE_MS).contains(&back_ms) {
+        } else if now < self.revocable_until && (1..=self.assumed_ms + TOLERANCE_MS).contains(&back_ms) {
             (self.assumed_ms, confirmed_ms) = (self.assumed_ms.saturating_sub(back_ms), wall_ms);
         }
         self.set(now, ClusterTime::new(confirmed_ms, wall_ms));

@@ -61,8 +61,8 @@ fn key(id: &str) -> String {
 }
 
 /// Those that nobody has archived and that are not long past.
-pub(crate) fn recent(state: &State) -> impl Iterator<Item = Crash> {
-    let since_ms = state.time_ms().saturating_sub(u64::try_from(RECENT.as_millis()).unwrap_or(u64::MAX));
+pub(crate) fn recent(state: &State, now_ms: u64) -> impl Iterator<Item = Crash> {
+    let since_ms = now_ms.saturating_sub(u64::try_from(RECENT.as_millis()).unwrap_or(u64::MAX));
     let is_recent = move |crash: &Crash| crash.archived.is_none() && crash.timestamp_ms >= since_ms;
     // One that cannot be read is found by whoever lists them.
     crashes(state).filter_map(Result::ok).filter(is_recent)
@@ -174,7 +174,7 @@ pub(super) fn prune(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -
 pub(super) fn stat(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     let times: Vec<u64> = crashes(view.state).map(|crash| Ok(crash?.timestamp_ms)).collect::<Result<_>>()?;
     let older = |days: u64| {
-        let before_ms = view.state.time_ms().saturating_sub(days * DAY_MS);
+        let before_ms = view.memory.clock.at(view.now).now_ms().saturating_sub(days * DAY_MS);
         times.iter().filter(|time| **time < before_ms).count()
     };
     let mut answer = answer_json(&json!({

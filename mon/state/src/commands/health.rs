@@ -306,7 +306,7 @@ fn osd_full(view: &View<'_>, code: &'static str, severity: Severity) -> Option<C
 }
 
 fn recent_crash(view: &View<'_>) -> Option<Check> {
-    let crashes: Vec<_> = crash::recent(view.state).collect();
+    let crashes: Vec<_> = crash::recent(view.state, view.memory.clock.at(view.now).earliest_ms()).collect();
     let daemons: BTreeSet<&str> = crashes.iter().map(|crash| crash.entity_name.as_str()).collect();
     let line = |crash: &crash::Crash| {
         let (entity, host, time) = (&crash.entity_name, &crash.utsname_hostname, &crash.timestamp);

@@ -126,11 +126,11 @@ fn plan_reported(now: Time, settings: &Settings, memory: &mut Memory, draft: &mu
     Ok(())
 }
 
-/// Whether the OSD has sent a beacon during the silence that its peers report.
+/// Whether the OSD still sends beacons and no report proves its death. A closed port may be a firewall.
 fn may_be_cut_off(now: Time, memory: &Memory, osd: OsdId) -> bool {
     let mut reports = memory.failures.get(&osd).into_iter().flat_map(BTreeMap::values);
     memory.osds.get(&osd).is_some_and(|heard| heard.said.is_some() && now.since(heard.at) < ALIVE_WITHIN)
-        && reports.all(|report| matches!(report.evidence, FailureEvidence::Silent(_)))
+        && reports.all(|report| report.evidence != FailureEvidence::Refused)
 }
 
 /// An OSD stops on purpose.

@@ -7,12 +7,14 @@ use wire::{ControlRequest, FailureEvidence, OsdFailure};
 
 use super::rig::{Rig, boot};
 
+const SILENT: FailureEvidence = FailureEvidence::Silent(Duration::from_secs(5));
+
 fn start(rig: &mut Rig, osd: u32, nonce: u64) {
     rig.ask(EntityName::osd(OsdId(osd)), boot(osd, &format!("h{osd}"), nonce, osd.into(), 1 << 40));
 }
 
 /// Cuts the OSDs below `cut` off from the others. Each OSD notices at its own time. Returns the OSDs that stay up.
-fn partition(rig: &mut Rig, cut: u32, random: &mut SeededRandom) -> Vec<u32> {
+fn partition(rig: &mut Rig, cut: u32, evidence: FailureEvidence, random: &mut SeededRandom) -> Vec<u32> {
     let osds: Vec<_> = rig.map().osds.iter().map(|(id, osd)| (*id, osd.nonce, 4 + random.below(7))).collect();
     let mut settled = None;
     for quarter in 0..64 {
@@ -23,7 +25,6 @@ fn partition(rig: &mut Rig, cut: u32, random: &mut SeededRandom) -> Vec<u32> {
             for &(target, nonce, _) in
                 osds.iter().filter(|(far, ..)| quarter >= first && (far.0 < cut) != (osd.0 < cut))
             {
-                let evidence = FailureEvidence::Silent(Duration::from_secs(5));
                 rig.ask(
                     EntityName::osd(osd),
                     ControlRequest::Failure(OsdFailure { reporter: osd, target, nonce, evidence }),
@@ -37,12 +38,12 @@ fn partition(rig: &mut Rig, cut: u32, random: &mut SeededRandom) -> Vec<u32> {
 
 #[test]
 fn the_larger_side_stays_up_whichever_reports_first() {
-    for seed in 0..5 {
+    for (seed, evidence) in (0..6).zip([SILENT, FailureEvidence::Closed].into_iter().cycle()) {
         for (count, cut, expected) in [(4, 2, 0..2), (6, 3, 0..3), (5, 2, 2..5), (6, 4, 0..4)] {
             let mut rig = Rig::new();
             (0..count).for_each(|osd| start(&mut rig, osd, 1));
             assert_eq!(
-                partition(&mut rig, cut, &mut SeededRandom::new(Seed(seed))),
+                partition(&mut rig, cut, evidence, &mut SeededRandom::new(Seed(seed))),
                 Vec::from_iter(expected),
                 "seed {seed}"
             );
@@ -55,5 +56,5 @@ fn a_side_that_restarts_does_not_displace_the_side_that_kept_serving() {
     let mut rig = Rig::new();
     (0..5).for_each(|osd| start(&mut rig, osd, 1));
     (0..3).for_each(|osd| start(&mut rig, osd, 2));
-    assert_eq!(partition(&mut rig, 3, &mut SeededRandom::new(Seed(0))), [3, 4]);
+    assert_eq!(partition(&mut rig, 3, SILENT, &mut SeededRandom::new(Seed(0))), [3, 4]);
 }

@@ -157,6 +157,17 @@ fn a_clock_that_is_wrong_at_the_start_needs_no_confirmation_once_it_returns() {
 }
 
 #[test]
+fn a_later_step_back_is_not_taken_for_a_correction_of_the_downtime() {
+    let mut hosts = Hosts::new(1);
+    hosts.restart(5, &[0]);
+    hosts.rig.wait(Duration::from_secs(3600));
+    hosts.set(&[-3]);
+    assert_eq!(hosts.errors(), [-3, 0]);
+    hosts.set(&[0]);
+    assert_eq!(hosts.errors(), [0, 0]);
+}
+
+#[test]
 fn frequent_events_do_not_slow_the_confirmed_time() {
     let mut hosts = Hosts::new(1);
     hosts.set(&[365]);
