@@ -46,3 +46,20 @@ async fn a_block_client_manages_snapshots_only_where_it_may_write() {
     let own = reader.pool("own").await.unwrap();
     assert_eq!(own.self_managed_snapshots().create().await.unwrap_err().kind, ErrorKind::Denied);
 }
+
+#[tokio::test]
+async fn the_keys_of_openstack_and_proxmox_work() {
+    let memory = cluster_with_two_pools().await;
+    let admin = memory.connect().await.unwrap();
+    let key = |service| ["auth", "get-or-create", "client.cinder", service, "profile rbd pool=own namespace=a"];
+    admin.command_line(&key("mon"), "").await.unwrap_err();
+    admin.command_line(&key("mgr"), "").await.unwrap();
+    admin.command_line(&["osd", "pool", "application", "enable", "own", "rbd"], "").await.unwrap();
+    for (name, monitors) in [("new", "profile rbd"), ("old", "allow r")] {
+        let cluster =
+            Cluster::connect(&client_with(&memory, name, monitors, "profile rbd pool=own").await).await.unwrap();
+        cluster.command_line(&["df"], "").await.unwrap();
+        cluster.command_line(&["mon", "dump"], "").await.unwrap();
+        cluster.pool("own").await.unwrap().self_managed_snapshots().create().await.unwrap();
+    }
+}

@@ -202,7 +202,8 @@ impl Capabilities {
         let checked = match service {
             Service::Osd => text.parse::<OsdCapabilities>().map(drop),
             Service::Mds => text.parse::<MdsCapabilities>().map(drop),
-            Service::Mon | Service::Mgr => text.parse::<CommandCapabilities>().map(drop),
+            Service::Mon => text.parse::<CommandCapabilities>().and_then(|parsed| parsed.check_for_monitors()),
+            Service::Mgr => text.parse::<CommandCapabilities>().map(drop),
         };
         checked.map_err(|error| error.context(format!("{service} '{text}'")))?;
         self.0.insert(service, text.to_owned());

@@ -179,8 +179,12 @@ impl State {
         }
         let capabilities: CommandCapabilities = self.capabilities(asker, Service::Mon)?.parse()?;
         let Err(refusal) = capabilities.may(access) else { return Ok(()) };
-        let name = (access.argument)("pool").filter(|_| capabilities.may_in_writable_pools(access));
+        let name = (access.argument)("pool");
         let pool = self.map().zip(name).and_then(|(map, name)| map.pools.values().find(|pool| pool.name == name));
+        let pool = pool.filter(|pool| {
+            capabilities.may_in_writable_pools(access)
+                || (pool.applications.contains_key("rbd") && capabilities.may_in_writable_block_pools(access))
+        });
         let Some(pool) = pool else { return Err(refusal.of(asker)) };
         let on_osds: auth::OsdCapabilities = self.capabilities(asker, Service::Osd)?.parse()?;
         on_osds.in_pool(&pool.name, &pool.applications).may_write_a_namespace().map_err(|refusal| refusal.of(asker))

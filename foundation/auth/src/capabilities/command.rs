@@ -26,9 +26,17 @@ enum Condition {
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Grant {
     Everything(Permissions),
-    Service { name: String, permissions: Permissions },
-    Command { prefix: String, with: Vec<(String, Condition)> },
+    Service {
+        name: String,
+        permissions: Permissions,
+    },
+    Command {
+        prefix: String,
+        with: Vec<(String, Condition)>,
+    },
     Profile(&'static str),
+    /// A profile for the commands whose `pool` and `namespace` arguments have these values.
+    ScopedProfile(&'static str, Vec<(&'static str, String)>),
 }
 
 /// An entity's capabilities for monitors or managers.
@@ -63,29 +71,25 @@ struct Profile {
     commands: &'static [&'static str],
 }
 
+/// Ceph: `df`, `status`, `health` and `fsid` belong to the service `mon`, which its client profiles may read.
+const CLIENT_SERVICES: &[(&str, Permissions)] = &[
+    ("mon", Permissions::READ),
+    ("osd", Permissions::READ),
+    ("pg", Permissions::READ),
+    ("df", Permissions::READ),
+    ("status", Permissions::READ),
+    ("health", Permissions::READ),
+    ("fsid", Permissions::READ),
+];
+
 /// Ceph's profiles that make sense here. Whoever uses objects must see the monitors' and the OSDs' part of the map.
 const PROFILES: &[Profile] = &[
     Profile { name: "read-only", everything: Permissions::READ, services: &[], commands: &[] },
     Profile { name: "read-write", everything: READ_WRITE, services: &[], commands: &[] },
-    Profile {
-        name: "simple-rados-client",
-        everything: Permissions::NONE,
-        services: &[("mon", Permissions::READ), ("osd", Permissions::READ), ("pg", Permissions::READ)],
-        commands: &[],
-    },
+    Profile { name: "simple-rados-client", everything: Permissions::NONE, services: CLIENT_SERVICES, commands: &[] },
     // Ceph: "The rbd profile permits to blocklist other clients", which is how an image's exclusive lock is broken.
-    Profile {
-        name: "rbd",
-        everything: Permissions::NONE,
-        services: &[("mon", Permissions::READ), ("osd", Permissions::READ), ("pg", Permissions::READ)],
-        commands: &["osd blocklist add"],
-    },
-    Profile {
-        name: "rbd-read-only",
-        everything: Permissions::NONE,
-        services: &[("mon", Permissions::READ), ("osd", Permissions::READ), ("pg", Permissions::READ)],
-        commands: &[],
-    },
+    Profile { name: "rbd", everything: Permissions::NONE, services: CLIENT_SERVICES, commands: &["osd blocklist add"] },
+    Profile { name: "rbd-read-only", everything: Permissions::NONE, services: CLIENT_SERVICES, commands: &[] },
     Profile {
         name: "osd",
         everything: Permissions::READ,
@@ -106,6 +110,10 @@ impl Grant {
     fn allows(&self, wanted: &CommandAccess<'_>) -> bool {
         match self {
             Self::Everything(_) | Self::Service { .. } => false,
+            Self::ScopedProfile(name, scope) => {
+                scope.iter().all(|(argument, value)| (wanted.argument)(argument).as_ref() == Some(value))
+                    && Self::Profile(name).permissions(wanted.family).contains(wanted.needs)
+            }
             Self::Command { prefix, with } => {
                 prefix == wanted.prefix
                     && with.iter().all(|(name, condition)| {
@@ -128,7 +136,7 @@ impl Grant {
                 let of_family = profile.services.iter().filter(|(service, _)| *service == family);
                 of_family.fold(profile.everything, |held, (_, permissions)| held | *permissions)
             }),
-            Self::Service { .. } | Self::Command { .. } => Permissions::NONE,
+            Self::Service { .. } | Self::Command { .. } | Self::ScopedProfile(..) => Permissions::NONE,
         }
     }
 }
@@ -151,9 +159,26 @@ impl CommandCapabilities {
     /// Whether the command manages self-managed snapshots and `profile rbd` is granted. The command is then allowed in
     /// the pools that the entity's OSD capabilities let it write.
     pub fn may_in_writable_pools(&self, wanted: &CommandAccess<'_>) -> bool {
-        matches!(wanted.prefix, "osd pool self-managed-snap create" | "osd pool self-managed-snap rm")
-            && self.grants.contains(&Grant::Profile("rbd"))
+        manages_snapshots(wanted) && self.grants.contains(&Grant::Profile("rbd"))
     }
+
+    /// Whether the command manages self-managed snapshots and the entity may read the OSD map. The command is then
+    /// allowed in the pools with the application `rbd` that the entity may write. Keys that predate profiles need this.
+    pub fn may_in_writable_block_pools(&self, wanted: &CommandAccess<'_>) -> bool {
+        manages_snapshots(wanted) && self.may(&CommandAccess { needs: Permissions::READ, ..*wanted }).is_ok()
+    }
+
+    /// Ceph: only a manager's profile takes a pool or a namespace.
+    pub(super) fn check_for_monitors(&self) -> Result<()> {
+        match self.grants.iter().find(|grant| matches!(grant, Grant::ScopedProfile(..))) {
+            Some(grant) => Err(Error::invalid(format!("invalid grant `{grant}`: expected no pool or namespace"))),
+            None => Ok(()),
+        }
+    }
+}
+
+fn manages_snapshots(wanted: &CommandAccess<'_>) -> bool {
+    matches!(wanted.prefix, "osd pool self-managed-snap create" | "osd pool self-managed-snap rm")
 }
 
 fn permissions(words: &mut Words) -> Option<Permissions> {
@@ -178,7 +203,13 @@ fn parse_grant(words: &mut Words) -> Result<Grant> {
             let names: Vec<&str> = PROFILES.iter().map(|profile| profile.name).collect();
             Error::invalid(format!("unknown profile `{name}`: expected one of {}", names.join(", ")))
         })?;
-        return Ok(Grant::Profile(known.name));
+        let mut scope = Vec::new();
+        for argument in ["pool", "namespace"] {
+            if known.name.starts_with("rbd") && words.accept(argument) {
+                scope.push((argument, words.value("a name")?));
+            }
+        }
+        return Ok(if scope.is_empty() { Grant::Profile(known.name) } else { Grant::ScopedProfile(known.name, scope) });
     }
     if !is_allowed {
         return Err(not_understood(words));
@@ -242,6 +273,10 @@ impl fmt::Display for Grant {
             Self::Everything(permissions) => write!(f, "allow {permissions}"),
             Self::Service { name, permissions } => write!(f, "allow service {} {permissions}", quote(name)),
             Self::Profile(name) => write!(f, "profile {name}"),
+            Self::ScopedProfile(name, scope) => {
+                write!(f, "profile {name}")?;
+                scope.iter().try_for_each(|(argument, value)| write!(f, " {argument}={}", quote(value)))
+            }
             Self::Command { prefix, with } => {
                 write!(f, "allow command {}", quote(prefix))?;
                 for (index, (name, condition)) in with.iter().enumerate() {
