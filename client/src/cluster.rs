@@ -80,6 +80,14 @@ impl Default for Options {
 #[derive(Debug, Clone)]
 pub struct Cluster {
     shared: Arc<Shared>,
+    scope: Arc<Scope>,
+}
+
+/// What differs between the handles that share a connection.
+#[derive(Debug)]
+struct Scope {
+    submitter: Submitter,
+    monitor_timeout: Option<Duration>,
 }
 
 #[derive(Debug)]
@@ -88,7 +96,8 @@ struct Shared {
     /// The proof that the client id belongs to this connection.
     claim: Option<wire::ClientClaim>,
     monitors: Arc<Monitors>,
-    submitter: Submitter,
+    /// The number of child ids that were issued.
+    children: AtomicU64,
     maps: watch::Receiver<Arc<PublishedMap>>,
     /// Counts sessions that ended.
     resets: watch::Receiver<u64>,
@@ -150,14 +159,15 @@ impl Cluster {
         let tickets = Arc::new(Tickets::new(identity, claim.clone(), Arc::clone(&monitors)));
         let driver = Driver::new(client, settings, tickets, channels);
         let runner = tokio::spawn(Arc::clone(&driver).run(shares_heard)).abort_handle();
-        let submitter = Submitter::new(driver, options.timeout);
+        let scope =
+            Scope { submitter: Submitter::new(driver, client, options.timeout), monitor_timeout: options.timeout };
         let follower = follow_maps(Arc::clone(&monitors), maps_seen.clone(), shares.clone(), map_wanted);
         let follower = tokio::spawn(follower).abort_handle();
         let shared = Shared {
             client,
             claim,
             monitors,
-            submitter,
+            children: AtomicU64::new(0),
             maps: maps_seen,
             resets: resets_seen,
             shares,
@@ -169,17 +179,37 @@ impl Cluster {
             runner,
             follower,
         };
-        Ok(Self { shared: Arc::new(shared) })
+        Ok(Self { shared: Arc::new(shared), scope: Arc::new(scope) })
     }
 
-    /// The ID that the monitors assigned to this client.
+    /// A handle of the same connection and client id with other timeouts, for requests to OSDs and to monitors.
+    pub fn with_timeouts(&self, osd: Option<Duration>, monitor: Option<Duration>) -> Self {
+        self.scoped(self.client_id(), osd, monitor)
+    }
+
+    /// A handle with an unused child id. `None` when the child ids are used up.
+    pub(crate) fn next_child(&self) -> Option<Self> {
+        let child = self.shared.client.child(self.shared.children.fetch_add(1, Ordering::Relaxed) + 1)?;
+        Some(self.scoped(child, self.submitter().timeout, self.monitor_timeout()))
+    }
+
+    fn scoped(&self, client: ClientId, timeout: Option<Duration>, monitor_timeout: Option<Duration>) -> Self {
+        let submitter = Submitter::new(Arc::clone(&self.submitter().driver), client, timeout);
+        Self { shared: Arc::clone(&self.shared), scope: Arc::new(Scope { submitter, monitor_timeout }) }
+    }
+
+    pub(crate) fn monitor_timeout(&self) -> Option<Duration> {
+        self.scope.monitor_timeout
+    }
+
+    /// The ID that the monitors assigned to this client, or the ID of a [child](Self::child).
     pub fn client_id(&self) -> ClientId {
-        self.shared.client
+        self.scope.submitter.client
     }
 
     /// The number of operations that this client has submitted to OSDs, not counting retries.
     pub fn operation_count(&self) -> u64 {
-        self.shared.submitter.count()
+        self.scope.submitter.count()
     }
 
     /// The latest cluster map that this client has received.
@@ -238,7 +268,7 @@ impl Cluster {
     }
 
     pub(crate) fn submitter(&self) -> &Submitter {
-        &self.shared.submitter
+        &self.scope.submitter
     }
 
     /// What this connection was opened with.
@@ -263,7 +293,7 @@ impl Cluster {
     }
 
     pub(crate) async fn ask_monitors(&self, request: ControlRequest) -> Result<ControlReply> {
-        let deadline = self.shared.options.timeout.map(|timeout| boot_clock_now() + timeout);
+        let deadline = self.monitor_timeout().map(|timeout| boot_clock_now() + timeout);
         self.shared.monitors.ask(request, deadline).await
     }
 }

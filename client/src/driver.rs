@@ -7,17 +7,20 @@
 //!
 //! Invariants
 //! 1. Every caller in `callers` has its operation in the table or in the backlog, and the other way round. The table has no room for the
-//!    first of the backlog.
+//!    first of any queue of the backlog.
 //! 2. Maps reach the table in epoch order, every one that came.
 //! 3. Whoever holds the state waits for nothing.
 
 use std::{
     collections::HashMap,
     fmt,
-    sync::{Arc, Mutex, MutexGuard, Weak, atomic::Ordering},
+    sync::{
+        Arc, Mutex, MutexGuard, Weak,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
-use client_ops::{Action, Event, Settings, Submission, Table};
+use client_ops::{Action, Event, Settings, Table};
 use map::{ClusterMap, MapFollower, PublishedMap};
 use rustc_hash::FxHashMap;
 use telemetry::clock::{boot_clock_now, instant_of};
@@ -26,7 +29,7 @@ use types::{ClientId, Error, ErrorCode, OsdId, Result, Time};
 use wire::{MapShare, Message, OpFailure, VerifyPage, VerifyRequest};
 
 use crate::{
-    backlog::Backlog,
+    backlog::{Backlog, Queued},
     monitors::MapWanted,
     sessions::{Listener, Place, Sessions},
     submit::Outcome,
@@ -58,6 +61,7 @@ pub(crate) struct Driver {
     state: Mutex<Option<State>>,
     /// The alarm is to ring earlier than it was set to.
     earlier: Notify,
+    next_handle: AtomicU64,
 }
 
 struct State {
@@ -97,7 +101,7 @@ impl Driver {
                 actions: Vec::new(),
                 alarm_at: None,
             };
-            Self { state: Mutex::new(Some(state)), earlier: Notify::new() }
+            Self { state: Mutex::new(Some(state)), earlier: Notify::new(), next_handle: AtomicU64::new(1) }
         });
         driver.enter(|state| {
             let first = state.map();
@@ -106,15 +110,21 @@ impl Driver {
         driver
     }
 
-    /// Begins an operation with so many payload bytes, as soon as there is room for it and those before it. Its caller hears how it
+    /// A handle that is higher than all earlier ones.
+    pub fn new_handle(&self) -> u64 {
+        self.next_handle.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Begins an operation as soon as there is room for it and those before it. Its caller hears how it
     /// ended, or that the connection was closed when `answer` is dropped.
-    pub fn submit(&self, submission: Box<Submission>, bytes: usize, answer: oneshot::Sender<Outcome>) {
+    pub fn submit(&self, queued: Queued, answer: oneshot::Sender<Outcome>) {
         self.enter(|state| {
-            state.callers.insert(submission.handle, answer);
-            if state.backlog.is_empty() && state.table.has_room(bytes) {
-                state.handle(Event::Submit(submission));
+            state.callers.insert(queued.submission.handle, answer);
+            let budget = queued.budget();
+            if !state.backlog.has_queue(budget) && state.table.has_room_in(budget, queued.payload_bytes) {
+                state.handle(Event::SubmitAs(queued.client, queued.submission));
             } else {
-                state.backlog.push(submission, bytes);
+                state.backlog.push(queued);
             }
         });
     }
@@ -228,8 +238,8 @@ impl State {
     }
 
     fn submit_backlog(&mut self) {
-        while let Some(submission) = self.backlog.pop_if(|bytes| self.table.has_room(bytes)) {
-            self.handle(Event::Submit(submission));
+        while let Some(queued) = self.backlog.pop_if(|budget, bytes| self.table.has_room_in(budget, bytes)) {
+            self.handle(Event::SubmitAs(queued.client, queued.submission));
         }
     }
 
@@ -240,7 +250,7 @@ impl State {
                 ErrorCode::TimedOut,
                 "timed out behind the limit on operations in flight; the operation was not sent",
             );
-            complete(&mut self.callers, late.handle, Err(OpFailure { error, step: None }));
+            complete(&mut self.callers, late.submission.handle, Err(OpFailure { error, step: None }));
         }
         self.handle(Event::Tick);
     }
@@ -333,6 +343,7 @@ impl State {
     /// Select, handle, execute: this is the second and the third.
     fn handle(&mut self, event: Event) {
         self.table.handle(boot_clock_now(), event, &mut self.actions);
+        self.sessions.note_in_flight(self.table.len());
         let mut broken = Vec::new();
         for action in self.actions.drain(..) {
             match action {

@@ -1,12 +1,11 @@
 //! Fencing: taking a resource over from a client that may still be running (docs/internals/fencing.md).
 
-use std::sync::atomic::Ordering;
+use std::{sync::atomic::Ordering, time::Duration};
 
-use map::BlocklistEntry;
 use serde::Deserialize;
-use types::{Error, ErrorCode, Result};
+use types::{Error, ErrorCode, Release, Result};
 
-use crate::{Cluster, CommandArguments};
+use crate::{Cluster, CommandArguments, Options};
 
 /// The id of one connection. The monitors never issue an id twice.
 ///
@@ -40,11 +39,35 @@ struct Fence {
 impl Cluster {
     /// Opens another connection with the same configuration and options, and a new client id.
     ///
-    /// A fence covers a whole client id, so each block image or mounted volume needs its own connection. The new
-    /// connection inherits the epoch barrier.
+    /// The new connection inherits the epoch barrier. A fence of either connection does not affect the other.
     pub async fn connect_again(&self) -> Result<Self> {
+        let cluster = self.reconnect(self.monitor_timeout()).await?;
+        Ok(cluster.with_timeouts(self.submitter().timeout, self.monitor_timeout()))
+    }
+
+    /// Returns a handle with a new client id and its own limits on operations in flight, on the same connections.
+    ///
+    /// A fence of the child affects only the child. A fence of the id that the monitors assigned to the connection
+    /// covers all its children, present and future.
+    ///
+    /// Until `require_osd_release` is 4, and after 8,388,607 children, the result is an independent connection as from
+    /// [`connect_again`](Self::connect_again).
+    pub async fn child(&self) -> Result<Self> {
+        if self.map().daemons_support(Release::FOURTH)
+            && let Some(child) = self.next_child()
+        {
+            return Ok(child);
+        }
+        self.connect_again().await
+    }
+
+    /// Opens another connection. The configured monitors may be gone, so those of the map come first.
+    pub(crate) async fn reconnect(&self, timeout: Option<Duration>) -> Result<Self> {
         let (config, options) = self.settings();
-        let cluster = Self::connect_with(config, options.clone()).await?;
+        let (mut config, current) = (config.clone(), self.map().monitor_addresses().collect::<Vec<_>>());
+        config.monitors.retain(|address| !current.contains(address));
+        config.monitors.splice(0..0, current);
+        let cluster = Self::connect_with(&config, Options { timeout, ..options.clone() }).await?;
         cluster.set_epoch_barrier(self.epoch_barrier()).await?;
         Ok(cluster)
     }
@@ -84,7 +107,7 @@ impl Cluster {
     pub async fn set_epoch_barrier(&self, epoch: Epoch) -> Result<()> {
         // Requests carry the epoch of the connection's newest map, and that epoch never decreases.
         let arrival = self.wait_for(|map| map.epoch >= epoch);
-        let outcome = match self.settings().1.timeout {
+        let outcome = match self.monitor_timeout() {
             None => arrival.await,
             Some(timeout) => tokio::time::timeout(timeout, arrival).await.unwrap_or_else(|_| {
                 let have = self.map().epoch();
@@ -104,8 +127,8 @@ impl Cluster {
         Epoch(self.barrier().load(Ordering::Relaxed))
     }
 
-    /// Whether the newest map that this connection has received lists it on the blocklist.
+    /// Whether the newest map that this connection has received lists it, or its parent, on the blocklist.
     pub fn is_blocklisted(&self) -> bool {
-        self.map().blocklist.contains_key(&BlocklistEntry::Client(self.client_id()))
+        self.map().is_blocklisted(self.client_id())
     }
 }

@@ -26,6 +26,8 @@
 mod announcement;
 mod backlog;
 pub mod blocking;
+#[doc(hidden)]
+pub mod ceph;
 pub mod classes;
 mod clock;
 mod cluster;

@@ -16,7 +16,7 @@ use types::{BootNonce, EntityKind, EntityName, Error, Result};
 use wire::{ControlReply, ControlRequest, Message};
 pub use wire::{MdsBeacon, VolumeReport, VolumeState};
 
-use crate::{Cluster, EntityKey, Options};
+use crate::{Cluster, EntityKey};
 
 /// The time between two beacons of an MDS.
 pub const BEACON_INTERVAL: Duration = Duration::from_millis(500);
@@ -90,10 +90,7 @@ impl Cluster {
 
     /// Does what [`Self::connect_again`] does, but the new connection's operations never time out.
     pub async fn connect_without_timeout(&self) -> Result<Self> {
-        let (config, options) = self.settings();
-        let cluster = Self::connect_with(config, Options { timeout: None, ..options.clone() }).await?;
-        cluster.set_epoch_barrier(self.epoch_barrier()).await?;
-        Ok(cluster)
+        self.reconnect(None).await
     }
 
     /// Opens an authenticated connection to an MDS.

@@ -1,9 +1,9 @@
-//! Sessions with OSDs: opened on demand, one for each OSD, dropped when they break.
+//! Sessions with OSDs: opened on demand, one for each OSD and [`Path`], dropped when they break.
 //!
-//! Owns: a task and a queue for each OSD. Does not know: what messages say; whether anything must be sent again.
+//! Owns: a task and a queue for each session. Does not know: what messages say; whether anything must be sent again.
 //!
 //! Invariants
-//! 1. Messages to one OSD leave in the order given, until the session breaks; then all that was not answered may be
+//! 1. Messages of one session leave in the order given, until the session breaks; then all that was not answered may be
 //!    lost, and [`Listener::hear_end`] says so exactly once.
 //! 2. Giving a message never waits. A queue that is full ends its session: the OSD does not read.
 //!
@@ -21,14 +21,36 @@ use net::{
     PeerAddress, RefusalReason,
     data::{self, ConnectError},
 };
-use tokio::{runtime::Handle, sync::mpsc, task::JoinHandle};
+use tokio::{
+    runtime::Handle,
+    sync::{Semaphore, mpsc},
+    task::JoinHandle,
+};
 use types::{BootNonce, EntityName, Error, ErrorKind, OsdId};
-use wire::{ClientReply, Message, OpFailure};
+use wire::{ClientReply, Message, OpFailure, SubOp};
 
 use crate::tickets::Tickets;
 
-/// Messages that wait for one OSD: four times what a client may have in flight, for repeats.
-const QUEUE_MESSAGES_MAX: usize = 4096;
+/// Messages that may wait for one session, for each operation in flight: the operation and its retries.
+const MESSAGES_PER_OPERATION: usize = 4;
+/// The lowest limit of a session's queue.
+const QUEUE_LIMIT_MIN: usize = 4096;
+
+/// An OSD stops reading a session whose next operation has no permit, so pings need a session of their own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Path {
+    Data,
+    Liveness,
+}
+
+impl Path {
+    fn of(message: &Message) -> Self {
+        match message {
+            Message::ClientOp(op) if SubOp::is_liveness(&op.ops) => Self::Liveness,
+            _ => Self::Data,
+        }
+    }
+}
 
 /// Who hears what comes out of sessions. Neither may wait.
 pub(crate) trait Listener: Send + Sync {
@@ -83,7 +105,8 @@ pub(crate) struct QueueFull;
 pub(crate) struct Sessions {
     tickets: Arc<Tickets>,
     listener: Weak<dyn Listener>,
-    open: BTreeMap<OsdId, Open>,
+    open: BTreeMap<(OsdId, Path), Open>,
+    queue_limit: usize,
     next_number: u64,
     /// Whoever sends may be outside of any.
     runtime: Handle,
@@ -92,15 +115,29 @@ pub(crate) struct Sessions {
 impl Sessions {
     /// Must be called within the runtime in which sessions shall run.
     pub fn new(tickets: Arc<Tickets>, listener: Weak<dyn Listener>) -> Self {
-        Self { tickets, listener, open: BTreeMap::new(), next_number: 1, runtime: Handle::current() }
+        Self {
+            tickets,
+            listener,
+            open: BTreeMap::new(),
+            queue_limit: QUEUE_LIMIT_MIN,
+            next_number: 1,
+            runtime: Handle::current(),
+        }
+    }
+
+    /// Sizes the queues for this many operations. The number grows with the client's children.
+    pub fn note_in_flight(&mut self, operations: usize) {
+        self.queue_limit = QUEUE_LIMIT_MIN.max(operations * MESSAGES_PER_OPERATION);
     }
 
     /// Sends a message; opens the session at this place when there is none.
     pub fn send(&mut self, osd: OsdId, place: impl FnOnce() -> Place, message: Message) -> Result<(), QueueFull> {
-        let open = self.open.entry(osd).or_insert_with(|| {
+        let key = (osd, Path::of(&message));
+        let open = self.open.entry(key).or_insert_with(|| {
             let (number, place) = (self.next_number, place());
             self.next_number += 1;
-            let (queue, messages) = mpsc::channel(QUEUE_MESSAGES_MAX);
+            // `queue_limit` bounds the queue.
+            let (queue, messages) = mpsc::channel(Semaphore::MAX_PERMITS);
             let peer =
                 PeerAddress { entity: Some(EntityName::osd(osd)), address: place.address, nonce: Some(place.nonce) };
             let line = Arc::new(Line::default());
@@ -111,30 +148,25 @@ impl Sessions {
         if open.line.pass(&message) {
             return Ok(());
         }
-        open.line.queued.fetch_add(1, Ordering::Relaxed);
-        match open.queue.try_send(message) {
-            Ok(()) => Ok(()),
-            // Its end will be heard, which repeats what is queued now.
-            Err(mpsc::error::TrySendError::Closed(_)) => Ok(()),
-            Err(mpsc::error::TrySendError::Full(_)) => {
-                self.open.remove(&osd);
-                Err(QueueFull)
-            }
+        if open.line.queued.fetch_add(1, Ordering::Relaxed) >= self.queue_limit {
+            self.open.remove(&key);
+            return Err(QueueFull);
         }
+        // If the task has ended, the listener is told and sends the message again.
+        drop(open.queue.try_send(message));
+        Ok(())
     }
 
     /// Whether the end of this session is news: not when it was closed from here.
     pub fn ended(&mut self, osd: OsdId, session: u64) -> bool {
-        let is_open = self.open.get(&osd).is_some_and(|open| open.number == session);
-        if is_open {
-            self.open.remove(&osd);
-        }
-        is_open
+        let mut keys = [(osd, Path::Data), (osd, Path::Liveness)].into_iter();
+        let key = keys.find(|key| self.open.get(key).is_some_and(|open| open.number == session));
+        key.and_then(|key| self.open.remove(&key)).is_some()
     }
 
     /// Ends sessions with OSDs that are elsewhere now, or nowhere.
     pub fn keep_only(&mut self, place_of: impl Fn(OsdId) -> Option<Place>) {
-        self.open.retain(|osd, open| place_of(*osd).as_ref() == Some(&open.place));
+        self.open.retain(|(osd, _), open| place_of(*osd).as_ref() == Some(&open.place));
     }
 }
 

@@ -1,6 +1,6 @@
 //! From a caller's future to the driver and back.
 //!
-//! Owns: the numbers that name operations to the table, in the order in which they come. Does not know: maps, OSDs.
+//! Owns: the client id and the timeout that operations get. Does not know: maps, OSDs.
 //!
 //! Invariant: a future that is dropped gives up its operation.
 
@@ -15,10 +15,13 @@ use std::{
 use client_ops::{Submission, Target, check_operation};
 use tokio::sync::oneshot;
 use tracing::Instrument;
-use types::{PoolId, SnapshotId};
+use types::{ClientId, PoolId, SnapshotId};
 use wire::{OpFailure, OpFlags, OpSuccess, SnapshotContext, StepSet, SubOp};
 
-use crate::driver::{Driver, closed};
+use crate::{
+    backlog::Queued,
+    driver::{Driver, closed},
+};
 
 /// Bytes of a read from which on the OSD may leave their checksums to the session here, which goes over them anyway (decision 0147).
 const CHECKED_HERE_BYTES_MIN: u64 = 128 << 10;
@@ -29,8 +32,9 @@ pub(crate) type Outcome = Result<OpSuccess, OpFailure>;
 #[derive(Debug)]
 pub(crate) struct Submitter {
     pub driver: Arc<Driver>,
-    next_handle: AtomicU64,
-    timeout: Option<Duration>,
+    pub client: ClientId,
+    count: AtomicU64,
+    pub timeout: Option<Duration>,
 }
 
 /// How an operation is to be carried out.
@@ -78,12 +82,12 @@ impl Drop for Waiting<'_> {
 }
 
 impl Submitter {
-    pub fn new(driver: Arc<Driver>, timeout: Option<Duration>) -> Self {
-        Self { driver, next_handle: AtomicU64::new(1), timeout }
+    pub fn new(driver: Arc<Driver>, client: ClientId, timeout: Option<Duration>) -> Self {
+        Self { driver, client, count: AtomicU64::new(0), timeout }
     }
 
     pub fn count(&self) -> u64 {
-        self.next_handle.load(Ordering::Relaxed) - 1
+        self.count.load(Ordering::Relaxed)
     }
 
     /// What an operation is, in one place from the beginning: futures are moved, and so are all that wait for them.
@@ -91,8 +95,9 @@ impl Submitter {
         let is_large_read =
             |step: &SubOp| matches!(step, SubOp::Read(extent) if extent.length >= CHECKED_HERE_BYTES_MIN);
         let flags = if ops.iter().any(is_large_read) { terms.flags.with(OpFlags::READER_CHECKS) } else { terms.flags };
+        self.count.fetch_add(1, Ordering::Relaxed);
         Box::new(Submission {
-            handle: self.next_handle.fetch_add(1, Ordering::Relaxed),
+            handle: self.driver.new_handle(),
             pool,
             target,
             ops,
@@ -117,7 +122,7 @@ impl Submitter {
         let bytes = check_operation(&submission.target, &submission.ops).map_err(failed)?;
         let (answer, outcome) = oneshot::channel();
         let mut waiting = Waiting { handle: submission.handle, driver: Some(&self.driver) };
-        self.driver.submit(submission, bytes, answer);
+        self.driver.submit(Queued { client: self.client, submission, payload_bytes: bytes }, answer);
         let outcome = outcome.await;
         waiting.driver = None;
         outcome.unwrap_or_else(|_| Err(failed(closed())))

@@ -275,16 +275,14 @@ struct Keeper {
 
 impl Keeper {
     async fn run(mut self) {
-        let mut heard = Instant::now();
         loop {
             let members = self.members();
             match self.object.run_one(SubOp::WatchPing { cookie: self.cookie }).await {
                 Ok(_) => {
-                    heard = Instant::now();
-                    self.confirmed.send_replace(heard);
+                    self.confirmed.send_replace(Instant::now());
                 }
-                // Without an answer the cluster may still count on us.
-                Err(error) if error.kind == ErrorKind::Retry && heard.elapsed() < self.timeout => {}
+                // Only the primary ends a watch, and it does not count the time that it was unavailable.
+                Err(error) if error.kind == ErrorKind::Retry => {}
                 Err(error) => {
                     // A holder that went away need not know.
                     drop(self.signals.send(WatchSignal::Lost(error)).await);

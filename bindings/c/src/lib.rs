@@ -16,7 +16,7 @@ mod callbacks;
 mod cephfs;
 mod completion;
 mod condition;
-mod config;
+
 mod connection;
 mod errno;
 mod executor;

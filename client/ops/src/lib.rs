@@ -6,6 +6,7 @@
 //! A shell feeds [`Event`]s and carries out [`Action`]s; the simulator does the same. See [`Table`] for the
 //! invariants.
 
+mod budget;
 mod check;
 mod event;
 mod open;
@@ -14,6 +15,7 @@ mod settings;
 mod table;
 mod target;
 
+pub use budget::Budget;
 pub use check::check_operation;
 pub use event::{Action, Event, Submission, Target};
 pub use settings::{Checks, Settings};

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use types::{Epoch, OsdId, PoolId, Time};
+use types::{ClientId, Epoch, OsdId, PoolId, Time};
 use wire::SubOp;
 
-use crate::{Settings, Submission, Target, settings::doubled, target::Interval};
+use crate::{Budget, Settings, Submission, Target, settings::doubled, target::Interval};
 
 /// Operations that must take effect in the order submitted share a lane: all of one object. A listing has its own.
 ///
@@ -48,6 +48,7 @@ pub(crate) enum Stage {
 #[derive(Debug)]
 pub(crate) struct Operation {
     pub lane: Lane,
+    pub client: ClientId,
     /// In the box that it came in: tables move what they hold.
     pub submission: Box<Submission>,
     pub is_write: bool,
@@ -68,6 +69,10 @@ pub(crate) struct Operation {
 }
 
 impl Operation {
+    pub fn budget(&self) -> Budget {
+        Budget::of(self.client, &self.submission.ops)
+    }
+
     pub fn is_abandoned(&self) -> bool {
         matches!(self.stage, Stage::Abandoned { .. })
     }

@@ -36,7 +36,9 @@ use types::{
 use wire::{ClientOp, ClientReply, OpFailure, OpFlags, OpSuccess, OpTarget};
 
 use crate::{
-    Action, Checks, Event, Settings, Submission, Target, check_operation,
+    Action, Budget, Checks, Event, Settings, Submission, Target,
+    budget::Usage,
+    check_operation,
     open::OpenOperations,
     operation::{Lane, Operation, Stage},
     settings::doubled,
@@ -61,8 +63,8 @@ pub struct Table {
     /// The earliest time at which an operation was to be looked at when the table last looked at all, or since. Most are over
     /// long before theirs, so an index of these times costs more than it saves.
     next_look: Option<Time>,
-    /// Payload bytes of the operations not given up.
-    bytes: usize,
+    /// Counts the operations that are not given up.
+    usage: Usage,
     /// How often something was sent.
     sendings: u64,
     /// The epoch for which `WantMap` was asked already.
@@ -102,7 +104,7 @@ impl Table {
             blocked: BTreeSet::new(),
             peers: BTreeMap::new(),
             next_look: None,
-            bytes: 0,
+            usage: Usage::default(),
             sendings: 0,
             map_asked: None,
         }
@@ -111,7 +113,8 @@ impl Table {
     /// Hears one event and says what shall be done.
     pub fn handle(&mut self, now: Time, event: Event, actions: &mut Vec<Action>) {
         match event {
-            Event::Submit(submission) => self.handle_submit(now, submission, actions),
+            Event::Submit(submission) => self.handle_submit(now, self.client, submission, actions),
+            Event::SubmitAs(client, submission) => self.handle_submit(now, client, submission, actions),
             Event::Cancel { handle } => self.handle_cancel(now, handle, actions),
             Event::NewMap(map) => self.handle_new_map(now, map, actions),
             Event::Reply { from, reply } => self.handle_reply(now, from, *reply, actions),
@@ -140,8 +143,12 @@ impl Table {
 
     /// Whether an operation with so many payload bytes would be taken now. One alone always is.
     pub fn has_room(&self, bytes: usize) -> bool {
-        self.len() < self.settings.operations_max
-            && (self.is_empty() || self.bytes.saturating_add(bytes) <= self.settings.bytes_max)
+        self.has_room_in(Budget::Own, bytes)
+    }
+
+    /// Whether a budget has room for an operation with so many payload bytes.
+    pub fn has_room_in(&self, budget: Budget, bytes: usize) -> bool {
+        self.usage.has_room(budget, bytes, &self.settings)
     }
 
     /// The epoch of the newest map heard of.
@@ -149,10 +156,11 @@ impl Table {
         self.placements.epoch()
     }
 
-    fn handle_submit(&mut self, now: Time, submission: Box<Submission>, actions: &mut Vec<Action>) {
+    fn handle_submit(&mut self, now: Time, client: ClientId, submission: Box<Submission>, actions: &mut Vec<Action>) {
         let handle = submission.handle;
         let refuse = |error: Error| Action::Complete { handle, outcome: Err(OpFailure { error, step: None }) };
-        let bytes = match self.check_submission(&submission) {
+        let budget = Budget::of(client, &submission.ops);
+        let bytes = match self.check_submission(budget, &submission) {
             Ok(bytes) => bytes,
             Err(error) => return actions.push(refuse(error)),
         };
@@ -161,6 +169,7 @@ impl Table {
         let warn_at = now + self.settings.warn_after;
         let operation = Operation {
             lane,
+            client,
             is_write: Operation::writes(&submission.ops),
             submission,
             bytes,
@@ -173,13 +182,13 @@ impl Table {
             warn_at,
             wake: warn_at,
         };
-        self.bytes += bytes;
+        self.usage.add(budget, bytes);
         self.operations.insert(operation);
         let first = if self.blocked.contains(&lane) { self.operations.first_of(lane) } else { Some(sequence) };
         self.pump_from(now, lane, first, actions);
     }
 
-    fn check_submission(&self, submission: &Submission) -> types::Result<usize> {
+    fn check_submission(&self, budget: Budget, submission: &Submission) -> types::Result<usize> {
         let bytes = check_operation(&submission.target, &submission.ops)?;
         if let Target::Pg(pg) = submission.target
             && pg.pool != submission.pool
@@ -189,7 +198,7 @@ impl Table {
         if self.placements.map().is_some() && !self.placements.has_pool(submission.pool) {
             return Err(no_pool(submission));
         }
-        if !self.has_room(bytes) {
+        if !self.has_room_in(budget, bytes) {
             return Err(Error::retry("too many operations or bytes are in flight; wait for some to complete"));
         }
         Ok(bytes)
@@ -260,11 +269,12 @@ impl Table {
     fn handle_reply(&mut self, now: Time, from: OsdId, reply: ClientReply, actions: &mut Vec<Action>) {
         self.peers.remove(&from);
         let sequence = reply.request.sequence;
-        if reply.request.client != self.client {
-            return;
-        }
+
         // The answer to a repeat, or to what was given up long ago.
         let Some(operation) = self.operations.get_mut(sequence) else { return };
+        if reply.request.client != operation.client {
+            return;
+        }
         let refusal = match &reply.outcome {
             Err(failure) => refusal_of(failure.error.kind),
             Ok(_) => None,
@@ -436,7 +446,7 @@ impl Table {
         let submission = &operation.submission;
         let op = ClientOp {
             request: RequestId {
-                client: self.client,
+                client: operation.client,
                 sequence: sequence - u64::from(planted(Bug::RequestIdReused)) * (sequence % 2),
             },
             lowest_open,
@@ -480,8 +490,8 @@ impl Table {
         }
         let until = now + self.settings.abandoned_keep;
         operation.stage = Stage::Abandoned { until };
+        self.usage.remove(operation.budget(), operation.bytes);
         operation.submission.ops = Vec::new();
-        self.bytes -= std::mem::take(&mut operation.bytes);
         self.operations.leave_lane(sequence);
         self.set_wake(sequence, None);
         let abandoned = self.operations.count() - self.len();
@@ -509,7 +519,9 @@ impl Table {
     /// Removes every trace of an operation.
     fn take(&mut self, sequence: u64) -> Operation {
         let operation = self.operations.remove(sequence).expect("only open operations are forgotten");
-        self.bytes -= operation.bytes;
+        if !operation.is_abandoned() {
+            self.usage.remove(operation.budget(), operation.bytes);
+        }
         if self.operations.count() == 0 {
             self.next_look = None;
         }
@@ -561,7 +573,7 @@ impl Table {
             waiting.map(|operation| operation.lane).collect(),
             "a lane is blocked by what waits in it"
         );
-        let mut bytes = 0;
+        let mut usage = Usage::default();
         let mut handles = BTreeSet::new();
         for operation in all() {
             assert!(self.next_look.is_some_and(|next| next <= operation.wake), "none is looked at too late");
@@ -569,7 +581,8 @@ impl Table {
                 assert!(operation.is_write && operation.was_sent(), "only writes under way stay open");
                 continue;
             }
-            bytes += operation.bytes;
+            assert!(usage.has_room(operation.budget(), operation.bytes, &self.settings), "the budgets hold");
+            usage.add(operation.budget(), operation.bytes);
             assert!(handles.insert(operation.submission.handle), "a handle names one operation at a time");
             if let Stage::Sent { to, epoch, .. } = operation.stage {
                 assert!(epoch <= self.placements.epoch(), "sent by a map that exists");
@@ -578,8 +591,7 @@ impl Table {
                 assert_eq!(self.placements.nonce(to), interval.primary.map(|(_, nonce)| nonce), "of the newest map");
             }
         }
-        assert_eq!(self.bytes, bytes, "bytes are counted once");
-        assert!(handles.len() <= self.settings.operations_max, "the bound on operations holds");
+        assert_eq!(self.usage, usage, "each operation is counted once");
     }
 }
 

@@ -1,6 +1,9 @@
 //! A full cluster with real OSDs: the deletion reserve works on every replica, and it ends before the stores do.
 
-use client::{ErrorKind, OpBuilder, Pool, classes::lock::LockRequest};
+use std::time::Duration;
+
+use client::{Cluster, ErrorKind, OpBuilder, Options, Pool, classes::lock::LockRequest};
+use futures::FutureExt;
 
 /// Writes objects until one is refused, and returns how many were written.
 async fn fill(pool: &Pool, prefix: &str) -> usize {
@@ -32,4 +35,27 @@ async fn a_full_cluster_locks_watches_and_deletes() {
         pool.object(format!("object{number}")).remove().await.unwrap();
     }
     pool.object("again").write_full("there is room").await.unwrap();
+}
+
+#[tokio::test]
+async fn a_watch_lives_while_writes_to_its_object_wait_for_space() {
+    let memory = testing::Cluster::start(testing::Settings { osds: 1, osd_bytes: 16 << 20, pg_num: 1 }).await.unwrap();
+    memory.create_pool("data").await.unwrap();
+    let pool = memory.connect().await.unwrap().pool("data").await.unwrap();
+    fill(&pool, "object").await;
+    // The writes exceed the client's limit, which exceeds the OSD's limit for one session.
+    let cluster =
+        Cluster::connect_with(memory.config(), Options { operations_max: 1050, ..Options::default() }).await.unwrap();
+    let object = cluster.pool("data").await.unwrap().object("object0");
+    let mut watch = object.watch_with_timeout(Duration::from_secs(3)).await.unwrap();
+    let mut writes: Vec<_> = (0..1100).map(|_| object.write_full("waits").boxed()).collect();
+    assert!(writes.iter_mut().all(|write| write.now_or_never().is_none()));
+
+    let mut confirmations = watch.confirmations();
+    for _ in 0..3 {
+        confirmations.changed().await.unwrap();
+    }
+    let (reply, same) = (async { watch.next().await.unwrap().acknowledge("alive").await }, pool.object("object0"));
+    let (outcome, ()) = futures::try_join!(same.notify("", Duration::from_secs(60)), reply).unwrap();
+    assert_eq!(outcome.answers[0].payload, "alive");
 }

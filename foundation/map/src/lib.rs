@@ -12,6 +12,7 @@
 mod apply;
 mod balance;
 mod capacity;
+mod blocklist;
 mod check;
 mod cluster;
 mod cluster_network;

@@ -43,6 +43,8 @@ impl ClientId {
     const OSD_BIT: u64 = 1 << 63;
     /// Bits of the boot nonce in such a number, below those of the OSD's own.
     const NONCE_BITS: u32 = 46;
+    /// The low bits hold the number that the monitors gave. The bits up to `OSD_BIT` number that client's children.
+    const ROOT_BITS: u32 = 40;
 
     /// The number under which one life of an OSD's process asks other OSDs for objects.
     pub fn of_osd(osd: OsdId, nonce: BootNonce) -> Self {
@@ -53,6 +55,19 @@ impl ClientId {
     /// Whether this is an OSD's.
     pub fn is_osd(self) -> bool {
         self.0 & Self::OSD_BIT != 0
+    }
+
+    /// The id of this client's child `number` (decision 0330). `None` if this id is itself a child's or an OSD's, or
+    /// if `number` is not from 1 to 2^23 - 1.
+    pub fn child(self, number: u64) -> Option<Self> {
+        let fits = self.0 >> Self::ROOT_BITS == 0 && (1..Self::OSD_BIT >> Self::ROOT_BITS).contains(&number);
+        fits.then_some(Self(number << Self::ROOT_BITS | self.0))
+    }
+
+    /// The parent of a child id. Any other id is its own root.
+    #[inline]
+    pub fn root(self) -> Self {
+        if self.is_osd() { self } else { Self(self.0 & ((1 << Self::ROOT_BITS) - 1)) }
     }
 }
 

@@ -360,6 +360,13 @@ impl SubOp {
         )
     }
 
+    /// Whether an operation of these sub-operations is a watch ping or a notify reply. These show that a client is
+    /// alive, so they have their own budgets and session, and never wait behind data (decision 0330).
+    #[inline]
+    pub fn is_liveness(ops: &[Self]) -> bool {
+        matches!(ops, [Self::WatchPing { .. } | Self::NotifyAcknowledge { .. }])
+    }
+
     /// Whether the step may change the object. Whoever does not know the classes counts a call as one that may.
     pub fn is_write(&self) -> bool {
         matches!(

@@ -3,8 +3,8 @@
 //! The OSD refuses new requests on receipt. A write that was queued before the blocklist entry arrived is checked again
 //! when it starts, and the client's watches are removed (docs/internals/fencing.md).
 
-use map::{BlocklistEntry, ClusterMap};
 use types::{ClientId, Error, ErrorCode, Result};
+use map::ClusterMap;
 use wire::SubOpResult;
 
 use crate::view::View;
@@ -20,7 +20,7 @@ pub fn check_blocklist(map: &ClusterMap, client: ClientId) -> Result<(), Error> 
 
 #[inline]
 pub(crate) fn is_blocklisted(map: &ClusterMap, client: ClientId) -> bool {
-    map.blocklist.contains_key(&BlocklistEntry::Client(client))
+    map.is_blocklisted(client)
 }
 
 impl View {

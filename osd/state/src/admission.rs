@@ -178,8 +178,10 @@ impl Osd {
             check_old_client(map, peer, op.pg)?;
         }
         let Some(rights) = rights else { return Ok(()) };
-        if peer.client != Some(op.request.client) {
-            check_unproven_id(map, peer, op.request.client)?;
+        let named = op.request.client;
+        let is_own = |own| own == named || (own == named.root() && map.daemons_support(Release::FOURTH));
+        if !peer.client.is_some_and(is_own) {
+            check_unproven_id(map, peer, named)?;
         }
         op.flags = rights.granted(op.flags);
         rights.check(map, op).map_err(|refusal| refusal.of(&peer.entity))

@@ -6,7 +6,10 @@
 //! longer waits for it, or when the session ends. Nothing but clients' operations ever takes a permit.
 //!
 //! On a full cluster, writes that wait for space can hold all of a daemon's permits. Reads and deletions then draw on a
-//! small overflow budget, so that the space can still be freed.
+//! small overflow budget, so that the space can still be freed. Watch pings and notify replies have a budget of their own.
+//!
+//! A client and its children share a session and one sequence of request numbers. Each child's writes have their own
+//! limit, so that one image whose writes wait does not hold up the others.
 
 use std::{
     collections::BTreeMap,
@@ -14,7 +17,7 @@ use std::{
 };
 
 use tokio::sync::Notify;
-use types::{RequestId, limits};
+use types::{ClientId, RequestId, limits};
 use wire::{ClientOp, OpFlags, SubOp};
 
 /// How many operations of clients may be inside at once.
@@ -54,12 +57,18 @@ const OPERATION_BYTES: usize = 1024;
 /// What a key or a name of a listing is counted for: usual ones are shorter.
 const PAGE_KEY_BYTES: usize = 256;
 
+/// Pings and notify replies of one session. A watch has one ping in flight, which an inactive PG holds.
+const LIVENESS_SESSION_OPS: usize = 16_384;
+/// Bytes of the pings and notify replies of all sessions.
+const LIVENESS_TOTAL_BYTES: usize = 128 << 20;
+
 /// Bytes that an operation brings and asks for.
 fn cost(op: &ClientOp) -> usize {
     let page = |keys: u32| usize::try_from(keys).unwrap_or(usize::MAX).saturating_mul(PAGE_KEY_BYTES);
     let step = |step: &SubOp| match step {
         SubOp::Read(extent) | SubOp::SparseRead(extent) => usize::try_from(extent.length).unwrap_or(usize::MAX),
         SubOp::Write { data, .. } | SubOp::WriteFull(data) | SubOp::Append(data) => data.len(),
+        SubOp::NotifyAcknowledge { payload, .. } => payload.len(),
         SubOp::OmapSet(entries) => entries.iter().map(|(key, value)| key.len() + value.len()).sum(),
         // The receiver fetches it, and finds out how large it is only then.
         SubOp::CopyFrom { .. } => limits::OPERATION_PAYLOAD_BYTES_MAX,
@@ -87,31 +96,61 @@ fn may_wait_for_space(op: &ClientOp) -> bool {
 #[derive(Debug, Clone, Copy)]
 struct Permit {
     bytes: usize,
-    is_overflow: bool,
+    budget: Budget,
+    share: Share,
+}
+
+/// A budget of the daemon.
+#[derive(Debug, Clone, Copy)]
+enum Budget {
+    Main,
+    Overflow,
+    Liveness,
+}
+
+/// A budget of a session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Share {
+    Own,
+    /// The writes of one child.
+    Child(ClientId),
+    /// The reads of all children together, because their replies must fit the session's send queue.
+    ChildReads,
+    Liveness,
+}
+
+impl Share {
+    fn of(op: &ClientOp) -> Self {
+        match op.request.client {
+            _ if SubOp::is_liveness(&op.ops) => Self::Liveness,
+            client if client == client.root() => Self::Own,
+            child if op.is_write() => Self::Child(child),
+            _ => Self::ChildReads,
+        }
+    }
 }
 
 #[derive(Debug, Default)]
-struct Budgets {
-    main: Used,
-    overflow: Used,
-}
+struct Budgets([Used; 3]);
 
 impl Budgets {
-    fn take(&mut self, op: &ClientOp, bytes: usize, limits: &AdmissionLimits) -> Option<Permit> {
-        if self.main.has_room(bytes, limits.total_ops, limits.total_bytes) {
-            self.main.take(bytes);
-            return Some(Permit { bytes, is_overflow: false });
-        }
-        let has_room =
-            limits.overflow_ops > 0 && self.overflow.has_room(bytes, limits.overflow_ops, limits.overflow_bytes);
-        (has_room && !may_wait_for_space(op)).then(|| {
-            self.overflow.take(bytes);
-            Permit { bytes, is_overflow: true }
-        })
+    fn take(&mut self, op: &ClientOp, share: Share, bytes: usize, limits: &AdmissionLimits) -> Option<Permit> {
+        let with_room = |budget: Budget, ops_max, bytes_max| {
+            self.0[budget as usize].has_room(bytes, ops_max, bytes_max).then_some(budget)
+        };
+        let budget = match share {
+            Share::Liveness => with_room(Budget::Liveness, usize::MAX, LIVENESS_TOTAL_BYTES),
+            _ => with_room(Budget::Main, limits.total_ops, limits.total_bytes).or_else(|| {
+                with_room(Budget::Overflow, limits.overflow_ops, limits.overflow_bytes)
+                    .filter(|_| limits.overflow_ops > 0 && !may_wait_for_space(op))
+            }),
+        }?;
+        self.0[budget as usize].take(bytes);
+        Some(Permit { bytes, budget, share })
     }
 
     fn give_back(&mut self, permit: Permit) {
-        if permit.is_overflow { &mut self.overflow } else { &mut self.main }.give_back(permit.bytes);
+        self.0[permit.budget as usize].give_back(permit.bytes);
     }
 }
 
@@ -154,8 +193,48 @@ impl Admission {
 
 #[derive(Debug, Default)]
 struct Held {
-    used: Used,
+    own: Used,
+    liveness: Used,
+    child_reads: Used,
+    children: BTreeMap<ClientId, Used>,
+    /// By [`key_of`].
     costs: BTreeMap<RequestId, Permit>,
+}
+
+impl Held {
+    fn has_room(&self, share: Share, bytes: usize, limits: &AdmissionLimits) -> bool {
+        match share {
+            Share::Own => self.own.has_room(bytes, limits.session_ops, limits.session_bytes),
+            Share::Liveness => self.liveness.ops < LIVENESS_SESSION_OPS,
+            Share::ChildReads => self.child_reads.has_room(bytes, usize::MAX, limits.session_bytes),
+            // Twice the client's own limit: a child that reached this one would block the session for its siblings.
+            Share::Child(child) => self.children.get(&child).is_none_or(|used| {
+                used.has_room(bytes, limits.session_ops.saturating_mul(2), limits.session_bytes.saturating_mul(2))
+            }),
+        }
+    }
+
+    fn used(&mut self, share: Share) -> &mut Used {
+        match share {
+            Share::Own => &mut self.own,
+            Share::Liveness => &mut self.liveness,
+            Share::ChildReads => &mut self.child_reads,
+            Share::Child(child) => self.children.entry(child).or_default(),
+        }
+    }
+
+    fn give_back(&mut self, permit: Permit) {
+        let used = self.used(permit.share);
+        used.give_back(permit.bytes);
+        if let (0, Share::Child(child)) = (used.ops, permit.share) {
+            self.children.remove(&child);
+        }
+    }
+}
+
+/// Files a child's request under its parent, so that any `lowest_open` frees the permits of a child that has gone.
+fn key_of(request: RequestId) -> RequestId {
+    RequestId { client: request.client.root(), ..request }
 }
 
 /// The permits of a session.
@@ -189,27 +268,27 @@ impl SessionPermits {
         let limits = self.admission.limits;
         let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
         let mut total = self.admission.total.lock().unwrap_or_else(PoisonError::into_inner);
-        let first = RequestId { client: op.request.client, sequence: 0 };
-        let closed_end = RequestId { client: op.request.client, sequence: op.lowest_open };
+        let (key, share) = (key_of(op.request), Share::of(op));
+        let (first, closed_end) = (RequestId { sequence: 0, ..key }, RequestId { sequence: op.lowest_open, ..key });
         let mut is_freed = false;
         while let Some((&request, &cost)) = held.costs.range(first..closed_end).next() {
             held.costs.remove(&request);
-            held.used.give_back(cost.bytes);
+            held.give_back(cost);
             total.give_back(cost);
             is_freed = true;
         }
         if is_freed {
             self.admission.freed.notify_waiters();
         }
-        if held.costs.contains_key(&op.request) {
+        if held.costs.contains_key(&key) {
             return true;
         }
-        if !held.used.has_room(cost, limits.session_ops, limits.session_bytes) {
+        if !held.has_room(share, cost, &limits) {
             return false;
         }
-        let Some(permit) = total.take(op, cost, &limits) else { return false };
-        held.costs.insert(op.request, permit);
-        held.used.take(cost);
+        let Some(permit) = total.take(op, share, cost, &limits) else { return false };
+        held.costs.insert(key, permit);
+        held.used(share).take(cost);
         true
     }
 
@@ -221,8 +300,8 @@ impl SessionPermits {
         let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
         let mut total = self.admission.total.lock().unwrap_or_else(PoisonError::into_inner);
         for request in requests {
-            if let Some(cost) = held.costs.remove(request) {
-                held.used.give_back(cost.bytes);
+            if let Some(cost) = held.costs.remove(&key_of(*request)) {
+                held.give_back(cost);
                 total.give_back(cost);
             }
         }
@@ -263,6 +342,28 @@ mod tests {
             ops: vec![step],
             may_fail: wire::StepSet::default(),
         }
+    }
+
+    #[test]
+    fn pings_are_admitted_when_data_holds_every_permit() {
+        let limits = AdmissionLimits { session_ops: 1, total_ops: 1, overflow_ops: 0, ..AdmissionLimits::default() };
+        let session = SessionPermits::new(Admission::new(limits));
+        assert!(session.try_admit(&op(1, SubOp::Stat)) && !session.try_admit(&op(2, SubOp::Stat)));
+        let admitted = (3..).take_while(|sequence| session.try_admit(&op(*sequence, SubOp::WatchPing { cookie: 1 })));
+        assert_eq!(admitted.count(), LIVENESS_SESSION_OPS);
+    }
+
+    #[test]
+    fn children_have_separate_limits_and_leave_no_permits_behind() {
+        let session =
+            SessionPermits::new(Admission::new(AdmissionLimits { session_ops: 1, ..AdmissionLimits::default() }));
+        let admits = |child, sequence| {
+            let request = RequestId { client: ClientId(1).child(child).unwrap(), sequence };
+            session.try_admit(&ClientOp { request, ..op(0, SubOp::Remove) })
+        };
+        assert!(admits(1, 1) && admits(1, 2) && !admits(1, 3) && admits(2, 4));
+        assert!(session.try_admit(&ClientOp { lowest_open: 5, ..op(5, SubOp::Stat) }));
+        assert!(session.held.lock().unwrap().children.is_empty());
     }
 
     #[test]

@@ -129,6 +129,11 @@ fn a_session_may_use_only_the_client_id_that_it_proved() {
 
     map.apply_change(&Change::require_min_compat_client(types::Release::SECOND)).unwrap();
     assert_eq!(kind(&map, None, ClientId(6)), denied);
+    assert_eq!(kind(&map, Some(6), ClientId(7).child(1).unwrap()), denied, "the child of another client");
+    assert_eq!(ClientId(7).child(2), Some(ClientId(0x0200_0000_0007)));
+    assert!(
+        ClientId(7).child((1 << 23) - 1).is_some_and(|last| !last.is_osd()) && ClientId(7).child(1 << 23).is_none()
+    );
     assert_eq!(kind(&map, Some(6), ClientId(6)), None);
 }
 

@@ -1,6 +1,9 @@
 //! Ceph's client configuration: options from files, the environment, command-line arguments and `rados_conf_set`.
+//!
+//! The C libraries and `ika rbd` share this module. It is not part of the library's stable interface.
 
 mod arguments;
+mod features;
 mod file;
 mod monitors;
 mod options;
@@ -9,10 +12,11 @@ mod tests;
 
 use std::{collections::BTreeMap, env, fs::File, io::Read, net::SocketAddr, path::Path, time::Duration};
 
-use client::{Config, EntityKey, Error, Result};
-use types::{ClusterId, EntityName};
+pub use features::{feature_flags, feature_names, parse_features};
+pub use options::check_ignorable_image_option;
+use types::{ClusterId, EntityName, Uuid};
 
-use crate::connection::UNKNOWN_CLUSTER;
+use crate::{Cluster, Config, EntityKey, Error, ErrorKind, Options, Result};
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
 /// The limit for a value, before and after its variables are expanded.
@@ -23,7 +27,8 @@ const SEARCH_PATH: &str = "/etc/ceph/$cluster.conf, $home/.ceph/$cluster.conf, $
 
 /// Where a value came from. A later variant overrides an earlier one, whatever the order of the calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Source {
+#[doc(hidden)]
+pub enum Source {
     File,
     Environment,
     Arguments,
@@ -31,18 +36,30 @@ pub(crate) enum Source {
 }
 
 #[derive(Clone)]
-pub(crate) struct Settings {
+#[doc(hidden)]
+pub struct Settings {
     name: EntityName,
     /// `$cluster`. If the program gives none, it comes from the name of the configuration file.
     cluster_name: Option<String>,
     values: BTreeMap<String, (Source, String)>,
     /// The `mon addr` values of `[mon.NAME]` sections, which apply if `mon_host` is empty.
     section_monitors: Vec<String>,
+    warnings: Vec<String>,
 }
 
 impl Settings {
     pub fn new(cluster_name: Option<String>, name: EntityName) -> Self {
-        Self { name, cluster_name, values: BTreeMap::new(), section_monitors: Vec::new() }
+        Self { name, cluster_name, values: BTreeMap::new(), section_monitors: Vec::new(), warnings: Vec::new() }
+    }
+
+    /// The options of files that were skipped although they could change a result.
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
+    /// The options with this prefix that were set, and their values.
+    pub fn with_prefix(&self, prefix: &str) -> impl Iterator<Item = (&String, &String)> {
+        self.values.iter().filter(move |(name, _)| name.starts_with(prefix)).map(|(name, (_, value))| (name, value))
     }
 
     /// Sets an option. Fails with `NotFound` if the name is unknown, and with `Invalid` if the value is.
@@ -52,6 +69,14 @@ impl Settings {
             return Err(Error::invalid(format!("invalid {name}: expected at most {VALUE_BYTES_MAX} bytes")));
         }
         let value = options::find(&name)?.kind.check(value).map_err(|error| error.context(&name))?;
+        if let Err(error) = options::check_honoured(&name, &value) {
+            // A file that an earlier release accepted must still load.
+            if source != Source::File {
+                return Err(error);
+            }
+            self.warnings.push(format!("ignoring a line of the configuration file: {error}"));
+            return Ok(());
+        }
         if self.values.get(&name).is_none_or(|(earlier, _)| *earlier <= source) {
             self.values.insert(name, (source, value));
         }
@@ -172,7 +197,7 @@ impl Settings {
     pub fn client_config(&self) -> Result<Config> {
         if !self.get("ms_client_mode")?.split([' ', ',', ';']).any(|mode| mode == "crc") {
             return Err(Error::coded(
-                client::ErrorCode::Unsupported,
+                crate::ErrorCode::Unsupported,
                 "a client cannot enforce encryption with ms_client_mode; remove the option, and run \
                  `ika config set global ms_service_mode secure`",
             ));
@@ -230,4 +255,21 @@ fn read_text(path: &str) -> Result<String> {
         return Err(Error::invalid(format!("{path} is too large: expected at most {FILE_BYTES_MAX} bytes")));
     }
     types::decode_text(&bytes).map_err(|error| error.context(path))
+}
+
+/// The cluster ID of a configuration without `fsid`.
+const UNKNOWN_CLUSTER: ClusterId = ClusterId(Uuid([0; 16]));
+
+/// Programs may pass only the monitors and a key. A monitor then refuses the unknown cluster ID and names its own. That
+/// ID needs no trust, because the monitor must prove in the second attempt that it knows the client's key.
+pub async fn connect(mut config: Config, options: Options) -> Result<Cluster> {
+    match Cluster::connect_with(&config, options.clone()).await {
+        Err(refusal) if config.cluster == UNKNOWN_CLUSTER && refusal.kind == ErrorKind::Denied => {
+            let words = refusal.message.split(|letter: char| !letter.is_ascii_hexdigit() && letter != '-');
+            let named = words.filter_map(|word| word.parse().ok()).map(ClusterId).find(|id| *id != UNKNOWN_CLUSTER);
+            config.cluster = named.ok_or(refusal)?;
+            Cluster::connect_with(&config, options).await
+        }
+        outcome => outcome,
+    }
 }

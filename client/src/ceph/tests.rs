@@ -1,6 +1,6 @@
 //! Examples and seeded properties of the configuration parsers. No test resolves a name or opens a connection.
 
-use client::ErrorKind;
+use crate::ErrorKind;
 use tests_kit::{count, for_each_seed};
 use types::SeededRandom;
 
@@ -52,7 +52,7 @@ fn unknown_names_invalid_values_and_circular_variables_are_refused() {
     settings.set(Source::Program, "keyring", "$keyring$keyring").unwrap();
     assert!(settings.get("keyring").unwrap_err().message.contains("circular"));
     settings.set(Source::Program, "ms client mode", "secure").unwrap();
-    assert_eq!(settings.client_config().unwrap_err().code(), Some(client::ErrorCode::Unsupported));
+    assert_eq!(settings.client_config().unwrap_err().code(), Some(crate::ErrorCode::Unsupported));
 }
 
 #[test]
@@ -178,4 +178,18 @@ fn arbitrary_input_never_panics() {
             outcomes.iter().all(|outcome| outcome.as_ref().err().is_none_or(|error| error.kind == ErrorKind::Invalid))
         );
     });
+}
+
+#[test]
+fn an_image_option_is_applied_harmless_or_refused() {
+    let mut settings = Settings::new(None, "client.admin".parse().unwrap());
+    for (name, value) in [("rbd_cache_size", "1"), ("rbd_qos_bps_limit", "1M"), ("rbd_move_to_trash_on_remove", "no")] {
+        settings.set(Source::Program, name, value).unwrap();
+    }
+    for (name, value) in [("rbd_qos_iops_limit", "5x"), ("rbd_move_to_trash_on_remove", "true")] {
+        assert!(settings.set(Source::Program, name, value).is_err(), "{name}");
+    }
+    settings.parse_file("[client]\nrbd move to trash on remove = true\nrbd default features = layering").unwrap();
+    assert!(settings.warnings()[0].contains("rbd_move_to_trash_on_remove"));
+    assert_eq!(settings.get("rbd_default_features").unwrap(), "1");
 }

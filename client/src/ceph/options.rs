@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use client::{Error, Result};
+use crate::{Error, ErrorCode, Result};
 use types::Uuid;
 
 const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 86_400);
@@ -11,6 +11,7 @@ const THREADS_MAX: u64 = 24;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     Text,
+    Features,
     Switch,
     Size,
     Threads,
@@ -47,6 +48,12 @@ const OPTIONS: &[(&str, Kind, &str)] = &[
     ("ms_async_op_threads", Kind::Threads, "2"),
     ("ms_client_mode", Kind::Text, "crc secure"),
     ("err_to_stderr", Kind::Switch, "true"),
+    ("rbd_default_data_pool", Kind::Text, ""),
+    ("rbd_default_features", Kind::Features, "61"),
+    ("rbd_default_format", Kind::Size, "2"),
+    ("rbd_default_order", Kind::Size, "22"),
+    ("rbd_default_stripe_count", Kind::Size, "0"),
+    ("rbd_default_stripe_unit", Kind::Size, "0"),
     // These have no effect. They are listed for their type, or because no family covers them.
     ("admin_socket", Kind::Text, ""),
     ("config_file", Kind::Switch, "true"),
@@ -68,6 +75,70 @@ const CLIENT_FAMILIES: [&str; 9] =
 
 /// Prefixes of the daemons' options. They are stored too, but `--osd-…` on a command line belongs to the program.
 const DAEMON_FAMILIES: [&str; 5] = ["mds_", "mgr_", "mon_", "osd_", "rgw_"];
+
+/// What follows `rbd_` at the start of the options that only tune Ceph's librbd.
+const IMAGE_TUNING: &[&str] = &[
+    "atime_",
+    "balance_",
+    "blkin_",
+    "cache",
+    "clone_copy_on_read",
+    "compression_hint",
+    "concurrent_management_ops",
+    "default_clone_format",
+    "disable_zero_copy_writes",
+    "discard_",
+    "enable_alloc_hint",
+    "io_scheduler",
+    "journal_",
+    "localize_",
+    "mirror",
+    "mtime_",
+    "non_blocking_aio",
+    "op_thread",
+    "parent_cache_",
+    "persistent_cache_",
+    "plugins",
+    "qos_schedule_tick_min",
+    "read_from_replica_policy",
+    "readahead_",
+    "request_timed_out_seconds",
+    "skip_partial_discard",
+    "sparse_read_",
+    "tracing",
+    "validate_",
+];
+
+/// Switches of Ceph's librbd that have one possible value here.
+const IMAGE_CONSTANTS: &[(&str, &str)] = &[
+    ("rbd_auto_exclusive_lock_until_manual_request", "true"),
+    ("rbd_blacklist_on_break_lock", "true"),
+    ("rbd_blocklist_on_break_lock", "true"),
+    ("rbd_move_parent_to_trash_on_remove", "false"),
+    ("rbd_move_to_trash_on_remove", "false"),
+];
+
+/// Fails with the code `Unsupported` if ignoring this option of librbd could change a result.
+pub fn check_ignorable_image_option(name: &str, value: &str) -> Result<()> {
+    let is_tuning =
+        name.strip_prefix("rbd_").is_some_and(|rest| IMAGE_TUNING.iter().any(|start| rest.starts_with(start)));
+    if is_tuning || Kind::Switch.check(value).is_ok_and(|value| IMAGE_CONSTANTS.contains(&(name, &value))) {
+        return Ok(());
+    }
+    Err(Error::coded(ErrorCode::Unsupported, format!("the option `{name} = {value}` is not supported")))
+}
+
+/// Refuses an option of librbd that is neither applied nor ignorable.
+pub(super) fn check_honoured(name: &str, value: &str) -> Result<()> {
+    let limit =
+        name.strip_prefix("rbd_qos_").and_then(|rest| rest.strip_suffix("_limit").or(rest.strip_suffix("_burst")));
+    match limit {
+        Some("bps" | "read_bps" | "write_bps") => types::parse_size(value).map(drop),
+        Some("iops" | "read_iops" | "write_iops") if value.parse::<u64>().is_ok() => Ok(()),
+        _ if !name.starts_with("rbd_") || OPTIONS.iter().any(|(known, ..)| *known == name) => Ok(()),
+        _ => check_ignorable_image_option(name, value),
+    }
+}
 
 /// Spaces, dashes and underscores are interchangeable in names.
 pub(super) fn normalize(name: &str) -> String {
@@ -110,6 +181,7 @@ impl Kind {
                 "false" | "no" | "off" | "0" => Ok("false".to_owned()),
                 _ => Err(invalid("true or false")),
             },
+            Self::Features => super::parse_features(value).map(|flags| flags.to_string()),
             Self::Size => types::parse_size(value).map(|size| size.to_string()),
             Self::Threads => match value.parse() {
                 Ok(1..=THREADS_MAX) => Ok(value.to_owned()),

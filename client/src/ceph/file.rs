@@ -1,6 +1,6 @@
 //! The syntax of `ceph.conf`. Errors name the line but never its content, which may be a key.
 
-use client::{Error, Result};
+use crate::{Error, Result};
 
 use super::options::normalize;
 

@@ -1,6 +1,6 @@
 //! Options on a command line or in `CEPH_ARGS`.
 
-use client::{Error, Result};
+use crate::{Error, Result};
 
 use super::{
     Settings, Source,

@@ -2,7 +2,7 @@
 
 use std::net::{Ipv6Addr, SocketAddr, ToSocketAddrs};
 
-use client::{Error, Result};
+use crate::{Error, Result};
 
 const PORT_DEFAULT: u16 = 3300;
 const MONITORS_MAX: usize = 256;
