@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use block::{DiffExtent, DiffOptions, Image};
 use bytes::Bytes;
-use client::Result;
-use futures::{Stream, StreamExt, TryStreamExt, stream};
+use client::{Error, Result};
+use futures::{Stream, TryStreamExt, stream};
 
 /// Bytes of the largest [`Change::Write`].
 pub(crate) const CHUNK_BYTES: u64 = 4 << 20;
@@ -59,15 +59,46 @@ impl Change {
 /// The changes in `image` from offset `start` on, in ascending order. Without a base snapshot in `options`, every
 /// range that is not reported reads as zeroes.
 pub fn changes<'a>(image: &'a Image, start: u64, options: &'a DiffOptions) -> impl Stream<Item = Result<Change>> + 'a {
-    let listings = split(start..image.size(), image.object_size() * OBJECTS_PER_LISTING);
-    stream::iter(listings)
-        .then(move |range| image.diff(range, options))
+    stream::once(image.diff_base(options)).map_ok(move |base| changes_since(image, start, base, options)).try_flatten()
+}
+
+/// [`changes`] since the snapshot with the id `base`, which replaces `options.from_snapshot`.
+pub(crate) fn changes_since<'a>(
+    image: &'a Image,
+    start: u64,
+    base: Option<u64>,
+    options: &'a DiffOptions,
+) -> impl Stream<Item = Result<Change>> + 'a {
+    let size = image.size();
+    let list = move |offset: u64| async move {
+        if offset >= size {
+            return Ok(None);
+        }
+        // In a task, because a listing that stood still with a slow consumer would block the image's header reads.
+        let listing = tokio::spawn(list_next(image.clone(), offset..size, base, options.clone())).await;
+        listing.map_err(|error| Error::internal(format!("a listing of extents did not finish: {error}")))?.map(Some)
+    };
+    stream::try_unfold(start, list)
         .map_ok(|extents| stream::iter(extents.into_iter().flat_map(chunks).map(Ok)))
         .try_flatten()
         .map_ok(move |extent| read(image, extent))
         .try_buffered(READS_IN_FLIGHT)
         .map_ok(|changes| stream::iter(changes.into_iter().map(Ok)))
         .try_flatten()
+}
+
+/// Lists the extents of the first part of `range` that may have any, and returns them with the end of that part.
+async fn list_next(
+    image: Image,
+    range: Range<u64>,
+    base: Option<u64>,
+    options: DiffOptions,
+) -> Result<(Vec<DiffExtent>, u64)> {
+    let step = image.object_size() * OBJECTS_PER_LISTING;
+    let start = image.skip_unwritten(range.start).await?.clamp(range.start, range.end);
+    let end = (start - start % step + step).min(range.end);
+    // Even for an empty range, this fails if one of the two snapshots has been removed.
+    Ok((image.diff_since(start..end, base, &options).await?, end))
 }
 
 /// Splits an extent with data into chunks; a hole stays whole.

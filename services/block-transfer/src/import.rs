@@ -101,7 +101,7 @@ struct Plan<'a> {
 impl<'a> Plan<'a> {
     async fn new(image: &'a Image, header: DiffHeader, check: BaseCheck) -> Result<Self> {
         if let Some(name) = &header.to_snapshot
-            && image.snapshots().await?.iter().any(|snapshot| snapshot.name == *name)
+            && image.all_snapshots().await?.iter().any(|snapshot| snapshot.info.name == *name)
         {
             return Err(Error::exists(format!("the diff's end snapshot `{}@{name}` already exists", image.spec())));
         }
@@ -112,9 +112,8 @@ impl<'a> Plan<'a> {
         let size = header.size.unwrap_or(image.size());
         let mut suspect = Ranges::default();
         if check == BaseCheck::Strict {
-            let from_snapshot = header.from_snapshot.clone();
-            let options = DiffOptions { from_snapshot, whole_object: true, ..DiffOptions::default() };
-            for extent in image.diff(0..size, &options).await? {
+            let options = DiffOptions { whole_object: true, ..DiffOptions::default() };
+            for extent in image.diff_since(0..size, base.as_ref().and_then(Image::snapshot_id), &options).await? {
                 suspect.insert(extent.offset..extent.offset + extent.length);
             }
             // What a shrink removed since the base.
@@ -159,7 +158,8 @@ impl<'a> Plan<'a> {
             self.image.resize(self.size, true, &|_, _| {}).await?;
         }
         if let Some(name) = &self.header.to_snapshot {
-            self.image.snapshot_create(name).await?;
+            // The export of a mirrored image by an earlier release includes mirror snapshots.
+            self.image.snapshot_create_any(name, None).await?;
             if self.header.is_protected {
                 self.image.snapshot_protect(name).await?;
             }

@@ -10,11 +10,15 @@
 //! 2. A sync writes only to a write-protected image with the source's mirror id.
 //! 3. The secondary equals its newest mirror snapshot, unless the progress key names a copy under way.
 //! 4. Writes that the other side never received are discarded only on the operator's request.
+//! 5. The secondary keeps its newest mirror snapshot until a newer one is complete, also during a resync.
+//! 6. Of the images that have a demotion's snapshot, at most one can be promoted without force.
 
+mod copier;
 mod role;
 mod state;
 mod sync;
+mod user_snapshots;
 
-pub use role::{Status, demote, promote, status};
+pub use role::{Status, demote, disable, promote, status};
 pub use state::open;
 pub use sync::{Divergence, Synced, prepare_secondary, sync};

@@ -1,6 +1,6 @@
 //! A new image that gets its name only when it is complete.
 
-use block::{CreateOptions, Image, Images, OpenOptions};
+use block::{CreateOptions, Image, Images, OpenOptions, SnapshotRecord};
 use client::{Error, ErrorKind, Result};
 
 /// Appended to the name while the image is being filled.
@@ -77,11 +77,11 @@ pub(crate) async fn open_if_exists(images: &Images, name: &str, options: &OpenOp
 }
 
 async fn remove(images: &Images, image: &Image) -> Result<()> {
-    for snapshot in image.snapshots().await? {
+    for SnapshotRecord { info: snapshot, .. } in image.all_snapshots().await? {
         if snapshot.protected {
             image.snapshot_unprotect(&snapshot.name).await?;
         }
-        image.snapshot_remove(&snapshot.name).await?;
+        image.snapshot_remove_any(&snapshot.name).await?;
     }
     image.close().await?;
     images.remove(&image.spec().image, &|_, _| {}).await

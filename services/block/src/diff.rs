@@ -49,6 +49,23 @@ pub(crate) struct Allocation {
 }
 
 impl View {
+    /// An offset from `offset` to the size, before which neither the image nor an ancestor was ever written.
+    pub fn next_written(&self, offset: u64) -> BoxFuture<'_, Result<u64>> {
+        async move {
+            // The parent comes first, as in `allocated`.
+            let inherited = match &self.parent {
+                Some(parent) if offset < self.overlap => {
+                    Some(parent.next_written(offset).await?).filter(|next| *next < self.overlap)
+                }
+                _ => None,
+            };
+            let own = ObjectMap::next_covered(&self.location.map(), offset >> self.layout.order).await?;
+            let own = own.map(|index| index.saturating_mul(self.layout.object_size()).max(offset));
+            Ok(own.into_iter().chain(inherited).fold(self.size, u64::min))
+        }
+        .boxed()
+    }
+
     /// The extents within `range` that may hold data.
     pub fn allocated<'a>(
         &'a self,

@@ -1,12 +1,14 @@
 //! An open image: opening, properties, I/O and closing. The other methods are in `image/`.
 
 mod administration;
+mod locks;
+mod options;
 mod snapshots;
 
 use std::{fmt, ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use client::{Cluster, Error, ErrorCode, Result, SnapshotId};
+use client::{Cluster, Error, ErrorCode, Result, SnapshotId, classes::rbd::Snapshot};
 use types::ClientId;
 
 use crate::{
@@ -15,7 +17,7 @@ use crate::{
     location::Location,
     session::Session,
     tasks::Uncancellable,
-    throttle::Direction,
+    throttle::{Direction, Limits},
     writer::{Content, Writer},
 };
 
@@ -29,8 +31,8 @@ pub struct OpenOptions {
     pub read_only: bool,
     /// Open this snapshot, read-only.
     pub snapshot: Option<String>,
-    /// How long this client may be silent before another client may fence it and take the lock: 1 s to 1 h.
-    /// The default is 10 s.
+    /// How long this client may be silent before another writer may fence it and take the lock: 1 s to 1 h.
+    /// The default is 10 s. Snapshots, resizes and removals wait three times as long.
     pub watch_timeout: Duration,
     /// Allow changes even while the image is [write-protected](Image::set_write_protected).
     pub override_write_protection: bool,
@@ -68,7 +70,7 @@ impl OpenOptions {
 /// [`flush`](Self::flush) returns. A range past the end fails with [`ErrorCode::TooLarge`].
 #[derive(Clone)]
 pub struct Image {
-    session: Arc<Session>,
+    pub(crate) session: Arc<Session>,
     opened: Arc<Opened>,
     _closer: Arc<Closer>,
 }
@@ -90,6 +92,14 @@ struct Opened {
     is_view: bool,
 }
 
+/// What a change needs. The number counts against the bandwidth limits.
+#[derive(Clone, Copy)]
+enum Cost {
+    Bytes(u64),
+    /// The change also needs the exclusive lock on a shared image.
+    Exclusive(u64),
+}
+
 /// Closes the session when its last handle is dropped.
 struct Closer(Arc<Session>);
 
@@ -107,8 +117,13 @@ impl Image {
         images.open(&spec.image, &OpenOptions { snapshot, ..options.clone() }).await
     }
 
-    pub(crate) async fn open_at(location: &Location, spec: ImageSpec, options: &OpenOptions) -> Result<Self> {
-        let session = Session::open(location, options).await?;
+    pub(crate) async fn open_at(
+        location: &Location,
+        spec: ImageSpec,
+        options: &OpenOptions,
+        limits: &Limits,
+    ) -> Result<Self> {
+        let session = Session::open(location, options, limits).await?;
         let opened =
             Opened { spec, at: SnapshotId::HEAD, snapshot_size: None, read_only: options.read_only, is_view: false };
         let image = Self { _closer: Arc::new(Closer(Arc::clone(&session))), session, opened: Arc::new(opened) };
@@ -126,11 +141,30 @@ impl Image {
         Ok(Self { opened: Arc::new(Opened { is_view: true, ..self.snapshot_of(name)? }), ..self.clone() })
     }
 
+    /// [`at_snapshot`](Self::at_snapshot) by the snapshot's id, which a rename does not change.
+    pub async fn at_snapshot_id(&self, id: u64) -> Result<Self> {
+        self.session.check_open()?;
+        let opened = self.describe(self.session.refresh().await?.header.snapshot(SnapshotId(id))?);
+        Ok(Self { opened: Arc::new(Opened { is_view: true, ..opened }), ..self.clone() })
+    }
+
     fn snapshot_of(&self, name: &str) -> Result<Opened> {
-        let state = self.session.state();
-        let snapshot = state.header.snapshot_named(name)?;
-        let spec = ImageSpec { snapshot: Some(name.to_owned()), ..self.opened.spec.clone() };
-        Ok(Opened { spec, at: snapshot.id, snapshot_size: Some(snapshot.size), read_only: true, is_view: false })
+        Ok(self.describe(self.session.state().header.snapshot_named(name)?))
+    }
+
+    fn describe(&self, snapshot: &Snapshot) -> Opened {
+        let spec = ImageSpec { snapshot: Some(snapshot.name.clone()), ..self.opened.spec.clone() };
+        Opened { spec, at: snapshot.id, snapshot_size: Some(snapshot.size), read_only: true, is_view: false }
+    }
+
+    /// The id of the opened snapshot. `None` for the live image.
+    pub fn snapshot_id(&self) -> Option<u64> {
+        (self.opened.at != SnapshotId::HEAD).then_some(self.opened.at.0)
+    }
+
+    /// False once the handle is closed or fenced, or the image is removed.
+    pub fn is_usable(&self) -> bool {
+        self.session.check_open().is_ok() && !self.session.location.cluster().is_blocklisted()
     }
 
     /// The name under which the image was opened.
@@ -184,12 +218,12 @@ impl Image {
     pub async fn write(&self, offset: u64, data: Bytes) -> Result<()> {
         let length = request_length(data.len())?;
         let write = |writer: Writer, range| async move { writer.write(range, Content::Data(data)).await };
-        self.change(offset, length, length, write).await
+        self.change(offset, length, Cost::Bytes(length), write).await
     }
 
     /// Frees a range. Every byte of the range then reads as zero.
     pub async fn discard(&self, offset: u64, length: u64) -> Result<()> {
-        self.change(offset, length, 0, |writer, range| async move { writer.discard(range).await }).await
+        self.change(offset, length, Cost::Bytes(0), |writer, range| async move { writer.discard(range).await }).await
     }
 
     /// Makes a range read as zeroes, and either frees it or writes the zeroes.
@@ -198,7 +232,7 @@ impl Image {
             return self.discard(offset, length).await;
         }
         let write = |writer: Writer, range| async move { writer.write(range, Content::Zeroes).await };
-        self.change(offset, length, length, write).await
+        self.change(offset, length, Cost::Bytes(length), write).await
     }
 
     /// Atomically writes `data` if the range holds `expected`. Otherwise returns the image offset of the first
@@ -213,7 +247,7 @@ impl Image {
             )));
         }
         let write = |writer: Writer, range| async move { writer.compare_and_write(range, expected, data).await };
-        self.change(offset, length, length, write).await
+        self.change(offset, length, Cost::Exclusive(length), write).await
     }
 
     /// Waits for the changes that began before this call, including dropped ones.
@@ -222,16 +256,46 @@ impl Image {
         self.session.check_open()
     }
 
+    /// Makes the changes that begin after this call wait for those that began before it, including dropped ones.
+    pub fn order_changes(&self) {
+        self.session.set_barrier();
+    }
+
+    /// Skips the part of the image from `offset` on in which no diff can report anything, and returns its end.
+    pub async fn skip_unwritten(&self, offset: u64) -> Result<u64> {
+        self.session.check_open()?;
+        self.session.with_view(self.opened.at, |view| async move { view.next_written(offset).await }).await
+    }
+
     /// Lists the allocated or changed extents within `range`, which is clipped to the image.
     ///
     /// The extents are sorted and disjoint. They may include unchanged bytes, but never omit a completed change.
     pub async fn diff(&self, range: Range<u64>, options: &DiffOptions) -> Result<Vec<DiffExtent>> {
+        self.diff_since(range, self.diff_base(options).await?, options).await
+    }
+
+    /// The id that `options.from_snapshot` has now.
+    pub async fn diff_base(&self, options: &DiffOptions) -> Result<Option<u64>> {
+        match &options.from_snapshot {
+            Some(name) => Ok(self.at_snapshot(name).await?.snapshot_id()),
+            None => Ok(None),
+        }
+    }
+
+    /// [`diff`](Self::diff) since the snapshot with the id `base`, which replaces `options.from_snapshot`. A diff in
+    /// several parts needs this, because snapshots can be renamed meanwhile.
+    pub async fn diff_since(
+        &self,
+        range: Range<u64>,
+        base: Option<u64>,
+        options: &DiffOptions,
+    ) -> Result<Vec<DiffExtent>> {
         self.session.check_open()?;
         let (range, at) = (&range, self.opened.at);
-        let from = match &options.from_snapshot {
-            Some(name) => {
+        let from = match base.map(SnapshotId) {
+            Some(from) => {
                 let state = self.session.refresh().await?;
-                let from = state.header.snapshot_named(name)?.id;
+                let name = &state.header.snapshot(from)?.name;
                 if from > at {
                     return Err(Error::invalid(format!("snapshot `{name}` is newer than `{}`", self.spec())));
                 }
@@ -285,6 +349,13 @@ impl Image {
         Uncancellable::new(&self.session.runtime, Arc::clone(&self.session).close()).await
     }
 
+    /// Gives the image up without waiting for the changes in flight, by fencing this handle. Each of them then either
+    /// fails or takes effect before the next writer's. If the fence fails, the next writer repeats it.
+    pub async fn abort(&self) -> Result<()> {
+        self.session.abandon(&Error::closed("the changes in flight were aborted"));
+        self.session.location.cluster().blocklist(self.client_id()).await.map(drop)
+    }
+
     /// Checks that this handle may change the data, the size and the snapshots. The lock owner checks again.
     async fn check_unprotected(&self) -> Result<()> {
         self.check_writable()?;
@@ -325,12 +396,12 @@ impl Image {
         }
     }
 
-    /// Runs a change of a range under the lock. `bytes` counts against the bandwidth limits.
+    /// Runs a change of a range under the lock.
     async fn change<T, F>(
         &self,
         offset: u64,
         length: u64,
-        bytes: u64,
+        cost: Cost,
         work: impl FnOnce(Writer, Range<u64>) -> F + Send + 'static,
     ) -> Result<T>
     where
@@ -340,8 +411,15 @@ impl Image {
         let in_flight = self.session.begin_change();
         self.check_unprotected().await?;
         self.check_range(offset, length).await?;
+        if let Some(barrier) = in_flight.barrier {
+            Box::pin(self.session.flush_below(barrier)).await;
+        }
+        // The permit comes before the throttle, so that a delayed write cannot follow those of the next lock owner.
+        let (permit, bytes) = match cost {
+            Cost::Bytes(bytes) => (self.session.write_permit().await?, bytes),
+            Cost::Exclusive(bytes) => (self.session.permit().await?, bytes),
+        };
         self.throttle(Direction::Write, bytes).await?;
-        let permit = self.session.permit().await?;
         let change = async move {
             let _in_flight = in_flight;
             let writer = Writer::shared(permit).await?;

@@ -16,10 +16,12 @@ use client::{
 };
 use telemetry::clock::wall_clock_milliseconds;
 use tokio::runtime::Handle;
+use types::Release;
 
 use crate::{
-    Image, ImageEntry, ImageSpec, OpenOptions,
+    Defaults, Image, ImageEntry, ImageSpec, OpenOptions,
     directory::Directory,
+    features::{self, Disabled},
     is_state_key,
     location::{Location, call, list_omap},
     tasks::{Uncancellable, random_number},
@@ -45,14 +47,19 @@ pub struct CreateOptions {
 #[derive(Debug, Clone)]
 pub struct Images {
     /// With the namespace applied.
-    pool: Pool,
+    pub(crate) pool: Pool,
     namespace: String,
+    defaults: Defaults,
 }
 
 impl Images {
     /// The empty namespace is the default one. Fails with `NotFound` if the pool or the namespace does not exist.
     pub async fn new(cluster: &Cluster, pool: &str, namespace: &str) -> Result<Self> {
-        let images = Self { pool: cluster.pool(pool).await?.namespace(namespace), namespace: namespace.to_owned() };
+        let images = Self {
+            pool: cluster.pool(pool).await?.namespace(namespace),
+            namespace: namespace.to_owned(),
+            defaults: Defaults::default(),
+        };
         if !namespace.is_empty() {
             check_name("namespace", namespace)?;
             if !images.directory().exists().await? {
@@ -60,6 +67,11 @@ impl Images {
             }
         }
         Ok(images)
+    }
+
+    /// Applies the client's configuration to the images that this handle creates and opens.
+    pub fn with_defaults(self, defaults: Defaults) -> Self {
+        Self { defaults, ..self }
     }
 
     /// The pool's name.
@@ -92,7 +104,7 @@ impl Images {
 
     /// Creates an empty image of up to 1 EiB. It takes no space until it is written.
     pub async fn create(&self, name: &str, size: u64, options: &CreateOptions) -> Result<()> {
-        let header = self.new_header(size, OBJECT_SIZE_DEFAULT, options).await?;
+        let header = self.new_header(size, self.defaults.object_size, options).await?;
         self.add(name, header, BTreeMap::new()).await
     }
 
@@ -143,18 +155,19 @@ impl Images {
 
     async fn open_entry(&self, entry: Entry, options: &OpenOptions) -> Result<Image> {
         let (location, spec) = (self.location(&entry.id), self.spec(&entry.name));
-        let opened = Box::pin(Image::open_at(&location, spec.clone(), options)).await;
+        let opened = Box::pin(Image::open_at(&location, spec.clone(), options, &self.defaults.limits)).await;
         opened.map_err(|error| error.context(format!("open `{spec}`")))
     }
 
     async fn new_header(&self, size: u64, default_object_size: u64, options: &CreateOptions) -> Result<Header> {
+        self.defaults.refusal.clone().map_or(Ok(()), Err)?;
         let object_size = options.object_size.unwrap_or(default_object_size);
         let order = ORDERS.into_iter().find(|order| 1 << order == object_size).ok_or_else(|| {
             Error::invalid(format!("invalid object size {object_size}: expected a power of two from 4 KiB to 32 MiB"))
         })?;
         let mut header = Header::new(size, order, wall_clock_milliseconds());
         header.check()?;
-        if let Some(name) = &options.data_pool {
+        if let Some(name) = options.data_pool.as_ref().or(self.defaults.data_pool.as_ref()) {
             header.data_pool = Some(self.pool.cluster().pool(name).await?.id()).filter(|id| *id != self.pool.id());
         }
         Ok(header)
@@ -163,13 +176,18 @@ impl Images {
     /// The name is claimed first, so that whatever a crash leaves behind can be listed and removed.
     async fn add(&self, name: &str, header: Header, metadata: BTreeMap<String, Bytes>) -> Result<()> {
         check_name("image", name)?;
+        let disabled = features::disabled_at_creation(&self.defaults.features)?;
         let (images, name, id) = (self.clone(), name.to_owned(), format!("{:016x}", random_number()?));
         let add = async move {
             let claim = OpBuilder::new().full_try();
             let claim = if images.namespace.is_empty() { claim.create() } else { claim };
             let entry = DirectoryChange::Add { name, id: id.clone() };
             call(&images.directory().0, claim, "directory_change", &entry).await?;
-            let built = images.build(&id, &header, metadata).await;
+            let built = async {
+                images.build(&id, &header, metadata).await?;
+                images.disable_features(&id, disabled).await
+            };
+            let built = built.await;
             if built.is_err()
                 && let Err(error) = images.remove_id(&id, &|_, _| {}).await
             {
@@ -178,6 +196,14 @@ impl Images {
             built
         };
         Uncancellable::new(&Handle::current(), add).await
+    }
+
+    async fn disable_features(&self, id: &str, disabled: Disabled) -> Result<()> {
+        if disabled.is_empty() || !self.pool.cluster().map().daemons_support(Release::FOURTH) {
+            return Ok(());
+        }
+        let image = self.open_by_id(id, &OpenOptions::default()).await?;
+        image.update_features(&Vec::from_iter(disabled), false).await.and(image.close().await)
     }
 
     async fn build(&self, id: &str, header: &Header, metadata: BTreeMap<String, Bytes>) -> Result<()> {
@@ -216,7 +242,7 @@ impl Images {
         ready
     }
 
-    async fn entry(&self, name: &str) -> Result<Entry> {
+    pub(crate) async fn entry(&self, name: &str) -> Result<Entry> {
         check_name("image", name)?;
         let missing = || Error::not_found(format!("image `{}` does not exist", self.spec(name)));
         self.directory().find(NAME_PREFIX, name).await?.ok_or_else(missing)
@@ -226,7 +252,7 @@ impl Images {
         Directory::of(&self.pool)
     }
 
-    fn location(&self, id: &str) -> Location {
+    pub(crate) fn location(&self, id: &str) -> Location {
         Location::new(&self.pool, &self.namespace, id)
     }
 

@@ -4,7 +4,7 @@ use types::ClientId;
 
 use crate::ImageSpec;
 
-/// Ceph's names of the features that every image has.
+/// Ceph's names of the features that an image has unless they are disabled.
 pub const FEATURES: &[&str] = &["layering", "exclusive-lock", "object-map", "fast-diff", "deep-flatten"];
 
 /// Whether a metadata key holds the state of a mirror or a transfer, which clones and copies must not inherit.
@@ -59,7 +59,7 @@ pub struct ImageInfo {
     pub created_ms: u64,
     /// When a client last took the lock in order to change the image.
     pub modified_ms: u64,
-    /// [`FEATURES`], and `data-pool` if the image has one.
+    /// The enabled [`FEATURES`], and `data-pool` if the image has one.
     pub features: Vec<&'static str>,
 }
 
@@ -111,4 +111,67 @@ pub struct LockOwner {
     pub client: ClientId,
     /// When the owner took the lock.
     pub since_ms: u64,
+}
+
+/// Begins the name of a snapshot that a mirror took.
+pub const MIRROR_SNAPSHOT_PREFIX: &str = ".mirror.";
+/// Begins the name of an image's part of a group snapshot.
+pub(crate) const GROUP_SNAPSHOT_PREFIX: &str = ".group-snapshot.";
+
+/// What a snapshot belongs to. Users list and change only their own snapshots.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum SnapshotKind {
+    /// An ordinary snapshot.
+    User,
+    /// A point to which a mirror was synced.
+    Mirror,
+    /// A part of a group snapshot.
+    Group,
+}
+
+impl SnapshotKind {
+    /// The kind of a snapshot with this name.
+    pub fn of(name: &str) -> Self {
+        if name.starts_with(MIRROR_SNAPSHOT_PREFIX) {
+            Self::Mirror
+        } else if name.starts_with(GROUP_SNAPSHOT_PREFIX) {
+            Self::Group
+        } else {
+            Self::User
+        }
+    }
+
+    /// Ceph's name of the snapshot namespace.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::User => "user",
+            Self::Mirror => "mirror",
+            Self::Group => "group",
+        }
+    }
+}
+
+/// A snapshot of any kind.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SnapshotRecord {
+    /// The snapshot's properties.
+    pub info: SnapshotInfo,
+    /// What the snapshot belongs to.
+    pub kind: SnapshotKind,
+    /// A random number that survives renames. A mirror gives its copy of the snapshot the same one.
+    pub token: u64,
+}
+
+/// A configuration option as it applies to an open image.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ImageOption {
+    /// Such as `rbd_qos_iops_limit`.
+    pub name: String,
+    /// The value in effect.
+    pub value: String,
+    /// Whether the value is stored in the image. Otherwise it comes from the client's configuration.
+    pub is_stored: bool,
 }

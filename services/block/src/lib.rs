@@ -20,12 +20,15 @@
 //!
 //! Invariants
 //! 1. A change is acknowledged only when the cluster has stored it durably.
-//! 2. Only the owner of the exclusive lock changes data objects and marks the object map.
+//! 2. Only the owner of the exclusive lock, or else the holders of the shared lock, change data objects and the map.
 //! 3. The object map may claim that an absent object exists or that an unchanged object changed, never the opposite.
 //! 4. A lock permit is held until every operation that was sent under it has been answered.
 
+mod defaults;
 mod diff;
 mod directory;
+mod features;
+mod groups;
 mod image;
 mod images;
 mod info;
@@ -37,18 +40,23 @@ mod object_locks;
 mod object_map;
 mod ownership;
 mod peers;
+mod presence;
 mod session;
+mod sharing;
 mod spec;
 mod tasks;
 mod throttle;
 mod view;
 mod writer;
 
+pub use defaults::Defaults;
 pub use diff::{DiffExtent, DiffOptions};
+pub use groups::{Group, GroupSnapshot};
 pub use image::{Image, OpenOptions, REQUEST_BYTES_MAX};
 pub use images::{CreateOptions, Images, OBJECT_SIZE_DEFAULT};
 pub use info::{
-    ChildInfo, FEATURES, ImageEntry, ImageInfo, LockOwner, ParentInfo, SnapshotInfo, TrashEntry, is_state_key,
+    ChildInfo, FEATURES, ImageEntry, ImageInfo, ImageOption, LockOwner, MIRROR_SNAPSHOT_PREFIX, ParentInfo,
+    SnapshotInfo, SnapshotKind, SnapshotRecord, TrashEntry, is_state_key,
 };
 pub use layout::nonzero_runs;
 pub use spec::ImageSpec;

@@ -6,23 +6,26 @@ use bytes::Bytes;
 use client::{
     Cluster, Error, ErrorCode, ErrorKind, Object, OpBuilder, OpFailure, OpSuccess, Pool, Result, SubOpResult,
     classes::{
-        encode_json,
+        decode_json, encode_json,
         rbd::{self, Change, ChildLink, Header, HeaderChange, ImageRef, Parent},
     },
 };
 use serde::Serialize;
 use types::{ClientId, PoolId, limits};
 
-use crate::{
-    object_map,
-    peers::Message,
-    throttle::{Limits, QOS_PREFIX},
-};
+use crate::{features::Disabled, object_map, peers::Message, throttle::QOS_PREFIX};
 
 /// How long a notification waits for a watcher that does not reply.
 pub(crate) const NOTIFY_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) const PAGE_KEYS: u32 = 1000;
 const _: () = assert!(PAGE_KEYS as usize <= limits::PAGE_KEYS_MAX);
+
+/// What is read from the header's omap together with the header.
+pub(crate) struct StoredSettings {
+    /// The metadata entries that set I/O limits.
+    pub limits: Vec<(String, String)>,
+    pub disabled_features: Disabled,
+}
 
 /// An image's pool, namespace and id.
 #[derive(Debug, Clone)]
@@ -71,33 +74,35 @@ impl Location {
 
     /// `None` if the data pool has been deleted.
     pub async fn surviving_data_pool(&self, header: &Header) -> Result<Option<Pool>> {
-        match self.data_pool(header).await {
-            Err(error) if error.code() == Some(ErrorCode::NoPool) => Ok(None),
-            outcome => outcome.map(Some),
-        }
+        unless_pool_is_gone(self.data_pool(header).await)
     }
 
-    /// Reads the header and the limits, and applies the header's epoch barrier. `None` if the header does not exist.
-    pub async fn try_read(&self) -> Result<Option<(Header, Limits)>> {
+    /// Reads the header and the settings, and applies the header's epoch barrier. `None` if the header does not exist.
+    pub async fn try_read(&self) -> Result<Option<(Header, StoredSettings)>> {
         let prefix = format!("{}{QOS_PREFIX}", rbd::METADATA_PREFIX);
-        let read = OpBuilder::new().read(0..rbd::HEADER_BYTES_MAX).omap_get("", prefix, PAGE_KEYS);
+        let read = OpBuilder::new()
+            .read(0..rbd::HEADER_BYTES_MAX)
+            .omap_get("", prefix, PAGE_KEYS)
+            .omap_get_keys([rbd::DISABLED_FEATURES_KEY]);
         let Some(reply) = if_exists(self.header().operate(read).await)? else { return Ok(None) };
-        let [SubOpResult::Data(bytes), SubOpResult::Omap(settings)] = &reply.results[..] else {
+        let [SubOpResult::Data(bytes), SubOpResult::Omap(limits), SubOpResult::Omap(features)] = &reply.results[..]
+        else {
             return Err(unexpected_reply());
         };
         let header = Header::decode(bytes)?;
         self.cluster().set_epoch_barrier(header.barrier).await?;
-        let mut limits = Limits::default();
-        for (key, value) in &settings.entries {
-            let key = String::from_utf8_lossy(key.get(rbd::METADATA_PREFIX.len()..).unwrap_or_default());
-            if let Err(error) = limits.set(&key, &String::from_utf8_lossy(value)) {
-                tracing::warn!(image = self.image.id, %error, "ignoring an I/O limit");
-            }
-        }
-        Ok(Some((header, limits)))
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        let limits = limits
+            .entries
+            .iter()
+            .map(|(key, value)| (text(key.get(rbd::METADATA_PREFIX.len()..).unwrap_or_default()), text(value)))
+            .collect();
+        let disabled_features =
+            features.entries.first().map(|(_, list)| decode_json(list)).transpose()?.unwrap_or_default();
+        Ok(Some((header, StoredSettings { limits, disabled_features })))
     }
 
-    pub async fn read(&self) -> Result<(Header, Limits)> {
+    pub async fn read(&self) -> Result<(Header, StoredSettings)> {
         self.try_read().await?.ok_or_else(|| self.missing())
     }
 
@@ -133,6 +138,25 @@ impl Location {
     pub async fn break_lock(&self, owner: ClientId) -> Result<()> {
         let barrier = self.cluster().blocklist(owner).await?;
         self.change(&Change::BreakLock { owner, barrier }).await
+    }
+
+    pub async fn child_links(&self) -> Result<Vec<ChildLink>> {
+        let damaged = |error| Error::damaged(format!("cannot decode the link to a clone: {error}"));
+        list_omap(&self.header(), rbd::CHILD_PREFIX)
+            .await?
+            .values()
+            .map(|record| serde_json::from_slice(record).map_err(damaged))
+            .collect()
+    }
+
+    /// Drops the links to clones whose pool has been deleted.
+    pub async fn forget_lost_children(&self) -> Result<()> {
+        for link in self.child_links().await? {
+            if unless_pool_is_gone(pool_by_id(self.cluster(), link.child.pool).await)?.is_none() {
+                call(&self.header(), reserved(), "child_detach", &link).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Frees the removed snapshots that have no clones. Every step is idempotent, and any client may run it.
@@ -177,6 +201,14 @@ pub(crate) async fn pool_by_id(cluster: &Cluster, id: PoolId) -> Result<Pool> {
         return Err(Error::retry(format!("the pool with id {id} was just renamed")));
     }
     Ok(pool)
+}
+
+/// Turns the failure that means "the pool has been deleted" into `None`.
+pub(crate) fn unless_pool_is_gone<T>(outcome: Result<T>) -> Result<Option<T>> {
+    match outcome {
+        Err(error) if error.code() == Some(ErrorCode::NoPool) => Ok(None),
+        outcome => outcome.map(Some),
+    }
 }
 
 /// Begins a small operation that must also work on a full cluster.

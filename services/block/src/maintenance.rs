@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use client::{
     Error, OpBuilder, Result, SnapshotId,
-    classes::rbd::{Change, Pending},
+    classes::rbd::{Change, Pending, SharingChange},
 };
 use futures::{FutureExt, future::BoxFuture};
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    features,
     object_map::{ALL_OBJECTS, ObjectMap},
     ownership::Permit,
     session::{Session, State},
@@ -27,6 +28,7 @@ pub(crate) enum Task {
     Flatten,
     Sparsify(u64),
     WriteProtect(bool),
+    Features { names: Vec<String>, enabled: bool },
 }
 
 /// One request for a task.
@@ -63,25 +65,19 @@ impl Job {
         async move {
             let session = Arc::clone(permit.session());
             // The monitors are asked before I/O is held back.
-let snapshot_id = match &self.task {
-    Task::Snapshot(name) => self.allocate_snapshot(&*session.refresh().await?, name).await?,
-    _ => None,
-};
-let mut writer = Writer::exclusive(permit, &reporter).await?;
+            let snapshot_id = match &self.task {
+                Task::Snapshot(name) => self.allocate_snapshot(&*session.refresh().await?, name).await?,
+                _ => None,
+            };
+            let mut writer = Writer::exclusive(permit, &reporter).await?;
             writer.state.header.check_protection(self.overrides_protection)?;
             // The writer is dropped before each announcement: a dead watcher must not stall this client's I/O.
-            match self.task.clone() { Task::Snapshot(name) => self.create_snapshot(&mut writer, name, snapshot_id).await?,
-                Task::Resize { size, allow_shrink } => {
-                    let current = writer.state.header.size;
-                    if size < current && !allow_shrink {
-                        return Err(Error::invalid(format!(
-                            "shrinking the image from {current} to {size} bytes discards data and must be allowed explicitly"
-                        )));
-                    }
-                    writer.start(&Change::Resize(size), &reporter).await?;
-                }
+            match self.task.clone() {
+                Task::Snapshot(name) => self.create_snapshot(&mut writer, name, snapshot_id).await?,
+                Task::Resize { size, allow_shrink } => writer.resize(size, allow_shrink, &reporter).await?,
                 Task::WriteProtect(protected) => writer.commit(&Change::WriteProtect(protected)).await?,
- Task::Rollback(name) => writer.start(&Change::BeginRollback(name), &reporter).await?,
+                Task::Features { names, enabled } => writer.update_features(&names, enabled).await?,
+                Task::Rollback(name) => writer.start(&Change::BeginRollback(name), &reporter).await?,
                 Task::Flatten => return flatten(&session, writer, &reporter).await,
                 Task::Sparsify(granule) => return sparsify(&session, writer, granule, &reporter).await,
             }
@@ -116,6 +112,23 @@ let mut writer = Writer::exclusive(permit, &reporter).await?;
 }
 
 impl Writer {
+    async fn resize(&mut self, size: u64, allow_shrink: bool, reporter: &Reporter) -> Result<()> {
+        let current = self.state.header.size;
+        if size < current && !allow_shrink {
+            return Err(Error::invalid(format!(
+                "shrinking the image from {current} to {size} bytes discards data and must be allowed explicitly"
+            )));
+        }
+        self.start(&Change::Resize(size), reporter).await
+    }
+
+    async fn update_features(&self, names: &[String], enabled: bool) -> Result<()> {
+        let (session, disabled) =
+            (self.session(), features::update(self.state.disabled_features.clone(), names, enabled)?);
+        session.check_write(session.location.change_sharing(&SharingChange::Disable(disabled)).await)?;
+        session.refresh().await.map(drop)
+    }
+
     /// Commits a change that may leave pending work, and does that work.
     async fn start(&mut self, change: &Change, reporter: &Reporter) -> Result<()> {
         self.commit(change).await?;
@@ -173,7 +186,7 @@ async fn flatten(session: &Arc<Session>, writer: Writer, reporter: &Reporter) ->
     let objects = writer.inherited_objects(0..writer.state.header.overlap).await?;
     drop(writer);
     let copy_up = |index| async move {
-        let writer = Writer::shared(session.permit().await?).await?;
+        let writer = Writer::shared(session.write_permit().await?).await?;
         let object = session.object_locks.of(index);
         let _exclusive = object.lock.write().await;
         writer.copy_up(index, writer.state.header.overlap).await

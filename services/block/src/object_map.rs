@@ -50,6 +50,14 @@ impl ObjectMap {
         Self::try_read(map, objects).await?.ok_or_else(missing)
     }
 
+    /// The first object from `start` on that a stored page covers.
+    pub async fn next_covered(map: &Object, start: u64) -> Result<Option<u64>> {
+        let read = OpBuilder::new().omap_get_range(page_key(start / OBJECTS_PER_PAGE), page_key(u64::MAX), 1);
+        let reply = map.operate(read).await?;
+        let [SubOpResult::Omap(stored)] = &reply.results[..] else { return Err(unexpected_reply()) };
+        stored.entries.first().map(|(key, _)| Ok(start.max(page_number(key)? * OBJECTS_PER_PAGE))).transpose()
+    }
+
     pub fn mark(&mut self, object: u64, mark: Mark) {
         self.pages.entry(object / OBJECTS_PER_PAGE).or_default().mark(object, mark);
     }

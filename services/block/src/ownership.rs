@@ -1,8 +1,13 @@
-//! The shell of the exclusive lock: carries out the machine's steps and hands out permits.
+//! The shell of the image's lock: carries out the machine's steps and hands out permits.
+//!
+//! On a shared image the same machine holds the shared lock, unless a request needs the exclusive one.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
-use client::{Error, ErrorCode, Result, classes::rbd::Change};
+use client::{
+    Error, ErrorCode, Result,
+    classes::rbd::{Change, SharingChange},
+};
 use futures::{FutureExt, future::BoxFuture};
 use tokio::{sync::oneshot, time::timeout};
 
@@ -25,6 +30,25 @@ pub(crate) struct Ownership {
     pub machine: ExclusiveLock,
     callers: HashMap<Ticket, oneshot::Sender<Result<Option<Permit>>>>,
     last_ticket: Ticket,
+    /// Whether the machine's lock is the shared one. It changes only while no permit exists.
+    is_sharing: bool,
+    /// Requests that wait for the exclusive lock.
+    exclusive_requests: usize,
+}
+
+impl Ownership {
+    pub fn is_exclusive_owner(&self) -> bool {
+        self.machine.is_owner() && !self.is_sharing
+    }
+}
+
+/// Counts in [`Ownership::exclusive_requests`] while it exists.
+struct ExclusiveRequest<'a>(&'a Session);
+
+impl Drop for ExclusiveRequest<'_> {
+    fn drop(&mut self) {
+        locked(&self.0.ownership).exclusive_requests -= 1;
+    }
 }
 
 /// Keeps the lock from being released. A task must not wait for a permit while it holds one.
@@ -32,6 +56,11 @@ pub(crate) struct Ownership {
 pub(crate) struct Permit(Arc<Session>);
 
 impl Permit {
+    /// Whether other clients may be writing too.
+    pub fn is_shared(&self) -> bool {
+        locked(&self.0.ownership).is_sharing
+    }
+
     pub fn session(&self) -> &Arc<Session> {
         &self.0
     }
@@ -50,8 +79,21 @@ impl Session {
         admitted.then(|| Permit(Arc::clone(self)))
     }
 
-    /// Acquires the lock if necessary.
+    /// Acquires the exclusive lock if necessary.
     pub async fn permit(self: &Arc<Self>) -> Result<Permit> {
+        locked(&self.ownership).exclusive_requests += 1;
+        let _request = ExclusiveRequest(self);
+        loop {
+            let permit = self.write_permit().await?;
+            if !permit.is_shared() {
+                return Ok(permit);
+            }
+            self.lock_event(Event::PeerRequest);
+        }
+    }
+
+    /// Acquires a lock that allows plain writes, if necessary.
+    pub async fn write_permit(self: &Arc<Self>) -> Result<Permit> {
         match self.try_permit() {
             Some(permit) => Ok(permit),
             None => self.lock_request(Event::Request).await?.ok_or_else(|| Error::internal("the lock gave no permit")),
@@ -103,19 +145,39 @@ impl Session {
         .boxed()
     }
 
+    async fn take_lock(&self) -> Result<()> {
+        let admits_sharers = self.state().header.admits_sharers();
+        let is_sharing = {
+            let mut ownership = locked(&self.ownership);
+            ownership.is_sharing = admits_sharers && ownership.exclusive_requests == 0;
+            ownership.is_sharing
+        };
+        if is_sharing {
+            self.location.change_sharing(&SharingChange::Join).await
+        } else {
+            self.location.change(&Change::Lock).await
+        }
+    }
+
     async fn run_step(self: &Arc<Self>, step: Step) -> Result<Outcome> {
         let location = &self.location;
         match step {
-            Step::Lock => match location.change(&Change::Lock).await {
+            Step::Lock => match self.take_lock().await {
                 Err(error) if error.code() == Some(ErrorCode::LockBusy) => {
-                    return Ok(self.refresh().await?.header.owner().map_or(Outcome::Retry, Outcome::OwnedBy));
+                    let owner =
+                        self.refresh().await?.header.owner().filter(|owner| *owner != location.cluster().client_id());
+                    return Ok(owner.map_or(Outcome::Retry, Outcome::OwnedBy));
                 }
                 outcome => outcome?,
             },
             Step::Prepare => {
-                let generation = self.refresh().await?.header.sequence;
+                self.establish_presence().await?;
+                let state = self.refresh().await?;
+                if state.header.is_shared() && !locked(&self.ownership).is_sharing {
+                    self.drain_sharers().await?;
+                }
                 let mut map = ObjectMap::read(&location.map(), &ALL_OBJECTS).await?;
-                map.forget_snapshots(generation);
+                map.forget_snapshots(state.header.sequence);
                 *locked(&self.object_map) = map;
             }
             Step::Ask(owner) => {
@@ -144,7 +206,11 @@ impl Session {
                 outcome => outcome?,
             },
             Step::Unlock => {
-                location.change(&Change::Unlock).await?;
+                if self.state().header.is_shared() {
+                    location.change_sharing(&SharingChange::Leave).await?;
+                } else {
+                    location.change(&Change::Unlock).await?;
+                }
                 *locked(&self.object_map) = ObjectMap::default();
                 let location = location.clone();
                 self.runtime.spawn(async move { location.announce().await });

@@ -4,9 +4,15 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use client::{Comparison, Error, ErrorCode, ErrorKind, Notification, Result, Watch, classes::encode_json};
-use futures::{FutureExt, future::BoxFuture};
+use futures::{
+    FutureExt,
+    future::{BoxFuture, OptionFuture},
+};
 use serde::{Deserialize, Serialize};
-use tokio::{sync::watch, time::timeout};
+use tokio::{
+    sync::{Notify, oneshot, watch},
+    time::timeout,
+};
 use types::ClientId;
 
 use crate::{
@@ -19,7 +25,8 @@ use crate::{
 };
 
 /// How long the owner waits for a delegated task to end before it replies with the progress.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const REFRESH_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// Delegated tasks that an owner runs or remembers the results of.
 const DELEGATED_MAX: usize = 64;
 
@@ -27,6 +34,8 @@ const DELEGATED_MAX: usize = 64;
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Message {
     HeaderChanged,
+    /// Asks for an empty reply, which is also what earlier releases give to a message that they do not know.
+    Ping,
     /// Asks the owner to release the lock.
     Release {
         owner: ClientId,
@@ -93,7 +102,11 @@ impl Session {
 
     /// Has the lock owner run a task. If no other client owns the lock, this client takes it and runs the task.
     pub async fn run_at_owner(self: &Arc<Self>, task: Task, progress: Progress<'_>) -> Result<()> {
-        let job = self.job(task)?;
+        self.delegate(self.job(task)?, progress).await
+    }
+
+    /// [`run_at_owner`](Self::run_at_owner) for a job whose token the caller chose.
+    pub async fn delegate(self: &Arc<Self>, job: Job, progress: Progress<'_>) -> Result<()> {
         let me = self.location.cluster().client_id();
         if let Some(owner) = self.refresh().await?.header.owner().filter(|owner| *owner != me) {
             let (header, key) = (self.location.header(), authorization_key(me, &job));
@@ -105,7 +118,7 @@ impl Session {
                     Some(Reply::Running { done, total }) => progress(done, total),
                     Some(Reply::Done) => return self.refresh().await.map(drop),
                     Some(Reply::Failed { kind, message }) => return Err(Error { kind, message }),
-                    None if self.location.is_watched_by(owner).await? => {}
+                    None if self.location.is_present(owner).await? => pause(POLL_INTERVAL).await,
                     _ => break,
                 }
             }
@@ -115,45 +128,52 @@ impl Session {
     }
 
     /// Serves notifications until the image is closed.
-    pub async fn listen(self: Arc<Self>, watch: Watch, watch_timeout: Duration) {
-        let mut watch = Some(watch);
+    pub async fn listen(self: Arc<Self>, watch: Watch, first_presence: oneshot::Receiver<Watch>) {
+        let (mut watch, mut presence, rewatched) = (Some(watch), None, Notify::new());
         let mut stop = self.stop_listening.subscribe();
         tokio::select! {
-            error = self.serve(&mut watch, watch_timeout) => self.abandon(&error),
+            error = self.serve(&mut watch, &rewatched) => self.abandon(&error),
+            error = self.follow_header(&rewatched) => self.abandon(&error),
+            error = self.keep_presence(first_presence, &mut presence) => self.abandon(&error),
             () = stop.wait_for(|stop| *stop).map(drop) => {}
         }
-        if let Some(watch) = watch {
-            unwatch(watch).await;
-        }
+        futures::future::join_all([watch, presence].map(|watch| OptionFuture::from(watch.map(unwatch)))).await;
     }
 
     /// Returns when the image has been removed or this client is fenced.
-    async fn serve(self: &Arc<Self>, watch: &mut Option<Watch>, watch_timeout: Duration) -> Error {
+    async fn serve(self: &Arc<Self>, watch: &mut Option<Watch>, rewatched: &Notify) -> Error {
         loop {
-            // The periodic refresh covers a client that crashed between a header change and its announcement.
-            if let Some(held) = watch {
-                match timeout(watch_timeout, held.next()).await {
-                    Ok(Ok(notification)) => {
-                        self.receive(notification);
-                        continue;
-                    }
-                    Ok(Err(_)) => *watch = None,
-                    Err(_) => {}
-                }
+            while let Some(held) = watch
+                && let Ok(notification) = held.next().await
+            {
+                self.receive(notification);
             }
-            let catch_up = async {
-                if watch.is_none() {
-                    *watch = Some(self.location.header().watch_with_timeout(watch_timeout).await?);
+            *watch = None;
+            match self.location.header().watch_with_timeout(self.watch_timeout).await {
+                Ok(renewed) => {
+                    *watch = Some(renewed);
+                    rewatched.notify_one();
                 }
-                self.refresh().await
-            };
-            match catch_up.await {
                 Err(error) if is_final(&error) => return error,
                 Err(error) => {
-                    tracing::debug!(image = self.location.image.id, %error, "cannot refresh the image header");
+                    tracing::debug!(image = self.location.image.id, %error, "cannot watch the image header");
                     pause(POLL_INTERVAL).await;
                 }
-                Ok(_) => {}
+            }
+        }
+    }
+
+    /// Reads the header after a lost watch, and periodically in case a client crashed before it announced a change.
+    /// The read can wait behind data, so it must not hold up the replies of [`serve`](Self::serve).
+    async fn follow_header(&self, rewatched: &Notify) -> Error {
+        loop {
+            timeout(self.watch_timeout, rewatched.notified()).await.unwrap_or_default();
+            while let Err(error) = self.refresh().await {
+                if is_final(&error) {
+                    return error;
+                }
+                tracing::debug!(image = self.location.image.id, %error, "cannot refresh the image header");
+                pause(REFRESH_RETRY_INTERVAL).await;
             }
         }
     }
@@ -206,7 +226,7 @@ impl Session {
             tasks.remove(tasks.iter().position(|(_, task)| task.result.borrow().is_some())?);
         }
         // The permit is taken now, so that the task cannot run after the requester has taken over the lock.
-        let permit = self.try_permit()?;
+        let permit = self.try_permit().filter(|permit| !permit.is_shared())?;
         let (reporter, progress) = Reporter::new();
         let (sender, result) = watch::channel(None);
         self.runtime.spawn(async move {

@@ -3,20 +3,22 @@
 use std::{
     collections::BTreeSet,
     sync::{Arc, Mutex},
+    time::Duration,
 };
 
 use client::{
-    Error, ErrorCode, ErrorKind, Pool, Result, SnapshotContext, SnapshotId,
+    Error, ErrorCode, ErrorKind, Pool, Result, SnapshotContext, SnapshotId, Watch,
     classes::rbd::{Change, Header, HeaderChange},
 };
 use tokio::{
     runtime::Handle,
-    sync::{RwLock, watch},
+    sync::{RwLock, oneshot, watch},
     task::JoinHandle,
 };
 
 use crate::{
     OpenOptions,
+    features::Disabled,
     location::Location,
     lock::Event,
     object_locks::ObjectLocks,
@@ -24,7 +26,7 @@ use crate::{
     ownership::Ownership,
     peers::{self, Delegated},
     tasks::locked,
-    throttle::Throttle,
+    throttle::{Limits, Throttle},
     view::View,
 };
 
@@ -40,12 +42,18 @@ pub(crate) struct State {
     /// The live image.
     pub head: Arc<View>,
     pub throttle: Arc<Throttle>,
+    pub disabled_features: Disabled,
 }
 
 #[derive(Debug)]
 pub(crate) struct Session {
     pub location: Location,
     pub overrides_protection: bool,
+    pub watch_timeout: Duration,
+    /// The limits that apply where the image sets none.
+    pub default_limits: Limits,
+    /// Passes the first watch on the object map to the listener.
+    pub presence: Mutex<Option<oneshot::Sender<Watch>>>,
     pub runtime: Handle,
     pub states: watch::Sender<Arc<State>>,
     /// Why the image can no longer be used.
@@ -69,22 +77,35 @@ pub(crate) struct Session {
 struct Changes {
     next: u64,
     open: BTreeSet<u64>,
+    /// New changes wait for those below this number.
+    barrier: u64,
 }
 
 /// Marks a change as in flight, for `flush`.
-pub(crate) struct InFlight(Arc<Session>, u64);
+pub(crate) struct InFlight {
+    session: Arc<Session>,
+    number: u64,
+    /// The changes below this number must end first.
+    pub barrier: Option<u64>,
+}
 
 impl Drop for InFlight {
     fn drop(&mut self) {
-        self.0.in_flight.send_if_modified(|changes| changes.open.remove(&self.1));
+        self.session.in_flight.send_if_modified(|changes| changes.open.remove(&self.number));
     }
 }
 
 impl State {
-    async fn load(location: &Location, previous: Option<&Self>, reuse_parents: bool) -> Result<Self> {
+    async fn load(
+        location: &Location,
+        defaults: &Limits,
+        previous: Option<&Self>,
+        reuse_parents: bool,
+    ) -> Result<Self> {
         let mut attempts = 0;
         loop {
-            let (header, limits) = location.read().await?;
+            let (header, stored) = location.read().await?;
+            let limits = defaults.overridden_by(&stored.limits);
             header.check_ready()?;
             let known = previous.and_then(|previous| previous.head.parent.clone()).filter(|_| reuse_parents);
             let parent = match header.live_parent() {
@@ -107,7 +128,13 @@ impl State {
                 Some(previous) if previous.throttle.limits == limits => Arc::clone(&previous.throttle),
                 _ => Arc::new(Throttle::new(limits)),
             };
-            return Ok(Self { header, data: data.with_snapshot_context(&context), head, throttle });
+            return Ok(Self {
+                header,
+                data: data.with_snapshot_context(&context),
+                head,
+                throttle,
+                disabled_features: stored.disabled_features,
+            });
         }
     }
 
@@ -123,23 +150,27 @@ impl State {
 
 impl Session {
     /// Opens an image with a new client id.
-    pub async fn open(image: &Location, options: &OpenOptions) -> Result<Arc<Self>> {
-        let location = Location::find(&image.cluster().connect_again().await?, &image.image).await?;
+    pub async fn open(image: &Location, options: &OpenOptions, default_limits: &Limits) -> Result<Arc<Self>> {
+        let location = Location::find(&image.cluster().child().await?, &image.image).await?;
         // The watch comes first, so that no change after the read goes unnoticed.
         let watch = match location.header().watch_with_timeout(options.watch_timeout).await {
             Ok(watch) => watch,
             Err(error) if error.kind == ErrorKind::NotFound => return Err(location.missing()),
             Err(error) => return Err(error),
         };
-        let state = match State::load(&location, None, false).await {
+        let state = match State::load(&location, default_limits, None, false).await {
             Ok(state) => state,
             Err(error) => {
                 peers::unwatch(watch).await;
                 return Err(error);
             }
         };
+        let (presence, first_presence) = oneshot::channel();
         let session = Arc::new(Self {
             location,
+            watch_timeout: options.watch_timeout,
+            default_limits: default_limits.clone(),
+            presence: Mutex::new(Some(presence)),
             overrides_protection: options.override_write_protection,
             runtime: Handle::current(),
             states: watch::Sender::new(Arc::new(state)),
@@ -155,7 +186,7 @@ impl Session {
             listener: tokio::sync::Mutex::default(),
         });
         let mut listener = session.listener.lock().await;
-        *listener = Some(tokio::spawn(Arc::clone(&session).listen(watch, options.watch_timeout)));
+        *listener = Some(tokio::spawn(Arc::clone(&session).listen(watch, first_presence)));
         drop(listener);
         Ok(session)
     }
@@ -183,10 +214,11 @@ impl Session {
 
     async fn reload(&self, reuse_parents: bool) -> Result<Arc<State>> {
         let _refreshing = self.refreshing.lock().await;
-        let state = Arc::new(State::load(&self.location, Some(&self.state()), reuse_parents).await?);
+        let state =
+            Arc::new(State::load(&self.location, &self.default_limits, Some(&self.state()), reuse_parents).await?);
         // The fence normally reports this first, but an operator can remove a blocklist entry.
         if state.header.owner() != Some(self.location.cluster().client_id())
-            && locked(&self.ownership).machine.is_owner()
+            && locked(&self.ownership).is_exclusive_owner()
         {
             return Err(Error::coded(ErrorCode::Blocklisted, "another client has broken the image's lock"));
         }
@@ -228,20 +260,30 @@ impl Session {
     }
 
     pub fn begin_change(self: &Arc<Self>) -> InFlight {
-        let mut number = 0;
+        let (mut number, mut barrier) = (0, None);
         self.in_flight.send_if_modified(|changes| {
             number = changes.next;
+            barrier = changes.open.first().filter(|oldest| **oldest < changes.barrier).map(|_| changes.barrier);
             changes.next += 1;
             changes.open.insert(number);
             false
         });
-        InFlight(Arc::clone(self), number)
+        InFlight { session: Arc::clone(self), number, barrier }
+    }
+
+    /// Makes later changes wait for those that are in flight now.
+    pub fn set_barrier(&self) {
+        self.in_flight.send_modify(|changes| changes.barrier = changes.next);
     }
 
     /// Waits for the changes that are in flight now.
     pub async fn flush(&self) {
+        let next = self.in_flight.borrow().next;
+        self.flush_below(next).await;
+    }
+
+    pub async fn flush_below(&self, next: u64) {
         let mut changes = self.in_flight.subscribe();
-        let next = changes.borrow().next;
         drop(changes.wait_for(|changes| changes.open.first().is_none_or(|oldest| *oldest >= next)).await);
     }
 

@@ -39,6 +39,24 @@ struct Bucket {
 pub(crate) struct Limits([Bucket; LIMITS.len()]);
 
 impl Limits {
+    /// Applies stored metadata entries to a copy.
+    pub fn overridden_by(&self, entries: &[(String, String)]) -> Self {
+        let mut limits = self.clone();
+        for (key, value) in entries {
+            if let Err(error) = limits.set(key, value) {
+                tracing::warn!(%error, "ignoring an I/O limit");
+            }
+        }
+        limits
+    }
+
+    /// The metadata key and the value of every limit.
+    pub fn entries(&self) -> impl Iterator<Item = (String, u64)> {
+        LIMITS.iter().zip(self.0).flat_map(|((name, ..), bucket)| {
+            [(format!("{QOS_PREFIX}{name}_limit"), bucket.rate), (format!("{QOS_PREFIX}{name}_burst"), bucket.burst)]
+        })
+    }
+
     /// Applies a metadata entry. Keys without [`QOS_PREFIX`] are ignored.
     pub fn set(&mut self, key: &str, value: &str) -> Result<()> {
         let Some(setting) = key.strip_prefix(QOS_PREFIX) else { return Ok(()) };

@@ -1,4 +1,6 @@
-//! Changes of data objects under the exclusive lock: object map marks, copy-up, writes and discards.
+//! Changes of data objects under the image's lock: object map marks, copy-up, writes and discards.
+//!
+//! Under the shared lock, the cached object map lacks the marks of other clients, and no object is marked absent.
 //!
 //! None of these futures may be dropped, because the permit must outlive every operation in flight. Callers run them
 //! in a task of their own or as an [`Uncancellable`](crate::tasks::Uncancellable).
@@ -16,6 +18,7 @@ use crate::{
     DiffOptions,
     layout::{Layout, in_memory, intersect, nonzero_runs, subtract},
     location::{call, if_exists},
+    object_map::ObjectMap,
     ownership::Permit,
     session::{Session, State},
     tasks::{Reporter, for_each, locked},
@@ -165,7 +168,12 @@ impl Writer {
 
     /// The objects of `range` that may exist or that may inherit data below `overlap`, in order.
     pub async fn objects_with_data(&self, range: &Range<u64>, overlap: u64) -> Result<Vec<u64>> {
-        let own = locked(&self.session().object_map).existing(&self.layout().objects(range), SnapshotId::HEAD);
+        let objects = self.layout().objects(range);
+        let own = if self.permit.is_shared() {
+            ObjectMap::read(&self.session().location.map(), &objects).await?.existing(&objects, SnapshotId::HEAD)
+        } else {
+            locked(&self.session().object_map).existing(&objects, SnapshotId::HEAD)
+        };
         let inherited = intersect(range, &(0..overlap));
         if inherited.is_empty() {
             return Ok(own);
@@ -263,6 +271,9 @@ impl Writer {
     }
 
     pub async fn mark_removed(&self, index: u64) -> Result<()> {
+        if self.permit.is_shared() {
+            return Ok(());
+        }
         self.mark(index, Mark::Removed(self.state.header.sequence), freeing()).await
     }
 
@@ -286,7 +297,7 @@ impl Writer {
     }
 
     fn may_exist(&self, index: u64) -> bool {
-        locked(&self.session().object_map).may_exist(index, SnapshotId::HEAD)
+        self.permit.is_shared() || locked(&self.session().object_map).may_exist(index, SnapshotId::HEAD)
     }
 
     fn inherits(&self, index: u64) -> bool {

@@ -6,6 +6,7 @@
 mod directory;
 mod header;
 mod object_map;
+mod sharing;
 
 use bytes::Bytes;
 pub use directory::{DirectoryChange, Entry, ID_PREFIX, NAME_PREFIX, TRASH_PREFIX, Trashed};
@@ -15,13 +16,14 @@ pub use header::{
 };
 pub use object_map::{Compaction, MapChange, Mark, OBJECTS_PER_PAGE, Page, page_key, page_number};
 use serde::{Deserialize, de::DeserializeOwned};
+pub use sharing::{DISABLED_FEATURES_KEY, EXCLUSIVE_LOCK, SHARER_PREFIX, SharingChange};
 use types::{Error, ErrorCode, Result};
 
 use crate::{Call, Method, ObjectClass, decode_json, unknown_method};
 
 /// The name of the class.
 pub const CLASS: &str = "rbd";
-/// The version of every stored record.
+/// The version of every stored record, except the header of a shared image.
 pub const FORMAT: u8 = 1;
 /// Bytes in the name of an image, a snapshot or a namespace, and in a metadata key.
 pub const NAME_BYTES_MAX: usize = 255;
@@ -47,6 +49,7 @@ impl ObjectClass for Rbd {
                 Method::write("directory_change"),
                 Method::write("map_change"),
                 Method::write("map_compact"),
+                Method::write("sharing_change"),
             ]
         }
     }
@@ -60,6 +63,7 @@ impl ObjectClass for Rbd {
             "child_detach" => header::detach_child(call, &decode_json(input)?)?,
             "directory_change" => directory::change(call, decode_json(input)?)?,
             "map_change" => object_map::change(call, decode_json(input)?)?,
+            "sharing_change" => sharing::change(call, decode_json(input)?)?,
             "map_compact" => return object_map::compact(call, &decode_json(input)?),
             _ => return Err(unknown_method(self, method)),
         }
@@ -86,18 +90,21 @@ fn check_format(what: &str, format: u64) -> Result<()> {
     if format == u64::from(FORMAT) {
         return Ok(());
     }
-    let message = format!("the {what} has format {format}, but this release reads only format {FORMAT}");
+    let message = format!("the {what} has format {format}, which this release cannot read");
     Err(Error::coded(ErrorCode::Unsupported, message))
 }
 
 /// Decodes a JSON record. The version is checked first, so that a newer record is not reported as damaged.
-fn decode_record<T: DeserializeOwned>(what: &str, bytes: &[u8]) -> Result<T> {
+fn decode_record<T: DeserializeOwned>(what: &str, newest: u8, bytes: &[u8]) -> Result<T> {
     #[derive(Deserialize)]
     struct Versioned {
         format: u64,
     }
 
     let damaged = |error| Error::damaged(format!("cannot decode the {what}: {error}"));
-    check_format(what, serde_json::from_slice::<Versioned>(bytes).map_err(damaged)?.format)?;
+    let Versioned { format } = serde_json::from_slice(bytes).map_err(damaged)?;
+    if format != u64::from(newest) {
+        check_format(what, format)?;
+    }
     serde_json::from_slice(bytes).map_err(damaged)
 }

@@ -1,18 +1,17 @@
 //! Brings the secondary image up to date with the primary.
 
-use block::{CreateOptions, DiffOptions, Image, Images};
+use block::{CreateOptions, Image, Images, SnapshotInfo};
 use client::{Error, Result};
-use futures::TryStreamExt;
 
-use super::state::{self, Checkpoint, DEMOTING_KEY, ID_KEY, is_demotion};
-use crate::{
-    change::{Change, Progress, changes},
-    staging::{StagedImage, open_if_exists},
-    writer::ImageWriter,
+use super::{
+    copier::Copier,
+    state::{self, Checkpoint, DEMOTING_KEY, HANDOVER_KEY, ID_KEY, PROMOTING_KEY, is_demotion},
+    user_snapshots,
 };
-
-/// Bytes written between checkpoints: what an interrupted sync copies again at most.
-const CHECKPOINT_BYTES: u64 = 128 << 20;
+use crate::{
+    change::Progress,
+    staging::{StagedImage, open_if_exists},
+};
 
 /// What to do when the secondary has writes that the primary never received.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,42 +85,38 @@ async fn sync_locked(
 ) -> Result<Synced> {
     check_pair(primary, secondary).await?;
     let available = state::snapshots(primary).await?;
-    let demotion = available.last().filter(|snapshot| is_demotion(snapshot));
+    let demotion = available.last().filter(|snapshot| is_demotion(snapshot) && primary.is_write_protected());
     if primary.is_write_protected() && (demotion.is_none() || primary.metadata_get(DEMOTING_KEY).await?.is_some()) {
         return Err(Error::exists(format!("image `{}` is neither a primary nor fully demoted", primary.spec())));
     }
-    let is_available = |name: &str| available.iter().any(|snapshot| snapshot.name == name);
-
-    let mut received = state::snapshots(secondary).await?;
-    let diverged = received.split_off(received.iter().rposition(|it| is_available(&it.name)).map_or(0, |at| at + 1));
-    if !diverged.is_empty() {
-        if divergence == Divergence::Refuse {
-            let advice = "mirror in the other direction, or use --resync to discard them";
-            let spec = secondary.spec();
-            return Err(Error::exists(format!(
-                "the peer's image `{spec}` has changes that the source lacks; {advice}"
-            )));
-        }
-        state::reset(secondary, received.last()).await?;
-        for snapshot in &diverged {
-            secondary.snapshot_remove(&snapshot.name).await?;
-        }
+    let received = state::snapshots(secondary).await?.pop();
+    let has_diverged = received.is_some_and(|newest| available.iter().all(|snapshot| snapshot.name != newest.name));
+    if has_diverged && divergence == Divergence::Refuse {
+        let (spec, advice) = (secondary.spec(), "mirror in the other direction, or use --resync to discard them");
+        return Err(Error::exists(format!("the peer's image `{spec}` has changes that the source lacks; {advice}")));
+    }
+    if let Some(demotion) = demotion {
+        hand_over(primary, secondary, demotion).await?;
+    }
+    if Checkpoint::load(secondary).await?.is_some() {
+        // Any change first finishes an interrupted rollback, whose snapshot could not be removed until then.
+        secondary.discard(0, 0).await?;
+    }
+    if !has_diverged {
+        user_snapshots::reconcile(primary, secondary).await?;
     }
 
-    let mut copier = Copier { primary, secondary, base: received.last().map(|it| it.name.clone()), bytes: 0, progress };
-    match Checkpoint::load(secondary).await? {
-        None => {}
-        Some(checkpoint) if copier.base.as_ref() == Some(&checkpoint.snapshot) => Checkpoint::clear(secondary).await?,
-        Some(checkpoint) if is_available(&checkpoint.snapshot) => copier.copy(checkpoint).await?,
-        Some(_) => state::reset(secondary, received.last()).await?,
-    }
-    let snapshot = match demotion.filter(|_| primary.is_write_protected()) {
+    let mut copier = Copier::new(primary, secondary, progress);
+    let snapshot = match demotion {
         Some(demotion) => demotion.name.clone(),
-        None => state::take_snapshot(primary, "").await?,
+        None => {
+            // Earlier work comes first, so that a sync that keeps failing does not pile up snapshots.
+            copier.copy_through(None).await?;
+            state::take_snapshot(primary, "").await?
+        }
     };
-    if copier.base.as_ref() != Some(&snapshot) {
-        copier.copy(Checkpoint { snapshot: snapshot.clone(), offset: 0 }).await?;
-    }
+    copier.copy_through(Some(&snapshot)).await?;
+    user_snapshots::reconcile(primary, secondary).await?;
 
     remove_older_snapshots(secondary, &snapshot).await?;
     // A demoted primary is cleaned up when it is next synced as a secondary.
@@ -129,6 +124,29 @@ async fn sync_locked(
         remove_older_snapshots(primary, &snapshot).await?;
     }
     Ok(Synced { snapshot, bytes: copier.bytes })
+}
+
+/// Passes the right to be promoted to the secondary, before the secondary receives the demotion's snapshot.
+async fn hand_over(primary: &Image, secondary: &Image, demotion: &SnapshotInfo) -> Result<()> {
+    // The sync runs backwards, toward the image that was demoted.
+    if state::successor(secondary, demotion).await?.is_some() {
+        return Ok(());
+    }
+    let spec = primary.spec();
+    match state::successor(primary, demotion).await? {
+        None => primary.metadata_set(HANDOVER_KEY, &format!("{} {}", demotion.name, secondary.id())).await?,
+        Some(id) if id == secondary.id() => {}
+        Some(id) => {
+            return Err(Error::exists(format!("image `{spec}` has handed its role over to the image with id `{id}`")));
+        }
+    }
+    // A promotion sets its key before it reads ours, and removes it only after it has changed the header.
+    let is_promoting = primary.metadata_get(PROMOTING_KEY).await?.is_some();
+    let newest = state::snapshots(primary).await?.pop();
+    if is_promoting || !primary.is_write_protected() || newest.is_none_or(|newest| newest.id != demotion.id) {
+        return Err(Error::exists(format!("image `{spec}` is being promoted; if that was interrupted, repeat it")));
+    }
+    Ok(())
 }
 
 async fn check_pair(primary: &Image, secondary: &Image) -> Result<()> {
@@ -149,46 +167,8 @@ async fn check_pair(primary: &Image, secondary: &Image) -> Result<()> {
 async fn remove_older_snapshots(image: &Image, newest: &str) -> Result<()> {
     for snapshot in state::snapshots(image).await?.iter().take_while(|snapshot| snapshot.name != newest) {
         if !snapshot.protected {
-            image.snapshot_remove(&snapshot.name).await?;
+            image.snapshot_remove_any(&snapshot.name).await?;
         }
     }
     Ok(())
-}
-
-struct Copier<'a> {
-    primary: &'a Image,
-    secondary: &'a Image,
-    /// The newest snapshot that both images have.
-    base: Option<String>,
-    bytes: u64,
-    progress: Progress<'a>,
-}
-
-impl Copier<'_> {
-    /// Copies the checkpoint's snapshot from the checkpoint's offset on.
-    async fn copy(&mut self, mut checkpoint: Checkpoint) -> Result<()> {
-        let source = self.primary.at_snapshot(&checkpoint.snapshot).await?;
-        checkpoint.store(self.secondary).await?;
-        self.secondary.resize(source.size(), true, &|_, _| {}).await?;
-        let options = DiffOptions { from_snapshot: self.base.clone(), ..DiffOptions::default() };
-        let mut changes = std::pin::pin!(changes(&source, checkpoint.offset, &options));
-        let (mut writer, mut checkpointed_bytes) = (ImageWriter::new(self.secondary), self.bytes);
-        while let Some(change) = changes.try_next().await? {
-            checkpoint.offset = change.range().end;
-            if let Change::Write { data, .. } = &change {
-                self.bytes += data.len() as u64;
-            }
-            writer.apply(change).await?;
-            if self.bytes - checkpointed_bytes >= CHECKPOINT_BYTES {
-                writer.flush().await?;
-                checkpoint.store(self.secondary).await?;
-                checkpointed_bytes = self.bytes;
-            }
-            (self.progress)(checkpoint.offset, source.size());
-        }
-        writer.flush().await?;
-        self.secondary.snapshot_create(&checkpoint.snapshot).await?;
-        self.base = Some(checkpoint.snapshot);
-        Checkpoint::clear(self.secondary).await
-    }
 }

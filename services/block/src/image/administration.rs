@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use client::{
-    Error, ErrorCode, Object, OpBuilder, Result, Watcher,
-    classes::rbd::{METADATA_PREFIX, MetadataChange},
+    Error, ErrorCode, ErrorKind, Object, OpBuilder, Result, Watcher,
+    classes::rbd::{EXCLUSIVE_LOCK, METADATA_PREFIX, MetadataChange},
 };
 use types::ClientId;
 
 use crate::{
-    FEATURES, Image, ImageInfo, ImageSpec, LockOwner, ParentInfo, Progress,
+    FEATURES, Image, ImageInfo, ImageSpec, LockOwner, ParentInfo, Progress, SnapshotKind,
+    features::require_fourth_release,
     location::{call, list_omap, reserved},
     lock::Event,
     maintenance::Task,
@@ -41,17 +42,44 @@ impl Image {
             block_name_prefix: view.location.data_prefix(),
             data_pool: header.data_pool.map(|_| state.data.name().to_owned()),
             parent,
-            snapshot_count: header.snapshots.iter().filter(|snapshot| !snapshot.removed).count(),
+            snapshot_count: header
+                .snapshots
+                .iter()
+                .filter(|snapshot| !snapshot.removed && SnapshotKind::of(&snapshot.name) == SnapshotKind::User)
+                .count(),
             created_ms: header.created_ms,
             modified_ms: header.modified_ms,
             features: self.features(),
         })
     }
 
-    /// [`FEATURES`], and `data-pool` if the image has one.
+    /// The enabled [`FEATURES`], and `data-pool` if the image has one.
     pub fn features(&self) -> Vec<&'static str> {
-        let data_pool = self.session.states.borrow().header.data_pool;
-        FEATURES.iter().copied().chain(data_pool.map(|_| "data-pool")).collect()
+        let state = self.session.state();
+        let enabled = FEATURES.iter().copied().filter(|name| !state.disabled_features.contains(*name));
+        enabled.chain(state.header.data_pool.map(|_| "data-pool")).collect()
+    }
+
+    /// Enables or disables features, also while the image is in use. The lock owner runs this.
+    ///
+    /// Without `exclusive-lock`, several clients write at once, and clients of release 3 cannot use the image.
+    pub async fn update_features(&self, names: &[impl AsRef<str>], enabled: bool) -> Result<()> {
+        self.check_writable()?;
+        require_fourth_release(self.session.location.cluster(), "changing an image's features").await?;
+        if !enabled && names.iter().any(|name| name.as_ref() == EXCLUSIVE_LOCK) {
+            self.session.check_no_old_writer().await?;
+        }
+        let names = names.iter().map(|name| name.as_ref().to_owned()).collect();
+        self.session.run_at_owner(Task::Features { names, enabled }, &|_, _| {}).await
+    }
+
+    /// Whether the client's key may change the image. Opening an image needs only the permission to read.
+    pub async fn has_write_permission(&self) -> Result<bool> {
+        match self.header_object().operate(reserved().assert_exists().omap_remove(["never set"])).await {
+            Ok(_) => Ok(true),
+            Err(failure) if failure.error.kind == ErrorKind::Denied && failure.error.code().is_none() => Ok(false),
+            Err(failure) => Err(failure.error),
+        }
     }
 
     /// The id of the snapshot that the image is a clone of.
@@ -101,7 +129,7 @@ impl Image {
 
     /// Whether this handle owns the lock, as far as it knows.
     pub fn is_lock_owner(&self) -> bool {
-        locked(&self.session.ownership).machine.is_owner()
+        locked(&self.session.ownership).is_exclusive_owner()
     }
 
     /// Takes the lock and keeps it until [`lock_release`](Self::lock_release) or [`close`](Self::close). Meanwhile

@@ -2,44 +2,73 @@
 
 use client::{
     Error, ErrorCode, Result, SnapshotId,
-    classes::rbd::{CHILD_PREFIX, Change, ChildLink, ImageRef},
+    classes::rbd::{Change, ChildLink, ImageRef},
 };
 
 use crate::{
-    ChildInfo, Image, ImageSpec, Progress, SnapshotInfo,
+    ChildInfo, Image, ImageSpec, Progress, SnapshotInfo, SnapshotKind, SnapshotRecord,
     directory::Directory,
-    location::{Location, list_omap},
-    maintenance::Task,
+    location::Location,
+    maintenance::{Job, Task},
+    tasks::random_number,
 };
 
 impl Image {
     /// Creates a snapshot that includes every acknowledged write. The lock owner runs this.
     pub async fn snapshot_create(&self, name: &str) -> Result<()> {
-        self.check_writable()?;
-        client::classes::rbd::check_name("snapshot", name)?;
-        self.session.run_at_owner(Task::Snapshot(name.to_owned()), &|_, _| {}).await
+        check_user_snapshot(name)?;
+        self.snapshot_create_any(name, None).await
     }
 
-    /// Lists the snapshots, oldest first.
+    /// Creates a snapshot of any [`SnapshotKind`]. Does nothing if a snapshot already has the given token.
+    pub async fn snapshot_create_any(&self, name: &str, token: Option<u64>) -> Result<()> {
+        self.check_writable()?;
+        client::classes::rbd::check_name("snapshot", name)?;
+        let job = Job {
+            task: Task::Snapshot(name.to_owned()),
+            token: token.map_or_else(random_number, Ok)?,
+            overrides_protection: self.session.overrides_protection,
+        };
+        self.session.delegate(job, &|_, _| {}).await
+    }
+
+    /// Lists the user's snapshots, oldest first.
     pub async fn snapshots(&self) -> Result<Vec<SnapshotInfo>> {
+        let all = self.all_snapshots().await?.into_iter();
+        Ok(all.filter(|record| record.kind == SnapshotKind::User).map(|record| record.info).collect())
+    }
+
+    /// Lists the snapshots of all kinds, oldest first.
+    pub async fn all_snapshots(&self) -> Result<Vec<SnapshotRecord>> {
         self.session.check_open()?;
         let state = self.session.refresh().await?;
         let visible = state.header.snapshots.iter().filter(|snapshot| !snapshot.removed);
-        let described = visible.map(|snapshot| SnapshotInfo {
-            id: snapshot.id.0,
-            name: snapshot.name.clone(),
-            size: snapshot.size,
-            created_ms: snapshot.created_ms,
-            protected: snapshot.protected,
-            children: snapshot.children,
+        let described = visible.map(|snapshot| SnapshotRecord {
+            kind: SnapshotKind::of(&snapshot.name),
+            token: snapshot.token,
+            info: SnapshotInfo {
+                id: snapshot.id.0,
+                name: snapshot.name.clone(),
+                size: snapshot.size,
+                created_ms: snapshot.created_ms,
+                protected: snapshot.protected,
+                children: snapshot.children,
+            },
         });
         Ok(described.collect())
     }
 
     /// Removes an unprotected snapshot. A snapshot with clones leaves the list, and is freed with its last clone.
     pub async fn snapshot_remove(&self, name: &str) -> Result<()> {
+        check_user_snapshot(name)?;
+        self.snapshot_remove_any(name).await
+    }
+
+    /// Removes a snapshot of any [`SnapshotKind`].
+    pub async fn snapshot_remove_any(&self, name: &str) -> Result<()> {
         self.check_writable()?;
         let location = &self.session.location;
+        location.forget_lost_children().await?;
         // Finishes an interrupted removal even if this call then fails because the name is already gone.
         location.free_snapshots(&self.session.refresh().await?.header).await?;
         let state = self.session.change(Change::RemoveSnapshot(name.to_owned())).await?;
@@ -48,13 +77,17 @@ impl Image {
 
     /// Renames a snapshot.
     pub async fn snapshot_rename(&self, from: &str, to: &str) -> Result<()> {
+        [from, to].into_iter().try_for_each(check_user_snapshot)?;
         self.change_header(Change::RenameSnapshot { from: from.to_owned(), to: to.to_owned() }).await
     }
 
     /// Atomically restores the size and content of a snapshot. This handle takes the lock.
+    ///
+    /// Fails with [`ErrorCode::LockBusy`] while another running client holds the lock.
     pub async fn snapshot_rollback(&self, name: &str, progress: Progress<'_>) -> Result<()> {
         self.check_unprotected().await?;
         self.session.refresh().await?.header.snapshot_named(name)?;
+        self.session.check_no_other_writer().await?;
         self.session.run_here(self.session.job(Task::Rollback(name.to_owned()))?, progress).await
     }
 
@@ -65,6 +98,8 @@ impl Image {
 
     /// Unprotects a snapshot. Fails with [`ErrorCode::Busy`] while the snapshot has clones.
     pub async fn snapshot_unprotect(&self, name: &str) -> Result<()> {
+        self.check_writable()?;
+        self.session.location.forget_lost_children().await?;
         self.change_header(Change::Unprotect(name.to_owned())).await
     }
 
@@ -72,9 +107,7 @@ impl Image {
     pub async fn children(&self) -> Result<Vec<ChildInfo>> {
         self.session.check_open()?;
         let mut children = Vec::new();
-        for record in list_omap(&self.session.location.header(), CHILD_PREFIX).await?.into_values() {
-            let ChildLink { snapshot, child } = serde_json::from_slice(&record)
-                .map_err(|error| Error::damaged(format!("cannot decode the link to a clone: {error}")))?;
+        for ChildLink { snapshot, child } in self.session.location.child_links().await? {
             if self.opened.at != SnapshotId::HEAD && self.opened.at != snapshot {
                 continue;
             }
@@ -111,5 +144,12 @@ impl Image {
     async fn change_header(&self, change: Change) -> Result<()> {
         self.check_writable()?;
         self.session.change(change).await.map(drop)
+    }
+}
+
+fn check_user_snapshot(name: &str) -> Result<()> {
+    match SnapshotKind::of(name) {
+        SnapshotKind::User => Ok(()),
+        kind => Err(Error::invalid(format!("the snapshot name `{name}` is reserved for `ika image {}`", kind.name()))),
     }
 }

@@ -8,10 +8,11 @@ use client::{
 };
 
 use crate::{
-    Images, Progress,
-    location::{Location, if_exists, reserved},
+    Group, Images, Progress, SnapshotKind,
+    location::{Location, if_exists, reserved, unless_pool_is_gone},
     object_map::{ALL_OBJECTS, ObjectMap},
     tasks::for_each,
+    view::View,
 };
 
 impl Images {
@@ -24,9 +25,25 @@ impl Images {
         self.remove_id(&id, progress).await.map_err(|error| error.context(format!("remove `{}`", self.spec(name))))
     }
 
+    /// Unprotects and removes one snapshot, or all, of an image that cannot be opened because its data pool or the
+    /// pool of an ancestor has been deleted.
+    pub async fn remove_lost_snapshots(&self, name: &str, snapshot: Option<&str>) -> Result<()> {
+        let location = self.location(&self.entry(name).await?.id);
+        let (header, _) = location.read().await?;
+        if !has_lost_pool(&location, &header).await? {
+            return Err(Error::invalid(format!("image `{}` has all its pools; open it instead", self.spec(name))));
+        }
+        snapshot.map(|name| header.snapshot_named(name)).transpose()?;
+        location.forget_lost_children().await?;
+        remove_snapshots(&location, &header, |name| snapshot.is_none_or(|wanted| wanted == name)).await.map(drop)
+    }
+
     pub(super) async fn remove_id(&self, id: &str, progress: Progress<'_>) -> Result<()> {
         let location = self.location(id);
         if let Some(header) = begin_removal(&location).await? {
+            for sharer in location.sharers().await? {
+                location.evict(sharer).await?;
+            }
             remove_data(&location, &header, progress).await?;
             if let Some(parent) = &header.parent {
                 location.detach_from(parent).await?;
@@ -44,20 +61,30 @@ async fn begin_removal(location: &Location) -> Result<Option<Header>> {
     if header.stage == Stage::Removing {
         return Ok(Some(header));
     }
-    // Without its data pool the image cannot be opened, so its snapshots could not be removed any other way.
-    if location.surviving_data_pool(&header).await?.is_none() {
-        for snapshot in header.snapshots.iter().filter(|snapshot| !snapshot.removed) {
-            location.change(&Change::Unprotect(snapshot.name.clone())).await?;
-            location.change(&Change::RemoveSnapshot(snapshot.name.clone())).await?;
-        }
-        header = location.read().await?.0;
+    if let Some(group) = Group::of(location).await? {
+        return Err(Error::coded(
+            ErrorCode::Busy,
+            format!("the image belongs to group `{}`; remove it from the group first", group.name()),
+        ));
     }
-    if header.snapshots.iter().any(|snapshot| snapshot.is_garbage()) {
-        location.free_snapshots(&header).await?;
-        header = location.read().await?.0;
+    if header.snapshots.iter().any(|snapshot| snapshot.children > 0) {
+        location.forget_lost_children().await?;
     }
-    header.check_no_snapshots()?;
-    if let Some(watcher) = location.header().watchers().await?.first() {
+    // An image that cannot be opened loses its snapshots here. The others only free the removed ones.
+    let is_lost = !header.snapshots.is_empty() && has_lost_pool(location, &header).await?;
+    header = remove_snapshots(location, &header, |_| is_lost).await?;
+    let mut without_mirror = header.clone();
+    without_mirror.snapshots.retain(|snapshot| {
+        SnapshotKind::of(&snapshot.name) != SnapshotKind::Mirror || snapshot.protected || snapshot.children > 0
+    });
+    if header.write_protected && without_mirror != header {
+        return Err(Error::coded(
+            ErrorCode::NotEmpty,
+            "the image is a mirror's secondary; run `mirror disable --force` first",
+        ));
+    }
+    without_mirror.check_no_snapshots()?;
+    if let Some(watcher) = location.users().await?.first() {
         let (client, seconds) = (watcher.client, watcher.timeout_ms.div_ceil(1000));
         let message = format!("client.{client} has the image open; if that client has crashed, retry in {seconds} s");
         return Err(Error::coded(ErrorCode::Busy, message));
@@ -69,9 +96,37 @@ async fn begin_removal(location: &Location) -> Result<Option<Header>> {
             outcome => outcome?,
         }
     }
+    remove_snapshots(location, &header, |name| SnapshotKind::of(name) == SnapshotKind::Mirror).await?;
     location.change(&Change::BeginRemoval).await?;
     location.announce().await;
     Ok(location.try_read().await?.map(|(header, _)| header))
+}
+
+async fn has_lost_pool(location: &Location, header: &Header) -> Result<bool> {
+    if let Some(parent) = header.live_parent()
+        && unless_pool_is_gone(View::of_parent(location.cluster(), parent, 1).await)?.is_none()
+    {
+        return Ok(true);
+    }
+    Ok(location.surviving_data_pool(header).await?.is_none())
+}
+
+/// Removes the selected snapshots, frees all removed ones without clones, and returns the resulting header.
+async fn remove_snapshots(location: &Location, header: &Header, is_selected: impl Fn(&str) -> bool) -> Result<Header> {
+    if header.snapshots.is_empty() {
+        return Ok(header.clone());
+    }
+    for snapshot in &header.snapshots {
+        if snapshot.removed || !is_selected(&snapshot.name) {
+            continue;
+        }
+        if snapshot.protected {
+            location.change(&Change::Unprotect(snapshot.name.clone())).await?;
+        }
+        location.change(&Change::RemoveSnapshot(snapshot.name.clone())).await?;
+    }
+    location.free_snapshots(&location.read().await?.0).await?;
+    Ok(location.read().await?.0)
 }
 
 async fn remove_data(location: &Location, header: &Header, progress: Progress<'_>) -> Result<()> {

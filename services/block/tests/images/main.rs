@@ -4,8 +4,13 @@
 
 mod catalog;
 mod formats;
+mod groups;
 mod interrupted;
 mod io;
+mod liveness;
+mod lost_pools;
 mod model;
 mod rig;
+mod shared_disks;
 mod sharing;
+mod transfer;

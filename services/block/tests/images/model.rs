@@ -143,6 +143,9 @@ impl Run<'_> {
         let options = self.create_options();
         self.rig.images.create("root", SIZE_MAX, &options).await.unwrap();
         let image = self.rig.open("root").await;
+        if self.random.chance(1, 3) {
+            crate::rig::share(&image).await;
+        }
         self.models.push(Model { image, bytes: vec![0; index(SIZE_MAX)], snapshots: Vec::new(), has_parent: false });
         for step in 0..STEPS {
             self.step(step).await;
@@ -192,13 +195,16 @@ fn concurrent_changes_and_maintenance_lose_nothing() {
     let rig = runtime.block_on(Rig::start());
     // Some ranges share an object, some are a whole object, and some span two.
     let bounds = [0, 1, 2, 4, 8, 12, 14, 18, 20, 24].map(|block| block * 4096);
-    tests_kit::for_each_seed(0..tests_kit::count(3, 100), |seed| {
+    tests_kit::for_each_seed(0..tests_kit::count(6, 200), |seed| {
         runtime.block_on(async {
             let mut random = SeededRandom::new(seed);
             let parent = rig.filled("parent", 6, 1).await;
             parent.snapshot_create("s").await.unwrap();
             let handles = [rig.clone_of("parent@s", "a").await, rig.open("a").await];
             parent.snapshot_remove("s").await.unwrap();
+            if seed.0 % 2 == 1 {
+                crate::rig::share(&handles[0]).await;
+            }
             let writers = bounds.windows(2).map(|pair| {
                 let (image, range, random) =
                     (handles[usize::from(random.chance(1, 4))].clone(), pair[0]..pair[1], random.fork());

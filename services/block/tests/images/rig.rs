@@ -1,11 +1,12 @@
 //! A small cluster with the pools `rbd` and `data`, and checks that several tests share.
 
-use std::fmt::Debug;
+use std::{fmt::Debug, time::Duration};
 
 use block::{CreateOptions, DiffOptions, Image, Images, OpenOptions, Progress};
 use bytes::Bytes;
 use client::{Cluster, ErrorCode, Result};
 use futures::TryStreamExt;
+use tokio::{runtime, sync::oneshot};
 
 /// The object size of most test images.
 pub const OBJECT: u64 = 16 << 10;
@@ -58,6 +59,40 @@ impl Rig {
         self.images.remove(&image.spec().image, QUIET).await.unwrap();
     }
 
+    pub async fn command(&self, line: &str) {
+        self.cluster.command_line(&line.split(' ').collect::<Vec<_>>(), "").await.unwrap();
+        self.cluster.refresh_map().await.unwrap();
+    }
+
+    /// Runs a client that writes ones to the image and then stands still. The result wakes it up to write threes.
+    pub async fn frozen_writer(
+        &self,
+        name: &'static str,
+        watch_timeout: Duration,
+    ) -> impl Future<Output = Result<()>> + use<> {
+        let (config, (owning, owns), (resume, resumed)) =
+            (self.memory.config().clone(), oneshot::channel(), oneshot::channel());
+        // The client has a runtime of its own, which stands still between the two calls of `block_on`.
+        let thread = std::thread::spawn(move || {
+            let runtime = runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            let image = runtime.block_on(async {
+                let (cluster, options) =
+                    (Cluster::connect(&config).await.unwrap(), OpenOptions { watch_timeout, ..options() });
+                let image = Image::open(&cluster, &name.parse().unwrap(), &options).await.unwrap();
+                image.write(0, filled(1, OBJECT)).await.unwrap();
+                image
+            });
+            owning.send(()).unwrap();
+            resumed.blocking_recv().unwrap();
+            runtime.block_on(async { image.write(0, filled(3, OBJECT)).await.and(image.close().await) })
+        });
+        owns.await.unwrap();
+        async move {
+            resume.send(()).unwrap();
+            tokio::task::spawn_blocking(|| thread.join().unwrap()).await.unwrap()
+        }
+    }
+
     /// The names of the objects in a pool's default namespace, without the directory.
     pub async fn objects(&self, pool: &str) -> Vec<String> {
         let pool = self.cluster.pool(pool).await.unwrap();
@@ -69,7 +104,7 @@ impl Rig {
 
 /// With a watch that cannot expire on a busy machine.
 pub fn options() -> OpenOptions {
-    OpenOptions { watch_timeout: std::time::Duration::from_secs(3600), ..OpenOptions::default() }
+    OpenOptions { watch_timeout: Duration::from_secs(3600), ..OpenOptions::default() }
 }
 
 pub fn small_objects() -> CreateOptions {
@@ -108,4 +143,9 @@ pub fn assert_same(found: &[u8], expected: &[u8], what: &str) {
 pub fn assert_code<T: Debug>(outcome: Result<T>, code: ErrorCode) {
     let error = outcome.unwrap_err();
     assert_eq!(error.code(), Some(code), "{error}");
+}
+
+/// Makes the image a shared disk.
+pub async fn share(image: &Image) {
+    image.update_features(&["exclusive-lock", "object-map"], false).await.unwrap();
 }

@@ -7,7 +7,6 @@ use std::{
 
 use block::{Image, OpenOptions};
 use client::{ErrorCode, ErrorKind};
-use tokio::{runtime, sync::oneshot};
 
 use crate::rig::{OBJECT, QUIET, Rig, assert_code, assert_same, content, extents, filled, options};
 
@@ -137,28 +136,11 @@ async fn a_broken_lock_fences_its_owner() {
 async fn a_paused_owner_is_fenced_and_its_late_write_is_refused() {
     let rig = Rig::start().await;
     rig.images.create("a", OBJECT, &crate::rig::small_objects()).await.unwrap();
-    let (config, (owning, owns), (resume, resumed)) =
-        (rig.memory.config().clone(), oneshot::channel(), oneshot::channel());
-    // The owner has a runtime of its own, which stands still between the two calls of `block_on`.
-    let paused = std::thread::spawn(move || {
-        let runtime = runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let image = runtime.block_on(async {
-            let cluster = client::Cluster::connect(&config).await.unwrap();
-            let options = OpenOptions { watch_timeout: Duration::from_secs(1), ..OpenOptions::default() };
-            let image = Image::open(&cluster, &"a".parse().unwrap(), &options).await.unwrap();
-            image.write(0, filled(1, OBJECT)).await.unwrap();
-            image
-        });
-        owning.send(()).unwrap();
-        resumed.blocking_recv().unwrap();
-        runtime.block_on(image.write(0, filled(3, OBJECT)))
-    });
-    owns.await.unwrap();
+    let resumed = rig.frozen_writer("a", Duration::from_secs(1)).await;
     let image = rig.open("a").await;
     image.snapshot_create("s").await.unwrap();
     image.write(0, filled(2, OBJECT)).await.unwrap();
-    resume.send(()).unwrap();
-    assert_code(tokio::task::spawn_blocking(|| paused.join().unwrap()).await.unwrap(), ErrorCode::Blocklisted);
+    assert_code(resumed.await, ErrorCode::Blocklisted);
     assert_eq!(content(&image).await, filled(2, OBJECT));
     assert_eq!(content(&image.at_snapshot("s").await.unwrap()).await, filled(1, OBJECT));
 }

@@ -91,7 +91,7 @@ pub enum DirectoryChange {
 impl Entry {
     /// Decodes a stored record.
     pub fn decode(bytes: &[u8]) -> Result<Self> {
-        decode_record("directory entry", bytes)
+        decode_record("directory entry", FORMAT, bytes)
     }
 
     fn keys(&self) -> Vec<Vec<u8>> {

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use serde::{Deserialize, Serialize};
 use types::{ClientId, Epoch, Error, ErrorCode, PoolId, Result, SnapshotId};
 
-use super::{FORMAT, NAME_BYTES_MAX, check_name, decode_record};
+use super::{FORMAT, NAME_BYTES_MAX, check_name, decode_record, sharing::SHARED_FORMAT};
 use crate::{Call, encode_json};
 
 /// Base-2 logarithms of the permitted object sizes: 4 KiB to 32 MiB.
@@ -263,7 +263,7 @@ impl Header {
 
     /// Decodes and validates a stored header.
     pub fn decode(bytes: &[u8]) -> Result<Self> {
-        let header: Self = decode_record("image header", bytes)?;
+        let header: Self = decode_record("image header", SHARED_FORMAT, bytes)?;
         header.check().map_err(|error| Error::damaged(format!("the image header is damaged: {error}")))?;
         Ok(header)
     }
@@ -507,12 +507,12 @@ fn busy(message: &str) -> Error {
     Error::coded(ErrorCode::Busy, message)
 }
 
-fn load(call: &Call<'_, '_>) -> Result<Header> {
+pub(super) fn load(call: &Call<'_, '_>) -> Result<Header> {
     call.require_existing()?;
     Header::decode(&call.read(0, call.size().min(HEADER_BYTES_MAX))?)
 }
 
-fn store(call: &mut Call<'_, '_>, mut header: Header) -> Result<()> {
+pub(super) fn store(call: &mut Call<'_, '_>, mut header: Header) -> Result<()> {
     header.revision = header.revision.saturating_add(1);
     call.write_full(encode_json(&header))
 }
