@@ -2,21 +2,22 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{
-        Arc, Mutex, MutexGuard, PoisonError, Weak,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    time::Duration,
 };
 
 use block::{Image, ImageSpec, Images, OpenOptions};
-use client::{Cluster, Error, ErrorCode, ErrorKind, Result};
+use client::{Cluster, Error, ErrorKind, Result};
 use tokio::sync::watch;
+
+/// Time for the unacknowledged writes of clients that have gone to finish. They may be waiting for space.
+const ORPHAN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An open image. It is closed when its last connection and request have ended.
 #[derive(Debug)]
 pub(crate) struct Export {
     pub image: Image,
-    is_fenced: AtomicBool,
+
     /// Held until the image is closed; see [`Exports::wait_until_closed`].
     open_token: watch::Receiver<()>,
 }
@@ -24,14 +25,7 @@ pub(crate) struct Export {
 impl Export {
     /// An export that belongs to no [`Exports`].
     pub fn unshared(image: Image) -> Self {
-        Self { image, is_fenced: AtomicBool::new(false), open_token: watch::channel(()).1 }
-    }
-
-    /// Stops sharing a fenced image, so that a client that reconnects opens the image again.
-    pub fn note_error(&self, error: &Error) {
-        if error.code() == Some(ErrorCode::Blocklisted) && !self.is_fenced.swap(true, Ordering::Relaxed) {
-            tracing::warn!(image = %self.image.spec(), "another client broke the lock; clients must reconnect");
-        }
+        Self { image, open_token: watch::channel(()).1 }
     }
 }
 
@@ -41,7 +35,8 @@ impl Drop for Export {
         // There is no runtime only while the process exits; the lock then expires with its watch.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         runtime.spawn(async move {
-            if let Err(error) = image.close().await {
+            let is_stuck = tokio::time::timeout(ORPHAN_TIMEOUT, image.flush()).await.is_err();
+            if let Err(error) = if is_stuck { image.abort().await } else { image.close().await } {
                 tracing::warn!(image = %image.spec(), %error, "failed to close the image");
             }
             drop(token);
@@ -73,20 +68,19 @@ impl Exports {
         }
         let spec: ImageSpec = name.parse()?;
         let options = OpenOptions { read_only: self.is_read_only, ..OpenOptions::default() };
-        let image = match Image::open(&self.cluster, &spec, &options).await {
-            Err(error) if error.kind == ErrorKind::Denied && !self.is_read_only => {
-                Image::open(&self.cluster, &spec, &OpenOptions::read_only()).await?
-            }
-            image => image?,
-        };
+        let mut image = Image::open(&self.cluster, &spec, &options).await?;
+        if !image.is_read_only() && !image.has_write_permission().await? {
+            image.close().await?;
+            image = Image::open(&self.cluster, &spec, &OpenOptions::read_only()).await?;
+        }
         let key = (spec.pool, image.id().to_owned());
-        let export = Export { image, is_fenced: AtomicBool::new(false), open_token: self.open_tokens.subscribe() };
+        let export = Export { image, open_token: self.open_tokens.subscribe() };
         let export = Arc::new(export);
         if export.image.is_read_only() {
             return Ok(export);
         }
         let mut writable = self.lock();
-        writable.retain(|_, export| export.upgrade().is_some_and(|export| !export.is_fenced.load(Ordering::Relaxed)));
+        writable.retain(|_, export| export.upgrade().is_some_and(|export| export.image.is_usable()));
         if let Some(shared) = writable.get(&key).and_then(Weak::upgrade) {
             return Ok(shared);
         }

@@ -4,16 +4,21 @@ use std::{
     fs::{self, Permissions},
     io::{self, ErrorKind},
     net::SocketAddr,
-    os::unix::fs::{FileTypeExt, PermissionsExt},
+    os::{
+        fd::AsFd,
+        unix::fs::{FileTypeExt, PermissionsExt},
+    },
     path::{Path, PathBuf},
     time::Duration,
 };
 
 use client::{Error, Result};
+use nix::libc;
 use socket2::{Domain, SockAddr, SockRef, Socket, TcpKeepalive, Type};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, UnixListener},
+    time::{Instant, sleep_until},
 };
 
 /// The port that IANA assigns to NBD.
@@ -22,6 +27,36 @@ pub const PORT_DEFAULT: u16 = 10809;
 const BACKLOG: i32 = 128;
 /// Idle time after which the kernel probes a client. A paused client answers the probes; a dead host does not.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
+
+/// How often a connection checks whether its client has gone.
+const PROBE_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A second descriptor of a connection's socket. It notices a dead client behind requests that have not been read.
+pub(crate) struct Probe(Socket);
+
+impl Probe {
+    pub fn of(socket: &impl AsFd) -> io::Result<Self> {
+        SockRef::from(socket).try_clone().map(Self)
+    }
+
+    /// Completes when nothing can be sent to the client any more.
+    pub async fn broken(&self) -> io::Error {
+        loop {
+            sleep_until(Instant::now() + PROBE_INTERVAL).await;
+            match self.0.send_with_flags(&[], libc::MSG_NOSIGNAL | libc::MSG_DONTWAIT) {
+                Err(error) if !matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => return error,
+                _ => {}
+            }
+        }
+    }
+}
+
+/// A new connection.
+pub(crate) struct Accepted {
+    pub stream: Box<dyn Stream>,
+    pub probe: Probe,
+    pub peer: String,
+}
 
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
@@ -74,16 +109,18 @@ impl Listener {
         }
     }
 
-    /// The next connection and a description of its peer.
-    pub(crate) async fn accept(&self) -> io::Result<(Box<dyn Stream>, String)> {
+    pub(crate) async fn accept(&self) -> io::Result<Accepted> {
         match &self.0 {
             Kind::Tcp(listener, _) => {
                 let (stream, peer) = listener.accept().await?;
                 stream.set_nodelay(true)?;
                 SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_IDLE))?;
-                Ok((Box::new(stream), peer.to_string()))
+                Ok(Accepted { probe: Probe::of(&stream)?, stream: Box::new(stream), peer: peer.to_string() })
             }
-            Kind::Unix(listener, path) => Ok((Box::new(listener.accept().await?.0), path.display().to_string())),
+            Kind::Unix(listener, path) => {
+                let (stream, _) = listener.accept().await?;
+                Ok(Accepted { probe: Probe::of(&stream)?, stream: Box::new(stream), peer: path.display().to_string() })
+            }
         }
     }
 }

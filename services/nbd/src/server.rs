@@ -17,7 +17,7 @@ use tokio::{
 use crate::{
     connection::negotiate,
     exports::Exports,
-    listener::{Listener, Stream},
+    listener::{Accepted, Listener},
     metrics::Metrics,
     tls::Tls,
     transmission,
@@ -88,8 +88,8 @@ impl Server {
                     }
                 }
                 accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
-                    Ok((stream, peer)) => {
-                        connections.spawn(Arc::clone(&self).serve_logged(stream, peer, stop.subscribe()));
+                    Ok(accepted) => {
+                        connections.spawn(Arc::clone(&self).serve_logged(accepted, stop.subscribe()));
                     }
                     Err(error) => {
                         tracing::warn!(%error, "failed to accept a connection");
@@ -108,9 +108,10 @@ impl Server {
         }
     }
 
-    async fn serve_logged(self: Arc<Self>, stream: Box<dyn Stream>, peer: String, stop: watch::Receiver<()>) {
+    async fn serve_logged(self: Arc<Self>, accepted: Accepted, stop: watch::Receiver<()>) {
         use io::ErrorKind::{BrokenPipe, ConnectionReset, NotConnected, UnexpectedEof};
-        match self.serve(stream, &peer, stop).await {
+        let peer = accepted.peer.clone();
+        match self.serve(accepted, stop).await {
             Ok(()) => {}
             // Clients may close the socket at any time, and many do so without waiting for the last reply.
             Err(error) if matches!(error.kind(), BrokenPipe | ConnectionReset | NotConnected | UnexpectedEof) => {
@@ -120,7 +121,7 @@ impl Server {
         }
     }
 
-    async fn serve(&self, stream: Box<dyn Stream>, peer: &str, mut stop: watch::Receiver<()>) -> io::Result<()> {
+    async fn serve(&self, Accepted { stream, probe, peer }: Accepted, mut stop: watch::Receiver<()>) -> io::Result<()> {
         let negotiated = tokio::select! {
             negotiated = timeout(NEGOTIATION_TIMEOUT, negotiate(stream, &self.exports, self.tls.as_ref())) => negotiated,
             _ = stop.changed() => return Ok(()),
@@ -128,6 +129,6 @@ impl Server {
         let timed_out = |_| io::Error::other(format!("no export was opened within {NEGOTIATION_TIMEOUT:?}"));
         let Some(connection) = negotiated.map_err(timed_out)?? else { return Ok(()) };
         tracing::info!(peer, image = %connection.export.image.spec(), "a client opened an export");
-        transmission::serve(connection, &self.metrics, stop.changed()).await
+        transmission::serve(connection, probe, &self.metrics, stop.changed()).await
     }
 }

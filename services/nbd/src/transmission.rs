@@ -1,6 +1,9 @@
 //! The transmission phase of one connection: requests run concurrently and are answered as they finish.
 //!
 //! Each connection has its own memory budget, so a client that stops reading or sending holds up only itself.
+//!
+//! When a client goes without `NBD_CMD_DISC`, its requests that have not begun are dropped. Those that have begun keep
+//! the image's lock until they end, and the later changes of other connections wait for them.
 
 use std::{io, sync::Arc};
 
@@ -8,13 +11,15 @@ use block::DiffOptions;
 use bytes::{BufMut, Bytes, BytesMut};
 use telemetry::clock::boot_clock_now;
 use tokio::{
-    io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader, BufWriter},
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader, BufWriter},
     sync::{OwnedSemaphorePermit, Semaphore, mpsc},
+    task::JoinSet,
 };
 
 use crate::{
     connection::Connection,
     exports::Export,
+    listener::Probe,
     metrics::Metrics,
     reply::{EXTENTS_MAX, Outcome, Reply},
     request::{Agreement, Command, Failure, PAYLOAD_BYTES_MAX, REQUEST_HEADER_BYTES, Request},
@@ -31,43 +36,62 @@ const BUFFER_BYTES: usize = 64 << 10;
 type Pending = (Reply, OwnedSemaphorePermit);
 
 /// Serves requests until the client disconnects or `stop` completes, then answers the requests in flight.
-pub(crate) async fn serve(connection: Connection, metrics: &Arc<Metrics>, stop: impl Future) -> io::Result<()> {
+pub(crate) async fn serve(
+    connection: Connection,
+    probe: Probe,
+    metrics: &Arc<Metrics>,
+    stop: impl Future,
+) -> io::Result<()> {
     let Connection { stream, export, agreement } = connection;
     let (reader, writer) = tokio::io::split(stream);
     let (replies, pending) = mpsc::channel(REQUESTS_MAX as usize);
-    let receiving = async move {
+    // This client may replace one whose death has not been noticed yet.
+    export.image.order_changes();
+    let mut requests = JoinSet::new();
+    let receiving = async {
+        let replies = replies;
         tokio::select! {
-            received = receive(reader, &export, agreement, metrics, &replies) => received,
-            () = replies.closed() => Ok(()),
+            received = receive(reader, &export, agreement, metrics, &replies, &mut requests) => received,
+            error = probe.broken() => Err(error),
+            () = replies.closed() => Err(io::ErrorKind::BrokenPipe.into()),
             _ = stop => Ok(()),
         }
+        .inspect_err(|_| {
+            requests.abort_all();
+            export.image.order_changes();
+        })
     };
     let (received, sent) = tokio::join!(receiving, send(writer, pending));
-    received.and(sent)
+    requests.detach_all();
+    sent.and(received)
 }
 
+/// Starts requests until the client sends `NBD_CMD_DISC`. Any other end is an error.
 async fn receive(
     reader: impl AsyncRead + Unpin,
     export: &Arc<Export>,
     agreement: Agreement,
     metrics: &Arc<Metrics>,
     replies: &mpsc::Sender<Pending>,
+    requests: &mut JoinSet<()>,
 ) -> io::Result<()> {
     let mut reader = BufReader::with_capacity(BUFFER_BYTES, reader);
     let budget = Arc::new(Semaphore::new(BUDGET_BYTES as usize));
-    while !reader.fill_buf().await?.is_empty() {
+    loop {
         let mut header = [0; REQUEST_HEADER_BYTES];
         reader.read_exact(&mut header).await?;
         let request = Request::decode(&header).map_err(io::Error::other)?;
         if request.is_disconnect() {
-            break;
+            return Ok(());
         }
         let cost = request.buffer_bytes().max(BUDGET_BYTES / REQUESTS_MAX);
         let permit = Arc::clone(&budget).acquire_many_owned(cost).await.expect("the budget is never closed");
         let payload = read_payload(&mut reader, request.payload_bytes() as usize).await?;
         let (export, metrics, replies) = (Arc::clone(export), Arc::clone(metrics), replies.clone());
-        // A request that has begun runs to its end even if the connection breaks; the export stays open until then.
-        tokio::spawn(async move {
+        while let Some(ended) = requests.try_join_next() {
+            ended.map_err(io::Error::other)?;
+        }
+        requests.spawn(async move {
             let result = match request.command(&agreement) {
                 Ok(command) => execute_counted(&export, &request, command, payload, &metrics).await,
                 Err(failure) => Err(failure),
@@ -80,7 +104,6 @@ async fn receive(
             }
         });
     }
-    Ok(())
 }
 
 async fn read_payload(reader: &mut (impl AsyncRead + Unpin), length: usize) -> io::Result<Bytes> {
@@ -121,7 +144,6 @@ async fn execute_counted(
         (Ok(_), Command::Write) => metrics.written.add(request.length.into()),
         (Ok(_), _) => {}
         (Err(error), _) => {
-            export.note_error(error);
             tracing::warn!(image = %export.image.spec(), offset = request.offset, %error, "{} failed", command.name());
         }
     }

@@ -19,7 +19,7 @@ use super::{
     mapping::{Description, Mapping, RUN_DIRECTORY, failed},
     netlink::{Driver, Link},
 };
-use crate::{connection::Connection, exports::Export, request::Agreement, transmission};
+use crate::{connection::Connection, exports::Export, listener::Probe, request::Agreement, transmission};
 
 /// A killed predecessor releases its lock file and its socket some time after the signal.
 const TAKEOVER_ATTEMPTS: usize = 30;
@@ -87,6 +87,7 @@ impl DeviceServer {
     /// The failure of the socket, or of closing the image.
     pub async fn run(self, stop: impl Future<Output = ()>) -> Result<()> {
         let Self { image, mapping, driver, socket, lock_file } = self;
+        let probe = Probe::of(&socket).map_err(failed("duplicate the socket"))?;
         let stream = socket.set_nonblocking(true).and_then(|()| tokio::net::UnixStream::from_std(socket));
         let stream = Box::new(stream.map_err(failed("register the socket"))?);
         // The size changes, so the image alone checks the ranges.
@@ -96,7 +97,7 @@ impl DeviceServer {
         let connection = Connection { stream, export: Arc::new(Export::unshared(image.clone())), agreement };
         let (stopping, stopped) = tokio::sync::oneshot::channel::<()>();
         let serve_and_close = async {
-            let served = transmission::serve(connection, &Arc::default(), stopped).await;
+            let served = transmission::serve(connection, probe, &Arc::default(), stopped).await;
             image.close().await?;
             match served {
                 // The kernel closes the socket without waiting for replies when the device is unmapped.

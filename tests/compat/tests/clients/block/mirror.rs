@@ -53,7 +53,10 @@ async fn a_mirror_fails_over_and_back_without_losing_a_write() -> Result<()> {
     east.image(&format!("{} --resync", sync_to(&west)))?;
     west.expect_content("disk", &model)?;
     for site in [&east, &west] {
-        ensure!(site.json("snap ls disk")?.as_array().map(Vec::len) == Some(1), "old mirror snapshots are removed");
+        ensure!(
+            site.json("snap ls --all disk")?.as_array().map(Vec::len) == Some(1),
+            "old mirror snapshots are removed"
+        );
     }
     Ok(())
 }

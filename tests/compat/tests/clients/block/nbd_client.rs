@@ -11,6 +11,7 @@ pub const TRIM: u16 = 4;
 
 pub struct NbdClient {
     pub stream: TcpStream,
+    pub is_read_only: bool,
 }
 
 impl NbdClient {
@@ -21,8 +22,9 @@ impl NbdClient {
         stream.read_exact(&mut [0; 18])?;
         let length = u32::try_from(export.len()).map_err(io::Error::other)?.to_be_bytes();
         stream.write_all(&[b"\0\0\0\x03IHAVEOPT\0\0\0\x01", &length[..], export.as_bytes()].concat())?;
-        stream.read_exact(&mut [0; 10])?;
-        Ok(Self { stream })
+        let mut size_and_flags = [0; 10];
+        stream.read_exact(&mut size_and_flags)?;
+        Ok(Self { stream, is_read_only: size_and_flags[9] & 2 != 0 })
     }
 
     pub fn send(&mut self, command: u16, offset: usize, length: usize, payload: &[u8]) -> io::Result<()> {

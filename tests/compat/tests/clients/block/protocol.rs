@@ -62,3 +62,25 @@ async fn bad_and_stalled_clients_change_nothing_and_stop_no_other() -> Result<()
     site.expect_content("disk@original", &original)?;
     server.stop()
 }
+
+#[tokio::test]
+async fn queued_writes_of_a_dead_client_are_dropped_and_a_readers_export_is_read_only() -> Result<()> {
+    let site = Site::start().await?;
+    site.image("create disk --size 1")?;
+    site.image("config image set disk rbd_qos_write_iops_limit 1")?;
+    let (first, second) = (site.nbd("--port 0")?, site.nbd("--port 0")?);
+    let mut dead = NbdClient::open(first.address(), "test/disk")?;
+    dead.write(0, b"old")?;
+    (0..300).try_for_each(|_| dead.send(WRITE, 0, 3, b"old"))?;
+    drop(dead);
+    NbdClient::open(second.address(), "test/disk")?.write(0, b"new")?;
+    first.stop()?;
+    second.stop()?;
+
+    let key = ["client.reader", "mon", "profile rbd", "osd", "profile rbd-read-only", "-o", "reader.keyring"];
+    tests_compat::run(site.command("auth get-or-create").args(key))?;
+    let server = site.nbd("--port 0 --name client.reader --keyring reader.keyring")?;
+    let mut reader = NbdClient::open(server.address(), "test/disk")?;
+    ensure!(reader.is_read_only && reader.read(0, 3)? == b"new");
+    server.stop()
+}
