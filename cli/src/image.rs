@@ -2,13 +2,16 @@
 
 mod arguments;
 mod bench;
+mod ceph_options;
 mod devices;
+mod groups;
 mod inspect;
 mod lifecycle;
 mod locks;
 mod metadata;
 mod mirror;
 mod session;
+mod settings;
 mod snapshots;
 mod transfer;
 mod trash;
@@ -17,18 +20,26 @@ use std::time::Duration;
 
 pub(crate) use arguments::ImageArguments;
 use arguments::ImageCommand;
-use client::{Cluster, Error, Result};
+pub(crate) use ceph_options::with_named_arguments;
+use client::{Error, Result};
 use devices::DeviceCommand;
 use session::Session;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::console::Console;
+use crate::{arguments::GlobalOptions, console::Console};
 
 /// Time to close images and remove incomplete ones after an interrupt.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs a command. Whatever the outcome, SIGINT and SIGTERM included, its images are closed and their locks released.
-pub(crate) async fn carry_out(cluster: Cluster, arguments: ImageArguments, console: Console) -> Result<()> {
+pub(crate) async fn carry_out(global: &GlobalOptions, arguments: ImageArguments, console: Console) -> Result<()> {
+    if let ImageCommand::MergeDiff(options) = &arguments.command {
+        return transfer::merge(options).await;
+    }
+    let (cluster, defaults) = match arguments.ceph.settings(global)? {
+        Some(settings) => ceph_options::connect(&settings, global).await?,
+        None => (crate::run::connect(global).await?, block::Defaults::default()),
+    };
     let listen = |kind| signal(kind).map_err(|error| Error::internal(format!("cannot listen for signals: {error}")));
     let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
     let mut interrupted = async || {
@@ -37,7 +48,7 @@ pub(crate) async fn carry_out(cluster: Cluster, arguments: ImageArguments, conso
             _ = terminate.recv() => {}
         }
     };
-    let session = Session::new(cluster, arguments.scope, console);
+    let session = Session::new(cluster, defaults, arguments.scope, console);
     if let ImageCommand::Device(DeviceCommand::Map(options)) = arguments.command {
         return devices::map(&session, options, interrupted()).await;
     }
@@ -68,7 +79,9 @@ async fn dispatch(session: &Session, command: ImageCommand) -> Result<()> {
         ImageCommand::Lifecycle(command) => lifecycle::run(session, command).await,
         ImageCommand::Inspect(command) => inspect::run(session, command).await,
         ImageCommand::Transfer(command) => transfer::run(session, command).await,
-        ImageCommand::Device(_) => unreachable!("device commands run before the dispatch"),
+        ImageCommand::Device(_) | ImageCommand::MergeDiff(_) => unreachable!("these commands run before the dispatch"),
+        ImageCommand::Settings(command) => settings::run(session, command).await,
+        ImageCommand::Group(command) => groups::run(session, command).await,
         ImageCommand::Snap(command) => snapshots::run(session, command).await,
         ImageCommand::Lock(command) => locks::run(session, command).await,
         ImageCommand::Trash(command) => trash::run(session, command).await,

@@ -2,7 +2,7 @@
 
 use std::{ffi::OsString, io, process::ExitCode};
 
-use clap::Parser;
+use clap::{CommandFactory, FromArgMatches, Parser};
 use client::{Cluster, Config, Error, Options, Result};
 use telemetry::logging::{self, Destination, LineKind};
 use types::{EntityKind, EntityName};
@@ -23,7 +23,7 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
         eprintln!("ika: invalid command line: expected UTF-8 text");
         return ExitCode::from(USAGE);
     };
-    let with_name = || std::iter::once("ika".to_owned()).chain(words.iter().cloned());
+
     match understand(&words) {
         Err(sentence) => {
             eprintln!("ika: {sentence}");
@@ -58,7 +58,7 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
                 }),
             }
         }
-        Ok(Meaning::Own) => match Arguments::try_parse_from(with_name()) {
+        Ok(Meaning::Own) => match parse(&words) {
             Err(error) => refuse(&error),
             Ok(arguments) => match arguments.command {
                 Command::Object(object) => in_cluster(&arguments.global, async |cluster, console| {
@@ -66,8 +66,8 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
                 }),
                 Command::Image(image) => {
                     image.run_locally(Console { format: arguments.global.format }).unwrap_or_else(|| {
-                        connected(&arguments.global, async |cluster, console| {
-                            image::carry_out(cluster, *image, console).await.map(|()| ExitCode::SUCCESS)
+                        in_runtime(&arguments.global, async |console| {
+                            image::carry_out(&arguments.global, *image, console).await.map(|()| ExitCode::SUCCESS)
                         })
                     })
                 }
@@ -90,6 +90,14 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
     }
 }
 
+fn parse(words: &[String]) -> Result<Arguments, clap::Error> {
+    let adapt = |family: clap::Command| {
+        if family.get_name() == "image" { image::with_named_arguments(family, words) } else { family }
+    };
+    let with_name = std::iter::once("ika").chain(words.iter().map(String::as_str));
+    Arguments::from_arg_matches(&Arguments::command().mut_subcommands(adapt).try_get_matches_from(with_name)?)
+}
+
 /// Help and version are data; everything else is an error.
 fn refuse(error: &clap::Error) -> ExitCode {
     // Nobody can be told that the stream is closed.
@@ -99,7 +107,8 @@ fn refuse(error: &clap::Error) -> ExitCode {
 
 /// Runs `work` on a connection, until it ends or SIGINT arrives.
 fn in_cluster(global: &GlobalOptions, work: impl AsyncFnOnce(Cluster, Console) -> Result<ExitCode>) -> ExitCode {
-    connected(global, async |cluster, console| {
+    in_runtime(global, async |console| {
+        let cluster = connect(global).await?;
         tokio::select! {
             // A command that also waits for SIGINT decides its own outcome.
             biased;
@@ -112,31 +121,33 @@ fn in_cluster(global: &GlobalOptions, work: impl AsyncFnOnce(Cluster, Console) -
     })
 }
 
-/// Runs `work` on a connection. Signals are left to `work`.
-fn connected(global: &GlobalOptions, work: impl AsyncFnOnce(Cluster, Console) -> Result<ExitCode>) -> ExitCode {
+/// Connects to the cluster that `ika.toml` describes.
+pub(crate) async fn connect(global: &GlobalOptions) -> Result<Cluster> {
+    let mut config = Config::load(&Config::find(global.config.as_deref())?)?;
+    let by_id = global.entity_id.as_ref().map(|id| EntityName::new(EntityKind::Client, id));
+    if let Some(name) = global.entity.clone().or(by_id) {
+        config.name = name;
+    }
+    if let Some(keyring) = &global.entity_keyring {
+        // Where the file names one it is seen from there; here it is seen from where the words are said.
+        config.keyring = Some(
+            std::path::absolute(keyring)
+                .map_err(|error| Error::invalid(format!("invalid keyring path {}: {error}", keyring.display())))?,
+        );
+    }
+    let options = Options { timeout: global.timeout, ..Options::default() };
+    Cluster::connect_with(&config, options).await
+}
+
+/// Runs `work` to its end. Signals are left to `work`.
+fn in_runtime(global: &GlobalOptions, work: impl AsyncFnOnce(Console) -> Result<ExitCode>) -> ExitCode {
     let console = Console { format: global.format };
     let outcome = start_log().and_then(|()| {
         // One thread: a command is one conversation, and each operation costs no hop between threads.
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime =
             runtime.map_err(|error: io::Error| Error::internal(format!("cannot start the async runtime: {error}")))?;
-        let outcome = runtime.block_on(async {
-            let mut config = Config::load(&Config::find(global.config.as_deref())?)?;
-            let by_id = global.entity_id.as_ref().map(|id| EntityName::new(EntityKind::Client, id));
-            if let Some(name) = global.entity.clone().or(by_id) {
-                config.name = name;
-            }
-            if let Some(keyring) = &global.entity_keyring {
-                // Where the file names one it is seen from there; here it is seen from where the words are said.
-                config.keyring =
-                    Some(std::path::absolute(keyring).map_err(|error| {
-                        Error::invalid(format!("invalid keyring path {}: {error}", keyring.display()))
-                    })?);
-            }
-            let options = Options { timeout: global.timeout, ..Options::default() };
-            let cluster = Cluster::connect_with(&config, options).await?;
-            work(cluster, console).await
-        });
+        let outcome = runtime.block_on(work(console));
         // A read of standard input cannot be interrupted; the process ends around it.
         runtime.shutdown_background();
         outcome

@@ -6,23 +6,28 @@ use std::{
     time::Duration,
 };
 
-use client::{Cluster, CommandArguments, CommandReply, Config, Error, ErrorKind, OpBuilder, Options, PublishedMap};
+use client::{
+    Cluster, CommandArguments, CommandReply, Error, OpBuilder, Options, PublishedMap,
+    ceph::{Settings, connect},
+};
 use tokio::{
     runtime::{self, Runtime},
     sync::Semaphore,
 };
-use types::{ClusterId, Uuid};
 
 use crate::{
     callbacks::{Callbacks, block_signals, lock},
     completion::{Completion, Outcome},
-    config::Settings,
     errno::{Errno, Result},
     executor::{Admission, Executor},
+    export::explain,
 };
 
 pub(crate) struct Connection {
     pub cluster: Cluster,
+    /// The same connection with the configured timeouts, which each request of an image obeys.
+    pub image_cluster: Cluster,
+    pub image_defaults: block::Defaults,
     pub executor: Arc<Executor>,
     pub notify_timeout: Duration,
     operation_timeout: Option<Duration>,
@@ -46,6 +51,10 @@ impl Connection {
         let notify_timeout = settings.timeout("client_notify_timeout")?.unwrap_or_default();
         let connect_timeout = settings.timeout("client_mount_timeout")?;
         let config = settings.client_config()?;
+        let image_defaults = block::Defaults::from_settings(settings)?;
+        if settings.explains_errors() {
+            settings.warnings().iter().cloned().for_each(explain);
+        }
         let runtime = runtime::Builder::new_multi_thread()
             .worker_threads(settings.count("ms_async_op_threads")?)
             .thread_name("ika-client")
@@ -58,7 +67,24 @@ impl Connection {
         let executor = Executor::new(callbacks, options.operations_max, options.bytes_max);
         runtime.spawn(Arc::clone(&executor).run());
         let (handle, runtime, open) = (runtime.handle().clone(), Mutex::new(Some(runtime)), Semaphore::new(0));
-        Ok(Self { cluster, executor, operation_timeout, notify_timeout, monitor_timeout, handle, runtime, open })
+        let image_cluster = cluster.with_timeouts(operation_timeout, monitor_timeout);
+        Ok(Self {
+            cluster,
+            image_cluster,
+            image_defaults,
+            executor,
+            operation_timeout,
+            notify_timeout,
+            monitor_timeout,
+            handle,
+            runtime,
+            open,
+        })
+    }
+
+    /// The images of a pool and namespace, with this connection's options.
+    pub async fn images(&self, pool: &str, namespace: &str) -> client::Result<block::Images> {
+        Ok(block::Images::new(&self.image_cluster, pool, namespace).await?.with_defaults(self.image_defaults.clone()))
     }
 
     /// Runs a blocking call on the calling thread. Fails with `ESHUTDOWN` if the connection is closed first.
@@ -163,21 +189,4 @@ pub(crate) async fn within<T>(
     let Some(timeout) = timeout else { return request.await };
     let late = |_| Error::retry(format!("the cluster did not reply within {timeout:?}"));
     tokio::time::timeout(timeout, request).await.map_err(late)?
-}
-
-/// The cluster ID of a configuration without `fsid`.
-pub(crate) const UNKNOWN_CLUSTER: ClusterId = ClusterId(Uuid([0; 16]));
-
-/// Programs may pass only the monitors and a key. A monitor then refuses the unknown cluster ID and names its own. That
-/// ID needs no trust, because the monitor must prove in the second attempt that it knows the client's key.
-async fn connect(mut config: Config, options: Options) -> client::Result<Cluster> {
-    match Cluster::connect_with(&config, options.clone()).await {
-        Err(refusal) if config.cluster == UNKNOWN_CLUSTER && refusal.kind == ErrorKind::Denied => {
-            let words = refusal.message.split(|letter: char| !letter.is_ascii_hexdigit() && letter != '-');
-            let named = words.filter_map(|word| word.parse().ok()).map(ClusterId).find(|id| *id != UNKNOWN_CLUSTER);
-            config.cluster = named.ok_or(refusal)?;
-            Cluster::connect_with(&config, options).await
-        }
-        outcome => outcome,
-    }
 }

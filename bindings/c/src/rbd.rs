@@ -2,6 +2,7 @@
 
 mod aio;
 mod copies;
+mod groups;
 #[cfg(test)]
 pub(crate) mod header;
 mod images;

@@ -22,6 +22,8 @@ pub fn print_environment(options: &Env) -> Result<()> {
     );
     let variables = BTreeMap::from([
         ("CEPH_CONF", text(&local::write_ceph_conf(&config)?)?),
+        ("IKA_COMMAND", text(&env::current_exe().context("find this program")?)?),
+        ("PATH", prepend(&libraries.join("bin"), "PATH")?),
         ("LD_LIBRARY_PATH", prepend(&libraries, "LD_LIBRARY_PATH")?),
         ("PKG_CONFIG_PATH", prepend(&libraries.join("pkgconfig"), "PKG_CONFIG_PATH")?),
     ]);

@@ -2,14 +2,24 @@
 
 use std::process::ExitCode;
 
-use block::{CreateOptions, ImageSpec};
+use block::{CreateOptions, Defaults, ImageSpec};
 use clap::{Args, Subcommand, builder::PossibleValuesParser};
 use client::Result;
 
 use super::{
-    bench::BenchOptions, devices::DeviceCommand, inspect::InspectCommand, lifecycle::LifecycleCommand,
-    locks::LockCommand, metadata::MetadataCommand, mirror::MirrorCommand, snapshots::SnapshotCommand,
-    transfer::TransferCommand, trash::TrashCommand,
+    bench::BenchOptions,
+    ceph_options::CephOptions,
+    devices::DeviceCommand,
+    groups::GroupCommand,
+    inspect::InspectCommand,
+    lifecycle::LifecycleCommand,
+    locks::LockCommand,
+    metadata::MetadataCommand,
+    mirror::MirrorCommand,
+    settings::SettingsCommand,
+    snapshots::SnapshotCommand,
+    transfer::{MergeOptions, TransferCommand},
+    trash::TrashCommand,
 };
 
 use crate::{arguments::Format, console::Console};
@@ -23,6 +33,8 @@ const POOL_DEFAULT: &str = "rbd";
 pub(crate) struct ImageArguments {
     #[command(flatten)]
     pub(super) scope: Scope,
+    #[command(flatten)]
+    pub(super) ceph: CephOptions,
     #[command(subcommand)]
     pub(super) command: ImageCommand,
 }
@@ -79,12 +91,19 @@ pub(super) enum ImageCommand {
     Inspect(InspectCommand),
     #[command(flatten)]
     Transfer(TransferCommand),
+    /// Merge two consecutive diffs into one; needs no cluster
+    MergeDiff(MergeOptions),
+    #[command(flatten)]
+    Settings(SettingsCommand),
+    /// Manage groups of images whose snapshots are taken at one instant
+    #[command(subcommand)]
+    Group(GroupCommand),
     #[command(flatten)]
     Device(DeviceCommand),
     /// Manage an image's snapshots
     #[command(subcommand)]
     Snap(SnapshotCommand),
-    /// Show or break an image's exclusive lock
+    /// Manage an image's exclusive and advisory locks
     #[command(subcommand)]
     Lock(LockCommand),
     /// Manage images whose removal is deferred
@@ -119,15 +138,29 @@ pub(super) struct Layout {
     /// Store the data in this pool and only the metadata in the image's pool
     #[arg(long, value_name = "POOL")]
     data_pool: Option<String>,
-    /// Accepted for Ceph's scripts; every image has all of these features
+    /// Enable only these features [default: all]
     #[arg(long, value_name = "FEATURE", value_delimiter = ',', value_parser = PossibleValuesParser::new(block::FEATURES))]
     image_feature: Vec<String>,
+    /// Let several clients write at once, by leaving out the feature exclusive-lock
+    #[arg(long)]
+    image_shared: bool,
+    /// Accepted for Ceph's scripts, like --image-format 2
+    #[arg(long, hide = true)]
+    new_format: bool,
     /// Accepted for Ceph's scripts
     #[arg(long, value_name = "N", value_parser = ["2"])]
     image_format: Option<String>,
 }
 
 impl Layout {
+    /// Applies the options that select features.
+    pub fn features(&self, defaults: &Defaults) -> Defaults {
+        let mut features =
+            if self.image_feature.is_empty() { defaults.features() } else { &self.image_feature }.to_vec();
+        features.retain(|name| !self.image_shared || name != client::classes::rbd::EXCLUSIVE_LOCK);
+        defaults.clone().with_features(features)
+    }
+
     /// The options for the library; `inherited` is the object size of a source.
     pub fn options(&self, inherited: Option<u64>) -> CreateOptions {
         let object_size = self.object_size.or(self.order.map(|order| 1 << order)).or(inherited);

@@ -221,17 +221,18 @@ struct Usage {
 }
 
 async fn usage(image: &Image, exact: bool) -> Result<Vec<Usage>> {
-    let mut options = DiffOptions { from_snapshot: None, include_parent: false, whole_object: !exact };
+    let mut base = None;
+    let options = DiffOptions { from_snapshot: None, include_parent: false, whole_object: !exact };
     let snapshots = image.snapshots().await?.into_iter().map(|snapshot| Some((snapshot.name, snapshot.id)));
     let mut usages = Vec::new();
     for snapshot in snapshots.chain([None]) {
         let view = match &snapshot {
-            Some((name, _)) => image.at_snapshot(name).await?,
+            Some((_, id)) => image.at_snapshot_id(*id).await?,
             None => image.clone(),
         };
-        let extents = view.diff(0..u64::MAX, &options).await?;
+        let extents = view.diff_since(0..u64::MAX, base, &options).await?;
         let used = extents.iter().filter(|extent| extent.exists).map(|extent| extent.length).sum();
-        options.from_snapshot = snapshot.as_ref().map(|(name, _)| name.clone());
+        base = view.snapshot_id();
         let (name, id) = (image.spec().image.clone(), image.id().to_owned());
         usages.push(Usage { image: name, id, snapshot, provisioned: view.size(), used });
     }

@@ -123,13 +123,13 @@ pub(super) async fn run(session: &Session, command: LifecycleCommand) -> Result<
     match command {
         LifecycleCommand::Create { image, size, layout } => {
             let spec = session.image_spec(&image)?;
-            session.images(&spec).await?.create(&spec.image, size, &layout.options(None)).await
+            session.creator(&spec, &layout).await?.create(&spec.image, size, &layout.options(None)).await
         }
         LifecycleCommand::Clone { snapshot, image, destination, layout } => {
             let (parent, name) = session.snapshot_spec(&snapshot)?;
             let parent = ImageSpec { snapshot: Some(name), ..parent };
             let spec = session.destination_spec(&image, &destination)?;
-            session.images(&spec).await?.create_clone(&parent, &spec.image, &layout.options(None)).await
+            session.creator(&spec, &layout).await?.create_clone(&parent, &spec.image, &layout.options(None)).await
         }
         LifecycleCommand::Rm { image } => {
             let spec = session.image_spec(&image)?;

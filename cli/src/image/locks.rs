@@ -1,8 +1,8 @@
 //! `ika image lock …`
 
-use block::{ClientId, LockOwner};
+use block::ClientId;
 use clap::Subcommand;
-use client::{Error, Result};
+use client::{Result, classes::lock::LockKind};
 use serde_json::json;
 
 use super::session::{Session, timestamp};
@@ -10,7 +10,17 @@ use crate::figures::{Side::Left, table};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum LockCommand {
-    /// Show the client that holds an image's exclusive lock
+    /// Take an advisory lock; it stays until `lock rm` and does not stop I/O
+    Add {
+        /// The image
+        image: String,
+        /// Any text that identifies the lock
+        lock_id: String,
+        /// Share the lock with the holders that use this tag
+        #[arg(long, value_name = "TAG")]
+        shared: Option<String>,
+    },
+    /// Show the clients that hold an image's locks
     #[command(visible_alias = "list")]
     Ls {
         /// The image
@@ -31,30 +41,39 @@ pub(super) enum LockCommand {
 
 pub(super) async fn run(session: &Session, command: LockCommand) -> Result<()> {
     match command {
-        LockCommand::Ls { image } => {
-            let owner = session.open_read_only(&session.image_spec(&image)?).await?.lock_owner().await?;
-            let fields = owner.map(|LockOwner { client, since_ms }| {
-                [format!("client.{}", client.0), lock_id(client), timestamp(since_ms)]
-            });
-            let plain = |fields: &[String; 3]| {
-                let table = table(&[("Locker", Left), ("ID", Left), ("Since", Left)], [fields.to_vec()]);
-                format!("There is 1 exclusive lock on this image.\n{table}")
-            };
-            let values = fields.iter().map(|[locker, id, since]| json!({ "id": id, "locker": locker, "since": since }));
-            session.console.show(|| fields.iter().map(plain).collect(), || values.collect())
+        LockCommand::Add { image, lock_id, shared } => {
+            session.open(&session.image_spec(&image)?).await?.advisory_lock(&lock_id, shared.as_deref()).await
         }
-        LockCommand::Rm { image, lock_id: id, locker } => {
-            let spec = session.image_spec(&image)?;
-            if id != lock_id(locker) {
-                return Err(Error::not_found(format!("client.{} holds no lock `{id}` on image `{spec}`", locker.0)));
-            }
-            session.open(&spec).await?.lock_break(locker).await
+        LockCommand::Ls { image } => list(session, &image).await,
+        LockCommand::Rm { image, lock_id, locker } => {
+            session.open(&session.image_spec(&image)?).await?.remove_locker(locker, &lock_id).await
         }
     }
 }
 
-fn lock_id(holder: ClientId) -> String {
-    format!("auto {}", holder.0)
+async fn list(session: &Session, image: &str) -> Result<()> {
+    let image = session.open_read_only(&session.image_spec(image)?).await?;
+    let (lockers, owner) = (image.lockers().await?, image.lock_owner().await?);
+    let advisory = lockers.holders.iter().filter(|holder| !holder.cookie.starts_with("auto "));
+    let advisory = advisory.map(|holder| [format!("client.{}", holder.client), holder.cookie.clone(), String::new()]);
+    let automatic = owner
+        .map(|owner| [format!("client.{}", owner.client), format!("auto {}", owner.client), timestamp(owner.since_ms)]);
+    let rows: Vec<[String; 3]> = advisory.chain(automatic).collect();
+    let plain = || {
+        let table = table(&[("Locker", Left), ("ID", Left), ("Since", Left)], rows.iter().map(|row| row.to_vec()));
+        let (kind, tag) = if lockers.kind == LockKind::Exclusive {
+            ("exclusive", String::new())
+        } else {
+            ("shared", format!("Lock tag: {}\n", lockers.tag))
+        };
+        match rows.len() {
+            0 => String::new(),
+            1 => format!("There is 1 {kind} lock on this image.\n{tag}{table}"),
+            count => format!("There are {count} {kind} locks on this image.\n{tag}{table}"),
+        }
+    };
+    let values = rows.iter().map(|[locker, id, since]| json!({ "id": id, "locker": locker, "since": since }));
+    session.console.show(plain, || values.collect())
 }
 
 fn parse_locker(text: &str) -> Result<ClientId, String> {

@@ -21,7 +21,7 @@ pub(super) enum MirrorCommand {
     Run(RunOptions),
     #[command(flatten)]
     Role(RoleCommand),
-    /// Run `status`, `promote` or `demote` in Ceph's spelling
+    /// Run `status`, `promote`, `demote` or `disable` in Ceph's spelling
     #[command(subcommand)]
     Image(RoleCommand),
 }
@@ -65,6 +65,14 @@ pub(super) enum RoleCommand {
         #[arg(long)]
         force: bool,
     },
+    /// End the mirroring of an image and remove its mirror snapshots
+    Disable {
+        /// The image
+        image: String,
+        /// Make a secondary image an ordinary one, with the content of its last complete sync
+        #[arg(long)]
+        force: bool,
+    },
     /// Stop writes to the primary image, so that the other image can be promoted after one more sync
     Demote {
         /// The image
@@ -90,6 +98,7 @@ pub(super) async fn run(session: &Session, command: MirrorCommand) -> Result<()>
     match command {
         RoleCommand::Promote { image, force } => mirror::promote(&open(&image).await?, force).await,
         RoleCommand::Demote { image } => mirror::demote(&open(&image).await?).await,
+        RoleCommand::Disable { image, force } => mirror::disable(&open(&image).await?, force).await,
         RoleCommand::Status { image } => status(session, &session.image_spec(&image)?).await,
     }
 }

@@ -5,11 +5,11 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-use block::{CreateOptions, Image, ImageSpec, Images, OpenOptions};
+use block::{Defaults, Image, ImageSpec, Images, OpenOptions};
 use block_transfer::StagedImage;
 use client::{Cluster, Error, Result};
 
-use super::arguments::{Destination, Scope};
+use super::arguments::{Destination, Layout, Scope};
 use crate::{
     console::Console,
     progress::{Progress, Unit},
@@ -18,14 +18,22 @@ use crate::{
 pub(super) struct Session {
     pub cluster: Cluster,
     pub console: Console,
+    defaults: Defaults,
     scope: Scope,
     opened: RefCell<Vec<Image>>,
     staged: RefCell<Option<StagedImage>>,
 }
 
 impl Session {
-    pub fn new(cluster: Cluster, scope: Scope, console: Console) -> Self {
-        Self { cluster, console: scope.console(console), scope, opened: RefCell::default(), staged: RefCell::default() }
+    pub fn new(cluster: Cluster, defaults: Defaults, scope: Scope, console: Console) -> Self {
+        Self {
+            cluster,
+            defaults,
+            console: scope.console(console),
+            scope,
+            opened: RefCell::default(),
+            staged: RefCell::default(),
+        }
     }
 
     /// Resolves an image or a snapshot.
@@ -66,15 +74,25 @@ impl Session {
 
     /// The images beside the named one.
     pub async fn images(&self, spec: &ImageSpec) -> Result<Images> {
-        Images::new(&self.cluster, &spec.pool, &spec.namespace).await
+        Ok(Images::new(&self.cluster, &spec.pool, &spec.namespace).await?.with_defaults(self.defaults.clone()))
+    }
+
+    /// [`images`](Self::images) for creating an image with the layout's features.
+    pub async fn creator(&self, spec: &ImageSpec, layout: &Layout) -> Result<Images> {
+        Ok(self.images(spec).await?.with_defaults(layout.features(&self.defaults)))
     }
 
     pub async fn open(&self, spec: &ImageSpec) -> Result<Image> {
-        Ok(self.track(Image::open(&self.cluster, spec, &OpenOptions::default()).await?))
+        self.open_with(spec, OpenOptions::default()).await
     }
 
     pub async fn open_read_only(&self, spec: &ImageSpec) -> Result<Image> {
-        Ok(self.track(Image::open(&self.cluster, spec, &OpenOptions::read_only()).await?))
+        self.open_with(spec, OpenOptions::read_only()).await
+    }
+
+    async fn open_with(&self, spec: &ImageSpec, options: OpenOptions) -> Result<Image> {
+        let options = OpenOptions { snapshot: spec.snapshot.clone(), ..options };
+        Ok(self.track(self.images(spec).await?.open(&spec.image, &options).await?))
     }
 
     /// Notes an image that [`clean_up`](Self::clean_up) closes.
@@ -88,10 +106,12 @@ impl Session {
         &self,
         spec: &ImageSpec,
         size: u64,
-        options: &CreateOptions,
+        layout: &Layout,
+        source_object_size: Option<u64>,
         fill: impl AsyncFnOnce(&Image) -> Result<()>,
     ) -> Result<()> {
-        let staged = StagedImage::create(&self.images(spec).await?, &spec.image, size, options).await?;
+        let (images, options) = (self.creator(spec, layout).await?, layout.options(source_object_size));
+        let staged = StagedImage::create(&images, &spec.image, size, &options).await?;
         self.staged.replace(Some(staged.clone()));
         fill(staged.image()).await?;
         self.staged.take();

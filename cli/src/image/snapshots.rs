@@ -1,6 +1,6 @@
 //! `ika image snap …`
 
-use block::ImageSpec;
+use block::{ImageSpec, SnapshotKind, SnapshotRecord};
 use clap::Subcommand;
 use client::{Error, ErrorCode, Result};
 use serde_json::json;
@@ -24,6 +24,9 @@ pub(super) enum SnapshotCommand {
     Ls {
         /// The image
         image: String,
+        /// Include the snapshots of mirrors and groups
+        #[arg(long, short)]
+        all: bool,
     },
     /// Remove a snapshot; its clones keep working
     #[command(visible_alias = "remove")]
@@ -72,17 +75,23 @@ pub(super) async fn run(session: &Session, command: SnapshotCommand) -> Result<(
             image.snapshot_create(&name).await
         }
         SnapshotCommand::Rm { snapshot } => {
-            let (image, name) = open(&snapshot).await?;
-            image.snapshot_remove(&name).await
+            let (spec, name) = session.snapshot_spec(&snapshot)?;
+            match session.open(&spec).await {
+                Err(error) if error.code() == Some(ErrorCode::NoPool) => {
+                    session.images(&spec).await?.remove_lost_snapshots(&spec.image, Some(&name)).await
+                }
+                image => image?.snapshot_remove(&name).await,
+            }
         }
         SnapshotCommand::Rollback { snapshot } => {
             let (image, name) = open(&snapshot).await?;
+            image.snapshot_rollback(&name, &session.object_progress()).await?;
             if !image.watchers().await?.is_empty() {
                 session
                     .console
                     .remark("ika: another client has the image open; restart it, because its caches are stale");
             }
-            image.snapshot_rollback(&name, &session.object_progress()).await
+            Ok(())
         }
         SnapshotCommand::Protect { snapshot } => {
             let (image, name) = open(&snapshot).await?;
@@ -100,27 +109,39 @@ pub(super) async fn run(session: &Session, command: SnapshotCommand) -> Result<(
                 _ => Err(Error::invalid(format!("invalid snapshot `{new_snapshot}`: expected {}@NAME", image.spec()))),
             }
         }
-        SnapshotCommand::Ls { image } => list(session, &image).await,
+        SnapshotCommand::Ls { image, all } => list(session, &image, all).await,
         SnapshotCommand::Purge { image } => purge(session, &image).await,
     }
 }
 
-async fn list(session: &Session, image: &str) -> Result<()> {
-    let snapshots = session.open_read_only(&session.image_spec(image)?).await?.snapshots().await?;
+async fn list(session: &Session, image: &str, all: bool) -> Result<()> {
+    let mut snapshots = session.open_read_only(&session.image_spec(image)?).await?.all_snapshots().await?;
+    snapshots.retain(|snapshot| all || snapshot.kind == SnapshotKind::User);
     let head = [("SNAPID", Right), ("NAME", Left), ("SIZE", Right), ("PROTECTED", Left), ("TIMESTAMP", Left)];
-    let rows = snapshots.iter().map(|it| {
+    let rows = snapshots.iter().map(|SnapshotRecord { info: it, .. }| {
         let protected = if it.protected { "yes" } else { "" }.to_owned();
         vec![it.id.to_string(), it.name.clone(), bytes(it.size), protected, timestamp(it.created_ms)]
     });
-    let values = snapshots.iter().map(|it| {
+    let values = snapshots.iter().map(|SnapshotRecord { info: it, kind, .. }| {
         let (protected, timestamp) = (it.protected.to_string(), timestamp(it.created_ms));
-        json!({ "id": it.id, "name": it.name, "size": it.size, "protected": protected, "timestamp": timestamp })
+        let mut value =
+            json!({ "id": it.id, "name": it.name, "size": it.size, "protected": protected, "timestamp": timestamp });
+        if all {
+            value["namespace"] = json!({ "type": kind.name() });
+        }
+        value
     });
     session.console.show(|| table(&head, rows), || values.collect())
 }
 
 async fn purge(session: &Session, image: &str) -> Result<()> {
-    let image = session.open(&session.image_spec(image)?).await?;
+    let spec = session.image_spec(image)?;
+    let image = match session.open(&spec).await {
+        Err(error) if error.code() == Some(ErrorCode::NoPool) => {
+            return session.images(&spec).await?.remove_lost_snapshots(&spec.image, None).await;
+        }
+        image => image?,
+    };
     let (protected, removable): (Vec<_>, Vec<_>) = image.snapshots().await?.into_iter().partition(|it| it.protected);
     for snapshot in removable {
         image.snapshot_remove(&snapshot.name).await?;

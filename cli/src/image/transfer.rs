@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use block::{DiffOptions, Image};
 use block_transfer::{BaseCheck, Change, ImageWriter, format::StreamReader};
-use clap::{Subcommand, ValueEnum};
+use clap::{Args, Subcommand, ValueEnum};
 use client::{Error, Result};
 use futures::TryStreamExt;
 
@@ -24,16 +24,10 @@ const GROWTH_BYTES_MIN: u64 = 1 << 30;
 pub(super) enum TransferCommand {
     /// Copy an image or a snapshot to a new, independent image
     #[command(visible_alias = "copy")]
-    Cp {
-        /// An image or a snapshot
-        source: String,
-        /// The new image
-        image: String,
-        #[command(flatten)]
-        destination: Destination,
-        #[command(flatten)]
-        layout: Layout,
-    },
+    Cp(CopyOptions),
+    /// Copy an image with its snapshots
+    #[command(subcommand)]
+    Deep(DeepCommand),
     /// Create an image from a file; ranges of zeroes take no space
     Import {
         /// A file, a block device, or - for standard input
@@ -83,6 +77,41 @@ pub(super) enum TransferCommand {
     },
 }
 
+#[derive(Debug, Subcommand)]
+pub(super) enum DeepCommand {
+    /// Copy an image and its snapshots, up to the named one, to a new, independent image
+    #[command(visible_alias = "copy")]
+    Cp {
+        #[command(flatten)]
+        options: CopyOptions,
+        /// Accepted for Ceph's scripts; the copy of a clone never has a parent
+        #[arg(long)]
+        flatten: bool,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(super) struct CopyOptions {
+    /// An image or a snapshot
+    source: String,
+    /// The new image
+    image: String,
+    #[command(flatten)]
+    destination: Destination,
+    #[command(flatten)]
+    layout: Layout,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct MergeOptions {
+    /// The older diff, or - for standard input
+    first: PathBuf,
+    /// The diff that starts where the first one ends
+    second: PathBuf,
+    /// A new file, or - for standard output
+    path: PathBuf,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum ExportFormat {
     /// The raw bytes
@@ -96,11 +125,17 @@ pub(super) enum ExportFormat {
 pub(super) async fn run(session: &Session, command: TransferCommand) -> Result<()> {
     let progress = session.progress(Unit::Bytes);
     match command {
-        TransferCommand::Cp { source, image, destination, layout } => {
+        TransferCommand::Deep(DeepCommand::Cp { options, flatten: _ }) => {
+            let spec = session.destination_spec(&options.image, &options.destination)?;
+            let source = session.open_read_only(&session.spec(&options.source)?).await?;
+            let fill = async |image: &Image| block_transfer::copy_with_snapshots(&source, image, &progress).await;
+            session.create_filled(&spec, 0, &options.layout, Some(source.object_size()), fill).await
+        }
+        TransferCommand::Cp(CopyOptions { source, image, destination, layout }) => {
             let spec = session.destination_spec(&image, &destination)?;
             let source = session.open_read_only(&session.spec(&source)?).await?;
             let fill = async |image: &Image| block_transfer::copy(&source, image, &progress).await;
-            session.create_filled(&spec, source.size(), &layout.options(Some(source.object_size())), fill).await
+            session.create_filled(&spec, source.size(), &layout, Some(source.object_size()), fill).await
         }
         TransferCommand::Import { path, image, export_format, destination, layout } => {
             let file_name = path.file_name().and_then(|name| name.to_str()).filter(|name| *name != "-");
@@ -110,13 +145,13 @@ pub(super) async fn run(session: &Session, command: TransferCommand) -> Result<(
             if export_format == ExportFormat::Raw {
                 let size = source.size.unwrap_or(0);
                 let fill = async |image: &Image| import_raw(&mut source, image, &progress).await;
-                return session.create_filled(&spec, size, &layout.options(None), fill).await;
+                return session.create_filled(&spec, size, &layout, None, fill).await;
             }
             let mut reader = StreamReader::new(source.reader());
             let header = reader.export_header().await?;
             let fill =
                 async |image: &Image| block_transfer::import_image_diffs(image, &header, &mut reader, &progress).await;
-            session.create_filled(&spec, 0, &layout.options(header.object_size), fill).await
+            session.create_filled(&spec, 0, &layout, header.object_size, fill).await
         }
         TransferCommand::Export { image, path, export_format } => {
             let spec =
@@ -147,6 +182,16 @@ pub(super) async fn run(session: &Session, command: TransferCommand) -> Result<(
             block_transfer::import_diff(&image, source.reader(), check, &progress).await
         }
     }
+}
+
+pub(super) async fn merge(options: &MergeOptions) -> Result<()> {
+    if options.second == Path::new("-") {
+        return Err(Error::invalid("only the first diff can come from standard input"));
+    }
+    let (mut first, mut second) = (Source::open(&options.first).await?, Source::open(&options.second).await?);
+    let mut sink = create_new(&options.path).await?;
+    block_transfer::merge_diffs(first.reader(), second.reader(), sink.writer()).await?;
+    sink.finish_durably().await
 }
 
 /// Like `rbd`, never overwrites a file or a disk.

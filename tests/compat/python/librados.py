@@ -73,6 +73,17 @@ class Librados(unittest.TestCase):
         self.io.write("large", tail, offset)
         self.assertTrue(self.io.read("large", 1 << 30, 1) == bytes(offset - 1) + tail)
 
+    def test_running_an_operation_empties_it(self):
+        with rados.WriteOpCtx() as op:
+            for part in (b"a", b"b", b"c"):
+                op.append(part)
+                self.io.operate_write_op(op, "reused")
+        self.assertEqual(self.io.read("reused"), b"abc")
+
+    def test_monitor_addresses_end_with_a_nonce(self):
+        _, dump, _ = self.cluster.mon_command('{"prefix": "mon dump", "format": "json"}', b"")
+        self.assertRegex(json.loads(dump)["mons"][0]["addr"], r":\d+/0$")
+
     def test_omap_pages(self):
         keys = [f"{number:04}" for number in range(1500)]
         for part in (keys[:1000], keys[1000:]):

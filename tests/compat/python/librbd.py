@@ -2,6 +2,8 @@
 
 import datetime
 import errno
+import os
+import subprocess
 import unittest
 
 import rados
@@ -64,7 +66,73 @@ class Images(unittest.TestCase):
         self.assertRaises(rbd.InvalidArgument, self.image.resize, MIB, allow_shrink=False)
         self.assertRaises(rbd.ReadOnlyImage, self.open("a", read_only=True).write, b"x", 0)
         self.assertRaises(rbd.OperationNotSupported, self.image.mirror_image_get_info)
-        self.assertRaises(rbd.OperationNotSupported, self.api.group_create, self.io, "g")
+        self.assertRaises(rbd.OperationNotSupported, self.image.config_set, "rbd_move_to_trash_on_remove", "true")
+
+    def connect(self, **options):
+        cluster = rados.Rados(conffile="", conf=options)
+        cluster.connect()
+        self.addCleanup(cluster.shutdown)
+        self.io = cluster.open_ioctx("test")
+        self.addCleanup(self.io.close)
+        self.io.set_namespace(self._testMethodName)
+
+    def test_configured_defaults(self):
+        self.connect(rbd_default_data_pool="demo", rbd_default_features="layering", rbd_qos_iops_limit="70")
+        self.api.create(self.io, "b", MIB)
+        image = self.open("b")
+        self.assertEqual((image.data_pool_id(), image.features()), (self.cluster.pool_lookup("demo"), 129))
+        image.update_features(rbd.RBD_FEATURE_EXCLUSIVE_LOCK, True)
+        self.assertEqual(image.features(), 133)
+        self.assertIn({"name": "rbd_qos_iops_limit", "value": "70", "source": 0}, list(image.config_list()))
+
+    def test_a_throttled_image_blocks_neither_its_caller_nor_another_image(self):
+        self.connect(objecter_inflight_ops="4")
+        self.api.create(self.io, "b", MIB)
+        slow, fast = self.open("a"), self.open("b")
+        slow.config_set("rbd_qos_bps_limit", "1")
+        writes = [slow.aio_write(b"x" * 4096, 0, lambda _: None) for _ in range(20)]
+        fast.aio_write(b"x", 0, lambda _: None).wait_for_complete_and_cb()
+        self.assertFalse(any(write.is_complete() for write in writes))
+        slow.config_remove("rbd_qos_bps_limit")
+        slow.flush()
+
+    def test_open_images_share_their_connections(self):
+        before = len(os.listdir("/proc/self/fd"))
+        for _ in range(30):
+            self.open("a").read(0, 4 * MIB)
+        self.assertLess(len(os.listdir("/proc/self/fd")) - before, 10)
+
+    def test_groups(self):
+        self.api.group_create(self.io, "g")
+        group = rbd.Group(self.io, "g")
+        group.add_image(self.io, "a")
+        group.create_snap("s")
+        self.assertEqual([image["name"] for image in group.list_images()], ["a"])
+        self.assertEqual(list(group.list_snaps()), [{"name": "s", "state": 1}])
+        self.api.group_rename(self.io, "g", "h")
+        self.assertEqual((self.image.group()["name"], self.api.group_list(self.io)), ("h", ["h"]))
+        self.api.group_remove(self.io, "h")
+
+    def test_command_lines_of_proxmox_and_openstack(self):
+        common = ["rbd", "-p", "test", "--namespace", self._testMethodName, "--conf", os.environ["CEPH_CONF"]]
+        common += ["--cluster", "ceph", "--id", "admin", "--auth_supported", "cephx"]
+        common += ["-m", self.cluster.conf_get("mon_host")]
+        for line in (
+            "import --order 22 --path - --dest b --new-format",
+            "snap create --image b --snap s",
+            "config image set b rbd_cache_policy writeback",
+            "deep cp --image b --dest c --image-shared",
+            "feature enable c exclusive-lock",
+            "lock add c host1",
+            "group create g",
+            "group image add --group g --image c",
+            "group snap create g@s",
+            "group snap rollback g@s",
+            "lock ls c",
+        ):
+            done = subprocess.run(common + line.split(), input=b"data", stdout=subprocess.PIPE, check=True)
+        self.assertIn(b"host1", done.stdout)
+        self.assertEqual(self.open("c", snapshot="s").read(0, 4), b"data")
 
     def test_snapshots_and_diffs(self):
         image = self.image

@@ -155,6 +155,29 @@ typedef struct {
     int64_t pool;
 } rbd_group_info_t;
 
+typedef enum { RBD_GROUP_IMAGE_STATE_ATTACHED, RBD_GROUP_IMAGE_STATE_INCOMPLETE } rbd_group_image_state_t;
+
+typedef struct {
+    char *name;
+    int64_t pool;
+    rbd_group_image_state_t state;
+} rbd_group_image_info_t;
+
+typedef enum { RBD_GROUP_SNAP_STATE_INCOMPLETE, RBD_GROUP_SNAP_STATE_COMPLETE } rbd_group_snap_state_t;
+
+typedef struct {
+    char *name;
+    rbd_group_snap_state_t state;
+} rbd_group_snap_info_t;
+
+typedef enum { RBD_CONFIG_SOURCE_CONFIG, RBD_CONFIG_SOURCE_POOL, RBD_CONFIG_SOURCE_IMAGE } rbd_config_source_t;
+
+typedef struct {
+    char *name;
+    char *value;
+    rbd_config_source_t source;
+} rbd_config_option_t;
+
 typedef struct {
     char *addr;
     int64_t id;

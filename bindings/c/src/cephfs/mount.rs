@@ -5,13 +5,12 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use client::{Error, mds::FsMap};
+use client::{Error, ceph::Source, mds::FsMap};
 use filesystem::{FileSystem, MountOptions};
 
 use super::session::Session;
 use crate::{
     callbacks::lock,
-    config::Source,
     errno::{Errno, Result, fit},
     pointers::{Array, Buffer, Handle, Opaque, Out, Text},
     rados::cluster::{Client, Rados, parse_arguments},

@@ -5,13 +5,13 @@ use std::{
     sync::{Arc, Mutex, OnceLock},
 };
 
+use client::ceph::{Settings, Source};
 use serde::Deserialize;
 use types::{EntityKind, EntityName};
 
 use super::{cluster_log::Subscription, watch::Watches};
 use crate::{
     callbacks::lock,
-    config::{Settings, Source},
     connection::Connection,
     errno::{Errno, Result, fit},
     export::explain,

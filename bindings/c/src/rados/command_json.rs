@@ -52,7 +52,12 @@ impl Request {
     }
 
     /// Formats a reply as the request asked.
-    pub fn respond(&self, reply: CommandReply) -> Response {
+    pub fn respond(&self, mut reply: CommandReply) -> Response {
+        if self.prefix == "mon dump"
+            && let Some(dump) = with_nonces(&reply.output)
+        {
+            reply.output = dump.to_string().into();
+        }
         let words: Vec<&str> =
             self.prefix.split_whitespace().chain(self.arguments.values().map(String::as_str)).collect();
         let (verdict, mut status) = (cli::verdict_errno(&words, &reply.output), reply.status);
@@ -77,6 +82,19 @@ impl Request {
         };
         Response { output, status, verdict }
     }
+}
+
+/// Gives the monitors' addresses Ceph's form `HOST:PORT/NONCE`. OpenStack cuts each one at its last slash.
+fn with_nonces(dump: &[u8]) -> Option<Value> {
+    let mut dump: Value = serde_json::from_slice(dump).ok()?;
+    for monitor in dump.get_mut("mons")?.as_array_mut()? {
+        for key in ["addr", "public_addr"] {
+            if let Some(Value::String(address)) = monitor.get_mut(key) {
+                address.push_str("/0");
+            }
+        }
+    }
+    Some(dump)
 }
 
 /// The monitors take every argument as text, and a list as words.

@@ -87,7 +87,8 @@ impl Handle<Compound> {
         if flags & ORDER_SNAPSHOTS != 0 {
             return Err(Errno::UNSUPPORTED);
         }
-        let steps = lock(&self.get()?.0).clone()?;
+        // Ceph: running an operation empties it, and programs then add the steps of the next one.
+        let steps = std::mem::replace(&mut *lock(&self.get()?.0), Ok(Vec::new()))?;
         Ok(Operation { steps, form: Form::Compound, flags, modified_ms: None })
     }
 }

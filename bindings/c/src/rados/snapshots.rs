@@ -79,7 +79,10 @@ export!(
     /// Copies the name of a snapshot. Returns -ERANGE if it does not fit.
     fn rados_ioctx_snap_get_name(io: Io, id: SnapId, name: Buffer, length: c_int) -> c_int {
         let snapshot = list(io)?.into_iter().find(|snapshot| snapshot.id.0 == id).ok_or(Errno::NOT_FOUND)?;
-        name.fill_text(fit(length)?, snapshot.name).map(|_| 0)
+        // Ceph pads the buffer as strncpy does, and python3-rados relies on that.
+        let (capacity, mut padded): (usize, _) = (fit(length)?, snapshot.name.into_bytes());
+        padded.resize(capacity.max(padded.len() + 1), 0);
+        name.fill(capacity, &padded).map(|()| 0)
     }
 
     /// Makes the context read from a snapshot and refuse writes with -EROFS. `LIBRADOS_SNAP_HEAD` or 0 reverts that.

@@ -18,6 +18,7 @@ pub(crate) const HEADER: Header = Header {
         ("Copies", super::copies::FUNCTIONS),
         ("Locks and watchers", super::locks::FUNCTIONS),
         ("Metadata", super::metadata::FUNCTIONS),
+        ("Groups", super::groups::FUNCTIONS),
     ],
     types: &[
         ("Rbd", "rbd_image_t"),
@@ -39,6 +40,9 @@ pub(crate) const HEADER: Header = Header {
         ("Child", "rbd_child_info_t"),
         ("TrashInfo", "rbd_trash_image_info_t"),
         ("GroupInfo", "rbd_group_info_t"),
+        ("GroupImage", "rbd_group_image_info_t"),
+        ("ListedGroupSnapshot", "rbd_group_snap_info_t"),
+        ("ConfigOption", "rbd_config_option_t"),
         ("ImageWatcher", "rbd_image_watcher_t"),
     ],
 };

@@ -19,7 +19,7 @@ impl Io {
     /// The images in the context's pool and namespace.
     pub(super) fn images(self) -> Result<Images> {
         let io = self.get()?;
-        io.connection.run(Images::new(&io.connection.cluster, &io.pool_name()?, &io.namespace()?))
+        io.connection.run(io.connection.images(&io.pool_name()?, &io.namespace()?))
     }
 
     /// Runs a blocking call on the context's images.
@@ -58,8 +58,8 @@ fn report_order(options: &CreateOptions, order: Out<c_int>) -> Result<c_int> {
 }
 
 fn create(io: Io, name: Text, size: u64, values: &Values, order: Out<c_int>) -> Result<c_int> {
-    let (name, options) = (name.text()?, values.resolve(OBJECT_SIZE_DEFAULT)?);
-    io.with_images(async |images| images.create(name, size, &options).await)?;
+    let (name, options) = (name.text()?, values.resolve(io.get()?.connection.image_defaults.object_size())?);
+    io.get()?.connection.run(values.images(io)?.create(name, size, &options))?;
     report_order(&options, order)
 }
 
@@ -72,11 +72,11 @@ fn clone(parent: (Io, Text, Text), io: Io, name: Text, values: &Values, order: O
         snapshot: Some(parent.2.text()?.to_owned()),
     };
     let object_size = parent_io.connection.run(async {
-        let image = Image::open(&parent_io.connection.cluster, &parent, &OpenOptions::read_only()).await?;
+        let image = Image::open(&parent_io.connection.image_cluster, &parent, &OpenOptions::read_only()).await?;
         image.close().await.map(|()| image.object_size())
     })?;
     let options = values.resolve(object_size)?;
-    io.with_images(async |images| images.create_clone(&parent, name, &options).await)?;
+    io.get()?.connection.run(values.images(io)?.create_clone(&parent, name, &options))?;
     report_order(&options, order)
 }
 
@@ -126,7 +126,7 @@ export!(
         create(io, name, size, &Values::of(0, order, 0, 0)?, order)
     }
 
-    /// `rbd_create` with features. The image has the standard features even if `features` names fewer.
+    /// `rbd_create` with features. Without `RBD_FEATURE_EXCLUSIVE_LOCK`, the image is shared.
     fn rbd_create2(io: Io, name: Text, size: u64, features: u64, order: Out<c_int>) -> c_int {
         create(io, name, size, &Values::of(features, order, 0, 0)?, order)
     }

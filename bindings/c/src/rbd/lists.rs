@@ -29,13 +29,13 @@ fn clear<R: Record>(array: Out<R>, capacity: Out<impl Copy + TryInto<usize>>) ->
 /// Stores the items of `list` and their number. Fails with `ERANGE` if `count`, the capacity on entry, is too small.
 pub(super) fn fill<T, R: Record>(
     array: Out<R>,
-    count: Out<usize>,
+    count: Out<impl Copy + TryInto<usize> + TryFrom<usize>>,
     list: impl FnOnce() -> Result<Vec<T>>,
     record: impl Fn(&T) -> R,
 ) -> Result<usize> {
     let capacity = clear(array, count)?;
     let items = list()?;
-    count.set(items.len());
+    count.set(fit(items.len())?);
     if items.len() > capacity {
         return Err(Errno::RANGE);
     }

@@ -3,10 +3,7 @@
 use std::ffi::c_int;
 
 use block::ClientId;
-use client::{
-    ErrorKind, Watcher,
-    classes::lock::{BreakRequest, Holder, LockInfo, LockKind, LockRequest},
-};
+use client::{Watcher, classes::lock::LockKind};
 
 use super::{
     lists::{self, Record},
@@ -23,10 +20,6 @@ type LockMode = c_int;
 
 /// `RBD_LOCK_MODE_EXCLUSIVE`.
 const EXCLUSIVE: LockMode = 0;
-/// The name of the advisory lock on the header object.
-const ADVISORY_LOCK: &str = "rbd_lock";
-/// Begins the cookie under which the exclusive lock is listed among the advisory locks.
-const AUTOMATIC_COOKIE: &str = "auto ";
 
 /// `rbd_image_watcher_t`.
 #[repr(C)]
@@ -55,29 +48,9 @@ fn owner(image: Rbd) -> Result<Option<ClientId>> {
     Ok(image.run(async |image| image.live.lock_owner().await)?.map(|owner| owner.client))
 }
 
-/// The holders of the advisory lock, or else the owner of the exclusive lock.
-fn lockers(image: Rbd) -> Result<LockInfo> {
-    let advisory = image.run(async |image| match image.live.header_object().lock_info(ADVISORY_LOCK).await {
-        Err(error) if error.kind == ErrorKind::NotFound => Ok(None),
-        info => info.map(Some),
-    })?;
-    if let Some(info) = advisory.filter(|info| !info.holders.is_empty()) {
-        return Ok(info);
-    }
-    let Some(ClientId(client)) = owner(image)? else {
-        return Ok(LockInfo { kind: LockKind::Shared, tag: String::new(), holders: Vec::new() });
-    };
-    let cookie = format!("{AUTOMATIC_COOKIE}{client}");
-    let holder = Holder { client, cookie, description: String::new(), expires_ms: None };
-    Ok(LockInfo { kind: LockKind::Exclusive, tag: "internal".to_owned(), holders: vec![holder] })
-}
-
-fn lock(image: Rbd, request: LockRequest, cookie: Text) -> Result<c_int> {
-    let request = LockRequest { cookie: cookie.text()?.to_owned(), ..request };
-    if request.cookie.starts_with(AUTOMATIC_COOKIE) {
-        return Err(Errno::INVALID);
-    }
-    image.change(async |image| image.live.header_object().lock(&request).await)
+fn lock(image: Rbd, cookie: Text, shared_tag: Option<&str>) -> Result<c_int> {
+    let cookie = cookie.text()?;
+    image.change(async |image| image.live.advisory_lock(cookie, shared_tag).await)
 }
 
 export!(
@@ -127,37 +100,24 @@ export!(
     /// Takes the advisory lock for this handle. Returns -EBUSY if it has another holder, and -EEXIST if this handle
     /// holds it with this cookie. The lock outlives the handle, and does not stop I/O.
     fn rbd_lock_exclusive(image: Rbd, cookie: Text) -> c_int {
-        lock(image, LockRequest::exclusive(ADVISORY_LOCK), cookie)
+        lock(image, cookie, None)
     }
 
     /// Takes the advisory lock together with the holders that use the same tag.
     fn rbd_lock_shared(image: Rbd, cookie: Text, tag: Text) -> c_int {
-        lock(image, LockRequest::shared(ADVISORY_LOCK, tag.text()?), cookie)
+        lock(image, cookie, Some(tag.text()?))
     }
 
     /// Releases the advisory lock. Returns -ENOENT unless this handle holds it with this cookie.
     fn rbd_unlock(image: Rbd, cookie: Text) -> c_int {
         let cookie = cookie.text()?;
-        image.change(async |image| image.live.header_object().unlock(ADVISORY_LOCK, cookie).await)
+        image.change(async |image| image.live.advisory_unlock(cookie).await)
     }
 
     /// Blocklists a holder from `rbd_list_lockers` and releases its lock.
     fn rbd_break_lock(image: Rbd, client: Text, cookie: Text) -> c_int {
-        let (client, cookie) = (parse_client(client)?, cookie.text()?.to_owned());
-        if !lockers(image)?.holders.iter().any(|holder| holder.client == client.0 && holder.cookie == cookie) {
-            return Err(Errno::NOT_FOUND);
-        }
-        image.change(async |image| {
-            if cookie.starts_with(AUTOMATIC_COOKIE) {
-                return image.live.lock_break(client).await;
-            }
-            let header = image.live.header_object();
-            if client != image.live.client_id() {
-                let cluster = header.pool().cluster();
-                cluster.set_epoch_barrier(cluster.blocklist(client).await?).await?;
-            }
-            header.break_lock(&BreakRequest { name: ADVISORY_LOCK.to_owned(), client: client.0, cookie }).await
-        })
+        let (client, cookie) = (parse_client(client)?, cookie.text()?);
+        image.change(async |image| image.live.remove_locker(client, cookie).await)
     }
 
     /// Lists the holders of the advisory lock, or else the owner of the exclusive lock, in the form of
@@ -174,7 +134,7 @@ export!(
         addresses: Buffer,
         addresses_size: Out<usize>,
     ) -> isize {
-        let info = lockers(image)?;
+        let info = image.run(async |image| image.live.lockers().await)?;
         let names = string_list(info.holders.iter().map(|holder| format!("client.{}", holder.client)));
         fill_sized(&[
             (tag, tag_size, terminated(info.tag.as_bytes())),

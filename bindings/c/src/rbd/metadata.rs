@@ -2,13 +2,51 @@
 
 use std::ffi::c_int;
 
-use super::{lists::fill_string, open::Rbd};
+use block::ImageOption;
+
+use super::{
+    lists::{self, Record, fill_string},
+    open::Rbd,
+};
 use crate::{
-    errno::Errno,
+    errno::{Errno, fit},
     pointers::{Buffer, Out, Text, fill_sized, string_list},
 };
 
+/// `RBD_CONFIG_SOURCE_IMAGE`. The client's configuration is source 0.
+const SOURCE_IMAGE: c_int = 2;
+
+/// `rbd_config_option_t`.
+#[repr(C)]
+#[derive(Clone, Copy, Default)]
+struct ConfigOption {
+    name: Buffer,
+    value: Buffer,
+    source: c_int,
+}
+
+impl Record for ConfigOption {
+    fn strings(self) -> impl IntoIterator<Item = Buffer> {
+        [self.name, self.value]
+    }
+}
+
 export!(
+    /// Lists the I/O limits, and the options that are stored as metadata with the prefix `conf_`.
+    fn rbd_config_image_list(image: Rbd, options: Out<ConfigOption>, count: Out<c_int>) -> c_int {
+        let record = |option: &ImageOption| ConfigOption {
+            name: Buffer::duplicate(&option.name),
+            value: Buffer::duplicate(&option.value),
+            source: if option.is_stored { SOURCE_IMAGE } else { 0 },
+        };
+        lists::fill(options, count, || image.run(async |image| image.live.options().await), record).map(|_| 0)
+    }
+
+    /// Frees the strings of the results of `rbd_config_image_list`.
+    fn rbd_config_image_list_cleanup(options: Out<ConfigOption>, count: c_int) {
+        lists::free(options, fit(count)?)
+    }
+
     /// Copies a value in the form of `rbd_get_name`.
     fn rbd_metadata_get(image: Rbd, key: Text, value: Buffer, size: Out<usize>) -> c_int {
         let key = key.text()?;
@@ -18,7 +56,10 @@ export!(
     /// Sets a key of up to 255 bytes to a value of up to 64 KiB.
     fn rbd_metadata_set(image: Rbd, key: Text, value: Text) -> c_int {
         let (key, value) = (key.text()?, value.text()?);
-        image.change(async |image| image.live.metadata_set(key, value).await)
+        image.change(async |image| match key.strip_prefix("conf_").filter(|name| name.starts_with("rbd_")) {
+            Some(name) => image.live.option_set(name, value).await,
+            None => image.live.metadata_set(key, value).await,
+        })
     }
 
     /// Removes a key.

@@ -9,7 +9,7 @@ use std::{
     },
 };
 
-use block::{Image, Images, OpenOptions};
+use block::{Image, OpenOptions};
 use tokio::task::AbortHandle;
 
 use super::{
@@ -121,7 +121,7 @@ fn opening(
     let (pool, namespace, name) = (io.pool_name()?, io.namespace()?, name.text()?.to_owned());
     let (connection, snapshot) = (Arc::clone(&io.connection), snapshot.optional_text()?.map(str::to_owned));
     Ok(async move {
-        let images = Images::new(&connection.cluster, &pool, &namespace).await?;
+        let images = connection.images(&pool, &namespace).await?;
         let (Mode::Name { read_only } | Mode::Id { read_only }) = mode;
         let options = OpenOptions { read_only, ..OpenOptions::default() };
         let live = match mode {

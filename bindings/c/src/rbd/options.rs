@@ -2,7 +2,8 @@
 
 use std::{collections::BTreeMap, ffi::c_int, sync::Mutex};
 
-use block::CreateOptions;
+use block::{CreateOptions, Images};
+use client::ceph::{feature_flags, feature_names, parse_features};
 
 use super::lists::fill_string;
 use crate::{
@@ -10,6 +11,7 @@ use crate::{
     errno::{Errno, Result},
     export::explain,
     pointers::{Buffer, Handle, Out, Text},
+    rados::ioctx::Io,
 };
 
 /// `rbd_image_options_t`.
@@ -23,30 +25,9 @@ const STRIPE_UNIT: c_int = 3;
 const STRIPE_COUNT: c_int = 4;
 const JOURNAL_POOL: c_int = 7;
 const FEATURES_SET: c_int = 8;
+const FEATURES_CLEAR: c_int = 9;
 const DATA_POOL: c_int = 10;
 const LAST: c_int = 13;
-
-/// The names of the feature flags, from the lowest bit.
-const FEATURE_NAMES: [&str; 12] = [
-    "layering",
-    "striping",
-    "exclusive-lock",
-    "object-map",
-    "fast-diff",
-    "deep-flatten",
-    "journaling",
-    "data-pool",
-    "operations",
-    "migrating",
-    "non-primary",
-    "dirty-cache",
-];
-
-/// The flags of features, which must have valid names.
-pub(super) fn feature_flags<'a>(names: impl IntoIterator<Item = &'a str>) -> Result<u64> {
-    let flag = |name| FEATURE_NAMES.iter().position(|known| *known == name).map(|bit| 1 << bit).ok_or(Errno::INVALID);
-    names.into_iter().try_fold(0, |flags, name| Ok(flags | flag(name)?))
-}
 
 #[derive(Clone, Default)]
 pub(super) struct Values {
@@ -60,6 +41,18 @@ impl Values {
         let order = u64::try_from(order.get().ok_or(Errno::INVALID)?).map_err(|_| Errno(libc::EDOM))?;
         let numbers = [(FEATURES, features), (ORDER, order), (STRIPE_UNIT, stripe_unit), (STRIPE_COUNT, stripe_count)];
         Ok(Self { numbers: numbers.into(), ..Self::default() })
+    }
+
+    /// The context's images, which give new images the features of these options.
+    pub fn images(&self, io: Io) -> Result<Images> {
+        let (defaults, number) =
+            (io.get()?.connection.image_defaults.clone(), |option| self.numbers.get(&option).copied().unwrap_or(0));
+        let flags = match number(FEATURES) {
+            0 => feature_flags(defaults.features().iter().map(String::as_str))?,
+            flags => flags,
+        };
+        let names = feature_names((flags | number(FEATURES_SET)) & !number(FEATURES_CLEAR))?;
+        Ok(io.images()?.with_defaults(defaults.with_features(names.into_iter().map(str::to_owned).collect())))
     }
 
     /// Refuses what an image cannot be. `object_size` applies unless the options have an order.
@@ -167,19 +160,11 @@ export!(
 
     /// Stores the names of feature flags, separated by commas.
     fn rbd_features_to_string(features: u64, names: Buffer, size: Out<usize>) -> c_int {
-        if features >> FEATURE_NAMES.len() != 0 {
-            return Err(Errno::INVALID);
-        }
-        let set = FEATURE_NAMES.iter().enumerate().filter(|(bit, _)| features & (1 << bit) != 0);
-        fill_string(names, size, &set.map(|(_, name)| *name).collect::<Vec<_>>().join(","))
+        fill_string(names, size, &feature_names(features)?.join(","))
     }
 
     /// Parses feature flags: a decimal number, or names separated by commas.
     fn rbd_features_from_string(names: Text, features: Out<u64>) -> c_int {
-        let text = names.text()?;
-        match text.parse::<u64>() {
-            Ok(flags) if flags >> FEATURE_NAMES.len() == 0 => features.store(flags),
-            _ => features.store(feature_flags(text.split(',').map(str::trim).filter(|name| !name.is_empty()))?),
-        }
+        features.store(parse_features(names.text()?)?)
     }
 );

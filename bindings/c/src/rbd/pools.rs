@@ -20,7 +20,7 @@ type PoolStats = Handle<Mutex<[Out<u64>; 8]>>;
 fn in_pool<T>(io: Io, call: impl AsyncFnOnce(Images) -> client::Result<T>) -> Result<T> {
     let io = io.get()?;
     let pool = io.pool_name()?;
-    io.connection.run(async { call(Images::new(&io.connection.cluster, &pool, "").await?).await })
+    io.connection.run(async { call(io.connection.images(&pool, "").await?).await })
 }
 
 fn namespaces(io: Io) -> Result<Vec<String>> {

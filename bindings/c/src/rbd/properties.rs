@@ -3,12 +3,12 @@
 use std::ffi::c_int;
 
 use block::ImageInfo;
+use client::ceph::{feature_flags, feature_names};
 use libc::timespec;
 
 use super::{
     lists::{self, Record, fill_string},
     open::Rbd,
-    options::feature_flags,
     progress::{ProgressCallback, Reporter},
     relatives::pool_id,
 };
@@ -120,6 +120,14 @@ export!(
         features.store(feature_flags(image.get()?.live.features())?)
     }
 
+    /// Enables or disables features. Without `RBD_FEATURE_EXCLUSIVE_LOCK`, several clients write at once.
+    fn rbd_update_features(image: Rbd, features: u64, enabled: u8) -> c_int {
+        if features == 0 {
+            return Err(Errno::INVALID);
+        }
+        image.change(async |image| image.live.update_features(&feature_names(features)?, enabled != 0).await)
+    }
+
     /// Sets `flags` to 0: an object map never becomes invalid.
     fn rbd_get_flags(image: Rbd, flags: Out<u64>) -> c_int {
         image.get().and_then(|_| flags.store(0))
@@ -169,13 +177,14 @@ export!(
         }
     }
 
-    /// Reports that the image is in no group: the name is empty and the pool is -1.
+    /// Gets the image's group. If it has none, the name is empty and the pool is -1.
     fn rbd_get_group(image: Rbd, group: Out<GroupInfo>, size: usize) -> c_int {
-        image.get()?;
         if size != size_of::<GroupInfo>() {
             return Err(Errno::RANGE);
         }
-        group.required()?.store(GroupInfo { name: Buffer::duplicate(""), pool: -1 })
+        let (out, group) = (group.required()?, image.run(async |image| image.live.group().await)?);
+        let (name, pool) = group.as_ref().map_or(("", -1), |group| (group.name(), group.pool().id().0.cast_signed()));
+        out.store(GroupInfo { name: Buffer::duplicate(name), pool })
     }
 
     /// Frees the string of the result of `rbd_get_group`.

@@ -82,7 +82,7 @@ impl Record for Child {
 }
 
 pub(super) fn pool_id(connection: &Connection, name: &str) -> Result<i64> {
-    fit(connection.request(connection.cluster.pool(name))?.id().0)
+    fit(connection.request(connection.image_cluster.pool(name))?.id().0)
 }
 
 /// Opens a clone, runs `call` on it, and closes it.
@@ -119,7 +119,7 @@ fn children(image: Rbd) -> Result<Vec<ChildInfo>> {
 fn descendants(image: Rbd) -> Result<Vec<ChildInfo>> {
     let mut found = children(image)?;
     image.run(async |image| {
-        let (mut visited, cluster, options) = (0, &image.connection.cluster, OpenOptions::read_only());
+        let (mut visited, cluster, options) = (0, &image.connection.image_cluster, OpenOptions::read_only());
         while let Some(child) = found.get(visited) {
             let more = visit(cluster, child, &options, async |child| child.children().await).await?;
             found.extend(more);

@@ -112,16 +112,6 @@ impl Request {
         Ok(Self { offset, length: data.length() as u64, kind })
     }
 
-    /// Bytes that the request holds in memory.
-    fn bytes(&self) -> usize {
-        match &self.kind {
-            Kind::Read(buffers) => buffers.length(),
-            Kind::Write(data) | Kind::CompareAndWrite { data, .. } => data.len(),
-            Kind::WriteSame(pattern) => pattern.len().max(PATTERN_BYTES),
-            Kind::Zero { .. } => 0,
-        }
-    }
-
     /// Returns the number of bytes that the request covered.
     async fn execute(self, image: Image) -> Result<u64> {
         let Self { offset, length, kind } = self;
@@ -183,7 +173,8 @@ impl Rbd {
     /// Starts a request. The completion's value is the number of bytes for a read, and 0 for the other requests.
     pub(super) fn start(self, completion: RbdAio, request: Request) -> Result<c_int> {
         let (image, completion) = (self.get()?, completion.get()?);
-        let admission = Admission { bytes: Some(request.bytes()), writer: Some(image.number) };
+        // QEMU calls this from its main loop, so the request queues in the image's client instead of blocking here.
+        let admission = Admission { bytes: None, writer: Some(image.number) };
         let (is_read, selected) = (matches!(request.kind, Kind::Read(_)), image.selected());
         image.announce(&completion);
         image.connection.start(Some(completion), admission, async move {

@@ -73,7 +73,7 @@ fn remove(image: Rbd, name: &str, flags: u32, reporter: Reporter) -> Result<c_in
         return Err(Errno::INVALID);
     }
     let image = image.get()?;
-    let (live, cluster) = (&image.live, &image.connection.cluster);
+    let (live, cluster) = (&image.live, &image.connection.image_cluster);
     reporter.run(&image.connection, async |progress| {
         if flags & FLATTEN != 0 && !live.is_read_only() {
             for child in live.at_snapshot(name).await?.children().await? {
@@ -89,7 +89,10 @@ fn remove(image: Rbd, name: &str, flags: u32, reporter: Reporter) -> Result<c_in
 
 fn roll_back(image: Rbd, name: Text, reporter: Reporter) -> Result<c_int> {
     let name = name.text()?;
-    image.work(reporter, async |image, progress| image.snapshot_rollback(name, progress).await)
+    let image = image.get()?;
+    let outcome = reporter
+        .run(&image.connection, async |progress| Ok(image.selected().snapshot_rollback(name, progress).await))?;
+    outcome.map(|()| 0).map_err(super::request::errno)
 }
 
 export!(
