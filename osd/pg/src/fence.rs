@@ -3,8 +3,8 @@
 //! The OSD refuses new requests on receipt. A write that was queued before the blocklist entry arrived is checked again
 //! when it starts, and the client's watches are removed (docs/internals/fencing.md).
 
-use types::{ClientId, Error, ErrorCode, Result};
 use map::ClusterMap;
+use types::{ClientId, Error, ErrorCode, Result};
 use wire::SubOpResult;
 
 use crate::view::View;

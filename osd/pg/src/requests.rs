@@ -53,12 +53,13 @@ impl RememberedRequests {
 
     /// Whether the client said that it waits for this request no longer.
     pub fn has_answer(&self, request: RequestId) -> bool {
-        self.lowest_open.get(&request.client).is_some_and(|lowest_open| request.sequence < *lowest_open)
+        self.lowest_open.get(&request.client.root()).is_some_and(|lowest_open| request.sequence < *lowest_open)
     }
 
     /// Notes from which request on a client waits for answers.
     pub fn note_lowest_open(&mut self, client: ClientId, lowest_open: u64) {
-        let known = self.lowest_open.entry(client).or_default();
+        // A client and its children number their requests in one sequence.
+        let known = self.lowest_open.entry(client.root()).or_default();
         *known = lowest_open.max(*known);
         if self.lowest_open.len() > CLIENTS_KNOWN_MAX {
             self.lowest_open.pop_first();

@@ -3,7 +3,7 @@
 //! Who watches is part of the object: it is written, replicated and recovered with it ([`wire::ObjectInfo::watchers`]),
 //! so that a watch survives its primary. Where a watcher is reached and when it was last heard is the primary's memory:
 //! a watcher says it with each ping, and so a new primary learns it. A watcher that is not heard for its time-out is
-//! removed by a write of the primary's own.
+//! removed by a write of the primary's own. Silence counts only while the PG serves and has answered the watcher's pings.
 //!
 //! A notification goes to everybody who watches when it is read. It is answered when all of them have acknowledged it or
 //! watch no more, or when its time is over; who has not acknowledged is named. After a change of the primary it is
@@ -29,8 +29,11 @@ use crate::{
     lease::ReadLease,
     outbox::{FollowUp, Outbox},
     view::View,
-    write::{ObjectState, OpenOp},
+    write::{ObjectState, OpenOp, Writes},
 };
+
+/// A primary that misses this many lease renewals in a row has been stalled.
+const STALL_RENEWALS: u32 = 3;
 
 /// One client's watch of one object.
 type WatchKey = (ClientId, u64);
@@ -66,9 +69,24 @@ pub struct Watches {
     /// Acknowledged by all or out of time; they leave under a lease.
     finished: Vec<(OpenOp, OpSuccess)>,
     notify_next: u64,
+    last_tick: Option<Time>,
+    /// When the PG was last found unable to answer pings.
+    unavailable_at: Option<Time>,
 }
 
 impl Watches {
+    /// Extends the watches that are due through no fault of their clients.
+    pub(crate) fn extend_excused(&mut self, view: &View, writes: &Writes, now: Time) {
+        let due: Vec<_> = self.expiries.iter().take_while(|(at, ..)| *at <= now).cloned().collect();
+        for (_, object, key) in due {
+            let timeout = self.objects[&object][&key].timeout;
+            let excused_at = if writes.has_ping(&object, key) { Some(now) } else { self.unavailable_at };
+            if let Some(at) = excused_at.filter(|at| *at + timeout > now && !is_blocklisted(&view.map, key.0)) {
+                self.hear(&object, key, timeout, None, at);
+            }
+        }
+    }
+
     /// When something is to be done.
     pub fn deadline(&self) -> Option<Time> {
         let expiry = self.expiries.first().map(|(at, ..)| *at);
@@ -373,6 +391,15 @@ impl WatchHandler<'_> {
             ops: vec![SubOp::Unwatch { cookie }],
         };
         self.out.follow_up(FollowUp::Submit(object.clone(), Box::new(op)));
+    }
+
+    /// Notes on each tick whether watchers could reach the PG since the previous one.
+    pub(crate) fn note_availability(&mut self) {
+        let (now, stall) = (self.out.now, self.view.config.lease_renewal * STALL_RENEWALS);
+        let was_stalled = self.watches.last_tick.replace(now).is_some_and(|last| now.since(last) > stall);
+        if was_stalled || !self.lease.is_valid(now) || self.view.map.flags.contains(map::ClusterFlags::PAUSE) {
+            self.watches.unavailable_at = Some(now);
+        }
     }
 
     /// Starts to remove one watch that has timed out. Returns whether there was one.

@@ -17,6 +17,7 @@ mod list;
 mod load;
 mod object;
 mod operations;
+mod pings;
 mod plan;
 mod read;
 mod remove;
@@ -109,7 +110,7 @@ pub struct ObjectQueue {
     candidates: Option<Candidates>,
     /// What the write in front copies.
     copy: CopyStage,
-    /// Reads for copies of the object that have not begun. They go before what waits (`copy.rs`, invariant 1).
+    /// Watch pings, and reads for copies of the object. They go before what waits (`copy.rs`, invariant 1).
     ahead: VecDeque<OpenOp>,
     /// Reads that have begun.
     reads: u32,

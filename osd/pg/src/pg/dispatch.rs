@@ -419,7 +419,9 @@ impl Pg {
         if self.out.now >= self.leases.renew_at() && self.view.is_primary() {
             self.request_leases();
         }
+        self.watch_handler().note_availability();
         if self.peering.stage() == Stage::Active {
+            self.watches.extend_excused(&self.view, &self.writes, self.out.now);
             while self.watch_handler().expire_next() {
                 self.run_follow_ups();
             }

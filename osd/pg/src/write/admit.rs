@@ -121,7 +121,7 @@ impl WriteHandler<'_> {
             return;
         }
         let queue = self.writes.objects.entry(object.clone()).or_default();
-        if open.op.request.client.is_osd() {
+        if queue.goes_ahead(&open.op) {
             queue.ahead.push_back(open)
         } else {
             queue.waiting.push_back(open)

@@ -90,7 +90,7 @@ impl WriteHandler<'_> {
         let object = read.object;
         if let Some(queue) = self.writes.objects.get_mut(&object) {
             queue.reads -= 1;
-            let waiting = if read.open.op.request.client.is_osd() { &mut queue.ahead } else { &mut queue.waiting };
+            let waiting = if queue.goes_ahead(&read.open.op) { &mut queue.ahead } else { &mut queue.waiting };
             let at = waiting.iter().position(|waiting| waiting.arrival > arrival).unwrap_or(waiting.len());
             waiting.insert(at, read.open);
         }

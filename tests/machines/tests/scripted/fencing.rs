@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use map::{BlocklistEntry, Change};
+use map::{BlocklistEntry, Change, ClusterFlags};
 use osd_pg::{Event, Fullness};
 use types::{ClientId, ErrorCode, Extent};
 use wire::{SubOp, SubOpResult};
@@ -68,4 +68,21 @@ fn the_watches_of_a_fenced_client_are_dropped_at_once() {
     assert_eq!(results, [SubOpResult::Notified { answers: Vec::new(), missed: vec![(ClientId(1), 5)] }]);
     set_blocklisted(&mut single, 1, None);
     assert!(single.watchers().is_empty(), "removed from the object");
+}
+
+#[test]
+fn a_pause_and_a_stall_do_not_count_against_a_watcher() {
+    let (mut single, minute) = (created(), Duration::from_secs(60));
+    single.watch(1, 5, 10_000);
+    for (flags, time) in [(ClusterFlags::PAUSE, minute), (ClusterFlags::default(), Duration::from_secs(8))] {
+        single.monitor.publish(vec![Change::Flags(flags)]);
+        single.take_map();
+        single.advance(time);
+    }
+    assert_eq!(single.watchers().len(), 1);
+    single.now = single.now + minute;
+    single.advance(Duration::from_secs(8));
+    assert_eq!(single.watchers().len(), 1);
+    single.advance(Duration::from_secs(3));
+    assert!(single.watchers().is_empty());
 }
