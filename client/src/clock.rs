@@ -72,7 +72,7 @@ impl Cluster {
     pub async fn clock(&self) -> Result<ClusterClock> {
         let monitors = self.monitors();
         let start = || {
-            let deadline = self.settings().1.timeout.map(|timeout| boot_clock_now() + timeout);
+            let deadline = self.monitor_timeout().map(|timeout| boot_clock_now() + timeout);
             Box::pin(ClusterClock::start(monitors.detached(), deadline))
         };
         monitors.clock.get_or_try_init(start).await.cloned()

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use block::TrashEntry;
 use clap::Subcommand;
-use client::{Error, Result};
+use client::{ClusterTime, Error, Result};
 use serde_json::json;
-use telemetry::clock::wall_clock_milliseconds;
+
 use time::{
     Date, OffsetDateTime, PrimitiveDateTime,
     format_description::well_known::{Iso8601, Rfc3339},
@@ -27,7 +27,7 @@ pub(super) enum TrashCommand {
         image: String,
         /// Protect the image from removal until this time: a UTC date and time, or a duration such as 7d
         #[arg(long, value_name = "TIME", value_parser = parse_time)]
-        expires_at: Option<u64>,
+        expires_at: Option<When>,
     },
     /// List the images in the trash
     #[command(visible_alias = "list")]
@@ -65,11 +65,29 @@ pub(super) enum TrashCommand {
         pool_spec: Option<String>,
         /// Remove the images that expire before this time instead of now
         #[arg(long, value_name = "TIME", value_parser = parse_time)]
-        expired_before: Option<u64>,
+        expired_before: Option<When>,
     },
 }
 
+/// A time on the command line. This host's clock plays no part in it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum When {
+    In(Duration),
+    /// Milliseconds since 1970.
+    At(u64),
+}
+
+impl When {
+    fn milliseconds(self, now_ms: u64) -> u64 {
+        match self {
+            Self::In(delay) => now_ms.saturating_add(u64::try_from(delay.as_millis()).unwrap_or(u64::MAX)),
+            Self::At(time) => time,
+        }
+    }
+}
+
 pub(super) async fn run(session: &Session, command: TrashCommand) -> Result<()> {
+    let time = session.cluster.time().await?;
     let locate = async |text: &str| {
         let spec = session.image_spec(text)?;
         session.images(&spec).await.map(|images| (images, spec.image))
@@ -77,11 +95,12 @@ pub(super) async fn run(session: &Session, command: TrashCommand) -> Result<()> 
     match command {
         TrashCommand::Mv { image, expires_at } => {
             let (images, name) = locate(&image).await?;
-            let delay = Duration::from_millis(expires_at.unwrap_or(0).saturating_sub(wall_clock_milliseconds()));
+            let expires_ms = expires_at.map_or(0, |when| when.milliseconds(time.now_ms()));
+            let delay = Duration::from_millis(expires_ms.saturating_sub(time.now_ms()));
             images.trash_move(&name, delay).await.map(drop)
         }
         TrashCommand::Ls { pool_spec, long } => {
-            list(session, &session.pool(pool_spec.as_deref()).await?.trash_list().await?, long)
+            list(session, &session.pool(pool_spec.as_deref()).await?.trash_list().await?, long, time)
         }
         TrashCommand::Restore { image_id, image } => {
             let (images, id) = locate(&image_id).await?;
@@ -93,6 +112,7 @@ pub(super) async fn run(session: &Session, command: TrashCommand) -> Result<()> 
         }
         TrashCommand::Purge { pool_spec, expired_before } => {
             let images = session.pool(pool_spec.as_deref()).await?;
+            let expired_before = expired_before.map(|when| when.milliseconds(time.earliest_ms()));
             let outcomes = images.trash_purge(expired_before, &session.progress(Unit::Things("images"))).await?;
             let failures: Vec<_> =
                 outcomes.iter().filter_map(|(entry, it)| Some((entry, it.as_ref().err()?))).collect();
@@ -107,9 +127,9 @@ pub(super) async fn run(session: &Session, command: TrashCommand) -> Result<()> 
     }
 }
 
-fn list(session: &Session, entries: &[TrashEntry], long: bool) -> Result<()> {
+fn list(session: &Session, entries: &[TrashEntry], long: bool, time: ClusterTime) -> Result<()> {
     let status = |entry: &TrashEntry| {
-        let state = if entry.expires_ms > wall_clock_milliseconds() { "protected until" } else { "expired at" };
+        let state = if entry.protected_for_ms(time) > 0 { "protected until" } else { "expired at" };
         format!("{state} {}", timestamp(entry.expires_ms))
     };
     let plain = || match long {
@@ -131,19 +151,21 @@ fn list(session: &Session, entries: &[TrashEntry], long: bool) -> Result<()> {
     session.console.show(plain, || entries.iter().map(value).collect())
 }
 
-/// Parses `now`, a duration from now, or an ISO 8601 date with an optional time, into milliseconds since 1970.
-fn parse_time(text: &str) -> Result<u64, String> {
+/// Parses `now`, a duration from now, or an ISO 8601 date with an optional time.
+fn parse_time(text: &str) -> Result<When, String> {
     let text = text.trim();
     let delay = if text == "now" { Ok(Duration::ZERO) } else { types::parse_duration(text) };
     if let Ok(delay) = delay {
-        return Ok(wall_clock_milliseconds().saturating_add(u64::try_from(delay.as_millis()).unwrap_or(u64::MAX)));
+        return Ok(When::In(delay));
     }
     let iso = text.replacen(' ', "T", 1);
     let time = OffsetDateTime::parse(&iso, &Rfc3339)
         .or_else(|_| PrimitiveDateTime::parse(&iso, &Iso8601::DEFAULT).map(PrimitiveDateTime::assume_utc))
         .or_else(|_| Date::parse(&iso, &Iso8601::DEFAULT).map(|date| date.midnight().assume_utc()));
     let milliseconds = time.ok().and_then(|time| u64::try_from(time.unix_timestamp_nanos() / 1_000_000).ok());
-    milliseconds.ok_or_else(|| "expected a time such as `2027-01-31 12:00:00`, or a duration such as 7d".to_owned())
+    milliseconds
+        .map(When::At)
+        .ok_or_else(|| "expected a time such as `2027-01-31 12:00:00`, or a duration such as 7d".to_owned())
 }
 
 #[cfg(test)]
@@ -153,10 +175,14 @@ mod tests {
     #[test]
     fn times_are_parsed_in_utc_and_printed_like_rbd() {
         for text in ["2027-01-03 12:00:00", "2027-01-03T12:00", "2027-01-03T13:00:00+01:00"] {
-            assert_eq!(parse_time(text).map(timestamp).as_deref(), Ok("Sun Jan  3 12:00:00 2027"), "{text}");
+            assert_eq!(
+                parse_time(text).map(|when| timestamp(when.milliseconds(0))).as_deref(),
+                Ok("Sun Jan  3 12:00:00 2027"),
+                "{text}"
+            );
         }
-        assert_eq!(parse_time("1970-01-02"), Ok(86_400_000));
-        assert!(parse_time("7d").unwrap() > wall_clock_milliseconds() + 6 * 86_400_000);
+        assert_eq!(parse_time("1970-01-02"), Ok(When::At(86_400_000)));
+        assert_eq!(parse_time("7d").unwrap().milliseconds(1), 7 * 86_400_000 + 1);
         assert!(parse_time("soon").is_err() && parse_time("1960-01-01").is_err());
     }
 }

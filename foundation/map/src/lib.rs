@@ -11,8 +11,8 @@
 
 mod apply;
 mod balance;
-mod capacity;
 mod blocklist;
+mod capacity;
 mod check;
 mod cluster;
 mod cluster_network;

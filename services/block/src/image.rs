@@ -123,7 +123,7 @@ impl Image {
         options: &OpenOptions,
         limits: &Limits,
     ) -> Result<Self> {
-        let session = Session::open(location, options, limits).await?;
+        let session = Session::open(location, &spec.to_string(), options, limits).await?;
         let opened =
             Opened { spec, at: SnapshotId::HEAD, snapshot_size: None, read_only: options.read_only, is_view: false };
         let image = Self { _closer: Arc::new(Closer(Arc::clone(&session))), session, opened: Arc::new(opened) };

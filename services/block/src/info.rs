@@ -1,6 +1,6 @@
 //! Descriptions of images, snapshots and locks. Times are in milliseconds since 1970, and sizes in bytes.
 
-use types::ClientId;
+use types::{ClientId, ClusterTime};
 
 use crate::ImageSpec;
 
@@ -32,6 +32,14 @@ pub struct TrashEntry {
     pub deleted_ms: u64,
     /// Until then only a forced removal removes the image.
     pub expires_ms: u64,
+}
+
+impl TrashEntry {
+    /// How long only a forced removal still removes the image.
+    pub fn protected_for_ms(&self, time: ClusterTime) -> u64 {
+        // An image without a delay is not protected, even if the clock that stamped it was ahead.
+        if self.expires_ms == self.deleted_ms { 0 } else { self.expires_ms.saturating_sub(time.earliest_ms()) }
+    }
 }
 
 /// The properties of an open image or snapshot.

@@ -137,7 +137,8 @@ impl Session {
             error = self.keep_presence(first_presence, &mut presence) => self.abandon(&error),
             () = stop.wait_for(|stop| *stop).map(drop) => {}
         }
-        futures::future::join_all([watch, presence].map(|watch| OptionFuture::from(watch.map(unwatch)))).await;
+        let [watch, presence] = [watch, presence].map(|watch| OptionFuture::from(watch.map(unwatch)));
+        tokio::join!(watch, presence, self.announcement.end());
     }
 
     /// Returns when the image has been removed or this client is fenced.

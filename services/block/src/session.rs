@@ -7,7 +7,7 @@ use std::{
 };
 
 use client::{
-    Error, ErrorCode, ErrorKind, Pool, Result, SnapshotContext, SnapshotId, Watch,
+    Announcement, Error, ErrorCode, ErrorKind, Pool, Result, SnapshotContext, SnapshotId, Watch,
     classes::rbd::{Change, Header, HeaderChange},
 };
 use tokio::{
@@ -54,6 +54,8 @@ pub(crate) struct Session {
     pub default_limits: Limits,
     /// Passes the first watch on the object map to the listener.
     pub presence: Mutex<Option<oneshot::Sender<Watch>>>,
+    /// Keeps the monitors from deleting the pools of the image and its ancestors.
+    pub announcement: Announcement,
     pub runtime: Handle,
     pub states: watch::Sender<Arc<State>>,
     /// Why the image can no longer be used.
@@ -150,7 +152,12 @@ impl State {
 
 impl Session {
     /// Opens an image with a new client id.
-    pub async fn open(image: &Location, options: &OpenOptions, default_limits: &Limits) -> Result<Arc<Self>> {
+    pub async fn open(
+        image: &Location,
+        name: &str,
+        options: &OpenOptions,
+        default_limits: &Limits,
+    ) -> Result<Arc<Self>> {
         let location = Location::find(&image.cluster().child().await?, &image.image).await?;
         // The watch comes first, so that no change after the read goes unnoticed.
         let watch = match location.header().watch_with_timeout(options.watch_timeout).await {
@@ -167,6 +174,7 @@ impl Session {
         };
         let (presence, first_presence) = oneshot::channel();
         let session = Arc::new(Self {
+            announcement: location.cluster().announce_image(name, state.head.pools()),
             location,
             watch_timeout: options.watch_timeout,
             default_limits: default_limits.clone(),
@@ -222,6 +230,7 @@ impl Session {
         {
             return Err(Error::coded(ErrorCode::Blocklisted, "another client has broken the image's lock"));
         }
+        self.announcement.set_pools(state.head.pools());
         self.states.send_replace(Arc::clone(&state));
         Ok(state)
     }

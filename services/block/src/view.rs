@@ -70,6 +70,12 @@ impl View {
         .boxed()
     }
 
+    /// The pools of the headers and the data, including the ancestors'.
+    pub fn pools(&self) -> impl Iterator<Item = types::PoolId> {
+        std::iter::successors(Some(self), |view| view.parent.as_deref())
+            .flat_map(|view| [view.location.pool.id(), view.data.id()])
+    }
+
     pub fn ancestors(&self) -> usize {
         self.parent.as_ref().map_or(0, |parent| 1 + parent.ancestors())
     }

@@ -55,7 +55,8 @@ fn find(io: Io, id: &str) -> Result<TrashEntry> {
 
 fn remove(io: Io, id: Text, force: bool, reporter: Reporter) -> Result<c_int> {
     let id = id.text()?;
-    if !force && find(io, id)?.expires_ms > telemetry::clock::wall_clock_milliseconds() {
+    let connection = &io.get()?.connection;
+    if !force && find(io, id)?.protected_for_ms(connection.request(connection.cluster.time())?) > 0 {
         return Err(Errno(libc::EPERM));
     }
     io.work(reporter, async |images, progress| images.trash_remove(id, true, progress).await).map(|()| 0)

@@ -6,7 +6,6 @@ use client::{
     Error, ErrorCode, Result,
     classes::rbd::{DirectoryChange, Entry, Stage, TRASH_PREFIX},
 };
-use telemetry::clock::wall_clock_milliseconds;
 
 use crate::{Images, Progress, TrashEntry};
 
@@ -16,7 +15,7 @@ impl Images {
     /// For the duration of `delay`, only a forced [`trash_remove`](Self::trash_remove) removes the image.
     pub async fn trash_move(&self, name: &str, delay: Duration) -> Result<String> {
         let id = self.entry(name).await?.id;
-        let deleted_ms = wall_clock_milliseconds();
+        let deleted_ms = self.pool.cluster().time().await?.now_ms();
         let expires_ms = deleted_ms.saturating_add(u64::try_from(delay.as_millis()).unwrap_or(u64::MAX));
         self.directory().change(&DirectoryChange::Trash { id: id.clone(), deleted_ms, expires_ms }).await?;
         Ok(id)
@@ -38,7 +37,7 @@ impl Images {
     /// Removes an image from the trash, under the conditions of [`remove`](Self::remove). Without `force`, fails with
     /// [`ErrorCode::Busy`] until the image's delay has expired.
     pub async fn trash_remove(&self, id: &str, force: bool, progress: Progress<'_>) -> Result<()> {
-        let left_ms = self.trash_entry(id).await?.expires_ms.saturating_sub(wall_clock_milliseconds());
+        let left_ms = self.trash_entry(id).await?.protected_for_ms(self.pool.cluster().time().await?);
         if left_ms > 0 && !force {
             let seconds = left_ms.div_ceil(1000);
             let message = format!("image `{id}` is protected for another {seconds} s; force the removal to override");
@@ -62,9 +61,11 @@ impl Images {
         expired_before_ms: Option<u64>,
         progress: Progress<'_>,
     ) -> Result<Vec<(TrashEntry, Result<()>)>> {
-        let limit_ms = expired_before_ms.unwrap_or_else(wall_clock_milliseconds);
+        let time = self.pool.cluster().time().await?;
         let mut left = self.trash_list().await?;
-        left.retain(|entry| entry.expires_ms <= limit_ms);
+        left.retain(|entry| {
+            expired_before_ms.map_or(entry.protected_for_ms(time) == 0, |limit| entry.expires_ms <= limit)
+        });
         let total = left.len() as u64;
         let mut outcomes = Vec::new();
         // Removing a clone can make its parent removable, so passes repeat while they achieve something.

@@ -101,7 +101,14 @@ impl DeviceServer {
             image.close().await?;
             match served {
                 // The kernel closes the socket without waiting for replies when the device is unmapped.
-                Err(error) if matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset) => Ok(()),
+                Err(error)
+                    if matches!(
+                        error.kind(),
+                        ErrorKind::BrokenPipe | ErrorKind::ConnectionReset | ErrorKind::UnexpectedEof
+                    ) =>
+                {
+                    Ok(())
+                }
                 served => served.map_err(failed("serve the device")),
             }
         };
