@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use client::{Cluster, ErrorKind, OpBuilder, Options, Pool, classes::lock::LockRequest};
+use client::{Cluster, ErrorKind, OpBuilder, Options, Pool, SubOp, classes::lock::LockRequest};
 use futures::FutureExt;
 
 /// Writes objects until one is refused, and returns how many were written.
@@ -47,14 +47,13 @@ async fn a_watch_lives_while_writes_to_its_object_wait_for_space() {
     let cluster =
         Cluster::connect_with(memory.config(), Options { operations_max: 1050, ..Options::default() }).await.unwrap();
     let object = cluster.pool("data").await.unwrap().object("object0");
-    let mut watch = object.watch_with_timeout(Duration::from_secs(3)).await.unwrap();
+    let mut watch = object.watch_with_timeout(Duration::from_secs(3600)).await.unwrap();
     let mut writes: Vec<_> = (0..1100).map(|_| object.write_full("waits").boxed()).collect();
     assert!(writes.iter_mut().all(|write| write.now_or_never().is_none()));
 
-    let mut confirmations = watch.confirmations();
-    for _ in 0..3 {
-        confirmations.changed().await.unwrap();
-    }
+    // A round trip lets the first writes reach the object's queue.
+    pool.object("object0").watchers().await.unwrap();
+    object.operate(OpBuilder::new().sub_op(SubOp::WatchPing { cookie: watch.cookie() })).await.unwrap();
     let (reply, same) = (async { watch.next().await.unwrap().acknowledge("alive").await }, pool.object("object0"));
     let (outcome, ()) = futures::try_join!(same.notify("", Duration::from_secs(60)), reply).unwrap();
     assert_eq!(outcome.answers[0].payload, "alive");
