@@ -156,7 +156,7 @@ async fn check(
 ) -> Result<ExitCode> {
     let (mut reports, mut has_problems) = (Vec::new(), false);
     for (subvolume, path) in volumes(cluster, name, only)? {
-        let report = in_volume(cluster, name, subvolume.as_deref(), async |admin| admin.check(repair).await).await?;
+        let report = VolumeAdmin::check_volume(cluster, name, subvolume.as_deref(), repair).await?;
         has_problems |= report.problem_count > 0 && !report.is_repaired;
         if !console.format.is_json() {
             let (inodes, entries, count) = (report.inodes, report.entries, report.problem_count);

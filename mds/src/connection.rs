@@ -6,17 +6,20 @@ use auth::MdsCapabilities;
 use client::mds::{Volume, VolumeAccess, VolumeId};
 use mds_state::{
     Access, ConnectionId, Event, Peer, format,
-    protocol::{ClientMessage, Hello, ServerMessage},
+    protocol::{ClientMessage, ServerMessage},
 };
 use net::{
     ServiceTickets,
-    data::{EncryptionRules, Listener, Session, SessionReceiver},
+    data::{EncryptionRules, Listener, Session, SessionReceiver, SessionSender},
 };
-use tokio::{task::JoinSet, time::timeout};
+use tokio::{sync::oneshot, task::JoinSet, time::timeout};
 use types::{Error, Result};
 use wire::Message;
 
-use crate::{daemon::Volumes, volume::Input};
+use crate::{
+    daemon::Volumes,
+    volume::{Input, SalvageRequest},
+};
 
 /// How long a client may take for its first message, and to read a refusal.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(30);
@@ -50,10 +53,10 @@ async fn next(receiver: &mut SessionReceiver) -> Option<ClientMessage> {
 }
 
 /// Derives a client's access from its ticket. A daemon has no ticket and may do everything.
-fn authorize(peer: &net::Peer, hello: &Hello, volume: &Volume) -> Result<Peer> {
+fn authorize(peer: &net::Peer, claimed: u64, volume: &Volume) -> Result<Peer> {
     let entity = peer.entity.to_string();
     let (client, here, top) = match &peer.rights {
-        None => (hello.client, VolumeAccess::ALL, VolumeAccess::ALL),
+        None => (claimed, VolumeAccess::ALL, VolumeAccess::ALL),
         Some(rights) => {
             let client =
                 rights.client.ok_or_else(|| Error::denied(format!("the ticket of {entity} has no client id")))?;
@@ -69,21 +72,46 @@ fn authorize(peer: &net::Peer, hello: &Hello, volume: &Volume) -> Result<Peer> {
     Ok(Peer { client, entity, access: Access { write: here.write, snapshots: here.snapshots, administer: top.write } })
 }
 
+/// Sends the only reply of a connection, and waits until the client has read it.
+async fn conclude(sender: &SessionSender, mut receiver: SessionReceiver, reply: ServerMessage) {
+    if sender.try_send(&Message::Mds(format::encode(&reply).into())).is_ok() {
+        drop(timeout(HELLO_TIMEOUT, async { while let Some(Ok(_)) = receiver.next().await {} }).await);
+    }
+}
+
 async fn serve(connection: ConnectionId, session: Session, rules: (ServiceTickets, EncryptionRules), volumes: Volumes) {
     let Session { peer, sender, mut receiver, is_encrypted, .. } = session;
-    let Ok(Some(ClientMessage::Hello(hello))) = timeout(HELLO_TIMEOUT, next(&mut receiver)).await else { return };
+    let Ok(Some(first)) = timeout(HELLO_TIMEOUT, next(&mut receiver)).await else { return };
+    let (id, claimed) = match &first {
+        ClientMessage::Hello(hello) => (hello.volume, hello.client),
+        &ClientMessage::Salvage { volume, .. } => (volume, 0),
+        _ => return,
+    };
     // The client's map may be newer than this daemon's. The client then tries again.
-    let Some((volume, inputs)) = volumes.lock().get(&VolumeId(hello.volume)).map(|handle| handle.route()) else {
+    let Some((volume, inputs)) = volumes.lock().get(&VolumeId(id)).map(|handle| handle.route()) else {
         return;
     };
-    let client = match authorize(&peer, &hello, &volume) {
+    let client = match authorize(&peer, claimed, &volume) {
         Ok(client) => client,
         Err(error) => {
             tracing::info!(%peer, %error, "refused a client");
-            if sender.try_send(&Message::Mds(format::encode(&ServerMessage::Denied(error.message)).into())).is_ok() {
-                drop(timeout(HELLO_TIMEOUT, receiver.next()).await);
+            return conclude(&sender, receiver, ServerMessage::Denied(error.message)).await;
+        }
+    };
+    let hello = match first {
+        ClientMessage::Hello(hello) => hello,
+        ClientMessage::Salvage { repair, .. } if client.access.administer => {
+            let (reply, outcome) = oneshot::channel();
+            if inputs.send(Input::Salvage(SalvageRequest { repair, reply })).await.is_ok()
+                && let Ok(outcome) = outcome.await
+            {
+                conclude(&sender, receiver, ServerMessage::Salvaged(outcome.map_err(|error| error.message))).await;
             }
             return;
+        }
+        _ => {
+            let cause = "this operation needs the MDS capability `rw` on the path `/`".to_owned();
+            return conclude(&sender, receiver, ServerMessage::Denied(cause)).await;
         }
     };
     let (tickets, encryption) = rules;

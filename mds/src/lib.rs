@@ -11,6 +11,8 @@
 mod admin;
 mod connection;
 mod daemon;
+mod journal;
+mod salvage;
 mod storage;
 mod volume;
 

@@ -10,40 +10,43 @@ use std::{
 };
 
 use bytes::Bytes;
-use client::{Cluster, OpBuilder, Pool, SnapshotContext, SnapshotId, SubOpResult, mds::Volume};
+use client::{Cluster, OpBuilder, Pool, SnapshotContext, SnapshotId, mds::Volume};
 use futures::{StreamExt, TryStreamExt, stream};
 use index::{BATCH_BYTES_MAX, BATCH_ITEMS_MAX, Batch, Index, Outcome, Request, Settings, Transport};
 use mds_state::{
     Errno, Ino, Io, IoResult, OBJECT_BYTES, Stored,
-    format::{self, Change, INDEX_NAME, JOURNAL_NAME, RESIDENT_PREFIX, SnapshotIds, object_extents, object_name},
+    format::{Change, INDEX_NAME, RESIDENT_PREFIX, SALVAGE_NAME, SnapshotIds, object_extents, object_name},
     protocol::Context,
 };
 use tokio::time::{Instant, sleep_until};
 use types::{ClientId, Error, ErrorCode, ErrorKind, Result};
 
-use crate::daemon::{is_fenced, random};
+use crate::{
+    daemon::{is_fenced, random},
+    journal::Journal,
+};
 
 /// Operations that one write-back, probe or trim has in flight.
-const PARALLEL: usize = 8;
+pub(crate) const PARALLEL: usize = 8;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// How long after a write was refused for lack of space the pool counts as full.
 const FULL_FOR: Duration = Duration::from_secs(2);
 /// Snapshots whose index stays open.
 const SNAPSHOT_INDEXES_MAX: usize = 16;
-const PAGE_KEYS: u32 = 1000;
+pub(crate) const PAGE_KEYS: u32 = 1000;
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn unless_missing<T>(result: Result<T>) -> Result<Option<T>> {
+pub(crate) fn unless_missing<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(error) if error.kind == ErrorKind::NotFound && error.code().is_none() => Ok(None),
         result => result.map(Some),
     }
 }
 
-fn preserving(pool: &Pool, context: &Context) -> Result<Pool> {
+pub(crate) fn preserving(pool: &Pool, context: &Context) -> Result<Pool> {
     let snapshots = context.snapshots.iter().map(|&id| SnapshotId(id));
     Ok(pool.with_snapshot_context(&SnapshotContext::new(SnapshotId(context.newest), snapshots)?))
 }
@@ -59,8 +62,8 @@ async fn pause_after(what: &str, error: &Error) {
 /// A volume's namespace in both of its pools.
 #[derive(Debug, Clone)]
 pub(crate) struct Pools {
-    metadata: Pool,
-    data: Pool,
+    pub metadata: Pool,
+    pub data: Pool,
 }
 
 impl Pools {
@@ -93,10 +96,10 @@ impl Pools {
 
 /// The index's transport: a pool handle whose snapshot context can be replaced.
 #[derive(Debug, Clone)]
-struct Leaves(Arc<Mutex<Pool>>);
+pub(crate) struct Leaves(Arc<Mutex<Pool>>);
 
 impl Leaves {
-    fn new(pool: Pool) -> Self {
+    pub fn new(pool: Pool) -> Self {
         Self(Arc::new(Mutex::new(pool)))
     }
 }
@@ -112,10 +115,13 @@ impl Transport for Leaves {
 #[derive(Debug)]
 pub(crate) struct Storage {
     pools: Pools,
+    journal: Journal,
     leaves: Leaves,
     index: Arc<Index<Leaves>>,
     snapshot_indexes: Mutex<BTreeMap<u64, Arc<Index<Leaves>>>>,
     full_until: Mutex<Option<Instant>>,
+    /// The last error that showed a lost object of the live index.
+    damage: Mutex<Option<String>>,
 }
 
 impl Storage {
@@ -132,42 +138,41 @@ impl Storage {
     }
 
     async fn try_open(pools: Pools) -> Result<(Self, Stored)> {
-        let (journal, leaves) = (pools.metadata.object(JOURNAL_NAME), Leaves::new(pools.metadata.clone()));
-        let header = unless_missing(journal.omap_header().await)?;
+        let (journal, leaves) = (Journal::read(&pools.metadata).await?, Leaves::new(pools.metadata.clone()));
+        if unless_missing(pools.metadata.object(SALVAGE_NAME).stat().await)?.is_some() {
+            return Err(Error::damaged("a repair of the volume was interrupted"));
+        }
+        let checkpoint = journal.checkpoint()?;
         let index = match unless_missing(Index::open(leaves.clone(), INDEX_NAME).await)? {
             Some(index) => index,
-            None if header.is_some() => return Err(Error::damaged("the volume has lost the root of its index")),
-            None => {
-                // A snapshot clones a whole leaf on its next change, so the leaves are small.
-                let settings = Settings { leaf_keys: 8000, leaf_bytes: 1 << 20, ..Settings::default() };
-                Index::create_instance(leaves.clone(), INDEX_NAME, settings, random()?).await?
-            }
+            None if checkpoint.is_some() => return Err(Error::damaged("the volume has lost the root of its index")),
+            None => create_index(leaves.clone()).await?,
         };
-        let mut stored = Stored::default();
-        match header {
-            Some(header) => stored.checkpoint = format::decode(&header)?,
-            None => {
-                let create = OpBuilder::new().use_reserve().create_exclusive().set_omap_header(format::encode(&0u64));
-                journal.operate(create).await.map_err(|failure| failure.error)?;
-            }
-        }
-        let mut after = Some(Vec::new());
-        while let Some(key) = after {
-            let read = journal.operate(OpBuilder::new().omap_get(key, [], PAGE_KEYS)).await;
-            let Some(SubOpResult::Omap(page)) = read.map_err(|failure| failure.error)?.results.pop() else {
-                return Err(Error::internal("the OSD returned no page of the journal"));
-            };
-            after = page.entries.last().filter(|_| page.more).map(|(key, _)| key.clone());
-            stored.batches.extend(page.entries.into_iter().map(|(_, batch)| batch.to_vec()));
-        }
+        let mut stored =
+            Stored { checkpoint: checkpoint.unwrap_or(0), batches: journal.batches(), resident: Vec::new() };
         let mut next = Some(Vec::new());
         while let Some(from) = next {
             let page = index.scan(RESIDENT_PREFIX, &from, PAGE_KEYS).await?;
             stored.resident.extend(page.entries);
             next = page.next;
         }
-        let (snapshot_indexes, full_until) = (Mutex::default(), Mutex::default());
-        Ok((Self { pools, leaves, index: Arc::new(index), snapshot_indexes, full_until }, stored))
+        if checkpoint.is_none() && stored.resident.is_empty() {
+            journal.reset(0).await?;
+        }
+        let (snapshot_indexes, full_until, damage) = Default::default();
+        Ok((Self { pools, journal, leaves, index: Arc::new(index), snapshot_indexes, full_until, damage }, stored))
+    }
+
+    pub fn damage(&self) -> Option<String> {
+        lock(&self.damage).clone()
+    }
+
+    /// Reads the whole index, and returns the error that shows a lost object.
+    pub async fn inspect(&self) -> Result<Option<String>> {
+        self.journal.confirm().await?;
+        let damage = find_damage(self.pools.metadata.clone()).await?;
+        lock(&self.damage).clone_from(&damage);
+        Ok(damage)
     }
 
     pub fn is_full(&self) -> bool {
@@ -180,6 +185,11 @@ impl Storage {
                 Ok(result) => return result,
                 Err(error) => error,
             };
+            if is_loss(&error)
+                && matches!(io, Io::Get { snapshot: 0, .. } | Io::Scan { snapshot: 0, .. } | Io::Checkpoint { .. })
+            {
+                *lock(&self.damage) = Some(error.message.clone());
+            }
             let is_read = matches!(io, Io::Get { .. } | Io::Scan { .. });
             if (is_read || matches!(io, Io::AllocateSnapshot)) && error.kind != ErrorKind::Retry && !is_fenced(&error) {
                 tracing::error!(%error, ?io, "an operation on the volume's metadata has failed");
@@ -199,7 +209,7 @@ impl Storage {
             }
             Io::Append { sequence, batch } => self.append(*sequence, batch).await?,
             Io::Checkpoint { through, changes, context } => self.checkpoint(*through, changes, context).await?,
-            Io::Confirm => drop(metadata.object(JOURNAL_NAME).stat().await?),
+            Io::Confirm => self.journal.confirm().await?,
             &Io::Blocklist(client) => {
                 return Ok(IoResult::Barrier(metadata.cluster().blocklist(ClientId(client)).await?.0));
             }
@@ -243,56 +253,19 @@ impl Storage {
 
     /// On a full pool the batch uses the deletion reserve, and the state machine refuses requests that need space.
     async fn append(&self, sequence: u64, batch: &[u8]) -> Result<()> {
-        let journal = self.pools.metadata.object(JOURNAL_NAME);
-        let entry = BTreeMap::from([(sequence.to_be_bytes().to_vec(), Bytes::copy_from_slice(batch))]);
-        let write = OpBuilder::new().assert_exists().omap_set(entry);
-        let result = match journal.operate(write.clone().full_try()).await {
-            Err(failure) if failure.error.kind == ErrorKind::Full => {
+        match self.journal.append(OpBuilder::new().full_try(), sequence, batch).await {
+            Err(error) if error.kind == ErrorKind::Full => {
                 *lock(&self.full_until) = Some(Instant::now() + FULL_FOR);
-                journal.operate(write.use_reserve()).await
+                self.journal.append(OpBuilder::new().use_reserve(), sequence, batch).await
             }
             result => result,
-        };
-        result.map(drop).map_err(|failure| failure.error)
+        }
     }
 
     async fn checkpoint(&self, through: u64, changes: &[Change], context: &Context) -> Result<()> {
         *lock(&self.leaves.0) = preserving(&self.pools.metadata, context)?;
-        let (mut batches, mut bytes) = (vec![Vec::new()], 0);
-        for change in changes {
-            let size = change.0.len() + change.1.as_ref().map_or(0, Vec::len);
-            bytes += size;
-            if bytes > BATCH_BYTES_MAX || batches.last().is_some_and(|batch| batch.len() == BATCH_ITEMS_MAX) {
-                batches.push(Vec::new());
-                bytes = size;
-            }
-            batches.last_mut().into_iter().for_each(|batch| batch.push(change.clone()));
-        }
-        // Neighbouring batches go to the same leaf. In order, they split it once instead of contending for it.
-        let mut lanes = Vec::new();
-        let lane_length = batches.len().div_ceil(PARALLEL).max(4);
-        while !batches.is_empty() {
-            let lane = batches.split_off(batches.len().saturating_sub(lane_length));
-            lanes.push(self.write_back(lane));
-        }
-        // Every write must have finished before a retry or the next checkpoint starts.
-        futures::future::join_all(lanes).await.into_iter().collect::<Result<()>>()?;
-        let trim = OpBuilder::new().use_reserve().assert_exists().set_omap_header(format::encode(&through));
-        let trim = trim.omap_remove_range(0u64.to_be_bytes(), (through + 1).to_be_bytes());
-        self.pools.metadata.object(JOURNAL_NAME).operate(trim).await.map(drop).map_err(|failure| failure.error)
-    }
-
-    /// Applies the batches in order. A batch whose keys are in several leaves is halved.
-    async fn write_back(&self, mut batches: Vec<Vec<Change>>) -> Result<()> {
-        batches.reverse();
-        while let Some(changes) = batches.pop() {
-            let mut batch = Batch { changes, use_reserve: true, ..Batch::default() };
-            if self.index.apply(&batch).await? != Outcome::Applied {
-                batches.push(batch.changes.split_off(batch.changes.len() / 2));
-                batches.push(batch.changes);
-            }
-        }
-        Ok(())
+        write_back(&self.index, changes).await?;
+        self.journal.trim(through).await
     }
 
     /// Reads every object of the range, which also fences the lost writer there.
@@ -304,6 +277,68 @@ impl Storage {
         let ends = stream::iter(object_extents(range)).map(end_of).buffer_unordered(PARALLEL);
         ends.try_fold(0, |highest, end| async move { Ok(end.max(highest)) }).await
     }
+}
+
+pub(crate) async fn create_index(leaves: Leaves) -> Result<Index<Leaves>> {
+    // A snapshot clones a whole leaf on its next change, so the leaves are small.
+    let settings = Settings { leaf_keys: 8000, leaf_bytes: 1 << 20, ..Settings::default() };
+    Index::create_instance(leaves, INDEX_NAME, settings, random()?).await
+}
+
+/// Whether an error of the index means that one of its objects is lost.
+pub(crate) fn is_loss(error: &Error) -> bool {
+    error.kind == ErrorKind::Damaged || (error.kind == ErrorKind::NotFound && error.code().is_none())
+}
+
+/// Reads the whole index in a pool or a snapshot, and returns the error that shows a lost object.
+pub(crate) async fn find_damage(pool: Pool) -> Result<Option<String>> {
+    let scan = async {
+        let (index, mut next) = (Index::open(Leaves::new(pool), INDEX_NAME).await?, Some(Vec::new()));
+        while let Some(from) = next {
+            next = index.scan(&[], &from, PAGE_KEYS).await?.next;
+        }
+        Ok(None)
+    };
+    scan.await.or_else(|error: Error| if is_loss(&error) { Ok(Some(error.message)) } else { Err(error) })
+}
+
+/// Applies changes that are sorted by key.
+pub(crate) async fn write_back(index: &Index<Leaves>, changes: &[Change]) -> Result<()> {
+    if changes.is_empty() {
+        return Ok(());
+    }
+    let (mut batches, mut bytes) = (vec![Vec::new()], 0);
+    for change in changes {
+        let size = change.0.len() + change.1.as_ref().map_or(0, Vec::len);
+        bytes += size;
+        if bytes > BATCH_BYTES_MAX || batches.last().is_some_and(|batch| batch.len() == BATCH_ITEMS_MAX) {
+            batches.push(Vec::new());
+            bytes = size;
+        }
+        batches.last_mut().into_iter().for_each(|batch| batch.push(change.clone()));
+    }
+    // Neighbouring batches go to the same leaf. In order, they split it once instead of contending for it.
+    let mut lanes = Vec::new();
+    let lane_length = batches.len().div_ceil(PARALLEL).max(4);
+    while !batches.is_empty() {
+        let lane = batches.split_off(batches.len().saturating_sub(lane_length));
+        lanes.push(apply_in_order(index, lane));
+    }
+    // Every write must have finished before a retry or the next checkpoint starts.
+    futures::future::join_all(lanes).await.into_iter().collect()
+}
+
+/// Applies the batches in order. A batch whose keys are in several leaves is halved.
+async fn apply_in_order(index: &Index<Leaves>, mut batches: Vec<Vec<Change>>) -> Result<()> {
+    batches.reverse();
+    while let Some(changes) = batches.pop() {
+        let mut batch = Batch { changes, use_reserve: true, ..Batch::default() };
+        if index.apply(&batch).await? != Outcome::Applied {
+            batches.push(batch.changes.split_off(batch.changes.len() / 2));
+            batches.push(batch.changes);
+        }
+    }
+    Ok(())
 }
 
 async fn trim(pool: &Pool, ino: Ino, range: Range<u64>) -> Result<()> {

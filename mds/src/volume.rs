@@ -11,12 +11,13 @@ use client::{
     mds::{Volume, VolumeReport, VolumeState},
 };
 use mds_state::{
-    Action, Config, ConnectionId, Event, Now, Peer, Server, Statistics, Timestamp, format, protocol::Hello,
+    Action, Config, ConnectionId, Event, Now, Peer, Server, Statistics, Timestamp, format,
+    protocol::{CheckReport, Hello},
 };
 use net::data::SessionSender;
 use telemetry::clock::{boot_clock_now, wall_clock_now};
 use tokio::{
-    sync::{Notify, mpsc, watch},
+    sync::{Notify, mpsc, oneshot, watch},
     task::{AbortHandle, JoinSet},
     time::{MissedTickBehavior, interval},
 };
@@ -25,7 +26,8 @@ use wire::Message;
 
 use crate::{
     daemon::random,
-    storage::{Pools, Storage},
+    salvage,
+    storage::{Pools, Storage, is_loss},
 };
 
 const TICK: Duration = Duration::from_millis(100);
@@ -46,6 +48,25 @@ pub(crate) struct Assignment {
 pub(crate) enum Input {
     Connected { connection: ConnectionId, sender: SessionSender, peer: Peer, hello: Hello },
     Event(Event),
+    Salvage(SalvageRequest),
+}
+
+/// An administrator's request to look for lost objects. If it is dropped, the client sends it again.
+pub(crate) struct SalvageRequest {
+    pub repair: bool,
+    pub reply: oneshot::Sender<Result<CheckReport>>,
+}
+
+impl SalvageRequest {
+    /// Replies without a repair.
+    fn report(self, damage: Result<Option<String>>) {
+        let report = |damage: Option<String>| {
+            let mut report = CheckReport::default();
+            damage.into_iter().for_each(|damage| report.add_problem(damage));
+            report
+        };
+        drop(self.reply.send(damage.map(report)));
+    }
 }
 
 /// What a volume's task tells the daemon.
@@ -53,7 +74,7 @@ pub(crate) enum Input {
 pub(crate) struct Status {
     pub state: VolumeState,
     pub statistics: Statistics,
-    /// Why the volume is damaged.
+    /// Why the volume is damaged, or which clients delay an active volume.
     pub message: String,
 }
 
@@ -139,22 +160,45 @@ fn configure(config: &mut Config, assignment: &Assignment) {
 }
 
 impl Task {
-    async fn run(mut self, inputs: mpsc::Receiver<Input>) {
+    async fn run(mut self, mut inputs: mpsc::Receiver<Input>) {
         let volume = self.assignment.borrow().volume.clone();
         let pools = match Pools::open(&self.cluster, &volume).await {
             Ok(pools) => pools,
             Err(error) => return self.report_damage(&volume, &error),
         };
-        if let Err(error) = self.serve(&volume, pools.clone(), inputs).await {
-            // The objects of a removed volume may already be partly deleted.
-            if !self.assignment.borrow().volume.is_removed {
-                self.report_damage(&volume, &error);
-            }
+        // The objects of a removed volume may already be partly deleted.
+        while let Err(error) = self.serve(&volume, pools.clone(), &mut inputs).await
+            && !self.assignment.borrow().volume.is_removed
+        {
+            self.report_damage(&volume, &error);
+            self.await_repair(&pools, &error, &mut inputs).await;
         }
+        drop(inputs);
         if self.assignment.wait_for(|assignment| assignment.volume.is_removed).await.is_ok() {
             self.status.send_modify(|status| status.state = VolumeState::Purging);
             pools.purge().await;
             self.status.send_modify(|status| status.state = VolumeState::Purged);
+        }
+    }
+
+    /// Turns clients away until it is worth opening the volume again.
+    async fn await_repair(&mut self, pools: &Pools, damage: &Error, inputs: &mut mpsc::Receiver<Input>) {
+        loop {
+            let input = tokio::select! {
+                Some(input) = inputs.recv() => input,
+                _ = self.assignment.wait_for(|assignment| assignment.volume.is_removed) => return,
+            };
+            match input {
+                Input::Connected { sender, .. } => sender.close("the volume is damaged"),
+                Input::Event(_) => {}
+                Input::Salvage(request) if !is_loss(damage) => return request.report(Err(damage.clone())),
+                Input::Salvage(request) if !request.repair => request.report(Ok(Some(damage.message.clone()))),
+                Input::Salvage(request) => {
+                    let outcome = salvage::run(pools, &damage.message, now().wall).await;
+                    tracing::warn!(?outcome, "the salvage of a volume has ended");
+                    return drop(request.reply.send(outcome));
+                }
+            }
         }
     }
 
@@ -165,7 +209,7 @@ impl Task {
     }
 
     /// Serves the volume until it has been removed and its clients and snapshots are gone.
-    async fn serve(&self, volume: &Volume, pools: Pools, mut inputs: mpsc::Receiver<Input>) -> Result<()> {
+    async fn serve(&self, volume: &Volume, pools: Pools, inputs: &mut mpsc::Receiver<Input>) -> Result<()> {
         let (storage, stored) = Storage::open(pools).await?;
         let mut config = Config {
             is_root_volume: volume.subvolume.is_none(),
@@ -178,26 +222,43 @@ impl Task {
         let batches = stored.batches.len();
         let (storage, mut server) = (Arc::new(storage), Server::open(config, stored, now())?);
         tracing::info!(volume = %volume.id, path = volume.path(), batches, "replayed the journal of a volume");
-        let (mut senders, mut operations, mut actions) = (BTreeMap::new(), JoinSet::new(), Vec::new());
+        let (mut senders, mut operations, mut actions) =
+            (BTreeMap::<_, SessionSender>::new(), JoinSet::new(), Vec::new());
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut is_draining = false;
+        let (mut is_draining, mut inspections) = (false, JoinSet::<(SalvageRequest, _)>::new());
         while !server.is_drained() {
             let event = tokio::select! {
                 _ = ticks.tick() => {
                     let assignment = self.assignment.borrow();
                     configure(&mut server.config, &assignment);
                     server.config.is_full = storage.is_full();
-                    self.publish(&server, is_draining);
+                    self.publish(&server, storage.damage(), is_draining);
                     if assignment.volume.is_removed && !std::mem::replace(&mut is_draining, true) { Event::Drain } else { Event::Tick }
                 }
                 Some(done) = operations.join_next() => {
                     done.map_err(|error| Error::internal(format!("an operation on the cluster has failed: {error}")))?
                 }
+                Some(Ok((request, damage))) = inspections.join_next() => match damage {
+                    Ok(Some(damage)) if request.repair => {
+                        senders.values().for_each(|sender| sender.close("the volume is damaged"));
+                        operations.shutdown().await;
+                        return Err(Error::damaged(damage));
+                    }
+                    damage => {
+                        request.report(damage);
+                        continue;
+                    }
+                },
                 Some(input) = inputs.recv() => match input {
                     Input::Connected { connection, sender, peer, hello } => {
                         senders.insert(connection, sender);
                         Event::Hello { connection, peer, hello }
+                    }
+                    Input::Salvage(request) => {
+                        let storage = Arc::clone(&storage);
+                        inspections.spawn(async move { (request, storage.inspect().await) });
+                        continue;
                     }
                     Input::Event(event) => event,
                 },
@@ -227,14 +288,16 @@ impl Task {
         Ok(())
     }
 
-    fn publish(&self, server: &Server, is_draining: bool) {
+    fn publish(&self, server: &Server, damage: Option<String>, is_draining: bool) {
         let statistics = server.statistics();
         let state = match statistics.is_reclaiming {
             _ if is_draining => VolumeState::Purging,
+            _ if damage.is_some() => VolumeState::Damaged,
             true => VolumeState::Reconnect,
             false => VolumeState::Active,
         };
-        let before = self.status.send_replace(Status { state, statistics, message: String::new() });
+        let message = damage.unwrap_or_else(|| server.late_releases().join("; "));
+        let before = self.status.send_replace(Status { state, statistics, message });
         if (before.state, before.statistics.snapshots) != (state, statistics.snapshots) {
             self.news.notify_one();
         }

@@ -10,8 +10,6 @@ use crate::{
     protocol::CheckReport,
 };
 
-const PROBLEMS_MAX: usize = 1000;
-
 /// The fields of an inode that follow from the directory entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Shape {
@@ -62,10 +60,7 @@ impl Checker {
     }
 
     fn found(&mut self, problem: String, repair: Repair) {
-        self.report.problem_count += 1;
-        if self.report.problems.len() < PROBLEMS_MAX {
-            self.report.problems.push(problem);
-        }
+        self.report.add_problem(problem);
         self.repairs.push(repair);
     }
 

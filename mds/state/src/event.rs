@@ -7,7 +7,7 @@ use std::{ops::Range, time::Duration};
 use types::Time;
 
 use crate::{
-    Errno, Ino, Timestamp,
+    Errno, Ino, OBJECT_BYTES, Timestamp,
     format::{Change, Entries, SnapshotIds},
     protocol::{ClientMessage, Context, Hello, ServerMessage},
 };
@@ -65,7 +65,7 @@ impl Default for Config {
             cache_bytes: 256 << 20,
             journal_bytes_max: 8 << 20,
             session_timeout: Duration::from_secs(20),
-            hole_bytes: 256 << 20,
+            hole_bytes: OBJECT_BYTES,
             is_full: false,
             planted: None,
         }

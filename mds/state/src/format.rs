@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use twox_hash::XxHash64;
 use types::{Error, Result};
 
-use crate::{FileKind, Ino, OBJECT_BYTES, Timestamp};
+use crate::{FILE_BYTES_MAX, FileKind, INO_BITS, Ino, OBJECT_BYTES, ROOT, Timestamp};
 
 /// The version of every stored value and of every message.
 pub const VERSION: u8 = 1;
@@ -17,6 +17,8 @@ pub const VERSION: u8 = 1;
 pub const INDEX_NAME: &str = "index";
 /// The object in the metadata pool whose omap holds the journal's batches and whose header holds the checkpoint.
 pub const JOURNAL_NAME: &str = "journal";
+/// An empty object in the metadata pool that exists while a salvage is unfinished. Since release 4.
+pub const SALVAGE_NAME: &str = "salvage";
 /// The prefix of the keys that the MDS reads at startup and keeps in memory.
 pub const RESIDENT_PREFIX: &[u8] = b"m";
 pub(crate) const ORPHAN_PREFIX: &[u8] = b"o";
@@ -37,6 +39,8 @@ pub enum Key {
     Session(u64),
     /// `ml`, inode, client, 1 for `flock` → a list of [`Lock`](crate::Lock).
     Locks(Ino, u64, bool),
+    /// `mp`, client → [`Profile`]. Since release 4.
+    Profile(u64),
     /// `mr`, client, slot → [`Completed`].
     Completed(u64, u8),
     /// `ms`, snapshot number → [`Snapshot`].
@@ -62,6 +66,7 @@ impl Key {
             Self::Inode(ino) => key(b"i", *ino, &[]),
             Self::Session(client) => key(b"mc", *client, &[]),
             Self::Locks(ino, client, is_flock) => key(b"ml", *ino, &key(&[], *client, &[u8::from(*is_flock)])),
+            Self::Profile(client) => key(b"mp", *client, &[]),
             Self::Completed(client, slot) => key(b"mr", *client, &[*slot]),
             Self::Snapshot(number) => key(b"ms", *number, &[]),
             Self::Trim(ino) => key(b"mt", *ino, &[]),
@@ -87,6 +92,7 @@ impl Key {
             (b"i", [], _) => Self::Inode(first),
             (b"mc", [], _) => Self::Session(first),
             (b"ml", _, Some((client, &[flag @ (0 | 1)]))) => Self::Locks(first, client, flag == 1),
+            (b"mp", [], _) => Self::Profile(first),
             (b"mr", &[slot], _) => Self::Completed(first, slot),
             (b"ms", [], _) => Self::Snapshot(first),
             (b"mt", [], _) => Self::Trim(first),
@@ -150,6 +156,17 @@ pub struct Session {
     pub entity: String,
     /// How long the client may trust its cache after a renewal, in milliseconds.
     pub timeout_ms: u64,
+}
+
+/// The identity of a session that uses the protocol of release 4.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Profile {
+    /// The name by which a successor finds the session; empty if it has none.
+    pub name: String,
+    /// How long the locks wait for a successor, in milliseconds.
+    pub retention_ms: u64,
+    /// The session has ended, and only its locks remain.
+    pub is_retired: bool,
 }
 
 /// The newest request of a slot that changed something.
@@ -231,6 +248,14 @@ pub fn decode_batch(bytes: &[u8]) -> Result<(u64, Vec<Change>)> {
 /// The name of a file's data object in the data pool.
 pub fn object_name(ino: Ino, index: u64) -> String {
     format!("{ino:x}.{index:08x}")
+}
+
+/// The inode and the index in the name of a data object. `None` for any other name.
+pub fn parse_object_name(name: &[u8]) -> Option<(Ino, u64)> {
+    let (ino, index) = str::from_utf8(name).ok()?.split_once('.')?;
+    let (ino, index) = (u64::from_str_radix(ino, 16).ok()?, u64::from_str_radix(index, 16).ok()?);
+    let is_valid = ino > ROOT && ino >> INO_BITS == 0 && index < FILE_BYTES_MAX / OBJECT_BYTES;
+    (is_valid && object_name(ino, index).as_bytes() == name).then_some((ino, index))
 }
 
 /// Splits a byte range of a file into object indexes and the byte ranges within those objects.

@@ -8,7 +8,7 @@
 //! 1. A reply, a write-back or a removal of data leaves only when the changes that it depends on are durable.
 //! 2. An inode changes only while no other client may cache it.
 //! 3. An inode has at most one writer. The write grant is durable and bounds where the writer can extend the data.
-//! 4. A session loses its leases only by returning them or by staying silent for its whole timeout.
+//! 4. A session loses its leases only by returning them, by staying silent for its whole timeout, or to its successor.
 //! 5. A request that changed something is applied once, however often it is resent.
 
 mod acl;
@@ -16,13 +16,17 @@ mod checker;
 mod errno;
 mod event;
 pub mod format;
+mod grants;
 mod holes;
 mod inode;
+mod leases;
 mod locks;
 #[doc(hidden)]
 pub mod memory;
 pub mod protocol;
+pub mod salvage;
 mod server;
+mod sessions;
 mod store;
 
 pub use acl::{ACCESS_ACL, Acl, DEFAULT_ACL};

@@ -29,6 +29,10 @@ pub struct Lock {
 }
 
 impl Lock {
+    pub(crate) fn is_whole_file(&self) -> bool {
+        self.start == 0 && self.end >= i64::MAX.cast_unsigned()
+    }
+
     /// Whether two different owners cannot hold both locks.
     pub(crate) fn conflicts_with(&self, other: &Self) -> bool {
         self.start <= other.end

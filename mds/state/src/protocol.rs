@@ -1,4 +1,6 @@
 //! The messages between a client and the MDS of one volume. They are encoded like stored values.
+//!
+//! A client sends the messages of release 4 only when the release gate allows that.
 
 #![allow(missing_docs, reason = "the fields of a variant are described with the variant")]
 
@@ -22,6 +24,10 @@ pub const LEASES_MAX: usize = 1 << 20;
 pub const RENAME_NO_REPLACE: u32 = 1;
 /// `RENAME_EXCHANGE`.
 pub const RENAME_EXCHANGE: u32 = 2;
+/// `RENAME_WHITEOUT`.
+pub const RENAME_WHITEOUT: u32 = 4;
+/// The request has changed nothing, and the client must send it again later. Only identified sessions receive it.
+pub const TRY_LATER: Errno = Errno(85);
 /// `XATTR_CREATE`.
 pub const XATTR_CREATE: i32 = 1;
 /// `XATTR_REPLACE`.
@@ -52,6 +58,23 @@ pub enum ClientMessage {
     Release(Vec<Release>),
     /// Ends the session. The client no longer uses any of its leases.
     Goodbye,
+    /// Follows each `Hello` of a session that began under release 4.
+    Identify(Identity),
+    /// Ends a session and keeps its locks for a successor. Since release 4.
+    Retire,
+    /// The only message of a connection that looks for lost objects, and rebuilds them with `repair`. Since release 4.
+    Salvage { volume: u64, repair: bool },
+}
+
+/// How a session relates to earlier and later sessions of the same entity. An empty name matches no session.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Identity {
+    /// The name of this session, of at most 255 bytes.
+    pub name: String,
+    /// The name of the sessions that end now.
+    pub predecessor: String,
+    /// How long this session's locks wait for a successor. Zero releases them; other values count as 100 to 300 s.
+    pub retention_ms: u64,
 }
 
 /// Opens or resumes a session.
@@ -223,6 +246,12 @@ pub enum Operation {
     Check { repair: bool },
     /// Ends the session of a client.
     Evict(u64),
+    /// Waits for a write grant for the dirty pages that keep the client from returning its lease. Since release 4.
+    WriteBack { ino: Ino, write: WriteIntent },
+    /// Creates and leases a regular file without a name. Since release 4.
+    CreateUnnamed { directory: Ino, mode: u32, umask: u32 },
+    /// Gives a file from `CreateUnnamed` its first name. Since release 4.
+    LinkUnnamed { ino: Ino, name: Name },
 }
 
 /// A message from the MDS.
@@ -240,6 +269,8 @@ pub enum ServerMessage {
     Ended,
     /// The client's capabilities do not allow access to the volume.
     Denied(String),
+    /// The findings of `Salvage`, or why it failed.
+    Salvaged(Result<CheckReport, String>),
 }
 
 /// The result of a request, with the metadata that it read or changed.
@@ -361,4 +392,17 @@ pub struct CheckReport {
     pub problems: Vec<String>,
     /// There were problems, and they were repaired.
     pub is_repaired: bool,
+}
+
+impl CheckReport {
+    const PROBLEMS_MAX: usize = 1000;
+
+    /// Counts a problem, and lists it if there is room.
+    #[doc(hidden)]
+    pub fn add_problem(&mut self, problem: String) {
+        self.problem_count += 1;
+        if self.problems.len() < Self::PROBLEMS_MAX {
+            self.problems.push(problem);
+        }
+    }
 }

@@ -27,15 +27,16 @@ use serde::Serialize;
 use types::{Error, Result, Time};
 
 use self::{
-    data::{Ending, Orphans, Writer},
+    data::Orphans,
     jobs::{JobId, Jobs, Work},
-    leases::Leases,
     requests::Updates,
-    sessions::{Session, Sessions},
 };
 use crate::{
     Action, Config, Event, FileKind, Ino, Inode, Io, IoId, IoResult, Lock, Now, PlantedBug, ROOT, Stored,
     format::{self, Key, RESIDENT_PREFIX, Snapshot, Volume},
+    grants::{Ending, Grants},
+    leases::Leases,
+    sessions::{Locks, Phase, Sessions},
     store::{CacheKey, Store},
 };
 
@@ -102,7 +103,7 @@ pub struct Server {
     volume: Volume,
     sessions: Sessions,
     leases: Leases,
-    writers: BTreeMap<Ino, Writer>,
+    grants: Grants,
     trims: BTreeMap<Ino, Vec<Range<u64>>>,
     orphans: Orphans,
     /// By inode, `flock` or not, and client.
@@ -121,6 +122,8 @@ pub struct Server {
     immediate: Vec<Action>,
     /// A finished checkpoint, and the first I/O that started after it.
     written_back: Option<(u64, IoId)>,
+    /// When the journal write in flight started.
+    appending_since: Option<Time>,
     checkpoint_due: Time,
     counts: Statistics,
 }
@@ -156,7 +159,7 @@ impl Server {
             store,
             sessions: Sessions::new(now.time),
             leases: Leases::default(),
-            writers: BTreeMap::new(),
+            grants: Grants::default(),
             trims: BTreeMap::new(),
             orphans: Orphans::new(),
             locks: BTreeMap::new(),
@@ -170,6 +173,7 @@ impl Server {
             held_back: VecDeque::new(),
             immediate: Vec::new(),
             written_back: None,
+            appending_since: None,
             checkpoint_due: now.time,
             counts: Statistics::default(),
         };
@@ -193,12 +197,15 @@ impl Server {
             Key::Volume => self.volume = format::decode(value)?,
             Key::Session(client) => {
                 let has_reclaimed = self.is_planted(PlantedBug::ReclaimSkipped);
-                self.sessions.insert(client, Session::new(format::decode(value)?, self.now.time), has_reclaimed);
+                self.sessions.insert(client, format::decode(value)?, self.now.time, has_reclaimed);
             }
-            Key::Completed(client, _) | Key::Locks(_, client, _) if !self.sessions.all.contains_key(&client) => {
+            Key::Completed(client, _) | Key::Locks(_, client, _) | Key::Profile(client)
+                if self.sessions.get(client).is_none() =>
+            {
                 self.delete(&key);
                 self.store.end_record();
             }
+            Key::Profile(client) => self.sessions.set_profile(client, format::decode(value)?, self.now.time),
             Key::Completed(..) if self.is_planted(PlantedBug::CompletedRequestsForgotten) => {}
             Key::Completed(client, slot) => drop(self.session(client).completed.insert(slot, format::decode(value)?)),
             Key::Locks(ino, client, is_flock) => {
@@ -218,8 +225,8 @@ impl Server {
             }
             Key::Writer(ino) => {
                 let stored: format::Writer = format::decode(value)?;
-                let is_lost = !self.sessions.all.contains_key(&stored.client);
-                self.writers.insert(ino, Writer { stored, ending: None });
+                let is_lost = self.sessions.get(stored.client).is_none_or(|session| session.phase() != Phase::Open);
+                self.grants.insert(ino, stored, 0);
                 if is_lost {
                     self.end_grant(ino, Ending::Probe);
                 }
@@ -250,6 +257,7 @@ impl Server {
         self.confirm_renewals();
         self.start_checkpoint();
         if let Some((sequence, batch)) = self.store.start_append() {
+            self.appending_since = Some(now.time);
             self.start_now(Purpose::Append, Io::Append { sequence, batch });
         }
         self.store.shrink_to(self.config.cache_bytes.saturating_sub(self.leases.bytes()));
@@ -268,7 +276,7 @@ impl Server {
     pub fn statistics(&self) -> Statistics {
         Statistics {
             is_reclaiming: self.sessions.is_reclaiming(),
-            sessions: self.sessions.all.len() as u64,
+            sessions: self.sessions.count() as u64,
             leases: self.leases.count(),
             files: self.volume.files,
             bytes: self.volume.bytes,
@@ -286,7 +294,7 @@ impl Server {
 
     /// Whether [`Event::Drain`] has finished, so that the volume's objects may be deleted.
     pub fn is_drained(&self) -> bool {
-        self.is_draining && self.sessions.all.is_empty() && self.snapshots.is_empty() && self.is_idle()
+        self.is_draining && self.sessions.count() == 0 && self.snapshots.is_empty() && self.is_idle()
     }
 
     /// Checks the invariants that hold between events.
@@ -296,8 +304,8 @@ impl Server {
     pub fn assert_invariants(&self) {
         assert!(self.store.checkpoint <= self.store.durable && self.store.durable <= self.store.newest);
         assert!(self.frozen_by.is_none_or(|job| self.jobs.contains(job)), "the volume is frozen by a finished job");
-        assert!(self.writers.keys().all(|ino| !self.trims.contains_key(ino)), "a file is written during its trim");
-        let held: usize = self.sessions.all.values().map(|session| session.held.len()).sum();
+        assert!(self.trims.keys().all(|&ino| !self.grants.contains(ino)), "a file is written during its trim");
+        let held: usize = self.sessions.iter().map(|(client, _)| self.leases.count_of(client)).sum();
         assert_eq!(held as u64, self.leases.count(), "the sessions and the lease table disagree");
     }
 
@@ -365,7 +373,10 @@ impl Server {
                 self.resume(job, IoResult::Page { entries, next });
             }
             (Some(Purpose::Scan { job, .. } | Purpose::Job(job)), result) => self.resume(job, result),
-            (Some(Purpose::Append), IoResult::Done) => self.store.finish_append(),
+            (Some(Purpose::Append), IoResult::Done) => {
+                self.appending_since = None;
+                self.store.finish_append();
+            }
             (Some(Purpose::Checkpoint(through)), IoResult::Done) => self.written_back = Some((through, self.next_io)),
             (Some(Purpose::Confirm), IoResult::Done) => self.finish_confirmation(),
             (Some(Purpose::BeforeFence(client)), IoResult::Done) => {
@@ -374,7 +385,7 @@ impl Server {
             (Some(Purpose::Fence(client)), IoResult::Barrier(epoch)) => {
                 self.volume.barrier = self.volume.barrier.max(epoch);
                 self.put_volume();
-                self.remove_session(client);
+                self.finish_session(client);
             }
             (purpose, result) => unreachable!("the shell finished {purpose:?} with {result:?}"),
         }
@@ -405,8 +416,8 @@ impl Server {
         if mem::replace(&mut self.is_draining, true) {
             return;
         }
-        for client in self.sessions.all.keys().copied().collect::<Vec<_>>() {
-            self.end_session(client);
+        for client in self.sessions.iter().map(|(client, _)| client).collect::<Vec<_>>() {
+            self.end_session(client, Locks::Release);
         }
         for number in self.snapshots.keys().copied().collect::<Vec<_>>() {
             self.mark_snapshot_removed(number);

@@ -1,15 +1,25 @@
 //! Administration of one volume through a session with its MDS.
 
-use std::{fmt, sync::Arc};
+use std::{fmt, sync::Arc, time::Duration};
 
 use client::Cluster;
+use futures::StreamExt;
 use mds_state::{
     Errno,
-    protocol::{CheckReport, Operation, Outcome, SnapshotInfo, VolumeStatus},
+    protocol::{CheckReport, ClientMessage, Operation, Outcome, ServerMessage, SnapshotInfo, VolumeStatus},
 };
-use types::{Error, Result};
+use tokio::time::{Instant, sleep_until};
+use types::{Error, ErrorKind, Result};
 
-use crate::{backend::Backend, cluster::ClusterBackend, volume::Volume};
+use crate::{
+    backend::{Attachment, Backend},
+    cluster::ClusterBackend,
+    mount::TOP,
+    volume::Volume,
+};
+
+/// The pause before a salvage request is sent again.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// Status, snapshots, consistency checks and evictions of one volume.
 pub struct VolumeAdmin {
@@ -51,21 +61,70 @@ fn explain(errno: Errno, operation: &Operation) -> Error {
     }
 }
 
+async fn locate(cluster: &Cluster, file_system: &str, subvolume: Option<&str>) -> Result<(Arc<ClusterBackend>, u64)> {
+    let (backend, map) = ClusterBackend::open(cluster, file_system).await?;
+    let id = match subvolume {
+        Some(name) => map.subvolume(file_system, name)?.id.0,
+        None => backend.root_volume(),
+    };
+    Ok((backend, id))
+}
+
+/// Asks the volume's MDS for lost objects. An MDS of release 3 cannot look for them.
+async fn salvage(attachment: &dyn Attachment, volume: u64, repair: bool) -> Result<CheckReport> {
+    while attachment.has_release_4() {
+        match attachment.connect().await {
+            Ok(mut connection) => {
+                (connection.sender)(&ClientMessage::Salvage { volume, repair });
+                match connection.receiver.next().await {
+                    Some(ServerMessage::Salvaged(outcome)) => return outcome.map_err(Error::damaged),
+                    Some(ServerMessage::Denied(cause)) => return Err(Error::denied(cause)),
+                    Some(_) => return Err(unexpected()),
+                    None => {}
+                }
+            }
+            Err(error) if error.kind == ErrorKind::Retry => tracing::debug!(%error, "cannot connect to the MDS"),
+            Err(error) => return Err(error),
+        }
+        sleep_until(Instant::now() + RETRY_PAUSE).await;
+    }
+    Ok(CheckReport::default())
+}
+
 impl VolumeAdmin {
     /// Opens a session with the MDS of a subvolume, or of the root volume. Waits until the volume has an active MDS.
     pub async fn open(cluster: &Cluster, file_system: &str, subvolume: Option<&str>) -> Result<Self> {
-        let (backend, map) = ClusterBackend::open(cluster, file_system).await?;
-        let id = match subvolume {
-            Some(name) => map.subvolume(file_system, name)?.id.0,
-            None => backend.root_volume(),
-        };
+        let (backend, id) = locate(cluster, file_system, subvolume).await?;
         Self::open_on(backend, id).await
+    }
+
+    /// Verifies a volume even if it is too damaged to open a session. With `repair`, rebuilds a lost journal or index
+    /// and then repairs the namespace. The report lists what could not be saved.
+    pub async fn check_volume(
+        cluster: &Cluster,
+        file_system: &str,
+        subvolume: Option<&str>,
+        repair: bool,
+    ) -> Result<CheckReport> {
+        let (backend, id) = locate(cluster, file_system, subvolume).await?;
+        let mut lost = salvage(&*backend.attach(id).await?, id, repair).await?;
+        if lost.problem_count > 0 && !lost.is_repaired {
+            return Ok(lost);
+        }
+        let admin = Self::open_on(backend, id).await?;
+        let found = admin.check(repair).await;
+        admin.close().await;
+        let found = found?;
+        let (problem_count, is_repaired) =
+            (lost.problem_count + found.problem_count, lost.is_repaired || found.is_repaired);
+        found.problems.into_iter().for_each(|problem| lost.add_problem(problem));
+        Ok(CheckReport { problem_count, problems: lost.problems, is_repaired, ..found })
     }
 
     /// Opens a session on any backend.
     #[doc(hidden)]
     pub async fn open_on(backend: Arc<dyn Backend>, volume: u64) -> Result<Self> {
-        let admin = Self { volume: Volume::start(backend, volume, Box::new(drop)) };
+        let admin = Self { volume: Volume::start(backend, volume, TOP, Arc::default()) };
         admin.volume.await_session().await.map(|()| admin)
     }
 

@@ -37,6 +37,10 @@ pub trait Backend: Send + Sync + 'static {
 pub trait Attachment: Send + Sync + 'static {
     /// The id that an eviction blocklists.
     fn client(&self) -> u64;
+    /// Whether the release gate allows the messages of release 4.
+    fn has_release_4(&self) -> bool {
+        true
+    }
     /// Waits until the volume has an owner, and connects to it. `NotFound` and `Denied` are final.
     fn connect(&self) -> BoxFuture<'_, Result<Connection>>;
     /// Runs an operation on a data object, with at least this epoch. A missing object reads as empty.

@@ -21,7 +21,7 @@ pub(crate) fn length(bytes: u64) -> usize {
 }
 
 /// The part of `data`, which starts at `offset`, that lies within `range`, with its offset.
-fn overlap<'d>(offset: u64, data: &'d [u8], range: &Range<u64>) -> Option<(u64, &'d [u8])> {
+pub(crate) fn overlap<'d>(offset: u64, data: &'d [u8], range: &Range<u64>) -> Option<(u64, &'d [u8])> {
     let (start, end) = (offset.max(range.start), (offset + data.len() as u64).min(range.end));
     (start < end).then(|| (start, &data[length(start - offset)..length(end - offset)]))
 }
@@ -91,6 +91,7 @@ impl Buffer {
 
     /// Starts a flush. Returns its operations: an object index with the bytes at offsets within that object.
     pub fn start_flush(&mut self) -> Vec<(u64, Extents)> {
+        assert!(!self.is_flushing(), "a second flush could overtake the first");
         self.flushing =
             std::mem::take(&mut self.dirty).into_iter().map(|(offset, data)| (offset, data.into())).collect();
         self.flushing_bytes = std::mem::take(&mut self.dirty_bytes);

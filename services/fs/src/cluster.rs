@@ -14,7 +14,7 @@ use mds_state::{
 };
 use serde_json::Value;
 use telemetry::clock::{boot_clock_now, wall_clock_now};
-use types::{Error, ErrorKind, Result, Time};
+use types::{Error, ErrorKind, Release, Result, Time};
 
 use crate::{
     backend::{Attachment, Backend, Connection, DataOperation, Subvolume},
@@ -143,6 +143,10 @@ impl VolumeAttachment {
 impl Attachment for VolumeAttachment {
     fn client(&self) -> u64 {
         self.pool.cluster().client_id().0
+    }
+
+    fn has_release_4(&self) -> bool {
+        self.pool.cluster().map().map().daemons_support(Release::FOURTH)
     }
 
     fn connect(&self) -> BoxFuture<'_, Result<Connection>> {

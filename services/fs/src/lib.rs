@@ -6,8 +6,10 @@
 //!
 //! Invariants
 //! 1. A result comes from the cache, or from a read of the MDS or an OSD, only while the session's lease is valid.
-//! 2. A lease is returned only after the reads and writes that rely on it have finished.
+//! 2. A lease is returned only after the reads and writes that rely on it have finished, and the kernel has dropped
+//!    what it cached under the lease.
 //! 3. Buffered data is never dropped silently: the file's handles and the next sync without one report an error.
+//! 4. Data is buffered only under a write grant, and the MDS learns only of a size that the OSDs have.
 
 mod admin;
 #[doc(hidden)]
@@ -15,6 +17,8 @@ pub mod backend;
 mod buffer;
 mod calls;
 mod cluster;
+#[doc(hidden)]
+pub mod kernel;
 mod mount;
 mod vocabulary;
 mod volume;

@@ -5,12 +5,13 @@ use std::{
     fmt,
     sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, mpsc},
     thread,
+    time::Duration,
 };
 
 use client::Cluster;
 use mds_state::{
-    Credentials, Errno, FileKind, INO_BITS, Inode, ROOT, Timestamp,
-    protocol::{Operation, Outcome, SnapshotInfo},
+    Credentials, Errno, FileKind, INO_BITS, Inode, NAME_BYTES_MAX, ROOT, Timestamp,
+    protocol::{Identity, Operation, Outcome, SnapshotInfo},
 };
 use types::Error;
 
@@ -18,6 +19,7 @@ use crate::{
     Handle, InodeId, Result, StatFs,
     backend::Backend,
     cluster::ClusterBackend,
+    kernel::KernelCache,
     volume::{Source, Volume},
 };
 
@@ -38,6 +40,30 @@ pub struct MountOptions {
     pub path: String,
     /// Every change fails with `EROFS`.
     pub read_only: bool,
+    /// Names the sessions, in at most 255 bytes. If they crash or [retire](FileSystem::retire), their locks are kept for
+    /// a mount of the same entity and name. Needs release 4.
+    pub session_name: String,
+    /// Ends the sessions of this entity that have this name, and lets this mount take their locks for 100 seconds.
+    pub predecessor: String,
+    /// How long the locks of a named session wait for a successor: 100 to 300 seconds. Zero releases them.
+    pub lock_retention: Duration,
+}
+
+/// What the volumes of a mount know about the program that uses them.
+#[derive(Default)]
+pub(crate) struct FrontEnd {
+    pub identity: Identity,
+    pub kernel: OnceLock<Arc<dyn KernelCache>>,
+    invalidations: OnceLock<mpsc::SyncSender<InodeId>>,
+}
+
+impl FrontEnd {
+    /// Queues a call of the hook of [`FileSystem::set_invalidator`].
+    pub fn report_lost_lease(&self, id: InodeId) {
+        if self.invalidations.get().is_some_and(|queue| queue.try_send(id).is_err()) {
+            tracing::warn!(?id, "the invalidation hook is too slow; dropped a call");
+        }
+    }
 }
 
 /// A mounted file system. Clones share the mount, and any of its futures may be dropped.
@@ -60,14 +86,14 @@ impl fmt::Debug for FileSystem {
 pub(crate) struct Mount {
     pub backend: Arc<dyn Backend>,
     is_read_only: bool,
-    invalidations: Arc<OnceLock<mpsc::SyncSender<InodeId>>>,
+    pub front_end: Arc<FrontEnd>,
     tables: Mutex<Tables>,
 }
 
 #[derive(Default)]
 pub(crate) struct Tables {
     /// By the upper bits of their inode numbers.
-    volumes: BTreeMap<u64, Arc<Volume>>,
+    pub volumes: BTreeMap<u64, Arc<Volume>>,
     pub files: BTreeMap<Handle, Arc<OpenFile>>,
     pub newest_handle: u64,
     is_unmounted: bool,
@@ -121,8 +147,16 @@ impl FileSystem {
         subvolume: Option<u64>,
         options: MountOptions,
     ) -> client::Result<Self> {
-        let (invalidations, tables) = (Arc::default(), Mutex::default());
-        let mount = Arc::new(Mount { backend, is_read_only: options.read_only, invalidations, tables });
+        let MountOptions { session_name: name, predecessor, .. } = options;
+        if let Some(long) = [&name, &predecessor].into_iter().find(|name| name.len() > NAME_BYTES_MAX) {
+            return Err(Error::invalid(format!(
+                "invalid session name `{long}`: expected at most {NAME_BYTES_MAX} bytes"
+            )));
+        }
+        let retention_ms = u64::try_from(options.lock_retention.as_millis()).unwrap_or(u64::MAX);
+        let front_end = FrontEnd { identity: Identity { name, predecessor, retention_ms }, ..FrontEnd::default() };
+        let (front_end, tables) = (Arc::new(front_end), Mutex::default());
+        let mount = Arc::new(Mount { backend, is_read_only: options.read_only, front_end, tables });
         let whole = Self { mount, root: subvolume.map_or(Ok(TOP), subvolume_root)? };
         whole.volume(whole.root)?.await_session().await?;
         let errno =
@@ -145,6 +179,12 @@ impl FileSystem {
         futures::future::join_all(volumes.iter().map(Volume::close)).await.into_iter().collect()
     }
 
+    /// Unmounts, and leaves the locks to a successor if the mount has a [name](MountOptions::session_name).
+    pub async fn retire(&self) -> Result<()> {
+        self.mount.tables().volumes.values().for_each(|volume| volume.keep_locks());
+        self.unmount().await
+    }
+
     /// The root directory of the mount.
     pub fn root(&self) -> InodeId {
         self.root
@@ -155,7 +195,7 @@ impl FileSystem {
     /// call has an effect.
     pub fn set_invalidator(&self, hook: impl Fn(InodeId) + Send + 'static) {
         let (sender, receiver) = mpsc::sync_channel(INVALIDATIONS_MAX);
-        if self.mount.invalidations.set(sender).is_ok()
+        if self.mount.front_end.invalidations.set(sender).is_ok()
             && let Err(error) =
                 thread::Builder::new().name("invalidate".into()).spawn(|| receiver.into_iter().for_each(hook))
         {
@@ -196,15 +236,9 @@ impl FileSystem {
             return Ok(Arc::clone(volume));
         }
         tables.volumes.retain(|_, volume| volume.failure().is_none());
-        let (backend, invalidations) = (&self.mount.backend, Arc::clone(&self.mount.invalidations));
-        let invalidate = move |number| {
-            let id = InodeId::live(id.sibling(number).ino);
-            if invalidations.get().is_some_and(|queue| queue.try_send(id).is_err()) {
-                tracing::debug!(?id, "dropped an invalidation of the kernel's cache");
-            }
-        };
+        let (backend, root) = (&self.mount.backend, InodeId::live(id.sibling(ROOT).ino));
         let number = if prefix == 0 { backend.root_volume() } else { prefix };
-        let volume = Volume::start(Arc::clone(backend), number, Box::new(invalidate));
+        let volume = Volume::start(Arc::clone(backend), number, root, Arc::clone(&self.mount.front_end));
         tables.volumes.insert(prefix, Arc::clone(&volume));
         Ok(volume)
     }

@@ -61,7 +61,7 @@ pub struct Attr {
     pub rdev: u64,
     /// Bytes of a file or a symbolic link; entries of a directory.
     pub size: u64,
-    /// Units of 512 bytes up to the end of the written data. Holes of less than 256 MiB count as data.
+    /// Units of 512 bytes up to the end of the written data. Small and punched holes count as data.
     pub blocks: u64,
     /// The access time. Reads do not change it.
     pub atime: Timestamp,

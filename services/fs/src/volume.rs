@@ -1,11 +1,15 @@
 //! The client of one volume: its shared state, and requests to the MDS.
 //!
-//! `session` keeps the connection, `cache` holds the leases, and `io` reads and writes file data. The state's mutex is
-//! never held across an await, and no task holds a lease while it waits for the MDS, so a recall can always finish.
+//! `session` keeps the connection, `cache` holds the leases, `io` and `writes` move file data, and `coherence` and
+//! `mirror` follow the kernel's caches. The state's mutex is never held across an await, and no task holds a lease while
+//! it waits for another client's, so a recall can always finish.
 
 mod cache;
+mod coherence;
 mod io;
+mod mirror;
 mod session;
+mod writes;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,29 +20,33 @@ use std::{
 
 use mds_state::{
     Credentials, Errno, Ino, Inode,
-    protocol::{ClientMessage, Name, Operation, Outcome, Request, SLOTS},
+    protocol::{ClientMessage, Name, Operation, Outcome, Request, SLOTS, TRY_LATER},
 };
 use tokio::{
     runtime,
     sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot},
+    time::{Instant, sleep_until},
 };
 use types::{Error, Time};
 
-use self::cache::Node;
-pub(crate) use self::{cache::Lease, io::Source};
+pub(crate) use self::{cache::Lease, io::Source, mirror::VALIDITY};
+use self::{cache::Node, mirror::Mirror, writes::WriteError};
 use crate::{
-    Result,
+    InodeId, Result,
     backend::{Attachment, Backend, Sender},
+    mount::FrontEnd,
 };
 
-/// Files whose write error is kept for a sync without a handle. The errors of the oldest inodes are dropped first.
-const WRITE_ERRORS_MAX: usize = 65_536;
+/// The first and the longest pause before a request is repeated for which the MDS had no slot.
+const RETRY_MIN: Duration = Duration::from_millis(5);
+const RETRY_MAX: Duration = Duration::from_millis(500);
 
 pub(crate) struct Volume {
     id: u64,
     backend: Arc<dyn Backend>,
-    /// Receives the regular files whose data the kernel must no longer cache. It must not block.
-    invalidate: Box<dyn Fn(Ino) + Send + Sync>,
+    /// The root directory as the front end names it.
+    root: InodeId,
+    front_end: Arc<FrontEnd>,
     state: Mutex<State>,
     /// Signals a change of the session or the end of a flush.
     changed: Notify,
@@ -55,6 +63,10 @@ struct State {
     sender: Option<Sender>,
     is_welcomed: bool,
     session: Option<u64>,
+    /// The session began under release 4, and sends `Identify`.
+    is_identified: bool,
+    /// The session ends with `Retire`.
+    keeps_locks: bool,
     timeout: Duration,
     may_write: bool,
     valid_until: Option<Time>,
@@ -64,8 +76,11 @@ struct State {
     sequence: u64,
     pending: BTreeMap<u8, Pending>,
     nodes: BTreeMap<Ino, Node>,
-    /// The files for which a task is requesting a write grant.
-    acquiring: BTreeSet<Ino>,
+    mirrors: BTreeMap<Ino, Mirror>,
+    /// The mirrors that hold something that times out.
+    expiring: BTreeSet<Ino>,
+    /// The files for which a task is requesting a write grant, and whether that is for a write-back during a recall.
+    acquiring: BTreeSet<(Ino, bool)>,
     /// The number of nodes at which the cache is trimmed next.
     trim_at: usize,
     entries_added: usize,
@@ -74,7 +89,7 @@ struct State {
     failed_flushes: u64,
     /// The files that have lost written data since they were last synced without a handle. An NFS server commits that
     /// way, possibly after it has closed the handle that wrote.
-    write_errors: BTreeMap<Ino, Errno>,
+    write_errors: BTreeMap<Ino, WriteError>,
 }
 
 struct Pending {
@@ -111,15 +126,8 @@ impl State {
         }
     }
 
-    /// Records that written data of a file is lost, for each of its handles and for the next sync without a handle.
-    fn fail_writes(&mut self, ino: Ino, errno: Errno) {
-        self.failed_flushes += 1;
-        let opens = self.nodes.get_mut(&ino).into_iter().flat_map(|node| node.opens.values_mut());
-        opens.for_each(|open| open.error = Some(errno));
-        if self.write_errors.len() >= WRITE_ERRORS_MAX {
-            self.write_errors.pop_first();
-        }
-        self.write_errors.insert(ino, errno);
+    fn has_release_4(&self) -> bool {
+        self.is_identified || self.attachment.as_ref().is_some_and(|attachment| attachment.has_release_4())
     }
 
     fn check_usable(&self) -> Result<()> {
@@ -136,6 +144,8 @@ fn is_change(operation: &Operation) -> bool {
             | Operation::ReadDir { .. }
             | Operation::GetXattr { .. }
             | Operation::Acquire { .. }
+            | Operation::WriteBack { .. }
+            | Operation::Sync { .. }
             | Operation::TestLock { .. }
             | Operation::ListSnapshots
             | Operation::Status
@@ -144,10 +154,10 @@ fn is_change(operation: &Operation) -> bool {
 
 impl Volume {
     /// Starts the tasks that keep a session. They end with [`Self::close`] or [`Self::fail`].
-    pub fn start(backend: Arc<dyn Backend>, id: u64, invalidate: Box<dyn Fn(Ino) + Send + Sync>) -> Arc<Self> {
+    pub fn start(backend: Arc<dyn Backend>, id: u64, root: InodeId, front_end: Arc<FrontEnd>) -> Arc<Self> {
         let (changed, slots) = (Notify::new(), Arc::new(Semaphore::new(SLOTS.into())));
         let (state, runtime) = (Mutex::default(), runtime::Handle::current());
-        let volume = Arc::new(Self { id, backend, invalidate, state, changed, slots, runtime });
+        let volume = Arc::new(Self { id, backend, root, front_end, state, changed, slots, runtime });
         tokio::spawn(Arc::clone(&volume).keep_session());
         tokio::spawn(Arc::clone(&volume).tick());
         volume
@@ -192,6 +202,10 @@ impl Volume {
         self.when_valid(|state| if state.may_write { Ok(()) } else { Err(Errno::EROFS) }).await
     }
 
+    pub async fn is_identified(&self) -> Result<bool> {
+        self.when_valid(|state| Ok(state.is_identified)).await
+    }
+
     pub async fn attachment(&self) -> Result<Arc<dyn Attachment>> {
         self.when_valid(|state| state.attachment.clone().ok_or(Errno::EIO)).await
     }
@@ -199,7 +213,7 @@ impl Volume {
     /// Sends a request and waits for its reply, across reconnects and failovers. A change whose session is lost
     /// meanwhile fails with `EIO`, and may have been applied.
     pub async fn call(&self, snapshot: u64, caller: &Credentials, operation: Operation) -> Result<Response> {
-        let is_change = is_change(&operation);
+        let (is_change, mut pause) = (is_change(&operation), RETRY_MIN);
         loop {
             let mut permit = Some(Arc::clone(&self.slots).acquire_owned().await.map_err(|_| Errno::ENOTCONN)?);
             let (generation, reply) = self
@@ -218,6 +232,14 @@ impl Volume {
                 .await?;
             match reply.await {
                 Ok(Ok(response)) if is_change => return Ok(response),
+                Ok(Err(TRY_LATER)) => {
+                    sleep_until(Instant::now() + pause).await;
+                    pause = RETRY_MAX.min(pause * 2);
+                    // The change may rely on a lock of the session.
+                    if is_change && self.when_valid(|state| Ok(state.generation != generation)).await? {
+                        return Err(Errno::EIO);
+                    }
+                }
                 // An MDS that has been replaced may reply from stale state. The session's lease rules that out.
                 Ok(result) if self.when_valid(|state| Ok(state.generation == generation)).await? => return result,
                 Err(_) if is_change => return Err(Errno::EIO),
@@ -242,6 +264,17 @@ impl Volume {
                 return Ok(inode);
             }
         }
+    }
+
+    /// Returns `Outcome::Entries`.
+    pub async fn list(&self, snapshot: u64, directory: Ino, position: u64) -> Result<Outcome> {
+        let cached = |state: &mut State| Ok(state.nodes.get(&directory).and_then(|node| node.listing(position)));
+        if snapshot == 0
+            && let Some(page) = self.when_valid(cached).await?
+        {
+            return Ok(page);
+        }
+        Ok(self.ask(snapshot, Operation::ReadDir { directory, position }).await?.outcome)
     }
 
     pub async fn lookup(&self, snapshot: u64, directory: Ino, name: &[u8]) -> Result<(Ino, Inode)> {

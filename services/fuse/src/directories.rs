@@ -16,10 +16,15 @@ struct Table {
     pages: HashMap<u64, Arc<[DirEntry]>>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Directories(Mutex<Table>);
 
 impl Directories {
+    /// New handles get numbers above `next`.
+    pub fn new(next: u64) -> Self {
+        Self(Mutex::new(Table { next, ..Table::default() }))
+    }
+
     fn table(&self) -> MutexGuard<'_, Table> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -1,16 +1,28 @@
 //! Mounts a [`FileSystem`](filesystem::FileSystem) through FUSE. `docs/using/file-system.md` is the user's manual.
 //!
 //! Invariants
-//! 1. The kernel caches no names and no attributes. It asks each time, and the library replies from its leased cache.
+//! 1. The kernel caches only what the library allows and records under a lease (decision 0320).
 //! 2. The thread that reads requests never waits: a request that cannot complete at once continues as a task.
 //! 3. The kernel checks permissions, because only it knows a process's supplementary groups and capabilities.
+//! 4. Every request that expects a reply gets exactly one, also if its task is dropped.
 
+mod callers;
+mod device;
 mod directories;
+mod files;
+mod handles;
 mod mount;
 mod nodes;
+mod notices;
 mod options;
+#[doc(hidden)]
+pub mod protocol;
+mod records;
+mod replies;
 mod requests;
-mod signals;
+mod session;
+mod standby;
 
 pub use mount::Mount;
 pub use options::Options;
+pub use standby::Standby;

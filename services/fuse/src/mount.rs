@@ -1,17 +1,24 @@
 //! The life of a mount: attaching it, serving it, and detaching it.
 
 use std::{
-    convert::Infallible,
     io,
     path::{Path, PathBuf},
+    sync::Arc,
+    thread,
     time::Duration,
 };
 
 use filesystem::FileSystem;
-use fuser::{Config, MountOption, Session, SessionACL};
-use tokio::{process::Command, sync::oneshot};
+use tokio::{process::Command, runtime, sync::oneshot};
 
-use crate::{Options, requests::Requests};
+use crate::{
+    Options,
+    device::Device,
+    records::Records,
+    requests::Requests,
+    session::{Session, negotiate},
+    standby::Connection,
+};
 
 /// How long files that are still open are served after a forced unmount.
 const LINGER: Duration = Duration::from_secs(10);
@@ -20,43 +27,45 @@ const LINGER: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub struct Mount {
     directory: PathBuf,
-    /// Fails when the kernel has ended the session.
-    ended: oneshot::Receiver<Infallible>,
+    connection: Connection,
+    /// Resolves when the kernel has ended the session.
+    ended: oneshot::Receiver<io::Result<()>>,
 }
 
 impl Mount {
     /// Mounts the file system on `directory`, where the mount table lists it as `source`. Needs a tokio runtime.
     pub fn new(fs: &FileSystem, source: &str, directory: &Path, options: &Options) -> io::Result<Self> {
         let directory = directory.canonicalize()?;
-        let mut config = Config::default();
-        config.acl = if options.allow_other { SessionACL::All } else { SessionACL::Owner };
-        // fuser passes `Subtype` to the kernel only through fusermount. A comma would begin another option.
-        let (subtype, source) = (MountOption::CUSTOM("subtype=ika".to_owned()), source.replace([',', '\\'], "_"));
-        config.mount_options = vec![MountOption::FSName(source), subtype, MountOption::DefaultPermissions];
-        config.mount_options.extend(options.kernel_flags());
-        let (end, ended) = oneshot::channel();
-        let requests = Requests::new(fs.clone(), end);
-        let nodes = requests.nodes();
-        let session = Session::new(requests, &directory, &config)?.spawn()?;
-        let notifier = session.notifier();
-        // Dropping it would unmount the directory even after `umount`, and so remove whatever is mounted there by then.
-        std::mem::forget(session);
-        fs.set_invalidator(move |id| {
-            // This fails if the kernel has already dropped the inode.
-            if let Err(error) = notifier.inval_inode(nodes.node(id), 0, 0) {
-                tracing::debug!(%error, ino = id.ino, "cannot invalidate the page cache");
-            }
-        });
-        Ok(Self { directory, ended })
+        let (records, device) = (Arc::new(Records::create()?), Arc::new(Device::mount(source, &directory, options)?));
+        let connection = Connection { features: negotiate(&device)?, device, records, takeovers: 0, root: fs.root() };
+        let requests = Requests::new(fs, &connection)?;
+        Self::start(directory, connection, requests)
+    }
+
+    pub(crate) fn start(directory: PathBuf, connection: Connection, requests: Requests) -> io::Result<Self> {
+        connection.save()?;
+        let session = Session::new(Arc::clone(&connection.device), requests);
+        let (runtime, (end, ended)) = (runtime::Handle::current(), oneshot::channel());
+        thread::Builder::new().name("fuse".into()).spawn(move || {
+            let _runtime = runtime.enter();
+            drop(end.send(session.run()));
+        })?;
+        Ok(Self { directory, connection, ended })
+    }
+
+    /// Runs a command that continues the mount through [`Standby`](crate::Standby) if this process is killed. The
+    /// returned future restarts the command and never resolves. Dropping it kills the command.
+    pub fn start_standby(&self, command: Command) -> io::Result<impl Future<Output = ()> + use<>> {
+        self.connection.start_standby(command)
     }
 
     /// Serves requests until the file system is unmounted, or unmounts it when `shutdown` resolves. The caller must
     /// then call [`FileSystem::unmount`].
     pub async fn serve(self, shutdown: impl Future<Output = ()>) -> io::Result<()> {
-        let Self { directory, mut ended } = self;
+        let Self { directory, mut ended, .. } = self;
         tokio::select! {
             biased;
-            _ = &mut ended => return Ok(()),
+            outcome = &mut ended => return outcome.map_err(|_| io::Error::other("the FUSE thread has panicked"))?,
             () = shutdown => {}
         }
         let detach = async |program: &str, options: &[&str]| {

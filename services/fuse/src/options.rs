@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use fuser::MountOption;
+use nix::mount::MsFlags;
 
 /// Options that mount(8) or systemd interpret, and those that describe what every mount does anyway.
 const IGNORED: &[&str] = &[
@@ -20,14 +20,14 @@ const IGNORED: &[&str] = &[
     "users",
 ];
 
-/// Flags of the kernel: the name that sets one, the name that clears it, and both values.
-const FLAGS: [(&str, &str, MountOption, MountOption); 6] = [
-    ("ro", "rw", MountOption::RO, MountOption::RW),
-    ("dev", "nodev", MountOption::Dev, MountOption::NoDev),
-    ("suid", "nosuid", MountOption::Suid, MountOption::NoSuid),
-    ("exec", "noexec", MountOption::Exec, MountOption::NoExec),
-    ("atime", "noatime", MountOption::Atime, MountOption::NoAtime),
-    ("sync", "async", MountOption::Sync, MountOption::Async),
+/// Flags of the kernel: the name that sets one, the name that clears it, its bit, and whether it is set by default.
+const FLAGS: [(&str, &str, MsFlags, bool); 6] = [
+    ("ro", "rw", MsFlags::MS_RDONLY, false),
+    ("nodev", "dev", MsFlags::MS_NODEV, true),
+    ("nosuid", "suid", MsFlags::MS_NOSUID, true),
+    ("noexec", "exec", MsFlags::MS_NOEXEC, false),
+    ("noatime", "atime", MsFlags::MS_NOATIME, false),
+    ("sync", "async", MsFlags::MS_SYNCHRONOUS, false),
 ];
 
 /// The options of one mount. As with every FUSE mount, the defaults are `rw`, `nodev` and `nosuid`.
@@ -35,7 +35,7 @@ const FLAGS: [(&str, &str, MountOption, MountOption); 6] = [
 pub struct Options {
     /// Whether other users than the one that mounts have access.
     pub allow_other: bool,
-    flags: BTreeMap<&'static str, MountOption>,
+    flags: BTreeMap<&'static str, bool>,
 }
 
 impl Options {
@@ -43,7 +43,7 @@ impl Options {
     #[must_use]
     pub fn apply(&mut self, option: &str) -> bool {
         match FLAGS.into_iter().find(|(on, off, ..)| option == *on || option == *off) {
-            Some((on, _, set, cleared)) => drop(self.flags.insert(on, if option == on { set } else { cleared })),
+            Some((on, ..)) => drop(self.flags.insert(on, option == on)),
             None if option == "allow_other" => self.allow_other = true,
             None if option == "noallow_other" => self.allow_other = false,
             None => return IGNORED.contains(&option) || option.starts_with("x-"),
@@ -53,11 +53,20 @@ impl Options {
 
     /// Whether `ro` is in effect.
     pub fn is_read_only(&self) -> bool {
-        self.flags.get("ro") == Some(&MountOption::RO)
+        self.flags.get("ro") == Some(&true)
     }
 
-    pub(crate) fn kernel_flags(&self) -> impl Iterator<Item = MountOption> {
-        self.flags.values().cloned()
+    pub(crate) fn kernel_flags(&self) -> MsFlags {
+        FLAGS
+            .into_iter()
+            .filter(|(on, .., default)| *self.flags.get(on).unwrap_or(default))
+            .map(|flag| flag.2)
+            .collect()
+    }
+
+    /// The flags that were given, as `fusermount3` takes them.
+    pub(crate) fn flag_names(&self) -> impl Iterator<Item = &'static str> {
+        FLAGS.into_iter().filter_map(|(on, off, ..)| Some(if *self.flags.get(on)? { on } else { off }))
     }
 }
 
@@ -70,6 +79,7 @@ mod tests {
         let mut options = Options::default();
         assert!("rw,suid,_netdev,x-systemd.automount,ro,nosuid".split(',').all(|option| options.apply(option)));
         assert!(options.is_read_only() && !options.apply("readonly"));
-        assert_eq!(options.kernel_flags().collect::<Vec<_>>(), [MountOption::RO, MountOption::NoSuid]);
+        assert_eq!(options.flag_names().collect::<Vec<_>>(), ["ro", "nosuid"]);
+        assert_eq!(options.kernel_flags(), MsFlags::MS_RDONLY | MsFlags::MS_NOSUID | MsFlags::MS_NODEV);
     }
 }

@@ -85,6 +85,8 @@ enum {
     CEPH_SETATTR_BTIME = 1 << 9
 };
 
+#define CEPH_RECLAIM_RESET 1
+
 struct snap_metadata { const char *key, *value; };
 struct snap_info { uint64_t id; size_t nr_snap_metadata; struct snap_metadata *snap_metadata; };
 
@@ -162,7 +164,21 @@ int ceph_sync_fs(struct ceph_mount_info * mount);
 /* Writes all buffered data, closes all files and ends the sessions. The handle can be mounted again. */
 int ceph_unmount(struct ceph_mount_info * mount);
 
-/* Ends the connection at once. Buffered data is lost, and the handle can only be released. */
+/* Names the session of the next mount. If it crashes or is aborted, its locks are kept for a successor. */
+void ceph_set_uuid(struct ceph_mount_info * mount, const char *uuid);
+
+/* Sets how long the locks of a named session wait for a successor: at least 100 and at most 300 seconds. */
+void ceph_set_session_timeout(struct ceph_mount_info * mount, unsigned int seconds);
+
+/* Makes the next mount end this user's session of that name, if there is one. Only that mount can take its locks
+ * for 100 seconds. Returns -EOPNOTSUPP unless `flags` is `CEPH_RECLAIM_RESET` and the cluster has release 4. */
+int ceph_start_reclaim(struct ceph_mount_info * mount, const char *uuid, unsigned int flags);
+
+/* Does nothing, because a reset needs no second step. */
+void ceph_finish_reclaim(struct ceph_mount_info * mount);
+
+/* Ends the connection. Buffered data may be lost, and the handle can only be released. A named session first tries
+ * for five seconds to return its leases, so that other clients do not wait for it. */
 int ceph_abort_conn(struct ceph_mount_info * mount);
 
 /* Releases the handle. Returns -EISCONN while the file system is mounted. */
@@ -479,7 +495,7 @@ int ceph_ll_forget(struct ceph_mount_info * mount, Inode * inode, int count);
 int ceph_ll_getattr(struct ceph_mount_info * mount, Inode * inode, struct ceph_statx *attributes, unsigned int want,
     unsigned int flags, UserPerm * user);
 
-/* Changes the attributes that the `CEPH_SETATTR_` bits of `mask` select. */
+/* Changes the attributes that the `CEPH_SETATTR_` bits of `mask` select. The owner may always set the size. */
 int ceph_ll_setattr(struct ceph_mount_info * mount, Inode * inode, const struct ceph_statx *values, int mask,
     UserPerm * user);
 
@@ -604,18 +620,6 @@ int ceph_set_deleg_timeout(struct ceph_mount_info * mount, uint32_t seconds);
 
 /* Returns 0 in place of EOPNOTSUPP: no delegation may be held for any time. */
 uint32_t ceph_get_cap_return_timeout(struct ceph_mount_info * mount);
-
-/* Returns -EOPNOTSUPP. The session of a crashed predecessor ends by its timeout. */
-int ceph_start_reclaim(struct ceph_mount_info * mount, const char *uuid, unsigned int flags);
-
-/* Does nothing, and cannot return EOPNOTSUPP. */
-void ceph_finish_reclaim(struct ceph_mount_info * mount);
-
-/* Does nothing, and cannot return EOPNOTSUPP. */
-void ceph_set_uuid(struct ceph_mount_info * mount, const char *uuid);
-
-/* Does nothing, and cannot return EOPNOTSUPP. The metadata server sets the session timeout. */
-void ceph_set_session_timeout(struct ceph_mount_info * mount, unsigned int seconds);
 
 /* END GENERATED FUNCTIONS */
 

@@ -97,7 +97,6 @@ impl Session {
         Ok(written)
     }
 
-    /// Holes are not reported: the whole file counts as data.
     pub(super) fn seek(&self, file: &OpenFile, offset: i64, whence: c_int) -> Result<i64> {
         let size = || self.run(self.fs.getattr(file.id)).map(|attr| attr.size);
         let mut position = lock(&file.position);
@@ -106,9 +105,12 @@ impl Session {
             libc::SEEK_CUR => position.checked_add_signed(offset),
             libc::SEEK_END => size()?.checked_add_signed(offset),
             libc::SEEK_DATA | libc::SEEK_HOLE => {
-                let size = size()?;
-                let inside = u64::try_from(offset).ok().filter(|offset| *offset < size).ok_or(Errno(libc::ENXIO))?;
-                Some(if whence == libc::SEEK_DATA { inside } else { size })
+                let offset = u64::try_from(offset).map_err(|_| Errno(libc::ENXIO))?;
+                let data = self.run(self.fs.next_data(file.id, offset))?;
+                Some(match whence {
+                    libc::SEEK_DATA => data.ok_or(Errno(libc::ENXIO))?.start,
+                    _ => data.filter(|data| data.start == offset).map_or(offset, |data| data.end),
+                })
             }
             _ => None,
         };

@@ -145,7 +145,7 @@ export!(
         attributes.store(Statx::from(&session.run(session.fs.getattr(*inode.get()?))?))
     }
 
-    /// Changes the attributes that the `CEPH_SETATTR_` bits of `mask` select.
+    /// Changes the attributes that the `CEPH_SETATTR_` bits of `mask` select. The owner may always set the size.
     fn ceph_ll_setattr(
         mount: CephMount,
         inode: InodeHandle,
@@ -154,7 +154,7 @@ export!(
         user: UserPerm,
     ) -> c_int {
         let (session, id, user) = context(mount, inode, user)?;
-        session.done(session.fs.setattr(id, &changes(values, mask)?, None, &user))
+        session.done(session.fs.setattr_as_server(id, &changes(values, mask)?, &user))
     }
 
     /// Returns the quota of the inode's volume, or else the space of its data pool.

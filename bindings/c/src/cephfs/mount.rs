@@ -1,12 +1,14 @@
 //! The mount handle: creation, configuration, mounting and release.
 
 use std::{
-    ffi::c_int,
+    ffi::{c_int, c_uint},
     sync::{Arc, Mutex},
+    time::Duration,
 };
 
 use client::{Error, ceph::Source, mds::FsMap};
 use filesystem::{FileSystem, MountOptions};
+use types::Release;
 
 use super::session::Session;
 use crate::{
@@ -15,6 +17,13 @@ use crate::{
     pointers::{Array, Buffer, Handle, Opaque, Out, Text},
     rados::cluster::{Client, Rados, parse_arguments},
 };
+
+/// `CEPH_RECLAIM_RESET`.
+const RECLAIM_RESET: c_uint = 1;
+/// How long the locks of a named session wait for a successor by default.
+const RETENTION_MIN: Duration = Duration::from_secs(100);
+/// How long `ceph_abort_conn` tries to return the leases of a named session.
+const RETIRE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// `struct ceph_mount_info *`.
 pub(super) type CephMount = Handle<Mount>;
@@ -48,8 +57,8 @@ pub(super) struct Mount {
     client: Arc<Client>,
     umask: Arc<Umask>,
     session: Mutex<Option<Arc<Session>>>,
-    /// Held while mounting.
-    mounting: Mutex<()>,
+    /// The session name and the predecessor of the next mount. Held while mounting.
+    mounting: Mutex<MountOptions>,
 }
 
 impl CephMount {
@@ -77,7 +86,7 @@ impl Mount {
     }
 
     fn mount(&self, root: Option<&str>) -> Result<c_int> {
-        let _mounting = lock(&self.mounting);
+        let mut next = lock(&self.mounting);
         if lock(&self.session).is_some() {
             return Err(Errno(libc::EISCONN));
         }
@@ -85,7 +94,8 @@ impl Mount {
         let (connection, settings) = (Arc::clone(self.client.connection()?), self.client.settings());
         let option = |name: &str| settings.get(name).ok().filter(|value| !value.is_empty());
         let fs_map = FsMap::of(&*connection.latest_map()?)?;
-        let mut options = MountOptions::default();
+        let mut options = next.clone();
+        options.lock_retention = options.lock_retention.max(RETENTION_MIN);
         options.path = root.map(str::to_owned).or_else(|| option("client_mountpoint")).unwrap_or_default();
         let timeout = settings.timeout("client_mount_timeout")?;
         let mounting = async {
@@ -101,6 +111,7 @@ impl Mount {
         let session = connection.block_on(crate::connection::within(timeout, mounting))?;
         let mut session = self.client.configure(|_| session)?;
         session.checks_permissions = option("client_permissions").is_none_or(|value| value == "true");
+        next.predecessor.clear();
         *lock(&self.session) = Some(Arc::new(session));
         Ok(0)
     }
@@ -217,11 +228,47 @@ export!(
         mount.get()?.unmount()
     }
 
-    /// Ends the connection at once. Buffered data is lost, and the handle can only be released.
+    /// Names the session of the next mount. If it crashes or is aborted, its locks are kept for a successor.
+    fn ceph_set_uuid(mount: CephMount, uuid: Text) {
+        uuid.text()?.clone_into(&mut lock(&mount.get()?.mounting).session_name);
+        Ok(())
+    }
+
+    /// Sets how long the locks of a named session wait for a successor: at least 100 and at most 300 seconds.
+    fn ceph_set_session_timeout(mount: CephMount, seconds: c_uint) {
+        lock(&mount.get()?.mounting).lock_retention = Duration::from_secs(seconds.into());
+        Ok(())
+    }
+
+    /// Makes the next mount end this user's session of that name, if there is one. Only that mount can take its locks
+    /// for 100 seconds. Returns -EOPNOTSUPP unless `flags` is `CEPH_RECLAIM_RESET` and the cluster has release 4.
+    fn ceph_start_reclaim(mount: CephMount, uuid: Text, flags: c_uint) -> c_int {
+        if mount.session().is_ok() {
+            return Err(Errno(libc::EISCONN));
+        }
+        let mount = mount.get()?;
+        mount.connect()?;
+        if flags != RECLAIM_RESET || !mount.client.connection()?.latest_map()?.daemons_support(Release::FOURTH) {
+            return Err(Errno::UNSUPPORTED);
+        }
+        uuid.text()?.clone_into(&mut lock(&mount.mounting).predecessor);
+        Ok(0)
+    }
+
+    /// Does nothing, because a reset needs no second step.
+    fn ceph_finish_reclaim(_mount: CephMount) {
+        Ok(())
+    }
+
+    /// Ends the connection. Buffered data may be lost, and the handle can only be released. A named session first tries
+    /// for five seconds to return its leases, so that other clients do not wait for it.
     fn ceph_abort_conn(mount: CephMount) -> c_int {
         let session = lock(&mount.get()?.session).take().ok_or(Errno::NOT_CONNECTED)?;
+        let is_named = !lock(&mount.get()?.mounting).session_name.is_empty();
+        let retire = crate::connection::within(Some(RETIRE_TIMEOUT), async { Ok(session.fs.retire().await?) });
+        let retired = if is_named { session.connection.block_on(retire) } else { Ok(Ok(())) };
         session.connection.close();
-        Ok(0)
+        Ok(retired?.map(|()| 0)?)
     }
 
     /// Releases the handle. Returns -EISCONN while the file system is mounted.

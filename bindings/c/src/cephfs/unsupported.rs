@@ -79,24 +79,4 @@ export!(
     fn ceph_get_cap_return_timeout(_mount: CephMount) -> u32 {
         Err(Errno::UNSUPPORTED)
     }
-
-    /// Returns -EOPNOTSUPP. The session of a crashed predecessor ends by its timeout.
-    fn ceph_start_reclaim(_mount: CephMount, _uuid: Text, _flags: c_uint) -> c_int {
-        Err(Errno::UNSUPPORTED)
-    }
-
-    /// Does nothing, and cannot return EOPNOTSUPP.
-    fn ceph_finish_reclaim(_mount: CephMount) {
-        Ok(())
-    }
-
-    /// Does nothing, and cannot return EOPNOTSUPP.
-    fn ceph_set_uuid(_mount: CephMount, _uuid: Text) {
-        Ok(())
-    }
-
-    /// Does nothing, and cannot return EOPNOTSUPP. The metadata server sets the session timeout.
-    fn ceph_set_session_timeout(_mount: CephMount, _seconds: c_uint) {
-        Ok(())
-    }
 );

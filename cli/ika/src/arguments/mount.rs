@@ -48,6 +48,12 @@ pub struct Mount {
     /// This process is the one that `ika mount` leaves in the background
     #[arg(long, hide = true, env = DETACHED_VARIABLE)]
     pub detached: bool,
+    /// Take the mount over when this parent process dies
+    #[arg(long, hide = true, requires = "session")]
+    pub standby_of: Option<u32>,
+    /// The name of the parent's sessions
+    #[arg(long, hide = true, requires = "standby_of")]
+    pub session: Option<String>,
 }
 
 impl Mount {

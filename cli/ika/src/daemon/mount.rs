@@ -1,11 +1,13 @@
-//! `ika mount`: serves a FUSE mount, by default from a process in the background.
+//! `ika mount`: serves a FUSE mount, by default from a process in the background, with a standby process.
 
 use std::{
     env,
     io::{self, BufRead, BufReader},
     os::unix::process::CommandExt,
     path::absolute,
-    process::{Command, Stdio},
+    pin::pin,
+    process::{self, Command, Stdio},
+    time::Duration,
 };
 
 use anyhow::{Context, Result, anyhow, ensure};
@@ -24,51 +26,124 @@ use crate::{
 /// Mounts a file system. Without `--foreground`, returns as soon as the mount serves.
 pub fn execute(mut arguments: Mount) -> Result<()> {
     let options = arguments.apply_options()?;
-    let directory = &arguments.directory;
-    let metadata = directory.metadata().with_context(|| format!("cannot mount on {}", directory.display()))?;
-    ensure!(metadata.is_dir(), "cannot mount on {}: it is not a directory", directory.display());
-    let mut config = Config::load(&absolute(Config::find(arguments.config.as_deref())?)?)?;
+    let standby = arguments.standby_of.map(|_| fuse::Standby::inherit()).transpose().context("inherit the mount")?;
+    if standby.is_none() {
+        let directory = &arguments.directory;
+        let metadata = directory.metadata().with_context(|| format!("cannot mount on {}", directory.display()))?;
+        ensure!(metadata.is_dir(), "cannot mount on {}: it is not a directory", directory.display());
+        arguments.directory = directory.canonicalize()?;
+    }
+    let file = absolute(Config::find(arguments.config.as_deref())?)?;
+    let mut config = Config::load(&file)?;
+    arguments.config = Some(file);
+    for path in [&mut arguments.keyring, &mut arguments.log].into_iter().flatten() {
+        *path = absolute(&*path)?;
+    }
     config.name = arguments.name.clone().unwrap_or(config.name);
-    config.keyring = arguments.keyring.as_ref().map(absolute).transpose()?.or(config.keyring);
+    config.keyring = arguments.keyring.clone().or(config.keyring);
     if !arguments.foreground && !arguments.detached {
         return detach();
     }
-    let (directory, mut log) = (directory.canonicalize()?, arguments.log.as_ref().map(absolute).transpose()?);
     if arguments.detached {
         nix::unistd::setsid().context("leave the terminal's session")?;
         env::set_current_dir("/").context("leave the working directory")?;
         let logs = config.folder.join("log");
         let is_writable = nix::unistd::access(&logs, nix::unistd::AccessFlags::W_OK).is_ok();
-        log = log.or(is_writable.then(|| logs.join("mount.log")));
+        arguments.log = arguments.log.or(is_writable.then(|| logs.join("mount.log")));
     }
-    start_log("mount", &std::process::id().to_string(), log.as_deref(), LogFormat::Text)?;
+    start_log("mount", &process::id().to_string(), arguments.log.as_deref(), LogFormat::Text)?;
+    if let Some((standby, parent)) = standby.zip(arguments.standby_of) {
+        return stand_by(&standby, parent, &config, &arguments, &options);
+    }
     let report = |error: &anyhow::Error| {
         if arguments.detached {
             announce_ready(&format!("{FAILED}{error:#}"));
         }
     };
     multi_thread()?.block_on(async {
-        let mut shutdown = std::pin::pin!(shutdown_signal()?);
-        let fs = tokio::select! {
+        let (mut shutdown, directory) = (pin!(shutdown_signal()?), &arguments.directory);
+        let (fs, session) = tokio::select! {
             fs = connect(&config, &arguments, options.is_read_only()) => fs.inspect_err(report)?,
             () = &mut shutdown => return Ok(()),
         };
-        let served = async {
-            let mounted = fuse::Mount::new(&fs, &arguments.source, &directory, &options);
-            let mounted = mounted.with_context(|| format!("mount on {}", directory.display())).inspect_err(report)?;
-            announce_ready(&format!("{} is mounted on {}", arguments.source, directory.display()));
-            mounted.serve(shutdown).await.context("serve the mount")
-        };
-        let outcome = served.await;
-        fs.unmount().await.context("write the buffered data")?;
-        outcome
+        let mounted = fuse::Mount::new(&fs, &arguments.source, directory, &options);
+        let mounted = mounted.with_context(|| format!("mount on {}", directory.display())).inspect_err(report);
+        serve(&fs, mounted, &arguments, standby_command(&arguments, &options, &session), shutdown).await
     })
 }
 
+/// Waits for the death of the parent, and then serves its mount.
+fn stand_by(
+    standby: &fuse::Standby,
+    parent: u32,
+    config: &Config,
+    arguments: &Mount,
+    options: &fuse::Options,
+) -> Result<()> {
+    multi_thread()?.block_on(async {
+        let take_over = async {
+            standby.await_death(parent).await;
+            loop {
+                match connect(config, arguments, options.is_read_only()).await {
+                    Ok((fs, session)) => break (standby.take_over(&fs, &arguments.directory).await, fs, session),
+                    Err(error) => tracing::warn!("cannot take over the mount yet: {error:#}"),
+                }
+                tokio::time::sleep_until(tokio::time::Instant::now() + RETRY_PAUSE).await;
+            }
+        };
+        let (mounted, fs, session) = tokio::select! {
+            taken = take_over => taken,
+            () = standby.unmounted() => return Ok(()),
+        };
+        let next = standby_command(arguments, options, &session);
+        serve(&fs, mounted.context("take over the mount"), arguments, next, shutdown_signal()?).await
+    })
+}
+
+/// The standby runs this very executable, even after an upgrade has replaced the file.
+fn standby_command(arguments: &Mount, options: &fuse::Options, session: &str) -> Command {
+    let mut command = Command::new("/proc/self/exe");
+    command.arg0("ika").args(["mount", "--foreground", "--options", if options.is_read_only() { "ro" } else { "rw" }]);
+    command.args(["--standby-of", &process::id().to_string(), "--session", session]);
+    command.args(arguments.name.iter().map(|name| format!("--name={name}")));
+    for (flag, path) in [("--config", &arguments.config), ("--keyring", &arguments.keyring), ("--log", &arguments.log)]
+    {
+        if let Some(path) = path {
+            command.arg(flag).arg(path);
+        }
+    }
+    command.args(["--", &arguments.source]).arg(&arguments.directory).env_remove(DETACHED_VARIABLE).current_dir("/");
+    command
+}
+
+async fn serve(
+    fs: &FileSystem,
+    mounted: Result<fuse::Mount>,
+    arguments: &Mount,
+    standby: Command,
+    shutdown: impl Future<Output = ()>,
+) -> Result<()> {
+    let served = async {
+        let mounted = mounted?;
+        let standby = mounted.start_standby(standby.into()).context("start the standby process")?;
+        announce_ready(&format!("{} is mounted on {}", arguments.source, arguments.directory.display()));
+        tokio::select! {
+            served = mounted.serve(shutdown) => served.context("serve the mount"),
+            () = standby => Ok(()),
+        }
+    };
+    let outcome = served.await;
+    fs.unmount().await.context("write the buffered data")?;
+    outcome
+}
+
+/// The pause between a standby's attempts to reach the file system.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// Begins the line by which the background process reports a failure. Its standard error may already be its log.
 const FAILED: &str = "failed: ";
 
-async fn connect(config: &Config, arguments: &Mount, is_read_only: bool) -> Result<FileSystem> {
+/// Also returns the name of the sessions, by which a standby ends them.
+async fn connect(config: &Config, arguments: &Mount, is_read_only: bool) -> Result<(FileSystem, String)> {
     let (name, path) = arguments.source.split_once(':').unwrap_or((&arguments.source, "/"));
     let mut options = MountOptions::default();
     (options.path, options.read_only) = (path.to_owned(), is_read_only);
@@ -76,8 +151,10 @@ async fn connect(config: &Config, arguments: &Mount, is_read_only: bool) -> Resu
     let deadline = tokio::time::Instant::now() + arguments.timeout;
     let cluster = tokio::time::timeout_at(deadline, Cluster::connect(config)).await;
     let cluster = cluster.map_err(|_| late("no monitor has replied"))??;
+    let session = arguments.session.clone().unwrap_or_else(|| format!("mount-{}", cluster.client_id().0));
+    (options.session_name, options.predecessor) = (session.clone(), session.clone());
     let fs = tokio::time::timeout_at(deadline, FileSystem::mount(&cluster, name, options)).await;
-    Ok(fs.map_err(|_| late("no metadata server has replied"))??)
+    Ok((fs.map_err(|_| late("no metadata server has replied"))??, session))
 }
 
 /// Runs this command again in the background, and waits for its first line.

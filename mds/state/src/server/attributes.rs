@@ -105,7 +105,7 @@ impl Server {
         let inode = edit.inode(ino, &stored);
         let now = self.now.wall.after(stored.ctime);
         if let Some(size) = changes.size {
-            self.check_size(&stored, size)?;
+            self.await_quota(job, ino, stored.size, size)?;
             if size < stored.data_end {
                 if self.trims.contains_key(&ino) {
                     return Err(self.jobs.wait_for(job, ino));
@@ -153,28 +153,41 @@ impl Server {
         if size <= stored.size {
             return Ok(());
         }
-        self.check_size(&stored, size)?;
+        self.await_quota(job, ino, stored.size, size)?;
         let mut edit = Edit::default();
         let inode = edit.inode(ino, &stored);
         (inode.size, inode.mtime) = (size, self.now.wall.after(stored.ctime));
         self.commit(job, edit)
     }
 
-    /// The size that the quota allows a file to reach.
-    pub(super) fn size_limit(&self, inode: &Inode) -> u64 {
-        match self.config.quota_bytes {
-            0 => FILE_BYTES_MAX,
-            quota => quota.saturating_sub(self.volume.bytes).saturating_add(inode.usage().1).max(inode.size),
+    /// The unused bytes of the quota, and the part of them that no write grant of another file has reserved.
+    fn free_quota(&self, ino: Ino) -> (u64, u64) {
+        if self.config.quota_bytes == 0 {
+            return (u64::MAX, u64::MAX);
         }
-        .min(FILE_BYTES_MAX)
+        let unused =
+            self.config.quota_bytes.saturating_sub(self.volume.bytes).saturating_sub(self.orphans.grown_bytes());
+        (unused, self.grants.reservations(ino).fold(unused, |free, (_, bytes)| free.saturating_sub(bytes)))
     }
 
-    pub(super) fn check_size(&self, inode: &Inode, size: u64) -> Result<(), Errno> {
-        match size {
-            _ if size > FILE_BYTES_MAX => Err(Errno::EFBIG),
-            _ if size > self.size_limit(inode) => Err(Errno::EDQUOT),
+    /// Waits until the quota lets a file grow from `size` to `wanted`. Recalls the reservations that are in the way.
+    pub(super) fn await_quota(&mut self, job: &Job, ino: Ino, size: u64, wanted: u64) -> Step<()> {
+        let (unused, unreserved) = self.free_quota(ino);
+        match wanted.saturating_sub(size) {
+            _ if wanted > FILE_BYTES_MAX => Err(Errno::EFBIG.into()),
+            growth if growth > unused => Err(Errno::EDQUOT.into()),
+            growth if growth > unreserved => {
+                self.recall_grants(self.grants.reservations(ino).map(|(other, _)| other).collect());
+                Err(self.jobs.stall(job))
+            }
             _ => Ok(()),
         }
+    }
+
+    /// The highest end of a write window that must reach `needed`. It leaves most of the quota to other files.
+    pub(super) fn window_limit(&self, ino: Ino, size: u64, needed: u64) -> u64 {
+        let spare = self.free_quota(ino).1.saturating_sub(needed.saturating_sub(size));
+        size.max(needed).saturating_add(spare / 8).min(FILE_BYTES_MAX)
     }
 
     pub(super) fn get_xattr(&mut self, job: &Job, ino: Ino, name: &[u8]) -> Step<Vec<u8>> {

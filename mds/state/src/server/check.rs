@@ -6,7 +6,6 @@ use std::{collections::VecDeque, mem};
 
 use super::{
     Server,
-    data::{Ending, Writer},
     edit::Edit,
     jobs::{Job, Step},
 };
@@ -14,6 +13,7 @@ use crate::{
     Credentials, Errno, FileKind, Ino, Inode, OBJECT_BYTES, ROOT,
     checker::{Checker, Repair, Shape},
     format::{self, Key},
+    grants::Ending,
     protocol::{CheckReport, Name, NewInode},
 };
 
@@ -50,6 +50,8 @@ impl Server {
                         *from = next;
                     } else {
                         let (report, repairs) = mem::take(checker).finish();
+                        // Write-backs may run from now on.
+                        self.jobs.wake_stalled();
                         *check = Check::Repairing { report, repairs: if repair { repairs.into() } else { [].into() } };
                     }
                 }
@@ -95,7 +97,7 @@ impl Server {
                     // No session has client id zero, so a new MDS also finishes the probe.
                     let stored = format::Writer { client: 0, grant: 0, window: 0..REBUILD_BYTES };
                     self.put(&Key::Writer(ino), &stored);
-                    self.writers.insert(ino, Writer { stored, ending: None });
+                    self.grants.insert(ino, stored, 0);
                     self.end_grant(ino, Ending::Probe);
                 }
             }

@@ -1,6 +1,10 @@
 //! The MDS's part in file data: write grants, size recovery, truncation and the purge of orphans.
 
-use std::{collections::BTreeSet, mem, ops::Range};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    ops::Range,
+};
 
 use super::{
     Server,
@@ -9,7 +13,8 @@ use super::{
 use crate::{
     Errno, FileKind, Ino, Inode, Io, IoResult, OBJECT_BYTES, PlantedBug,
     format::{self, Key, ORPHAN_PREFIX},
-    protocol::{Flush, IO_BYTES_MAX, LEASES_MAX, WriteGrant, WriteIntent, Written},
+    grants::Ending,
+    protocol::{Flush, IO_BYTES_MAX, LEASES_MAX, Level, WriteGrant, WriteIntent, Written},
 };
 
 /// How far a write window reaches beyond the write that asked for it. Recovery probes every object of the window.
@@ -19,26 +24,12 @@ const PURGES_MAX: usize = 16;
 /// Orphans that wait in memory. A scan of the index finds the others.
 const PURGE_QUEUE_MAX: usize = 4096;
 
-/// How a write grant ends.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Ending {
-    /// The writer has reported what it wrote.
-    Flushed(Option<Written>),
-    /// The writer has stopped without a report, so the data objects tell the size.
-    Probe,
-}
-
-#[derive(Debug)]
-pub(super) struct Writer {
-    pub stored: format::Writer,
-    /// Set once the client can no longer write. Jobs on the inode wait until the grant is gone.
-    pub ending: Option<Ending>,
-}
-
 #[derive(Debug, Default)]
 pub(super) struct Orphans {
     /// Orphans on which a client holds a lease.
     held: BTreeSet<Ino>,
+    /// The bytes by which held orphans have grown without a name. They count toward the quota.
+    growth: BTreeMap<Ino, u64>,
     queued: BTreeSet<Ino>,
     purging: BTreeSet<Ino>,
     /// The queue is being emptied. Until then orphans accumulate, so that their removals share commits on the OSDs.
@@ -54,47 +45,86 @@ impl Orphans {
     pub fn new() -> Self {
         Self { needs_scan: true, ..Self::default() }
     }
+
+    pub fn note_resize(&mut self, ino: Ino, before: u64, after: u64) {
+        if self.held.contains(&ino) && before != after {
+            let growth = self.growth.entry(ino).or_default();
+            *growth = growth.saturating_add(after).saturating_sub(before);
+        }
+    }
+
+    pub fn is_purging(&self, ino: Ino) -> bool {
+        self.purging.contains(&ino)
+    }
+
+    pub fn grown_bytes(&self) -> u64 {
+        self.growth.values().copied().fold(0, u64::saturating_add)
+    }
+
+    /// Returns whether the inode was a held orphan.
+    pub fn forget(&mut self, ino: Ino) -> bool {
+        self.growth.remove(&ino);
+        self.held.remove(&ino)
+    }
 }
 
 impl Server {
-    /// The files that a client may write.
-    pub(super) fn grants_of(&self, client: u64) -> Vec<Ino> {
-        let own = self.writers.iter().filter(|(_, writer)| writer.stored.client == client && writer.ending.is_none());
-        own.map(|(&ino, _)| ino).collect()
-    }
-
-    pub(super) fn is_current_grant(&self, ino: Ino, client: u64, grant: u64) -> bool {
-        self.writer_of(ino) == Some(client) && self.writers[&ino].stored.grant == grant
-    }
-
-    pub(super) fn acquire(&mut self, job: &mut Job, client: u64, ino: Ino, write: Option<WriteIntent>) -> Step<()> {
-        let mut inode = self.inode(job, ino)?;
-        if self.session(client).held.len() >= LEASES_MAX {
+    fn acquirable(&mut self, job: &Job, client: u64, ino: Ino, write: Option<WriteIntent>) -> Step<Inode> {
+        let inode = self.inode(job, ino)?;
+        if self.leases.count_of(client) >= LEASES_MAX {
             return Err(Errno::ENFILE.into());
         }
         if write.is_some_and(|write| inode.kind != FileKind::File || write.length > IO_BYTES_MAX) {
             return Err(Errno::EINVAL.into());
         }
+        Ok(inode)
+    }
+
+    pub(super) fn acquire(&mut self, job: &mut Job, client: u64, ino: Ino, write: Option<WriteIntent>) -> Step<()> {
+        let inode = self.acquirable(job, client, ino, write)?;
         self.await_turn(job, client, ino)?;
-        if let Some(WriteIntent { offset, length }) = write {
+        if let Some(write) = write {
             self.await_thaw(job)?;
             self.exclude(job, &[ino], job.client)?;
-            self.settle(job, ino, None)?;
-            if self.trims.contains_key(&ino) {
-                return Err(self.jobs.wait_for(job, ino));
-            }
-            let start = offset.unwrap_or(inode.size);
-            self.check_size(&inode, start.saturating_add(length))?;
-            let end = (start + length + inode.data_end.min(GROWTH_BYTES_MAX)).next_multiple_of(OBJECT_BYTES);
-            let (stored, window) = (inode.clone(), start - start % OBJECT_BYTES..end.min(self.size_limit(&inode)));
-            inode.holes.open_window(inode.data_end, &window, self.config.hole_bytes);
-            if inode != stored {
-                self.put_inode(ino, Some(&stored), &inode);
-            }
-            self.grant(client, ino, inode.data_end, window);
-        } else {
-            self.settle(job, ino, job.client)?;
+            return self.open_window(job, client, (ino, inode), write);
         }
+        self.settle(job, ino, job.client)?;
+        self.describe(job, ino, inode, true);
+        Ok(())
+    }
+
+    /// Grants a write ahead of the jobs that wait for the requester's lease. The other sharers are recalled but not
+    /// awaited, because they may have dirty pages too.
+    pub(super) fn write_back(&mut self, job: &mut Job, client: u64, ino: Ino, write: WriteIntent) -> Step<()> {
+        if self.leases.level(client, ino) < Level::Shared {
+            return self.acquire(job, client, ino, Some(write));
+        }
+        let inode = self.acquirable(job, client, ino, Some(write))?;
+        // A repair may wait for this lease while the volume is frozen. A snapshot never waits for a shared lease.
+        if !self.frozen_by.is_some_and(|freezer| self.jobs.is_repairing(freezer)) {
+            self.await_thaw(job)?;
+        }
+        self.open_window(job, client, (ino, inode), write)?;
+        self.leases.sharers(ino, None).into_iter().for_each(|sharer| self.recall(sharer, ino, Level::Pin));
+        Ok(())
+    }
+
+    fn open_window(&mut self, job: &mut Job, client: u64, (ino, stored): (Ino, Inode), write: WriteIntent) -> Step<()> {
+        self.settle(job, ino, None)?;
+        if self.trims.contains_key(&ino) {
+            return Err(self.jobs.wait_for(job, ino));
+        }
+        let start = write.offset.unwrap_or(stored.size);
+        let needed = start.saturating_add(write.length);
+        self.await_quota(job, ino, stored.size, needed)?;
+        let end = (needed + stored.data_end.min(GROWTH_BYTES_MAX)).next_multiple_of(OBJECT_BYTES);
+        let window = start - start % OBJECT_BYTES..end.min(self.window_limit(ino, stored.size, needed));
+        let mut inode = stored.clone();
+        inode.holes.open_window(inode.data_end, &window, self.config.hole_bytes);
+        if inode != stored {
+            self.put_inode(ino, Some(&stored), &inode);
+        }
+        self.grant(client, ino, (inode.size, inode.data_end), window);
         self.describe(job, ino, inode, true);
         Ok(())
     }
@@ -103,25 +133,26 @@ impl Server {
     pub(super) fn grant_first_write(&mut self, client: u64, ino: Ino) {
         let Some(at) = self.updates.inodes.iter().position(|update| update.ino == ino) else { return };
         self.updates.inodes[at].is_writer = true;
-        let limit = self.size_limit(&self.updates.inodes[at].inode);
-        self.grant(client, ino, 0, 0..OBJECT_BYTES.min(limit));
+        self.grant(client, ino, (0, 0), 0..OBJECT_BYTES.min(self.window_limit(ino, 0, 0)));
     }
 
-    fn grant(&mut self, client: u64, ino: Ino, data_end: u64, window: Range<u64>) {
+    fn grant(&mut self, client: u64, ino: Ino, (size, data_end): (u64, u64), window: Range<u64>) {
         // A grant is durable before it can be returned, so two grants of one inode never share a batch.
         let stored = format::Writer { client, grant: self.store.open_sequence(), window: window.clone() };
         self.put(&Key::Writer(ino), &stored);
         let context = self.context(|ids| ids.data);
         self.updates.write = Some(WriteGrant { ino, grant: stored.grant, data_end, window, context });
-        self.writers.insert(ino, Writer { stored, ending: None });
+        self.grants.insert(ino, stored, size);
     }
 
     pub(super) fn sync(&mut self, job: &mut Job, client: u64, ino: Ino, flush: Option<Flush>) -> Step<()> {
-        if self.writers.get(&ino).is_some_and(|writer| writer.ending.is_some()) {
+        // After a write-back, other clients cache the old data until their recalls have finished.
+        let is_recalled = |&sharer: &u64| self.leases.is_recalled(sharer, ino);
+        if self.grants.ending(ino).is_some() || self.leases.sharers(ino, job.client).iter().any(is_recalled) {
             return Err(self.jobs.wait_for(job, ino));
         }
         if let Some(Flush { grant, written: Some(written) }) = flush
-            && self.is_current_grant(ino, client, grant)
+            && self.grants.is_current(ino, client, grant)
         {
             self.record_writes(job, ino, written)?;
         }
@@ -130,7 +161,7 @@ impl Server {
 
     fn record_writes(&mut self, job: &Job, ino: Ino, mut written: Written) -> Step<()> {
         let stored: Inode = self.get(job, &Key::Inode(ino))?.ok_or(Errno::EIO)?;
-        written.data_end = written.data_end.min(self.writers[&ino].stored.window.end.max(stored.data_end));
+        written.data_end = written.data_end.min(self.grants.window(ino).end.max(stored.data_end));
         if !written.mtime.is_valid() {
             written.mtime = self.now.wall;
         }
@@ -143,15 +174,12 @@ impl Server {
     }
 
     pub(super) fn end_grant(&mut self, ino: Ino, ending: Ending) {
-        if let Some(writer) = self.writers.get_mut(&ino) {
-            writer.ending = Some(ending);
-            self.jobs.spawn(Work::EndGrant(ino));
-        }
+        self.grants.start_ending(ino, ending);
+        self.jobs.spawn(Work::EndGrant(ino));
     }
 
     pub(super) fn finish_grant(&mut self, job: &mut Job, ino: Ino) -> Step<()> {
-        let writer = &self.writers[&ino];
-        match (writer.ending, writer.stored.window.clone()) {
+        match (self.grants.ending(ino), self.grants.window(ino)) {
             (Some(Ending::Flushed(Some(written))), _) => self.record_writes(job, ino, written)?,
             (Some(Ending::Probe), range) if !self.is_planted(PlantedBug::SizeNotProbed) => {
                 let IoResult::DataEnd(data_end) = self.perform(job, |_| Io::Probe { ino, range })? else {
@@ -169,9 +197,9 @@ impl Server {
 
     fn drop_grant(&mut self, ino: Ino) {
         self.delete(&Key::Writer(ino));
-        self.writers.remove(&ino);
+        self.grants.remove(ino);
         self.jobs.wake(ino);
-        if self.writers.is_empty() {
+        if self.grants.is_empty() || self.config.quota_bytes > 0 {
             self.jobs.wake_stalled();
         }
     }
@@ -198,7 +226,7 @@ impl Server {
 
     /// Queues the inode for its purge if it is an orphan whose last lease has ended.
     pub(super) fn reconsider_orphan(&mut self, ino: Ino) {
-        if self.orphans.held.remove(&ino) {
+        if !self.leases.is_held(ino) && self.orphans.forget(ino) {
             self.note_orphan(ino);
         }
     }
@@ -239,7 +267,7 @@ impl Server {
     }
 
     pub(super) fn purge(&mut self, job: &mut Job, ino: Ino) -> Step<()> {
-        if self.writers.contains_key(&ino) || self.trims.contains_key(&ino) {
+        if self.grants.contains(ino) || self.trims.contains_key(&ino) {
             return Err(self.jobs.wait_for(job, ino));
         }
         let inode = self.get::<Inode>(job, &Key::Inode(ino))?.filter(|inode| inode.nlink == 0);

@@ -121,6 +121,8 @@ impl Server {
     /// Stores an inode and adjusts the volume's usage.
     pub(super) fn put_inode(&mut self, ino: Ino, old: Option<&Inode>, inode: &Inode) {
         self.put(&Key::Inode(ino), inode);
+        self.grants.note_size(ino, inode.size);
+        self.orphans.note_resize(ino, old.map_or(0, |old| old.size), inode.size);
         let (before, after) = (old.map_or((0, 0), Inode::usage), inode.usage());
         if before != after {
             self.volume.files = self.volume.files.saturating_sub(before.0).saturating_add(after.0);

@@ -11,9 +11,12 @@ use super::{Purpose, Server, check::Check};
 use crate::{
     Errno, Ino, Io, IoResult,
     format::{self, Entries, Key},
-    protocol::Request,
+    protocol::{Operation, Request, SLOTS, TRY_LATER},
     store::CacheKey,
 };
+
+/// Requests of one session that may wait for other clients. The remaining slots stay free for other files.
+const BLOCKED_MAX: usize = SLOTS as usize / 2;
 
 /// Jobs with a lower id started earlier and have priority on an inode.
 pub(super) type JobId = u64;
@@ -56,8 +59,10 @@ pub(super) struct Job {
     pub result: Option<IoResult>,
     /// The batch that the index must have before a snapshot goes on.
     pub flush_through: Option<u64>,
-    /// An eviction has found its session.
+    /// An eviction has found its session, or a listing has requested its inodes.
     pub has_begun: bool,
+    /// The inodes that a listing still waits for.
+    pub loading: Vec<Ino>,
     pub check: Option<Box<Check>>,
     /// The inodes in whose queues the job stands until it finishes.
     wanted: BTreeSet<Ino>,
@@ -96,6 +101,15 @@ impl Jobs {
     /// The jobs that wait for an inode, oldest first.
     pub fn queue(&self, ino: Ino) -> impl Iterator<Item = JobId> {
         self.queues.range((ino, 0)..=(ino, JobId::MAX)).map(|&(_, job)| job)
+    }
+
+    pub fn clients_waiting_for(&self, ino: Ino) -> impl Iterator<Item = u64> {
+        self.queue(ino).filter_map(|job| self.all.get(&job)?.0.client)
+    }
+
+    /// Whether the job is a check that has finished its scan.
+    pub fn is_repairing(&self, job: JobId) -> bool {
+        self.all.get(&job).is_some_and(|(job, _)| matches!(job.check.as_deref(), Some(Check::Repairing { .. })))
     }
 
     /// Puts the job into the inode's queue. No later job gets a lease on the inode until this job has finished.
@@ -162,6 +176,10 @@ impl Server {
             (Work::ScanOrphans, _) => self.scan_orphans(&mut job),
             (&Work::RemoveSnapshot(number), _) => self.remove_pool_snapshots(&mut job, number),
         };
+        let step = match step {
+            Err(Stop::Wait) if self.must_free_slot(&job, &work) => Err(TRY_LATER.into()),
+            step => step,
+        };
         match step {
             Ok(()) => self.retire(&job),
             Err(Stop::Failed(errno)) => {
@@ -177,6 +195,19 @@ impl Server {
             }
         }
         self.store.end_record();
+    }
+
+    /// Whether a request waits for another client while too many requests of its session do so.
+    fn must_free_slot(&self, job: &Job, work: &Work) -> bool {
+        let Work::Request { client, request } = work else { return false };
+        let is_blocked = |id: &&JobId| self.jobs.all.get(*id).is_some_and(|(other, _)| !other.wanted.is_empty());
+        !job.wanted.is_empty()
+            && !matches!(request.operation, Operation::Check { .. } | Operation::WriteBack { .. })
+            && self.sessions.is_identified(*client)
+            && self
+                .sessions
+                .get(*client)
+                .is_some_and(|session| session.requests.values().filter(is_blocked).count() >= BLOCKED_MAX)
     }
 
     fn retire(&mut self, job: &Job) {

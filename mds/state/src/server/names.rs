@@ -8,9 +8,9 @@ use super::{
 use crate::{
     Credentials, EXECUTE, Errno, FileKind, INO_BITS, Ino, Inode, ROOT, SET_GID, SNAPSHOT_DIRECTORY_NAME,
     SUBVOLUMES_NAME, WRITE,
-    format::Entry,
+    format::{Entry, Key},
     inode::STICKY,
-    protocol::{Name, NewInode, RENAME_EXCHANGE, RENAME_NO_REPLACE, TARGET_BYTES_MAX},
+    protocol::{Name, NewInode, RENAME_EXCHANGE, RENAME_NO_REPLACE, RENAME_WHITEOUT, TARGET_BYTES_MAX},
 };
 
 /// Names of one file.
@@ -61,19 +61,16 @@ impl Server {
         Ok(directory)
     }
 
-    pub(super) fn create(
-        &mut self,
-        job: &mut Job,
-        name: &Name,
+    /// The number and the attributes of the next inode, if it is created in this directory.
+    fn plan_inode(
+        &self,
+        (parent, directory): (Ino, &Inode),
         new: &NewInode,
         caller: &Credentials,
-        open: bool,
-    ) -> Step<Ino> {
-        let directory = self.vacancy(job, name, caller)?;
+    ) -> Result<(Ino, Inode), Errno> {
         let ino = self.volume.next_ino;
         let is_device = matches!(new.kind, FileKind::CharDevice | FileKind::BlockDevice);
         let refusal = match new.kind {
-            _ if open && new.kind != FileKind::File => Some(Errno::EINVAL),
             _ if is_device && !caller.is_privileged() => Some(Errno::EPERM),
             FileKind::Symlink if new.target.is_empty() => Some(Errno::ENOENT),
             FileKind::Symlink if new.target.len() > TARGET_BYTES_MAX => Some(Errno::ENAMETOOLONG),
@@ -87,7 +84,7 @@ impl Server {
         let mut inode = Inode::new(new.kind, new.mode, (caller.uid, gid), self.now.wall);
         if inode.is_directory() {
             inode.mode = (inode.mode & 0o1777) | (directory.mode & SET_GID);
-            (inode.parent, inode.default_acl) = (name.directory, directory.default_acl.clone());
+            (inode.parent, inode.default_acl) = (parent, directory.default_acl.clone());
         } else if !caller.may_keep_set_gid(gid) {
             inode.mode &= !(inode.set_id_bits() & SET_GID);
         }
@@ -103,7 +100,43 @@ impl Server {
             None => inode.mode &= !(new.umask & 0o777),
         }
         inode.rdev = if is_device { new.rdev } else { 0 };
+        Ok((ino, inode))
+    }
 
+    /// Creates and leases an orphan, for `O_TMPFILE`.
+    pub(super) fn create_unnamed(
+        &mut self,
+        job: &Job,
+        parent: Ino,
+        (mode, umask): (u32, u32),
+        caller: &Credentials,
+    ) -> Step<Ino> {
+        let directory = self.directory(job, parent)?;
+        directory.check_access(caller, WRITE | EXECUTE)?;
+        let new = NewInode { kind: FileKind::File, mode, umask, rdev: 0, target: Vec::new() };
+        let (ino, mut inode) = self.plan_inode((parent, &directory), &new, caller)?;
+        (inode.nlink, self.volume.next_ino) = (0, ino + 1);
+        self.put_volume();
+        self.put_inode(ino, None, &inode);
+        self.put(&Key::Orphan(ino), &());
+        self.describe(job, ino, inode, true);
+        self.note_orphan(ino);
+        Ok(ino)
+    }
+
+    pub(super) fn create(
+        &mut self,
+        job: &mut Job,
+        name: &Name,
+        new: &NewInode,
+        caller: &Credentials,
+        open: bool,
+    ) -> Step<Ino> {
+        let directory = self.vacancy(job, name, caller)?;
+        if open && new.kind != FileKind::File {
+            return Err(Errno::EINVAL.into());
+        }
+        let (ino, inode) = self.plan_inode((name.directory, &directory), new, caller)?;
         let mut edit = Edit::default();
         edit.create(ino, inode.clone());
         edit.add_entry(name, &directory, ino, new.kind);
@@ -114,12 +147,19 @@ impl Server {
         Ok(ino)
     }
 
-    pub(super) fn link(&mut self, job: &mut Job, ino: Ino, name: &Name, caller: &Credentials) -> Step<()> {
+    pub(super) fn link(
+        &mut self,
+        job: &mut Job,
+        ino: Ino,
+        name: &Name,
+        is_unnamed: bool,
+        caller: &Credentials,
+    ) -> Step<()> {
         let inode = self.inode(job, ino)?;
         let directory = self.vacancy(job, name, caller)?;
         match inode.nlink {
             _ if inode.is_directory() => return Err(Errno::EPERM.into()),
-            0 => return Err(Errno::ENOENT.into()),
+            0 if !is_unnamed || self.orphans.is_purging(ino) => return Err(Errno::ENOENT.into()),
             LINKS_MAX.. => return Err(Errno::EMLINK.into()),
             _ if self.config.is_full => return Err(Errno::ENOSPC.into()),
             _ => {}
@@ -127,7 +167,12 @@ impl Server {
         let mut edit = Edit::default();
         edit.inode(ino, &inode).nlink += 1;
         edit.add_entry(name, &directory, ino, inode.kind);
-        self.commit(job, edit)
+        self.commit(job, edit)?;
+        if inode.nlink == 0 {
+            self.orphans.forget(ino);
+            self.delete(&Key::Orphan(ino));
+        }
+        Ok(())
     }
 
     pub(super) fn remove(&mut self, job: &mut Job, name: &Name, is_directory: bool, caller: &Credentials) -> Step<Ino> {
@@ -158,7 +203,8 @@ impl Server {
         flags: u32,
         caller: &Credentials,
     ) -> Step<Ino> {
-        if !matches!(flags, 0 | RENAME_NO_REPLACE | RENAME_EXCHANGE) {
+        let (leaves_whiteout, flags) = (flags & RENAME_WHITEOUT != 0, flags & !RENAME_WHITEOUT);
+        if !matches!((flags, leaves_whiteout), (0 | RENAME_NO_REPLACE, _) | (RENAME_EXCHANGE, false)) {
             return Err(Errno::EINVAL.into());
         }
         let (source, destination) = (self.searchable(job, from, caller)?, self.searchable(job, to, caller)?);
@@ -189,6 +235,12 @@ impl Server {
 
         let mut edit = Edit::default();
         edit.remove_entry(from, &source, inode.kind);
+        if leaves_whiteout {
+            let new = NewInode { kind: FileKind::CharDevice, mode: 0, umask: 0, rdev: 0, target: Vec::new() };
+            let (number, whiteout) = self.plan_inode((from.directory, &source), &new, caller)?;
+            edit.create(number, whiteout);
+            edit.add_entry(from, &source, number, new.kind);
+        }
         let mut moves = vec![(ino, inode.clone(), to, &destination)];
         match replaced {
             None => drop(self.vacancy(job, to, caller)?),

@@ -4,10 +4,10 @@ use std::mem;
 
 use super::{
     Server,
-    jobs::{Job, Step},
+    jobs::{Job, Step, Stop},
 };
 use crate::{
-    Action, Errno, Ino,
+    Action, Errno, Ino, Inode,
     format::{self, Completed, Entry, Key},
     protocol::{
         InodeUpdate, Name, Operation, Outcome, Reply, Request, ServerMessage, SessionInfo, VolumeStatus, WriteGrant,
@@ -16,6 +16,8 @@ use crate::{
 
 /// Entries in one reply to `ReadDir`.
 const PAGE_ENTRIES: u32 = 256;
+/// Entries of a directory whose listing carries attributes and leases. A larger one would flush the client's cache.
+const DESCRIBED_ENTRIES_MAX: u64 = 4096;
 
 /// What a reply carries besides its result.
 #[derive(Debug, Default)]
@@ -40,7 +42,7 @@ impl Server {
         let Updates { inodes, entries, write } = mem::take(&mut self.updates);
         let (slot, sequence, barrier) = (request.slot, request.sequence, self.volume.barrier);
         self.session(client).requests.remove(&slot);
-        let Some(connection) = self.session(client).connection else { return };
+        let Some(connection) = self.session(client).connection() else { return };
         if !matches!(request.operation, Operation::Lookup(_) | Operation::GetAttr(_)) {
             self.store.require_all();
         }
@@ -50,7 +52,7 @@ impl Server {
     }
 
     fn execute(&mut self, job: &mut Job, client: u64, request: &Request) -> Step<Outcome> {
-        let access = self.session(client).access;
+        let access = self.session(client).access();
         if request.snapshot != 0 {
             let snapshot = self.snapshots.get(&request.snapshot).filter(|snapshot| !snapshot.is_removed);
             job.snapshot = snapshot.ok_or(Errno::ESTALE)?.ids.metadata;
@@ -64,11 +66,16 @@ impl Server {
                 self.offer(job, ino, inode);
                 Ok(Outcome::Done(ino))
             }
-            &Operation::ReadDir { directory, position } => self.read_dir(job, directory, position),
+            &Operation::ReadDir { directory, position } => self.read_dir(job, client, directory, position),
             Operation::GetXattr { ino, name } => self.get_xattr(job, *ino, name).map(Outcome::Value),
             _ if request.snapshot != 0 => Err(Errno::EROFS.into()),
-            Operation::Acquire { write: Some(_), .. } if !access.write => Err(Errno::EROFS.into()),
+            Operation::Acquire { write: Some(_), .. } | Operation::WriteBack { .. } if !access.write => {
+                Err(Errno::EROFS.into())
+            }
             &Operation::Acquire { ino, write } => self.acquire(job, client, ino, write).map(|()| Outcome::Done(ino)),
+            &Operation::WriteBack { ino, write } => {
+                self.write_back(job, client, ino, write).map(|()| Outcome::Done(ino))
+            }
             &Operation::Sync { ino, flush } => self.sync(job, client, ino, flush).map(done),
             &Operation::TestLock { ino, lock } => Ok(Outcome::Lock(self.conflicting_lock(client, ino, &lock, false))),
             Operation::ListSnapshots => Ok(Outcome::Snapshots(self.list_snapshots())),
@@ -87,7 +94,7 @@ impl Server {
 
     /// Runs a request that must not be applied twice.
     fn change(&mut self, job: &mut Job, client: u64, request: &Request) -> Step<u64> {
-        let (access, caller) = (self.session(client).access, &request.caller);
+        let (access, caller) = (self.session(client).access(), &request.caller);
         if let &Operation::SetLock { ino, lock, is_flock } = &request.operation {
             self.await_journal(job)?;
             return Ok(self.set_lock(client, ino, lock, is_flock).map(|()| ino)?);
@@ -104,7 +111,11 @@ impl Server {
                 }
                 Ok(ino)
             }
-            Operation::Link { ino, name } => self.link(job, *ino, name, caller).map(|()| *ino),
+            Operation::Link { ino, name } => self.link(job, *ino, name, false, caller).map(|()| *ino),
+            &Operation::CreateUnnamed { directory, mode, umask } => {
+                self.create_unnamed(job, directory, (mode, umask), caller)
+            }
+            Operation::LinkUnnamed { ino, name } => self.link(job, *ino, name, true, caller).map(|()| *ino),
             Operation::Remove { name, is_directory } => self.remove(job, name, *is_directory, caller),
             Operation::Rename { from, to, flags } => self.rename(job, from, to, *flags, caller),
             Operation::SetAttr { ino, changes, is_open } => {
@@ -133,8 +144,43 @@ impl Server {
         Ok(ino)
     }
 
-    fn read_dir(&mut self, job: &mut Job, directory: Ino, position: u64) -> Step<Outcome> {
-        // The page comes first: a page is dropped if the job has to wait after it.
+    /// Lists a page, with the attributes of its inodes and leases on them. If some inodes have to be loaded, the page
+    /// is read again afterwards.
+    fn read_dir(&mut self, job: &mut Job, client: u64, directory: Ino, position: u64) -> Step<Outcome> {
+        if job.snapshot != 0 || !self.sessions.is_identified(client) {
+            return self.read_page(job, directory, position);
+        }
+        let Some(parent) = self.get::<Inode>(job, &Key::Inode(directory))?.filter(Inode::is_directory) else {
+            return self.read_page(job, directory, position);
+        };
+        while let Some(&ino) = job.loading.last() {
+            if let Err(Stop::Wait) = self.get::<Inode>(job, &Key::Inode(ino)) {
+                return Err(Stop::Wait);
+            }
+            job.loading.pop();
+        }
+        let (page, mut inodes) = (self.read_page(job, directory, position)?, Vec::new());
+        if let Outcome::Entries { entries, .. } = &page
+            && parent.size <= DESCRIBED_ENTRIES_MAX
+        {
+            for &(_, Entry { ino, .. }) in entries {
+                match self.get::<Inode>(job, &Key::Inode(ino)) {
+                    Ok(Some(inode)) if !self.grants.contains(ino) => inodes.push((ino, inode)),
+                    Err(Stop::Wait) => job.loading.push(ino),
+                    // The client looks the name up, which recalls the writer or reports the damage.
+                    Ok(_) | Err(Stop::Failed(_)) => {}
+                }
+            }
+        }
+        if !job.loading.is_empty() && !mem::replace(&mut job.has_begun, true) {
+            return Err(Stop::Wait);
+        }
+        inodes.into_iter().chain([(directory, parent)]).for_each(|(ino, inode)| self.offer(job, ino, inode));
+        self.updates.inodes.retain(|update| update.lease.is_some());
+        Ok(page)
+    }
+
+    fn read_page(&mut self, job: &mut Job, directory: Ino, position: u64) -> Step<Outcome> {
         let from = Key::Entry(directory, position).encode();
         let prefix = format::directory_prefix(&from).expect("the key is an entry's");
         let (page, next) = self.scan(job, prefix, &from, PAGE_ENTRIES)?;
@@ -160,12 +206,12 @@ impl Server {
 
     fn status(&self, with_sessions: bool) -> VolumeStatus {
         let statistics = self.statistics();
-        let sessions = self.sessions.all.iter().filter(|_| with_sessions).map(|(&client, session)| SessionInfo {
+        let sessions = self.sessions.iter().filter(|_| with_sessions).map(|(client, session)| SessionInfo {
             client,
-            entity: session.stored.entity.clone(),
-            is_connected: session.connection.is_some(),
-            leases: session.held.len() as u64,
-            write_grants: self.grants_of(client).len() as u64,
+            entity: session.stored().entity.clone(),
+            is_connected: session.connection().is_some(),
+            leases: self.leases.count_of(client) as u64,
+            write_grants: self.grants.files_of(client).len() as u64,
         });
         VolumeStatus {
             bytes: statistics.bytes,

@@ -1,151 +1,43 @@
-//! Sessions: opening, reclaim after a failover, renewal and eviction.
-//!
-//! A client trusts its cache for one timeout after it sent a renewal that the MDS confirmed. The MDS counts the same
-//! timeout from the receipt of that renewal, and a new MDS counts it from its first read of the journal.
+//! The life of a session: opening, reclaim after a failover, succession and eviction.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    mem,
-    time::Duration,
-};
-
-use types::Time;
+use std::{collections::BTreeSet, mem};
 
 use super::{
     Purpose, Server,
-    data::Ending,
-    jobs::{Job, JobId, Step, Work},
+    jobs::{Job, Step, Work},
 };
 use crate::{
-    Access, Action, ConnectionId, Errno, Ino, Io, Peer, PlantedBug,
-    format::{self, Completed, Key},
-    protocol::{ClientMessage, Hello, LEASES_MAX, Level, SLOTS, ServerMessage},
+    Action, ConnectionId, Errno, Io, NAME_BYTES_MAX, Peer, PlantedBug,
+    format::{self, Key, Profile},
+    protocol::{ClientMessage, Hello, Identity, LEASES_MAX, SLOTS, ServerMessage},
+    sessions::{Locks, Phase, Session},
 };
 
 /// Sessions of one volume.
 const SESSIONS_MAX: usize = 4096;
-/// Timeouts after which a client that does not return a lease is no longer renewed.
-const RECALL_TIMEOUTS: u32 = 6;
-/// Timeouts after which a silent client is evicted although no other client waits for it.
-const SILENCE_TIMEOUTS: u32 = 15;
-/// A longer gap between ticks means that the MDS itself was paused.
-const PAUSE_MIN: Duration = Duration::from_secs(2);
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Phase {
-    Open,
-    /// An operator has evicted the client. The session ends when the client confirms that, or at the timeout.
-    Revoked,
-    /// The client is being blocklisted.
-    Fencing,
-}
-
-#[derive(Debug)]
-pub(super) struct Session {
-    pub stored: format::Session,
-    pub access: Access,
-    pub connection: Option<ConnectionId>,
-    pub held: BTreeSet<Ino>,
-    /// The outstanding recalls, with the level that the client may keep and the time of the recall.
-    pub recalls: BTreeMap<Ino, (Level, Time)>,
-    pub completed: BTreeMap<u8, Completed>,
-    pub requests: BTreeMap<u8, JobId>,
-    /// Another client has asked for one of this client's locks since the last renewal.
-    pub is_lock_wanted: bool,
-    attempt: u64,
-    renewed_at: Time,
-    phase: Phase,
-}
-
-impl Session {
-    pub fn new(stored: format::Session, now: Time) -> Self {
-        Self {
-            stored,
-            access: Access::default(),
-            connection: None,
-            held: BTreeSet::new(),
-            recalls: BTreeMap::new(),
-            completed: BTreeMap::new(),
-            requests: BTreeMap::new(),
-            is_lock_wanted: false,
-            attempt: 0,
-            renewed_at: now,
-            phase: Phase::Open,
-        }
-    }
-
-    fn timeout(&self) -> Duration {
-        Duration::from_millis(self.stored.timeout_ms)
-    }
-
-    fn renew(&mut self, now: Time) -> bool {
-        let patience = self.timeout().saturating_mul(RECALL_TIMEOUTS);
-        let is_allowed = self.phase == Phase::Open && self.recalls.values().all(|&(_, at)| now.since(at) < patience);
-        if is_allowed {
-            (self.renewed_at, self.is_lock_wanted) = (now, false);
-        }
-        is_allowed
-    }
-}
-
-#[derive(Debug)]
-pub(super) struct Sessions {
-    pub all: BTreeMap<u64, Session>,
-    connections: BTreeMap<ConnectionId, u64>,
-    /// The clients of the previous MDS that have not reported their leases. No job runs while there is one.
-    awaited: BTreeSet<u64>,
-    /// Renewals that wait for the next [`Io::Confirm`], and those that the one in flight covers.
-    unconfirmed: BTreeMap<ConnectionId, u64>,
-    confirming: BTreeMap<ConnectionId, u64>,
-    ticked_at: Time,
-}
-
-impl Sessions {
-    pub fn new(now: Time) -> Self {
-        Self {
-            all: BTreeMap::new(),
-            connections: BTreeMap::new(),
-            awaited: BTreeSet::new(),
-            unconfirmed: BTreeMap::new(),
-            confirming: BTreeMap::new(),
-            ticked_at: now,
-        }
-    }
-
-    pub fn insert(&mut self, client: u64, session: Session, has_reclaimed: bool) {
-        self.all.insert(client, session);
-        self.awaited.extend((!has_reclaimed).then_some(client));
-    }
-
-    pub fn is_reclaiming(&self) -> bool {
-        !self.awaited.is_empty()
-    }
-}
+/// Late recalls that health lists for one volume, and waiting clients that it lists for each.
+const LISTED_MAX: usize = 3;
 
 impl Server {
-    /// The session of a client that has a request, a lease or a connection.
     pub(super) fn session(&mut self, client: u64) -> &mut Session {
-        self.sessions.all.get_mut(&client).expect("requests, leases and connections end with their session")
+        self.sessions.existing(client)
     }
 
     pub(super) fn send(&mut self, client: u64, message: ServerMessage) {
-        if let Some(connection) = self.session(client).connection {
+        if let Some(connection) = self.session(client).connection() {
             self.emit(Action::Send(connection, message));
         }
     }
 
     pub(super) fn handle_hello(&mut self, connection: ConnectionId, peer: Peer, hello: &Hello) {
-        let Peer { client, entity, access } = peer;
-        let is_over = |session: &Session| {
-            session.phase != Phase::Open || hello.session.is_some_and(|number| number != session.stored.number)
-        };
-        let known = self.sessions.all.get(&client);
-        if known.map_or(hello.session.is_some() || self.is_draining, is_over) {
+        let (Peer { client, entity, access }, now) = (peer, self.now.time);
+        let known = self.sessions.get(client);
+        if known.map_or(hello.session.is_some() || self.is_draining, |known| known.is_over_for(hello)) {
             self.emit(Action::Send(connection, ServerMessage::Ended));
             return self.emit(Action::Close(connection));
         }
         let is_unwelcome =
-            known.map_or(self.sessions.all.len() >= SESSIONS_MAX, |known| hello.attempt <= known.attempt);
+            known.map_or(self.sessions.count() >= SESSIONS_MAX, |known| known.has_newer_connection_than(hello));
         if is_unwelcome || hello.claims.len() > LEASES_MAX {
             return self.emit(Action::Close(connection));
         }
@@ -153,66 +45,82 @@ impl Server {
             let timeout_ms = u64::try_from(self.config.session_timeout.as_millis()).unwrap_or(u64::MAX);
             let stored = format::Session { number: self.store.open_sequence(), entity, timeout_ms };
             self.put(&Key::Session(client), &stored);
-            self.sessions.insert(client, Session::new(stored, self.now.time), true);
+            self.sessions.insert(client, stored, now, true);
         }
         self.close_connection(client);
-        self.sessions.connections.insert(connection, client);
-        let now = self.now.time;
-        let session = self.session(client);
-        (session.connection, session.access, session.attempt) = (Some(connection), access, hello.attempt);
-        session.renew(now);
-        let format::Session { number, timeout_ms, .. } = session.stored;
+        self.sessions.connect(client, connection, access, hello.attempt);
+        self.session(client).renew(now);
+        let &format::Session { number, timeout_ms, .. } = self.session(client).stored();
         self.send(client, ServerMessage::Welcome { session: number, timeout_ms, may_write: access.write });
         // A first `Hello` has nothing to claim.
         self.reclaim(client, if hello.session.is_some() { &hello.claims } else { &[] });
-        if self.sessions.awaited.remove(&client) {
-            self.jobs.wake_stalled();
-        }
     }
 
     pub(super) fn handle_message(&mut self, connection: ConnectionId, message: ClientMessage) {
-        let Some(&client) = self.sessions.connections.get(&connection) else { return };
-        let now = self.now.time;
-        let session = self.session(client);
+        let Some(client) = self.sessions.client_of(connection) else { return };
+        let session = self.sessions.existing(client);
         match message {
-            ClientMessage::Goodbye => self.end_session(client),
-            _ if session.phase != Phase::Open => {}
+            ClientMessage::Goodbye => self.end_session(client, Locks::Release),
+            ClientMessage::Retire => self.end_session(client, Locks::Retain),
+            _ if session.phase() != Phase::Open => {}
             ClientMessage::Renew(stamp) => {
-                if !session.renew(now) {
-                    tracing::debug!(client, "the client is not renewed, because it does not return a lease");
-                } else if self.is_planted(PlantedBug::RenewalUnconfirmed) {
+                session.renew(self.now.time);
+                if self.is_planted(PlantedBug::RenewalUnconfirmed) {
                     self.immediate.push(Action::Send(connection, ServerMessage::Renewed(stamp)));
                 } else {
-                    self.sessions.unconfirmed.insert(connection, stamp);
+                    self.sessions.queue_renewal(connection, stamp);
                 }
             }
             ClientMessage::Request(request)
                 if request.slot < SLOTS && !session.requests.contains_key(&request.slot) =>
             {
                 self.counts.requests += 1;
-                let slot = request.slot;
-                let job = self.jobs.spawn(Work::Request { client, request });
-                self.session(client).requests.insert(slot, job);
+                session.requests.insert(request.slot, self.jobs.spawn(Work::Request { client, request }));
             }
             ClientMessage::Release(releases) => releases.iter().for_each(|release| self.release(client, release)),
-            ClientMessage::Hello(_) | ClientMessage::Request(_) => {
+            ClientMessage::Identify(identity) if identity.name.len() <= NAME_BYTES_MAX => {
+                self.identify(client, identity)
+            }
+            ClientMessage::Hello(_)
+            | ClientMessage::Request(_)
+            | ClientMessage::Identify(_)
+            | ClientMessage::Salvage { .. } => {
                 tracing::warn!(client, "closing the connection of a client that violates the protocol");
                 self.close_connection(client);
             }
         }
     }
 
+    fn identify(&mut self, client: u64, Identity { name, predecessor, retention_ms }: Identity) {
+        if self.sessions.is_identified(client) {
+            return;
+        }
+        let profile = Profile { name, retention_ms, is_retired: false };
+        self.put_profile(client, profile.clone());
+        for old in self.sessions.named(client, &predecessor) {
+            self.put_profile(old, profile.clone());
+            self.end_session(old, Locks::Retain);
+        }
+    }
+
+    fn put_profile(&mut self, client: u64, profile: Profile) {
+        self.put(&Key::Profile(client), &profile);
+        self.sessions.set_profile(client, profile, self.now.time);
+    }
+
     /// Forgets a connection and its requests. The session and its leases stay.
     pub(super) fn disconnect(&mut self, connection: ConnectionId) {
-        let Some(client) = self.sessions.connections.remove(&connection) else { return };
-        self.sessions.unconfirmed.remove(&connection);
-        let session = self.session(client);
-        session.connection = None;
-        mem::take(&mut session.requests).into_values().for_each(|job| self.cancel(job));
+        if let Some(client) = self.sessions.disconnect(connection) {
+            self.cancel_requests(client);
+        }
+    }
+
+    fn cancel_requests(&mut self, client: u64) {
+        mem::take(&mut self.session(client).requests).into_values().for_each(|job| self.cancel(job));
     }
 
     fn close_connection(&mut self, client: u64) {
-        if let Some(connection) = self.session(client).connection {
+        if let Some(connection) = self.session(client).connection() {
             self.disconnect(connection);
             self.emit(Action::Close(connection));
         }
@@ -220,93 +128,103 @@ impl Server {
 
     /// Starts the read that proves that this MDS still owned the volume after the renewals arrived.
     pub(super) fn confirm_renewals(&mut self) {
-        if self.sessions.confirming.is_empty() && !self.sessions.unconfirmed.is_empty() {
-            self.sessions.confirming = mem::take(&mut self.sessions.unconfirmed);
+        if self.sessions.start_confirmation() {
             self.start_now(Purpose::Confirm, Io::Confirm);
         }
     }
 
     pub(super) fn finish_confirmation(&mut self) {
-        for (connection, stamp) in mem::take(&mut self.sessions.confirming) {
-            if self.sessions.connections.contains_key(&connection) {
-                self.immediate.push(Action::Send(connection, ServerMessage::Renewed(stamp)));
+        for (connection, stamp) in self.sessions.finish_confirmation() {
+            self.immediate.push(Action::Send(connection, ServerMessage::Renewed(stamp)));
+        }
+    }
+
+    /// Evicts the clients that have been silent for too long. A client that renews is never evicted.
+    pub(super) fn check_sessions(&mut self) {
+        let (now, timeout) = (self.now.time, self.config.session_timeout);
+        // A client renews only after its `Welcome`, which waits for the journal.
+        self.sessions.tick(now, self.appending_since.is_none_or(|since| now.since(since) < timeout / 4));
+        let now = if self.is_planted(PlantedBug::EvictedEarly) { now + timeout * 3 / 4 } else { now };
+        let may_linger =
+            |client| !self.leases.has_recalls(client) && (self.leases.count_of(client) > 0 || self.has_locks(client));
+        for client in self.sessions.expired(now, may_linger) {
+            let session = self.session(client);
+            if matches!(session.phase(), Phase::Retired(_)) {
+                self.end_session(client, Locks::Release);
+            } else {
+                tracing::warn!(client, entity = session.stored().entity, "evicting an unresponsive client");
+                self.counts.evictions += 1;
+                self.end_session(client, Locks::Retain);
             }
         }
     }
 
-    /// Evicts the clients that have been silent for too long.
-    pub(super) fn check_sessions(&mut self) {
-        let now = self.now.time;
-        let gap = now.since(mem::replace(&mut self.sessions.ticked_at, now));
-        let divisor = if self.is_planted(PlantedBug::EvictedEarly) { 4 } else { 1 };
-        let mut expired = Vec::new();
-        for (&client, session) in &mut self.sessions.all {
-            if gap >= PAUSE_MIN {
-                session.renewed_at = (session.renewed_at + gap).min(now);
-            }
-            let silence = now.since(session.renewed_at);
-            if session.phase != Phase::Fencing
-                && silence >= session.timeout() / divisor
-                && (session.phase == Phase::Revoked
-                    || self.sessions.awaited.contains(&client)
-                    || session.is_lock_wanted
-                    || !session.recalls.is_empty()
-                    || (session.held.is_empty() && self.locks.keys().all(|key| key.2 != client))
-                    || silence >= session.timeout().saturating_mul(SILENCE_TIMEOUTS))
-            {
-                tracing::warn!(client, entity = session.stored.entity, ?silence, "evicting an unresponsive client");
-                expired.push(client);
-            }
-        }
-        self.counts.evictions += expired.len() as u64;
-        expired.into_iter().for_each(|client| self.end_session(client));
+    /// Describes the first few leases that have not been returned within the session timeout, with their waiters.
+    pub fn late_releases(&self) -> Vec<String> {
+        let describe = |(client, ino)| {
+            let waiters: BTreeSet<u64> = self.jobs.clients_waiting_for(ino).collect();
+            let waiters: Vec<String> = waiters.iter().take(LISTED_MAX).map(|id| format!("client {id}")).collect();
+            let waiters = if waiters.is_empty() { "none".to_owned() } else { waiters.join(", ") };
+            format!("client {client} has not returned its lease on inode {ino} (waiting: {waiters})")
+        };
+        self.leases.late_recalls(self.now.time, self.config.session_timeout).take(LISTED_MAX).map(describe).collect()
     }
 
     /// Evicts a client at an operator's request, and waits until its session has ended.
     pub(super) fn evict(&mut self, job: &mut Job, client: u64) -> Step<()> {
         let is_first_run = !mem::replace(&mut job.has_begun, true);
-        let Some(session) = self.sessions.all.get_mut(&client) else {
-            return if is_first_run { Err(Errno::ENOENT.into()) } else { Ok(()) };
-        };
-        if job.client == Some(client) {
-            return Err(Errno::EINVAL.into());
+        match self.sessions.get(client).map(Session::phase) {
+            None if is_first_run => return Err(Errno::ENOENT.into()),
+            _ if job.client == Some(client) => return Err(Errno::EINVAL.into()),
+            Some(Phase::Open) => {
+                self.session(client).revoke();
+                self.counts.evictions += 1;
+                self.send(client, ServerMessage::Ended);
+            }
+            Some(Phase::Retired(_)) => self.end_session(client, Locks::Release),
+            None | Some(Phase::Revoked | Phase::Fencing(_)) => {}
         }
-        if session.phase == Phase::Open {
-            session.phase = Phase::Revoked;
-            self.counts.evictions += 1;
-            self.send(client, ServerMessage::Ended);
-        }
-        Err(self.jobs.stall(job))
+        if self.sessions.get(client).is_some() { Err(self.jobs.stall(job)) } else { Ok(()) }
     }
 
     /// Ends the session of a client that no longer trusts its cache. A client that might still write is fenced first.
-    pub(super) fn end_session(&mut self, client: u64) {
-        let session = self.session(client);
-        if mem::replace(&mut session.phase, Phase::Fencing) == Phase::Fencing {
+    pub(super) fn end_session(&mut self, client: u64, locks: Locks) {
+        if !self.session(client).start_fencing(locks) {
             return;
         }
-        mem::take(&mut session.requests).into_values().for_each(|job| self.cancel(job));
-        if self.grants_of(client).is_empty() || self.is_planted(PlantedBug::WriterNotFenced) {
-            self.remove_session(client);
+        self.cancel_requests(client);
+        if self.grants.files_of(client).is_empty() || self.is_planted(PlantedBug::WriterNotFenced) {
+            self.finish_session(client);
         } else {
             // To an MDS that has been replaced, every client seems silent. It must not blocklist them.
             self.start_now(Purpose::BeforeFence(client), Io::Confirm);
         }
     }
 
-    pub(super) fn remove_session(&mut self, client: u64) {
-        self.delete(&Key::Session(client));
-        for slot in mem::take(&mut self.session(client).completed).into_keys() {
+    /// Removes or retires the session of a client that can no longer write.
+    pub(super) fn finish_session(&mut self, client: u64) {
+        let has_locks = self.has_locks(client) && !self.is_draining;
+        let session = self.session(client);
+        let is_retired = has_locks && session.phase() == Phase::Fencing(Locks::Retain) && session.retains_locks();
+        let profile = session.profile().cloned();
+        for slot in mem::take(&mut session.completed).into_keys() {
             self.delete(&Key::Completed(client, slot));
         }
-        self.remove_locks(client);
-        self.grants_of(client).into_iter().for_each(|ino| self.end_grant(ino, Ending::Probe));
+        match profile {
+            Some(profile) if is_retired => self.put_profile(client, Profile { is_retired, ..profile }),
+            Some(_) => self.delete(&Key::Profile(client)),
+            None => {}
+        }
+        if !is_retired {
+            self.delete(&Key::Session(client));
+            self.remove_locks(client);
+        }
         self.reclaim(client, &[]);
         self.send(client, ServerMessage::Ended);
         self.close_connection(client);
-        self.sessions.all.remove(&client);
-        self.sessions.awaited.remove(&client);
-        self.jobs.wake_stalled();
+        if !is_retired {
+            self.sessions.remove(client);
+        }
         self.store.end_record();
     }
 }

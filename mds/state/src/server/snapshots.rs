@@ -7,7 +7,7 @@ use super::{
 use crate::{
     Credentials, Errno, Io, IoResult, ROOT, check_name,
     format::{Key, Snapshot, SnapshotIds},
-    protocol::{Context, Level, SnapshotInfo},
+    protocol::{Context, SnapshotInfo},
 };
 
 /// Snapshots of one volume. Every write carries their ids.
@@ -43,12 +43,8 @@ impl Server {
     pub(super) fn freeze(&mut self, job: &Job) -> Step<()> {
         self.await_thaw(job)?;
         self.frozen_by = Some(job.id);
-        for ino in self.writers.keys().copied().collect::<Vec<_>>() {
-            if let Some(writer) = self.writer_of(ino) {
-                self.recall(writer, ino, Level::Shared);
-            }
-        }
-        if self.writers.is_empty() { Ok(()) } else { Err(self.jobs.stall(job)) }
+        self.recall_grants(self.grants.files());
+        if self.grants.is_empty() { Ok(()) } else { Err(self.jobs.stall(job)) }
     }
 
     pub(super) fn create_snapshot(&mut self, job: &mut Job, name: &str, caller: &Credentials) -> Step<u64> {

@@ -6,7 +6,7 @@ use mds_state::{
     protocol::{ClientMessage, Flush, Level, Operation, Release, ServerMessage, Written},
 };
 
-use crate::requests::{check, create, done, name, open};
+use crate::requests::{check, create, done, identify, name, open};
 
 fn connected() -> MemoryVolume {
     let mut volume = open(Objects::default());
@@ -81,4 +81,16 @@ fn names_are_found_whichever_part_of_a_new_directory_is_evicted() {
             assert_eq!(done(&mut volume, 1, Operation::Lookup(name(ROOT, text))), ino, "{cache_bytes}");
         }
     }
+}
+
+#[test]
+fn a_listing_leases_its_inodes_even_if_they_are_not_cached() {
+    let mut volume = connected();
+    let files = ["a", "b", "c"].map(|text| write_file(&mut volume, text));
+    [1, 2].into_iter().for_each(|client| volume.send(client, ClientMessage::Goodbye));
+    volume.wait(3);
+    let mut volume = open(volume.objects);
+    identify(&mut volume, 3, "");
+    volume.call(3, 0, Operation::ReadDir { directory: ROOT, position: 0 }).unwrap().unwrap();
+    assert_eq!(volume.server.statistics().leases, 1 + files.len() as u64);
 }

@@ -6,12 +6,12 @@ use std::{env, fmt::Debug, fs, path::Path};
 
 use mds_state::{
     ACCESS_ACL, Acl, Config, Credentials, Errno, FileKind, Inode, Lock, LockKind, ROOT, Timestamp,
-    format::{self, Completed, Entry, Key, Session, Snapshot, SnapshotIds, Volume, Writer},
+    format::{self, Completed, Entry, Key, Profile, Session, Snapshot, SnapshotIds, Volume, Writer},
     memory::{MemoryVolume, Objects},
     protocol::{
-        CheckReport, Claim, ClientMessage, Context, Flush, Hello, InodeUpdate, Level, Operation, Outcome, Release,
-        Reply, Request, ServerMessage, SessionInfo, SetAttr, SetTime, SnapshotInfo, VolumeStatus, WriteGrant,
-        WriteIntent, Written,
+        CheckReport, Claim, ClientMessage, Context, Flush, Hello, Identity, InodeUpdate, Level, Operation, Outcome,
+        Release, Reply, Request, ServerMessage, SessionInfo, SetAttr, SetTime, SnapshotInfo, TRY_LATER, VolumeStatus,
+        WriteGrant, WriteIntent, Written,
     },
 };
 use serde::{Serialize, de::DeserializeOwned};
@@ -217,6 +217,28 @@ fn messages_keep_their_bytes() {
     let lines =
         requests.iter().map(|message| value("client", message)).chain(replies.map(|message| value("server", &message)));
     assert_golden("messages-1.txt", &lines.collect::<Vec<_>>());
+}
+
+#[test]
+fn the_additions_of_release_4_keep_their_bytes() {
+    assert_eq!(Key::decode(&Key::Profile(1).encode()), Some(Key::Profile(1)));
+    let lines = [
+        format!("key {}", hex::encode(Key::Profile(1).encode())),
+        format!("object {}", format::SALVAGE_NAME),
+        value("profile", &Profile { name: "n".into(), retention_ms: 2, is_retired: true }),
+        value(
+            "identify",
+            &ClientMessage::Identify(Identity { name: "n".into(), predecessor: "p".into(), retention_ms: 2 }),
+        ),
+        value("retire", &ClientMessage::Retire),
+        value("salvage", &ClientMessage::Salvage { volume: 2, repair: true }),
+        value("salvaged", &ServerMessage::Salvaged(Err("e".into()))),
+        value("write-back", &Operation::WriteBack { ino: 2, write: WriteIntent { offset: Some(3), length: 4 } }),
+        value("create-unnamed", &Operation::CreateUnnamed { directory: 2, mode: 3, umask: 4 }),
+        value("link-unnamed", &Operation::LinkUnnamed { ino: 2, name: name(3, "n") }),
+        value("try-later", &TRY_LATER),
+    ];
+    assert_golden("release-4.txt", &lines);
 }
 
 /// A volume with a snapshot, whose MDS crashed while client 1 had a lock, a write grant and an unlinked open file.

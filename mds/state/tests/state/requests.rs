@@ -3,7 +3,7 @@
 use mds_state::{
     Config, FileKind, Ino,
     memory::{MemoryVolume, Objects},
-    protocol::{CheckReport, Name, NewInode, Operation, Outcome},
+    protocol::{CheckReport, ClientMessage, Identity, Name, NewInode, Operation, Outcome},
 };
 
 pub fn name(directory: Ino, name: &str) -> Name {
@@ -32,4 +32,13 @@ pub fn check(volume: &mut MemoryVolume, client: u64, repair: bool) -> CheckRepor
         Some(Ok(Outcome::Report(report))) => report,
         other => panic!("the check gave {other:?}"),
     }
+}
+
+/// Opens a session of release 4 that succeeds the sessions of its name.
+pub fn identify(volume: &mut MemoryVolume, client: u64, name: &str) {
+    volume.connect(client);
+    volume.send(
+        client,
+        ClientMessage::Identify(Identity { name: name.into(), predecessor: name.into(), retention_ms: 1 }),
+    );
 }

@@ -1,12 +1,12 @@
 //! When sessions are renewed and evicted, and how the cache keeps to its budget.
 
 use mds_state::{
-    Config, FileKind, ROOT,
+    Config, Credentials, Errno, FileKind, Lock, LockKind, ROOT,
     memory::{MemoryVolume, Objects},
-    protocol::{ClientMessage, Operation, ServerMessage},
+    protocol::{ClientMessage, Operation, Request, SLOTS, ServerMessage, TRY_LATER},
 };
 
-use crate::requests::{create, done, name, open};
+use crate::requests::{create, done, identify, name, open};
 
 /// Returns the seconds until client 2 gets a reply, while the given clients keep renewing.
 fn seconds_until_reply(volume: &mut MemoryVolume, renewing: &[u64]) -> u32 {
@@ -20,17 +20,85 @@ fn seconds_until_reply(volume: &mut MemoryVolume, renewing: &[u64]) -> u32 {
 }
 
 #[test]
-fn a_client_that_keeps_a_recalled_lease_is_evicted_whether_it_renews_or_not() {
-    for (renewing, seconds) in [(&[2][..], 20), (&[1, 2], 139)] {
-        let mut volume = open(Objects::default());
-        volume.connect(1);
-        volume.connect(2);
-        let file = done(&mut volume, 1, create(ROOT, "f", FileKind::File, true));
-        assert_eq!(volume.call(2, 0, Operation::GetAttr(file)), None);
-        assert_eq!(seconds_until_reply(&mut volume, renewing), seconds);
-        assert!(volume.sent.contains(&(1, ServerMessage::Ended)));
-        assert!(volume.sent.iter().any(|sent| matches!(sent, (2, ServerMessage::Reply(reply)) if reply.barrier > 0)));
+fn a_client_that_keeps_a_recalled_lease_is_reported_and_evicted_only_when_it_stops_renewing() {
+    let mut volume = open(Objects::default());
+    volume.connect(1);
+    volume.connect(2);
+    let file = done(&mut volume, 1, create(ROOT, "f", FileKind::File, true));
+    assert_eq!((volume.call(2, 0, Operation::GetAttr(file)), volume.server.late_releases().len()), (None, 0));
+    renew(&mut volume, &[1, 2], 1000);
+    assert_eq!(volume.server.late_releases(), ["client 1 has not returned its lease on inode 16 (waiting: client 2)"]);
+    assert_eq!(seconds_until_reply(&mut volume, &[2]), 20);
+    assert!(volume.sent.contains(&(1, ServerMessage::Ended)) && volume.server.late_releases().is_empty());
+    assert!(volume.sent.iter().any(|sent| matches!(sent, (2, ServerMessage::Reply(reply)) if reply.barrier > 0)));
+}
+
+fn renew(volume: &mut MemoryVolume, clients: &[u64], seconds: u32) {
+    for _ in 0..seconds {
+        volume.wait(1);
+        clients.iter().for_each(|&client| volume.send(client, ClientMessage::Renew(0)));
     }
+}
+
+/// Whether a lock of the whole file is granted.
+fn lock(volume: &mut MemoryVolume, client: u64, ino: u64, kind: LockKind, is_flock: bool) -> bool {
+    let lock = Lock { kind, start: 0, end: u64::MAX >> 1, owner: client, pid: 0 };
+    let result = volume.call(client, 0, Operation::SetLock { ino, lock, is_flock }).unwrap();
+    result.inspect_err(|errno| assert_eq!(*errno, Errno::EAGAIN)).is_ok()
+}
+
+#[test]
+fn only_the_successor_gets_the_locks_of_a_server_that_was_stopped_replaced_or_timed_out() {
+    let endings: [fn(&mut MemoryVolume); 3] = [
+        |_| {},
+        |volume| volume.wait(300),
+        |volume| {
+            volume.send(1, ClientMessage::Retire);
+            *volume = open(volume.objects.clone());
+        },
+    ];
+    for ending in endings {
+        let volume = &mut open(Objects::default());
+        identify(volume, 1, "nfs");
+        let [reclaimed, left] = ["a", "b"].map(|text| done(volume, 1, create(ROOT, text, FileKind::File, true)));
+        assert!([reclaimed, left].iter().all(|&ino| lock(volume, 1, ino, LockKind::Write, false)));
+        ending(volume);
+        identify(volume, 2, "nfs");
+        identify(volume, 3, "other");
+        done(volume, 3, create(ROOT, "not delayed", FileKind::File, false));
+        assert!(!lock(volume, 3, reclaimed, LockKind::Write, false));
+        assert!([LockKind::Write, LockKind::Unlock].iter().all(|&kind| lock(volume, 2, reclaimed, kind, false)));
+        renew(volume, &[2, 3], 99);
+        assert!(lock(volume, 3, reclaimed, LockKind::Write, false) && !lock(volume, 3, left, LockKind::Write, false));
+        volume.wait(1);
+        assert!(lock(volume, 3, left, LockKind::Write, false));
+    }
+}
+
+#[test]
+fn flock_conflicts_only_with_the_fcntl_locks_by_which_older_mounts_send_it() {
+    let volume = &mut open(Objects::default());
+    volume.connect(1);
+    [2, 3].into_iter().for_each(|client| identify(volume, client, ""));
+    let mut take = |client, ino, is_flock| lock(volume, client, ino, LockKind::Write, is_flock);
+    assert!(take(1, 16, false) && !take(2, 16, true));
+    assert!(take(2, 17, true) && !take(1, 17, false) && take(3, 17, false));
+}
+
+#[test]
+fn requests_that_wait_for_a_frozen_client_leave_half_of_the_slots_free() {
+    let volume = &mut open(Objects::default());
+    [1, 2].into_iter().for_each(|client| identify(volume, client, ""));
+    for slot in 0..SLOTS {
+        let operation = Operation::GetAttr(done(volume, 1, create(ROOT, &slot.to_string(), FileKind::File, true)));
+        let request = Request { slot, sequence: 0, snapshot: 0, caller: Credentials::root(), operation };
+        volume.send(2, ClientMessage::Request(Box::new(request)));
+    }
+    let freed = volume
+        .sent
+        .iter()
+        .filter(|sent| matches!(sent, (2, ServerMessage::Reply(reply)) if reply.result == Err(TRY_LATER)));
+    assert_eq!(freed.count(), 32);
 }
 
 #[test]

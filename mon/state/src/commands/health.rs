@@ -66,6 +66,7 @@ pub(crate) const CODES: &[&str] = &[
     "FS_VOLUME_FULL",
     "HOST_CLOCK_SKEW",
     "MDS_ALL_DOWN",
+    "MDS_CLIENT_LATE_RELEASE",
     "MDS_DAMAGE",
     "MDS_INSUFFICIENT_STANDBY",
     "MGR_DIGEST_STALE",

@@ -30,7 +30,28 @@ impl FileSystem {
         if let (Some(file), Some(handle), true) = (&file, handle, is_open) {
             file.volume.check_handle(id.number(), handle)?;
         }
-        self.change(id, caller, Operation::SetAttr { ino: id.number(), changes: *changes, is_open }).await
+        self.change_attributes(id, changes, is_open, caller).await
+    }
+
+    /// Changes attributes for an NFS server. The owner may set the size whatever the mode, because the NFS client may
+    /// have opened the file when it created it.
+    pub async fn setattr_as_server(&self, id: InodeId, changes: &SetAttr, caller: &Credentials) -> Result<Attr> {
+        let is_open = changes.size.is_some() && self.inode(id).await?.uid == caller.uid;
+        self.change_attributes(id, changes, is_open, caller).await
+    }
+
+    async fn change_attributes(
+        &self,
+        id: InodeId,
+        changes: &SetAttr,
+        is_open: bool,
+        caller: &Credentials,
+    ) -> Result<Attr> {
+        let attr = self.change(id, caller, Operation::SetAttr { ino: id.number(), changes: *changes, is_open }).await?;
+        if changes.size == Some(0) {
+            self.volume(id)?.note_emptied(id.number());
+        }
+        Ok(attr)
     }
 
     /// Checks a combination of `R_OK`, `W_OK` and `X_OK`.

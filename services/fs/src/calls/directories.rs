@@ -2,8 +2,7 @@
 
 use mds_state::{
     Credentials, EXECUTE, Errno, FileKind, Inode, READ, ROOT, SNAPSHOT_DIRECTORY_NAME, SUBVOLUMES_NAME, check_name,
-    format::POSITION_MIN,
-    protocol::{Operation, Outcome},
+    format::POSITION_MIN, protocol::Outcome,
 };
 
 use crate::{
@@ -147,9 +146,8 @@ impl FileSystem {
         entries.retain(|entry| entry.next > position);
         let mut next = (id != SUBVOLUMES && id.snapshot != InodeId::SNAPSHOT_DIRECTORY).then_some(position);
         while let Some(position) = next {
-            let request = Operation::ReadDir { directory: id.number(), position };
             let Outcome::Entries { entries: page, next: after } =
-                self.volume(id)?.ask(id.snapshot, request).await?.outcome
+                self.volume(id)?.list(id.snapshot, id.number(), position).await?
             else {
                 return Err(Errno::EIO);
             };

@@ -1,6 +1,6 @@
 //! Opening, reading, writing and closing regular files.
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use mds_state::{
@@ -12,6 +12,7 @@ use super::names::name_in;
 use crate::{
     Attr, FileSystem, Handle, InodeId, Result,
     buffer::length,
+    kernel::Route,
     mount::{OpenFile, SUBVOLUMES},
     volume::{Lease, Source},
 };
@@ -29,8 +30,8 @@ const KEEP_SIZE: i32 = 0x01;
 const PUNCH_HOLE: i32 = 0x02;
 const ZERO_RANGE: i32 = 0x10;
 
-/// Attempts of a `create` whose name other clients keep creating and removing.
-const CREATE_ATTEMPTS: usize = 16;
+/// A hole starts at a multiple of this. Programs that copy disk images require aligned holes.
+const BLOCK_BYTES: u64 = 4096;
 
 impl OpenFile {
     pub fn is_readable(&self) -> bool {
@@ -107,6 +108,7 @@ impl FileSystem {
         if flags & TRUNCATE != 0 && !is_new {
             let changes = SetAttr { size: Some(0), ..SetAttr::default() };
             file.volume.call(0, caller, Operation::SetAttr { ino: id.number(), changes, is_open: true }).await?;
+            file.volume.note_emptied(id.number());
         }
         self.mount.tables().files.insert(handle, file);
         Ok(handle)
@@ -125,7 +127,8 @@ impl FileSystem {
         let inode = NewInode { kind: FileKind::File, mode, umask, rdev: 0, target: Vec::new() };
         let write = flags & ACCESS_MODE != READ_ONLY;
         let operation = Operation::Create { name: name_in(parent, name)?, inode, open: true, write };
-        for _ in 0..CREATE_ATTEMPTS {
+        // An attempt is repeated only after another client has removed the name.
+        loop {
             let created = match self.writable(parent) {
                 Ok(volume) => volume.call(0, caller, operation.clone()).await,
                 Err(errno) => Err(errno),
@@ -152,13 +155,44 @@ impl FileSystem {
             if let Some(attr) = attr {
                 return Ok((attr, handle));
             }
-            // The file leaves the table meanwhile, so that a failure or a dropped future closes it.
-            let file = self.mount.tables().files.remove(&handle);
-            let attr = self.getattr(id).await?;
-            self.mount.tables().files.extend(file.map(|file| (handle, file)));
-            return Ok((attr, handle));
+            return self.describe_opened(id, handle).await;
         }
-        Err(Errno::ESTALE)
+    }
+
+    /// Adds the attributes to a new handle. A failure or a dropped future closes the handle.
+    #[doc(hidden)]
+    pub async fn describe_opened(&self, id: InodeId, handle: Handle) -> Result<(Attr, Handle)> {
+        let file = self.mount.tables().files.remove(&handle);
+        let attr = self.getattr_for_kernel(id).await?;
+        self.mount.tables().files.extend(file.map(|file| (handle, file)));
+        Ok((attr, handle))
+    }
+
+    /// Creates and opens a regular file without a name, as `O_TMPFILE` does. Unless `flags` has `O_EXCL`,
+    /// [`link`](Self::link) can give it one. Fails with `EOPNOTSUPP` before release 4.
+    pub async fn create_unnamed(
+        &self,
+        parent: InodeId,
+        mode: u32,
+        umask: u32,
+        flags: i32,
+        caller: &Credentials,
+    ) -> Result<(Attr, Handle)> {
+        let volume = self.writable(parent)?;
+        if !volume.attachment().await?.has_release_4() {
+            return Err(Errno::EOPNOTSUPP);
+        }
+        loop {
+            let response =
+                volume.call(0, caller, Operation::CreateUnnamed { directory: parent.number(), mode, umask }).await?;
+            let id = parent.sibling(response.number());
+            // The file is purged if its lease was lost with a connection.
+            if response.lease.is_some() {
+                let handle = self.open_file(id, flags, caller, Some(response.lease)).await?;
+                volume.set_unnamed(id.number(), flags & EXCLUSIVE == 0);
+                return self.describe_opened(id, handle).await;
+            }
+        }
     }
 
     /// Reads up to `length` bytes. The result is shorter only at the end of the file, or if `length` exceeds 64 MiB.
@@ -169,7 +203,18 @@ impl FileSystem {
             return Err(Errno::EBADF);
         }
         let end = offset.saturating_add(IO_BYTES_MAX.min(length as u64));
-        file.volume.read(file.id.number(), &file.source, offset..end).await
+        file.volume.read(file.id.number(), &file.source, offset..end, Route::Direct).await
+    }
+
+    /// The first range at or after `offset` that may hold data, for `SEEK_DATA` and `SEEK_HOLE`; `None` if only a hole
+    /// follows. Fails with `ENXIO` at the end of the file. Small and punched holes count as data.
+    pub async fn next_data(&self, id: InodeId, offset: u64) -> Result<Option<Range<u64>>> {
+        let inode = self.inode(id).await?;
+        if offset >= inode.size {
+            return Err(Errno::ENXIO);
+        }
+        let end = inode.data_end.next_multiple_of(BLOCK_BYTES).min(inode.size);
+        Ok(inode.holes.outside(offset..end).into_iter().next())
     }
 
     /// Writes at an offset, or at the end of the file if the handle has `O_APPEND`. A write is atomic with respect to
@@ -206,7 +251,7 @@ impl FileSystem {
         Ok(data.len())
     }
 
-    fn writable_file(&self, handle: Handle) -> Result<Arc<OpenFile>> {
+    pub(crate) fn writable_file(&self, handle: Handle) -> Result<Arc<OpenFile>> {
         self.file(handle).and_then(|file| if file.is_writable() { Ok(file) } else { Err(Errno::EBADF) })
     }
 
@@ -247,7 +292,7 @@ impl FileSystem {
     }
 
     /// Does what closing one descriptor requires: makes the written data durable, reports failed writes, and releases
-    /// the `fcntl` locks of `lock_owner`.
+    /// the `fcntl` locks of `lock_owner`. An error stays with the handle until [`fsync`](Self::fsync) has reported it.
     pub async fn flush(&self, handle: Handle, lock_owner: Option<u64>) -> Result<()> {
         let file = self.file(handle)?;
         self.finish(&file, |(owner, is_flock), _| !is_flock && Some(owner) == lock_owner).await
@@ -262,7 +307,7 @@ impl FileSystem {
 
     async fn finish(&self, file: &OpenFile, is_released: impl Fn((u64, bool), Handle) -> bool) -> Result<()> {
         let (Some(handle), ino) = (file.live(), file.id.number()) else { return Ok(()) };
-        let mut result = if file.is_writable() { file.volume.flush(ino, Some(handle)).await } else { Ok(()) };
+        let mut result = if file.is_writable() { file.volume.flush(ino, handle).await } else { Ok(()) };
         for (owner, used) in file.volume.lock_owners(ino) {
             if is_released(owner, used) {
                 result = result.and(self.unlock_all(file, owner).await);

@@ -1,12 +1,12 @@
 //! Advisory locks across clients. `fcntl` locks and `flock` locks are independent of each other.
 
-use std::time::Duration;
+use std::{future::pending, pin::pin, time::Duration};
 
 use mds_state::{
     Errno, Lock, LockKind,
     protocol::{Operation, Outcome},
 };
-use tokio::time::{Instant, sleep_until};
+use tokio::time::timeout;
 
 use crate::{FileSystem, Handle, Result, mount::OpenFile};
 
@@ -44,38 +44,77 @@ impl FileSystem {
         if !is_allowed && !file.caller.is_checked {
             return Err(Errno::EBADF);
         }
-        self.lock(&file, Lock { end: lock.end.min(END), ..lock }, false, wait).await
+        self.lock(&file, Lock { end: lock.end.min(END), ..lock }, false, wait.then(pending)).await
     }
 
     /// Takes or releases a `flock` lock. Without `wait`, a conflict fails with `EAGAIN`.
     pub async fn flock(&self, handle: Handle, kind: LockKind, owner: u64, wait: bool) -> Result<()> {
+        self.convert(&*self.file(handle)?, whole_file(kind, owner), true, wait.then(pending)).await
+    }
+
+    /// Takes or releases a lock for the kernel. With `interrupted`, it waits for a conflicting lock until that future
+    /// resolves, and then fails with `EINTR` without having taken the lock.
+    #[doc(hidden)]
+    pub async fn lock_for_kernel(
+        &self,
+        handle: Handle,
+        lock: Lock,
+        is_flock: bool,
+        interrupted: Option<impl Future<Output = ()>>,
+    ) -> Result<()> {
         let file = self.file(handle)?;
-        let result = self.lock(&file, whole_file(kind, owner), true, false).await;
-        if !wait || result != Err(Errno::EAGAIN) {
+        if !is_flock {
+            return self.lock(&file, Lock { end: lock.end.min(END), ..lock }, false, interrupted).await;
+        }
+        // Mounts of release 3 send `flock` as an `fcntl` lock, and only a newer MDS relates the two forms.
+        self.convert(&file, whole_file(lock.kind, lock.owner), file.volume.is_identified().await?, interrupted).await
+    }
+
+    /// As on Linux, a `flock` conversion that has to wait gives up the old lock, so that two of them cannot deadlock.
+    async fn convert(
+        &self,
+        file: &OpenFile,
+        lock: Lock,
+        is_flock: bool,
+        wait_until: Option<impl Future<Output = ()>>,
+    ) -> Result<()> {
+        let result = self.try_lock(file, lock, is_flock).await;
+        if wait_until.is_none() || result != Err(Errno::EAGAIN) {
             return result;
         }
-        // As on Linux, a conversion that has to wait gives up the old lock, so that two of them cannot deadlock.
-        self.unlock_all(&file, (owner, true)).await?;
-        self.lock(&file, whole_file(kind, owner), true, true).await
+        self.unlock_all(file, (lock.owner, is_flock)).await?;
+        self.lock(file, lock, is_flock, wait_until).await
     }
 
     pub(super) async fn unlock_all(&self, file: &OpenFile, (owner, is_flock): (u64, bool)) -> Result<()> {
-        self.lock(file, whole_file(LockKind::Unlock, owner), is_flock, false).await
+        self.try_lock(file, whole_file(LockKind::Unlock, owner), is_flock).await
     }
 
-    async fn lock(&self, file: &OpenFile, lock: Lock, is_flock: bool, wait: bool) -> Result<()> {
+    async fn lock(
+        &self,
+        file: &OpenFile,
+        lock: Lock,
+        is_flock: bool,
+        wait_until: Option<impl Future<Output = ()>>,
+    ) -> Result<()> {
+        let Some(interrupted) = wait_until else { return self.try_lock(file, lock, is_flock).await };
+        let (mut interrupted, mut pause) = (pin!(interrupted), PAUSE_MIN);
+        loop {
+            match self.try_lock(file, lock, is_flock).await {
+                Err(Errno::EAGAIN) if timeout(pause, &mut interrupted).await.is_ok() => return Err(Errno::EINTR),
+                Err(Errno::EAGAIN) => pause = PAUSE_MAX.min(pause * 2),
+                result => return result,
+            }
+        }
+    }
+
+    async fn try_lock(&self, file: &OpenFile, lock: Lock, is_flock: bool) -> Result<()> {
         // A file in a snapshot has no writer, so every lock on it succeeds.
         let (Some(handle), ino) = (file.live(), file.id.number()) else { return Ok(()) };
-        let (owner, mut pause) = ((lock.owner, is_flock), PAUSE_MIN);
-        loop {
-            // Noted first, so that closing the file releases a lock whose caller gave up before the reply.
-            file.volume.note_lock_owner(ino, handle, owner, true)?;
-            match file.volume.call(0, &file.caller, Operation::SetLock { ino, lock, is_flock }).await.map(drop) {
-                Err(Errno::EAGAIN) if wait => sleep_until(Instant::now() + pause).await,
-                result => break result?,
-            }
-            pause = PAUSE_MAX.min(pause * 2);
-        }
+        let owner = (lock.owner, is_flock);
+        // Noted first, so that closing the file releases a lock whose caller gave up before the reply.
+        file.volume.note_lock_owner(ino, handle, owner, true)?;
+        file.volume.call(0, &file.caller, Operation::SetLock { ino, lock, is_flock }).await?;
         let is_cleared = (lock.kind, lock.start, lock.end) == (LockKind::Unlock, 0, END);
         file.volume.note_lock_owner(ino, handle, owner, !is_cleared)
     }

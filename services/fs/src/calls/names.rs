@@ -79,7 +79,10 @@ impl FileSystem {
     /// Gives a file another name in the same volume.
     pub async fn link(&self, id: InodeId, parent: InodeId, name: &[u8], caller: &Credentials) -> Result<Attr> {
         check_same_volume(id, parent)?;
-        self.change(parent, caller, Operation::Link { ino: id.number(), name: name_in(parent, name)? }).await
+        let (ino, name, volume) = (id.number(), name_in(parent, name)?, self.writable(parent)?);
+        let operation =
+            if volume.is_unnamed(ino) { Operation::LinkUnnamed { ino, name } } else { Operation::Link { ino, name } };
+        self.change(parent, caller, operation).await.inspect(|_| volume.set_unnamed(ino, false))
     }
 
     /// Removes a name of a file. The file lives on while any client has it open.
@@ -97,7 +100,7 @@ impl FileSystem {
         self.writable(parent)?.call(0, caller, operation).await.map(drop)
     }
 
-    /// Renames atomically within one volume. `flags` is zero, `RENAME_NOREPLACE` or `RENAME_EXCHANGE`.
+    /// Renames atomically within one volume. `flags` are those of `renameat2`.
     pub async fn rename(
         &self,
         parent: InodeId,

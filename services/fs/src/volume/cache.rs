@@ -4,12 +4,13 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use mds_state::{
     Errno, Ino, Inode,
+    format::Entry,
     protocol::{
         Claim, ClientMessage, Context, Flush, InodeUpdate, Level, Operation, Outcome, Release, Reply, Request, Written,
     },
 };
 
-use super::{Response, State, Volume};
+use super::{Response, State, Volume, is_change, mirror::Mirror};
 use crate::{Handle, Result, buffer::Buffer};
 
 /// Inodes that stay cached when the cache is trimmed, besides those in use.
@@ -23,6 +24,8 @@ const ENTRIES_MAX: usize = 131_072;
 pub(super) struct Grant {
     pub id: u64,
     pub data_end: u64,
+    /// The end of the data that the OSDs have.
+    pub stored_end: u64,
     pub window: Range<u64>,
     pub context: Arc<Context>,
 }
@@ -32,8 +35,17 @@ pub(super) struct Open {
     pub is_writable: bool,
     /// Buffered data or locks were lost with a session, so every later call fails.
     pub is_lost: bool,
-    /// A failed write that the handle has not reported yet.
+    /// A failed write that no `fsync` of the handle has reported yet.
     pub error: Option<Errno>,
+    /// The next write also reports `error`.
+    pub fails_write: bool,
+}
+
+/// A part of a listing.
+#[derive(Debug)]
+struct Page {
+    entries: Vec<(u64, Entry)>,
+    next: Option<u64>,
 }
 
 /// The cached names of a directory.
@@ -42,6 +54,8 @@ struct Entries {
     /// Zero stands for a name that does not exist.
     names: BTreeMap<Vec<u8>, Ino>,
     existing: u64,
+    /// By the position at which each starts.
+    pages: BTreeMap<u64, Page>,
 }
 
 impl Entries {
@@ -74,6 +88,10 @@ pub(super) struct Node {
     users: u32,
     /// The level to which the lease is lowered once it has no users and no buffered data.
     pub lowering_to: Option<Level>,
+    /// A write-back waits for another grant, so the present one ends although the kernel still has pages.
+    pub needs_other_grant: bool,
+    /// The file was created without a name, and may get one.
+    pub is_unnamed: bool,
     pub opens: BTreeMap<Handle, Open>,
     /// The lock owners, for `fcntl` and for `flock`, that may hold locks, with the handle that each used last.
     pub lock_owners: BTreeMap<(u64, bool), Handle>,
@@ -99,12 +117,37 @@ impl Node {
         self.entries.names.get(name).copied().or(is_complete.then_some(0))
     }
 
+    pub fn listing(&self, position: u64) -> Option<Outcome> {
+        let (_, Page { entries, next }) = self.entries.pages.range(..=position).next_back()?;
+        let rest = &entries[entries.partition_point(|entry| entry.0 < position)..];
+        next.is_none_or(|next| position < next).then(|| Outcome::Entries { entries: rest.to_vec(), next: *next })
+    }
+
+    /// The writes that the OSDs have.
     pub fn flush_report(&self) -> Option<Flush> {
-        self.grant.as_ref().map(|grant| Flush { grant: grant.id, written: self.written })
+        let grant = self.grant.as_ref()?;
+        Some(Flush {
+            grant: grant.id,
+            written: self.written.map(|written| Written { data_end: grant.stored_end, ..written }),
+        })
+    }
+
+    pub fn assert_invariants(&self) {
+        let is_cached = self.inode.is_some() || !self.entries.names.is_empty() || !self.entries.pages.is_empty();
+        assert!(!is_cached || self.level == Level::Shared, "metadata is cached without a lease");
+        assert!(self.buffer.bytes() == 0 || self.grant.is_some(), "data is buffered without a write grant");
+        let running = self.flushes_started - self.flushes_finished;
+        assert_eq!(running, u64::from(self.buffer.is_flushing()), "one flush of a file runs at a time");
+        if let Some(grant) = &self.grant {
+            assert_eq!(self.level, Level::Shared, "a write grant includes a shared lease");
+            let end = self.written.map_or(grant.stored_end, |written| written.data_end);
+            assert!(end <= grant.window.end.max(grant.data_end), "a write is outside its grant");
+            assert!(end <= grant.stored_end || self.buffer.bytes() > 0, "the size covers data that was dropped");
+        }
     }
 
     fn is_idle(&self) -> bool {
-        self.users == 0 && self.opens.is_empty() && self.grant.is_none()
+        self.users == 0 && self.opens.is_empty() && self.grant.is_none() && self.lowering_to.is_none()
     }
 
     fn forget_metadata(&mut self) {
@@ -140,6 +183,7 @@ impl State {
         let node = self.nodes.get_mut(&ino)?;
         self.uses += 1;
         node.last_use = self.uses;
+        node.assert_invariants();
         node.view()
     }
 
@@ -183,12 +227,19 @@ impl Volume {
         }
         if let Some(write) = write {
             let node = state.nodes.entry(write.ino).or_default();
-            let context = Arc::new(write.context);
-            node.grant = Some(Grant { id: write.grant, data_end: write.data_end, window: write.window, context });
+            assert_eq!(node.buffer.bytes(), 0, "a write grant arrives only after the previous one was flushed");
+            let (context, data_end) = (Arc::new(write.context), write.data_end);
+            node.grant = Some(Grant { id: write.grant, data_end, stored_end: data_end, window: write.window, context });
             node.written = None;
         }
         let leased = match (&request.operation, &outcome) {
-            (Operation::Acquire { .. } | Operation::Create { open: true, .. }, &Outcome::Done(ino)) => Some(ino),
+            (
+                Operation::Acquire { .. }
+                | Operation::WriteBack { .. }
+                | Operation::Create { open: true, .. }
+                | Operation::CreateUnnamed { .. },
+                &Outcome::Done(ino),
+            ) => Some(ino),
             _ => None,
         };
         let leased = leased.filter(|&ino| inodes.iter().any(|update| update.ino == ino && update.lease.is_some()));
@@ -197,7 +248,8 @@ impl Volume {
         for update in inodes {
             let (ino, is_unlinked) = (update.ino, update.inode.nlink == 0);
             views.extend(state.update(update).map(|inode| (ino, inode)));
-            if is_unlinked && state.nodes.get(&ino).is_some_and(|node| node.opens.is_empty()) {
+            let is_unused = state.nodes.get(&ino).is_some_and(|node| node.opens.is_empty());
+            if is_unlinked && is_unused && !state.kernel(ino, Mirror::is_pinned) {
                 self.give_up(state, ino, Level::Pin);
             }
         }
@@ -205,13 +257,34 @@ impl Volume {
             if let Some(node) = state.nodes.get_mut(&name.directory).filter(|node| node.level == Level::Shared) {
                 node.entries.insert(name.name, ino);
                 state.entries_added += 1;
+                if is_change(&request.operation) {
+                    node.entries.pages.clear();
+                }
             }
+        }
+        match (&request.operation, &outcome) {
+            (&Operation::ReadDir { directory, position }, Outcome::Entries { entries, next }) => {
+                if let Some(node) = state.nodes.get_mut(&directory).filter(|node| node.level == Level::Shared) {
+                    entries.iter().for_each(|(_, entry)| node.entries.insert(entry.name.clone(), entry.ino));
+                    node.entries.pages.insert(position, Page { entries: entries.clone(), next: *next });
+                    state.entries_added += entries.len() + 1;
+                }
+            }
+            // Other clients may still cache the file, so this grant must serve no other write.
+            (&Operation::WriteBack { ino, .. }, _) => {
+                state.nodes.entry(ino).or_default().needs_other_grant = false;
+                self.give_up(state, ino, Level::Pin);
+            }
+            _ => {}
         }
         self.trim(state);
         Ok(Response { outcome, inodes: views, lease })
     }
 
     pub(super) fn recall(self: &Arc<Self>, state: &mut State, ino: Ino, serial: u64, keep: Level) {
+        if let Some(mirror) = state.mirrors.get_mut(&ino).filter(|_| keep < Level::Shared) {
+            mirror.note_recall(self.backend.now());
+        }
         if state.nodes.contains_key(&ino) {
             self.give_up(state, ino, keep);
         } else {
@@ -227,27 +300,45 @@ impl Volume {
         }
     }
 
-    /// Returns what a closed handle no longer needs.
+    /// Returns what the open files and the kernel no longer need.
     pub(super) fn relax(self: &Arc<Self>, state: &mut State, ino: Ino) {
         let Some(node) = state.nodes.get(&ino) else { return };
         if node.opens.is_empty() && node.inode.as_ref().is_none_or(|inode| inode.nlink == 0) {
             self.give_up(state, ino, Level::Pin);
         } else if node.grant.is_some() && !node.opens.values().any(|open| open.is_writable) {
             self.give_up(state, ino, Level::Shared);
+        } else {
+            self.advance(state, ino);
         }
     }
 
     /// Takes the next step of lowering a lease.
-    fn advance(self: &Arc<Self>, state: &mut State, ino: Ino) {
-        let Some(node) = state.nodes.get_mut(&ino) else { return };
+    pub(super) fn advance(self: &Arc<Self>, state: &mut State, ino: Ino) {
+        let Some(node) = state.nodes.get(&ino) else { return };
         let Some(keep) = node.lowering_to else { return };
-        if node.buffer.bytes() > 0 || node.users > 0 {
+        if node.buffer.bytes() > 0 || node.users > 0 || state.kernel(ino, Mirror::awaits_append) {
             return self.start_flush(state, ino);
         }
+        let must_end_grant = node.needs_other_grant && node.grant.is_some();
+        if keep == Level::Shared || !self.invalidate(state, ino) {
+            self.release(state, ino, keep, None);
+        } else if must_end_grant {
+            self.release(state, ino, Level::Shared, Some(keep));
+        }
+    }
+
+    /// Ends the write grant and lowers the lease now. `later` is the level to which it still has to be lowered.
+    fn release(&self, state: &mut State, ino: Ino, keep: Level, later: Option<Level>) {
+        let is_pinned = state.kernel(ino, Mirror::is_pinned);
+        let is_in_kernel = state.kernel(ino, |mirror| mirror.needs_lease(self.backend.now()));
+        let node = state.nodes.get_mut(&ino).expect("the caller has found the node");
+        node.assert_invariants();
+        assert!(node.users == 0 && node.buffer.bytes() == 0, "a lease is returned during its I/O");
+        assert!(keep == Level::Shared || !is_in_kernel, "a lease is returned while the kernel uses it");
         let flush = node.flush_report();
         let level = node.level.min(keep);
-        let level = if level == Level::Pin && node.opens.is_empty() { Level::None } else { level };
-        (node.grant, node.lowering_to) = (None, None);
+        let level = if level == Level::Pin && node.opens.is_empty() && !is_pinned { Level::None } else { level };
+        (node.grant, node.lowering_to) = (None, later);
         if level < Level::Shared {
             self.lose_shared(ino, node);
         }
@@ -262,17 +353,18 @@ impl Volume {
     fn lose_shared(&self, ino: Ino, node: &mut Node) {
         let is_deleted = node.opens.is_empty() && node.inode.as_ref().is_some_and(|inode| inode.nlink == 0);
         if node.level == Level::Shared && node.was_opened && !is_deleted {
-            (self.invalidate)(ino);
+            self.front_end.report_lost_lease(self.root.sibling(ino));
         }
         node.forget_metadata();
     }
 
     /// Keeps the cache within its limits.
-    fn trim(&self, state: &mut State) {
+    fn trim(self: &Arc<Self>, state: &mut State) {
         if state.entries_added > ENTRIES_MAX {
             state.entries_added = 0;
             state.nodes.values_mut().for_each(|node| node.entries.clear());
         }
+        state.trim_at = state.trim_at.min(state.nodes.len() + NODES_SLACK);
         if state.nodes.len() < state.trim_at.max(NODES_KEPT + NODES_SLACK) {
             return;
         }
@@ -281,25 +373,34 @@ impl Volume {
         idle.sort_unstable();
         idle.truncate(idle.len().saturating_sub(NODES_KEPT));
         let mut releases = Vec::new();
-        for (ino, mut node) in idle.into_iter().filter_map(|(_, ino)| state.nodes.remove_entry(&ino)) {
-            self.lose_shared(ino, &mut node);
-            releases.push(Release { ino, serial: node.serial, level: Level::None, flush: None });
+        for (_, ino) in idle {
+            state.mirrors.get_mut(&ino).into_iter().for_each(Mirror::unpin);
+            if state.kernel(ino, |mirror| mirror.needs_lease(self.backend.now())) {
+                self.give_up(state, ino, Level::Pin);
+            } else if !state.kernel(ino, Mirror::is_pinned)
+                && let Some(mut node) = state.nodes.remove(&ino)
+            {
+                self.lose_shared(ino, &mut node);
+                releases.push(Release { ino, serial: node.serial, level: Level::None, flush: None });
+            }
         }
         state.trim_at = state.nodes.len() + NODES_SLACK;
         state.send(&ClientMessage::Release(releases));
     }
 
     /// Prepares a reconnect, after which lost replies may have made any cached metadata stale. Returns the leases that
-    /// open files and running I/O still need.
-    pub(super) fn drop_cache(&self, state: &mut State) -> Vec<Claim> {
-        state.nodes.retain(|&ino, node| {
-            if node.is_idle() {
-                self.lose_shared(ino, node);
+    /// open files, running I/O and the kernel still need.
+    pub(super) fn drop_cache(self: &Arc<Self>, state: &mut State) -> Vec<Claim> {
+        assert!(state.sender.is_none(), "the claims replace the releases");
+        for ino in state.nodes.keys().copied().collect::<Vec<_>>() {
+            if state.nodes[&ino].is_idle() || state.kernel(ino, |mirror| mirror.needs_lease(self.backend.now())) {
+                self.give_up(state, ino, Level::Pin);
             }
+        }
+        for node in state.nodes.values_mut() {
             node.forget_metadata();
             node.serial = 0;
-            !node.is_idle()
-        });
+        }
         let claim = |(&ino, node): (&Ino, &Node)| Claim {
             ino,
             level: node.level,
@@ -309,23 +410,29 @@ impl Volume {
     }
 
     /// Drops the leases of a lost session. A handle survives unless data or a lock that it may rely on is lost.
-    pub(super) fn lose_leases(&self, state: &mut State) {
+    pub(super) fn lose_leases(self: &Arc<Self>, state: &mut State) {
         let had_locks = state.nodes.values().any(|node| !node.lock_owners.is_empty());
         for ino in state.writers() {
             if state.nodes[&ino].buffer.bytes() > 0 {
                 state.fail_writes(ino, Errno::EIO);
             }
         }
-        state.buffered_bytes = 0;
+        let dropped: usize = state.nodes.values().map(|node| node.buffer.bytes()).sum();
+        assert_eq!(std::mem::take(&mut state.buffered_bytes), dropped, "the buffers and their total disagree");
         state.nodes.retain(|&ino, node| {
             self.lose_shared(ino, node);
-            let (had_grant, was_locked) = (node.grant.is_some(), !node.lock_owners.is_empty());
+            let (had_data, was_locked) = (node.buffer.bytes() > 0, !node.lock_owners.is_empty());
             let mut opens = std::mem::take(&mut node.opens);
             for open in opens.values_mut() {
-                open.is_lost |= was_locked || (open.is_writable && (had_grant || had_locks));
+                assert!(!had_data || open.error.is_some(), "buffered data is dropped silently");
+                open.is_lost |= was_locked || (open.is_writable && (had_data || had_locks));
             }
             *node = Node { opens, was_opened: true, ..Node::default() };
             !node.opens.is_empty()
         });
+        state.mirrors.values_mut().for_each(Mirror::lose_session);
+        for ino in state.mirrors.keys().copied().collect::<Vec<_>>() {
+            self.invalidate(state, ino);
+        }
     }
 }

@@ -1,32 +1,30 @@
-//! Open files: reading, buffered writing, flushing, and the record of their locks.
+//! Open files: their leases, reads, and the record of their locks.
 
-use std::{collections::BTreeSet, ops::Range, sync::Arc};
+use std::{ops::Range, sync::Arc};
 
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, TryStreamExt, stream};
 use mds_state::{
-    Errno, FILE_BYTES_MAX, Ino, Inode, OBJECT_BYTES,
+    Errno, Ino, Inode, OBJECT_BYTES,
     format::object_extents,
-    protocol::{Operation, WriteIntent, Written},
+    protocol::{Operation, WriteIntent},
 };
 use types::{Error, ErrorCode};
 
 use super::{
     Lease, State, Volume,
     cache::{Node, Open},
+    mirror::{Mirror, PageUse},
 };
 use crate::{
     Handle, Result,
     backend::{Attachment, DataOperation},
     buffer::{Extents, length},
+    kernel::Route,
 };
 
-/// Buffered bytes of one file at which a flush starts.
-const FLUSH_BYTES: usize = 4 << 20;
-/// Buffered bytes of one volume at which writers wait.
-const BUFFER_BYTES_MAX: usize = 64 << 20;
 /// Operations on objects that one read, flush or hole has in flight.
-const PARALLEL_OBJECTS: usize = 16;
+pub(super) const PARALLEL_OBJECTS: usize = 16;
 
 /// Where a handle reads.
 pub(crate) enum Source {
@@ -36,15 +34,24 @@ pub(crate) enum Source {
 }
 
 /// What an operation on data objects needs from the session.
-struct Access {
-    attachment: Arc<dyn Attachment>,
-    barrier: u32,
-    generation: u64,
+pub(super) struct Access {
+    pub attachment: Arc<dyn Attachment>,
+    pub barrier: u32,
+    pub generation: u64,
+}
+
+/// The lease that an operation needs.
+#[derive(Clone, Copy)]
+pub(super) enum Need {
+    Read,
+    Write(WriteIntent),
+    /// A write of dirty pages that a recall waits for.
+    WriteBack(WriteIntent),
 }
 
 /// The right to request a write grant on a file. A second request of the same client would recall the first one's
 /// grant, and parallel writers would go on taking it from each other.
-struct Acquiring<'a>(&'a Volume, Ino);
+struct Acquiring<'a>(&'a Volume, (Ino, bool));
 
 impl Drop for Acquiring<'_> {
     fn drop(&mut self) {
@@ -54,32 +61,26 @@ impl Drop for Acquiring<'_> {
 }
 
 impl State {
-    fn access(&self) -> Result<Access> {
+    pub(super) fn access(&self) -> Result<Access> {
         let attachment = self.attachment.clone().ok_or(Errno::EIO)?;
         Ok(Access { attachment, barrier: self.barrier, generation: self.generation })
     }
 
-    fn open_node(&mut self, ino: Ino, handle: Handle) -> Result<&mut Node> {
+    pub(super) fn open_node(&mut self, ino: Ino, handle: Handle) -> Result<&mut Node> {
         self.check_usable()?;
         let node = self.nodes.get_mut(&ino).ok_or(Errno::EBADF)?;
         if node.opens.get(&handle).ok_or(Errno::EBADF)?.is_lost { Err(Errno::EIO) } else { Ok(node) }
-    }
-
-    /// Reports a failed background write, once.
-    fn take_error(&mut self, ino: Ino, handle: Handle) -> Result<()> {
-        let error = self.open_node(ino, handle)?.opens.get_mut(&handle).and_then(|open| open.error.take());
-        error.map_or(Ok(()), Err)
     }
 }
 
 impl Volume {
     /// Runs `attempt` under a shared lease until it returns a value, and requests a lease whenever it does not. After a
     /// grant, the attempt runs even if the lease is being recalled, so that every grant makes progress.
-    async fn with_lease<T>(
-        &self,
+    pub(super) async fn with_lease<T>(
+        self: &Arc<Self>,
         ino: Ino,
         handle: Option<Handle>,
-        write: Option<WriteIntent>,
+        need: Need,
         mut attempt: impl FnMut(&mut State, Inode) -> Result<Option<T>>,
     ) -> Result<T> {
         let (mut granted, mut acquiring): (Option<Lease>, _) = (None, None);
@@ -88,7 +89,13 @@ impl Volume {
             let step = |state: &mut State| {
                 handle.map(|handle| state.open_node(ino, handle)).transpose()?;
                 let is_recalled = state.nodes.get(&ino).is_some_and(|node| node.lowering_to.is_some());
-                match state.cached(ino).filter(|_| !is_recalled || generation == Some(state.generation)) {
+                let precedes_recall = generation == Some(state.generation)
+                    || match need {
+                        Need::Read => false,
+                        Need::Write(_) => state.kernel(ino, Mirror::awaits_append),
+                        Need::WriteBack(_) => true,
+                    };
+                match state.cached(ino).filter(|_| !is_recalled || precedes_recall) {
                     Some(inode) => attempt(state, inode),
                     None => Ok(None),
                 }
@@ -97,19 +104,30 @@ impl Volume {
                 return Ok(value);
             }
             drop(granted.take());
-            if write.is_some() && acquiring.is_none() {
-                self.until(|state| state.acquiring.insert(ino).then_some(())).await;
+            if !matches!(need, Need::Read) && acquiring.is_none() {
+                let key = (ino, matches!(need, Need::WriteBack(_)));
+                self.until(|state| state.acquiring.insert(key).then_some(())).await;
                 // The task that had the right before may have got a grant that serves this write too.
-                acquiring = Some(Acquiring(self, ino));
+                acquiring = Some(Acquiring(self, key));
                 continue;
             }
-            granted = self.ask(0, Operation::Acquire { ino, write }).await?.lease;
+            let operation = match need {
+                Need::Read => Operation::Acquire { ino, write: None },
+                Need::Write(write) => Operation::Acquire { ino, write: Some(write) },
+                Need::WriteBack(write) => {
+                    let mut state = self.lock();
+                    state.nodes.get_mut(&ino).ok_or(Errno::EBADF)?.needs_other_grant = true;
+                    self.advance(&mut state, ino);
+                    Operation::WriteBack { ino, write }
+                }
+            };
+            granted = self.ask(0, operation).await?.lease;
         }
     }
 
     /// Registers a handle if `check` accepts the inode. `created` is the lease from the file's creation.
     pub async fn open(
-        &self,
+        self: &Arc<Self>,
         ino: Ino,
         (handle, is_writable): (Handle, bool),
         created: Option<Lease>,
@@ -117,7 +135,7 @@ impl Volume {
     ) -> Result<()> {
         let register = |state: &mut State| {
             let node = state.nodes.entry(ino).or_default();
-            node.opens.insert(handle, Open { is_writable, is_lost: false, error: None });
+            node.opens.insert(handle, Open { is_writable, is_lost: false, error: None, fails_write: false });
             node.was_opened = true;
         };
         if let Some(lease) = created {
@@ -127,7 +145,7 @@ impl Volume {
                 return Ok(());
             }
         }
-        self.with_lease(ino, None, None, |state, inode| {
+        self.with_lease(ino, None, Need::Read, |state, inode| {
             check(&inode)?;
             register(state);
             Ok(Some(()))
@@ -147,7 +165,7 @@ impl Volume {
         }
     }
 
-    pub async fn read(self: &Arc<Self>, ino: Ino, source: &Source, range: Range<u64>) -> Result<Bytes> {
+    pub async fn read(self: &Arc<Self>, ino: Ino, source: &Source, range: Range<u64>, route: Route) -> Result<Bytes> {
         loop {
             let bounds = |inode: &Inode| (range.start.min(inode.size)..range.end.min(inode.size), inode.data_end);
             let (access, (range, data_end), buffered, snapshot, _lease) = match source {
@@ -155,11 +173,18 @@ impl Volume {
                     (self.when_valid(|state| state.access()).await?, bounds(inode), Vec::new(), *snapshot, None)
                 }
                 &Source::Live(handle) => {
+                    let request = (route == Route::Cached).then(|| self.register(ino, &range, PageUse::Filling));
                     let start = |state: &mut State, inode: Inode| {
-                        let buffered = state.open_node(ino, handle)?.buffer.read(&bounds(&inode).0);
+                        let mut buffered = state.open_node(ino, handle)?.buffer.read(&bounds(&inode).0);
+                        if let Some(request) = &request {
+                            let mirror = state.mirrors.entry(ino).or_default();
+                            mirror.remove_request(request.id);
+                            buffered.extend(mirror.waiting_writes_in(&bounds(&inode).0));
+                            mirror.note_pages(range.end > inode.size);
+                        }
                         Ok(Some((state.access()?, bounds(&inode), buffered, 0, Some(self.hold(state, ino)))))
                     };
-                    self.with_lease(ino, Some(handle), None, start).await?
+                    self.with_lease(ino, Some(handle), Need::Read, start).await?
                 }
             };
             let is_buffered = buffered.last().is_some_and(|(_, data)| data.len() as u64 == range.end - range.start);
@@ -172,146 +197,18 @@ impl Volume {
         }
     }
 
-    /// Buffers a write, at the end of the file if there is no offset.
-    pub async fn write(self: &Arc<Self>, ino: Ino, handle: Handle, offset: Option<u64>, data: &[u8]) -> Result<()> {
-        self.until(|state| {
-            if state.buffered_bytes >= BUFFER_BYTES_MAX {
-                self.flush_all(state);
-            }
-            (state.buffered_bytes < BUFFER_BYTES_MAX).then_some(())
-        })
-        .await;
-        let intent = WriteIntent { offset, length: data.len() as u64 };
-        self.with_lease(ino, Some(handle), Some(intent), |state, inode| {
-            state.take_error(ino, handle)?;
-            let node = state.open_node(ino, handle)?;
-            let start = offset.unwrap_or(inode.size);
-            let end = start.checked_add(intent.length).filter(|&end| end <= FILE_BYTES_MAX).ok_or(Errno::EFBIG)?;
-            let Some(grant) = &node.grant else { return Ok(None) };
-            let is_overwrite = end <= grant.data_end && !inode.holes.overlap(&(start..end));
-            if !is_overwrite && (start < grant.window.start || end > grant.window.end) {
-                return Ok(None);
-            }
-            node.written =
-                Some(Written { data_end: inode.data_end.max(end), mtime: self.backend.wall().after(inode.ctime) });
-            let before = node.buffer.bytes();
-            node.buffer.write(start, data);
-            let (after, is_due) = (node.buffer.bytes(), node.buffer.dirty_bytes() >= FLUSH_BYTES);
-            state.buffered_bytes = state.buffered_bytes + after - before;
-            if is_due {
-                self.start_flush(state, ino);
-            }
-            Ok(Some(()))
-        })
-        .await
+    pub fn is_unnamed(&self, ino: Ino) -> bool {
+        self.lock().nodes.get(&ino).is_some_and(|node| node.is_unnamed)
     }
 
-    /// Zeroes a range without changing the size. Dropping the future does not stop it.
-    pub async fn punch(self: &Arc<Self>, ino: Ino, handle: Handle, range: Range<u64>) -> Result<()> {
-        let start = |state: &mut State, inode: Inode| {
-            let node = state.open_node(ino, handle)?;
-            let Some(context) = node.grant.as_ref().map(|grant| Arc::clone(&grant.context)) else { return Ok(None) };
-            node.written = Some(Written { data_end: inode.data_end, mtime: self.backend.wall().after(inode.ctime) });
-            let ranges = inode.holes.outside(range.start..range.end.min(inode.data_end));
-            Ok(Some((state.access()?, context, ranges, self.hold(state, ino))))
-        };
-        let intent = WriteIntent { offset: Some(0), length: 0 };
-        let (access, context, ranges, lease) = self.with_lease(ino, Some(handle), Some(intent), start).await?;
-        let volume = Arc::clone(self);
-        let work = async move {
-            volume.flush(ino, Some(handle)).await?;
-            let zero = |(index, range)| (index, DataOperation::Zero(range, Arc::clone(&context)));
-            let mut result = Ok(());
-            for range in ranges {
-                result = result.and(change_objects(&access, ino, object_extents(range).map(zero)).await);
-            }
-            drop(lease);
-            result.map_err(|error| volume.errno_of(access.generation, ino, &error))
-        };
-        self.runtime.spawn(work).await.map_err(|_| Errno::EIO)?
-    }
-
-    /// Waits until the OSDs have everything that was written before the call. Reports a failed write once per handle,
-    /// and once without a handle.
-    pub async fn flush(self: &Arc<Self>, ino: Ino, handle: Option<Handle>) -> Result<()> {
-        let (generation, target) = {
-            let mut state = self.lock();
-            let awaited = |node: &Node| node.flushes_started + u64::from(node.buffer.dirty_bytes() > 0);
-            let target = state.nodes.get(&ino).map_or(0, awaited);
-            self.start_flush(&mut state, ino);
-            (state.generation, target)
-        };
-        self.until(|state| {
-            let is_done = |node: &Node| node.flushes_finished >= target || node.buffer.bytes() == 0;
-            (state.generation != generation || state.nodes.get(&ino).is_none_or(is_done)).then(|| match handle {
-                Some(handle) => state.take_error(ino, handle),
-                None => state.write_errors.remove(&ino).map_or_else(|| state.check_usable(), Err),
-            })
-        })
-        .await
-    }
-
-    /// Flushes the data, and then makes the size and the modification time durable.
-    pub async fn sync(self: &Arc<Self>, ino: Ino, handle: Option<Handle>) -> Result<()> {
-        let flush = self.lock().nodes.get(&ino).and_then(Node::flush_report);
-        self.flush(ino, handle).await?;
-        self.ask(0, Operation::Sync { ino, flush }).await.map(drop)
-    }
-
-    pub async fn sync_all(self: &Arc<Self>) -> Result<()> {
-        let files: BTreeSet<Ino> = {
-            let state = self.lock();
-            state.writers().into_iter().chain(state.write_errors.keys().copied()).collect()
-        };
-        let results: Vec<_> =
-            stream::iter(files).map(|ino| self.sync(ino, None)).buffered(PARALLEL_OBJECTS).collect().await;
-        results.into_iter().collect()
-    }
-
-    pub(super) fn flush_all(self: &Arc<Self>, state: &mut State) {
-        if state.buffered_bytes > 0 {
-            state.writers().into_iter().for_each(|ino| self.start_flush(state, ino));
+    pub fn set_unnamed(&self, ino: Ino, is_unnamed: bool) {
+        if let Some(node) = self.lock().nodes.get_mut(&ino) {
+            node.is_unnamed = is_unnamed;
         }
-    }
-
-    /// Sends a file's buffered data to the OSDs. One flush per file runs at a time, so writes keep their order.
-    pub(super) fn start_flush(self: &Arc<Self>, state: &mut State, ino: Ino) {
-        let Some(node) = state.nodes.get_mut(&ino).filter(|node| node.buffer.dirty_bytes() > 0) else { return };
-        node.is_flush_wanted = node.buffer.is_flushing();
-        let (false, Some(grant)) = (node.is_flush_wanted, &node.grant) else { return };
-        let (context, operations) = (Arc::clone(&grant.context), node.buffer.start_flush());
-        node.flushes_started += 1;
-        let (volume, generation, access) = (Arc::clone(self), state.generation, state.access());
-        self.runtime.spawn(async move {
-            let write = |(index, parts)| (index, DataOperation::Write(parts, Arc::clone(&context)));
-            let result = match access {
-                Ok(access) => change_objects(&access, ino, operations.into_iter().map(write)).await,
-                Err(errno) => Err(errno.into()),
-            };
-            volume.finish_flush(generation, ino, result.err().map(|error| volume.errno_of(generation, ino, &error)));
-        });
-    }
-
-    fn finish_flush(self: &Arc<Self>, generation: u64, ino: Ino, error: Option<Errno>) {
-        let state = &mut *self.lock();
-        let Some(node) = state.nodes.get_mut(&ino).filter(|_| state.generation == generation) else { return };
-        state.buffered_bytes -= node.buffer.bytes() - node.buffer.dirty_bytes();
-        node.buffer.finish_flush();
-        node.flushes_finished += 1;
-        let (lowering_to, is_flush_wanted) = (node.lowering_to, node.is_flush_wanted);
-        if let Some(errno) = error {
-            state.fail_writes(ino, errno);
-        }
-        match lowering_to {
-            Some(keep) => self.give_up(state, ino, keep),
-            None if is_flush_wanted => self.start_flush(state, ino),
-            None => {}
-        }
-        self.changed.notify_waiters();
     }
 
     /// Logs the error of a data object. A blocklisted client starts a new session.
-    fn errno_of(&self, generation: u64, ino: Ino, error: &Error) -> Errno {
+    pub(super) fn errno_of(self: &Arc<Self>, generation: u64, ino: Ino, error: &Error) -> Errno {
         tracing::warn!(volume = self.id, ino, %error, "cannot access file data");
         let mut state = self.lock();
         if error.code() == Some(ErrorCode::Blocklisted) && state.generation == generation {
@@ -344,27 +241,6 @@ async fn read_objects(access: &Access, ino: Ino, range: Range<u64>, snapshot: u6
         Ok((offset, access.attachment.data(access.barrier, ino, index, DataOperation::Read(range, snapshot)).await?))
     };
     stream::iter(object_extents(range)).map(read).buffered(PARALLEL_OBJECTS).try_collect().await
-}
-
-/// Waits for every operation even after a failure, so that none is in flight when the write grant ends.
-async fn change_objects(
-    access: &Access,
-    ino: Ino,
-    operations: impl Iterator<Item = (u64, DataOperation)> + Send,
-) -> types::Result<()> {
-    let (mut operations, mut running, mut result) = (operations.fuse(), stream::FuturesUnordered::new(), Ok(()));
-    loop {
-        while result.is_ok()
-            && running.len() < PARALLEL_OBJECTS
-            && let Some((index, operation)) = operations.next()
-        {
-            running.push(access.attachment.data(access.barrier, ino, index, operation));
-        }
-        match running.next().await {
-            Some(outcome) => result = result.and(outcome.map(drop)),
-            None => return result,
-        }
-    }
 }
 
 /// The bytes of a range: zeros, overlaid with the parts in order.

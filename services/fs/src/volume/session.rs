@@ -5,12 +5,12 @@ use std::{mem, sync::Arc, time::Duration};
 use futures::StreamExt;
 use mds_state::{
     Errno,
-    protocol::{ClientMessage, Hello, Level, ServerMessage},
+    protocol::{ClientMessage, Hello, Identity, Level, ServerMessage},
 };
 use tokio::time::{Instant, sleep_until, timeout};
 use types::{Error, ErrorCode, ErrorKind, Time};
 
-use super::{State, Volume};
+use super::{State, Volume, is_change};
 use crate::{
     Result,
     backend::{Attachment, Connection},
@@ -89,6 +89,13 @@ impl Volume {
             }
             let claims = self.drop_cache(&mut state);
             sender(&ClientMessage::Hello(Hello { volume: self.id, client, session: state.session, attempt, claims }));
+            state.is_identified |= state.session.is_none() && state.has_release_4();
+            if state.is_identified {
+                // A client that was replaced must not replace its successor in turn.
+                let identity = self.front_end.identity.clone();
+                let predecessor = if generation == 0 { identity.predecessor } else { String::new() };
+                sender(&ClientMessage::Identify(Identity { predecessor, ..identity }));
+            }
             state.sender = Some(Arc::clone(&sender));
         }
         let messages = async {
@@ -107,7 +114,8 @@ impl Volume {
         };
         if is_over {
             // This client no longer uses the session's leases, so other clients need not wait for its timeout.
-            sender(&ClientMessage::Goodbye);
+            let keeps_locks = self.lock().keeps_locks;
+            sender(&if keeps_locks { ClientMessage::Retire } else { ClientMessage::Goodbye });
             if timeout(GOODBYE_TIMEOUT, async { while receiver.next().await.is_some() {} }).await.is_err() {
                 tracing::debug!(volume = self.id, "the MDS did not confirm the end of the session");
             }
@@ -142,7 +150,12 @@ impl Volume {
                     let response = self.absorb(&mut state, &pending.request, *reply);
                     // If the caller is gone, the response's lease is dropped here, which takes the lock.
                     drop(state);
-                    drop(pending.reply.send(response));
+                    if let Err(Ok(response)) = pending.reply.send(response)
+                        && is_change(&pending.request.operation)
+                    {
+                        // The kernel does not know of a change whose caller was interrupted.
+                        response.inodes.iter().for_each(|&(ino, _)| self.give_up(&mut self.lock(), ino, Level::Pin));
+                    }
                 }
             }
             ServerMessage::Recall { ino, serial, keep } => self.recall(&mut state, ino, serial, keep),
@@ -150,6 +163,7 @@ impl Volume {
                 tracing::warn!(volume = self.id, "the MDS has evicted this client; starting a new session");
                 self.lose_session(&mut state);
             }
+            ServerMessage::Salvaged(_) => tracing::warn!(volume = self.id, "the MDS sent an unexpected salvage report"),
             ServerMessage::Denied(cause) => {
                 drop(state);
                 self.fail(Errno::EACCES, Error::denied(cause));
@@ -158,7 +172,7 @@ impl Volume {
     }
 
     /// Gives up everything that belongs to the session. The next session gets a new client id.
-    pub(super) fn lose_session(&self, state: &mut State) {
+    pub(super) fn lose_session(self: &Arc<Self>, state: &mut State) {
         state.generation += 1;
         (state.attachment, state.session, state.valid_until) = (None, None, None);
         state.pending.clear();
@@ -167,12 +181,18 @@ impl Volume {
     }
 
     /// Makes every current and later call fail.
-    pub fn fail(&self, errno: Errno, cause: Error) {
+    pub fn fail(self: &Arc<Self>, errno: Errno, cause: Error) {
         let mut state = self.lock();
         if state.failure.is_none() {
             state.failure = Some((errno, cause));
             self.lose_session(&mut state);
         }
+    }
+
+    /// Makes the end of the session keep its locks for a successor.
+    pub fn keep_locks(&self) {
+        let mut state = self.lock();
+        state.keeps_locks = state.is_identified;
     }
 
     /// Writes all buffered data and ends the session. Fails if a write has failed that its handle has not reported.
@@ -214,6 +234,7 @@ impl Volume {
             if now.since(flushed) >= FLUSH_INTERVAL {
                 flushed = now;
                 self.flush_all(&mut state);
+                self.expire_mirrors(&mut state, now);
             }
             self.changed.notify_waiters();
         }

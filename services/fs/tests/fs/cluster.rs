@@ -192,11 +192,11 @@ async fn a_write_that_failed_in_the_background_is_reported_by_every_kind_of_sync
     harness.start_mds("a");
     let (fs, other) = (harness.mount().await, harness.mount().await);
     let mut files = Vec::new();
-    for path in ["/committed", "/synced", "/open", "/sound"] {
+    for path in ["/committed", "/synced", "/open", "/sound", "/inherited", "/reopened"] {
         let handle = create(&fs, path, 0).await.unwrap();
         files.push((stat(&fs, path).await.unwrap().id, handle));
     }
-    let [committed, synced, open, sound] = files[..] else { unreachable!() };
+    let [committed, synced, open, sound, inherited, reopened] = files[..] else { unreachable!() };
     let reader = fs.open(committed.0, READ_ONLY, ROOT).await.unwrap();
     let block = vec![7; 256 << 10];
     for number in 0.. {
@@ -204,11 +204,18 @@ async fn a_write_that_failed_in_the_background_is_reported_by_every_kind_of_sync
             break;
         }
     }
-    for (id, handle) in [committed, synced, open] {
+    for (id, handle) in [committed, synced, open, inherited, reopened] {
         fs.write(handle, 0, &block).await.unwrap();
         // The recall makes the writer flush.
-        other.getattr(id).await.unwrap();
+        assert_eq!((other.getattr(id).await.unwrap().size, fs.getattr(id).await.unwrap().size), (0, 0));
     }
+    // Neither the `close` of a child process nor a write takes the error from `fsync`.
+    let full = Err(Errno::ENOSPC);
+    assert_eq!((fs.flush(inherited.1, None).await, fs.write(inherited.1, 0, b"x").await.map(drop)), (full, full));
+    assert_eq!((fs.fsync(inherited.1).await, fs.close(inherited.1).await), (full, Ok(())));
+    assert_eq!(fs.close(reopened.1).await, full);
+    let later = fs.open(reopened.0, READ_ONLY, ROOT).await.unwrap();
+    assert_eq!((fs.fsync(later).await, fs.fsync(later).await), (full, Ok(())));
     assert_eq!((fs.close(committed.1).await, fs.close(synced.1).await), (Err(Errno::ENOSPC), Err(Errno::ENOSPC)));
     assert_eq!((fs.sync_inode(sound.0).await, fs.fsync(reader).await), (Ok(()), Err(Errno::ENOSPC)));
     assert_eq!((fs.sync_inode(committed.0).await, fs.sync_inode(committed.0).await), (Err(Errno::ENOSPC), Ok(())));

@@ -4,5 +4,6 @@
 mod cluster;
 mod harness;
 mod posix;
+mod salvage;
 mod simulation;
 mod volumes;

@@ -44,6 +44,10 @@ async fn permissions_set_id_bits_and_acls() {
     ] {
         assert_eq!(fs.setattr(file.id, &changes, None, caller).await, Err(errno), "{changes:?}");
     }
+    let (read_only, grow) =
+        (fs.mknod(shared, b"copy", 0o444, 0, 0, alice).await.unwrap().id, SetAttr { size: Some(9), ..none });
+    assert_eq!(fs.setattr_as_server(read_only, &grow, bob).await, Err(Errno::EACCES));
+    assert_eq!(fs.setattr_as_server(read_only, &grow, alice).await.unwrap().size, 9);
     // The buffered write must not override the explicit time when it is flushed.
     fs.setattr(file.id, &SetAttr { mtime: Some(SetTime::At(at)), ..none }, None, alice).await.unwrap();
     fs.close(handle).await.unwrap();

@@ -6,6 +6,7 @@
 
 mod actor;
 mod faults;
+mod kernel;
 mod model;
 mod objects;
 mod world;
@@ -25,6 +26,7 @@ use types::{Seed, SeededRandom};
 
 use self::{
     actor::{Actor, Verdict, increment},
+    kernel::Missed,
     world::{HOSTS, Host, World, pause},
 };
 use crate::harness::{mkdir, put, stat};
@@ -74,13 +76,25 @@ async fn scenario(world: &Arc<World>, mut random: SeededRandom, is_harsh: bool) 
     }
 }
 
-/// Returns a digest of the run.
 fn simulate(seed: Seed, planted: Option<PlantedBug>) -> Verdict<u64> {
+    run(seed, planted, async |world, random| scenario(world, random, seed.0 % 2 == 1).await)
+}
+
+fn simulate_kernels(seed: Seed, missed: Option<Missed>) -> Verdict<u64> {
+    run(seed, None, async |world, random| kernel::scenario(world, random, missed).await)
+}
+
+/// Returns a digest of the run.
+fn run(
+    seed: Seed,
+    planted: Option<PlantedBug>,
+    scenario: impl AsyncFnOnce(&Arc<World>, SeededRandom) -> Verdict<()>,
+) -> Verdict<u64> {
     let runtime = runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     runtime.block_on(async {
         let mut random = SeededRandom::new(seed);
         let world = World::new(random.fork(), planted);
-        let outcome = timeout(Duration::from_secs(3000), scenario(&world, random, seed.0 % 2 == 1)).await;
+        let outcome = timeout(Duration::from_secs(3000), scenario(&world, random)).await;
         let mut state = world.lock();
         state.failure.take().map_or(Ok(()), Err)?;
         outcome.unwrap_or_else(|_| Err(STUCK.to_owned())).map(|()| state.random.draw())
@@ -92,6 +106,22 @@ fn clients_and_servers_agree_with_the_model() {
     for_each_seed_in_parallel(0..count(40, 20_000), |seed| {
         simulate(seed, None).unwrap_or_else(|violation| panic!("{violation}"));
     });
+}
+
+#[test]
+fn warm_kernel_caches_show_each_change_at_once() {
+    for_each_seed_in_parallel(0..count(24, 1000), |seed| {
+        simulate_kernels(seed, None).unwrap_or_else(|violation| panic!("{violation}"));
+    });
+}
+
+#[test]
+fn finds_a_missed_invalidation_of_each_kind() {
+    for missed in [Missed::Attributes, Missed::Names, Missed::Pages] {
+        let is_found =
+            |seed| simulate_kernels(Seed(seed), Some(missed)).is_err_and(|violation| violation.contains("hosts see"));
+        assert!((0..20).any(is_found), "{missed:?}");
+    }
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Snapshots, subvolumes, quotas and access rights, with real daemons.
 
 use client::ErrorKind;
-use filesystem::{Errno, SetAttr, VolumeAdmin};
+use filesystem::{Errno, LockKind, SetAttr, VolumeAdmin};
 use futures::TryStreamExt;
 use mds_state::format::object_name;
 
@@ -122,12 +122,19 @@ async fn subvolumes_have_their_own_mds_quota_and_access_rights() {
 }
 
 #[tokio::test]
-async fn an_evicted_client_loses_its_buffer_and_goes_on_in_a_new_session() {
+async fn an_evicted_client_loses_its_locks_and_goes_on_in_a_new_session() {
     let harness = Harness::start().await;
     let (fs, admin) = (harness.mount().await, harness.volume_admin().await);
     put(&fs, "/read", "kept").await.unwrap();
     let reader = fs.open(stat(&fs, "/read").await.unwrap().id, READ_ONLY, ROOT).await.unwrap();
     let writer = create(&fs, "/written", 0).await.unwrap();
+    fs.write(writer, 0, b"synced").await.unwrap();
+    fs.fsync(writer).await.unwrap();
+    admin.evict(admin.status().await.unwrap().sessions[0].client).await.unwrap();
+    // Nothing was lost, so the handle goes on.
+    fs.append(writer, b"!").await.unwrap();
+    assert_eq!(fs.read(writer, 0, 9).await.unwrap(), "synced!");
+    fs.flock(writer, LockKind::Write, 1, false).await.unwrap();
     let sessions = admin.status().await.unwrap().sessions;
     assert_eq!((sessions.len(), sessions[0].write_grants), (1, 1));
     admin.evict(sessions[0].client).await.unwrap();
@@ -135,4 +142,22 @@ async fn an_evicted_client_loses_its_buffer_and_goes_on_in_a_new_session() {
     assert_eq!(fs.write(writer, 0, b"x").await, Err(Errno::EIO));
     assert_eq!(fs.read(reader, 0, 9).await.unwrap(), "kept");
     put(&fs, "/written", "anew").await.unwrap();
+}
+
+#[tokio::test]
+async fn open_files_with_and_without_names_share_the_quota_exactly() {
+    let harness = Harness::start().await;
+    harness.command("fs subvolume create home small 64K").await;
+    let (fs, mut accepted) = (mount(&harness.admin, "/volumes/small").await.unwrap(), 0);
+    for number in 0..16 {
+        let file = create(&fs, &format!("/{number}"), 0).await.unwrap();
+        if number % 2 == 0 {
+            unlink(&fs, &format!("/{number}")).await.unwrap();
+        }
+        for _ in 0..6 {
+            accepted +=
+                fs.append(file, &[1; 1024]).await.inspect_err(|errno| assert_eq!(*errno, Errno::EDQUOT)).unwrap_or(0);
+        }
+    }
+    assert_eq!(accepted, 64 << 10);
 }

@@ -34,6 +34,10 @@ pub(crate) fn checks(view: &View<'_>) -> Vec<Check> {
         (quota > 0 && used >= quota)
             .then(|| format!("{}:{} uses {used} of {quota} bytes", volume.file_system, volume.path()))
     });
+    let late = volumes().filter(|volume| overview.state(volume) == "active").filter_map(|volume| {
+        let report = overview.reports.get(&volume.id).filter(|report| !report.message.is_empty())?;
+        Some(format!("{}:{}: {}", volume.file_system, volume.path(), report.message))
+    });
     let standbys = overview.standbys.len();
     let short = overview.fs_map.file_systems.values().filter(|entry| standbys < entry.standby_count_wanted as usize);
     let short = short.map(|entry| format!("{} wants {} and has {standbys}", entry.name, entry.standby_count_wanted));
@@ -41,6 +45,7 @@ pub(crate) fn checks(view: &View<'_>) -> Vec<Check> {
         ("FS_DEGRADED", Severity::Warning, "volume(s) recovering", in_state(&["replay", "reconnect"])),
         ("FS_VOLUME_FULL", Severity::Warning, "volume(s) at their quota", full.collect()),
         ("MDS_ALL_DOWN", Severity::Error, "volume(s) offline", in_state(&["failed", "laggy"])),
+        ("MDS_CLIENT_LATE_RELEASE", Severity::Warning, "volume(s) waiting for a client", late.collect()),
         ("MDS_DAMAGE", Severity::Error, "volume(s) with damaged metadata", in_state(&["damaged"])),
         ("MDS_INSUFFICIENT_STANDBY", Severity::Warning, "file system(s) with too few standby MDS", short.collect()),
     ]

@@ -1,0 +1,164 @@
+//! The calls of a front end whose kernel caches names, attributes and pages (decision 0320). Not a stable interface.
+
+use std::{ops::Range, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use mds_state::{Credentials, Errno, FileKind, protocol::IO_BYTES_MAX};
+
+use crate::{
+    Attr, FileSystem, Handle, InodeId, Result,
+    mount::SUBVOLUMES,
+    volume::{VALIDITY, Volume},
+};
+
+/// The longest write that the kernel sends in one request.
+pub const WRITE_BYTES_MAX: u32 = 1 << 20;
+
+/// Invalidates the kernel's caches. An invalidation goes on when its future is dropped.
+pub trait KernelCache: Send + Sync + 'static {
+    /// The size of a page.
+    fn page_bytes(&self) -> u64;
+    /// Returns false if the kernel does not have the inode. Waits for no request.
+    fn drop_attributes(&self, id: InodeId) -> BoxFuture<'static, bool>;
+    /// Waits for each locked page, and writes each dirty page back.
+    fn drop_pages(&self, id: InodeId, range: Range<u64>) -> BoxFuture<'static, ()>;
+    /// Waits for the directory's lock.
+    fn expire_names(&self, directory: InodeId, names: Vec<Vec<u8>>) -> BoxFuture<'static, ()>;
+}
+
+/// How a read or a write relates to the page cache.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Route {
+    /// It bypasses the page cache.
+    Direct,
+    /// A read fills locked pages. A write is already in its pages, which may be locked.
+    Cached,
+    /// It writes dirty mapped pages.
+    WriteBack,
+}
+
+#[doc(hidden)]
+impl FileSystem {
+    /// Makes each lease wait for the kernel's invalidation before it is returned. Fails with `EBUSY` the second time.
+    pub fn attach_kernel(&self, kernel: Arc<dyn KernelCache>) -> Result<()> {
+        self.mount.front_end.kernel.set(kernel).map_err(|_| Errno::EBUSY)?;
+        self.remember(self.root(), FileKind::Directory);
+        Ok(())
+    }
+
+    /// The volume of an inode that leases apply to, if that volume is in use.
+    fn leasing(&self, id: InodeId) -> Option<Arc<Volume>> {
+        self.mount
+            .tables()
+            .volumes
+            .get(&id.prefix())
+            .filter(|_| id.snapshot == InodeId::LIVE && id != SUBVOLUMES)
+            .cloned()
+    }
+
+    /// Counts one reference of the kernel to an inode.
+    pub fn remember(&self, id: InodeId, kind: FileKind) {
+        if let Some(volume) = self.leasing(id) {
+            volume.remember(id.number(), kind);
+        }
+    }
+
+    /// Drops references of the kernel.
+    pub fn forget(&self, id: InodeId, count: u64) {
+        if let Some(volume) = self.leasing(id) {
+            volume.forget(id.number(), count);
+        }
+    }
+
+    /// Counts a reference to a file that an earlier process had open, and drops its pages as after a lost session.
+    pub fn inherit_pages(&self, id: InodeId) {
+        if let Some(volume) = self.volume(id).ok().filter(|_| id.snapshot == InodeId::LIVE) {
+            volume.inherit_pages(id.number());
+        }
+    }
+
+    /// Whether the kernel may have pages of the file that are still valid.
+    pub fn has_cached_pages(&self, id: InodeId) -> bool {
+        self.leasing(id).is_none_or(|volume| volume.has_cached_pages(id.number()))
+    }
+
+    /// Looks up a name and counts a reference. The file can then be opened even if another client removes it.
+    pub async fn lookup_for_kernel(&self, parent: InodeId, name: &[u8], caller: &Credentials) -> Result<Attr> {
+        loop {
+            let attr = self.lookup(parent, name, caller).await?;
+            let Some(volume) = self.leasing(attr.id) else { return Ok(attr) };
+            volume.await_pages(attr.id.number()).await;
+            match volume.pin(attr.id.number(), attr.kind).await {
+                Err(Errno::ESTALE) => {}
+                pinned => return pinned.map(|()| attr),
+            }
+        }
+    }
+
+    /// Returns the attributes, once the kernel has no page that contradicts them.
+    pub async fn getattr_for_kernel(&self, id: InodeId) -> Result<Attr> {
+        let attr = self.getattr(id).await?;
+        if let Some(volume) = self.leasing(id) {
+            volume.await_pages(id.number()).await;
+        }
+        Ok(attr)
+    }
+
+    /// The attributes of a listed entry, if the cache has them and the entry still exists. Counts a reference.
+    pub fn listed_attributes(&self, parent: InodeId, name: &[u8], id: InodeId) -> Option<Attr> {
+        let volume = self.leasing(id).filter(|_| id == parent.sibling(id.number()))?;
+        volume.remember_listed(parent.number(), name, id.number()).map(|inode| Attr::of(id, &inode))
+    }
+
+    /// Returns how long the kernel may cache these attributes, and records that it does.
+    pub fn cache_attributes(&self, attr: &Attr) -> Duration {
+        self.leasing(attr.id).map_or(validity_without_lease(attr.id), |volume| volume.cache_attributes(attr))
+    }
+
+    /// Returns how long the kernel may cache a name or its absence, and records that it does.
+    pub fn cache_name(&self, parent: InodeId, name: &[u8], id: Option<InodeId>) -> Duration {
+        let cache = |volume: Arc<Volume>| volume.cache_name(parent.number(), name, id.map_or(0, InodeId::number));
+        self.leasing(parent).map_or(validity_without_lease(parent), cache)
+    }
+
+    /// Must follow a rename, because the kernel gives the new name the remaining validity of the old one.
+    pub async fn move_cached_names(&self, from: (InodeId, &[u8]), to: (InodeId, &[u8]), is_exchange: bool) {
+        if let Some(volume) = self.leasing(from.0) {
+            volume.move_cached_names((from.0.number(), from.1), (to.0.number(), to.1), is_exchange).await;
+        }
+    }
+
+    /// Runs a change of the size, during which the kernel holds back the file's dirty pages.
+    pub async fn while_resizing<T>(&self, id: InodeId, change: impl Future<Output = T>) -> T {
+        let volume = self.leasing(id);
+        let _request = volume.as_ref().map(|volume| volume.register_resize(id.number()));
+        change.await
+    }
+
+    /// Reads for the kernel, which has checked the handle's access mode.
+    pub async fn read_for_kernel(&self, handle: Handle, offset: u64, length: u32, route: Route) -> Result<Bytes> {
+        let (file, end) = (self.file(handle)?, offset.saturating_add(IO_BYTES_MAX.min(length.into())));
+        file.volume.read(file.id.number(), &file.source, offset..end, route).await
+    }
+
+    /// Writes for the kernel, at `offset` or at the end of the file. Does not sync, and leaves the set-id bits.
+    pub async fn write_for_kernel(
+        &self,
+        handle: Handle,
+        (offset, appends): (u64, bool),
+        data: &Bytes,
+        route: Route,
+    ) -> Result<()> {
+        let file = self.writable_file(handle)?;
+        if data.is_empty() {
+            return Ok(());
+        }
+        file.volume.write_for_kernel(file.id.number(), handle, (offset, appends), data, route).await
+    }
+}
+
+/// The content of a snapshot never changes, but the snapshot can be removed.
+fn validity_without_lease(id: InodeId) -> Duration {
+    if matches!(id.snapshot, InodeId::LIVE | InodeId::SNAPSHOT_DIRECTORY) { Duration::ZERO } else { VALIDITY }
+}

@@ -1,0 +1,302 @@
+//! Keeps the kernel's caches within the leases (decision 0320).
+//!
+//! An invalidation never waits for a request that waits for the lease: it skips that request's pages, and it lets names
+//! expire. Only write-backs are served meanwhile.
+
+use std::{mem, ops::Range, sync::Arc, time::Duration};
+
+use mds_state::{
+    FILE_BYTES_MAX, FileKind, Ino, Inode,
+    protocol::{Level, Operation},
+};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use types::Time;
+
+use super::{
+    State, Volume,
+    mirror::{Cached, Mirror, PageUse, REPLY_DELAY, VALIDITY, expiry},
+};
+use crate::{Attr, Result, kernel::KernelCache};
+
+/// How long an invalidation runs before it counts as blocked by an unfinished request on its pages.
+const PATIENCE: Duration = Duration::from_millis(20);
+/// The pause before an inode is invalidated again that the kernel has not created yet.
+const RETRY_PAUSE: Duration = Duration::from_millis(1);
+
+/// Registers an unfinished request of the kernel. Dropping it takes the volume's lock.
+pub(crate) struct PageRequest<'a> {
+    volume: &'a Arc<Volume>,
+    ino: Ino,
+    pub(super) id: u64,
+}
+
+impl Drop for PageRequest<'_> {
+    fn drop(&mut self) {
+        let mut state = self.volume.lock();
+        if state.mirrors.get_mut(&self.ino).is_some_and(|mirror| mirror.remove_request(self.id) && mirror.has_pages()) {
+            self.volume.give_up(&mut state, self.ino, Level::Pin);
+        }
+        if state.kernel(self.ino, Mirror::is_invalidating) {
+            self.volume.changed.notify_waiters();
+        }
+    }
+}
+
+impl State {
+    /// Whether the kernel has the inode, and the condition holds.
+    pub(super) fn kernel(&self, ino: Ino, condition: impl FnOnce(&Mirror) -> bool) -> bool {
+        self.mirrors.get(&ino).is_some_and(condition)
+    }
+
+    /// The mirror of an inode, for recording something that times out.
+    pub(super) fn timed_mirror(&mut self, ino: Ino) -> &mut Mirror {
+        self.expiring.insert(ino);
+        self.mirrors.entry(ino).or_default()
+    }
+
+    /// Whether the lease on the inode is certain to outlast a reply that the kernel caches now.
+    fn covers_reply(&self, ino: Ino, now: Time) -> bool {
+        self.valid_until > Some(expiry(now))
+            && self
+                .nodes
+                .get(&ino)
+                .is_some_and(|node| node.level.min(node.lowering_to.unwrap_or(node.level)) == Level::Shared)
+            && !self.kernel(ino, Mirror::is_invalidating)
+    }
+
+    fn may_cache(&self, ino: Ino, now: Time) -> bool {
+        self.covers_reply(ino, now) && self.mirrors.get(&ino).is_none_or(|mirror| mirror.may_cache(now))
+    }
+
+    fn has_entry(&self, directory: Ino, name: &[u8], ino: Ino) -> bool {
+        self.nodes.get(&directory).and_then(|node| node.entry(name)) == Some(ino)
+    }
+}
+
+impl Volume {
+    fn kernel(&self) -> &dyn KernelCache {
+        &**self.front_end.kernel.get().expect("only a front end with a kernel makes these calls")
+    }
+
+    pub(super) fn page_bytes(&self) -> u64 {
+        self.kernel().page_bytes()
+    }
+
+    fn instant(&self, time: Time) -> Instant {
+        Instant::now() + time.since(self.backend.now().min(time))
+    }
+
+    pub fn remember(&self, ino: Ino, kind: FileKind) {
+        self.lock().timed_mirror(ino).remember(kind, self.backend.now());
+    }
+
+    pub fn inherit_pages(self: &Arc<Self>, ino: Ino) {
+        let mut state = self.lock();
+        let mirror = state.timed_mirror(ino);
+        mirror.remember(FileKind::File, self.backend.now());
+        mirror.note_pages(true);
+        mirror.lose_session();
+        self.invalidate(&mut state, ino);
+    }
+
+    pub fn has_cached_pages(&self, ino: Ino) -> bool {
+        self.lock().kernel(ino, Mirror::has_pages)
+    }
+
+    /// Counts a reference while a lease keeps the file from being purged. A path walk never waits for a directory.
+    pub async fn pin(&self, ino: Ino, kind: FileKind) -> Result<()> {
+        let mut _lease = None;
+        loop {
+            {
+                let mut state = self.lock();
+                if kind == FileKind::Directory || state.nodes.get(&ino).is_some_and(|node| node.level > Level::None) {
+                    state.timed_mirror(ino).remember(kind, self.backend.now());
+                    return Ok(());
+                }
+            }
+            _lease = self.ask(0, Operation::Acquire { ino, write: None }).await?.lease;
+        }
+    }
+
+    pub fn remember_listed(&self, directory: Ino, name: &[u8], ino: Ino) -> Option<Inode> {
+        let (mut state, now) = (self.lock(), self.backend.now());
+        let is_current = state.may_cache(ino, now) && state.has_entry(directory, name, ino);
+        let inode = state.cached(ino).filter(|_| is_current && state.nodes[&ino].grant.is_none())?;
+        state.timed_mirror(ino).remember(inode.kind, now);
+        Some(inode)
+    }
+
+    pub fn forget(self: &Arc<Self>, ino: Ino, count: u64) {
+        let mut state = self.lock();
+        let Some(mirror) = state.mirrors.get_mut(&ino) else { return };
+        mirror.forget(count);
+        if !mirror.is_referenced() && !mirror.is_invalidating() {
+            state.mirrors.remove(&ino);
+            self.relax(&mut state, ino);
+        }
+    }
+
+    pub fn cache_attributes(&self, attr: &Attr) -> Duration {
+        let (mut state, now, ino) = (self.lock(), self.backend.now(), attr.id.number());
+        if !state.may_cache(ino, now) || state.cached(ino).is_none_or(|inode| Attr::of(attr.id, &inode) != *attr) {
+            return Duration::ZERO;
+        }
+        state.mirrors.entry(ino).or_default().note_attributes(now);
+        VALIDITY
+    }
+
+    pub fn cache_name(&self, directory: Ino, name: &[u8], ino: Ino) -> Duration {
+        let (mut state, now) = (self.lock(), self.backend.now());
+        if !state.may_cache(directory, now) || !state.has_entry(directory, name, ino) {
+            return Duration::ZERO;
+        }
+        state.timed_mirror(directory).note_name(name, ino, now);
+        VALIDITY
+    }
+
+    /// Records the new names of a rename, or waits until an old name has expired if no lease covers the new one.
+    pub async fn move_cached_names(&self, from: (Ino, &[u8]), to: (Ino, &[u8]), is_exchange: bool) {
+        let mut uncovered = None;
+        {
+            let (mut state, now) = (self.lock(), self.backend.now());
+            let moves =
+                [(from, to), (to, from)].map(|(old, new)| Some((old.0, new, state.mirrors.get(&old.0)?.name(old.1)?)));
+            for (source, (directory, name), (ino, sent)) in
+                moves.into_iter().take(1 + usize::from(is_exchange)).flatten()
+            {
+                if state.covers_reply(directory, now) && state.has_entry(directory, name, ino) {
+                    state.timed_mirror(directory).note_name(name, ino, now);
+                } else if ino != 0 {
+                    state.timed_mirror(source).note_recall(now);
+                    uncovered = uncovered.max(Some(sent));
+                }
+            }
+        }
+        if let Some(sent) = uncovered {
+            sleep_until(self.instant(expiry(sent))).await;
+        }
+    }
+
+    /// Waits until the kernel has no pages that are older than the attributes that the caller has read.
+    pub async fn await_pages(&self, ino: Ino) {
+        let mut started = None;
+        self.until(|state| {
+            let Some(mirror) = state.mirrors.get(&ino) else { return Some(()) };
+            mirror.has_settled(*started.get_or_insert(mirror.tail_drops_started())).then_some(())
+        })
+        .await;
+    }
+
+    pub(super) fn register<'a>(self: &'a Arc<Self>, ino: Ino, bytes: &Range<u64>, usage: PageUse) -> PageRequest<'a> {
+        let (mut state, page) = (self.lock(), self.page_bytes());
+        state.uses += 1;
+        let (id, pages) = (state.uses, bytes.start - bytes.start % page..bytes.end.div_ceil(page).saturating_mul(page));
+        state.mirrors.entry(ino).or_default().add_request(id, pages, usage);
+        PageRequest { volume: self, ino, id }
+    }
+
+    pub fn register_resize<'a>(self: &'a Arc<Self>, ino: Ino) -> PageRequest<'a> {
+        self.lock().mirrors.entry(ino).or_default().note_resize();
+        self.register(ino, &(0..FILE_BYTES_MAX), PageUse::Changing)
+    }
+
+    /// Returns the leases that were kept for something that has timed out.
+    pub(super) fn expire_mirrors(self: &Arc<Self>, state: &mut State, now: Time) {
+        for ino in mem::take(&mut state.expiring) {
+            let Some(mirror) = state.mirrors.get_mut(&ino) else { continue };
+            let before = (mirror.is_pinned(), mirror.awaits_append());
+            state.expiring.extend(mirror.expire(now).then_some(ino));
+            if before != (mirror.is_pinned(), mirror.awaits_append()) {
+                self.relax(state, ino);
+            }
+        }
+    }
+
+    /// Starts to drop what the kernel caches of an inode. Returns whether the lease has to wait for that.
+    pub(super) fn invalidate(self: &Arc<Self>, state: &mut State, ino: Ino) -> bool {
+        let Some(mirror) = state.mirrors.get_mut(&ino) else { return false };
+        if let Some(cached) = mirror.start_invalidation(self.backend.now()) {
+            self.runtime.spawn(Arc::clone(self).run_invalidation(ino, cached));
+            self.changed.notify_waiters();
+        }
+        mirror.is_invalidating()
+    }
+
+    async fn run_invalidation(self: Arc<Self>, ino: Ino, cached: Cached) {
+        let id = self.root.sibling(ino);
+        // The kernel may be about to create the inode from a reply, or its FORGET may be on its way.
+        while cached.attributes_until > Some(self.backend.now())
+            && !self.kernel().drop_attributes(id).await
+            && self.lock().kernel(ino, Mirror::is_referenced)
+        {
+            sleep_until(Instant::now() + RETRY_PAUSE).await;
+        }
+        if let Some(sent) = cached.named_at.filter(|&sent| expiry(sent) > self.backend.now()) {
+            // The kernel stores a revalidated name without the directory's lock.
+            sleep_until(self.instant(sent + REPLY_DELAY)).await;
+            if timeout_at(self.instant(expiry(sent)), self.kernel().expire_names(id, cached.names)).await.is_err() {
+                tracing::debug!(ino, "the names of a locked directory have expired");
+            }
+        }
+        if cached.has_pages {
+            self.drop_pages(ino, 0..FILE_BYTES_MAX).await;
+        }
+        self.until(|state| {
+            let mirror = state.mirrors.get_mut(&ino).expect("a mirror outlives its invalidation");
+            // Older kernels drop a page without waiting for its write-back.
+            mirror.finished_write_backs()?;
+            mirror.finish_invalidation();
+            if mirror.is_stale() {
+                self.invalidate(state, ino);
+            } else if !mirror.is_referenced() && mirror.is_empty(self.backend.now()) {
+                state.mirrors.remove(&ino);
+            }
+            self.advance(state, ino);
+            Some(())
+        })
+        .await;
+        self.changed.notify_waiters();
+    }
+
+    /// Drops the page at the old end of a file that has grown. The kernel would otherwise show the zeros in that page
+    /// as soon as it learns the new size.
+    pub(super) async fn drop_tail(self: Arc<Self>, ino: Ino, old_size: u64) {
+        let page = self.page_bytes();
+        self.drop_pages(ino, old_size - old_size % page..old_size.next_multiple_of(page)).await;
+        if let Some(mirror) = self.lock().mirrors.get_mut(&ino) {
+            mirror.finish_tail_drop();
+        }
+        self.changed.notify_waiters();
+    }
+
+    async fn drop_pages(&self, ino: Ino, range: Range<u64>) {
+        let mut ranges = vec![range];
+        while let Some(range) = ranges.pop() {
+            if !range.is_empty()
+                && let Err(locked) = self.try_drop_pages(ino, &range).await
+            {
+                // The invalidation may have been slow for another reason, so the pages get one of their own.
+                let locked = locked.start.max(range.start)..locked.end.min(range.end);
+                ranges.extend((locked != range).then(|| locked.clone()));
+                ranges.extend([range.start..locked.start, locked.end..range.end]);
+            }
+        }
+    }
+
+    /// Fails with pages that an unfinished request has locked. Such pages have no content that could become stale.
+    async fn try_drop_pages(&self, ino: Ino, range: &Range<u64>) -> std::result::Result<(), Range<u64>> {
+        let check = |usage| {
+            self.lock().mirrors.get(&ino).and_then(|mirror| mirror.request_in(range, usage)).map_or(Ok(()), Err)
+        };
+        let progress = || self.lock().mirrors.get(&ino).and_then(Mirror::finished_write_backs);
+        check(PageUse::Filling)?;
+        let (mut before, mut dropping) = (progress(), self.kernel().drop_pages(self.root.sibling(ino), range.clone()));
+        while timeout(PATIENCE, &mut dropping).await.is_err() {
+            check(PageUse::Filling)?;
+            if mem::replace(&mut before, progress()) == before && before.is_some() {
+                check(PageUse::Changing)?;
+            }
+        }
+        Ok(())
+    }
+}

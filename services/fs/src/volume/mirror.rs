@@ -1,0 +1,243 @@
+//! The record of what the kernel holds of one inode. It does no I/O, and outlives leases and sessions.
+
+use std::{collections::BTreeMap, mem, ops::Range, time::Duration};
+
+use bytes::Bytes;
+use mds_state::{FileKind, Ino};
+use types::Time;
+
+use crate::buffer::{Extents, overlap};
+
+/// How long the kernel may cache a name or attributes.
+pub(crate) const VALIDITY: Duration = Duration::from_secs(1);
+/// How long a woken thread may take to store a reply in the kernel's cache.
+pub(super) const REPLY_DELAY: Duration = Duration::from_millis(100);
+/// How long after a recall the kernel caches no names and attributes of the inode.
+const CONTENDED_FOR: Duration = Duration::from_secs(10);
+/// How long a lookup keeps a regular file from being purged. The kernel may not forget a removed file for days.
+const PINNED_FOR: Duration = Duration::from_secs(5);
+/// How long the write grant is kept for the rest of an append that the kernel has split.
+const SPLIT_APPEND_FOR: Duration = Duration::from_secs(2);
+
+/// What an unfinished request of the kernel does to its pages.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum PageUse {
+    /// The pages are locked and have no content yet.
+    Filling,
+    /// The request may block an invalidation of the pages.
+    Changing,
+    /// The pages are dirty, and the request finishes even during a recall.
+    WritingBack,
+}
+
+/// What one invalidation must drop.
+pub(super) struct Cached {
+    pub attributes_until: Option<Time>,
+    pub names: Vec<Vec<u8>>,
+    /// When the kernel received the newest of the names.
+    pub named_at: Option<Time>,
+    pub has_pages: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Mirror {
+    references: u64,
+    /// The file type and the time of the last lookup, while the inode must not be purged.
+    pin: Option<(FileKind, Time)>,
+    attributes_until: Option<Time>,
+    /// The names in this directory, each with its inode and the time at which the kernel received it.
+    names: BTreeMap<Vec<u8>, (Ino, Time)>,
+    has_pages: bool,
+    /// A page may be cached that has zeros after the end of the file.
+    has_tail: bool,
+    /// The pages were cached in a session that is lost.
+    is_stale: bool,
+    is_invalidating: bool,
+    recalled_at: Option<Time>,
+    split_append_at: Option<Time>,
+    requests: BTreeMap<u64, (Range<u64>, PageUse)>,
+    /// The offset and the data of each request that the kernel has copied into its pages, and the buffer lacks.
+    waiting_writes: BTreeMap<u64, (u64, Bytes)>,
+    write_backs: u64,
+    /// The invalidations of the tail page that have started, and those that have finished.
+    tail_drops: (u64, u64),
+}
+
+/// When the kernel stops using a reply.
+pub(super) fn expiry(sent: Time) -> Time {
+    sent + VALIDITY + REPLY_DELAY
+}
+
+impl Mirror {
+    pub fn remember(&mut self, kind: FileKind, now: Time) {
+        self.references += 1;
+        self.pin = Some((kind, now));
+    }
+
+    pub fn forget(&mut self, count: u64) {
+        self.references = self.references.saturating_sub(count);
+        if self.references == 0 {
+            *self = Self { is_invalidating: self.is_invalidating, ..Self::default() };
+        }
+    }
+
+    pub fn is_referenced(&self) -> bool {
+        self.references > 0
+    }
+
+    pub fn is_pinned(&self) -> bool {
+        self.pin.is_some()
+    }
+
+    /// Gives up the pin to save memory. The kernel opens special files by itself, so those may be in use.
+    pub fn unpin(&mut self) {
+        self.pin.take_if(|(kind, _)| matches!(kind, FileKind::File | FileKind::Directory | FileKind::Symlink));
+    }
+
+    /// Drops what has timed out. Returns whether anything is left that will time out.
+    pub fn expire(&mut self, now: Time) -> bool {
+        self.names.retain(|_, (_, sent)| now < expiry(*sent));
+        self.pin.take_if(|(kind, at)| *kind == FileKind::File && now.since(*at) >= PINNED_FOR);
+        self.split_append_at.take_if(|at| now.since(*at) >= SPLIT_APPEND_FOR);
+        !self.names.is_empty() || matches!(self.pin, Some((FileKind::File, _))) || self.awaits_append()
+    }
+
+    pub fn note_recall(&mut self, now: Time) {
+        self.recalled_at = Some(now);
+    }
+
+    pub fn may_cache(&self, now: Time) -> bool {
+        !self.is_invalidating && self.recalled_at.is_none_or(|at| now.since(at) >= CONTENDED_FOR)
+    }
+
+    pub fn note_attributes(&mut self, now: Time) {
+        self.attributes_until = Some(expiry(now));
+    }
+
+    pub fn note_name(&mut self, name: &[u8], ino: Ino, now: Time) {
+        self.names.insert(name.to_vec(), (ino, now));
+    }
+
+    pub fn name(&self, name: &[u8]) -> Option<(Ino, Time)> {
+        self.names.get(name).copied()
+    }
+
+    pub fn note_pages(&mut self, reaches_end: bool) {
+        self.has_pages = true;
+        self.has_tail |= reaches_end;
+    }
+
+    pub fn has_pages(&self) -> bool {
+        self.has_pages
+    }
+
+    pub fn note_resize(&mut self) {
+        self.has_tail = self.has_pages;
+    }
+
+    /// Whether the kernel may still use anything that needs the lease.
+    pub fn needs_lease(&self, now: Time) -> bool {
+        self.is_invalidating || self.has_pages || !self.names.is_empty() || self.attributes_until > Some(now)
+    }
+
+    pub fn is_empty(&self, now: Time) -> bool {
+        !self.needs_lease(now) && self.requests.is_empty()
+    }
+
+    pub fn is_invalidating(&self) -> bool {
+        self.is_invalidating
+    }
+
+    pub fn is_stale(&self) -> bool {
+        self.is_stale
+    }
+
+    pub fn lose_session(&mut self) {
+        self.is_stale = self.has_pages || self.is_invalidating;
+        self.split_append_at = None;
+    }
+
+    /// Returns `None` if an invalidation is running or none is needed.
+    pub fn start_invalidation(&mut self, now: Time) -> Option<Cached> {
+        if self.is_invalidating || !self.needs_lease(now) {
+            return None;
+        }
+        self.is_invalidating = true;
+        Some(Cached {
+            attributes_until: self.attributes_until.take(),
+            names: self.names.keys().cloned().collect(),
+            named_at: self.names.values().map(|&(_, sent)| sent).max(),
+            has_pages: mem::take(&mut self.has_pages),
+        })
+    }
+
+    pub fn finish_invalidation(&mut self) {
+        assert!(mem::take(&mut self.is_invalidating), "one invalidation of an inode runs at a time");
+        self.names.clear();
+        self.is_stale &= self.has_pages;
+        self.has_tail &= self.has_pages;
+    }
+
+    pub fn add_request(&mut self, id: u64, pages: Range<u64>, usage: PageUse) {
+        self.write_backs += u64::from(usage == PageUse::WritingBack);
+        self.requests.insert(id, (pages, usage));
+    }
+
+    /// Returns whether pages may hold a write that has not happened.
+    pub fn remove_request(&mut self, id: u64) -> bool {
+        self.requests.remove(&id);
+        self.waiting_writes.remove(&id).is_some()
+    }
+
+    pub fn add_waiting_write(&mut self, id: u64, offset: u64, data: Bytes) {
+        self.waiting_writes.insert(id, (offset, data));
+    }
+
+    pub fn note_buffered(&mut self, id: u64) {
+        self.waiting_writes.remove(&id);
+    }
+
+    /// The kernel copies a write into its pages only once, so a page that is read again meanwhile needs these bytes.
+    pub fn waiting_writes_in(&self, range: &Range<u64>) -> Extents {
+        let parts = self.waiting_writes.values().filter_map(|(offset, data)| overlap(*offset, data, range));
+        parts.map(|(offset, data)| (offset, Bytes::copy_from_slice(data))).collect()
+    }
+
+    /// The pages of a request of this kind that overlaps the range.
+    pub fn request_in(&self, range: &Range<u64>, usage: PageUse) -> Option<Range<u64>> {
+        let mut found = self.requests.values().filter(|request| request.1 == usage).map(|request| &request.0);
+        found.find(|pages| pages.start < range.end && range.start < pages.end).cloned()
+    }
+
+    /// The number of write-backs so far, or `None` while one is unfinished.
+    pub fn finished_write_backs(&self) -> Option<u64> {
+        self.request_in(&(0..u64::MAX), PageUse::WritingBack).is_none().then_some(self.write_backs)
+    }
+
+    pub fn awaits_append(&self) -> bool {
+        self.split_append_at.is_some()
+    }
+
+    pub fn set_split_append(&mut self, at: Option<Time>) {
+        self.split_append_at = at;
+    }
+
+    /// Records that the file grows. Returns whether the page at its old end must be dropped.
+    pub fn start_tail_drop(&mut self) -> bool {
+        self.tail_drops.0 += u64::from(self.has_tail);
+        mem::take(&mut self.has_tail)
+    }
+
+    pub fn finish_tail_drop(&mut self) {
+        self.tail_drops.1 = self.tail_drops.0.min(self.tail_drops.1 + 1);
+    }
+
+    pub fn tail_drops_started(&self) -> u64 {
+        self.tail_drops.0
+    }
+
+    /// Whether the pages agree with attributes that were read when `tail_drops` had started.
+    pub fn has_settled(&self, tail_drops: u64) -> bool {
+        !self.is_stale && self.tail_drops.1 >= tail_drops.min(self.tail_drops.0)
+    }
+}

@@ -1,0 +1,404 @@
+//! Buffered writes, their flushes, and the errors of flushes that have failed.
+
+use std::{collections::BTreeSet, mem, ops::Range, sync::Arc};
+
+use bytes::Bytes;
+use futures::{FutureExt, StreamExt, stream};
+use mds_state::{
+    Errno, FILE_BYTES_MAX, Ino, Inode, OBJECT_BYTES,
+    format::object_extents,
+    protocol::{Context, Level, Operation, WriteIntent, Written},
+};
+
+use super::{
+    State, Volume,
+    cache::{Grant, Node, Open},
+    io::{Access, Need, PARALLEL_OBJECTS},
+    mirror::{Mirror, PageUse},
+};
+use crate::{
+    Handle, Result,
+    backend::DataOperation,
+    buffer::{Buffer, Extents, length},
+    kernel::{Route, WRITE_BYTES_MAX},
+};
+
+/// Buffered bytes of one file at which a flush starts.
+const FLUSH_BYTES: usize = 4 << 20;
+/// Buffered bytes of one volume at which writers wait.
+const BUFFER_BYTES_MAX: usize = 64 << 20;
+/// A write that skips this much gets a new grant, so that the MDS records the hole.
+const GAP_BYTES: u64 = 4 * OBJECT_BYTES;
+/// Files whose write error outlives their handles. The errors of the oldest inodes are dropped first.
+const WRITE_ERRORS_MAX: usize = 65_536;
+
+/// Written data of a file is lost.
+pub(super) struct WriteError {
+    errno: Errno,
+    /// No `fsync` has reported the error. As in Linux, a handle that is opened later then reports it.
+    is_unseen: bool,
+}
+
+impl Grant {
+    fn covers(&self, inode: &Inode, range: &Range<u64>) -> bool {
+        let is_overwrite = range.end <= self.data_end && !inode.holes.overlap(range);
+        let starts = self.window.start..self.window.start.max(inode.data_end) + GAP_BYTES;
+        is_overwrite || (starts.contains(&range.start) && range.end <= self.window.end)
+    }
+}
+
+impl State {
+    /// Records that written data of a file is lost, for each of its handles and for the next sync without a handle.
+    pub(super) fn fail_writes(&mut self, ino: Ino, errno: Errno) {
+        self.failed_flushes += 1;
+        let opens = self.nodes.get_mut(&ino).into_iter().flat_map(|node| node.opens.values_mut());
+        opens.for_each(|open| (open.error, open.fails_write) = (Some(errno), true));
+        if self.write_errors.len() >= WRITE_ERRORS_MAX {
+            self.write_errors.pop_first();
+        }
+        self.write_errors.insert(ino, WriteError { errno, is_unseen: true });
+    }
+
+    fn open(&mut self, ino: Ino, handle: Handle) -> Result<&mut Open> {
+        self.open_node(ino, handle)?.opens.get_mut(&handle).ok_or(Errno::EBADF)
+    }
+
+    /// Fails the first write after a failed flush. The error stays for `fsync` and `close`.
+    fn check_write(&mut self, ino: Ino, handle: Handle) -> Result<()> {
+        let open = self.open(ino, handle)?;
+        let is_first = mem::take(&mut open.fails_write);
+        open.error.filter(|_| is_first).map_or(Ok(()), Err)
+    }
+
+    /// Reports a failed flush to a sync, and clears it.
+    fn take_error(&mut self, ino: Ino, handle: Option<Handle>) -> Result<()> {
+        let Some(handle) = handle else {
+            return self.write_errors.remove(&ino).map_or_else(|| self.check_usable(), |error| Err(error.errno));
+        };
+        let unseen =
+            self.write_errors.get_mut(&ino).and_then(|error| mem::take(&mut error.is_unseen).then_some(error.errno));
+        self.open(ino, handle)?.error.take().or(unseen).map_or(Ok(()), Err)
+    }
+}
+
+impl Volume {
+    async fn await_buffer_space(self: &Arc<Self>) {
+        self.until(|state| {
+            if state.buffered_bytes >= BUFFER_BYTES_MAX {
+                self.flush_all(state);
+            }
+            (state.buffered_bytes < BUFFER_BYTES_MAX).then_some(())
+        })
+        .await;
+    }
+
+    /// Buffers `data` if the write grant covers the intent, which may be longer than the data.
+    fn try_buffer(
+        self: &Arc<Self>,
+        state: &mut State,
+        (ino, inode): (Ino, &Inode),
+        intent: WriteIntent,
+        data: &[u8],
+    ) -> Result<Option<Range<u64>>> {
+        let node = state.nodes.get_mut(&ino).ok_or(Errno::EBADF)?;
+        let start = intent.offset.unwrap_or(inode.size);
+        let reserved = start.checked_add(intent.length).filter(|&end| end <= FILE_BYTES_MAX).ok_or(Errno::EFBIG)?;
+        if !node.grant.as_ref().is_some_and(|grant| grant.covers(inode, &(start..reserved))) {
+            return Ok(None);
+        }
+        let (end, before) = (start + data.len() as u64, node.buffer.bytes());
+        node.written =
+            Some(Written { data_end: inode.data_end.max(end), mtime: self.backend.wall().after(inode.ctime) });
+        node.buffer.write(start, data);
+        node.assert_invariants();
+        state.buffered_bytes = state.buffered_bytes + node.buffer.bytes() - before;
+        if node.buffer.dirty_bytes() >= FLUSH_BYTES {
+            self.start_flush(state, ino);
+        }
+        Ok(Some(start..end))
+    }
+
+    /// Buffers a write, at the end of the file if there is no offset.
+    pub async fn write(self: &Arc<Self>, ino: Ino, handle: Handle, offset: Option<u64>, data: &[u8]) -> Result<()> {
+        self.await_buffer_space().await;
+        let intent = WriteIntent { offset, length: data.len() as u64 };
+        let attempt = |state: &mut State, inode: Inode| {
+            state.check_write(ino, handle)?;
+            self.try_buffer(state, (ino, &inode), intent, data)
+        };
+        self.with_lease(ino, Some(handle), Need::Write(intent), attempt).await.map(drop)
+    }
+
+    pub async fn write_for_kernel(
+        self: &Arc<Self>,
+        ino: Ino,
+        handle: Handle,
+        (offset, appends): (u64, bool),
+        data: &Bytes,
+        route: Route,
+    ) -> Result<()> {
+        let (length, page, most) = (data.len() as u64, self.page_bytes(), u64::from(WRITE_BYTES_MAX));
+        let request = match route {
+            Route::WriteBack => return self.write_back(ino, handle, offset, data).await,
+            Route::Cached => Some(self.register(ino, &(offset..offset.saturating_add(length)), PageUse::Changing)),
+            Route::Direct => None,
+        };
+        if let Some(request) = request.as_ref().filter(|_| !appends) {
+            self.lock().mirrors.entry(ino).or_default().add_waiting_write(request.id, offset, data.clone());
+        }
+        // A request holds a limited number of pages, so a long append from an unaligned buffer arrives in two parts.
+        let is_first_part = appends && (most - page + 1..most).contains(&length);
+        let is_second_part = appends && length < page && self.lock().kernel(ino, Mirror::awaits_append);
+        if !is_second_part {
+            self.end_split_append(&mut self.lock(), ino);
+            self.await_buffer_space().await;
+        }
+        let intent =
+            WriteIntent { offset: (!appends).then_some(offset), length: if is_first_part { most } else { length } };
+        let attempt = |state: &mut State, inode: Inode| {
+            state.check_write(ino, handle)?;
+            let written = self.try_buffer(state, (ino, &inode), intent, data)?;
+            self.end_split_append(state, ino);
+            let Some(written) = written else { return Ok(None) };
+            if is_first_part {
+                state.timed_mirror(ino).set_split_append(Some(self.backend.now()));
+            }
+            let mirror = state.mirrors.entry(ino).or_default();
+            request.iter().for_each(|request| mirror.note_buffered(request.id));
+            if route == Route::Cached && length >= page {
+                mirror.note_pages(false);
+            }
+            let drops_tail = written.end > inode.size && !inode.size.is_multiple_of(page) && mirror.start_tail_drop();
+            Ok(Some(drops_tail.then(|| self.runtime.spawn(Arc::clone(self).drop_tail(ino, inode.size)))))
+        };
+        match self.with_lease(ino, Some(handle), Need::Write(intent), attempt).await? {
+            Some(dropping) => dropping.await.map_err(|_| Errno::EIO),
+            None => Ok(()),
+        }
+    }
+
+    fn end_split_append(self: &Arc<Self>, state: &mut State, ino: Ino) {
+        if let Some(mirror) = state.mirrors.get_mut(&ino).filter(|mirror| mirror.awaits_append()) {
+            mirror.set_split_append(None);
+            self.advance(state, ino);
+        }
+    }
+
+    /// Buffers dirty mapped pages. If their lease is being recalled, they go ahead of the request that recalls it.
+    async fn write_back(self: &Arc<Self>, ino: Ino, handle: Handle, offset: u64, data: &[u8]) -> Result<()> {
+        let (can_go_ahead, generation) = {
+            let state = self.lock();
+            (state.has_release_4(), (!state.kernel(ino, Mirror::is_stale)).then_some(state.generation))
+        };
+        let intent = WriteIntent { offset: Some(offset), length: data.len() as u64 };
+        let usage = if can_go_ahead { PageUse::WritingBack } else { PageUse::Changing };
+        let _request = self.register(ino, &(offset..offset.saturating_add(intent.length)), usage);
+        let attempt = |state: &mut State, inode: Inode| match inode.size.saturating_sub(offset).min(intent.length) {
+            _ if generation != Some(state.generation) => Err(Errno::EIO),
+            0 => Ok(Some(offset..offset)),
+            inside => self.try_buffer(state, (ino, &inode), intent, &data[..length(inside)]),
+        };
+        let write = async {
+            self.await_buffer_space().await;
+            let is_awaited =
+                |state: &mut State| (can_go_ahead && state.kernel(ino, Mirror::is_invalidating)).then_some(());
+            tokio::select! {
+                biased;
+                () = self.until(is_awaited) => {}
+                written = self.with_lease(ino, Some(handle), Need::Write(intent), attempt) => return written,
+            }
+            self.with_lease(ino, Some(handle), Need::WriteBack(intent), attempt).await
+        };
+        let written = tokio::select! {
+            biased;
+            // Pages of a lost session could overwrite what other clients have written since.
+            () = self.until(|state| (generation != Some(state.generation)).then_some(())) => Err(Errno::EIO),
+            written = write => written,
+        };
+        written.map(drop).inspect_err(|&errno| self.lock().fail_writes(ino, errno))
+    }
+
+    /// Zeroes a range without changing the size. Dropping the future does not stop it.
+    pub async fn punch(self: &Arc<Self>, ino: Ino, handle: Handle, range: Range<u64>) -> Result<()> {
+        let start = |state: &mut State, inode: Inode| {
+            let node = state.open_node(ino, handle)?;
+            let Some(context) = node.grant.as_ref().map(|grant| Arc::clone(&grant.context)) else { return Ok(None) };
+            node.written = Some(Written { data_end: inode.data_end, mtime: self.backend.wall().after(inode.ctime) });
+            let ranges = inode.holes.outside(range.start..range.end.min(inode.data_end));
+            Ok(Some((state.access()?, context, ranges, self.hold(state, ino))))
+        };
+        let intent = WriteIntent { offset: Some(0), length: 0 };
+        let (access, context, ranges, lease) = self.with_lease(ino, Some(handle), Need::Write(intent), start).await?;
+        let volume = Arc::clone(self);
+        let work = async move {
+            volume.await_flush(ino).await;
+            volume.lock().check_write(ino, handle)?;
+            let zero = |(index, range)| (index, DataOperation::Zero(range, Arc::clone(&context)));
+            let mut result = Ok(());
+            for range in ranges {
+                result = result.and(change_objects(&access, ino, object_extents(range).map(zero), drop).await);
+            }
+            drop(lease);
+            result.map_err(|error| volume.errno_of(access.generation, ino, &error))
+        };
+        self.runtime.spawn(work).await.map_err(|_| Errno::EIO)?
+    }
+
+    /// Waits until everything that was written before the call is on the OSDs or has failed.
+    async fn await_flush(self: &Arc<Self>, ino: Ino) {
+        let (generation, target) = {
+            let mut state = self.lock();
+            let awaited = |node: &Node| node.flushes_started + u64::from(node.buffer.dirty_bytes() > 0);
+            let target = state.nodes.get(&ino).map_or(0, awaited);
+            self.start_flush(&mut state, ino);
+            (state.generation, target)
+        };
+        self.until(|state| {
+            let is_done = |node: &Node| node.flushes_finished >= target || node.buffer.bytes() == 0;
+            (state.generation != generation || state.nodes.get(&ino).is_none_or(is_done)).then_some(())
+        })
+        .await;
+    }
+
+    /// Delays an error until the kernel no longer shows the data that was lost.
+    async fn report(&self, ino: Ino, mut error: impl FnMut(&mut State) -> Result<()>) -> Result<()> {
+        self.until(|state| {
+            let is_shown = state.write_errors.contains_key(&ino) && state.kernel(ino, Mirror::is_invalidating);
+            (!is_shown).then(|| error(state))
+        })
+        .await
+    }
+
+    /// Flushes for a `close`. An error stays, because child processes and duplicates close the same handle.
+    pub async fn flush(self: &Arc<Self>, ino: Ino, handle: Handle) -> Result<()> {
+        self.await_flush(ino).await;
+        self.report(ino, |state| state.open(ino, handle)?.error.map_or(Ok(()), Err)).await
+    }
+
+    /// Flushes the data, and then makes the size and the modification time durable. Reports a failed write once per
+    /// handle, and once without a handle.
+    pub async fn sync(self: &Arc<Self>, ino: Ino, handle: Option<Handle>) -> Result<()> {
+        self.await_flush(ino).await;
+        self.report(ino, |state| state.take_error(ino, handle)).await?;
+        let flush = self.lock().nodes.get(&ino).and_then(Node::flush_report);
+        self.ask(0, Operation::Sync { ino, flush }).await?;
+        handle.map_or(Ok(()), |handle| self.check_handle(ino, handle))
+    }
+
+    /// Records that a file was emptied, so that its earlier losses do not concern handles that are opened later.
+    pub fn note_emptied(&self, ino: Ino) {
+        if let Some(error) = self.lock().write_errors.get_mut(&ino) {
+            error.is_unseen = false;
+        }
+    }
+
+    pub async fn sync_all(self: &Arc<Self>) -> Result<()> {
+        let files: BTreeSet<Ino> = {
+            let state = self.lock();
+            state.writers().into_iter().chain(state.write_errors.keys().copied()).collect()
+        };
+        let results: Vec<_> =
+            stream::iter(files).map(|ino| self.sync(ino, None)).buffered(PARALLEL_OBJECTS).collect().await;
+        results.into_iter().collect()
+    }
+
+    pub(super) fn flush_all(self: &Arc<Self>, state: &mut State) {
+        if state.buffered_bytes > 0 {
+            state.writers().into_iter().for_each(|ino| self.start_flush(state, ino));
+        }
+    }
+
+    /// Sends a file's buffered data to the OSDs. One flush per file runs at a time, so writes keep their order.
+    pub(super) fn start_flush(self: &Arc<Self>, state: &mut State, ino: Ino) {
+        let Some(node) = state.nodes.get_mut(&ino).filter(|node| node.buffer.dirty_bytes() > 0) else { return };
+        node.is_flush_wanted = node.buffer.is_flushing();
+        let (false, Some(grant)) = (node.is_flush_wanted, &node.grant) else { return };
+        let (context, stored_end, operations) =
+            (Arc::clone(&grant.context), grant.stored_end, node.buffer.start_flush());
+        node.flushes_started += 1;
+        let (volume, generation, access) = (Arc::clone(self), state.generation, state.access());
+        self.runtime.spawn(async move {
+            let (stored_end, result) = match access {
+                Ok(access) => store(&access, ino, operations, context, stored_end).await,
+                Err(errno) => (stored_end, Err(errno.into())),
+            };
+            let error = result.err().map(|error| volume.errno_of(generation, ino, &error));
+            volume.finish_flush(generation, ino, stored_end, error);
+        });
+    }
+
+    fn finish_flush(self: &Arc<Self>, generation: u64, ino: Ino, stored_end: u64, error: Option<Errno>) {
+        let state = &mut *self.lock();
+        let Some(node) = state.nodes.get_mut(&ino).filter(|_| state.generation == generation) else { return };
+        let (before, is_flush_wanted) = (node.buffer.bytes(), node.is_flush_wanted);
+        node.buffer.finish_flush();
+        node.flushes_finished += 1;
+        node.grant.as_mut().expect("a write grant outlives its flushes").stored_end = stored_end;
+        if error.is_some() {
+            // Later writes would follow a gap of zeros, so they fail too.
+            node.buffer = Buffer::default();
+            node.written = node.written.map(|written| Written { data_end: stored_end, ..written });
+        }
+        node.assert_invariants();
+        state.buffered_bytes -= before - node.buffer.bytes();
+        if let Some(errno) = error {
+            state.fail_writes(ino, errno);
+            self.give_up(state, ino, Level::Pin);
+        } else if is_flush_wanted {
+            self.start_flush(state, ino);
+        }
+        self.advance(state, ino);
+        self.changed.notify_waiters();
+    }
+}
+
+/// Writes the operations of a flush, which are in the order of their offsets. Returns the new end of the stored data.
+/// Objects that extend the file beyond a failed operation are removed again.
+async fn store(
+    access: &Access,
+    ino: Ino,
+    operations: Vec<(u64, Extents)>,
+    context: Arc<Context>,
+    mut stored_end: u64,
+) -> (u64, types::Result<()>) {
+    let (mut ends, mut writes, mut succeeded) = (Vec::new(), Vec::new(), BTreeSet::new());
+    for (index, parts) in operations {
+        ends.push((index, index * OBJECT_BYTES + parts.last().map_or(0, |(at, data)| at + data.len() as u64)));
+        writes.push((index, DataOperation::Write(parts, Arc::clone(&context))));
+    }
+    let result = change_objects(access, ino, writes.into_iter(), |number| succeeded.extend([number])).await;
+    for (rank, number) in succeeded.into_iter().enumerate() {
+        let (index, end) = ends[number];
+        let is_beyond_gap = number > rank && index * OBJECT_BYTES >= stored_end;
+        let removal = DataOperation::Zero(0..OBJECT_BYTES, Arc::clone(&context));
+        if !is_beyond_gap || access.attachment.data(access.barrier, ino, index, removal).await.is_err() {
+            stored_end = stored_end.max(end);
+        }
+    }
+    (stored_end, result)
+}
+
+/// Waits for every operation even after a failure, so that none is in flight when the write grant ends. `succeeded`
+/// receives the numbers of the operations that took effect.
+async fn change_objects(
+    access: &Access,
+    ino: Ino,
+    operations: impl Iterator<Item = (u64, DataOperation)> + Send,
+    mut succeeded: impl FnMut(usize) + Send,
+) -> types::Result<()> {
+    let (mut operations, mut running, mut result) =
+        (operations.enumerate().fuse(), stream::FuturesUnordered::new(), Ok(()));
+    loop {
+        while result.is_ok()
+            && running.len() < PARALLEL_OBJECTS
+            && let Some((number, (index, operation))) = operations.next()
+        {
+            let changing = access.attachment.data(access.barrier, ino, index, operation);
+            running.push(changing.map(move |outcome| outcome.map(|_| number)).boxed());
+        }
+        match running.next().await {
+            Some(outcome) => result = result.and(outcome.map(&mut succeeded)),
+            None => return result,
+        }
+    }
+}

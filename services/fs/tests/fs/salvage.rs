@@ -1,0 +1,125 @@
+//! A volume comes back after it has lost its journal or an object of its index.
+
+use std::collections::BTreeSet;
+
+use client::Pool;
+use filesystem::{CheckReport, FileKind, FileSystem, VolumeAdmin};
+use futures::TryStreamExt;
+use index::{Index, Settings};
+use mds_state::format::{INDEX_NAME, JOURNAL_NAME, SALVAGE_NAME};
+
+use crate::harness::{Harness, eventually, get, list, mkdir, put, stat};
+
+const FILES: [&str; 5] = ["/a", "/b", "/d/c", "/d/d", "/d/e"];
+
+/// A volume with a snapshot, whose index has several small leaves and all changes. Each file holds its path.
+async fn populated() -> (Harness, Pool) {
+    let mut harness = Harness::without_mds(testing::Settings { osds: 1, pg_num: 1, ..Default::default() }).await;
+    let metadata = harness.pools(&harness.admin, "/").await.0;
+    Index::create(metadata.clone(), INDEX_NAME, Settings { leaf_keys: 12, ..Settings::default() }).await.unwrap();
+    harness.start_mds("a");
+    let fs = harness.mount().await;
+    mkdir(&fs, "/d").await.unwrap();
+    for path in FILES {
+        put(&fs, path, path).await.unwrap();
+    }
+    mkdir(&fs, "/.snap/s").await.unwrap();
+    // A snapshot waits for a checkpoint.
+    mkdir(&fs, "/.snap/t").await.unwrap();
+    fs.unmount().await.unwrap();
+    (harness, metadata)
+}
+
+async fn check(harness: &Harness, repair: bool) -> CheckReport {
+    VolumeAdmin::check_volume(&harness.admin, "home", None, repair).await.unwrap()
+}
+
+async fn repair(harness: &Harness) -> (FileSystem, String) {
+    let (found, repaired) = (check(harness, false).await, check(harness, true).await);
+    assert!(found.problem_count > 0 && !found.is_repaired && repaired.is_repaired, "{found:#?} {repaired:#?}");
+    assert_eq!(check(harness, false).await.problems, [""; 0], "after {repaired:#?}");
+    (harness.mount().await, repaired.problems.join("\n"))
+}
+
+async fn kill_mds(harness: &mut Harness, name: &str) {
+    harness.daemons.clear();
+    harness.command(&format!("mds fail {name}")).await;
+}
+
+/// The contents of all files, wherever they are.
+async fn contents(fs: &FileSystem) -> BTreeSet<String> {
+    let (mut paths, mut found) = (vec!["/".to_owned()], BTreeSet::new());
+    while let Some(path) = paths.pop() {
+        match stat(fs, &path).await.unwrap().kind {
+            FileKind::Directory => {
+                paths.extend(list(fs, &path).await.unwrap().iter().map(|name| format!("{path}/{name}")))
+            }
+            _ => found.extend(String::from_utf8(get(fs, &path).await.unwrap())),
+        }
+    }
+    found
+}
+
+#[tokio::test]
+async fn a_running_mds_restores_its_journal_and_a_repair_replaces_it() {
+    let (mut harness, metadata) = populated().await;
+    let fs = harness.mount().await;
+    put(&fs, "/before", "before").await.unwrap();
+    metadata.object(JOURNAL_NAME).remove().await.unwrap();
+    put(&fs, "/after", "after").await.unwrap();
+    kill_mds(&mut harness, "a").await;
+    harness.start_mds("b");
+    assert_eq!(
+        (check(&harness, false).await.problem_count, get(&fs, "/before").await.unwrap()),
+        (0, b"before".to_vec())
+    );
+
+    put(&fs, "/latest", "latest").await.unwrap();
+    let all = contents(&fs).await;
+    kill_mds(&mut harness, "b").await;
+    metadata.object(JOURNAL_NAME).remove().await.unwrap();
+    harness.start_mds("c");
+    eventually("health shows the damage", async || {
+        harness.command("health detail").await.to_string().contains("MDS_DAMAGE")
+    })
+    .await;
+    let (other, lost) = repair(&harness).await;
+    assert!(lost.contains("the journal is lost"), "{lost}");
+    put(&other, "/new", "latest").await.unwrap();
+    assert_eq!((contents(&other).await, get(&other, "/.snap/s/d/c").await.unwrap()), (all, b"/d/c".to_vec()));
+    eventually("the old mount goes on", async || get(&fs, "/new").await.is_ok()).await;
+}
+
+#[tokio::test]
+async fn all_file_data_survives_the_loss_of_any_index_object() {
+    for number in 0.. {
+        let (harness, metadata) = populated().await;
+        let mut objects: Vec<_> = metadata.objects().map_ok(|object| object.name).try_collect().await.unwrap();
+        objects.retain(|name| name.starts_with(INDEX_NAME.as_bytes()));
+        objects.sort();
+        metadata.object(&objects[number]).remove().await.unwrap();
+        let (fs, lost) = repair(&harness).await;
+        assert_eq!(contents(&fs).await, FILES.map(String::from).into(), "{lost}");
+        if objects[number].ends_with(b"root") {
+            assert!(number >= 2, "the index has several leaves");
+            // The snapshot has its own clone of the root if a leaf has split since.
+            put(&fs, "/later", "").await.unwrap();
+            let saved =
+                (!lost.contains("snapshot `t` stays damaged")).then(|| ["a", "b", "d"].map(String::from).into());
+            assert_eq!(list(&fs, "/.snap/t").await.ok(), saved, "{lost}");
+            return assert_eq!(list(&fs, "/d").await.unwrap(), ["c", "d", "e"]);
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_interrupted_repair_keeps_the_volume_offline_and_can_be_repeated() {
+    let (mut harness, metadata) = populated().await;
+    kill_mds(&mut harness, "a").await;
+    metadata.object(SALVAGE_NAME).operate(client::OpBuilder::new().create()).await.unwrap();
+    metadata.object("index.root").remove().await.unwrap();
+    Index::create(metadata, INDEX_NAME, Settings::default()).await.unwrap();
+    harness.start_mds("b");
+    let (fs, lost) = repair(&harness).await;
+    assert_eq!(get(&fs, "/d/e").await.unwrap(), b"/d/e", "{lost}");
+}

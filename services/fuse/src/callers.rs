@@ -1,0 +1,61 @@
+//! What `/proc` says about a calling thread. A thread outside the mount's PID namespace is not visible there.
+
+use std::{fs, path::Path, process};
+
+use filesystem::Credentials;
+
+use crate::protocol::Header;
+
+const CAP_DAC_OVERRIDE: u64 = 1 << 1;
+
+/// The content of `/proc/THREAD/status`.
+pub(crate) struct Caller(String);
+
+impl Caller {
+    pub fn find(thread: u32) -> Option<Self> {
+        let is_own_namespace = fs::read_link("/proc/self").ok()? == Path::new(&process::id().to_string());
+        let status = fs::read(format!("/proc/{thread}/status")).ok().filter(|_| is_own_namespace)?;
+        Some(Self(String::from_utf8_lossy(&status).into_owned()))
+    }
+
+    fn field(&self, name: &str) -> &str {
+        self.0.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default().trim()
+    }
+
+    fn mask(&self, name: &str) -> u64 {
+        u64::from_str_radix(self.field(name), 16).unwrap_or(0)
+    }
+
+    pub fn is_zombie(&self) -> bool {
+        self.field("State:").starts_with('Z')
+    }
+
+    /// The kernel turns every signal that ends a process without a core dump into a pending SIGKILL.
+    pub fn is_killed(&self) -> bool {
+        (self.mask("SigPnd:") | self.mask("ShdPnd:")) & 1 << (libc::SIGKILL - 1) != 0
+    }
+
+    /// `None` unless the request has the thread's own identity, and only the superuser overrides permissions.
+    pub fn credentials(&self, &Header { uid, gid, .. }: &Header) -> Option<Credentials> {
+        let ids = |name| self.field(name).split_whitespace().map(|id| id.parse().ok()).collect::<Option<Vec<u32>>>();
+        let is_plain =
+            ids("Uid:")?.last() == Some(&uid) && (uid == 0) == (self.mask("CapEff:") & CAP_DAC_OVERRIDE != 0);
+        is_plain.then_some(Credentials::new(uid, gid, ids("Groups:")?))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_handled_signal_does_not_kill_and_a_superuser_without_capabilities_is_not_trusted() {
+        assert!(Caller("SigPnd:\t0100\nShdPnd:\t0002\n".into()).is_killed());
+        assert!(!Caller("SigPnd:\t0000\nShdPnd:\t0002\n".into()).is_killed());
+        let credentials = |uid| {
+            let caller = Caller(format!("Uid:\t0\t0\t0\t{uid}\nGroups:\t4 5 \nCapEff:\t0000\n"));
+            caller.credentials(&Header { unique: 0, node: 1, uid, gid: 3, thread: 1 })
+        };
+        assert_eq!((credentials(7), credentials(0)), (Some(Credentials::new(7, 3, vec![4, 5])), None));
+    }
+}

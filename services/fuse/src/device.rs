@@ -1,0 +1,121 @@
+//! The connection to the kernel: mounting, and messages through `/dev/fuse`.
+
+use std::{
+    fs::File,
+    io::{self, IoSlice, IoSliceMut, Read, Write},
+    os::{
+        fd::{AsFd, AsRawFd, FromRawFd, OwnedFd, RawFd},
+        unix::net::UnixStream,
+    },
+    path::Path,
+    process::Command,
+};
+
+use bytes::Bytes;
+use nix::{
+    errno::Errno,
+    poll::{PollFd, PollFlags, PollTimeout, poll},
+    sys::socket::{ControlMessageOwned, MsgFlags, recvmsg},
+    unistd::{getgid, getuid},
+};
+
+use crate::{
+    Options,
+    replies::{Body, count},
+};
+
+/// The size of `fuse_out_header`.
+const HEADER_BYTES: usize = 16;
+
+#[derive(Debug)]
+pub(crate) struct Device(pub File);
+
+impl Device {
+    /// Mounts directly, or through `fusermount3` if this process lacks the privilege.
+    pub fn mount(source: &str, directory: &Path, options: &Options) -> io::Result<Self> {
+        // A comma would begin another option.
+        let source = source.replace([',', '\\'], "_");
+        let settings = format!("default_permissions{}", if options.allow_other { ",allow_other" } else { "" });
+        let file = File::options().read(true).write(true).open("/dev/fuse");
+        let file = file.map_err(|error| io::Error::new(error.kind(), format!("cannot open /dev/fuse: {error}")))?;
+        let data =
+            format!("fd={},rootmode=40000,user_id={},group_id={},{}", file.as_raw_fd(), getuid(), getgid(), settings);
+        match nix::mount::mount(Some(&*source), directory, Some("fuse.ika"), options.kernel_flags(), Some(&*data)) {
+            Ok(()) => Ok(Self(file)),
+            Err(Errno::EPERM) => {
+                let flags: String = options.flag_names().flat_map(|flag| [flag, ","]).collect();
+                Self::mount_with_helper(directory, &format!("fsname={source},subtype=ika,{flags}{settings}"))
+            }
+            Err(errno) => Err(errno.into()),
+        }
+    }
+
+    /// The helper returns the device through a socket, which it gets as its standard input.
+    fn mount_with_helper(directory: &Path, options: &str) -> io::Result<Self> {
+        let (ours, theirs) = UnixStream::pair()?;
+        let output = Command::new("fusermount3")
+            .args(["-o", options, "--"])
+            .arg(directory)
+            .env("_FUSE_COMMFD", "0")
+            .stdin(OwnedFd::from(theirs))
+            .output()
+            .map_err(|error| {
+                io::Error::other(format!("cannot run fusermount3 ({error}); install fuse3 or mount as root"))
+            })?;
+        let (mut byte, mut space) = ([0], nix::cmsg_space!(RawFd));
+        let mut data = [IoSliceMut::new(&mut byte)];
+        let message = recvmsg::<()>(ours.as_raw_fd(), &mut data, Some(&mut space), MsgFlags::MSG_CMSG_CLOEXEC)?;
+        match message.cmsgs()?.next() {
+            Some(ControlMessageOwned::ScmRights(files)) if files.len() == 1 => {
+                // SAFETY: the kernel has just created this descriptor, and nothing else owns it.
+                Ok(Self(unsafe { File::from_raw_fd(files[0]) }))
+            }
+            _ => {
+                Err(io::Error::other(format!("{} ({})", String::from_utf8_lossy(&output.stderr).trim(), output.status)))
+            }
+        }
+    }
+
+    /// Waits for a request. Returns `None` after the unmount.
+    pub fn receive(&self, buffer: &mut [u8]) -> io::Result<Option<Bytes>> {
+        loop {
+            match (&self.0).read(buffer) {
+                Ok(length) => return Ok(Some(Bytes::copy_from_slice(&buffer[..length]))),
+                Err(error) => match error.raw_os_error() {
+                    Some(libc::ENODEV | libc::ECONNABORTED) => return Ok(None),
+                    Some(libc::EINTR | libc::EAGAIN | libc::ENOENT) => {}
+                    _ => return Err(error),
+                },
+            }
+        }
+    }
+
+    pub fn reply(&self, unique: u64, outcome: filesystem::Result<Bytes>) {
+        match outcome {
+            Ok(body) => self.send(unique, 0, &body),
+            Err(errno) => self.send(unique, -errno.0, &[]),
+        };
+    }
+
+    /// Returns false if the kernel does not have the subject of the notice. Blocks while the kernel acts on it.
+    pub fn notify(&self, code: i32, body: Body) -> bool {
+        self.send(0, code, &Bytes::from(body))
+    }
+
+    fn send(&self, unique: u64, code: i32, body: &[u8]) -> bool {
+        let header = Body::default().u32s(&[count(HEADER_BYTES + body.len()), code.cast_unsigned()]).u64s(&[unique]);
+        let sent = (&self.0).write_vectored(&[IoSlice::new(&Bytes::from(header)), IoSlice::new(body)]);
+        if let Err(error) = &sent
+            && !matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENODEV))
+            && self.is_connected()
+        {
+            tracing::error!(%error, unique, code, "the kernel has refused a message");
+        }
+        sent.is_ok()
+    }
+
+    pub fn is_connected(&self) -> bool {
+        // Only the error condition of an unmounted device ends a poll for no events.
+        poll(&mut [PollFd::new(self.0.as_fd(), PollFlags::empty())], PollTimeout::ZERO) != Ok(1)
+    }
+}

@@ -1,0 +1,125 @@
+//! The requests that open and use regular files.
+
+use bytes::Bytes;
+use filesystem::{
+    Attr, Credentials, Errno, FILE_BYTES_MAX, FileKind, Handle, InodeId, Lock, LockKind, Result,
+    kernel::{KernelCache, Route},
+};
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    callers::Caller,
+    handles::FileKey,
+    protocol::{FileCall, Header, feature},
+    replies::{self, Body},
+    requests::{Requests, empty},
+};
+
+const OPEN_DIRECT_IO: u32 = 1;
+const OPEN_KEEP_CACHE: u32 = 1 << 1;
+
+fn set_id_bits(mode: u32) -> u32 {
+    libc::S_ISUID | if mode & libc::S_IXGRP == 0 { 0 } else { libc::S_ISGID }
+}
+
+impl Requests {
+    /// Appends bypass the page cache, which would split them at page boundaries. So do the readers of a log that this
+    /// mount appends to: each append would invalidate their page.
+    pub fn opened(&self, body: Body, id: InodeId, handle: Handle, flags: i32) -> Result<Bytes> {
+        let is_reader = flags & libc::O_ACCMODE == libc::O_RDONLY;
+        let is_direct = match is_reader {
+            true => self.features & feature::DIRECT_IO_ALLOW_MMAP != 0 && self.handles.any_has(id, libc::O_APPEND),
+            false => flags & libc::O_APPEND != 0,
+        };
+        // Pages that the library does not know of are from an earlier process of the mount.
+        let keep = if self.fs.has_cached_pages(id) { OPEN_KEEP_CACHE } else { 0 };
+        Ok(body.opened(self.handles.add(id, handle, flags)?, keep | if is_direct { OPEN_DIRECT_IO } else { 0 }).into())
+    }
+
+    /// Creates a file, or opens the one that another host has created since the kernel looked the name up.
+    pub async fn create(
+        &self,
+        header: &Header,
+        (parent, name): (InodeId, &[u8]),
+        (mode, umask): (u32, u32),
+        flags: i32,
+    ) -> Result<(Attr, Handle)> {
+        let (fs, checked) = (&self.fs, &Credentials::checked(header.uid, header.gid));
+        loop {
+            match fs.create(parent, name, mode, umask, flags | libc::O_EXCL, checked).await {
+                Err(Errno::EEXIST) if flags & libc::O_EXCL == 0 => {}
+                created => return created,
+            }
+            let attr = match fs.lookup(parent, name, checked).await {
+                Err(Errno::ENOENT) => continue,
+                found => found?,
+            };
+            // The kernel has not checked this file. If the library cannot do so, ESTALE makes the kernel start over.
+            let is_owner = attr.uid == header.uid;
+            let is_protected = !is_owner && fs.getattr(parent).await?.mode & libc::S_ISVTX != 0;
+            let caller = Caller::find(header.thread).and_then(|caller| caller.credentials(header));
+            let caller = caller.or_else(|| is_owner.then(|| Credentials::new(header.uid, header.gid, Vec::new())));
+            let caller = caller.filter(|_| attr.kind == FileKind::File && !is_protected).ok_or(Errno::ESTALE)?;
+            match fs.open(attr.id, flags, &caller).await {
+                Err(Errno::ESTALE) => {}
+                handle => return fs.describe_opened(attr.id, handle?).await,
+            }
+        }
+    }
+
+    pub async fn serve_file(&self, file: FileKey, call: FileCall, interrupt: &CancellationToken) -> Result<Bytes> {
+        let (fs, handles, id) = (&self.fs, &self.handles, file.0);
+        let handle = match handles.get(file) {
+            Err(Errno::EIO) if matches!(call, FileCall::Release) => return handles.remove(file).map(empty),
+            handle => handle?,
+        };
+        match call {
+            FileCall::Read { offset, length, route } => fs.read_for_kernel(handle, offset, length, route).await,
+            FileCall::Write { offset, data, route, flags, clears_set_id } => {
+                // When a write bypasses the page cache, the kernel neither clears the set-id bits nor syncs.
+                if clears_set_id && self.clear_mode_bits(id, set_id_bits).await? {
+                    self.notices.drop_attributes(id).await;
+                }
+                // The flags are the current ones: `fcntl` may have set O_APPEND after the open, as `fdopen` does.
+                fs.write_for_kernel(handle, (offset, flags & libc::O_APPEND != 0), &data, route).await?;
+                handles.note_write(file)?;
+                if route == Route::Direct && flags & libc::O_DSYNC != 0 {
+                    handles.flush(file, fs.fsync(handle)).await?;
+                }
+                Ok(replies::size(data.len()))
+            }
+            FileCall::Allocate { offset, length, mode } => fs.fallocate(handle, mode, offset, length).await.map(empty),
+            FileCall::Seek { offset, whence } => {
+                Ok(Body::default().u64s(&[self.seek(id, offset, whence).await?]).into())
+            }
+            FileCall::Flush { owner } => handles.flush(file, fs.flush(handle, Some(owner))).await.map(empty),
+            FileCall::Sync => handles.flush(file, fs.fsync(handle)).await.map(empty),
+            FileCall::Release => {
+                // The kernel discards this error, so the log is the only place for it.
+                let log = |errno: &Errno| tracing::warn!(%errno, ino = id.ino, "cannot close a file");
+                fs.close(handle).await.inspect_err(log).and(handles.remove(file)).map(empty)
+            }
+            FileCall::GetLock(lock) => {
+                Ok(replies::lock(&fs.get_lock(handle, lock).await?.unwrap_or(Lock { kind: LockKind::Unlock, ..lock })))
+            }
+            FileCall::SetLock { lock, is_flock, waits } => {
+                handles.note_lock(file)?;
+                fs.lock_for_kernel(handle, lock, is_flock, waits.then(|| interrupt.cancelled())).await.map(empty)
+            }
+        }
+    }
+
+    async fn seek(&self, id: InodeId, offset: u64, whence: i32) -> Result<u64> {
+        let attr = self.fs.getattr(id).await?;
+        // A dirty mapped page may lie in a hole.
+        if attr.blocks * 512 < attr.size && self.handles.any_has(id, libc::O_RDWR) {
+            self.notices.drop_pages(id, 0..FILE_BYTES_MAX).await;
+        }
+        let data = self.fs.next_data(id, offset).await?;
+        match whence {
+            libc::SEEK_DATA => Ok(data.ok_or(Errno::ENXIO)?.start),
+            libc::SEEK_HOLE => Ok(data.filter(|data| data.start == offset).map_or(offset, |data| data.end)),
+            _ => Err(Errno::EINVAL),
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! Invalidates the kernel's caches. Each notice gets a thread of its own, because the kernel may block it.
+
+use std::{ops::Range, sync::Arc};
+
+use filesystem::{InodeId, kernel::KernelCache};
+use futures::{FutureExt, future::BoxFuture};
+use tokio::task::spawn_blocking;
+
+use crate::{
+    device::Device,
+    nodes::Nodes,
+    replies::{Body, count},
+};
+
+const INVAL_INODE: i32 = 2;
+const INVAL_ENTRY: i32 = 3;
+/// Without this flag the kernel also detaches the mounts and working directories below the name.
+const EXPIRE_ONLY: u32 = 1;
+/// The offset -1.
+const NO_PAGES: u64 = u64::MAX;
+
+pub(crate) struct Notices {
+    pub device: Arc<Device>,
+    pub nodes: Arc<Nodes>,
+    pub page_bytes: u64,
+}
+
+impl Notices {
+    fn invalidate(&self, id: InodeId, offset: u64, length: u64) -> BoxFuture<'static, bool> {
+        let (device, body) = (Arc::clone(&self.device), Body::default().u64s(&[self.nodes.live(id), offset, length]));
+        spawn_blocking(move || device.notify(INVAL_INODE, body)).map(|found| found.unwrap_or(false)).boxed()
+    }
+}
+
+impl KernelCache for Notices {
+    fn page_bytes(&self) -> u64 {
+        self.page_bytes
+    }
+
+    fn drop_attributes(&self, id: InodeId) -> BoxFuture<'static, bool> {
+        self.invalidate(id, NO_PAGES, 0)
+    }
+
+    fn drop_pages(&self, id: InodeId, range: Range<u64>) -> BoxFuture<'static, ()> {
+        self.invalidate(id, range.start, range.end - range.start).map(drop).boxed()
+    }
+
+    fn expire_names(&self, directory: InodeId, names: Vec<Vec<u8>>) -> BoxFuture<'static, ()> {
+        let (device, node) = (Arc::clone(&self.device), self.nodes.live(directory));
+        let expire = move || {
+            for name in names {
+                let body = Body::default().u64s(&[node]).u32s(&[count(name.len()), EXPIRE_ONLY]);
+                device.notify(INVAL_ENTRY, body.bytes(&name).bytes(&[0]));
+            }
+        };
+        spawn_blocking(expire).map(drop).boxed()
+    }
+}

@@ -1,0 +1,191 @@
+//! The conversation with the kernel: INIT, the loop over requests, and requests whose caller receives a signal.
+
+use std::{
+    collections::HashMap,
+    io,
+    panic::AssertUnwindSafe,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use filesystem::{
+    Errno, Result,
+    kernel::{Route, WRITE_BYTES_MAX},
+};
+use futures::{FutureExt, future::BoxFuture};
+use tokio::time::{Instant, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    callers::Caller,
+    device::Device,
+    protocol::{Call, FileCall, Header, Message, feature, parse},
+    replies,
+    requests::Requests,
+};
+
+/// The longest write with its headers.
+const REQUEST_BYTES_MAX: usize = WRITE_BYTES_MAX as usize + 4096;
+/// How often a signalled caller is checked for a fatal signal. The kernel announces only the first signal.
+const KILL_POLL: Duration = Duration::from_millis(100);
+/// How long a signalled caller that is not visible waits before it gets `EINTR`. A failover takes less.
+const INTERRUPT_GRACE: Duration = Duration::from_secs(30);
+
+/// Without these, permissions, locks or cached data would be wrong.
+const REQUIRED: u64 = feature::POSIX_ACL
+    | feature::DONT_MASK
+    | feature::AUTO_INVAL_DATA
+    | feature::POSIX_LOCKS
+    | feature::FLOCK_LOCKS
+    | feature::ASYNC_READ
+    | feature::BIG_WRITES
+    | feature::READDIRPLUS;
+const WANTED: u64 = feature::PARALLEL_DIROPS
+    | feature::ASYNC_DIO
+    | feature::MAX_PAGES
+    | feature::CACHE_SYMLINKS
+    | feature::SETXATTR_EXT
+    | feature::INIT_EXT
+    | feature::EXPIRE_ONLY
+    | feature::DIRECT_IO_ALLOW_MMAP
+    | feature::RESEND
+    | feature::SYNCFS;
+
+/// Replies to INIT, and returns the features that both sides have.
+pub(crate) fn negotiate(device: &Device) -> io::Result<u64> {
+    let request = device.receive(&mut vec![0; REQUEST_BYTES_MAX])?.ok_or(io::ErrorKind::ConnectionAborted)?;
+    match parse(request, 0)? {
+        (header, Ok(Message::Init { major: replies::MAJOR, readahead_bytes, features }))
+            if features & REQUIRED == REQUIRED =>
+        {
+            let features = features & (REQUIRED | WANTED);
+            device.reply(header.unique, Ok(replies::init(readahead_bytes, features)));
+            Ok(features)
+        }
+        (_, offer) => {
+            Err(io::Error::other(format!("the kernel's FUSE offers {offer:?}; Linux 4.9 or later is required")))
+        }
+    }
+}
+
+pub(crate) struct Session {
+    device: Arc<Device>,
+    requests: Requests,
+    /// The unfinished requests, each with the signal of its INTERRUPT.
+    waiting: Mutex<HashMap<u64, CancellationToken>>,
+}
+
+/// Replies to an unfinished request when it is dropped.
+struct Waiting {
+    session: Arc<Session>,
+    unique: u64,
+    outcome: Result<Bytes>,
+}
+
+impl Waiting {
+    fn reply(mut self, outcome: Result<Bytes>) {
+        self.outcome = outcome;
+    }
+}
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        self.session.waiting().remove(&self.unique);
+        self.session.device.reply(self.unique, self.outcome.clone());
+    }
+}
+
+/// What happens to a request whose caller is killed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OnKill {
+    Cancel,
+    /// The caller gets its reply at once, and the work goes on.
+    Detach,
+    /// No caller waits for the request.
+    Finish,
+}
+
+impl Session {
+    pub fn new(device: Arc<Device>, requests: Requests) -> Arc<Self> {
+        Arc::new(Self { device, requests, waiting: Mutex::default() })
+    }
+
+    fn waiting(&self) -> MutexGuard<'_, HashMap<u64, CancellationToken>> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Serves requests until the unmount. Blocks the thread, which must have entered a runtime.
+    pub fn run(self: Arc<Self>) -> io::Result<()> {
+        let mut buffer = vec![0; REQUEST_BYTES_MAX];
+        while let Some(request) = self.device.receive(&mut buffer)? {
+            let (header, message) = parse(request, self.requests.features)?;
+            match message {
+                Ok(Message::Call(call)) if header.is_resent() && call.is_change() => {
+                    self.device.reply(header.unique, Err(Errno::EIO))
+                }
+                Ok(Message::Call(call)) => self.start(header, call),
+                Ok(Message::Forget(nodes)) => {
+                    nodes.into_iter().for_each(|(node, count)| self.requests.forget(node, count))
+                }
+                // This thread has read the request before, so an unknown one has finished.
+                Ok(Message::Interrupt(unique)) => {
+                    self.waiting().get(&unique).into_iter().for_each(CancellationToken::cancel)
+                }
+                Ok(Message::Init { .. }) => self.device.reply(header.unique, Err(Errno::EINVAL)),
+                Err(errno) => self.device.reply(header.unique, Err(errno)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Most requests are served from the library's cache, so the first poll happens on this thread.
+    fn start(self: &Arc<Self>, header: Header, call: Call) {
+        let on_kill = match call {
+            Call::File(_, FileCall::Release | FileCall::Write { route: Route::WriteBack, .. }) => OnKill::Finish,
+            Call::File(_, FileCall::Flush { .. }) => OnKill::Detach,
+            _ => OnKill::Cancel,
+        };
+        let (session, interrupt) = (Arc::clone(self), CancellationToken::new());
+        let signal = interrupt.clone();
+        let work = async move { session.requests.serve(header, call, &signal).await };
+        let mut work = AssertUnwindSafe(work).catch_unwind().map(|outcome| outcome.unwrap_or(Err(Errno::EIO))).boxed();
+        if let Some(outcome) = (&mut work).now_or_never() {
+            return self.device.reply(header.unique, outcome);
+        }
+        self.waiting().insert(header.unique, interrupt.clone());
+        let waiting = Waiting { session: Arc::clone(self), unique: header.unique, outcome: Err(Errno::EIO) };
+        tokio::spawn(finish(waiting, work, killed(header, interrupt, on_kill), on_kill));
+    }
+}
+
+async fn finish(waiting: Waiting, mut work: BoxFuture<'static, Result<Bytes>>, killed: impl Future, on_kill: OnKill) {
+    tokio::select! {
+        biased;
+        outcome = &mut work => return waiting.reply(outcome),
+        _ = killed, if on_kill != OnKill::Finish => waiting.reply(Err(Errno::EINTR)),
+    }
+    if on_kill == OnKill::Detach
+        && let Err(errno) = work.await
+    {
+        tracing::warn!(%errno, "cannot flush a file of a killed process");
+    }
+}
+
+/// Resolves when the caller has a fatal signal. Programs do not expect `EINTR` from a disk, so other signals wait.
+async fn killed(header: Header, interrupt: CancellationToken, on_kill: OnKill) {
+    // A process that is already exiting closes its files without an INTERRUPT.
+    while on_kill == OnKill::Detach && timeout(10 * KILL_POLL, interrupt.cancelled()).await.is_err() {
+        if Caller::find(header.thread).is_some_and(|caller| caller.is_killed()) {
+            return;
+        }
+    }
+    interrupt.cancelled().await;
+    let deadline = Instant::now() + INTERRUPT_GRACE;
+    loop {
+        sleep_until(Instant::now() + KILL_POLL).await;
+        if Caller::find(header.thread).map_or(Instant::now() >= deadline, |caller| caller.is_killed()) {
+            return;
+        }
+    }
+}
