@@ -4,8 +4,11 @@ write DIR                Write files until standard input ends. After each byte 
                          files once five more are synced.
 verify DIR COUNT         Check that the first COUNT files are intact.
 freeze DIR OTHER PID     Stop the mount process of DIR while it has buffered data and a lock.
+crash DIR OTHER PID      Kill the mount process of DIR while it has open files.
 """
 
+import contextlib
+import errno
 import fcntl
 import itertools
 import os
@@ -76,10 +79,57 @@ def freeze(directory, other, process):
     assert (other / "file").read_bytes() == b"synced by the other mount"
 
 
+def crash(directory, other, process):
+    """Kills the process of the first mount, and then its successor."""
+    clean, dirty = (os.open(directory / name, os.O_RDWR | os.O_CREAT | os.O_APPEND) for name in ("clean", "dirty"))
+    for name in "open", "closed":
+        (directory / name).write_text("old")
+        assert (directory / name).read_text() == "old"
+    reader, before = os.open(directory / "open", os.O_RDONLY), (directory / "closed").stat()
+    os.write(clean, b"synced")
+    os.fsync(clean)
+    os.write(dirty, b"buffered")
+
+    def kill(process):
+        """Returns the standby. Starts no program, because that would close the files and so flush them."""
+        while True:
+            for status in Path("/proc").glob("[0-9]*/status"):
+                with contextlib.suppress(OSError):
+                    if b"\nPPid:\t%d\n" % process in status.read_bytes():
+                        os.kill(process, signal.SIGKILL)
+                        return int(status.parent.name)
+
+    def assert_lost(fd):
+        try:
+            os.fsync(fd)
+        except OSError as error:
+            assert error.errno == errno.EIO, error
+        else:
+            raise AssertionError("a file that has lost data or a lock reports no error")
+
+    process = kill(process)
+    for name in "open", "closed":
+        (other / name).write_text("new")
+        os.utime(other / name, ns=(before.st_atime_ns, before.st_mtime_ns))
+    os.write(clean, b" and continued")
+    assert (os.pread(reader, 9, 0), (directory / "closed").read_text()) == (b"new", "new")
+    assert (other / "clean").read_text() == "synced and continued"
+    assert_lost(dirty)
+
+    fcntl.flock(reader, fcntl.LOCK_EX)
+    kill(process)
+    assert_lost(reader)
+    assert_lost(dirty)
+    fcntl.flock(os.open(other / "open", os.O_RDONLY), fcntl.LOCK_EX)
+    assert (directory / "open").read_text() == "new"
+
+
 command, directory = sys.argv[1], Path(sys.argv[2])
 if command == "write":
     write(directory)
 elif command == "verify":
     verify(directory, int(sys.argv[3]))
+elif command == "crash":
+    crash(directory, Path(sys.argv[3]), int(sys.argv[4]))
 else:
     freeze(directory, Path(sys.argv[3]), int(sys.argv[4]))

@@ -43,7 +43,7 @@ for step in range(int(sys.argv[1])):
     if kind == "read":
         assert os.pread(fd, length, offset) == model[offset : offset + length], where
     elif kind == "map read" and inside:
-        # The kernel revalidates its pages in stat, but not in a page fault.
+        # The kernel learns the size in stat, but not in a page fault.
         os.fstat(fd)
         view, at = mapped(fd, offset, inside)
         with view:

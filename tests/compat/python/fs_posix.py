@@ -8,12 +8,14 @@ import mmap
 import os
 import signal
 import socket
+import sqlite3
 import stat
 import struct
 import subprocess
 import sys
 import threading
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 LIBC = ctypes.CDLL(None, use_errno=True)
@@ -50,6 +52,12 @@ def user(uid, groups=()):
         os.seteuid(0)
         os.setegid(0)
         os.setgroups([])
+
+
+def together(*calls):
+    """Runs each function with its arguments in a thread, and raises the first error."""
+    with ThreadPoolExecutor(len(calls)) as pool:
+        return [running.result() for running in [pool.submit(*call) for call in calls]]
 
 
 class Case(unittest.TestCase):
@@ -202,6 +210,62 @@ class OneMount(Case):
             os.unlink(entry)
         self.assertEqual(sorted(seen), sorted(names | {"seed"}))
 
+    def shell(self, script):
+        return subprocess.check_output(["unshare", "-m", "bash", "-ec", script], cwd=self.a, text=True)
+
+    def test_holes_are_found_and_take_no_blocks(self):
+        fd = self.open(self.a / "file")
+        os.pwrite(fd, b"start", 0)
+        os.pwrite(fd, b"end", 64 * MIB)
+        os.ftruncate(fd, 99 * MIB)
+        self.assertEqual((os.lseek(fd, 0, os.SEEK_HOLE), os.lseek(fd, 4 * MIB, os.SEEK_DATA)), (4 * MIB, 64 * MIB))
+        self.fails(errno.ENXIO, os.lseek, fd, 65 * MIB, os.SEEK_DATA)
+        self.assertLess(os.fstat(fd).st_blocks * 512, 5 * MIB)
+        with mmap.mmap(fd, 1, offset=32 * MIB) as mapped:
+            mapped[0] = 1
+            self.assertEqual(os.lseek(fd, 4 * MIB, os.SEEK_DATA), 32 * MIB)
+
+    def test_a_copy_into_an_unnamed_file_can_be_linked(self):
+        (self.a / "source").write_text("content")
+        fd = self.open(self.a, os.O_TMPFILE | os.O_RDWR)
+        self.assertEqual(os.copy_file_range(self.open(self.a / "source"), fd, 99), 7)
+        self.assertEqual((os.fstat(fd).st_nlink, os.listdir(self.b)), (0, ["source"]))
+        checked(LIBC.linkat(fd, b"", -100, bytes(self.a / "copy"), 0x1000))
+        self.assertEqual((os.fstat(fd).st_nlink, (self.b / "copy").read_text()), (1, "content"))
+
+    def test_the_upper_directory_of_an_overlay(self):
+        mount = "mkdir l u w m; echo x >l/f; mount -t overlay o -o lowerdir=l,upperdir=u,workdir=w m"
+        self.assertEqual(self.shell(f"{mount}; mv m/f m/g; ls m; cat m/g; umount m"), "g\nx\n")
+
+    def test_a_removed_fifo_stays_usable(self):
+        os.mkfifo(self.a / "fifo")
+        fd = self.open(self.a / "fifo")
+        (self.b / "fifo").unlink()
+        self.assertEqual(os.fstat(fd).st_nlink, 0)
+
+    def test_each_path_into_a_snapshot_keeps_its_parents(self):
+        (self.a / "inner").mkdir()
+        snapshot = self.a.parent / ".snap/paths"
+        snapshot.mkdir()
+        self.addCleanup(snapshot.rmdir)
+        fd = self.open(snapshot / self.a.name / "inner", os.O_RDONLY)
+        os.listdir(self.a / ".snap/paths/inner")
+        self.assertEqual(os.stat("../..", dir_fd=fd).st_ino, snapshot.stat().st_ino)
+
+    def test_an_acl_from_outside_the_group_clears_set_gid(self):
+        fd = self.open(self.a / "file")
+        os.chown(fd, 1000, 77)
+        os.chmod(fd, 0o2755)
+        for groups, mode in [([77], 0o2755), ([], 0o755)]:
+            with user(1000, groups):
+                os.setxattr(fd, "system.posix_acl_access", acl(7, 5, 5, 5, 5))
+            self.assertEqual(stat.S_IMODE(os.fstat(fd).st_mode), mode)
+
+    def test_flock_and_fcntl_locks_are_independent(self):
+        fd = self.open(self.a / "file")
+        fcntl.flock(fd, fcntl.LOCK_EX)
+        fcntl.lockf(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+
     def test_statfs(self):
         space = os.statvfs(self.a)
         self.assertTrue(0 < space.f_bavail <= space.f_blocks and space.f_namemax == 255, space)
@@ -263,6 +327,85 @@ class TwoMounts(Case):
             mapped[4094:4098] = b"data"
             mapped.flush()
             self.assertEqual(os.pread(reader, 4, 4094), b"data")
+
+    def test_a_dirty_mapped_page_does_not_overwrite_a_later_write(self):
+        (self.a / "file").write_bytes(bytes(8192))
+        with mmap.mmap(self.open(self.a / "file"), 0) as one, mmap.mmap(fd := self.open(self.b / "file"), 0) as two:
+            for number in range(1, 10):
+                one[0], two[4096] = number, number
+                os.pwrite(fd, bytes([number]), 1)
+                self.assertEqual(one[1], number)
+                one.flush()
+                two.flush()
+                self.assertEqual((two[0], two[1], one[4096]), (number,) * 3)
+
+    def test_warm_caches_show_each_change_at_once(self):
+        def rewrite(file):
+            before = file.stat()
+            os.pwrite(self.open(file), b"new", 0)
+            os.utime(file, ns=(before.st_atime_ns, before.st_mtime_ns))
+
+        def look(directory):
+            files = [directory / name for name in ("file", "other")]
+            seen = [(file.stat().st_mode, file.stat().st_size, file.read_text()) for file in files if file.exists()]
+            return seen, os.listdir(directory)
+
+        changes = [rewrite, Path.unlink, lambda file: file.chmod(0o600), lambda file: os.truncate(file, 1)]
+        changes.append(lambda file: file.rename(file.with_name("other")))
+        for name, change in zip("abcde", changes, strict=True):
+            (self.a / name).mkdir()
+            (self.a / name / "first").write_text("old")
+            (self.b / name / "first").rename(self.b / name / "file")
+            before = look(self.b / name)
+            change(self.a / name / "file")
+            self.assertEqual(look(self.b / name), look(self.a / name), before)
+
+    def test_a_file_that_is_replaced_or_removed_always_opens(self):
+        def replace(name):
+            for _ in range(20):
+                (self.a / name).touch()
+                (self.a / name).rename(self.a / "file")
+
+        def create(side):
+            for _ in range(20):
+                os.close(os.open(side / "lock", os.O_RDWR | os.O_CREAT))
+                (side / "lock").unlink(missing_ok=True)
+
+        (self.a / "file").touch()
+        readers = [(lambda: [(self.b / "file").read_bytes() for _ in range(100)],)] * 3
+        together((replace, "one"), (replace, "two"), *readers)
+        together((create, self.a), (create, self.b))
+
+    def test_readers_of_a_log_see_no_zeros(self):
+        def follow(fd):
+            data = b""
+            while len(data) < 20000:
+                data += os.read(fd, 65536)
+            self.assertEqual(data.count(0), 0)
+
+        writer = self.open(self.a / "log", os.O_WRONLY | os.O_CREAT | os.O_APPEND)
+        readers = [(follow, self.open(side / "log", os.O_RDONLY)) for side in [self.a] * 3 + [self.b]]
+        together(*readers, (lambda: [os.write(writer, b"x" * 100) for _ in range(200)],))
+
+    def test_appends_of_a_mebibyte_stay_whole(self):
+        def append(side, letter):
+            fd = self.open(side / "log", os.O_WRONLY | os.O_CREAT | os.O_APPEND)
+            for _ in range(4):
+                os.write(fd, letter * MIB)
+
+        together((append, self.a, b"a"), (append, self.b, b"b"))
+        data = (self.a / "log").read_bytes()
+        self.assertEqual(sorted(data.count(b"a", at, at + MIB) for at in range(0, len(data), MIB)), [0] * 4 + [MIB] * 4)
+
+    def test_sqlite_with_a_rollback_journal(self):
+        def run(side, *statements):
+            with contextlib.closing(sqlite3.connect(side / "db", timeout=120, isolation_level=None)) as database:
+                return [database.execute(statement).fetchone() for statement in statements]
+
+        run(self.a, "create table t (n, data)")
+        add = ["begin immediate", "insert into t select count(*), randomblob(9000) from t", "commit"] * 8
+        together((run, self.a, *add), (run, self.b, "pragma mmap_size = 1000000", *add))
+        self.assertEqual(run(self.b, "pragma integrity_check", "select count(distinct n) from t"), [("ok",), (16,)])
 
     def test_byte_range_locks(self):
         one, two = self.open(self.a / "file"), self.open(self.b / "file")

@@ -54,3 +54,12 @@ pub(crate) fn stored(bytes: &[u8]) {
         volume.call(u64::MAX, 0, Operation::Check { repair: true });
     }
 }
+
+/// One request of the kernel to a mount, without a length in front. It is parsed under every opcode.
+pub(crate) fn fuse_request(bytes: &[u8]) {
+    for opcode in 0..=52u32 {
+        let request = [&[0; 4], &opcode.to_ne_bytes()[..], &bytes[..bytes.len().min(512)]].concat();
+        let features = if bytes.len().is_multiple_of(2) { u64::MAX } else { 0 };
+        drop(fuse::protocol::parse(request.into(), features));
+    }
+}

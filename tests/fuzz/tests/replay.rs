@@ -76,5 +76,5 @@ macro_rules! replays {
 replays! {
     s3_policy s3_calls
     crush_text crush_binary map_full map_increment message control persisted handshake frames authentication superblock journal_group
-    store_value nbd_connection image_stream mds_session mds_stored
+    store_value nbd_connection image_stream mds_session mds_stored fuse_request
 }

@@ -105,6 +105,26 @@ async fn a_frozen_client_is_fenced_and_the_others_go_on() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_mount_survives_kills_of_its_process() -> Result<()> {
+    if !can_mount() {
+        return Ok(());
+    }
+    let release = std::fs::read_to_string("/proc/sys/kernel/osrelease")?;
+    if release.split('.').map_while(|number| number.parse::<u32>().ok()).lt([6, 9]) {
+        tests_kit::skip("a standby process needs Linux 6.9");
+        return Ok(());
+    }
+    let cluster = start_cluster().await?;
+    let (site, _mds) = Site::new(&cluster)?;
+    let (killed, other) = (site.mount("home", "killed")?, site.mount("home", "other")?);
+    run(python("fs_load.py").arg("crash").arg(killed.path()).arg(other.path()).arg(killed.process.0.id().to_string()))?;
+    drop(killed);
+    other.unmount()?;
+    wait_until("the last process has left", || Ok(site.json("fs client ls home")? == serde_json::json!([]))).await?;
+    site.finish()
+}
+
+#[tokio::test]
 async fn two_active_servers_divide_the_volumes_and_replace_each_other() -> Result<()> {
     if !can_mount() {
         return Ok(());
