@@ -40,8 +40,8 @@ pub struct MountOptions {
     pub path: String,
     /// Every change fails with `EROFS`.
     pub read_only: bool,
-    /// Names the sessions, in at most 255 bytes. If they crash or [retire](FileSystem::retire), their locks are kept for
-    /// a mount of the same entity and name. Needs release 4.
+    /// Names the sessions, in at most 255 bytes. If they crash or [retire](FileSystem::retire), their locks are kept
+    /// for a mount of the same entity and name. Needs release 4.
     pub session_name: String,
     /// Ends the sessions of this entity that have this name, and lets this mount take their locks for 100 seconds.
     pub predecessor: String,

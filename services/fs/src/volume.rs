@@ -1,8 +1,8 @@
 //! The client of one volume: its shared state, and requests to the MDS.
 //!
 //! `session` keeps the connection, `cache` holds the leases, `io` and `writes` move file data, and `coherence` and
-//! `mirror` follow the kernel's caches. The state's mutex is never held across an await, and no task holds a lease while
-//! it waits for another client's, so a recall can always finish.
+//! `mirror` follow the kernel's caches. The state's mutex is never held across an await, and no task holds a lease
+//! while it waits for another client's, so a recall can always finish.
 
 mod cache;
 mod coherence;

@@ -1,8 +1,8 @@
 //! Translates between the library's inodes and the kernel's node ids.
 //!
 //! The root of a mount is node 1, and any other live inode keeps its number. An inode of a snapshot has the same number
-//! as the live one, so its upper bits are replaced by an index into a table of views. The kernel allows a directory only
-//! one parent, so each `.snap` through which a snapshot is entered has its own view.
+//! as the live one, so its upper bits are replaced by an index into a table of views. The kernel allows a directory
+//! only one parent, so each `.snap` through which a snapshot is entered has its own view.
 
 use std::{
     collections::{HashMap, hash_map::Entry},

@@ -191,7 +191,12 @@ async fn act(kernels: &[Kernel], number: usize, mut random: SeededRandom) -> Ver
             match step {
                 0 => one.write(number, value).await?,
                 // A store into a mapping must not overwrite a later write.
-                1 => one.fault(number, Some(u8::MAX)).await.and(other.write(number, value).await)?,
+                1 => {
+                    one.fault(number, Some(u8::MAX)).await?;
+                    other.write(number, value).await?;
+                    // Without this `msync`, the next store could make the page dirty on two hosts, and either may win.
+                    one.drop_page(number).await?;
+                }
                 2 => one
                     .fault(number, Some(value))
                     .await

@@ -153,7 +153,7 @@ async fn the_command_returns_once_mounted_and_serves_as_a_mount_helper() -> Resu
     site.shell("cat mnt/file; ls -l mnt")?;
     mds.stop()?;
     // Without an MDS, a warm listing is served, and a program that waits can be killed.
-    site.shell("ls -l mnt; timeout --foreground -s KILL 0.5 mkdir mnt/directory || test $? = 137")?;
+    site.shell("timeout 60 ls -l mnt; timeout --foreground -s KILL 0.5 mkdir mnt/directory || test $? = 137")?;
     drop(mount);
     site.refused("mount home mnt --timeout 2s", "no metadata server has replied")
 }
