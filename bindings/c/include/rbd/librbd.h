@@ -276,7 +276,7 @@ void rbd_image_spec_list_cleanup(rbd_image_spec_t *images, size_t count);
  * 12 to 25 returns -EDOM. */
 int rbd_create(rados_ioctx_t io, const char *name, uint64_t size, int *order);
 
-/* `rbd_create` with features. The image has the standard features even if `features` names fewer. */
+/* `rbd_create` with features. Without `RBD_FEATURE_EXCLUSIVE_LOCK`, the image is shared. */
 int rbd_create2(rados_ioctx_t io, const char *name, uint64_t size, uint64_t features, int *order);
 
 /* `rbd_create2` with a stripe unit, which must be 0 or the object size, and a stripe count of 0 or 1. */
@@ -415,6 +415,9 @@ int rbd_get_old_format(rbd_image_t image, uint8_t *old);
 /* Gets the `RBD_FEATURE_*` flags, without a request to the cluster. */
 int rbd_get_features(rbd_image_t image, uint64_t *features);
 
+/* Enables or disables features. Without `RBD_FEATURE_EXCLUSIVE_LOCK`, several clients write at once. */
+int rbd_update_features(rbd_image_t image, uint64_t features, uint8_t enabled);
+
 /* Sets `flags` to 0: an object map never becomes invalid. */
 int rbd_get_flags(rbd_image_t image, uint64_t *flags);
 
@@ -443,7 +446,7 @@ int rbd_get_block_name_prefix(rbd_image_t image, char *prefix, size_t size);
 /* Returns the ID of the pool that holds the data objects. */
 int64_t rbd_get_data_pool_id(rbd_image_t image);
 
-/* Reports that the image is in no group: the name is empty and the pool is -1. */
+/* Gets the image's group. If it has none, the name is empty and the pool is -1. */
 int rbd_get_group(rbd_image_t image, rbd_group_info_t *group, size_t size);
 
 /* Frees the string of the result of `rbd_get_group`. */
@@ -785,6 +788,12 @@ void rbd_watchers_list_cleanup(rbd_image_watcher_t *watchers, size_t count);
 
 /* ---- Metadata ---- */
 
+/* Lists the I/O limits, and the options that are stored as metadata with the prefix `conf_`. */
+int rbd_config_image_list(rbd_image_t image, rbd_config_option_t *options, int *count);
+
+/* Frees the strings of the results of `rbd_config_image_list`. */
+void rbd_config_image_list_cleanup(rbd_config_option_t *options, int count);
+
 /* Copies a value in the form of `rbd_get_name`. */
 int rbd_metadata_get(rbd_image_t image, const char *key, char *value, size_t *size);
 
@@ -797,6 +806,62 @@ int rbd_metadata_remove(rbd_image_t image, const char *key);
 /* Stores up to `limit` keys after `start`, and their values, in the form of `rbd_list`. A limit of 0 means all. */
 int rbd_metadata_list(rbd_image_t image, const char *start, uint64_t limit, char *keys, size_t *keys_size,
     char *values, size_t *values_size);
+
+/* ---- Groups ---- */
+
+/* Creates an empty group. */
+int rbd_group_create(rados_ioctx_t io, const char *name);
+
+/* Removes a group and its snapshots. The images stay. */
+int rbd_group_remove(rados_ioctx_t io, const char *name);
+
+/* Lists the groups in the form of `rbd_list`. */
+int rbd_group_list(rados_ioctx_t io, char *names, size_t *size);
+
+/* Renames a group. */
+int rbd_group_rename(rados_ioctx_t io, const char *from, const char *to);
+
+/* Adds an image to a group. Returns -EEXIST if the image has a group. */
+int rbd_group_image_add(rados_ioctx_t io, const char *group, rados_ioctx_t image_io, const char *image);
+
+/* Takes an image out of a group. */
+int rbd_group_image_remove(rados_ioctx_t io, const char *group, rados_ioctx_t image_io, const char *image);
+
+/* Takes an image, which may be in the trash, out of a group. */
+int rbd_group_image_remove_by_id(rados_ioctx_t io, const char *group, rados_ioctx_t image_io, const char *id);
+
+/* Lists the images of a group. `size` is that of one element. */
+int rbd_group_image_list(rados_ioctx_t io, const char *group, rbd_group_image_info_t *images, size_t size,
+    size_t *count);
+
+/* Frees the strings of the results of `rbd_group_image_list`. */
+int rbd_group_image_list_cleanup(rbd_group_image_info_t *images, size_t size, size_t count);
+
+/* Takes a snapshot of all images of a group at one instant. */
+int rbd_group_snap_create(rados_ioctx_t io, const char *group, const char *name);
+
+/* `rbd_group_snap_create` with the flags of `rbd_snap_create2`. */
+int rbd_group_snap_create2(rados_ioctx_t io, const char *group, const char *name, uint32_t flags);
+
+/* Removes a group's snapshot. */
+int rbd_group_snap_remove(rados_ioctx_t io, const char *group, const char *name);
+
+/* Renames a group's snapshot. */
+int rbd_group_snap_rename(rados_ioctx_t io, const char *group, const char *from, const char *to);
+
+/* Lists the snapshots of a group. `size` is that of one element. */
+int rbd_group_snap_list(rados_ioctx_t io, const char *group, rbd_group_snap_info_t *snapshots, size_t size,
+    size_t *count);
+
+/* Frees the strings of the results of `rbd_group_snap_list`. */
+int rbd_group_snap_list_cleanup(rbd_group_snap_info_t *snapshots, size_t size, size_t count);
+
+/* Rolls all images of a group back. Returns -EBUSY while one of them is open. */
+int rbd_group_snap_rollback(rados_ioctx_t io, const char *group, const char *name);
+
+/* `rbd_group_snap_rollback` with progress, which counts images. */
+int rbd_group_snap_rollback_with_progress(rados_ioctx_t io, const char *group, const char *name,
+    librbd_progress_fn_t callback, void *argument);
 
 /* END GENERATED FUNCTIONS */
 
