@@ -40,7 +40,7 @@ fn a_queued_write_of_a_fenced_client_is_refused() {
 fn a_write_that_waited_through_a_pause_is_refused() {
     let mut single = created();
     let flags = single.monitor.newest().flags;
-    single.monitor.publish(vec![Change::Flags(flags.with(map::ClusterFlags::PAUSE))]);
+    single.monitor.publish(vec![Change::Flags(flags.with(ClusterFlags::PAUSE))]);
     single.take_map();
     let queued = single.send(1, vec![SubOp::Remove]);
     set_blocklisted(&mut single, 1, Some(u64::MAX));
