@@ -291,6 +291,9 @@ impl Pipeline {
             internal_error()
         })?;
         response.headers_mut().extend(request.take_reply_headers());
+        if let Some(document) = request.reply_document.get().filter(|_| response.status().is_success()) {
+            *response.body_mut() = document.clone().into();
+        }
         if response.status() == StatusCode::OK && response.headers().contains_key(CONTENT_RANGE) {
             // The library sets this status for GET only.
             *response.status_mut() = StatusCode::PARTIAL_CONTENT;

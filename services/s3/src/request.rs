@@ -90,6 +90,8 @@ pub(crate) struct Request {
     pub is_form: bool,
     /// Set before the operation runs.
     pub authorization: OnceLock<Authorization>,
+    /// Replaces the body of a successful reply, for documents that the protocol library cannot write.
+    pub reply_document: OnceLock<Bytes>,
     content: Content,
     reply_headers: Mutex<HeaderMap>,
 }
@@ -98,7 +100,17 @@ impl Request {
     pub fn new(head: Head, target: S3Path, user: Identity, content: Content, exchange: &Arc<Exchange>) -> Self {
         exchange.note(|notes| notes.user = Some(user.clone()));
         let (exchange, authorization, reply_headers) = (Arc::clone(exchange), OnceLock::new(), Mutex::default());
-        Self { head, target, user, exchange, is_form: false, authorization, content, reply_headers }
+        Self {
+            head,
+            target,
+            user,
+            exchange,
+            is_form: false,
+            authorization,
+            reply_document: OnceLock::new(),
+            content,
+            reply_headers,
+        }
     }
 
     /// Empty for an upload of object data.

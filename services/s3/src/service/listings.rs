@@ -14,6 +14,7 @@ use s3s::{
         self, CommonPrefix, DeleteMarkerEntry, EncodingType, ListObjectVersionsInput, ListObjectVersionsOutput,
         ListObjectsInput, ListObjectsOutput, ListObjectsV2Input, ListObjectsV2Output, ObjectVersion,
     },
+    xml::{SerResult, SerializeContent, Serializer},
 };
 
 use super::{Service, objects::shown_scope, uploads::shown_algorithm};
@@ -247,7 +248,7 @@ impl Service {
             .list(&query, Some(after))
             .await
             .map_err(of_store)?;
-        let (mut versions, mut markers, mut prefixes) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut history, mut prefixes) = (Vec::new(), Vec::new());
         let mut owners = Owners::new(self, &bucket);
         for item in &listing.items {
             let Item::Entry { key, value, is_latest } = item else {
@@ -258,9 +259,9 @@ impl Service {
             let dto::Object { key, last_modified, owner, size, e_tag, checksum_algorithm, checksum_type, .. } = object;
             let (version_id, is_latest) = (Some(value.id.to_string()), Some(*is_latest));
             if value.is_marker {
-                markers.push(DeleteMarkerEntry { is_latest, key, last_modified, owner, version_id });
+                history.push(Listed::Marker(DeleteMarkerEntry { is_latest, key, last_modified, owner, version_id }));
             } else {
-                versions.push(ObjectVersion {
+                history.push(Listed::Version(ObjectVersion {
                     storage_class: Some(value.attributes.storage_class_name().into()),
                     restore_status: None,
                     checksum_algorithm,
@@ -272,19 +273,18 @@ impl Service {
                     owner,
                     size,
                     version_id,
-                });
+                }));
             }
         }
         let last = listing.items.last().filter(|_| listing.more);
-        Ok(ListObjectVersionsOutput {
+        let page = ListObjectVersionsOutput {
             name: Some(input.bucket),
             prefix: names.show_text(Some(input.prefix.unwrap_or_default())),
             key_marker: names.show_text(Some(input.key_marker.unwrap_or_default())),
             version_id_marker: Some(input.version_id_marker.unwrap_or_default()),
             max_keys: i32::try_from(query.items_max).ok(),
             is_truncated: Some(listing.more),
-            versions: Some(versions),
-            delete_markers: Some(markers),
+
             common_prefixes: Some(prefixes),
             next_key_marker: last.map(|last| names.show(last.name())),
             next_version_id_marker: if let Some(Item::Entry { value, .. }) = last {
@@ -295,8 +295,31 @@ impl Service {
             delimiter: names.show_text(input.delimiter.filter(|delimiter| !delimiter.is_empty())),
             encoding_type: input.encoding_type,
             ..ListObjectVersionsOutput::default()
-        })
+        };
+        let document = versions_document(&page, &history).map_err(s3s::S3Error::internal_error)?;
+        request.reply_document.get_or_init(|| document.into());
+        Ok(page)
     }
+}
+
+enum Listed {
+    Version(ObjectVersion),
+    Marker(DeleteMarkerEntry),
+}
+
+/// Clients take a key's history from the order of the elements. The protocol library would list the markers apart.
+fn versions_document(page: &ListObjectVersionsOutput, history: &[Listed]) -> SerResult<Vec<u8>> {
+    let mut document = Vec::new();
+    let mut writer = Serializer::new(&mut document);
+    writer.decl()?;
+    writer.element_with_ns("ListVersionsResult", "http://s3.amazonaws.com/doc/2006-03-01/", |writer| {
+        SerializeContent::serialize_content(page, writer)?;
+        history.iter().try_for_each(|listed| match listed {
+            Listed::Version(version) => writer.content("Version", version),
+            Listed::Marker(marker) => writer.content("DeleteMarker", marker),
+        })
+    })?;
+    Ok(document)
 }
 
 #[cfg(test)]
