@@ -7,7 +7,10 @@
 use hyper::Method;
 use s3s::S3Result;
 
-use crate::{errors::not_implemented, head::Head};
+use crate::{
+    errors::{invalid_argument, not_implemented},
+    head::{Head, header_text},
+};
 
 /// What one operation accepts. Names are separated by spaces, and a trailing `*` matches any suffix.
 #[derive(Debug)]
@@ -25,6 +28,7 @@ const EVERYWHERE: &str = "x-amz-date x-amz-content-sha256 x-amz-decoded-content-
 /// The headers of S3 whose names have a single word. AWS ignores unknown headers. The gateway ignores only those with a
 /// single word, because S3 gives its new features longer names.
 const SINGLE_WORDS: &str = "x-amz-acl x-amz-mfa x-amz-restore x-amz-tagging";
+const NUMBERS: &str = "x-amz-if-match-size x-amz-max-parts x-amz-mp-object-size x-amz-part-number-marker";
 const ACL: &str = "x-amz-acl x-amz-grant-full-control x-amz-grant-read x-amz-grant-read-acp x-amz-grant-write \
     x-amz-grant-write-acp";
 /// Standard headers that change the meaning of a request. Like `x-amz-*` headers, they must be listed to be accepted.
@@ -132,6 +136,13 @@ impl Accepted {
                 continue;
             }
             match name {
+                // The protocol library would read a number only up to its first other character.
+                _ if lists(NUMBERS, name) && !value.to_str().is_ok_and(|text| text.parse::<i64>().is_ok()) => {
+                    return Err(invalid_argument(format!(
+                        "Invalid {name} `{}`: expected a whole number.",
+                        header_text(value)
+                    )));
+                }
                 _ if lists(EVERYWHERE, name) || self.headers.iter().any(|list| lists(list, name)) => {}
                 _ if name.starts_with("x-amz-") && name.split('-').count() == 3 && !lists(SINGLE_WORDS, name) => {}
                 _ => return Err(not_implemented(format!("{operation} does not support the header `{name}`."))),
@@ -164,6 +175,7 @@ mod tests {
             ("x-amz-expected-bucket-owner", "ada", ""),
             ("x-amz-server-side-encryption", "", ""),
             ("x-amz-custom", "1", ""),
+            ("x-amz-if-match-size", "1,000", "InvalidArgument"),
             ("x-amz-mfa", "1", "NotImplemented"),
             ("x-amz-server-side-encryption-aws-kms-key-id", "key", ""),
             ("x-amz-write-offset-bytes", "5", "NotImplemented"),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use s3s::{S3Error, S3ErrorCode, S3Result, dto, xml};
+use s3s::{S3Error, S3ErrorCode, S3Result, dto};
 
 use crate::{
     errors::{invalid_argument, refuse},
@@ -67,9 +67,7 @@ pub fn to_document(tags: Tags) -> Vec<dto::Tag> {
 
 /// Converts the `tagging` field of a form into the value of an `x-amz-tagging` header.
 pub fn xml_to_header(document: &str) -> S3Result<String> {
-    let tagging = <dto::Tagging as xml::Deserialize>::deserialize(&mut xml::Deserializer::new(document.as_bytes()));
-    let tagging =
-        tagging.map_err(|_| refuse(S3ErrorCode::MalformedXML, "The field `tagging` is not a Tagging document."))?;
+    let tagging = crate::xml::parse(document.as_bytes())?;
     let pair = |(key, value): (String, String)| format!("{}={}", encode_component(&key), encode_component(&value));
     Ok(of_document(tagging)?.into_iter().map(pair).collect::<Vec<_>>().join("&"))
 }

@@ -1,5 +1,12 @@
-//! XML documents: the limits that every request body must keep, and typed reading and writing.
+//! XML documents: a bounded tree, the validation of requests, and typed reading and writing.
 
+mod schema;
+
+use quick_xml::{
+    Reader,
+    escape::{partial_escape, resolve_xml_entity},
+    events::Event,
+};
 use s3s::{S3Error, S3ErrorCode, S3Result, xml};
 
 use crate::errors::refuse;
@@ -8,58 +15,17 @@ use crate::errors::refuse;
 const DEPTH_MAX: usize = 16;
 /// Elements of a document: enough for 10,000 parts with checksums.
 const ELEMENTS_MAX: usize = 100_000;
+const ATTRIBUTES_MAX: usize = 8;
 
 fn malformed(message: impl Into<std::borrow::Cow<'static, str>>) -> S3Error {
     refuse(S3ErrorCode::MalformedXML, message)
 }
 
-/// Bounds a document's depth and elements. Refuses DTDs and CDATA sections, which the protocol library would drop: a
-/// key or prefix would silently lose a part of its text. The library checks the rest of the syntax.
-pub fn check(document: &[u8]) -> S3Result<()> {
-    let (mut rest, mut depth, mut elements) = (document, 0_usize, 0);
-    let unterminated = || malformed("The XML document ends inside a tag.");
-    while let Some(start) = memchr::memchr(b'<', rest) {
-        rest = &rest[start + 1..];
-        let end = match rest {
-            [b'!', b'-', b'-', inside @ ..] => memchr::memmem::find(inside, b"-->").map(|at| at + 5),
-            [b'!', ..] => return Err(malformed("DTDs and CDATA sections are not supported.")),
-            [b'?', ..] => memchr::memmem::find(rest, b"?>"),
-            _ => {
-                let end = end_of_tag(rest).ok_or_else(unterminated)?;
-                match &rest[..end] {
-                    [b'/', ..] => depth = depth.saturating_sub(1),
-                    [.., b'/'] => elements += 1,
-                    _ => (depth, elements) = (depth + 1, elements + 1),
-                }
-                Some(end)
-            }
-        };
-        if depth > DEPTH_MAX || elements > ELEMENTS_MAX {
-            return Err(malformed("An XML document may have at most 16 levels and 100,000 elements."));
-        }
-        rest = &rest[end.ok_or_else(unterminated)?..];
-    }
-    Ok(())
-}
-
-/// The position of the first `>` that is not in the value of an attribute.
-fn end_of_tag(tag: &[u8]) -> Option<usize> {
-    let mut quote = None;
-    tag.iter().position(|byte| {
-        match (quote, *byte) {
-            (None, b'"' | b'\'') => quote = Some(*byte),
-            (Some(open), _) if open == *byte => quote = None,
-            _ => {}
-        }
-        quote.is_none() && *byte == b'>'
-    })
-}
-
 pub fn parse<T: for<'xml> xml::Deserialize<'xml>>(document: &[u8]) -> S3Result<T> {
-    check(document)?;
+    validate(document)?;
     let mut reader = xml::Deserializer::new(document);
     let value = T::deserialize(&mut reader).and_then(|value| reader.expect_eof().map(|()| value));
-    value.map_err(|error| malformed(format!("The XML document is not valid: {error}.")))
+    value.map_err(invalid)
 }
 
 pub fn format(value: &impl xml::Serialize) -> S3Result<String> {
@@ -68,46 +34,77 @@ pub fn format(value: &impl xml::Serialize) -> S3Result<String> {
     String::from_utf8(document).map_err(S3Error::internal_error)
 }
 
-/// An element of a reply for which the protocol library has no reader. It has either text or children.
-#[derive(Debug, Default)]
+/// Refuses a request document of which the protocol library would skip or misread any part.
+pub fn validate(document: &[u8]) -> S3Result<Element> {
+    let root = Element::read(document)?;
+    schema::check(&root).map_err(malformed).map(|()| root)
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Element {
     pub name: String,
-    text: String,
-    children: Vec<Self>,
+    /// Names and escaped values.
+    pub attributes: Vec<(String, String)>,
+    /// All text directly inside the element.
+    pub text: String,
+    pub children: Vec<Self>,
+}
+
+fn invalid(error: impl std::fmt::Display) -> S3Error {
+    malformed(format!("The XML document is not valid: {error}."))
 }
 
 impl Element {
-    /// The elements whose text is needed.
-    const FIELDS: [&str; 12] = [
-        "Code",
-        "Message",
-        "UploadId",
-        "EncodingType",
-        "IsTruncated",
-        "NextContinuationToken",
-        "Key",
-        "Value",
-        "Size",
-        "ETag",
-        "LastModified",
-        "Prefix",
-    ];
-
-    /// The root of a document.
+    /// The root of a well-formed document.
     pub fn parse(document: &[u8]) -> Option<Self> {
-        check(document).ok()?;
-        xml::Deserializer::new(document).element(|reader, name| Self::read(reader, name)).ok()
+        Self::read(document).ok()
     }
 
-    fn read(reader: &mut xml::Deserializer<'_>, name: &[u8]) -> xml::DeResult<Self> {
-        let mut element = Self { name: String::from_utf8_lossy(name).into_owned(), ..Self::default() };
-        if Self::FIELDS.contains(&element.name.as_str()) {
-            element.text = reader.content()?;
-        } else {
-            reader
-                .for_each_element(|reader, name| Self::read(reader, name).map(|child| element.children.push(child)))?;
+    /// Refuses DTDs and CDATA sections, which the protocol library would drop.
+    fn read(document: &[u8]) -> S3Result<Self> {
+        let text = |bytes: &[u8]| std::str::from_utf8(bytes).map(str::to_owned).map_err(invalid);
+        let mut reader = Reader::from_reader(document);
+        reader.config_mut().expand_empty_elements = true;
+        let (mut current, mut parents, mut elements) = (Self::default(), Vec::new(), 0);
+        loop {
+            match reader.read_event().map_err(invalid)? {
+                Event::Start(tag) => {
+                    let mut element = Self { name: text(tag.name().as_ref())?, ..Self::default() };
+                    for attribute in tag.attributes().take(ATTRIBUTES_MAX + 1) {
+                        let attribute = attribute.map_err(invalid)?;
+                        element.attributes.push((text(attribute.key.as_ref())?, text(&attribute.value)?));
+                    }
+                    elements += 1;
+                    if parents.len() == DEPTH_MAX
+                        || elements > ELEMENTS_MAX
+                        || element.attributes.len() > ATTRIBUTES_MAX
+                    {
+                        return Err(invalid("expected at most 16 levels, 100,000 elements and 8 attributes of each"));
+                    }
+                    parents.push(std::mem::replace(&mut current, element));
+                }
+                Event::End(_) => {
+                    let child = std::mem::replace(
+                        &mut current,
+                        parents.pop().ok_or_else(|| invalid("an end tag has no start"))?,
+                    );
+                    current.children.push(child);
+                }
+                Event::Text(part) => current.text += &text(&part)?,
+                Event::GeneralRef(reference) => match reference.resolve_char_ref().map_err(invalid)? {
+                    Some(character) => current.text.push(character),
+                    None => {
+                        current.text +=
+                            resolve_xml_entity(&text(&reference)?).ok_or_else(|| invalid("unknown entity"))?
+                    }
+                },
+                Event::Comment(_) | Event::Decl(_) | Event::PI(_) => {}
+                Event::Eof => break,
+                _ => return Err(malformed("DTDs and CDATA sections are not supported.")),
+            }
         }
-        Ok(element)
+        let is_whole = parents.is_empty() && current.children.len() == 1 && current.text.trim_ascii().is_empty();
+        current.children.pop().filter(|_| is_whole).ok_or_else(|| invalid("expected one complete root element"))
     }
 
     pub fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Self> {
@@ -120,6 +117,18 @@ impl Element {
     }
 }
 
+impl std::fmt::Display for Element {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "<{}", self.name)?;
+        for (name, value) in &self.attributes {
+            write!(f, " {name}=\"{}\"", value.replace('"', "&quot;"))?;
+        }
+        write!(f, ">{}", partial_escape(&self.text))?;
+        self.children.iter().try_for_each(|child| write!(f, "{child}"))?;
+        write!(f, "</{}>", self.name)
+    }
+}
+
 #[cfg(test)]
 mod tests {
 
@@ -128,17 +137,20 @@ mod tests {
     #[test]
     fn depth_and_elements_are_bounded() {
         let nested = |open: &str, depth| open.repeat(depth) + &"</a>".repeat(depth);
-        assert!(check(format!("<?xml version='1.0'?><!-- <a> -->{}", nested("<a>", 16)).as_bytes()).is_ok());
+        assert!(Element::read(format!("<?xml version='1.0'?><!-- <a> -->{}", nested("<a>", 16)).as_bytes()).is_ok());
         for refused in [
             nested("<a>", 17),
             nested("<a b='/>'>", 17),
             nested("<a><!--></a>-->", 17),
-            "<a/>".repeat(100_001),
+            format!("<a>{}</a>", "<a/>".repeat(100_000)),
+            "<a/><a/>".to_owned(),
+            "<a/>text".to_owned(),
+            "<a>".to_owned(),
             "<!DOCTYPE a [<!ENTITY b 'c'>]><a/>".to_owned(),
             "<Prefix><![CDATA[logs/]]></Prefix>".to_owned(),
             "<a".to_owned(),
         ] {
-            assert!(check(refused.as_bytes()).is_err(), "{refused:.80}");
+            assert!(Element::read(refused.as_bytes()).is_err(), "{refused:.80}");
         }
     }
 }

@@ -277,9 +277,7 @@ impl Pipeline {
             bytes.extend_from_slice(&extent.bytes);
         }
         body.finish().map_err(of_store)?;
-        if !head.query.contains_key("policy") {
-            xml::check(&bytes)?;
-        }
+
         Ok(Content::Document { bytes: bytes.freeze(), _memory: memory })
     }
 
@@ -353,7 +351,7 @@ fn library_request(request: &Arc<Request>) -> S3Result<s3s::HttpRequest> {
         }
     }
     builder
-        .body(request.document().into())
+        .body(library_document(request)?.into())
         .map_err(|error| invalid_argument(format!("The request is not valid: {error}.")))
 }
 
@@ -402,4 +400,21 @@ fn complete_error(response: &mut HttpResponse, id: &str) {
     let reason = response.status().canonical_reason().filter(|_| !start.contains("<Message>"));
     let message = reason.map(|reason| format!("<Message>{reason}</Message>")).unwrap_or_default();
     *response.body_mut() = format!("{start}{message}<RequestId>{id}</RequestId></Error>").into();
+}
+
+/// Validates the request's XML. Every document passes here before the protocol library reads it.
+fn library_document(request: &Request) -> S3Result<bytes::Bytes> {
+    let document = request.document();
+    if document.trim_ascii().is_empty() || request.head.query.contains_key("policy") {
+        return Ok(document);
+    }
+    let mut root = xml::validate(&document)?;
+    if root.name != "ServerSideEncryptionConfiguration" {
+        return Ok(document);
+    }
+    // The library does not know this element. The operation reads it from the original.
+    for rule in &mut root.children {
+        rule.children.retain(|child| child.name != "BlockedEncryptionTypes");
+    }
+    Ok(root.to_string().into())
 }
