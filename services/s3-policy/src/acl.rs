@@ -40,7 +40,7 @@ impl Permission {
 /// The receiver of a grant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Grantee {
-    /// An account, by name.
+    /// An account, as in [`Caller::id_in_acls`].
     Account(String),
     /// Everyone, including anonymous callers.
     AllUsers,
@@ -70,9 +70,9 @@ impl Grantee {
         matches!(self, Self::AllUsers | Self::AuthenticatedUsers)
     }
 
-    fn includes(&self, caller: &Caller) -> bool {
+    fn includes(&self, caller: &Caller, id: &str) -> bool {
         match self {
-            Self::Account(account) => caller.belongs_to(account),
+            Self::Account(account) => !id.is_empty() && account == id,
             Self::AllUsers => true,
             Self::AuthenticatedUsers => !caller.account.is_empty(),
             Self::LogDelivery => caller.kind == CallerKind::Service,
@@ -139,10 +139,10 @@ impl Acl {
         self.grants.iter().all(|grant| is_listed(&grant.grantee))
     }
 
-    pub(crate) fn permits(&self, caller: &Caller, permission: Permission, block: PublicAccessBlock) -> bool {
+    pub(crate) fn permits(&self, caller: &Caller, id: &str, permission: Permission, block: PublicAccessBlock) -> bool {
         self.grants.iter().any(|grant| {
             [permission, Permission::FullControl].contains(&grant.permission)
-                && grant.grantee.includes(caller)
+                && grant.grantee.includes(caller, id)
                 && !(block.ignore_public_acls && grant.grantee.is_public())
         })
     }

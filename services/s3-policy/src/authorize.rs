@@ -165,10 +165,12 @@ fn offer_of_bucket<'a>(query: &Query<'_>, action: &str, bucket: &'a BucketAccess
         _ => bucket_permission(action).map(|permission| (&bucket.acl, permission)),
     };
     if let Some((acl, permission)) = granted {
-        offer.by_acl = acl.permits(caller, permission, block);
+        let id = caller.id_in_acls(offer.owner);
+        offer.by_acl = acl.permits(caller, &id, permission, block);
         if acl.owner != offer.owner {
             // A bucket policy can deny access to another account's object, but cannot allow it.
-            (offer.owner, offer.verdict.allows) = (&acl.owner, None);
+            offer.verdict.allows = None;
+            offer.owner = if acl.owner == id { crate::account_name(&acl.owner) } else { "" };
         }
     }
     offer

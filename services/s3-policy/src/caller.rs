@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::{Context, Policy};
+use crate::{Context, Policy, PrincipalIds};
 
 /// The type of a principal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -39,6 +39,8 @@ pub struct Caller {
     pub is_temporary: bool,
     /// Whether the caller is the root user of an account that administers the cluster-wide account.
     pub is_admin: bool,
+    /// How many removed accounts had the same name.
+    pub incarnation: u32,
     pub(crate) role_arn: Option<String>,
     /// Of the user and its groups, or of the role.
     pub(crate) policies: Vec<Arc<Policy>>,
@@ -57,6 +59,23 @@ pub(crate) enum Principal {
     Account(String),
     Arn(String),
     External(CallerKind, String),
+}
+
+impl Principal {
+    /// The key in [`PrincipalIds`].
+    pub fn name(&self) -> Option<&str> {
+        if let Self::Account(name) | Self::Arn(name) = self { Some(name) } else { None }
+    }
+}
+
+/// The id by which the resources of other accounts refer to an account. A name has no colon, so no id is used twice.
+pub fn account_id(name: &str, incarnation: u32) -> String {
+    if incarnation == 0 { name.to_owned() } else { format!("{name}:{incarnation}") }
+}
+
+/// The name in an [`account_id`].
+pub fn account_name(id: &str) -> &str {
+    id.split_once(':').map_or(id, |(name, _)| name)
 }
 
 /// How closely a resource policy names a caller.
@@ -127,7 +146,30 @@ impl Caller {
         }
     }
 
-    pub(crate) fn named_by(&self, principal: &Principal) -> Option<Named> {
+    /// The caller's account as the ACLs of a bucket refer to it. The bucket's owner cannot be removed, and needs no id.
+    pub fn id_in_acls(&self, bucket_owner: &str) -> String {
+        account_id(&self.account, if self.account == bucket_owner { 0 } else { self.incarnation })
+    }
+
+    /// A statement that `restricts` applies to the bound identity and to the present holder of the name. Any other
+    /// applies only to the bound identity.
+    pub(crate) fn selected_by(&self, principal: &Principal, ids: &PrincipalIds, restricts: bool) -> Option<Named> {
+        let by_name = self.named_by(principal);
+        let Some(name) = principal.name() else { return by_name };
+        let by_id = match ids.get(name) {
+            // The policy is older than ids, and so older than the reuse of the account's name.
+            None => by_name.filter(|_| self.incarnation == 0),
+            Some(id) if !name.starts_with("arn:") || name.starts_with("arn:aws:iam:::user/") => {
+                by_name.filter(|_| *id == account_id(&self.account, self.incarnation))
+            }
+            Some(_) if !matches!(self.kind, CallerKind::User | CallerKind::Role) => None,
+            Some(id) if *id == self.id => Some(Named::Directly),
+            Some(id) => self.id.split_once(':').filter(|(role, _)| role == id).map(|_| Named::ByRole),
+        };
+        by_id.max(by_name.filter(|_| restricts))
+    }
+
+    fn named_by(&self, principal: &Principal) -> Option<Named> {
         let by_account = if self.kind == CallerKind::Root { Named::Directly } else { Named::ByAccount };
         match principal {
             Principal::Everyone => Some(Named::Directly),

@@ -2,6 +2,7 @@
 
 use std::{cmp::Ordering, collections::BTreeMap, net::IpAddr};
 
+use ipnet::IpNet;
 use time::{
     Date, OffsetDateTime,
     format_description::well_known::{Iso8601, Rfc3339},
@@ -18,6 +19,19 @@ const S3_KEYS: &str = "authtype delimiter existingobjecttag/ if-match if-none-ma
     x-amz-object-ownership x-amz-server-side-encryption x-amz-server-side-encryption-aws-kms-key-id \
     x-amz-server-side-encryption-customer-algorithm x-amz-storage-class x-amz-website-redirect-location";
 
+/// The global condition keys of AWS, in the same form. Those about features that the gateway lacks are never present.
+const GLOBAL_KEYS: &str = "assumedroot calledvia calledviafirst calledvialast currenttime ec2instancesourceprivateipv4 \
+    ec2instancesourcevpc epochtime federatedprovider multifactorauthage multifactorauthpresent principalaccount \
+    principalarn principalisawsservice principalorgid principalorgpaths principalservicename principalservicenameslist \
+    principaltag/ principaltype referer requestedregion requesttag/ resourceaccount resourceorgid resourceorgpaths \
+    resourcetag/ securetransport sourceaccount sourcearn sourceidentity sourceip sourceorgid sourceorgpaths \
+    sourceowner sourcevpc sourcevpcarn sourcevpce tagkeys tokenissuetime useragent userid username viaawsservice \
+    vpceaccount vpceorgid vpceorgpaths vpcsourceip";
+/// The keys of the other APIs that the gateway sets.
+const API_KEYS: &str =
+    "iam:permissionsboundary iam:policyarn iam:resourcetag/ sts:authentication sts:externalid sts:rolesessionname";
+/// The claims of a web identity token, which follow the provider's name.
+const CLAIMS: &str = "amr app_id aud azp email groups sub";
 /// Keys that make a statement non-public when they are compared with fixed values.
 const RESTRICTING_KEYS: &str = "aws:principalaccount aws:principalarn aws:principalorgid aws:sourceaccount \
     aws:sourcearn aws:sourceowner aws:sourcevpc aws:sourcevpce aws:userid";
@@ -159,10 +173,8 @@ impl Condition {
             .filter(|(test, _)| *test != Test::Null || (!if_exists && quantifier == Quantifier::Single))
             .ok_or_else(|| format!("unknown condition operator `{operator}`"))?;
         let normalized = Context::normalize(key);
-        let is_known = |name: &str| {
-            S3_KEYS.split(' ').any(|known| name == known || (known.ends_with('/') && name.starts_with(known)))
-        };
-        if !key.contains(':') || normalized.strip_prefix("s3:").is_some_and(|name| !is_known(name)) {
+
+        if !key.contains(':') || normalized.strip_prefix("s3:").is_some_and(|name| !lists(S3_KEYS, name)) {
             return Err(format!("unsupported condition key `{key}`"));
         }
         for value in values.iter().filter_map(|value| value.expand(&Context::default())) {
@@ -178,6 +190,11 @@ impl Condition {
             }
         }
         Ok(Self { test, is_negated, quantifier, if_exists, key: normalized, values })
+    }
+
+    /// The key that is tested, and the keys of the variables.
+    pub fn keys(&self) -> impl Iterator<Item = &str> {
+        std::iter::once(self.key.as_str()).chain(self.values.iter().flat_map(Pattern::variables))
     }
 
     /// `allows` is the statement's effect.
@@ -213,7 +230,7 @@ impl Condition {
             Test::Number(orders) => orders.contains(&parse_number(actual)?.cmp(&parse_number(&text()?)?)),
             Test::Date(orders) => orders.contains(&parse_date(actual)?.cmp(&parse_date(&text()?)?)),
             Test::Bool | Test::Null => parse_bool(actual)? == parse_bool(&text()?)?,
-            Test::Address => parse_network(&text()?)?.contains(parse_network(actual)?),
+            Test::Address => parse_network(&text()?)?.contains(&parse_network(actual)?.addr()),
         })
     }
 
@@ -225,7 +242,7 @@ impl Condition {
         }
         let is_narrow = |value: &Pattern| {
             let network = value.expand(&Context::default()).and_then(|text| parse_network(&text));
-            network.is_some_and(|network| network.prefix >= if network.is_v4 { 8 } else { 32 })
+            network.is_some_and(|network| network.prefix_len() >= if network.addr().is_ipv4() { 8 } else { 32 })
         };
         // The account and the user id of every unsigned request are `anonymous`.
         let names_caller = |value: &Pattern| {
@@ -239,6 +256,20 @@ impl Condition {
             }
             Test::Number(_) | Test::Date(_) | Test::Bool | Test::Null => false,
         }
+    }
+}
+
+fn lists(list: &str, name: &str) -> bool {
+    list.split(' ').any(|known| name == known || (known.ends_with('/') && name.starts_with(known)))
+}
+
+/// Whether a normalized key is spelled correctly. `None` if it may belong to a service that the gateway lacks.
+pub(crate) fn is_known_key(key: &str) -> Option<bool> {
+    match key.split_once(':') {
+        Some(("aws", name)) => Some(lists(GLOBAL_KEYS, name)),
+        Some(("s3", name)) => Some(lists(S3_KEYS, name)),
+        _ => (lists(API_KEYS, key) || key.rsplit_once(':').is_some_and(|(_, claim)| lists(CLAIMS, claim)))
+            .then_some(true),
     }
 }
 
@@ -261,26 +292,10 @@ fn parse_date(text: &str) -> Option<i64> {
     text.parse().ok().or_else(|| time().map(OffsetDateTime::unix_timestamp))
 }
 
-#[derive(Clone, Copy)]
-struct Network {
-    is_v4: bool,
-    /// Aligned to the most significant bit.
-    bits: u128,
-    prefix: u32,
-}
-
-impl Network {
-    fn contains(self, address: Self) -> bool {
-        self.is_v4 == address.is_v4 && (self.bits ^ address.bits).leading_zeros() >= self.prefix
+/// The address is parsed separately, because ipnet accepts leading zeros, which some programs read as octal.
+fn parse_network(text: &str) -> Option<IpNet> {
+    match text.split_once('/') {
+        Some((address, prefix)) => IpNet::new(address.parse().ok()?, prefix.parse().ok()?).ok(),
+        None => text.parse::<IpAddr>().ok().map(IpNet::from),
     }
-}
-
-fn parse_network(text: &str) -> Option<Network> {
-    let (address, prefix) = text.split_once('/').map_or((text, None), |(address, prefix)| (address, Some(prefix)));
-    let (bits, length) = match address.parse().ok()? {
-        IpAddr::V4(address) => (u128::from(address.to_bits()) << 96, 32),
-        IpAddr::V6(address) => (address.to_bits(), 128),
-    };
-    let prefix = prefix.map_or(Some(length), |prefix| prefix.parse().ok()).filter(|prefix| *prefix <= length)?;
-    Some(Network { is_v4: length == 32, bits, prefix })
 }

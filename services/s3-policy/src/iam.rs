@@ -3,6 +3,7 @@
 mod call;
 mod identities;
 mod managed;
+mod principals;
 mod providers;
 mod sessions;
 mod topics;

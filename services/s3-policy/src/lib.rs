@@ -21,11 +21,11 @@ mod tests;
 
 pub use acl::{Acl, Grant, Grantee, Ownership, Permission, PublicAccessBlock};
 pub use authorize::{BucketAccess, Decision, Resource, authorize};
-pub use caller::{Caller, CallerKind};
+pub use caller::{Caller, CallerKind, account_id, account_name};
 pub use condition::Context;
 pub use iam::{
     Account, AccountSettings, CLUSTER_ACCOUNT, Call, Fault, IamKey, Provider, Quota, RateLimit, Session, Subject,
     Topic, WebIdentity, element, format_time, parse_arn, text_element,
 };
 pub use operations::{Operation, Scope};
-pub use policy::{Policy, PolicyKind};
+pub use policy::{Policy, PolicyKind, PrincipalIds};

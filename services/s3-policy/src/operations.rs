@@ -138,3 +138,12 @@ pub(crate) fn s3_actions() -> impl Iterator<Item = &'static str> {
     let actions = TABLE.iter().flat_map(|operation| [operation.action, operation.version_action]);
     actions.map(|action| action.trim_start_matches("s3:")).chain(OTHER_ACTIONS.split(' '))
 }
+
+/// Whether an action of [`s3_actions`] applies to objects, and not to buckets.
+pub(crate) fn is_object_action(action: &str) -> bool {
+    const OTHERS: &str = "AbortMultipartUpload BypassGovernanceRetention InitiateReplication ListMultipartUploadParts \
+        ReplicateDelete ReplicateTags";
+    (action.contains("Object") && !action.contains("Bucket"))
+        || action.starts_with("Object")
+        || OTHERS.split(' ').any(|other| other == action)
+}

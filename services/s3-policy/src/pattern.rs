@@ -60,6 +60,25 @@ impl Pattern {
         self.0.iter().all(|token| matches!(token, Token::Symbol(Symbol::Literal(_))))
     }
 
+    pub fn variables(&self) -> impl Iterator<Item = &str> {
+        self.0
+            .iter()
+            .filter_map(|token| if let Token::Variable { key, .. } = token { Some(key.as_str()) } else { None })
+    }
+
+    /// Whether the pattern can match a text that is longer than `prefix` and begins with it.
+    pub fn can_extend(&self, prefix: &str) -> bool {
+        let mut prefix = prefix.chars();
+        for token in &self.0 {
+            match (token, prefix.next()) {
+                (Token::Symbol(Symbol::Literal(own)), Some(other)) if *own != other => return false,
+                (Token::Symbol(Symbol::Literal(_) | Symbol::One), Some(_)) => {}
+                _ => return true,
+            }
+        }
+        false
+    }
+
     /// `None` when a variable has no single value.
     fn symbols(&self, context: &Context) -> Option<Vec<Symbol>> {
         let mut symbols = Vec::with_capacity(self.0.len());

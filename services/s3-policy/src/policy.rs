@@ -1,6 +1,8 @@
 //! Policy documents: their grammar, their limits, and what their statements say about one request.
 
-use std::collections::BTreeSet;
+mod mistakes;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -9,7 +11,6 @@ use crate::{
     Caller, CallerKind, Context,
     caller::{Named, Principal},
     condition::Condition,
-    operations::s3_actions,
     pattern::Pattern,
 };
 
@@ -62,7 +63,12 @@ struct Statement {
 pub struct Policy {
     text: String,
     statements: Vec<Statement>,
+    /// Stored beside the text, by the holder of the policy.
+    ids: PrincipalIds,
 }
+
+/// The unique id of each of [`Policy::principals`] (decision 0310).
+pub type PrincipalIds = BTreeMap<String, String>;
 
 /// What is asked of a policy.
 pub(crate) struct Query<'a> {
@@ -84,8 +90,9 @@ pub(crate) struct Verdict {
 impl Query<'_> {
     pub fn ask<'a>(&self, policies: impl IntoIterator<Item = &'a Policy>) -> Verdict {
         let mut verdict = Verdict::default();
-        for statement in policies.into_iter().flat_map(|policy| &policy.statements) {
-            match self.applies(statement) {
+        let statements = |policy: &'a Policy| policy.statements.iter().map(move |statement| (statement, &policy.ids));
+        for (statement, ids) in policies.into_iter().flat_map(statements) {
+            match self.applies(statement, ids) {
                 Some(named) if statement.allows => verdict.allows = verdict.allows.max(Some(named)),
                 Some(_) => verdict.denies = true,
                 None => {}
@@ -94,11 +101,13 @@ impl Query<'_> {
         verdict
     }
 
-    fn applies(&self, statement: &Statement) -> Option<Named> {
+    fn applies(&self, statement: &Statement, ids: &PrincipalIds) -> Option<Named> {
         let named = match &statement.principals {
             None => Named::Directly,
             Some(Selection { items, is_negated }) => {
-                let named = items.iter().filter_map(|principal| self.caller.named_by(principal)).max();
+                let restricts = !statement.allows && !is_negated;
+                let named =
+                    items.iter().filter_map(|principal| self.caller.selected_by(principal, ids, restricts)).max();
                 // Naming an account in NotPrincipal exempts its root user only.
                 if *is_negated { (named < Some(Named::ByRole)).then_some(Named::Directly)? } else { named? }
             }
@@ -117,6 +126,18 @@ impl Policy {
         let policy = Self::try_from(text.to_owned())?;
         policy.statements.iter().try_for_each(|statement| statement.check(kind))?;
         Ok(policy)
+    }
+
+    /// The accounts, and the ARNs of the users, roles and sessions, that the policy names as principals.
+    pub fn principals(&self) -> BTreeSet<&str> {
+        let selections = self.statements.iter().flat_map(|statement| &statement.principals);
+        selections.flat_map(|selection| &selection.items).filter_map(Principal::name).collect()
+    }
+
+    /// Binds the principals to the identities that had their names when the policy was set.
+    #[must_use]
+    pub fn bound_to(self, ids: PrincipalIds) -> Self {
+        Self { ids, ..self }
     }
 
     /// The document as it was given.
@@ -166,7 +187,7 @@ impl TryFrom<String> for Policy {
             }
             parsed.push(Statement::parse(statement, has_variables)?);
         }
-        Ok(Self { text, statements: parsed })
+        Ok(Self { text, statements: parsed, ids: PrincipalIds::new() })
     }
 }
 
@@ -223,21 +244,15 @@ impl Statement {
             (PolicyKind::Trust, None) | (_, Some(_)) => {}
             (_, None) => return Err("a statement has no Resource".to_owned()),
         }
-        if kind != PolicyKind::Bucket {
-            return Ok(());
-        }
-        // A misspelled action would silently disable a Deny.
-        let none = Context::default();
-        let actions: Vec<String> = s3_actions().map(|action| format!("s3:{}", action.to_ascii_lowercase())).collect();
-        match self.actions.items.iter().find(|pattern| !actions.iter().any(|action| pattern.matches(action, &none))) {
-            Some(pattern) => Err(format!("`{}` is not an action of S3", pattern.expand(&none).unwrap_or_default())),
-            None => Ok(()),
-        }
+        self.check_spelling(kind)
     }
 }
 
 /// Parses JSON within the limits. A repeated name is refused, because keeping one value would drop a restriction.
 fn parse_json(text: &str) -> Result<Value, String> {
+    if text.starts_with('\u{feff}') {
+        return Err("the policy begins with a byte order mark; save it as UTF-8 without one".to_owned());
+    }
     if text.len() > BYTES_MAX {
         return Err(format!("the policy has {} bytes; the limit is {BYTES_MAX}", text.len()));
     }

@@ -235,8 +235,13 @@ impl Accounts {
         })
     }
 
-    /// Removes everything that IAM has for an account, and the omap keys `also`, in one transaction.
-    pub fn remove<'a>(&'a self, name: &'a str, also: Vec<Vec<u8>>) -> BoxFuture<'a, Result<()>> {
+    /// Removes everything that IAM has for an account, and the omap keys `also`. The same transaction stores `set`.
+    pub fn remove<'a>(
+        &'a self,
+        name: &'a str,
+        also: Vec<Vec<u8>>,
+        set: BTreeMap<Vec<u8>, Bytes>,
+    ) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             for _ in 0..ATTEMPTS_MAX {
                 let (stored, cluster) = (self.load(name).await?, self.load(CLUSTER_ACCOUNT).await?);
@@ -245,6 +250,9 @@ impl Accounts {
                 let mut operation = OpBuilder::new()
                     .compare_omap(revision_key(name), Comparison::Equal, stored.revision.clone())
                     .compare_omap(revision_key(CLUSTER_ACCOUNT), Comparison::Equal, cluster.revision.clone());
+                if !set.is_empty() {
+                    operation = operation.omap_set(set.clone());
+                }
                 if cluster.account.has_user(name) {
                     removed.insert(
                         [record_prefix(CLUSTER_ACCOUNT), Account::enrollment_record(name).into_bytes()].concat(),

@@ -9,6 +9,7 @@ use client::{
 };
 use futures::future::BoxFuture;
 use telemetry::{Counter, MetricRegistry};
+use types::Release;
 
 use crate::{
     StoreError, StoreResult,
@@ -88,6 +89,19 @@ impl Storage {
     /// Fails until no gateway of an earlier release can serve the cluster's new buckets.
     pub async fn require_upgrade(&self) -> Result<()> {
         if self.upgrade().await? { Ok(()) } else { Err(StoreError::NotUpgraded.into()) }
+    }
+
+    /// Fails until every gateway honors the settings of release 4.
+    pub async fn require_release_4(&self) -> Result<()> {
+        let is_raised = |map: &client::PublishedMap| map.daemons_support(Release::FOURTH);
+        if (is_raised(&self.cluster.map()) || is_raised(&*self.cluster.refresh_map().await?))
+            && self.intents.gateways().await?.iter().all(|gateway| gateway.release >= Release::FOURTH)
+        {
+            return Ok(());
+        }
+        Err(Error::invalid(
+            "this feature needs a finished upgrade: upgrade all gateways, and run `ika osd require-osd-release 4`",
+        ))
     }
 
     /// Unique among all gateways that ever ran on the cluster.

@@ -3,6 +3,7 @@
 //! ```text
 //! u<name>     User
 //! p<name>     Profile
+//! r<name>     UserState, since release 4; it outlives the user
 //! k<access>   Key
 //! x<access>   Key that is inactive
 //! ```
@@ -117,6 +118,14 @@ impl GivenKey {
     }
 }
 
+/// What release 4 adds to a user.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct UserState {
+    /// How many removed users had this name.
+    pub incarnation: u32,
+    pub is_suspended: bool,
+}
+
 /// All users.
 #[derive(Debug, Clone)]
 pub struct Users {
@@ -125,6 +134,10 @@ pub struct Users {
 
 pub(crate) fn user_key(name: &str) -> Vec<u8> {
     [b"u", name.as_bytes()].concat()
+}
+
+fn state_key(name: &str) -> Vec<u8> {
+    [b"r", name.as_bytes()].concat()
 }
 
 fn profile_key(name: &str) -> Vec<u8> {
@@ -219,6 +232,19 @@ impl Users {
         found.values().next().map_or_else(|| Ok(Profile::default()), |bytes| decode(bytes))
     }
 
+    #[doc(hidden)]
+    pub async fn state(&self, name: &str) -> Result<UserState> {
+        let found = self.object.omap_values([state_key(name)]).await?;
+        found.values().next().map_or_else(|| Ok(UserState::default()), |bytes| decode(bytes))
+    }
+
+    /// The unique id of an existing user's account.
+    #[doc(hidden)]
+    pub async fn account_id(&self, name: &str) -> Result<Option<String>> {
+        let Some(user) = self.find(name).await? else { return Ok(None) };
+        Ok(Some(s3_policy::account_id(&user.name, self.state(name).await?.incarnation)))
+    }
+
     /// All users, by name.
     pub async fn list(&self) -> Result<Vec<User>> {
         self.all(b"u").await
@@ -255,7 +281,12 @@ impl Users {
         let keys = self.keys(name).await?;
         let keys = keys.iter().flat_map(|key| [access_key(&key.access), inactive_key(&key.access)]);
         let gone = keys.chain([user_key(name), profile_key(name)]).collect();
-        crate::accounts::Accounts::new(self.object.clone()).remove(name, gone).await
+        let mut stored = BTreeMap::new();
+        if self.object.pool().cluster().map().daemons_support(types::Release::FOURTH) {
+            let incarnation = self.state(name).await?.incarnation.saturating_add(1);
+            stored.insert(state_key(name), encode(&UserState { incarnation, is_suspended: false }));
+        }
+        crate::accounts::Accounts::new(self.object.clone()).remove(name, gone, stored).await
     }
 
     /// Generates a key for a user.

@@ -8,6 +8,7 @@
 pub(crate) mod acls;
 pub(crate) mod administration;
 pub(crate) mod context;
+pub(crate) mod principals;
 pub(crate) mod settings;
 
 use std::sync::{
@@ -239,7 +240,7 @@ impl Service {
                 require(action)?;
             }
         }
-        let acl = self.new_object_acl(head, request.account(), access).await?;
+        let acl = self.new_object_acl(head, &request.user.caller.id_in_acls(&side.bucket.owner), access).await?;
         if !acl.is_limited_to(&[&acl.owner, &side.bucket.owner]) {
             require("s3:PutObjectAcl")?;
         }

@@ -112,9 +112,16 @@ impl Keys {
     /// user or the role no longer exists.
     pub async fn identity(&self, session: &Session) -> client::Result<Option<(Identity, u64)>> {
         let name = &session.account;
-        let (user, own, cluster) =
-            tokio::try_join!(self.users.find(name), self.accounts.load(name), self.accounts.load(CLUSTER_ACCOUNT))?;
-        let identity = |caller| Identity { caller: Arc::new(caller), settings: own.account.settings, signature: None };
+        let (user, state, own, cluster) = tokio::try_join!(
+            self.users.find(name),
+            self.users.state(name),
+            self.accounts.load(name),
+            self.accounts.load(CLUSTER_ACCOUNT)
+        )?;
+        let identity = |mut caller: Caller| {
+            caller.incarnation = state.incarnation;
+            Identity { caller: Arc::new(caller), settings: own.account.settings, signature: None }
+        };
         Ok(own.account.caller(session, &cluster.account).map(identity).zip(user.map(|user| user.created_ms)))
     }
 

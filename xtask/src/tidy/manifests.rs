@@ -16,6 +16,7 @@ const PURE_PACKAGES: &[&str] = &[
     "crc32fast",
     "hex",
     "hmac",
+    "ipnet",
     "postcard",
     "prost",
     "reed-solomon-erasure",

@@ -9,7 +9,7 @@ use super::{
     call::{TAGS_MAX, escape, policy_element},
     check_room, element, format_time, text_element,
 };
-use crate::PolicyKind;
+use crate::{PolicyKind, PrincipalIds};
 
 /// Access keys of an IAM user, as on AWS.
 pub(super) const KEYS_MAX: usize = 2;
@@ -116,6 +116,8 @@ pub(super) struct Role {
     pub session_seconds_max: u64,
     /// The account of the caller that created the role. Web identity sessions of a cluster-wide role act for it.
     pub creator: String,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub trust_ids: PrincipalIds,
 }
 
 /// The kind that an action is about, and the action with `_` in place of the kind.
@@ -142,7 +144,7 @@ impl Account {
         self.all(kind).get(&self.key_of(kind, name)).ok_or_else(|| Fault::missing(format!("{} `{name}`", kind.noun())))
     }
 
-    fn find_mut(&mut self, kind: Kind, name: &str) -> Result<&mut Identity, Fault> {
+    pub(super) fn find_mut(&mut self, kind: Kind, name: &str) -> Result<&mut Identity, Fault> {
         let key = self.key_of(kind, name);
         self.identities[kind as usize].get_mut(&key).ok_or_else(|| Fault::missing(format!("{} `{name}`", kind.noun())))
     }
@@ -288,6 +290,7 @@ impl Account {
                 description: None,
                 session_seconds_max: SESSION_SECONDS_DEFAULT,
                 creator: execution.caller.account.clone(),
+                trust_ids: PrincipalIds::new(),
             };
             role.update(call)?;
             identity.role = Some(role);

@@ -204,8 +204,9 @@ impl Account {
         for key in BTreeMap::from_iter(tags.iter().cloned()).into_keys() {
             context.add("aws:TagKeys", key);
         }
+        let trust = crate::Policy::clone(&role.trust).bound_to(role.trust_ids.clone());
         for action in std::iter::once(action.as_str()).chain(tags.first().map(|_| "sts:TagSession")) {
-            let resource = Resource::Role { arn, owner: &self.name, trust: &role.trust };
+            let resource = Resource::Role { arn, owner: &self.name, trust: &trust };
             if !authorize(caller, action, resource, &context).is_allowed() {
                 return Err(Fault::not_authorized(caller, action, arn));
             }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     Account, Call, ENTITIES_MAX, Execution, Fault, SharedPolicy, check_room, element, parse_arn, text_element,
 };
-use crate::{Caller, Context, Policy, PolicyKind, Resource, authorize};
+use crate::{Caller, Context, Policy, PolicyKind, PrincipalIds, Resource, authorize};
 
 /// Subscriptions of a topic.
 const SUBSCRIPTIONS_MAX: usize = 10;
@@ -16,12 +16,14 @@ const URL_BYTES_MAX: usize = 2048;
 const PUSH_ENDPOINT: &str = "push-endpoint";
 
 /// A named set of webhooks.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Topic {
     arn: String,
     policy: Option<SharedPolicy>,
     /// URLs by subscription id.
     pub subscriptions: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) policy_ids: PrincipalIds,
 }
 
 fn invalid(message: String) -> Fault {
@@ -82,7 +84,7 @@ impl Call {
         }
     }
 
-    fn topic_attributes(&self) -> Vec<(&str, &str)> {
+    pub(super) fn topic_attributes(&self) -> Vec<(&str, &str)> {
         if self.action == "SetTopicAttributes" {
             let value = self.optional("AttributeValue").unwrap_or_default();
             return vec![(self.optional("AttributeName").unwrap_or_default(), value)];
@@ -108,7 +110,9 @@ impl Account {
     /// Whether `caller` may perform an action such as `sns:Publish` on a topic of this account.
     pub fn permits_on_topic(&self, caller: &Caller, action: &str, arn: &str, context: &Context) -> bool {
         let topic = self.topic(arn);
-        let (arn, policy) = topic.map_or((arn, None), |topic| (&topic.arn, topic.policy.as_deref()));
+        let bound =
+            topic.and_then(|topic| Some(Policy::clone(topic.policy.as_ref()?).bound_to(topic.policy_ids.clone())));
+        let (arn, policy) = (topic.map_or(arn, |topic| &topic.arn), bound.as_ref());
         authorize(caller, action, Resource::Other { arn, owner: &self.name, policy }, context).is_allowed()
     }
 
@@ -181,7 +185,7 @@ impl Account {
     /// Repeating the call is harmless, but cannot change a topic: that needs `sns:SetTopicAttributes`.
     fn create_topic(&mut self, name: &str, arn: &str, call: &Call) -> Result<String, Fault> {
         let existing = self.topics.get(name);
-        let new = || Topic { arn: arn.to_owned(), policy: None, subscriptions: BTreeMap::new() };
+        let new = || Topic { arn: arn.to_owned(), ..Topic::default() };
         let mut topic = existing.cloned().unwrap_or_else(new);
         call.topic_attributes().into_iter().try_for_each(|(name, value)| topic.set(name, value))?;
         match existing {

@@ -93,6 +93,7 @@ fn a_policy_is_understood_completely_or_refused() {
         (added(&format!(r#""Sid":"{}""#, "x".repeat(20 << 10))), "the limit is 20480"),
         (added(&format!(r#""Sid":"{}""#, "${a}".repeat(101))), "100 variables"),
         ("[".repeat(5000), "nested"),
+        (format!("\u{feff}{valid}"), "byte order mark"),
     ] {
         let found = Policy::parse(&text, PolicyKind::Bucket).unwrap_err();
         assert!(found.contains(error), "{found} instead of {error}");
@@ -113,5 +114,28 @@ fn only_fixed_callers_make_a_policy_private() {
         (json!({ "StringEquals": { "aws:Referer": "a" } }), true),
     ] {
         assert_eq!(public_read("*", &condition).unwrap().is_public(), is_public, "{condition}");
+    }
+}
+
+#[test]
+fn a_deny_that_cannot_match_is_refused_and_still_loads() {
+    for (action, resource, key, error) in [
+        ("s3:DeleteObject", "b/*", "aws:SecureTransport", ""),
+        ("s3:*", "b*", "idp.test:sub", ""),
+        ("s3:PutBucketObjectLockConfiguration", "b", "aws:SourceVpc", ""),
+        ("s3:DeleteObject", "b", "aws:userid", "BUCKET/*"),
+        ("s3:DeleteBucket", "b/*", "aws:userid", "does not apply"),
+        ("s3:*", "c/*", "aws:userid", "invalid resource"),
+        ("s3:*", "b/", "aws:userid", "invalid resource"),
+        ("s3:*", "b/${aws:usrname}", "aws:userid", "usrname"),
+        ("s3:*", "b/*", "aws:SecureTranport", "securetranport"),
+        ("s3:*", "b/*", "asw:userid", "asw:userid"),
+    ] {
+        let text = document(json!({
+            "Effect": "Deny", "Principal": "*", "Action": action, "Resource": format!("arn:aws:s3:::{resource}"),
+            "Condition": { "StringEquals": { key: "x" } },
+        }));
+        let found = Policy::try_from(text).unwrap().check_for_bucket("b").err().unwrap_or_default();
+        assert!(found.contains(error) && found.is_empty() == error.is_empty(), "{action} on {resource}: {found}");
     }
 }

@@ -103,6 +103,11 @@ fn records_of_the_meta_pool() {
 }
 
 #[test]
+fn records_of_release_4() {
+    check(crate::users::UserState { incarnation: 2, is_suspended: true }, "02 01");
+}
+
+#[test]
 fn tasks_and_messages() {
     let parts = Garbage::Parts { index: "i".into(), key: "k".into(), upload: TAG, only: Some(vec![3]) };
     check([Message::Garbage(parts), Message::Event(vec![9])], "00 01 0169 016b ac0202 010103 01 0109");

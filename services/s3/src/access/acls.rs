@@ -6,7 +6,7 @@ use s3_http::{
     errors::{custom, invalid_argument, invalid_request, refuse},
     head::Head,
 };
-use s3_policy::{Acl, BucketAccess, Grant, Grantee, Ownership, Permission};
+use s3_policy::{Acl, BucketAccess, Grant, Grantee, Ownership, Permission, account_name};
 use s3_store::buckets::BucketInfo;
 use s3s::{S3Error, S3ErrorCode, S3Result, dto};
 
@@ -102,7 +102,7 @@ impl Service {
                 return Acl::canned(&name, owner, bucket_owner).map(Some).ok_or_else(unknown);
             }
             (None, grants, Some(document)) if grants.is_empty() => {
-                if document.owner.and_then(|named| named.id).is_some_and(|named| named != owner) {
+                if document.owner.and_then(|named| named.id).is_some_and(|named| named != account_name(owner)) {
                     return Err(denied());
                 }
                 document.grants.into_iter().flatten().map(grant_in_document).collect::<S3Result<_>>()?
@@ -114,12 +114,12 @@ impl Service {
         }
         let mut acl = Acl { owner: owner.to_owned(), grants: Vec::new() };
         for (permission, kind, value) in requested {
-            acl.grants.push(Grant { grantee: self.grantee(&kind, value).await?, permission });
+            acl.grants.push(Grant { grantee: self.grantee(&kind, value, bucket_owner).await?, permission });
         }
         Ok(Some(acl))
     }
 
-    async fn grantee(&self, kind: &str, value: String) -> S3Result<Grantee> {
+    async fn grantee(&self, kind: &str, value: String, bucket_owner: &str) -> S3Result<Grantee> {
         let users = &self.gateway.storage.users;
         let found = match kind {
             "uri" => Grantee::of_uri(&value),
@@ -130,6 +130,12 @@ impl Service {
                 _ => return Err(refuse(S3ErrorCode::AmbiguousGrantByEmailAddress, "Several users have this address.")),
             },
             _ => None,
+        };
+        let found = match found {
+            Some(Grantee::Account(name)) if name != bucket_owner => {
+                users.account_id(&name).await.map_err(of_cluster)?.map(Grantee::Account)
+            }
+            found => found,
         };
         found.ok_or_else(|| invalid_argument(format!("The grantee {kind}=`{value}` does not exist.")))
     }
@@ -155,7 +161,8 @@ impl Service {
         check_public(bucket, &acl).map(|()| acl)
     }
 
-    pub(crate) async fn show_account(&self, name: &str) -> S3Result<dto::Owner> {
+    pub(crate) async fn show_account(&self, id: &str) -> S3Result<dto::Owner> {
+        let name = account_name(id);
         let display_name = Some(self.gateway.access.keys.display_name(name).await?);
         Ok(dto::Owner { display_name, id: Some(name.to_owned()) })
     }

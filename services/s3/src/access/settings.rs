@@ -2,12 +2,15 @@
 //!
 //! Each value is a version byte and postcard. Configurations that S3 defines in XML are stored as their document.
 
-use std::sync::Arc;
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex, PoisonError},
+};
 
 use bytes::Bytes;
-use client::classes::s3_index::decode;
+use client::classes::s3_index::{Tag, decode, decode_with_rest};
 use s3_http::{errors::internal_error, xml};
-use s3_policy::{BucketAccess, Policy, Quota, RateLimit};
+use s3_policy::{BucketAccess, Policy, PrincipalIds, Quota, RateLimit};
 use s3_store::buckets::BucketInfo;
 use s3s::{S3Result, dto};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -29,6 +32,31 @@ pub(crate) const RATE_LIMIT: &str = "rate-limit";
 pub(crate) struct StoredPolicy {
     pub policy: Policy,
     pub binds_root: bool,
+}
+
+impl StoredPolicy {
+    /// Release 4 appends the ids of the principals. Earlier gateways skip them.
+    pub fn to_bytes(&self, ids: &PrincipalIds) -> Bytes {
+        if ids.is_empty() { encode(self) } else { [encode(self), encode(ids)].concat().into() }
+    }
+
+    fn from_bytes(bytes: &[u8]) -> client::Result<Self> {
+        let (stored, rest): (Self, _) = decode_with_rest(bytes)?;
+        if rest.is_empty() { Ok(stored) } else { Ok(Self { policy: stored.policy.bound_to(decode(rest)?), ..stored }) }
+    }
+}
+
+/// Logs a stored policy that would be refused today, once for each bucket.
+fn warn_of_mistakes(bucket: &BucketInfo, policy: &Policy) {
+    const CHECKED_MAX: usize = 100_000;
+    static CHECKED: Mutex<BTreeSet<Tag>> = Mutex::new(BTreeSet::new());
+    let mut checked = CHECKED.lock().unwrap_or_else(PoisonError::into_inner);
+    if checked.len() < CHECKED_MAX
+        && checked.insert(bucket.id)
+        && let Err(error) = policy.check_for_bucket(&bucket.name)
+    {
+        tracing::warn!(bucket = bucket.name, error, "a stored bucket policy has a statement without effect");
+    }
 }
 
 /// The decoded settings of a bucket.
@@ -62,7 +90,10 @@ impl Settings {
         if let Some(acl) = value(bucket, ACL)? {
             access.acl = acl;
         }
-        if let Some(StoredPolicy { policy, binds_root }) = value(bucket, POLICY)? {
+        if let Some(bytes) = bucket.setting(POLICY) {
+            let StoredPolicy { policy, binds_root } =
+                StoredPolicy::from_bytes(bytes).map_err(|error| format!("{POLICY}: {error}"))?;
+            warn_of_mistakes(bucket, &policy);
             (access.policy, access.policy_binds_root) = (Some(policy), binds_root);
         }
         (access.ownership, access.block) = (value(bucket, OWNERSHIP)?, value(bucket, PUBLIC_ACCESS_BLOCK)?);
@@ -101,6 +132,8 @@ mod tests {
         let text = r#"{"Statement":{"Effect":"Deny","Principal":"*","Action":"*","Resource":"*"}}"#;
         let policy = StoredPolicy { policy: Policy::try_from(text.to_owned()).unwrap(), binds_root: true };
         assert_eq!(encode(&policy), [b"\x01\x4b", text.as_bytes(), b"\x01"].concat());
+        let bound = policy.to_bytes(&[("a".into(), "a:1".into())].into());
+        assert_eq!(bound, [&encode(&policy)[..], b"\x01\x01\x01a\x03a:1"].concat());
         let acl = Acl::canned("public-read-write", "a", "b").unwrap();
         assert_eq!(encode(&acl), b"\x01\x01a\x03\x01\x00\x01\x01\x00\x01a\x04"[..]);
         assert_eq!(encode(&Ownership::BucketOwnerEnforced), b"\x01\x02"[..]);

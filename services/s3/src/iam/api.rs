@@ -22,7 +22,10 @@ use telemetry::clock::wall_clock_milliseconds;
 
 use super::tokens::Ticket;
 use crate::{
-    access::context::{of_caller, of_exchange},
+    access::{
+        context::{of_caller, of_exchange},
+        principals,
+    },
     auth::Identity,
     errors::of_cluster,
     gateway::Gateway,
@@ -212,11 +215,24 @@ async fn execute_on_account(
         None => None,
     };
     let is_read = call.action.starts_with("Get") || call.action.starts_with("List");
+    let ids = match call.resource_policy() {
+        Some(policy) => Some(principals::resolve(&gateway.storage, &policy).await?),
+        None => None,
+    };
     let execute = |account: &mut s3_policy::Account| {
         if let Some(user) = &enrolled {
             account.enroll(&user.name, user.created_ms);
         }
-        account.execute(caller, context, call)
+        let xml = account.execute(caller, context, call)?;
+        // Only an authorized caller learns whether a principal exists.
+        if let Some(ids) = ids.clone() {
+            let code = if call.is_for_topics() { "InvalidParameter" } else { "MalformedPolicyDocument" };
+            account.bind_principals(
+                call,
+                ids.map_err(|error| Fault::new(400, code, format!("Invalid policy: {error}.")))?,
+            )?;
+        }
+        Ok::<_, Fault>(xml)
     };
     if is_read {
         return Ok(execute(&mut gateway.storage.accounts.load(name).await?.account.clone())?);

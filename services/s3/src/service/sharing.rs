@@ -13,10 +13,10 @@ use crate::{
     access::{
         Subject,
         acls::{check_public, conflicts_with_ownership, effective_acl, encode_object_acl, parse_ownership},
-        acls_are_disabled,
+        acls_are_disabled, principals,
         settings::{self, AccessSettings, Settings, StoredPolicy, encode},
     },
-    errors::of_store,
+    errors::{of_cluster, of_store},
     request::Request,
 };
 
@@ -60,14 +60,16 @@ impl Service {
         request: &Request,
         input: dto::PutBucketPolicyInput,
     ) -> S3Result<dto::PutBucketPolicyOutput> {
-        let policy = Policy::parse(&input.policy, PolicyKind::Bucket)
-            .map_err(|error| refuse(S3ErrorCode::MalformedPolicy, format!("Invalid policy: {error}.")))?;
+        let malformed = |error: String| refuse(S3ErrorCode::MalformedPolicy, format!("Invalid policy: {error}."));
+        let policy = Policy::parse(&input.policy, PolicyKind::Bucket).map_err(malformed)?;
+        policy.check_for_bucket(&input.bucket).map_err(malformed)?;
+        let ids = principals::resolve(&self.gateway.storage, &policy).await.map_err(of_cluster)?.map_err(malformed)?;
         let block = self.access_settings(request).await?.access.block.unwrap_or_default();
         if block.block_public_policy && policy.is_public() {
             return Err(access_denied("The policy is public, and the bucket has BlockPublicPolicy."));
         }
         let binds_root = input.confirm_remove_self_bucket_access == Some(true);
-        self.store_setting(request, settings::POLICY, Some(encode(&StoredPolicy { policy, binds_root }))).await
+        self.store_setting(request, settings::POLICY, Some(StoredPolicy { policy, binds_root }.to_bytes(&ids))).await
     }
 
     pub(super) async fn remove_policy(

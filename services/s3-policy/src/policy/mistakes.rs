@@ -1,0 +1,82 @@
+//! Finds mistakes that would silently disable a Deny. A new policy with one is refused; a stored policy still loads.
+
+use super::{Policy, PolicyKind, Statement};
+use crate::{
+    Context,
+    condition::{Condition, is_known_key},
+    operations::{is_object_action, s3_actions},
+    pattern::Pattern,
+};
+
+fn text(pattern: &Pattern) -> String {
+    pattern.expand(&Context::default()).unwrap_or_else(|| "with a variable".to_owned())
+}
+
+/// The actions of S3 that a pattern matches.
+fn matching(pattern: &Pattern) -> impl Iterator<Item = &'static str> {
+    s3_actions().filter(|action| pattern.matches(&format!("s3:{}", action.to_ascii_lowercase()), &Context::default()))
+}
+
+impl Policy {
+    /// Refuses a bucket policy with a misspelling, or with a Deny that cannot apply to this bucket.
+    pub fn check_for_bucket(&self, bucket: &str) -> Result<(), String> {
+        let arn = format!("arn:aws:s3:::{bucket}");
+        let covers_objects = |resource: &Pattern| resource.can_extend(&format!("{arn}/"));
+        let covers_bucket = |resource: &Pattern| {
+            resource.matches_arn(&arn, &Context::default())
+                || (resource.variables().next().is_some() && covers_objects(resource))
+        };
+        for statement in &self.statements {
+            statement.check_spelling(PolicyKind::Bucket)?;
+            let Some(resources) = statement.denied_resources() else { continue };
+            if let Some(other) = resources.iter().find(|resource| !covers_bucket(resource) && !covers_objects(resource))
+            {
+                return Err(format!("invalid resource `{}`: expected {arn} or {arn}/KEY", text(other)));
+            }
+            statement.check_reach(resources.iter().any(covers_bucket), resources.iter().any(covers_objects))?;
+        }
+        Ok(())
+    }
+}
+
+impl Statement {
+    fn denied_resources(&self) -> Option<&[Pattern]> {
+        self.resources
+            .as_ref()
+            .filter(|resources| !self.allows && !resources.is_negated)
+            .map(|resources| &resources.items[..])
+    }
+
+    /// Each denied action of S3 needs a resource of its type.
+    fn check_reach(&self, has_bucket: bool, has_object: bool) -> Result<(), String> {
+        let reaches = |action| if is_object_action(action) { has_object } else { has_bucket };
+        let is_void = |pattern: &&Pattern| text(pattern).starts_with("s3:") && !matching(pattern).any(reaches);
+        match self.actions.items.iter().filter(|_| !self.actions.is_negated).find(is_void) {
+            Some(action) => Err(format!(
+                "the action `{}` does not apply to any resource of its Deny: expected arn:aws:s3:::BUCKET{}",
+                text(action),
+                if has_object { "" } else { "/*" }
+            )),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn check_spelling(&self, kind: PolicyKind) -> Result<(), String> {
+        // An identity policy from AWS may also mention services and actions that the gateway lacks.
+        let is_strict =
+            |action: &Pattern| kind == PolicyKind::Bucket || (!self.allows && text(action).starts_with("s3:"));
+        if let Some(action) =
+            self.actions.items.iter().find(|action| is_strict(action) && matching(action).next().is_none())
+        {
+            return Err(format!("`{}` is not an action of S3", text(action)));
+        }
+        let allows_others = !self.actions.items.iter().all(is_strict) && (self.allows || kind == PolicyKind::Identity);
+        let variables = self.resources.iter().flat_map(|resources| &resources.items).flat_map(Pattern::variables);
+        let mut keys = self.conditions.iter().flat_map(Condition::keys).chain(variables);
+        if let Some(key) = keys.find(|key| !is_known_key(key).unwrap_or(allows_others)) {
+            return Err(format!("unsupported condition key `{key}`"));
+        }
+        let may_be_object = |resource: &Pattern| !resource.is_fixed() || text(resource).contains('/');
+        self.denied_resources().map_or(Ok(()), |resources| self.check_reach(true, resources.iter().any(may_be_object)))
+    }
+}
