@@ -39,6 +39,7 @@ pub struct Body {
     rest: Bytes,
     length: Option<u64>,
     received: u64,
+    room: u64,
     ended: bool,
     md5: Md5,
     checksum: Option<Hasher>,
@@ -71,6 +72,7 @@ impl Body {
             rest: Bytes::new(),
             length,
             received: 0,
+            room: u64::MAX,
             ended: false,
             md5: Md5::new(),
             checksum,
@@ -81,6 +83,11 @@ impl Body {
     /// Call before the first extent.
     pub fn encrypt(&mut self, encryptor: Encryptor) {
         self.encryptor = Some(encryptor);
+    }
+
+    /// Makes the body fail as soon as it has more bytes than a quota has left.
+    pub fn limit(&mut self, room: u64) {
+        self.room = room;
     }
 
     /// The size that the client has announced.
@@ -127,6 +134,9 @@ impl Body {
             }
             if self.received > self.length.unwrap_or(SINGLE_BYTES_MAX) {
                 return Err(StoreError::TooLarge);
+            }
+            if self.received > self.room {
+                return Err(StoreError::OverQuota);
             }
             self.md5.update(&self.rest);
             if let Some(hasher) = &mut self.checksum {

@@ -22,6 +22,7 @@ pub enum StoreError {
     NotUpgraded,
     WrongLength,
     TooLarge,
+    OverQuota,
     Locked,
     RetentionWeakened,
     UnknownStorageClass {
@@ -55,6 +56,7 @@ impl fmt::Display for StoreError {
             ),
             Self::WrongLength => f.write_str("the body does not have the announced length"),
             Self::TooLarge => f.write_str("the body has more than 5 GiB"),
+            Self::OverQuota => f.write_str("the body exceeds a quota"),
             Self::Locked => f.write_str("the object is protected by object lock"),
             Self::RetentionWeakened => f.write_str("the retention can only be extended, in the same mode"),
             Self::UnknownStorageClass { class, known } => {

@@ -21,7 +21,7 @@ use crate::outbox::{Outbox, Outboxes};
 /// How long an index stays open without being used.
 const IDLE_TIME: Duration = Duration::from_secs(120);
 /// How long [`OpenIndex::recent_usage`] may miss the writes of other gateways.
-const USAGE_AGE_MAX: Duration = Duration::from_secs(2);
+const USAGE_AGE_MAX: Duration = Duration::from_secs(5);
 /// Consecutive overwrites after which the next PUT is expected to be one too.
 const OVERWRITES_MIN: u8 = 4;
 

@@ -160,7 +160,7 @@ impl Storage {
         })
     }
 
-    /// A bucket's usage, which may lack the last two seconds of other gateways' writes.
+    /// A bucket's usage, which may lack the last five seconds of other gateways' writes.
     pub async fn recent_usage(&self, bucket: &BucketInfo) -> Result<(u64, u64)> {
         match bucket.index_name() {
             Some(name) => self.indexes.open(&name).await?.recent_usage().await,

@@ -27,6 +27,8 @@ use crate::{
 const SCAN_INTERVAL: Duration = Duration::from_secs(15);
 /// How often the shards of legacy buckets are searched for garbage.
 const COLLECT_INTERVAL: Duration = Duration::from_secs(60);
+/// How often a gateway with waiting garbage checks whether space is short.
+const SPACE_INTERVAL: Duration = Duration::from_secs(2);
 /// Tasks of one queue that a gateway runs at once.
 const TASKS_AT_ONCE: usize = 4;
 
@@ -95,6 +97,7 @@ impl Background {
             Box::new(OrphanWorker(Arc::clone(self), OrphanScan::new(Arc::clone(storage)))),
             Box::new(ConversionWorker(Arc::clone(storage))),
             Box::new(GarbageScanWorker(Arc::clone(self))),
+            Box::new(EarlyGarbageWorker(Arc::clone(self))),
         ]
     }
 
@@ -183,6 +186,20 @@ impl Worker for GarbageScanWorker {
             let queued = self.0.storage.queue("garbage").due(u64::MAX, b"", 1000).await?.len();
             self.0.garbage_waiting.set(f64::from(u32::try_from(waiting + queued as u64).unwrap_or(u32::MAX)));
             Ok(Progress::Idle(COLLECT_INTERVAL))
+        })
+    }
+}
+
+struct EarlyGarbageWorker(Arc<Background>);
+
+impl Worker for EarlyGarbageWorker {
+    fn name(&self) -> &'static str {
+        "early-garbage"
+    }
+
+    fn work(&mut self) -> BoxFuture<'_, Result<Progress>> {
+        Box::pin(async move {
+            Ok(if self.0.collection(false).early().await? { Progress::Busy } else { Progress::Idle(SPACE_INTERVAL) })
         })
     }
 }

@@ -24,10 +24,12 @@ use s3_store::{
         Indexed, Part,
         records::{self, OBJECTS, PART},
     },
-    queue::{Next, Queue},
+    queue::{LEASE_MS, Next, Queue},
 };
 use telemetry::{Counter, clock::wall_clock_milliseconds};
 
+/// The grace period while space is short. A download has pinned its data after 15 s.
+const SHORT_GRACE_MS: u64 = 20_000;
 /// Blobs that one task removes at once.
 const REMOVALS_AT_ONCE: usize = 8;
 
@@ -194,6 +196,30 @@ impl<'a> Collection<'a> {
                 }
             }
         }
+    }
+
+    /// Removes some garbage before it is due, if space is short. Replaced data counts toward no quota, so one user's
+    /// overwrites could otherwise keep the cluster full. Returns whether there was anything to do.
+    pub async fn early(&self) -> Result<bool> {
+        let queue = self.storage.queue("garbage");
+        let now = wall_clock_milliseconds();
+        // An earlier task may be leased.
+        let after = queue.task(now + LEASE_MS + 1000, &[])?.key;
+        let tasks = queue.due(now + GRACE_MS - SHORT_GRACE_MS, &after, REMOVALS_AT_ONCE).await?;
+        if tasks.is_empty() || !self.is_space_short().await? {
+            return Ok(false);
+        }
+        let runs = tasks.into_iter().map(|task| queue.run(task, |payload| self.garbage(payload)));
+        futures::future::join_all(runs).await.into_iter().collect::<Result<()>>().map(|()| true)
+    }
+
+    async fn is_space_short(&self) -> Result<bool> {
+        let reply = self.storage.cluster.command_line(&["health"], "").await?;
+        let health: serde_json::Value = serde_json::from_slice(&reply.output)
+            .map_err(|error| client::Error::internal(format!("parse the cluster's health: {error}")))?;
+        Ok(["OSD_NEARFULL", "OSD_BACKFILLFULL", "OSD_FULL", "POOL_FULL"]
+            .iter()
+            .any(|check| !health["checks"][check].is_null()))
     }
 
     /// Removes all garbage that exists now.

@@ -32,7 +32,8 @@ use crate::{
     auth::Keys,
     errors::of_cluster,
     iam::SigningKeys,
-    limits::{AccountUsage, Throttle},
+    limits::Throttle,
+    quotas::{Quotas, Reservation},
     request::Request,
     service::Service,
 };
@@ -44,7 +45,7 @@ pub(crate) struct Access {
     pub signing_keys: SigningKeys,
 
     pub throttle: Throttle,
-    pub usage: AccountUsage,
+    pub quotas: Quotas,
     pub log: AccessLog,
 }
 
@@ -61,7 +62,7 @@ impl Access {
             signing_keys: SigningKeys::default(),
 
             throttle: Throttle::default(),
-            usage: AccountUsage::default(),
+            quotas: Quotas::default(),
             log: AccessLog::default(),
         }
     }
@@ -106,6 +107,7 @@ pub(crate) struct Authorization {
     context: Option<Context>,
     /// Of the object or bucket that the request creates.
     new_acl: OnceLock<Acl>,
+    reservation: Mutex<Option<Reservation>>,
 }
 
 fn denied() -> S3Error {
@@ -149,7 +151,14 @@ impl Service {
             || target.iter().chain(&source).any(|side| side.settings.access.policy.is_some());
         let copied = source.as_ref().map(|side| format!("{}/{}", side.bucket.name, side.key));
         let context = has_policies.then(|| context::of_request(request, operation.name, copied)).transpose()?;
-        let authorization = Authorization { operation, target, source, context, new_acl: OnceLock::new() };
+        let authorization = Authorization {
+            operation,
+            target,
+            source,
+            context,
+            new_acl: OnceLock::new(),
+            reservation: Mutex::default(),
+        };
         request.authorization.set(authorization).map_err(|_| internal_error())?;
         match operation.scope {
             Scope::Account => self.authorize_on_account(request).await?,
@@ -225,7 +234,7 @@ impl Service {
             return Err(denied());
         }
         if matches!(operation.name, "CreateMultipartUpload" | "CompleteMultipartUpload") {
-            self.gateway.check_quota(&side.bucket, 1, 0).await?;
+            self.reserve(request, 0).await?;
         }
         if !matches!(operation.name, "PutObject" | "CopyObject" | "CreateMultipartUpload") {
             return Ok(());
@@ -258,10 +267,26 @@ impl Service {
         Ok(Arc::clone(&request.side(Subject::Source)?.bucket))
     }
 
-    /// Refuses to store `bytes` more if that would exceed a quota.
-    pub(crate) async fn check_quota(&self, request: &Request, bucket: &Arc<BucketInfo>, bytes: u64) -> S3Result<()> {
-        let is_part = request.head.query.contains_key("uploadId");
-        self.gateway.check_quota(bucket, u64::from(!is_part), bytes).await
+    /// Reserves `bytes` in the quotas until the request ends, in place of its earlier reservation, and charges them to
+    /// the rate limits. Returns the bytes that the quotas had left.
+    pub(crate) async fn reserve(&self, request: &Request, bytes: u64) -> S3Result<u64> {
+        let (authorization, side, access) =
+            (request.authorization()?, request.side(Subject::Target)?, &self.gateway.access);
+        let hold =
+            |reservation| *authorization.reservation.lock().unwrap_or_else(PoisonError::into_inner) = reservation;
+        hold(None);
+        let objects = u64::from(!authorization.operation.name.starts_with("UploadPart"));
+        let reservation = access.quotas.reserve(&self.gateway.storage, &side.bucket, (objects, bytes)).await?;
+        let room = reservation.as_ref().map_or(u64::MAX, |reservation| reservation.room);
+        hold(reservation);
+        access.throttle.charge(
+            &request.user,
+            Some((&side.bucket, side.settings.rate_limit)),
+            &request.head.method,
+            bytes,
+        )?;
+        request.exchange.note(|notes| notes.charged += bytes);
+        Ok(room)
     }
 }
 

@@ -257,7 +257,7 @@ impl Gateway {
         }
         key += &time.format(format_description!("[year]-[month]-[day]-[hour]-[minute]-[second]-")).unwrap_or_default();
         key += &hex::encode_upper(random_bytes::<8>().map_err(of_cluster)?);
-        self.check_quota(&bucket, 1, text.len() as u64).await?;
+        let _reservation = self.access.quotas.reserve(&self.storage, &bucket, (1, text.len() as u64)).await?;
         Service { gateway: Arc::clone(self) }.put_bytes(&bucket, &key, text.into()).await
     }
 }

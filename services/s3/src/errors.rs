@@ -56,6 +56,9 @@ pub(crate) fn of_store(error: StoreError) -> S3Error {
         StoreError::Converting => refuse(S3ErrorCode::SlowDown, "The bucket's index is being converted. Try again."),
         StoreError::NotUpgraded => not_upgraded(),
         StoreError::WrongLength => incomplete(),
+        StoreError::OverQuota => {
+            custom("QuotaExceeded", StatusCode::FORBIDDEN, "The upload exceeds the quota of the user or bucket.")
+        }
         StoreError::TooLarge => too_large(),
         StoreError::Locked | StoreError::RetentionWeakened => access_denied(format!("Access Denied because {error}.")),
         StoreError::UnknownStorageClass { class, known } => {

@@ -35,6 +35,7 @@ mod lock;
 mod metrics;
 mod notifications;
 mod pipeline;
+mod quotas;
 mod request;
 mod server;
 mod service;

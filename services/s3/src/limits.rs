@@ -1,25 +1,20 @@
-//! Quotas and rate limits of accounts and buckets.
+//! Rate limits of accounts and buckets.
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Mutex, PoisonError},
     time::Duration,
 };
 
-use hyper::{Method, StatusCode};
-use s3_http::errors::{custom, refuse};
-use s3_policy::{Quota, RateLimit};
+use hyper::Method;
+use s3_http::errors::refuse;
+use s3_policy::RateLimit;
 use s3_store::buckets::BucketInfo;
 use s3s::{S3ErrorCode, S3Result};
 use telemetry::clock::boot_clock_now;
 use types::Time;
 
-use crate::{
-    access::settings::AccessSettings,
-    auth::{CACHE_LIFETIME, Identity},
-    errors::of_cluster,
-    gateway::Gateway,
-};
+use crate::auth::Identity;
 
 /// The period of a rate limit. An idle client can use a whole period's allowance at once.
 const PERIOD: Duration = Duration::from_secs(60);
@@ -74,6 +69,10 @@ fn limits(caller: &Identity, bucket: Option<(&BucketInfo, RateLimit)>, method: &
     limits
 }
 
+fn exhausted() -> s3s::S3Error {
+    refuse(S3ErrorCode::SlowDown, "The rate limit of the user or bucket is exhausted. Try again later.")
+}
+
 impl Throttle {
     /// Counts a request, or refuses it while one of its limits is exhausted.
     pub fn admit(&self, caller: &Identity, bucket: Option<(&BucketInfo, RateLimit)>, method: &Method) -> S3Result<()> {
@@ -81,7 +80,7 @@ impl Throttle {
         if limits.is_empty() || self.try_admit(&limits, boot_clock_now()) {
             return Ok(());
         }
-        Err(refuse(S3ErrorCode::SlowDown, "The rate limit of the user or bucket is exhausted. Try again later."))
+        Err(exhausted())
     }
 
     fn try_admit(&self, limits: &[(MeterKey, u64)], now: Time) -> bool {
@@ -100,6 +99,23 @@ impl Throttle {
             meters.entry(key.clone()).and_modify(|meter| meter.add(u64::from(!is_bytes)));
         }
         true
+    }
+
+    /// Charges a write before its bytes move. Refuses it if concurrent writes have exhausted a limit since its admission.
+    pub fn charge(
+        &self,
+        caller: &Identity,
+        bucket: Option<(&BucketInfo, RateLimit)>,
+        method: &Method,
+        bytes: u64,
+    ) -> S3Result<()> {
+        let mut limits = limits(caller, bucket, method);
+        limits.retain(|((.., is_bytes), _)| *is_bytes);
+        if !limits.is_empty() && !self.try_admit(&limits, boot_clock_now()) {
+            return Err(exhausted());
+        }
+        self.settle(caller, bucket, method, Some(bytes));
+        Ok(())
     }
 
     /// Charges the bytes of an admitted request. `None` means that the request was denied: it then does not count for
@@ -121,57 +137,6 @@ impl Throttle {
                 _ => {}
             }
         }
-    }
-}
-
-/// Objects and bytes.
-type Usage = (u64, u64);
-
-/// For each account with a quota: when its buckets were summed up, and its objects and bytes with later uploads.
-#[derive(Debug, Default)]
-pub(crate) struct AccountUsage(Mutex<HashMap<String, (Time, Usage)>>);
-
-fn check(quota: Quota, holder: &str, (objects, bytes): Usage, added: Usage) -> S3Result<()> {
-    for (limit, used, added, unit) in
-        [(quota.objects, objects, added.0, "objects"), (quota.bytes, bytes, added.1, "bytes")]
-    {
-        if let Some(limit) = limit.filter(|limit| added > 0 && used.saturating_add(added) > *limit) {
-            let message = format!("The request would exceed the {holder}'s quota of {limit} {unit}.");
-            return Err(custom("QuotaExceeded", StatusCode::FORBIDDEN, message));
-        }
-    }
-    Ok(())
-}
-
-impl Gateway {
-    /// Refuses to add to a bucket beyond its quota or that of its owner. Estimates may admit a request, but only the
-    /// exact usage refuses one.
-    pub async fn check_quota(&self, bucket: &Arc<BucketInfo>, objects: u64, bytes: u64) -> S3Result<()> {
-        let (quota, added) = (bucket.access_settings()?.quota, (objects, bytes));
-        if quota != Quota::default()
-            && check(quota, "bucket", self.storage.recent_usage(bucket).await.map_err(of_cluster)?, added).is_err()
-        {
-            check(quota, "bucket", self.storage.usage(bucket).await.map_err(of_cluster)?, added)?;
-        }
-        let owner = &bucket.owner;
-        let quota =
-            self.storage.accounts.recent(owner, CACHE_LIFETIME).await.map_err(of_cluster)?.account.settings.quota;
-        if quota == Quota::default() {
-            return Ok(());
-        }
-        let (now, lock) = (boot_clock_now(), || self.access.usage.0.lock().unwrap_or_else(PoisonError::into_inner));
-        let fits = |(at, usage): &(Time, Usage)| {
-            now.since(*at) < CACHE_LIFETIME && check(quota, "user", *usage, added).is_ok()
-        };
-        if !lock().get(owner).is_some_and(fits) {
-            let usage = self.storage.account_usage(owner).await.map_err(of_cluster)?;
-            lock().insert(owner.clone(), (now, usage));
-            check(quota, "user", usage, added)?;
-        }
-        if let Some((_, usage)) = lock().get_mut(owner) {
-            *usage = (usage.0.saturating_add(objects), usage.1.saturating_add(bytes));
-        }
-        Ok(())
     }
 }
 

@@ -185,7 +185,11 @@ impl Pipeline {
             let Some(user) = notes.user.as_ref().filter(|_| notes.is_admitted) else { return };
             let bucket = notes.bucket.as_ref().map(|(bucket, _)| &**bucket);
             let limited = bucket.and_then(|bucket| Some((bucket, bucket.access_settings().ok()?.rate_limit)));
-            let bytes = if matches!(*summary.method, Method::GET | Method::HEAD) { summary.sent } else { received };
+            let bytes = if matches!(*summary.method, Method::GET | Method::HEAD) {
+                summary.sent
+            } else {
+                received.saturating_sub(notes.charged)
+            };
             self.gateway.access.throttle.settle(user, limited, summary.method, notes.is_allowed.then_some(bytes));
         });
     }

@@ -46,6 +46,8 @@ pub(crate) struct Notes {
     pub bucket: Option<(Arc<BucketInfo>, String)>,
     /// Whether the rate limits have counted the request.
     pub is_admitted: bool,
+    /// Bytes that the rate limits have counted in advance.
+    pub charged: u64,
     /// Whether anything was allowed to the caller.
     pub is_allowed: bool,
     /// Whether something was allowed only because of an ACL.

@@ -79,7 +79,7 @@ impl Service {
         checksum: Option<Algorithm>,
     ) -> S3Result<Option<(Written, Part)>> {
         let length = range.end - range.start;
-        self.check_quota(request, &target.store.bucket, length).await?;
+        self.reserve(request, length).await?;
         let envelope = found.version.encryption.as_ref();
         let key = encryption::open(envelope, &self.gateway.storage.keys, &request.head, Headers::CopySource).await?;
         let Some(bytes) = self.open(found, range, key.as_ref()).await? else { return Ok(None) };

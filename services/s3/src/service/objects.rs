@@ -145,13 +145,18 @@ impl Service {
     }
 
     /// Stores a client's upload, within the quotas.
-    pub(super) async fn receive(&self, request: &Request, target: &Target, body: Body) -> S3Result<(Written, Part)> {
+    pub(super) async fn receive(
+        &self,
+        request: &Request,
+        target: &Target,
+        mut body: Body,
+    ) -> S3Result<(Written, Part)> {
         let length = body.length();
-        self.check_quota(request, &target.store.bucket, length.unwrap_or(0)).await?;
+        body.limit(self.reserve(request, length.unwrap_or(0)).await?);
         let (written, part) = self.write_data(target, body).await.map_err(of_store)?;
         self.gateway.metrics.received.add(part.size);
         if length.is_none()
-            && let Err(refusal) = self.check_quota(request, &target.store.bucket, part.size).await
+            && let Err(refusal) = self.reserve(request, part.size).await
         {
             return self.gateway.storage.blobs.undo(written).await.map_err(of_cluster).and(Err(refusal));
         }

@@ -1,0 +1,154 @@
+//! Quotas of accounts and buckets. A write reserves its size before it stores data, so that the uploads of one gateway
+//! see each other.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use futures::future::try_join_all;
+use hyper::StatusCode;
+use s3_http::errors::custom;
+use s3_policy::Quota;
+use s3_store::{Storage, buckets::BucketInfo, indexes::unless_missing, timers::pause};
+use s3s::S3Result;
+use telemetry::clock::boot_clock_now;
+use types::Time;
+
+use crate::{access::settings::AccessSettings, auth::CACHE_LIFETIME, errors::of_cluster};
+
+/// Tracked accounts, above which idle ones are forgotten.
+const ACCOUNTS_MAX: usize = 1000;
+const READS_AT_ONCE: usize = 16;
+/// How often a write waits for earlier reservations. One that has just been stored counts twice for a moment.
+const WAITS_MAX: u32 = 5;
+const WAIT: Duration = Duration::from_millis(50);
+
+/// Objects and bytes.
+type Usage = (u64, u64);
+
+fn plus(one: Usage, other: Usage) -> Usage {
+    (one.0.saturating_add(other.0), one.1.saturating_add(other.1))
+}
+
+#[derive(Default)]
+struct Account {
+    /// The writes in progress, in the order of their arrival, with the names of their buckets.
+    reserved: Mutex<BTreeMap<u64, (String, Usage)>>,
+    /// With the time of the listing. Concurrent writes share one listing and one reading of the counters.
+    buckets: tokio::sync::Mutex<Option<(Time, Vec<BucketInfo>)>>,
+}
+
+impl Account {
+    fn reserved(&self) -> MutexGuard<'_, BTreeMap<u64, (String, Usage)>> {
+        self.reserved.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The usage of all buckets of the owner of `target`. It includes all changes that this gateway has made.
+    async fn usage(&self, storage: &Storage, target: &BucketInfo) -> client::Result<Usage> {
+        let mut cached = self.buckets.lock().await;
+        let is_current = |(at, buckets): &(Time, Vec<BucketInfo>)| {
+            boot_clock_now().since(*at) < CACHE_LIFETIME && buckets.iter().any(|bucket| bucket.id == target.id)
+        };
+        if !cached.as_ref().is_some_and(is_current) {
+            *cached = Some((boot_clock_now(), storage.buckets.list_records(Some(&target.owner)).await?));
+        }
+        let (mut sum, buckets) = ((0, 0), cached.as_ref().map_or(&[][..], |(_, buckets)| buckets));
+        for buckets in buckets.chunks(READS_AT_ONCE) {
+            let reads: Vec<_> = buckets
+                .iter()
+                .map(|bucket| async move { unless_missing(storage.recent_usage(bucket).await) })
+                .collect();
+            sum = try_join_all(reads).await?.into_iter().flatten().fold(sum, plus);
+        }
+        Ok(sum)
+    }
+}
+
+/// Counts against the quotas until it is dropped.
+pub(crate) struct Reservation {
+    account: Arc<Account>,
+    number: u64,
+    /// Bytes that the quotas had left before this write.
+    pub room: u64,
+}
+
+impl Reservation {
+    /// What earlier writes have reserved in one bucket, or in all.
+    fn ahead(&self, bucket: Option<&str>) -> Usage {
+        let reserved = self.account.reserved();
+        let earlier = reserved.range(..self.number).filter(|(_, (name, _))| bucket.is_none_or(|bucket| bucket == name));
+        earlier.fold((0, 0), |sum, (_, (_, usage))| plus(sum, *usage))
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.account.reserved().remove(&self.number);
+    }
+}
+
+fn check(quota: Quota, holder: &str, (objects, bytes): Usage, added: Usage) -> S3Result<()> {
+    for (limit, used, added, unit) in
+        [(quota.objects, objects, added.0, "objects"), (quota.bytes, bytes, added.1, "bytes")]
+    {
+        if let Some(limit) = limit.filter(|limit| added > 0 && used.saturating_add(added) > *limit) {
+            let message = format!("The request would exceed the {holder}'s quota of {limit} {unit}.");
+            return Err(custom("QuotaExceeded", StatusCode::FORBIDDEN, message));
+        }
+    }
+    Ok(())
+}
+
+#[derive(Default)]
+pub(crate) struct Quotas(Mutex<HashMap<String, Arc<Account>>>);
+
+impl Quotas {
+    fn enter(&self, bucket: &BucketInfo, added: Usage) -> Reservation {
+        let mut accounts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if accounts.len() >= ACCOUNTS_MAX {
+            accounts.retain(|_, account| Arc::strong_count(account) > 1);
+        }
+        let account = accounts.entry(bucket.owner.clone()).or_default();
+        let mut reserved = account.reserved();
+        let number = reserved.last_key_value().map_or(0, |(last, _)| last + 1);
+        reserved.insert(number, (bucket.name.clone(), added));
+        Reservation { account: Arc::clone(account), number, room: u64::MAX }
+    }
+
+    /// Refuses to add to a bucket beyond its quota or that of its owner. `None` if neither has a quota.
+    pub async fn reserve(&self, storage: &Storage, bucket: &BucketInfo, added: Usage) -> S3Result<Option<Reservation>> {
+        let owner = storage.accounts.recent(&bucket.owner, CACHE_LIFETIME).await.map_err(of_cluster)?;
+        let mut reservation = None;
+        for (holder, quota, name) in [
+            ("bucket", bucket.access_settings()?.quota, Some(bucket.name.as_str())),
+            ("user", owner.account.settings.quota, None),
+        ] {
+            if quota == Quota::default() {
+                continue;
+            }
+            let reservation = reservation.get_or_insert_with(|| self.enter(bucket, added));
+            for waits in 0..=WAITS_MAX {
+                // Before the usage, so that a write that ends in between is not missed.
+                let ahead = reservation.ahead(name);
+                let used = match name {
+                    None => reservation.account.usage(storage, bucket).await,
+                    Some(_) => match storage.recent_usage(bucket).await {
+                        Ok(used) if check(quota, holder, used, added).is_err() => storage.usage(bucket).await,
+                        used => used,
+                    },
+                };
+                let used = used.map_err(of_cluster)?;
+                check(quota, holder, used, added)?;
+                reservation.room = reservation.room.min(quota.bytes.unwrap_or(u64::MAX).saturating_sub(used.1));
+                match check(quota, holder, plus(used, ahead), added) {
+                    Ok(()) => break,
+                    Err(refusal) if waits == WAITS_MAX => return Err(refusal),
+                    Err(_) => pause(WAIT).await,
+                }
+            }
+        }
+        Ok(reservation)
+    }
+}
