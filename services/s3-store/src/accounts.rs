@@ -221,7 +221,11 @@ impl Accounts {
             if name != CLUSTER_ACCOUNT {
                 operation = operation.compare_omap(user_key(name), Comparison::NotEqual, Bytes::new());
             }
-            if new_size <= old_size + RESERVE_GROWTH_MAX && size_of(&new) <= RESERVE_BYTES_MAX {
+            // A quota, or a policy of an existing entity, can stop the writes that fill the cluster.
+            let is_remedy = name == CLUSTER_ACCOUNT
+                || account.settings != stored.account.settings
+                || new.keys().all(|key| old.contains_key(key) || *key == revision_key(name));
+            if (is_remedy || new_size <= old_size + RESERVE_GROWTH_MAX) && size_of(&new) <= RESERVE_BYTES_MAX {
                 operation = operation.use_reserve();
             }
             match self.object.operate(operation.omap_set(new).omap_remove(removed).full_try()).await {

@@ -45,6 +45,10 @@ use crate::{
 const CACHE_TIME: Duration = Duration::from_secs(1);
 /// Buckets in the cache. It starts over when it is full.
 const CACHED_MAX: usize = 10_000;
+/// Settings that can neither free space nor stop writes. All others may use the reserve of a full cluster.
+const NO_REMEDIES: [&str; 5] = ["cors", "logging", "notification", "tags", "website"];
+/// Bytes of a change of settings that uses the reserve.
+const REMEDY_BYTES_MAX: usize = 64 << 10;
 /// Buckets of one user.
 const BUCKETS_OF_USER_MAX: usize = 1000;
 /// How long the creation of a bucket may take before its index is removed again.
@@ -464,7 +468,14 @@ impl Buckets {
             let stored: BTreeMap<_, _> = stored.chain(task).collect();
             let removed = change.values.iter().filter(|(_, value)| value.is_none()).map(|(name, _)| key(name));
             operation = operation.omap_remove(removed);
-            operation = if stored.is_empty() { operation.use_reserve() } else { operation.omap_set(stored) };
+            let is_remedy = change.values.iter().all(|(name, _)| !NO_REMEDIES.contains(name))
+                && stored.values().map(Bytes::len).sum::<usize>() <= REMEDY_BYTES_MAX;
+            if stored.is_empty() || is_remedy {
+                operation = operation.use_reserve();
+            }
+            if !stored.is_empty() {
+                operation = operation.omap_set(stored);
+            }
             let changed = self.change(&bucket.name, 1 + change.unchanged.len(), operation).await?;
             if changed {
                 self.outwait_caches().await?;

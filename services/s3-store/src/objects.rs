@@ -58,6 +58,11 @@ pub trait Actor: Sync {
         false
     }
 
+    /// Whether the client has been told to retry. Its change must then not overwrite a later one.
+    fn has_given_up(&self) -> bool {
+        false
+    }
+
     /// The owner and ACL of a delete marker.
     fn marker_access(&self) -> Vec<u8> {
         Vec::new()
@@ -318,9 +323,12 @@ impl Store {
     }
 
     /// Returns `false` after a conflict.
-    async fn apply(&self, key: &str, edit: Edit<'_>) -> StoreResult<bool> {
+    async fn apply(&self, actor: &dyn Actor, key: &str, edit: Edit<'_>) -> StoreResult<bool> {
         if let Some(new) = edit.new {
             self.make_room_for(new).await?;
+        }
+        if actor.has_given_up() {
+            return Err(StoreError::Busy);
         }
         Ok(on_backend!(self.apply(key, &edit)))
     }
@@ -374,7 +382,7 @@ impl Store {
                 let events = events(&bucket, actor, event, key, &version);
                 let (old, new) = (replaced.as_ref(), Some(&version));
                 if self
-                    .apply(key, Edit { current: Some(current), old, new, completion, events, ..Edit::default() })
+                    .apply(actor, key, Edit { current: Some(current), old, new, completion, events, ..Edit::default() })
                     .await?
                 {
                     if let Some(index) = index {
@@ -449,7 +457,10 @@ impl Store {
                     }
                     let (current, is_oldest) = (newest.as_ref().map(Some), *scope == Scope::Sole);
                     let events = events(&bucket, actor, removed, key, &old);
-                    if self.apply(key, Edit { current, old: Some(&old), is_oldest, events, ..Edit::default() }).await? {
+                    if self
+                        .apply(actor, key, Edit { current, old: Some(&old), is_oldest, events, ..Edit::default() })
+                        .await?
+                    {
                         return Ok(Some(old));
                     } else if is_oldest {
                         return Ok(None);
@@ -461,7 +472,10 @@ impl Store {
                     let replaced = self.place(key, &mut marker, found.as_ref(), versioning).await?;
                     let (current, old) = (Some(found.as_ref()), replaced.as_ref());
                     let events = events(&bucket, actor, marked, key, &marker);
-                    if self.apply(key, Edit { current, old, new: Some(&marker), events, ..Edit::default() }).await? {
+                    if self
+                        .apply(actor, key, Edit { current, old, new: Some(&marker), events, ..Edit::default() })
+                        .await?
+                    {
                         return Ok(Some(marker));
                     }
                 }
@@ -480,7 +494,7 @@ impl Store {
     ) -> BoxFuture<'a, StoreResult<bool>> {
         Box::pin(async move {
             let events = event.map(|event| events(&self.bucket, actor, event, key, new)).unwrap_or_default();
-            self.apply(key, Edit { old: Some(old), new: Some(new), events, ..Edit::default() }).await
+            self.apply(actor, key, Edit { old: Some(old), new: Some(new), events, ..Edit::default() }).await
         })
     }
 

@@ -65,6 +65,11 @@ impl<T: Default + Serialize + DeserializeOwned> Shared<T> {
         }
     }
 
+    /// The cached value, however old it is.
+    pub fn last_read(&self) -> Option<Arc<T>> {
+        self.cached().clone().map(|(value, _)| value)
+    }
+
     /// The stored value.
     pub async fn read(&self) -> Result<Arc<T>> {
         let started = boot_clock_now();
@@ -88,9 +93,13 @@ impl<T: Default + Serialize + DeserializeOwned> Shared<T> {
         for _ in 0..100 {
             let (mut value, old) = self.load().await?;
             let result = edit(&mut value)?;
-            let operation = OpBuilder::new()
+            let new = encode(&value);
+            // Another pool for new data, or a disabled key, must be possible on a full cluster.
+            let fits_reserve = old.len() + new.len() <= client::RESERVE_OPERATION_BYTES_MAX / 2;
+            let operation = if fits_reserve { OpBuilder::new().use_reserve() } else { OpBuilder::new() };
+            let operation = operation
                 .compare_omap(self.key, Comparison::Equal, old)
-                .omap_set(BTreeMap::from([(self.key.into(), encode(&value))]));
+                .omap_set(BTreeMap::from([(self.key.into(), new)]));
             match self.object.operate(operation.full_try()).await {
                 Ok(_) => {
                     *self.cached() = None;

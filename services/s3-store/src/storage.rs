@@ -9,7 +9,7 @@ use client::{
 };
 use futures::future::BoxFuture;
 use telemetry::{Counter, MetricRegistry};
-use types::Release;
+use types::{PoolId, Release};
 
 use crate::{
     StoreError, StoreResult,
@@ -102,6 +102,27 @@ impl Storage {
         Err(Error::invalid(
             "this feature needs a finished upgrade: upgrade all gateways, and run `ika osd require-osd-release 4`",
         ))
+    }
+
+    /// Why requests may be unable to proceed, if a reason is known.
+    pub fn outage(&self) -> Option<String> {
+        let (map, pools) = (self.cluster.map(), self.pool_ids());
+        let mut placer = map.placer();
+        for pool in map.pools.values().filter(|pool| pools.contains(&pool.id)) {
+            if pool.pgs().any(|pg| placer.place(pg).acting_osds().count() < pool.min_size as usize) {
+                return Some(format!("too few OSDs of the pool {} are up", pool.name));
+            }
+        }
+        (!self.intents.reaches_cluster()).then(|| "the gateway cannot reach the cluster".to_owned())
+    }
+
+    /// The three pools of S3, and those of storage classes as they were last read.
+    pub fn pool_ids(&self) -> Vec<PoolId> {
+        let classes = self.options.last_read().map(|options| options.pools.clone()).unwrap_or_default();
+        [self.pools.meta.id(), self.pools.index.id(), self.pools.data.id()]
+            .into_iter()
+            .chain(classes.into_iter().map(PoolId))
+            .collect()
     }
 
     /// Unique among all gateways that ever ran on the cluster.

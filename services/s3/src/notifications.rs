@@ -157,6 +157,10 @@ impl Actor for Request {
         true
     }
 
+    fn has_given_up(&self) -> bool {
+        self.exchange.note(|notes| notes.has_given_up)
+    }
+
     fn marker_access(&self) -> Vec<u8> {
         self.new_object_access()
     }

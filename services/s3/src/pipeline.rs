@@ -29,7 +29,7 @@ use s3_http::{
 };
 use s3_store::{
     memory::{Budget, PRIVATE_BYTES},
-    timers::within,
+    timers::{pause, within},
 };
 use s3s::{
     HttpResponse, S3Error, S3ErrorCode, S3Result,
@@ -59,6 +59,8 @@ use crate::{
 const DOCUMENT_BYTES_MAX: usize = 8 << 20;
 /// Bytes of all XML bodies in memory, beyond the first [`PRIVATE_BYTES`] of each.
 const DOCUMENT_MEMORY_BYTES: usize = 128 << 20;
+/// How long a request waits during an outage. SDKs give up after 60 s.
+const STALL_MAX: Duration = Duration::from_secs(12);
 /// For load balancers. `-` is not a valid bucket name.
 const HEALTH_PATH: &str = "/-/health";
 const LOCAL_WEBSITE_DOMAIN: &str = "s3-website.localhost";
@@ -145,7 +147,12 @@ impl Pipeline {
         let raw = raw.inspect_ok(move |bytes| _ = counter.fetch_add(bytes.len() as u64, Ordering::Relaxed)).boxed();
         let (method, uri, request_headers) = (parts.method.clone(), parts.uri.clone(), parts.headers.clone());
         let mut cors = HeaderMap::new();
-        let mut response = self.handle(parts, raw, &exchange, &mut cors).await.unwrap_or_else(error_response);
+        let outcome = tokio::select! {
+            biased;
+            outcome = self.handle(parts, raw, &exchange, &mut cors) => outcome,
+            error = self.stalled(&exchange, &received) => Err(error),
+        };
+        let mut response = outcome.unwrap_or_else(error_response);
         complete_error(&mut response, &id);
         let stated = response.headers().get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
         let length = stated.or_else(|| hyper::body::Body::size_hint(response.body()).exact()).unwrap_or(0);
@@ -176,6 +183,24 @@ impl Pipeline {
             headers.insert(CONNECTION, HeaderValue::from_static("close"));
         }
         response
+    }
+
+    /// Returns when a request has received nothing for [`STALL_MAX`] and the cluster has an outage. A cluster that is only
+    /// slow fails no request.
+    async fn stalled(&self, exchange: &Exchange, received: &AtomicU64) -> S3Error {
+        loop {
+            let before = received.load(Ordering::Relaxed);
+            pause(STALL_MAX).await;
+            if received.load(Ordering::Relaxed) == before
+                && let Some(cause) = self.gateway.storage.outage()
+            {
+                exchange.note(|notes| notes.has_given_up = true);
+                return refuse(
+                    S3ErrorCode::ServiceUnavailable,
+                    format!("The storage is unavailable: {cause}. Try again."),
+                );
+            }
+        }
     }
 
     /// Charges a finished request to its rate limits and adds it to its bucket's access log.

@@ -53,11 +53,15 @@ pub(crate) struct Notes {
     /// Whether something was allowed only because of an ACL.
     pub needed_acl: bool,
     pub is_website: bool,
+    /// Whether the client has received a 503 while the operation was still running.
+    pub has_given_up: bool,
+    /// Whether a copy has passed its checks and is moving data.
+    pub is_copying: bool,
 }
 
 impl Exchange {
-    pub fn note(&self, change: impl FnOnce(&mut Notes)) {
-        change(&mut self.notes.lock().unwrap_or_else(PoisonError::into_inner));
+    pub fn note<T>(&self, change: impl FnOnce(&mut Notes) -> T) -> T {
+        change(&mut self.notes.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 

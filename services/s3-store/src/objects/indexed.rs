@@ -127,7 +127,9 @@ impl Indexed {
             }
         }
         update.messages.extend(edit.events.iter().map(|event| encode(&Message::Event(event.clone())).into()));
-        batch.use_reserve = edit.new.is_none_or(|new| new.is_marker);
+        // A change of a version's lock or tags can be what permits its deletion.
+        let is_in_place = edit.current.is_none() && edit.old.is_some();
+        batch.use_reserve = is_in_place || edit.new.is_none_or(|new| new.is_marker);
         let applied = self.update(Update { batch, ..update }).await?;
         if let Some(completion) = edit.completion.filter(|_| applied) {
             self.unlist(key, completion.upload.id).await;
