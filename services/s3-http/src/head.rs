@@ -94,6 +94,8 @@ pub struct Head {
     /// From radosgw's path `/TENANT:BUCKET`. It must be the tenant of the bucket's owner.
     pub tenant: Option<String>,
     pub query: BTreeMap<String, String>,
+    /// The values of `tagKeys` after the first. No other parameter may be repeated.
+    pub more_tag_keys: Vec<String>,
     pub headers: HeaderMap,
 }
 
@@ -103,8 +105,12 @@ impl Head {
         let not_utf8 = || refuse(S3ErrorCode::InvalidURI, "The URI is not percent-encoded UTF-8.");
         let raw_path = parts.uri.path().to_owned();
         let path = percent_decode_str(&raw_path).decode_utf8().map_err(|_| not_utf8())?.into_owned();
-        let mut query = BTreeMap::new();
+        let (mut query, mut more_tag_keys) = (BTreeMap::new(), Vec::new());
         for (name, value) in parse_pairs(parts.uri.query().unwrap_or_default()).ok_or_else(not_utf8)? {
+            if name == "tagKeys" && query.contains_key(&name) {
+                more_tag_keys.push(value);
+                continue;
+            }
             if query.contains_key(&name) {
                 return Err(invalid_argument(format!("The query parameter `{name}` appears more than once.")));
             }
@@ -117,13 +123,31 @@ impl Head {
         let addressing = Addressing::of(&host, domains);
         let first = path.split('/').nth(1).filter(|_| !matches!(addressing, Addressing::VirtualHost(_)));
         let tenant = first.and_then(|bucket| bucket.split_once(':')).map(|(tenant, _)| tenant.to_owned());
-        Ok(Self { method: parts.method, raw_path, path, addressing, tenant, query, headers: parts.headers })
+        Ok(Self {
+            method: parts.method,
+            raw_path,
+            path,
+            addressing,
+            tenant,
+            query,
+            more_tag_keys,
+            headers: parts.headers,
+        })
     }
 
     /// The head of a request that the gateway makes itself.
     pub fn internal(method: Method) -> Self {
         let (raw_path, path, query, headers) = Default::default();
-        Self { method, raw_path, path, addressing: Addressing::Path, tenant: None, query, headers }
+        Self {
+            method,
+            raw_path,
+            path,
+            addressing: Addressing::Path,
+            tenant: None,
+            query,
+            more_tag_keys: Vec::new(),
+            headers,
+        }
     }
 
     /// The bucket that the host name selects.

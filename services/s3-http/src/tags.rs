@@ -72,6 +72,20 @@ pub fn xml_to_header(document: &str) -> S3Result<String> {
     Ok(of_document(tagging)?.into_iter().map(pair).collect::<Vec<_>>().join("&"))
 }
 
+/// Adds the tags in the `Tags` of CreateBucket or TagResource to those of a bucket.
+pub fn add_to_bucket(mut tags: Tags, document: &[u8]) -> S3Result<Tags> {
+    if document.is_empty() {
+        return Ok(tags);
+    }
+    let root = crate::xml::validate(document)?;
+    let pairs = root
+        .all("Tags")
+        .flat_map(|tags| tags.all("Tag"))
+        .map(|tag| ["Key", "Value"].map(|name| tag.text(name).unwrap_or_default().to_owned()).into());
+    tags.extend(collect(pairs, BUCKET_TAGS_MAX)?);
+    collect(tags, BUCKET_TAGS_MAX)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

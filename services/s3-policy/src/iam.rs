@@ -6,6 +6,7 @@ mod managed;
 mod principals;
 mod providers;
 mod sessions;
+mod tags;
 mod topics;
 
 use std::{collections::BTreeMap, sync::Arc};

@@ -77,6 +77,9 @@ const TABLE: &[Operation] = &[
     row("DeleteBucketOwnershipControls", Scope::Bucket, "s3:PutBucketOwnershipControls"),
     row("PutBucketTagging", Scope::Bucket, "s3:PutBucketTagging"),
     row("DeleteBucketTagging", Scope::Bucket, "s3:PutBucketTagging"),
+    row("ListTagsForResource", Scope::Bucket, "s3:ListTagsForResource"),
+    row("TagResource", Scope::Bucket, "s3:TagResource"),
+    row("UntagResource", Scope::Bucket, "s3:UntagResource"),
     row("GetBucketCors", Scope::Bucket, "s3:GetBucketCORS"),
     row("PutBucketCors", Scope::Bucket, "s3:PutBucketCORS"),
     row("DeleteBucketCors", Scope::Bucket, "s3:PutBucketCORS"),
@@ -128,10 +131,10 @@ const OTHER_ACTIONS: &str = "BypassGovernanceRetention CreateBucketMetadataTable
     DeleteBucketMetadataTableConfiguration GetAnalyticsConfiguration GetBucketAbac \
     GetBucketMetadataTableConfiguration GetIntelligentTieringConfiguration GetInventoryConfiguration \
     GetMetricsConfiguration GetObjectAttributes GetObjectTorrent GetObjectVersionAttributes \
-    GetObjectVersionForReplication GetObjectVersionTorrent InitiateReplication ListTagsForResource \
+    GetObjectVersionForReplication GetObjectVersionTorrent InitiateReplication \
     ObjectOwnerOverrideToBucketOwner PauseReplication PutAnalyticsConfiguration PutBucketAbac \
     PutIntelligentTieringConfiguration PutInventoryConfiguration PutMetricsConfiguration ReplicateDelete \
-    ReplicateObject ReplicateTags TagResource UntagResource";
+    ReplicateObject ReplicateTags";
 
 /// All actions, without the prefix `s3:`.
 pub(crate) fn s3_actions() -> impl Iterator<Item = &'static str> {

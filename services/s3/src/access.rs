@@ -203,7 +203,7 @@ impl Service {
             require("s3:PutBucketObjectLockConfiguration")?;
             require("s3:PutBucketVersioning")?;
         }
-        if memchr::memmem::find(&request.document(), b"<Tag>").is_some() {
+        if !s3_http::tags::add_to_bucket(Tags::new(), &request.document())?.is_empty() {
             require("s3:TagResource")?;
         }
         let ownership = acls::requested_ownership(head)?;

@@ -2,13 +2,15 @@
 
 use md5::{Digest, Md5};
 use s3_http::{
-    errors::{invalid_argument, invalid_request, refuse},
+    errors::{access_denied, invalid_argument, invalid_request, refuse},
     head::Head,
 };
 use s3_store::{
     buckets::BucketInfo,
     checksum::{base64, from_base64},
-    encryption::{BucketDefault, Choice, DEFAULT_KEY, Envelope, KeySource, Keys, ObjectKey, SETTING, Secret},
+    encryption::{
+        BLOCKS_CUSTOMER_KEYS, BucketDefault, Choice, DEFAULT_KEY, Envelope, KeySource, Keys, ObjectKey, SETTING, Secret,
+    },
 };
 use s3s::{S3ErrorCode, S3Result};
 
@@ -94,6 +96,9 @@ pub(crate) fn choose(head: Option<&Head>, bucket: &BucketInfo) -> S3Result<Optio
         (Some(_), Some(_)) => Err(invalid_argument(format!("SSE-C cannot be combined with {ALGORITHM}."))),
         _ if key_id.is_some() || context.is_some() => {
             Err(invalid_argument(format!("A KMS key id or context needs the header `{ALGORITHM}: aws:kms`.")))
+        }
+        (Some(_), None) if bucket.decoded(BLOCKS_CUSTOMER_KEYS).map_err(of_cluster)? == Some(true) => {
+            Err(access_denied("The bucket blocks encryption with customer-provided keys (SSE-C)."))
         }
         (Some(key), None) => Ok(Some(Choice::Customer(key))),
         (None, Some(AES256)) => Ok(Some(Choice::Server)),

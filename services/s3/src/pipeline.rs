@@ -51,7 +51,7 @@ use crate::{
     iam,
     request::{Content, Exchange, Request},
     server::HttpOptions,
-    service::Service,
+    service::{Service, control},
     website::Visit,
 };
 
@@ -176,6 +176,9 @@ impl Pipeline {
             status => tracing::debug!(id, %method, path = uri.path(), status = status.as_u16(), "replied"),
         }
         self.gateway.metrics.responses.with(response.status().as_u16()).increment();
+        if exchange.note(|notes| notes.is_control) {
+            control::wrap_error(&mut response);
+        }
         let headers = response.headers_mut();
         headers.extend(cors);
         headers.insert("x-amz-request-id", id.try_into().expect("hexadecimal digits are a valid header value"));
@@ -239,7 +242,9 @@ impl Pipeline {
         {
             return Ok(self.health());
         }
-        let target = head.target()?;
+        let is_control = control::is_call(&head);
+        exchange.note(|notes| notes.is_control = is_control);
+        let target = if is_control { control::target(&head) } else { head.target() }?;
         if let Some(bucket) = target.get_bucket_name().filter(|_| head.headers.contains_key("origin")) {
             *cors = cors::reply_headers(&self.gateway.storage.cors_rules(bucket).await.map_err(of_cluster)?, &head)?;
         }
@@ -274,7 +279,11 @@ impl Pipeline {
             let limit = if user.signature.is_some() { DOCUMENT_BYTES_MAX } else { PRIVATE_BYTES };
             self.in_time("The XML body", self.read_document(&head, payload, limit)).await?
         };
-        self.execute(Request::new(head, target, user, content, exchange)).await
+        let request = Request::new(head, target, user, content, exchange);
+        if is_control {
+            return Service { gateway: Arc::clone(&self.gateway) }.control(Arc::new(request)).await;
+        }
+        self.execute(request).await
     }
 
     fn is_website(&self, head: &Head, bucket: &str) -> bool {

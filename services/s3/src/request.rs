@@ -53,6 +53,8 @@ pub(crate) struct Notes {
     /// Whether something was allowed only because of an ACL.
     pub needed_acl: bool,
     pub is_website: bool,
+    /// Whether the request is a call of S3 Control.
+    pub is_control: bool,
     /// Whether the client has received a 503 while the operation was still running.
     pub has_given_up: bool,
     /// Whether a copy has passed its checks and is moving data.

@@ -2,6 +2,7 @@
 
 mod buckets;
 mod conditions;
+pub(crate) mod control;
 mod copies;
 mod deletions;
 mod encryption;

@@ -171,6 +171,7 @@ impl Signed {
         let parameters = head.query.iter().filter(|(name, _)| *name != "X-Amz-Signature");
         let mut query: Vec<_> =
             parameters.map(|(name, value)| (encode_component(name), encode_component(value))).collect();
+        query.extend(head.more_tag_keys.iter().map(|key| ("tagKeys".to_owned(), encode_component(key))));
         query.sort();
         let query = query.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join("&");
         let paths = [encode_path(&head.path), head.raw_path.clone()];

@@ -78,7 +78,16 @@ pub struct Call {
 impl Call {
     /// Whether the call belongs to SNS.
     pub fn is_for_topics(&self) -> bool {
-        self.action.contains("Topic") || self.action.to_ascii_lowercase().contains("subscri")
+        self.action.contains("Topic")
+            || self.action.ends_with("Resource")
+            || self.action.to_ascii_lowercase().contains("subscri")
+    }
+
+    /// Whether the call stores a field that a gateway of release 3 would drop.
+    pub fn needs_release_4(&self) -> bool {
+        let has_tags =
+            self.optional("Tags.member.1.Key").is_some() && (self.is_for_topics() || self.action.ends_with("Policy"));
+        has_tags || self.topic_attributes().iter().any(|(name, _)| *name == "DisplayName")
     }
 
     /// A parameter that may be absent.

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Account, CLUSTER_ACCOUNT, Call, ENTITIES_MAX, Execution, Fault, SharedPolicy,
-    call::{TAGS_MAX, escape, policy_element},
-    check_room, element, format_time, text_element,
+    call::{escape, policy_element},
+    check_room, element, format_time, tags, text_element,
 };
 use crate::{PolicyKind, PrincipalIds};
 
@@ -220,6 +220,13 @@ impl Account {
             (_, "Delete_") => self.delete(kind, name),
             (Kind::User | Kind::Group, "Update_") => self.rename(kind, name, execution),
             (Kind::Role, "Update_" | "UpdateAssume_Policy") => self.update_role(name, call),
+            (Kind::Role, "Update_Description") => {
+                self.update_role(name, call).and_then(|_| self.show(kind, name, call))
+            }
+            // There are no virtual machines, so no instance profile can be created.
+            (Kind::Role, "ListInstanceProfilesFor_") => {
+                self.find(kind, name).and_then(|_| call.page("InstanceProfiles", std::iter::empty::<(&str, String)>()))
+            }
             (Kind::Group, "AddUserTo_" | "RemoveUserFrom_") => self.change_membership(name, call),
             (Kind::User, "ListGroupsFor_") => {
                 let user = self.find(kind, name)?;
@@ -228,7 +235,7 @@ impl Account {
             }
             (Kind::User, _) if verb.contains("AccessKey") => self.find_mut(kind, name)?.execute_on_keys(call),
             (Kind::User | Kind::Role, "Tag_" | "Untag_" | "List_Tags") => {
-                self.find_mut(kind, name)?.execute_on_tags(&verb, call)
+                tags::execute(&mut self.find_mut(kind, name)?.tags, call)
             }
             (Kind::User | Kind::Role, "Put_PermissionsBoundary" | "Delete_PermissionsBoundary") => {
                 let arn = verb.starts_with("Put").then(|| self.existing_policy(call, "PermissionsBoundary"));
@@ -264,10 +271,7 @@ impl Account {
                 text_element("PermissionsBoundaryType", "Policy") + &text_element("PermissionsBoundaryArn", arn);
             xml += &element("PermissionsBoundary", fields);
         }
-        if !identity.tags.is_empty() {
-            xml += &element("Tags", identity.listed_tags().map(|(_, tag)| element("member", tag)).collect::<String>());
-        }
-        xml
+        xml + &tags::to_xml(&identity.tags)
     }
 
     fn create(&mut self, kind: Kind, execution: &Execution<'_>) -> Result<String, Fault> {
@@ -357,7 +361,7 @@ impl Account {
 
     fn update_role(&mut self, name: &str, call: &Call) -> Result<String, Fault> {
         let role = self.find_mut(Kind::Role, name)?.role.as_mut().ok_or_else(|| Fault::missing("trust policy"))?;
-        if call.action == "UpdateRole" {
+        if call.action.starts_with("UpdateRole") {
             role.update(call)?;
         } else {
             role.trust = call.policy("PolicyDocument", PolicyKind::Trust)?;
@@ -450,26 +454,6 @@ impl Identity {
             }
             "DeleteAccessKey" => drop(self.keys.remove(position(&self.keys)?)),
             _ => return Err(call.unknown_action()),
-        }
-        Ok(String::new())
-    }
-
-    fn listed_tags(&self) -> impl Iterator<Item = (&String, String)> {
-        self.tags.iter().map(|(key, value)| (key, text_element("Key", key) + &text_element("Value", value)))
-    }
-
-    fn execute_on_tags(&mut self, verb: &str, call: &Call) -> Result<String, Fault> {
-        let (added, removed) = match verb {
-            "Tag_" => (call.tags("Tags")?, Vec::new()),
-            "Untag_" => (Vec::new(), call.list("TagKeys.member", "")),
-            _ => return call.page("Tags", self.listed_tags()),
-        };
-        for key in added.iter().map(|(key, _)| key.as_str()).chain(removed) {
-            self.tags.retain(|other, _| !other.eq_ignore_ascii_case(key));
-        }
-        for (key, value) in added {
-            check_room(self.tags.len(), TAGS_MAX, "tags")?;
-            self.tags.insert(key, value);
         }
         Ok(String::new())
     }

@@ -5,12 +5,19 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Account, Call, ENTITIES_MAX, Execution, Fault, Kind, SharedPolicy, call::policy_element, check_room, element,
-    format_time, identities::Identity, text_element,
+    Account, Call, ENTITIES_MAX, Execution, Fault, Kind, SharedPolicy,
+    call::policy_element,
+    check_room, element, format_time,
+    identities::Identity,
+    tags::{self, Tags},
+    text_element,
 };
 use crate::{Policy, PolicyKind};
 
-pub(super) const ACTIONS: [&str; 10] = [
+pub(super) const ACTIONS: [&str; 13] = [
+    "TagPolicy",
+    "UntagPolicy",
+    "ListPolicyTags",
     "CreatePolicy",
     "GetPolicy",
     "DeletePolicy",
@@ -46,12 +53,23 @@ pub(super) struct ManagedPolicy {
     versions: BTreeMap<u32, (SharedPolicy, u64)>,
     default_version: u32,
     last_version: u32,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    tags: Tags,
 }
 
 impl ManagedPolicy {
     fn new(arn: String, id: String, document: SharedPolicy, created_ms: u64) -> Self {
         let versions = BTreeMap::from([(1, (document, created_ms))]);
-        Self { arn, id, description: None, created_ms, versions, default_version: 1, last_version: 1 }
+        Self {
+            arn,
+            id,
+            description: None,
+            created_ms,
+            versions,
+            default_version: 1,
+            last_version: 1,
+            tags: Tags::new(),
+        }
     }
 
     fn built_in(arn: &str) -> Option<Self> {
@@ -93,6 +111,7 @@ impl ManagedPolicy {
                 }
                 return Ok(element("PolicyVersion", self.describe_version(self.last_version)));
             }
+            "TagPolicy" | "UntagPolicy" => return tags::execute(&mut self.tags, call),
             "SetDefaultPolicyVersion" => self.default_version = self.version(call)?,
             _ if self.version(call)? == self.default_version => {
                 return Err(Fault::conflict("The default version of a policy cannot be deleted."));
@@ -143,6 +162,7 @@ impl Account {
             + &text_element("DefaultVersionId", format!("v{}", policy.default_version))
             + &text_element("AttachmentCount", self.attachments(&policy.arn))
             + &text_element("IsAttachable", true)
+            + &tags::to_xml(&policy.tags)
             + &text_element("CreateDate", format_time(policy.created_ms))
             + &text_element("UpdateDate", format_time(updated_ms))
             + &policy.description.as_ref().map(|text| text_element("Description", text)).unwrap_or_default()
@@ -165,6 +185,7 @@ impl Account {
         let mut policy = self.managed(&arn)?;
         match call.action.as_str() {
             "GetPolicy" => Ok(element("Policy", self.describe_policy(&policy))),
+            "ListPolicyTags" => tags::execute(&mut policy.tags, call),
             "GetPolicyVersion" => {
                 let number = policy.version(call)?;
                 let document = policy_element("Document", &policy.versions[&number].0);
@@ -209,12 +230,11 @@ impl Account {
         if self.policies.contains_key(&key) {
             return Err(Fault::exists(format!("policy `{}`", name_in(&arn))));
         }
-        if !call.tags("Tags")?.is_empty() {
-            return Err(Fault::new(501, "NotImplemented", "Tags of policies are not implemented."));
-        }
+
         check_room(self.policies.len(), ENTITIES_MAX, "policies per account")?;
         let document = call.policy("PolicyDocument", PolicyKind::Identity)?;
         let mut policy = ManagedPolicy::new(arn, call.new_id("ANPA"), document, call.now_ms);
+        policy.tags.extend(call.tags("Tags")?);
         policy.description = call.text("Description", 1000)?.map(str::to_owned);
         let xml = element("Policy", self.describe_policy(&policy));
         self.policies.insert(key, policy);

@@ -3,9 +3,12 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 use super::{
-    Account, Call, ENTITIES_MAX, Execution, Fault, SharedPolicy, check_room, element, parse_arn, text_element,
+    Account, Call, ENTITIES_MAX, Execution, Fault, SharedPolicy, check_room, element, parse_arn,
+    tags::{self, Tags},
+    text_element,
 };
 use crate::{Caller, Context, Policy, PolicyKind, PrincipalIds, Resource, authorize};
 
@@ -24,10 +27,25 @@ pub struct Topic {
     pub subscriptions: BTreeMap<String, String>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) policy_ids: PrincipalIds,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    tags: Tags,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    display_name: String,
 }
 
 fn invalid(message: String) -> Fault {
     Fault::new(400, "InvalidParameter", message)
+}
+
+fn entry(key: &str, value: &str) -> String {
+    element("entry", text_element("key", key) + &text_element("value", value))
+}
+
+/// On AWS every topic has a policy. This one allows what the owner may do without any.
+fn default_policy(arn: &str, owner: &str) -> String {
+    let principal = json!({ "AWS": Caller::root(owner).arn });
+    let statement = json!({ "Effect": "Allow", "Principal": principal, "Action": "sns:*", "Resource": arn });
+    json!({ "Version": "2012-10-17", "Statement": [statement] }).to_string()
 }
 
 impl Topic {
@@ -50,15 +68,38 @@ impl Topic {
             }
             (PUSH_ENDPOINT, "") => drop(self.subscriptions.remove(PUSH_ENDPOINT)),
             (PUSH_ENDPOINT, _) => self.subscribe(PUSH_ENDPOINT, value)?,
+            ("DisplayName", _) if value.chars().count() > 100 => {
+                return Err(invalid("A DisplayName has at most 100 characters.".to_owned()));
+            }
+            ("DisplayName", _) => value.clone_into(&mut self.display_name),
+            // These values turn off features that do not exist.
+            ("FifoTopic" | "ContentBasedDeduplication", "false") => {}
+            (_, "0") if name.ends_with("SuccessFeedbackSampleRate") => {}
             // Delivery is always durable.
             ("persistent", _) => {}
             _ => {
                 return Err(invalid(format!(
-                    "The attribute `{name}` is not supported: expected Policy or push-endpoint."
+                    "The attribute `{name}` is not supported: expected DisplayName, Policy or push-endpoint."
                 )));
             }
         }
         Ok(())
+    }
+
+    fn describe_subscription(&self, arn: &str, owner: &str) -> Result<String, Fault> {
+        let url = self.subscriptions.get(arn.rsplit(':').next().unwrap_or_default());
+        let url =
+            url.ok_or_else(|| Fault::new(404, "NotFound", format!("The subscription `{arn}` does not exist.")))?;
+        let attributes = [
+            ("SubscriptionArn", arn),
+            ("TopicArn", &self.arn),
+            ("Owner", owner),
+            ("Protocol", url.split(':').next().unwrap_or_default()),
+            ("Endpoint", url),
+            ("PendingConfirmation", "false"),
+            ("RawMessageDelivery", "true"),
+        ];
+        Ok(element("Attributes", attributes.map(|(key, value)| entry(key, value)).concat()))
     }
 
     fn listed_subscriptions(&self, owner: &str) -> String {
@@ -79,7 +120,10 @@ impl Call {
     pub fn topic_arn(&self) -> Option<&str> {
         match self.action.as_str() {
             "CreateTopic" | "ListTopics" | "ListSubscriptions" => None,
-            "Unsubscribe" => self.optional("SubscriptionArn")?.rsplit_once(':').map(|(topic, _)| topic),
+            "TagResource" | "UntagResource" | "ListTagsForResource" => self.optional("ResourceArn"),
+            "GetSubscriptionAttributes" | "Unsubscribe" => {
+                self.optional("SubscriptionArn")?.rsplit_once(':').map(|(topic, _)| topic)
+            }
             _ => self.optional("TopicArn"),
         }
     }
@@ -143,12 +187,18 @@ impl Account {
             ("DeleteTopic", _) => drop(self.topics.remove(name)),
             (_, None) => return Err(Fault::new(404, "NotFound", format!("The topic `{arn}` does not exist."))),
             ("GetTopicAttributes", Some(topic)) => {
-                let entry =
-                    |key, value: &str| element("entry", text_element("key", key) + &text_element("value", value));
                 let mut entries = entry("TopicArn", &topic.arn) + &entry("Owner", &owner);
                 entries += &entry("SubscriptionsConfirmed", &topic.subscriptions.len().to_string());
-                entries.extend(topic.policy.as_ref().map(|policy| entry("Policy", policy.text())));
+                entries += &entry("DisplayName", &topic.display_name);
+                entries +=
+                    &entry("Policy", topic.policy.as_deref().map_or(&default_policy(&topic.arn, &owner), Policy::text));
                 return Ok(element("Attributes", entries));
+            }
+            ("TagResource" | "UntagResource" | "ListTagsForResource", Some(topic)) => {
+                return tags::execute(&mut topic.tags, call);
+            }
+            ("GetSubscriptionAttributes", Some(topic)) => {
+                return topic.describe_subscription(call.required("SubscriptionArn")?, &owner);
             }
             ("SetTopicAttributes", Some(topic)) => {
                 call.topic_attributes().into_iter().try_for_each(|(name, value)| topic.set(name, value))?;
@@ -188,6 +238,7 @@ impl Account {
         let new = || Topic { arn: arn.to_owned(), ..Topic::default() };
         let mut topic = existing.cloned().unwrap_or_else(new);
         call.topic_attributes().into_iter().try_for_each(|(name, value)| topic.set(name, value))?;
+        topic.tags.extend(call.tags("Tags")?);
         match existing {
             Some(existing) if *existing != topic => {
                 return Err(invalid(format!("The topic `{name}` already exists with different attributes.")));

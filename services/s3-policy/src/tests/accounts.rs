@@ -218,3 +218,20 @@ fn stored_accounts_stay_readable() {
     let records = stored.lines().map(|line| line.split_once(' ').unwrap()).map(|(key, json)| (key, json.as_bytes()));
     assert_eq!(Account::from_records("own", records).unwrap(), account);
 }
+
+#[test]
+fn the_fields_of_release_4_have_fixed_names() {
+    let (mut account, tag) = (populated(), "Tags.member.1.Key=k Tags.member.1.Value=v");
+    let topic = format!("CreateTopic Name=n Attributes.entry.1.key=DisplayName Attributes.entry.1.value=d {tag}");
+    for line in [&topic, &format!("TagPolicy PolicyArn=arn:aws:iam::own:policy/p {tag}")] {
+        assert!(call(line).needs_release_4());
+        run(&mut account, &Caller::root("own"), line).unwrap();
+    }
+    for line in [topic.as_str(), "CreateRole RoleName=r"] {
+        account.bind_principals(&call(line), [("a".into(), "a:1".into())].into()).unwrap();
+    }
+    let records = account.records();
+    assert!(records["topic/n"].ends_with(br#""policy_ids":{"a":"a:1"},"tags":{"k":"v"},"display_name":"d"}"#));
+    assert!(records["policy/p"].ends_with(br#""tags":{"k":"v"}}"#));
+    assert!(records["role/r"].ends_with(br#""trust_ids":{"a":"a:1"}}}"#));
+}

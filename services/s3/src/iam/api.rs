@@ -34,6 +34,19 @@ use crate::{
 
 const STS_ACTIONS: [&str; 4] = ["AssumeRole", "AssumeRoleWithWebIdentity", "GetCallerIdentity", "GetSessionToken"];
 
+const IAM: (&str, &str) = ("iam", "https://iam.amazonaws.com/doc/2010-05-08/");
+
+/// The service in a call's signature, and the XML namespace of its reply.
+fn api_of(call: &Call) -> (&'static str, &'static str) {
+    if STS_ACTIONS.contains(&call.action.as_str()) {
+        ("sts", "https://sts.amazonaws.com/doc/2011-06-15/")
+    } else if call.is_for_topics() {
+        ("sns", "http://sns.amazonaws.com/doc/2010-03-31/")
+    } else {
+        IAM
+    }
+}
+
 /// Whether a request is a call of one of the three APIs.
 pub(crate) fn is_call(head: &Head) -> bool {
     let is_root = head.path == "/" && head.host_bucket().is_none();
@@ -75,11 +88,14 @@ impl From<client::Error> for Failure {
 /// Authenticates and executes a call. `body` is the complete form.
 pub(crate) async fn serve(gateway: &Gateway, mut head: Head, body: Bytes, exchange: &Exchange) -> HttpResponse {
     let id = text_element("RequestId", &exchange.id);
+    let call = parse(gateway, &head, &body);
+    let (_, namespace) = call.as_ref().map_or(IAM, api_of);
+    let root = |name: &str, xml: String| format!("<{name} xmlns=\"{namespace}\">{xml}</{name}>");
     let outcome = async {
-        let call = parse(gateway, &head, &body)?;
+        let call = call?;
         let xml = dispatch(gateway, &mut head, &body, exchange, &call).await?;
         let content = element(&format!("{}Result", call.action), xml) + &element("ResponseMetadata", &id);
-        Ok(element(&format!("{}Response", call.action), content))
+        Ok(root(&format!("{}Response", call.action), content))
     };
     let (status, xml) = match outcome.await {
         Ok(xml) => (200, xml),
@@ -87,7 +103,7 @@ pub(crate) async fn serve(gateway: &Gateway, mut head: Head, body: Bytes, exchan
             let fields = text_element("Type", if status < 500 { "Sender" } else { "Receiver" })
                 + &text_element("Code", code)
                 + &text_element("Message", message.chars().take(1000).collect::<String>());
-            (status, element("ErrorResponse", element("Error", fields) + &id))
+            (status, root("ErrorResponse", element("Error", fields) + &id))
         }
     };
     let mut response = HttpResponse::new(xml.into());
@@ -135,14 +151,7 @@ async fn dispatch(
         }
         return Ok(xml + &text_element("Provider", &token.issuer));
     }
-    let is_sts = STS_ACTIONS.contains(&call.action.as_str());
-    let service = if is_sts {
-        "sts"
-    } else if call.is_for_topics() {
-        "sns"
-    } else {
-        "iam"
-    };
+    let (service, _) = api_of(call);
     let identity = access.keys.authenticate_call(head, body, service, seconds(call.now_ms)).await?;
     access.throttle.admit(&identity, None, &head.method)?;
     gateway.metrics.requests.with(service).increment();
@@ -237,7 +246,13 @@ async fn execute_on_account(
     if is_read {
         return Ok(execute(&mut gateway.storage.accounts.load(name).await?.account.clone())?);
     }
-    Ok(gateway.storage.accounts.change(name, gateway.storage.require_upgrade(), execute).await??)
+    let gate = async {
+        if call.needs_release_4() {
+            gateway.storage.require_release_4().await?;
+        }
+        gateway.storage.require_upgrade().await
+    };
+    Ok(gateway.storage.accounts.change(name, gate, execute).await??)
 }
 
 /// The root user is a user of `ika s3 user`, and its keys are those of `ika s3 key`.

@@ -4,6 +4,7 @@ use client::classes::s3_index::encode;
 use s3_http::{
     errors::{invalid_argument, invalid_request, no_such_bucket, not_implemented, refuse},
     head::Addressing,
+    tags::{self, Tags},
     times::timestamp,
 };
 use s3_store::{
@@ -37,11 +38,10 @@ const REGION_BYTES_MAX: usize = 64;
 const PAGE_BUCKETS_MAX: usize = 10_000;
 
 /// The region that CreateBucket names. It is a label: it is stored and shown, and does not affect placement.
-fn requested_region(request: &Request, configuration: Option<CreateBucketConfiguration>) -> S3Result<Option<String>> {
+fn requested_region(configuration: Option<CreateBucketConfiguration>) -> S3Result<Option<String>> {
     let CreateBucketConfiguration { bucket, location, location_constraint } = configuration.unwrap_or_default();
-    // The protocol library skips elements that it does not know.
-    if bucket.is_some() || location.is_some() || memchr::memmem::find(&request.document(), b"<Tag>").is_some() {
-        return Err(not_implemented("CreateBucket supports only LocationConstraint, not directory buckets or tags."));
+    if bucket.is_some() || location.is_some() {
+        return Err(not_implemented("CreateBucket supports LocationConstraint and Tags, not directory buckets."));
     }
     let is_valid = |region: &str| {
         region.len() <= REGION_BYTES_MAX && region.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'/')
@@ -58,9 +58,13 @@ fn requested_region(request: &Request, configuration: Option<CreateBucketConfigu
 impl Service {
     pub(super) async fn add_bucket(&self, request: &Request, input: CreateBucketInput) -> S3Result<CreateBucketOutput> {
         let user = request.account();
-        let region = requested_region(request, input.create_bucket_configuration)?;
+        let region = requested_region(input.create_bucket_configuration)?;
         self.check_host(request, &input.bucket).await?;
         let mut settings = request.new_bucket_settings();
+        let tags = tags::add_to_bucket(Tags::new(), &request.document())?;
+        if !tags.is_empty() {
+            settings.push((super::tagging::SETTING, encode(&tags).into()));
+        }
         if input.object_lock_enabled_for_bucket == Some(true) {
             settings.push((VERSIONING, encode(&Versioning::Enabled).into()));
             settings.push((lock::SETTING, encode(&lock::Configuration::default()).into()));

@@ -312,7 +312,7 @@ fn versions_document(page: &ListObjectVersionsOutput, history: &[Listed]) -> Ser
     let mut document = Vec::new();
     let mut writer = Serializer::new(&mut document);
     writer.decl()?;
-    writer.element_with_ns("ListVersionsResult", "http://s3.amazonaws.com/doc/2006-03-01/", |writer| {
+    writer.element_with_ns("ListVersionsResult", s3_http::xml::NAMESPACE, |writer| {
         SerializeContent::serialize_content(page, writer)?;
         history.iter().try_for_each(|listed| match listed {
             Listed::Version(version) => writer.content("Version", version),

@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// The name of the setting that holds a bucket's tags.
-const SETTING: &str = "tags";
+pub(super) const SETTING: &str = "tags";
 
 impl Service {
     pub(super) async fn read_tags(
