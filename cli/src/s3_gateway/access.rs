@@ -122,7 +122,7 @@ pub(super) async fn import(s3: &Administration, arguments: S3Import, console: Co
     // It is drawn only on a terminal.
     let progress = ProgressBar::new_spinner();
     let (mut copied, mut bytes, mut skipped, mut failed, mut failures) = (0_u64, 0, 0_u64, 0_u64, Vec::new());
-    let outcome = client.import(source, &target, &options, |object, outcome| {
+    let outcome = client.import(source.clone(), &target, &options, |object, outcome| {
         match outcome {
             Imported::Copied => (copied, bytes) = (copied + 1, bytes + object.size),
             Imported::Failed(error) => {
@@ -141,6 +141,13 @@ pub(super) async fn import(s3: &Administration, arguments: S3Import, console: Co
     });
     let outcome = outcome.await;
     progress.finish_and_clear();
+    if outcome.is_ok() {
+        let warnings = client.import_warnings(source, &target).await;
+        for warning in warnings.unwrap_or_else(|error| vec![format!("cannot compare the buckets' protection: {error}")])
+        {
+            console.remark(&format!("warning: {warning}"));
+        }
+    }
     let closed = client.close().await;
     outcome.and(closed)?;
     console.show(

@@ -6,6 +6,7 @@
 
 pub mod errors;
 pub mod head;
+pub mod keep_alive;
 pub mod multipart;
 pub mod outbound;
 pub mod parameters;

@@ -24,7 +24,7 @@ pub struct Accepted {
 const EVERYWHERE: &str = "x-amz-date x-amz-content-sha256 x-amz-decoded-content-length x-amz-trailer x-amz-user-agent \
     x-amz-api-version x-amz-te x-amz-sdk-checksum-algorithm x-amz-checksum-algorithm x-amz-checksum-crc32 \
     x-amz-checksum-crc32c x-amz-checksum-crc64nvme x-amz-checksum-sha1 x-amz-checksum-sha256 x-amz-request-payer \
-    x-amz-expected-bucket-owner x-amz-security-token";
+    x-amz-expected-bucket-owner x-amz-security-token x-amz-cf-id x-amz-cf-pop";
 /// The headers of S3 whose names have a single word. AWS ignores unknown headers. The gateway ignores only those with a
 /// single word, because S3 gives its new features longer names.
 const SINGLE_WORDS: &str = "x-amz-acl x-amz-mfa x-amz-restore x-amz-tagging";

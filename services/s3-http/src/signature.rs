@@ -33,8 +33,8 @@ fn check_skew(signed_at: i64, now: i64) -> S3Result<()> {
 
 /// Refuses `x-amz-*` headers for which `is_signed` is false.
 pub fn check_signed_headers(head: &Head, is_signed: impl Fn(&str) -> bool) -> S3Result<()> {
-    // These cannot change what the request does.
-    const EXEMPT: [&str; 3] = ["x-amz-content-sha256", "x-amz-date", "x-amz-user-agent"];
+    // These cannot change what the request does. CloudFront adds the first two.
+    const EXEMPT: [&str; 5] = ["x-amz-cf-id", "x-amz-cf-pop", "x-amz-content-sha256", "x-amz-date", "x-amz-user-agent"];
     let names = head.headers.keys().map(hyper::header::HeaderName::as_str);
     let unsigned = |name: &&str| name.starts_with("x-amz-") && !EXEMPT.contains(name) && !is_signed(name);
     let unsigned: Vec<&str> = names.filter(unsigned).collect();

@@ -143,11 +143,6 @@ impl Storage {
         queue(&self.pools, name)
     }
 
-    /// The names and endpoints of the running gateways, the newest last.
-    pub async fn endpoints(&self) -> Result<Vec<(String, String)>> {
-        Ok(self.intents.gateways().await?.into_iter().map(|other| (other.record.name, other.record.endpoint)).collect())
-    }
-
     /// Does what a process must do for as long as it writes objects: renews its record, so that it is not fenced, and
     /// forwards its garbage and events. Ends when the cluster refuses this client.
     pub fn keep_alive(&self) -> BoxFuture<'_, Error> {

@@ -32,7 +32,7 @@ use crate::pools::all_entries;
 /// Tags in a range. A larger range needs fewer writes of the record, and a longer orphan scan after a crash.
 const RANGE_TAGS: u64 = 1024;
 /// How often the record is renewed, as a heartbeat.
-pub(crate) const BEAT_INTERVAL: Duration = Duration::from_secs(5);
+pub const BEAT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A download that has run for this long pins its data. The grace period of garbage covers shorter ones.
 const PIN_AFTER: Duration = Duration::from_secs(10);

@@ -2,18 +2,25 @@
 
 mod storage;
 
+use std::time::Duration;
+
 use client::{Cluster, Error, Result};
 use futures::future::BoxFuture;
+use s3_http::outbound::{Channel, Url};
 use s3_store::{
     buckets::Bucket,
     garbage::Collected,
+    timers::{pause, within},
     users::{User, UserKey, Users},
+    write_intents::BEAT_INTERVAL,
 };
 use s3_workers::Swept;
 
 use crate::gateway::{Gateway, REGION_DEFAULT, Settings};
 
 pub use storage::SharedOptions;
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A bucket with what is in it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,9 +66,28 @@ impl Administration {
         Self::open(cluster).await.map(Some)
     }
 
-    /// Where the gateway that started last is found; `None` when none has.
-    pub async fn endpoint(&self) -> Result<Option<String>> {
-        Ok(self.gateway.storage.endpoints().await?.pop().map(|(_, endpoint)| endpoint))
+    /// The URL of the newest gateway that is running, if any.
+    pub fn endpoint(&self) -> BoxFuture<'_, Result<Option<String>>> {
+        Box::pin(async move {
+            let intents = &self.gateway.storage.intents;
+            // The record of a dead gateway stays until another gateway removes it.
+            let recorded = intents.gateways().await?;
+            for gateway in recorded.iter().rev() {
+                if matches!(within(PROBE_TIMEOUT, probe(&gateway.record.endpoint)).await, Some(Ok(()))) {
+                    return Ok(Some(gateway.record.endpoint.clone()));
+                }
+            }
+            if recorded.is_empty() {
+                return Ok(None);
+            }
+            // This host may be unable to reach the endpoints. A heartbeat also proves that a gateway runs.
+            pause(BEAT_INTERVAL + PROBE_TIMEOUT).await;
+            let mut gateways = intents.gateways().await?;
+            gateways.retain(|now| {
+                !recorded.iter().any(|then| (then.writer, then.record.beat) == (now.writer, now.record.beat))
+            });
+            Ok(gateways.pop().map(|gateway| gateway.record.endpoint))
+        })
     }
 
     /// Users and keys.
@@ -133,4 +159,14 @@ impl Administration {
         };
         Ok((self.gateway.background.collect().await?, swept))
     }
+}
+
+/// Checks that a server replies. With TLS, whose certificate this host need not trust, a connection is enough.
+async fn probe(endpoint: &str) -> Result<()> {
+    let url = Url::parse(endpoint)?;
+    let mut channel = Channel::connect(&Url { is_secure: false, ..url.clone() }, None).await?;
+    if !url.is_secure {
+        channel.send(hyper::Request::builder().uri("/-/health"), bytes::Bytes::new()).await?;
+    }
+    Ok(())
 }

@@ -4,6 +4,7 @@
 //! MD5 sums, and otherwise against a second read of the source. A copy has the ETag of its source, or records it in its
 //! metadata. A repeated import therefore skips what is complete, and needs no state of its own.
 
+mod protection;
 mod source;
 
 use std::{
@@ -26,6 +27,7 @@ use crate::{
     request::Content,
     user_client::{Call, ListedObject, UserClient},
 };
+use protection::Destination;
 use source::Remote;
 
 /// Holds the source's ETag when the copy has another.
@@ -85,8 +87,7 @@ struct Import<'a> {
     remote: Arc<Remote>,
     bucket: &'a str,
     overwrite: bool,
-    /// Whether the destination's default encryption gives objects ETags that are not MD5 sums.
-    hides_etags: bool,
+    destination: Destination,
 }
 
 /// One version of a source object.
@@ -134,17 +135,9 @@ impl UserClient {
     ) -> Result<()> {
         let remote = &Remote::new(source)?;
         let first = with_retries(|| remote.list(&options.prefix, None)).await?;
-        match self.send(Call::new(Method::HEAD, bucket, "", &[]), Content::empty()).await {
-            Err(error) if error.kind == ErrorKind::NotFound => self.create_bucket(bucket).await?,
-            found => drop(found.map_err(|error| error.context(format!("open the bucket `{bucket}`")))?),
-        }
-        let encryption = self.document(Call::new(Method::GET, bucket, "", &[("encryption", "")]), Bytes::new()).await;
-        let hides_etags = match encryption {
-            Err(error) if error.kind == ErrorKind::NotFound || error.kind == ErrorKind::Denied => false,
-            document => memchr::memmem::find(&document?, b"aws:kms").is_some(),
-        };
+        let destination = Destination::provide(self, bucket, remote).await?;
         let import =
-            &Import { client: self, remote: Arc::clone(remote), bucket, overwrite: options.overwrite, hides_etags };
+            &Import { client: self, remote: Arc::clone(remote), bucket, overwrite: options.overwrite, destination };
         let mut page = first;
         loop {
             let copy = |listed| async move {
@@ -286,7 +279,7 @@ impl Import<'_> {
         outcome
     }
 
-    /// Adds the source's headers, metadata and tags.
+    /// Adds the source's headers, metadata, tags and protection.
     async fn describe(&self, mut call: Call, original: &Original<'_>, keeps_etag: bool) -> Result<Call> {
         for (name, value) in &original.headers {
             if STORED_HEADERS.contains(&name.as_str())
@@ -298,7 +291,8 @@ impl Import<'_> {
         if header(&original.headers, "x-amz-tagging-count").is_some_and(|count| count != "0") {
             call = call.with("x-amz-tagging", &self.remote.tags(original.key).await?)?;
         }
-        if keeps_etag && !self.hides_etags { Ok(call) } else { call.with(SOURCE_ETAG, &original.etag) }
+        let call = self.destination.protect(call, &original.headers, telemetry::clock::wall_clock_milliseconds())?;
+        if keeps_etag && !self.destination.hides_etags { Ok(call) } else { call.with(SOURCE_ETAG, &original.etag) }
     }
 
     /// Streams one piece. Returns its ETag and the MD5 of the bytes.

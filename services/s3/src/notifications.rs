@@ -43,6 +43,11 @@ fn affix<'a>(rule: &'a dto::TopicConfiguration, name: &str) -> &'a str {
     filters(rule).iter().find(is_named).and_then(|filter| filter.value.as_deref()).unwrap_or_default()
 }
 
+/// AWS requires URL-encoded filters. The literal text also matches, because radosgw and release 3 compare that.
+fn spellings(affix: &str) -> [String; 2] {
+    [percent_encoding::percent_decode_str(&affix.replace('+', " ")).decode_utf8_lossy().into_owned(), affix.to_owned()]
+}
+
 fn overlap(one: &dto::TopicConfiguration, other: &dto::TopicConfiguration) -> bool {
     let has = |rule: &dto::TopicConfiguration, name| rule.events.iter().any(|pattern| selects(pattern, name));
     let (prefixes, suffixes) =
@@ -81,7 +86,7 @@ pub(crate) fn complete(configuration: &mut dto::NotificationConfiguration) -> S3
             return Err(invalid_argument("A rule may have one filter named prefix and one named suffix."));
         }
     }
-    // As on AWS. A change therefore has at most one event.
+    // As on AWS.
     match rules
         .iter()
         .enumerate()
@@ -104,8 +109,8 @@ fn events(request: Option<&Request>, bucket: &BucketInfo, event: &Event<'_>) -> 
         settings.notification.iter().flat_map(|configuration| configuration.topic_configurations.iter().flatten());
     let applies = |rule: &&dto::TopicConfiguration| {
         rule.events.iter().any(|pattern| selects(pattern, name))
-            && event.key.starts_with(affix(rule, "prefix"))
-            && event.key.ends_with(affix(rule, "suffix"))
+            && spellings(affix(rule, "prefix")).iter().any(|prefix| event.key.starts_with(prefix))
+            && spellings(affix(rule, "suffix")).iter().any(|suffix| event.key.ends_with(suffix))
     };
     let record = |rule: &dto::TopicConfiguration| {
         let (created_ms, version) = (wall_clock_milliseconds(), event.version);

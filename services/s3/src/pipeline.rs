@@ -13,7 +13,7 @@ use std::{
 };
 
 use bytes::BytesMut;
-use futures::{StreamExt, TryStreamExt};
+use futures::{StreamExt, TryStreamExt, future::BoxFuture};
 use hyper::{
     HeaderMap, Method, StatusCode,
     body::Incoming,
@@ -23,6 +23,7 @@ use hyper::{
 use s3_http::{
     errors::{internal_error, invalid_argument, refuse},
     head::{Head, encode_component, encode_path, host_name},
+    keep_alive::early_reply,
     payload::{Payload, RawBody, raw_body},
     times::seconds,
     xml,
@@ -61,6 +62,8 @@ const DOCUMENT_BYTES_MAX: usize = 8 << 20;
 const DOCUMENT_MEMORY_BYTES: usize = 128 << 20;
 /// How long a request waits during an outage. SDKs give up after 60 s.
 const STALL_MAX: Duration = Duration::from_secs(12);
+/// How long a copy may run before its reply begins.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// For load balancers. `-` is not a valid bucket name.
 const HEALTH_PATH: &str = "/-/health";
 const LOCAL_WEBSITE_DOMAIN: &str = "s3-website.localhost";
@@ -283,7 +286,13 @@ impl Pipeline {
         if is_control {
             return Service { gateway: Arc::clone(&self.gateway) }.control(Arc::new(request)).await;
         }
-        self.execute(request).await
+        let mut running = self.execute(request);
+        while !exchange.note(|notes| notes.is_copying) {
+            if let Some(outcome) = within(SILENCE_MAX, &mut running).await {
+                return outcome;
+            }
+        }
+        Ok(early_reply(Box::pin(async move { running.await.unwrap_or_else(error_response) })))
     }
 
     fn is_website(&self, head: &Head, bucket: &str) -> bool {
@@ -320,27 +329,30 @@ impl Pipeline {
     }
 
     /// Authorizes and runs an authenticated request.
-    pub async fn execute(&self, request: Request) -> S3Result<HttpResponse> {
-        let request = Arc::new(request);
-        let mut response = self.operations.call(library_request(&request)?).await.map_err(|error| {
-            tracing::error!(?error, "the reply could not be encoded");
-            internal_error()
-        })?;
-        response.headers_mut().extend(request.take_reply_headers());
-        if let Some(document) = request.reply_document.get().filter(|_| response.status().is_success()) {
-            *response.body_mut() = document.clone().into();
-        }
-        if response.status() == StatusCode::OK && response.headers().contains_key(CONTENT_RANGE) {
-            // The library sets this status for GET only.
-            *response.status_mut() = StatusCode::PARTIAL_CONTENT;
-        }
-        if let Some(document) = response.body().bytes().filter(|_| request.head.query.contains_key("attributes")) {
-            // GetObjectAttributes is the only operation whose ETag has no quotes, but the library always adds them.
-            let document =
-                String::from_utf8_lossy(&document).replace("<ETag>\"", "<ETag>").replace("\"</ETag>", "</ETag>");
-            *response.body_mut() = document.into();
-        }
-        Ok(response)
+    pub fn execute(&self, request: Request) -> BoxFuture<'static, S3Result<HttpResponse>> {
+        let operations = self.operations.clone();
+        Box::pin(async move {
+            let request = Arc::new(request);
+            let mut response = operations.call(library_request(&request)?).await.map_err(|error| {
+                tracing::error!(?error, "the reply could not be encoded");
+                internal_error()
+            })?;
+            response.headers_mut().extend(request.take_reply_headers());
+            if let Some(document) = request.reply_document.get().filter(|_| response.status().is_success()) {
+                *response.body_mut() = document.clone().into();
+            }
+            if response.status() == StatusCode::OK && response.headers().contains_key(CONTENT_RANGE) {
+                // The library sets this status for GET only.
+                *response.status_mut() = StatusCode::PARTIAL_CONTENT;
+            }
+            if let Some(document) = response.body().bytes().filter(|_| request.head.query.contains_key("attributes")) {
+                // GetObjectAttributes is the only operation whose ETag has no quotes, but the library always adds them.
+                let document =
+                    String::from_utf8_lossy(&document).replace("<ETag>\"", "<ETag>").replace("\"</ETag>", "</ETag>");
+                *response.body_mut() = document.into();
+            }
+            Ok(response)
+        })
     }
 
     fn health(&self) -> HttpResponse {

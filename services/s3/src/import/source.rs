@@ -100,7 +100,7 @@ impl Remote {
         in_time(&self.url, IDLE_TIMEOUT, exchange).await
     }
 
-    async fn document(&self, key: &str, query: &[(&str, &str)]) -> Result<Bytes> {
+    pub async fn document(&self, key: &str, query: &[(&str, &str)]) -> Result<Bytes> {
         let Reply { body, channel, .. } = self.send(Method::GET, key, query, &[]).await?;
         let document = in_time(&self.url, IDLE_TIMEOUT, channel.collect(body, DOCUMENT_BYTES_MAX)).await?;
         self.release(channel);

@@ -83,6 +83,7 @@ impl Service {
         let envelope = found.version.encryption.as_ref();
         let key = encryption::open(envelope, &self.gateway.storage.keys, &request.head, Headers::CopySource).await?;
         let Some(bytes) = self.open(found, range, key.as_ref()).await? else { return Ok(None) };
+        request.exchange.note(|notes| notes.is_copying = true);
         match self.write_data(target, Body::of_object(bytes, length, checksum)).await {
             Err(StoreError::Cluster(error)) if error.kind == client::ErrorKind::NotFound => Ok(None),
             written => written.map(Some).map_err(of_store),
