@@ -3,7 +3,7 @@
 mod access;
 
 use client::{Cluster, Error, Result};
-use s3::{Administration, Collection, GivenKey, Profile, UserKey};
+use s3::{Administration, Collection, GivenKey, Profile, Repairs, UserKey};
 use serde_json::{Value, json};
 
 use crate::{
@@ -22,6 +22,14 @@ pub(crate) async fn carry_out(cluster: Cluster, arguments: S3Arguments, console:
         S3Command::Storage(command) => crate::s3_storage::run(&s3, command, console).await,
         S3Command::Bucket(S3BucketCommand::RmPolicy { bucket }) => {
             s3.remove_bucket_policy(&bucket).await.map(|()| console.remark(&format!("removed the policy of {bucket}")))
+        }
+        S3Command::Bucket(S3BucketCommand::Chown { bucket, user }) => {
+            s3.set_bucket_owner(&bucket, &user).await.map(|()| console.remark(&format!("{bucket} belongs to {user}")))
+        }
+        S3Command::Bucket(S3BucketCommand::Check { bucket, fix, remove_damaged }) => {
+            let mut repairs = Repairs::default();
+            (repairs.counters, repairs.remove_damaged) = (fix, remove_damaged);
+            check(&s3, &bucket, repairs, console).await
         }
         S3Command::Quota(command) => access::quota(&s3, command, console).await,
         S3Command::Ratelimit(command) => access::rate_limit(&s3, command, console).await,
@@ -98,6 +106,12 @@ async fn user(s3: &Administration, command: S3UserCommand, console: Console) -> 
             console.remark(&format!("{name} is {} administrator", if admin { "an" } else { "not an" }));
             Ok(())
         }
+        S3UserCommand::Suspend { name } => {
+            s3.set_suspended(&name, true).await.map(|()| console.remark(&format!("suspended user {name}")))
+        }
+        S3UserCommand::Enable { name } => {
+            s3.set_suspended(&name, false).await.map(|()| console.remark(&format!("enabled user {name}")))
+        }
         S3UserCommand::Ls => {
             let users = s3.users().list().await?;
             let plain = || users.iter().map(|user| format!("{}\n", user.name)).collect();
@@ -112,6 +126,9 @@ async fn user(s3: &Administration, command: S3UserCommand, console: Console) -> 
                 }
                 if s3.is_admin(&user.name).await? {
                     value["admin"] = true.into();
+                }
+                if s3.is_suspended(&user.name).await? {
+                    value["suspended"] = true.into();
                 }
                 values.push(value);
             }
@@ -171,4 +188,30 @@ async fn buckets(s3: &Administration, console: Console) -> Result<()> {
         buckets.iter().map(one).collect()
     };
     console.show(plain, value)
+}
+
+async fn check(s3: &Administration, bucket: &str, repairs: Repairs, console: Console) -> Result<()> {
+    let report = s3.check_bucket(bucket, repairs).await?;
+    let (mut text, mut damaged) = (String::new(), Vec::new());
+    for s3::DamagedVersion { key, version_id, is_removed, .. } in &report.damaged {
+        text +=
+            &format!("{key:?} version {version_id}: data is missing{}\n", if *is_removed { "; removed" } else { "" });
+        damaged.push(json!({ "key": key, "version_id": version_id, "removed": is_removed }));
+    }
+    let counters = match report.counter_excess {
+        None => "changing",
+        Some([0, 0]) => "right",
+        Some(_) if repairs.counters => "corrected",
+        Some(_) => "wrong",
+    };
+    let (versions, left) = (report.versions, report.damaged_left);
+    text += &format!("checked {versions} versions; {left} damaged ones are left; the counters are {counters}\n");
+    console.show(
+        || text,
+        || json!({ "versions": versions, "damaged": damaged, "damaged_left": left, "counters": counters }),
+    )?;
+    if left > 0 || counters == "wrong" {
+        return Err(Error::damaged(format!("bucket `{bucket}` is inconsistent; see --fix and --remove-damaged")));
+    }
+    Ok(())
 }

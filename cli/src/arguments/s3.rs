@@ -79,6 +79,16 @@ pub(crate) enum S3UserCommand {
         #[arg(long, value_name = "BOOL", action = clap::ArgAction::Set, required = true)]
         admin: bool,
     },
+    /// Refuse all requests of a user, its IAM users and its sessions; its data stays
+    Suspend {
+        /// The user's name
+        name: String,
+    },
+    /// End the suspension of a user
+    Enable {
+        /// The user's name
+        name: String,
+    },
     /// List the users
     Ls,
     /// Remove a user that owns no bucket, with its keys and IAM entities
@@ -129,6 +139,24 @@ pub(crate) enum S3KeyCommand {
 pub(crate) enum S3BucketCommand {
     /// List the buckets with their owners, object counts and sizes
     Ls,
+    /// Give a bucket and its owner's objects to another user
+    Chown {
+        /// The bucket's name
+        bucket: String,
+        /// The new owner
+        user: String,
+    },
+    /// Check that the data of every listed version exists, and that the bucket's counters are right
+    Check {
+        /// The bucket's name
+        bucket: String,
+        /// Correct the object count and size
+        #[arg(long)]
+        fix: bool,
+        /// Remove the versions with missing data for good, unless they are locked
+        #[arg(long)]
+        remove_damaged: bool,
+    },
     /// Remove the policy of a bucket, for example one that locks its owner out
     RmPolicy {
         /// The bucket's name

@@ -272,6 +272,20 @@ impl Blobs {
         remove_piece(piece(&pool, tag, 0)).await.map(drop)
     }
 
+    /// Whether every stripe object of a part exists with its full size.
+    pub async fn is_complete(&self, part: &Part) -> Result<bool> {
+        let Data::Blob(blob) = part.data else { return Ok(true) };
+        let Some(pool) = self.pool(part.placement.pool).await? else { return Ok(false) };
+        let stripe = u64::from(blob.piece_bytes);
+        for number in 0..blob.size.div_ceil(stripe) {
+            let found = crate::indexes::unless_missing(piece(&pool, blob.tag, number).stat().await)?;
+            if found.is_none_or(|found| found.size < stripe.min(blob.size - number * stripe)) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
     /// The owner record of a blob, or `None` if the pool has nothing under this tag.
     pub async fn owner(&self, pool: Option<u64>, tag: Tag) -> Result<Option<Bytes>> {
         let Some(pool) = self.pool(pool).await? else { return Ok(None) };

@@ -50,7 +50,7 @@ const NO_REMEDIES: [&str; 5] = ["cors", "logging", "notification", "tags", "webs
 /// Bytes of a change of settings that uses the reserve.
 const REMEDY_BYTES_MAX: usize = 64 << 10;
 /// Buckets of one user.
-const BUCKETS_OF_USER_MAX: usize = 1000;
+pub const BUCKETS_OF_USER_MAX: usize = 1000;
 /// How long the creation of a bucket may take before its index is removed again.
 const CREATION_TIME_MAX_MS: u64 = 3_600_000;
 pub(crate) const FORMAT_KEY: &[u8] = b"b";
@@ -482,6 +482,29 @@ impl Buckets {
             }
             Ok(changed)
         })
+    }
+
+    /// Changes the owner and one setting atomically, provided that neither has changed since `bucket` was read.
+    pub async fn change_owner(
+        &self,
+        bucket: &BucketInfo,
+        owner: &str,
+        setting: &str,
+        value: Option<Bytes>,
+    ) -> Result<()> {
+        let (name, key) = (&bucket.name, pair_key(b's', &bucket.name, setting));
+        let Layout::Indexed(old) = &bucket.layout else { return Err(crate::StoreError::NotUpgraded.into()) };
+        let mut entries = entries_of(name, &Record { owner: owner.to_owned(), is_removing: false, ..old.clone() });
+        entries.extend(value.map(|value| (key.clone(), value)));
+        let operation = OpBuilder::new()
+            .compare_omap(bucket_key(name), Comparison::Equal, encode_second(old))
+            .compare_omap(key.clone(), Comparison::Equal, bucket.setting(setting).cloned().unwrap_or_default())
+            .omap_remove([pair_key(b'o', &old.owner, name), key])
+            .omap_set(entries);
+        if !self.change(name, 2, operation.use_reserve()).await? {
+            return Err(Error::retry(format!("bucket `{name}` is being changed concurrently")));
+        }
+        self.outwait_caches().await
     }
 
     async fn replace_record(&self, name: &str, old: &Record, new: &Record) -> Result<bool> {

@@ -516,6 +516,23 @@ impl Store {
         Box::pin(async move { Ok(on_backend!(self.upload(key, id))) })
     }
 
+    /// The next versions and delete markers after `last`, with their keys. Empty at the end of the bucket.
+    pub async fn versions_after(&self, last: Option<&(String, Version)>) -> StoreResult<Vec<(String, Version)>> {
+        let query = Query {
+            after: last.map(|(key, _)| key.clone().into()).unwrap_or_default(),
+            items_max: 500,
+            ..Query::default()
+        };
+        // The position names the version even if that has been removed.
+        let after = last.map_or(VersionsAfter::Key, |(_, last)| {
+            VersionsAfter::Version(VersionId::Unique { position: last.position, nonce: 0 })
+        });
+        let items = self.list(&query, Some(after)).await?.items.into_iter();
+        Ok(items
+            .filter_map(|item| if let Item::Entry { key, value, .. } = item { Some((key, value)) } else { None })
+            .collect())
+    }
+
     /// A page of the uploads in progress. With `after`, the page begins within the key `query.after`.
     pub fn uploads<'a>(&'a self, query: &'a Query, after: Option<Tag>) -> BoxFuture<'a, StoreResult<Page<Upload>>> {
         Box::pin(async move {

@@ -245,6 +245,15 @@ impl Users {
         Ok(Some(s3_policy::account_id(&user.name, self.state(name).await?.incarnation)))
     }
 
+    #[doc(hidden)]
+    pub async fn set_suspended(&self, name: &str, is_suspended: bool) -> Result<()> {
+        let (user, state) = (self.user(name).await?, self.state(name).await?);
+        let operation = OpBuilder::new()
+            .compare_omap(user_key(name), Comparison::Equal, encode(&user))
+            .omap_set(BTreeMap::from([(state_key(name), encode(&UserState { is_suspended, ..state }))]));
+        Ok(self.object.operate(operation.use_reserve().full_try()).await.map(drop)?)
+    }
+
     /// All users, by name.
     pub async fn list(&self) -> Result<Vec<User>> {
         self.all(b"u").await

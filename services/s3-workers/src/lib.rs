@@ -6,6 +6,7 @@
 #![allow(missing_docs, reason = "internal to the gateway, whose public API is `ika-s3`")]
 
 mod background;
+mod check;
 mod delivery;
 mod destinations;
 mod garbage;
@@ -17,6 +18,7 @@ mod tests;
 mod worker;
 
 pub use background::Background;
+pub use check::{BucketCheck, DamagedVersion, Repairs, check_bucket};
 pub use delivery::Delivery;
 pub use destinations::{Destination, Destinations, Purpose};
 pub use orphan_scan::Swept;

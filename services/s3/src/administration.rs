@@ -1,5 +1,6 @@
 //! What operators do with a cluster's S3: users, keys, a look at buckets, garbage.
 
+mod buckets;
 mod storage;
 
 use std::time::Duration;

@@ -45,6 +45,7 @@ pub(crate) struct Identity {
     pub caller: Arc<Caller>,
     /// Of the caller's account.
     pub settings: AccountSettings,
+    pub is_suspended: bool,
     pub signature: Option<Signature>,
 }
 
@@ -120,7 +121,12 @@ impl Keys {
         )?;
         let identity = |mut caller: Caller| {
             caller.incarnation = state.incarnation;
-            Identity { caller: Arc::new(caller), settings: own.account.settings, signature: None }
+            Identity {
+                caller: Arc::new(caller),
+                settings: own.account.settings,
+                is_suspended: state.is_suspended,
+                signature: None,
+            }
         };
         Ok(own.account.caller(session, &cluster.account).map(identity).zip(user.map(|user| user.created_ms)))
     }

@@ -51,7 +51,7 @@ pub use s3_store::buckets::Bucket;
 pub use s3_store::encryption::EncryptionKey;
 pub use s3_store::garbage::Collected;
 pub use s3_store::users::{GivenKey, Profile, User, UserKey, Users};
-pub use s3_workers::Swept;
+pub use s3_workers::{BucketCheck, DamagedVersion, Repairs, Swept};
 pub use s3_workers::{Destination, Destinations, Purpose};
 pub use server::{Certificate, HttpOptions, Server, listen};
 pub use user_client::{ListedObject, Listing, UserClient};

@@ -6,8 +6,8 @@ use std::{
     time::Duration,
 };
 
-use hyper::Method;
-use s3_http::errors::refuse;
+use hyper::{Method, StatusCode};
+use s3_http::errors::{custom, refuse};
 use s3_policy::RateLimit;
 use s3_store::buckets::BucketInfo;
 use s3s::{S3ErrorCode, S3Result};
@@ -74,8 +74,11 @@ fn exhausted() -> s3s::S3Error {
 }
 
 impl Throttle {
-    /// Counts a request, or refuses it while one of its limits is exhausted.
+    /// Counts a request, or refuses it while its user is suspended or one of its limits is exhausted.
     pub fn admit(&self, caller: &Identity, bucket: Option<(&BucketInfo, RateLimit)>, method: &Method) -> S3Result<()> {
+        if caller.is_suspended {
+            return Err(custom("UserSuspended", StatusCode::FORBIDDEN, "The operator has suspended this user."));
+        }
         let limits = limits(caller, bucket, method);
         if limits.is_empty() || self.try_admit(&limits, boot_clock_now()) {
             return Ok(());

@@ -23,7 +23,7 @@ pub enum Holder<'a> {
     Bucket(&'a str),
 }
 
-fn of_s3(error: s3s::S3Error) -> Error {
+pub(crate) fn of_s3(error: s3s::S3Error) -> Error {
     let response = error_response(error);
     error_of(response.status(), &response.body().bytes().unwrap_or_default())
 }
@@ -42,7 +42,7 @@ impl Administration {
         &self.gateway.background.destinations
     }
 
-    async fn existing_bucket(&self, name: &str) -> Result<Arc<BucketInfo>> {
+    pub(crate) async fn existing_bucket(&self, name: &str) -> Result<Arc<BucketInfo>> {
         self.gateway
             .storage
             .buckets
@@ -90,6 +90,19 @@ impl Administration {
     /// Makes a user an administrator of the cluster-wide account, who can grant any access to any bucket.
     pub fn set_admin<'a>(&'a self, user: &'a str, is_admin: bool) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move { self.change_user(user, |settings| settings.is_admin = is_admin).await })
+    }
+
+    /// Whether the user is suspended.
+    pub async fn is_suspended(&self, user: &str) -> Result<bool> {
+        Ok(self.users().state(user).await?.is_suspended)
+    }
+
+    /// Within 5 seconds, gateways refuse all requests of a suspended user and of its IAM users and sessions.
+    pub fn set_suspended<'a>(&'a self, user: &'a str, is_suspended: bool) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            self.gateway.storage.require_release_4().await?;
+            self.users().set_suspended(user, is_suspended).await
+        })
     }
 
     /// Fails unless the cluster is ready for IAM, quotas and rate limits.

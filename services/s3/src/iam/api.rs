@@ -69,6 +69,7 @@ impl From<S3Error> for Failure {
             S3ErrorCode::ExpiredToken => (403, "ExpiredToken"),
             S3ErrorCode::SignatureDoesNotMatch | S3ErrorCode::RequestTimeTooSkewed => (403, "SignatureDoesNotMatch"),
             S3ErrorCode::AccessDenied => (403, "AccessDenied"),
+            code if code.as_str() == "UserSuspended" => (403, "UserSuspended"),
             S3ErrorCode::SlowDown => (400, "Throttling"),
             _ => match error.status_code().map_or(500, |status| status.as_u16()) {
                 status @ 500.. => (status, "ServiceFailure"),
