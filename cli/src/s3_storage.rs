@@ -24,8 +24,18 @@ pub(crate) async fn run(s3: &Administration, command: S3StorageCommand, console:
             let name = match command {
                 S3MasterKeyCommand::Show => (s3.master_key_name().await?)
                     .ok_or_else(|| Error::not_found("there is no master key yet; the first named key creates it"))?,
-                S3MasterKeyCommand::Rotate => {
-                    s3.rotate_master_key().await.inspect(|_| console.remark(BACKUP_ADVICE))?
+                S3MasterKeyCommand::Rotate { vault, token_file, ca_file, no_vault } => {
+                    let rotated = match vault.zip(token_file) {
+                        Some(given) => {
+                            let mut key = s3::VaultKey::default();
+                            (key.url, key.token_file) = given;
+                            key.authorities = ca_file.as_deref().map(client::read_text_file).transpose()?;
+                            s3.move_master_key(Some(key)).await
+                        }
+                        None if no_vault => s3.move_master_key(None).await,
+                        None => s3.rotate_master_key().await,
+                    };
+                    rotated.inspect(|_| console.remark(BACKUP_ADVICE))?
                 }
             };
             console.show(|| format!("{name}\n"), || json!({ "config_key": name }))

@@ -1,5 +1,7 @@
 //! `ika s3`: storage classes, encryption keys, lifecycle and shared options.
 
+use std::path::PathBuf;
+
 use clap::{Subcommand, ValueEnum};
 
 /// Commands that configure how the gateways store objects.
@@ -74,7 +76,20 @@ pub(crate) enum S3MasterKeyCommand {
     /// Show the name under which `ika config-key` stores the master key
     Show,
     /// Wrap all named keys with a new master key, and remove the old one
-    Rotate,
+    Rotate {
+        /// Have this key of Vault's transit engine encrypt the master key: `https://HOST/v1/transit/keys/NAME`
+        #[arg(long, value_name = "URL", requires = "token_file")]
+        vault: Option<String>,
+        /// Read Vault's token from this absolute path, here and on every gateway's host
+        #[arg(long, value_name = "FILE", requires = "vault")]
+        token_file: Option<PathBuf>,
+        /// Trust only the certificate authorities in this PEM file for Vault [default: those of each host]
+        #[arg(long, value_name = "FILE", requires = "vault")]
+        ca_file: Option<PathBuf>,
+        /// Stop using Vault
+        #[arg(long, conflicts_with = "vault")]
+        no_vault: bool,
+    },
 }
 
 /// `ika s3 lifecycle`

@@ -7,6 +7,7 @@
 
 mod cipher;
 mod keys;
+pub mod vault;
 
 use serde::{Deserialize, Serialize};
 

@@ -17,7 +17,7 @@ use crate::{
     blobs::Blobs,
     buckets::{BucketInfo, Buckets, Layout, SettingsChange},
     cors::{CORS, Rule},
-    encryption::Keys,
+    encryption::{Keys, vault::Transit},
     indexes::Indexes,
     key_locks::KeyLocks,
     legacy::shards::Seen,
@@ -58,6 +58,7 @@ impl Storage {
         cluster: Cluster,
         name: &'a str,
         endpoint: &'a str,
+        transit: &'static dyn Transit,
         registry: &'a MetricRegistry,
     ) -> BoxFuture<'a, Result<Arc<Self>>> {
         Box::pin(async move {
@@ -76,7 +77,7 @@ impl Storage {
                 accounts: Arc::new(Accounts::new(pools.meta.object("users"))),
                 indexes: Indexes::new(pools.index.clone(), index_calls, outboxes),
                 options: Shared::new(pools.meta.object("config"), "options"),
-                keys: Keys::new(cluster.clone(), pools.meta.object("config")),
+                keys: Keys::new(cluster.clone(), pools.meta.object("config"), transit),
                 key_locks: KeyLocks::default(),
                 buckets_converted: registry.counter("buckets_converted", "", "Buckets converted to an ordered index."),
                 intents,

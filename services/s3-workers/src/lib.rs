@@ -1,4 +1,5 @@
 //! The background work of the S3 gateway: garbage collection, the orphan scan, lifecycle rules and event delivery.
+//! It also has the bucket check and the calls to other servers.
 //!
 //! Owns: when that work runs. Does not know: client requests. All gateways run all workers, so every task tolerates a
 //! crash and a second, concurrent run. This crate is off the data path, and development builds do not optimize it.
@@ -15,6 +16,7 @@ mod orphan_scan;
 mod queue_worker;
 #[cfg(test)]
 mod tests;
+mod vault;
 mod worker;
 
 pub use background::Background;
@@ -22,4 +24,5 @@ pub use check::{BucketCheck, DamagedVersion, Repairs, check_bucket};
 pub use delivery::Delivery;
 pub use destinations::{Destination, Destinations, Purpose};
 pub use orphan_scan::Swept;
+pub use vault::Vault;
 pub use worker::{Progress, Status, Statuses, Supervisor, Worker};

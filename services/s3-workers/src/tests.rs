@@ -51,7 +51,9 @@ impl Rig {
     /// A gateway that does no background work. Leaves of new indexes have eight entries.
     async fn gateway(&self, name: &str) -> Arc<Storage> {
         let registry = MetricRegistry::new("test");
-        let storage = Storage::open(self.0.connect().await.unwrap(), name, "http://s3.test", &registry).await.unwrap();
+        let storage = Storage::open(self.0.connect().await.unwrap(), name, "http://s3.test", &crate::Vault, &registry)
+            .await
+            .unwrap();
         storage.options.change(|options| Ok(std::mem::replace(&mut options.leaf_keys, 8))).await.unwrap();
         storage
     }

@@ -37,7 +37,9 @@ impl Gateway {
     pub fn open(cluster: Cluster, settings: Settings) -> BoxFuture<'static, Result<Arc<Self>>> {
         Box::pin(async move {
             let metrics = Metrics::default();
-            let storage = Storage::open(cluster, &settings.name, &settings.endpoint, &metrics.registry).await?;
+            let storage =
+                Storage::open(cluster, &settings.name, &settings.endpoint, &s3_workers::Vault, &metrics.registry)
+                    .await?;
             let background = Background::new(Arc::clone(&storage), &Internal, &metrics.registry);
             let (workers, access) = (Statuses::new(&metrics.registry), Access::new(&storage));
             Ok(Arc::new(Self { settings, storage, background, workers, access, metrics }))

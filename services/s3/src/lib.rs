@@ -48,7 +48,7 @@ pub use gateway::{REGION_DEFAULT, Settings};
 pub use import::{ImportOptions, ImportSource, Imported};
 pub use s3_policy::{Quota, RateLimit};
 pub use s3_store::buckets::Bucket;
-pub use s3_store::encryption::EncryptionKey;
+pub use s3_store::encryption::{EncryptionKey, vault::VaultKey};
 pub use s3_store::garbage::Collected;
 pub use s3_store::users::{GivenKey, Profile, User, UserKey, Users};
 pub use s3_workers::{BucketCheck, DamagedVersion, Repairs, Swept};

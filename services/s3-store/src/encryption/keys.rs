@@ -16,6 +16,7 @@ use telemetry::clock::wall_clock_milliseconds;
 use super::{
     DEFAULT_KEY,
     cipher::{Secret, unwrap_key, wrap_key},
+    vault::{Sealed, Transit, VaultKey},
 };
 use crate::{StoreError, StoreResult, objects::records::random, options::Shared};
 
@@ -56,6 +57,7 @@ pub struct EncryptionKey {
 pub struct Keys {
     cluster: Cluster,
     keyring: Shared<Keyring>,
+    transit: &'static dyn Transit,
     master: Mutex<Option<(u64, Secret)>>,
 }
 
@@ -81,8 +83,30 @@ fn no_such_key(name: &str) -> Error {
 }
 
 impl Keys {
-    pub fn new(cluster: Cluster, config: Object) -> Self {
-        Self { cluster, keyring: Shared::new(config, "keyring"), master: Mutex::default() }
+    pub fn new(cluster: Cluster, config: Object, transit: &'static dyn Transit) -> Self {
+        Self { cluster, transit, keyring: Shared::new(config, "keyring"), master: Mutex::default() }
+    }
+
+    async fn stored_master(&self, id: u64) -> Result<bytes::Bytes> {
+        let name = master_name(id);
+        let reply = self.cluster.command_line(&["config-key", "get", &name], "").await;
+        Ok(reply.map_err(|error| error.context(format_args!("read the master key `{name}`")))?.output)
+    }
+
+    /// The key of Vault that encrypts the master key, if any.
+    pub async fn vault(&self) -> Result<Option<VaultKey>> {
+        let Some(id) = self.keyring.read().await?.master else { return Ok(None) };
+        Ok(serde_json::from_slice::<Sealed>(&self.stored_master(id).await?).ok().map(|sealed| sealed.vault))
+    }
+
+    async fn seal(&self, vault: VaultKey, key: &Secret) -> Result<String> {
+        let ciphertext = self.transit.encrypt(&vault, key).await?;
+        // The token may lack the right to decrypt.
+        if self.transit.decrypt(&vault, &ciphertext).await? != *key {
+            return Err(Error::damaged("Vault did not return the key that it had encrypted"));
+        }
+        serde_json::to_string(&Sealed { vault, ciphertext })
+            .map_err(|error| Error::invalid(format!("invalid token file: {error}")))
     }
 
     async fn master(&self, id: u64) -> Result<Secret> {
@@ -90,11 +114,13 @@ impl Keys {
         if let Some((_, key)) = cached().clone().filter(|(cached, _)| *cached == id) {
             return Ok(key);
         }
-        let name = master_name(id);
-        let reply = self.cluster.command_line(&["config-key", "get", &name], "").await;
-        let reply = reply.map_err(|error| error.context(format_args!("read the master key `{name}`")))?;
-        let key = hex::decode(reply.output.trim_ascii()).ok().and_then(|key| key.try_into().ok()).map(Secret);
-        let key = key.ok_or_else(|| Error::damaged(format!("the value of `{name}` is not 64 hexadecimal digits")))?;
+        let stored = self.stored_master(id).await?;
+        let key = match serde_json::from_slice(&stored) {
+            Ok(Sealed { vault, ciphertext }) => Some(self.transit.decrypt(&vault, &ciphertext).await?),
+            Err(_) => hex::decode(stored.trim_ascii()).ok().and_then(|key| key.try_into().ok()).map(Secret),
+        };
+        let expected = "neither 64 hexadecimal digits nor a ciphertext of Vault";
+        let key = key.ok_or_else(|| Error::damaged(format!("the value of `{}` is {expected}", master_name(id))))?;
         *cached() = Some((id, key.clone()));
         Ok(key)
     }
@@ -151,7 +177,7 @@ impl Keys {
         Box::pin(async move {
             let id = match self.keyring.read().await?.master {
                 Some(id) => id,
-                None => self.replace_master(None).await?,
+                None => self.replace_master(None, None).await?,
             };
             let wrapped = wrap_key(&self.master(id).await?, &Secret::generate()?, name.as_bytes())?;
             let add = |keyring: &mut Keyring| {
@@ -197,15 +223,19 @@ impl Keys {
 
     /// Stores a new master key and wraps all keys with it, if `old` is still the master key. Returns the id of the
     /// master key afterwards. Whatever fails, the keyring's master key exists.
-    fn replace_master(&self, old: Option<u64>) -> BoxFuture<'_, Result<u64>> {
+    fn replace_master(&self, old: Option<u64>, vault: Option<VaultKey>) -> BoxFuture<'_, Result<u64>> {
         Box::pin(async move {
             let old_key = match old {
                 Some(id) => Some(self.master(id).await?),
                 None => None,
             };
             let (new, new_key) = (random()?, Secret::generate()?);
+            let value = match vault {
+                Some(vault) => self.seal(vault, &new_key).await?,
+                None => hex::encode(new_key.0),
+            };
             // As input and not as an argument, which the monitors may log.
-            self.cluster.command_line(&["config-key", "set", &master_name(new)], hex::encode(new_key.0)).await?;
+            self.cluster.command_line(&["config-key", "set", &master_name(new)], value).await?;
             let rewrap = |keyring: &mut Keyring| {
                 if keyring.master != old {
                     return keyring.master.ok_or_else(|| Error::damaged("the keyring has lost its master key"));
@@ -220,15 +250,22 @@ impl Keys {
             };
             let current = self.keyring.change(rewrap).await?;
             if let Some(unused) = if current == new { old } else { Some(new) } {
-                self.cluster.command_line(&["config-key", "rm", &master_name(unused)], "").await?;
+                let name = master_name(unused);
+                match self.cluster.command_line(&["config-key", "rm", &name, "--force"], "").await {
+                    // Monitors before release 4 do not guard master keys, and do not know the flag.
+                    Err(error) if error.kind == ErrorKind::Invalid => {
+                        self.cluster.command_line(&["config-key", "rm", &name], "").await?
+                    }
+                    removed => removed?,
+                };
             }
             Ok(current)
         })
     }
 
     /// Returns the name of the new master key in the monitors' key-value store.
-    pub async fn rotate_master(&self) -> Result<String> {
-        self.replace_master(self.keyring.read().await?.master).await.map(master_name)
+    pub async fn rotate_master(&self, vault: Option<VaultKey>) -> Result<String> {
+        self.replace_master(self.keyring.read().await?.master, vault).await.map(master_name)
     }
 
     /// The name of the master key in the monitors' key-value store, if there is one.

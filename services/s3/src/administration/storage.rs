@@ -6,7 +6,7 @@ use client::{Error, Result};
 use futures::future::BoxFuture;
 use s3_store::{
     attributes::STANDARD,
-    encryption::EncryptionKey,
+    encryption::{EncryptionKey, vault::VaultKey},
     options::{DAY_MS, Options},
     queue::Next,
     storage_classes::BUILT_IN,
@@ -163,6 +163,17 @@ impl Administration {
 
     /// Wraps all named keys with a new master key, removes the old one, and returns the new one's name.
     pub async fn rotate_master_key(&self) -> Result<String> {
-        self.gateway.storage.keys.rotate_master().await
+        self.move_master_key(self.gateway.storage.keys.vault().await?).await
+    }
+
+    /// Rotates the master key, and has Vault encrypt the new one. With `None`, the monitors store it in the clear.
+    pub async fn move_master_key(&self, vault: Option<VaultKey>) -> Result<String> {
+        if let Some(VaultKey { token_file, .. }) = &vault {
+            if !token_file.is_absolute() {
+                return Err(Error::invalid(format!("invalid token file {token_file:?}: expected an absolute path")));
+            }
+            self.gateway.storage.require_release_4().await?;
+        }
+        self.gateway.storage.keys.rotate_master(vault).await
     }
 }
