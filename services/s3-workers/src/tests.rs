@@ -444,3 +444,31 @@ async fn gateways_share_due_tasks_and_keep_failed_ones() {
     let left = queues[1].due(u64::MAX, b"", 100).await.unwrap();
     assert_eq!(left.iter().map(|task| task.payload().unwrap()[0]).collect::<Vec<_>>(), [0, 20]);
 }
+
+#[tokio::test]
+async fn a_check_finds_lost_data_and_wrong_counters_and_repairs_only_on_request() {
+    let rig = Rig::start().await;
+    let storage = rig.gateway("a").await;
+    let bucket = create(&storage, "bucket", false).await;
+    let store = storage.store(&bucket).await.unwrap();
+    put(&storage, &bucket, "intact", "text").await.unwrap();
+    upload(&store, "unfinished", 1).await;
+    for key in ["held", "lost"] {
+        complete(&store, key, &upload(&store, key, 2).await, 2, &[]).await;
+        let old = store.version(key, None).await.unwrap().unwrap();
+        storage.blobs.remove(None, &store.parts_of(key, &old).await.unwrap().unwrap()[1].data).await.unwrap();
+        let mut new = old.clone();
+        new.lock.legal_hold = Some(key == "held");
+        assert!(store.replace(key, &old, &new, (&Silent, None)).await.unwrap());
+    }
+    let wrong = index::Update { batch: index::Batch::default().delete("x"), deltas: [2, -3], ..Default::default() };
+    let index = storage.indexes.open(&bucket.index_name().unwrap()).await.unwrap();
+    assert!(matches!(index.update(wrong).await, Ok(index::Updated::Applied(_))));
+    for (repairs, expected) in [(false, (3, 2, [2, -3])), (true, (3, 1, [2, -3])), (false, (2, 1, [0, 0]))] {
+        let repairs = crate::Repairs { counters: repairs, remove_damaged: repairs };
+        let report = crate::check_bucket(&store, &Silent, repairs).await.unwrap();
+        assert_eq!((report.versions, report.damaged_left, report.counter_excess.unwrap()), expected);
+        assert_eq!(report.damaged[0].key, "held");
+    }
+    assert_eq!(read(&store, "intact").await.as_deref(), Some("text"));
+}

@@ -39,6 +39,8 @@ mod quotas;
 mod request;
 mod server;
 mod service;
+#[cfg(test)]
+mod tests;
 mod user_client;
 mod website;
 

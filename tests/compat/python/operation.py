@@ -95,6 +95,11 @@ def check_when_full(_):
     refused("InsufficientStorage", s3.create_multipart_upload, Bucket="full", Key="k")
     refused("InsufficientStorage", s3.copy_object, Bucket="full", Key="k", CopySource="full/a")
     assert read("full", "a") == DATA and s3.list_objects_v2(Bucket="full")["KeyCount"] == 3
+    rule = {"Status": "Enabled", "Filter": {}, "Expiration": {"Days": 1}}
+    s3.put_bucket_lifecycle_configuration(Bucket="full", LifecycleConfiguration={"Rules": [rule]})
+    s3.put_object_tagging(Bucket="full", Key="a", Tagging={"TagSet": [{"Key": "expire", "Value": "yes"}]})
+    deny = '{"Statement": {"Effect": "Deny", "Principal": "*", "Action": "s3:PutObject", "Resource": "*"}}'
+    s3.put_bucket_policy(Bucket="full", Policy=deny)
     s3.delete_object(Bucket="full", Key="a")
     keys = ["b", "c"] + [f"{number:01024}" for number in range(998)]
     assert len(s3.delete_objects(Bucket="full", Delete={"Objects": [{"Key": key} for key in keys]})["Deleted"]) == 1000
@@ -103,6 +108,17 @@ def check_when_full(_):
     s3.delete_bucket(Bucket="full-empty")
     assert [bucket["Name"] for bucket in s3.list_buckets()["Buckets"]] == ["full"]
     assert s3.list_objects_v2(Bucket="full")["KeyCount"] == 0
+
+
+def check_overwrites(bucket):
+    """The cluster is full at a tenth of its size. The usual grace period is longer than this check waits."""
+    s3.create_bucket(Bucket=bucket)
+    wait_for("the cluster to fill", lambda: signed("PUT", f"/{bucket}/k", body=DATA).status == 507)
+    wait_for("space", lambda: all(signed("PUT", f"/{bucket}/k", body=DATA).status == 200 for _ in range(3)))
+
+
+def check_outage(bucket):
+    signed("GET", f"/{bucket}/k").expect(503, "ServiceUnavailable")
 
 
 def check_proxy(bucket):

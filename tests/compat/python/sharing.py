@@ -517,5 +517,5 @@ if sys.argv[1:] == ["--prepare-browser"]:
     prepare_browser()
 elif sys.argv[1:] == ["--slow"]:
     slow_events_survive_a_killed_gateway("killed")
-else:
+elif __name__ == "__main__":
     main(globals())

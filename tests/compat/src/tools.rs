@@ -178,6 +178,21 @@ impl Tools {
         install().map_err(|error| tests_kit::skip(format!("the JavaScript SDK cannot be installed: {error:#}"))).ok()
     }
 
+    /// The directory of an environment with these packages from conda-forge. `None` as for [`Tools::find`].
+    pub fn conda(&self, packages: &[&str]) -> Option<PathBuf> {
+        let directory = self.folder.join(packages.join("+"));
+        let install = || {
+            let (complete, _lock) = (directory.join("complete"), self.lock()?);
+            if !complete.exists() {
+                let options = ["create", "--quiet", "--yes", "--override-channels", "-c", "conda-forge", "--prefix"];
+                run(Command::new("micromamba").args(options).arg(&directory).args(packages))?;
+                fs::write(&complete, "").with_context(|| format!("write {}", complete.display()))?;
+            }
+            anyhow::Ok(directory)
+        };
+        install().map_err(|error| tests_kit::skip(format!("{packages:?} cannot be installed: {error:#}"))).ok()
+    }
+
     pub(crate) fn lock(&self) -> Result<Flock<File>> {
         let path = self.folder.join("tools.lock");
         let file = File::create(&path).with_context(|| format!("make {}", path.display()))?;

@@ -12,6 +12,7 @@ mod librbd;
 mod metrics;
 mod monitoring;
 mod programs;
+mod protection;
 mod protocol;
 mod python_package;
 mod sharing;
