@@ -29,7 +29,7 @@ use client::{
 };
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use telemetry::clock::{boot_clock_now, wall_clock_milliseconds};
+use telemetry::clock::boot_clock_now;
 use types::Time;
 
 use crate::{
@@ -260,7 +260,8 @@ pub(crate) fn entries_of(name: &str, record: &Record) -> BTreeMap<Vec<u8>, Bytes
 impl Buckets {
     pub async fn open(object: Object, index_pool: Pool, intents: Arc<WriteIntents>) -> Result<Self> {
         provide_object(&object).await?;
-        let (cleanup, lifecycle) = (Queue::new(object.clone(), b'q'), Queue::new(object.clone(), b'y'));
+        let clock = index_pool.cluster().clock().await?;
+        let [cleanup, lifecycle] = [b'q', b'y'].map(|prefix| Queue::new(object.clone(), prefix, clock.clone()));
         Ok(Self { object, index_pool, intents, cache: Mutex::default(), cleanup, lifecycle })
     }
 
@@ -421,7 +422,7 @@ impl Buckets {
             if let Some(refusal) = self.refuse_creation(&new).await? {
                 return Ok(refusal);
             }
-            let (index, created_ms) = (index_name(new.id, 0), wall_clock_milliseconds());
+            let (index, created_ms) = (index_name(new.id, 0), self.cleanup.now_ms());
             // The commit withdraws this task. If the task has started, the commit fails.
             let undo =
                 self.cleanup.task(created_ms + CREATION_TIME_MAX_MS, &encode(&Cleanup::Destroy(index.clone())))?;
@@ -535,7 +536,7 @@ impl Buckets {
                 return Ok(if was_marked { Removed::NotEmpty } else { Removed::Disturbed });
             }
             let purge = Cleanup::Purge { index, bucket: record.id, shards: record.former_shards };
-            let purge = self.cleanup.task(wall_clock_milliseconds() + GRACE_MS, &encode(&purge))?;
+            let purge = self.cleanup.task(self.cleanup.now_ms() + GRACE_MS, &encode(&purge))?;
             let operation = OpBuilder::new()
                 .compare_omap(bucket_key(name), Comparison::Equal, encode_second(&marked))
                 .omap_remove(entries_of(name, &marked).into_keys())

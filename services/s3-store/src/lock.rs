@@ -1,7 +1,6 @@
 //! Object lock: the retention and legal hold of a version, and a bucket's default retention.
 
 use serde::{Deserialize, Serialize};
-use telemetry::clock::wall_clock_milliseconds;
 
 use crate::{StoreError, StoreResult, buckets::BucketInfo, options::DAY_MS};
 
@@ -73,9 +72,8 @@ impl Lock {
     }
 
     /// Fails if the version must not be deleted or replaced now.
-    pub fn check_removal(&self, bypasses_governance: bool) -> StoreResult<()> {
-        if self.legal_hold == Some(true) || self.retention_at(wall_clock_milliseconds(), bypasses_governance).is_some()
-        {
+    pub fn check_removal(&self, bypasses_governance: bool, now_ms: u64) -> StoreResult<()> {
+        if self.legal_hold == Some(true) || self.retention_at(now_ms, bypasses_governance).is_some() {
             return Err(StoreError::Locked);
         }
         Ok(())
@@ -114,7 +112,9 @@ mod tests {
             let allowed = |bypass| Lock { retention: old, legal_hold: None }.set_retention(new, bypass, 10).is_ok();
             assert_eq!([allowed(false), allowed(true)], [without_bypass, with_bypass], "{old:?} to {new:?}");
         }
-        assert!(Lock { retention: None, legal_hold: Some(true) }.check_removal(true).is_err());
-        assert!(Lock { retention: kept(Compliance, u64::MAX), legal_hold: Some(false) }.check_removal(true).is_err());
+        assert!(Lock { retention: None, legal_hold: Some(true) }.check_removal(true, 10).is_err());
+        assert!(
+            Lock { retention: kept(Compliance, u64::MAX), legal_hold: Some(false) }.check_removal(true, 10).is_err()
+        );
     }
 }

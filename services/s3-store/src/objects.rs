@@ -10,7 +10,10 @@ mod listing;
 pub mod records;
 
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -20,7 +23,6 @@ use client::{
 };
 use futures::future::BoxFuture;
 use index::LeafId;
-use telemetry::clock::wall_clock_milliseconds;
 
 use crate::{
     Storage, StoreError, StoreResult,
@@ -46,6 +48,7 @@ pub struct Event<'a> {
     pub version: &'a Version,
     /// Increases with the changes of one key, as far as the gateways' clocks agree.
     pub sequencer: u64,
+    pub time_ms: u64,
 }
 
 /// The client or background job that makes a change.
@@ -240,16 +243,34 @@ impl Conflicts {
     }
 }
 
-/// The events of a change. `bucket` must be current: an upload may have begun before its notifications were configured.
-fn events(bucket: &BucketInfo, actor: &dyn Actor, name: &'static str, key: &str, version: &Version) -> Vec<Vec<u8>> {
-    let now = telemetry::clock::wall_clock_now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-    let sequencer = u64::try_from(now.as_micros()).unwrap_or(u64::MAX);
-    actor.events(bucket, &Event { name, key, version, sequencer })
-}
-
 impl Store {
     fn backend(&self) -> Backend {
         self.backend.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// `bucket` must be current: an upload may have begun before its notifications were configured.
+    fn events(
+        &self,
+        bucket: &BucketInfo,
+        actor: &dyn Actor,
+        name: &'static str,
+        key: &str,
+        version: &Version,
+    ) -> Vec<Vec<u8>> {
+        // Orders the changes within one millisecond.
+        static NEXT: AtomicU64 = AtomicU64::new(0);
+        let time = self.storage.clock.now();
+        NEXT.fetch_max(time.confirmed_ms().saturating_mul(1000), Ordering::Relaxed);
+        actor.events(
+            bucket,
+            &Event {
+                name,
+                key,
+                version,
+                time_ms: time.confirmed_ms(),
+                sequencer: NEXT.fetch_add(1, Ordering::Relaxed),
+            },
+        )
     }
 
     async fn switch_to(&self, bucket: &BucketInfo) -> StoreResult<()> {
@@ -347,7 +368,7 @@ impl Store {
             let _exclusive = self.storage.key_locks.lock((self.bucket.id, key.to_owned())).await;
             let bucket = self.storage.bucket_again(&self.bucket).await?;
             let versioning = bucket.versioning();
-            version.modified_ms = wall_clock_milliseconds();
+            version.modified_ms = self.storage.clock.now().now_ms();
             version.lock = version.lock.with_default(&bucket, version.modified_ms)?;
             let index = if let Backend::Indexed(Indexed(index)) = self.backend() { Some(index) } else { None };
             // If the key is new, one call suffices.
@@ -379,7 +400,7 @@ impl Store {
                 {
                     return Ok(None);
                 }
-                let events = events(&bucket, actor, event, key, &version);
+                let events = self.events(&bucket, actor, event, key, &version);
                 let (old, new) = (replaced.as_ref(), Some(&version));
                 if self
                     .apply(actor, key, Edit { current: Some(current), old, new, completion, events, ..Edit::default() })
@@ -404,7 +425,7 @@ impl Store {
         versioning: Versioning,
     ) -> StoreResult<Option<Version>> {
         // The clock keeps the position of a deleted version from being used again.
-        let above = current.map_or(1, |current| current.position + 1).max(wall_clock_milliseconds() << 10);
+        let above = current.map_or(1, |current| current.position + 1).max(self.storage.clock.now().now_ms() << 10);
         if versioning == Versioning::Enabled {
             version.position = above;
             version.id = VersionId::Unique { position: above, nonce: records::random()? };
@@ -413,7 +434,9 @@ impl Store {
         version.id = VersionId::Null;
         version.position = current.map_or(0, |old| if old.id == VersionId::Null { old.position } else { above });
         let replaced = self.null_version(key, current).await?;
-        replaced.as_ref().map_or(Ok(()), |old| old.lock.check_removal(false))?;
+        replaced
+            .as_ref()
+            .map_or(Ok(()), |old| old.lock.check_removal(false, self.storage.clock.now().earliest_ms()))?;
         Ok(replaced)
     }
 
@@ -449,14 +472,14 @@ impl Store {
                 let is_null = found.as_ref().is_none_or(|found| found.id == VersionId::Null);
                 if id.is_some() || (versioning == Versioning::Never && is_null) {
                     let Some(old) = found else { return Ok(None) };
-                    old.lock.check_removal(*bypasses_governance)?;
+                    old.lock.check_removal(*bypasses_governance, self.storage.clock.now().earliest_ms())?;
                     let newest = if *scope == Scope::Any { None } else { self.version(key, None).await? };
                     let is_newest = newest.as_ref().is_none_or(|newest| newest.position == old.position);
                     if *scope != Scope::Any && is_newest != (*scope == Scope::Sole) {
                         return Ok(None);
                     }
                     let (current, is_oldest) = (newest.as_ref().map(Some), *scope == Scope::Sole);
-                    let events = events(&bucket, actor, removed, key, &old);
+                    let events = self.events(&bucket, actor, removed, key, &old);
                     if self
                         .apply(actor, key, Edit { current, old: Some(&old), is_oldest, events, ..Edit::default() })
                         .await?
@@ -467,11 +490,11 @@ impl Store {
                     }
                 } else {
                     let access = actor.marker_access();
-                    let modified_ms = wall_clock_milliseconds();
+                    let modified_ms = self.storage.clock.now().now_ms();
                     let mut marker = Version { is_marker: true, modified_ms, access, ..Version::default() };
                     let replaced = self.place(key, &mut marker, found.as_ref(), versioning).await?;
                     let (current, old) = (Some(found.as_ref()), replaced.as_ref());
-                    let events = events(&bucket, actor, marked, key, &marker);
+                    let events = self.events(&bucket, actor, marked, key, &marker);
                     if self
                         .apply(actor, key, Edit { current, old, new: Some(&marker), events, ..Edit::default() })
                         .await?
@@ -493,7 +516,7 @@ impl Store {
         (actor, event): (&'a dyn Actor, Option<&'static str>),
     ) -> BoxFuture<'a, StoreResult<bool>> {
         Box::pin(async move {
-            let events = event.map(|event| events(&self.bucket, actor, event, key, new)).unwrap_or_default();
+            let events = event.map(|event| self.events(&self.bucket, actor, event, key, new)).unwrap_or_default();
             self.apply(actor, key, Edit { old: Some(old), new: Some(new), events, ..Edit::default() }).await
         })
     }

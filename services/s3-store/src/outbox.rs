@@ -19,7 +19,7 @@ use client::{
 use futures::{StreamExt, stream};
 use index::{ExtendedIndex, LeafId, Update, Updated};
 use serde::{Deserialize, Serialize};
-use telemetry::clock::{boot_clock_now, wall_clock_milliseconds};
+use telemetry::clock::boot_clock_now;
 use tokio::sync::{Notify, RwLock};
 use types::Time;
 
@@ -147,7 +147,7 @@ impl Outboxes {
                     },
                 }
             }
-            let now = wall_clock_milliseconds();
+            let now = self.garbage.now_ms();
             self.garbage.push_on_reserve(now + GRACE_MS, tasks.iter().map(encode).collect()).await?;
             self.events.push_on_reserve(now, events).await?;
             index.trim(leaf, last).await?;

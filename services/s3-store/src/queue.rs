@@ -2,13 +2,12 @@
 //!
 //! A task is the omap key `PREFIX DUE ID`. A gateway leases a task by moving it into the future, on the condition that
 //! the key still exists. If the gateway dies, the task becomes due again. A task therefore runs at least once, and
-//! handlers must tolerate a second, concurrent run. Due times are wall-clock times.
+//! handlers must tolerate a second, concurrent run. Due times are in cluster time.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
-use client::{Comparison, Error, Object, OpBuilder, Result};
-use telemetry::clock::wall_clock_milliseconds;
+use client::{ClusterClock, Comparison, Error, Object, OpBuilder, Result};
 
 use crate::{indexes::unless_missing, objects::records::random, timers::within};
 
@@ -47,12 +46,18 @@ impl Task {
 pub struct Queue {
     object: Object,
     prefix: u8,
+    clock: ClusterClock,
 }
 
 impl Queue {
     /// The queue owns the omap keys of `object` that begin with `prefix`.
-    pub fn new(object: Object, prefix: u8) -> Self {
-        Self { object, prefix }
+    pub fn new(object: Object, prefix: u8, clock: ClusterClock) -> Self {
+        Self { object, prefix, clock }
+    }
+
+    /// The time against which tasks become due.
+    pub fn now_ms(&self) -> u64 {
+        self.clock.now().confirmed_ms()
     }
 
     /// A task that the caller stores, with another change of the queue's object.
@@ -117,7 +122,7 @@ impl Queue {
         F: Future<Output = Result<Next>>,
     {
         let payload = task.payload()?;
-        let lease_end = || wall_clock_milliseconds() + LEASE_MS;
+        let lease_end = || self.now_ms() + LEASE_MS;
         let Some(mut task) = self.reschedule(&task, lease_end(), &payload).await? else { return Ok(()) };
         let mut running = std::pin::pin!(handler(payload.clone()));
         let outcome = loop {
@@ -138,7 +143,7 @@ impl Queue {
         match outcome {
             Ok(Next::Done) => self.object.omap_remove([task.key.clone()]).await,
             Ok(Next::Again { due_ms, payload }) => self.reschedule(task, due_ms, &payload).await.map(drop),
-            Err(error) => self.reschedule(task, wall_clock_milliseconds() + RETRY_MS, payload).await.and(Err(error)),
+            Err(error) => self.reschedule(task, self.now_ms() + RETRY_MS, payload).await.and(Err(error)),
         }
     }
 }

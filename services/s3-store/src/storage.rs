@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use client::{
-    Cluster, Error, ErrorKind, Result,
+    Cluster, ClusterClock, Error, ErrorKind, Result,
     classes::s3_index::{Tag, encode},
 };
 use futures::future::BoxFuture;
@@ -35,6 +35,8 @@ pub const BEGINNINGS_MAX: usize = 8;
 #[derive(Debug)]
 pub struct Storage {
     pub cluster: Cluster,
+    /// The source of every stamp and deadline. The host's own wall clock may be wrong.
+    pub clock: ClusterClock,
     pub pools: Pools,
     pub intents: Arc<WriteIntents>,
     pub blobs: Arc<Blobs>,
@@ -48,8 +50,8 @@ pub struct Storage {
     pub(crate) buckets_converted: Counter,
 }
 
-fn queue(pools: &Pools, name: &str) -> Queue {
-    Queue::new(pools.meta.object(format!("queue.{name}")), b't')
+fn queue(pools: &Pools, clock: &ClusterClock, name: &str) -> Queue {
+    Queue::new(pools.meta.object(format!("queue.{name}")), b't', clock.clone())
 }
 
 impl Storage {
@@ -63,11 +65,12 @@ impl Storage {
     ) -> BoxFuture<'a, Result<Arc<Self>>> {
         Box::pin(async move {
             let pools = Pools::open(&cluster).await?;
+            let clock = cluster.clock().await?;
             let writers = pools.meta.object("writers");
             provide_object(&writers).await?;
             let intents =
                 Arc::new(WriteIntents::new(writers, name.to_owned(), endpoint.to_owned(), cluster.client_id().0));
-            let (garbage, events) = (queue(&pools, "garbage"), queue(&pools, "events"));
+            let (garbage, events) = (queue(&pools, &clock, "garbage"), queue(&pools, &clock, "events"));
             let outboxes = Outboxes::new(pools.meta.object("outboxes"), Arc::clone(&intents), garbage, events);
             let index_calls = registry.counter_by("index_calls", "", "method", "Calls of ordered bucket indexes.");
             Ok(Arc::new(Self {
@@ -82,6 +85,7 @@ impl Storage {
                 buckets_converted: registry.counter("buckets_converted", "", "Buckets converted to an ordered index."),
                 intents,
                 cluster,
+                clock,
                 pools,
             }))
         })
@@ -141,7 +145,7 @@ impl Storage {
 
     /// The queue of this name, which all gateways share.
     pub fn queue(&self, name: &str) -> Queue {
-        queue(&self.pools, name)
+        queue(&self.pools, &self.clock, name)
     }
 
     /// Does what a process must do for as long as it writes objects: renews its record, so that it is not fenced, and

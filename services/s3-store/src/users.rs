@@ -18,7 +18,6 @@ use client::{
 };
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
-use telemetry::clock::wall_clock_milliseconds;
 
 use crate::pools::all_entries;
 
@@ -98,7 +97,7 @@ pub struct GivenKey {
 }
 
 impl GivenKey {
-    fn complete(self, user: &str) -> Result<UserKey> {
+    fn complete(self, user: &str, created_ms: u64) -> Result<UserKey> {
         const ACCESS_ALPHABET: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
         const SECRET_ALPHABET: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
         let access = self.access.map_or_else(|| random_text(ACCESS_CHARACTERS, ACCESS_ALPHABET), Ok)?;
@@ -114,7 +113,7 @@ impl GivenKey {
         {
             return Err(Error::invalid("invalid secret key: expected 8 to 128 printable ASCII characters"));
         }
-        Ok(UserKey { user: user.to_owned(), access, secret, created_ms: wall_clock_milliseconds() })
+        Ok(UserKey { user: user.to_owned(), access, secret, created_ms })
     }
 }
 
@@ -162,6 +161,10 @@ impl Users {
         &self.object
     }
 
+    async fn now_ms(&self) -> Result<u64> {
+        Ok(self.object.pool().cluster().time().await?.now_ms())
+    }
+
     /// Refuses a given access key that an inactive key or an IAM user has.
     async fn check_unused(&self, key: &UserKey) -> Result<()> {
         let found =
@@ -187,7 +190,7 @@ impl Users {
     /// # Errors
     /// `Exists` when the name or the access key is in use, `Invalid` for an invalid value.
     pub async fn create_with_key(&self, name: &str, profile: &Profile, given: GivenKey) -> Result<UserKey> {
-        let key = given.complete(name)?;
+        let key = given.complete(name, self.now_ms().await?)?;
         self.check_unused(&key).await?;
         self.insert(name, profile, Some(&key)).await?;
         Ok(key)
@@ -207,7 +210,7 @@ impl Users {
                 )));
             }
             profile.validate()?;
-            let user = User { name: name.to_owned(), created_ms: wall_clock_milliseconds() };
+            let user = User { name: name.to_owned(), created_ms: self.now_ms().await? };
             let mut records = BTreeMap::from([(user_key(name), encode(&user)), (profile_key(name), encode(profile))]);
             let mut operation = OpBuilder::new().compare_omap(user_key(name), Comparison::Equal, Bytes::new());
             if let Some(key) = key {
@@ -315,7 +318,7 @@ impl Users {
                     "user `{name}` has {KEYS_MAX} keys, which is the limit; remove one"
                 )));
             }
-            let key = given.complete(name)?;
+            let key = given.complete(name, self.now_ms().await?)?;
             self.check_unused(&key).await?;
             let operation = OpBuilder::new()
                 .compare_omap(user_key(name), Comparison::Equal, encode(&user))

@@ -16,7 +16,7 @@ use client::classes::s3_index::{decode, encode};
 use s3_policy::parse_arn;
 use s3_store::{Storage, queue::Next, timers::within};
 use serde::{Deserialize, Serialize};
-use telemetry::{CounterBy, clock::wall_clock_milliseconds};
+use telemetry::CounterBy;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::destinations::{Destinations, Purpose};
@@ -80,7 +80,7 @@ pub(crate) async fn deliver(
     servers: &Servers,
     payload: Bytes,
 ) -> client::Result<Next> {
-    let (delivery, now_ms): (Delivery, _) = (decode(&payload)?, wall_clock_milliseconds());
+    let (delivery, now_ms): (Delivery, _) = (decode(&payload)?, storage.clock.now().confirmed_ms());
     let count = |outcome: &str| outcomes.with(outcome).increment();
     let (_, account, _) = parse_arn(&delivery.topic).unwrap_or_default();
     let stored = storage.accounts.load(account).await?;
@@ -102,7 +102,7 @@ pub(crate) async fn deliver(
     };
     let age_ms = now_ms.saturating_sub(delivery.created_ms);
     let again = || Next::Again {
-        due_ms: wall_clock_milliseconds() + (age_ms / 2).clamp(RETRY_MS_MIN, RETRY_MS_MAX),
+        due_ms: storage.clock.now().confirmed_ms() + (age_ms / 2).clamp(RETRY_MS_MIN, RETRY_MS_MAX),
         payload: for_one(&subscription),
     };
     let server = servers.of(url);

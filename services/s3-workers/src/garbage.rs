@@ -26,10 +26,12 @@ use s3_store::{
     },
     queue::{LEASE_MS, Next, Queue},
 };
-use telemetry::{Counter, clock::wall_clock_milliseconds};
+use telemetry::Counter;
 
 /// The grace period while space is short. A download has pinned its data after 15 s.
 const SHORT_GRACE_MS: u64 = 20_000;
+/// How far the readings of the cluster time on two hosts may differ.
+const CLOCK_ERROR_MS: u64 = 5000;
 /// Blobs that one task removes at once.
 const REMOVALS_AT_ONCE: usize = 8;
 
@@ -46,6 +48,10 @@ pub(crate) struct Collection<'a> {
 impl<'a> Collection<'a> {
     pub fn new(storage: &'a Storage, removed: &'a Counter, is_forced: bool) -> Self {
         Self { storage, removed, is_forced, collected: Mutex::default() }
+    }
+
+    fn later(&self, payload: Bytes) -> Next {
+        Next::Again { due_ms: self.storage.clock.now().confirmed_ms() + GRACE_MS, payload }
     }
 
     fn count(&self, removed: u64, bytes: u64) {
@@ -71,7 +77,7 @@ impl<'a> Collection<'a> {
         });
         let removals = stream::iter(free).map(|garbage| self.remove(garbage));
         removals.buffer_unordered(REMOVALS_AT_ONCE).try_collect::<()>().await?;
-        Ok(if pinned.is_empty() { Next::Done } else { later(encode(&pinned)) })
+        Ok(if pinned.is_empty() { Next::Done } else { self.later(encode(&pinned)) })
     }
 
     async fn remove(&self, garbage: Garbage) -> Result<()> {
@@ -134,7 +140,7 @@ impl<'a> Collection<'a> {
                 if let Some(index) = unless_missing(indexes.open(&index).await)? {
                     // After an interrupted destruction, the index has no routes.
                     if unless_missing(self.purge(&Indexed(index.clone())).await)? == Some(false) {
-                        return Ok(later(payload));
+                        return Ok(self.later(payload));
                     }
                     index.destroy().await?;
                 }
@@ -185,7 +191,7 @@ impl<'a> Collection<'a> {
     where
         F: Future<Output = Result<Next>>,
     {
-        let (end, mut after) = (wall_clock_milliseconds() + GRACE_MS, Vec::new());
+        let (end, mut after) = (queue.now_ms() + GRACE_MS + CLOCK_ERROR_MS, Vec::new());
         loop {
             let tasks = queue.due(end, &after, 100).await?;
             let Some(last) = tasks.last() else { return Ok(()) };
@@ -202,9 +208,9 @@ impl<'a> Collection<'a> {
     /// overwrites could otherwise keep the cluster full. Returns whether there was anything to do.
     pub async fn early(&self) -> Result<bool> {
         let queue = self.storage.queue("garbage");
-        let now = wall_clock_milliseconds();
+        let now = queue.now_ms();
         // An earlier task may be leased.
-        let after = queue.task(now + LEASE_MS + 1000, &[])?.key;
+        let after = queue.task(now + LEASE_MS + CLOCK_ERROR_MS, &[])?.key;
         let tasks = queue.due(now + GRACE_MS - SHORT_GRACE_MS, &after, REMOVALS_AT_ONCE).await?;
         if tasks.is_empty() || !self.is_space_short().await? {
             return Ok(false);
@@ -238,8 +244,4 @@ impl<'a> Collection<'a> {
         self.run_all(&self.storage.queue("garbage"), |payload| Some(self.garbage(payload))).await?;
         Ok(self.collected.into_inner().unwrap_or_else(PoisonError::into_inner))
     }
-}
-
-fn later(payload: Bytes) -> Next {
-    Next::Again { due_ms: wall_clock_milliseconds() + GRACE_MS, payload }
 }

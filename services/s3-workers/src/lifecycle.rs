@@ -24,7 +24,7 @@ use s3_store::{
     options::DAY_MS,
     queue::Next,
 };
-use telemetry::{CounterBy, clock::wall_clock_milliseconds};
+use telemetry::CounterBy;
 
 const PAGE_ITEMS: u32 = 1000;
 const ACTIONS_AT_ONCE: usize = 8;
@@ -43,7 +43,8 @@ pub(crate) async fn run(
     let Some(rules) = bucket.lifecycle()?.filter(|rules| rules.generation == pass.generation) else {
         return Ok(Next::Done);
     };
-    let clock = Clock { now_ms: wall_clock_milliseconds(), day_ms: storage.options.recent().await?.lifecycle_day_ms };
+    let clock =
+        Clock { now_ms: storage.clock.now().earliest_ms(), day_ms: storage.options.recent().await?.lifecycle_day_ms };
     let outcome = async {
         let step = Step { storage, actor, actions, store: storage.store(&bucket).await?, rules, clock };
         match step.apply_to_versions(&pass.after).await? {
@@ -51,7 +52,7 @@ pub(crate) async fn run(
             more => Ok(more),
         }
     };
-    let (after, due_ms) = match outcome.await {
+    let (after, due_ms): (String, u64) = match outcome.await {
         Ok(Some(after)) => (after, 0),
         Ok(None) if clock.day_ms == DAY_MS => {
             // The buckets are spread over the first hour of the day.
@@ -61,7 +62,10 @@ pub(crate) async fn run(
         Err(StoreError::NoSuchBucket) => return Ok(Next::Done),
         Err(error) => return Err(Error::from(error).context(format_args!("lifecycle of `{}`", pass.bucket))),
     };
-    Ok(Next::Again { due_ms: due_ms.max(wall_clock_milliseconds()), payload: encode(&Pass { after, ..pass }) })
+    // During an unconfirmed step of the cluster time, the queue's time differs from that of the rules.
+    let now = storage.clock.now();
+    let due_ms = now.confirmed_ms() + due_ms.saturating_sub(now.earliest_ms());
+    Ok(Next::Again { due_ms, payload: encode(&Pass { after, ..pass }) })
 }
 
 struct Step<'a> {
@@ -156,7 +160,7 @@ impl Step<'_> {
                 Action::Transition(class) => {
                     return Ok(self.transition(key, version, class).await?.then_some("transition"));
                 }
-                Action::Remove if version.lock.check_removal(false).is_err() => return Ok(None),
+                Action::Remove if version.lock.check_removal(false, self.clock.now_ms).is_err() => return Ok(None),
                 Action::Remove => {
                     ("remove", Deletion { id: Some(version.id), condition, scope, ..Deletion::default() })
                 }

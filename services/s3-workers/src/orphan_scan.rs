@@ -24,7 +24,7 @@ use s3_store::{
     },
     write_intents::WriterRecord,
 };
-use telemetry::clock::{boot_clock_now, wall_clock_milliseconds};
+use telemetry::clock::boot_clock_now;
 use types::Time;
 
 /// How long a gateway's record may stay unchanged: twelve heartbeats, to allow for a busy host.
@@ -107,7 +107,8 @@ impl OrphanScan {
                 }
                 // The blob may have been replaced a moment ago, and still have readers.
                 let garbage = [Garbage::Orphan { pool, tag, pin: part.map_or(tag, |(upload, _)| upload) }];
-                let (queue, due_ms) = (self.storage.queue("garbage"), wall_clock_milliseconds() + GRACE_MS);
+                let (queue, due_ms) =
+                    (self.storage.queue("garbage"), self.storage.clock.now().confirmed_ms() + GRACE_MS);
                 queue.push_on_reserve(due_ms, vec![encode(&garbage.as_slice())]).await?;
                 report.removed += 1;
             }

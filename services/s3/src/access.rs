@@ -58,7 +58,7 @@ impl std::fmt::Debug for Access {
 impl Access {
     pub fn new(storage: &Storage) -> Self {
         Self {
-            keys: Keys::new(storage.users.clone(), Arc::clone(&storage.accounts)),
+            keys: Keys::new(storage.users.clone(), Arc::clone(&storage.accounts), storage.clock.clone()),
             signing_keys: SigningKeys::default(),
 
             throttle: Throttle::default(),

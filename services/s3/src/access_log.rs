@@ -20,7 +20,7 @@ use s3_policy::{Caller, Context, Resource, authorize};
 use s3_store::{buckets::BucketInfo, users::random_bytes};
 use s3_workers::{Progress, Worker};
 use s3s::{S3ErrorCode, S3Result, dto::LoggingEnabled};
-use telemetry::clock::{boot_clock_now, wall_clock_milliseconds};
+use telemetry::clock::boot_clock_now;
 use time::{OffsetDateTime, macros::format_description};
 use types::Time;
 
@@ -153,7 +153,7 @@ fn record(bucket: &BucketInfo, key: &str, exchange: &Exchange, notes: &Notes, su
     let fields = [
         bare(&bucket.owner),
         bare(&bucket.name),
-        format!("[{}]", time_of(wall_clock_milliseconds()).format(format).unwrap_or_default()),
+        format!("[{}]", time_of(exchange.now_ms).format(format).unwrap_or_default()),
         bare(&exchange.address.map(|address| address.to_string()).unwrap_or_default()),
         bare(requester),
         bare(&exchange.id),
@@ -197,7 +197,7 @@ impl Gateway {
             return self.metrics.log_records.with("dropped").increment();
         }
         *size += line.len();
-        let began = (boot_clock_now(), wall_clock_milliseconds());
+        let began = (boot_clock_now(), exchange.now_ms);
         let new = || Batch { source: Arc::clone(bucket), target: target.clone(), began, text: String::new() };
         let name = format!("{} {} {}", bucket.id, target.target_bucket, target.target_prefix);
         batches.entry(name).or_insert_with(new).text.push_str(&line);
@@ -249,7 +249,7 @@ impl Gateway {
             .as_ref()
             .and_then(|format| format.partition_date_source.as_ref())
             .is_some_and(|source| source.as_str() == "EventTime");
-        let time = time_of(if by_event { began.1 } else { wall_clock_milliseconds() });
+        let time = time_of(if by_event { began.1 } else { self.storage.clock.now().now_ms() });
         let mut key = target.target_prefix;
         if format.is_some() {
             let day = time.format(format_description!("[year]/[month]/[day]")).unwrap_or_default();

@@ -9,16 +9,18 @@ use std::{
     time::Duration,
 };
 
+use client::ClusterClock;
 use hyper::Method;
 use s3_http::{
     errors::{access_denied, invalid_argument, refuse},
     head::Head,
     signature::{sigv2, sigv4},
+    times::seconds,
 };
 use s3_policy::{AccountSettings, CLUSTER_ACCOUNT, Caller, Session, Subject};
 use s3_store::{accounts::Accounts, users::Users};
 use s3s::{S3ErrorCode, S3Result};
-use telemetry::clock::{boot_clock_now, wall_clock_milliseconds};
+use telemetry::clock::boot_clock_now;
 use types::Time;
 
 use crate::{errors::of_cluster, iam::Tokens};
@@ -26,6 +28,7 @@ use crate::{errors::of_cluster, iam::Tokens};
 /// How long keys and IAM policies are cached, and so how long other gateways may miss a change.
 pub(crate) const CACHE_LIFETIME: Duration = Duration::from_secs(5);
 pub(crate) const TOKEN_HEADER: &str = "x-amz-security-token";
+const ISSUE_SKEW_MS: u64 = 60_000;
 /// Cached keys. The cache is cleared when it is full.
 const CACHED_MAX: usize = 10_000;
 
@@ -54,6 +57,7 @@ pub(crate) struct Identity {
 pub(crate) struct Credentials {
     identity: Identity,
     pub secret: String,
+    issued_ms: u64,
     expires_ms: u64,
 }
 
@@ -90,15 +94,23 @@ impl<T: Clone> Cache<T> {
 pub(crate) struct Keys {
     users: Users,
     accounts: Arc<Accounts>,
+    clock: ClusterClock,
     pub tokens: Tokens,
     credentials: Cache<Credentials>,
     display_names: Cache<String>,
 }
 
 impl Keys {
-    pub fn new(users: Users, accounts: Arc<Accounts>) -> Self {
+    pub fn new(users: Users, accounts: Arc<Accounts>, clock: ClusterClock) -> Self {
         let tokens = Tokens::new(users.object().clone());
-        Self { users, accounts, tokens, credentials: Cache(Mutex::default()), display_names: Cache(Mutex::default()) }
+        Self {
+            users,
+            accounts,
+            clock,
+            tokens,
+            credentials: Cache(Mutex::default()),
+            display_names: Cache(Mutex::default()),
+        }
     }
 
     pub async fn display_name(&self, account: &str) -> S3Result<String> {
@@ -144,7 +156,9 @@ impl Keys {
         };
         let key = format!("{}/{access_key}/{}", access_key.len(), token.unwrap_or_default());
         let credentials = self.credentials.get(&key, self.accounts.generation(), load).await?;
-        if credentials.expires_ms <= wall_clock_milliseconds() {
+        let now_ms = self.clock.now().latest_ms();
+        // A token from the future was issued during a step of the clock that has been undone.
+        if credentials.expires_ms <= now_ms || credentials.issued_ms > now_ms + ISSUE_SKEW_MS {
             return Err(refuse(S3ErrorCode::ExpiredToken, "The session token has expired."));
         }
         Ok(credentials)
@@ -160,15 +174,20 @@ impl Keys {
             let Some((user, key)) = found else { return Ok(None) };
             (Session::permanent(&account, Subject::User(user.to_owned())), key.secret.clone())
         };
-        Ok(self.identity(&session).await?.map(|(identity, _)| Credentials { identity, secret, expires_ms: u64::MAX }))
+        Ok(self.identity(&session).await?.map(|(identity, _)| Credentials {
+            identity,
+            secret,
+            issued_ms: 0,
+            expires_ms: u64::MAX,
+        }))
     }
 
     async fn temporary(&self, access_key: &str, token: &str) -> client::Result<Option<Credentials>> {
         let Some(ticket) = self.tokens.open(access_key, token).await? else { return Ok(None) };
-        let expires_ms = ticket.session.lifetime_ms.map_or(0, |(_, expires_ms)| expires_ms);
+        let (issued_ms, expires_ms) = ticket.session.lifetime_ms.unwrap_or_default();
         let found =
             self.identity(&ticket.session).await?.filter(|(_, created_ms)| *created_ms == ticket.account_created_ms);
-        Ok(found.map(|(identity, _)| Credentials { identity, secret: ticket.secret, expires_ms }))
+        Ok(found.map(|(identity, _)| Credentials { identity, secret: ticket.secret, issued_ms, expires_ms }))
     }
 
     /// Verifies the signature in the query or the `Authorization` header of an S3 request. A request without one is
@@ -186,7 +205,7 @@ impl Keys {
             ));
         }
         if in_query_v2 || authorization.starts_with("AWS ") {
-            let signed = sigv2::Signed::take(head, now)?;
+            let signed = self.near_either_bound(now, |now| sigv2::Signed::take(head, now))?;
             let credentials = self.credentials(&signed.access_key, head.header(TOKEN_HEADER).as_deref()).await?;
             signed.verify(head, &credentials.secret)?;
             return Ok((credentials.into_identity(false, place(in_query_v2), None), None));
@@ -216,10 +235,22 @@ impl Keys {
         Ok(self.verify_v4(head, service, now).await?.0)
     }
 
+    /// During an unconfirmed step of the cluster time, a client with the right time may be near its lower bound.
+    fn near_either_bound<T>(&self, now: i64, mut parse: impl FnMut(i64) -> S3Result<T>) -> S3Result<T> {
+        match parse(now) {
+            Err(error) if *error.code() == S3ErrorCode::RequestTimeTooSkewed => {
+                parse(seconds(self.clock.now().earliest_ms()))
+            }
+            parsed => parsed,
+        }
+    }
+
     async fn verify_v4(&self, head: &mut Head, service: &str, now: i64) -> S3Result<(Identity, sigv4::ChunkVerifier)> {
         let in_query = head.query.contains_key("X-Amz-Signature");
         let signed = match head.header("authorization").filter(|_| !in_query) {
-            Some(authorization) => sigv4::Signed::from_header(head, &authorization, now)?,
+            Some(authorization) => {
+                self.near_either_bound(now, |now| sigv4::Signed::from_header(head, &authorization, now))?
+            }
             None => sigv4::Signed::from_query(head, now)?,
         };
         signed.credential.check_service(service)?;

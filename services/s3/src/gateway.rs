@@ -1,11 +1,11 @@
 //! Everything that the requests of one gateway share.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use client::{Cluster, Result};
 use futures::future::BoxFuture;
 use s3_store::Storage;
-use s3_workers::{Background, Statuses, Supervisor};
+use s3_workers::{Background, Progress, Statuses, Supervisor, Worker};
 
 use crate::{access::Access, access_log::LogWriter, metrics::Metrics, notifications::Internal};
 
@@ -50,6 +50,29 @@ impl Gateway {
     pub fn start_workers(self: &Arc<Self>) -> Supervisor {
         let mut workers = self.background.workers();
         workers.push(Box::new(LogWriter(Arc::clone(self))));
+        let announcement = self.storage.cluster.announce_gateway(&self.settings.name, self.storage.pool_ids());
+        workers.push(Box::new(Announcer(Arc::clone(&self.storage), announcement)));
         Supervisor::start(workers, &self.workers)
+    }
+}
+
+/// Tells the monitors that the gateway runs and which pools it uses, so that they guard those pools.
+struct Announcer(Arc<Storage>, client::Announcement);
+
+impl Worker for Announcer {
+    fn name(&self) -> &'static str {
+        "announcement"
+    }
+
+    fn work(&mut self) -> BoxFuture<'_, Result<Progress>> {
+        Box::pin(async move {
+            self.0.options.recent().await?;
+            self.1.set_pools(self.0.pool_ids());
+            Ok(Progress::Idle(Duration::from_secs(2)))
+        })
+    }
+
+    fn finish(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(self.1.end())
     }
 }

@@ -291,7 +291,7 @@ impl Import<'_> {
         if header(&original.headers, "x-amz-tagging-count").is_some_and(|count| count != "0") {
             call = call.with("x-amz-tagging", &self.remote.tags(original.key).await?)?;
         }
-        let call = self.destination.protect(call, &original.headers, telemetry::clock::wall_clock_milliseconds())?;
+        let call = self.destination.protect(call, &original.headers, self.client.time().earliest_ms())?;
         if keeps_etag && !self.destination.hides_etags { Ok(call) } else { call.with(SOURCE_ETAG, &original.etag) }
     }
 

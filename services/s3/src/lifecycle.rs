@@ -12,7 +12,6 @@ use s3_store::{
     options::DAY_MS,
 };
 use s3s::{S3Error, S3ErrorCode, S3Result, dto};
-use telemetry::clock::wall_clock_milliseconds;
 
 const RULES_MAX: usize = 1000;
 const ID_CHARACTERS_MAX: usize = 255;
@@ -225,8 +224,8 @@ pub(crate) fn show(rule: &Rule) -> dto::LifecycleRule {
 }
 
 /// The clock for the dates in reply headers. It ignores a shortened day.
-pub(crate) fn calendar() -> Clock {
-    Clock { now_ms: wall_clock_milliseconds(), day_ms: DAY_MS }
+pub(crate) fn calendar(now_ms: u64) -> Clock {
+    Clock { now_ms, day_ms: DAY_MS }
 }
 
 #[cfg(test)]
@@ -256,7 +255,7 @@ mod tests {
             let configuration = s3_store::lifecycle::Configuration { generation: 1, rules, skips_small_objects: false };
             let mut version = s3_store::objects::Version::default();
             version.attributes.extension.tags.insert("k".into(), "v".into());
-            let expiry = configuration.expiry("p", &version, calendar());
+            let expiry = configuration.expiry("p", &version, calendar(0));
             expiry.map(|(time, _)| s3_http::times::format_http_date(s3_http::times::seconds(time)));
         }
     }

@@ -13,7 +13,6 @@ use s3s::{
     S3Result,
     dto::{Timestamp, TimestampFormat},
 };
-use telemetry::clock::wall_clock_milliseconds;
 use time::OffsetDateTime;
 
 use crate::{errors::of_cluster, request::Request};
@@ -23,10 +22,10 @@ const RETAIN_UNTIL: &str = "x-amz-object-lock-retain-until-date";
 const LEGAL_HOLD: &str = "x-amz-object-lock-legal-hold";
 
 /// Refuses a date that is not in the future.
-pub(crate) fn new_retention(mode: Mode, until: Timestamp) -> S3Result<Retention> {
+pub(crate) fn new_retention(mode: Mode, until: Timestamp, now_ms: u64) -> S3Result<Retention> {
     // S3's date formats end with the year 9999.
     let until_ms = u64::try_from(OffsetDateTime::from(until).unix_timestamp_nanos() / 1_000_000).ok();
-    match until_ms.filter(|until_ms| (wall_clock_milliseconds()..253_402_300_800_000).contains(until_ms)) {
+    match until_ms.filter(|until_ms| (now_ms..253_402_300_800_000).contains(until_ms)) {
         Some(until_ms) => Ok(Retention { mode, until_ms }),
         None => Err(invalid_argument("The retain-until date must be in the future, and before the year 10000.")),
     }
@@ -47,7 +46,7 @@ pub(crate) fn hold_name(is_on: bool) -> &'static str {
 }
 
 /// The lock that a request's headers give to a new object.
-pub(crate) fn requested_lock(head: &Head, bucket: &BucketInfo) -> S3Result<Lock> {
+pub(crate) fn requested_lock(head: &Head, bucket: &BucketInfo, now_ms: u64) -> S3Result<Lock> {
     let retention = match (head.header(MODE), head.header(RETAIN_UNTIL)) {
         (None, None) => None,
         (Some(mode), Some(until)) => {
@@ -55,7 +54,7 @@ pub(crate) fn requested_lock(head: &Head, bucket: &BucketInfo) -> S3Result<Lock>
                 || invalid_argument(format!("Invalid {MODE} `{mode}`: expected GOVERNANCE or COMPLIANCE."));
             let until = Timestamp::parse(TimestampFormat::DateTime, &until)
                 .map_err(|_| invalid_argument(format!("Invalid {RETAIN_UNTIL} `{until}`: expected ISO 8601.")))?;
-            Some(new_retention(Mode::parse(&mode).ok_or_else(invalid_mode)?, until)?)
+            Some(new_retention(Mode::parse(&mode).ok_or_else(invalid_mode)?, until, now_ms)?)
         }
         _ => return Err(invalid_argument(format!("{MODE} and {RETAIN_UNTIL} must be given together."))),
     };

@@ -15,7 +15,6 @@ use s3_store::{
 use s3_workers::Delivery;
 use s3s::{S3Result, dto};
 use serde_json::json;
-use telemetry::clock::wall_clock_milliseconds;
 
 use crate::{access::settings::AccessSettings, request::Request};
 
@@ -113,7 +112,7 @@ fn events(request: Option<&Request>, bucket: &BucketInfo, event: &Event<'_>) -> 
             && spellings(affix(rule, "suffix")).iter().any(|suffix| event.key.ends_with(suffix))
     };
     let record = |rule: &dto::TopicConfiguration| {
-        let (created_ms, version) = (wall_clock_milliseconds(), event.version);
+        let (created_ms, version) = (event.time_ms, event.version);
         let mut object = json!({
             "key": encode_path(event.key).replace("%20", "+"),
             "sequencer": format!("{:016X}", event.sequencer),

@@ -37,7 +37,7 @@ use s3s::{
     path::S3Path,
     service::{S3Service, S3ServiceBuilder},
 };
-use telemetry::clock::{boot_clock_now, wall_clock_milliseconds};
+use telemetry::clock::boot_clock_now;
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::{
@@ -116,6 +116,7 @@ impl Pipeline {
         let Connection { peer, tls_version, slot, .. } = connection;
         let mut exchange = Exchange {
             id: self.next_id(),
+            now_ms: self.gateway.storage.clock.now().latest_ms(),
             address: *peer,
             is_secure: tls_version.is_some(),
             tls_version: *tls_version,
@@ -261,7 +262,7 @@ impl Pipeline {
             let body = self.in_time("The form", read_form(raw)).await?;
             return Ok(iam::serve(&self.gateway, head, body, exchange).await);
         }
-        let (now, keys) = (seconds(wall_clock_milliseconds()), &self.gateway.access.keys);
+        let (now, keys) = (seconds(exchange.now_ms), &self.gateway.access.keys);
         if let Some(bucket) = target.as_bucket().filter(|_| form::is_form(&head)) {
             let form = self.in_time("The fields of the form", Form::read(&head, raw)).await?;
             let upload = form.authenticate(keys, &mut head, bucket, now).await?;

@@ -26,6 +26,8 @@ use crate::{access::Authorization, auth::Identity};
 pub(crate) struct Exchange {
     /// The value of `x-amz-request-id`.
     pub id: String,
+    /// The cluster time at which the request arrived, by its upper bound.
+    pub now_ms: u64,
     /// The client's address. `None` for a request from within this process.
     pub address: Option<IpAddr>,
     /// Whether the client uses TLS, to the gateway or to its proxy.

@@ -178,6 +178,10 @@ impl UserClient {
         self.pipeline.gateway.storage.intents.close().await
     }
 
+    pub(crate) fn time(&self) -> client::ClusterTime {
+        self.pipeline.gateway.storage.clock.now()
+    }
+
     /// Executes a request. A status of 400 or more is an error.
     pub(crate) fn send(&self, Call { head, target }: Call, content: Content) -> BoxFuture<'_, Result<HttpResponse>> {
         Box::pin(async move {
@@ -194,7 +198,12 @@ impl UserClient {
             }
             let found = gateway.access.keys.identity(&Session::permanent(&self.user, Subject::Root)).await?;
             let (user, _) = found.ok_or_else(|| Error::not_found(format!("user `{}` does not exist", self.user)))?;
-            let exchange = Arc::new(Exchange { id: self.pipeline.next_id(), is_secure: true, ..Exchange::default() });
+            let exchange = Arc::new(Exchange {
+                id: self.pipeline.next_id(),
+                now_ms: gateway.storage.clock.now().latest_ms(),
+                is_secure: true,
+                ..Exchange::default()
+            });
             let response = self.pipeline.execute(Request::new(head, target, user, content, &exchange)).await;
             let response = response.unwrap_or_else(error_response);
             if response.status().as_u16() < 400 {

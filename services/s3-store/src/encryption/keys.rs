@@ -11,7 +11,6 @@ use std::{
 use client::{Cluster, Error, ErrorKind, Object, Result};
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
-use telemetry::clock::wall_clock_milliseconds;
 
 use super::{
     DEFAULT_KEY,
@@ -180,6 +179,7 @@ impl Keys {
                 None => self.replace_master(None, None).await?,
             };
             let wrapped = wrap_key(&self.master(id).await?, &Secret::generate()?, name.as_bytes())?;
+            let created_ms = self.cluster.time().await?.now_ms();
             let add = |keyring: &mut Keyring| {
                 match (keyring.keys.contains_key(name), exists) {
                     (true, false) => return Err(Error::exists(format!("encryption key `{name}` already exists"))),
@@ -190,7 +190,7 @@ impl Keys {
                     }
                     _ => {}
                 }
-                let new = NamedKey { created_ms: wall_clock_milliseconds(), is_enabled: true, versions: Vec::new() };
+                let new = NamedKey { created_ms, is_enabled: true, versions: Vec::new() };
                 keyring.keys.entry(name.to_owned()).or_insert(new).versions.push(wrapped.clone());
                 Ok(())
             };

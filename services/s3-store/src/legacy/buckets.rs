@@ -15,7 +15,7 @@ use client::{
     classes::s3_index::{Change, Outcome, Tag, decode, encode},
 };
 use futures::future::{BoxFuture, try_join_all};
-use telemetry::clock::{boot_clock_now, wall_clock_milliseconds};
+use telemetry::clock::boot_clock_now;
 
 use crate::{
     buckets::{Bucket, Buckets, FORMAT_KEY, Layout, Made, NewBucket, Removed, SCAN_STOP_KEY, bucket_key, id_key},
@@ -49,7 +49,7 @@ impl Buckets {
                 name: name.to_owned(),
                 id,
                 owner: owner.to_owned(),
-                created_ms: wall_clock_milliseconds(),
+                created_ms: self.cleanup.now_ms(),
                 shards: SHARDS_DEFAULT,
                 removal: None,
             };

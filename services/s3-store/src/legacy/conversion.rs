@@ -18,7 +18,7 @@ use futures::{
 };
 use index::{Update, Updated};
 use serde::{Deserialize, Serialize};
-use telemetry::clock::{boot_clock_now, wall_clock_milliseconds};
+use telemetry::clock::boot_clock_now;
 use types::Release;
 
 use crate::{
@@ -50,7 +50,7 @@ const ROUNDS_MAX: usize = 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Progress {
-    /// With the wall-clock time of the last renewal.
+    /// With the cluster time of the last renewal.
     Running(u64),
     Cancelled,
     Done,
@@ -80,7 +80,7 @@ impl Buckets {
             && (old.number != new.number || new.progress == Progress::Cancelled)
         {
             let destroy = encode(&Cleanup::Destroy(index_name(bucket, old.number)));
-            let task = self.cleanup.task(wall_clock_milliseconds() + ABANDONED_MS, &destroy)?;
+            let task = self.cleanup.task(self.cleanup.now_ms() + ABANDONED_MS, &destroy)?;
             entries.insert(task.key, task.value);
         }
         self.change("", 1, Self::attempt_change(bucket, old).omap_set(entries).use_reserve()).await
@@ -199,7 +199,7 @@ impl Storage {
 
     /// Makes one attempt, unless another gateway is making one.
     async fn convert(&self, bucket: &Bucket) -> Result<()> {
-        let (previous, now) = (self.buckets.attempt(bucket.id).await?, wall_clock_milliseconds());
+        let (previous, now) = (self.buckets.attempt(bucket.id).await?, self.clock.now().confirmed_ms());
         match previous.map(|previous| previous.progress) {
             Some(Progress::Done) => return Ok(()),
             Some(Progress::Running(renewed)) if now.abs_diff(renewed) < ABANDONED_MS => return Ok(()),
@@ -256,7 +256,7 @@ impl Converter<'_> {
     }
 
     async fn renew(&mut self) -> Result<()> {
-        let renewed = Attempt { progress: Progress::Running(wall_clock_milliseconds()), ..self.attempt };
+        let renewed = Attempt { progress: Progress::Running(self.storage.clock.now().confirmed_ms()), ..self.attempt };
         if !self.storage.buckets.replace_attempt(self.bucket.id, Some(self.attempt), renewed).await? {
             return Err(superseded());
         }
@@ -304,7 +304,7 @@ impl Converter<'_> {
             is_removing: false,
         };
         let retire = encode(&Cleanup::RetireShards { bucket: now.id, shards: now.shards });
-        let retire = buckets.cleanup.task(wall_clock_milliseconds() + GRACE_MS, &retire)?;
+        let retire = buckets.cleanup.task(buckets.cleanup.now_ms() + GRACE_MS, &retire)?;
         let mut entries = entries_of(name, &record);
         entries.insert(retire.key, retire.value);
         entries.insert(id_key(b'v', now.id), encode(&Attempt { progress: Progress::Done, ..self.attempt }));

@@ -9,7 +9,6 @@ use s3_http::{
 };
 use s3_policy::{Caller, Context, Permission, format_time};
 use s3s::{S3Result, dto};
-use telemetry::clock::wall_clock_milliseconds;
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use crate::request::{Exchange, Request};
@@ -35,7 +34,7 @@ const HEADERS: [&str; 11] = [
 
 /// The keys that the requests of all APIs have.
 pub(crate) fn of_exchange(head: &Head, exchange: &Exchange) -> Context {
-    let (mut context, now_ms) = (Context::default(), wall_clock_milliseconds());
+    let (mut context, now_ms) = (Context::default(), exchange.now_ms);
     context.add("aws:SecureTransport", exchange.is_secure.to_string());
     context.add("aws:CurrentTime", format_time(now_ms));
     context.add("aws:EpochTime", seconds(now_ms).to_string());
@@ -64,7 +63,7 @@ pub(super) fn copies_tags(operation: &str, head: &Head) -> bool {
 
 /// The keys of an S3 request, without those of its resource. `source` is the `BUCKET/KEY` of a copy.
 pub(super) fn of_request(request: &Request, operation: &str, source: Option<String>) -> S3Result<Context> {
-    let (head, now_ms) = (&request.head, wall_clock_milliseconds());
+    let (head, now_ms) = (&request.head, request.exchange.now_ms);
     let mut context = Context::default();
     for header in HEADERS.into_iter().chain(Permission::ALL.map(|(_, _, header)| header)) {
         context.replace(&format!("s3:{header}"), head.header(header));

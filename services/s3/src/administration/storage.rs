@@ -11,7 +11,6 @@ use s3_store::{
     queue::Next,
     storage_classes::BUILT_IN,
 };
-use telemetry::clock::wall_clock_milliseconds;
 
 use super::Administration;
 
@@ -122,7 +121,8 @@ impl Administration {
     /// Makes the gateways apply the lifecycle rules of all buckets now. Does not wait for them.
     pub fn start_lifecycle(&self) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
-            let (queue, now) = (&self.gateway.storage.buckets.lifecycle, wall_clock_milliseconds());
+            let (queue, now) =
+                (&self.gateway.storage.buckets.lifecycle, self.gateway.storage.clock.now().confirmed_ms());
             // A pass that is running, or due within the length of a lease, is left alone.
             let mut after = queue.task(now + s3_store::queue::LEASE_MS, &[])?.key;
             loop {

@@ -18,7 +18,6 @@ use s3_policy::{
 use s3_store::users::{UserKey, random_bytes};
 use s3_workers::Purpose;
 use s3s::{HttpResponse, S3Error, S3ErrorCode};
-use telemetry::clock::wall_clock_milliseconds;
 
 use super::tokens::Ticket;
 use crate::{
@@ -125,7 +124,7 @@ fn parse(gateway: &Gateway, head: &Head, body: &[u8]) -> Result<Call, Failure> {
     let action = parameters.remove("Action").filter(|action| action.bytes().all(|byte| byte.is_ascii_alphanumeric()));
     let action = action.ok_or_else(|| Fault::new(400, "MissingAction", "The request has no valid Action."))?;
     let region = gateway.settings.region.clone();
-    Ok(Call { action, parameters, now_ms: wall_clock_milliseconds(), region, random: random_bytes()? })
+    Ok(Call { action, parameters, now_ms: gateway.storage.clock.now().latest_ms(), region, random: random_bytes()? })
 }
 
 async fn dispatch(

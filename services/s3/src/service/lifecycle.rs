@@ -9,7 +9,6 @@ use s3_store::{
     objects::records::random,
 };
 use s3s::{S3ErrorCode, S3Result, dto};
-use telemetry::clock::wall_clock_milliseconds;
 
 use super::Service;
 use crate::{
@@ -86,7 +85,7 @@ impl Service {
             self.gateway.storage.converted(&*self.bucket(request).await?).await.map_err(of_store)?,
         );
         let pass = Pass { bucket: bucket.name.clone(), id: bucket.id, generation, after: String::new() };
-        let task = Some(buckets.lifecycle.task(wall_clock_milliseconds(), &encode(&pass)).map_err(of_cluster)?);
+        let task = Some(buckets.lifecycle.task(buckets.lifecycle.now_ms(), &encode(&pass)).map_err(of_cluster)?);
         let change = SettingsChange { values: vec![(SETTING, Some(stored))], unchanged: &[], task };
         if !buckets.change_settings(&bucket, change).await.map_err(of_cluster)? {
             return Err(no_such_bucket());

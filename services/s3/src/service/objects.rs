@@ -23,7 +23,6 @@ use s3s::{
     S3ErrorCode, S3Result,
     dto::{ChecksumType, ETag, PutObjectInput, PutObjectOutput},
 };
-use telemetry::clock::wall_clock_milliseconds;
 
 use super::{Service, conditions::write_condition};
 use crate::{
@@ -75,7 +74,10 @@ impl Service {
                 salt: None,
             },
             access: request.map(Request::new_object_access).unwrap_or_default(),
-            lock: head.map(|head| requested_lock(head, bucket)).transpose()?.unwrap_or_default(),
+            lock: head
+                .map(|head| requested_lock(head, bucket, self.gateway.storage.clock.now().earliest_ms()))
+                .transpose()?
+                .unwrap_or_default(),
             attributes,
             ..Version::default()
         };
@@ -140,7 +142,7 @@ impl Service {
         let hiding = target.object_key.as_ref().filter(|_| target.object.encryption.iter().any(Envelope::hides_digest));
         let etag = hex::encode(hiding.map_or(digests.md5, |key| key.etag(&digests.md5)));
         let (data, size, checksum, modified_ms) =
-            (written.data, digests.size, digests.checksum, wall_clock_milliseconds());
+            (written.data, digests.size, digests.checksum, self.gateway.storage.clock.now().now_ms());
         Ok((written, Part { number, data, placement, size, etag, modified_ms, checksum, guard: Vec::new() }))
     }
 
@@ -188,7 +190,10 @@ pub(super) fn show_written(request: &Request, bucket: &BucketInfo, key: &str, ve
 
 /// Sets `x-amz-expiration` if a lifecycle rule will expire a current version.
 pub(super) fn show_expiry(request: &Request, bucket: &BucketInfo, key: &str, version: &Version) -> S3Result<()> {
-    let expiry = bucket.lifecycle().map_err(of_cluster)?.and_then(|rules| rules.expiry(key, version, calendar()));
+    let expiry = bucket
+        .lifecycle()
+        .map_err(of_cluster)?
+        .and_then(|rules| rules.expiry(key, version, calendar(request.exchange.now_ms)));
     let Some((date, rule)) = expiry.and_then(|(time, rule)| Some((format_http_date(seconds(time))?, rule))) else {
         return Ok(());
     };

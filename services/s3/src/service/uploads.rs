@@ -23,7 +23,6 @@ use s3s::{
         CreateMultipartUploadOutput, ETag, UploadPartInput, UploadPartOutput,
     },
 };
-use telemetry::clock::wall_clock_milliseconds;
 
 use super::{
     Service,
@@ -55,7 +54,7 @@ pub(super) fn upload_id(text: &str) -> S3Result<Tag> {
 /// Sets the reply headers that say when a lifecycle rule will abort an upload.
 pub(super) fn show_abortion(request: &Request, bucket: &BucketInfo, key: &str, upload: &Upload) -> S3Result<()> {
     let rules = bucket.lifecycle().map_err(of_cluster)?;
-    let abortion = rules.and_then(|rules| rules.abortion(key, upload.started_ms, calendar()));
+    let abortion = rules.and_then(|rules| rules.abortion(key, upload.started_ms, calendar(request.exchange.now_ms)));
     let Some((date, rule)) = abortion.and_then(|(time, rule)| Some((format_http_date(seconds(time))?, rule))) else {
         return Ok(());
     };
@@ -94,7 +93,14 @@ impl Service {
         let Target { store, object, .. } =
             self.new_object(Some(request), &self.bucket(request).await?, &input.key, attributes).await?;
         let id = self.gateway.storage.unique_id().await.map_err(of_store)?;
-        let upload = Upload { id, started_ms: wall_clock_milliseconds(), size: 0, checksum, object, guard: Vec::new() };
+        let upload = Upload {
+            id,
+            started_ms: self.gateway.storage.clock.now().now_ms(),
+            size: 0,
+            checksum,
+            object,
+            guard: Vec::new(),
+        };
         store.begin(&input.key, &upload).await.map_err(of_store)?;
         show_abortion(request, &store.bucket, &input.key, &upload)?;
         encryption::show(upload.object.encryption.as_ref(), request)?;

@@ -11,7 +11,6 @@ use s3_store::{
     storage::BEGINNINGS_MAX,
 };
 use s3s::{S3Error, S3ErrorCode, S3Result, dto};
-use telemetry::clock::wall_clock_milliseconds;
 
 use super::Service;
 use crate::{
@@ -176,18 +175,16 @@ impl Service {
         input: dto::PutObjectRetentionInput,
     ) -> S3Result<dto::PutObjectRetentionOutput> {
         let bucket = self.bucket(request).await?;
+        let now_ms = self.gateway.storage.clock.now().earliest_ms();
         let document = input.retention.ok_or_else(|| malformed("The request has no Retention."))?;
         let updated = self.update_object(request, &input.key, input.version_id.as_deref(), None, |version| {
             lock_configuration(&bucket)?;
             let retention = match (&document.mode, document.retain_until_date.clone()) {
                 (None, None) => None,
-                (name, Some(until)) => Some(new_retention(mode(name.as_ref())?, until)?),
+                (name, Some(until)) => Some(new_retention(mode(name.as_ref())?, until, now_ms)?),
                 (Some(_), None) => return Err(malformed("A retention needs a RetainUntilDate.")),
             };
-            version
-                .lock
-                .set_retention(retention, request.bypasses_governance(&input.key), wall_clock_milliseconds())
-                .map_err(of_store)
+            version.lock.set_retention(retention, request.bypasses_governance(&input.key), now_ms).map_err(of_store)
         });
         updated.await.map(|_| dto::PutObjectRetentionOutput::default())
     }
