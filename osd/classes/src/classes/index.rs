@@ -5,6 +5,7 @@
 
 mod extended;
 mod format;
+mod invariants;
 mod leaf;
 mod messages;
 mod root;
@@ -51,6 +52,7 @@ impl ObjectClass for Index {
     }
 
     fn call(&self, method: &str, call: &mut Call<'_, '_>, input: &[u8]) -> Result<Bytes> {
+        let old = call.omap_header();
         let reply = match method {
             "leaf_read" => leaf::read(call, decode(input)?)?,
             "leaf_write" => leaf::write(call, decode(input)?)?,
@@ -60,6 +62,12 @@ impl ObjectClass for Index {
             "extended_write" => extended::write(call, decode(input)?)?,
             _ => return Err(unknown_method(self, method)),
         };
+        let new = call.omap_header();
+        if old != new
+            && let (Ok(old), Ok(new)) = (decode(&old), decode(&new))
+        {
+            invariants::assert_step(&old, &new);
+        }
         Ok(encode(&reply))
     }
 }

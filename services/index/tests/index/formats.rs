@@ -1,7 +1,9 @@
 //! Golden bytes of format 1, and input that is not of that format.
 
 use bytes::Bytes;
-use client::classes::index::{Header, Leaf, LeafWrite, RootWrite, Spare, Split, State, Usage, decode, encode};
+use client::classes::index::{
+    Header, Leaf, LeafWrite, RootWrite, Spare, Split, State, Transfer, Usage, decode, encode,
+};
 use index::{Batch, Condition, Grouping, Request, Settings};
 use types::{ErrorCode, ErrorKind, SeededRandom};
 
@@ -104,4 +106,46 @@ fn arbitrary_input_never_panics_or_leaves_an_unreadable_header() {
             assert!(matches!(decode(&object.header), Ok(Header::Root(_) | Header::Leaf(Leaf { .. }))));
         }
     });
+}
+
+/// A client can write any header, and any version in a transfer.
+#[test]
+fn no_request_panics_on_a_forged_header() {
+    let split =
+        Split { target: 5, at: b"b".into(), upper: Usage { keys: 9, bytes: 9 }, cursor: None, rounds: u32::MAX };
+    let linked = State::Linked { right: 5, right_high: Some(b"b".into()) };
+    for state in [State::Hidden(4), State::Live, State::Copying(split), linked, State::Frozen] {
+        for (number, high) in [0, 2, u64::MAX]
+            .into_iter()
+            .flat_map(|number| [None, Some("a"), Some("z")].map(|high| (number, high.map(Vec::from))))
+        {
+            let usage = Usage { keys: number, bytes: number };
+            let leaf = Leaf {
+                settings: SETTINGS,
+                high,
+                usage,
+                version: number,
+                epoch: number,
+                expiry_cursor: Vec::new(),
+                state: state.clone(),
+            };
+            for request in [
+                LeafWrite::Apply(Batch::default().put("a", "2").put("c", "3")),
+                LeafWrite::Begin { target: 6, epoch: number, hint: None },
+                LeafWrite::Fence(number),
+                LeafWrite::Import(Transfer { version: 1, high: None, usage, records: Vec::new(), cursor: None }),
+                LeafWrite::Acknowledge { target: 5, version: number, records: Vec::new(), cursor: None },
+                LeafWrite::Activate,
+                LeafWrite::Finish(5),
+                LeafWrite::Freeze,
+            ] {
+                let (store, object) = (sample(), SAMPLE[0].0.to_owned());
+                let mut store = store.0.borrow_mut();
+                store.objects.get_mut(&object).unwrap().header = encode(&Header::Leaf(leaf.clone()));
+                let outcome =
+                    store.run(&Request { object, method: "leaf_write", input: encode(&request), use_reserve: false });
+                assert!(outcome.err().is_none_or(|error| error.kind == ErrorKind::Damaged), "{request:?} on {leaf:?}");
+            }
+        }
+    }
 }

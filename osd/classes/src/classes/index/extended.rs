@@ -15,6 +15,7 @@ use super::{
         BATCH_BYTES_MAX, BATCH_ITEMS_MAX, ENTRY, KEY_BYTES_MAX, Leaf, LeafId, State, Usage, check_key, check_size,
         decode_stored, encode, prefixed,
     },
+    invariants::increment,
     leaf::{self, Budget, page_from},
     messages::{Batch, Reply},
     root,
@@ -230,7 +231,7 @@ fn apply(call: &mut Call<'_, '_>, mut extras: Extras, update: &Update) -> Result
         let mut records = std::collections::BTreeMap::new();
         for message in messages {
             records.insert(message_record(extras.next_message), Bytes::copy_from_slice(message));
-            extras.next_message += 1;
+            extras.next_message = increment(extras.next_message)?;
         }
         add(&mut extras.counters, *deltas);
         records.insert(vec![EXTRAS], encode(&extras));

@@ -11,6 +11,7 @@ use super::{
         DIRTY, ENTRY, Header, KEY_BYTES_MAX, Leaf, State, TOKEN, Usage, check_key, check_size, decode_stored, encode,
         load_header, prefixed, token_record,
     },
+    invariants::{check_leaf, increment},
     messages::{Advice, Batch, Condition, LeafRead, LeafWrite, Reply},
     split,
 };
@@ -73,7 +74,7 @@ pub(super) fn write(call: &mut Call<'_, '_>, request: LeafWrite) -> Result<Reply
         (LeafWrite::Begin { .. } | LeafWrite::Freeze, _) if extended::is_sealed(call)? => Ok(Reply::Refused),
         (LeafWrite::Freeze, _) if extended::has_messages(call)? => Ok(Reply::Refused),
         (LeafWrite::Begin { target, epoch, hint }, _) => split::begin(call, leaf, target, epoch, hint.as_deref()),
-        (LeafWrite::Fence(epoch), _) if epoch == leaf.epoch => save(call, Leaf { epoch: epoch + 1, ..leaf }),
+        (LeafWrite::Fence(epoch), _) if epoch == leaf.epoch => save(call, Leaf { epoch: increment(epoch)?, ..leaf }),
         (LeafWrite::Import(transfer), State::Hidden(_)) => split::import(call, leaf, transfer),
         (LeafWrite::Acknowledge { target, version, records, cursor }, State::Copying(split))
             if split.target == target =>
@@ -93,12 +94,13 @@ pub(super) fn write(call: &mut Call<'_, '_>, request: LeafWrite) -> Result<Reply
 
 pub(super) fn load(call: &Call<'_, '_>) -> Result<Leaf> {
     match load_header(call)? {
-        Header::Leaf(leaf) => Ok(leaf),
+        Header::Leaf(leaf) => check_leaf(&leaf).map(|()| leaf),
         Header::Root(_) => Err(Error::invalid("invalid object: expected a leaf of an index, found a root")),
     }
 }
 
 pub(super) fn save(call: &mut Call<'_, '_>, leaf: Leaf) -> Result<Reply> {
+    check_leaf(&leaf)?;
     call.set_omap_header(encode(&Header::Leaf(leaf)))?;
     Ok(Reply::Done)
 }
@@ -242,11 +244,12 @@ pub(super) fn apply(call: &mut Call<'_, '_>, mut leaf: Leaf, batch: &Batch, grou
 
 /// Returns the records that a batch writes, with their dirty marks, and accounts for them in `leaf`.
 fn stage(call: &Call<'_, '_>, leaf: &mut Leaf, batch: &Batch, token: Option<(&[u8], Vec<u8>)>) -> Result<Records> {
-    leaf.version += 1;
+    leaf.version = increment(leaf.version)?;
     let mut records = Records::new();
     let changes: BTreeMap<_, _> = batch.changes.iter().map(|(key, value)| (key.as_slice(), value.as_deref())).collect();
     let mut written = Vec::new();
     for (key, value) in changes {
+        assert!(!is_above(leaf, key), "a leaf stores only keys of its range");
         let record = prefixed(ENTRY, key);
         let (old, new) = (Usage::of(key, call.omap_value(&record)?.as_deref()), Usage::of(key, value));
         leaf.usage = leaf.usage.plus(new).minus(old);

@@ -8,6 +8,7 @@ use super::{
     FIRST_LEAF,
     extended::EXTRAS,
     format::{Header, LeafId, Root, Route, Spare, decode_stored, encode, load_header, prefixed},
+    invariants::increment,
     messages::{Inventory, Reply, RootRead, RootWrite},
 };
 use crate::Call;
@@ -67,7 +68,7 @@ pub(super) fn write(call: &mut Call<'_, '_>, (instance, request): (u64, RootWrit
         RootWrite::Allocate { source, epoch } => {
             let leaf = root.next_leaf;
             call.omap_set_one(id_record(SPARE, leaf), encode(&Spare { leaf, source, epoch }))?;
-            save(call, Root { next_leaf: leaf + 1, ..root })?;
+            save(call, Root { next_leaf: increment(leaf)?, ..root })?;
             return Ok(Reply::Allocated(leaf));
         }
         RootWrite::Publish { right, at, high } => publish(call, right, at, high)?,

@@ -8,6 +8,7 @@ use types::{Error, Result, limits};
 
 use super::{
     format::{DIRTY, ENTRY, Leaf, LeafId, Split, State, TOKEN, Usage, check_key, decode_stored, prefixed, tokens_from},
+    invariants::increment,
     leaf::{Budget, Records, is_above, page_from, save, store},
     messages::{Reply, Transfer},
 };
@@ -38,7 +39,7 @@ pub(super) fn begin(
     if leaf.state != State::Live || leaf.epoch != epoch {
         return Ok(Reply::Refused);
     }
-    leaf.epoch += 1;
+    leaf.epoch = increment(leaf.epoch)?;
     let point = match hint {
         _ if !leaf.usage.reaches(&leaf.settings, 1) => None,
         Some(hint) => tail(call, &leaf, hint)?.map_or_else(|| middle(call, &leaf), |point| Ok(Some(point)))?,
