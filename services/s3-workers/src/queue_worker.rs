@@ -51,15 +51,15 @@ impl<C: Send + Sync + 'static> Worker for QueueWorker<C> {
                 return Ok(Progress::Idle(POLL_INTERVAL));
             }
             let first = within(POLL_INTERVAL, self.running.join_next()).await.flatten();
-            let mut outcome = Ok(Progress::Busy);
+            let mut failure = None;
             for ended in first.into_iter().chain(std::iter::from_fn(|| self.running.try_join_next())) {
                 if let Err(error) = ended.unwrap_or_else(|error| Err(Error::internal(error.to_string())))
-                    && let Err(error) = std::mem::replace(&mut outcome, Err(error))
+                    && let Some(error) = failure.replace(error)
                 {
                     tracing::warn!(%error, worker = self.name, "background work failed");
                 }
             }
-            outcome
+            Ok(failure.map_or(Progress::Busy, Progress::TaskFailed))
         })
     }
 

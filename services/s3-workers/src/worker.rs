@@ -24,12 +24,14 @@ const BACKOFF_MAX: Duration = Duration::from_secs(30);
 pub(crate) const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 
 /// When a worker needs its next step.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Progress {
     /// At once.
     Busy,
     /// After this pause.
     Idle(Duration),
+    /// After the shortest back-off. One of many tasks failed, which must not slow down the others.
+    TaskFailed(Error),
     /// Never.
     Done,
 }
@@ -63,15 +65,16 @@ impl Status {
     /// Returns the pause before the next step, or `None` if the worker is done.
     fn record(&mut self, outcome: Result<Progress>) -> Option<Duration> {
         let earlier_errors = std::mem::take(&mut self.consecutive_errors);
+        let doublings = if outcome.is_err() { earlier_errors } else { 0 };
         let (state, wait) = match outcome {
             Ok(Progress::Busy) => ("busy", Some(Duration::ZERO)),
             Ok(Progress::Idle(wait)) => ("idle", Some(wait)),
             Ok(Progress::Done) => ("done", None),
-            Err(error) => {
+            Ok(Progress::TaskFailed(error)) | Err(error) => {
                 (self.errors, self.consecutive_errors) = (self.errors + 1, earlier_errors.saturating_add(1));
                 (self.last_error, self.last_error_ms) = (Some(error.message), Some(wall_clock_milliseconds()));
                 let jitter = Duration::from_millis(random().unwrap_or(0) % 250);
-                ("backoff", Some((BACKOFF_MIN * 2_u32.saturating_pow(earlier_errors)).min(BACKOFF_MAX) + jitter))
+                ("backoff", Some((BACKOFF_MIN * 2_u32.saturating_pow(doublings)).min(BACKOFF_MAX) + jitter))
             }
         };
         self.state = state;
@@ -133,7 +136,7 @@ async fn supervise(mut worker: Box<dyn Worker>, statuses: Statuses, mut stop: wa
         };
         let Some(outcome) = outcome else { break };
         let outcome = outcome.unwrap_or_else(|_| Err(Error::internal("the worker panicked")));
-        if let Err(error) = &outcome {
+        if let Ok(Progress::TaskFailed(error)) | Err(error) = &outcome {
             tracing::warn!(%error, worker = name, "background work failed");
             statuses.errors.with(name).increment();
         }
@@ -184,5 +187,14 @@ mod tests {
         supervisor.shutdown().await;
         let status = &statuses.list()["flaky"];
         assert_eq!((status.state, status.errors, status.last_error.as_deref()), ("stopped", 3, Some("failure 3")));
+    }
+
+    #[test]
+    fn failed_tasks_do_not_slow_down_their_queue() {
+        let mut status = Status::default();
+        for _ in 0..10 {
+            assert!(status.record(Ok(Progress::TaskFailed(Error::retry("planted")))).unwrap() < 2 * BACKOFF_MIN);
+        }
+        assert_eq!(status.errors, 10);
     }
 }
