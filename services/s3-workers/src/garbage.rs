@@ -26,6 +26,7 @@ use s3_store::{
     },
     queue::{LEASE_MS, Next, Queue},
 };
+use serde_json::Value;
 use telemetry::Counter;
 
 /// The grace period while space is short. A download has pinned its data after 15 s.
@@ -219,13 +220,17 @@ impl<'a> Collection<'a> {
         futures::future::join_all(runs).await.into_iter().collect::<Result<()>>().map(|()| true)
     }
 
+    /// Whether a pool of S3 has used 80 % of its space or quota. A gateway's key may run `df`, but not `health`.
     async fn is_space_short(&self) -> Result<bool> {
-        let reply = self.storage.cluster.command_line(&["health"], "").await?;
-        let health: serde_json::Value = serde_json::from_slice(&reply.output)
-            .map_err(|error| client::Error::internal(format!("parse the cluster's health: {error}")))?;
-        Ok(["OSD_NEARFULL", "OSD_BACKFILLFULL", "OSD_FULL", "POOL_FULL"]
-            .iter()
-            .any(|check| !health["checks"][check].is_null()))
+        let usage: Value = self.storage.cluster.command_as("df", client::CommandArguments::new()).await?;
+        let own = self.storage.pool_ids();
+        let is_short = |pool: &Value| {
+            let [stored, available, quota] =
+                ["stored", "max_avail", "quota_bytes"].map(|name| pool["stats"][name].as_u64().unwrap_or(0));
+            let room = if quota == 0 { available } else { available.min(quota.saturating_sub(stored)) };
+            own.iter().any(|id| pool["id"] == id.0) && room <= stored / 4
+        };
+        Ok(usage["pools"].as_array().is_some_and(|pools| pools.iter().any(is_short)))
     }
 
     /// Removes all garbage that exists now.
