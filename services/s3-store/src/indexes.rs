@@ -20,8 +20,6 @@ use crate::outbox::{Outbox, Outboxes};
 
 /// How long an index stays open without being used.
 const IDLE_TIME: Duration = Duration::from_secs(120);
-/// How long [`OpenIndex::recent_usage`] may miss the writes of other gateways.
-const USAGE_AGE_MAX: Duration = Duration::from_secs(5);
 /// Consecutive overwrites after which the next PUT is expected to be one too.
 const OVERWRITES_MIN: u8 = 4;
 
@@ -97,9 +95,9 @@ impl OpenIndex {
         Ok(unsigned(counters))
     }
 
-    pub async fn recent_usage(&self) -> Result<(u64, u64)> {
+    pub async fn recent_usage(&self, age_max: Duration) -> Result<(u64, u64)> {
         if let Some((read, counters)) = &mut *self.cached_usage() {
-            if boot_clock_now().since(*read) < USAGE_AGE_MAX {
+            if boot_clock_now().since(*read) < age_max {
                 return Ok(unsigned(*counters));
             }
             // Concurrent requests use the old value while this one reads the leaves.

@@ -1,6 +1,6 @@
 //! One process's handle on everything that S3 stores in a cluster.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use client::{
@@ -181,10 +181,10 @@ impl Storage {
         })
     }
 
-    /// A bucket's usage, which may lack the last five seconds of other gateways' writes.
-    pub async fn recent_usage(&self, bucket: &BucketInfo) -> Result<(u64, u64)> {
+    /// A bucket's usage, which may lack the last `age_max` of other gateways' writes.
+    pub async fn recent_usage(&self, bucket: &BucketInfo, age_max: Duration) -> Result<(u64, u64)> {
         match bucket.index_name() {
-            Some(name) => self.indexes.open(&name).await?.recent_usage().await,
+            Some(name) => self.indexes.open(&name).await?.recent_usage(age_max).await,
             None => self.usage(bucket).await,
         }
     }

@@ -36,7 +36,7 @@ fn plus(one: Usage, other: Usage) -> Usage {
 struct Account {
     /// The writes in progress, in the order of their arrival, with the names of their buckets.
     reserved: Mutex<BTreeMap<u64, (String, Usage)>>,
-    /// With the time of the listing. Concurrent writes share one listing and one reading of the counters.
+    /// With the time at which the reading of their counters ended. The writes that waited for it share its result.
     buckets: tokio::sync::Mutex<Option<(Time, Vec<BucketInfo>)>>,
 }
 
@@ -51,17 +51,19 @@ impl Account {
         let is_current = |(at, buckets): &(Time, Vec<BucketInfo>)| {
             boot_clock_now().since(*at) < CACHE_LIFETIME && buckets.iter().any(|bucket| bucket.id == target.id)
         };
-        if !cached.as_ref().is_some_and(is_current) {
-            *cached = Some((boot_clock_now(), storage.buckets.list_records(Some(&target.owner)).await?));
-        }
-        let (mut sum, buckets) = ((0, 0), cached.as_ref().map_or(&[][..], |(_, buckets)| buckets));
+        let (read, buckets, age_max) = match cached.take().filter(is_current) {
+            Some((read, buckets)) => (Some(read), buckets, Duration::MAX),
+            None => (None, storage.buckets.list_records(Some(&target.owner)).await?, Duration::ZERO),
+        };
+        let mut sum = (0, 0);
         for buckets in buckets.chunks(READS_AT_ONCE) {
             let reads: Vec<_> = buckets
                 .iter()
-                .map(|bucket| async move { unless_missing(storage.recent_usage(bucket).await) })
+                .map(|bucket| async move { unless_missing(storage.recent_usage(bucket, age_max).await) })
                 .collect();
             sum = try_join_all(reads).await?.into_iter().flatten().fold(sum, plus);
         }
+        *cached = Some((read.unwrap_or_else(boot_clock_now), buckets));
         Ok(sum)
     }
 }
@@ -134,7 +136,7 @@ impl Quotas {
                 let ahead = reservation.ahead(name);
                 let used = match name {
                     None => reservation.account.usage(storage, bucket).await,
-                    Some(_) => match storage.recent_usage(bucket).await {
+                    Some(_) => match storage.recent_usage(bucket, CACHE_LIFETIME).await {
                         Ok(used) if check(quota, holder, used, added).is_err() => storage.usage(bucket).await,
                         used => used,
                     },
