@@ -104,7 +104,7 @@ impl Throttle {
         true
     }
 
-    /// Charges a write before its bytes move. Refuses it if concurrent writes have exhausted a limit since its admission.
+    /// Charges a write before its bytes move. Refuses it if concurrent writes have exhausted a limit.
     pub fn charge(
         &self,
         caller: &Identity,

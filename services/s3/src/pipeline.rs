@@ -192,8 +192,8 @@ impl Pipeline {
         response
     }
 
-    /// Returns when a request has received nothing for [`STALL_MAX`] and the cluster has an outage. A cluster that is only
-    /// slow fails no request.
+    /// Returns when a request has received nothing for [`STALL_MAX`] and the cluster has an outage. A cluster that is
+    /// only slow fails no request.
     async fn stalled(&self, exchange: &Exchange, received: &AtomicU64) -> S3Error {
         loop {
             let before = received.load(Ordering::Relaxed);

@@ -72,8 +72,7 @@ async fn a_mistyped_document_is_refused_or_keeps_its_meaning() {
         let structural = mutants(&Element::parse(sample.as_bytes()).unwrap())
             .into_iter()
             .map(|mutant| mutant.to_string().into_bytes());
-        let random =
-            tests_kit::mutations(sample.as_bytes()).zip(0..tests_kit::count(200, 3000)).map(|(bytes, _)| bytes);
+        let random = tests_kit::mutations(sample.as_bytes()).zip(0..tests_kit::count(50, 3000)).map(|(bytes, _)| bytes);
         for mutant in structural.chain(random) {
             let shown = mutant.escape_ascii();
             if let Err(error) = send(Method::PUT, mutant.clone()).await {

@@ -1,7 +1,7 @@
 //! The schemas of all request documents that the gateway implements.
 //!
-//! The protocol library skips unknown elements, attributes and stray text, and reads a number only up to its first other
-//! character. It does check the root's name, required elements, booleans and dates, so those are not repeated here.
+//! The protocol library skips unknown elements, attributes and stray text, and reads only the leading digits of a
+//! number. It does check the root's name, required elements, booleans and dates, so those are not repeated here.
 
 use self::Content::{Group, Integer, Refused, Text};
 use super::Element;

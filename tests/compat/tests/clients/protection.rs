@@ -36,7 +36,7 @@ async fn minio_client_restic_with_a_role_and_vault_work() -> Result<()> {
 }
 
 #[tokio::test]
-#[ignore = "installs a provider of 800 MB, which takes seconds for each start"]
+#[ignore = "installs a very large provider, which takes seconds for each start"]
 async fn opentofu_applies_plans_no_change_and_destroys() -> Result<()> {
     check_with(&["opentofu", "terraform-provider-aws"], &["opentofu"]).await
 }
