@@ -166,9 +166,10 @@ impl Task {
             Ok(pools) => pools,
             Err(error) => return self.report_damage(&volume, &error),
         };
-        // The objects of a removed volume may already be partly deleted.
+        // The objects of a removed volume may already be partly deleted. A dropped handle closes the status.
         while let Err(error) = self.serve(&volume, pools.clone(), &mut inputs).await
             && !self.assignment.borrow().volume.is_removed
+            && !self.status.is_closed()
         {
             self.report_damage(&volume, &error);
             self.await_repair(&pools, &error, &mut inputs).await;
