@@ -186,6 +186,7 @@ fn work<'a>(
         let scheme = if extensions.certificate.is_some() { "https" } else { "http" };
         let url = dashboard.url.clone().unwrap_or_else(|| format!("{scheme}://{address}/"));
         tracing::info!(url, "serving the dashboard");
+        let (clock, key) = (cluster.clock().await?, session_key(&config, &cluster).await?);
         let site = Arc::new(Site::new(
             Arc::clone(board),
             cluster.clone(),

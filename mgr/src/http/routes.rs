@@ -14,7 +14,7 @@ use axum::{
     },
     routing::{get, post},
 };
-use client::{Cluster, ClusterKey, DashboardUser, ErrorKind};
+use client::{Cluster, ClusterClock, ClusterKey, DashboardUser, ErrorKind};
 use futures::{Stream, StreamExt, stream};
 use serde::Deserialize;
 use telemetry::clock::{boot_clock_now, instant_of};
@@ -57,10 +57,10 @@ pub(crate) struct Site {
 }
 
 impl Site {
-    pub fn new(board: Arc<Board>, cluster: Cluster, key: &ClusterKey, own_url: String) -> Self {
+    pub fn new(board: Arc<Board>, cluster: Cluster, clock: ClusterClock, key: &ClusterKey, own_url: String) -> Self {
         Self {
             board,
-            accounts: Accounts::new(cluster.clone(), key, own_url.starts_with("https:")),
+            accounts: Accounts::new(cluster.clone(), clock, key, own_url.starts_with("https:")),
             cluster,
             uploads: Semaphore::new(UPLOADS_MAX),
             own_url,

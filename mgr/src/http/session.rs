@@ -13,10 +13,9 @@ use std::{
 };
 
 use axum::http::{HeaderMap, header};
-use client::{Cluster, ClusterKey, DashboardUser, Error, PasswordHash, Result};
+use client::{Cluster, ClusterClock, ClusterKey, DashboardUser, Error, PasswordHash, Result};
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
-use telemetry::clock::wall_clock_milliseconds;
 
 use crate::{
     inquiries::within,
@@ -91,7 +90,8 @@ impl Signer {
     }
 
     fn admits(&self, claim: &Claim, password: &PasswordHash, now_ms: u64) -> bool {
-        now_ms < claim.expires_ms
+        // A session from the future was issued while a clock was ahead. The minute allows for another manager's reading.
+        (now_ms + 1..=now_ms + (SESSION_SECONDS + 60) * 1000).contains(&claim.expires_ms)
             && self.sign(&claim.user, claim.expires_ms, password.fingerprint()).verify_slice(&claim.inner).is_ok()
     }
 }
@@ -99,6 +99,7 @@ impl Signer {
 /// Checks sessions against cached accounts, so that open pages keep working while the monitors are unreachable.
 pub(crate) struct Accounts {
     cluster: Cluster,
+    clock: ClusterClock,
     signer: Signer,
     is_https: bool,
     cached: Mutex<BTreeMap<String, DashboardUser>>,
@@ -106,8 +107,15 @@ pub(crate) struct Accounts {
 }
 
 impl Accounts {
-    pub(super) fn new(cluster: Cluster, key: &ClusterKey, is_https: bool) -> Self {
-        Self { cluster, signer: Signer::new(key), is_https, cached: Mutex::default(), sign_outs: Mutex::default() }
+    pub(super) fn new(cluster: Cluster, clock: ClusterClock, key: &ClusterKey, is_https: bool) -> Self {
+        Self {
+            cluster,
+            clock,
+            signer: Signer::new(key),
+            is_https,
+            cached: Mutex::default(),
+            sign_outs: Mutex::default(),
+        }
     }
 
     /// Reads an account from the monitors.
@@ -178,7 +186,7 @@ impl Accounts {
             return None;
         }
         let user = lock(&self.cached).get(&claim.user).cloned();
-        user.filter(|user| self.signer.admits(claim, &user.password, wall_clock_milliseconds()))
+        user.filter(|user| self.signer.admits(claim, &user.password, self.clock.now().latest_ms()))
     }
 
     /// The user of a request's session. With `is_privileged`, the cached account is not trusted.
@@ -192,7 +200,7 @@ impl Accounts {
 
     /// The value of `Set-Cookie` that starts a session for this user, or ends the session.
     pub(super) fn cookie(&self, user: Option<&DashboardUser>) -> String {
-        let value = user.map(|user| self.signer.issue(&user.name, &user.password, wall_clock_milliseconds()));
+        let value = user.map(|user| self.signer.issue(&user.name, &user.password, self.clock.now().latest_ms()));
         let (age, secure) =
             (if user.is_some() { SESSION_SECONDS } else { 0 }, if self.is_https { "; Secure" } else { "" });
         format!("{COOKIE}={}; Path=/; HttpOnly; SameSite=Strict; Max-Age={age}{secure}", value.unwrap_or_default())
@@ -219,6 +227,7 @@ mod tests {
         let (claim, end_ms) = (signer.claim(&value).unwrap(), 1000 + 12 * 3600 * 1000);
         assert!(signer.admits(&claim, &password, 1001) && signer.admits(&claim, &password, end_ms - 1));
         assert!(!signer.admits(&claim, &password, end_ms));
+        assert!(!signer.admits(&signer.claim(&signer.issue("ada", &password, 100_000)).unwrap(), &password, 1000));
         assert!(!signer.admits(&claim, &PasswordHash::of("another horse").unwrap(), 1001));
         assert!(Signer::new(&ClusterKey([2; 32])).claim(&value).is_none());
         let (other_user, later) = (value.replacen("ada", "admin", 1), value.replacen(":4", ":5", 1));
