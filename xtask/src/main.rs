@@ -115,6 +115,7 @@ fn run(word: Word, root: &Path) -> Result<()> {
         Word::Sim(sitting) => simulator::sit(root, &sitting),
         Word::Replay(replay) => simulator::replay(root, &replay),
         Word::Release => {
+            api::check(root)?;
             println!("{}", release::ship(root)?.display());
             Ok(())
         }
