@@ -45,8 +45,9 @@ pub fn host(arguments: &fleet::Host) -> ExitCode {
         }
         HostVerb::Maintenance(Maintenance::Exit(Named { host })) => {
             // The quorum may depend on this host's monitor. `connected` reports a missing configuration.
-            if let Ok(config) = Config::find(arguments.connection.config.as_deref())
-                && let Err(error) = hosts::leave_maintenance_locally(&config.with_file_name("."), host)
+            if let Ok(config) =
+                Config::find(arguments.connection.config.as_deref()).and_then(|path| Config::load(&path))
+                && let Err(error) = hosts::leave_maintenance_locally(&config, host)
             {
                 say(&format!("the daemons start only when the monitors reply: {error:#}"));
             }

@@ -63,5 +63,9 @@ pub(super) async fn rotate_own_key(cluster: &client::Cluster, entity: &str, path
             .map_err(|error| client::Error::invalid(format!("cannot write {}: {error}", path.display())))?,
         Err(_) => {}
     }
-    cluster.rotate_own_key(entity, path).await
+    match cluster.rotate_own_key(entity, path).await {
+        // A key may be allowed only the one-step command.
+        Err(error) if error.kind == client::ErrorKind::Denied => Ok(false),
+        outcome => outcome,
+    }
 }

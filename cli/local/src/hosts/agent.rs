@@ -11,8 +11,8 @@ use tokio::time::{Interval, MissedTickBehavior};
 use types::Time;
 
 use super::{
-    Assignment, DaemonStatus, HostRole, HostState, HostStatus, Managed, Request, cluster_key, enroll, host_entity,
-    inventory,
+    Assignment, DaemonStatus, HostRole, HostState, HostStatus, Managed, Request, SYSTEM_DIRECTORY, cluster_key, enroll,
+    host_entity, inventory,
     planner::{assign_roles, raise_redundancy, repeat_while_leading},
     prepare_daemon,
     records::{Record, monitor_at, send_request},
@@ -100,17 +100,20 @@ pub(super) fn managed(folder: &Folder) -> Result<Managed> {
     folder.managed().cloned().with_context(missing)
 }
 
-/// Makes the agent start the daemons without waiting for a quorum, if `data` is the directory of `host` and that host is
-/// in maintenance. The agent updates the host's request once the monitors reply.
-pub fn leave_maintenance_locally(data: &Path, host: &str) -> Result<()> {
-    if !data.join("agent.lock").exists() {
-        return Ok(());
+/// Makes the agent start the daemons without waiting for a quorum, if this machine is `host` of the configured cluster and
+/// is in maintenance. The agent updates the host's request once the monitors reply.
+pub fn leave_maintenance_locally(config: &Config, host: &str) -> Result<()> {
+    for data in
+        [&config.folder, Path::new(SYSTEM_DIRECTORY)].into_iter().filter(|data| data.join("agent.lock").exists())
+    {
+        let folder = Folder::snapshot(&data.join("."))?;
+        let is_named = folder.config().cluster == config.cluster && folder.joined_as() == Some(host);
+        if is_named && managed(&folder)?.state == HostState::Maintenance {
+            let marker = folder.path().join(LEAVING_MAINTENANCE);
+            return std::fs::write(&marker, "").with_context(|| format!("write {}", marker.display()));
+        }
     }
-    let folder = Folder::snapshot(data)?;
-    if folder.joined_as() != Some(host) || managed(&folder)?.state != HostState::Maintenance {
-        return Ok(());
-    }
-    std::fs::write(data.join(LEAVING_MAINTENANCE), "").with_context(|| format!("write to {}", data.display()))
+    Ok(())
 }
 
 pub(super) fn is_leaving_maintenance(folder: &Folder) -> bool {
@@ -174,7 +177,9 @@ async fn synchronize(data: &Path, program: &Path) {
                 if managed(&folder)?.state != HostState::Maintenance {
                     std::fs::remove_file(data.join(LEAVING_MAINTENANCE)).context("finish leaving maintenance")?;
                 } else if request.state == HostState::Maintenance {
-                    send_request(&cluster, host, |request| request.state = HostState::Active).await?;
+                    let leave =
+                        |request: &mut Request| (request.state, request.unset_noout) = (HostState::Active, true);
+                    send_request(&cluster, host, leave).await?;
                     return Ok(Some(cluster));
                 }
             }

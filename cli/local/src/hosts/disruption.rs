@@ -10,12 +10,7 @@ use client::Cluster;
 use telemetry::clock::boot_clock_now;
 use types::{Time, Uuid};
 
-use super::{
-    Host, HostState, Request, list_hosts,
-    operations::wait_until,
-    planner::quorum_names,
-    records::{list_keys, send_request},
-};
+use super::{Host, HostState, list_hosts, operations::wait_until, planner::quorum_names, records::list_keys};
 use crate::{folder::random_bytes, launch::Progress, monitor_commands::command};
 
 const CLAIM_PREFIX: &str = "host-planner/claim/";
@@ -24,16 +19,15 @@ const HOLD_MAX: Duration = Duration::from_secs(20);
 /// When another command removes a claim, counted on that command's clock.
 const ABANDONED_AFTER: Duration = Duration::from_secs(40);
 
-/// Waits until no other host is stopping and `obstacle` finds none, and then changes the host's request.
-/// Returns the number of the new request.
-pub(super) async fn request_stop(
+/// Waits until no other host is stopping and `obstacle` finds none, and then lets `send` change the host's request.
+pub(super) async fn request_stop<T>(
     cluster: &Cluster,
     host: &str,
     obstacle: impl AsyncFn() -> Result<Option<String>>,
-    change: impl Fn(&mut Request),
+    mut send: impl AsyncFnMut() -> Result<T>,
     say: Progress<'_>,
-) -> Result<u64> {
-    let (mut first_seen, mut number) = (BTreeMap::new(), None);
+) -> Result<T> {
+    let (mut first_seen, mut sent) = (BTreeMap::new(), None);
     let any_obstacle = async || match other_stopping_host(cluster, host).await? {
         Some(other) => Ok(Some(format!("host {other} is stopping daemons"))),
         None => obstacle().await,
@@ -50,7 +44,7 @@ pub(super) async fn request_stop(
             }
             let cause = any_obstacle().await?;
             if cause.is_none() {
-                number = Some(send_request(cluster, host, &change).await?);
+                sent = Some(send().await?);
             }
             Ok(cause)
         };
@@ -61,7 +55,7 @@ pub(super) async fn request_stop(
         outcome.unwrap_or_else(|_| Ok(Some("the monitors did not reply in time".to_owned())))
     };
     wait_until(say, attempt).await?;
-    number.context("the request was not sent")
+    sent.context("the request was not sent")
 }
 
 /// Writes the claim, and returns whether it is the only one. The lowest claim waits for the others to be withdrawn.

@@ -98,6 +98,19 @@ async fn set_noout(cluster: &Cluster, host: &Host, prefix: &str) -> Result<()> {
     Ok(())
 }
 
+async fn set_state(cluster: &Cluster, name: &str, state: HostState) -> Result<u64> {
+    send_request(cluster, name, |request| (request.state, request.unset_noout) = (state, false)).await
+}
+
+/// Unsets `noout` for the hosts whose agents have ended a maintenance, because an agent may not.
+pub(super) async fn finish_maintenance(cluster: &Cluster, hosts: &[Host]) -> Result<()> {
+    for host in hosts.iter().filter(|host| host.request.unset_noout) {
+        set_noout(cluster, host, "osd unset-group").await?;
+        send_request(cluster, &host.name, |request| request.unset_noout = false).await?;
+    }
+    Ok(())
+}
+
 /// Waits until the agent has applied request `number`, and all its daemons run or all are stopped.
 async fn wait_for_daemons(cluster: &Cluster, name: &str, number: u64, say: Progress<'_>) -> Result<()> {
     let obstacle = async || {
@@ -126,8 +139,11 @@ pub async fn enter_maintenance(cluster: &Cluster, name: &str, say: Progress<'_>)
             None => Ok(None),
         }
     };
-    let number = request_stop(cluster, name, obstacle, |request| request.state = HostState::Maintenance, say).await?;
-    set_noout(cluster, &host, "osd set-group").await?;
+    let send = async || {
+        set_noout(cluster, &host, "osd set-group").await?;
+        set_state(cluster, name, HostState::Maintenance).await
+    };
+    let number = request_stop(cluster, name, obstacle, send, say).await?;
     wait_for_daemons(cluster, name, number, say).await
 }
 
@@ -135,7 +151,7 @@ pub async fn enter_maintenance(cluster: &Cluster, name: &str, say: Progress<'_>)
 pub async fn exit_maintenance(cluster: &Cluster, name: &str, say: Progress<'_>) -> Result<()> {
     let host = load_host(cluster, name).await?;
     check_state(&host, &[HostState::Maintenance, HostState::Active])?;
-    let number = send_request(cluster, name, |request| request.state = HostState::Active).await?;
+    let number = set_state(cluster, name, HostState::Active).await?;
     // First, so that an OSD whose disk did not return is marked out in the usual way.
     set_noout(cluster, &host, "osd unset-group").await?;
     wait_for_daemons(cluster, name, number, say).await

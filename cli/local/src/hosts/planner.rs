@@ -12,6 +12,7 @@ use super::{
     agent::{Repeating, SYNC_INTERVAL},
     cluster_key::monitor_config,
     list_hosts,
+    operations::finish_maintenance,
     placement::{Site, plan_roles},
     records::Record,
 };
@@ -67,6 +68,7 @@ pub(super) async fn assign_roles(cluster: &Cluster) -> Result<()> {
             host.assignment.store(cluster, &host.name).await?;
         }
     }
+    finish_maintenance(cluster, &hosts).await?;
     set_device_classes(cluster, &hosts).await?;
     change_monitors(cluster, &hosts).await
 }

@@ -166,6 +166,9 @@ pub struct Request {
     pub restart: BTreeMap<String, i32>,
     /// The CRUSH weights that the OSDs had before the drain, as text.
     pub weights: BTreeMap<String, String>,
+    /// Whether the planner must still unset the host's `noout` flag after a maintenance.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub unset_noout: bool,
 }
 
 /// The roles that the planner has given a host.

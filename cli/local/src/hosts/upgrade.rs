@@ -148,9 +148,12 @@ pub async fn upgrade(cluster: &Cluster, accept_downtime: bool, say: Progress<'_>
     }
     let mut restarted = 0;
     while let Some(step) = steps_of(&list_hosts(cluster).await?).into_iter().next() {
-        let before = cluster.refresh_map().await?.epoch;
         let obstacle = async || obstacle_to_step(cluster, &step, accept_downtime).await;
-        request_stop(cluster, &step.host, obstacle, |request| request.restart.clone_from(&step.daemons), say).await?;
+        let send = async || {
+            let before = cluster.refresh_map().await?.epoch;
+            send_request(cluster, &step.host, |request| request.restart.clone_from(&step.daemons)).await.map(|_| before)
+        };
+        let before = request_stop(cluster, &step.host, obstacle, send, say).await?;
         say(&format!("restarting {}", step.describe()));
         // A daemon that fails soon after its start must stop the upgrade, so the new process has to last.
         let (mut last, mut unchanged) = (BTreeMap::new(), 0);
