@@ -397,6 +397,15 @@ pub fn changed_part() -> ChangedPart {
     }
 }
 
+/// A part of a whole object without its holes: the base is zero, and the part's last byte is always sent.
+fn sparse_part() -> ChangedPart {
+    ChangedPart {
+        base: LogVersion::ZERO,
+        extents: vec![Extent { offset: 4096, length: 1023 }, Extent { offset: 16_383, length: 1 }],
+        part: PushChunk { data_offset: 0, omap_after: Vec::new(), omap: BTreeMap::new(), ..push_chunk() },
+    }
+}
+
 pub fn pg_message(body: PgBody) -> Message {
     Message::Pg(Box::new(PgMessage {
         pg: pg(),
@@ -484,6 +493,7 @@ fn pg_bodies() -> Vec<(&'static str, PgBody)> {
             },
         ),
         ("push_changes", PgBody::PushChanges(Box::new(changed_part()))),
+        ("push_without_holes", PgBody::PushChanges(Box::new(sparse_part()))),
         ("changes_unusable", PgBody::ChangesUnusable { object: object_id(), version: version(10) }),
         ("push", PgBody::Push(Box::new(push_chunk()))),
         (
