@@ -136,9 +136,24 @@ impl RecoveryHandler<'_> {
             .salvages
             .open
             .extract_if(.., |_, salvage| salvage.sent_at.is_some_and(|at| at <= sent_before));
-        for (_, salvage) in late.collect::<Vec<_>>() {
-            self.advance_salvage(salvage);
+        for (number, salvage) in late.collect::<Vec<_>>() {
+            let Some((peer, extent)) = self.salvage_source(&salvage).zip(salvage.ranges.last().copied()) else {
+                self.advance_salvage(salvage);
+                continue;
+            };
+            // The number stays, so that a slow disk's reply to the earlier request still counts.
+            let (object, version) = (salvage.object.clone(), salvage.version);
+            self.recovery.salvages.open.insert(number, Salvage { sent_at: Some(self.out.now), ..salvage });
+            let read = ShardRead { number, object, version, extent, extents_only: false };
+            self.out.send(self.view, peer, PgBody::ShardRead(read));
         }
+    }
+
+    /// The next peer to ask for the current block. Only a replica of release 3 or later replies.
+    fn salvage_source(&self, salvage: &Salvage) -> Option<PeerId> {
+        let with_copy = self.peers.iter().filter(|(_, peer)| peer.info.history.epoch_created > Epoch::ZERO);
+        let source = with_copy.map(|(id, _)| *id).find(|id| !salvage.failed.contains(id));
+        source.filter(|_| self.view.map.daemons_support(Release::THIRD))
     }
 
     fn advance_salvage(&mut self, mut salvage: Salvage) {
@@ -151,14 +166,10 @@ impl RecoveryHandler<'_> {
                 let number = self.recovery.salvages.wait(Salvage { sent_at: None, ..salvage });
                 return self.out.read(vec![StoreRead::Stored { object, extent }], Pending::Salvage(number));
             }
-            // Only a replica of release 3 or later replies.
-            let mut sources = self.peers.iter().filter(|(_, peer)| {
-                peer.info.history.epoch_created > Epoch::ZERO && self.view.map.daemons_support(Release::THIRD)
-            });
-            if let Some((peer, _)) = sources.find(|(peer, _)| !salvage.failed.contains(peer)) {
+            if let Some(peer) = self.salvage_source(&salvage) {
                 let number = self.recovery.salvages.wait(Salvage { sent_at: Some(self.out.now), ..salvage });
                 let read = ShardRead { number, object, version, extent, extents_only: false };
-                return self.out.send(self.view, *peer, PgBody::ShardRead(read));
+                return self.out.send(self.view, peer, PgBody::ShardRead(read));
             }
             salvage.lost_blocks += 1;
             salvage.next_range();
