@@ -72,6 +72,9 @@ async fn begin_removal(location: &Location) -> Result<Option<Header>> {
     }
     // An image that cannot be opened loses its snapshots here. The others only free the removed ones.
     let is_lost = !header.snapshots.is_empty() && has_lost_pool(location, &header).await?;
+    if is_lost {
+        check_unused(location).await?;
+    }
     header = remove_snapshots(location, &header, |_| is_lost).await?;
     let mut without_mirror = header.clone();
     without_mirror.snapshots.retain(|snapshot| {
@@ -84,11 +87,7 @@ async fn begin_removal(location: &Location) -> Result<Option<Header>> {
         ));
     }
     without_mirror.check_no_snapshots()?;
-    if let Some(watcher) = location.users().await?.first() {
-        let (client, seconds) = (watcher.client, watcher.timeout_ms.div_ceil(1000));
-        let message = format!("client.{client} has the image open; if that client has crashed, retry in {seconds} s");
-        return Err(Error::coded(ErrorCode::Busy, message));
-    }
+    check_unused(location).await?;
     if let Some(owner) = header.owner() {
         match location.break_lock(owner).await {
             // If there is a new owner, the next change fails.
@@ -100,6 +99,15 @@ async fn begin_removal(location: &Location) -> Result<Option<Header>> {
     location.change(&Change::BeginRemoval).await?;
     location.announce().await;
     Ok(location.try_read().await?.map(|(header, _)| header))
+}
+
+async fn check_unused(location: &Location) -> Result<()> {
+    if let Some(watcher) = location.users().await?.first() {
+        let (client, seconds) = (watcher.client, watcher.timeout_ms.div_ceil(1000));
+        let message = format!("client.{client} has the image open; if that client has crashed, retry in {seconds} s");
+        return Err(Error::coded(ErrorCode::Busy, message));
+    }
+    Ok(())
 }
 
 async fn has_lost_pool(location: &Location, header: &Header) -> Result<bool> {
