@@ -146,6 +146,7 @@ impl Session {
             Call::File(_, FileCall::Flush { .. }) => OnKill::Detach,
             _ => OnKill::Cancel,
         };
+        let errno = interruption_error(&call);
         let (session, interrupt) = (Arc::clone(self), CancellationToken::new());
         let signal = interrupt.clone();
         let work = async move { session.requests.serve(header, call, &signal).await };
@@ -155,15 +156,29 @@ impl Session {
         }
         self.waiting().insert(header.unique, interrupt.clone());
         let waiting = Waiting { session: Arc::clone(self), unique: header.unique, outcome: Err(Errno::EIO) };
-        tokio::spawn(finish(waiting, work, killed(header, interrupt, on_kill), on_kill));
+        tokio::spawn(finish(waiting, work, killed(header, interrupt, on_kill).map(move |()| errno), on_kill));
     }
 }
 
-async fn finish(waiting: Waiting, mut work: BoxFuture<'static, Result<Bytes>>, killed: impl Future, on_kill: OnKill) {
+/// A synchronous append waits with its data already buffered. After `EINTR`, a program would append the data again.
+fn interruption_error(call: &Call) -> Errno {
+    const SYNC_APPEND: i32 = libc::O_APPEND | libc::O_DSYNC;
+    match call {
+        Call::File(_, FileCall::Write { flags, .. }) if *flags & SYNC_APPEND == SYNC_APPEND => Errno::EIO,
+        _ => Errno::EINTR,
+    }
+}
+
+async fn finish(
+    waiting: Waiting,
+    mut work: BoxFuture<'static, Result<Bytes>>,
+    killed: impl Future<Output = Errno>,
+    on_kill: OnKill,
+) {
     tokio::select! {
         biased;
         outcome = &mut work => return waiting.reply(outcome),
-        _ = killed, if on_kill != OnKill::Finish => waiting.reply(Err(Errno::EINTR)),
+        errno = killed, if on_kill != OnKill::Finish => waiting.reply(Err(errno)),
     }
     if on_kill == OnKill::Detach
         && let Err(errno) = work.await
@@ -187,5 +202,19 @@ async fn killed(header: Header, interrupt: CancellationToken, on_kill: OnKill) {
         if Caller::find(header.thread).map_or(Instant::now() >= deadline, |caller| caller.is_killed()) {
             return;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_interrupted_synchronous_append_is_not_repeated() {
+        let errors = [libc::O_APPEND | libc::O_SYNC, libc::O_APPEND, libc::O_SYNC].map(|flags| {
+            let (data, route) = (Bytes::new(), Route::Direct);
+            interruption_error(&Call::File(1, FileCall::Write { offset: 0, data, route, flags, clears_set_id: false }))
+        });
+        assert_eq!(errors, [Errno::EIO, Errno::EINTR, Errno::EINTR]);
     }
 }
