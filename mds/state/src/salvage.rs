@@ -23,6 +23,8 @@ pub struct Salvage {
     changes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
     sequence: u64,
     is_journal_lost: bool,
+    /// The leaf with the volume record has survived. The records of snapshots are next to that record.
+    has_volume_leaf: bool,
     highest_ino: Ino,
     volume: Volume,
     snapshots: Vec<Snapshot>,
@@ -76,6 +78,7 @@ impl Salvage {
         for (key, value) in entries {
             self.note_inos(&key, &value);
             if key.starts_with(RESIDENT_PREFIX) {
+                self.has_volume_leaf |= key == Key::Volume.encode();
                 self.changes.entry(key).or_insert(Some(value));
             }
         }
@@ -113,6 +116,9 @@ impl Salvage {
             self.report.add_problem("the volume record is lost, and with it all snapshots".to_owned());
             Volume { seed, ..Volume::default() }
         });
+        if !self.has_volume_leaf && self.volume.newest_snapshot > 0 {
+            self.report.add_problem("the leaf with the volume record is lost, with the snapshots it listed".to_owned());
+        }
         if newest.0 > self.volume.newest_snapshot {
             (self.volume.newest_snapshot, self.volume.newest_ids) = newest;
         }
@@ -186,5 +192,22 @@ impl Salvage {
         };
         self.report.add_problem(format!("inode {ino} has lost {lost}; its {} bytes are recovered", inode.size));
         Some((Key::Inode(ino).encode(), Some(format::encode(&inode))))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lost_snapshots_are_reported_although_the_journal_has_the_volume_record() {
+        let (key, value) = (Key::Volume.encode(), format::encode(&Volume { newest_snapshot: 1, ..Volume::default() }));
+        for (surviving, problems) in [(vec![(key.clone(), value.clone())], 0), (Vec::new(), 1)] {
+            let mut salvage = Salvage::new(Some(1), &[]);
+            salvage.changes.insert(key.clone(), Some(value.clone()));
+            salvage.visit(surviving);
+            assert!(salvage.plan(0).is_empty());
+            assert_eq!(salvage.report.problem_count, problems);
+        }
     }
 }
