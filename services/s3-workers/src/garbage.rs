@@ -228,7 +228,8 @@ impl<'a> Collection<'a> {
             let [stored, available, quota] =
                 ["stored", "max_avail", "quota_bytes"].map(|name| pool["stats"][name].as_u64().unwrap_or(0));
             let room = if quota == 0 { available } else { available.min(quota.saturating_sub(stored)) };
-            own.iter().any(|id| pool["id"] == id.0) && room <= stored / 4
+            // Without statistics, both sizes are zero.
+            own.iter().any(|id| pool["id"] == id.0) && stored > 0 && room <= stored / 4
         };
         Ok(usage["pools"].as_array().is_some_and(|pools| pools.iter().any(is_short)))
     }
