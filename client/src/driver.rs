@@ -122,7 +122,7 @@ impl Driver {
             state.callers.insert(queued.submission.handle, answer);
             let budget = queued.budget();
             if !state.backlog.has_queue(budget) && state.table.has_room_in(budget, queued.payload_bytes) {
-                state.handle(Event::SubmitAs(queued.client, queued.submission));
+                state.submit(queued);
             } else {
                 state.backlog.push(queued);
             }
@@ -239,7 +239,7 @@ impl State {
 
     fn submit_backlog(&mut self) {
         while let Some(queued) = self.backlog.pop_if(|budget, bytes| self.table.has_room_in(budget, bytes)) {
-            self.handle(Event::SubmitAs(queued.client, queued.submission));
+            self.submit(queued);
         }
     }
 
@@ -343,6 +343,15 @@ impl State {
     /// Select, handle, execute: this is the second and the third.
     fn handle(&mut self, event: Event) {
         self.table.handle(boot_clock_now(), event, &mut self.actions);
+        self.perform_actions();
+    }
+
+    fn submit(&mut self, queued: Queued) {
+        self.table.submit_as(boot_clock_now(), queued.client, queued.submission, &mut self.actions);
+        self.perform_actions();
+    }
+
+    fn perform_actions(&mut self) {
         self.sessions.note_in_flight(self.table.len());
         let mut broken = Vec::new();
         for action in self.actions.drain(..) {

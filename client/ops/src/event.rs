@@ -3,7 +3,7 @@
 use std::{fmt, sync::Arc};
 
 use map::PublishedMap;
-use types::{ClientId, Epoch, ObjectName, OsdId, PgId, PoolId, SnapshotId, Time};
+use types::{Epoch, ObjectName, OsdId, PgId, PoolId, SnapshotId, Time};
 use wire::{ClientOp, ClientReply, OpFailure, OpFlags, OpSuccess, SnapshotContext, StepSet, SubOp};
 
 /// What an operation is about, as the caller says it.
@@ -54,8 +54,6 @@ pub struct Submission {
 pub enum Event {
     /// A caller wants something done.
     Submit(Box<Submission>),
-    /// A submission under the id of the table's client or of one of its children.
-    SubmitAs(ClientId, Box<Submission>),
     /// A caller no longer wants the answer. There will be no `Complete`.
     Cancel {
         /// Its number.

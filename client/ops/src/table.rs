@@ -110,11 +110,18 @@ impl Table {
         }
     }
 
+    /// Handles [`Event::Submit`] under the id of the table's client or of one of its children.
+    pub fn submit_as(&mut self, now: Time, client: ClientId, submission: Box<Submission>, actions: &mut Vec<Action>) {
+        self.handle_submit(now, client, submission, actions);
+        if self.settings.checks == Checks::On {
+            self.assert_invariants();
+        }
+    }
+
     /// Hears one event and says what shall be done.
     pub fn handle(&mut self, now: Time, event: Event, actions: &mut Vec<Action>) {
         match event {
             Event::Submit(submission) => self.handle_submit(now, self.client, submission, actions),
-            Event::SubmitAs(client, submission) => self.handle_submit(now, client, submission, actions),
             Event::Cancel { handle } => self.handle_cancel(now, handle, actions),
             Event::NewMap(map) => self.handle_new_map(now, map, actions),
             Event::Reply { from, reply } => self.handle_reply(now, from, *reply, actions),
