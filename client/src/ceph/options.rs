@@ -86,6 +86,7 @@ const IMAGE_TUNING: &[&str] = &[
     "compression_hint",
     "concurrent_management_ops",
     "default_clone_format",
+    "default_map_options",
     "disable_zero_copy_writes",
     "discard_",
     "enable_alloc_hint",
