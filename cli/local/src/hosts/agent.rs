@@ -172,6 +172,8 @@ async fn synchronize(data: &Path, program: &Path) {
                 None => connect_as_osd(&folder, REPLY_TIMEOUT).await?,
             };
             let host = folder.joined_as().unwrap_or_default();
+            // The first call starts the reports with which health names a host whose clock is wrong.
+            cluster.clock().await?;
             let request = Request::load(&cluster, host).await?.unwrap_or_default();
             if is_leaving_maintenance(&folder) {
                 if managed(&folder)?.state != HostState::Maintenance {
