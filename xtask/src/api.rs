@@ -32,9 +32,13 @@ const LIBRARIES: [(&str, &str); 15] = [
     ("ika-wire", "wire"),
 ];
 
+/// The enums of the MDS's protocol and store. `ika-fs` does not re-export them, and each release may add variants.
+const MDS_INTERNALS: [&str; 4] = ["ClientMessage", "Key", "Operation", "ServerMessage"];
+
 /// Fails if a program that compiles with the last release may not compile with this checkout.
 pub(crate) fn check(root: &Path) -> Result<()> {
     let baseline = provide_baseline(root)?;
+    hide_enums(&description(&baseline, "ika-mds-state"), &MDS_INTERNALS)?;
     let current = steps::target_folder()?.join("api/current");
     describe(root, steps::cargo_command().current_dir(root), &current)?;
     let mut failed = Vec::new();
@@ -54,6 +58,18 @@ pub(crate) fn check(root: &Path) -> Result<()> {
 
 fn description(directory: &Path, package: &str) -> PathBuf {
     directory.join(format!("{package}.json"))
+}
+
+/// Marks enums as private in a description, which exempts them from the comparison.
+fn hide_enums(path: &Path, names: &[&str]) -> Result<()> {
+    let bytes = fs::read(path).with_context(|| format!("read {}", path.display()))?;
+    let mut description: serde_json::Value = serde_json::from_slice(&bytes).context("parse rustdoc's output")?;
+    for item in description["index"].as_object_mut().context("rustdoc's output has no index")?.values_mut() {
+        if item["inner"].get("enum").is_some() && names.iter().any(|name| item["name"] == *name) {
+            item["visibility"] = "crate".into();
+        }
+    }
+    fs::write(path, description.to_string()).with_context(|| format!("write {}", path.display()))
 }
 
 /// Describes the baseline's libraries, once for each toolchain. Returns the directory of the descriptions.

@@ -19,7 +19,7 @@ impl Release {
     pub const SECOND: Self = Self(2);
     /// Adds erasure-coded pools and the file system.
     pub const THIRD: Self = Self(3);
-    /// Adds cluster time.
+    /// Adds cluster time, child client ids and recovery that omits holes.
     pub const FOURTH: Self = Self(4);
     /// The release of this program.
     pub const CURRENT: Self = Self::FOURTH;
