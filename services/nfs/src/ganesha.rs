@@ -50,12 +50,14 @@ pub(crate) struct Ganesha {
 }
 
 impl Ganesha {
-    /// `setpriv` makes the kernel end Ganesha if this process is killed.
-    pub fn start(program: &Path, settings: &Settings) -> Result<Self> {
+    /// `setpriv` makes the kernel end Ganesha if this process is killed. The library appends the suffixes to the names
+    /// of this server's sessions and of those that it replaces.
+    pub fn start(program: &Path, settings: &Settings, suffix: &str, previous_suffix: &str) -> Result<Self> {
         let mut command = Command::new("setpriv");
         command.args(["--pdeathsig", "TERM"]).arg(program).args(["-F", "-L", "STDERR"]);
         command.arg("-f").arg(settings.data.join("ganesha.conf")).arg("-p").arg(settings.data.join("ganesha.pid"));
         command.env("LD_LIBRARY_PATH", &settings.libraries).env_remove("CEPH_ARGS").process_group(0);
+        command.env("IKA_SESSION_SUFFIX", suffix).env("IKA_PREDECESSOR_SUFFIX", previous_suffix);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
         let mut child = command.spawn().context("run setpriv, of the package util-linux")?;
         let log = BufReader::new(child.stderr.take().context("standard error is a pipe")?).split(b'\n');

@@ -2,9 +2,9 @@
 
 use std::{
     fs::{self, DirBuilder, File, OpenOptions},
-    io::Write,
+    io::{self, Write},
     os::unix::fs::{DirBuilderExt, OpenOptionsExt},
-    path::PathBuf,
+    path::{Path, PathBuf},
     pin::pin,
     time::Duration,
 };
@@ -32,6 +32,22 @@ pub struct Server {
     settings: Settings,
     program: PathBuf,
     _lock: File,
+}
+
+/// What tells this server's sessions from those of servers with the same host name, now and in its previous run. A data
+/// directory without a server id gets `unique`.
+fn session_suffixes(data: &Path, unique: u64) -> io::Result<(String, String)> {
+    let (path, new) = (data.join("server-id"), data.join("server-id.new"));
+    let had_none = !path.try_exists()?;
+    if had_none {
+        fs::write(&new, format!("{unique}\n"))?;
+        File::open(&new)?.sync_all()?;
+        fs::rename(&new, &path)?;
+        File::open(data)?.sync_all()?;
+    }
+    let suffix = format!("@{}", fs::read_to_string(path)?.trim());
+    let has_run_without = had_none && data.join("ganesha.conf").try_exists()?;
+    Ok((suffix.clone(), if has_run_without { String::new() } else { suffix }))
 }
 
 impl Server {
@@ -71,9 +87,12 @@ impl Server {
         };
         let (sender, mut wanted) = watch::channel(first);
         let mut following = pin!(self.follow(cluster, sender));
+        let (suffix, mut previous) = session_suffixes(&self.settings.data, cluster.client_id().0)
+            .with_context(|| format!("store the server id in {}", self.settings.data.display()))?;
         loop {
             self.write(cluster, &wanted.borrow_and_update())?;
-            let mut ganesha = Ganesha::start(&self.program, &self.settings)?;
+            let mut ganesha = Ganesha::start(&self.program, &self.settings, &suffix, &previous)?;
+            previous.clone_from(&suffix);
             let (mut is_ready, mut retry_at) = (false, None);
             let status = loop {
                 tokio::select! {

@@ -25,6 +25,11 @@ const RETENTION_MIN: Duration = Duration::from_secs(100);
 /// How long `ceph_abort_conn` tries to return the leases of a named session.
 const RETIRE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Ganesha names its sessions after the host. `ika nfs run` makes the names unique through the environment.
+fn with_suffix(name: &str, variable: &str) -> String {
+    format!("{name}{}", std::env::var_os(variable).unwrap_or_default().display())
+}
+
 /// `struct ceph_mount_info *`.
 pub(super) type CephMount = Handle<Mount>;
 
@@ -230,7 +235,7 @@ export!(
 
     /// Names the session of the next mount. If it crashes or is aborted, its locks are kept for a successor.
     fn ceph_set_uuid(mount: CephMount, uuid: Text) {
-        uuid.text()?.clone_into(&mut lock(&mount.get()?.mounting).session_name);
+        lock(&mount.get()?.mounting).session_name = with_suffix(uuid.text()?, "IKA_SESSION_SUFFIX");
         Ok(())
     }
 
@@ -251,7 +256,7 @@ export!(
         if flags != RECLAIM_RESET || !mount.client.connection()?.latest_map()?.daemons_support(Release::FOURTH) {
             return Err(Errno::UNSUPPORTED);
         }
-        uuid.text()?.clone_into(&mut lock(&mount.mounting).predecessor);
+        lock(&mount.mounting).predecessor = with_suffix(uuid.text()?, "IKA_PREDECESSOR_SUFFIX");
         Ok(0)
     }
 

@@ -111,6 +111,22 @@ async fn libnfs_reads_and_writes_exports() -> Result<()> {
     let first = ganesha()?;
     nix::sys::signal::kill(nix::unistd::Pid::from_raw(first.trim().parse()?), Signal::SIGTERM)?;
     wait_until("Ganesha is restarted", || Ok(ganesha()? != first && reads("all")?)).await?;
+
+    // A second server with the same host name ends no session of the first.
+    let sessions = || {
+        let listed = site.json("fs client ls home")?;
+        Ok::<Vec<_>, anyhow::Error>(listed.as_array().context("a list")?.iter().map(|row| row["id"].as_u64()).collect())
+    };
+    let before = sessions()?;
+    let mut twin =
+        Process::serving(site.command("nfs run main --no-v3 --port 2050 --data twin --lib-dir").arg(directory()?))?;
+    let after = sessions()?;
+    ensure!(
+        before.iter().all(|id| id.is_some() && after.contains(id)) && after.len() > before.len(),
+        "{before:?} {after:?}"
+    );
+    twin.stop()?;
+
     server.stop()?;
     mount.unmount()?;
     site.finish()
