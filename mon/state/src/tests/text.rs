@@ -286,7 +286,11 @@ fn mds(rig: &mut Rig, command: &Command) -> String {
             used_bytes: 4096,
             snapshots: command.optional("snapshots").unwrap_or(0),
             requests: 100,
-            message: if state == Damaged { "the journal is unreadable".to_owned() } else { String::new() },
+            message: if state == Damaged {
+                "the journal is unreadable".to_owned()
+            } else {
+                command.optional("late").unwrap_or_default()
+            },
         })
     });
     let beacon = wire::MdsBeacon {
