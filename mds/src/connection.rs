@@ -13,7 +13,7 @@ use net::{
     data::{EncryptionRules, Listener, Session, SessionReceiver, SessionSender},
 };
 use tokio::{sync::oneshot, task::JoinSet, time::timeout};
-use types::{Error, Result};
+use types::{ClientId, Error, Result};
 use wire::Message;
 
 use crate::{
@@ -62,7 +62,7 @@ fn authorize(peer: &net::Peer, claimed: u64, volume: &Volume) -> Result<Peer> {
                 rights.client.ok_or_else(|| Error::denied(format!("the ticket of {entity} has no client id")))?;
             let capabilities: MdsCapabilities = rights.capabilities.parse()?;
             let access = |path: &str| capabilities.access(&volume.file_system, path);
-            (client.0, access(&volume.path()), access("/"))
+            (if ClientId(claimed).root() == client { claimed } else { client.0 }, access(&volume.path()), access("/"))
         }
     };
     if !here.read {

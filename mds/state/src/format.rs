@@ -19,6 +19,8 @@ pub const INDEX_NAME: &str = "index";
 pub const JOURNAL_NAME: &str = "journal";
 /// An empty object in the metadata pool that exists while a salvage is unfinished. Since release 4.
 pub const SALVAGE_NAME: &str = "salvage";
+/// An object in the metadata pool with [`Entries`] that repeat the snapshot and volume records. Since release 4.
+pub const SNAPSHOTS_NAME: &str = "snapshots";
 /// The prefix of the keys that the MDS reads at startup and keeps in memory.
 pub const RESIDENT_PREFIX: &[u8] = b"m";
 pub(crate) const ORPHAN_PREFIX: &[u8] = b"o";
@@ -55,6 +57,8 @@ pub enum Key {
     Orphan(Ino),
     /// `x`, inode, name → the xattr's value.
     Xattr(Ino, Vec<u8>),
+    /// `mx`, inode, client → [`Writer`] and the byte range to which the grant is limited. Since release 4.
+    RangeWriter(Ino, u64),
 }
 
 impl Key {
@@ -74,6 +78,7 @@ impl Key {
             Self::Writer(ino) => key(b"mw", *ino, &[]),
             Self::Orphan(ino) => key(b"o", *ino, &[]),
             Self::Xattr(ino, name) => key(b"x", *ino, name),
+            Self::RangeWriter(ino, client) => key(b"mx", *ino, &client.to_be_bytes()),
         }
     }
 
@@ -97,6 +102,7 @@ impl Key {
             (b"ms", [], _) => Self::Snapshot(first),
             (b"mt", [], _) => Self::Trim(first),
             (b"mw", [], _) => Self::Writer(first),
+            (b"mx", _, Some((client, []))) => Self::RangeWriter(first, client),
             (b"o", [], _) => Self::Orphan(first),
             (b"x", name, _) => Self::Xattr(first, name.to_vec()),
             _ => return None,

@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// The memory of one lease.
-const LEASE_BYTES: u64 = 128;
+pub(crate) const LEASE_BYTES: u64 = 128;
 
 #[derive(Debug, Clone, Copy)]
 struct Lease {
@@ -58,11 +58,16 @@ impl Leases {
         shared.map(|(&(_, client), _)| client).filter(|&client| Some(client) != except).collect()
     }
 
-    /// Grants a shared lease and returns its serial.
-    pub fn grant(&mut self, client: u64, ino: Ino) -> u64 {
+    /// Grants a lease and returns its serial.
+    pub fn grant(&mut self, client: u64, ino: Ino, level: Level) -> u64 {
         self.serial += 1;
-        self.insert(client, ino, Lease { level: Level::Shared, serial: self.serial });
+        self.insert(client, ino, Lease { level, serial: self.serial });
         self.serial
+    }
+
+    /// Records the shared lease that a client has assumed for a deferred creation.
+    pub fn adopt(&mut self, client: u64, ino: Ino) {
+        self.insert(client, ino, Lease { level: Level::Shared, serial: 0 });
     }
 
     fn insert(&mut self, client: u64, ino: Ino, lease: Lease) {

@@ -7,14 +7,18 @@
 //! Invariants
 //! 1. A reply, a write-back or a removal of data leaves only when the changes that it depends on are durable.
 //! 2. An inode changes only while no other client may cache it.
-//! 3. An inode has at most one writer. The write grant is durable and bounds where the writer can extend the data.
+//! 3. A byte has at most one writer. The write grant is durable and bounds where the writer can extend the data.
 //! 4. A session loses its leases only by returning them, by staying silent for its whole timeout, or to its successor.
 //! 5. A request that changed something is applied once, however often it is resent.
+//! 6. No other client reads an inode under an exclusive lease, so a deferred change never waits for another client.
 
 mod acl;
 mod checker;
+#[doc(hidden)]
+pub mod deferred;
 mod errno;
 mod event;
+mod exclusive;
 pub mod format;
 mod grants;
 mod holes;

@@ -1,6 +1,7 @@
 //! The messages between a client and the MDS of one volume. They are encoded like stored values.
 //!
-//! A client sends the messages of release 4 only when the release gate allows that.
+//! A client sends the messages of release 4 only when the release gate allows that. It sends an
+//! [extension](Operation::is_extension) only to an MDS that has announced the extensions.
 
 #![allow(missing_docs, reason = "the fields of a variant are described with the variant")]
 
@@ -8,7 +9,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Credentials, Errno, FileKind, Ino, Inode, Lock, Timestamp, format::Entry};
+use crate::{Credentials, Errno, FileKind, Ino, Inode, Lock, Timestamp, deferred::LogEntry, format::Entry};
 
 /// Requests that one session may have in flight.
 pub const SLOTS: u8 = 64;
@@ -82,7 +83,7 @@ pub struct Identity {
 pub struct Hello {
     /// The volume's id in the file system map.
     pub volume: u64,
-    /// The client id. The MDS uses it only if the connection does not prove one.
+    /// The client id. If the connection proves an id, the MDS accepts only a child of that id instead.
     pub client: u64,
     /// The number from the first `Welcome`; `None` before it.
     pub session: Option<u64>,
@@ -99,6 +100,16 @@ pub struct Claim {
     pub level: Level,
     /// The write grant, if the client holds one.
     pub grant: Option<u64>,
+}
+
+impl Claim {
+    /// Requests [`ServerMessage::Extensions`]. An MDS without the extensions ignores every claim of `Level::None`.
+    pub const EXTENSIONS: Self = Self { ino: 0, level: Level::None, grant: Some(0) };
+
+    /// Keeps an exclusive lease, unless the MDS has already applied the log entry with this number.
+    pub fn exclusive(ino: Ino, entry: u64) -> Self {
+        Self { ino, level: Level::None, grant: Some(entry) }
+    }
 }
 
 /// Lowers a lease and ends the write grant, if there is one.
@@ -252,6 +263,29 @@ pub enum Operation {
     CreateUnnamed { directory: Ino, mode: u32, umask: u32 },
     /// Gives a file from `CreateUnnamed` its first name. Since release 4.
     LinkUnnamed { ino: Ino, name: Name },
+    /// Waits for a write grant. If another client writes the file, the grant covers only the encoded range in
+    /// `Outcome::Value`, and the lease is a pin. That range starts at `lowest` if no other range is in between.
+    AcquireRange { ino: Ino, write: Range<u64>, lowest: u64 },
+    /// Acts as `GetAttr`, but recalls no write grant. If there is one, `Outcome::Value` has the encoded inode.
+    Peek(Ino),
+    /// Acts as `SetAttr` with a size, but leaves the requester its shared lease. Fails with `EOPNOTSUPP` if that could
+    /// deadlock.
+    Resize { ino: Ino, changes: SetAttr, is_open: bool },
+    /// Makes those of the requester's shared leases exclusive that no other client needs. `Outcome::Value` has the
+    /// encoded `Delegation`.
+    Delegate { inos: Vec<Ino>, needs_numbers: bool },
+    /// Applies log entries in order. The slot is [`SLOTS`], and the sequence number is that of the last entry.
+    Apply(Vec<LogEntry>),
+}
+
+impl Operation {
+    /// Whether the operation needs an MDS that has sent [`ServerMessage::Extensions`].
+    pub fn is_extension(&self) -> bool {
+        matches!(
+            self,
+            Self::AcquireRange { .. } | Self::Peek(_) | Self::Resize { .. } | Self::Delegate { .. } | Self::Apply(_)
+        )
+    }
 }
 
 /// A message from the MDS.
@@ -271,6 +305,10 @@ pub enum ServerMessage {
     Denied(String),
     /// The findings of `Salvage`, or why it failed.
     Salvaged(Result<CheckReport, String>),
+    /// Precedes `Welcome` on request: the MDS accepts child ids and the extension operations.
+    Extensions,
+    /// The MDS is short of memory: the client should keep only this many unused leases. Sent only after `Extensions`.
+    Shrink(u64),
 }
 
 /// The result of a request, with the metadata that it read or changed.

@@ -23,7 +23,7 @@ pub struct Salvage {
     changes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
     sequence: u64,
     is_journal_lost: bool,
-    /// The leaf with the volume record has survived. The records of snapshots are next to that record.
+    /// The volume record has survived outside the journal. The records of snapshots are next to that record.
     has_volume_leaf: bool,
     highest_ino: Ino,
     volume: Volume,
@@ -40,6 +40,7 @@ fn is_readable(key: &Key, value: &[u8]) -> bool {
         Key::Trim(_) => format::decode::<Vec<Range<u64>>>(value).is_ok(),
         Key::Volume => format::decode::<Volume>(value).is_ok(),
         Key::Writer(_) => format::decode::<format::Writer>(value).is_ok(),
+        Key::RangeWriter(..) => format::decode::<(format::Writer, Range<u64>)>(value).is_ok(),
         Key::Entry(..) | Key::Inode(_) | Key::Orphan(_) | Key::Xattr(..) => true,
     }
 }
@@ -73,7 +74,7 @@ impl Salvage {
         });
     }
 
-    /// The first pass: takes in surviving records of the index, in any order.
+    /// The first pass: takes in surviving records of the index, in any order, and then their spare copies.
     pub fn visit(&mut self, entries: Entries) {
         for (key, value) in entries {
             self.note_inos(&key, &value);
@@ -103,6 +104,8 @@ impl Salvage {
                 }
                 // The truncation may have finished, and the range may hold newer data.
                 Some(Key::Trim(_)) if self.is_journal_lost => *slot = None,
+                // Grants of different checkpoints may overlap. `reconcile` recovers the size without them.
+                Some(Key::RangeWriter(..)) => *slot = None,
                 Some(Key::Volume) => volume = format::decode(value).ok(),
                 Some(Key::Snapshot(number)) => {
                     let snapshot: Snapshot = format::decode(value).expect("the record is readable");

@@ -2,11 +2,12 @@
 //!
 //! The submodules hold the rest: `jobs` schedules work that may wait, `sessions` and `leases` keep clients coherent,
 //! `requests` dispatches to `names`, `attributes`, `locking`, `snapshots` and `check`, and `data` manages write grants,
-//! truncation and purging.
+//! truncation and purging. `deferred` applies the changes that clients have made under exclusive leases.
 
 mod attributes;
 mod check;
 mod data;
+mod deferred;
 mod edit;
 mod jobs;
 mod leases;
@@ -33,6 +34,7 @@ use self::{
 };
 use crate::{
     Action, Config, Event, FileKind, Ino, Inode, Io, IoId, IoResult, Lock, Now, PlantedBug, ROOT, Stored,
+    exclusive::Exclusive,
     format::{self, Key, RESIDENT_PREFIX, Snapshot, Volume},
     grants::{Ending, Grants},
     leases::Leases,
@@ -103,7 +105,10 @@ pub struct Server {
     volume: Volume,
     sessions: Sessions,
     leases: Leases,
+    exclusive: Exclusive,
     grants: Grants,
+    /// The quota at the previous event.
+    known_quota: u64,
     trims: BTreeMap<Ino, Vec<Range<u64>>>,
     orphans: Orphans,
     /// By inode, `flock` or not, and client.
@@ -154,11 +159,13 @@ impl Server {
         }
         let mut server = Self {
             volume: Volume { seed: config.seed, next_ino: FIRST_INO, ..Volume::default() },
+            known_quota: config.quota_bytes,
             config,
             now,
             store,
             sessions: Sessions::new(now.time),
             leases: Leases::default(),
+            exclusive: Exclusive::default(),
             grants: Grants::default(),
             trims: BTreeMap::new(),
             orphans: Orphans::new(),
@@ -223,22 +230,33 @@ impl Server {
                 self.trims.insert(ino, format::decode(value)?);
                 self.jobs.spawn(Work::Trim(ino));
             }
-            Key::Writer(ino) => {
-                let stored: format::Writer = format::decode(value)?;
-                let is_lost = self.sessions.get(stored.client).is_none_or(|session| session.phase() != Phase::Open);
-                self.grants.insert(ino, stored, 0);
-                if is_lost {
-                    self.end_grant(ino, Ending::Probe);
+            Key::Writer(ino) => self.restore_grant(ino, format::decode(value)?, None),
+            Key::RangeWriter(ino, client) => {
+                let (stored, range): (format::Writer, _) = format::decode(value)?;
+                if stored.client != client || !self.grants.conflicts(ino, client, &range).is_empty() {
+                    return Err(Error::damaged("the write grant contradicts its key or another grant"));
                 }
+                self.restore_grant(ino, stored, Some(range));
             }
             Key::Entry(..) | Key::Inode(_) | Key::Orphan(_) | Key::Xattr(..) => {}
         }
         Ok(())
     }
 
+    fn restore_grant(&mut self, ino: Ino, stored: format::Writer, range: Option<Range<u64>>) {
+        let client = stored.client;
+        self.grants.insert(ino, stored, range, 0);
+        if self.sessions.get(client).is_none_or(|session| session.phase() != Phase::Open) {
+            self.end_grant(ino, client, Ending::Probe);
+        }
+    }
+
     /// Handles one event and appends the resulting actions.
     pub fn handle(&mut self, now: Now, event: Event, actions: &mut Vec<Action>) {
         self.now = now;
+        if mem::replace(&mut self.known_quota, self.config.quota_bytes) != self.config.quota_bytes {
+            self.jobs.wake_stalled();
+        }
         match event {
             Event::Hello { connection, peer, hello } => self.handle_hello(connection, peer, &hello),
             Event::Message { connection, message } => self.handle_message(connection, message),
@@ -305,6 +323,7 @@ impl Server {
         assert!(self.store.checkpoint <= self.store.durable && self.store.durable <= self.store.newest);
         assert!(self.frozen_by.is_none_or(|job| self.jobs.contains(job)), "the volume is frozen by a finished job");
         assert!(self.trims.keys().all(|&ino| !self.grants.contains(ino)), "a file is written during its trim");
+        self.grants.assert_invariants();
         let held: usize = self.sessions.iter().map(|(client, _)| self.leases.count_of(client)).sum();
         assert_eq!(held as u64, self.leases.count(), "the sessions and the lease table disagree");
     }

@@ -50,6 +50,8 @@ pub(crate) struct Session {
     pub completed: BTreeMap<u8, Completed>,
     /// The job of each slot in use.
     pub requests: BTreeMap<u8, u64>,
+    /// The client has requested the protocol extensions.
+    pub has_extensions: bool,
     stored: format::Session,
     /// `None` for a client that uses only the protocol of release 3.
     profile: Option<Profile>,
@@ -141,6 +143,7 @@ impl Sessions {
         let session = Session {
             completed: BTreeMap::new(),
             requests: BTreeMap::new(),
+            has_extensions: false,
             stored,
             profile: None,
             access: Access::default(),

@@ -41,6 +41,10 @@ pub trait Attachment: Send + Sync + 'static {
     fn has_release_4(&self) -> bool {
         true
     }
+    /// Makes later attachments use ids that the monitors assign. Returns whether this attachment has a child id.
+    fn give_up_child_ids(&self) -> bool {
+        false
+    }
     /// Waits until the volume has an owner, and connects to it. `NotFound` and `Denied` are final.
     fn connect(&self) -> BoxFuture<'_, Result<Connection>>;
     /// Runs an operation on a data object, with at least this epoch. A missing object reads as empty.

@@ -1,6 +1,9 @@
 //! The backend over a real cluster.
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
 
 use bytes::Bytes;
 use client::{
@@ -25,6 +28,8 @@ pub(crate) struct ClusterBackend {
     cluster: Cluster,
     name: String,
     root: VolumeId,
+    /// An MDS has taken a child id for the id of its parent.
+    avoids_child_ids: Arc<AtomicBool>,
 }
 
 impl ClusterBackend {
@@ -32,7 +37,22 @@ impl ClusterBackend {
     pub async fn open(cluster: &Cluster, name: &str) -> Result<(Arc<Self>, FsMap)> {
         let map = FsMap::of(cluster.refresh_map().await?.map())?;
         let root = map.file_system(name)?.root;
-        Ok((Arc::new(Self { cluster: cluster.clone(), name: name.to_owned(), root }), map))
+        Ok((
+            Arc::new(Self { cluster: cluster.clone(), name: name.to_owned(), root, avoids_child_ids: Arc::default() }),
+            map,
+        ))
+    }
+
+    /// A handle without timeouts: a write that timed out could still take effect after its lease was returned.
+    async fn new_client(&self) -> Result<Cluster> {
+        if self.avoids_child_ids.load(Ordering::Relaxed) || !self.cluster.map().daemons_support(Release::FOURTH) {
+            return self.cluster.connect_without_timeout().await;
+        }
+        let (parent, id) = (self.cluster.with_timeouts(None, None), self.cluster.client_id().root());
+        if parent.refresh_map().await?.map().is_blocklisted(id) {
+            return Err(Error::denied(format!("{id} is blocklisted, and with it all its volumes")));
+        }
+        parent.child().await
     }
 }
 
@@ -63,14 +83,14 @@ impl Backend for ClusterBackend {
 
     fn attach(&self, volume: u64) -> BoxFuture<'_, Result<Arc<dyn Attachment>>> {
         async move {
-            // A write that timed out could still take effect after its lease was returned.
-            let cluster = self.cluster.connect_without_timeout().await?;
+            let cluster = self.new_client().await?;
             let (map, volume) = (cluster.map(), VolumeId(volume));
             let entry = FsMap::of(map.map())?.volumes.remove(&volume);
             let entry = entry.filter(|entry| entry.file_system == self.name).ok_or_else(|| gone(volume))?;
             let pool = map.map().pools.get(&entry.data_pool).ok_or_else(|| gone(volume))?;
             let pool = cluster.pool(&pool.name).await?.namespace(entry.namespace());
-            Ok(Arc::new(VolumeAttachment { volume, pool }) as Arc<dyn Attachment>)
+            Ok(Arc::new(VolumeAttachment { volume, pool, avoids_child_ids: Arc::clone(&self.avoids_child_ids) })
+                as Arc<dyn Attachment>)
         }
         .boxed()
     }
@@ -90,6 +110,7 @@ struct VolumeAttachment {
     volume: VolumeId,
     /// The data pool, in the volume's namespace.
     pool: Pool,
+    avoids_child_ids: Arc<AtomicBool>,
 }
 
 impl VolumeAttachment {
@@ -147,6 +168,12 @@ impl Attachment for VolumeAttachment {
 
     fn has_release_4(&self) -> bool {
         self.pool.cluster().map().map().daemons_support(Release::FOURTH)
+    }
+
+    fn give_up_child_ids(&self) -> bool {
+        let id = self.pool.cluster().client_id();
+        self.avoids_child_ids.fetch_or(id != id.root(), Ordering::Relaxed);
+        id != id.root()
     }
 
     fn connect(&self) -> BoxFuture<'_, Result<Connection>> {

@@ -129,11 +129,9 @@ impl FileSystem {
         }
     }
 
-    /// Runs a change of the size, during which the kernel holds back the file's dirty pages.
-    pub async fn while_resizing<T>(&self, id: InodeId, change: impl Future<Output = T>) -> T {
-        let volume = self.leasing(id);
-        let _request = volume.as_ref().map(|volume| volume.register_resize(id.number()));
-        change.await
+    /// Returns the mode without disturbing the writers of other ranges.
+    pub async fn mode(&self, id: InodeId) -> Result<u32> {
+        self.peek(id).await.map(|inode| inode.mode)
     }
 
     /// Reads for the kernel, which has checked the handle's access mode.

@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     fmt,
+    ops::RangeInclusive,
     sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, mpsc},
     thread,
     time::Duration,
@@ -32,6 +33,10 @@ const INVALIDATIONS_MAX: usize = 16_384;
 /// The free inodes that `statfs` reports. There is no limit but space.
 const FREE_FILES: u64 = 1 << 31;
 
+/// The default and the limits of [`MountOptions::cache_bytes`]. The most stays within the leases of one session.
+const CACHE_BYTES: u64 = 128 << 20;
+const CACHE_BYTES_RANGE: RangeInclusive<u64> = 1 << 20..=768 << 20;
+
 /// What to mount, and how.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
@@ -47,17 +52,28 @@ pub struct MountOptions {
     pub predecessor: String,
     /// How long the locks of a named session wait for a successor: 100 to 300 seconds. Zero releases them.
     pub lock_retention: Duration,
+    /// Creations, removals, attribute changes and the `close` of a new file may return before they are durable. Other
+    /// clients still see them at once. See [`FileSystem::sync_directory`]. Needs release 4.
+    pub defers_metadata: bool,
+    /// The memory for the cached metadata of each volume: 1 to 768 MiB, and 128 MiB by default.
+    pub cache_bytes: Option<u64>,
 }
 
 /// What the volumes of a mount know about the program that uses them.
 #[derive(Default)]
 pub(crate) struct FrontEnd {
     pub identity: Identity,
+    pub defers_metadata: bool,
+    cache_bytes: Option<u64>,
     pub kernel: OnceLock<Arc<dyn KernelCache>>,
     invalidations: OnceLock<mpsc::SyncSender<InodeId>>,
 }
 
 impl FrontEnd {
+    pub fn cache_bytes(&self) -> u64 {
+        self.cache_bytes.unwrap_or(CACHE_BYTES)
+    }
+
     /// Queues a call of the hook of [`FileSystem::set_invalidator`].
     pub fn report_lost_lease(&self, id: InodeId) {
         if self.invalidations.get().is_some_and(|queue| queue.try_send(id).is_err()) {
@@ -127,12 +143,15 @@ pub(crate) fn subvolume_root(id: u64) -> Result<InodeId> {
 }
 
 impl FileSystem {
-    /// Mounts a file system. Each volume in use gets a connection of its own. Waits until the volume has an active MDS.
+    /// Mounts a file system. Each volume in use gets a child id of `cluster`. Waits until the volume has an active MDS.
     ///
     /// # Errors
     /// `NotFound` if the file system or the path does not exist; `Denied` without a capability for the path's volume.
     pub async fn mount(cluster: &Cluster, name: &str, options: MountOptions) -> client::Result<Self> {
         let (backend, map) = ClusterBackend::open(cluster, name).await?;
+        if options.defers_metadata && !cluster.map().daemons_support(types::Release::FOURTH) {
+            return Err(Error::invalid("deferred metadata needs `require_osd_release` 4"));
+        }
         let path = format!("/{}", options.path.trim_start_matches('/'));
         let (volume, rest) = map.resolve(name, &path)?;
         let subvolume = volume.subvolume.as_ref().map(|_| volume.id.0);
@@ -147,14 +166,22 @@ impl FileSystem {
         subvolume: Option<u64>,
         options: MountOptions,
     ) -> client::Result<Self> {
-        let MountOptions { session_name: name, predecessor, .. } = options;
+        let MountOptions { session_name: name, predecessor, defers_metadata, cache_bytes, .. } = options;
+        if let Some(bytes) = cache_bytes.filter(|bytes| !CACHE_BYTES_RANGE.contains(bytes)) {
+            return Err(Error::invalid(format!("invalid cache size `{bytes}`: expected 1 MiB to 768 MiB")));
+        }
         if let Some(long) = [&name, &predecessor].into_iter().find(|name| name.len() > NAME_BYTES_MAX) {
             return Err(Error::invalid(format!(
                 "invalid session name `{long}`: expected at most {NAME_BYTES_MAX} bytes"
             )));
         }
         let retention_ms = u64::try_from(options.lock_retention.as_millis()).unwrap_or(u64::MAX);
-        let front_end = FrontEnd { identity: Identity { name, predecessor, retention_ms }, ..FrontEnd::default() };
+        let front_end = FrontEnd {
+            identity: Identity { name, predecessor, retention_ms },
+            defers_metadata,
+            cache_bytes,
+            ..FrontEnd::default()
+        };
         let (front_end, tables) = (Arc::new(front_end), Mutex::default());
         let mount = Arc::new(Mount { backend, is_read_only: options.read_only, front_end, tables });
         let whole = Self { mount, root: subvolume.map_or(Ok(TOP), subvolume_root)? };
@@ -210,16 +237,38 @@ impl FileSystem {
         futures::future::join_all(volumes.iter().map(Volume::sync_all)).await.into_iter().collect()
     }
 
+    /// Makes the [deferred](MountOptions::defers_metadata) changes and the closed files of the directory's volume
+    /// durable. Reports once that any of them was lost, and once more for each directory above a lost change.
+    pub async fn sync_directory(&self, id: InodeId) -> Result<()> {
+        if !self.mount.front_end.defers_metadata {
+            return Ok(());
+        }
+        let mut result = self.volume(id)?.sync_deferred(Some(id.number())).await;
+        if id == self.root {
+            let volumes: Vec<_> = self.mount.tables().volumes.values().cloned().collect();
+            for volume in volumes {
+                result = result.and(volume.sync_deferred(None).await);
+            }
+        }
+        result
+    }
+
     /// Reports the capacity of the inode's volume: its quota if it has one, and else the space of the data pool.
     pub async fn statfs(&self, id: InodeId) -> Result<StatFs> {
+        self.statfs_with_unused(id).await.map(|(space, _)| space)
+    }
+
+    /// Also returns the unused bytes, for `f_bfree`. They exceed the free bytes if the pool has less than the quota.
+    pub async fn statfs_with_unused(&self, id: InodeId) -> Result<(StatFs, u64)> {
         let volume = self.volume(id)?;
         let Outcome::Status(status) = volume.ask(0, Operation::Status).await?.outcome else { return Err(Errno::EIO) };
         let (stored, available) = volume.attachment().await?.space().await.map_err(|error| Errno::from(&error))?;
-        let (total_bytes, free_bytes) = match status.quota_bytes {
+        let (total_bytes, unused) = match status.quota_bytes {
             0 => (stored.saturating_add(available), available),
-            quota => (quota, quota.saturating_sub(status.bytes).min(available)),
+            quota => (quota, quota.saturating_sub(status.bytes)),
         };
-        Ok(StatFs { total_bytes, free_bytes, files: status.files + FREE_FILES, free_files: FREE_FILES })
+        let (free_bytes, files) = (unused.min(available), status.files + FREE_FILES);
+        Ok((StatFs { total_bytes, free_bytes, files, free_files: FREE_FILES }, unused))
     }
 
     /// The client of the inode's volume. Its session starts with the first use, and anew after a refusal.
@@ -235,11 +284,13 @@ impl FileSystem {
         if let Some(volume) = tables.volumes.get(&prefix).filter(|volume| volume.failure().is_none()) {
             return Ok(Arc::clone(volume));
         }
-        tables.volumes.retain(|_, volume| volume.failure().is_none());
+        tables.volumes.retain(|_, volume| volume.failure().is_none() || volume.has_write_errors());
         let (backend, root) = (&self.mount.backend, InodeId::live(id.sibling(ROOT).ino));
         let number = if prefix == 0 { backend.root_volume() } else { prefix };
         let volume = Volume::start(Arc::clone(backend), number, root, Arc::clone(&self.mount.front_end));
-        tables.volumes.insert(prefix, Arc::clone(&volume));
+        if let Some(failed) = tables.volumes.insert(prefix, Arc::clone(&volume)) {
+            volume.inherit_errors(&failed);
+        }
         Ok(volume)
     }
 
@@ -264,6 +315,14 @@ impl FileSystem {
         match self.volume(id)?.ask(0, Operation::ListSnapshots).await?.outcome {
             Outcome::Snapshots(snapshots) => Ok(snapshots),
             _ => Err(Errno::EIO),
+        }
+    }
+
+    /// Returns an inode whose size, holes and times do not matter to the caller.
+    pub(crate) async fn peek(&self, id: InodeId) -> Result<Inode> {
+        match id.snapshot {
+            InodeId::LIVE if id != SUBVOLUMES => self.volume(id)?.peek(id.number()).await,
+            _ => self.inode(id).await,
         }
     }
 

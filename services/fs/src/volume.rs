@@ -2,11 +2,14 @@
 //!
 //! `session` keeps the connection, `cache` holds the leases, `io` and `writes` move file data, and `coherence` and
 //! `mirror` follow the kernel's caches. The state's mutex is never held across an await, and no task holds a lease
-//! while it waits for another client's, so a recall can always finish.
+//! while it waits for another client's, so a recall can always finish. `deferring` and `log` hold the changes that
+//! the MDS does not have yet.
 
 mod cache;
 mod coherence;
+mod deferring;
 mod io;
+mod log;
 mod mirror;
 mod session;
 mod writes;
@@ -19,8 +22,8 @@ use std::{
 };
 
 use mds_state::{
-    Credentials, Errno, Ino, Inode,
-    protocol::{ClientMessage, Name, Operation, Outcome, Request, SLOTS, TRY_LATER},
+    Credentials, Errno, Ino, Inode, format,
+    protocol::{ClientMessage, Name, Operation, Outcome, Release, Request, SLOTS, TRY_LATER},
 };
 use tokio::{
     runtime,
@@ -30,7 +33,7 @@ use tokio::{
 use types::{Error, Time};
 
 pub(crate) use self::{cache::Lease, io::Source, mirror::VALIDITY};
-use self::{cache::Node, mirror::Mirror, writes::WriteError};
+use self::{cache::Node, deferring::Deferring, log::Log, mirror::Mirror, writes::WriteError};
 use crate::{
     InodeId, Result,
     backend::{Attachment, Backend, Sender},
@@ -51,6 +54,8 @@ pub(crate) struct Volume {
     /// Signals a change of the session or the end of a flush.
     changed: Notify,
     slots: Arc<Semaphore>,
+    /// Held during a request for exclusive leases.
+    delegating: tokio::sync::Mutex<()>,
     runtime: runtime::Handle,
 }
 
@@ -63,8 +68,14 @@ struct State {
     sender: Option<Sender>,
     is_welcomed: bool,
     session: Option<u64>,
+    /// A session that was in use has ended.
+    has_lost_session: bool,
     /// The session began under release 4, and sends `Identify`.
     is_identified: bool,
+    /// The MDS that sent the last `Welcome` has the protocol extensions.
+    has_extensions: bool,
+    /// This connection has received `Extensions`.
+    is_extended: bool,
     /// The session ends with `Retire`.
     keeps_locks: bool,
     timeout: Duration,
@@ -75,7 +86,13 @@ struct State {
     barrier: u32,
     sequence: u64,
     pending: BTreeMap<u8, Pending>,
-    nodes: BTreeMap<Ino, Node>,
+    nodes: BTreeMap<Ino, Box<Node>>,
+    /// The nodes that have a write grant.
+    granted: BTreeSet<Ino>,
+    /// The releases that are being collected for one message.
+    releases: Option<Vec<Release>>,
+    log: Log,
+    deferring: Deferring,
     mirrors: BTreeMap<Ino, Mirror>,
     /// The mirrors that hold something that times out.
     expiring: BTreeSet<Ino>,
@@ -145,6 +162,9 @@ fn is_change(operation: &Operation) -> bool {
             | Operation::GetXattr { .. }
             | Operation::Acquire { .. }
             | Operation::WriteBack { .. }
+            | Operation::AcquireRange { .. }
+            | Operation::Peek(_)
+            | Operation::Delegate { .. }
             | Operation::Sync { .. }
             | Operation::TestLock { .. }
             | Operation::ListSnapshots
@@ -156,8 +176,8 @@ impl Volume {
     /// Starts the tasks that keep a session. They end with [`Self::close`] or [`Self::fail`].
     pub fn start(backend: Arc<dyn Backend>, id: u64, root: InodeId, front_end: Arc<FrontEnd>) -> Arc<Self> {
         let (changed, slots) = (Notify::new(), Arc::new(Semaphore::new(SLOTS.into())));
-        let (state, runtime) = (Mutex::default(), runtime::Handle::current());
-        let volume = Arc::new(Self { id, backend, root, front_end, state, changed, slots, runtime });
+        let (state, delegating, runtime) = (Mutex::default(), Default::default(), runtime::Handle::current());
+        let volume = Arc::new(Self { id, backend, root, front_end, state, changed, slots, delegating, runtime });
         tokio::spawn(Arc::clone(&volume).keep_session());
         tokio::spawn(Arc::clone(&volume).tick());
         volume
@@ -211,13 +231,17 @@ impl Volume {
     }
 
     /// Sends a request and waits for its reply, across reconnects and failovers. A change whose session is lost
-    /// meanwhile fails with `EIO`, and may have been applied.
+    /// meanwhile fails with `EIO`, and may have been applied. An extension that the MDS lacks fails with `EOPNOTSUPP`.
     pub async fn call(&self, snapshot: u64, caller: &Credentials, operation: Operation) -> Result<Response> {
         let (is_change, mut pause) = (is_change(&operation), RETRY_MIN);
+        let _changing = self.follow_log(&operation).await?;
         loop {
             let mut permit = Some(Arc::clone(&self.slots).acquire_owned().await.map_err(|_| Errno::ENOTCONN)?);
             let (generation, reply) = self
                 .when_valid(|state| {
+                    if operation.is_extension() && !state.has_extensions {
+                        return Err(Errno::EOPNOTSUPP);
+                    }
                     let slot = (0..SLOTS).find(|slot| !state.pending.contains_key(slot)).ok_or(Errno::EIO)?;
                     state.sequence += 1;
                     let (caller, operation) = (caller.clone(), operation.clone());
@@ -263,6 +287,24 @@ impl Volume {
             if let Some(inode) = self.ask(snapshot, Operation::GetAttr(ino)).await?.take_inode(ino) {
                 return Ok(inode);
             }
+        }
+    }
+
+    /// Returns a live inode without disturbing its writers. Its size, holes and times may be outdated.
+    pub async fn peek(&self, ino: Ino) -> Result<Inode> {
+        if let Some(inode) = self.when_valid(|state| Ok(state.cached(ino).or_else(|| state.range_view(ino)))).await? {
+            return Ok(inode);
+        }
+        let found = match self.ask(0, Operation::Peek(ino)).await {
+            Ok(Response { outcome: Outcome::Value(inode), .. }) => {
+                Some(format::decode(&inode).map_err(|error| Errno::from(&error))?)
+            }
+            Err(Errno::EOPNOTSUPP) => None,
+            response => response?.take_inode(ino),
+        };
+        match found {
+            Some(inode) => Ok(inode),
+            None => self.inode(0, ino).await,
         }
     }
 

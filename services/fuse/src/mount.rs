@@ -14,6 +14,7 @@ use tokio::{process::Command, runtime, sync::oneshot};
 use crate::{
     Options,
     device::Device,
+    protocol::feature,
     records::Records,
     requests::Requests,
     session::{Session, negotiate},
@@ -37,7 +38,8 @@ impl Mount {
     pub fn new(fs: &FileSystem, source: &str, directory: &Path, options: &Options) -> io::Result<Self> {
         let directory = directory.canonicalize()?;
         let (records, device) = (Arc::new(Records::create()?), Arc::new(Device::mount(source, &directory, options)?));
-        let connection = Connection { features: negotiate(&device)?, device, records, takeovers: 0, root: fs.root() };
+        let features = negotiate(&device)? | if options.is_interruptible { feature::INTERRUPTIBLE } else { 0 };
+        let connection = Connection { features, device, records, takeovers: 0, root: fs.root() };
         let requests = Requests::new(fs, &connection)?;
         Self::start(directory, connection, requests)
     }

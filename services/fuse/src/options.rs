@@ -35,6 +35,8 @@ const FLAGS: [(&str, &str, MsFlags, bool); 6] = [
 pub struct Options {
     /// Whether other users than the one that mounts have access.
     pub allow_other: bool,
+    /// Any signal ends the wait of a caller whose signals the mount cannot inspect.
+    pub(crate) is_interruptible: bool,
     flags: BTreeMap<&'static str, bool>,
 }
 
@@ -46,6 +48,7 @@ impl Options {
             Some((on, ..)) => drop(self.flags.insert(on, option == on)),
             None if option == "allow_other" => self.allow_other = true,
             None if option == "noallow_other" => self.allow_other = false,
+            None if matches!(option, "intr" | "nointr") => self.is_interruptible = option == "intr",
             None => return IGNORED.contains(&option) || option.starts_with("x-"),
         }
         true
@@ -54,6 +57,11 @@ impl Options {
     /// Whether `ro` is in effect.
     pub fn is_read_only(&self) -> bool {
         self.flags.get("ro") == Some(&true)
+    }
+
+    /// Whether `sync` is in effect.
+    pub fn is_synchronous(&self) -> bool {
+        self.flags.get("sync") == Some(&true)
     }
 
     pub(crate) fn kernel_flags(&self) -> MsFlags {

@@ -124,9 +124,10 @@ pub(crate) fn sized(capacity: u32, bytes: Vec<u8>) -> Result<Bytes> {
     }
 }
 
-pub(crate) fn space(space: &StatFs) -> Bytes {
-    let [total, free] = [space.total_bytes, space.free_bytes].map(|bytes| bytes / u64::from(FRAGMENT_BYTES));
-    let body = Body::default().u64s(&[total, free, free, space.files, space.free_files]);
+pub(crate) fn space(space: &StatFs, unused_bytes: u64) -> Bytes {
+    let [total, unused, free] =
+        [space.total_bytes, unused_bytes, space.free_bytes].map(|bytes| bytes / u64::from(FRAGMENT_BYTES));
+    let body = Body::default().u64s(&[total, unused, free, space.files, space.free_files]);
     body.u32s(&[FRAGMENT_BYTES, count(NAME_BYTES_MAX), FRAGMENT_BYTES]).u32s(&[0; 7]).into()
 }
 

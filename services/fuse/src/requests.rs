@@ -64,8 +64,7 @@ impl Requests {
             }
             Call::SetAttr(changes, handle) => {
                 let handle = handle.map(|file| self.handles.get((id, file))).transpose()?;
-                let change = Box::pin(fs.setattr(id, &changes, handle, caller));
-                let attr = if changes.size.is_some() { fs.while_resizing(id, change).await } else { change.await }?;
+                let attr = Box::pin(fs.setattr(id, &changes, handle, caller)).await?;
                 Ok(replies::attributes(&self.describe(node, attr, Duration::ZERO)?))
             }
             Call::ReadLink => fs.readlink(id).await.map(Bytes::from),
@@ -92,7 +91,7 @@ impl Requests {
                 self.opened(self.created(node, attr)?, attr.id, handle, flags)
             }
             Call::File(file, call) => self.serve_file((id, file), call, interrupt).await,
-            Call::StatFs => fs.statfs(id).await.map(|space| replies::space(&space)),
+            Call::StatFs => fs.statfs_with_unused(id).await.map(|(space, unused)| replies::space(&space, unused)),
             Call::SyncFs => fs.sync().await.map(empty),
             Call::SetXattr { flags, clears_set_gid, name, value } => {
                 if clears_set_gid && name == "system.posix_acl_access" {
@@ -114,8 +113,7 @@ impl Requests {
                 self.directories.close(handle);
                 Ok(Bytes::new())
             }
-            // A change of a directory is durable when it returns.
-            Call::SyncDirectory => Ok(Bytes::new()),
+            Call::SyncDirectory => fs.sync_directory(id).await.map(empty),
             Call::Ioctl => Err(Errno(libc::ENOTTY)),
         }
     }
@@ -160,7 +158,7 @@ impl Requests {
 
     /// Clears the bits that `select` picks from the mode. Returns whether any was set.
     pub async fn clear_mode_bits(&self, id: InodeId, select: fn(u32) -> u32) -> Result<bool> {
-        let before = self.fs.getattr(id).await?.mode;
+        let before = self.fs.mode(id).await?;
         let mode = before & !select(before);
         if mode != before {
             self.fs

@@ -29,7 +29,7 @@ use crate::{
 const REQUEST_BYTES_MAX: usize = WRITE_BYTES_MAX as usize + 4096;
 /// How often a signalled caller is checked for a fatal signal. The kernel announces only the first signal.
 const KILL_POLL: Duration = Duration::from_millis(100);
-/// How long a signalled caller that is not visible waits before it gets `EINTR`. A failover takes less.
+/// With `intr`, how long a signalled caller that is not visible waits before it gets `EINTR`. A failover takes less.
 const INTERRUPT_GRACE: Duration = Duration::from_secs(30);
 
 /// Without these, permissions, locks or cached data would be wrong.
@@ -156,7 +156,8 @@ impl Session {
         }
         self.waiting().insert(header.unique, interrupt.clone());
         let waiting = Waiting { session: Arc::clone(self), unique: header.unique, outcome: Err(Errno::EIO) };
-        tokio::spawn(finish(waiting, work, killed(header, interrupt, on_kill).map(move |()| errno), on_kill));
+        let grace = (self.requests.features & feature::INTERRUPTIBLE != 0).then_some(INTERRUPT_GRACE);
+        tokio::spawn(finish(waiting, work, killed(header, interrupt, on_kill, grace).map(move |()| errno), on_kill));
     }
 }
 
@@ -188,7 +189,8 @@ async fn finish(
 }
 
 /// Resolves when the caller has a fatal signal. Programs do not expect `EINTR` from a disk, so other signals wait.
-async fn killed(header: Header, interrupt: CancellationToken, on_kill: OnKill) {
+/// The signal of a caller outside the mount's PID namespace is unknown, and counts as fatal only after `grace`.
+async fn killed(header: Header, interrupt: CancellationToken, on_kill: OnKill, grace: Option<Duration>) {
     // A process that is already exiting closes its files without an INTERRUPT.
     while on_kill == OnKill::Detach && timeout(10 * KILL_POLL, interrupt.cancelled()).await.is_err() {
         if Caller::find(header.thread).is_some_and(|caller| caller.is_killed()) {
@@ -196,10 +198,11 @@ async fn killed(header: Header, interrupt: CancellationToken, on_kill: OnKill) {
         }
     }
     interrupt.cancelled().await;
-    let deadline = Instant::now() + INTERRUPT_GRACE;
+    let signalled = Instant::now();
     loop {
         sleep_until(Instant::now() + KILL_POLL).await;
-        if Caller::find(header.thread).map_or(Instant::now() >= deadline, |caller| caller.is_killed()) {
+        let is_overdue = grace.is_some_and(|grace| signalled.elapsed() >= grace);
+        if Caller::find(header.thread).map_or(is_overdue, |caller| caller.is_killed()) {
             return;
         }
     }
@@ -208,6 +211,16 @@ async fn killed(header: Header, interrupt: CancellationToken, on_kill: OnKill) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_signal_ends_the_wait_of_a_caller_in_another_pid_namespace_only_with_intr() {
+        let (header, interrupt) = (Header { unique: 1, node: 1, uid: 0, gid: 0, thread: 0 }, CancellationToken::new());
+        interrupt.cancel();
+        for grace in [None, Some(INTERRUPT_GRACE)] {
+            let waited = timeout(4 * INTERRUPT_GRACE, killed(header, interrupt.clone(), OnKill::Cancel, grace)).await;
+            assert_eq!(waited.is_ok(), grace.is_some());
+        }
+    }
 
     #[test]
     fn an_interrupted_synchronous_append_is_not_repeated() {

@@ -339,6 +339,35 @@ class TwoMounts(Case):
                 two.flush()
                 self.assertEqual((two[0], two[1], one[4096]), (number,) * 3)
 
+    def test_a_dirty_mapped_page_does_not_overwrite_a_write_during_a_truncation(self):
+        one, two = self.open(self.a / "file"), self.open(self.b / "file")
+        os.write(one, bytes(3 * mmap.PAGESIZE))
+        with mmap.mmap(one, mmap.PAGESIZE) as view:
+            for value in range(1, 9):
+                view[0] = value
+                together((os.ftruncate, one, 3 * mmap.PAGESIZE - value), (os.pwrite, two, bytes([value]), 1))
+                view.flush()
+                self.assertEqual(os.pread(two, 2, 0), bytes([value, value]))
+
+    def test_writers_of_different_ranges(self):
+        def write(fd, start, letter):
+            for number in range(100):
+                os.pwrite(fd, letter * 5000, start + number * 5000)
+
+        one, two = self.open(self.a / "file"), self.open(self.b / "file")
+        together((write, one, 0, b"a"), (write, two, 500_000, b"b"))
+        together((write, one, 500_000, b"c"), (write, two, 0, b"d"))
+        for fd in one, two:
+            self.assertEqual(os.pread(fd, MIB, 0), b"d" * 500_000 + b"c" * 500_000)
+
+    def test_an_unchanged_file_stays_in_the_page_cache(self):
+        (self.a / "file").write_bytes(b"data")
+        (self.b / "file").read_bytes()
+        resident = ctypes.c_ubyte()
+        with mmap.mmap(self.open(self.b / "file"), 4) as view:
+            checked(LIBC.mincore(ctypes.byref(ctypes.c_char.from_buffer(view)), 4, ctypes.byref(resident)))
+        self.assertEqual(resident.value & 1, 1)
+
     def test_warm_caches_show_each_change_at_once(self):
         def rewrite(file):
             before = file.stat()

@@ -88,7 +88,10 @@ pub(super) fn changes(values: Array<Statx>, mask: c_int) -> Result<SetAttr> {
 }
 
 pub(super) fn report_space(session: &Session, id: InodeId, out: Out<statvfs>) -> Result<c_int> {
-    out.store(space(&session.run(session.fs.statfs(id))?, session.file_system_id))
+    let (reported, unused_bytes) = session.run(session.fs.statfs_with_unused(id))?;
+    let mut report = space(&reported, session.file_system_id);
+    report.f_bfree = unused_bytes / report.f_frsize;
+    out.store(report)
 }
 
 export!(

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use clap::Args;
 use types::EntityName;
 
@@ -24,7 +24,7 @@ pub struct Mount {
     /// The directory to mount on
     #[arg(value_name = "DIR")]
     pub directory: PathBuf,
-    /// Options of mount(8) such as ro, suid or allow_other, and config=, name=, keyring=, log= and timeout=
+    /// Options of mount(8) such as ro, suid or allow_other; intr, nowsync, cache_size=, config=, name=, keyring=, log= and timeout=
     #[arg(long, short, value_name = "OPTIONS", value_delimiter = ',')]
     pub options: Vec<String>,
     /// The cluster configuration file [default: $IKA_CONFIG, or ika-data/ika.toml]
@@ -54,6 +54,12 @@ pub struct Mount {
     /// The name of the parent's sessions
     #[arg(long, hide = true, requires = "standby_of")]
     pub session: Option<String>,
+    /// The option `nowsync`
+    #[arg(skip)]
+    pub defers_metadata: bool,
+    /// The option `cache_size=`
+    #[arg(skip)]
+    pub cache_bytes: Option<u64>,
 }
 
 impl Mount {
@@ -70,10 +76,14 @@ impl Mount {
                 Some(("name", name)) if name.starts_with("client.") => self.name = Some(name.parse()?),
                 Some(("name" | "id", id)) => self.name = Some(format!("client.{id}").parse()?),
                 Some(("timeout", time)) => self.timeout = types::parse_duration(time)?,
+                Some(("cache_size", size)) => self.cache_bytes = Some(types::parse_size(size)?),
+                // Ceph: the kernel client has these names.
+                None if matches!(&*option, "wsync" | "nowsync") => self.defers_metadata = option == "nowsync",
                 _ if mount.apply(&option) => {}
                 _ => bail!("unknown mount option `{option}`; `ika mount --help` lists the options"),
             }
         }
+        ensure!(!(self.defers_metadata && mount.is_synchronous()), "the mount options `sync` and `nowsync` conflict");
         Ok(mount)
     }
 }

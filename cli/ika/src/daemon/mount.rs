@@ -105,6 +105,7 @@ fn standby_command(arguments: &Mount, options: &fuse::Options, session: &str) ->
     let mut command = Command::new("/proc/self/exe");
     command.arg0("ika").args(["mount", "--foreground", "--options", if options.is_read_only() { "ro" } else { "rw" }]);
     command.args(["--standby-of", &process::id().to_string(), "--session", session]);
+    command.args(arguments.cache_bytes.map(|bytes| format!("--options=cache_size={bytes}")));
     command.args(arguments.name.iter().map(|name| format!("--name={name}")));
     for (flag, path) in [("--config", &arguments.config), ("--keyring", &arguments.keyring), ("--log", &arguments.log)]
     {
@@ -125,11 +126,13 @@ async fn serve(
 ) -> Result<()> {
     let served = async {
         let mounted = mounted?;
-        let standby = mounted.start_standby(standby.into()).context("start the standby process")?;
+        // A successor would let `fsync` succeed for changes that died with this process.
+        let standby = (!arguments.defers_metadata).then(|| mounted.start_standby(standby.into()));
+        let standby = standby.transpose().context("start the standby process")?;
         announce_ready(&format!("{} is mounted on {}", arguments.source, arguments.directory.display()));
         tokio::select! {
             served = mounted.serve(shutdown) => served.context("serve the mount"),
-            () = standby => Ok(()),
+            Some(()) = async { standby?.await; Some(()) } => Ok(()),
         }
     };
     let outcome = served.await;
@@ -147,6 +150,7 @@ async fn connect(config: &Config, arguments: &Mount, is_read_only: bool) -> Resu
     let (name, path) = arguments.source.split_once(':').unwrap_or((&arguments.source, "/"));
     let mut options = MountOptions::default();
     (options.path, options.read_only) = (path.to_owned(), is_read_only);
+    (options.defers_metadata, options.cache_bytes) = (arguments.defers_metadata, arguments.cache_bytes);
     let late = |what: &str| anyhow!("{what} after {:?}; see `ika fs status`", arguments.timeout);
     let deadline = tokio::time::Instant::now() + arguments.timeout;
     let cluster = tokio::time::timeout_at(deadline, Cluster::connect(config)).await;

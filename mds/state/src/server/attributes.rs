@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     ACCESS_ACL, Acl, Credentials, DEFAULT_ACL, Errno, FILE_BYTES_MAX, FileKind, Ino, Inode, NAME_BYTES_MAX, SET_GID,
-    WRITE,
+    Timestamp, WRITE,
     format::Key,
     inode::STICKY,
     protocol::{SetAttr, SetTime, XATTR_BYTES_MAX, XATTR_CREATE, XATTR_REPLACE},
@@ -16,7 +16,12 @@ use crate::{
 /// Bytes in the xattr names of one inode, each counted with a terminator.
 const XATTR_NAMES_BYTES_MAX: usize = 8 << 10;
 
-fn check_set_attr(inode: &Inode, changes: &SetAttr, is_open: bool, caller: &Credentials) -> Result<(), Errno> {
+pub(super) fn check_set_attr(
+    inode: &Inode,
+    changes: &SetAttr,
+    is_open: bool,
+    caller: &Credentials,
+) -> Result<(), Errno> {
     if changes.size.is_some() {
         match inode.kind {
             FileKind::File if is_open => {}
@@ -45,6 +50,28 @@ fn check_set_attr(inode: &Inode, changes: &SetAttr, is_open: bool, caller: &Cred
         [None, Some(SetTime::Now)] if changes.size.is_some() => Ok(()),
         [Some(SetTime::Now), Some(SetTime::Now)] => inode.check_owner(caller).or(inode.check_access(caller, WRITE)),
         _ => inode.check_owner(caller),
+    }
+}
+
+/// Applies everything but the size.
+pub(super) fn apply_set_attr(inode: &mut Inode, changes: &SetAttr, caller: &Credentials, now: Timestamp) {
+    let changes_owner = changes.uid.is_some() || changes.gid.is_some();
+    if (changes_owner && !caller.is_checked) || (changes.size.is_some() && !caller.is_privileged()) {
+        inode.mode &= !inode.set_id_bits();
+    }
+    (inode.uid, inode.gid) = (changes.uid.unwrap_or(inode.uid), changes.gid.unwrap_or(inode.gid));
+    if let Some(mode) = changes.mode {
+        inode.mode = mode & if caller.may_keep_set_gid(inode.gid) { 0o7777 } else { 0o7777 & !SET_GID };
+        if let Some(acl) = &mut inode.access_acl {
+            acl.set_mode(mode);
+        }
+    }
+    for (time, change) in [(&mut inode.atime, changes.atime), (&mut inode.mtime, changes.mtime)] {
+        match change {
+            Some(SetTime::Now) => *time = now,
+            Some(SetTime::At(at)) => *time = at,
+            None => {}
+        }
     }
 }
 
@@ -110,29 +137,12 @@ impl Server {
                 if self.trims.contains_key(&ino) {
                     return Err(self.jobs.wait_for(job, ino));
                 }
-                // The requester's own reads must finish before their data goes.
-                self.exclude(job, &[ino], None)?;
+                // The requester's own reads must finish before their data goes, unless it repeats them.
+                self.exclude(job, &[ino], job.client.filter(|_| job.keeps_lease))?;
             }
             (inode.size, inode.data_end, inode.mtime) = (size, stored.data_end.min(size), now);
         }
-        let changes_owner = changes.uid.is_some() || changes.gid.is_some();
-        if (changes_owner && !caller.is_checked) || (changes.size.is_some() && !caller.is_privileged()) {
-            inode.mode &= !inode.set_id_bits();
-        }
-        (inode.uid, inode.gid) = (changes.uid.unwrap_or(inode.uid), changes.gid.unwrap_or(inode.gid));
-        if let Some(mode) = changes.mode {
-            inode.mode = mode & if caller.may_keep_set_gid(inode.gid) { 0o7777 } else { 0o7777 & !SET_GID };
-            if let Some(acl) = &mut inode.access_acl {
-                acl.set_mode(mode);
-            }
-        }
-        for (time, change) in [(&mut inode.atime, changes.atime), (&mut inode.mtime, changes.mtime)] {
-            match change {
-                Some(SetTime::Now) => *time = now,
-                Some(SetTime::At(at)) => *time = at,
-                None => {}
-            }
-        }
+        apply_set_attr(inode, changes, caller, now);
         let cut = stored.holes.outside(inode.data_end..stored.data_end);
         self.commit(job, edit)?;
         if !cut.is_empty() {
@@ -160,14 +170,15 @@ impl Server {
         self.commit(job, edit)
     }
 
-    /// The unused bytes of the quota, and the part of them that no write grant of another file has reserved.
-    fn free_quota(&self, ino: Ino) -> (u64, u64) {
+    /// The unused bytes of the quota, and the part of them that is not reserved for other files.
+    pub(super) fn free_quota(&self, ino: Ino) -> (u64, u64) {
         if self.config.quota_bytes == 0 {
             return (u64::MAX, u64::MAX);
         }
         let unused =
             self.config.quota_bytes.saturating_sub(self.volume.bytes).saturating_sub(self.orphans.grown_bytes());
-        (unused, self.grants.reservations(ino).fold(unused, |free, (_, bytes)| free.saturating_sub(bytes)))
+        let undelegated = unused.saturating_sub(self.exclusive.reserved_bytes());
+        (unused, self.grants.reservations(ino).fold(undelegated, |free, (_, bytes)| free.saturating_sub(bytes)))
     }
 
     /// Waits until the quota lets a file grow from `size` to `wanted`. Recalls the reservations that are in the way.
@@ -178,6 +189,7 @@ impl Server {
             growth if growth > unused => Err(Errno::EDQUOT.into()),
             growth if growth > unreserved => {
                 self.recall_grants(self.grants.reservations(ino).map(|(other, _)| other).collect());
+                self.recall_all_exclusive();
                 Err(self.jobs.stall(job))
             }
             _ => Ok(()),

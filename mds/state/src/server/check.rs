@@ -96,9 +96,8 @@ impl Server {
                 if kind == FileKind::File && !self.trims.contains_key(&ino) {
                     // No session has client id zero, so a new MDS also finishes the probe.
                     let stored = format::Writer { client: 0, grant: 0, window: 0..REBUILD_BYTES };
-                    self.put(&Key::Writer(ino), &stored);
-                    self.grants.insert(ino, stored, 0);
-                    self.end_grant(ino, Ending::Probe);
+                    self.put_grant(ino, stored, None, 0);
+                    self.end_grant(ino, 0, Ending::Probe);
                 }
             }
             &Repair::Reshape(ino, Shape { nlink, entries, parent }) => self.amend(job, ino, |inode| {

@@ -11,10 +11,10 @@ use super::{
     jobs::{Job, Step, Work},
 };
 use crate::{
-    Errno, FileKind, Ino, Inode, Io, IoResult, OBJECT_BYTES, PlantedBug,
+    Errno, FILE_BYTES_MAX, FileKind, Ino, Inode, Io, IoResult, OBJECT_BYTES, PlantedBug,
     format::{self, Key, ORPHAN_PREFIX},
     grants::Ending,
-    protocol::{Flush, IO_BYTES_MAX, LEASES_MAX, Level, WriteGrant, WriteIntent, Written},
+    protocol::{Flush, IO_BYTES_MAX, InodeUpdate, LEASES_MAX, Level, Outcome, WriteGrant, WriteIntent, Written},
 };
 
 /// How far a write window reaches beyond the write that asked for it. Recovery probes every object of the window.
@@ -86,11 +86,42 @@ impl Server {
         if let Some(write) = write {
             self.await_thaw(job)?;
             self.exclude(job, &[ino], job.client)?;
-            return self.open_window(job, client, (ino, inode), write);
+            return self.grant_whole(job, client, (ino, inode), write);
         }
         self.settle(job, ino, job.client)?;
         self.describe(job, ino, inode, true);
         Ok(())
+    }
+
+    /// Grants the whole file, or a range of it if another client writes it too.
+    pub(super) fn acquire_range(
+        &mut self,
+        job: &mut Job,
+        client: u64,
+        ino: Ino,
+        write: &Range<u64>,
+        lowest: u64,
+    ) -> Step<Outcome> {
+        let intent = WriteIntent { offset: Some(write.start), length: write.end.saturating_sub(write.start) };
+        let is_shared = job.range.is_some() || self.grants.writers(ino).iter().any(|&writer| writer != client);
+        if !is_shared || write.is_empty() || write.end > FILE_BYTES_MAX {
+            return self.acquire(job, client, ino, Some(intent)).map(|()| Outcome::Done(ino));
+        }
+        let wanted = job.range.take().unwrap_or(lowest.min(write.start)..FILE_BYTES_MAX);
+        let range = job.range.insert(self.grants.plan_range(ino, client, write, wanted)).clone();
+        let inode = self.acquirable(job, client, ino, Some(intent))?;
+        self.await_turn(job, client, ino)?;
+        self.await_thaw(job)?;
+        let (sharers, mut writers) = (self.leases.sharers(ino, None), self.grants.conflicts(ino, client, &range));
+        if !sharers.is_empty() || !writers.is_empty() {
+            writers.retain(|&writer| self.grants.may_write(ino, writer));
+            sharers.into_iter().chain(writers).for_each(|holder| self.recall(holder, ino, Level::Pin));
+            return Err(self.jobs.wait_for(job, ino));
+        }
+        let inode = self.open_window(job, client, (ino, inode), intent, Some(range.clone()))?;
+        let lease = Some(self.leases.grant(client, ino, Level::Pin));
+        self.updates.inodes.push(InodeUpdate { ino, inode, lease, is_writer: true });
+        Ok(Outcome::Value(format::encode(&range)))
     }
 
     /// Grants a write ahead of the jobs that wait for the requester's lease. The other sharers are recalled but not
@@ -104,13 +135,27 @@ impl Server {
         if !self.frozen_by.is_some_and(|freezer| self.jobs.is_repairing(freezer)) {
             self.await_thaw(job)?;
         }
-        self.open_window(job, client, (ino, inode), write)?;
+        self.grant_whole(job, client, (ino, inode), write)?;
         self.leases.sharers(ino, None).into_iter().for_each(|sharer| self.recall(sharer, ino, Level::Pin));
         Ok(())
     }
 
-    fn open_window(&mut self, job: &mut Job, client: u64, (ino, stored): (Ino, Inode), write: WriteIntent) -> Step<()> {
+    fn grant_whole(&mut self, job: &mut Job, client: u64, (ino, stored): (Ino, Inode), write: WriteIntent) -> Step<()> {
         self.settle(job, ino, None)?;
+        let inode = self.open_window(job, client, (ino, stored), write, None)?;
+        self.describe(job, ino, inode, true);
+        Ok(())
+    }
+
+    /// Makes a grant that conflicts with no other. Returns the inode with its new holes.
+    fn open_window(
+        &mut self,
+        job: &mut Job,
+        client: u64,
+        (ino, stored): (Ino, Inode),
+        write: WriteIntent,
+        range: Option<Range<u64>>,
+    ) -> Step<Inode> {
         if self.trims.contains_key(&ino) {
             return Err(self.jobs.wait_for(job, ino));
         }
@@ -118,52 +163,70 @@ impl Server {
         let needed = start.saturating_add(write.length);
         self.await_quota(job, ino, stored.size, needed)?;
         let end = (needed + stored.data_end.min(GROWTH_BYTES_MAX)).next_multiple_of(OBJECT_BYTES);
+        let end = range.as_ref().map_or(end, |range| range.end.min(end));
         let window = start - start % OBJECT_BYTES..end.min(self.window_limit(ino, stored.size, needed));
         let mut inode = stored.clone();
-        inode.holes.open_window(inode.data_end, &window, self.config.hole_bytes);
+        inode.holes.open_window(inode.data_end.max(self.grants.windows_end(ino)), &window, self.config.hole_bytes);
         if inode != stored {
             self.put_inode(ino, Some(&stored), &inode);
         }
-        self.grant(client, ino, (inode.size, inode.data_end), window);
-        self.describe(job, ino, inode, true);
-        Ok(())
+        self.grant(client, ino, (inode.size, inode.data_end), window, range);
+        Ok(inode)
     }
 
     /// Grants the first write of the file that the running request has created and leased.
     pub(super) fn grant_first_write(&mut self, client: u64, ino: Ino) {
         let Some(at) = self.updates.inodes.iter().position(|update| update.ino == ino) else { return };
         self.updates.inodes[at].is_writer = true;
-        self.grant(client, ino, (0, 0), 0..OBJECT_BYTES.min(self.window_limit(ino, 0, 0)));
+        self.grant(client, ino, (0, 0), 0..OBJECT_BYTES.min(self.window_limit(ino, 0, 0)), None);
     }
 
-    fn grant(&mut self, client: u64, ino: Ino, (size, data_end): (u64, u64), window: Range<u64>) {
-        // A grant is durable before it can be returned, so two grants of one inode never share a batch.
+    fn grant(
+        &mut self,
+        client: u64,
+        ino: Ino,
+        (size, data_end): (u64, u64),
+        window: Range<u64>,
+        range: Option<Range<u64>>,
+    ) {
+        // A grant is durable before it can be returned, so two grants of one inode and client never share a batch.
         let stored = format::Writer { client, grant: self.store.open_sequence(), window: window.clone() };
-        self.put(&Key::Writer(ino), &stored);
         let context = self.context(|ids| ids.data);
         self.updates.write = Some(WriteGrant { ino, grant: stored.grant, data_end, window, context });
-        self.grants.insert(ino, stored, size);
+        self.put_grant(ino, stored, range, size);
+    }
+
+    pub(super) fn put_grant(&mut self, ino: Ino, stored: format::Writer, range: Option<Range<u64>>, size: u64) {
+        match &range {
+            Some(range) => self.put(&Key::RangeWriter(ino, stored.client), &(&stored, range)),
+            None => self.put(&Key::Writer(ino), &stored),
+        }
+        self.grants.insert(ino, stored, range, size);
     }
 
     pub(super) fn sync(&mut self, job: &mut Job, client: u64, ino: Ino, flush: Option<Flush>) -> Step<()> {
         // After a write-back, other clients cache the old data until their recalls have finished.
         let is_recalled = |&sharer: &u64| self.leases.is_recalled(sharer, ino);
-        if self.grants.ending(ino).is_some() || self.leases.sharers(ino, job.client).iter().any(is_recalled) {
+        if self.grants.is_any_ending(ino) || self.leases.sharers(ino, job.client).iter().any(is_recalled) {
             return Err(self.jobs.wait_for(job, ino));
         }
         if let Some(Flush { grant, written: Some(written) }) = flush
             && self.grants.is_current(ino, client, grant)
         {
-            self.record_writes(job, ino, written)?;
+            self.record_writes(job, ino, client, written)?;
         }
         Ok(())
     }
 
-    fn record_writes(&mut self, job: &Job, ino: Ino, mut written: Written) -> Step<()> {
+    pub(super) fn record_writes(&mut self, job: &Job, ino: Ino, client: u64, mut written: Written) -> Step<()> {
         let stored: Inode = self.get(job, &Key::Inode(ino))?.ok_or(Errno::EIO)?;
-        written.data_end = written.data_end.min(self.grants.window(ino).end.max(stored.data_end));
+        written.data_end = written.data_end.min(self.grants.window(ino, client).end.max(stored.data_end));
         if !written.mtime.is_valid() {
             written.mtime = self.now.wall;
+        }
+        if self.grants.has_ranges(ino) {
+            // The writer of another range may have reported a later write.
+            written.mtime = written.mtime.max(stored.ctime);
         }
         let mut inode = stored.clone();
         written.apply(&mut inode);
@@ -173,31 +236,31 @@ impl Server {
         Ok(())
     }
 
-    pub(super) fn end_grant(&mut self, ino: Ino, ending: Ending) {
-        self.grants.start_ending(ino, ending);
-        self.jobs.spawn(Work::EndGrant(ino));
+    pub(super) fn end_grant(&mut self, ino: Ino, client: u64, ending: Ending) {
+        self.grants.start_ending(ino, client, ending);
+        self.jobs.spawn(Work::EndGrant(ino, client));
     }
 
-    pub(super) fn finish_grant(&mut self, job: &mut Job, ino: Ino) -> Step<()> {
-        match (self.grants.ending(ino), self.grants.window(ino)) {
-            (Some(Ending::Flushed(Some(written))), _) => self.record_writes(job, ino, written)?,
+    pub(super) fn finish_grant(&mut self, job: &mut Job, ino: Ino, client: u64) -> Step<()> {
+        match (self.grants.ending(ino, client), self.grants.window(ino, client)) {
+            (Some(Ending::Flushed(Some(written))), _) => self.record_writes(job, ino, client, written)?,
             (Some(Ending::Probe), range) if !self.is_planted(PlantedBug::SizeNotProbed) => {
                 let IoResult::DataEnd(data_end) = self.perform(job, |_| Io::Probe { ino, range })? else {
                     return Err(Errno::EIO.into());
                 };
                 // Only the writer can hold a shared lease, and it fetches the inode again after a reconnect.
                 let stored: Inode = self.get(job, &Key::Inode(ino))?.ok_or(Errno::EIO)?;
-                self.record_writes(job, ino, Written { data_end, mtime: self.now.wall.after(stored.ctime) })?;
+                self.record_writes(job, ino, client, Written { data_end, mtime: self.now.wall.after(stored.ctime) })?;
             }
             _ => {}
         }
-        self.drop_grant(ino);
+        self.drop_grant(ino, client);
         Ok(())
     }
 
-    fn drop_grant(&mut self, ino: Ino) {
-        self.delete(&Key::Writer(ino));
-        self.grants.remove(ino);
+    pub(super) fn drop_grant(&mut self, ino: Ino, client: u64) {
+        let key = self.grants.remove(ino, client);
+        self.delete(&key);
         self.jobs.wake(ino);
         if self.grants.is_empty() || self.config.quota_bytes > 0 {
             self.jobs.wake_stalled();
@@ -289,7 +352,7 @@ impl Server {
     pub(super) fn abandon(&mut self, work: &Work, errno: Errno) {
         tracing::error!(?work, %errno, "background work failed; run `ika fs check`");
         match *work {
-            Work::EndGrant(ino) => self.drop_grant(ino),
+            Work::EndGrant(ino, client) => self.drop_grant(ino, client),
             Work::Purge(ino) => drop(self.orphans.purging.remove(&ino)),
             Work::ScanOrphans => (self.orphans.cursor, self.orphans.is_scanning) = (None, false),
             Work::Request { .. } | Work::Trim(_) | Work::RemoveSnapshot(_) => {}

@@ -7,7 +7,7 @@ use super::{
     jobs::{Job, Step},
 };
 use crate::{
-    Errno, FileKind, Ino, Inode, check_name,
+    Errno, FileKind, Ino, Inode, Timestamp, check_name,
     format::{self, Entry, Key},
     protocol::Name,
 };
@@ -43,6 +43,22 @@ impl Edit {
         directory.size = directory.size.saturating_sub(1);
         directory.nlink = directory.nlink.saturating_sub((kind == FileKind::Directory).into()).max(2);
         self.entries.push((name.clone(), None));
+    }
+
+    /// Sets the change times, and the modification times of the directories.
+    pub fn stamp(&mut self, now: Timestamp) {
+        for (&ino, (old, inode)) in &mut self.inodes {
+            if let Some(old) = old {
+                inode.ctime = now.after(old.ctime);
+            }
+            if self.entries.iter().any(|(name, _)| name.directory == ino) {
+                inode.mtime = inode.ctime;
+            }
+        }
+    }
+
+    pub fn into_inodes(self) -> impl Iterator<Item = (Ino, Inode)> {
+        self.inodes.into_iter().map(|(ino, (_, inode))| (ino, inode))
     }
 
     /// Takes one name from an inode.
@@ -87,35 +103,37 @@ impl Server {
     }
 
     /// Recalls the leases of other clients, and then applies the edit. The requester gets the new state in its reply.
-    pub(super) fn commit(&mut self, job: &mut Job, edit: Edit) -> Step<()> {
+    pub(super) fn commit(&mut self, job: &mut Job, mut edit: Edit) -> Step<()> {
         let stored = edit.inodes.iter().filter(|(_, (old, _))| old.is_some());
         self.exclude(job, &stored.map(|(&ino, _)| ino).collect::<Vec<_>>(), job.client)?;
-        for (ino, (old, mut inode)) in edit.inodes {
-            if let Some(old) = &old {
-                inode.ctime = self.now.wall.after(old.ctime);
-            } else if inode.is_directory() {
+        edit.stamp(self.now.wall);
+        self.put_edit(&edit);
+        let entries = edit.entries.drain(..).map(|(name, target)| (name, target.map_or(0, |(ino, _)| ino)));
+        self.updates.entries.extend(entries);
+        edit.into_inodes().for_each(|(ino, inode)| self.offer(job, ino, inode));
+        Ok(())
+    }
+
+    /// Stores a stamped edit of inodes that no other client caches.
+    pub(super) fn put_edit(&mut self, edit: &Edit) {
+        for (&ino, (old, inode)) in &edit.inodes {
+            if old.is_none() && inode.is_directory() {
                 self.store.note_new_directory(ino);
             }
-            if edit.entries.iter().any(|(name, _)| name.directory == ino) {
-                inode.mtime = inode.ctime;
-            }
             self.volume.next_ino = self.volume.next_ino.max(ino + 1);
-            self.put_inode(ino, old.as_ref(), &inode);
-            if inode.nlink == 0 && old.is_some_and(|old| old.nlink > 0) {
+            self.put_inode(ino, old.as_ref(), inode);
+            if inode.nlink == 0 && old.as_ref().is_some_and(|old| old.nlink > 0) {
                 self.put(&Key::Orphan(ino), &());
                 self.note_orphan(ino);
             }
-            self.offer(job, ino, inode);
         }
-        for (name, target) in edit.entries {
-            let key = self.entry_key(&name);
-            match target {
+        for (name, target) in &edit.entries {
+            let key = self.entry_key(name);
+            match *target {
                 Some((ino, kind)) => self.put(&key, &Entry { name: name.name.clone(), ino, kind }),
                 None => self.delete(&key),
             }
-            self.updates.entries.push((name, target.map_or(0, |(ino, _)| ino)));
         }
-        Ok(())
     }
 
     /// Stores an inode and adjusts the volume's usage.

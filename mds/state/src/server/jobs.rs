@@ -3,15 +3,19 @@
 //! A job that needs a key, a lease or an I/O returns [`Stop`] before it changes anything, and later runs again from
 //! the start. Running a job too often is harmless.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
 
 use serde::de::DeserializeOwned;
 
 use super::{Purpose, Server, check::Check};
 use crate::{
     Errno, Ino, Io, IoResult,
+    deferred::ALL_EXCLUSIVE,
     format::{self, Entries, Key},
-    protocol::{Operation, Request, SLOTS, TRY_LATER},
+    protocol::{Level, Operation, Request, SLOTS, TRY_LATER},
     store::CacheKey,
 };
 
@@ -27,6 +31,8 @@ pub(super) enum Stop {
     Failed(Errno),
     /// The job is registered for the event that it needs.
     Wait,
+    /// The job needs an inode on which this other client has an exclusive lease.
+    Leased(u64),
 }
 
 impl From<Errno> for Stop {
@@ -40,7 +46,7 @@ pub(super) type Step<T> = Result<T, Stop>;
 #[derive(Debug)]
 pub(super) enum Work {
     Request { client: u64, request: Box<Request> },
-    EndGrant(Ino),
+    EndGrant(Ino, u64),
     Trim(Ino),
     Purge(Ino),
     ScanOrphans,
@@ -59,10 +65,14 @@ pub(super) struct Job {
     pub result: Option<IoResult>,
     /// The batch that the index must have before a snapshot goes on.
     pub flush_through: Option<u64>,
-    /// An eviction has found its session, or a listing has requested its inodes.
+    /// An eviction has found its session, or a listing or a log batch has requested its keys.
     pub has_begun: bool,
     /// The inodes that a listing still waits for.
     pub loading: Vec<Ino>,
+    /// The bytes that a request for a write grant will get, once it has met another writer.
+    pub range: Option<Range<u64>>,
+    /// The job is a `Resize`: its requester returns no shared lease on the file until the reply.
+    pub keeps_lease: bool,
     pub check: Option<Box<Check>>,
     /// The inodes in whose queues the job stands until it finishes.
     wanted: BTreeSet<Ino>,
@@ -105,6 +115,11 @@ impl Jobs {
 
     pub fn clients_waiting_for(&self, ino: Ino) -> impl Iterator<Item = u64> {
         self.queue(ino).filter_map(|job| self.all.get(&job)?.0.client)
+    }
+
+    /// Whether a `Resize` other than the running job waits for the inode.
+    pub fn has_resize(&self, ino: Ino) -> bool {
+        self.queue(ino).any(|job| self.all.get(&job).is_some_and(|(job, _)| job.keeps_lease))
     }
 
     /// Whether the job is a check that has finished its scan.
@@ -170,14 +185,18 @@ impl Server {
             (_, Some(errno)) => Err(Stop::Failed(errno)),
             _ if self.sessions.is_reclaiming() => Err(self.jobs.stall(&job)),
             (Work::Request { client, request }, _) => self.serve(&mut job, *client, request),
-            (&Work::EndGrant(ino), _) => self.defer(ino, |server| server.finish_grant(&mut job, ino)),
+            (&Work::EndGrant(ino, client), _) => self.defer(ino, |server| server.finish_grant(&mut job, ino, client)),
             (&Work::Trim(ino), _) => self.trim(&mut job, ino),
             (&Work::Purge(ino), _) => self.defer(ino, |server| server.purge(&mut job, ino)),
             (Work::ScanOrphans, _) => self.scan_orphans(&mut job),
             (&Work::RemoveSnapshot(number), _) => self.remove_pool_snapshots(&mut job, number),
         };
+        if let Err(Stop::Leased(holder)) = step {
+            self.recall(holder, ALL_EXCLUSIVE, Level::None);
+            self.jobs.wait_for(&mut job, ALL_EXCLUSIVE);
+        }
         let step = match step {
-            Err(Stop::Wait) if self.must_free_slot(&job, &work) => Err(TRY_LATER.into()),
+            Err(Stop::Wait | Stop::Leased(_)) if self.must_free_slot(&job, &work) => Err(TRY_LATER.into()),
             step => step,
         };
         match step {
@@ -189,7 +208,7 @@ impl Server {
                 }
                 self.retire(&job);
             }
-            Err(Stop::Wait) => {
+            Err(Stop::Wait | Stop::Leased(_)) => {
                 job.result.take_if(|result| matches!(result, IoResult::Page { .. }));
                 self.jobs.all.insert(id, (job, work));
             }
@@ -202,7 +221,10 @@ impl Server {
         let Work::Request { client, request } = work else { return false };
         let is_blocked = |id: &&JobId| self.jobs.all.get(*id).is_some_and(|(other, _)| !other.wanted.is_empty());
         !job.wanted.is_empty()
-            && !matches!(request.operation, Operation::Check { .. } | Operation::WriteBack { .. })
+            && !matches!(
+                request.operation,
+                Operation::Check { .. } | Operation::WriteBack { .. } | Operation::Resize { .. } | Operation::Apply(_)
+            )
             && self.sessions.is_identified(*client)
             && self
                 .sessions
@@ -229,6 +251,9 @@ impl Server {
 
     /// Returns the decoded value of a key. A value that cannot be decoded fails the job with `EIO`.
     pub(super) fn get<T: DeserializeOwned>(&mut self, job: &Job, key: &Key) -> Step<Option<T>> {
+        if let &Key::Inode(ino) = key {
+            self.check_not_leased(job, ino)?;
+        }
         let cache_key = (job.snapshot, key.encode());
         if let Some(value) = self.store.get(&cache_key) {
             return value.map(format::decode).transpose().map_err(|error| {

@@ -12,11 +12,14 @@ use super::{
 use crate::{
     Ino, Inode, PlantedBug,
     grants::Ending,
-    protocol::{Claim, InodeUpdate, Level, Release, ServerMessage},
+    leases::LEASE_BYTES,
+    protocol::{Claim, InodeUpdate, LEASES_MAX, Level, Release, ServerMessage},
 };
 
 /// A session with this many leases gets only those that it needs for open files.
-const OPTIONAL_LEASES_MAX: usize = 65_536;
+const OPTIONAL_LEASES_MAX: usize = LEASES_MAX / 2;
+/// Leases that no client is asked to go below.
+const SHARE_MIN: u64 = 8192;
 
 impl Server {
     pub(super) fn recall(&mut self, client: u64, ino: Ino, keep: Level) {
@@ -29,20 +32,19 @@ impl Server {
     /// Asks the writers of the files to end their grants.
     pub(super) fn recall_grants(&mut self, files: Vec<Ino>) {
         for ino in files {
-            if let Some(writer) = self.grants.writer(ino) {
+            for writer in self.grants.writers(ino) {
                 self.recall(writer, ino, Level::Shared);
             }
         }
     }
 
-    /// Waits until the stored inode is current, apart from the writes of `except`.
+    /// Waits until the stored inode is current, apart from the writes of `except` under a whole grant.
     pub(super) fn settle(&mut self, job: &mut Job, ino: Ino, except: Option<u64>) -> Step<()> {
         match self.grants.writer(ino) {
             _ if job.snapshot != 0 || !self.grants.contains(ino) => return Ok(()),
             Some(writer) if Some(writer) == except => return Ok(()),
             Some(_) if except.is_some() && self.is_planted(PlantedBug::WriterNotRecalled) => return Ok(()),
-            Some(writer) => self.recall(writer, ino, Level::Shared),
-            None => {}
+            _ => self.recall_grants(vec![ino]),
         }
         Err(self.jobs.wait_for(job, ino))
     }
@@ -76,25 +78,39 @@ impl Server {
         Ok(())
     }
 
+    /// Asks a client to keep to its share, before the leases use up their half of the cache.
+    pub(super) fn limit_leases(&mut self, client: u64) {
+        let most = self.config.cache_bytes / LEASE_BYTES * 3 / 8;
+        let share = SHARE_MIN.max(most / self.sessions.count() as u64);
+        if self.leases.count() > most
+            && self.leases.count_of(client) as u64 > share
+            && self.session(client).has_extensions
+        {
+            self.send(client, ServerMessage::Shrink(share));
+        }
+    }
+
+    pub(super) fn can_afford_lease(&self, client: u64) -> bool {
+        self.leases.bytes() < self.config.cache_bytes / 2 && self.leases.count_of(client) < OPTIONAL_LEASES_MAX
+    }
+
     /// Adds an inode to the reply, with a lease if that delays no other job and the memory budget allows it.
     pub(super) fn offer(&mut self, job: &Job, ino: Ino, inode: Inode) {
         let Some(client) = job.client else { return };
-        let is_affordable = self.leases.bytes() < self.config.cache_bytes / 2;
         let is_free = job.snapshot == 0
             && inode.nlink > 0
             && self.jobs.queue(ino).all(|other| other == job.id)
             && (!self.grants.contains(ino) || self.grants.writer(ino) == Some(client));
         let is_granted = is_free
             && !self.leases.is_recalled(client, ino)
-            && (self.leases.level(client, ino) > Level::None
-                || (is_affordable && self.leases.count_of(client) < OPTIONAL_LEASES_MAX));
+            && (self.leases.level(client, ino) > Level::None || self.can_afford_lease(client));
         self.describe(job, ino, inode, is_granted);
     }
 
     /// Adds an inode to the reply, with or without a shared lease.
     pub(super) fn describe(&mut self, job: &Job, ino: Ino, inode: Inode, is_granted: bool) {
         let Some(client) = job.client else { return };
-        let lease = is_granted.then(|| self.leases.grant(client, ino));
+        let lease = is_granted.then(|| self.leases.grant(client, ino, Level::Shared));
         let is_writer = job.snapshot == 0 && self.grants.writer(ino) == Some(client);
         self.updates.inodes.retain(|update| update.ino != ino);
         self.updates.inodes.push(InodeUpdate { ino, inode, lease, is_writer });
@@ -105,10 +121,13 @@ impl Server {
         if let Some(flush) = release.flush
             && self.grants.is_current(ino, client, flush.grant)
         {
-            self.end_grant(ino, Ending::Flushed(flush.written));
+            self.end_grant(ino, client, Ending::Flushed(flush.written));
         }
-        if self.grants.writer(ino) != Some(client) {
+        if !self.grants.may_write(ino, client) {
             self.leases.release(client, release);
+            if self.leases.level(client, ino) < Level::Shared {
+                self.exclusive.remove(client, ino);
+            }
             self.reconsider_orphan(ino);
         }
         self.jobs.wake(ino);
@@ -118,11 +137,12 @@ impl Server {
     /// release was.
     pub(super) fn reclaim(&mut self, client: u64, claims: &[Claim]) {
         let previous = self.leases.replace(client, claims);
+        self.reclaim_exclusive(client, claims);
         let claimed = claims.iter().filter(|claim| claim.level > Level::None);
         let grants: BTreeMap<_, _> = claimed.filter_map(|claim| Some((claim.ino, claim.grant?))).collect();
         for ino in self.grants.files_of(client) {
             if !grants.get(&ino).is_some_and(|&grant| self.grants.is_current(ino, client, grant)) {
-                self.end_grant(ino, Ending::Probe);
+                self.end_grant(ino, client, Ending::Probe);
             }
         }
         for ino in previous {

@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     Credentials, EXECUTE, Errno, FileKind, INO_BITS, Ino, Inode, ROOT, SET_GID, SNAPSHOT_DIRECTORY_NAME,
-    SUBVOLUMES_NAME, WRITE,
+    SUBVOLUMES_NAME, Timestamp, WRITE,
     format::{Entry, Key},
     inode::STICKY,
     protocol::{Name, NewInode, RENAME_EXCHANGE, RENAME_NO_REPLACE, RENAME_WHITEOUT, TARGET_BYTES_MAX},
@@ -19,13 +19,13 @@ const LINKS_MAX: u32 = 65_000;
 const DEPTH_MAX: usize = 1 << 16;
 
 /// The check for removing `inode` from `directory`.
-fn check_removal(directory: &Inode, inode: &Inode, caller: &Credentials) -> Result<(), Errno> {
+pub(super) fn check_removal(directory: &Inode, inode: &Inode, caller: &Credentials) -> Result<(), Errno> {
     directory.check_access(caller, WRITE | EXECUTE)?;
     if directory.mode & STICKY != 0 { directory.check_owner(caller).or(inode.check_owner(caller)) } else { Ok(()) }
 }
 
 /// The check for removing or replacing `inode` in an operation that expects a directory, or expects none.
-fn check_type(inode: &Inode, expects_directory: bool) -> Result<(), Errno> {
+pub(super) fn check_type(inode: &Inode, expects_directory: bool) -> Result<(), Errno> {
     match (expects_directory, inode.is_directory()) {
         (true, false) => Err(Errno::ENOTDIR),
         (false, true) => Err(Errno::EISDIR),
@@ -34,10 +34,55 @@ fn check_type(inode: &Inode, expects_directory: bool) -> Result<(), Errno> {
     }
 }
 
+/// The attributes of an inode that is created in this directory.
+pub(super) fn new_inode(
+    (parent, directory): (Ino, &Inode),
+    new: &NewInode,
+    caller: &Credentials,
+    now: Timestamp,
+) -> Result<Inode, Errno> {
+    let is_device = matches!(new.kind, FileKind::CharDevice | FileKind::BlockDevice);
+    let refusal = match new.kind {
+        _ if is_device && !caller.is_privileged() => Some(Errno::EPERM),
+        FileKind::Symlink if new.target.is_empty() => Some(Errno::ENOENT),
+        FileKind::Symlink if new.target.len() > TARGET_BYTES_MAX => Some(Errno::ENAMETOOLONG),
+        FileKind::Symlink if new.target.contains(&0) => Some(Errno::EINVAL),
+        _ => None,
+    };
+    refusal.map_or(Ok(()), Err)?;
+
+    let inherits_group = directory.mode & SET_GID != 0;
+    let gid = if inherits_group { directory.gid } else { caller.gid };
+    let mut inode = Inode::new(new.kind, new.mode, (caller.uid, gid), now);
+    if inode.is_directory() {
+        inode.mode = (inode.mode & 0o1777) | (directory.mode & SET_GID);
+        (inode.parent, inode.default_acl) = (parent, directory.default_acl.clone());
+    } else if !caller.may_keep_set_gid(gid) {
+        inode.mode &= !(inode.set_id_bits() & SET_GID);
+    }
+    match directory.default_acl.clone() {
+        _ if new.kind == FileKind::Symlink => {
+            (inode.mode, inode.size, inode.target) = (0o777, new.target.len() as u64, new.target.clone());
+        }
+        Some(mut acl) => {
+            inode.mode &= acl.mode() | !0o777;
+            acl.set_mode(inode.mode);
+            inode.access_acl = (!acl.is_minimal()).then_some(acl);
+        }
+        None => inode.mode &= !(new.umask & 0o777),
+    }
+    inode.rdev = if is_device { new.rdev } else { 0 };
+    Ok(inode)
+}
+
+pub(super) fn is_reserved(name: &Name, is_root_volume: bool) -> bool {
+    matches!(&name.name[..], b"." | b".." | SNAPSHOT_DIRECTORY_NAME)
+        || (is_root_volume && name.directory == ROOT && name.name == SUBVOLUMES_NAME)
+}
+
 impl Server {
     fn is_reserved(&self, name: &Name) -> bool {
-        matches!(&name.name[..], b"." | b".." | SNAPSHOT_DIRECTORY_NAME)
-            || (self.config.is_root_volume && name.directory == ROOT && name.name == SUBVOLUMES_NAME)
+        is_reserved(name, self.config.is_root_volume)
     }
 
     /// Returns the directory of a name, if the caller may search it.
@@ -48,7 +93,7 @@ impl Server {
     }
 
     /// Returns the directory of a name that does not exist, if the caller may add the name.
-    fn vacancy(&mut self, job: &Job, name: &Name, caller: &Credentials) -> Step<Inode> {
+    pub(super) fn vacancy(&mut self, job: &Job, name: &Name, caller: &Credentials) -> Step<Inode> {
         let directory = self.searchable(job, name, caller)?;
         if self.is_reserved(name) || self.entry(job, name)?.is_some() {
             return Err(Errno::EEXIST.into());
@@ -69,38 +114,8 @@ impl Server {
         caller: &Credentials,
     ) -> Result<(Ino, Inode), Errno> {
         let ino = self.volume.next_ino;
-        let is_device = matches!(new.kind, FileKind::CharDevice | FileKind::BlockDevice);
-        let refusal = match new.kind {
-            _ if is_device && !caller.is_privileged() => Some(Errno::EPERM),
-            FileKind::Symlink if new.target.is_empty() => Some(Errno::ENOENT),
-            FileKind::Symlink if new.target.len() > TARGET_BYTES_MAX => Some(Errno::ENAMETOOLONG),
-            FileKind::Symlink if new.target.contains(&0) => Some(Errno::EINVAL),
-            _ => (self.config.is_full || ino >> INO_BITS != 0).then_some(Errno::ENOSPC),
-        };
-        refusal.map_or(Ok(()), Err)?;
-
-        let inherits_group = directory.mode & SET_GID != 0;
-        let gid = if inherits_group { directory.gid } else { caller.gid };
-        let mut inode = Inode::new(new.kind, new.mode, (caller.uid, gid), self.now.wall);
-        if inode.is_directory() {
-            inode.mode = (inode.mode & 0o1777) | (directory.mode & SET_GID);
-            (inode.parent, inode.default_acl) = (parent, directory.default_acl.clone());
-        } else if !caller.may_keep_set_gid(gid) {
-            inode.mode &= !(inode.set_id_bits() & SET_GID);
-        }
-        match directory.default_acl.clone() {
-            _ if new.kind == FileKind::Symlink => {
-                (inode.mode, inode.size, inode.target) = (0o777, new.target.len() as u64, new.target.clone());
-            }
-            Some(mut acl) => {
-                inode.mode &= acl.mode() | !0o777;
-                acl.set_mode(inode.mode);
-                inode.access_acl = (!acl.is_minimal()).then_some(acl);
-            }
-            None => inode.mode &= !(new.umask & 0o777),
-        }
-        inode.rdev = if is_device { new.rdev } else { 0 };
-        Ok((ino, inode))
+        let inode = new_inode((parent, directory), new, caller, self.now.wall)?;
+        if self.config.is_full || ino >> INO_BITS != 0 { Err(Errno::ENOSPC) } else { Ok((ino, inode)) }
     }
 
     /// Creates and leases an orphan, for `O_TMPFILE`.

@@ -60,7 +60,10 @@ impl Server {
         let done = |()| Outcome::Done(0);
         match &request.operation {
             Operation::Lookup(name) => self.lookup(job, name).map(Outcome::Done),
-            &Operation::GetAttr(ino) => {
+            &Operation::Peek(ino) if self.grants.contains(ino) => {
+                Ok(Outcome::Value(format::encode(&self.inode(job, ino)?)))
+            }
+            &(Operation::GetAttr(ino) | Operation::Peek(ino)) => {
                 self.settle(job, ino, job.client)?;
                 let inode = self.inode(job, ino)?;
                 self.offer(job, ino, inode);
@@ -69,13 +72,25 @@ impl Server {
             &Operation::ReadDir { directory, position } => self.read_dir(job, client, directory, position),
             Operation::GetXattr { ino, name } => self.get_xattr(job, *ino, name).map(Outcome::Value),
             _ if request.snapshot != 0 => Err(Errno::EROFS.into()),
-            Operation::Acquire { write: Some(_), .. } | Operation::WriteBack { .. } if !access.write => {
+            Operation::Acquire { write: Some(_), .. }
+            | Operation::WriteBack { .. }
+            | Operation::AcquireRange { .. }
+            | Operation::Delegate { .. }
+            | Operation::Apply(_)
+                if !access.write =>
+            {
                 Err(Errno::EROFS.into())
             }
             &Operation::Acquire { ino, write } => self.acquire(job, client, ino, write).map(|()| Outcome::Done(ino)),
             &Operation::WriteBack { ino, write } => {
                 self.write_back(job, client, ino, write).map(|()| Outcome::Done(ino))
             }
+            Operation::AcquireRange { ino, write, lowest } => self.acquire_range(job, client, *ino, write, *lowest),
+            Operation::Delegate { inos, needs_numbers } => {
+                self.await_thaw(job)?;
+                Ok(Outcome::Value(format::encode(&self.delegate(client, inos, *needs_numbers))))
+            }
+            Operation::Apply(entries) => self.apply_log(job, client, entries, request.sequence).map(done),
             &Operation::Sync { ino, flush } => self.sync(job, client, ino, flush).map(done),
             &Operation::TestLock { ino, lock } => Ok(Outcome::Lock(self.conflicting_lock(client, ino, &lock, false))),
             Operation::ListSnapshots => Ok(Outcome::Snapshots(self.list_snapshots())),
@@ -85,11 +100,15 @@ impl Server {
             &Operation::Evict(other) => self.evict(job, other).map(done),
             _ => {
                 let completed = Completed { sequence: request.sequence, result: self.change(job, client, request)? };
-                self.put(&Key::Completed(client, request.slot), &completed);
-                self.session(client).completed.insert(request.slot, completed);
+                self.put_completed(client, request.slot, completed);
                 Ok(Outcome::Done(completed.result))
             }
         }
+    }
+
+    pub(super) fn put_completed(&mut self, client: u64, slot: u8, completed: Completed) {
+        self.put(&Key::Completed(client, slot), &completed);
+        self.session(client).completed.insert(slot, completed);
     }
 
     /// Runs a request that must not be applied twice.
@@ -101,6 +120,13 @@ impl Server {
         }
         if !access.write {
             return Err(Errno::EROFS.into());
+        }
+        if let &Operation::Resize { ino, .. } = &request.operation {
+            // Either of these may wait for the lease that the requester keeps.
+            if self.jobs.has_resize(ino) || self.frozen_by.is_some_and(|freezer| self.jobs.is_repairing(freezer)) {
+                return Err(Errno::EOPNOTSUPP.into());
+            }
+            job.keeps_lease = true;
         }
         self.await_thaw(job)?;
         match &request.operation {
@@ -118,7 +144,7 @@ impl Server {
             Operation::LinkUnnamed { ino, name } => self.link(job, *ino, name, true, caller).map(|()| *ino),
             Operation::Remove { name, is_directory } => self.remove(job, name, *is_directory, caller),
             Operation::Rename { from, to, flags } => self.rename(job, from, to, *flags, caller),
-            Operation::SetAttr { ino, changes, is_open } => {
+            Operation::SetAttr { ino, changes, is_open } | Operation::Resize { ino, changes, is_open } => {
                 self.set_attr(job, *ino, changes, *is_open, caller).map(|()| *ino)
             }
             &Operation::Extend { ino, size } => self.extend(job, ino, size).map(|()| ino),
@@ -147,6 +173,7 @@ impl Server {
     /// Lists a page, with the attributes of its inodes and leases on them. If some inodes have to be loaded, the page
     /// is read again afterwards.
     fn read_dir(&mut self, job: &mut Job, client: u64, directory: Ino, position: u64) -> Step<Outcome> {
+        self.check_not_leased(job, directory)?;
         if job.snapshot != 0 || !self.sessions.is_identified(client) {
             return self.read_page(job, directory, position);
         }
@@ -168,7 +195,7 @@ impl Server {
                     Ok(Some(inode)) if !self.grants.contains(ino) => inodes.push((ino, inode)),
                     Err(Stop::Wait) => job.loading.push(ino),
                     // The client looks the name up, which recalls the writer or reports the damage.
-                    Ok(_) | Err(Stop::Failed(_)) => {}
+                    Ok(_) | Err(Stop::Failed(_) | Stop::Leased(_)) => {}
                 }
             }
         }

@@ -8,8 +8,9 @@ use super::{
 };
 use crate::{
     Action, ConnectionId, Errno, Io, NAME_BYTES_MAX, Peer, PlantedBug,
+    deferred::ALL_EXCLUSIVE,
     format::{self, Key, Profile},
-    protocol::{ClientMessage, Hello, Identity, LEASES_MAX, SLOTS, ServerMessage},
+    protocol::{Claim, ClientMessage, Hello, Identity, LEASES_MAX, Operation, Request, SLOTS, ServerMessage},
     sessions::{Locks, Phase, Session},
 };
 
@@ -17,6 +18,10 @@ use crate::{
 const SESSIONS_MAX: usize = 4096;
 /// Late recalls that health lists for one volume, and waiting clients that it lists for each.
 const LISTED_MAX: usize = 3;
+
+fn has_valid_slot(request: &Request) -> bool {
+    if matches!(request.operation, Operation::Apply(_)) { request.slot == SLOTS } else { request.slot < SLOTS }
+}
 
 impl Server {
     pub(super) fn session(&mut self, client: u64) -> &mut Session {
@@ -51,6 +56,10 @@ impl Server {
         self.sessions.connect(client, connection, access, hello.attempt);
         self.session(client).renew(now);
         let &format::Session { number, timeout_ms, .. } = self.session(client).stored();
+        self.session(client).has_extensions = hello.claims.contains(&Claim::EXTENSIONS);
+        if self.session(client).has_extensions {
+            self.send(client, ServerMessage::Extensions);
+        }
         self.send(client, ServerMessage::Welcome { session: number, timeout_ms, may_write: access.write });
         // A first `Hello` has nothing to claim.
         self.reclaim(client, if hello.session.is_some() { &hello.claims } else { &[] });
@@ -65,6 +74,7 @@ impl Server {
             _ if session.phase() != Phase::Open => {}
             ClientMessage::Renew(stamp) => {
                 session.renew(self.now.time);
+                self.limit_leases(client);
                 if self.is_planted(PlantedBug::RenewalUnconfirmed) {
                     self.immediate.push(Action::Send(connection, ServerMessage::Renewed(stamp)));
                 } else {
@@ -72,7 +82,7 @@ impl Server {
                 }
             }
             ClientMessage::Request(request)
-                if request.slot < SLOTS && !session.requests.contains_key(&request.slot) =>
+                if has_valid_slot(&request) && !session.requests.contains_key(&request.slot) =>
             {
                 self.counts.requests += 1;
                 session.requests.insert(request.slot, self.jobs.spawn(Work::Request { client, request }));
@@ -165,7 +175,9 @@ impl Server {
             let waiters: BTreeSet<u64> = self.jobs.clients_waiting_for(ino).collect();
             let waiters: Vec<String> = waiters.iter().take(LISTED_MAX).map(|id| format!("client {id}")).collect();
             let waiters = if waiters.is_empty() { "none".to_owned() } else { waiters.join(", ") };
-            format!("client {client} has not returned its lease on inode {ino} (waiting: {waiters})")
+            let lease =
+                if ino == ALL_EXCLUSIVE { "exclusive leases".to_owned() } else { format!("lease on inode {ino}") };
+            format!("client {client} has not returned its {lease} (waiting: {waiters})")
         };
         self.leases.late_recalls(self.now.time, self.config.session_timeout).take(LISTED_MAX).map(describe).collect()
     }

@@ -39,12 +39,12 @@ impl Server {
             .map(|(&number, _)| number)
     }
 
-    /// Stops all changes until the job has finished, and waits until every write grant has ended.
+    /// Stops all changes until the job has finished, and waits until every write grant and exclusive lease has ended.
     pub(super) fn freeze(&mut self, job: &Job) -> Step<()> {
         self.await_thaw(job)?;
         self.frozen_by = Some(job.id);
         self.recall_grants(self.grants.files());
-        if self.grants.is_empty() { Ok(()) } else { Err(self.jobs.stall(job)) }
+        if !self.recall_all_exclusive() && self.grants.is_empty() { Ok(()) } else { Err(self.jobs.stall(job)) }
     }
 
     pub(super) fn create_snapshot(&mut self, job: &mut Job, name: &str, caller: &Credentials) -> Step<u64> {

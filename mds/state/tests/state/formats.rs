@@ -241,6 +241,41 @@ fn the_additions_of_release_4_keep_their_bytes() {
     assert_golden("release-4.txt", &lines);
 }
 
+#[test]
+fn the_protocol_extensions_keep_their_bytes() {
+    use mds_state::deferred::{Change, ChangeKind, Delegation, LogEntry};
+
+    assert_eq!(Key::decode(&Key::RangeWriter(1, 2).encode()), Some(Key::RangeWriter(1, 2)));
+    let time = Timestamp { seconds: 3, nanoseconds: 4 };
+    let change = |kind| LogEntry::Change(Box::new(Change { ino: 2, time, caller: Credentials::checked(5, 6), kind }));
+    let inode = mds_state::protocol::NewInode { kind: FileKind::File, mode: 8, umask: 9, rdev: 10, target: vec![11] };
+    let changes = SetAttr { mode: Some(7), ..SetAttr::default() };
+    let log = vec![
+        change(ChangeKind::Create { name: name(7, "n"), inode, write: true }),
+        change(ChangeKind::Remove { name: name(7, "n"), is_directory: true }),
+        change(ChangeKind::SetAttr(changes)),
+        LogEntry::EndGrant(2, Flush { grant: 3, written: None }),
+        LogEntry::ReturnLeases,
+    ];
+    let context = Context { newest: 7, snapshots: vec![7] };
+    let lines = [
+        format!("key {}", hex::encode(Key::RangeWriter(1, 2).encode())),
+        format!("object {}", format::SNAPSHOTS_NAME),
+        value("snapshots", &vec![(Key::Snapshot(1).encode(), vec![2u8])]),
+        value("range-writer", &(Writer { client: 2, grant: 3, window: 4..5 }, 6u64..7)),
+        value("claims", &[Claim::EXTENSIONS, Claim::exclusive(2, 3)]),
+        value("extensions", &ServerMessage::Extensions),
+        value("acquire-range", &Operation::AcquireRange { ino: 2, write: 4..5, lowest: 3 }),
+        value("shrink", &ServerMessage::Shrink(2)),
+        value("peek", &Operation::Peek(2)),
+        value("resize", &Operation::Resize { ino: 2, changes, is_open: true }),
+        value("delegate", &Operation::Delegate { inos: vec![2], needs_numbers: true }),
+        value("delegation", &Delegation { applied: 2, inos: vec![3], numbers: 4..5, bytes: 6, context }),
+        value("apply", &Operation::Apply(log)),
+    ];
+    assert_golden("extensions.txt", &lines);
+}
+
 /// A volume with a snapshot, whose MDS crashed while client 1 had a lock, a write grant and an unlinked open file.
 fn write_sample() -> String {
     let mut volume = open(Objects::default());

@@ -3,7 +3,7 @@
 use mds_state::{
     Config, Credentials, Errno, FileKind, Lock, LockKind, ROOT,
     memory::{MemoryVolume, Objects},
-    protocol::{ClientMessage, Operation, Request, SLOTS, ServerMessage, TRY_LATER},
+    protocol::{Claim, ClientMessage, Hello, Level, Operation, Request, SLOTS, ServerMessage, TRY_LATER},
 };
 
 use crate::requests::{create, done, identify, name, open};
@@ -121,4 +121,35 @@ fn a_request_that_needs_more_keys_than_the_cache_holds_finishes() {
     volume.wait(3);
     done(&mut volume, 1, Operation::Rename { from: name(ROOT, "moved"), to: name(deepest, "moved"), flags: 0 });
     assert_eq!(volume.server.statistics().cache_bytes, 0);
+}
+
+#[test]
+fn a_request_that_waits_for_reserved_quota_goes_on_when_the_quota_is_removed() {
+    let volume = &mut open(Objects::default());
+    volume.connect(1);
+    volume.server.config.quota_bytes = 800;
+    let ino = done(volume, 1, create(ROOT, "f", FileKind::File, false));
+    done(volume, 1, create(ROOT, "reserving", FileKind::File, true));
+    volume.wait(3);
+    assert_eq!(volume.call(1, 0, Operation::Extend { ino, size: 800 }), None);
+    volume.server.config.quota_bytes = 0;
+    volume.wait(1);
+    assert_eq!(volume.server.statistics().bytes, 800);
+}
+
+#[test]
+fn only_a_client_that_has_requested_the_extensions_is_asked_to_return_leases() {
+    for marker in [None, Some(Claim::EXTENSIONS)] {
+        let volume = &mut open(Objects::default());
+        volume.connect(1);
+        let [(_, ServerMessage::Welcome { session, .. })] = volume.sent[..] else { panic!("{:?}", volume.sent) };
+        let claims = (1..9000).map(|ino| Claim { ino, level: Level::Shared, grant: None }).chain(marker).collect();
+        volume
+            .send(1, ClientMessage::Hello(Hello { volume: 1, client: 1, session: Some(session), attempt: 2, claims }));
+        volume.server.config.cache_bytes = 1 << 20;
+        renew(volume, &[1], 1);
+        for message in [ServerMessage::Extensions, ServerMessage::Shrink(8192)] {
+            assert_eq!(volume.sent.contains(&(1, message)), marker.is_some());
+        }
+    }
 }

@@ -71,7 +71,7 @@ impl FileSystem {
 
     /// Returns the value of an xattr, or fails with `ENODATA`. ACLs have the kernel's binary format.
     pub async fn get_xattr(&self, id: InodeId, name: &[u8], caller: &Credentials) -> Result<Vec<u8>> {
-        let inode = self.inode(id).await?;
+        let inode = self.peek(id).await?;
         match name {
             ACCESS_ACL => return inode.access_acl.as_ref().map(Acl::to_bytes).ok_or(Errno::ENODATA),
             DEFAULT_ACL => return inode.default_acl.as_ref().map(Acl::to_bytes).ok_or(Errno::ENODATA),

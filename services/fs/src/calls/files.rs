@@ -130,7 +130,7 @@ impl FileSystem {
         // An attempt is repeated only after another client has removed the name.
         loop {
             let created = match self.writable(parent) {
-                Ok(volume) => volume.call(0, caller, operation.clone()).await,
+                Ok(volume) => volume.change(caller, operation.clone()).await,
                 Err(errno) => Err(errno),
             };
             let (id, attr, created) = match created {
@@ -260,7 +260,7 @@ impl FileSystem {
         if file.caller.is_privileged() {
             return Ok(());
         }
-        let inode = self.inode(file.id).await?;
+        let inode = self.peek(file.id).await?;
         if inode.set_id_bits() != 0 {
             let changes = SetAttr { mode: Some(inode.mode & !inode.set_id_bits()), ..SetAttr::default() };
             self.setattr(file.id, &changes, None, &Credentials::root()).await?;

@@ -18,7 +18,13 @@ fn check_same_volume(one: InodeId, other: InodeId) -> Result<()> {
 impl FileSystem {
     /// Sends a change to the volume of `id`, and returns the attributes of the inode that the reply names.
     pub(super) async fn change(&self, id: InodeId, caller: &Credentials, operation: Operation) -> Result<Attr> {
-        let mut response = self.writable(id)?.call(0, caller, operation).await?;
+        let volume = self.writable(id)?;
+        let mut response = match operation {
+            Operation::SetAttr { ino, changes, is_open } if changes.size.is_some() => {
+                Box::pin(volume.resize(ino, changes, is_open, caller)).await?
+            }
+            operation => volume.change(caller, operation).await?,
+        };
         let id = id.sibling(response.number());
         match response.take_inode(id.number()) {
             Some(inode) => Ok(Attr::of(id, &inode)),
@@ -88,7 +94,7 @@ impl FileSystem {
     /// Removes a name of a file. The file lives on while any client has it open.
     pub async fn unlink(&self, parent: InodeId, name: &[u8], caller: &Credentials) -> Result<()> {
         let operation = Operation::Remove { name: name_in(parent, name)?, is_directory: false };
-        self.writable(parent)?.call(0, caller, operation).await.map(drop)
+        self.writable(parent)?.change(caller, operation).await.map(drop)
     }
 
     /// Removes an empty directory. In the `.snap` of a volume's root directory, it removes a snapshot.
@@ -97,7 +103,7 @@ impl FileSystem {
             return self.change_snapshots(parent, name, caller, Operation::RemoveSnapshot).await.map(drop);
         }
         let operation = Operation::Remove { name: name_in(parent, name)?, is_directory: true };
-        self.writable(parent)?.call(0, caller, operation).await.map(drop)
+        self.writable(parent)?.change(caller, operation).await.map(drop)
     }
 
     /// Renames atomically within one volume. `flags` are those of `renameat2`.
@@ -113,7 +119,7 @@ impl FileSystem {
         check_same_volume(parent, new_parent)?;
         self.writable(new_parent)?;
         let operation = Operation::Rename { from: name_in(parent, name)?, to: name_in(new_parent, new_name)?, flags };
-        self.writable(parent)?.call(0, caller, operation).await.map(drop)
+        self.writable(parent)?.change(caller, operation).await.map(drop)
     }
 
     async fn change_snapshots(

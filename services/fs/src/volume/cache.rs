@@ -4,21 +4,26 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use mds_state::{
     Errno, Ino, Inode,
-    format::Entry,
+    deferred::{ALL_EXCLUSIVE, LogEntry},
+    format::{self, Entry},
     protocol::{
-        Claim, ClientMessage, Context, Flush, InodeUpdate, Level, Operation, Outcome, Release, Reply, Request, Written,
+        Claim, ClientMessage, Context, Flush, InodeUpdate, Level, Name, Operation, Outcome, Release, Reply, Request,
+        WriteGrant, Written,
     },
 };
 
-use super::{Response, State, Volume, is_change, mirror::Mirror};
-use crate::{Handle, Result, buffer::Buffer};
+use super::{Response, State, Volume, deferring::Logged, is_change, mirror::Mirror};
+use crate::{
+    Handle, Result,
+    buffer::{Buffer, length},
+};
 
-/// Inodes that stay cached when the cache is trimmed, besides those in use.
-const NODES_KEPT: usize = 12_288;
-/// Inodes that are added between two trims.
+/// The memory of a cached inode, with its name and the record of the kernel's caches.
+const NODE_BYTES: u64 = 1536;
+/// Inodes that are added between two trims, at most.
 const NODES_SLACK: usize = 4096;
-/// Directory entries after which all cached entries are dropped.
-const ENTRIES_MAX: usize = 131_072;
+/// Directory entries per inode of the budget, after which all cached entries are dropped.
+const ENTRIES_PER_NODE: usize = 3;
 
 #[derive(Debug)]
 pub(super) struct Grant {
@@ -28,6 +33,16 @@ pub(super) struct Grant {
     pub stored_end: u64,
     pub window: Range<u64>,
     pub context: Arc<Context>,
+    /// For a range grant: the range, and the inode without the writes of the present writers.
+    pub part: Option<(Range<u64>, Inode)>,
+    /// The inode had a deferred change under this grant.
+    pub ends_in_log: bool,
+}
+
+impl Grant {
+    pub fn new(WriteGrant { grant: id, data_end, window, context, .. }: WriteGrant) -> Self {
+        Self { id, data_end, stored_end: data_end, window, context: Arc::new(context), part: None, ends_in_log: false }
+    }
 }
 
 #[derive(Debug)]
@@ -76,7 +91,12 @@ pub(super) struct Node {
     /// The inode as the MDS last reported it. Cached only under a shared lease, as are `entries`.
     inode: Option<Inode>,
     entries: Entries,
-    pub grant: Option<Grant>,
+    pub grant: Option<Box<Grant>>,
+    /// The start of the last range grant.
+    pub range_start: Option<u64>,
+    /// Counts the replies to `Resize`.
+    pub resizes: u32,
+    pub logged: Logged,
     /// This client's writes that `inode` does not reflect.
     pub written: Option<Written>,
     pub buffer: Buffer,
@@ -88,7 +108,7 @@ pub(super) struct Node {
     users: u32,
     /// The level to which the lease is lowered once it has no users and no buffered data.
     pub lowering_to: Option<Level>,
-    /// A write-back waits for another grant, so the present one ends although the kernel still has pages.
+    /// A write-back or a resize waits for the end of the grant, so it ends although the kernel still has pages.
     pub needs_other_grant: bool,
     /// The file was created without a name, and may get one.
     pub is_unnamed: bool,
@@ -112,9 +132,33 @@ impl Node {
 
     /// The inode of a name in this directory, or zero if the name does not exist. `None` if only the MDS knows.
     pub fn entry(&self, name: &[u8]) -> Option<Ino> {
+        self.entries.names.get(name).copied().or(self.has_all_entries().then_some(0))
+    }
+
+    pub fn has_all_entries(&self) -> bool {
         // The size of a directory is the number of its entries.
-        let is_complete = self.inode.as_ref().is_some_and(|inode| inode.size == self.entries.existing);
-        self.entries.names.get(name).copied().or(is_complete.then_some(0))
+        self.inode.as_ref().is_some_and(|inode| inode.size == self.entries.existing)
+    }
+
+    /// The inodes of the cached names.
+    pub fn children(&self) -> impl Iterator<Item = Ino> {
+        self.entries.names.values().copied().filter(|&ino| ino != 0)
+    }
+
+    /// Takes in the result of a deferred change of [`Self::view`].
+    pub fn apply_deferred(&mut self, mut inode: Inode) {
+        if let (Some(written), Some(stored)) = (&mut self.written, &self.inode) {
+            // A failed flush must still be able to take its growth back.
+            (written.mtime, inode.size, inode.data_end) = (inode.mtime, stored.size, stored.data_end);
+        }
+        if let Some(grant) = &mut self.grant {
+            grant.ends_in_log = true;
+        }
+        (self.level, self.inode) = (Level::Shared, Some(inode));
+    }
+
+    pub fn has_range_grant(&self) -> bool {
+        self.grant.as_ref().is_some_and(|grant| grant.part.is_some())
     }
 
     pub fn listing(&self, position: u64) -> Option<Outcome> {
@@ -139,7 +183,7 @@ impl Node {
         let running = self.flushes_started - self.flushes_finished;
         assert_eq!(running, u64::from(self.buffer.is_flushing()), "one flush of a file runs at a time");
         if let Some(grant) = &self.grant {
-            assert_eq!(self.level, Level::Shared, "a write grant includes a shared lease");
+            assert_eq!(self.level == Level::Shared, grant.part.is_none(), "only a whole grant includes a shared lease");
             let end = self.written.map_or(grant.stored_end, |written| written.data_end);
             assert!(end <= grant.window.end.max(grant.data_end), "a write is outside its grant");
             assert!(end <= grant.stored_end || self.buffer.bytes() > 0, "the size covers data that was dropped");
@@ -147,7 +191,11 @@ impl Node {
     }
 
     fn is_idle(&self) -> bool {
-        self.users == 0 && self.opens.is_empty() && self.grant.is_none() && self.lowering_to.is_none()
+        self.users == 0
+            && self.opens.is_empty()
+            && self.grant.is_none()
+            && self.lowering_to.is_none()
+            && self.logged.entries == 0
     }
 
     fn forget_metadata(&mut self) {
@@ -188,7 +236,62 @@ impl State {
     }
 
     pub(super) fn writers(&self) -> Vec<Ino> {
-        self.nodes.iter().filter(|(_, node)| node.grant.is_some()).map(|(&ino, _)| ino).collect()
+        self.granted.iter().copied().collect()
+    }
+
+    /// The inode as the holder of a range grant knows it. Its size is a lower bound.
+    pub(super) fn range_view(&self, ino: Ino) -> Option<Inode> {
+        let node = self.nodes.get(&ino)?;
+        let mut inode = node.grant.as_ref()?.part.as_ref()?.1.clone();
+        if let Some(written) = node.written {
+            written.apply(&mut inode);
+        }
+        Some(inode)
+    }
+
+    pub(super) fn set_grant(&mut self, ino: Ino, grant: Grant) -> &mut Node {
+        self.granted.insert(ino);
+        let node = self.nodes.entry(ino).or_default();
+        assert_eq!(node.buffer.bytes(), 0, "a write grant arrives only after the previous one was flushed");
+        (node.grant, node.written) = (Some(Box::new(grant)), None);
+        node
+    }
+
+    /// Whether the entries of a directory that a reply shows may be cached.
+    fn accepts_entries(&self, directory: Ino) -> bool {
+        self.nodes.get(&directory).is_some_and(|node| node.level == Level::Shared && node.logged.changes == 0)
+    }
+
+    /// Caches a name of a leased directory.
+    pub(super) fn note_entry(&mut self, name: Name, ino: Ino, is_changed: bool) {
+        let entries = &mut self.nodes.get_mut(&name.directory).expect("the directory is leased").entries;
+        entries.insert(name.name, ino);
+        if is_changed {
+            entries.pages.clear();
+        }
+        self.entries_added += 1;
+        if let Some(child) = self.nodes.get_mut(&ino) {
+            child.logged.directory = name.directory;
+        }
+    }
+
+    /// Sends the releases of `work` together, because a full send queue would end the connection.
+    pub(super) fn with_one_release_message(&mut self, work: impl FnOnce(&mut Self)) {
+        assert!(self.releases.replace(Vec::new()).is_none(), "releases are collected at one level");
+        work(self);
+        if let Some(releases) = self.releases.take().filter(|releases| !releases.is_empty()) {
+            self.send(&ClientMessage::Release(releases));
+        }
+    }
+
+    fn send_release(&mut self, release: Release) {
+        if release.level < Level::Shared {
+            self.log.forget_lease(release.ino);
+        }
+        match &mut self.releases {
+            Some(releases) => releases.push(release),
+            None => self.send(&ClientMessage::Release(vec![release])),
+        }
     }
 
     /// Takes in an inode from a reply, and returns it with this client's own writes.
@@ -200,6 +303,9 @@ impl State {
         let Some(node) = self.nodes.get_mut(&ino).filter(|node| node.level == Level::Shared) else {
             return (!is_writer).then_some(inode);
         };
+        if node.logged.changes > 0 {
+            return self.cached(ino);
+        }
         if !is_writer {
             node.written = None;
         }
@@ -225,16 +331,24 @@ impl Volume {
             let inodes = inodes.into_iter().map(|update| (update.ino, update.inode)).collect();
             return Ok(Response { outcome, inodes, lease: None });
         }
-        if let Some(write) = write {
-            let node = state.nodes.entry(write.ino).or_default();
-            assert_eq!(node.buffer.bytes(), 0, "a write grant arrives only after the previous one was flushed");
-            let (context, data_end) = (Arc::new(write.context), write.data_end);
-            node.grant = Some(Grant { id: write.grant, data_end, stored_end: data_end, window: write.window, context });
-            node.written = None;
+        match (write, &outcome, &inodes[..]) {
+            (Some(write), Outcome::Value(range), &[InodeUpdate { ino, ref inode, lease: Some(serial), .. }]) => {
+                let range: Range<u64> = format::decode(range).map_err(|error| Errno::from(&error))?;
+                let node =
+                    state.set_grant(ino, Grant { part: Some((range.clone(), inode.clone())), ..Grant::new(write) });
+                (node.level, node.serial, node.range_start) = (Level::Pin, serial, Some(range.start));
+                node.assert_invariants();
+                return Ok(Response { outcome, inodes: Vec::new(), lease: Some(self.hold(state, ino)) });
+            }
+            (Some(write), ..) => {
+                state.set_grant(write.ino, Grant::new(write));
+            }
+            (None, ..) => {}
         }
         let leased = match (&request.operation, &outcome) {
             (
                 Operation::Acquire { .. }
+                | Operation::AcquireRange { .. }
                 | Operation::WriteBack { .. }
                 | Operation::Create { open: true, .. }
                 | Operation::CreateUnnamed { .. },
@@ -248,27 +362,32 @@ impl Volume {
         for update in inodes {
             let (ino, is_unlinked) = (update.ino, update.inode.nlink == 0);
             views.extend(state.update(update).map(|inode| (ino, inode)));
-            let is_unused = state.nodes.get(&ino).is_some_and(|node| node.opens.is_empty());
-            if is_unlinked && is_unused && !state.kernel(ino, Mirror::is_pinned) {
-                self.give_up(state, ino, Level::Pin);
+            if is_unlinked {
+                self.note_unlinked(state, ino);
             }
         }
         for (name, ino) in entries {
-            if let Some(node) = state.nodes.get_mut(&name.directory).filter(|node| node.level == Level::Shared) {
-                node.entries.insert(name.name, ino);
-                state.entries_added += 1;
-                if is_change(&request.operation) {
-                    node.entries.pages.clear();
-                }
+            if state.accepts_entries(name.directory) {
+                state.note_entry(name, ino, is_change(&request.operation));
             }
         }
         match (&request.operation, &outcome) {
-            (&Operation::ReadDir { directory, position }, Outcome::Entries { entries, next }) => {
-                if let Some(node) = state.nodes.get_mut(&directory).filter(|node| node.level == Level::Shared) {
-                    entries.iter().for_each(|(_, entry)| node.entries.insert(entry.name.clone(), entry.ino));
-                    node.entries.pages.insert(position, Page { entries: entries.clone(), next: *next });
-                    state.entries_added += entries.len() + 1;
+            (&Operation::ReadDir { directory, position }, Outcome::Entries { entries, next })
+                if state.accepts_entries(directory) =>
+            {
+                for (_, entry) in entries {
+                    state.note_entry(Name { directory, name: entry.name.clone() }, entry.ino, false);
                 }
+                let page = Page { entries: entries.clone(), next: *next };
+                state.nodes.entry(directory).or_default().entries.pages.insert(position, page);
+                state.entries_added += 1;
+            }
+            (Operation::Delegate { .. }, Outcome::Value(encoded)) => {
+                state.accept_delegation(encoded, self.backend.now())?
+            }
+            (Operation::Resize { ino, .. }, _) => {
+                state.nodes.get_mut(ino).into_iter().for_each(|node| node.resizes = node.resizes.wrapping_add(1));
+                self.changed.notify_waiters();
             }
             // Other clients may still cache the file, so this grant must serve no other write.
             (&Operation::WriteBack { ino, .. }, _) => {
@@ -281,7 +400,19 @@ impl Volume {
         Ok(Response { outcome, inodes: views, lease })
     }
 
+    pub(super) fn note_unlinked(self: &Arc<Self>, state: &mut State, ino: Ino) {
+        if state.nodes.get(&ino).is_some_and(|node| node.opens.is_empty()) && !state.kernel(ino, Mirror::is_pinned) {
+            self.give_up(state, ino, Level::Pin);
+        }
+    }
+
     pub(super) fn recall(self: &Arc<Self>, state: &mut State, ino: Ino, serial: u64, keep: Level) {
+        state.log.note_recall();
+        if ino == ALL_EXCLUSIVE {
+            state.log.return_leases();
+            return state.send_log();
+        }
+        state.send_log();
         if let Some(mirror) = state.mirrors.get_mut(&ino).filter(|_| keep < Level::Shared) {
             mirror.note_recall(self.backend.now());
         }
@@ -319,6 +450,8 @@ impl Volume {
         if node.buffer.bytes() > 0 || node.users > 0 || state.kernel(ino, Mirror::awaits_append) {
             return self.start_flush(state, ino);
         }
+        // Pages that were written under a range grant are valid only as long as the grant.
+        let keep = if node.has_range_grant() { keep.min(Level::Pin) } else { keep };
         let must_end_grant = node.needs_other_grant && node.grant.is_some();
         if keep == Level::Shared || !self.invalidate(state, ino) {
             self.release(state, ino, keep, None);
@@ -327,7 +460,8 @@ impl Volume {
         }
     }
 
-    /// Ends the write grant and lowers the lease now. `later` is the level to which it still has to be lowered.
+    /// Ends the write grant and lowers the lease, unless that would overtake the log. `later` is the level to which
+    /// the lease still has to be lowered.
     fn release(&self, state: &mut State, ino: Ino, keep: Level, later: Option<Level>) {
         let is_pinned = state.kernel(ino, Mirror::is_pinned);
         let is_in_kernel = state.kernel(ino, |mirror| mirror.needs_lease(self.backend.now()));
@@ -335,10 +469,21 @@ impl Volume {
         node.assert_invariants();
         assert!(node.users == 0 && node.buffer.bytes() == 0, "a lease is returned during its I/O");
         assert!(keep == Level::Shared || !is_in_kernel, "a lease is returned while the kernel uses it");
+        if node.logged.entries > 0 && !node.grant.as_ref().is_some_and(|grant| grant.ends_in_log) {
+            return;
+        }
         let flush = node.flush_report();
         let level = node.level.min(keep);
         let level = if level == Level::Pin && node.opens.is_empty() && !is_pinned { Level::None } else { level };
-        (node.grant, node.lowering_to) = (None, later);
+        let ends_in_log = node.grant.take().is_some_and(|grant| grant.ends_in_log);
+        node.lowering_to = later;
+        state.granted.remove(&ino);
+        if let Some(flush) = flush.filter(|_| ends_in_log) {
+            node.lowering_to = later.or((keep < Level::Shared).then_some(keep));
+            node.logged.entries += 1;
+            state.log.push(LogEntry::EndGrant(ino, flush));
+            return state.send_log();
+        }
         if level < Level::Shared {
             self.lose_shared(ino, node);
         }
@@ -347,7 +492,7 @@ impl Volume {
         if level == Level::None && node.is_idle() {
             state.nodes.remove(&ino);
         }
-        state.send(&ClientMessage::Release(vec![release]));
+        state.send_release(release);
     }
 
     fn lose_shared(&self, ino: Ino, node: &mut Node) {
@@ -359,33 +504,40 @@ impl Volume {
     }
 
     /// Keeps the cache within its limits.
-    fn trim(self: &Arc<Self>, state: &mut State) {
-        if state.entries_added > ENTRIES_MAX {
+    pub(super) fn trim(self: &Arc<Self>, state: &mut State) {
+        let most = length(self.front_end.cache_bytes() / NODE_BYTES);
+        let slack = NODES_SLACK.min(most / 4);
+        if state.entries_added > most * ENTRIES_PER_NODE {
             state.entries_added = 0;
             state.nodes.values_mut().for_each(|node| node.entries.clear());
         }
-        state.trim_at = state.trim_at.min(state.nodes.len() + NODES_SLACK);
-        if state.nodes.len() < state.trim_at.max(NODES_KEPT + NODES_SLACK) {
+        state.trim_at = state.trim_at.min(state.nodes.len() + slack);
+        if state.nodes.len() < state.trim_at.max(most) {
             return;
         }
+        self.shrink(state, most - slack);
+        state.trim_at = state.nodes.len() + slack;
+    }
+
+    /// Returns the leases of all but the `kept` most recently used idle inodes.
+    pub(super) fn shrink(self: &Arc<Self>, state: &mut State, kept: usize) {
         let idle = state.nodes.iter().filter(|(_, node)| node.is_idle());
         let mut idle: Vec<_> = idle.map(|(&ino, node)| (node.last_use, ino)).collect();
         idle.sort_unstable();
-        idle.truncate(idle.len().saturating_sub(NODES_KEPT));
-        let mut releases = Vec::new();
-        for (_, ino) in idle {
-            state.mirrors.get_mut(&ino).into_iter().for_each(Mirror::unpin);
-            if state.kernel(ino, |mirror| mirror.needs_lease(self.backend.now())) {
-                self.give_up(state, ino, Level::Pin);
-            } else if !state.kernel(ino, Mirror::is_pinned)
-                && let Some(mut node) = state.nodes.remove(&ino)
-            {
-                self.lose_shared(ino, &mut node);
-                releases.push(Release { ino, serial: node.serial, level: Level::None, flush: None });
+        idle.truncate(idle.len().saturating_sub(kept));
+        state.with_one_release_message(|state| {
+            for (_, ino) in idle {
+                state.mirrors.get_mut(&ino).into_iter().for_each(Mirror::unpin);
+                if state.kernel(ino, |mirror| mirror.needs_lease(self.backend.now())) {
+                    self.give_up(state, ino, Level::Pin);
+                } else if !state.kernel(ino, Mirror::is_pinned)
+                    && let Some(mut node) = state.nodes.remove(&ino)
+                {
+                    self.lose_shared(ino, &mut node);
+                    state.send_release(Release { ino, serial: node.serial, level: Level::None, flush: None });
+                }
             }
-        }
-        state.trim_at = state.nodes.len() + NODES_SLACK;
-        state.send(&ClientMessage::Release(releases));
+        });
     }
 
     /// Prepares a reconnect, after which lost replies may have made any cached metadata stale. Returns the leases that
@@ -401,12 +553,14 @@ impl Volume {
             node.forget_metadata();
             node.serial = 0;
         }
-        let claim = |(&ino, node): (&Ino, &Node)| Claim {
+        let claim = |(&ino, node): (&Ino, &Box<Node>)| Claim {
             ino,
             level: node.level,
             grant: node.grant.as_ref().map(|grant| grant.id),
         };
-        state.nodes.iter().map(claim).collect()
+        let mut claims = state.nodes.iter().map(claim).collect();
+        state.log.reclaim(&mut claims);
+        claims
     }
 
     /// Drops the leases of a lost session. A handle survives unless data or a lock that it may rely on is lost.
@@ -417,6 +571,8 @@ impl Volume {
                 state.fail_writes(ino, Errno::EIO);
             }
         }
+        state.lose_log();
+        state.granted.clear();
         let dropped: usize = state.nodes.values().map(|node| node.buffer.bytes()).sum();
         assert_eq!(std::mem::take(&mut state.buffered_bytes), dropped, "the buffers and their total disagree");
         state.nodes.retain(|&ino, node| {
@@ -425,9 +581,9 @@ impl Volume {
             let mut opens = std::mem::take(&mut node.opens);
             for open in opens.values_mut() {
                 assert!(!had_data || open.error.is_some(), "buffered data is dropped silently");
-                open.is_lost |= was_locked || (open.is_writable && (had_data || had_locks));
+                open.is_lost |= was_locked || node.logged.is_new || (open.is_writable && (had_data || had_locks));
             }
-            *node = Node { opens, was_opened: true, ..Node::default() };
+            **node = Node { opens, was_opened: true, ..Node::default() };
             !node.opens.is_empty()
         });
         state.mirrors.values_mut().for_each(Mirror::lose_session);

@@ -6,14 +6,14 @@
 use std::{mem, ops::Range, sync::Arc, time::Duration};
 
 use mds_state::{
-    FILE_BYTES_MAX, FileKind, Ino, Inode,
-    protocol::{Level, Operation},
+    Credentials, Errno, FILE_BYTES_MAX, FileKind, Ino, Inode,
+    protocol::{Level, Operation, SetAttr},
 };
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use types::Time;
 
 use super::{
-    State, Volume,
+    Response, State, Volume,
     mirror::{Cached, Mirror, PageUse, REPLY_DELAY, VALIDITY, expiry},
 };
 use crate::{Attr, Result, kernel::KernelCache};
@@ -195,9 +195,31 @@ impl Volume {
         PageRequest { volume: self, ino, id }
     }
 
-    pub fn register_resize<'a>(self: &'a Arc<Self>, ino: Ino) -> PageRequest<'a> {
-        self.lock().mirrors.entry(ino).or_default().note_resize();
-        self.register(ino, &(0..FILE_BYTES_MAX), PageUse::Changing)
+    /// Changes the size. The kernel holds back the file's dirty pages meanwhile, so a recall has to wait for the reply.
+    pub async fn resize(
+        self: &Arc<Self>,
+        ino: Ino,
+        changes: SetAttr,
+        is_open: bool,
+        caller: &Credentials,
+    ) -> Result<Response> {
+        let end_grant_early = |is_early| {
+            let mut state = self.lock();
+            state.nodes.get_mut(&ino).into_iter().for_each(|node| node.needs_other_grant = is_early);
+            state.mirrors.entry(ino).or_default().note_resize();
+            self.advance(&mut state, ino);
+        };
+        let mut _request = None;
+        if self.front_end.kernel.get().is_some() {
+            end_grant_early(true);
+            let resized = self.call(0, caller, Operation::Resize { ino, changes, is_open }).await;
+            end_grant_early(false);
+            if !matches!(resized, Err(Errno::EOPNOTSUPP)) {
+                return resized;
+            }
+            _request = Some(self.register(ino, &(0..FILE_BYTES_MAX), PageUse::Changing));
+        }
+        self.call(0, caller, Operation::SetAttr { ino, changes, is_open }).await
     }
 
     /// Returns the leases that were kept for something that has timed out.

@@ -45,8 +45,20 @@ pub(super) struct Access {
 pub(super) enum Need {
     Read,
     Write(WriteIntent),
+    /// A write for which a range grant is enough.
+    WriteRange {
+        offset: u64,
+        length: u64,
+    },
     /// A write of dirty pages that a recall waits for.
     WriteBack(WriteIntent),
+}
+
+impl Need {
+    /// An append needs the size, and therefore the whole file.
+    pub fn of_write(intent @ WriteIntent { offset, length }: WriteIntent) -> Self {
+        offset.map_or(Self::Write(intent), |offset| Self::WriteRange { offset, length })
+    }
 }
 
 /// The right to request a write grant on a file. A second request of the same client would recall the first one's
@@ -64,6 +76,14 @@ impl State {
     pub(super) fn access(&self) -> Result<Access> {
         let attachment = self.attachment.clone().ok_or(Errno::EIO)?;
         Ok(Access { attachment, barrier: self.barrier, generation: self.generation })
+    }
+
+    /// The number of finished `Resize` requests for a file, or `None` during one. They do not wait for reads.
+    fn resizes(&self, file: Ino) -> Option<u32> {
+        let mut operations = self.pending.values().map(|pending| &pending.request.operation);
+        let is_resizing =
+            operations.any(|operation| matches!(operation, &Operation::Resize { ino, .. } if ino == file));
+        (!is_resizing).then(|| self.nodes.get(&file).map_or(0, |node| node.resizes))
     }
 
     pub(super) fn open_node(&mut self, ino: Ino, handle: Handle) -> Result<&mut Node> {
@@ -91,11 +111,13 @@ impl Volume {
                 let is_recalled = state.nodes.get(&ino).is_some_and(|node| node.lowering_to.is_some());
                 let precedes_recall = generation == Some(state.generation)
                     || match need {
-                        Need::Read => false,
+                        Need::Read | Need::WriteRange { .. } => false,
                         Need::Write(_) => state.kernel(ino, Mirror::awaits_append),
                         Need::WriteBack(_) => true,
                     };
-                match state.cached(ino).filter(|_| !is_recalled || precedes_recall) {
+                let accepts_range = matches!(need, Need::WriteRange { .. } | Need::WriteBack(_));
+                let inode = state.cached(ino).or_else(|| state.range_view(ino).filter(|_| accepts_range));
+                match inode.filter(|_| !is_recalled || precedes_recall) {
                     Some(inode) => attempt(state, inode),
                     None => Ok(None),
                 }
@@ -114,6 +136,14 @@ impl Volume {
             let operation = match need {
                 Need::Read => Operation::Acquire { ino, write: None },
                 Need::Write(write) => Operation::Acquire { ino, write: Some(write) },
+                Need::WriteRange { offset, length } => {
+                    let state = self.lock();
+                    let lowest = state.nodes.get(&ino).and_then(|node| node.range_start).unwrap_or(offset);
+                    match state.has_extensions {
+                        true => Operation::AcquireRange { ino, write: offset..offset.saturating_add(length), lowest },
+                        false => Operation::Acquire { ino, write: Some(WriteIntent { offset: Some(offset), length }) },
+                    }
+                }
                 Need::WriteBack(write) => {
                     let mut state = self.lock();
                     state.nodes.get_mut(&ino).ok_or(Errno::EBADF)?.needs_other_grant = true;
@@ -121,7 +151,11 @@ impl Volume {
                     Operation::WriteBack { ino, write }
                 }
             };
-            granted = self.ask(0, operation).await?.lease;
+            let is_extension = operation.is_extension();
+            granted = match self.ask(0, operation).await {
+                Err(Errno::EOPNOTSUPP) if is_extension => None,
+                response => response?.lease,
+            };
         }
     }
 
@@ -167,6 +201,7 @@ impl Volume {
 
     pub async fn read(self: &Arc<Self>, ino: Ino, source: &Source, range: Range<u64>, route: Route) -> Result<Bytes> {
         loop {
+            let mut resizes = None;
             let bounds = |inode: &Inode| (range.start.min(inode.size)..range.end.min(inode.size), inode.data_end);
             let (access, (range, data_end), buffered, snapshot, _lease) = match source {
                 Source::Snapshot(inode, snapshot) => {
@@ -174,6 +209,7 @@ impl Volume {
                 }
                 &Source::Live(handle) => {
                     let request = (route == Route::Cached).then(|| self.register(ino, &range, PageUse::Filling));
+                    resizes = Some(self.until(|state| state.resizes(ino)).await);
                     let start = |state: &mut State, inode: Inode| {
                         let mut buffered = state.open_node(ino, handle)?.buffer.read(&bounds(&inode).0);
                         if let Some(request) = &request {
@@ -191,7 +227,10 @@ impl Volume {
             let stored = range.start..if is_buffered { range.start } else { range.end.min(data_end) };
             let parts = read_objects(&access, ino, stored, snapshot).await;
             let parts = parts.map_err(|error| self.errno_of(access.generation, ino, &error));
-            if self.when_valid(|state| Ok(state.generation == access.generation)).await? {
+            let is_intact = |state: &mut State| {
+                Ok(state.generation == access.generation && (resizes.is_none() || state.resizes(ino) == resizes))
+            };
+            if self.when_valid(is_intact).await? {
                 return Ok(assemble(&range, parts?.into_iter().chain(buffered).collect()));
             }
         }

@@ -5,7 +5,7 @@ use std::{mem, sync::Arc, time::Duration};
 use futures::StreamExt;
 use mds_state::{
     Errno,
-    protocol::{ClientMessage, Hello, Identity, Level, ServerMessage},
+    protocol::{Claim, ClientMessage, Hello, Identity, Level, SLOTS, ServerMessage},
 };
 use tokio::time::{Instant, sleep_until, timeout};
 use types::{Error, ErrorCode, ErrorKind, Time};
@@ -87,13 +87,15 @@ impl Volume {
             if state.generation != generation {
                 return false;
             }
-            let claims = self.drop_cache(&mut state);
+            let mut claims = self.drop_cache(&mut state);
+            claims.extend(state.has_release_4().then_some(Claim::EXTENSIONS));
+            state.is_extended = false;
             sender(&ClientMessage::Hello(Hello { volume: self.id, client, session: state.session, attempt, claims }));
             state.is_identified |= state.session.is_none() && state.has_release_4();
             if state.is_identified {
                 // A client that was replaced must not replace its successor in turn.
                 let identity = self.front_end.identity.clone();
-                let predecessor = if generation == 0 { identity.predecessor } else { String::new() };
+                let predecessor = if state.has_lost_session { String::new() } else { identity.predecessor };
                 sender(&ClientMessage::Identify(Identity { predecessor, ..identity }));
             }
             state.sender = Some(Arc::clone(&sender));
@@ -131,11 +133,36 @@ impl Volume {
             return;
         }
         match message {
+            ServerMessage::Shrink(kept) => self.shrink(&mut state, usize::try_from(kept).unwrap_or(usize::MAX)),
+            ServerMessage::Extensions => state.is_extended = true,
             ServerMessage::Welcome { session, timeout_ms, may_write } => {
+                state.has_extensions = state.is_extended;
+                if !state.has_extensions {
+                    let is_child = state.attachment.as_ref().is_some_and(|attachment| attachment.give_up_child_ids());
+                    let last = state.log.require_all();
+                    if is_child || !state.log.is_applied(last) {
+                        tracing::info!(
+                            volume = self.id,
+                            "the MDS lacks the protocol extensions; starting a new session"
+                        );
+                        return self.lose_session(&mut state);
+                    }
+                    state.pending.retain(|_, pending| !pending.request.operation.is_extension());
+                    if self.front_end.defers_metadata {
+                        tracing::warn!(
+                            volume = self.id,
+                            "the MDS is too old for deferred metadata; changes are sent at once"
+                        );
+                    }
+                }
                 (state.session, state.may_write, state.is_welcomed) = (Some(session), may_write, true);
                 state.timeout = Duration::from_millis(timeout_ms);
                 state.send(&ClientMessage::Renew(self.backend.now().as_nanoseconds()));
                 state.pending.values().for_each(|pending| state.send(&ClientMessage::Request(pending.request.clone())));
+                if let Some(batch) = state.log.in_flight() {
+                    state.send(&ClientMessage::Request(Box::new(batch.clone())));
+                }
+                state.send_log();
             }
             ServerMessage::Renewed(sent) => {
                 // The margin covers the difference between the rates of the two clocks.
@@ -143,6 +170,7 @@ impl Volume {
                 state.valid_until = state.valid_until.max(Some(until));
                 self.changed.notify_waiters();
             }
+            ServerMessage::Reply(reply) if reply.slot == SLOTS => self.finish_batch(&mut state, &reply),
             ServerMessage::Reply(reply) => {
                 let is_awaited =
                     state.pending.get(&reply.slot).is_some_and(|sent| sent.request.sequence == reply.sequence);
@@ -174,6 +202,7 @@ impl Volume {
     /// Gives up everything that belongs to the session. The next session gets a new client id.
     pub(super) fn lose_session(self: &Arc<Self>, state: &mut State) {
         state.generation += 1;
+        state.has_lost_session |= state.session.is_some();
         (state.attachment, state.session, state.valid_until) = (None, None, None);
         state.pending.clear();
         self.lose_leases(state);
@@ -203,9 +232,13 @@ impl Volume {
                 for ino in state.writers() {
                     self.give_up(state, ino, Level::Shared);
                 }
-                state.writers().is_empty().then(|| {
+                state.require_log();
+                (state.writers().is_empty() && !state.log.has_changes()).then(|| {
                     let opens = state.nodes.values().flat_map(|node| node.opens.values());
-                    let unreported = opens.filter(|open| open.is_writable).find_map(|open| open.error);
+                    let unreported = opens
+                        .filter(|open| open.is_writable)
+                        .find_map(|open| open.error)
+                        .or(state.deferring.error.take());
                     unreported.or((state.failed_flushes != failed_flushes).then_some(Errno::EIO)).map_or(Ok(()), Err)
                 })
             })
@@ -231,10 +264,12 @@ impl Volume {
                 renewed = now;
                 state.send(&ClientMessage::Renew(now.as_nanoseconds()));
             }
+            state.log.tick(now);
+            state.require_log();
             if now.since(flushed) >= FLUSH_INTERVAL {
                 flushed = now;
                 self.flush_all(&mut state);
-                self.expire_mirrors(&mut state, now);
+                state.with_one_release_message(|state| self.expire_mirrors(state, now));
             }
             self.changed.notify_waiters();
         }

@@ -6,13 +6,14 @@ use bytes::Bytes;
 use futures::{FutureExt, StreamExt, stream};
 use mds_state::{
     Errno, FILE_BYTES_MAX, Ino, Inode, OBJECT_BYTES,
+    deferred::FIRST_GRANT,
     format::object_extents,
     protocol::{Context, Level, Operation, WriteIntent, Written},
 };
 
 use super::{
     State, Volume,
-    cache::{Grant, Node, Open},
+    cache::{Grant, Open},
     io::{Access, Need, PARALLEL_OBJECTS},
     mirror::{Mirror, PageUse},
 };
@@ -39,11 +40,21 @@ pub(super) struct WriteError {
     is_unseen: bool,
 }
 
+fn is_within(inner: &Range<u64>, outer: &Range<u64>) -> bool {
+    outer.start <= inner.start && inner.end <= outer.end
+}
+
 impl Grant {
+    /// The bytes that no other client may write.
+    fn range(&self) -> Range<u64> {
+        self.part.as_ref().map_or(0..FILE_BYTES_MAX, |(range, _)| range.clone())
+    }
+
     fn covers(&self, inode: &Inode, range: &Range<u64>) -> bool {
         let is_overwrite = range.end <= self.data_end && !inode.holes.overlap(range);
         let starts = self.window.start..self.window.start.max(inode.data_end) + GAP_BYTES;
-        is_overwrite || (starts.contains(&range.start) && range.end <= self.window.end)
+        is_within(range, &self.range())
+            && (is_overwrite || (starts.contains(&range.start) && range.end <= self.window.end))
     }
 }
 
@@ -70,8 +81,12 @@ impl State {
         open.error.filter(|_| is_first).map_or(Ok(()), Err)
     }
 
+    pub(super) fn unseen_error(&self, ino: Ino) -> Option<Errno> {
+        self.write_errors.get(&ino).filter(|error| error.is_unseen).map(|error| error.errno)
+    }
+
     /// Reports a failed flush to a sync, and clears it.
-    fn take_error(&mut self, ino: Ino, handle: Option<Handle>) -> Result<()> {
+    pub(super) fn take_error(&mut self, ino: Ino, handle: Option<Handle>) -> Result<()> {
         let Some(handle) = handle else {
             return self.write_errors.remove(&ino).map_or_else(|| self.check_usable(), |error| Err(error.errno));
         };
@@ -103,7 +118,12 @@ impl Volume {
         let node = state.nodes.get_mut(&ino).ok_or(Errno::EBADF)?;
         let start = intent.offset.unwrap_or(inode.size);
         let reserved = start.checked_add(intent.length).filter(|&end| end <= FILE_BYTES_MAX).ok_or(Errno::EFBIG)?;
-        if !node.grant.as_ref().is_some_and(|grant| grant.covers(inode, &(start..reserved))) {
+        let Some(grant) = node.grant.as_ref().filter(|grant| grant.covers(inode, &(start..reserved))) else {
+            return Ok(None);
+        };
+        // The first part of a split append has paid for the second.
+        let is_paid = state.mirrors.get(&ino).is_some_and(Mirror::awaits_append);
+        if grant.id == FIRST_GRANT && !is_paid && !state.log.spend(reserved.saturating_sub(inode.size)) {
             return Ok(None);
         }
         let (end, before) = (start + data.len() as u64, node.buffer.bytes());
@@ -126,7 +146,7 @@ impl Volume {
             state.check_write(ino, handle)?;
             self.try_buffer(state, (ino, &inode), intent, data)
         };
-        self.with_lease(ino, Some(handle), Need::Write(intent), attempt).await.map(drop)
+        self.with_lease(ino, Some(handle), Need::of_write(intent), attempt).await.map(drop)
     }
 
     pub async fn write_for_kernel(
@@ -171,7 +191,7 @@ impl Volume {
             let drops_tail = written.end > inode.size && !inode.size.is_multiple_of(page) && mirror.start_tail_drop();
             Ok(Some(drops_tail.then(|| self.runtime.spawn(Arc::clone(self).drop_tail(ino, inode.size)))))
         };
-        match self.with_lease(ino, Some(handle), Need::Write(intent), attempt).await? {
+        match self.with_lease(ino, Some(handle), Need::of_write(intent), attempt).await? {
             Some(dropping) => dropping.await.map_err(|_| Errno::EIO),
             None => Ok(()),
         }
@@ -195,6 +215,8 @@ impl Volume {
         let _request = self.register(ino, &(offset..offset.saturating_add(intent.length)), usage);
         let attempt = |state: &mut State, inode: Inode| match inode.size.saturating_sub(offset).min(intent.length) {
             _ if generation != Some(state.generation) => Err(Errno::EIO),
+            // Under a range grant, the file may be longer than this client knows.
+            inside if inside < intent.length && state.nodes[&ino].has_range_grant() => Ok(None),
             0 => Ok(Some(offset..offset)),
             inside => self.try_buffer(state, (ino, &inode), intent, &data[..length(inside)]),
         };
@@ -245,17 +267,21 @@ impl Volume {
     }
 
     /// Waits until everything that was written before the call is on the OSDs or has failed.
-    async fn await_flush(self: &Arc<Self>, ino: Ino) {
+    pub(super) async fn await_flush(self: &Arc<Self>, ino: Ino) {
         let (generation, target) = {
             let mut state = self.lock();
-            let awaited = |node: &Node| node.flushes_started + u64::from(node.buffer.dirty_bytes() > 0);
-            let target = state.nodes.get(&ino).map_or(0, awaited);
+            let node = state.nodes.get(&ino);
+            let target = node.map_or(0, |node| node.flushes_started + u64::from(node.buffer.dirty_bytes() > 0));
+            if node.is_some_and(|node| node.logged.is_new && node.buffer.bytes() > 0) {
+                state.require_log();
+            }
             self.start_flush(&mut state, ino);
             (state.generation, target)
         };
         self.until(|state| {
-            let is_done = |node: &Node| node.flushes_finished >= target || node.buffer.bytes() == 0;
-            (state.generation != generation || state.nodes.get(&ino).is_none_or(is_done)).then_some(())
+            let is_done =
+                state.nodes.get(&ino).is_none_or(|node| node.flushes_finished >= target || node.buffer.bytes() == 0);
+            (state.generation != generation || is_done).then_some(())
         })
         .await;
     }
@@ -271,7 +297,9 @@ impl Volume {
 
     /// Flushes for a `close`. An error stays, because child processes and duplicates close the same handle.
     pub async fn flush(self: &Arc<Self>, ino: Ino, handle: Handle) -> Result<()> {
-        self.await_flush(ino).await;
+        if !self.defer_flush(ino) {
+            self.await_flush(ino).await;
+        }
         self.report(ino, |state| state.open(ino, handle)?.error.map_or(Ok(()), Err)).await
     }
 
@@ -279,10 +307,22 @@ impl Volume {
     /// handle, and once without a handle.
     pub async fn sync(self: &Arc<Self>, ino: Ino, handle: Option<Handle>) -> Result<()> {
         self.await_flush(ino).await;
+        self.await_log().await;
         self.report(ino, |state| state.take_error(ino, handle)).await?;
-        let flush = self.lock().nodes.get(&ino).and_then(Node::flush_report);
+        let flush = self.lock().nodes.get(&ino).and_then(|node| node.flush_report());
         self.ask(0, Operation::Sync { ino, flush }).await?;
         handle.map_or(Ok(()), |handle| self.check_handle(ino, handle))
+    }
+
+    pub fn has_write_errors(&self) -> bool {
+        !self.lock().write_errors.is_empty()
+    }
+
+    /// Takes over the unreported losses of the failed client that this one replaces.
+    pub fn inherit_errors(&self, failed: &Self) {
+        let (mut new, mut old) = (self.lock(), failed.lock());
+        new.write_errors = mem::take(&mut old.write_errors);
+        new.deferring.error = old.deferring.error.take();
     }
 
     /// Records that a file was emptied, so that its earlier losses do not concern handles that are opened later.
@@ -293,13 +333,14 @@ impl Volume {
     }
 
     pub async fn sync_all(self: &Arc<Self>) -> Result<()> {
+        let deferred = self.sync_deferred(None).await;
         let files: BTreeSet<Ino> = {
             let state = self.lock();
             state.writers().into_iter().chain(state.write_errors.keys().copied()).collect()
         };
         let results: Vec<_> =
             stream::iter(files).map(|ino| self.sync(ino, None)).buffered(PARALLEL_OBJECTS).collect().await;
-        results.into_iter().collect()
+        results.into_iter().chain([deferred]).collect()
     }
 
     pub(super) fn flush_all(self: &Arc<Self>, state: &mut State) {
@@ -311,15 +352,15 @@ impl Volume {
     /// Sends a file's buffered data to the OSDs. One flush per file runs at a time, so writes keep their order.
     pub(super) fn start_flush(self: &Arc<Self>, state: &mut State, ino: Ino) {
         let Some(node) = state.nodes.get_mut(&ino).filter(|node| node.buffer.dirty_bytes() > 0) else { return };
-        node.is_flush_wanted = node.buffer.is_flushing();
+        node.is_flush_wanted = node.buffer.is_flushing() || node.logged.is_new;
         let (false, Some(grant)) = (node.is_flush_wanted, &node.grant) else { return };
-        let (context, stored_end, operations) =
-            (Arc::clone(&grant.context), grant.stored_end, node.buffer.start_flush());
+        let (context, range, stored_end, operations) =
+            (Arc::clone(&grant.context), grant.range(), grant.stored_end, node.buffer.start_flush());
         node.flushes_started += 1;
         let (volume, generation, access) = (Arc::clone(self), state.generation, state.access());
         self.runtime.spawn(async move {
             let (stored_end, result) = match access {
-                Ok(access) => store(&access, ino, operations, context, stored_end).await,
+                Ok(access) => store(&access, ino, operations, context, range, stored_end).await,
                 Err(errno) => (stored_end, Err(errno.into())),
             };
             let error = result.err().map(|error| volume.errno_of(generation, ino, &error));
@@ -341,6 +382,9 @@ impl Volume {
         }
         node.assert_invariants();
         state.buffered_bytes -= before - node.buffer.bytes();
+        if node.buffer.bytes() == 0 {
+            state.note_flushed(ino, error);
+        }
         if let Some(errno) = error {
             state.fail_writes(ino, errno);
             self.give_up(state, ino, Level::Pin);
@@ -353,12 +397,13 @@ impl Volume {
 }
 
 /// Writes the operations of a flush, which are in the order of their offsets. Returns the new end of the stored data.
-/// Objects that extend the file beyond a failed operation are removed again.
+/// Objects that extend the file beyond a failed operation are removed again, unless another writer may share them.
 async fn store(
     access: &Access,
     ino: Ino,
     operations: Vec<(u64, Extents)>,
     context: Arc<Context>,
+    granted: Range<u64>,
     mut stored_end: u64,
 ) -> (u64, types::Result<()>) {
     let (mut ends, mut writes, mut succeeded) = (Vec::new(), Vec::new(), BTreeSet::new());
@@ -369,7 +414,8 @@ async fn store(
     let result = change_objects(access, ino, writes.into_iter(), |number| succeeded.extend([number])).await;
     for (rank, number) in succeeded.into_iter().enumerate() {
         let (index, end) = ends[number];
-        let is_beyond_gap = number > rank && index * OBJECT_BYTES >= stored_end;
+        let object = index * OBJECT_BYTES..(index + 1) * OBJECT_BYTES;
+        let is_beyond_gap = number > rank && object.start >= stored_end && is_within(&object, &granted);
         let removal = DataOperation::Zero(0..OBJECT_BYTES, Arc::clone(&context));
         if !is_beyond_gap || access.attachment.data(access.barrier, ino, index, removal).await.is_err() {
             stored_end = stored_end.max(end);

@@ -5,10 +5,13 @@
 //! longer than the session timeout. `IKA_SEED=N` replays one seed and prints the events and actions of the MDS.
 
 mod actor;
+mod deferred;
 mod faults;
 mod kernel;
 mod model;
 mod objects;
+mod ranges;
+mod scripted;
 mod world;
 
 use std::{
@@ -35,11 +38,23 @@ const ACTORS: usize = 4;
 const STEPS: usize = 40;
 const STUCK: &str = "the run makes no progress";
 
-async fn scenario(world: &Arc<World>, mut random: SeededRandom, is_harsh: bool) -> Verdict<()> {
+async fn mount(world: &Arc<World>, host: usize, defers_metadata: bool) -> FileSystem {
+    let mut options = MountOptions::default();
+    options.defers_metadata = defers_metadata;
+    FileSystem::mount_on(Host::new(world, host), None, options).await.unwrap()
+}
+
+async fn check_volume(world: &Arc<World>) -> Verdict<()> {
+    let report = VolumeAdmin::open_on(Host::new(world, 0), 1).await.unwrap().check(false).await.unwrap();
+    if report.problem_count == 0 { Ok(()) } else { Err(format!("the volume is inconsistent: {:?}", report.problems)) }
+}
+
+async fn scenario(world: &Arc<World>, mut random: SeededRandom, seed: Seed) -> Verdict<()> {
+    let is_harsh = seed.0 % 2 == 1;
     world.start_mds();
     let mut mounts = Vec::new();
     for host in 0..HOSTS {
-        mounts.push(FileSystem::mount_on(Host::new(world, host), None, MountOptions::default()).await.unwrap());
+        mounts.push(mount(world, host, seed.0 % 4 == 2).await);
     }
     let directories = [mkdir(&mounts[0], "/x").await.unwrap(), mkdir(&mounts[0], "/y").await.unwrap()];
     put(&mounts[0], "/counter", 0u64.to_be_bytes()).await.unwrap();
@@ -61,11 +76,7 @@ async fn scenario(world: &Arc<World>, mut random: SeededRandom, is_harsh: bool) 
     for actor in &mut actors {
         actor.verify_everything().await?;
     }
-    let admin = VolumeAdmin::open_on(Host::new(world, 0), 1).await.unwrap();
-    let report = admin.check(false).await.unwrap();
-    if report.problem_count > 0 {
-        return Err(format!("the volume is inconsistent: {:?}", report.problems));
-    }
+    check_volume(world).await?;
     let counter = stat(&mounts[0], "/counter").await.unwrap();
     let sizes: BTreeMap<u64, u64> =
         actors.iter().flat_map(Actor::sizes).chain([(counter.id.ino, counter.size)]).collect();
@@ -77,7 +88,7 @@ async fn scenario(world: &Arc<World>, mut random: SeededRandom, is_harsh: bool) 
 }
 
 fn simulate(seed: Seed, planted: Option<PlantedBug>) -> Verdict<u64> {
-    run(seed, planted, async |world, random| scenario(world, random, seed.0 % 2 == 1).await)
+    run(seed, planted, async |world, random| scenario(world, random, seed).await)
 }
 
 fn simulate_kernels(seed: Seed, missed: Option<Missed>) -> Verdict<u64> {
@@ -113,6 +124,32 @@ fn warm_kernel_caches_show_each_change_at_once() {
     for_each_seed_in_parallel(0..count(24, 1000), |seed| {
         simulate_kernels(seed, None).unwrap_or_else(|violation| panic!("{violation}"));
     });
+}
+
+#[test]
+fn writers_of_different_ranges_lose_no_byte() {
+    for_each_seed_in_parallel(0..count(24, 5000), |seed| {
+        run(seed, None, async |world, random| ranges::scenario(world, random, seed.0 % 2 == 1).await).unwrap();
+    });
+}
+
+#[test]
+fn writers_of_different_ranges_keep_their_grants() {
+    for_each_seed_in_parallel(0..count(8, 200), |seed| {
+        run(seed, None, ranges::count_recalls).unwrap();
+    });
+}
+
+#[test]
+fn deferred_changes_are_visible_at_once_and_durable_after_a_sync() {
+    for_each_seed_in_parallel(0..count(24, 5000), |seed| {
+        run(seed, None, async |world, random| deferred::scenario(world, random, seed.0 % 2 == 1).await).unwrap();
+    });
+}
+
+#[test]
+fn deferred_changes_need_few_requests() {
+    run(Seed(0), None, deferred::count_requests).unwrap();
 }
 
 #[test]

@@ -161,3 +161,38 @@ async fn open_files_with_and_without_names_share_the_quota_exactly() {
     }
     assert_eq!(accepted, 64 << 10);
 }
+
+#[tokio::test]
+async fn a_fence_of_the_program_covers_its_volumes() {
+    let harness = Harness::start().await;
+    let program = harness.memory.connect().await.unwrap();
+    let (one, two) = (mount(&program, "/").await.unwrap(), mount(&program, "/").await.unwrap());
+    put(&one, "/f", "old").await.unwrap();
+    let file = create(&two, "/f", 0).await.unwrap();
+    harness.admin.blocklist(program.client_id()).await.unwrap();
+    eventually("the write is refused", async || two.write(file, 0, b"old").await.and(two.fsync(file).await).is_err())
+        .await;
+    assert_eq!(put(&two, "/g", "new").await, Err(Errno::EACCES));
+}
+
+#[tokio::test]
+async fn an_empty_volume_uses_nothing_of_a_quota_that_exceeds_the_pool() {
+    let harness = Harness::start().await;
+    harness.command("fs subvolume create home large 1024T").await;
+    let fs = mount(&harness.admin, "/volumes/large").await.unwrap();
+    let (space, unused) = fs.statfs_with_unused(fs.root()).await.unwrap();
+    assert!(space.total_bytes == 1 << 50 && unused == 1 << 50 && space.free_bytes < unused, "{space:?}");
+}
+
+#[tokio::test]
+async fn deferred_files_fill_a_quota_exactly() {
+    let harness = Harness::start().await;
+    harness.command("fs subvolume create home small 40K").await;
+    let mut options = filesystem::MountOptions::default();
+    (options.path, options.defers_metadata) = ("/volumes/small".to_owned(), true);
+    let fs = filesystem::FileSystem::mount(&harness.admin, "home", options).await.unwrap();
+    for number in 0..40 {
+        put(&fs, &format!("/{number}"), [1; 1024]).await.unwrap();
+    }
+    assert_eq!((put(&fs, "/more", "x").await, fs.unmount().await), (Err(Errno::EDQUOT), Ok(())));
+}

@@ -22,11 +22,11 @@ pub fn below(random: &mut SeededRandom, bound: usize) -> usize {
 }
 
 /// The errors of a client that was evicted or killed.
-fn is_loss<T>(result: &Result<T>, is_harsh: bool) -> bool {
+pub fn is_loss<T>(result: &Result<T>, is_harsh: bool) -> bool {
     is_harsh && matches!(result, Err(Errno::EIO | Errno::EACCES))
 }
 
-fn expect<T: PartialEq + Debug>(what: impl Debug, found: &T, expected: &T) -> Verdict<()> {
+pub fn expect<T: PartialEq + Debug>(what: impl Debug, found: &T, expected: &T) -> Verdict<()> {
     if found == expected { Ok(()) } else { Err(format!("{what:?}: found {found:?}, expected {expected:?}")) }
 }
 

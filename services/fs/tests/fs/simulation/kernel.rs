@@ -9,7 +9,7 @@ use std::{
 };
 
 use filesystem::{
-    Errno, FileKind, FileSystem, Handle, InodeId, MountOptions, Result, SetAttr,
+    Errno, FileKind, FileSystem, Handle, InodeId, Result, SetAttr,
     kernel::{KernelCache, Route},
 };
 use futures::{
@@ -22,8 +22,8 @@ use types::SeededRandom;
 use super::{
     ACTORS, STEPS,
     actor::{Verdict, below},
-    faults,
-    world::{HOSTS, Host, World, pause},
+    faults, mount,
+    world::{HOSTS, World, pause},
 };
 use crate::harness::{ROOT, create, mkdir, stat};
 
@@ -58,6 +58,9 @@ struct Kernel {
     names: Expiring<InodeId, Option<InodeId>>,
     /// One lock stands for those of all directories.
     directory_lock: Arc<sync::Mutex<()>>,
+    /// A truncation excludes the writes and holds back the dirty pages.
+    file_lock: Arc<sync::RwLock<()>>,
+    write_back_lock: Arc<sync::RwLock<()>>,
 }
 
 impl KernelCache for Kernel {
@@ -104,6 +107,7 @@ impl Kernel {
     async fn drop_page(&self, number: usize) -> Result<()> {
         let mut page = self.pages[number].lock().await;
         let Some((value, true)) = page.take() else { return Ok(()) };
+        let _lock = self.write_back_lock.read().await;
         self.fs
             .write_for_kernel(self.handle, (number as u64 * STRIDE, false), &vec![value].into(), Route::WriteBack)
             .await
@@ -125,6 +129,7 @@ impl Kernel {
 
     /// A page without content stays locked during a partial write.
     async fn write(&self, number: usize, value: u8) -> Result<()> {
+        let _lock = self.file_lock.read().await;
         let mut page = self.pages[number].lock().await;
         *page = page.map(|(_, is_dirty)| (value, is_dirty));
         let locked = page.is_none().then_some(page);
@@ -133,6 +138,14 @@ impl Kernel {
             .await?;
         drop(locked);
         Ok(())
+    }
+
+    /// Changes the size beyond the last actor's page.
+    async fn truncate(&self, extra: u64) -> Result<()> {
+        let id = stat(&self.fs, "/file").await?.id;
+        let _locks = (self.file_lock.write().await, self.write_back_lock.write().await);
+        let changes = SetAttr { size: Some(ACTORS as u64 * STRIDE + extra), ..SetAttr::default() };
+        self.fs.setattr(id, &changes, None, ROOT).await.map(drop)
     }
 
     /// The mode of the only file in a directory.
@@ -193,7 +206,9 @@ async fn act(kernels: &[Kernel], number: usize, mut random: SeededRandom) -> Ver
                 // A store into a mapping must not overwrite a later write.
                 1 => {
                     one.fault(number, Some(u8::MAX)).await?;
-                    other.write(number, value).await?;
+                    // Only one actor truncates: of two truncations at once, one has to give up its lease.
+                    let truncation = async { if number == 0 { one.truncate(neighbour as u64).await } else { Ok(()) } };
+                    futures::try_join!(truncation, other.write(number, value))?;
                     // Without this `msync`, the next store could make the page dirty on two hosts, and either may win.
                     one.drop_page(number).await?;
                 }
@@ -227,12 +242,13 @@ pub async fn scenario(world: &Arc<World>, mut random: SeededRandom, missed: Opti
     world.start_mds();
     let mut kernels = Vec::new();
     for host in 0..HOSTS {
-        let fs = FileSystem::mount_on(Host::new(world, host), None, MountOptions::default()).await.unwrap();
-        let (handle, (pages, modes, names, directory_lock)) =
+        let fs = mount(world, host, random.chance(1, 3)).await;
+        let (handle, (pages, modes, names, directory_lock, file_lock, write_back_lock)) =
             (create(&fs, "/file", 0).await.unwrap(), Default::default());
         fs.write(handle, ACTORS as u64 * STRIDE, &[0]).await.unwrap();
         fs.remember(stat(&fs, "/file").await.unwrap().id, FileKind::File);
-        let kernel = Kernel { fs: fs.clone(), handle, missed, pages, modes, names, directory_lock };
+        let kernel =
+            Kernel { fs: fs.clone(), handle, missed, pages, modes, names, directory_lock, file_lock, write_back_lock };
         fs.attach_kernel(Arc::new(kernel.clone())).unwrap();
         kernels.push(kernel);
     }

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use filesystem::backend::{Attachment, Backend, Connection, DataOperation, Subvolume};
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
 use mds_state::{
-    Access, Action, Config, Event, Ino, Io, IoResult, Now, Peer, PlantedBug, Server, Timestamp,
+    Access, Action, Config, Event, Ino, Io, IoResult, Now, Peer, PlantedBug, Server, Statistics, Timestamp,
     format::{SnapshotIds, object_extents},
     protocol::{ClientMessage, ServerMessage},
 };
@@ -71,6 +71,10 @@ pub struct State {
     /// The host of each client id whose process is alive.
     pub clients: BTreeMap<u64, usize>,
     pub failure: Option<String>,
+    /// Of the MDS that handled the last event.
+    pub statistics: Statistics,
+    /// Overrides the random cache size for each new MDS.
+    pub cache_bytes: Option<u64>,
     newest_id: u64,
     replaced: BTreeSet<u64>,
 }
@@ -115,6 +119,8 @@ impl World {
             held_until: BTreeMap::new(),
             clients: BTreeMap::new(),
             failure: None,
+            statistics: Statistics::default(),
+            cache_bytes: None,
             newest_id: 0,
             replaced: BTreeSet::new(),
         };
@@ -212,6 +218,7 @@ impl Shell {
             Err(_) if self.world.lock().replaced.contains(&self.id) => return Ok(()),
             server => server?,
         };
+        server.config.cache_bytes = self.world.lock().cache_bytes.unwrap_or(server.config.cache_bytes);
         let (mut ticks, mut actions) = (interval(Duration::from_millis(100)), Vec::new());
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         // A replaced MDS runs on for a while before it learns of its replacement.
@@ -229,6 +236,7 @@ impl Shell {
             self.trace("<-", &event);
             server.handle(self.world.now(), event, &mut actions);
             server.assert_invariants();
+            self.world.lock().statistics = server.statistics();
             for action in actions.drain(..) {
                 self.trace("->", &action);
                 let (connection, message) = match action {

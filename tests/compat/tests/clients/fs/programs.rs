@@ -7,15 +7,16 @@ use tests_compat::run;
 
 use super::fixture::{Process, Site, can_mount, python, start_cluster, wait_until};
 
-/// Runs one class of `fs_posix.py` on two mounts.
-async fn check_posix(class: &str) -> Result<()> {
+/// Runs classes of `fs_posix.py` on two mounts.
+async fn check_posix(classes: &[&str], option: &str) -> Result<()> {
     if !can_mount() {
         return Ok(());
     }
     let cluster = start_cluster().await?;
     let (site, _mds) = Site::new(&cluster)?;
-    let (first, second) = (site.mount("home -o suid,dev", "first")?, site.mount("home", "second")?);
-    run(python("fs_posix.py").arg(class).env("FIRST", first.path()).env("SECOND", second.path()))?;
+    let first = site.mount(&format!("home -o suid,dev,{option}"), "first")?;
+    let second = site.mount(&format!("home -o {option}"), "second")?;
+    run(python("fs_posix.py").args(classes).env("FIRST", first.path()).env("SECOND", second.path()))?;
     first.unmount()?;
     second.unmount()?;
     site.finish()
@@ -23,12 +24,18 @@ async fn check_posix(class: &str) -> Result<()> {
 
 #[tokio::test]
 async fn one_mount_follows_posix() -> Result<()> {
-    check_posix("OneMount").await
+    check_posix(&["OneMount"], "wsync").await
 }
 
 #[tokio::test]
 async fn two_mounts_behave_like_two_processes() -> Result<()> {
-    check_posix("TwoMounts").await
+    check_posix(&["TwoMounts"], "wsync").await
+}
+
+#[tokio::test]
+async fn mounts_that_defer_metadata_follow_posix() -> Result<()> {
+    let second = if crate::is_long() { "TwoMounts" } else { "TwoMounts.test_warm_caches_show_each_change_at_once" };
+    check_posix(&["OneMount", second], "nowsync").await
 }
 
 /// Random reads, writes, mapped accesses, truncations and holes through both mounts, compared with a model.
@@ -123,6 +130,7 @@ async fn the_command_returns_once_mounted_and_serves_as_a_mount_helper() -> Resu
     site.refused("mount home:/volumes/none mnt", "`none` does not exist")?;
     site.refused("mount home missing", "cannot mount on missing")?;
     site.refused("mount home mnt -o rubbish", "unknown mount option `rubbish`")?;
+    site.refused("mount home mnt -o sync,nowsync", "conflict")?;
     site.ika("mount home mnt")?;
     site.shell("test $(findmnt -no FSTYPE mnt) = fuse.ika; echo kept >mnt/file")?;
     let mut above = Process::serving(&mut site.command("mount --foreground home mnt"))?;
@@ -143,6 +151,13 @@ async fn the_command_returns_once_mounted_and_serves_as_a_mount_helper() -> Resu
     }
     wait_until("the background processes have left", || Ok(site.json("fs client ls home")? == serde_json::json!([])))
         .await?;
+
+    // A signal ends the wait for a lock although the mount cannot see the caller.
+    let mut unshare = std::process::Command::new("unshare");
+    unshare.args(["--pid", "--fork", "--kill-child"]).arg(cluster.program()).args(["mount", "--foreground", "home"]);
+    let mut contained = Process::serving(unshare.arg(&point.0).env("IKA_CONFIG", cluster.path().join("ika.toml")))?;
+    site.shell("flock mnt/file sh -c 'flock -w 0.2 -E 7 mnt/file true; test $? = 7'; umount mnt")?;
+    ensure!(contained.0.wait()?.success());
 
     let mut mount = site.mount("home", "mnt")?;
     mount.process.stop()?;

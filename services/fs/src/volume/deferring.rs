@@ -1,0 +1,427 @@
+//! Makes changes in the cache under exclusive leases, and sends their log to the MDS (decision 0371).
+//!
+//! Every request waits for the log entries before it. No change is deferred while a request is unfinished that
+//! changes inodes itself, so the cache is always the state on which the MDS will apply the next entry.
+
+use std::{collections::BTreeSet, mem, sync::Arc, time::Duration};
+
+use mds_state::{
+    Credentials, Errno, Ino, Inode,
+    deferred::{Change, ChangeKind, Delegation, FIRST_GRANT, FIRST_WINDOW, LogEntry},
+    format,
+    protocol::{ClientMessage, Level, Name, Operation, Outcome, Reply, WriteGrant},
+};
+use types::Time;
+
+use super::{Response, State, Volume, cache::Grant, is_change, log::Log};
+use crate::Result;
+
+/// Entries of a directory that is listed, so that its files are leased with it.
+const LISTED_MAX: u64 = 4096;
+/// Closed files with buffered data at which `close` waits.
+const CLOSED_MAX: usize = 512;
+/// Supplementary groups of a caller whose changes are deferred.
+const GROUPS_MAX: usize = 1024;
+/// How long changes wait for unfinished requests before they become requests too.
+const PATIENCE: Duration = Duration::from_millis(100);
+/// How long after a refusal no exclusive lease on the inode is requested.
+const REFUSED_FOR: Duration = Duration::from_secs(1);
+
+/// The part of a volume's state that outlives its [`Log`].
+#[derive(Debug, Default)]
+pub(super) struct Deferring {
+    /// The number of [`Changing`] values, and since when there has been one.
+    changing: (usize, Option<Time>),
+    /// The files whose `close` has not waited for their data.
+    closed: BTreeSet<Ino>,
+    /// A loss that no sync of a directory or of the mount has reported.
+    pub error: Option<Errno>,
+}
+
+/// What the log holds of one inode.
+#[derive(Debug, Default)]
+pub(super) struct Logged {
+    /// While there are unconfirmed entries, the lease is not lowered.
+    pub entries: u32,
+    /// While some of them are changes, the cache is newer than any reply.
+    pub changes: u32,
+    /// The creation is unconfirmed, so the MDS could neither fence nor purge writes of data.
+    pub is_new: bool,
+    /// The directory in which the inode was last seen, or zero.
+    pub directory: Ino,
+    refused_at: Option<Time>,
+}
+
+/// Keeps changes from being deferred during a call. Dropping it takes the volume's lock.
+pub(super) struct Changing<'a>(&'a Volume);
+
+impl Drop for Changing<'_> {
+    fn drop(&mut self) {
+        let (count, since) = &mut self.0.lock().deferring.changing;
+        *count -= 1;
+        since.take_if(|_| *count == 0);
+        self.0.changed.notify_waiters();
+    }
+}
+
+fn changes_inodes(operation: &Operation) -> bool {
+    match operation {
+        Operation::Acquire { write, .. } => write.is_some(),
+        Operation::AcquireRange { .. } | Operation::WriteBack { .. } => true,
+        Operation::SetLock { .. } => false,
+        other => is_change(other),
+    }
+}
+
+/// Why a change is not deferred now.
+enum Obstacle {
+    /// The log is full, or a request is about to finish.
+    Busy,
+    /// The cache or the delegation lacks something.
+    Unprepared,
+    /// The MDS must decide.
+    Unsuitable,
+}
+
+impl State {
+    pub(super) fn send_log(&mut self) {
+        if self.is_welcomed
+            && let Some(request) = self.log.start_batch()
+        {
+            self.send(&ClientMessage::Request(request));
+        }
+    }
+
+    /// Starts to send all entries, and returns the number of the last one.
+    pub(super) fn require_log(&mut self) -> u64 {
+        let last = self.log.require_all();
+        self.send_log();
+        last
+    }
+
+    pub(super) fn accept_delegation(&mut self, encoded: &[u8], now: Time) -> Result<()> {
+        let mut delegation: Delegation = format::decode(encoded).map_err(|error| Errno::from(&error))?;
+        delegation.inos.retain(|ino| self.nodes.get(ino).is_some_and(|node| node.level == Level::Shared));
+        self.log.accept(delegation, now);
+        Ok(())
+    }
+
+    /// Records that a file's buffer is empty, because it was written or dropped.
+    pub(super) fn note_flushed(&mut self, ino: Ino, error: Option<Errno>) {
+        if self.deferring.closed.remove(&ino)
+            && let Some(errno) = error
+        {
+            self.note_loss([ino], errno);
+        }
+    }
+
+    /// Records a loss for the inodes and the directories above them, so that no program's sync hides it from another.
+    fn note_loss(&mut self, inos: impl IntoIterator<Item = Ino>, errno: Errno) {
+        let mut marked = BTreeSet::new();
+        for mut ino in inos {
+            while ino != 0 && marked.insert(ino) {
+                self.fail_writes(ino, errno);
+                self.deferring.error = Some(errno);
+                ino = self.nodes.get(&ino).map_or(0, |node| node.logged.directory);
+            }
+        }
+    }
+
+    /// Drops the log of a lost session.
+    pub(super) fn lose_log(&mut self) {
+        self.log = Log::default();
+        let mut lost = mem::take(&mut self.deferring.closed);
+        lost.extend(self.nodes.iter().filter(|(_, node)| node.logged.entries > 0).map(|(&ino, _)| ino));
+        if !lost.is_empty() {
+            tracing::error!(inodes = lost.len(), "deferred changes are lost with the session");
+        }
+        self.note_loss(lost, Errno::EIO);
+    }
+
+    fn exclusive_inode(&mut self, ino: Ino) -> std::result::Result<Inode, Obstacle> {
+        if self.nodes.get(&ino).is_some_and(|node| node.lowering_to.is_some_and(|keep| keep < Level::Shared)) {
+            return Err(Obstacle::Unsuitable);
+        }
+        self.cached(ino).filter(|_| self.log.is_exclusive(ino)).ok_or(Obstacle::Unprepared)
+    }
+
+    fn known_entry(&self, name: &Name) -> Option<Ino> {
+        self.nodes.get(&name.directory)?.entry(&name.name)
+    }
+}
+
+impl Volume {
+    /// Defers a change if the mount and the leases allow that, and otherwise sends it.
+    pub async fn change(self: &Arc<Self>, caller: &Credentials, operation: Operation) -> Result<Response> {
+        if self.front_end.defers_metadata
+            && let Some(response) = Box::pin(self.defer(caller, &operation)).await?
+        {
+            return Ok(response);
+        }
+        self.call(0, caller, operation).await
+    }
+
+    async fn defer(self: &Arc<Self>, caller: &Credentials, operation: &Operation) -> Result<Option<Response>> {
+        // The subject is the directory of a name, or the inode whose attributes change.
+        let (subject, kind) = match operation.clone() {
+            _ if caller.groups.len() > GROUPS_MAX => return Ok(None),
+            Operation::Create { name, inode, write, .. } => (name.directory, ChangeKind::Create { name, inode, write }),
+            Operation::Remove { name, is_directory } => (name.directory, ChangeKind::Remove { name, is_directory }),
+            Operation::SetAttr { ino, changes, .. } if changes.size.is_none() => (ino, ChangeKind::SetAttr(changes)),
+            Operation::Rename { from, .. } => return self.await_data_of(&from).await.map(|()| None),
+            Operation::Link { ino, .. } => return self.await_data(ino).await.map(|()| None),
+            _ => return Ok(None),
+        };
+        let mut is_prepared = false;
+        loop {
+            match self.when_valid(|state| Ok(self.try_defer(state, subject, &kind, caller))).await? {
+                Ok(response) => return Ok(Some(response)),
+                Err(Obstacle::Busy) => self.until(|state| (!self.is_busy(state)).then_some(())).await,
+                Err(Obstacle::Unsuitable) => return Ok(None),
+                Err(Obstacle::Unprepared) => {
+                    {
+                        let (mut state, now) = (self.lock(), self.backend.now());
+                        let Some(node) = state.nodes.get_mut(&subject) else { return Ok(None) };
+                        if is_prepared {
+                            node.logged.refused_at = Some(now);
+                        }
+                        if node.logged.refused_at.is_some_and(|at| now.since(at) < REFUSED_FOR) {
+                            return Ok(None);
+                        }
+                    }
+                    is_prepared = true;
+                    if let Err(errno) = self.request_delegation(subject, &kind).await {
+                        tracing::debug!(subject, %errno, "no delegation; the change is sent as a request");
+                    }
+                }
+            }
+        }
+    }
+
+    fn is_busy(&self, state: &State) -> bool {
+        state.log.is_full()
+            || state.deferring.changing.1.is_some_and(|since| self.backend.now().since(since) < PATIENCE)
+    }
+
+    fn try_defer(
+        self: &Arc<Self>,
+        state: &mut State,
+        subject: Ino,
+        kind: &ChangeKind,
+        caller: &Credentials,
+    ) -> std::result::Result<Response, Obstacle> {
+        if self.is_busy(state) {
+            return Err(Obstacle::Busy);
+        }
+        // A request outlives a call that is dropped.
+        let is_changing = state.pending.values().any(|pending| changes_inodes(&pending.request.operation));
+        if is_changing || state.deferring.changing.0 > 0 || !state.has_extensions || !state.may_write {
+            return Err(Obstacle::Unsuitable);
+        }
+        let inode = state.exclusive_inode(subject)?;
+        let (ino, directory, target) = match (kind, kind.name().and_then(|name| state.known_entry(name))) {
+            // A loss could not be reported to the directory of an inode that was not reached by name.
+            (ChangeKind::SetAttr(_), _) if state.nodes[&subject].logged.directory == 0 => {
+                return Err(Obstacle::Unsuitable);
+            }
+            (ChangeKind::SetAttr(_), _) => (subject, None, Some(inode)),
+            (_, None) => return Err(Obstacle::Unprepared),
+            (ChangeKind::Create { write, .. }, Some(0)) => {
+                let number = state.log.next_number().filter(|_| !write || state.log.has_bytes());
+                (number.ok_or(Obstacle::Unprepared)?, Some(inode), None)
+            }
+            (ChangeKind::Remove { .. }, Some(ino @ 1..)) => (ino, Some(inode), Some(state.exclusive_inode(ino)?)),
+            _ => return Err(Obstacle::Unsuitable),
+        };
+        let time = directory.iter().chain(&target).fold(self.backend.wall(), |time, inode| time.after(inode.ctime));
+        let change = Change { ino, time, caller: caller.clone(), kind: kind.clone() };
+        let inodes = change.predict(directory.as_ref(), target.as_ref()).ok_or(Obstacle::Unsuitable)?;
+        // The report of a write would turn a modification time in the future into the change time.
+        if inodes.iter().any(|(_, inode)| inode.mtime > time)
+            && state.nodes.get(&ino).is_some_and(|node| node.written.is_some())
+        {
+            return Err(Obstacle::Unsuitable);
+        }
+        // The lease keeps the inode cached until its creator has opened it.
+        let lease = Some(self.hold(state, ino));
+        self.log_change(state, change, &inodes);
+        Ok(Response { outcome: Outcome::Done(ino), inodes, lease })
+    }
+
+    /// Applies a change to the cache and appends it to the log.
+    fn log_change(self: &Arc<Self>, state: &mut State, change: Change, inodes: &[(Ino, Inode)]) {
+        for (ino, inode) in inodes {
+            let node = state.nodes.entry(*ino).or_default();
+            node.apply_deferred(inode.clone());
+            (node.logged.entries, node.logged.changes) = (node.logged.entries + 1, node.logged.changes + 1);
+        }
+        let ino = change.ino;
+        match &change.kind {
+            ChangeKind::Create { name, write, .. } => {
+                state.log.note_created();
+                state.nodes.entry(ino).or_default().logged.is_new = true;
+                state.note_entry(name.clone(), ino, true);
+                if *write {
+                    let write = WriteGrant {
+                        ino,
+                        grant: FIRST_GRANT,
+                        data_end: 0,
+                        window: FIRST_WINDOW,
+                        context: Default::default(),
+                    };
+                    state
+                        .set_grant(ino, Grant { context: state.log.context(), ends_in_log: true, ..Grant::new(write) });
+                }
+            }
+            ChangeKind::Remove { name, .. } => state.note_entry(name.clone(), 0, true),
+            ChangeKind::SetAttr(_) => {}
+        }
+        state.log.note_use(self.backend.now());
+        state.log.push(LogEntry::Change(Box::new(change)));
+        state.send_log();
+        if state.cached(ino).is_some_and(|inode| inode.nlink == 0) {
+            self.note_unlinked(state, ino);
+        }
+        self.trim(state);
+    }
+
+    /// Requests exclusive leases on the inodes of a change, their directory, and the other files in it.
+    async fn request_delegation(&self, subject: Ino, kind: &ChangeKind) -> Result<()> {
+        let mut inos = vec![subject];
+        let size = self.inode(0, subject).await?.size;
+        if let Some(name) = kind.name() {
+            let is_listed = self.lock().nodes.get(&subject).is_some_and(|node| node.has_all_entries());
+            let mut position = (!is_listed && size <= LISTED_MAX).then_some(0);
+            while let Some(from) = position
+                && let Outcome::Entries { next, .. } = self.list(0, subject, from).await?
+            {
+                position = next;
+            }
+            match self.lookup(0, subject, &name.name).await {
+                Err(Errno::ENOENT) => {}
+                found => inos.push(found?.0),
+            }
+        }
+        let _only_request = self.delegating.lock().await;
+        let is_creation = matches!(kind, ChangeKind::Create { .. });
+        let needs_numbers = {
+            let state = self.lock();
+            let hint = state.nodes.get(&subject).map_or(0, |node| node.logged.directory);
+            let directory = if kind.name().is_some() { subject } else { hint };
+            if let Some(node) = state.nodes.get(&directory).filter(|_| !is_creation) {
+                let is_wanted = |ino: &Ino| state.nodes.contains_key(ino) && !state.log.is_exclusive(*ino);
+                inos.extend(node.children().zip(0..LISTED_MAX).map(|(ino, _)| ino).filter(is_wanted));
+            }
+            // The MDS remembers one range of numbers, so the request of a dropped call must not be followed by another.
+            let is_requested =
+                state.pending.values().any(|sent| matches!(sent.request.operation, Operation::Delegate { .. }));
+            is_creation && state.log.next_number().is_none() && !is_requested
+        };
+        self.ask(0, Operation::Delegate { inos, needs_numbers }).await.map(drop)
+    }
+
+    /// Orders a request after the deferred changes.
+    pub(super) async fn follow_log(&self, operation: &Operation) -> Result<Option<Changing<'_>>> {
+        if !self.front_end.defers_metadata {
+            return Ok(None);
+        }
+        let changing = changes_inodes(operation).then(|| {
+            let (count, since) = &mut self.lock().deferring.changing;
+            *count += 1;
+            since.get_or_insert(self.backend.now());
+            Changing(self)
+        });
+        if self.await_log().await || !is_change(operation) { Ok(changing) } else { Err(Errno::EIO) }
+    }
+
+    /// Waits until the entries logged so far are durable. Returns false if the session is lost meanwhile.
+    pub(super) async fn await_log(&self) -> bool {
+        let mut awaited = None;
+        self.until(|state| {
+            let (generation, last) = *awaited.get_or_insert_with(|| (state.generation, state.require_log()));
+            (state.generation != generation || state.log.is_applied(last)).then_some(state.generation == generation)
+        })
+        .await
+    }
+
+    pub(super) fn finish_batch(self: &Arc<Self>, state: &mut State, reply: &Reply) {
+        state.barrier = state.barrier.max(reply.barrier);
+        if let Err(errno) = reply.result {
+            tracing::error!(volume = self.id, %errno, "the MDS has refused a deferred change; starting a new session");
+            return self.lose_session(state);
+        }
+        let mut confirmed = BTreeSet::new();
+        for entry in state.log.finish_batch(reply.sequence) {
+            let (inos, changes) = match entry {
+                LogEntry::Change(change) => (change.inos().collect(), 1),
+                LogEntry::EndGrant(ino, _) => (vec![ino], 0),
+                LogEntry::ReturnLeases => continue,
+            };
+            for ino in inos {
+                let logged = &mut state.nodes.get_mut(&ino).expect("a logged inode keeps its lease").logged;
+                (logged.entries, logged.changes, logged.is_new) = (logged.entries - 1, logged.changes - changes, false);
+                confirmed.insert(ino);
+            }
+        }
+        state.with_one_release_message(|state| {
+            for ino in confirmed {
+                if state.nodes[&ino].is_flush_wanted {
+                    self.start_flush(state, ino);
+                }
+                self.advance(state, ino);
+            }
+        });
+        state.send_log();
+        self.changed.notify_waiters();
+    }
+
+    /// Starts the flush for a `close` of a file whose creation was deferred. Returns false if `close` must wait.
+    pub(super) fn defer_flush(self: &Arc<Self>, ino: Ino) -> bool {
+        let state = &mut *self.lock();
+        let node = state.nodes.get(&ino).filter(|node| node.buffer.bytes() > 0);
+        let is_deferred = node.and_then(|node| node.grant.as_ref()).is_some_and(|grant| grant.id == FIRST_GRANT)
+            && state.deferring.closed.len() < CLOSED_MAX
+            // After a loss, such as on a full pool, programs that never sync must see errors too.
+            && state.deferring.error.is_none();
+        if is_deferred {
+            state.deferring.closed.insert(ino);
+            self.start_flush(state, ino);
+        }
+        is_deferred
+    }
+
+    /// Keeps a file from getting a durable name without the data that was written before its `close`.
+    async fn await_data(self: &Arc<Self>, ino: Ino) -> Result<()> {
+        if self.lock().deferring.closed.contains(&ino) {
+            self.await_flush(ino).await;
+        }
+        self.lock().unseen_error(ino).map_or(Ok(()), Err)
+    }
+
+    async fn await_closed_files(self: &Arc<Self>) -> Result<()> {
+        let (closed, mut result) = (self.lock().deferring.closed.clone(), Ok(()));
+        for ino in closed {
+            result = result.and(self.await_data(ino).await);
+        }
+        result
+    }
+
+    async fn await_data_of(self: &Arc<Self>, name: &Name) -> Result<()> {
+        match self.lookup(0, name.directory, &name.name).await {
+            Ok((_, inode)) if inode.is_directory() => self.await_closed_files().await,
+            Ok((ino, _)) => self.await_data(ino).await,
+            // The rename reports these in the right order.
+            Err(Errno::ENOENT | Errno::ENOTDIR) => Ok(()),
+            Err(errno) => Err(errno),
+        }
+    }
+
+    /// Makes all deferred changes and the data of all closed files durable. Reports a loss of any of them once.
+    pub async fn sync_deferred(self: &Arc<Self>, directory: Option<Ino>) -> Result<()> {
+        let flushed = self.await_closed_files().await;
+        self.await_log().await;
+        let mut state = self.lock();
+        let own = directory.map_or(Ok(()), |directory| state.take_error(directory, None));
+        state.deferring.error.take().map_or(own.and(flushed), Err)
+    }
+}

@@ -1,0 +1,175 @@
+//! Mounts that defer their changes. Each actor works in a directory of its own, for a while on one host.
+//!
+//! Other hosts must see each change at once. If a sync fails, each name must be in a state that it had since the
+//! last successful sync.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use filesystem::{Attr, Errno, FileKind, FileSystem, InodeId, Result, SetAttr, SetTime, Timestamp};
+use futures::future::try_join_all;
+use types::SeededRandom;
+
+use super::{
+    actor::{Verdict, below, expect, is_loss},
+    check_volume, faults, mount,
+    world::{HOSTS, SESSION_TIMEOUT_MS, World, pause},
+};
+use crate::harness::{EXCLUSIVE, READ_WRITE, ROOT, get, list, mkdir, stat};
+
+/// The attributes and the data under each name.
+type Tree = BTreeMap<String, (Attr, Vec<u8>)>;
+
+/// What survives of a file whose data is lost.
+fn outline(tree: &Tree) -> Vec<(&String, u32)> {
+    tree.iter().map(|(name, (attr, _))| (name, attr.mode)).collect()
+}
+
+async fn read_tree(fs: &FileSystem, path: &str) -> Result<Tree> {
+    let mut tree = Tree::new();
+    for name in list(fs, path).await? {
+        let path = format!("{path}/{name}");
+        let attr = stat(fs, &path).await?;
+        let data = if attr.kind == FileKind::File { get(fs, &path).await? } else { Vec::new() };
+        tree.insert(name, (comparable(attr), data));
+    }
+    Ok(tree)
+}
+
+/// A size recovery after a reconnect may advance the change time.
+fn comparable(mut attr: Attr) -> Attr {
+    (attr.id.snapshot, attr.ctime, attr.version) = (InodeId::LIVE, Timestamp::default(), 0);
+    attr
+}
+
+/// Creates a file as tar does.
+async fn unpack(fs: &FileSystem, directory: InodeId, name: &str, value: u8) -> Result<Attr> {
+    let (attr, handle) = fs.create(directory, name.as_bytes(), value.into(), 0, READ_WRITE | EXCLUSIVE, ROOT).await?;
+    let mtime = Some(SetTime::At(Timestamp { seconds: -i64::from(value), nanoseconds: 0 }));
+    let written = fs.write(handle, 0, &[value; 3]).await;
+    let attr = fs.setattr(attr.id, &SetAttr { mtime, ..SetAttr::default() }, Some(handle), ROOT).await;
+    fs.close(handle).await.and(written).and(attr)
+}
+
+/// Makes a random change. `tree` gets the intended outline even if the change fails.
+async fn change(fs: &FileSystem, directory: Attr, tree: &mut Tree, random: &mut SeededRandom) -> Result<()> {
+    let ([name, other], value) = ([(); 2].map(|()| random.below(6).to_string()), random.draw().to_le_bytes()[0]);
+    let (old, choice, id) = (tree.remove(&name), random.below(8), directory.id);
+    let (mut intended, data) =
+        old.clone().unwrap_or((directory, if choice == 0 { Vec::new() } else { vec![value; 3] }));
+    intended.mode = value.into();
+    let result = match (old, choice) {
+        (None, 0) => fs.mkdir(id, name.as_bytes(), value.into(), 0, ROOT).await,
+        (None, _) => unpack(fs, id, &name, value).await,
+        (Some(old), 0) if !tree.contains_key(&other) => {
+            tree.insert(other.clone(), old);
+            return fs.rename(id, name.as_bytes(), id, other.as_bytes(), 0, ROOT).await;
+        }
+        (Some((attr, _)), 0..4) => {
+            fs.setattr(attr.id, &SetAttr { mode: Some(value.into()), ..SetAttr::default() }, None, ROOT).await
+        }
+        (Some((attr, _)), _) if attr.kind == FileKind::File => return fs.unlink(id, name.as_bytes(), ROOT).await,
+        (Some(_), _) => return fs.rmdir(id, name.as_bytes(), ROOT).await,
+    };
+    tree.insert(name, (comparable(result.unwrap_or(intended)), data));
+    result.map(drop)
+}
+
+async fn settled_tree(fs: &FileSystem, path: &str, is_harsh: bool) -> Verdict<Tree> {
+    loop {
+        let tree = read_tree(fs, path).await;
+        if !is_loss(&tree, is_harsh) {
+            return tree.map_err(|errno| format!("reading {path} failed with {errno:?}"));
+        }
+        pause(50).await;
+    }
+}
+
+async fn act(
+    mounts: &[FileSystem],
+    (path, directory): (&str, Attr),
+    mut random: SeededRandom,
+    is_harsh: bool,
+) -> Verdict<Tree> {
+    let mut tree = Tree::new();
+    for round in 0..10 {
+        let [fs, other] = [(); 2].map(|()| &mounts[below(&mut random, HOSTS)]);
+        let (mut states, mut result, mut seen) = (vec![tree.clone()], Ok(()), Ok(()));
+        while result.is_ok() && states.len() < 14 {
+            result = change(fs, directory, &mut tree, &mut random).await;
+            states.push(tree.clone());
+            pause(random.below(60)).await;
+            let found = match random.below(60) {
+                0..3 => read_tree(other, path).await,
+                3 => {
+                    let snapshot = format!("/.snap{path}-{round}-{}", states.len());
+                    mkdir(other, &snapshot).await.and(read_tree(other, &format!("{snapshot}{path}")).await)
+                }
+                _ => continue,
+            };
+            if !is_loss(&found, is_harsh) {
+                seen = seen.and(expect(path, &found, &Ok(tree.clone())));
+            }
+        }
+        let result = fs.sync_directory(directory.id).await.and(result);
+        if !is_loss(&result, is_harsh) {
+            expect(path, &result, &Ok(())).and(seen)?;
+            continue;
+        }
+        pause(4 * SESSION_TIMEOUT_MS).await;
+        tree = settled_tree(other, path, is_harsh).await?;
+        // A new session may have made later changes, so each name has its own history.
+        let mode = |tree: &Tree, name: u8| tree.get(&name.to_string()).map(|(attr, _)| attr.mode);
+        if !(0..6).all(|name| states.iter().any(|state| mode(state, name) == mode(&tree, name))) {
+            return Err(format!(
+                "{path} is {:?} after a loss: expected one of {:?}",
+                outline(&tree),
+                states.iter().map(outline).collect::<Vec<_>>()
+            ));
+        }
+    }
+    Ok(tree)
+}
+
+pub async fn scenario(world: &Arc<World>, mut random: SeededRandom, is_harsh: bool) -> Verdict<()> {
+    world.start_mds();
+    let mounts = futures::future::join_all((0..HOSTS).map(|host| mount(world, host, true))).await;
+    let mut directories = Vec::new();
+    for path in ["/a", "/b"] {
+        mkdir(&mounts[0], path).await.unwrap();
+        directories.push((path, stat(&mounts[1], path).await.unwrap()));
+    }
+    let faults = tokio::spawn(faults::inject(Arc::clone(world), random.fork(), is_harsh));
+    let trees =
+        try_join_all(directories.iter().map(|&directory| act(&mounts, directory, random.fork(), is_harsh))).await?;
+    faults.abort();
+    drop(mounts);
+    pause(40_000).await;
+    world.start_mds();
+    let fs = mount(world, 0, false).await;
+    for ((path, _), tree) in directories.into_iter().zip(trees) {
+        expect(path, &read_tree(&fs, path).await, &Ok(tree))?;
+    }
+    check_volume(world).await
+}
+
+/// One host unpacks 200 files, and another one removes them.
+pub async fn count_requests(world: &Arc<World>, _: SeededRandom) -> Verdict<()> {
+    world.lock().cache_bytes = Some(1 << 20);
+    world.start_mds();
+    let (one, other) = (mount(world, 0, true).await, mount(world, 1, true).await);
+    let work = async {
+        let directory = mkdir(&one, "/d").await?;
+        for value in 0..200u8 {
+            unpack(&one, directory, &value.to_string(), value).await?;
+        }
+        one.unmount().await?;
+        for name in list(&other, "/d").await? {
+            other.unlink(directory, name.as_bytes(), ROOT).await?;
+        }
+        other.sync().await?;
+        Ok::<_, Errno>(world.lock().statistics)
+    };
+    let statistics = work.await.unwrap();
+    // The simulated index lists seven entries per request.
+    if statistics.requests < 60 && statistics.files == 2 { Ok(()) } else { Err(format!("{statistics:?}")) }
+}

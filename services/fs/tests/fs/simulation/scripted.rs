@@ -1,0 +1,129 @@
+//! Single situations in the simulated cluster.
+
+use std::{sync::Arc, time::Duration};
+
+use filesystem::{Errno, FileSystem, LockKind, MountOptions};
+use tokio::time::Instant;
+use types::Seed;
+
+use super::{
+    mount, run,
+    world::{Host, Path, SESSION_TIMEOUT_MS, World, pause},
+};
+use crate::harness::{APPEND, create, get, list, mkdir, put, rename, stat};
+
+/// Runs a script with the mounts of hosts 0 and 1. The first one may defer its changes.
+fn script(
+    defers_metadata: bool,
+    steps: impl AsyncFnOnce(&Arc<World>, FileSystem, FileSystem) -> filesystem::Result<()>,
+) {
+    let scenario = async |world: &Arc<World>, _| {
+        world.lock().cache_bytes = Some(16 << 20);
+        world.start_mds();
+        let (one, other) = (mount(world, 0, defers_metadata).await, mount(world, 1, false).await);
+        steps(world, one, other).await.map_err(|errno| errno.to_string())
+    };
+    run(Seed(0), None, scenario).unwrap();
+}
+
+fn cut_off(world: &World, path: Path) {
+    world.lock().held_until.insert(path, Instant::now() + Duration::from_millis(9 * SESSION_TIMEOUT_MS));
+}
+
+#[test]
+fn an_inactive_data_pool_costs_no_lock_and_no_data() {
+    script(false, async |world, one, other| {
+        let file = create(&one, "/f", 0).await?;
+        one.flock(file, LockKind::Write, 1, false).await?;
+        cut_off(world, Path::HostToOsds(0));
+        one.write(file, 0, b"written").await?;
+        assert_eq!(get(&other, "/f").await?, b"written");
+        assert_eq!(other.flock(create(&other, "/f", 0).await?, LockKind::Write, 1, false).await, Err(Errno::EAGAIN));
+        one.fsync(file).await
+    });
+}
+
+#[test]
+fn a_synced_file_stays_usable_after_an_eviction() {
+    script(false, async |world, one, other| {
+        let file = create(&one, "/log", APPEND).await?;
+        one.write(file, 0, b"one").await.and(one.fsync(file).await)?;
+        cut_off(world, Path::HostToMds(0));
+        put(&other, "/unrelated", "").await?;
+        one.write(file, 0, b"two").await.and(one.fsync(file).await)?;
+        assert_eq!(get(&other, "/log").await?, b"onetwo");
+        assert_eq!(world.lock().statistics.evictions, 1);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_listing_carries_the_attributes_and_is_cached() {
+    script(false, async |world, one, other| {
+        for number in 0..20 {
+            mkdir(&one, &format!("/{number}")).await?;
+        }
+        list(&other, "/").await?;
+        let before = world.lock().statistics.requests;
+        for name in list(&other, "/").await? {
+            stat(&other, &format!("/{name}")).await?;
+        }
+        assert_eq!(world.lock().statistics.requests, before);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_lost_deferred_change_fails_the_sync_of_each_directory_above_it() {
+    script(true, async |world, one, other| {
+        let directories = [mkdir(&one, "/d").await?, mkdir(&one, "/d/e").await?, one.root()];
+        put(&one, "/d/e/kept", "kept").await.and(one.sync_directory(one.root()).await)?;
+        cut_off(world, Path::HostToMds(0));
+        put(&one, "/d/e/lost", "lost").await?;
+        assert_eq!(
+            (list(&other, "/d/e").await?, get(&other, "/d/e/kept").await?),
+            (vec!["kept".into()], b"kept".into())
+        );
+        for directory in directories {
+            assert_eq!(
+                (one.sync_directory(directory).await, one.sync_directory(directory).await),
+                (Err(Errno::EIO), Ok(()))
+            );
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_closed_file_whose_data_is_lost_replaces_no_other() {
+    script(true, async |world, one, other| {
+        put(&other, "/config", "old").await?;
+        mkdir(&one, "/d").await?;
+        cut_off(world, Path::HostToOsds(0));
+        put(&one, "/d/new", "new").await?;
+        pause(500).await;
+        cut_off(world, Path::HostToMds(0));
+        assert_eq!(get(&other, "/d/new").await?, b"");
+        assert_eq!(rename(&one, "/d/new", "/config", 0).await, Err(Errno::EIO));
+        Ok(())
+    });
+}
+
+#[test]
+fn the_cache_size_bounds_the_leases_of_a_mount() {
+    script(false, async |world, _, _| {
+        let mut options = MountOptions::default();
+        (options.defers_metadata, options.cache_bytes) = (true, Some((1 << 20) - 1));
+        FileSystem::mount_on(Host::new(world, 2), None, options.clone()).await.unwrap_err();
+        options.cache_bytes = Some(1 << 20);
+        let fs = FileSystem::mount_on(Host::new(world, 2), None, options).await.unwrap();
+        for number in 0..1500 {
+            mkdir(&fs, &format!("/{number}")).await?;
+            pause(2).await;
+        }
+        fs.sync().await?;
+        let statistics = world.lock().statistics;
+        assert!(statistics.files == 1501 && statistics.leases < 1000, "{statistics:?}");
+        Ok(())
+    });
+}
