@@ -13,6 +13,7 @@ mod connection;
 mod daemon;
 mod journal;
 mod salvage;
+mod snapshot_records;
 mod storage;
 mod volume;
 

@@ -22,6 +22,7 @@ use types::{ClientId, Error, Result};
 use crate::{
     daemon::random,
     journal::Journal,
+    snapshot_records,
     storage::{Leaves, PAGE_KEYS, PARALLEL, Pools, create_index, find_damage, preserving, unless_missing, write_back},
 };
 
@@ -36,6 +37,7 @@ pub(crate) async fn run(Pools { metadata, data }: &Pools, cause: &str, now: Time
     while let Some(page) = records.next().await? {
         salvage.visit(page);
     }
+    salvage.visit(snapshot_records::read(metadata).await?);
     let mut barrier = metadata.cluster().map().epoch().0;
     for client in salvage.plan(random()?) {
         barrier = barrier.max(metadata.cluster().blocklist(ClientId(client)).await?.0);

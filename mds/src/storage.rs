@@ -24,6 +24,7 @@ use types::{ClientId, Error, ErrorCode, ErrorKind, Result};
 use crate::{
     daemon::{is_fenced, random},
     journal::Journal,
+    snapshot_records::SnapshotRecords,
 };
 
 /// Operations that one write-back, probe or trim has in flight.
@@ -116,6 +117,7 @@ impl Transport for Leaves {
 pub(crate) struct Storage {
     pools: Pools,
     journal: Journal,
+    snapshot_records: SnapshotRecords,
     leaves: Leaves,
     index: Arc<Index<Leaves>>,
     snapshot_indexes: Mutex<BTreeMap<u64, Arc<Index<Leaves>>>>,
@@ -159,8 +161,21 @@ impl Storage {
         if checkpoint.is_none() && stored.resident.is_empty() {
             journal.reset(0).await?;
         }
+        let snapshot_records = SnapshotRecords::open(&pools.metadata, &stored.resident).await?;
         let (snapshot_indexes, full_until, damage) = Default::default();
-        Ok((Self { pools, journal, leaves, index: Arc::new(index), snapshot_indexes, full_until, damage }, stored))
+        Ok((
+            Self {
+                pools,
+                journal,
+                snapshot_records,
+                leaves,
+                index: Arc::new(index),
+                snapshot_indexes,
+                full_until,
+                damage,
+            },
+            stored,
+        ))
     }
 
     pub fn damage(&self) -> Option<String> {
@@ -208,7 +223,10 @@ impl Storage {
                 return Ok(IoResult::Page { entries: page.entries, next: page.next });
             }
             Io::Append { sequence, batch } => self.append(*sequence, batch).await?,
-            Io::Checkpoint { through, changes, context } => self.checkpoint(*through, changes, context).await?,
+            Io::Checkpoint { through, changes, context } => {
+                self.snapshot_records.update(metadata, changes, context).await?;
+                self.checkpoint(*through, changes, context).await?;
+            }
             Io::Confirm => self.journal.confirm().await?,
             &Io::Blocklist(client) => {
                 return Ok(IoResult::Barrier(metadata.cluster().blocklist(ClientId(client)).await?.0));

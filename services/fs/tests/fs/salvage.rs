@@ -100,13 +100,16 @@ async fn all_file_data_survives_the_loss_of_any_index_object() {
         metadata.object(&objects[number]).remove().await.unwrap();
         let (fs, lost) = repair(&harness).await;
         assert_eq!(contents(&fs).await, FILES.map(String::from).into(), "{lost}");
+        put(&fs, "/later", "").await.unwrap();
+        assert_eq!(list(&fs, "/.snap").await.unwrap(), ["s", "t"], "{lost}");
+        // A snapshot shares the leaves that have not changed since.
+        let is_damaged = lost.contains("snapshot `s` stays damaged");
+        if !is_damaged {
+            assert_eq!(get(&fs, "/.snap/s/d/c").await.unwrap(), b"/d/c", "{lost}");
+        }
         if objects[number].ends_with(b"root") {
+            assert!(!is_damaged, "{lost}");
             assert!(number >= 2, "the index has several leaves");
-            // The snapshot has its own clone of the root if a leaf has split since.
-            put(&fs, "/later", "").await.unwrap();
-            let saved =
-                (!lost.contains("snapshot `t` stays damaged")).then(|| ["a", "b", "d"].map(String::from).into());
-            assert_eq!(list(&fs, "/.snap/t").await.ok(), saved, "{lost}");
             return assert_eq!(list(&fs, "/d").await.unwrap(), ["c", "d", "e"]);
         }
     }
