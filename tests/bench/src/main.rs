@@ -7,6 +7,7 @@ mod ceph_cluster;
 mod crushtool;
 mod device_writes;
 mod figures;
+mod file_work;
 mod fio;
 mod following;
 mod images;
@@ -60,6 +61,10 @@ enum Command {
     ///
     /// With --compare, also measure Ceph 20 or newer and MinIO (16 GiB more).
     Services(services::Options),
+    /// Measure tar, git, ls, grep and rm on FUSE mounts and on the local file system (needs root)
+    ///
+    /// With --compare, also measure ceph-fuse.
+    FileWork(file_work::Options),
     /// Measure the time to apply map increments, by the number of OSDs
     MapChanges(map_changes::Options),
     /// Measure S3, files and an image at one and at ten times the size, from cold caches (needs root and 16 GiB of disk)
@@ -101,6 +106,7 @@ fn run(command: Command) -> Result<()> {
         Command::Client(options) => library::run(&options),
         Command::Images(options) => images::run(&options),
         Command::Services(options) => services::run(&options),
+        Command::FileWork(options) => file_work::run(&options),
         Command::MapChanges(options) => map_changes::run(&options),
         Command::Tenfold(options) => tenfold::run(&options),
         Command::Saturation(options) => saturation::run(&options),

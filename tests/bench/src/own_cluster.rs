@@ -181,9 +181,15 @@ impl OwnCluster {
 
     /// Runs one command on it and gives back what it printed.
     pub fn ika(&self, arguments: &[&str]) -> Result<String> {
+        output_of(&mut self.command(arguments))
+    }
+
+    /// An `ika` command for this cluster.
+    pub fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(&self.daemons.program);
         command.args(arguments).env("IKA_CONFIG", self.config_path());
-        output_of(command.env("IKA_NO_LOCAL_SOCKET", (self.transport == Transport::Tcp).to_string()))
+        command.env("IKA_NO_LOCAL_SOCKET", (self.transport == Transport::Tcp).to_string());
+        command
     }
 
     /// The same for a command that prints JSON.
