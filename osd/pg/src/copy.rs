@@ -1,9 +1,9 @@
 //! Objects that become copies of others, which may belong to another placement group: how a write gets to know its source,
-//! and how a source is read by those who copy it.
+//! and how the source is read.
 //!
 //! The primary of the copy asks its OSD for the source (`Action::Copy`) before it plans the write; what it gets goes into the
 //! write's own transaction, so members, logs and repeats know of no source. If the interval ends meanwhile, nothing has
-//! happened, and the write begins anew.
+//! happened, and the write starts again.
 //!
 //! Invariants
 //! 1. Copies that wait for each other's objects end: a read for a copy waits for no operation that has not begun, and a write

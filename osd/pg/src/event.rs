@@ -16,7 +16,7 @@ use crate::{CallOutcomes, ClassCalls, CopiedObject, CopySource, OpenOp, WorkClas
 pub struct SessionId(pub u64);
 
 impl SessionId {
-    /// Nobody's: operations of the placement group's own, which nobody is answered. No shell counts so far.
+    /// The session of the PG's internal operations, which get no reply.
     pub const OWN: Self = Self(u64::MAX);
     /// That of the OSD's own questions to its placement groups, for copies of their objects.
     pub const COPIES: Self = Self(u64::MAX - 1);
@@ -40,7 +40,7 @@ pub enum Event {
     },
     /// A member's message; its epoch is not newer than the PG's map.
     Peer {
-        /// Who says it.
+        /// The sender.
         from: OsdId,
         /// What is said.
         message: Box<PgMessage>,
@@ -88,7 +88,7 @@ pub enum Event {
     Tick,
 }
 
-/// On which side of a recovery an OSD has a place for a PG. Each side has places of its own: who leads one and waits for
+/// The side of a recovery that a reservation is for. The sides have separate limits: a primary that waits for
 /// places elsewhere holds nothing that others wait for in the same way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RecoverySide {
@@ -112,7 +112,7 @@ pub enum ScrubPlace {
 pub enum AfterCommit {
     /// To a member.
     Send {
-        /// To whom.
+        /// The receiver.
         to: OsdId,
         /// What.
         message: Box<PgMessage>,
@@ -124,7 +124,7 @@ pub enum AfterCommit {
 pub enum Action {
     /// To a member; may leave at once.
     Send {
-        /// To whom.
+        /// The receiver.
         to: OsdId,
         /// What.
         message: Box<PgMessage>,
@@ -138,7 +138,7 @@ pub enum Action {
         /// The operation, with its way.
         open: OpenOp,
     },
-    /// To a client that watches. May be lost: who does not acknowledge is told again when it says that it is there.
+    /// To a watcher. May be lost: an unacknowledged notification is resent at the watcher's next ping.
     Notify {
         /// Where.
         session: SessionId,
@@ -185,15 +185,16 @@ pub enum Action {
         /// What is copied.
         source: Box<CopySource>,
     },
-    /// Nobody waits any more for what was asked for with [`Action::Copy`].
+    /// Cancels the open requests of [`Action::Copy`].
     ForgetCopies,
     /// The monitors must record that this OSD may serve since this epoch, before the PG does.
     WantUpThru(Epoch),
     /// The monitors should let these serve for now; empty ends it.
     WantPgTemp(Vec<OsdId>),
     /// The PG has been peered for the first time, on all its acting set, and durably. While the map still lists it in
-    /// `creating_pgs` nobody serves it: so whoever finds it listed there knows that no write was ever accepted, and
-    /// may create it empty; a PG that is not listed is never created empty, its history comes from members (`Info`).
+    /// `creating_pgs` it does not serve: so an OSD that finds it listed there knows that no write was ever accepted,
+    /// and may create it empty; a PG that is not listed is never created empty, its history comes from members
+    /// (`Info`).
     Created,
     /// The group is about to be merged and has come to rest, by the map of this epoch, with this as its newest log entry.
     MergeReady(Epoch, LogVersion),

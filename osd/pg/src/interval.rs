@@ -24,15 +24,15 @@ const PAST_INTERVALS_MAX: usize = 1000;
 pub struct Interval {
     /// Its first epoch, as far as this member knows.
     pub since: Epoch,
-    /// Who should hold the PG.
+    /// The up set.
     pub up: Vec<Option<OsdId>>,
-    /// Who serves it.
+    /// The acting set.
     pub acting: Vec<Option<OsdId>>,
     /// The acting set without holes, then the rest of the up set. Kept, since every write goes through it many times.
     pub members: Vec<PeerId>,
-    /// Who leads it.
+    /// The acting primary.
     pub primary: Option<PeerId>,
-    /// Who should lead it.
+    /// The up primary.
     pub up_primary: Option<PeerId>,
     /// Copies that the pool wants.
     pub size: u32,
@@ -109,7 +109,7 @@ impl Interval {
         Self { since: other.since, pg_num: other.pg_num, ..self.clone() } == *other
     }
 
-    /// Whether a client sees no difference: it knows the sets, not who was restarted. Ceph's rule as it stands.
+    /// Whether a client sees no difference. As in Ceph, a client compares the sets and ignores restarts.
     pub fn same_for_clients(&self, other: &Self) -> bool {
         Self { lives: other.lives.clone(), shards: other.shards, ..self.clone() }.same_as(other)
     }
@@ -278,7 +278,7 @@ pub fn testimony(info: &PgInfo, interval: &PastInterval) -> Testimony {
     }
 }
 
-/// Whom a new primary must hear, and whether that can be.
+/// The peers that a new primary must query, and whether enough of them are up.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Prior {
     /// Members of the present and of past intervals that are up.
@@ -292,8 +292,9 @@ impl Prior {
     ///
     /// Ceph: an OSD that no longer exists is not waited for, and one declared lost after the interval began counts as heard.
     ///
-    /// Unlike Ceph: nobody is waited for of an interval that ended before a whole copy that is there was `activated`. That copy's
-    /// log has all that was acknowledged before (decision 0152). Those who are up are still asked, for objects that it lacks.
+    /// Unlike Ceph: peering does not wait for an interval that ended before a reachable, complete replica was
+    /// `activated`. That replica's log has all that was acknowledged before (decision 0152). The OSDs that are up are
+    /// still queried for missing objects.
     pub fn build(
         past: &PastIntervals,
         present: &Interval,

@@ -25,7 +25,7 @@ use crate::{
 /// Grants.
 #[derive(Debug)]
 pub struct Leases {
-    /// When the last grant that this member gave to anybody ends.
+    /// When the last lease that this member granted ends.
     granted_until: Time,
     /// As primary: when the next requests are due; `None` while nothing is served.
     renew_at: Option<Time>,

@@ -25,7 +25,7 @@ use crate::stored::Changes;
 /// Bytes of a log entry besides names: versions, request, times, indexes.
 const ENTRY_BYTES_FIXED: usize = 160;
 
-/// Keys of the index for each entry beyond which it begins anew: it keeps those of trimmed entries.
+/// Index keys per log entry above which the index is rebuilt. It keeps the keys of trimmed entries until then.
 const INDEXED_PER_ENTRY_MAX: usize = 2;
 
 /// Versions after which an asserting machine looks at the whole log again.
@@ -284,7 +284,7 @@ impl PgLog {
             assert!(entry.version > before, "log.order: entry {} follows {before}", entry.version);
             before = entry.version;
         }
-        // Of a copy: asking makes tables, and whoever asserts must go the same ways as whoever does not.
+        // On a copy: a lookup builds the index, and assertions must not change the code path.
         let index = self.index.clone();
         for entry in self.entries() {
             let object = entry.kind.changes_object().then(|| index.object(&entry.object, &self.entries));

@@ -7,8 +7,8 @@
 //!   -> the map has one group less, and says which two entries those were
 //!   -> every member puts its two copies together, at the epoch of that map
 //! ```
-//! Objects stay where they lie. The merged group begins with an empty log, so whoever was away for it and had not both copies
-//! up to date is filled by a scan; answers to requests are kept.
+//! Objects stay in place. The merged PG begins with an empty log, so an OSD that missed the merge and lacked either
+//! replica up to date is filled by a scan; answers to requests are kept.
 //!
 //! Invariants
 //! 1. While a map says that a group is to be merged, nothing is added to its log.

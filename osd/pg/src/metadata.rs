@@ -182,7 +182,7 @@ impl Metadata {
         }
     }
 
-    /// Nobody needs to answer: who misses it scrubs earlier than it must.
+    /// Needs no reply: a peer that misses the record only scrubs earlier than necessary.
     pub(crate) fn tell_scrub_record(&self, view: &View, osd: PeerId, out: &mut Outbox) {
         if self.scrub_record.number > 0 {
             out.send(view, osd, PgBody::ScrubNote(self.scrub_record.clone()));

@@ -1,13 +1,13 @@
 //! What a member's log says it should have and its store has not, and how another log is merged into its own.
 //!
-//! Owns: the missing set, and the rules by which a merge changes log and missing set. Does not know: who has the
+//! Owns: the missing set, and the rules by which a merge changes log and missing set. Does not know: which peer has the
 //! objects, how they come.
 //!
 //! Invariants
 //! 1. Before the copy's cursor, each object is in the store at its newest version, or it is in the set.
 //! 2. When an interval begins, nothing behind the cursor is in the set: backfill brings what lies there. Later the
 //!    primary may add unfound objects, so that the cursor can pass them.
-//! 3. A deletion is never missing: whoever learns of it by log removes the object in the same transaction.
+//! 3. A deletion is never missing: a member that finds it in a log removes the object in the same transaction.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -132,7 +132,7 @@ pub enum Divergence<'a> {
 /// Makes `log` agree with the authoritative `slice` and says which objects the store must remove for it.
 ///
 /// What the authoritative log does not have is undone (docs/internals/invariants.md#divergent-entries): the object goes
-/// back to the version before, which somebody else still has, or goes away when there was none. What it has more is
+/// back to the version before, which another peer still has, or goes away when there was none. What it has more is
 /// missing here.
 pub fn merge(
     log: &mut PgLog,

@@ -39,7 +39,7 @@ pub(crate) enum Pending {
     ListLoad(u64),
     /// A part of an object to push.
     PushLoad(ObjectId, PeerId),
-    /// A part of an object that somebody pulls.
+    /// A part of an object that the primary pulls.
     PullLoad(Box<PullRequest>),
     /// The objects with the same name as a part that a peer sent.
     Neighbours(PeerId, Box<Arrival>),

@@ -75,5 +75,5 @@ impl Peer {
     }
 }
 
-/// Everyone who has answered.
+/// The peers that have replied.
 pub type Peers = BTreeMap<PeerId, Peer>;

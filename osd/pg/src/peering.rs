@@ -1,16 +1,17 @@
-//! Agreeing on history: how the members of a new interval come to one log before anybody is served.
+//! Peering: the members of a new interval agree on one log before the PG serves.
 //!
 //! ```text
 //! primary:  GetInfo -> (Down | Incomplete | WaitActing) -> GetLog -> WaitProof -> Activating -> Active | Peered
 //! others:   Waiting -> Replica
 //! ```
-//! Owns: the stage of the interval and who has been asked what. Does not know: how writes and copies are made.
+//! Owns: the stage of the interval and the open queries. Does not know: how writes and recovery work.
 //!
 //! Invariants
 //! 1. Only the primary leaves `GetInfo`, and only with its own beginning of the interval on disk.
 //! 2. `Activating` is reached only when the map proves `up_thru >= since`, when reads by earlier primaries have ended, and
-//!    when somebody of every past interval that may have written has testified, or a whole copy that was activated after it.
-//! 3. `Active` is reached only when everyone who must commit writes has the authoritative log on disk.
+//!    when a member of every past interval that may have written has replied, or a complete replica that was activated
+//!    after it.
+//! 3. `Active` is reached only when every member that commits writes has the authoritative log on disk.
 
 mod activate;
 mod authority;
@@ -47,11 +48,11 @@ pub enum Stage {
     Waiting,
     /// Serves under the primary.
     Replica,
-    /// Primary: asks everybody who may know something.
+    /// Primary: queries every OSD that may have a replica.
     GetInfo,
-    /// Primary: nobody of some past interval that may have written is there to testify, or the past is unknown.
+    /// Primary: all members of a past interval that may have written are down, or the past is unknown.
     Down,
-    /// Primary: of those that answered nobody has a whole copy of the newest history.
+    /// Primary: no peer that replied has a complete replica of the newest history.
     Incomplete,
     /// Primary: waits for the map that lets another set serve.
     WaitActing,
@@ -59,7 +60,7 @@ pub enum Stage {
     GetLog,
     /// Primary: waits for the map's proof that it may serve, and for the end of earlier leases.
     WaitProof,
-    /// Primary: waits until everybody has the authoritative log on disk.
+    /// Primary: waits until every member has the authoritative log on disk.
     Activating,
     /// Primary: serves.
     Active,
@@ -81,7 +82,7 @@ pub struct Peering {
     stage: Stage,
     /// Whether the interval's beginning is on disk here.
     interval_stored: bool,
-    /// Primary: who was asked for its account, and when.
+    /// Primary: the peers that were queried for their PG info, and when.
     queried: BTreeMap<PeerId, Time>,
     /// Primary: OSDs whose return would unblock.
     blocked_by: BTreeSet<OsdId>,
@@ -244,7 +245,7 @@ impl PeeringHandler<'_> {
         }
     }
 
-    /// A map that changes nothing about the sets may still take away who was heard, or bring somebody back.
+    /// A map that keeps the sets may still mark a known peer down, or bring one back.
     pub(crate) fn note_map_of_same_interval(&mut self) {
         let map = self.view.map.clone();
         let is_member = |osd: PeerId| self.view.interval.is_member(osd);
@@ -261,7 +262,8 @@ impl PeeringHandler<'_> {
             self.peering.log_from = None;
             self.peering.stage = Stage::GetInfo;
         }
-        // The proof that an earlier primary is dead may come after the map that marked it down: then nobody waits for it.
+        // The proof that an earlier primary is dead may follow the map that marked it down. It ends the wait for its
+        // lease.
         if self.peering.stage == Stage::WaitProof {
             self.begin_proof();
         }

@@ -5,8 +5,8 @@
 //!
 //! Invariants, asserted by name in `pg/inspect.rs`
 //! 1. A write is acknowledged only when every member that serves has it durable.
-//! 2. Only the acting primary serves, and only after somebody of every past interval that may have written was heard, or a
-//!    whole copy that was activated after it.
+//! 2. Only the acting primary serves, and only after a member of every past interval that may have written has replied,
+//!    or a whole copy that was activated after it.
 //! 3. Reads leave only under a lease of the whole acting set.
 //! 4. A request takes effect at most once.
 //! 5. Writes of one object take effect, and are answered, in order.
@@ -294,8 +294,8 @@ impl Pg {
         deadline.min(trim).min(self.leases.renew_at()).min(self.peering.deadline(&self.view))
     }
 
-    /// Whether an operator let the PG begin anew after this copy was made. Nothing of it counts: whoever has one lets it go,
-    /// and makes another if the map names him.
+    /// Whether an operator recreated the PG after this replica was made. The OSD then removes the replica,
+    /// and creates another if the map assigns it one.
     fn is_void(&self) -> bool {
         self.view
             .map
@@ -338,7 +338,7 @@ impl Pg {
     /// The present interval becomes a past one, of which `last` was the last map.
     ///
     /// Maps may have been skipped, since the monitors do not have them any more. Whatever may have happened in their epochs,
-    /// this member knows nothing of it: its past begins now, and as primary it waits for somebody whose past reaches back
+    /// this member knows nothing of it: its past begins now, and as primary it waits for a peer whose past reaches back
     /// far enough.
     fn note_interval_end(&mut self, last: &PublishedMap) {
         if self.view.map.epoch() > last.epoch().next() {
@@ -399,7 +399,7 @@ impl Pg {
         self.meta.changes.put_past(self.meta.past.list());
         self.meta.info_changed = true;
         self.note_epoch();
-        // An account is given only of what is durable: nobody may build on what a crash here could take away.
+        // PG info is sent only once it is durable, so that no peer relies on state that a crash could undo.
         let then = match self.view.interval.primary {
             Some(primary) if primary != self.view.me && self.view.is_booted() => {
                 let body = self.peering_handler().own_account();

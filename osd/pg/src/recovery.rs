@@ -1,7 +1,7 @@
 //! Making copies: what a member's log says it lacks, and whole copies by scanning.
 //!
 //! Owns: which objects are on their way between members, and how far. Does not know: clients; it only knows which objects
-//! somebody waits for.
+//! a client waits for.
 //!
 //! ```text
 //! missing on the primary:  Pull -> Push, one part each, from any member that has the version; then the object is there
@@ -66,7 +66,7 @@ pub struct Position {
 /// An object on its way to the primary.
 #[derive(Debug, Clone)]
 pub struct Pull {
-    /// From whom.
+    /// The source.
     from: PeerId,
     /// Which version.
     version: LogVersion,
@@ -104,10 +104,10 @@ pub struct Receiving {
     position: Position,
 }
 
-/// Somebody asks for a part of an object.
+/// A request for a part of an object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PullRequest {
-    /// Who.
+    /// The requesting primary.
     pub to: PeerId,
     /// Which object.
     pub object: ObjectId,
@@ -132,7 +132,7 @@ pub struct Recovery {
     settling: BTreeSet<ObjectId>,
     /// Gathering here.
     receiving: BTreeMap<ObjectId, Receiving>,
-    /// Who was asked for an object and has not got it.
+    /// The peers that could not supply an object.
     failed_sources: BTreeMap<ObjectId, BTreeSet<PeerId>>,
     /// Parts that a life of the process before this one gathered.
     forgotten_parts: Vec<(LogVersion, ObjectId)>,

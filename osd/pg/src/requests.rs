@@ -40,7 +40,7 @@ impl RememberedRequests {
     /// Whether the operation is a late copy, from a session of the past, of one whose answer the client has: the memory
     /// of it may be gone, so it must not be carried out. Notes what the client says of its requests.
     pub fn is_given_up(&mut self, op: &ClientOp) -> bool {
-        // A copy's reads change nothing, and are told apart from each other by nobody's count.
+        // The reads of a copy-from change nothing, and have no client sequence numbers.
         if op.request.client.is_osd() {
             return false;
         }

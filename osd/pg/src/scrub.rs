@@ -1,4 +1,4 @@
-//! Scrubs: reading all copies again and holding them against each other, before somebody needs the one that has rotted.
+//! Scrub: reads and compares all replicas, to find damage before the damaged replica is needed.
 //!
 //! ```text
 //! primary:  places on all members -> Search, a chunk of the range at a time -> Confirm, one suspect at a time -> record
@@ -82,7 +82,7 @@ pub(crate) struct Scrub {
     job: Option<DigestJob>,
     /// This OSD's place.
     place: Place,
-    /// As a member: for whom the place is held, and until when without a word from it.
+    /// As a replica: the primary that holds the reservation, and when it expires.
     place_for: Option<(PeerId, Time)>,
     /// When the schedule is looked at again.
     look_at: Time,
@@ -97,7 +97,7 @@ pub(crate) struct Scrub {
 pub(crate) struct Run {
     /// How deep it looks.
     depth: ScrubDepth,
-    /// Who asked for it; nobody did when it was due.
+    /// The operator's request; `None` for a scheduled scrub.
     order: Option<ScrubOrder>,
     phase: Phase,
     stamp_ms: u64,
@@ -141,7 +141,7 @@ enum Step {
     Listing,
     /// Writes that are on their way are waited for, new ones wait.
     Quieting,
-    /// Everybody digests.
+    /// The members compute their digests.
     Comparing,
     /// The primary checks that this remaining range can be decoded, before it marks any shard.
     Probing(Marking, Extent),
@@ -260,7 +260,7 @@ impl ScrubGate<'_> {
 }
 
 impl ScrubHandler<'_> {
-    /// The interval ended, or the copy goes: nobody scrubs any more.
+    /// Ends the scrub, because the interval has ended or the replica is being removed.
     pub(crate) fn end_scrub_interval(&mut self) {
         self.scrub.run = None;
         self.scrub.job = None;
@@ -281,7 +281,7 @@ impl ScrubHandler<'_> {
         }
     }
 
-    /// Somebody has a newer record.
+    /// Takes a peer's scrub record if it is newer.
     pub(crate) fn hear_scrub_record(&mut self, record: ScrubRecord) {
         if record.number > self.meta.scrub_record.number && self.scrub.run.is_none() {
             // What this member found itself is of an older scrub.

@@ -88,7 +88,7 @@ impl View {
         op.snapshot_context.sequence > 0 || pool.is_some_and(|pool| pool.snapshot_sequence > 0)
     }
 
-    /// Refuses what names a snapshot that was removed: nobody keeps it any more.
+    /// Refuses an operation that names a removed snapshot.
     pub(crate) fn check_not_removed(&self, op: &ClientOp) -> Result<()> {
         let named = rollback_of(&op.ops).map(|(_, snapshot)| snapshot).into_iter();
         let mut named = named.chain((op.snapshot != SnapshotId::HEAD).then_some(op.snapshot));

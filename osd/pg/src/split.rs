@@ -8,9 +8,9 @@
 //! missing set       by object
 //! undo records      by object; their stashes lie in the object's range
 //! answers           copied to every part: they do not say of which object they are
-//! past intervals    copied: whoever served the group served all of it
+//! past intervals    copied: an OSD that served the parent served every child
 //! cursor of a copy  cut to the part
-//! scrubs            stamps copied; what was found is divided, an interrupted run begins anew
+//! scrubs            stamps copied; findings are divided, and an interrupted run restarts
 //! counts            shared out evenly; a rescan corrects them (`rescan.rs`)
 //! on its way        dropped, as at the end of every interval
 //! ```

@@ -55,13 +55,13 @@ impl View {
         self.interval.range
     }
 
-    /// When the PG began: with its pool, or later when an operator let it begin anew.
+    /// When the PG was created: with its pool, or later by `osd force-create-pg`.
     pub(crate) fn made_in(&self) -> Epoch {
         let made = self.map.pools.get(&self.pg.pool).map_or(Epoch::ZERO, |pool| pool.created);
         made.max(self.map.renewed_pgs.get(&self.pg).copied().unwrap_or(Epoch::ZERO))
     }
 
-    /// Whether the PG has never served anybody, by the map: it may be made empty.
+    /// Whether the map shows that the PG has never served, so that it may be created empty.
     ///
     /// The primary serves only under a map that no longer says so. Hence while any map says so, no earlier primary had
     /// served, and nothing of the past matters.
@@ -90,7 +90,7 @@ impl View {
         self.interval.up_peers().filter(|osd| *osd != self.me && !self.interval.is_acting(*osd))
     }
 
-    /// Everyone who must commit a write besides the primary.
+    /// The peers that must commit a write besides the primary.
     pub(crate) fn members(&self) -> impl Iterator<Item = PeerId> + '_ {
         self.interval.members.iter().copied().filter(|osd| *osd != self.me)
     }

@@ -1,12 +1,13 @@
-//! Watches and notifications: who wants to hear of an object, and who has heard.
+//! Watches and notifications: an object's watchers, and their acknowledgements.
 //!
-//! Who watches is part of the object: it is written, replicated and recovered with it ([`wire::ObjectInfo::watchers`]),
-//! so that a watch survives its primary. Where a watcher is reached and when it was last heard is the primary's memory:
-//! a watcher says it with each ping, and so a new primary learns it. A watcher that is not heard for its time-out is
-//! removed by a write of the primary's own. Silence counts only while the PG serves and has answered the watcher's pings.
+//! The list of watchers is part of the object: it is written, replicated and recovered with it
+//! ([`wire::ObjectInfo::watchers`]), so that a watch survives its primary. Where a watcher is reached and when it was
+//! last heard is the primary's memory: a watcher says it with each ping, and so a new primary learns it. A watcher that
+//! is not heard for its time-out is removed by a write of the primary's own. Silence counts only while the PG serves
+//! and has answered the watcher's pings.
 //!
-//! A notification goes to everybody who watches when it is read. It is answered when all of them have acknowledged it or
-//! watch no more, or when its time is over; who has not acknowledged is named. After a change of the primary it is
+//! A notification goes to all watchers at the time of its read. It is answered when all of them have acknowledged it or
+//! have left, or when it times out; the reply names the silent watchers. After a change of the primary it is
 //! sent again: a watcher may hear it twice, under two numbers.
 //!
 //! Invariants
@@ -47,7 +48,7 @@ struct Watch {
     expires: Option<Time>,
 }
 
-/// A notification that somebody has not acknowledged yet.
+/// A notification that awaits acknowledgements.
 #[derive(Debug)]
 struct PendingNotify {
     open: OpenOp,
@@ -94,15 +95,15 @@ impl Watches {
         expiry.into_iter().chain(notify).min()
     }
 
-    /// Notifications without an answer, when the interval ends: they are begun anew, here or elsewhere.
+    /// Takes the unfinished notifications when the interval ends. The next primary restarts them.
     pub fn take_open_ops(&mut self) -> Vec<OpenOp> {
         let pending = std::mem::take(&mut self.notifies).into_values().map(|notify| notify.open);
         let finished = std::mem::take(&mut self.finished).into_iter().map(|(open, _)| open);
         pending.chain(finished).collect()
     }
 
-    /// Who leads no more forgets: whoever does hears of the watchers by their pings. Who still leads, or leads now,
-    /// begins removals anew that the interval's end has cut off.
+    /// A former primary forgets the watchers, and the new one learns of them from their pings. The current primary
+    /// restarts the removals that the end of the interval interrupted.
     pub fn begin_interval(&mut self, now: Time, leads: bool) {
         if !leads {
             self.objects.clear();
@@ -117,7 +118,7 @@ impl Watches {
         }
     }
 
-    /// Forgets objects outside of the range: whoever leads their group hears of the watchers by their pings.
+    /// Forgets objects outside the range. Their new primary learns of the watchers from their pings.
     pub fn narrow(&mut self, range: &PgRange) {
         self.objects.retain(|object, _| range.contains(object));
         self.expiries.retain(|(_, object, _)| range.contains(object));
@@ -209,7 +210,7 @@ pub(crate) struct WatchHandler<'a> {
 }
 
 impl WatchHandler<'_> {
-    /// The object's watchers as somebody just read or wrote them: those unknown here are given their time from now on,
+    /// Notes the watchers that an operation has just read or written: the time-out of a new one starts now,
     /// those that are no more are forgotten.
     pub(crate) fn note_watchers(&mut self, object: &ObjectId, state: &ObjectState) {
         let watchers = state.existing.as_ref().map_or(&[][..], |existing| &existing.info.watchers);
@@ -364,7 +365,7 @@ impl WatchHandler<'_> {
         self.release_notifies();
     }
 
-    /// Called when a lease allows reads: who watched was read, and is answered as a read is.
+    /// Called when a lease allows reads. A notify has read the list of watchers, so its reply needs the lease too.
     pub(crate) fn release_notifies(&mut self) {
         if !self.lease.is_valid(self.out.now) {
             return;
@@ -375,7 +376,7 @@ impl WatchHandler<'_> {
         }
     }
 
-    /// A write of the primary's own: nobody is answered, and a new primary finds the watch again if it is lost.
+    /// An internal write without a reply. If it is lost, the next primary finds the watch again.
     fn remove_watch(&mut self, object: &ObjectId, (client, cookie): WatchKey) {
         let op = ClientOp {
             request: types::RequestId { client, sequence: 0 },

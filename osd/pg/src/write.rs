@@ -7,7 +7,7 @@
 //! 1. Operations on one object are carried out in the order of their arrival; different objects do not wait for each other.
 //!    The one exception: other clients' operations pass a write that waits for space (`write/space.rs`).
 //! 2. A write begins only when no read of the object is under way; a read only when no write of it is.
-//! 3. Writes are answered in version order, each when everybody has it on disk.
+//! 3. Writes are acknowledged in version order, each when every member has it on disk.
 //! 4. A request is in at most one of: waiting, in a queue, in flight. A repeat replaces where the answer goes.
 
 mod admit;
@@ -72,7 +72,7 @@ pub struct OpenOp {
     pub session: SessionId,
     /// What is asked.
     pub op: Box<ClientOp>,
-    /// Its way so far, for whoever wonders where the time went.
+    /// When the operation reached each phase.
     pub stamps: Stamps,
 }
 
@@ -114,7 +114,7 @@ pub struct ObjectQueue {
     ahead: VecDeque<OpenOp>,
     /// Reads that have begun.
     reads: u32,
-    /// Writes that are not on everybody's disk.
+    /// Writes that some member has not committed.
     in_flight: u32,
 }
 
@@ -169,7 +169,7 @@ pub struct ActiveList {
     listed: Option<Vec<ObjectId>>,
     /// What of the page was missing here when the store was asked last.
     missing: Vec<ObjectId>,
-    /// The answer, once the store gave it, and the version that must be on everybody's disk before it leaves.
+    /// The store's result, and the version that every member must commit before the reply is sent.
     outcome: Option<(LogVersion, Vec<SubOpResult>)>,
 }
 
@@ -197,7 +197,7 @@ pub struct Writes {
     lists: BTreeMap<u64, ActiveList>,
     /// Everything up to here is on this OSD's disk.
     own_committed: LogVersion,
-    /// As primary: everything up to here is on everybody's disk.
+    /// As primary: every member has committed up to this version.
     committed_to: LogVersion,
     /// Whether a reserve write waits for writes in flight to commit.
     waits_for_commit: bool,

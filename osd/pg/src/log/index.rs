@@ -1,4 +1,4 @@
-//! Where in a log the entries of objects and of requests are, found out only when somebody asks
+//! Finds the log entries of objects and requests. The index is built on first use
 //! (docs/internals/tuning.md#deferred-work).
 //!
 //! A group that is clean never asks for objects, and asks only for requests that are newer than all of their client's in the log.

@@ -1,4 +1,4 @@
-//! The primary gives everybody the authoritative log and begins to serve once all have it on disk.
+//! The primary sends its peers the authoritative log, and serves once all have it on disk.
 
 use types::{
     Cursor, Epoch, LogVersion,
@@ -13,7 +13,7 @@ use crate::{
 };
 
 impl PeeringHandler<'_> {
-    /// Everything is proven: the interval gets its beginning in everybody's account.
+    /// Records the start of the interval in every member's PG info.
     pub(super) fn activate(&mut self) {
         if self.view.is_creating() {
             // Nothing of the past matters to a PG that never served.
@@ -32,7 +32,7 @@ impl PeeringHandler<'_> {
         }
     }
 
-    /// The common past, from whoever knows most of it.
+    /// The most advanced history that any peer has.
     fn adopt_history(&mut self) {
         let made_in = self.view.made_in();
         let history = &mut self.meta.info.history;

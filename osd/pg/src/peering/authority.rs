@@ -1,4 +1,4 @@
-//! Whose log rules, and who can serve by it.
+//! Chooses the authoritative log and the acting set.
 
 use types::{
     Epoch, LogVersion, OsdId,
@@ -12,7 +12,7 @@ use crate::{PeerId, backend::Backend};
 /// What one choice came to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Choice {
-    /// Nobody has a whole copy of the newest history.
+    /// No peer has a complete replica of the newest history.
     Nobody,
     /// This OSD's log rules.
     Authority(PeerId),
@@ -29,7 +29,7 @@ pub enum Wish {
     Impossible,
 }
 
-/// The epoch of the newest activation of which a whole copy tells, or that anybody knows all members to have carried out.
+/// The epoch of the newest activation that a complete replica reports, or that is known to have reached all members.
 pub fn newest_activation<'a>(infos: impl IntoIterator<Item = &'a PgInfo>) -> Epoch {
     let started = |info: &PgInfo| {
         let own_start = if info.is_whole() { info.last_epoch_started } else { Epoch::ZERO };
@@ -38,8 +38,8 @@ pub fn newest_activation<'a>(infos: impl IntoIterator<Item = &'a PgInfo>) -> Epo
     infos.into_iter().map(started).max().unwrap_or(Epoch::ZERO)
 }
 
-/// Ceph (`find_best_info`): the newest activation bounds from below what may have been acknowledged; whoever has a whole
-/// copy and took part in it has at least that. Of those: the newest update, then the longer log, then oneself.
+/// Ceph (`find_best_info`): the newest activation bounds from below what may have been acknowledged; a peer that has a
+/// complete copy and took part in it has at least that. Of those: the newest update, then the longer log, then oneself.
 pub fn choose(infos: &[(PeerId, &PgInfo)], own: PeerId) -> Choice {
     let started = newest_activation(infos.iter().map(|(_, info)| *info));
     let is_any_good = planted(Bug::LongestLogRules) || planted(Bug::OwnLogRules);
@@ -60,7 +60,7 @@ pub fn choose(infos: &[(PeerId, &PgInfo)], own: PeerId) -> Choice {
         .map_or(Choice::Nobody, |(osd, _)| Choice::Authority(*osd))
 }
 
-/// Who should act, by the authoritative log's tail.
+/// The acting set that the tail of the authoritative log allows.
 ///
 /// Ceph (`calc_replicated_acting`): the up primary when the log reaches it, otherwise the authority; then those of the up
 /// set that the log reaches; then, up to the pool's size, others that it reaches. The rest of the up set is filled by
@@ -90,7 +90,7 @@ pub fn acting_for(
 }
 
 /// Whether a copy comes up to date by the log between these versions. Where nothing is yet, the log would name every object
-/// as missing, and who writes one waits for it to arrive; a scan leaves such a copy behind until it is filled.
+/// as missing, and a write waits for its object to arrive; backfill leaves such a replica behind until it is complete.
 pub fn is_reached(info: &PgInfo, tail: LogVersion, head: LogVersion) -> bool {
     let is_empty = info.last_update == LogVersion::ZERO && head > LogVersion::ZERO;
     info.last_update >= tail && !is_empty

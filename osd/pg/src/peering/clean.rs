@@ -82,7 +82,7 @@ impl PeeringHandler<'_> {
         self.meta.tell_scrub_record(self.view, osd, self.out);
     }
 
-    /// Whoever has a copy and is not needed for it may remove it.
+    /// Lets the strays remove their replicas.
     fn remove_strays(&mut self) {
         let strays: Vec<PeerId> =
             self.peers.keys().copied().filter(|osd| !self.view.interval.is_member(*osd)).collect();

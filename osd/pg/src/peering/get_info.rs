@@ -1,4 +1,4 @@
-//! The first question of an interval: what does everybody have? And the answers.
+//! The first step of peering: the primary collects the PG info of its peers.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -71,18 +71,18 @@ impl PeeringHandler<'_> {
         let earlier_grants_end = self.out.now + lease_remaining;
         self.peers.insert(from, Peer::new(info, earlier_grants_end, self.out.now));
         self.peering.queried.remove(&from);
-        // It may be the one that has what nobody else has.
+        // This peer may have unfound objects.
         self.out.follow_up(FollowUp::PeerChanged(from));
         self.rewind_stray(from);
     }
 
-    /// The newest activation on all members that anybody has heard of.
+    /// The newest activation that is known to have reached all members.
     pub(super) fn last_epoch_started(&self) -> Epoch {
         let of_peers = self.peers.values().map(|peer| peer.info.history.last_epoch_started);
         of_peers.max().unwrap_or(Epoch::ZERO).max(self.meta.info.history.last_epoch_started)
     }
 
-    /// The newest interval in which any of the accounts was activated, although nobody heard that all were.
+    /// The newest interval in which any peer was activated, even if the activation is not known to be complete.
     fn last_interval_activated(&self) -> Epoch {
         let of_peers = self.peers.values().map(|peer| peer.info.last_interval_started);
         of_peers.max().unwrap_or(Epoch::ZERO).max(self.meta.info.last_interval_started)
@@ -116,14 +116,14 @@ impl PeeringHandler<'_> {
             return;
         }
         if !self.view.is_creating() {
-            // A primary may die between the last member's activation and the news of it: then nobody has heard that the PG
-            // ever was active. Since no account bounds the past from below, every interval in the list is asked about, and
-            // what must be shown is that nothing before the list could matter.
-            // By induction over activations: the first one is that of a PG being created, whose order carries a list that
-            // begins with its own interval, before which nobody was served; or it reaches to the pool's making. Each later
-            // order carries the list of a primary that passed this check, and is on disk together with the activation it
-            // names. So the list of whoever was activated last reaches back far enough, it has been adopted here with
-            // the account, and it begins no later than that activation.
+            // A primary may die between the last member's activation and its announcement. No peer then knows that the
+            // PG ever was active. Since no account bounds the past from below, every interval in the list is asked
+            // about, and what must be shown is that nothing before the list could matter. By induction over
+            // activations: the first one is that of a PG being created, whose order carries a list that begins with its
+            // own interval, before which no client was served; or it reaches to the pool's creation. Each later order
+            // carries the list of a primary that passed this check, and is on disk together with the activation it
+            // names. So the list of the peer that was activated last reaches back far enough, it has been adopted here
+            // with the account, and it begins no later than that activation.
             let known_from =
                 if started > Epoch::ZERO { started } else { self.view.made_in().max(self.last_interval_activated()) };
             let past_is_known = self.meta.past.known_since(self.view.interval.since) <= known_from;

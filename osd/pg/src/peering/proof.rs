@@ -1,4 +1,4 @@
-//! What a primary must wait for although everybody agrees: the map's proof that it may serve, and the end of reads by
+//! What a primary waits for once the logs agree: the map's proof that it may serve, and the end of reads by
 //! earlier primaries.
 
 use types::{
@@ -19,7 +19,7 @@ impl PeeringHandler<'_> {
         }
     }
 
-    /// Everybody agrees on the log; or a newer map may prove more. What was known before in this interval stays true.
+    /// Runs when the logs agree, and on each newer map. Earlier evidence of this interval stays valid.
     pub(super) fn begin_proof(&mut self) {
         let after = self.earlier_reads_end(self.out.now);
         let known = self.peering.readable_after.unwrap_or(Time::FAR_FUTURE);

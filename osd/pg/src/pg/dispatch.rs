@@ -220,7 +220,7 @@ impl Pg {
                 }
             }
             PgBody::ScrubNote(record) => self.scrub_handler().hear_scrub_record(record),
-            // Only a primary says these; the sender's view of who leads is not ours and will be corrected by its map.
+            // Only a primary sends these. A newer map will correct the sender's view.
             PgBody::QueryInfo
             | PgBody::QueryLog { .. }
             | PgBody::Activate(_)
@@ -263,7 +263,7 @@ impl Pg {
             PgBody::BackfillScan { begin, objects_max } => {
                 self.recovery_handler().handle_scan(from, begin, objects_max)
             }
-            // The counts in it are for whoever looks at the wire: this copy's come with the writes.
+            // The counts in the message are informational: this replica gets its counts with the writes.
             PgBody::BackfillProgress { cursor, .. } => self.recovery_handler().handle_backfill_progress(from, cursor),
             PgBody::ReservationRequest { source, urgency } => {
                 self.recovery_handler().handle_reservation_request(from, (source, urgency));

@@ -87,7 +87,7 @@ impl Pg {
         &self.meta.info
     }
 
-    /// Who serves, as far as this member knows.
+    /// The acting set, by this member's map.
     pub fn acting(&self) -> impl Iterator<Item = OsdId> + '_ {
         self.view.interval.acting_peers().map(|peer| peer.osd)
     }
@@ -107,12 +107,12 @@ impl Pg {
         self.view.members().map(|peer| peer.osd)
     }
 
-    /// As primary: up to which version everybody who must has everything on disk.
+    /// As primary: the version up to which every member has committed.
     pub fn committed_to(&self) -> LogVersion {
         self.writes.committed_to()
     }
 
-    /// The oldest map that this member may need after a restart, or that somebody may need for its history.
+    /// The oldest map that this member may need after a restart, or that a peer may need for its history.
     pub fn lowest_needed_epoch(&self) -> Epoch {
         let history = &self.meta.info.history;
         self.meta.epoch_stored.min(history.last_epoch_clean.max(history.epoch_created))

@@ -149,8 +149,8 @@ impl Pg {
         Born { pg: self, actions }
     }
 
-    /// A copy that is being removed: each part of it is, by itself. So nobody makes a part anew here before its old objects
-    /// are gone.
+    /// Splits a replica that is being removed. Each child removes itself, so it is not recreated here before its old
+    /// objects are gone.
     fn split_removal(&mut self, next: Interval, children: &[PgId], actions: &mut Vec<Action>) -> Vec<Born> {
         let mut marks = Transaction::new();
         for child in children {

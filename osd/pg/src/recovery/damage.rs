@@ -1,8 +1,8 @@
-//! A block of this copy fails its checksum while somebody needs it: the answer comes from another copy, and so does the
+//! An operation meets a local block that fails its checksum. The result comes from another replica, and so does the
 //! repair (docs/internals/invariants.md#checksums).
 //!
 //! The copy here counts as missing at its version; the operation waits as for any missing object, recovery fetches it
-//! first, and puts a good copy in place of the bad one. Where nobody can give one, the copy is what it is: blocks that
+//! first, and replaces the damaged replica. If no peer can supply it, the local replica stays: blocks that
 //! are intact are served, and the others are an error.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +18,7 @@ use crate::{PeerId, outbox::FollowUp, write::ObjectState};
 pub(crate) struct Damage {
     /// Being fetched from others, at this version.
     fetched: BTreeMap<ObjectId, LogVersion>,
-    /// Nobody could give it.
+    /// No peer could supply these objects.
     hopeless: BTreeSet<ObjectId>,
 }
 

@@ -13,7 +13,7 @@ use crate::{log::PgLog, metadata::Metadata, write::ObjectState};
 /// What changed, from one version to another.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Difference {
-    /// Who has this version can build upon it.
+    /// The version to which the changes apply.
     pub base: LogVersion,
     /// What comes of that.
     pub to: LogVersion,

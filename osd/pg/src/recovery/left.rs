@@ -2,7 +2,7 @@
 //!
 //! Of what the log knows the changed bytes are counted, or the mean size of an object; of a scan the part of the hash range
 //! that lies ahead, since hashes spread objects evenly. A target that has some of that already gets less. Copies for OSDs
-//! that are not there are not counted: nobody copies them now.
+//! that are not there are not counted, because recovery cannot copy them now.
 
 use types::{Cursor, ObjectId, PgRange};
 use wire::{MissingObject, PushSource};

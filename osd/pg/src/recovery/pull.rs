@@ -1,4 +1,4 @@
-//! The primary fetches what it lacks; whoever is asked gives exactly the version asked for, or says that it cannot.
+//! The primary pulls its missing objects. A source sends exactly the requested version, or refuses.
 
 use types::{
     Epoch, LogVersion, ObjectId, StoreReadResult,
@@ -10,8 +10,8 @@ use super::{Availability, Difference, Position, Pull, PullRequest, RecoveryHandl
 use crate::{Fullness, PeerId, outbox::Pending};
 
 impl Availability<'_> {
-    /// Who may have the version that is missing here: members that have it by their own account, then strays that do,
-    /// then anybody with a copy. What is asked for is one version, and nobody gives another; so to ask in vain costs a
+    /// A peer that may have the missing version: first members and strays whose PG info shows it,
+    /// then any peer with a replica. No source sends another version, so a wrong guess costs only a
     /// message. A copy that is to be filled from the start may still hold the last good version of an object.
     pub(super) fn source_of(&self, object: &ObjectId) -> Option<PeerId> {
         let need = self.meta.missing.get(object).filter(|_| !self.recovery.unreadable.contains(object))?.need;
@@ -140,7 +140,7 @@ impl RecoveryHandler<'_> {
         }
     }
 
-    /// The OSD may have what it had not before, or is gone: it is asked anew, or no longer.
+    /// Forgets the failed pulls from a peer that has reported again or has gone.
     pub(crate) fn forget_source(&mut self, osd: PeerId) {
         self.recovery.unreadable.clear();
         self.recovery.damage.retry();

@@ -1,4 +1,4 @@
-//! The primary gives a member what it lacks, part by part, each read anew from the store.
+//! The primary pushes missing objects to its peers, and reads each part from the store when it is due.
 
 use types::{Error, Extent, LogVersion, ObjectId, Result, StoreRead, StoreReadResult, XattrMap, limits};
 use wire::{PgBody, PushChunk, PushSource};
@@ -108,7 +108,7 @@ impl RecoveryHandler<'_> {
         }
     }
 
-    /// Begins the push anew, with the whole object.
+    /// Restarts the push with the whole object.
     fn push_whole(&mut self, object: &ObjectId, target: PeerId) {
         if let Some(push) = self.recovery.pushes.get_mut(&(object.clone(), target)) {
             push.difference = None;

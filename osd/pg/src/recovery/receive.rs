@@ -1,4 +1,4 @@
-//! Parts of an object arrive: as a member from the primary, or as the primary from whoever it asked.
+//! Stores the parts of an object: those pushed to a replica, and those pulled by the primary.
 //!
 //! A single part goes straight to its place. More gather beside it, under [`super::TEMPORARY_GENERATION`], and take the place
 //! together with the last; a key in the PG's own omap says so, that a restarted member may throw them away.
@@ -123,7 +123,7 @@ impl RecoveryHandler<'_> {
         match arrival.base() {
             Some(base) if pull.have != Some(base) => return,
             Some(_) => {}
-            // Whoever was asked gives all of it, and goes on so.
+            // The source sends the whole object.
             None => pull.have = None,
         }
         self.recovery.recovered_bytes += chunk.data.len() as u64;

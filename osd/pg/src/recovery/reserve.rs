@@ -1,8 +1,8 @@
 //! Places for recovery and backfill: one here, one at each member that gets copies, so that an OSD that takes part in
 //! hundreds of placement groups heals a few at a time.
 //!
-//! Nobody waits in a circle: an OSD's places for what it leads are others than those for what it gets, and places elsewhere
-//! are asked for one after the other, in the order of the OSDs' numbers. So whoever holds a place waits for places of
+//! Reservations cannot deadlock: an OSD has separate ones for its primaries and its replicas, and remote ones
+//! are requested in the order of the OSD ids. So a PG that holds a reservation waits for OSDs with
 //! greater numbers only.
 
 use std::collections::BTreeMap;
@@ -128,8 +128,8 @@ impl RecoveryHandler<'_> {
         is_wanted.then_some(PushSource::Backfill)
     }
 
-    /// What an operator forces goes first, then who has the fewest whole copies; of those with as many, who lacks objects that
-    /// its log names goes before who is filled by scan, and so what is only misplaced comes last. Objects that clients wait for
+    /// Forced work goes first, then the PGs with the fewest complete replicas. Among those, log-based recovery goes
+    /// before backfill, so misplaced data comes last. Objects that clients wait for
     /// are not in this order: they need no place.
     fn urgency_of(&self, work: PushSource) -> Urgency {
         const FORCED: u32 = 1 << 16;
@@ -206,7 +206,7 @@ impl RecoveryHandler<'_> {
             RecoverySide::Receiving => &mut self.recovery.given.place,
         };
         if *place == Place::None {
-            // Nobody wants it any more.
+            // The reservation is no longer needed.
             self.out.act(Action::ReleaseRecoveryPlace(side));
             return;
         }

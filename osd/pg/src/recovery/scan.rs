@@ -7,7 +7,7 @@ use wire::{BackfillPage, PgBody};
 use super::RecoveryHandler;
 use crate::{PeerId, outbox::Pending, write::ObjectState};
 
-/// Whom a page is for.
+/// The receiver of a page.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ScanOwner {
     /// The scan of this target, on the primary.
@@ -66,7 +66,7 @@ impl RecoveryHandler<'_> {
             };
             match state {
                 Ok(state) => page.extend(state.existing.map(|existing| (object, existing.info.version))),
-                // No version equals this one: the copy is replaced, or is a source for nobody.
+                // No version equals this one, so the replica is replaced and is never a source.
                 Err(error) => {
                     tracing::warn!(pg = %self.view.pg, %object, %error, "cannot read an object's version");
                     page.push((object, LogVersion::ZERO));

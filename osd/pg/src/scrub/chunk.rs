@@ -1,4 +1,4 @@
-//! One chunk: a part of the range that nobody writes while all members digest it.
+//! One chunk: a range whose writes wait while all members digest it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -104,7 +104,7 @@ impl ScrubHandler<'_> {
         }
     }
 
-    /// Whether every write in the chunk is on everybody's disk, and none is about to begin.
+    /// Whether every member has committed all writes in the chunk, and no write is about to begin.
     fn is_quiet(&self) -> bool {
         let Some(chunk) = self.scrub.run.as_ref().and_then(|run| run.chunk.as_ref()) else { return false };
         !self.writes.objects_being_written().any(|object| chunk.contains(object))
@@ -163,7 +163,7 @@ impl ScrubHandler<'_> {
         true
     }
 
-    /// All answers are in: what is wrong, and up to where everybody has answered.
+    /// Compares the replies, up to the position that all of them reach.
     fn judge_chunk(&self) -> Option<(Vec<Verdict>, Cursor)> {
         let chunk = self.scrub.run.as_ref()?.chunk.as_ref()?;
         let own = chunk.own.as_ref()?;

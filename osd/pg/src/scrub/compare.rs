@@ -2,7 +2,7 @@
 //!
 //! A copy is *proven* when everything of it could be read and passed its checksums, it has the version that the log
 //! names (the newest version that any intact copy has, where the log does not reach back), and no other such copy
-//! says something else. Where two intact copies of one version differ, nobody is proven: a majority is no proof.
+//! says something else. If two intact replicas of one version differ, neither is authoritative: a majority is no proof.
 //!
 //! An object that the log says was removed is proven not to exist. Without that entry a copy that some lack is
 //! believed: bringing back what was removed is a smaller evil than losing what was acknowledged.
@@ -24,7 +24,7 @@ pub struct Verdict {
     pub cure: Option<Cure>,
 }
 
-/// Which copies have to be made anew, or to go.
+/// The replicas to recreate or remove.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cure {
     /// Members whose copies are wrong.

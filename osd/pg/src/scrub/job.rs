@@ -12,7 +12,7 @@ use crate::{Digester, PeerId, outbox::Pending};
 #[derive(Debug)]
 pub(super) struct DigestJob {
     pub number: u64,
-    /// Who asked; nobody did when it is the primary's own.
+    /// The requesting primary; `None` for the primary's own job.
     pub to: Option<PeerId>,
     depth: ScrubDepth,
     end: Cursor,
@@ -96,7 +96,7 @@ impl ScrubHandler<'_> {
         let Some(job) = self.scrub.job.as_mut().filter(|job| job.number == number) else { return };
         for result in results {
             if let Err(error) = job.take(result) {
-                // Whoever waits for the page asks again.
+                // The primary repeats its request.
                 tracing::warn!(pg = %self.view.pg, %error, "cannot list the objects of a scrub");
                 self.scrub.job = None;
                 return;

@@ -108,7 +108,7 @@ impl ScrubHandler<'_> {
         }
     }
 
-    /// Somebody lacks something: the run waits until everything is there again.
+    /// Pauses the scrub until recovery has ended.
     fn hold_run(&mut self) {
         let Some(run) = &self.scrub.run else { return };
         if run.chunk.as_ref().is_some_and(|chunk| !chunk.is_marking()) {
@@ -154,7 +154,7 @@ impl ScrubHandler<'_> {
         }
     }
 
-    /// Some OSD has no place: all are given back, and asked for again after a while. Nobody waits with a place in hand, so
+    /// An OSD refused its reservation: all are released, and requested again later. No PG waits while it holds one, so
     /// two groups cannot wait for each other.
     pub(super) fn put_scrub_off(&mut self) {
         self.end_run();

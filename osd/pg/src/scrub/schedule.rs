@@ -2,7 +2,7 @@
 //!
 //! Each group has a time at which its next scrub is due. A new group's first one lies at a place of its own within the
 //! interval, and each later one an interval after the one before began; so the scrubs of many groups stay spread, and the
-//! device reads all the time a little. Times are wall clock milliseconds of whoever leads: they outlive the process. A
+//! device reads all the time a little. Times are milliseconds of the primary's wall clock: they outlive the process. A
 //! due time further away than the interval is the trace of a clock that jumped, or of a longer interval, and is cut.
 
 use std::time::Duration;

@@ -31,7 +31,7 @@ pub(crate) struct Trim {
     after: Option<Vec<u8>>,
     /// Whether the store is being asked.
     looking: bool,
-    /// Whether the walk has begun anew since: then the answer says nothing of where it goes on.
+    /// Whether the scan has restarted since, so that the result does not give its next position.
     is_answer_void: bool,
     /// Whether the walk may have left out clones, because the PG was not clean.
     is_partial: bool,
@@ -57,7 +57,7 @@ pub(crate) enum TrimProgress {
 }
 
 impl Trim {
-    /// Whether a handful is under way: looked for, or not on everybody's disk.
+    /// Whether a batch is being listed, or is not yet committed by every member.
     pub fn is_busy(&self, committed_to: LogVersion) -> bool {
         self.looking || self.is_removing(committed_to)
     }

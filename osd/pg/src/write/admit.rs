@@ -51,8 +51,8 @@ impl WriteHandler<'_> {
         }
     }
 
-    /// The interval ended. Who still leads goes on with what is open; who does not, or no longer has the object since a split,
-    /// sends the clients to whoever does.
+    /// Handles the open operations when an interval ends. A primary that still has the object keeps them.
+    /// Other clients get the new map and resend.
     pub(crate) fn place_open_ops(&mut self, open_ops: Vec<OpenOp>) {
         let range = self.view.range();
         let leads = self.view.is_primary();
@@ -79,7 +79,7 @@ impl WriteHandler<'_> {
         }
     }
 
-    /// Begins an operation of the group's own on an object: nobody is answered, and it is not repeated after the
+    /// Begins an internal operation on an object. It gets no reply, and is not retried after the
     /// interval's end.
     pub(crate) fn begin_own(&mut self, object: &ObjectId, op: Box<ClientOp>) {
         let open = OpenOp::new(self.writes.arrival_next, self.out.now, SessionId::OWN, op);
@@ -104,7 +104,7 @@ impl WriteHandler<'_> {
             return;
         }
         let object = ObjectId::head(self.view.pg.pool, hash, name);
-        // Nobody waits for the object to say that a watcher has heard.
+        // A notify acknowledgement does not wait in the object's queue.
         if open.op.ops.iter().all(|step| matches!(step, SubOp::NotifyAcknowledge { .. })) {
             self.watch_handler().hear_acknowledgement(open);
             return;
@@ -415,8 +415,8 @@ impl WriteHandler<'_> {
         let Some(queue) = self.writes.objects.get_mut(object) else { return };
         queue.loading = false;
         let Some(queue) = self.writes.objects.get(object) else { return };
-        // A scan may have begun to copy the object meanwhile, or the group is to be merged: then the write begins anew afterwards.
-        // A write whose client was blocklisted meanwhile also starts again, and is then refused.
+        // The write starts again if backfill has begun to copy the object meanwhile, or if the PG is about to be
+        // merged. A write whose client was blocklisted meanwhile also starts again, and is then refused.
         let may_run = |front: &OpenOp| {
             self.unwritable(object, &front.op).is_empty()
                 && (front.session == SessionId::OWN || !is_blocklisted(&self.view.map, front.op.request.client))
@@ -439,7 +439,7 @@ impl WriteHandler<'_> {
     }
 
     pub(crate) fn handle_session_closed(&mut self, session: SessionId) {
-        // Reads of nobody need not be done. Writes have begun to count: their client asks again over another session.
+        // The session's reads are dropped. Its writes stay, because the client resends them on another session.
         self.watches.lose_watchers(session);
         self.writes.waiting.retain(|open| open.session != session || writes(&open.op));
     }
@@ -493,7 +493,7 @@ fn check_op(op: &ClientOp) -> Result<(), Error> {
     Ok(())
 }
 
-/// The question for clones newer than a write's snapshots, of an object that does not exist: who made those knew of newer
+/// Lists the clones of an absent object that are newer than a write's snapshots. Their writer knew of newer
 /// snapshots, and no number is given twice.
 fn newer_clones(object: &ObjectId, sequence: u64) -> StoreRead {
     let first = ObjectId { generation: 0, ..object.at_snapshot(SnapshotId(sequence.saturating_add(1))) };

@@ -1,7 +1,7 @@
 //! Which object holds what a name was at a snapshot, and which clones a name has.
 //!
 //! The first object of the name whose number is not smaller than the snapshot's: a clone that lists the snapshot, or the
-//! live object when nobody who knew of the snapshot has written it since. Else the name did not exist then.
+//! head if it was not written with that snapshot in its context. Otherwise the object did not exist then.
 
 use types::{Cursor, Error, ObjectId, Result, SnapshotId, StoreRead, StoreReadResult, limits};
 use wire::{CloneRecord, OpFailure, OpSuccess, SubOp, SubOpResult};

@@ -1,9 +1,9 @@
 //! Listing a placement group's objects, in object order, page by page.
 //!
 //! What a page shows must be acknowledged: an object whose creation is still on its way to disks is visible in the store
-//! here, so the page leaves only when everything that was on its way when the store answered is on everybody's disk.
+//! here, so the page is sent only when every member has committed the writes that were in flight during the read.
 //!
-//! What is missing here exists all the same: somebody else has it. It is noted when the store is asked, for when the store
+//! An object that is missing here still exists on a peer. It is noted when the store is asked, for when the store
 //! answers it may have come, and then it is neither in that answer nor missing.
 //!
 //! At a snapshot a name is shown when one of its objects holds what it was then, which each says itself. The list and what

@@ -2,7 +2,7 @@
 //! phase.
 //!
 //! Owns: the stamps of time that an operation collects on its way, and what phases are called; Ceph's word where Ceph has
-//! the phase. A stamp is a time that the machine has at hand anyway; words are made when somebody asks.
+//! the phase. A stamp is a time that the state machine already has; text is formatted on request.
 
 use std::time::Duration;
 

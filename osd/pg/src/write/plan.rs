@@ -2,7 +2,7 @@
 //!
 //! Steps are carried out in order. Guards and reads of size, existence and attributes see what earlier steps of the same
 //! operation did, and so do methods of classes; reads of bytes and omap see the object as it was before the operation, and
-//! are refused behind a step that changes what they read, so that nobody can mistake one for the other.
+//! are refused after a sub-operation that changes what they read, so that a client cannot confuse the two.
 //!
 //! Invariants
 //! 1. A plan that fails changes nothing.
@@ -138,7 +138,7 @@ fn payload_bytes(op: &StoreOp) -> usize {
     }
 }
 
-/// Whether nothing of the object changes but who watches it.
+/// Whether only the object's watchers change.
 fn changes_only_watches(ops: &[SubOp]) -> bool {
     ops.iter().all(|step| matches!(step, SubOp::Watch { .. } | SubOp::Unwatch { .. }) || !may_change(step))
 }

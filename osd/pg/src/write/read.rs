@@ -73,7 +73,7 @@ impl WriteHandler<'_> {
         self.release_among([arrival]);
     }
 
-    /// A notification that found its object goes to who watches, and is answered when they have heard it.
+    /// Sends a notify to the object's watchers. Its reply waits for their acknowledgements.
     fn tell_watchers(&mut self, arrival: u64) {
         let Some(read) = self.writes.reads.get(&arrival) else { return };
         let [SubOp::Notify { timeout_ms, payload }] = read.open.op.ops.as_slice() else { return };

@@ -58,7 +58,7 @@ impl InFlight {
 }
 
 impl Writes {
-    /// What everybody who must commit a write has on disk (docs/internals/invariants.md#commit-set).
+    /// The version that the whole commit set has on disk (docs/internals/invariants.md#commit-set).
     pub(super) fn committed_by_all(&self, view: &View, meta: &Metadata, peers: &Peers) -> LogVersion {
         let awaited = view.members().count().saturating_sub(usize::from(planted(Bug::AcknowledgeOneMemberEarly)));
         let members = view.members().take(awaited);
@@ -92,7 +92,7 @@ impl WriteHandler<'_> {
                 let after = effect.next.existing.as_ref();
                 entry.version = effect.version;
                 entry.kind = if after.is_some() { LogEntryKind::Modify } else { LogEntryKind::Delete };
-                // Removing counts as a change; who only begins or ends to watch changes nothing for users.
+                // A removal changes the user version; a watch or unwatch does not.
                 entry.user_version = after.map_or(numbers.user_version, |existing| existing.info.user_version);
                 entry.changed = effect.changed.filter(|_| self.backend.recovers_changes());
                 entry.outputs = effect.outputs;
@@ -312,7 +312,7 @@ impl WriteHandler<'_> {
         self.answer_committed();
     }
 
-    /// Answers, in version order, what everybody has.
+    /// Acknowledges, in version order, the writes that every member has committed.
     fn answer_committed(&mut self) {
         if !self.peering.stage().is_serving() {
             return;
@@ -355,7 +355,7 @@ impl WriteHandler<'_> {
         }
     }
 
-    /// The oldest write that nobody acknowledged for long is sent again: its receiver says what else it lacks.
+    /// Resends the oldest write if its acknowledgement is overdue. The receiver reports what else it lacks.
     pub(crate) fn resend_oldest_write(&mut self) {
         let is_due = |sent_at: Time| self.out.now >= sent_at + self.view.config.replicate_retry;
         let Some(oldest) = self.writes.in_flight.front().filter(|write| is_due(write.sent_at)) else { return };

@@ -41,7 +41,8 @@ impl WriteHandler<'_> {
         Ok(Some((first, 1 + unfound.count())))
     }
 
-    /// Gives up the first unfound object; the answer says how many there were, and who wants the rest given up asks again.
+    /// Marks the first unfound object as lost. The reply has their count, and the client repeats the request for the
+    /// rest.
     pub(super) fn give_up_unfound(&mut self, open: OpenOp, fate: UnfoundFate) {
         if self.is_repeat(&open, &ObjectId::pg_meta(self.view.pg)) {
             return;

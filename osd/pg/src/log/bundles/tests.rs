@@ -62,7 +62,7 @@ fn entries_after(version: LogVersion, epoch: Epoch, count: u64) -> impl Iterator
     (1..=count).map(move |step| entry(LogVersion::new(epoch, version.number + step), 8))
 }
 
-/// Does something to the log that a group may do in this epoch. `history` has what was trimmed last, for whoever gives it back.
+/// Makes a log change that is valid in this epoch. `history` has the entries that were trimmed last.
 fn change(log: &mut PgLog, history: &mut PgLogSlice, epoch: Epoch, random: &mut SeededRandom, changes: &mut Changes) {
     let back = usize::try_from(random.below(40)).expect("small");
     let recent = log.entries().nth_back(back).map_or(log.tail(), |entry| entry.version);

@@ -1,4 +1,4 @@
-//! Whose log rules among members with different pasts, and who acts by it.
+//! The choice of the authoritative log and the acting set among peers with different histories.
 
 use types::{Cursor, PgId, PoolId};
 

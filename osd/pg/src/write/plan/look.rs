@@ -130,7 +130,7 @@ impl Planner<'_> {
                 }
             }
             SubOp::ListWatchers => existing.map(|_| SubOpResult::Watchers(self.watchers.clone())),
-            // The result comes when everybody has heard it (`watch.rs`).
+            // The result follows the watchers' acknowledgements (`watch.rs`).
             SubOp::Notify { .. } => existing.map(|_| SubOpResult::Done),
             // Answered where clones are found (`write/find.rs`).
             SubOp::ListSnapshots { .. } => Err(Error::internal("a listing of clones was planned as a read")),

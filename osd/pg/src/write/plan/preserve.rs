@@ -41,7 +41,7 @@ pub(super) fn bounded(mut overlap: Overlap) -> Option<Overlap> {
 }
 
 impl Planner<'_> {
-    /// The newest snapshot that the object's writers know of after this write. An object that is made anew takes over what
+    /// The newest snapshot that the object's writers know of after this write. A recreated object takes over what
     /// its clones tell of the one before it.
     pub(super) fn sequence(&self, op: &ClientOp) -> u64 {
         let existing = self.loaded.state.existing.as_ref();
@@ -75,7 +75,7 @@ impl Planner<'_> {
         Some(NewClone { object, info })
     }
 
-    /// Ceph: where the object was written by nobody since the snapshot, nothing happens; where it did not exist then, it is
+    /// Ceph: if the object is unchanged since the snapshot, nothing happens; if it did not exist then, it is
     /// removed.
     pub(super) fn roll_back(&mut self, index: usize, snapshot: SnapshotId) -> Result<()> {
         let candidate = self.loaded.candidates.get(&index).and_then(Option::as_ref);

@@ -1,4 +1,4 @@
-//! Who watches the object, as steps change it.
+//! The sub-operations that change an object's watchers.
 
 use types::{Error, limits};
 use wire::{SubOpResult, Watcher};
