@@ -1,4 +1,4 @@
-//! Finds damage in RocksDB's write-ahead log on which RocksDB itself would loop forever.
+//! Finds damage in RocksDB's MANIFEST and write-ahead log on which RocksDB itself would loop forever.
 //!
 //! `log::Reader::ReadPhysicalRecord` (RocksDB 11.8) rejects a record of a recyclable type in an ordinary log before it
 //! verifies the checksum, and without consuming the record. Its caller then reads the same record again. One flipped bit
@@ -27,14 +27,15 @@ fn find_recyclable(log: &[u8]) -> Option<usize> {
     None
 }
 
-/// Checks every write-ahead log in the database's directory.
+/// Checks the current MANIFEST and every write-ahead log in the database's directory.
 pub(super) fn check_logs(store: &Path) -> Result<()> {
     let unreadable = |error: io::Error| Error::damaged(format!("cannot read {}: {error}", store.display()));
+    let manifest = fs::read_to_string(store.join("CURRENT")).map_err(unreadable)?;
     for entry in fs::read_dir(store).map_err(unreadable)? {
         let path = entry.map_err(unreadable)?.path();
-        if path.extension().is_some_and(|extension| extension == "log")
-            && let Some(offset) = find_recyclable(&fs::read(&path).map_err(unreadable)?)
-        {
+        let is_log = path.extension().is_some_and(|extension| extension == "log")
+            || path.file_name().is_some_and(|name| name == manifest.trim_end());
+        if is_log && let Some(offset) = find_recyclable(&fs::read(&path).map_err(unreadable)?) {
             return Err(Error::damaged(format!("the log {} is damaged from byte {offset} on", path.display())));
         }
     }
@@ -44,6 +45,20 @@ pub(super) fn check_logs(store: &Path) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::consensus::database::Database;
+
+    #[test]
+    fn a_manifest_with_a_recyclable_record_is_refused() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = directory.path().join("store");
+        drop(Database::create(&store).unwrap());
+        let path = store.join(fs::read_to_string(store.join("CURRENT")).unwrap().trim_end());
+        let mut manifest = fs::read(&path).unwrap();
+        let second = HEADER_BYTES + usize::from(u16::from_le_bytes([manifest[4], manifest[5]]));
+        manifest[second + HEADER_BYTES - 1] ^= 4;
+        fs::write(&path, manifest).unwrap();
+        assert!(Database::open(&store).unwrap_err().message.contains("MANIFEST"));
+    }
 
     #[test]
     fn only_headers_are_examined_in_any_bytes() {
