@@ -8,14 +8,14 @@
 //! The choice belongs to the thread: the simulator runs one world per thread.
 
 macro_rules! bugs {
-    ($($name:ident: $site:literal, $doc:literal;)*) => {
-        /// A bug that can be planted.
+    ($(#[$attribute:meta])* $set:ident; $($name:ident: $site:literal, $doc:literal;)*) => {
+        $(#[$attribute])*
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        pub enum Bug {
+        pub enum $set {
             $(#[doc = $doc] $name,)*
         }
 
-        impl Bug {
+        impl $set {
             /// All of them, in the order of the files in which they are planted.
             pub const ALL: &[Self] = &[$(Self::$name,)*];
 
@@ -33,6 +33,8 @@ macro_rules! bugs {
 }
 
 bugs! {
+    /// A bug that can be planted. This enum is exhaustive, so new bugs go into [`SituationBug`].
+    Bug;
     AcknowledgeOnOwnCommit: "osd/pg/src/write/replicate.rs", "The primary answers a write as soon as its own disk has it.";
     AcknowledgeWithoutOwnCommit: "osd/pg/src/write/replicate.rs", "The primary answers a write before its own disk has it.";
     AcknowledgeOneMemberEarly: "osd/pg/src/write/replicate.rs", "The primary does not wait for the last of the members.";
@@ -127,6 +129,26 @@ bugs! {
     CommandsRepeated: "mon/state/src/answers.rs", "A repeated command is carried out again.";
 }
 
+bugs! {
+    /// A bug that shows only in one situation, such as a full device.
+    #[non_exhaustive]
+    SituationBug;
+    RecoveryFillsHoles: "osd/pg/src/recovery/sharing.rs", "Recovery stores holes as zeroes.";
+    RecoveryIgnoresSpace: "osd/pg/src/recovery/space.rs", "Log-based recovery pushes to an OSD until its device is full.";
+    BlocklistIgnored: "osd/pg/src/fence.rs", "The writes of a blocklisted client take effect.";
+    CutOffOsdBoots: "osd/state/src/osd.rs", "An OSD that cannot reach its peers boots again at once.";
+    WrongClockFollowed: "mon/state/src/clock.rs", "The cluster time follows one clock forward, and never back.";
+}
+
+#[cfg(not(feature = "simulation"))]
+impl SituationBug {
+    /// Whether this bug is active on this thread.
+    #[inline(always)]
+    pub const fn is_planted(self) -> bool {
+        false
+    }
+}
+
 /// Whether this bug shall be carried out.
 #[cfg(not(feature = "simulation"))]
 #[inline(always)]
@@ -157,11 +179,25 @@ pub use chosen::{plant, planted, take_visits, visit, watch_visits};
 mod chosen {
     use std::cell::{Cell, RefCell};
 
-    use super::{Bug, Visit};
+    use super::{Bug, SituationBug, Visit};
 
     thread_local! {
         static CHOSEN: Cell<Option<Bug>> = const { Cell::new(None) };
+        static SITUATION: Cell<Option<SituationBug>> = const { Cell::new(None) };
         static VISITS: RefCell<Option<Vec<Visit>>> = const { RefCell::new(None) };
+    }
+
+    impl SituationBug {
+        /// Activates this bug, or none, on this thread.
+        pub fn plant(bug: Option<Self>) {
+            SITUATION.set(bug);
+        }
+
+        /// Whether this bug is active on this thread.
+        #[inline]
+        pub fn is_planted(self) -> bool {
+            SITUATION.get() == Some(self)
+        }
     }
 
     /// From now on machines on this thread carry out this bug, or none.

@@ -181,7 +181,8 @@ pub enum ControlRequest {
         osd: OsdId,
         /// The map that it had.
         epoch: Epoch,
-        /// Which sets.
+        /// The sets. From release 4 on, the set of an erasure-coded PG may have one entry more than the pool has
+        /// shards, which names the primary. Older monitors ignore such a set.
         sets: Vec<(PgId, Vec<OsdId>)>,
     },
     /// A primary has peered a new PG for the first time.

@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use types::{ClusterTime, MonId, Time};
+use types::{ClusterTime, MonId, Time, simulation::SituationBug};
 
 use crate::{
     memory::Vitals,
@@ -135,6 +135,9 @@ impl Clock {
             (self.inherited, self.assumed_ms) = (None, downtime_ms);
             self.revocable_until = now + DOWNTIME_REVOCABLE_FOR;
             confirmed_ms = confirmed_ms.saturating_add(downtime_ms);
+        }
+        if SituationBug::WrongClockFollowed.is_planted() {
+            confirmed_ms = confirmed_ms.max(wall_ms);
         }
         let back_ms = confirmed_ms.saturating_sub(wall_ms);
         if wall_ms.abs_diff(confirmed_ms) <= TOLERANCE_MS {

@@ -4,7 +4,7 @@
 //! when it starts, and the client's watches are removed (docs/internals/fencing.md).
 
 use map::ClusterMap;
-use types::{ClientId, Error, ErrorCode, Result};
+use types::{ClientId, Error, ErrorCode, Result, simulation::SituationBug};
 use wire::SubOpResult;
 
 use crate::view::View;
@@ -20,7 +20,7 @@ pub fn check_blocklist(map: &ClusterMap, client: ClientId) -> Result<(), Error> 
 
 #[inline]
 pub(crate) fn is_blocklisted(map: &ClusterMap, client: ClientId) -> bool {
-    map.is_blocklisted(client)
+    map.is_blocklisted(client) && !SituationBug::BlocklistIgnored.is_planted()
 }
 
 impl View {

@@ -458,8 +458,8 @@ impl Pg {
             self.peering_handler().progress_clean();
         } else if !self.view.interval.accepts_writes() && self.recovery.backfill_count() == 0 {
             self.peering_handler().request_acting();
-        } else {
-            self.peering_handler().hand_over_if_full();
+        } else if self.availability().cannot_pull() {
+            self.peering_handler().hand_over();
         }
         self.run_follow_ups();
         self.progress_scrub();

@@ -11,7 +11,7 @@ use map::{Mapping, PublishedMap};
 use osd_pg::{Action as PgAction, AfterCommit, Event as PgEvent, Fullness, Pg, SessionId, Ticket};
 use types::{
     BootNonce, ClientId, Epoch, OsdId, PgId, Result, ShardedPgId, StoreOp, StoreUsage, Time, Transaction,
-    simulation::{Bug, planted},
+    simulation::{Bug, SituationBug, planted},
 };
 use wire::{
     ControlReply, ControlRequest, FailureEvidence, MapShare, Message, OsdFailure, OsdStatistics, PgMessage, Ping, Pong,
@@ -545,7 +545,7 @@ impl Osd {
             tracing::warn!(?peers, "staying down until these peers reply to heartbeats; check the network");
         }
         self.is_cut_off = !peers.is_empty();
-        peers.is_empty()
+        peers.is_empty() || SituationBug::CutOffOsdBoots.is_planted()
     }
 
     /// An OSD that is down gets its reply on its own session, and so learns when it may boot again.

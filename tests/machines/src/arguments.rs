@@ -3,7 +3,7 @@
 use std::{ops::Range, path::PathBuf, time::Duration};
 
 use clap::{Args, Parser};
-use tests_machines::{PROFILES, Profile};
+use tests_machines::Profile;
 use types::PgId;
 
 /// Simulate whole clusters deterministically, with injected faults
@@ -99,7 +99,7 @@ fn parse_seeds(text: &str) -> Result<Range<u64>, &'static str> {
 }
 
 fn parse_profile(name: &str) -> Result<&'static Profile, String> {
-    let names: Vec<&str> = PROFILES.iter().map(|profile| profile.name).collect();
+    let names: Vec<&str> = Profile::all().map(|profile| profile.name).collect();
     Profile::named(name).ok_or_else(|| format!("expected one of {}", names.join(", ")))
 }
 
@@ -116,7 +116,7 @@ mod tests {
     #[test]
     fn every_option_is_accepted() {
         Command::command().debug_assert();
-        let common = format!("--profile {} --threads 2 --state file --revision abc", PROFILES[0].name);
+        let common = format!("--profile {} --threads 2 --state file --revision abc", Profile::of_seed(0).name);
         let Ok(Command::Run(run)) = parse(&format!("run --seeds 3..9 --minutes 5 --coverage {common}")) else {
             panic!("`run` was not parsed");
         };

@@ -82,6 +82,14 @@ impl World {
                 self.osds.fill(&mut self.stage, osd, until);
             }
             Fault::WipeDisk => self.wipe_disk(),
+            Fault::SmallDevice => {
+                let (osd, absence, shortage) = (self.some_osd(), self.some_duration(), self.some_duration());
+                self.kill_for(Node::Osd(osd), absence);
+                self.osds.limit_space(&mut self.stage, osd, absence + shortage);
+            }
+            Fault::TwoRooms => self.separate_rooms(),
+            Fault::ClockStep => self.step_clock(),
+            Fault::Fence => self.fence(),
             Fault::RotBlock => {
                 let osd = self.some_osd();
                 self.osds.rot(&mut self.stage, osd);

@@ -16,6 +16,8 @@
 //! 5. The machines' own invariants hold after every event, and each promise holds at the moment it is given
 //!    (`promises.rs`).
 //! 6. All monitors have the same state, and each of the operator's commands took effect once.
+//! 7. No device overflows, and replicas take the same space. The map settles during a partition. A wrong clock changes
+//!    no expiry. No write of a fenced client follows one of its successor.
 //!
 //! How to add: an operation, `workload.rs`; a fault, `faults.rs`; a kind of world, `profile.rs`; a bug to plant,
 //! `foundation/types/src/simulation.rs`. A new action of a machine is carried out in `osds.rs`.
@@ -24,7 +26,9 @@
 mod audit;
 mod campaign;
 mod clients;
+mod device;
 mod faults;
+mod fencing;
 mod figures;
 mod monitors;
 mod operator;
@@ -35,6 +39,7 @@ mod recorder;
 mod run;
 mod scenario;
 mod script;
+mod situations;
 mod unchecked;
 mod workload;
 mod world;

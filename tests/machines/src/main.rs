@@ -73,7 +73,7 @@ fn run(options: Run) -> ExitCode {
 #[cfg(feature = "simulation")]
 fn find_planted_bugs(options: &Planted) -> Result<ExitCode, String> {
     let bugs = if options.bug.is_empty() {
-        types::simulation::Bug::ALL.to_vec()
+        planted::Bug::all().collect()
     } else {
         let named = |name: &String| planted::named(name).ok_or_else(|| format!("unknown planted bug `{name}`"));
         options.bug.iter().map(named).collect::<Result<_, _>>()?

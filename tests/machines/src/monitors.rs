@@ -57,6 +57,8 @@ pub(crate) struct Monitors {
     first: Founding,
     wake_life: u64,
     wall_skew_ms: Vec<u64>,
+    /// The monitors whose wall clocks have stepped, and by how many milliseconds.
+    pub wall_steps_ms: BTreeMap<usize, i64>,
 }
 
 impl Monitors {
@@ -91,6 +93,7 @@ impl Monitors {
             term: 0,
             first: Founding { roster: Roster::new(MonGroup(Uuid::from_random([8; 16])), &first, folders), map: first },
             wake_life: 0,
+            wall_steps_ms: BTreeMap::new(),
             wall_skew_ms: scenario.wall_skew_ms.clone(),
         }
     }
@@ -299,6 +302,7 @@ impl Monitors {
         let mut actions = Vec::new();
         let clock = stage.clock_of(Node::Mon(mon));
         let wall_ms = stage.wall_ms() + self.wall_skew_ms.get(mon).copied().unwrap_or(0);
+        let wall_ms = wall_ms.saturating_add_signed(self.wall_steps_ms.get(&mon).copied().unwrap_or(0));
         leading.machine.handle(clock.local(stage.now()), wall_ms, &self.mons[mon].state, event, &mut actions);
         for action in actions {
             match action {

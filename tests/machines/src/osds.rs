@@ -23,6 +23,7 @@ use wire::{
 
 use crate::{
     Profile, Scenario,
+    device::Space,
     promises::{self, Promise},
     unchecked, workload,
     world::{Happening, Letter, Node, Stage},
@@ -51,10 +52,10 @@ struct OsdNode {
     wake: Option<EventKey>,
     /// How often the device was replaced by an empty one.
     devices: u8,
-    /// Until when the process stands still, the disk is slow, the disk is full.
+    /// Until when the process stands still, and the disk is slow.
     frozen_until: Time,
     slow_until: Time,
-    full_until: Time,
+    space: Space,
 }
 
 /// What a client wants, as far as its answer is a promise.
@@ -116,7 +117,7 @@ impl Osds {
                 devices: 0,
                 frozen_until: Time::ZERO,
                 slow_until: Time::ZERO,
-                full_until: Time::ZERO,
+                space: Space::default(),
             };
             osds.nodes.insert(id, node);
             osds.restart(stage, id);
@@ -280,7 +281,22 @@ impl Osds {
     /// The disk says that it is full.
     pub fn fill(&mut self, stage: &mut Stage, osd: OsdId, duration: Duration) {
         stage.note(format_args!("the disk of osd.{osd} is full for {duration:?}"));
-        self.node(osd).full_until = stage.now() + duration;
+        self.node(osd).space.full_until = stage.now() + duration;
+    }
+
+    /// Leaves a stopped OSD between 1 and 7 % of its device, which spans the full ratio and the end of the reserve.
+    pub fn limit_space(&mut self, stage: &mut Stage, osd: OsdId, duration: Duration) {
+        let spread = if stage.random.chance(1, 2) { 5 } else { 60 };
+        let free_permille = 9 + stage.random.below(spread);
+        stage.note(format_args!("the disk of osd.{osd} has {free_permille} thousandths free for {duration:?}"));
+        let node = self.node(osd);
+        node.space.limit(&node.store, free_permille, stage.now() + duration);
+    }
+
+    /// Tells an OSD how full its device is.
+    pub fn measure(&mut self, stage: &mut Stage, osd: OsdId) {
+        let node = &self.nodes[&osd];
+        self.tell(stage, osd, node.life, Event::Usage(node.space.usage(&node.store, stage.now())));
     }
 
     /// The disk is replaced by an empty one while the process is dead.
@@ -670,6 +686,7 @@ impl OsdNode {
                 stage.put_on_the_way(packets);
             }
             Action::Commit { owner, ticket, transaction } => {
+                self.space.assert_fits(&self.store, stage.now(), &transaction);
                 let number = self.store.submit_numbered(transaction).expect("a machine's transaction is taken");
                 self.commits.insert(number, Some((owner, ticket)));
                 self.schedule_flush(stage);
@@ -715,13 +732,7 @@ impl OsdNode {
                 self.ask(stage, request);
             }
             Action::Report { .. } | Action::Settings(_) => {}
-            Action::MeasureUsage => {
-                let mut usage = self.store.usage().expect("the store answers");
-                if stage.now() < self.full_until {
-                    usage.used_bytes = usage.total_bytes;
-                }
-                ready.push_back(Event::Usage(usage));
-            }
+            Action::MeasureUsage => ready.push_back(Event::Usage(self.space.usage(&self.store, stage.now()))),
             Action::Stop { reason } => {
                 stage.note(format_args!("osd.{} stops: {reason}", self.id));
                 let (osd, life) = (self.id, self.life);

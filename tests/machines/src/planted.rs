@@ -5,7 +5,7 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    fmt::Write as _,
+    fmt::{self, Write as _},
     fs,
     path::PathBuf,
     sync::Mutex,
@@ -15,11 +15,71 @@ use std::{
 use tests_machines::{ERASURE_SEEDS_FROM, Profile, run_silently};
 use types::{
     Seed,
-    simulation::{Bug, plant},
+    simulation::{self, SituationBug},
 };
 
 /// Up to which seed every bug is tried before any is tried further.
 const ROUNDS: [u64; 4] = [50, 250, 1_000, u64::MAX];
+
+/// A bug of either registry.
+#[derive(Clone, Copy)]
+pub(crate) enum Bug {
+    Protocol(simulation::Bug),
+    Situation(SituationBug),
+}
+
+impl fmt::Debug for Bug {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Protocol(bug) => bug.fmt(f),
+            Self::Situation(bug) => bug.fmt(f),
+        }
+    }
+}
+
+impl Bug {
+    pub fn all() -> impl Iterator<Item = Self> {
+        simulation::Bug::ALL
+            .iter()
+            .copied()
+            .map(Self::Protocol)
+            .chain(SituationBug::ALL.iter().copied().map(Self::Situation))
+    }
+
+    fn site(self) -> &'static str {
+        match self {
+            Self::Protocol(bug) => bug.site(),
+            Self::Situation(bug) => bug.site(),
+        }
+    }
+
+    fn description(self) -> &'static str {
+        match self {
+            Self::Protocol(bug) => bug.description(),
+            Self::Situation(bug) => bug.description(),
+        }
+    }
+
+    fn set_planted(self, is_planted: bool) {
+        match self {
+            Self::Protocol(bug) => simulation::plant(is_planted.then_some(bug)),
+            Self::Situation(bug) => SituationBug::plant(is_planted.then_some(bug)),
+        }
+    }
+
+    /// The profile in which this seed searches for the bug.
+    fn profile(self, seed: u64) -> &'static Profile {
+        let name = match self {
+            Self::Situation(SituationBug::RecoveryFillsHoles) => "thin",
+            Self::Situation(SituationBug::RecoveryIgnoresSpace) => "small-devices",
+            Self::Situation(SituationBug::CutOffOsdBoots) => "two-rooms",
+            Self::Situation(SituationBug::BlocklistIgnored) => "fencing",
+            Self::Situation(SituationBug::WrongClockFollowed) => "clock-steps",
+            _ => return Profile::searched_by(seed),
+        };
+        Profile::named(name).expect("there is such a profile")
+    }
+}
 
 /// What shall be tried.
 pub(crate) struct Plan {
@@ -46,7 +106,7 @@ type Trials = BTreeMap<String, Trial>;
 
 /// The bug of this name.
 pub(crate) fn named(name: &str) -> Option<Bug> {
-    Bug::ALL.iter().copied().find(|bug| format!("{bug:?}") == name)
+    Bug::all().find(|bug| format!("{bug:?}") == name)
 }
 
 /// A bug in erasure coding cannot show on a replicated pool, so its search skips those seeds.
@@ -93,10 +153,10 @@ impl Plan {
         let end = seeds.end;
         for number in seeds {
             let seed = first_seed(bug) + number;
-            let profile = self.profile.unwrap_or_else(|| Profile::searched_by(seed));
-            plant(Some(bug));
+            let profile = self.profile.unwrap_or_else(|| bug.profile(seed));
+            bug.set_planted(true);
             let outcome = run_silently(Seed(seed), profile);
-            plant(None);
+            bug.set_planted(false);
             // What fails without the bug, too, was not found by looking for it.
             if let Err(reason) = outcome
                 && run_silently(Seed(seed), profile).is_ok()

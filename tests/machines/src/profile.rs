@@ -35,11 +35,19 @@ pub enum Fault {
     Operator,
     /// An operator changes how many placement groups the clients' pool has.
     Resize,
+    /// An OSD stops, and returns to a device with little free space. A write that does not fit fails the run.
+    SmallDevice,
+    /// Two groups of hosts cannot reach each other until faults end. Monitors and clients reach both.
+    TwoRooms,
+    /// A monitor's wall clock steps by a year, or returns.
+    ClockStep,
+    /// The writer of an object is blocklisted and keeps sending, while a successor takes over.
+    Fence,
 }
 
 impl Fault {
     /// All kinds.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 19] = [
         Self::KillOsd,
         Self::KillFilled,
         Self::KillMonitor,
@@ -55,6 +63,10 @@ impl Fault {
         Self::RotBlock,
         Self::Operator,
         Self::Resize,
+        Self::SmallDevice,
+        Self::TwoRooms,
+        Self::ClockStep,
+        Self::Fence,
     ];
 }
 
@@ -242,6 +254,22 @@ pub const THIN: Profile = Profile {
     )
 };
 
+/// The profiles of `situations.rs`, `fencing.rs` and `device.rs`.
+const SITUATIONS: [Profile; 4] = [
+    Profile {
+        is_thin: true,
+        ..profile("small-devices", Links::Healthy, &[(Fault::SmallDevice, 4), (Fault::KillOsd, 1)], 6_000)
+    },
+    Profile { faults_for_s: (90, 100), ..profile("two-rooms", Links::Healthy, &[(Fault::TwoRooms, 1)], 2_000) },
+    profile("clock-steps", Links::Healthy, &[(Fault::ClockStep, 4), (Fault::KillMonitor, 1), (Fault::Fence, 1)], 3_000),
+    profile(
+        "fencing",
+        Links::Flaky,
+        &[(Fault::Fence, 5), (Fault::FullDisk, 2), (Fault::Freeze, 1), (Fault::KillOsd, 1), (Fault::CutLink, 1)],
+        1_000,
+    ),
+];
+
 /// Those in which planted bugs are looked for: all kinds of world but those that are about one thing.
 pub const SEARCHED: [&Profile; 12] = {
     let [a, b, c, d, e, f, g, h, i, j] = &PROFILES;
@@ -271,7 +299,12 @@ impl Profile {
 
     /// The profile of this name.
     pub fn named(name: &str) -> Option<&'static Self> {
-        PROFILES.iter().chain([&ROTTING, &SEPARATED, &HASTY, &ABSENCES, &THIN]).find(|profile| profile.name == name)
+        Self::all().find(|profile| profile.name == name)
+    }
+
+    /// The default profiles, and those that run only on request.
+    pub fn all() -> impl Iterator<Item = &'static Self> {
+        PROFILES.iter().chain([&ROTTING, &SEPARATED, &HASTY, &ABSENCES, &THIN]).chain(&SITUATIONS)
     }
 
     /// The profile that a seed gets when nobody asks for one.

@@ -205,9 +205,26 @@ impl Script {
 
     /// Corrupts one block of the replica or shard at a position of the acting set.
     pub fn damage(&mut self, position: usize, name: &str, offset: u64) {
-        let shard = if self.world.scenario.erasure.is_some() { ShardId::at(position) } else { ShardId::WHOLE };
-        let object = ObjectId { pool: PG.pool.of_shard(shard), ..self.object(name) };
+        let object = self.stored_object(position, name);
         assert!(self.world.osds.store(self.acting()[position]).damage(&object, offset), "{object} has no such block");
+    }
+
+    /// Whether one block of the replica or shard at a position fails its checksum.
+    pub fn is_damaged(&self, position: usize, name: &str, offset: u64) -> bool {
+        let read =
+            types::StoreRead::Data { object: self.stored_object(position, name), extent: Extent { offset, length: 1 } };
+        store::ObjectStore::read(self.world.osds.store(self.acting()[position]), &read).is_err()
+    }
+
+    /// Leaves an OSD no space for this long. The OSD notices at once.
+    pub fn fill(&mut self, osd: OsdId, time: Duration) {
+        self.world.osds.fill(&mut self.world.stage, osd, time);
+        self.world.osds.measure(&mut self.world.stage, osd);
+    }
+
+    fn stored_object(&self, position: usize, name: &str) -> ObjectId {
+        let shard = if self.world.scenario.erasure.is_some() { ShardId::at(position) } else { ShardId::WHOLE };
+        ObjectId { pool: PG.pool.of_shard(shard), ..self.object(name) }
     }
 
     fn object(&self, name: &str) -> ObjectId {

@@ -12,12 +12,14 @@ use crate::{
     Scenario, audit,
     clients::Clients,
     faults::Faults,
+    fencing::{FIRST_WRITER, Fencing},
     figures,
     monitors::{ConsensusStep, Monitors},
     operator::Operator,
     osds::Osds,
     recorder::Recorder,
     run::Report,
+    situations::Situations,
 };
 
 /// The wall clock at the simulation's beginning, in milliseconds since 1970.
@@ -140,6 +142,7 @@ pub(crate) enum Happening {
     Fault,
     /// Whoever is being filled dies, as soon as somebody is.
     FilledDies,
+    FencedWrites,
     PowerFails,
     Restart(Node),
     Heal(Node, Node),
@@ -238,6 +241,8 @@ pub(crate) struct World {
     pub clients: Clients,
     pub operator: Operator,
     pub faults: Faults,
+    pub fencing: Fencing,
+    pub situations: Situations,
     faults_ended: Option<Time>,
     founded: bool,
     pool: Option<PoolId>,
@@ -269,6 +274,8 @@ impl World {
             clients,
             operator: Operator::default(),
             faults: Faults::default(),
+            fencing: Fencing::default(),
+            situations: Situations::default(),
             faults_ended: None,
             founded: false,
             pool: None,
@@ -382,7 +389,11 @@ impl World {
             Happening::Witnessed { osd, nonce } => self.monitors.hear_witness(&mut self.stage, osd, nonce),
             Happening::Subscribe { node: Node::Client(client), .. } => self.clients.subscribe(&mut self.stage, client),
             Happening::Subscribe { node, life } => self.osds.subscribe(&mut self.stage, node, life),
-            Happening::Consensus(step) => self.monitors.step(&mut self.stage, step)?,
+            Happening::Consensus(step) => {
+                self.monitors.step(&mut self.stage, step)?;
+                self.check_situations()?;
+            }
+            Happening::FencedWrites => self.send_fenced_writes(),
             Happening::ClientBegins { client } => self.clients.begin(&mut self.stage, client)?,
             Happening::ClientAsks { client, number } => self.clients.ask(&mut self.stage, client, number),
             Happening::ClientGivesUp { client, number } => self.clients.give_up(&mut self.stage, client, number)?,
@@ -410,6 +421,8 @@ impl World {
             (Node::Mon(index), Content::SessionReset) => self.monitors.forget(index, from),
             (Node::Osd(osd), Content::Message(letter)) => self.osds.receive(&mut self.stage, osd, from, letter),
             (Node::Osd(osd), Content::SessionReset) => self.osds.reset(&mut self.stage, osd, from),
+            (Node::Client(FIRST_WRITER..), Content::Message(letter)) => self.fencing.receive(letter)?,
+            (Node::Client(FIRST_WRITER..), Content::SessionReset) => {}
             (Node::Client(client), Content::Message(letter)) => {
                 self.clients.receive(&mut self.stage, client, from, letter)?;
             }
@@ -465,6 +478,7 @@ impl World {
     fn end_faults(&mut self) {
         self.stage.note("faults end");
         self.stage.network.heal_all();
+        self.monitors.wall_steps_ms.clear();
         self.faults_ended = Some(self.stage.now());
         for node in self.faults.down() {
             self.restart(node);
@@ -481,6 +495,7 @@ impl World {
         self.clients.are_done()
             && self.operator.is_idle()
             && self.monitors.all_agree()
+            && self.situations.awaited_expiries() == 0
             && self.osds.all_have(self.monitors.newest_epoch())
             && self.has_come_to_rest()
             && self.unclean().is_some_and(|unclean| unclean.is_empty())
@@ -535,11 +550,12 @@ impl World {
         };
         let operator = if self.operator.is_idle() { "idle" } else { "waiting" };
         format!(
-            "{groups}; {}{}; clients: {}; monitors: {}; operator: {operator}",
+            "{groups}; {}{}; clients: {}; monitors: {}; operator: {operator}; blocklist entries to expire: {}",
             self.untrimmed().unwrap_or_default(),
             self.difference().unwrap_or_default(),
             self.clients.what_is_missing(),
-            self.monitors.describe()
+            self.monitors.describe(),
+            self.situations.awaited_expiries()
         )
     }
 

@@ -83,3 +83,11 @@ fn one_seed_run_twice_is_one_story() {
         assert_eq!(first, second);
     });
 }
+
+#[test]
+fn the_rules_hold_on_small_devices_across_two_rooms_with_wrong_clocks_and_under_fencing() {
+    for name in ["small-devices", "two-rooms", "clock-steps", "fencing"] {
+        let profile = Profile::named(name).expect("there is such a profile");
+        for_each_seed_in_parallel(0..count(3, 100), |seed| must_hold(seed, profile));
+    }
+}

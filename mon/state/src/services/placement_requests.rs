@@ -49,11 +49,28 @@ pub(crate) fn plan_pg_temp(draft: &mut Draft, osd: OsdId, sets: &[(PgId, Vec<Osd
         if place.acting_primary != Some(osd) && place.up_primary != Some(osd) {
             continue;
         }
+        let pool = &draft.map().pools[&pg.pool];
+        let is_erasure_coded = pool.erasure().is_some();
+        let (set, primary) = match set.split_last() {
+            Some((primary, shards))
+                if is_erasure_coded
+                    && shards.len() == pool.size as usize
+                    && shards.contains(primary)
+                    && draft.map().is_up(*primary) =>
+            {
+                (shards, Some(*primary))
+            }
+            _ => (&set[..], None),
+        };
         let up: Vec<OsdId> = place.up.iter().map(|osd| osd.unwrap_or(HOLE)).collect();
         if !is_usable(draft.map(), *pg, set) || set.is_empty() && planted(Bug::TemporarySetsStay) {
             continue;
         }
-        let wanted = if *set == up { &[] } else { &set[..] };
+        // Ceph: a pg_temp request ends a primary_temp.
+        if is_erasure_coded && draft.map().primary_temp.get(pg).copied() != primary {
+            draft.change(Change::PrimaryTemp(*pg, primary))?;
+        }
+        let wanted = if set == up { &[] } else { set };
         draft.map().pg_temp_changes(*pg, wanted).into_iter().try_for_each(|change| draft.change(change))?;
     }
     Ok(())

@@ -120,7 +120,7 @@ impl PeeringHandler<'_> {
         let acting: Vec<PeerId> = self.view.interval.acting_peers().collect();
         let others: Vec<PeerId> = self.peers.keys().copied().collect();
         let size = usize::try_from(self.view.interval.size).unwrap_or(usize::MAX);
-        // After `hand_over_if_full`, the new primary stays until recovery has ended.
+        // After `hand_over`, the new primary stays until recovery has ended.
         let is_recovering =
             |id: &PeerId| self.peers.get(id).is_some_and(|peer| peer.info.last_complete < peer.info.last_update);
         let stays = !self.peering.stage.is_serving() && reaches(self.view.me) && acting.iter().any(is_recovering);

@@ -4,7 +4,7 @@ use types::{OsdId, Release};
 use wire::PgBody;
 
 use super::{PeeringHandler, Stage};
-use crate::{Action, Fullness, PeerId, outbox::FollowUp};
+use crate::{Action, PeerId, outbox::FollowUp};
 
 impl PeeringHandler<'_> {
     /// Nothing is missing: the up set takes over, and when it serves the PG is clean.
@@ -39,22 +39,31 @@ impl PeeringHandler<'_> {
         true
     }
 
-    /// A full primary cannot pull the objects that clients read, so it lets a complete replica be primary.
-    pub(crate) fn hand_over_if_full(&mut self) {
+    /// Lets a peer without missing objects be primary, because this primary cannot pull what clients need.
+    pub(crate) fn hand_over(&mut self) {
         let view = self.view;
-        let may_hand_over = view.interval.shards.is_none()
-            && self.peering.stage == Stage::Active
-            && view.map.daemons_support(Release::FOURTH);
-        if view.fullness < Fullness::Full
-            || !may_hand_over
+        if self.peering.stage != Stage::Active
+            || !view.map.daemons_support(Release::FOURTH)
             || self.meta.missing.complete_to(&self.meta.log) == self.meta.log.head()
         {
             return;
         }
-        let is_complete = |id: &PeerId| self.peers.get(id).is_some_and(|peer| peer.missing.is_empty());
-        let Some(next) = view.others_acting().find(is_complete) else { return };
-        let rest = view.interval.acting_peers().filter(|peer| *peer != next);
-        self.request_pg_temp(std::iter::once(next).chain(rest).map(|peer| peer.osd).collect());
+        let can_serve = |id: &PeerId| {
+            id.osd != view.me.osd
+                && self.backend.holds_omap(id.shard)
+                && self.peers.get(id).is_some_and(|peer| peer.missing.is_empty())
+        };
+        // An OSD with several shards is primary with its first.
+        let is_first = |id: &PeerId| view.interval.acting_peers().find(|peer| peer.osd == id.osd) == Some(*id);
+        let Some(next) = view.others_acting().filter(is_first).find(can_serve) else { return };
+        self.request_pg_temp(if view.interval.shards.is_some() {
+            // Shards cannot be reordered, so the primary follows the last position.
+            let holder = |position| view.interval.acting.get(position).copied().flatten().unwrap_or(map::HOLE);
+            (0..view.interval.size as usize).map(holder).chain([next.osd]).collect()
+        } else {
+            let rest = view.interval.acting_peers().filter(|peer| *peer != next);
+            std::iter::once(next).chain(rest).map(|peer| peer.osd).collect()
+        });
     }
 
     pub(super) fn request_pg_temp(&mut self, osds: Vec<OsdId>) {

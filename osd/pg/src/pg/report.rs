@@ -149,6 +149,13 @@ impl Pg {
                 "num_objects_repaired": record.repaired,
             },
         });
+        if statistics.unfound_objects > 0 {
+            let text = |bytes: &[u8]| bytes.escape_ascii().to_string();
+            let listed = self.availability().unfound_objects().take(types::limits::INCONSISTENT_OBJECTS_MAX);
+            value["unfound"] = listed
+                .map(|object| json!({ "name": text(&object.name.name), "nspace": text(&object.name.namespace) }))
+                .collect();
+        }
         if let Some(counters) = self.shard_counters() {
             value["erasure"] = json!({
                 "shard": self.view.me.shard.position(),

@@ -51,6 +51,15 @@ impl<'a> Availability<'a> {
         !self.is_unavailable(object) || self.source_of(object).is_some()
     }
 
+    /// Whether the primary is full, or a client waits for an object that the primary lacks and cannot find. A peer may
+    /// still serve the intact blocks of such an object.
+    pub(crate) fn cannot_pull(&self) -> bool {
+        self.view.fullness >= Fullness::Full
+            || self.recovery.wanted.iter().any(|object| {
+                self.meta.missing.contains(object) && !self.recovery.is_fetching(object) && !self.is_recoverable(object)
+            })
+    }
+
     /// Whether some object can be recovered by log.
     pub(super) fn has_recoverable(&self) -> bool {
         self.recoverable().next().is_some() || !self.recovery.pulls.is_empty()

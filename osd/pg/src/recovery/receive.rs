@@ -5,7 +5,7 @@
 
 use types::{
     Extent, LogVersion, ObjectId, StoreOp, Transaction, XattrMap,
-    simulation::{Bug, planted},
+    simulation::{Bug, SituationBug, planted},
 };
 use wire::{ChangedPart, PgBody, PushChunk, PushSource, encode_object_info};
 
@@ -97,7 +97,10 @@ impl RecoveryHandler<'_> {
 
     /// An OSD without space drops the part. The primary stops the transfer when it learns of that.
     pub(super) fn store_part(&mut self, from: PeerId, arrival: &Arrival) {
-        if self.view.fullness == Fullness::Exhausted && arrival.chunk.info.is_some() {
+        if self.view.fullness == Fullness::Exhausted
+            && arrival.chunk.info.is_some()
+            && !SituationBug::RecoveryIgnoresSpace.is_planted()
+        {
             return;
         }
         if self.view.is_primary() { self.receive_pulled(from, arrival) } else { self.receive_pushed(from, arrival) }

@@ -110,9 +110,13 @@ impl RecoveryHandler<'_> {
     /// Handles a peer's reply for the current block.
     pub(crate) fn hear_block(&mut self, from: PeerId, number: u64, reply: ShardReply) {
         let Some(mut salvage) = self.recovery.salvages.open.remove(&number) else { return };
-        let has_space = self.view.fullness < Fullness::Exhausted;
+        if self.view.fullness == Fullness::Exhausted {
+            // A block that cannot be stored is not lost. The object stays missing, and its repair restarts later.
+            self.recovery.failed_sources.remove(&salvage.object);
+            return;
+        }
         match (salvage.ranges.last().copied(), reply) {
-            (Some(extent), ShardReply::Data(data)) if data.len() as u64 == extent.length && has_space => {
+            (Some(extent), ShardReply::Data(data)) if data.len() as u64 == extent.length => {
                 let object = salvage.object.clone();
                 // A write alone would leave the object's last, partial block damaged.
                 let ops = vec![

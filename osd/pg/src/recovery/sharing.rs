@@ -8,7 +8,8 @@ use std::{collections::BTreeMap, ops::Range};
 
 use bytes::Bytes;
 use types::{
-    Cursor, Extent, GENERATION_NONE, LogVersion, ObjectId, Release, Result, StoreOp, StoreRead, StoreReadResult, limits,
+    Cursor, Extent, GENERATION_NONE, LogVersion, ObjectId, Release, Result, StoreOp, StoreRead, StoreReadResult,
+    limits, simulation::SituationBug,
 };
 use wire::{ChangedPart, PgBody, PushChunk};
 
@@ -50,7 +51,7 @@ fn is_zero(block: &[u8]) -> bool {
 pub(super) fn plan_store(target: &ObjectId, offset: u64, data: &Bytes, shared: &Shared) -> Vec<StoreOp> {
     let mut runs: Vec<(Storage<'_>, Range<usize>)> = Vec::new();
     for (at, range) in blocks_of(offset, data.len()) {
-        let storage = if is_zero(&data[range.clone()]) {
+        let storage = if is_zero(&data[range.clone()]) && !SituationBug::RecoveryFillsHoles.is_planted() {
             Storage::Hole
         } else {
             shared.get(&at).map_or(Storage::Written, Storage::Shared)
@@ -83,7 +84,9 @@ pub(super) fn push_body(view: &View, mut part: PushChunk) -> PgBody {
     let extents =
         union(ranges.iter().map(|range| span(offset + range.start as u64, offset + range.end as u64)).collect());
     let has_holes = ranges.iter().map(Range::len).sum::<usize>() < length;
-    let fits = part.omap.is_empty() && extents.len() <= limits::CHANGED_EXTENTS_PER_PART_MAX;
+    let fits = !SituationBug::RecoveryFillsHoles.is_planted()
+        && part.omap.is_empty()
+        && extents.len() <= limits::CHANGED_EXTENTS_PER_PART_MAX;
     if !has_holes || !fits || !view.map.daemons_support(Release::FOURTH) {
         return PgBody::Push(Box::new(part));
     }

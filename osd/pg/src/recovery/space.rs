@@ -4,7 +4,7 @@
 //! 1. Background recovery starts no transfer to a full OSD. An object that a client waits for may use the reserve.
 //! 2. An OSD whose reserve is exhausted stores no recovered data, and no transfer to it stays open.
 
-use types::ObjectId;
+use types::{ObjectId, simulation::SituationBug};
 use wire::MissingSet;
 
 use super::{Availability, RecoveryHandler};
@@ -14,6 +14,8 @@ impl Availability<'_> {
     pub(super) fn fullness_of(&self, member: PeerId) -> Fullness {
         if member == self.view.me {
             self.view.fullness
+        } else if SituationBug::RecoveryIgnoresSpace.is_planted() {
+            Fullness::Room
         } else {
             self.peers.get(&member).map_or(Fullness::Room, |peer| peer.fullness)
         }

@@ -116,3 +116,44 @@ fn repair_does_not_pause_between_objects() {
     script.pass(Duration::from_secs(15));
     assert!(!script.has_damage());
 }
+
+#[test]
+fn intact_blocks_stay_readable_when_the_rebuilt_osd_becomes_primary() {
+    let mut replicated = Script::replicated(2);
+    replicated.command("osd pool set p min_size 2");
+    for script in [replicated, Script::erasure(2, 1)] {
+        let mut script = damaged(script, &[(1, 3)]);
+        let (acting, map) = (script.acting(), script.map());
+        let spare = *map.osds.keys().find(|osd| !acting.contains(osd)).unwrap();
+        script.kill(acting[0]);
+        script.command(&format!("osd pg-upmap-items 1.0 {} {spare}", acting[0]));
+        script.mark_lost(acting[0]);
+        script.wait_for(PgStateFlags::ACTIVE.with(PgStateFlags::RECOVERY_UNFOUND));
+        // This read changes the primary. Unlike a real client, the script does not resend it.
+        script.send(VICTIM, vec![Script::READ]);
+        script.wait_until(|script| script.primary().is_some_and(|pg| pg.info().last_complete == pg.info().last_update));
+        assert_partly_readable(&mut script);
+        let epoch = script.map().epoch();
+        script.pass(Duration::from_secs(15));
+        assert_eq!(script.map().epoch(), epoch, "the map has settled");
+        script.run(VICTIM, SubOp::Remove).unwrap();
+        script.pass(Duration::from_secs(5));
+        script.send_to_pg(SubOp::ScrubPg(ScrubOrder::DeepScrub));
+        script.wait_until_healed();
+        assert!(script.map().primary_temp.is_empty());
+    }
+}
+
+#[test]
+fn a_block_repair_without_space_reports_no_damage() {
+    let mut script = damaged(Script::replicated(2), &[(0, 3), (0, 5), (1, 4)]);
+    let primary = script.acting()[0];
+    let read = script.send(VICTIM, vec![Script::READ]);
+    script.wait_until(|script| !script.is_damaged(0, VICTIM, 3 * BLOCK));
+    script.fill(primary, Duration::from_secs(10));
+    script.pass(Duration::from_secs(15));
+    assert!(!script.has_reply(read) || script.reply(read).is_ok());
+    assert!(script.read(VICTIM) == Ok(content()));
+    script.send_to_pg(SubOp::ScrubPg(ScrubOrder::Repair));
+    assert_repaired(script);
+}

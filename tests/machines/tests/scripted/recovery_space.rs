@@ -108,13 +108,14 @@ fn recovery_waits_at_a_full_osd_and_deletions_let_it_finish() {
 }
 
 #[test]
-fn a_full_primary_lets_a_complete_replica_serve_reads() {
-    let mut script = Script::replicated(2);
-    overfill(&mut script, 0, 64);
-    let epoch = script.map().epoch();
-    (0..12).for_each(|number| assert!(script.read(&format!("object-{number}")) == Ok(blocks(number, 64))));
-    script.pass(Duration::from_secs(15));
-    assert_eq!(script.map().epoch(), epoch, "the map has settled");
+fn a_full_primary_lets_a_complete_peer_serve_reads() {
+    for (mut script, size) in pools().into_iter().zip([64, 128]) {
+        overfill(&mut script, 0, size);
+        let epoch = script.map().epoch();
+        (0..12).for_each(|number| assert!(script.read(&format!("object-{number}")) == Ok(blocks(number, size))));
+        script.pass(Duration::from_secs(15));
+        assert_eq!(script.map().epoch(), epoch, "the map has settled");
+    }
 }
 
 #[test]
