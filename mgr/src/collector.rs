@@ -6,6 +6,7 @@
 //! 3. What a pool has done never decreases while this manager collects.
 
 mod planning;
+mod space;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -14,7 +15,9 @@ use std::{
 
 use map::{ClusterMap, PublishedMap};
 use types::{OsdId, PgId, PoolId, StoreCounts, Time};
-use wire::{ClusterDigest, CopyProgress, IoCounters, OsdStatistics, PgStateFlags, PgStatistics, StatisticsReport};
+use wire::{
+    ClusterDigest, CopyProgress, IoCounters, OsdStatistics, PgStateFlags, PgStatistics, SpaceReport, StatisticsReport,
+};
 
 use crate::slowness::Slowness;
 
@@ -55,6 +58,18 @@ pub struct Figures {
     pub pools: BTreeMap<PoolId, PoolFigures>,
     /// What the stores did.
     pub stores: BTreeMap<OsdId, StoreCounts>,
+    /// The allocated space of the PGs.
+    pub space: SpaceReport,
+}
+
+impl Figures {
+    /// The raw bytes that a pool uses. Until it is measured, that is its logical size, limited to what the OSDs use.
+    pub(crate) fn used_bytes(&self, pool: &map::Pool) -> u64 {
+        self.space.pool_bytes(pool.id, pool.pg_num).unwrap_or_else(|| {
+            let allocated = self.digest.osds.iter().map(|osd| osd.usage.used_bytes + osd.usage.metadata_bytes).sum();
+            pool.raw_bytes(self.pools.get(&pool.id).map_or(0, |own| own.bytes)).min(allocated)
+        })
+    }
 }
 
 /// What was reported, and what came of it.
@@ -71,6 +86,7 @@ pub struct Collector {
     /// Since when something is to be copied, and what all had copied until then.
     copying: Option<(Time, u64)>,
     slowness: Slowness,
+    space: BTreeMap<OsdId, SpaceReport>,
     /// Groups that did not serve when figures were last made, and were not reported to do so since.
     not_serving: BTreeSet<PgId>,
 }
@@ -150,7 +166,7 @@ impl Collector {
         digest.copying = self.copy_progress(now, left_bytes);
         digest.pg_states = states.into_iter().collect();
         digest.pools = pools.iter().map(|(pool, figures)| (*pool, figures.objects, figures.bytes)).collect();
-        Figures { digest, pools, stores: self.stores.clone() }
+        Figures { digest, pools, stores: self.stores.clone(), space: self.space_report(map) }
     }
 
     pub(crate) fn served(&self) -> &BTreeMap<OsdId, IoCounters> {
@@ -200,6 +216,7 @@ impl Collector {
 
     fn forget_what_is_gone(&mut self, map: &ClusterMap) {
         self.osds.retain(|osd, _| map.osds.contains_key(osd));
+        self.space.retain(|osd, _| map.osds.contains_key(osd));
         self.served.retain(|osd, _| map.osds.contains_key(osd));
         self.stores.retain(|osd, _| map.osds.contains_key(osd));
         self.pgs.retain(|pg, _| map.pools.get(&pg.pool).is_some_and(|pool| pg.seed < pool.pg_num));

@@ -304,7 +304,6 @@ fn placement_groups(text: &mut Exposition, figures: &Figures) {
 }
 
 fn pools(text: &mut Exposition, map: &ClusterMap, figures: &Figures) {
-    let allocated: u64 = figures.digest.osds.iter().map(|osd| osd.usage.used_bytes + osd.usage.metadata_bytes).sum();
     let usage = figures.digest.osds.iter().map(|osd| (osd.osd, osd.usage)).collect();
     let free = |pool: &map::Pool| pool.raw_bytes(map::available_bytes(map, pool, &usage));
     let mut family = text.family("ceph_pool_metadata", Kind::Gauge, "Pools");
@@ -327,11 +326,11 @@ fn pools(text: &mut Exposition, map: &ClusterMap, figures: &Figures) {
     }
     type Of<'a> = &'a dyn Fn(&map::Pool, &PoolFigures) -> u64;
     let raw = |pool: &map::Pool, own: &PoolFigures| pool.raw_bytes(own.bytes);
-    let used = |pool: &map::Pool, own: &PoolFigures| raw(pool, own).min(allocated);
+    let used = |pool: &map::Pool, _: &PoolFigures| figures.used_bytes(pool);
     let rows: [(&str, Kind, &str, Of<'_>); 17] = [
         ("stored", Kind::Gauge, "Bytes of user data, before replication", &|_, own| own.bytes),
         ("stored_raw", Kind::Gauge, "Bytes of user data, including all replicas", &raw),
-        ("bytes_used", Kind::Gauge, "Bytes of user data, including all replicas", &used),
+        ("bytes_used", Kind::Gauge, "Bytes allocated for all replicas, with snapshots and omap", &used),
         ("objects", Kind::Gauge, "Objects", &|_, own| own.objects),
         (
             "max_avail",

@@ -21,7 +21,7 @@ use tokio::{
     sync::{Notify, mpsc},
 };
 use types::{BootNonce, EntityKind, EntityName, Epoch, Error};
-use wire::{CommandAnswer, CommandRequest, ControlReply, ControlRequest, MapShare};
+use wire::{CommandAnswer, CommandRequest, ControlReply, ControlRequest, MapShare, SpaceReport};
 
 use crate::{
     Collector, Extensions, ManagerSettings, admin,
@@ -34,6 +34,8 @@ use crate::{
 
 /// How often the monitors hear that this manager lives, and what it knows.
 const BEACON_INTERVAL: Duration = Duration::from_secs(1);
+/// Limits the traffic of space reports in a large cluster to about 100 kB/s.
+const REPORTED_PGS_PER_SECOND: u64 = 4000;
 /// How long the monitors have for an answer.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(5);
 
@@ -53,6 +55,10 @@ impl Handler {
         let manager = active.ok_or_else(|| Error::retry("this manager is not active"))?;
         if command.prefix == tell::POLL {
             manager.tells.poll(peer, &command.input).await
+        } else if let Some(osd) = peer.osd_id().filter(|_| command.prefix == SpaceReport::COMMAND) {
+            let report = wire::decode_space_report(&command.input)?;
+            lock(&self.collector).note_space(osd, report);
+            Ok(CommandAnswer::default())
         } else if peer.kind == EntityKind::Mon {
             manager.execute(command).await
         } else {
@@ -176,6 +182,7 @@ fn work<'a>(
             tokio::select! {
                 never = beat(&settings.name, manager, control, &handler.all_serve, own) => never,
                 never = manager.record_history() => never,
+                never = report_space(manager, control) => never,
                 never = manager.update_outlook() => never,
                 never = manager.balance() => never,
                 never = manager.repair_upmaps() => never,
@@ -250,6 +257,25 @@ async fn beat(
         if let Err(error) = control.call(request, ANSWER_DEADLINE).await {
             tracing::info!(%error, "cannot send the beacon to any monitor");
         }
+    }
+}
+
+/// Sends the monitors the space of the PGs while this manager is active.
+async fn report_space(manager: &Manager, control: &ControlClient) -> Infallible {
+    let mut interval = tokio::time::interval(BEACON_INTERVAL);
+    loop {
+        interval.tick().await;
+        let figures = manager.board.figures();
+        if manager.board.role() == Role::Active
+            && manager.cluster.map().daemons_support(types::Release::FOURTH)
+            && let Ok(ControlReply::Failed(error)) | Err(error) =
+                control.call(figures.space.to_request(), ANSWER_DEADLINE).await
+        {
+            tracing::debug!(%error, "cannot report the space of the PGs");
+        }
+        interval.reset_after(
+            BEACON_INTERVAL + Duration::from_secs(figures.space.pgs.len() as u64 / REPORTED_PGS_PER_SECOND),
+        );
     }
 }
 

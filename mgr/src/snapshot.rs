@@ -118,6 +118,7 @@ struct PoolRow<'a> {
     stored: u64,
     used: u64,
     available: u64,
+    available_raw: u64,
     rates: Rates,
     /// Groups that are neither clean nor only being scrubbed.
     unclean: usize,
@@ -217,7 +218,7 @@ impl<'a> Snapshot<'a> {
             copies: digest.copies,
             unfound: digest.unfound_objects,
             tree: tree(map, &osds),
-            pools: pools(map, figures, capacity),
+            pools: pools(map, figures),
             grid: grid(figures),
             states,
             unclean: unclean(figures),
@@ -288,10 +289,12 @@ fn osd_row<'a>(map: &PublishedMap, osds: &BTreeMap<OsdId, &OsdStatistics>, id: O
     }
 }
 
-fn pools<'a>(map: &'a PublishedMap, figures: &Figures, capacity: Capacity) -> Vec<PoolRow<'a>> {
+fn pools<'a>(map: &'a PublishedMap, figures: &Figures) -> Vec<PoolRow<'a>> {
+    let usage = figures.digest.osds.iter().map(|osd| (osd.osd, osd.usage)).collect();
     let nothing = PoolFigures::default();
     let row = |(id, pool): (&PoolId, &'a std::sync::Arc<map::Pool>)| {
         let own = figures.pools.get(id).unwrap_or(&nothing);
+        let available = map::available_bytes(map, pool, &usage);
         PoolRow {
             id: id.0,
             name: &pool.name,
@@ -302,8 +305,9 @@ fn pools<'a>(map: &'a PublishedMap, figures: &Figures, capacity: Capacity) -> Ve
             rule: map.map().crush.rule_name(pool.crush_rule).unwrap_or_default(),
             objects: own.objects,
             stored: own.bytes,
-            used: pool.raw_bytes(own.bytes),
-            available: pool.stored_bytes(capacity.total.saturating_sub(capacity.used)),
+            used: figures.used_bytes(pool),
+            available,
+            available_raw: pool.raw_bytes(available),
             rates: own.rates.into(),
             unclean: own.states.iter().filter(|state| !state.is_healthy()).count(),
         }

@@ -35,6 +35,13 @@ impl Window {
         Self(completions)
     }
 
+    /// Runs `at` between two batches of the worker's events, without blocking. `None` if the worker has ended.
+    pub async fn inspect<T: Send + 'static>(&self, at: fn(&Osd) -> T) -> Option<T> {
+        let (sender, receiver) = tokio::sync::oneshot::channel();
+        self.0.push(Completion::Look(Look(Box::new(move |osd| drop(sender.send(at(osd)))))));
+        receiver.await.ok()
+    }
+
     fn look<T: Send + 'static>(&self, at: impl FnOnce(&Osd) -> T + Send + 'static) -> Result<T> {
         let (tell, told) = sync_channel(1);
         // Whoever asked may have given up.
@@ -90,6 +97,14 @@ pub(crate) fn declare(
     };
     let flushed = Arc::clone(&store);
     desk.declare(question, move |_| flushed.settle().map(|()| json!({ "flushed": true })));
+    let question = Question {
+        words: "clear_shards_repaired",
+        also: &[],
+        argument: "",
+        help: "Reset the count of damaged objects behind OSD_TOO_MANY_REPAIRS",
+    };
+    let cleared = Arc::clone(&store);
+    desk.declare(question, move |_| crate::damage::clear(&*cleared).map(|()| json!({ "cleared": true })));
     let through = window.clone();
     let question = Question {
         words: "perf dump",

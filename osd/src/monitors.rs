@@ -16,7 +16,7 @@ use osd_state::Event;
 use telemetry::clock::{boot_clock_now, instant_of};
 use tokio::sync::{Semaphore, mpsc, watch};
 use types::Epoch;
-use wire::{ControlReply, ControlRequest, StatisticsReport};
+use wire::{ControlReply, ControlRequest};
 
 use crate::{clock::Clock, worker::WorkerEvent};
 
@@ -107,11 +107,10 @@ impl Monitors {
     }
 
     /// Reports to the active manager.
-    pub fn report(&self, manager: SocketAddr, report: StatisticsReport) {
+    pub fn report(&self, manager: SocketAddr, request: ControlRequest) {
         let Ok(permit) = self.questions.clone().try_acquire_owned() else { return };
         let this = self.clone();
         tokio::task::spawn_local(async move {
-            let request = ControlRequest::Statistics(Box::new(report));
             if let Err(error) = this.managers.call_at(manager, request, ANSWER_DEADLINE).await {
                 tracing::debug!(%error, %manager, "the manager did not take statistics");
             }

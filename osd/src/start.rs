@@ -22,6 +22,7 @@ use crate::{
     peers::Peers,
     sessions::Sessions,
     settings::{DeviceSettings, FreeSpace, OsdSettings, device_path, metadata_path},
+    space::report_space,
     stored::read_stored,
     worker::{Door, EVENTS_MAX, Worker, WorkerEvent},
 };
@@ -147,7 +148,10 @@ async fn serve(
     let subscribing = tokio::task::spawn_local(monitors.clone().subscribe());
     let renewing = tokio::task::spawn_local(monitors.clone().renew_ticket_keys(tickets));
     let clock = tokio::task::spawn_local(monitors.clock.clone().follow(settings.host.clone()));
+    let window = Window::new(worker.completions.clone());
+    let measuring = tokio::task::spawn_local(report_space(settings.id, store.clone(), window, monitors.clone()));
     let (worker, outcome) = run_as_task(worker, inbox, shutdown).await;
+    measuring.abort();
     accepting.abort();
     if outcome.is_ok() && worker.machine.is_booted() {
         monitors.farewell(ControlRequest::Farewell { osd: settings.id, nonce }).await;

@@ -213,7 +213,7 @@ impl Worker {
                 Action::Report { manager, mut report } => {
                     report.osd.refused_connections = self.door.visitors.counts().refused_in_all();
                     report.store = Some(self.store.counts());
-                    self.monitors.report(manager, *report);
+                    self.monitors.report(manager, wire::ControlRequest::Statistics(report));
                 }
                 Action::MeasureUsage => {
                     self.submit_postponed(Then::GoOn);

@@ -26,8 +26,8 @@ mod statistics;
 mod stream;
 
 pub use control::{
-    decode_control_reply, decode_control_request, decode_map_share, encode_control_reply, encode_control_request,
-    encode_map_share,
+    decode_control_reply, decode_control_request, decode_map_share, decode_space_report, encode_control_reply,
+    encode_control_request, encode_map_share, encode_space_report,
 };
 pub use message::{EncodedMessage, decode_message, encode_message};
 pub use persisted::{

@@ -19,6 +19,7 @@ mod message;
 mod pg_message;
 mod pg_state;
 mod scrub;
+mod space;
 mod statistics;
 mod unchecked;
 mod verify;
@@ -35,10 +36,10 @@ pub use encoding::{
     EncodedMessage, LogBundle, decode_control_reply, decode_control_request, decode_history,
     decode_inconsistent_object, decode_log_bundle, decode_log_entry, decode_map_share, decode_message,
     decode_missing_object, decode_object_info, decode_past_intervals, decode_pg_info, decode_request_outcome,
-    decode_scrub_record, decode_undo, encode_control_reply, encode_control_request, encode_history,
-    encode_inconsistent_object, encode_log_entry, encode_map_share, encode_message, encode_missing_object,
-    encode_object_info, encode_past_intervals, encode_pg_info, encode_request_outcome, encode_scrub_record,
-    encode_undo,
+    decode_scrub_record, decode_space_report, decode_undo, encode_control_reply, encode_control_request,
+    encode_history, encode_inconsistent_object, encode_log_entry, encode_map_share, encode_message,
+    encode_missing_object, encode_object_info, encode_past_intervals, encode_pg_info, encode_request_outcome,
+    encode_scrub_record, encode_space_report, encode_undo,
 };
 pub use heartbeat::{NetworkStack, Ping, Pong};
 pub use map_share::MapShare;
@@ -55,6 +56,7 @@ pub use pg_state::{
 pub use scrub::{
     InconsistencyFlags, InconsistentCopy, InconsistentObject, ScrubDepth, ScrubOrder, ScrubRecord, UnfoundFate,
 };
+pub use space::{PgSpace, SpaceReport};
 pub use statistics::{
     ClusterDigest, CopyProgress, IoCounters, OsdStatistics, OverduePgs, PgStateFlags, PgStatistics, SlowOsd,
     StatisticsReport,

@@ -27,6 +27,7 @@ export interface Pool {
   stored: number;
   used: number;
   available: number;
+  available_raw: number;
 }
 
 export interface Snapshot {

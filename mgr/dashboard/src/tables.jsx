@@ -57,7 +57,7 @@ export function Pools({ rows }) {
                 <td class="number">{count(pool.pg_num)}</td>
                 <td class="number">{count(pool.objects)}</td>
                 <td class="number">{bytes(pool.stored)}</td>
-                <td class="fill"><Meter part={pool.stored} whole={pool.stored + pool.available} label={percent(pool.stored, pool.stored + pool.available)} /> {percent(pool.stored, pool.stored + pool.available)}</td>
+                <td class="fill"><Meter part={pool.used} whole={pool.used + pool.available_raw} label={percent(pool.used, pool.used + pool.available_raw)} /> {percent(pool.used, pool.used + pool.available_raw)}</td>
                 <td class="number">{bytesRate(pool.rates.write_bytes)}</td>
                 <td class="number">{bytesRate(pool.rates.read_bytes)}</td>
                 <td class="number">{count(pool.rates.write_ops + pool.rates.read_ops)}/s</td>

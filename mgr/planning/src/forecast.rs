@@ -36,8 +36,9 @@ pub fn forecast(situation: &Situation, history: &History) -> Vec<PoolForecast> {
     for (id, counts) in &shards {
         let pool = &map.pools[id];
         let per_shard = history.growth(*id).unwrap_or(0.0) / f64::from(pool.pg_num) / f64::from(pool.data_shards());
+        let density = sizes.density(pool);
         for (osd, count) in counts {
-            *osd_growth.entry(*osd).or_default() += per_shard * sizes.density(*id) * *count as f64;
+            *osd_growth.entry(*osd).or_default() += per_shard * density * *count as f64;
         }
     }
     let days = |room: f64, growth: f64| (growth > 0.0 || room <= 0.0).then(|| (room / growth / DAY_SECONDS).max(0.0));

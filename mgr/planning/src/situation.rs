@@ -23,6 +23,8 @@ pub struct Situation {
     pub mapping: Mapping,
     /// PGs that are not listed count as empty.
     pub pgs: BTreeMap<PgId, PgLoad>,
+    /// The bytes that one replica or shard has allocated, for the PGs that the OSDs have measured.
+    pub allocated: BTreeMap<PgId, u64>,
     /// Capacity and use of the OSDs that have reported.
     pub usage: BTreeMap<OsdId, StoreUsage>,
 }

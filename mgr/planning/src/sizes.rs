@@ -1,7 +1,7 @@
-//! Estimates the space that placement groups (PGs) take on the devices.
+//! The space that placement groups (PGs) take on the devices.
 //!
-//! PGs report logical sizes, which count holes and ignore snapshots and compression. OSDs report allocated bytes. Each pool
-//! gets the density, in allocated bytes per logical byte, that best explains the OSDs' reports.
+//! From release 4 on, OSDs measure it. For the other PGs only the logical size is known, and each pool gets the density,
+//! in allocated bytes per logical byte, that best explains how full the OSDs are.
 
 use std::collections::BTreeMap;
 
@@ -29,11 +29,14 @@ impl<'a> Sizes<'a> {
         let mut rest: BTreeMap<OsdId, f64> = reported.map(|(osd, usage)| (*osd, usage.used_bytes as f64)).collect();
         let mut pools: BTreeMap<PoolId, BTreeMap<OsdId, f64>> = BTreeMap::new();
         for (pg, place) in situation.mapping.places() {
-            let bytes = situation.shard_bytes(pg) as f64;
+            let measured = situation.allocated.get(&pg).copied();
+            let bytes = measured.unwrap_or_else(|| situation.shard_bytes(pg)) as f64;
             for osd in place.acting_osds().filter(|_| bytes > 0.0) {
                 let Some(rest) = rest.get_mut(&osd) else { continue };
                 *rest -= bytes;
-                *pools.entry(pg.pool).or_default().entry(osd).or_default() += bytes;
+                if measured.is_none() {
+                    *pools.entry(pg.pool).or_default().entry(osd).or_default() += bytes;
+                }
             }
         }
         let noise = |osd: &OsdId| {
@@ -48,13 +51,20 @@ impl<'a> Sizes<'a> {
         Self { situation, densities, unexplained: rest }
     }
 
-    pub fn density(&self, pool: PoolId) -> f64 {
+    /// Allocated bytes per logical byte of a pool.
+    pub fn density(&self, pool: &map::Pool) -> f64 {
+        let logical: u64 = pool.pgs().map(|pg| self.situation.shard_bytes(pg)).sum();
+        if logical == 0 { 1.0 } else { pool.pgs().map(|pg| self.shard_bytes(pg) as f64).sum::<f64>() / logical as f64 }
+    }
+
+    fn fitted_density(&self, pool: PoolId) -> f64 {
         self.densities.get(&pool).copied().unwrap_or(1.0)
     }
 
     /// The allocated bytes of one replica or shard.
     pub fn shard_bytes(&self, pg: PgId) -> u64 {
-        whole(self.situation.shard_bytes(pg) as f64 * self.density(pg.pool))
+        let estimate = || whole(self.situation.shard_bytes(pg) as f64 * self.fitted_density(pg.pool));
+        self.situation.allocated.get(&pg).copied().unwrap_or_else(estimate)
     }
 
     /// How much more an OSD has allocated than the estimates of its PGs add up to.

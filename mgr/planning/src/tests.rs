@@ -76,7 +76,7 @@ fn cluster(hosts: u32, osds_per_host: u32, pgs_per_osd: u32) -> Situation {
         (SeededRandom::new(types::Seed(count.into())), u64::from(count) * 4 * TIB / 5 / u64::from(pg_num));
     let mut load =
         |pg| (pg, PgLoad { objects: 1000, bytes: mean * 3 / 4 + random.below(mean / 2), degraded_copies: 0 });
-    with_usage(Situation { pgs: mapping.map().pgs().map(&mut load).collect(), mapping, usage })
+    with_usage(Situation { pgs: mapping.map().pgs().map(&mut load).collect(), allocated: [].into(), mapping, usage })
 }
 
 fn with_usage(mut situation: Situation) -> Situation {

@@ -40,7 +40,9 @@ impl Collector {
             pool.pgs().map(move |pg| (pg, self.reported(pg).map_or(usual, load)))
         });
         let usage = self.osds.iter().map(|(osd, report)| (*osd, report.what.usage)).collect();
-        Situation { pgs: pgs.collect(), usage, mapping }
+        let map = mapping.map();
+        let allocated = map.pgs().filter_map(|pg| Some((pg, self.mean_space(map, pg)?.0.data_bytes))).collect();
+        Situation { pgs: pgs.collect(), allocated, usage, mapping }
     }
 
     /// The number of PGs that were not recently reported as clean on the OSDs where this mapping places them.

@@ -125,6 +125,8 @@ pub(crate) struct Memory {
     pub mds: Beacons,
     pub cluster_network: ClusterNetwork,
     pub digest: Option<(Time, Arc<ClusterDigest>)>,
+    /// The active manager's last report of allocated space.
+    pub space: Arc<wire::SpaceReport>,
     pub clients: ClientBlock,
     pub quorum: Quorum,
     pub releases: Releases,

@@ -31,6 +31,7 @@ mod read;
 mod replay;
 mod sharing;
 mod sources;
+mod space;
 mod staging;
 mod state;
 mod stepped;

@@ -43,7 +43,8 @@ pub use key_value::{
 };
 pub use memory::MemoryStore;
 pub use object_store::{
-    CommitCallback, ConfigChanges, DeviceRead, ObjectStore, ReadCallback, TryRead, UNIT_BYTES, check_transaction,
+    CommitCallback, ConfigChanges, DeviceRead, ObjectStore, ReadCallback, SpaceSample, TryRead, UNIT_BYTES,
+    check_transaction,
 };
 pub use tape::{CrashStyle, Tape, TapeEvent};
 pub use turn::{Then, Wake, submit_turn};

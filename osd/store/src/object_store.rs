@@ -17,7 +17,10 @@
 //!    store is opened again; the message names device and error.
 
 use bytes::Bytes;
-use types::{Error, Extent, Result, StoreCounts, StoreOp, StoreRead, StoreReadResult, StoreUsage, Transaction, limits};
+use types::{
+    Cursor, Error, Extent, ObjectId, Result, StoreCounts, StoreOp, StoreRead, StoreReadResult, StoreUsage, Transaction,
+    limits,
+};
 
 use crate::{device::ReadQueue, turn::Then};
 
@@ -48,6 +51,21 @@ pub type DeviceRead = Box<dyn FnOnce(Option<&mut ReadQueue>, ReadCallback) + Sen
 /// Changes to the OSD's own small values: a key, and its value or that it goes.
 pub type ConfigChanges = Vec<(Vec<u8>, Option<Bytes>)>;
 
+/// The space that the first objects of a range take. Objects are in hash order, so these are a random sample.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct SpaceSample {
+    /// Objects, without clones.
+    pub objects: u64,
+    /// The sum of their sizes.
+    pub logical_bytes: u64,
+    /// Bytes allocated for them and for clones. A shared block counts once.
+    pub data_bytes: u64,
+    /// Bytes of omap keys and values.
+    pub omap_bytes: u64,
+    /// Whether the range has more objects.
+    pub is_partial: bool,
+}
+
 /// One partition of a store. See the module's rules for what all of them promise.
 pub trait ObjectStore: Send + Sync {
     /// Queues a transaction. The order of the calls is the order of effect.
@@ -76,6 +94,17 @@ pub trait ObjectStore: Send + Sync {
 
     /// How full the store is.
     fn usage(&self) -> Result<StoreUsage>;
+
+    /// Measures a range of objects, perhaps without the last second's changes. May wait for the disk. A store without
+    /// a device returns `None`.
+    fn measure(&self, _begin: &Cursor, _end: &Cursor) -> Result<Option<SpaceSample>> {
+        Ok(None)
+    }
+
+    /// Takes the objects in which reads have met a damaged block since the last call.
+    fn take_damaged(&self) -> Vec<ObjectId> {
+        Vec::new()
+    }
 
     /// What it did since it was opened; the twins count nothing.
     fn counts(&self) -> StoreCounts {
@@ -140,7 +169,7 @@ fn check_op(op: &StoreOp) -> Result<()> {
     }
 }
 
-fn check_range(object: &types::ObjectId, offset: u64, length: u64) -> Result<()> {
+fn check_range(object: &ObjectId, offset: u64, length: u64) -> Result<()> {
     match offset.checked_add(length) {
         Some(end) if end <= limits::OBJECT_BYTES_MAX => Ok(()),
         _ => Err(Error::invalid(format!(
@@ -150,7 +179,7 @@ fn check_range(object: &types::ObjectId, offset: u64, length: u64) -> Result<()>
     }
 }
 
-fn check_whole_units(object: &types::ObjectId, Extent { offset, length }: Extent) -> Result<()> {
+fn check_whole_units(object: &ObjectId, Extent { offset, length }: Extent) -> Result<()> {
     if offset.is_multiple_of(UNIT_BYTES) && length.is_multiple_of(UNIT_BYTES) {
         return Ok(());
     }
@@ -159,7 +188,7 @@ fn check_whole_units(object: &types::ObjectId, Extent { offset, length }: Extent
     )))
 }
 
-fn check_length(object: &types::ObjectId, what: &str, length: usize, limit: usize) -> Result<()> {
+fn check_length(object: &ObjectId, what: &str, length: usize, limit: usize) -> Result<()> {
     if length <= limit {
         return Ok(());
     }

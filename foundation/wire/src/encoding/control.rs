@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     ClientClaim, ClusterListener, CommandAnswer, CommandId, CommandRequest, ControlReply, ControlRequest,
-    FailureEvidence, MapShare, MdsBeacon, OsdBoot, OsdFailure, Secret, VolumeReport, VolumeState,
+    FailureEvidence, MapShare, MdsBeacon, OsdBoot, OsdFailure, PgSpace, Secret, SpaceReport, VolumeReport, VolumeState,
 };
 
 record!(Secret { 1 bytes });
@@ -27,6 +27,9 @@ newtype!(VolumeId);
 enumeration!(VolumeState { 1 Replay, 2 Reconnect, 3 Active, 4 Damaged, 5 Purging, 6 Purged });
 record!(VolumeReport { 1 volume, 2 state, 3 clients, 4 inodes, 5 used_bytes, 6 snapshots, 7 requests, 8 message });
 record!(MdsBeacon { 1 name, 2 address, 3 client, 4 is_stopping, 5 volumes });
+
+record!(PgSpace { 1 pg, 2 shard, 3 objects, 4 logical_bytes, 5 data_bytes, 6 omap_bytes });
+record!(SpaceReport { 1 pgs, 2 damaged_objects } check check_space_report);
 
 choice!(ControlRequest {
     1 Command(1 command),
@@ -117,4 +120,21 @@ pub fn encode_map_share(share: &MapShare) -> Bytes {
 /// The maps of these bytes, within their limits, or why not.
 pub fn decode_map_share(bytes: &[u8]) -> Result<MapShare> {
     decode("map share", bytes)
+}
+
+fn check_space_report(report: &SpaceReport) -> Result<()> {
+    if report.pgs.is_sorted_by(|one, next| (one.pg, one.shard) < (next.pg, next.shard)) {
+        return Ok(());
+    }
+    Err(Error::invalid("the PGs of a space report are not in ascending order"))
+}
+
+/// Encodes the input of [`SpaceReport::COMMAND`].
+pub fn encode_space_report(report: &SpaceReport) -> Bytes {
+    encode(report)
+}
+
+/// Decodes the input of [`SpaceReport::COMMAND`].
+pub fn decode_space_report(bytes: &[u8]) -> Result<SpaceReport> {
+    decode("space report", bytes)
 }

@@ -328,3 +328,16 @@ fn a_message_of_a_newer_format_says_what_it_needs() {
     let error = decode_message(77, &encoded.body, Bytes::new()).expect_err("no such kind");
     assert!(error.message.contains("kind 77"), "{error}");
 }
+
+#[test]
+fn a_space_report_has_fixed_bytes_and_ascending_pgs() {
+    let id = types::ShardedPgId { pg: types::PgId { pool: types::PoolId(3), seed: 9 }, shard: types::ShardId::at(2) };
+    let (mut report, mut space) = (wire::SpaceReport::default(), wire::PgSpace::new(id));
+    (space.objects, space.logical_bytes, space.data_bytes, space.omap_bytes) = (1, 2, 3, 4);
+    (report.pgs, report.damaged_objects) = (vec![space], vec![(types::OsdId(5), 11)]);
+    let bytes = wire::encode_space_report(&report);
+    compare_golden("space.txt", &[("report".to_owned(), hexadecimal(&bytes))]);
+    assert_eq!(wire::decode_space_report(&bytes).as_ref(), Ok(&report));
+    report.pgs.push(space);
+    assert!(wire::decode_space_report(&wire::encode_space_report(&report)).is_err());
+}

@@ -76,7 +76,7 @@ function Changes({ pool }: { pool: Pool }): JSX.Element {
         title={`Delete pool ${pool.name}`}
         danger
         fields={[{ name: "pool2", label: "Type the pool's name to confirm" }]}
-        effect={() => `${count(pool.objects)} objects with ${bytes(pool.stored)} will be destroyed. This cannot be undone.`}
+        effect={() => `${count(pool.objects)} objects will be destroyed, with their snapshots and omap data. They use ${bytes(pool.used)} of raw space. This cannot be undone.`}
         apply={destroy}
       />
     </>

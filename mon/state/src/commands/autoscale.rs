@@ -25,7 +25,7 @@ fn row(view: &View<'_>, proposal: &Proposal) -> Option<Value> {
         "crush_root_id": proposal.root,
         "pg_autoscale_mode": wishes.mode.name(),
         "bias": decimal_of(wishes.bias_permille, 1000),
-        "logical_used": proposal.stored_bytes,
+        "logical_used": super::df::pool_sums(view).get(&pool.id).map_or(0, |(_, bytes)| *bytes),
         "target_bytes": wishes.target_bytes,
         "raw_used_rate": decimal_of(pool.size.into(), pool.data_shards().into()),
         "subtree_capacity": proposal.capacity_bytes,

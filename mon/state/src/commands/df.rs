@@ -72,15 +72,28 @@ pub(crate) fn pool_sums(view: &View<'_>) -> BTreeMap<PoolId, (u64, u64)> {
 
 /// The raw bytes that a pool uses, and the bytes of user data that it can still take.
 ///
-/// PGs report logical sizes, which include holes, so the use is limited to what all OSDs have allocated.
+/// Until the pool is measured, its use is its logical size, limited to what all OSDs have allocated.
 pub(super) fn pool_space(
-    map: &map::ClusterMap,
+    view: &View<'_>,
     pool: &map::Pool,
     stored: u64,
     usages: &BTreeMap<OsdId, StoreUsage>,
 ) -> (u64, u64) {
     let allocated = usages.values().map(|usage| usage.used_bytes + usage.metadata_bytes).sum();
-    (pool.raw_bytes(stored).min(allocated), map::available_bytes(map, pool, usages))
+    let used =
+        view.memory.space.pool_bytes(pool.id, pool.pg_num).unwrap_or_else(|| pool.raw_bytes(stored).min(allocated));
+    (used, map::available_bytes(view.map, pool, usages))
+}
+
+/// Each pool's objects and allocated bytes, without redundancy. Until a pool is measured, its logical size stands in.
+pub(crate) fn allocated_sums(view: &View<'_>) -> BTreeMap<PoolId, (u64, u64)> {
+    let mut sums = pool_sums(view);
+    for pool in view.map.pools.values() {
+        if let Some(raw) = view.memory.space.pool_bytes(pool.id, pool.pg_num) {
+            sums.entry(pool.id).or_default().1 = pool.stored_bytes(raw);
+        }
+    }
+    sums
 }
 
 pub(super) fn df(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
@@ -92,7 +105,7 @@ pub(super) fn df(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer
         .iter()
         .map(|(id, pool)| {
             let (objects, stored) = sums.get(id).copied().unwrap_or_default();
-            let (raw, max_avail) = pool_space(map, pool, stored, &usages);
+            let (raw, max_avail) = pool_space(view, pool, stored, &usages);
             json!({
                 "name": pool.name,
                 "id": id,

@@ -88,6 +88,7 @@ pub(crate) const CODES: &[&str] = &[
     "OSD_NEARFULL",
     "OSD_SCRUB_ERRORS",
     "OSD_SLOW_DEVICE",
+    "OSD_TOO_MANY_REPAIRS",
     "OSD_UPGRADE_FINISHED",
     "PG_AVAILABILITY",
     "PG_BACKFILL_FULL",

@@ -1,4 +1,4 @@
-//! Health checks about running out of space, of PG capacity, or of time for scrubs.
+//! Health checks about running out of space, of PG capacity, or of time for scrubs, and about failing devices.
 
 use std::collections::BTreeSet;
 
@@ -18,12 +18,16 @@ const MON_FREE_BYTES_LOW: u64 = 512 << 20;
 /// Free bytes on a monitor's disk below which health is an error.
 const MON_FREE_BYTES_CRITICAL: u64 = 192 << 20;
 
+/// Ceph's `mon_osd_warn_num_repaired`.
+const DAMAGED_OBJECTS_MAX: u64 = 10;
+
 pub(super) fn checks(view: &View<'_>) -> impl Iterator<Item = Option<Check>> {
     let digest = view.fresh_digest();
     [
         mon_disk(view, "MON_DISK_LOW", Severity::Warning, MON_FREE_BYTES_LOW),
         mon_disk(view, "MON_DISK_CRIT", Severity::Error, MON_FREE_BYTES_CRITICAL),
         too_many_pgs(view),
+        too_many_repairs(view),
         pg_check(view, "PG_BACKFILL_FULL", Severity::Warning, "Low space is blocking backfill", |state| {
             state.contains(PgStateFlags::BACKFILL_TOOFULL)
         }),
@@ -59,6 +63,25 @@ fn too_many_pgs(view: &View<'_>) -> Option<Check> {
     let summary = format!("too many PGs per OSD ({per_osd} > max {limit})");
     let advice = "add OSDs, lower pg_num of large pools, or raise mon_max_pg_per_osd".to_owned();
     (per_osd > limit).then(|| Check::new("TOO_MANY_PGS", Severity::Warning, summary, vec![advice]))
+}
+
+fn too_many_repairs(view: &View<'_>) -> Option<Check> {
+    let failing = view
+        .memory
+        .space
+        .damaged_objects
+        .iter()
+        .filter(|(osd, count)| *count > DAMAGED_OBJECTS_MAX && view.map.is_up(*osd));
+    let detail: Vec<String> = failing
+        .map(|(osd, count)| {
+            format!(
+                "osd.{osd} had damaged blocks in {count} objects; replace its device, or reset the count with \
+                 `ika tell osd.{osd} clear_shards_repaired`"
+            )
+        })
+        .collect();
+    let summary = format!("too many repaired reads on {} OSDs", detail.len());
+    (!detail.is_empty()).then(|| Check::new("OSD_TOO_MANY_REPAIRS", Severity::Warning, summary, detail))
 }
 
 /// The OSDs that are in and at least this full.

@@ -264,7 +264,16 @@ fn rows<'m>(view: &View<'_>, pools: impl Iterator<Item = &'m Pool>) -> Vec<Value
     for pool in pools {
         for seed in 0..pool.pg_num.min(limits::POOL_PG_NUM_MAX) {
             let pg = PgId { pool: pool.id, seed };
-            rows.push(pg_json(pg, &placer.place(pg), reported.get(&pg).copied(), otherwise));
+            let mut row = pg_json(pg, &placer.place(pg), reported.get(&pg).copied(), otherwise);
+            if let Some(space) = view.fresh_digest().and(view.memory.space.get(pg.into())) {
+                let sum = &mut row["stat_sum"];
+                if sum.is_null() {
+                    *sum = json!({ "num_bytes": space.logical_bytes, "num_objects": space.objects });
+                }
+                sum["bytes_used"] = json!(space.data_bytes.saturating_add(space.omap_bytes));
+                sum["omap_bytes_used"] = json!(space.omap_bytes);
+            }
+            rows.push(row);
         }
     }
     rows

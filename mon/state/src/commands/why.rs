@@ -85,6 +85,7 @@ pub(crate) const MEANINGS: &[(&str, &str, &str)] = &[
     ("OSD_NEARFULL", "these OSDs will soon be full; add capacity or delete data", "ika osd df"),
     ("OSD_SCRUB_ERRORS", "the replicas of some objects differ", "ika pg ls inconsistent"),
     ("OSD_SLOW_DEVICE", "a device is much slower than the other devices of its class", "ika osd perf"),
+    ("OSD_TOO_MANY_REPAIRS", "the device keeps returning damaged data and may fail", "ika osd out ID"),
     ("OSD_UPGRADE_FINISHED", "new formats stay disabled until the upgrade gate is raised", "ika versions"),
     ("PG_AVAILABILITY", "client I/O to these PGs is blocked", "ika pg dump_stuck inactive"),
     ("PG_BACKFILL_FULL", "backfill waits for space on its targets; add capacity or delete data", "ika osd df"),

@@ -60,6 +60,15 @@ impl Leader {
         }
         admitted?;
         match &work.request {
+            ControlRequest::Command(command) if command.prefix == wire::SpaceReport::COMMAND => {
+                let active =
+                    map.managers.active.as_ref().map(|active| EntityName::new(EntityKind::Mgr, active.name.clone()));
+                if active.as_ref() != Some(&work.asker) {
+                    return Err(Error::denied(format!("{} is not the active manager", work.asker)));
+                }
+                memory.space = wire::decode_space_report(&command.input)?.into();
+                Ok(Verdict::Now(ControlReply::Done))
+            }
             ControlRequest::Command(command) => self.judge_command(now, state, work, command),
             ControlRequest::NewClient(_) => {
                 state.check_map_access(&work.asker)?;

@@ -276,7 +276,7 @@ pub(crate) fn proposals(view: &View<'_>) -> Option<Vec<Proposal>> {
     let digest = view.fresh_digest()?;
     let is_whole = digest.pg_states.iter().all(|(state, _)| state.contains(PgStateFlags::ACTIVE));
     let (wanted, least) = (view.settings.pgs_per_osd_wanted(), view.settings.pool_default_pg_num());
-    is_whole.then(|| propose(view.map.map(), &df::pool_sums(view), &df::usages(view), wanted, least))
+    is_whole.then(|| propose(view.map.map(), &df::allocated_sums(view), &df::usages(view), wanted, least))
 }
 
 /// Gives pools the number that is proposed, where an operator leaves that to the monitors. Called when figures are of the present

@@ -74,6 +74,7 @@ pub(crate) fn plan_managers(now: Time, settings: &Settings, memory: &mut Memory,
     let after = managers.active.as_ref().map(|active| (active.name.clone(), active.nonce));
     if before != after {
         memory.digest = None;
+        memory.space = Arc::default();
         match &active_name {
             Some(name) => draft.log(LogLevel::Info, format!("mgr.{name} is active")),
             None => draft.log(LogLevel::Warning, "no manager is active"),

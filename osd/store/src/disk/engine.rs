@@ -564,6 +564,7 @@ impl Beginning {
             superblock_writes: self.superblock_writes,
             group_count: 0,
             record_count: 0,
+            damaged: Vec::new(),
         }
     }
 }

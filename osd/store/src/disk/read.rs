@@ -42,6 +42,9 @@ const QUEUED_UNITS_MAX: usize = 16;
 /// Nor is a smaller read left unchecked.
 const CHECKSUMMED_UNITS_MIN: usize = 32;
 
+/// Damaged objects that are remembered between two calls of `take_damaged`.
+const DAMAGED_OBJECTS_MAX: usize = 256;
+
 /// Whether what is remembered of earlier reads may answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Memory {
@@ -359,7 +362,13 @@ impl Engine {
             }
             match self.fetch(object, &found, memory) {
                 Ok(bytes) => return Ok(Answer::Found(StoreReadResult::Data(bytes))),
-                Err(error) if self.state().changes_of(object) == found.changes => return Err(error),
+                Err(error) if self.state().changes_of(object) == found.changes => {
+                    let damaged = &mut self.state().damaged;
+                    if damaged.len() < DAMAGED_OBJECTS_MAX && !damaged.contains(object) {
+                        damaged.push(object.clone());
+                    }
+                    return Err(error);
+                }
                 Err(_) => {}
             }
         }

@@ -193,6 +193,8 @@ pub(crate) struct State {
     /// Groups and records made durable since the store was opened.
     pub group_count: u64,
     pub record_count: u64,
+    /// Objects in which reads have met a damaged block, until the OSD takes them.
+    pub damaged: Vec<ObjectId>,
 }
 
 impl State {

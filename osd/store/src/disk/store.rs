@@ -11,7 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use types::{Error, Result, StoreCounts, StoreRead, StoreReadResult, StoreUsage, Transaction};
+use types::{Cursor, Error, ObjectId, Result, StoreCounts, StoreRead, StoreReadResult, StoreUsage, Transaction};
 
 use super::{
     checkpoint::Scope,
@@ -28,7 +28,7 @@ use crate::{
     clock::now,
     device::{AlignedBuffer, BlockDevice, DEVICE_ALIGNMENT, DeviceProfile, open_device},
     key_value::{KeyValue, RocksKeyValue},
-    object_store::{CommitCallback, ConfigChanges, ObjectStore, TryRead},
+    object_store::{CommitCallback, ConfigChanges, ObjectStore, SpaceSample, TryRead},
     turn::Then,
 };
 
@@ -381,6 +381,15 @@ impl ObjectStore for DiskStore {
     fn usage(&self) -> Result<StoreUsage> {
         self.engine.check_open()?;
         self.engine.usage()
+    }
+
+    fn measure(&self, begin: &Cursor, end: &Cursor) -> Result<Option<SpaceSample>> {
+        self.engine.check_open()?;
+        super::space::measure(&*self.engine.keys.view(), begin, end).map(Some)
+    }
+
+    fn take_damaged(&self) -> Vec<ObjectId> {
+        std::mem::take(&mut self.engine.state().damaged)
     }
 
     fn counts(&self) -> StoreCounts {

@@ -115,7 +115,7 @@ pub(crate) fn status(view: &View<'_>, arguments: &Arguments) -> Result<CommandAn
         }
         let describe_pool = |(id, kind): (&PoolId, &str)| {
             let stored = sums.get(id).map_or(0, |(_, stored)| *stored);
-            let (used, avail) = map.pools.get(id).map_or((0, 0), |pool| df::pool_space(map, pool, stored, &usages));
+            let (used, avail) = map.pools.get(id).map_or((0, 0), |pool| df::pool_space(view, pool, stored, &usages));
             json!({ "fs": entry.name, "id": id, "name": pool_name(map, *id), "type": kind, "used": used, "avail": avail })
         };
         let data = entry.data_pools.iter().map(|id| (id, "data"));

@@ -1,0 +1,43 @@
+//! Combines the OSDs' measurements into the allocated space of each PG (decision 0350).
+
+use map::{ClusterMap, HOLE};
+use types::{OsdId, PgId, ShardId, ShardedPgId};
+use wire::{PgSpace, SpaceReport};
+
+use super::Collector;
+
+impl Collector {
+    pub(crate) fn note_space(&mut self, osd: OsdId, mut report: SpaceReport) {
+        report.damaged_objects.retain(|(subject, _)| *subject == osd);
+        self.space.insert(osd, report);
+    }
+
+    /// The mean space of the PG's acting replicas or shards, and their number.
+    pub(super) fn mean_space(&self, map: &ClusterMap, pg: PgId) -> Option<(PgSpace, u64)> {
+        let (statistics, is_sharded) = (&self.pgs.get(&pg)?.1.what, map.pools.get(&pg.pool)?.erasure().is_some());
+        let acting = statistics.acting.iter().enumerate().filter(|(_, osd)| **osd != HOLE);
+        let measured = acting.clone().filter_map(|(position, osd)| {
+            let shard = if is_sharded { ShardId::at(position) } else { ShardId::WHOLE };
+            self.space.get(osd)?.get(ShardedPgId { pg, shard })
+        });
+        let (count, data, omap) = measured.fold((0, 0_u64, 0_u64), |(count, data, omap), one| {
+            (count + 1, data.saturating_add(one.data_bytes), omap.saturating_add(one.omap_bytes))
+        });
+        let mut mean = PgSpace::new(pg.into());
+        (mean.objects, mean.logical_bytes) = (statistics.objects, statistics.bytes);
+        (mean.data_bytes, mean.omap_bytes) = (data.checked_div(count)?, omap.checked_div(count)?);
+        Some((mean, acting.count() as u64))
+    }
+
+    /// The report for the monitors.
+    pub(super) fn space_report(&self, map: &ClusterMap) -> SpaceReport {
+        let mut report = SpaceReport::default();
+        for (mut space, count) in map.pgs().filter_map(|pg| self.mean_space(map, pg)) {
+            (space.data_bytes, space.omap_bytes) =
+                (space.data_bytes.saturating_mul(count), space.omap_bytes.saturating_mul(count));
+            report.pgs.push(space);
+        }
+        report.damaged_objects.extend(self.space.values().filter_map(|report| report.damaged_objects.first()));
+        report
+    }
+}

@@ -1,0 +1,147 @@
+//! Measures the space of this OSD's PGs in the background, and reports it to the manager (decision 0350).
+
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
+
+use osd_state::Osd;
+use store::{ObjectStore, SpaceSample};
+use telemetry::clock::{boot_clock_now, instant_of};
+use types::{Epoch, Error, OsdId, PgRange, Release, Result, ShardedPgId, Time};
+use wire::{PgInfo, PgSpace, SpaceReport};
+
+use crate::{admin::Window, damage, monitors::Monitors};
+
+const ROUND_INTERVAL: Duration = Duration::from_secs(2);
+/// On average, measuring takes one part in this many of the time.
+const TIME_SHARE: u32 = 100;
+/// Unused time is saved for this long, so that a small OSD is measured at once.
+const SAVED_MAX: Duration = Duration::from_secs(300);
+
+/// A replica or shard at one moment. While this stays the same, its data is unlikely to change.
+#[derive(Clone, PartialEq)]
+struct Replica {
+    range: PgRange,
+    interval: Epoch,
+    info: PgInfo,
+}
+
+struct Measured {
+    replica: Replica,
+    sample: Option<SpaceSample>,
+    /// Passes over all PGs that have found the replica in this state.
+    passes: u64,
+}
+
+type Replicas = BTreeMap<ShardedPgId, Replica>;
+
+#[derive(Default)]
+struct Meter {
+    measured: BTreeMap<ShardedPgId, Measured>,
+    /// The PGs that remain in this pass.
+    pass: Vec<ShardedPgId>,
+    /// The time spent, multiplied by [`TIME_SHARE`], is paid off at this moment.
+    paid_at: Time,
+}
+
+impl Meter {
+    /// Continues the pass until it ends or its time is used up. Blocks.
+    fn advance(&mut self, store: &dyn ObjectStore, replicas: &Replicas) {
+        self.measured.retain(|id, known| replicas.get(id).is_some_and(|replica| replica.range == known.replica.range));
+        if self.pass.is_empty() {
+            self.pass.extend(replicas.keys());
+        }
+        while self.paid_at < boot_clock_now() + SAVED_MAX
+            && let Some(id) = self.pass.pop()
+        {
+            let Some(replica) = replicas.get(&id) else { continue };
+            let known = self.measured.entry(id).or_insert_with(|| Measured {
+                replica: replica.clone(),
+                sample: None,
+                passes: 0,
+            });
+            if known.replica != *replica {
+                (known.replica, known.passes) = (replica.clone(), 0);
+            }
+            known.passes += 1;
+            // The database lags behind the PG info, so an unchanged replica is measured again, ever more rarely.
+            if known.passes.is_power_of_two() {
+                let begun = boot_clock_now();
+                match store.measure(&replica.range.begin(), &replica.range.end()) {
+                    Ok(sample) => known.sample = sample,
+                    Err(error) => tracing::warn!(pg = %id, %error, "cannot measure the space of a PG"),
+                }
+                self.paid_at = self.paid_at.max(begun) + boot_clock_now().since(begun) * TIME_SHARE;
+            }
+        }
+    }
+
+    fn report(&mut self, store: &dyn ObjectStore, whoami: OsdId, replicas: &Replicas) -> Result<SpaceReport> {
+        self.advance(store, replicas);
+        let mut report = SpaceReport::default();
+        report.pgs.extend(
+            self.measured.iter().filter_map(|(id, known)| Some(estimate(*id, known.sample?, &replicas[id].info))),
+        );
+        let damaged = damage::count(store)?;
+        report.damaged_objects.extend((damaged > 0).then_some((whoami, damaged)));
+        Ok(report)
+    }
+}
+
+/// Scales a partial sample by the PG's exact logical size. That has no sampling error if all objects are dense.
+fn estimate(id: ShardedPgId, sample: SpaceSample, info: &PgInfo) -> PgSpace {
+    let scale = |bytes: u64, whole: u64, part: u64| {
+        let scaled = (u128::from(bytes) * u128::from(whole)).checked_div(part.into()).filter(|_| sample.is_partial);
+        scaled.and_then(|scaled| u64::try_from(scaled).ok()).unwrap_or(bytes)
+    };
+    let mut space = PgSpace::new(id);
+    (space.objects, space.logical_bytes) = (info.objects, info.bytes);
+    space.data_bytes = scale(sample.data_bytes, info.bytes, sample.logical_bytes);
+    space.omap_bytes = scale(sample.omap_bytes, info.objects, sample.objects);
+    space
+}
+
+/// The active manager and the replicas to report; `None` below the upgrade gate.
+fn list_replicas(osd: &Osd) -> Option<(SocketAddr, Replicas)> {
+    let map = osd.map().filter(|map| map.daemons_support(Release::FOURTH))?;
+    let replicas = osd.pgs().filter(|pg| !pg.is_being_removed()).filter_map(|pg| {
+        let pool = map.pools.get(&pg.id().pool).filter(|pool| pg.id().seed < pool.pg_num)?;
+        let range = PgRange::of(pg.sharded_id().stored(), pool.pg_num);
+        Some((pg.sharded_id(), Replica { range, interval: pg.interval(), info: pg.info().clone() }))
+    });
+    Some((map.managers.active.as_ref()?.address, replicas.collect()))
+}
+
+/// Reports until the task is aborted.
+pub(crate) async fn report_space(whoami: OsdId, store: Arc<dyn ObjectStore>, window: Window, monitors: Monitors) {
+    let mut meter = Meter::default();
+    loop {
+        tokio::time::sleep_until(instant_of(boot_clock_now().next_beat(ROUND_INTERVAL)).into()).await;
+        let Some((manager, replicas)) = window.inspect(list_replicas).await.flatten() else { continue };
+        let store = Arc::clone(&store);
+        let round = tokio::task::spawn_blocking(move || (meter.report(&*store, whoami, &replicas), meter));
+        let report;
+        (report, meter) =
+            round.await.unwrap_or_else(|error| (Err(Error::internal(error.to_string())), Meter::default()));
+        match report {
+            Ok(report) => monitors.report(manager, report.to_request()),
+            Err(error) => tracing::warn!(%error, "cannot report the space of the PGs"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::{PgId, PoolId};
+
+    use super::*;
+
+    #[test]
+    fn only_a_partial_sample_is_scaled() {
+        let pg = PgId { pool: PoolId(1), seed: 0 };
+        let info = PgInfo { objects: 30, bytes: 4000, ..PgInfo::empty(pg) };
+        for (is_partial, expected) in [(false, (100, 7)), (true, (400, 21))] {
+            let sample = SpaceSample { objects: 10, logical_bytes: 1000, data_bytes: 100, omap_bytes: 7, is_partial };
+            let space = estimate(pg.into(), sample, &info);
+            assert_eq!((space.data_bytes, space.omap_bytes), expected);
+        }
+    }
+}
