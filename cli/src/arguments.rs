@@ -105,6 +105,8 @@ pub(crate) enum Command {
     Health(Words),
     /// Diagnose problems and suggest fixes: `why`, `why slow`, `why osd 3`, `why pg 3.1f`, `why object demo/name`, …
     Why(Words),
+    /// List the S3 keys, images and files that damaged or lost objects and PGs affect
+    Affected(crate::affected::AffectedArguments),
     /// Show the space usage of the cluster and its pools
     Df(Words),
     /// Manage OSDs and pools: `osd tree`, `osd df`, `osd out 3`, `osd pool create demo`, `osd verify`, …

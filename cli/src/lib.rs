@@ -21,6 +21,7 @@
 //! Owns: the command line, the text that humans read, transfers between files and objects, the benchmark. Does not
 //! know: which monitor commands exist (the monitors' table validates them), how anything travels.
 
+mod affected;
 mod arguments;
 mod console;
 mod daemon;

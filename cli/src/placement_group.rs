@@ -9,7 +9,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::{Value, json};
 use types::{ObjectId, OsdId, PgId, SnapshotId};
 
-use crate::console::Console;
+use crate::{affected::causes, console::Console};
 
 /// Placement groups that are asked at once.
 const GROUPS_AT_ONCE: usize = 8;
@@ -197,7 +197,16 @@ pub(crate) async fn carry_out(cluster: &Cluster, command: PgCommand, console: Co
             console.json(&json!(names.collect::<Vec<String>>()))
         }
         PgCommand::MarkUnfoundLost(pg, fate) => {
+            let unfound = causes::query(cluster, pg).await?.unfound;
             let count = cluster.mark_unfound_lost(pg, fate).await?;
+            if let Err(error) = causes::record_lost(cluster, pg, &unfound).await {
+                console.remark(&format!("cannot record the lost objects for `ika affected`: {error}"));
+            } else if count > unfound.len() as u64 {
+                console.remark(&format!(
+                    "only {} names were recorded; `ika affected --pg {pg}` covers the others",
+                    unfound.len()
+                ));
+            }
             let what = match fate {
                 UnfoundAction::Revert => "were reverted to an older version, or removed if none existed",
                 UnfoundAction::Delete => "were removed",

@@ -74,6 +74,9 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
                 Command::Fs(command) => in_cluster(&arguments.global, async |cluster, console| {
                     crate::fs::execute(&cluster, command, arguments.global.timeout, console).await
                 }),
+                Command::Affected(command) => in_cluster(&arguments.global, async |cluster, console| {
+                    crate::affected::execute(&cluster, &command, arguments.global.timeout, console).await
+                }),
                 Command::S3(s3) => in_cluster(&arguments.global, async |cluster, console| {
                     s3_gateway::carry_out(cluster, s3, console).await.map(|()| ExitCode::SUCCESS)
                 }),

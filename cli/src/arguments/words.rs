@@ -77,7 +77,7 @@ pub(crate) fn understand(arguments: &[String]) -> Result<Meaning, String> {
         }
         let first = command.words.first().map(String::as_str);
         let is_of_pg = first == Some("object") && arguments.iter().any(|word| word.starts_with("list-inconsistent"));
-        if matches!(first, Some("object" | "image" | "rbd" | "s3" | "dashboard" | "help")) && !is_of_pg {
+        if matches!(first, Some("object" | "image" | "rbd" | "s3" | "dashboard" | "affected" | "help")) && !is_of_pg {
             return Ok(Meaning::Own);
         }
         if command.words == ["-s"] {

@@ -3,5 +3,6 @@
 mod attributes;
 mod directories;
 mod files;
+mod layout;
 mod locks;
 mod names;

@@ -64,6 +64,11 @@ impl<T: Transport> Objects<T> {
 }
 
 impl<T: Transport> ExtendedIndex<T> {
+    /// The name of the object that stores a leaf.
+    pub fn leaf_object(&self, leaf: LeafId) -> String {
+        self.0.objects.leaf_name(leaf)
+    }
+
     /// Extends an open index.
     pub fn new(mut index: Index<T>) -> Self {
         index.objects.is_extended = true;

@@ -8,6 +8,7 @@
 //! [`PIECES_IN_FLIGHT`] outstanding. So a partly written blob has no piece after that many missing ones.
 
 mod download;
+mod layout;
 
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 

@@ -1,6 +1,7 @@
 //! What operators do with a cluster's S3: users, keys, a look at buckets, garbage.
 
 mod buckets;
+pub(crate) mod layout;
 mod storage;
 
 use std::time::Duration;

@@ -45,6 +45,7 @@ mod user_client;
 mod website;
 
 pub use access::administration::Holder;
+pub use administration::layout::StoredVersion;
 pub use administration::{Administration, BucketUsage, Collection, SharedOptions};
 pub use gateway::{REGION_DEFAULT, Settings};
 pub use import::{ImportOptions, ImportSource, Imported};

@@ -78,6 +78,11 @@ impl Session<'_> {
         child.wait_with_output().with_context(|| format!("wait for ika {line}"))
     }
 
+    fn are_sizes_known(&self) -> Result<bool> {
+        let listing: Value = serde_json::from_slice(&self.run("pg ls -f json", "")?.stdout)?;
+        Ok(listing["pg_stats"].as_array().into_iter().flatten().all(|pg| pg["stat_sum"]["bytes_used"].is_u64()))
+    }
+
     fn rest(&self) -> Result<()> {
         let deadline = Instant::now() + REST_MAX;
         loop {
@@ -91,7 +96,12 @@ impl Session<'_> {
             let rates = ["read_op_per_sec", "write_op_per_sec", "read_bytes_sec", "write_bytes_sec"];
             // The statistics may still describe the previous session's pools. `ok-to-stop` says yes only with current ones.
             let is_current = || self.run("osd ok-to-stop 0", "").map(|output| output.status.success());
-            if health == "HEALTH_OK" && is_clean && !rates.into_iter().any(moves) && is_current()? {
+            if health == "HEALTH_OK"
+                && is_clean
+                && !rates.into_iter().any(moves)
+                && is_current()?
+                && self.are_sizes_known()?
+            {
                 return Ok(());
             }
             ensure!(Instant::now() < deadline, "the cluster does not rest: {status}");

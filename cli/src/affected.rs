@@ -1,0 +1,135 @@
+//! `ika affected`: the S3 keys, images and files whose data is in damaged or lost objects and PGs.
+//!
+//! A PG that is down cannot be listed. So each service walks its own metadata, computes the names of its objects, and
+//! tests them against the causes. Metadata that cannot be read is reported, and the search continues.
+
+pub(crate) mod causes;
+mod files;
+mod images;
+mod keys;
+
+use std::{fmt::Display, ops::Range, process::ExitCode, time::Duration};
+
+use client::{Cluster, Error, Result};
+use serde::Serialize;
+use serde_json::json;
+use telemetry::clock::{boot_clock_now, instant_of};
+use types::PgId;
+
+use self::causes::Causes;
+use crate::{console::Console, figures};
+
+/// How long one request may take unless `--timeout` is given. A request to an inactive PG never ends.
+const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
+/// Requests in flight, so that their time-outs overlap.
+const REQUESTS_AT_ONCE: usize = 16;
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Without --pg and --object, the causes are all damaged, unfound and lost objects and all inactive PGs.\n\
+--timeout limits each request [default: 10]. The exit code is 1 if some metadata could not be searched."
+)]
+pub(crate) struct AffectedArguments {
+    /// Assume that this PG is lost; repeatable
+    #[arg(long, value_name = "PGID")]
+    pg: Vec<PgId>,
+    /// Assume that this object is lost; repeatable
+    #[arg(long, value_name = "POOL/NAME")]
+    object: Vec<String>,
+    /// Match --object only in this namespace [default: in every namespace]
+    #[arg(long, short = 'N', requires = "object")]
+    namespace: Option<String>,
+    /// Forget the objects that `pg mark_unfound_lost` has recorded
+    #[arg(long, conflicts_with_all = ["pg", "object"])]
+    forget_lost: bool,
+}
+
+/// What the causes affect in one key, image or file.
+#[derive(Debug, Default, Serialize)]
+struct Damage {
+    /// Whether metadata is affected, and with it perhaps all of the data.
+    metadata: bool,
+    /// Byte ranges of an image or file, in whole objects.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    ranges: Vec<Range<u64>>,
+}
+
+impl Damage {
+    const METADATA: Self = Self { metadata: true, ranges: Vec::new() };
+
+    fn describe(&self) -> String {
+        match &self.ranges[..] {
+            _ if self.metadata => "metadata".to_owned(),
+            [] => "data".to_owned(),
+            [only] => format!("bytes {} to {}", only.start, only.end),
+            ranges => format!(
+                "{} in {} ranges",
+                figures::bytes(ranges.iter().map(|range| range.end - range.start).sum()),
+                ranges.len()
+            ),
+        }
+    }
+}
+
+/// What could not be searched, and why.
+#[derive(Debug, Default)]
+struct Gaps(std::cell::RefCell<Vec<String>>);
+
+impl Gaps {
+    fn note<T>(&self, subject: impl Display, result: Result<T>) -> Option<T> {
+        result.inspect_err(|error| self.0.borrow_mut().push(format!("{subject}: {error}"))).ok()
+    }
+}
+
+struct Search {
+    cluster: Cluster,
+    causes: Causes,
+    timeout: Duration,
+    gaps: Gaps,
+}
+
+impl Search {
+    /// Runs a request within the time-out, and records its failure.
+    async fn attempt<T>(&self, subject: impl Display, request: impl Future<Output = Result<T>>) -> Option<T> {
+        let result = tokio::time::timeout_at(instant_of(boot_clock_now() + self.timeout).into(), request).await;
+        self.gaps
+            .note(subject, result.unwrap_or_else(|_| Err(Error::retry(format!("no reply within {:?}", self.timeout)))))
+    }
+}
+
+pub(crate) async fn execute(
+    cluster: &Cluster,
+    arguments: &AffectedArguments,
+    timeout: Option<Duration>,
+    console: Console,
+) -> Result<ExitCode> {
+    if arguments.forget_lost {
+        return causes::forget_lost(cluster).await.map(|()| ExitCode::SUCCESS);
+    }
+    let (timeout, gaps) = (timeout.unwrap_or(TIMEOUT_DEFAULT), Gaps::default());
+    let cluster = cluster.with_timeouts(Some(timeout), Some(timeout));
+    let causes = Causes::find(&cluster, arguments, &gaps).await?;
+    let search = Search { cluster, causes, timeout, gaps };
+    let (keys, images, files) = if search.causes.is_empty() {
+        Default::default()
+    } else {
+        tokio::join!(keys::find(&search), images::find(&search), files::find(&search))
+    };
+    let gaps = search.gaps.0.take();
+    let plain = || {
+        let mut lines = search.causes.lines();
+        lines.extend(
+            keys.iter()
+                .map(ToString::to_string)
+                .chain(images.iter().map(ToString::to_string))
+                .chain(files.iter().map(ToString::to_string)),
+        );
+        if keys.is_empty() && images.is_empty() && files.is_empty() && gaps.is_empty() {
+            lines.push("no S3 key, image or file is affected".to_owned());
+        }
+        lines.extend(gaps.iter().map(|gap| format!("not searched: {gap}")));
+        lines.join("\n")
+    };
+    console.show(plain, || json!({ "causes": search.causes.to_json(), "keys": keys, "images": images, "files": files, "not_searched": gaps }))?;
+    Ok(if gaps.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}

@@ -1,0 +1,214 @@
+//! The damaged, unfound and lost objects and the inactive PGs.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use client::{Cluster, CommandArguments, Error, Result};
+use futures::{StreamExt, stream};
+use map::PublishedMap;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use types::{ObjectName, PgId, PoolId};
+
+use super::{AffectedArguments, Gaps, REQUESTS_AT_ONCE};
+
+/// The monitors' keys `lost-objects/PGID/TIME.N` hold JSON lists of [`Name`].
+const LOST_PREFIX: &str = "lost-objects/";
+/// The services' object names are short enough that this many fit one value of 64 KiB.
+const LOST_PER_KEY: usize = 100;
+
+/// An object's name as `pg query` shows it, with ASCII escapes. Without a namespace it stands for every namespace.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Name {
+    name: String,
+    nspace: Option<String>,
+}
+
+fn escaped(text: impl AsRef<[u8]>) -> String {
+    text.as_ref().escape_ascii().to_string()
+}
+
+impl From<&ObjectName> for Name {
+    fn from(name: &ObjectName) -> Self {
+        Self { name: escaped(&name.name), nspace: Some(escaped(&name.namespace)) }
+    }
+}
+
+/// PGs and objects, each with its state.
+pub(super) struct Causes {
+    pub map: Arc<PublishedMap>,
+    pgs: BTreeMap<PgId, String>,
+    objects: BTreeMap<PoolId, BTreeMap<Name, &'static str>>,
+}
+
+impl Causes {
+    /// The causes that the arguments name, or else those that the cluster has.
+    pub async fn find(cluster: &Cluster, arguments: &AffectedArguments, gaps: &Gaps) -> Result<Self> {
+        let mut causes = Self { map: cluster.refresh_map().await?, pgs: BTreeMap::new(), objects: BTreeMap::new() };
+        for pg in &arguments.pg {
+            if causes.map.pools.get(&pg.pool).is_none_or(|pool| pg.seed >= pool.pg_num) {
+                return Err(Error::not_found(format!("pg {pg} does not exist")));
+            }
+            causes.pgs.insert(*pg, "given".to_owned());
+        }
+        for object in &arguments.object {
+            let parts = object.split_once('/').filter(|(_, name)| !name.is_empty());
+            let (pool, name) =
+                parts.ok_or_else(|| Error::invalid(format!("invalid object `{object}`: expected POOL/NAME")))?;
+            let name = Name { name: escaped(name), nspace: arguments.namespace.as_ref().map(escaped) };
+            causes.add(cluster.pool(pool).await?.id(), vec![name], "given");
+        }
+        if causes.is_empty() {
+            gaps.note("the record of lost objects", causes.add_lost(cluster).await);
+            causes.add_reported(cluster, gaps).await?;
+        }
+        Ok(causes)
+    }
+
+    fn add(&mut self, pool: PoolId, names: Vec<Name>, state: &'static str) {
+        if !names.is_empty() && self.map.pools.contains_key(&pool) {
+            self.objects.entry(pool).or_default().extend(names.into_iter().map(|name| (name, state)));
+        }
+    }
+
+    async fn add_lost(&mut self, cluster: &Cluster) -> Result<()> {
+        for key in lost_keys(cluster).await? {
+            let pg: PgId = key.split('/').nth(1).unwrap_or_default().parse()?;
+            let Some(value) = cluster.key_value(&key).await? else { continue };
+            let names = serde_json::from_str(&value)
+                .map_err(|error| Error::damaged(format!("invalid value of {key}: {error}")))?;
+            self.add(pg.pool, names, "lost");
+        }
+        Ok(())
+    }
+
+    async fn add_reported(&mut self, cluster: &Cluster, gaps: &Gaps) -> Result<()> {
+        #[derive(Deserialize)]
+        struct Listing {
+            pg_ready: bool,
+            pg_stats: Vec<Row>,
+        }
+        #[derive(Deserialize)]
+        struct Row {
+            pgid: PgId,
+            state: String,
+        }
+
+        let listing: Listing = cluster.command_as("pg ls", CommandArguments::new()).await?;
+        if !listing.pg_ready {
+            return Err(Error::retry(
+                "the PG states are unknown because no manager is reporting; use --pg or --object",
+            ));
+        }
+        // The primaries are asked, because the monitors' states lag and cover only 1,000 PGs that are not clean.
+        let suspects = listing.pg_stats.into_iter().filter(|row| row.state != "active+clean");
+        let ask = |row: Row| async move {
+            (tokio::try_join!(query(cluster, row.pgid), cluster.inconsistent_objects(row.pgid)), row)
+        };
+        let (inactive, suspects): (Vec<_>, Vec<_>) =
+            suspects.partition(|row| self.map.place(row.pgid).acting_primary.is_none());
+        self.pgs.extend(inactive.into_iter().map(|row| (row.pgid, format!("{}, no OSD is up", row.state))));
+        let mut replies = stream::iter(suspects).map(ask).buffer_unordered(REQUESTS_AT_ONCE);
+        while let Some((reply, Row { pgid, state })) = replies.next().await {
+            let Some((query, damaged)) = gaps.note(format_args!("pg {pgid}"), reply) else {
+                self.pgs.insert(pgid, state);
+                continue;
+            };
+            let is_listed =
+                query.unfound.len() as u64 >= query.num_unfound && damaged.objects.len() as u64 >= damaged.total;
+            if !is_listed || !query.state.split('+').any(|flag| flag == "active") {
+                self.pgs.insert(pgid, query.state);
+            }
+            self.add(
+                pgid.pool,
+                damaged.objects.iter().map(|found| Name::from(&*found.object.name)).collect(),
+                "damaged",
+            );
+            self.add(pgid.pool, query.unfound, "unfound");
+        }
+        Ok(())
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.pgs.is_empty() && self.objects.is_empty()
+    }
+
+    /// Whether any object of a namespace may be among the causes.
+    pub fn touch(&self, pool: PoolId, namespace: &str) -> bool {
+        let (mut names, namespace) = (self.objects.get(&pool).into_iter().flat_map(BTreeMap::keys), escaped(namespace));
+        self.pgs.keys().any(|pg| pg.pool == pool)
+            || names.any(|name| name.nspace.as_ref().is_none_or(|own| *own == namespace))
+    }
+
+    pub fn contain(&self, pool: PoolId, object: &ObjectName) -> bool {
+        let is_named = |names: &BTreeMap<Name, _>| {
+            let name = Name::from(object);
+            names.contains_key(&name) || names.contains_key(&Name { nspace: None, ..name })
+        };
+        self.map.object_pg(pool, object).is_ok_and(|(pg, _)| self.pgs.contains_key(&pg))
+            || self.objects.get(&pool).is_some_and(is_named)
+    }
+
+    pub fn contain_name(&self, pool: PoolId, namespace: &str, name: String) -> bool {
+        self.contain(pool, &ObjectName { namespace: namespace.into(), ..ObjectName::new(name) })
+    }
+
+    pub fn pool_id(&self, name: &str) -> Option<PoolId> {
+        self.map.pools.values().find(|pool| pool.name == name).map(|pool| pool.id)
+    }
+
+    fn named_objects(&self) -> impl Iterator<Item = (&str, &Name, &str)> {
+        self.objects.iter().flat_map(|(pool, names)| {
+            names.iter().map(|(name, state)| (self.map.pools[pool].name.as_str(), name, *state))
+        })
+    }
+
+    pub fn lines(&self) -> Vec<String> {
+        let objects = self.named_objects().map(|(pool, Name { name, nspace }, state)| match nspace.as_deref() {
+            None | Some("") => format!("object {pool}/{name}: {state}"),
+            Some(namespace) => format!("object {pool}/{name} in namespace {namespace}: {state}"),
+        });
+        self.pgs.iter().map(|(pg, state)| format!("pg {pg}: {state}")).chain(objects).collect()
+    }
+
+    pub fn to_json(&self) -> Value {
+        let objects = self.named_objects().map(|(pool, name, state)| json!({ "pool": pool, "object": name.name, "namespace": name.nspace, "state": state }));
+        self.pgs.iter().map(|(pg, state)| json!({ "pgid": pg, "state": state })).chain(objects).collect()
+    }
+}
+
+/// A part of the reply to `pg query`.
+#[derive(Deserialize)]
+pub(crate) struct Query {
+    state: String,
+    num_unfound: u64,
+    /// The first 1,000. OSDs before release 4 list none.
+    #[serde(default)]
+    pub unfound: Vec<Name>,
+}
+
+pub(crate) async fn query(cluster: &Cluster, pg: PgId) -> Result<Query> {
+    serde_json::from_slice(&cluster.query_pg(pg).await?)
+        .map_err(|error| Error::internal(format!("invalid reply to the PG query: {error}")))
+}
+
+/// Records objects that the operator has marked as lost. Their PG keeps no trace of them.
+pub(crate) async fn record_lost(cluster: &Cluster, pg: PgId, names: &[Name]) -> Result<()> {
+    let now_ms = telemetry::clock::wall_clock_milliseconds();
+    for (number, names) in names.chunks(LOST_PER_KEY).enumerate() {
+        cluster.set_key_value(&format!("{LOST_PREFIX}{pg}/{now_ms}.{number}"), json!(names).to_string()).await?;
+    }
+    Ok(())
+}
+
+async fn lost_keys(cluster: &Cluster) -> Result<Vec<String>> {
+    let mut keys: Vec<String> = cluster.command_as("config-key ls", CommandArguments::new()).await?;
+    keys.retain(|key| key.starts_with(LOST_PREFIX));
+    Ok(keys)
+}
+
+pub(super) async fn forget_lost(cluster: &Cluster) -> Result<()> {
+    for key in lost_keys(cluster).await? {
+        cluster.command("config-key rm", CommandArguments::from([("key".to_owned(), key)]), "").await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,111 @@
+//! The affected files, found by a walk through each volume and its snapshots.
+
+use std::fmt;
+
+use client::{Error, Result};
+use filesystem::{Credentials, Errno, FileKind, FileSystem, InodeId, MountOptions, OBJECT_BYTES};
+use futures::{StreamExt, stream};
+use map::fs::{FsMap, Volume};
+use serde::Serialize;
+
+use super::{Damage, REQUESTS_AT_ONCE, Search};
+
+/// A file, or the root of a volume whose metadata may be affected.
+#[derive(Debug, Serialize)]
+pub(super) struct AffectedFile {
+    file_system: String,
+    path: String,
+    #[serde(flatten)]
+    damage: Damage,
+}
+
+impl fmt::Display for AffectedFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "file {}:{}: {}", self.file_system, self.path.escape_debug(), self.damage.describe())
+    }
+}
+
+/// A file or directory that was removed during the walk has no content.
+fn unless_removed<T: Default>(result: filesystem::Result<T>) -> Result<T> {
+    match result {
+        Err(Errno::ESTALE | Errno::ENOENT) => Ok(T::default()),
+        other => other.map_err(|errno| Error::internal(errno.to_string())),
+    }
+}
+
+pub(super) async fn find(search: &Search) -> Vec<AffectedFile> {
+    let Some(map) = search.gaps.note("the file systems", FsMap::of(&search.causes.map)) else { return Vec::new() };
+    let volumes = map.volumes.values().filter(|volume| !volume.is_removed);
+    stream::iter(volumes).map(|volume| in_volume(search, volume)).buffered(REQUESTS_AT_ONCE).concat().await
+}
+
+async fn in_volume(search: &Search, volume: &Volume) -> Vec<AffectedFile> {
+    let mut found = Vec::new();
+    if search.causes.touch(volume.metadata_pool, &volume.namespace()) {
+        found.push(AffectedFile {
+            file_system: volume.file_system.clone(),
+            path: volume.path(),
+            damage: Damage::METADATA,
+        });
+    }
+    let subject = format!("volume {}:{}", volume.file_system, volume.path());
+    let mut options = MountOptions::default();
+    (options.path, options.read_only) = (volume.path(), true);
+    if search.causes.touch(volume.data_pool, &volume.namespace())
+        && let Some(mount) =
+            search.attempt(&subject, FileSystem::mount(&search.cluster, &volume.file_system, options)).await
+    {
+        found.extend(walk(search, volume, &mount).await);
+        search.attempt(&subject, async { unless_removed(mount.unmount().await) }).await;
+    }
+    found.sort_by(|one, other| one.path.cmp(&other.path));
+    found
+}
+
+async fn walk(search: &Search, volume: &Volume, mount: &FileSystem) -> Vec<AffectedFile> {
+    let (root, caller) = (volume.path().trim_end_matches('/').to_owned(), Credentials::new(0, 0, Vec::new()));
+    let snapshots = InodeId { snapshot: InodeId::SNAPSHOT_DIRECTORY, ..mount.root() };
+    // Directories, each with the position at which its listing continues.
+    let mut open = vec![(format!("{root}/.snap"), snapshots, 0), (root, mount.root(), 0)];
+    let mut found = Vec::new();
+    while let Some((directory, id, position)) = open.pop() {
+        let list = async { unless_removed(mount.read_dir(id, position, &caller).await) };
+        let entries =
+            search.attempt(format!("directory {}:{directory}/", volume.file_system), list).await.unwrap_or_default();
+        open.extend(entries.last().map(|last| (directory.clone(), id, last.next)));
+        let mut files = Vec::new();
+        for entry in entries
+            .into_iter()
+            .filter(|entry| entry.name != b"." && entry.name != b".." && entry.id.is_in_volume_of(id))
+        {
+            let path = format!("{directory}/{}", String::from_utf8_lossy(&entry.name));
+            match entry.kind {
+                FileKind::Directory => open.push((path, entry.id, 0)),
+                FileKind::File => files.push(examine(search, volume, mount, path, entry.id)),
+                _ => {}
+            }
+        }
+        found.extend(
+            stream::iter(files).buffer_unordered(REQUESTS_AT_ONCE).collect::<Vec<_>>().await.into_iter().flatten(),
+        );
+    }
+    found
+}
+
+async fn examine(
+    search: &Search,
+    volume: &Volume,
+    mount: &FileSystem,
+    path: String,
+    id: InodeId,
+) -> Option<AffectedFile> {
+    let layout = async { unless_removed(tokio::try_join!(mount.getattr(id), mount.data_objects(id)).map(Some)) };
+    let (attributes, objects) = search.attempt(format!("file {}:{path}", volume.file_system), layout).await??;
+    let (namespace, mut damage) = (volume.namespace(), Damage::default());
+    for (offset, name) in objects.take_while(|(offset, _)| *offset < attributes.size) {
+        if search.causes.contain_name(volume.data_pool, &namespace, name) {
+            damage.ranges.push(offset..attributes.size.min(offset + OBJECT_BYTES));
+        }
+    }
+    (!damage.ranges.is_empty()).then(|| AffectedFile { file_system: volume.file_system.clone(), path, damage })
+}
