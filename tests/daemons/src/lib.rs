@@ -8,10 +8,12 @@ mod hosted_cluster;
 mod hosts;
 mod load;
 mod pause;
+mod releases;
 mod test_cluster;
 
 pub use hosted_cluster::HostedCluster;
 pub use hosts::{Hosts, OwnNetwork, again_in_own_network, test_in_own_network};
 pub use load::{Load, LoadReport};
 pub use pause::PauseMeter;
+pub use releases::released_program;
 pub use test_cluster::{Processes, TestCluster, built_program, program, temporary_folder};

@@ -1,5 +1,6 @@
 //! The gateway and the dashboard as their users see them, on real processes.
 
+mod affected;
 mod block;
 mod dashboard;
 mod fs;
@@ -19,6 +20,7 @@ mod sharing;
 mod stored_cluster;
 mod stored_erasure;
 mod stored_release_3;
+mod upgrade;
 
 /// Whether the tests shall do their full counts.
 fn is_long() -> bool {

@@ -24,6 +24,7 @@ mod signals;
 mod simulator;
 mod small_clusters;
 mod snapshots;
+mod space;
 mod stopped_store;
 mod storm;
 mod strangers;

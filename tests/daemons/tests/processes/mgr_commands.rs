@@ -17,19 +17,19 @@ use crate::new_host::wait_for;
 const OBJECTS: u64 = 1500;
 const OBJECT_BYTES: u64 = 64 << 10;
 
-async fn wait_for_json(cluster: &TestCluster, words: &[&str], is_wanted: impl Fn(&Value) -> bool) -> Result<()> {
+pub async fn wait_for_json(cluster: &TestCluster, words: &[&str], is_wanted: impl Fn(&Value) -> bool) -> Result<()> {
     let words = [words, &["--format", "json"]].concat();
     wait_for(cluster, &words, |output| serde_json::from_slice(&output.stdout).is_ok_and(|value| is_wanted(&value)))
         .await
 }
 
-fn run(cluster: &TestCluster, line: &str) -> Result<String> {
+pub fn run(cluster: &TestCluster, line: &str) -> Result<String> {
     let output = cluster.ika(&line.split(' ').collect::<Vec<_>>())?;
     ensure!(output.status.success(), "`{line}`: {}", String::from_utf8_lossy(&output.stderr));
     Ok(String::from_utf8(output.stdout)?)
 }
 
-fn sum(rows: &Value, key: &str) -> u64 {
+pub fn sum(rows: &Value, key: &str) -> u64 {
     rows.as_array().into_iter().flatten().filter_map(|row| row[key].as_u64()).sum()
 }
 

@@ -1,7 +1,7 @@
 //! A cluster of the first release is upgraded daemon by daemon, under load from old and new clients.
 
 use std::{
-    env, fs,
+    fs,
     path::{Path, PathBuf},
     process::Command,
     sync::atomic::{AtomicBool, Ordering},
@@ -12,7 +12,7 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use client::{Cluster, Config};
 use serde_json::Value;
-use tests_daemons::{Load, Processes, program, temporary_folder};
+use tests_daemons::{Load, Processes, program, released_program, temporary_folder};
 use types::Seed;
 
 const FIRST_RELEASE: &str = "b48996e";
@@ -24,20 +24,6 @@ fn stdout(command: &mut Command) -> Result<String> {
     let output = command.output().with_context(|| format!("start {command:?}"))?;
     ensure!(output.status.success(), "{command:?} failed: {}", String::from_utf8_lossy(&output.stderr));
     Ok(String::from_utf8(output.stdout)?)
-}
-
-fn first_release() -> Result<PathBuf> {
-    if let Some(path) = env::var_os(PROGRAM_VARIABLE) {
-        return Ok(path.into());
-    }
-    let tree = Path::new(env!("CARGO_TARGET_TMPDIR")).join(FIRST_RELEASE);
-    let (archive, target) = (tree.with_extension("tar"), tree.join("target"));
-    fs::create_dir_all(&tree)?;
-    stdout(Command::new("git").args(["-C", "../..", "archive", FIRST_RELEASE, "--output"]).arg(&archive))?;
-    stdout(Command::new("tar").arg("-xf").arg(&archive).current_dir(&tree))?;
-    let mut build = Command::new(env!("CARGO"));
-    stdout(build.args(["build", "--locked", "--package=ika", "--target-dir"]).arg(&target).current_dir(&tree))?;
-    Ok(target.join("debug/ika"))
 }
 
 struct Cli<'a> {
@@ -93,7 +79,10 @@ async fn the_first_release_is_upgraded_under_load() -> Result<()> {
     let directory = temporary_folder()?;
     let processes = Processes { folder: directory.path().join("cluster") };
     let data = processes.folder.as_path();
-    let (old, new) = (Cli { program: first_release()?, data }, Cli { program: program()?, data });
+    let (old, new) = (
+        Cli { program: released_program(FIRST_RELEASE, PROGRAM_VARIABLE, env!("CARGO_TARGET_TMPDIR"))?, data },
+        Cli { program: program()?, data },
+    );
     stdout(old.command("up --detach --osds 3 --osd-size 1G --data").arg(data))?;
     let before = local::running_daemons(data);
     let client = Cluster::connect(&Config::load(&data.join("ika.toml"))?).await?;

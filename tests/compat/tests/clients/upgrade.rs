@@ -1,0 +1,158 @@
+//! A cluster of release 3 is upgraded daemon by daemon, while clients of release 3 use every service.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+    sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
+    thread,
+};
+
+use anyhow::{Context, Result, ensure};
+use tests_compat::{Tool, Tools};
+use tests_daemons::{Processes, program, released_program, temporary_folder};
+
+use crate::{
+    fs::fixture::{MountPoint, Process, can_mount, wait_until},
+    libraries::output,
+};
+
+/// S3 clients retry, because the upgrade restarts the only gateway.
+const PRELUDE: &str = r#"
+s3() {
+    . ./s3.env
+    curl -fsS --retry 60 --retry-delay 1 --retry-all-errors --noproxy '*' --aws-sigv4 aws:amz:us-east-1:s3 \
+        -u "$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY" -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD' \
+        "${@:2}" "$AWS_ENDPOINT_URL/$1"
+}
+range="driver=raw,offset=$((${N:-0} << 20)),size=65536,file.driver=nbd,file.path=nbd.sock,file.export=demo/disk"
+"#;
+
+/// Each service with a script that stores the file `$F` as item `$N`, and one that reads the item into `$F.read`.
+const WORKLOADS: [(&str, &str, &str); 5] = [
+    ("replicated", "$IKA object -p demo put o$N $F", "$IKA object -p demo get o$N - >$F.read"),
+    ("erasure", "$IKA object -p ec put o$N $F", "$IKA object -p ec get o$N - >$F.read"),
+    ("s3", "s3 bucket/k$N -T $F", "s3 bucket/k$N -o $F.read"),
+    (
+        "image",
+        "qemu-img convert -n -t writeback -f raw $F --target-image-opts $range",
+        "qemu-img convert --image-opts $range $F.read",
+    ),
+    ("file", "dd if=$F of=mount/f$N bs=64K conv=fsync", "cp mount/f$N $F.read"),
+];
+
+struct Client<'a> {
+    program: PathBuf,
+    directory: &'a Path,
+}
+
+impl Client<'_> {
+    fn shell(&self, script: &str) -> Command {
+        let mut command = Command::new("bash");
+        command.arg("-euc").arg(format!("{PRELUDE}{script}")).current_dir(self.directory);
+        command.env("IKA", &self.program).env("IKA_CONFIG", self.directory.join("cluster/ika.toml"));
+        command
+    }
+
+    fn run(&self, script: &str) -> Result<String> {
+        output(&mut self.shell(script))
+    }
+
+    fn verify(&self, service: &str, number: u32, script: &str) -> Result<String> {
+        let mut command = self.shell(&format!("{script}; cmp $F $F.read; rm $F.read"));
+        output(command.env("N", number.to_string()).env("F", format!("{service}-{number}")))
+    }
+
+    /// Starts an NBD server and a mount, which the upgrade does not restart.
+    fn attach(&self) -> Result<[Process; 2]> {
+        let start = |line: &str| Process::serving(&mut self.shell(&format!("exec $IKA {line}")));
+        Ok([start("nbd run --socket nbd.sock")?, start("mount --foreground home mount")?])
+    }
+
+    fn write_until(
+        &self,
+        is_done: &AtomicBool,
+        (service, write, read): (&str, &str, &str),
+        count: &AtomicU32,
+    ) -> Result<()> {
+        while !is_done.load(Relaxed) {
+            let script = format!("head -c 64K /dev/urandom >$F; {write}; sleep 0.5; {read}");
+            self.verify(service, count.load(Relaxed), &script).inspect_err(|_| is_done.store(true, Relaxed))?;
+            count.fetch_add(1, Relaxed);
+        }
+        Ok(())
+    }
+}
+
+/// Every workload must progress before the upgrade and after each of its steps.
+async fn upgrade(new: &Client<'_>, counts: &[AtomicU32], has_failed: &AtomicBool) -> Result<()> {
+    // Marking an OSD out moves the old data with the new formats.
+    for step in ["status", "upgrade start --timeout 900 --data cluster", "osd require-osd-release 4", "osd out 0"] {
+        new.run(&format!("$IKA {step}"))?;
+        let before: Vec<u32> = counts.iter().map(|count| count.load(Relaxed)).collect();
+        wait_until("all workloads have progressed", || {
+            ensure!(!has_failed.load(Relaxed), "a workload failed after `{step}`");
+            Ok(counts.iter().zip(&before).all(|(count, before)| count.load(Relaxed) > before + 2))
+        })
+        .await?;
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "builds release 3, unless IKA_THIRD_RELEASE names its program: ./dev test --long"]
+fn release_3_is_upgraded_under_the_load_of_its_clients() -> Result<()> {
+    let tools = Tools::new()?;
+    if !can_mount() || tools.find(Tool::Curl).is_none() || tools.find(Tool::QemuImg).is_none() {
+        return Ok(());
+    }
+    let temporary = temporary_folder()?;
+    let directory = temporary.path();
+    let processes = Processes { folder: directory.join("cluster") };
+    let old =
+        Client { program: released_program("f6ee2f9c", "IKA_THIRD_RELEASE", env!("CARGO_TARGET_TMPDIR"))?, directory };
+    let new = Client { program: program()?, directory };
+    old.run(
+        "$IKA up --detach --osds 5 --osd-size 1G --data cluster
+         $IKA config set global osd_pool_default_pg_num 4
+         $IKA osd erasure-code-profile set ec k=2 m=2
+         $IKA osd pool create ec 4 4 erasure ec
+         $IKA osd pool application enable ec rbd
+         $IKA image create demo/disk --size 100G --data-pool ec
+         $IKA fs volume create home
+         $IKA s3 env >s3.env
+         s3 bucket -X PUT",
+    )?;
+    let mount = MountPoint(directory.join("mount"));
+    fs::create_dir(&mount.0)?;
+    let (attached, before) = (old.attach()?, local::running_daemons(&processes.folder));
+
+    let (is_done, counts) = (AtomicBool::new(false), WORKLOADS.map(|_| AtomicU32::new(0)));
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
+    thread::scope(|scope| {
+        let (old, is_done) = (&old, &is_done);
+        let start = |(workload, count)| scope.spawn(move || old.write_until(is_done, workload, count));
+        let writers: Vec<_> = WORKLOADS.into_iter().zip(&counts).map(start).collect();
+        let upgraded = runtime.block_on(upgrade(&new, &counts, is_done));
+        is_done.store(true, Relaxed);
+        writers.into_iter().try_for_each(|writer| writer.join().expect("a writer does not panic")).and(upgraded)
+    })?;
+    let after = local::running_daemons(&processes.folder);
+    for (name, process) in &before {
+        ensure!(after.get(name).is_some_and(|now| now != process), "{name} was not restarted");
+    }
+    println!("{} daemons were upgraded; items written: {counts:?}", before.len());
+
+    attached.into_iter().try_for_each(|mut process| process.stop())?;
+    // Fresh processes have nothing in their caches.
+    for client in [&old, &new] {
+        let attached = client.attach()?;
+        for ((service, _, read), count) in WORKLOADS.iter().zip(&counts) {
+            for number in 0..count.load(Relaxed) {
+                client.verify(service, number, read).with_context(|| format!("{service} item {number}"))?;
+            }
+        }
+        attached.into_iter().try_for_each(|mut process| process.stop())?;
+    }
+    old.run("$IKA status; $IKA df; $IKA pg ls").map(drop)
+}
