@@ -27,6 +27,11 @@ impl Space {
         (now < self.finite_until).then(|| self.limit_bytes.saturating_sub(store.applied().allocated_bytes()))
     }
 
+    /// Whether less is free than the last hundredth, by a margin for the OSD's estimates.
+    pub fn is_past_reserve(self, store: &FaultyStore, now: Time) -> bool {
+        self.free_bytes(store, now).is_some_and(|free| free < DEVICE_BYTES / 105)
+    }
+
     pub fn usage(self, store: &FaultyStore, now: Time) -> StoreUsage {
         let mut usage = store.usage().expect("the store is open");
         if let Some(free) = self.free_bytes(store, now) {

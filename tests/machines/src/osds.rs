@@ -18,7 +18,8 @@ use types::{
     PgRange, RequestId, ShardId, ShardedPgId, StoreRead, StoreReadResult, Time, Uuid,
 };
 use wire::{
-    ControlReply, ControlRequest, Message, NetworkStack, OpTarget, PgInfo, PgStatistics, StatisticsReport, SubOp,
+    ControlReply, ControlRequest, Message, NetworkStack, OpTarget, PgBody, PgInfo, PgStatistics, StatisticsReport,
+    SubOp,
 };
 
 use crate::{
@@ -284,9 +285,9 @@ impl Osds {
         self.node(osd).space.full_until = stage.now() + duration;
     }
 
-    /// Leaves a stopped OSD between 1 and 7 % of its device, which spans the full ratio and the end of the reserve.
+    /// Leaves a stopped OSD between 0.9 and 7 % of its device, which spans the full ratio and the end of the reserve.
     pub fn limit_space(&mut self, stage: &mut Stage, osd: OsdId, duration: Duration) {
-        let spread = if stage.random.chance(1, 2) { 5 } else { 60 };
+        let spread = if stage.random.chance(1, 2) { 3 } else { 60 };
         let free_permille = 9 + stage.random.below(spread);
         stage.note(format_args!("the disk of osd.{osd} has {free_permille} thousandths free for {duration:?}"));
         let node = self.node(osd);
@@ -543,7 +544,16 @@ impl Osds {
                     self.acknowledged.retain(|request, _| request.client != client || request.sequence >= lowest);
                 }
                 let old = self.group_of_old(osd, &message);
+                let is_push =
+                    matches!(&message, Message::Pg(pg) if matches!(pg.body, PgBody::Push(_) | PgBody::PushChanges(_)));
+                let (node, now) = (&self.nodes[&osd], stage.now());
+                let used_max = (is_push && node.space.is_past_reserve(&node.store, now))
+                    .then(|| self.content(osd).allocated_bytes());
                 self.tell(stage, osd, life, Event::Message { session, message });
+                assert!(
+                    used_max.is_none_or(|max| self.content(osd).allocated_bytes() <= max),
+                    "recovery fills osd.{osd} past its reserve"
+                );
                 if let Some((pg, before)) = old
                     && let Some(group) = self.group(osd, pg)
                 {
