@@ -18,7 +18,7 @@ use types::{EntityKind, EntityName, Error, Result};
 use wire::{ControlReply, Secret};
 
 use crate::{
-    daemon_keys::role_capabilities,
+    daemon_keys::{client_capabilities, role_capabilities},
     entry::{decode_versioned, encode_versioned},
     settings::Settings,
     state::{State, reserved},
@@ -166,7 +166,7 @@ impl State {
             return self.is_limited_to_role(asker).map(|_| role_capabilities(asker.kind, service).to_owned());
         }
         let entity = self.entity(asker)?.ok_or_else(|| Error::denied(format!("{asker} no longer has a key")))?;
-        Ok(entity.capabilities.text(service).to_owned())
+        Ok(client_capabilities(asker, entity.capabilities.text(service)).to_owned())
     }
 
     /// Whether the asker may do this.

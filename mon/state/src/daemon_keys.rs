@@ -19,6 +19,16 @@ macro_rules! daemon_commands {
     };
 }
 
+/// `ika s3 storage-class set` gives the tag to the pool of a class.
+pub(crate) const GATEWAY_ON_OSDS: &str =
+    "allow rwx pool=.s3.meta, allow rwx pool=.s3.index, allow rwx pool=.s3.data, allow rwx tag rgw use=storage-class";
+
+/// The capabilities of a client. A gateway that was enrolled without the last grant of [`GATEWAY_ON_OSDS`] gets it too.
+pub(crate) fn client_capabilities<'a>(name: &EntityName, stored: &'a str) -> &'a str {
+    let is_earlier_default = GATEWAY_ON_OSDS.rsplit_once(", ").is_some_and(|(earlier, _)| earlier == stored);
+    if name.id.starts_with("s3.") && is_earlier_default { GATEWAY_ON_OSDS } else { stored }
+}
+
 /// The capabilities of a daemon's role. Boot messages, beacons and reports need none: each names its sender.
 pub(crate) fn role_capabilities(kind: EntityKind, service: Service) -> &'static str {
     match (kind, service) {

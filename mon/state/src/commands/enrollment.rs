@@ -15,7 +15,7 @@ use super::{
     view::{View, answer_json},
 };
 use crate::{
-    daemon_keys::{Enrollment, enrollment_state_key, pending_state_key},
+    daemon_keys::{Enrollment, GATEWAY_ON_OSDS, enrollment_state_key, pending_state_key},
     draft::Draft,
     state::reserved,
 };
@@ -27,7 +27,6 @@ pub(super) const READ_HOSTS: &str = r#"allow command "quorum_status", allow comm
 /// Not a command: the name under which a token is granted the key of an existing host.
 const REJOIN: &str = "auth rejoin";
 const GATEWAY_ON_MONITORS: &str = r#"profile simple-rados-client, allow service df r, allow command "osd pool create", allow command "osd pool application enable" with app=rgw, allow command "osd blocklist add", allow command "config-key get" with key prefix s3/, allow command "config-key set" with key prefix s3/, allow command "config-key rm" with key prefix s3/"#;
-const GATEWAY_ON_OSDS: &str = "allow rwx pool=.s3.meta, allow rwx pool=.s3.index, allow rwx pool=.s3.data";
 
 fn host_entity(host: &str) -> EntityName {
     EntityName::new(EntityKind::Client, format!("host.{host}"))
