@@ -7,7 +7,7 @@ use s3::{Administration, Collection, GivenKey, Profile, Repairs, UserKey};
 use serde_json::{Value, json};
 
 use crate::{
-    arguments::{S3Arguments, S3BucketCommand, S3Command, S3KeyArguments, S3KeyCommand, S3UserCommand},
+    arguments::{Format, S3Arguments, S3BucketCommand, S3Command, S3KeyArguments, S3KeyCommand, S3UserCommand},
     console::Console,
 };
 
@@ -112,14 +112,20 @@ async fn user(s3: &Administration, command: S3UserCommand, console: Console) -> 
         S3UserCommand::Enable { name } => {
             s3.set_suspended(&name, false).await.map(|()| console.remark(&format!("enabled user {name}")))
         }
+        S3UserCommand::AssignId { name } => {
+            let id = s3.assign_account_id(&name).await?;
+            console.show(|| format!("{id}\n"), || json!({ "name": name, "account_id": id }))
+        }
         S3UserCommand::Ls => {
             let users = s3.users().list().await?;
             let plain = || users.iter().map(|user| format!("{}\n", user.name)).collect();
             let mut values = Vec::new();
-            for user in &users {
+            // The details take several reads for each user, and only JSON shows them.
+            for user in users.iter().filter(|_| console.format != Format::Plain) {
                 let mut value = json!({ "name": user.name, "created_ms": user.created_ms });
                 let Profile { display_name, email } = s3.users().profile(&user.name).await?;
-                for (key, text) in [("display_name", display_name), ("email", email)] {
+                let id = s3.account_id(&user.name).await?;
+                for (key, text) in [("display_name", display_name), ("email", email), ("account_id", id)] {
                     if let Some(text) = text {
                         value[key] = text.into();
                     }

@@ -89,6 +89,11 @@ pub(crate) enum S3UserCommand {
         /// The user's name
         name: String,
     },
+    /// Give a user from an earlier version a 12-digit account id for its ARNs, and show the id
+    AssignId {
+        /// The user's name
+        name: String,
+    },
     /// List the users
     Ls,
     /// Remove a user that owns no bucket, with its keys and IAM entities

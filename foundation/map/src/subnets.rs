@@ -2,39 +2,26 @@
 
 use std::{fmt, net::IpAddr, str::FromStr};
 
+use ipnet::IpNet;
 use types::{Error, Result};
 
 use crate::CONFIG_TEXT_BYTES_MAX;
 
 /// One or more subnets, written as `10.1.0.0/16,fd00::/64`. The text fits into a configuration value.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Subnets(Vec<(IpAddr, u32)>);
+pub struct Subnets(Vec<IpNet>);
 
 impl Subnets {
     /// Whether one of the subnets contains the address.
     pub fn contains(&self, address: IpAddr) -> bool {
-        self.0.iter().any(|(network, prefix)| network_of(address, *prefix) == Some(*network))
+        self.0.iter().any(|network| network.contains(&address))
     }
 }
 
-/// The address without its host bits, or `None` if the prefix is longer than the address.
-fn network_of(address: IpAddr, prefix: u32) -> Option<IpAddr> {
-    Some(match address {
-        IpAddr::V4(address) => {
-            let mask = u32::MAX.checked_shl(u32::BITS.checked_sub(prefix)?).unwrap_or(0);
-            (address.to_bits() & mask).to_be_bytes().into()
-        }
-        IpAddr::V6(address) => {
-            let mask = u128::MAX.checked_shl(u128::BITS.checked_sub(prefix)?).unwrap_or(0);
-            (address.to_bits() & mask).to_be_bytes().into()
-        }
-    })
-}
-
-fn parse_subnet(text: &str) -> Option<(IpAddr, u32)> {
+/// The address is parsed separately, because ipnet accepts leading zeros, which some programs read as octal.
+fn parse_subnet(text: &str) -> Option<IpNet> {
     let (address, prefix) = text.trim().split_once('/')?;
-    let prefix = prefix.parse().ok()?;
-    Some((network_of(address.parse().ok()?, prefix)?, prefix))
+    Some(IpNet::new(address.parse().ok()?, prefix.parse().ok()?).ok()?.trunc())
 }
 
 impl FromStr for Subnets {
@@ -58,7 +45,7 @@ impl FromStr for Subnets {
 
 impl fmt::Display for Subnets {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let parts: Vec<String> = self.0.iter().map(|(network, prefix)| format!("{network}/{prefix}")).collect();
+        let parts: Vec<String> = self.0.iter().map(IpNet::to_string).collect();
         f.write_str(&parts.join(","))
     }
 }

@@ -1,14 +1,17 @@
-//! A streaming parser for `multipart/form-data` (RFC 7578).
+//! `multipart/form-data` (RFC 7578), parsed by multer.
+//!
+//! multer buffers all input that is ready and has no limit for headers. It therefore gets its input only on demand.
 
 use std::ops::RangeInclusive;
 
-use bytes::{Buf, Bytes, BytesMut};
-use memchr::memmem;
+use bytes::Bytes;
+use futures::{FutureExt, StreamExt, channel::mpsc};
+use hyper::{HeaderMap, header::CONTENT_DISPOSITION};
 use s3s::{S3Error, S3ErrorCode, S3Result};
 
 use crate::errors::{invalid_argument, refuse};
 
-/// Bytes of the headers of one part.
+/// Bytes of the headers of one part. A longer preamble may also be refused.
 const HEADER_BYTES_MAX: usize = 4096;
 /// Bytes of a boundary (RFC 2046).
 const BOUNDARY_BYTES_MAX: usize = 70;
@@ -17,25 +20,23 @@ const BOUNDARY_BYTES_MAX: usize = 70;
 pub enum Event {
     /// A part begins, and the previous part has ended.
     Part { name: String, filename: Option<String> },
-    /// Non-empty bytes of the current part, or of the preamble.
+    /// Non-empty bytes of the current part.
     Data(Bytes),
     /// The last part has ended.
     End,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum State {
-    Data,
-    AfterDelimiter,
-    Headers,
-    Ended,
-}
-
 #[derive(Debug)]
 pub struct Multipart {
-    delimiter: Vec<u8>,
-    buffer: BytesMut,
-    state: State,
+    input: mpsc::Sender<Bytes>,
+    parser: multer::Multipart<'static>,
+    field: Option<multer::Field<'static>>,
+    /// Bytes of input since the last event.
+    buffered: usize,
+}
+
+fn long_headers() -> S3Error {
+    malformed("a part's headers exceed 4096 bytes")
 }
 
 pub fn malformed(reason: &str) -> S3Error {
@@ -47,74 +48,49 @@ impl Multipart {
         let boundary =
             parameter(content_type, "boundary").filter(|text| (1..=BOUNDARY_BYTES_MAX).contains(&text.len()));
         let boundary = boundary.ok_or_else(|| malformed("Content-Type needs a boundary of 1 to 70 characters"))?;
-        // The first delimiter needs no line break before it.
-        let buffer = BytesMut::from("\r\n");
-        Ok(Self { delimiter: format!("\r\n--{boundary}").into_bytes(), buffer, state: State::Data })
+        let (input, received) = mpsc::channel(1);
+        let parser = multer::Multipart::new(received.map(Ok::<_, std::convert::Infallible>), boundary);
+        Ok(Self { input, parser, field: None, buffered: 0 })
     }
 
-    /// Adds input. Call [`Self::next_event`] until it returns `None` before adding more.
-    pub fn push(&mut self, input: &[u8]) {
-        if self.state != State::Ended {
-            self.buffer.extend_from_slice(input);
-        }
+    /// Adds input. Call [`Self::next_event`] before adding more, and add none after [`Event::End`].
+    pub fn push(&mut self, input: Bytes) {
+        self.buffered += input.len();
+        self.input.try_send(input).expect("each call of `next_event` empties the channel");
     }
 
     /// The next event, or `None` when more input is needed.
     pub fn next_event(&mut self) -> S3Result<Option<Event>> {
-        loop {
-            match self.state {
-                State::Data => {
-                    let found = memmem::find(&self.buffer, &self.delimiter);
-                    // The end of the buffer may be the beginning of a delimiter.
-                    let length = found.unwrap_or(self.buffer.len().saturating_sub(self.delimiter.len() - 1));
-                    if length > 0 {
-                        return Ok(Some(Event::Data(self.buffer.split_to(length).freeze())));
-                    }
-                    if found.is_none() {
-                        return Ok(None);
-                    }
-                    self.buffer.advance(self.delimiter.len());
-                    self.state = State::AfterDelimiter;
-                }
-                State::AfterDelimiter => match self.buffer.get(..2) {
-                    None => return Ok(None),
-                    Some(b"\r\n") => self.state = State::Headers,
-                    Some(b"--") => {
-                        self.state = State::Ended;
-                        return Ok(Some(Event::End));
-                    }
-                    Some(_) => return Err(malformed("the boundary occurs inside a part")),
-                },
-                State::Headers => {
-                    let searched = &self.buffer[..self.buffer.len().min(HEADER_BYTES_MAX)];
-                    let Some(length) = memmem::find(searched, b"\r\n\r\n") else {
-                        let is_too_long = searched.len() == HEADER_BYTES_MAX;
-                        return if is_too_long {
-                            Err(malformed("a part's headers exceed 4096 bytes"))
-                        } else {
-                            Ok(None)
-                        };
-                    };
-                    self.state = State::Data;
-                    return part(&self.buffer.split_to(length + 4)).map(Some);
-                }
-                State::Ended => return Ok(None),
+        let invalid = |error: multer::Error| malformed(&error.to_string());
+        while let Some(field) = &mut self.field {
+            let Some(chunk) = field.chunk().now_or_never() else { return Ok(None) };
+            self.buffered = 0;
+            match chunk.map_err(invalid)? {
+                Some(data) if data.is_empty() => {}
+                Some(data) => return Ok(Some(Event::Data(data))),
+                None => self.field = None,
             }
         }
+        let Some(field) = self.parser.next_field().now_or_never() else {
+            return if self.buffered > HEADER_BYTES_MAX + BOUNDARY_BYTES_MAX { Err(long_headers()) } else { Ok(None) };
+        };
+        self.field = field.map_err(invalid)?;
+        self.field.as_ref().map_or(Ok(Event::End), |field| part(field.headers())).map(Some)
     }
 }
 
-fn part(headers: &[u8]) -> S3Result<Event> {
-    let headers = std::str::from_utf8(headers).map_err(|_| malformed("a part's headers are not UTF-8"))?;
-    let mut headers = headers.split("\r\n").filter_map(|line| line.split_once(':'));
-    let disposition = headers.find(|(name, _)| name.eq_ignore_ascii_case("content-disposition"));
-    let disposition = disposition.map_or("", |(_, value)| value);
+fn part(headers: &HeaderMap) -> S3Result<Event> {
+    if headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum::<usize>() > HEADER_BYTES_MAX {
+        return Err(long_headers());
+    }
+    let disposition = headers.get(CONTENT_DISPOSITION).map(|value| value.as_bytes()).unwrap_or_default();
+    let disposition = std::str::from_utf8(disposition).map_err(|_| malformed("a part's headers are not UTF-8"))?;
     let name = parameter(disposition, "name").ok_or_else(|| malformed("a part has no name"))?;
     Ok(Event::Part { name, filename: parameter(disposition, "filename") })
 }
 
 /// A parameter of a header value such as `form-data; name="file"`. Browsers do not escape backslashes in file names, so
-/// only `\"` is an escape sequence.
+/// only `\"` is an escape sequence. multer would also find a parameter inside the quoted value of another.
 fn parameter(header: &str, wanted: &str) -> Option<String> {
     let mut rest = header;
     loop {
@@ -153,7 +129,7 @@ impl FormFile {
     }
 
     /// Returns `None` when more input is needed.
-    pub fn decode(&mut self, input: &[u8]) -> S3Result<Option<Bytes>> {
+    pub fn decode(&mut self, input: Bytes) -> S3Result<Option<Bytes>> {
         if self.has_ended {
             return Ok(None);
         }
@@ -206,7 +182,7 @@ mod tests {
         let mut parser = Multipart::new("multipart/form-data; charset=utf-8; Boundary=\"xyz\"").unwrap();
         let mut parts = Vec::new();
         for input in body.chunks(step) {
-            parser.push(input);
+            parser.push(Bytes::copy_from_slice(input));
             while let Some(event) = parser.next_event().ok()? {
                 match event {
                     Event::Part { name, filename } => parts.push((name, filename, Vec::new())),
@@ -228,6 +204,18 @@ mod tests {
             assert_eq!(parse(BODY, step).as_ref(), Some(&expected), "{step}");
         }
         assert_eq!(parse(&BODY[..BODY.len() - 3], 5), None);
+    }
+
+    #[test]
+    fn endless_headers_and_preambles_are_refused() {
+        for start in ["", "--xyz\r\nName: "] {
+            let mut parser = Multipart::new("multipart/form-data; boundary=xyz").unwrap();
+            let outcomes = [start.to_owned(), "a".repeat(4000), "a".repeat(200)].map(|input| {
+                parser.push(input.into());
+                parser.next_event().is_ok()
+            });
+            assert_eq!(outcomes, [true, true, false]);
+        }
     }
 
     #[test]

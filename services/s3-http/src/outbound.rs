@@ -7,16 +7,17 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::{Request, Response, Uri, body::Incoming, client::conn::http1, header::HOST};
-use hyper_util::rt::TokioIo;
+use hyper::{Response, Uri, body::Incoming, header::HOST, http::request::Builder};
+use hyper_rustls::HttpsConnector;
+use hyper_util::{
+    client::legacy::{self, connect::HttpConnector},
+    rt::TokioExecutor,
+};
 use rustls::{
     ClientConfig, RootCertStore,
-    pki_types::{CertificateDer, ServerName, pem::PemObject},
-};
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    net::TcpStream,
+    pki_types::{CertificateDer, pem::PemObject},
 };
 use types::{Error, Result};
 
@@ -97,6 +98,10 @@ impl Trust {
         if roots.is_empty() {
             return Err(Error::invalid("invalid CA file: expected at least one certificate in PEM format"));
         }
+        Self::of(roots)
+    }
+
+    fn of(roots: RootCertStore) -> Result<Self> {
         #[expect(deprecated, reason = "ring has no post-quantum key exchange: decision 0122")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let builder = ClientConfig::builder_with_provider(provider)
@@ -106,17 +111,10 @@ impl Trust {
     }
 }
 
-/// One connection to a server. It closes when it is dropped.
-pub struct Channel {
-    sender: http1::SendRequest<Full<Bytes>>,
+/// A pool of connections to one server.
+pub struct Client {
+    pool: legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
     url: Url,
-    driver: tokio::task::AbortHandle,
-}
-
-impl Drop for Channel {
-    fn drop(&mut self) {
-        self.driver.abort();
-    }
 }
 
 fn failed(url: &Url, error: impl std::fmt::Display) -> Error {
@@ -128,41 +126,35 @@ pub async fn in_time<T>(url: &Url, limit: Duration, future: impl Future<Output =
     tokio::time::timeout(limit, future).await.map_err(|_| failed(url, format!("no reply within {limit:?}")))?
 }
 
-impl Channel {
+impl Client {
     /// `authorities` is as for [`Trust::new`].
-    pub async fn connect(url: &Url, authorities: Option<&str>) -> Result<Self> {
-        let host = url.host.trim_matches(['[', ']']);
-        let stream = TcpStream::connect((host, url.port)).await.map_err(|error| failed(url, error))?;
-        stream.set_nodelay(true).map_err(|error| failed(url, error))?;
-        if !url.is_secure {
-            return Self::handshake(url, stream).await;
-        }
-        let name = ServerName::try_from(host.to_owned()).map_err(|error| failed(url, error))?;
-        let connecting = tokio_rustls::TlsConnector::from(Trust::new(authorities)?.0).connect(name, stream);
-        Self::handshake(url, connecting.await.map_err(|error| failed(url, error))?).await
-    }
-
-    async fn handshake(url: &Url, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> Result<Self> {
-        let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|error| failed(url, error))?;
-        // A failure of the connection is reported to the request that it affects.
-        Ok(Self { sender, url: url.clone(), driver: tokio::spawn(connection).abort_handle() })
-    }
-
-    /// Waits until the previous exchange has ended. False if the connection ended with it.
-    pub async fn is_reusable(&mut self) -> bool {
-        self.sender.ready().await.is_ok()
+    pub fn new(url: &Url, authorities: Option<&str>) -> Result<Self> {
+        let trust = if url.is_secure { Trust::new(authorities) } else { Trust::of(RootCertStore::empty()) }?;
+        let mut tcp = HttpConnector::new();
+        tcp.enforce_http(false);
+        tcp.set_nodelay(true);
+        Ok(Self { pool: legacy::Client::builder(TokioExecutor::new()).build((tcp, trust.0).into()), url: url.clone() })
     }
 
     /// Sends a request whose URI is a path and a query.
-    pub async fn send(&mut self, request: hyper::http::request::Builder, body: Bytes) -> Result<Response<Incoming>> {
-        let request: Request<_> = (request.header(HOST, self.url.authority()).body(Full::new(body)))
-            .map_err(|error| Error::invalid(format!("invalid request to {}: {error}", self.url.origin())))?;
-        self.sender.ready().await.map_err(|error| failed(&self.url, error))?;
-        self.sender.send_request(request).await.map_err(|error| failed(&self.url, error))
+    pub fn send(&self, request: Builder, body: Bytes) -> BoxFuture<'_, Result<Response<Incoming>>> {
+        Box::pin(async move {
+            let target = request.uri_ref().and_then(Uri::path_and_query).map_or("/", |target| target.as_str());
+            let uri = self.url.origin() + target;
+            let request = (request.uri(uri).header(HOST, self.url.authority()).body(Full::new(body)))
+                .map_err(|error| Error::invalid(format!("invalid request to {}: {error}", self.url.origin())))?;
+            self.pool.request(request).await.map_err(|error| {
+                // The outer errors name only the stage that failed.
+                let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
+                failed(&self.url, causes.last().unwrap_or(&error))
+            })
+        })
     }
 
     /// Reads a body of at most `limit` bytes.
-    pub async fn collect(&self, body: Incoming, limit: usize) -> Result<Bytes> {
-        Ok(Limited::new(body, limit).collect().await.map_err(|error| failed(&self.url, error))?.to_bytes())
+    pub fn collect(&self, body: Incoming, limit: usize) -> BoxFuture<'_, Result<Bytes>> {
+        Box::pin(async move {
+            Ok(Limited::new(body, limit).collect().await.map_err(|error| failed(&self.url, error))?.to_bytes())
+        })
     }
 }

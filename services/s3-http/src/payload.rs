@@ -142,7 +142,7 @@ impl Payload {
                     Some(std::mem::take(&mut self.pending))
                 }
                 Framing::Chunked(decoder) => decoder.decode(&mut self.pending)?,
-                Framing::Form(file) => file.decode(&std::mem::take(&mut self.pending))?,
+                Framing::Form(file) => file.decode(std::mem::take(&mut self.pending))?,
             };
             if let Some(data) = data.filter(|data| !data.is_empty()) {
                 return Ok(Some(data));

@@ -3,9 +3,9 @@
 mod schema;
 
 use quick_xml::{
-    Reader,
+    Reader, Writer,
     escape::{partial_escape, resolve_xml_entity},
-    events::Event,
+    events::{BytesStart, BytesText, Event},
 };
 use s3s::{S3Error, S3ErrorCode, S3Result, xml};
 
@@ -116,17 +116,24 @@ impl Element {
     pub fn text(&self, name: &str) -> Option<&str> {
         self.children.iter().find(|child| child.name == name).map(|child| child.text.as_str())
     }
+
+    fn write(&self, writer: &mut Writer<Vec<u8>>) -> std::io::Result<()> {
+        let mut start = BytesStart::new(&self.name);
+        for (name, value) in &self.attributes {
+            start.push_attribute((name.as_bytes(), value.replace('"', "&quot;").as_bytes()));
+        }
+        writer.write_event(Event::Start(start.borrow()))?;
+        writer.write_event(Event::Text(BytesText::from_escaped(partial_escape(&self.text))))?;
+        self.children.iter().try_for_each(|child| child.write(writer))?;
+        writer.write_event(Event::End(start.to_end()))
+    }
 }
 
 impl std::fmt::Display for Element {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "<{}", self.name)?;
-        for (name, value) in &self.attributes {
-            write!(f, " {name}=\"{}\"", value.replace('"', "&quot;"))?;
-        }
-        write!(f, ">{}", partial_escape(&self.text))?;
-        self.children.iter().try_for_each(|child| write!(f, "{child}"))?;
-        write!(f, "</{}>", self.name)
+        let mut writer = Writer::new(Vec::new());
+        self.write(&mut writer).map_err(|_| std::fmt::Error)?;
+        f.write_str(&String::from_utf8_lossy(&writer.into_inner()))
     }
 }
 

@@ -62,6 +62,15 @@ pub(crate) enum Principal {
 }
 
 impl Principal {
+    fn by_name(&self, context: &Context) -> Self {
+        match self {
+            Self::Everyone => Self::Everyone,
+            Self::Account(account) => Self::Account(context.by_name(account)),
+            Self::Arn(arn) => Self::Arn(context.by_name(arn)),
+            Self::External(kind, name) => Self::External(*kind, context.by_name(name)),
+        }
+    }
+
     /// The key in [`PrincipalIds`].
     pub fn name(&self) -> Option<&str> {
         if let Self::Account(name) | Self::Arn(name) = self { Some(name) } else { None }
@@ -153,8 +162,14 @@ impl Caller {
 
     /// A statement that `restricts` applies to the bound identity and to the present holder of the name. Any other
     /// applies only to the bound identity.
-    pub(crate) fn selected_by(&self, principal: &Principal, ids: &PrincipalIds, restricts: bool) -> Option<Named> {
-        let by_name = self.named_by(principal);
+    pub(crate) fn selected_by(
+        &self,
+        principal: &Principal,
+        ids: &PrincipalIds,
+        restricts: bool,
+        context: &Context,
+    ) -> Option<Named> {
+        let by_name = self.named_by(&principal.by_name(context));
         let Some(name) = principal.name() else { return by_name };
         let by_id = match ids.get(name) {
             // The policy is older than ids, and so older than the reuse of the account's name.

@@ -8,7 +8,7 @@ use time::{
     format_description::well_known::{Iso8601, Rfc3339},
 };
 
-use crate::pattern::Pattern;
+use crate::{account_in, pattern::Pattern, with_account};
 
 /// The condition keys of S3 that a policy may use, in lower case. A name that ends in `/` takes a tag key.
 const S3_KEYS: &str = "authtype delimiter existingobjecttag/ if-match if-none-match locationconstraint max-keys \
@@ -36,6 +36,10 @@ const CLAIMS: &str = "amr app_id aud azp email groups sub";
 const RESTRICTING_KEYS: &str = "aws:principalaccount aws:principalarn aws:principalorgid aws:sourceaccount \
     aws:sourcearn aws:sourceowner aws:sourcevpc aws:sourcevpce aws:userid";
 
+/// Keys whose value is an account, or an ARN with an account.
+const ACCOUNT_KEYS: &str = "aws:federatedprovider aws:principalaccount aws:principalarn aws:resourceaccount \
+    aws:sourceaccount aws:userid iam:permissionsboundary iam:policyarn s3:resourceaccount";
+
 /// Prefixes of the keys that only the first request of a multipart upload has.
 const CREATION_KEYS: &str = "s3:object-lock- s3:requestobjecttag s3:x-amz-acl s3:x-amz-grant- \
     s3:x-amz-server-side-encryption s3:x-amz-storage-class s3:x-amz-website-redirect-location";
@@ -45,6 +49,8 @@ const CREATION_KEYS: &str = "s3:object-lock- s3:requestobjecttag s3:x-amz-acl s3
 pub struct Context {
     values: BTreeMap<String, Vec<String>>,
     continues_upload: bool,
+    /// The numbers of the accounts that the request involves, by name.
+    pub(crate) numbers: BTreeMap<String, String>,
 }
 
 impl Context {
@@ -78,6 +84,18 @@ impl Context {
     /// Adds the keys of `other`, which replace keys of the same name.
     pub fn extend(&mut self, other: &Self) {
         self.values.extend(other.values.clone());
+        self.numbers.extend(other.numbers.clone());
+    }
+
+    /// An account or ARN with the account's number in place of its name.
+    pub(crate) fn by_number(&self, text: &str) -> Option<String> {
+        self.numbers.get(account_in(text)).map(|number| with_account(text, number))
+    }
+
+    /// An account or ARN with the account's name in place of its number. Other text stays as it is.
+    pub(crate) fn by_name(&self, text: &str) -> String {
+        let found = self.numbers.iter().find(|(_, number)| *number == account_in(text));
+        found.map_or_else(|| text.to_owned(), |(name, _)| with_account(text, name))
     }
 
     /// Marks a request for a multipart upload that has been created. Conditions on the new object's ACL, tags, lock,
@@ -211,7 +229,10 @@ impl Condition {
             return true;
         }
         let passes = |actual: &String| {
-            self.values.iter().any(|value| self.compare(value, actual, context) == Some(true)) != self.is_negated
+            let matches =
+                |actual: &str| self.values.iter().any(|value| self.compare(value, actual, context) == Some(true));
+            let by_number = context.by_number(actual).filter(|_| lists(ACCOUNT_KEYS, &self.key));
+            (matches(actual) || by_number.as_deref().is_some_and(matches)) != self.is_negated
         };
         match (self.quantifier, self.is_negated) {
             (Quantifier::All, _) | (Quantifier::Single, true) => actual.iter().all(passes),

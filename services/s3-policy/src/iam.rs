@@ -13,8 +13,8 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::{Caller, Context, Resource, authorize};
-pub use call::{Call, Fault, element, format_time, parse_arn, text_element};
+use crate::{Caller, Context, Resource, authorize, element, text_element};
+pub use call::{Call, Fault, format_time, parse_arn};
 pub use identities::IamKey;
 use identities::{Identity, Kind};
 use managed::ManagedPolicy;
@@ -64,6 +64,8 @@ pub struct AccountSettings {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Account {
     name: String,
+    /// The 12-digit id. Stored ARNs have the name in its place.
+    pub number: Option<String>,
     /// Not changed by any API call.
     pub settings: AccountSettings,
     /// Indexed by [`Kind`], then by [`Account::key_of`].
@@ -96,6 +98,7 @@ impl Account {
         for (record, json) in records {
             let decoded = match record.split_once('/') {
                 Some(("settings", _)) => serde_json::from_slice(json).map(|settings| account.settings = settings),
+                Some(("number", _)) => serde_json::from_slice(json).map(|number| account.number = number),
                 Some(("user", key)) => insert(&mut account.identities[Kind::User as usize], key, json),
                 Some(("group", key)) => insert(&mut account.identities[Kind::Group as usize], key, json),
                 Some(("role", key)) => insert(&mut account.identities[Kind::Role as usize], key, json),
@@ -118,6 +121,7 @@ impl Account {
         if self.settings != AccountSettings::default() {
             records.extend([encode("settings", (&String::new(), &self.settings))]);
         }
+        records.extend(self.number.as_ref().map(|number| encode("number", (&String::new(), number))));
         for kind in Kind::ALL {
             records.extend(self.all(kind).iter().map(|entry| encode(kind.noun(), entry)));
         }
@@ -125,6 +129,11 @@ impl Account {
         records.extend(self.providers.iter().map(|entry| encode("provider", entry)));
         records.extend(self.topics.iter().map(|entry| encode("topic", entry)));
         records
+    }
+
+    /// Lets the policies that are evaluated in `context` name this account by its number.
+    pub fn add_number_to(&self, context: &mut Context) {
+        context.numbers.extend(self.number.clone().map(|number| (self.name.clone(), number)));
     }
 
     /// Authorizes and executes an IAM or SNS call. Returns the XML inside the result element.

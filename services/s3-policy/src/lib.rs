@@ -13,11 +13,13 @@ mod authorize;
 mod caller;
 mod condition;
 mod iam;
+mod numbers;
 mod operations;
 mod pattern;
 mod policy;
 #[cfg(test)]
 mod tests;
+mod xml;
 
 pub use acl::{Acl, Grant, Grantee, Ownership, Permission, PublicAccessBlock};
 pub use authorize::{BucketAccess, Decision, Resource, authorize};
@@ -25,7 +27,9 @@ pub use caller::{Caller, CallerKind, account_id, account_name};
 pub use condition::Context;
 pub use iam::{
     Account, AccountSettings, CLUSTER_ACCOUNT, Call, Fault, IamKey, Provider, Quota, RateLimit, Session, Subject,
-    Topic, WebIdentity, element, format_time, parse_arn, text_element,
+    Topic, WebIdentity, format_time, parse_arn,
 };
+pub use numbers::{account_in, is_account_number, with_account};
 pub use operations::{Operation, Scope};
 pub use policy::{Policy, PolicyKind, PrincipalIds};
+pub use xml::{element, root_element, text_element};

@@ -106,13 +106,18 @@ impl Query<'_> {
             None => Named::Directly,
             Some(Selection { items, is_negated }) => {
                 let restricts = !statement.allows && !is_negated;
-                let named =
-                    items.iter().filter_map(|principal| self.caller.selected_by(principal, ids, restricts)).max();
+                let named = items
+                    .iter()
+                    .filter_map(|principal| self.caller.selected_by(principal, ids, restricts, self.context))
+                    .max();
                 // Naming an account in NotPrincipal exempts its root user only.
                 if *is_negated { (named < Some(Named::ByRole)).then_some(Named::Directly)? } else { named? }
             }
         };
-        let is_resource = |resource: &Pattern| resource.matches_arn(self.resource, self.context);
+        let by_number = self.context.by_number(self.resource);
+        let is_resource = |resource: &Pattern| {
+            by_number.as_deref().into_iter().chain([self.resource]).any(|arn| resource.matches_arn(arn, self.context))
+        };
         let applies = statement.actions.selects(|action| action.matches(&self.action, self.context))
             && statement.resources.as_ref().is_none_or(|resources| resources.selects(is_resource))
             && statement.conditions.iter().all(|condition| condition.holds(self.context, statement.allows));

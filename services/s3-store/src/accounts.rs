@@ -1,15 +1,15 @@
-//! IAM accounts as they are stored, in the same object as the users.
+//! IAM accounts as they are stored, in the same table as the users.
 //!
 //! ```text
 //! a<account>00<record>   one entity of `Account::records`: a version byte, then JSON
 //! v<account>             the account's revision: random bytes that every change replaces
 //! i<access>              the account that has an IAM user with this access key
-//! s                      the key that seals session tokens
+//! n<number>              the account that has this number; only in partitions
 //! ```
 //! Released gateways do not read these keys, so they refuse IAM users and session tokens as unknown.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::HashMap,
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicU64, Ordering},
@@ -19,16 +19,18 @@ use std::{
 
 use bytes::Bytes;
 use client::{
-    Comparison, Error, Object, OpBuilder, Result,
+    Error, Result,
     classes::s3_index::{decode, encode},
 };
 use futures::future::BoxFuture;
-use s3_policy::{Account, CLUSTER_ACCOUNT};
+use s3_policy::{Account, CLUSTER_ACCOUNT, account_in, is_account_number, with_account};
 use telemetry::clock::boot_clock_now;
 use types::Time;
 
 use crate::{
-    pools::all_entries,
+    directory::{ATTEMPTS_MAX, Claim, Directory, contended, record_key},
+    objects::records::random,
+    table::{Change, Entries},
     users::{random_bytes, user_key},
 };
 
@@ -39,8 +41,6 @@ const ACCOUNT_BYTES_MAX: usize = 8 << 20;
 const ACCESS_KEY_BYTES_MAX: usize = 128;
 /// Cached accounts. The cache is cleared when it is full.
 const CACHED_MAX: usize = 10_000;
-/// Attempts to read or change an account that other gateways keep changing.
-const ATTEMPTS_MAX: usize = 32;
 /// A change that adds fewer bytes, such as deactivating a key, may use the reserve of a full cluster.
 const RESERVE_GROWTH_MAX: usize = 16;
 /// Bytes of a change that uses the reserve.
@@ -54,9 +54,17 @@ pub struct Stored {
     pub account: Account,
 }
 
+impl Stored {
+    /// Adds the account's entries to the `removed` ones, and requires that they are unchanged.
+    pub(crate) fn add_to_removal(&self, name: &str, change: Change, removed: &mut Entries) -> Change {
+        removed.extend(entries(name, &self.account));
+        change.if_equal(revision_key(name), self.revision.clone()).remove([revision_key(name)])
+    }
+}
+
 #[derive(Debug)]
 pub struct Accounts {
-    object: Object,
+    directory: Directory,
     cache: Mutex<HashMap<String, (Time, Arc<Stored>)>>,
     /// Counts this gateway's changes, so that caches of derived data can show them at once.
     generation: AtomicU64,
@@ -75,16 +83,32 @@ pub(crate) fn index_key(access: &str) -> Vec<u8> {
 }
 
 /// Everything that is stored for an account, except its revision.
-fn entries(name: &str, account: &Account) -> BTreeMap<Vec<u8>, Bytes> {
+fn entries(name: &str, account: &Account) -> Entries {
     let prefix = record_prefix(name);
     let record = |(key, json): (String, Vec<u8>)| {
         ([&prefix, key.as_bytes()].concat(), Bytes::from([&[RECORD_VERSION], json.as_slice()].concat()))
     };
     let keys = account.keys().map(|(_, key)| (index_key(&key.access), encode(&name)));
-    account.records().into_iter().map(record).chain(keys).collect()
+    let number = account.number.as_ref().map(|number| (record_key(b'n', number), encode(&name)));
+    account.records().into_iter().map(record).chain(keys).chain(number).collect()
 }
 
-fn size_of(entries: &BTreeMap<Vec<u8>, Bytes>) -> usize {
+/// A random number without a leading zero. `None` for an account whose name serves as its number.
+fn new_number(name: &str) -> Result<Option<String>> {
+    const LOWEST: u64 = 100_000_000_000;
+    Ok((!is_account_number(name)).then_some((LOWEST + random()? % (9 * LOWEST)).to_string()))
+}
+
+/// What a partition stores for the account of a new user.
+pub(crate) fn first_entries(name: &str) -> Result<Entries> {
+    let mut account = Account::default();
+    account.number = new_number(name)?;
+    let mut entries = entries(name, &account);
+    entries.insert(revision_key(name), new_revision()?);
+    Ok(entries)
+}
+
+fn size_of(entries: &Entries) -> usize {
     entries.iter().map(|(key, value)| key.len() + value.len()).sum()
 }
 
@@ -93,9 +117,8 @@ fn new_revision() -> Result<Bytes> {
 }
 
 impl Accounts {
-    /// `object` holds the users.
-    pub fn new(object: Object) -> Self {
-        Self { object, cache: Mutex::default(), generation: AtomicU64::new(0) }
+    pub(crate) fn new(directory: Directory) -> Self {
+        Self { directory, cache: Mutex::default(), generation: AtomicU64::new(0) }
     }
 
     pub fn generation(&self) -> u64 {
@@ -107,8 +130,34 @@ impl Accounts {
         self.generation.fetch_add(1, Ordering::AcqRel);
     }
 
-    async fn value(&self, key: Vec<u8>) -> Result<Bytes> {
-        Ok(self.object.omap_values([key]).await?.into_values().next().unwrap_or_default())
+    async fn revision(&self, name: &str) -> Result<Bytes> {
+        Ok(self.directory.record(b'v', name).await?.unwrap_or_default())
+    }
+
+    /// Replaces an account number, alone or in an ARN, with the account's name. Other text stays as it is.
+    pub fn by_name<'a>(&'a self, text: &'a str) -> BoxFuture<'a, Result<String>> {
+        Box::pin(async move {
+            let number = account_in(text);
+            if is_account_number(number)
+                && let Some(name) = self.directory.find(Claim::Number(number)).await?.get(&record_key(b'n', number))
+            {
+                return Ok(with_account(text, &decode::<String>(name)?));
+            }
+            Ok(text.to_owned())
+        })
+    }
+
+    /// Gives an account a number unless it has one. The table must be partitioned.
+    pub fn assign_number<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            assert!(self.directory.table.is_partitioned(), "older gateways cannot read an account with a number");
+            let number = new_number(name)?;
+            let assign = |account: &mut Account| {
+                account.number = account.number.take().or_else(|| number.clone());
+                Ok(())
+            };
+            self.change(name, async { Ok(()) }, assign).await?
+        })
     }
 
     /// The account that has an IAM user with this key.
@@ -116,9 +165,12 @@ impl Accounts {
         if access.len() > ACCESS_KEY_BYTES_MAX {
             return Ok(None);
         }
-        Some(self.value(index_key(access)).await?)
-            .filter(|bytes| !bytes.is_empty())
-            .map(|bytes| decode(&bytes))
+        self.directory
+            .find(Claim::AccessKey(access))
+            .await?
+            .remove(&index_key(access))
+            .as_deref()
+            .map(decode)
             .transpose()
     }
 
@@ -148,17 +200,17 @@ impl Accounts {
 
     fn read<'a>(&'a self, name: &'a str, cached: Option<Arc<Stored>>) -> BoxFuture<'a, Result<Arc<Stored>>> {
         Box::pin(async move {
-            let mut revision = self.value(revision_key(name)).await?;
+            let mut revision = self.revision(name).await?;
             if let Some(stored) = cached.filter(|stored| stored.revision == revision) {
                 return Ok(stored);
             }
             let prefix = record_prefix(name);
             let damaged = |cause: String| Error::damaged(format!("read the IAM account `{name}`: {cause}"));
             for _ in 0..ATTEMPTS_MAX {
-                let mut entries = Vec::new();
+                let mut entries = Entries::new();
                 if !revision.is_empty() {
-                    entries = all_entries(&self.object, &prefix).await?;
-                    let before = std::mem::replace(&mut revision, self.value(revision_key(name)).await?);
+                    entries = self.directory.section(b'a', name).await?;
+                    let before = std::mem::replace(&mut revision, self.revision(name).await?);
                     if before != revision {
                         continue;
                     }
@@ -173,7 +225,7 @@ impl Accounts {
                 let account = Account::from_records(name, records.into_iter()).map_err(damaged)?;
                 return Ok(Arc::new(Stored { revision, account }));
             }
-            Err(Error::retry(format!("the IAM account `{name}` is being changed concurrently")))
+            Err(contended(name))
         })
     }
 
@@ -202,7 +254,7 @@ impl Accounts {
                 return Ok(outcome);
             }
         }
-        Err(Error::retry(format!("the IAM account `{name}` is being changed concurrently")))
+        Err(contended(name))
     }
 
     /// False when the account has changed since `stored`.
@@ -213,65 +265,45 @@ impl Accounts {
             if new_size > old_size + RESERVE_GROWTH_MAX && new_size > ACCOUNT_BYTES_MAX {
                 return Err(Error::invalid("the IAM entities of an account may have at most 8 MiB"));
             }
-            let removed: Vec<Vec<u8>> = old.keys().filter(|key| !new.contains_key(*key)).cloned().collect();
-            new.retain(|key, value| old.get(key) != Some(value));
-            new.insert(revision_key(name), new_revision()?);
-            let mut operation =
-                OpBuilder::new().compare_omap(revision_key(name), Comparison::Equal, stored.revision.clone());
+            let mut change = Change::default().if_equal(revision_key(name), stored.revision.clone());
             if name != CLUSTER_ACCOUNT {
-                operation = operation.compare_omap(user_key(name), Comparison::NotEqual, Bytes::new());
+                change = change.if_present(user_key(name));
             }
             // A quota, or a policy of an existing entity, can stop the writes that fill the cluster.
             let is_remedy = name == CLUSTER_ACCOUNT
                 || account.settings != stored.account.settings
-                || new.keys().all(|key| old.contains_key(key) || *key == revision_key(name));
-            if (is_remedy || new_size <= old_size + RESERVE_GROWTH_MAX) && size_of(&new) <= RESERVE_BYTES_MAX {
-                operation = operation.use_reserve();
+                || new.keys().all(|key| old.contains_key(key));
+            let mut written = new.clone();
+            written.retain(|key, value| old.get(key) != Some(value));
+            if (is_remedy || new_size <= old_size + RESERVE_GROWTH_MAX) && size_of(&written) <= RESERVE_BYTES_MAX {
+                change = change.use_reserve();
             }
-            match self.object.operate(operation.omap_set(new).omap_remove(removed).full_try()).await {
-                Ok(_) => Ok(true),
-                Err(failure) if failure.step == Some(0) => Ok(false),
-                Err(failure) if failure.step == Some(1) && name != CLUSTER_ACCOUNT => {
-                    Err(Error::not_found(format!("user `{name}` does not exist")))
-                }
-                Err(failure) => Err(failure.error),
+            new.insert(revision_key(name), new_revision()?);
+            let is_committed = self.directory.commit(name, change, &old, &new).await?;
+            if !is_committed && name != CLUSTER_ACCOUNT && self.directory.record(b'u', name).await?.is_none() {
+                return Err(Error::not_found(format!("user `{name}` does not exist")));
             }
+            Ok(is_committed)
         })
     }
 
-    /// Removes everything that IAM has for an account, and the omap keys `also`. The same transaction stores `set`.
-    pub fn remove<'a>(
-        &'a self,
-        name: &'a str,
-        also: Vec<Vec<u8>>,
-        set: BTreeMap<Vec<u8>, Bytes>,
-    ) -> BoxFuture<'a, Result<()>> {
+    /// Removes the cluster-wide policies of the user `name`, unless that user exists.
+    pub(crate) fn unenroll<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
+            let record = [record_prefix(CLUSTER_ACCOUNT), Account::enrollment_record(name).into_bytes()].concat();
+            let revision = revision_key(CLUSTER_ACCOUNT);
             for _ in 0..ATTEMPTS_MAX {
-                let (stored, cluster) = (self.load(name).await?, self.load(CLUSTER_ACCOUNT).await?);
-                let mut removed: BTreeSet<Vec<u8>> = entries(name, &stored.account).into_keys().collect();
-                removed.extend(also.iter().cloned().chain([revision_key(name)]));
-                let mut operation = OpBuilder::new()
-                    .compare_omap(revision_key(name), Comparison::Equal, stored.revision.clone())
-                    .compare_omap(revision_key(CLUSTER_ACCOUNT), Comparison::Equal, cluster.revision.clone());
-                if !set.is_empty() {
-                    operation = operation.omap_set(set.clone());
+                let old = self.directory.values(CLUSTER_ACCOUNT, vec![record.clone(), revision.clone()]).await?;
+                if !old.contains_key(&record) || self.directory.record(b'u', name).await?.is_some() {
+                    return Ok(());
                 }
-                if cluster.account.has_user(name) {
-                    removed.insert(
-                        [record_prefix(CLUSTER_ACCOUNT), Account::enrollment_record(name).into_bytes()].concat(),
-                    );
-                    operation = operation.omap_set(BTreeMap::from([(revision_key(CLUSTER_ACCOUNT), new_revision()?)]));
-                }
-                if removed.iter().map(Vec::len).sum::<usize>() <= RESERVE_BYTES_MAX {
-                    operation = operation.use_reserve();
-                }
-                match self.object.operate(operation.omap_remove(removed).full_try()).await {
-                    Err(failure) if matches!(failure.step, Some(0 | 1)) => {}
-                    outcome => return outcome.map(drop).map_err(|failure| failure.error),
+                let change = Change::default().if_equal(revision.clone(), old.get(&revision).cloned()).use_reserve();
+                let new = Entries::from([(revision.clone(), new_revision()?)]);
+                if self.directory.commit(CLUSTER_ACCOUNT, change, &old, &new).await? {
+                    return Ok(());
                 }
             }
-            Err(Error::retry(format!("the IAM account `{name}` is being changed concurrently")))
+            Err(contended(name))
         })
     }
 }
@@ -288,5 +320,9 @@ mod tests {
         assert_eq!(key, b"aada\0settings/");
         assert!(value.starts_with(b"\x01{\"is_admin\":true,"));
         assert_eq!((revision_key("ada"), index_key("AK")), (b"vada".to_vec(), b"iAK".to_vec()));
+        account.number = Some("123456789012".to_owned());
+        let stored = entries("ada", &account);
+        assert_eq!(stored[b"aada\0number/".as_slice()], b"\x01\"123456789012\""[..]);
+        assert_eq!(stored[b"n123456789012".as_slice()], b"\x01\x03ada"[..]);
     }
 }

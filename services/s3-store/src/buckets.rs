@@ -1,4 +1,4 @@
-//! The catalog of buckets: the object `buckets` in the meta pool.
+//! The catalog of buckets: the table `buckets`. All entries of a bucket are in the partition of its name.
 //!
 //! ```text
 //! b                    bool      the catalog is upgraded; whether all released buckets have been converted
@@ -9,14 +9,15 @@
 //! q…, y…                         the queues of cleanup and of lifecycle work
 //! l…, n…, r…, v…                 see `legacy`
 //! ```
-//! The first two have the version byte 2, so a released gateway refuses them instead of misreading them.
+//! The first two have the version byte 2, so a released gateway refuses them instead of misreading them. The first
+//! and the last row stay in the single object.
 //!
 //! A gateway caches a bucket for [`CACHE_TIME`]. If other gateways are running, a change waits that long before it
 //! returns, so no gateway uses old settings after a change has been acknowledged.
 
 use std::{
     any::Any,
-    collections::BTreeMap,
+    collections::{BTreeMap, HashMap},
     ops::Deref,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -24,20 +25,24 @@ use std::{
 
 use bytes::Bytes;
 use client::{
-    Comparison, Error, Object, OpBuilder, Pool, Result, SubOpResult,
+    Comparison, Error, OpBuilder, Pool, Result,
     classes::s3_index::{Tag, decode, encode},
 };
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use telemetry::clock::boot_clock_now;
-use types::Time;
+use types::{Release, Time};
 
 use crate::{
     garbage::{Cleanup, GRACE_MS},
     indexes::{Indexes, unless_missing},
-    objects::records::{VERSION, decode_second, encode_second, index_name},
-    pools::{all_entries, provide_object},
-    queue::{Queue, Task},
+    objects::{
+        Actor,
+        records::{VERSION, decode_second, encode_second, index_name, random, successor},
+    },
+    pools::Pools,
+    queue::{Queue, partition_of_task},
+    table::{BARRIER, Change, Entries, Placed, Schema, Table, apply_to, gather, name_in, with_prefix},
     timers::pause,
     write_intents::WriteIntents,
 };
@@ -55,6 +60,24 @@ pub const BUCKETS_OF_USER_MAX: usize = 1000;
 const CREATION_TIME_MAX_MS: u64 = 3_600_000;
 pub(crate) const FORMAT_KEY: &[u8] = b"b";
 pub(crate) const SCAN_STOP_KEY: &[u8] = b"n";
+
+/// A setting, since release 4, that every change of settings replaces with a random number.
+pub(crate) const REVISION: &str = "revision";
+/// Concurrent changes of a bucket's settings after which a change gives up.
+const CONFLICTS_MAX: usize = 64;
+
+pub(crate) static SCHEMA: Schema = Schema { partitions: 32, letters: b"bioqsy", place, barriers: &[FORMAT_KEY, b"b!"] };
+
+fn place(key: &[u8], value: &Bytes) -> Result<Placed> {
+    let partition = match key {
+        FORMAT_KEY => return Ok(Vec::new()),
+        [b'i', ..] => SCHEMA.partition_of(value),
+        [b'o', ..] => SCHEMA.partition_of(key.rsplit(|byte| *byte == 0).next().unwrap_or_default()),
+        [b'q' | b'y', ..] => partition_of_task(&SCHEMA, key),
+        _ => SCHEMA.partition_of(name_in(key)),
+    };
+    Ok(vec![(partition, key.to_vec(), value.clone())])
+}
 
 /// The name of the setting that holds the [`Versioning`].
 pub const VERSIONING: &str = "versioning";
@@ -210,20 +233,21 @@ pub struct SettingsChange<'a> {
     pub values: Vec<(&'a str, Option<Bytes>)>,
     /// Settings that must still be as the caller saw them.
     pub unchanged: &'a [&'a str],
-    pub task: Option<Task>,
+    /// The payload of a lifecycle task that is due at once.
+    pub task: Option<Bytes>,
 }
 
 #[derive(Debug, Default)]
 struct Cache {
     /// With the time before the read.
-    buckets: BTreeMap<String, (Arc<BucketInfo>, Time)>,
+    buckets: HashMap<String, (Arc<BucketInfo>, Time)>,
     /// Counts this gateway's changes, so that a read that overlaps one is not cached.
     changes: u64,
 }
 
 #[derive(Debug)]
 pub struct Buckets {
-    pub(crate) object: Object,
+    pub(crate) table: Table,
     pub(crate) index_pool: Pool,
     intents: Arc<WriteIntents>,
     cache: Mutex<Cache>,
@@ -258,27 +282,40 @@ pub(crate) fn entries_of(name: &str, record: &Record) -> BTreeMap<Vec<u8>, Bytes
 }
 
 impl Buckets {
-    pub async fn open(object: Object, index_pool: Pool, intents: Arc<WriteIntents>) -> Result<Self> {
-        provide_object(&object).await?;
+    pub async fn open(pools: &Pools, intents: Arc<WriteIntents>) -> Result<Self> {
+        let (table, index_pool) = (Table::new(&pools.meta, "buckets", &SCHEMA), pools.index.clone());
+        table.refresh().await?;
         let clock = index_pool.cluster().clock().await?;
-        let [cleanup, lifecycle] = [b'q', b'y'].map(|prefix| Queue::new(object.clone(), prefix, clock.clone()));
-        Ok(Self { object, index_pool, intents, cache: Mutex::default(), cleanup, lifecycle })
+        let [cleanup, lifecycle] = [b'q', b'y'].map(|prefix| Queue::new(table.clone(), prefix, clock.clone()));
+        Ok(Self { table, index_pool, intents, cache: Mutex::default(), cleanup, lifecycle })
     }
 
     fn cache(&self) -> MutexGuard<'_, Cache> {
         self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// A value of the single object.
     pub(crate) async fn value(&self, key: Vec<u8>) -> Result<Option<Bytes>> {
-        Ok(self.object.omap_values([key]).await?.into_values().next())
+        Ok(self.table.single.omap_values([key]).await?.into_values().next())
     }
 
-    /// Runs an operation whose first `comparisons` sub-operations are conditions. Returns whether they held.
-    pub(crate) async fn change(&self, name: &str, comparisons: usize, operation: OpBuilder) -> Result<bool> {
-        let outcome = self.object.operate(operation.full_try()).await;
+    fn invalidate(&self, name: &str) {
         let mut cache = self.cache();
         cache.buckets.remove(name);
         cache.changes += 1;
+    }
+
+    /// Changes the entries of one bucket. Returns whether the conditions held.
+    async fn apply(&self, name: &str, change: Change) -> Result<bool> {
+        let outcome = self.table.apply(SCHEMA.partition_of(name), change).await;
+        self.invalidate(name);
+        outcome
+    }
+
+    /// Changes the single object. Returns whether the first `comparisons` sub-operations, its conditions, held.
+    pub(crate) async fn change(&self, name: &str, comparisons: usize, operation: OpBuilder) -> Result<bool> {
+        let outcome = self.table.single.operate(operation.full_try()).await;
+        self.invalidate(name);
         match outcome {
             Ok(_) => Ok(true),
             Err(failure) if failure.step.is_some_and(|step| (step as usize) < comparisons) => Ok(false),
@@ -314,16 +351,18 @@ impl Buckets {
             let (may_cache, changes, started) =
                 (self.intents.is_visible_gateway(), self.cache().changes, boot_clock_now());
             let prefix = pair_key(b's', name, "");
-            let operation = OpBuilder::new().omap_get_keys([bucket_key(name)]).omap_get(b"", prefix.clone(), 1000);
-            let results = self.object.operate(operation).await?.results;
-            let [SubOpResult::Omap(record), SubOpResult::Omap(page)] = &results[..] else {
-                return Err(Error::internal("the OSD's reply does not match the request"));
-            };
+            let partition = SCHEMA.partition_of(name);
+            let build = |guard: OpBuilder| guard.omap_get_keys([bucket_key(name)]).omap_get(b"", prefix.clone(), 1000);
+            let [record, page] = self.table.read(partition, &build).await?;
             let Some((_, record)) = record.entries.first() else {
                 self.cache().buckets.remove(name);
                 return Ok(None);
             };
-            let entries = if page.more { all_entries(&self.object, &prefix).await? } else { page.entries.clone() };
+            let entries = if page.more {
+                self.table.scan(partition, with_prefix(&prefix), usize::MAX).await?.into_iter().collect()
+            } else {
+                page.entries
+            };
             let settings = entries.into_iter().map(|(key, value)| Ok((text(&key[prefix.len()..])?, value)));
             let bucket = Arc::new(BucketInfo::of_record(name, record, settings.collect::<Result<_>>()?)?);
             let mut cache = self.cache();
@@ -339,7 +378,8 @@ impl Buckets {
 
     /// The name of the bucket with this id.
     pub async fn name_of(&self, id: Tag) -> Result<Option<String>> {
-        match self.value(id_key(b'i', id)).await? {
+        let key = id_key(b'i', id);
+        match self.table.scan_all(key.clone()..successor(&key), 1).await?.remove(&key) {
             Some(name) => text(&name).map(Some),
             None if self.format().await? == Some(true) => Ok(None),
             None => Ok(self.list(None).await?.into_iter().find(|bucket| bucket.id == id).map(|bucket| bucket.name)),
@@ -348,7 +388,19 @@ impl Buckets {
 
     /// `None` before the upgrade; afterwards whether every released bucket has been converted.
     pub async fn format(&self) -> Result<Option<bool>> {
-        self.value(FORMAT_KEY.to_vec()).await?.and_then(|value| decode_second(&value)).transpose()
+        if self.table.is_partitioned() {
+            return Ok(Some(true));
+        }
+        match self.value(FORMAT_KEY.to_vec()).await? {
+            Some(value) if value == BARRIER => Ok(Some(true)),
+            value => value.and_then(|value| decode_second(&value)).transpose(),
+        }
+    }
+
+    /// Keeps programs that know no partitions from creating buckets. All buckets must have been converted.
+    pub(crate) async fn store_barrier(&self) -> Result<()> {
+        let change = Change::default().if_equal(FORMAT_KEY, encode_second(&true));
+        apply_to(&self.table.single, &change.set([(FORMAT_KEY.to_vec(), BARRIER)])).await.map(drop)
     }
 
     /// Sets the format if it is still `old`. Released gateways cannot list or create buckets afterwards.
@@ -369,24 +421,38 @@ impl Buckets {
     /// The buckets of one owner, or all buckets, by name and without their settings.
     pub fn list_records<'a>(&'a self, owner: Option<&'a str>) -> BoxFuture<'a, Result<Vec<BucketInfo>>> {
         Box::pin(async move {
-            let mut entries = Vec::new();
-            match owner {
+            let entries: Entries = match owner {
                 Some(owner) if self.format().await? == Some(true) => {
-                    let prefix = pair_key(b'o', owner, "");
-                    for listed in all_entries(&self.object, &prefix).await?.chunks(500) {
-                        let keys = listed.iter().map(|(key, _)| [b"b", &key[prefix.len()..]].concat());
-                        entries.extend(self.object.omap_values(keys).await?);
+                    let mut keys = vec![Vec::new(); SCHEMA.partitions.into()];
+                    for name in self.names_of_owner(owner).await? {
+                        keys[usize::from(SCHEMA.partition_of(&name).0)].push(bucket_key(&name));
                     }
+                    let reads =
+                        self.table.partitions().zip(keys).map(|(partition, keys)| self.table.values(partition, keys));
+                    gather(reads.collect()).await?
                 }
-                _ => entries = all_entries(&self.object, b"b").await?,
-            }
+                _ => self.table.scan_all(with_prefix(b"b"), usize::MAX).await?,
+            };
             let mut buckets = Vec::new();
-            for (key, value) in entries.iter().filter(|(key, _)| key != FORMAT_KEY) {
+            for (key, value) in entries.iter().filter(|(key, _)| *key != FORMAT_KEY) {
                 buckets.push(BucketInfo::of_record(&text(&key[1..])?, value, BTreeMap::new())?);
             }
             buckets.retain(|bucket| owner.is_none_or(|owner| bucket.owner == owner));
             Ok(buckets)
         })
+    }
+
+    /// The first `limit` buckets, by name and without their settings.
+    pub async fn first_records(&self, limit: usize) -> Result<Vec<BucketInfo>> {
+        let entries = self.table.scan_all(successor(FORMAT_KEY)..with_prefix(b"b").end, limit).await?;
+        entries.iter().map(|(key, value)| BucketInfo::of_record(&text(&key[1..])?, value, BTreeMap::new())).collect()
+    }
+
+    /// Omits buckets in the released format.
+    async fn names_of_owner(&self, owner: &str) -> Result<Vec<String>> {
+        let prefix = pair_key(b'o', owner, "");
+        let listed = self.table.scan_all(with_prefix(&prefix), usize::MAX).await?;
+        listed.keys().map(|key| text(&key[prefix.len()..])).collect()
     }
 
     /// The region that CreateBucket named, if any.
@@ -402,7 +468,11 @@ impl Buckets {
         if let Some(bucket) = self.look(new.name).await? {
             return Ok(Some(Made::Before(bucket)));
         }
-        Ok((self.list(Some(new.owner)).await?.len() >= BUCKETS_OF_USER_MAX).then_some(Made::TooMany))
+        let count = match self.format().await? {
+            Some(true) => self.names_of_owner(new.owner).await?.len(),
+            _ => self.list(Some(new.owner)).await?.len(),
+        };
+        Ok((count >= BUCKETS_OF_USER_MAX).then_some(Made::TooMany))
     }
 
     /// The outcome of a creation whose commit was refused.
@@ -417,6 +487,7 @@ impl Buckets {
         new: NewBucket<'a>,
         indexes: &'a Indexes,
         leaf_keys: u64,
+        actor: &'a dyn Actor,
     ) -> BoxFuture<'a, Result<Made>> {
         Box::pin(async move {
             if let Some(refusal) = self.refuse_creation(&new).await? {
@@ -424,9 +495,9 @@ impl Buckets {
             }
             let (index, created_ms) = (index_name(new.id, 0), self.cleanup.now_ms());
             // The commit withdraws this task. If the task has started, the commit fails.
-            let undo =
-                self.cleanup.task(created_ms + CREATION_TIME_MAX_MS, &encode(&Cleanup::Destroy(index.clone())))?;
-            self.object.operate(OpBuilder::new().omap_set([(undo.key.clone(), undo.value)].into()).full_try()).await?;
+            let (partition, destroy) = (SCHEMA.partition_of(new.name), encode(&Cleanup::Destroy(index.clone())));
+            let undo = self.cleanup.task(partition, created_ms + CREATION_TIME_MAX_MS, &destroy)?;
+            self.table.apply(partition, Change::default().set([(undo.key.clone(), undo.value)])).await?;
             indexes.create(&index, leaf_keys).await?;
             let record = Record {
                 id: new.id,
@@ -441,12 +512,10 @@ impl Buckets {
             let mut entries = entries_of(new.name, &record);
             entries
                 .extend(new.settings.into_iter().map(|(name, value)| (pair_key(b's', new.name, name), value.into())));
-            let operation = OpBuilder::new()
-                .compare_omap(bucket_key(new.name), Comparison::Equal, Bytes::new())
-                .compare_omap(undo.key.clone(), Comparison::NotEqual, Bytes::new())
-                .omap_remove([undo.key])
-                .omap_set(entries);
-            if self.change(new.name, 2, operation).await? { Ok(Made::Now) } else { self.lost_creation(new.name).await }
+            let change = Change::default().if_equal(bucket_key(new.name), None).if_present(undo.key.clone());
+            actor.check_waiting()?;
+            let is_created = self.apply(new.name, change.remove([undo.key]).set(entries)).await?;
+            if is_created { Ok(Made::Now) } else { self.lost_creation(new.name).await }
         })
     }
 
@@ -454,34 +523,48 @@ impl Buckets {
     pub fn change_settings<'a>(
         &'a self,
         bucket: &'a BucketInfo,
-        change: SettingsChange<'a>,
+        settings: SettingsChange<'a>,
+        actor: &'a dyn Actor,
     ) -> BoxFuture<'a, Result<bool>> {
         Box::pin(async move {
+            let (partition, now_ms) = (SCHEMA.partition_of(&bucket.name), self.lifecycle.now_ms());
             let key = |setting: &str| pair_key(b's', &bucket.name, setting);
-            let mut operation =
-                OpBuilder::new().compare_omap(id_key(b'i', bucket.id), Comparison::NotEqual, Bytes::new());
-            for name in change.unchanged {
-                let seen = bucket.setting(name).cloned().unwrap_or_default();
-                operation = operation.compare_omap(key(name), Comparison::Equal, seen);
+            let mut change = Change::default().if_present(id_key(b'i', bucket.id));
+            for name in settings.unchanged {
+                change = change.if_equal(key(name), bucket.setting(name).cloned());
             }
-            let task = change.task.map(|task| (task.key, task.value));
-            let stored = change.values.iter().filter_map(|(name, value)| Some((key(name), value.clone()?)));
-            let stored: BTreeMap<_, _> = stored.chain(task).collect();
-            let removed = change.values.iter().filter(|(_, value)| value.is_none()).map(|(name, _)| key(name));
-            operation = operation.omap_remove(removed);
-            let is_remedy = change.values.iter().all(|(name, _)| !NO_REMEDIES.contains(name))
+            let mut stored = Entries::new();
+            for (name, value) in &settings.values {
+                change = change.remove([key(name)]);
+                stored.extend(value.clone().map(|value| (key(name), value)));
+            }
+            if let Some(payload) = &settings.task {
+                let task = self.lifecycle.task(partition, now_ms, payload)?;
+                stored.insert(task.key, task.value);
+            }
+            let is_remedy = settings.values.iter().all(|(name, _)| !NO_REMEDIES.contains(name))
                 && stored.values().map(Bytes::len).sum::<usize>() <= REMEDY_BYTES_MAX;
             if stored.is_empty() || is_remedy {
-                operation = operation.use_reserve();
+                change = change.use_reserve();
             }
-            if !stored.is_empty() {
-                operation = operation.omap_set(stored);
+            if self.index_pool.cluster().map().daemons_support(Release::FOURTH) {
+                stored.insert(key(REVISION), encode(&random()?));
             }
-            let changed = self.change(&bucket.name, 1 + change.unchanged.len(), operation).await?;
-            if changed {
-                self.outwait_caches().await?;
+            let (change, mut revision) = (change.set(stored), bucket.setting(REVISION).cloned());
+            for _ in 0..CONFLICTS_MAX {
+                actor.check_waiting()?;
+                if self.apply(&bucket.name, change.clone().if_equal(key(REVISION), revision.clone())).await? {
+                    if settings.task.is_some() {
+                        self.lifecycle.wake(partition, now_ms);
+                    }
+                    return self.outwait_caches().await.map(|()| true);
+                }
+                let now = self.table.value(partition, key(REVISION)).await?;
+                if std::mem::replace(&mut revision, now) == revision {
+                    return Ok(false);
+                }
             }
-            Ok(changed)
+            Err(crate::StoreError::Busy.into())
         })
     }
 
@@ -497,22 +580,19 @@ impl Buckets {
         let Layout::Indexed(old) = &bucket.layout else { return Err(crate::StoreError::NotUpgraded.into()) };
         let mut entries = entries_of(name, &Record { owner: owner.to_owned(), is_removing: false, ..old.clone() });
         entries.extend(value.map(|value| (key.clone(), value)));
-        let operation = OpBuilder::new()
-            .compare_omap(bucket_key(name), Comparison::Equal, encode_second(old))
-            .compare_omap(key.clone(), Comparison::Equal, bucket.setting(setting).cloned().unwrap_or_default())
-            .omap_remove([pair_key(b'o', &old.owner, name), key])
-            .omap_set(entries);
-        if !self.change(name, 2, operation.use_reserve()).await? {
+        let change = Change::default()
+            .if_equal(bucket_key(name), encode_second(old))
+            .if_equal(key.clone(), bucket.setting(setting).cloned())
+            .remove([pair_key(b'o', &old.owner, name), key]);
+        if !self.apply(name, change.set(entries).use_reserve()).await? {
             return Err(Error::retry(format!("bucket `{name}` is being changed concurrently")));
         }
         self.outwait_caches().await
     }
 
     async fn replace_record(&self, name: &str, old: &Record, new: &Record) -> Result<bool> {
-        let operation = OpBuilder::new()
-            .compare_omap(bucket_key(name), Comparison::Equal, encode_second(old))
-            .omap_set(BTreeMap::from([(bucket_key(name), encode_second(new))]));
-        self.change(name, 1, operation.use_reserve()).await
+        let change = Change::default().if_equal(bucket_key(name), encode_second(old));
+        self.apply(name, change.set([(bucket_key(name), encode_second(new))]).use_reserve()).await
     }
 
     /// Removes a bucket that has no versions: marks its record, seals its index, and removes the record if the mark is
@@ -522,6 +602,7 @@ impl Buckets {
         name: &'a str,
         record: &'a Record,
         indexes: &'a Indexes,
+        actor: &'a dyn Actor,
     ) -> BoxFuture<'a, Result<Removed>> {
         Box::pin(async move {
             let marked = Record { removals: record.removals + 1, is_removing: true, ..record.clone() };
@@ -536,13 +617,16 @@ impl Buckets {
                 return Ok(if was_marked { Removed::NotEmpty } else { Removed::Disturbed });
             }
             let purge = Cleanup::Purge { index, bucket: record.id, shards: record.former_shards };
-            let purge = self.cleanup.task(self.cleanup.now_ms() + GRACE_MS, &encode(&purge))?;
-            let operation = OpBuilder::new()
-                .compare_omap(bucket_key(name), Comparison::Equal, encode_second(&marked))
-                .omap_remove(entries_of(name, &marked).into_keys())
-                .omap_remove_range(pair_key(b's', name, ""), [b"s", name.as_bytes(), &[1]].concat())
-                .omap_set(BTreeMap::from([(purge.key, purge.value)]));
-            if !self.change(name, 1, operation.use_reserve()).await? {
+            let (partition, revision) = (SCHEMA.partition_of(name), pair_key(b's', name, REVISION));
+            let purge = self.cleanup.task(partition, self.cleanup.now_ms() + GRACE_MS, &encode(&purge))?;
+            let change = Change::default()
+                .if_equal(bucket_key(name), encode_second(&marked))
+                .if_equal(revision.clone(), self.table.value(partition, revision).await?)
+                .remove(entries_of(name, &marked).into_keys())
+                .remove_prefix(pair_key(b's', name, ""))
+                .set([(purge.key, purge.value)]);
+            actor.check_waiting()?;
+            if !self.apply(name, change.use_reserve()).await? {
                 return Ok(Removed::Disturbed);
             }
             self.outwait_caches().await.map(|()| Removed::Done)

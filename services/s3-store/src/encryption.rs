@@ -22,10 +22,14 @@ pub(crate) use keys::{Keyring, NamedKey};
 
 /// The name of the setting that holds a bucket's [`BucketDefault`].
 pub const SETTING: &str = "encryption";
-/// The name of the setting, since release 4, that says whether a bucket refuses new SSE-C objects.
+/// The name of the setting, since release 4, that holds a bucket's [`BlocksCustomerKeys`].
 pub const BLOCKS_CUSTOMER_KEYS: &str = "blocks-sse-c";
 /// The named key of SSE-S3, and of SSE-KMS without a key id. It is created on first use.
 pub const DEFAULT_KEY: &str = "aws/s3";
+
+/// Whether a bucket refuses new SSE-C objects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BlocksCustomerKeys(pub bool);
 
 /// What wraps an object's key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

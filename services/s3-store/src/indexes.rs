@@ -1,7 +1,7 @@
 //! The ordered indexes that this gateway has open.
 
 use std::{
-    collections::BTreeMap,
+    collections::HashMap,
     ops::Deref,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
@@ -112,7 +112,7 @@ pub struct Indexes {
     calls: Calls,
     pub outboxes: Arc<Outboxes>,
     /// With the time of the last use.
-    open: Mutex<BTreeMap<String, (Arc<OpenIndex>, Time)>>,
+    open: Mutex<HashMap<String, (Arc<OpenIndex>, Time)>>,
 }
 
 impl Indexes {
@@ -125,7 +125,7 @@ impl Indexes {
         &self.calls.counts
     }
 
-    fn table(&self) -> MutexGuard<'_, BTreeMap<String, (Arc<OpenIndex>, Time)>> {
+    fn table(&self) -> MutexGuard<'_, HashMap<String, (Arc<OpenIndex>, Time)>> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

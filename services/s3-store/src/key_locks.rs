@@ -1,7 +1,7 @@
 //! Serializes this gateway's changes of one key, so that only changes through other gateways cause conflicts.
 
 use std::{
-    collections::BTreeMap,
+    collections::HashMap,
     sync::{Arc, Mutex, PoisonError},
 };
 
@@ -12,7 +12,7 @@ use tokio::sync::OwnedMutexGuard;
 type Name = (Tag, String);
 
 #[derive(Debug, Default)]
-pub(crate) struct KeyLocks(Mutex<BTreeMap<Name, Arc<tokio::sync::Mutex<()>>>>);
+pub(crate) struct KeyLocks(Mutex<HashMap<Name, Arc<tokio::sync::Mutex<()>>>>);
 
 pub(crate) struct KeyLock<'a> {
     locks: &'a KeyLocks,

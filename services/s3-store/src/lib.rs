@@ -6,7 +6,8 @@
 //! Owns: the stored formats, and the rules of versions, conditions and object lock. Does not know: HTTP, XML, or who
 //! may make a request.
 //!
-//! Large operations return a `BoxFuture`, because every crate that awaits an `async fn` compiles its body again.
+//! Large operations return a `BoxFuture`, because every crate that awaits an `async fn` compiles its body again. Work
+//! that only `s3_workers` awaits is not boxed, because development builds do not optimize that crate.
 //!
 //! Invariants
 //! 1. A listed object is complete and equal to what was uploaded.
@@ -22,6 +23,7 @@ pub mod body;
 pub mod buckets;
 pub mod checksum;
 pub mod cors;
+mod directory;
 pub mod encryption;
 mod error;
 pub mod garbage;
@@ -36,10 +38,12 @@ pub mod memory;
 pub mod objects;
 pub mod options;
 pub mod outbox;
+mod partitioning;
 pub mod pools;
 pub mod queue;
 pub mod storage;
 pub mod storage_classes;
+mod table;
 pub mod timers;
 pub mod users;
 pub mod write_intents;

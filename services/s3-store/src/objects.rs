@@ -61,9 +61,10 @@ pub trait Actor: Sync {
         false
     }
 
-    /// Whether the client has been told to retry. Its change must then not overwrite a later one.
-    fn has_given_up(&self) -> bool {
-        false
+    /// Fails if the client has been told to retry. A change calls this between its read and its conditional write, and
+    /// so never overwrites a change that began after that reply.
+    fn check_waiting(&self) -> StoreResult<()> {
+        Ok(())
     }
 
     /// The owner and ACL of a delete marker.
@@ -83,6 +84,8 @@ pub struct Precondition {
     pub modified_seconds: Option<i64>,
     /// The record's guard: the version must be exactly the one that was read.
     pub unchanged: Option<Vec<u8>>,
+    /// From [`Store::next_version_id`]: the new version gets this id, which must still be above all others.
+    pub announced_id: Option<VersionId>,
 }
 
 impl Precondition {
@@ -348,9 +351,7 @@ impl Store {
         if let Some(new) = edit.new {
             self.make_room_for(new).await?;
         }
-        if actor.has_given_up() {
-            return Err(StoreError::Busy);
-        }
+        actor.check_waiting()?;
         Ok(on_backend!(self.apply(key, &edit)))
     }
 
@@ -394,6 +395,13 @@ impl Store {
                 }
                 condition.check(current)?;
                 let replaced = self.place(key, &mut version, current, versioning).await?;
+                if let Some(id @ VersionId::Unique { position, .. }) = condition.announced_id {
+                    if versioning != Versioning::Enabled || current.is_some_and(|current| current.position >= position)
+                    {
+                        return Ok(None);
+                    }
+                    (version.id, version.position) = (id, position);
+                }
                 // A copy in place shares the data of `current`, which must therefore be replaced and not kept.
                 if version.data != Data::Nothing
                     && current.is_some_and(|current| current.data == version.data && replaced.as_ref() != Some(current))
@@ -413,6 +421,17 @@ impl Store {
                 }
                 conflicts.note().await?;
             }
+        })
+    }
+
+    /// The id that a new version of `key` would get now.
+    pub fn next_version_id<'a>(&'a self, key: &'a str) -> BoxFuture<'a, StoreResult<VersionId>> {
+        Box::pin(async move {
+            let mut version = Version::default();
+            if self.storage.bucket_again(&self.bucket).await?.versioning() == Versioning::Enabled {
+                self.place(key, &mut version, self.version(key, None).await?.as_ref(), Versioning::Enabled).await?;
+            }
+            Ok(version.id)
         })
     }
 
@@ -575,12 +594,19 @@ impl Store {
     }
 
     /// Adds or replaces a part of an upload in progress.
-    pub fn put_part<'a>(&'a self, key: &'a str, id: Tag, part: &'a Part) -> BoxFuture<'a, StoreResult<()>> {
+    pub fn put_part<'a>(
+        &'a self,
+        key: &'a str,
+        id: Tag,
+        part: &'a Part,
+        actor: &'a dyn Actor,
+    ) -> BoxFuture<'a, StoreResult<()>> {
         Box::pin(async move {
             let _exclusive = self.storage.key_locks.lock((self.bucket.id, key.to_owned())).await;
             let mut conflicts = Conflicts::default();
             loop {
                 let upload = self.upload(key, id).await?.ok_or(StoreError::NoSuchUpload)?;
+                actor.check_waiting()?;
                 if on_backend!(self.put_part(key, &upload, part)) {
                     return Ok(());
                 }
@@ -589,11 +615,12 @@ impl Store {
         })
     }
 
-    pub fn abort<'a>(&'a self, key: &'a str, id: Tag) -> BoxFuture<'a, StoreResult<()>> {
+    pub fn abort<'a>(&'a self, key: &'a str, id: Tag, actor: &'a dyn Actor) -> BoxFuture<'a, StoreResult<()>> {
         Box::pin(async move {
             let mut conflicts = Conflicts::default();
             loop {
                 let upload = self.upload(key, id).await?.ok_or(StoreError::NoSuchUpload)?;
+                actor.check_waiting()?;
                 if on_backend!(self.abort(key, &upload)) {
                     return Ok(());
                 }

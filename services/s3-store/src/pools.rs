@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use client::{Cluster, CommandArguments, ErrorKind, Object, OpBuilder, Pool, Result};
+use futures::future::BoxFuture;
 
 /// Users, buckets, gateways that write.
 const META: &str = ".s3.meta";
@@ -10,7 +11,7 @@ const INDEX: &str = ".s3.index";
 /// Bytes of objects.
 const DATA: &str = ".s3.data";
 
-/// Placement groups of the meta pool: it holds a few small objects.
+/// Placement groups of the meta pool: it holds about 70 objects.
 const META_PG_NUM: u32 = 4;
 /// Placement groups of the index pool: a few for each OSD of a small cluster, so that the shards of one bucket are
 /// spread.
@@ -60,6 +61,23 @@ pub async fn all_entries(object: &Object, prefix: &[u8]) -> Result<Vec<(Vec<u8>,
             return Ok(found);
         }
     }
+}
+
+/// Gives a pool the tag by which the keys of gateways may use it.
+pub fn open_to_gateways(pool: &Pool) -> BoxFuture<'_, Result<()>> {
+    Box::pin(async move {
+        for (command, more) in [
+            ("osd pool application enable", [("yes_i_really_mean_it", "true")].as_slice()),
+            ("osd pool application set", &[("key", "use"), ("value", "storage-class")]),
+        ] {
+            let mut arguments = CommandArguments::new();
+            for (name, value) in [&[("pool", pool.name()), ("app", "rgw")], more].concat() {
+                arguments.insert(name.to_owned(), value.to_owned());
+            }
+            pool.cluster().command(command, arguments, Vec::new()).await?;
+        }
+        Ok(())
+    })
 }
 
 /// Whether all three are there.

@@ -3,14 +3,31 @@
 //! A task is the omap key `PREFIX DUE ID`. A gateway leases a task by moving it into the future, on the condition that
 //! the key still exists. If the gateway dies, the task becomes due again. A task therefore runs at least once, and
 //! handlers must tolerate a second, concurrent run. Due times are in cluster time.
+//!
+//! The last byte of the key selects the partition. A gateway reads a partition when a task that it knows of is due, and
+//! every [`POLL_MS`] to find the tasks of other processes.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use bytes::Bytes;
-use client::{ClusterClock, Comparison, Error, Object, OpBuilder, Result};
+use client::{ClusterClock, Error, OpBuilder, Pool, Result};
+use futures::future::BoxFuture;
 
-use crate::{indexes::unless_missing, objects::records::random, timers::within};
+use crate::{
+    objects::records::random,
+    table::{Change, Partition, Schema, Table},
+    timers::within,
+};
 
+const POLL_MS: u64 = 15_000;
+/// How long a partition in an inactive PG may delay the others.
+const POLL_TIME_MAX: Duration = Duration::from_secs(3);
 pub const LEASE_MS: u64 = 60_000;
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(20);
 /// When a task runs again after its handler failed.
@@ -19,6 +36,22 @@ const RETRY_MS: u64 = 30_000;
 const PUSH_BYTES: usize = 128 << 10;
 /// Precedes each payload, so that no value is empty like that of a missing key.
 const FORMAT: u8 = 1;
+
+/// A table that holds only a queue.
+pub(crate) static SCHEMA: Schema = Schema {
+    partitions: 8,
+    letters: b"t",
+    place: |key, value| Ok(vec![(partition_of_task(&SCHEMA, key), key.to_vec(), value.clone())]),
+    barriers: &[],
+};
+
+pub(crate) fn partition_of_task(schema: &Schema, key: &[u8]) -> Partition {
+    Partition(key.last().map_or(0, |last| last % schema.partitions))
+}
+
+fn due_time(key: &[u8]) -> u64 {
+    key[1..].first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes))
+}
 
 /// What becomes of a task after a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,15 +77,22 @@ impl Task {
 
 #[derive(Debug, Clone)]
 pub struct Queue {
-    object: Object,
+    pub(crate) table: Table,
     prefix: u8,
     clock: ClusterClock,
+    /// When each partition is read next.
+    polls: Arc<[AtomicU64]>,
 }
 
 impl Queue {
-    /// The queue owns the omap keys of `object` that begin with `prefix`.
-    pub fn new(object: Object, prefix: u8, clock: ClusterClock) -> Self {
-        Self { object, prefix, clock }
+    /// The queue owns the keys of `table` that begin with `prefix`.
+    pub(crate) fn new(table: Table, prefix: u8, clock: ClusterClock) -> Self {
+        Self { polls: table.partitions().map(|_| AtomicU64::new(0)).collect(), table, prefix, clock }
+    }
+
+    /// A queue with a table of its own.
+    pub(crate) fn named(pool: &Pool, name: &'static str, clock: ClusterClock) -> Self {
+        Self::new(Table::new(pool, name, &SCHEMA), b't', clock)
     }
 
     /// The time against which tasks become due.
@@ -60,60 +100,91 @@ impl Queue {
         self.clock.now().confirmed_ms()
     }
 
-    /// A task that the caller stores, with another change of the queue's object.
-    pub fn task(&self, due_ms: u64, payload: &[u8]) -> Result<Task> {
-        let key = [&[self.prefix], &due_ms.to_be_bytes()[..], &random()?.to_be_bytes()].concat();
+    /// The key below all tasks that are due at `due_ms` or later.
+    pub fn position(&self, due_ms: u64) -> Vec<u8> {
+        [&[self.prefix], &due_ms.to_be_bytes()[..]].concat()
+    }
+
+    /// A task that the caller stores, with another change of this partition.
+    pub(crate) fn task(&self, partition: Partition, due_ms: u64, payload: &[u8]) -> Result<Task> {
+        let id = random()? << 8 | u64::from(partition.0);
+        let key = [&self.position(due_ms)[..], &id.to_be_bytes()].concat();
         Ok(Task { key, value: [&[FORMAT], payload].concat().into() })
+    }
+
+    /// Makes [`Self::poll`] read a partition at `due_ms` at the latest.
+    pub(crate) fn wake(&self, partition: Partition, due_ms: u64) {
+        self.polls[usize::from(partition.0)].fetch_min(due_ms, Relaxed);
     }
 
     /// Adds tasks of at most 120 KiB each. After an error, some of them may have been added.
     ///
     /// Works on a full cluster, because deletions need their tasks.
-    pub async fn push_on_reserve(&self, due_ms: u64, payloads: Vec<Bytes>) -> Result<()> {
-        let (mut entries, mut bytes) = (BTreeMap::new(), 0);
-        for (at, payload) in payloads.iter().enumerate() {
-            let Task { mut key, value } = self.task(due_ms, payload)?;
-            // Keeps the order of the payloads.
-            key.splice(9..9, (at as u64).to_be_bytes()[5..].iter().copied());
-            bytes += key.len() + value.len() + types::limits::OMAP_ENTRY_FRAMING_BYTES;
-            entries.insert(key, value);
-            if bytes >= PUSH_BYTES || at + 1 == payloads.len() {
-                let operation = OpBuilder::new().omap_set(std::mem::take(&mut entries));
-                self.object.operate(operation.use_reserve().full_try()).await?;
-                bytes = 0;
+    pub fn push_on_reserve(&self, due_ms: u64, payloads: Vec<Bytes>) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let partition = partition_of_task(self.table.schema, &random()?.to_be_bytes());
+            let (mut entries, mut bytes) = (Vec::new(), 0);
+            for (at, payload) in payloads.iter().enumerate() {
+                let Task { mut key, value } = self.task(partition, due_ms, payload)?;
+                // Keeps the order of the payloads.
+                key.splice(9..9, (at as u64).to_be_bytes()[5..].iter().copied());
+                bytes += key.len() + value.len() + types::limits::OMAP_ENTRY_FRAMING_BYTES;
+                entries.push((key, value));
+                if bytes >= PUSH_BYTES || at + 1 == payloads.len() {
+                    let change = Change::default().set(std::mem::take(&mut entries)).use_reserve();
+                    self.table.apply(partition, change).await?;
+                    self.wake(partition, due_ms);
+                    bytes = 0;
+                }
             }
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
-    /// Up to `limit` tasks that are due at `now_ms` and follow the key `after`, the earliest first.
+    /// Up to `limit` tasks that are due at `now_ms` and follow the key `after`, the earliest first. Reads all partitions.
     pub async fn due(&self, now_ms: u64, after: &[u8], limit: usize) -> Result<Vec<Task>> {
-        let begin = [after.max(&[self.prefix]), &[0]].concat();
-        let end = [&[self.prefix], &now_ms.to_be_bytes()[..], &[0xff; 16]].concat();
-        let operation = OpBuilder::new().omap_get_range(begin, end, u32::try_from(limit).unwrap_or(u32::MAX));
-        let Some(mut reply) = unless_missing(self.object.operate(operation).await.map_err(Error::from))? else {
-            return Ok(Vec::new());
-        };
-        match reply.results.pop() {
-            Some(client::SubOpResult::Omap(page)) => {
-                Ok(page.entries.into_iter().map(|(key, value)| Task { key, value }).collect())
-            }
-            _ => Err(Error::internal("the OSD's reply does not match the request")),
+        let keys = [after.max(&[self.prefix]), &[0]].concat()..self.position(now_ms.saturating_add(1));
+        Ok(self.table.scan_all(keys, limit).await?.into_iter().map(|(key, value)| Task { key, value }).collect())
+    }
+
+    /// Up to `limit` due tasks, from the partitions that have waited longest.
+    pub async fn poll(&self, limit: usize) -> Result<Vec<Task>> {
+        let (now, mut tasks) = (self.now_ms(), Vec::new());
+        if !self.table.is_partitioned() {
+            return self.due(now, b"", limit).await;
         }
+        let mut waiting: Vec<_> = self.polls.iter().map(|at| at.load(Relaxed)).zip(self.table.partitions()).collect();
+        // A time beyond the interval was set before the clock stepped back.
+        waiting.retain(|(at, _)| !(now + 1..=now + POLL_MS).contains(at));
+        waiting.sort_unstable();
+        for (_, partition) in waiting {
+            if tasks.len() == limit {
+                break;
+            }
+            self.polls[usize::from(partition.0)].store(now + POLL_MS, Relaxed);
+            let room = u32::try_from(limit - tasks.len()).unwrap_or(u32::MAX);
+            let build = |guard: OpBuilder| {
+                let due = guard.omap_get_range([self.prefix], self.position(now + 1), room);
+                due.omap_get_names(self.position(now + 1), [self.prefix], 1)
+            };
+            let Some(pages) = within(POLL_TIME_MAX, self.table.read(partition, &build)).await else { break };
+            let [due, later] = pages?;
+            if let Some((first, _)) = due.entries.first().or(later.entries.first()) {
+                self.wake(partition, due_time(first).max(now));
+            }
+            tasks.extend(due.entries.into_iter().map(|(key, value)| Task { key, value }));
+        }
+        Ok(tasks)
     }
 
     /// Replaces a task. Returns `None` if another gateway has taken it.
     async fn reschedule(&self, task: &Task, due_ms: u64, payload: &[u8]) -> Result<Option<Task>> {
-        let moved = self.task(due_ms, payload)?;
-        let operation = OpBuilder::new()
-            .compare_omap(task.key.clone(), Comparison::NotEqual, Bytes::new())
-            .omap_remove([task.key.clone()])
-            .omap_set(BTreeMap::from([(moved.key.clone(), moved.value.clone())]));
-        match self.object.operate(operation.use_reserve().full_try()).await {
-            Ok(_) => Ok(Some(moved)),
-            Err(failure) if failure.step == Some(0) => Ok(None),
-            Err(failure) => Err(failure.error),
-        }
+        let partition = partition_of_task(self.table.schema, &task.key);
+        let moved = self.task(partition, due_ms, payload)?;
+        let change = Change::default().if_present(task.key.clone()).remove([task.key.clone()]).use_reserve();
+        let is_moved = self.table.apply(partition, change.set([(moved.key.clone(), moved.value.clone())])).await?;
+        self.wake(partition, due_ms);
+        Ok(is_moved.then_some(moved))
     }
 
     /// Leases a task and runs it. Returns the handler's error after scheduling the retry.
@@ -141,7 +212,10 @@ impl Queue {
 
     async fn finish(&self, task: &Task, payload: &[u8], outcome: Result<Next>) -> Result<()> {
         match outcome {
-            Ok(Next::Done) => self.object.omap_remove([task.key.clone()]).await,
+            Ok(Next::Done) => {
+                let partition = partition_of_task(self.table.schema, &task.key);
+                self.table.apply(partition, Change::default().remove([task.key.clone()])).await.map(drop)
+            }
             Ok(Next::Again { due_ms, payload }) => self.reschedule(task, due_ms, &payload).await.map(drop),
             Err(error) => self.reschedule(task, self.now_ms() + RETRY_MS, payload).await.and(Err(error)),
         }

@@ -1,6 +1,9 @@
 //! One process's handle on everything that S3 stores in a cluster.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::AtomicUsize},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use client::{
@@ -17,10 +20,12 @@ use crate::{
     blobs::Blobs,
     buckets::{BucketInfo, Buckets, Layout, SettingsChange},
     cors::{CORS, Rule},
+    directory::Directory,
     encryption::{Keys, vault::Transit},
     indexes::Indexes,
     key_locks::KeyLocks,
     legacy::shards::Seen,
+    objects::Actor,
     options::{Options, Shared},
     outbox::Outboxes,
     pools::{Pools, provide_object},
@@ -46,12 +51,12 @@ pub struct Storage {
     pub accounts: Arc<Accounts>,
     pub options: Shared<Options>,
     pub keys: Keys,
+    pub garbage: Queue,
+    pub events: Queue,
+    /// How many pools of storage classes were known when the map was last refreshed for their tags.
+    pub(crate) tagged_pools: AtomicUsize,
     pub(crate) key_locks: KeyLocks,
     pub(crate) buckets_converted: Counter,
-}
-
-fn queue(pools: &Pools, clock: &ClusterClock, name: &str) -> Queue {
-    Queue::new(pools.meta.object(format!("queue.{name}")), b't', clock.clone())
 }
 
 impl Storage {
@@ -70,19 +75,26 @@ impl Storage {
             provide_object(&writers).await?;
             let intents =
                 Arc::new(WriteIntents::new(writers, name.to_owned(), endpoint.to_owned(), cluster.client_id().0));
-            let (garbage, events) = (queue(&pools, &clock, "garbage"), queue(&pools, &clock, "events"));
-            let outboxes = Outboxes::new(pools.meta.object("outboxes"), Arc::clone(&intents), garbage, events);
+            let [garbage, events] =
+                ["queue.garbage", "queue.events"].map(|name| Queue::named(&pools.meta, name, clock.clone()));
+            let outboxes =
+                Outboxes::new(pools.meta.object("outboxes"), Arc::clone(&intents), garbage.clone(), events.clone());
+            let directory = Directory::new(&pools.meta);
+            directory.table.refresh().await?;
             let index_calls = registry.counter_by("index_calls", "", "method", "Calls of ordered bucket indexes.");
             Ok(Arc::new(Self {
                 blobs: Arc::new(Blobs::new(pools.data.clone(), Arc::clone(&intents))),
-                buckets: Buckets::open(pools.meta.object("buckets"), pools.index.clone(), Arc::clone(&intents)).await?,
-                users: Users::open(pools.meta.object("users")).await?,
-                accounts: Arc::new(Accounts::new(pools.meta.object("users"))),
+                buckets: Buckets::open(&pools, Arc::clone(&intents)).await?,
+                users: Users { directory: directory.clone() },
+                accounts: Arc::new(Accounts::new(directory)),
                 indexes: Indexes::new(pools.index.clone(), index_calls, outboxes),
                 options: Shared::new(pools.meta.object("config"), "options"),
                 keys: Keys::new(cluster.clone(), pools.meta.object("config"), transit),
+                tagged_pools: AtomicUsize::new(0),
                 key_locks: KeyLocks::default(),
                 buckets_converted: registry.counter("buckets_converted", "", "Buckets converted to an ordered index."),
+                garbage,
+                events,
                 intents,
                 cluster,
                 clock,
@@ -143,11 +155,6 @@ impl Storage {
         Ok(id)
     }
 
-    /// The queue of this name, which all gateways share.
-    pub fn queue(&self, name: &str) -> Queue {
-        queue(&self.pools, &self.clock, name)
-    }
-
     /// Does what a process must do for as long as it writes objects: renews its record, so that it is not fenced, and
     /// forwards its garbage and events. Ends when the cluster refuses this client.
     pub fn keep_alive(&self) -> BoxFuture<'_, Error> {
@@ -190,18 +197,21 @@ impl Storage {
     }
 
     /// Stores or removes one setting. All gateways use the new value when this returns.
-    pub async fn set_setting(
-        self: &Arc<Self>,
-        bucket: &BucketInfo,
-        name: &str,
+    pub fn set_setting<'a>(
+        self: &'a Arc<Self>,
+        bucket: &'a BucketInfo,
+        name: &'a str,
         value: Option<Bytes>,
-    ) -> StoreResult<()> {
-        if value.is_none() && self.bucket_now(bucket).await?.setting(name).is_none() {
-            return Ok(());
-        }
-        let change = SettingsChange { values: vec![(name, value)], ..SettingsChange::default() };
-        let changed = self.buckets.change_settings(&*self.converted(bucket).await?, change).await;
-        if changed? { Ok(()) } else { Err(StoreError::NoSuchBucket) }
+        actor: &'a dyn Actor,
+    ) -> BoxFuture<'a, StoreResult<()>> {
+        Box::pin(async move {
+            if value.is_none() && self.bucket_now(bucket).await?.layout == Layout::Sharded {
+                return Ok(());
+            }
+            let change = SettingsChange { values: vec![(name, value)], ..SettingsChange::default() };
+            let changed = self.buckets.change_settings(&*self.converted(bucket).await?, change, actor).await;
+            if changed? { Ok(()) } else { Err(StoreError::NoSuchBucket) }
+        })
     }
 
     /// A bucket's CORS rules. Empty when the bucket has none or does not exist.
@@ -230,13 +240,15 @@ impl Storage {
         self: &'a Arc<Self>,
         bucket: &'a BucketInfo,
         rules: &'a [Rule],
+        actor: &'a dyn Actor,
     ) -> BoxFuture<'a, StoreResult<()>> {
         Box::pin(async move {
             for _ in 0..BEGINNINGS_MAX {
                 let bucket = self.bucket_now(bucket).await?;
                 if bucket.layout != Layout::Sharded {
-                    return self.set_setting(&bucket, CORS, (!rules.is_empty()).then(|| encode(&rules))).await;
+                    return self.set_setting(&bucket, CORS, (!rules.is_empty()).then(|| encode(&rules)), actor).await;
                 }
+                actor.check_waiting()?;
                 if self.buckets.shards(&bucket).set_cors_rules(rules).await? {
                     return Ok(());
                 }

@@ -1,6 +1,11 @@
 //! Storage classes, and the pools that hold their data.
 
-use crate::{Storage, StoreError, StoreResult, attributes::STANDARD};
+use std::{sync::atomic::Ordering::Relaxed, time::Duration};
+
+use crate::{Storage, StoreError, StoreResult, attributes::STANDARD, timers::within};
+
+/// How long a write waits for a new map. Without a quorum it continues with the old one.
+const MAP_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The classes of AWS, in the order in which lifecycle rules may move an object. They exist without configuration.
 pub const BUILT_IN: [&str; 8] = [
@@ -27,6 +32,11 @@ impl Storage {
         let mut options = self.options.recent().await?;
         if !BUILT_IN.contains(&class) && !options.storage_classes.contains_key(class) {
             options = self.options.read().await?;
+        }
+        if self.tagged_pools.load(Relaxed) < options.pools.len() {
+            // An OSD admits the gateway to a new pool only from the epoch in which the pool has its tag.
+            within(MAP_WAIT_MAX, self.cluster.refresh_map()).await.transpose()?;
+            self.tagged_pools.fetch_max(options.pools.len(), Relaxed);
         }
         match options.storage_classes.get(class) {
             Some(pool) => Ok(*pool),

@@ -1,4 +1,4 @@
-//! Users and their keys: one object in the meta pool.
+//! Users and their keys: records of the table `users`.
 //!
 //! ```text
 //! u<name>     User
@@ -7,19 +7,22 @@
 //! k<access>   Key
 //! x<access>   Key that is inactive
 //! ```
-//! IAM accounts and the allowed destinations use other keys of the same object.
+//! IAM accounts and the indexes use other keys of the same table.
 
-use std::collections::BTreeMap;
-
-use bytes::Bytes;
 use client::{
-    Comparison, Error, Object, OpBuilder, Result,
+    Error, ErrorKind, Object, Result,
     classes::s3_index::{decode, encode},
 };
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
-use crate::pools::all_entries;
+use crate::{
+    accounts::{self, Accounts},
+    buckets::pair_key,
+    directory::{ATTEMPTS_MAX, Claim, Directory, contended, record_key},
+    pools::all_entries,
+    table::{BARRIER, Change, Entries},
+};
 
 /// Bytes in a user's name.
 pub(crate) const NAME_BYTES_MAX: usize = 64;
@@ -128,53 +131,51 @@ pub struct UserState {
 /// All users.
 #[derive(Debug, Clone)]
 pub struct Users {
-    object: Object,
+    pub(crate) directory: Directory,
 }
 
 pub(crate) fn user_key(name: &str) -> Vec<u8> {
-    [b"u", name.as_bytes()].concat()
+    record_key(b'u', name)
 }
 
 fn state_key(name: &str) -> Vec<u8> {
-    [b"r", name.as_bytes()].concat()
+    record_key(b'r', name)
 }
 
 fn profile_key(name: &str) -> Vec<u8> {
-    [b"p", name.as_bytes()].concat()
-}
-
-fn key_exists(key: &UserKey) -> Error {
-    Error::exists(format!("access key `{}` already exists", key.access))
+    record_key(b'p', name)
 }
 
 fn access_key(access: &str) -> Vec<u8> {
-    [b"k", access.as_bytes()].concat()
+    record_key(b'k', access)
 }
 
 fn inactive_key(access: &str) -> Vec<u8> {
-    [b"x", access.as_bytes()].concat()
+    record_key(b'x', access)
+}
+
+fn missing(name: &str) -> Error {
+    Error::not_found(format!("user `{name}` does not exist"))
+}
+
+/// Requires that the records are unchanged. A user who has lost its key needs a new one to delete anything from a full
+/// cluster, so the change may use the reserve.
+fn if_unchanged(records: &Entries) -> Change {
+    records
+        .clone()
+        .into_iter()
+        .fold(Change::default().use_reserve(), |change, (key, value)| change.if_equal(key, value))
 }
 
 impl Users {
+    /// Holds the allowed destinations and the key of session tokens, which belong to no user.
     #[doc(hidden)]
     pub fn object(&self) -> &Object {
-        &self.object
+        &self.directory.table.single
     }
 
     async fn now_ms(&self) -> Result<u64> {
-        Ok(self.object.pool().cluster().time().await?.now_ms())
-    }
-
-    /// Refuses a given access key that an inactive key or an IAM user has.
-    async fn check_unused(&self, key: &UserKey) -> Result<()> {
-        let found =
-            self.object.omap_values([inactive_key(&key.access), crate::accounts::index_key(&key.access)]).await?;
-        if found.is_empty() { Ok(()) } else { Err(key_exists(key)) }
-    }
-
-    pub(crate) async fn open(object: Object) -> Result<Self> {
-        crate::pools::provide_object(&object).await?;
-        Ok(Self { object })
+        Ok(self.object().pool().cluster().time().await?.now_ms())
     }
 
     /// Creates a user without keys.
@@ -191,7 +192,6 @@ impl Users {
     /// `Exists` when the name or the access key is in use, `Invalid` for an invalid value.
     pub async fn create_with_key(&self, name: &str, profile: &Profile, given: GivenKey) -> Result<UserKey> {
         let key = given.complete(name, self.now_ms().await?)?;
-        self.check_unused(&key).await?;
         self.insert(name, profile, Some(&key)).await?;
         Ok(key)
     }
@@ -211,34 +211,65 @@ impl Users {
             }
             profile.validate()?;
             let user = User { name: name.to_owned(), created_ms: self.now_ms().await? };
-            let mut records = BTreeMap::from([(user_key(name), encode(&user)), (profile_key(name), encode(profile))]);
-            let mut operation = OpBuilder::new().compare_omap(user_key(name), Comparison::Equal, Bytes::new());
-            if let Some(key) = key {
-                operation = operation.compare_omap(access_key(&key.access), Comparison::Equal, Bytes::new());
-                records.insert(access_key(&key.access), encode(key));
-            }
-            // A user who has lost the key needs a new one to delete anything from a full cluster.
-            match (self.object.operate(operation.omap_set(records).use_reserve().full_try()).await, key) {
-                (Ok(_), _) => Ok(user),
-                (Err(failure), _) if failure.step == Some(0) => {
-                    Err(Error::exists(format!("user `{name}` already exists")))
+            let accounts = Accounts::new(self.directory.clone());
+            // An interrupted removal may have left the cluster-wide policies of an earlier user with this name.
+            accounts.unenroll(name).await?;
+            for _ in 0..ATTEMPTS_MAX {
+                if self.find(name).await?.is_some() {
+                    return Err(Error::exists(format!("user `{name}` already exists")));
                 }
-                (Err(failure), Some(key)) if failure.step == Some(1) => Err(key_exists(key)),
-                (Err(failure), _) => Err(failure.error),
+                let mut records =
+                    Entries::from([(user_key(name), encode(&user)), (profile_key(name), encode(profile))]);
+                records.extend(key.map(|key| (access_key(&key.access), encode(key))));
+                if self.directory.table.is_partitioned() {
+                    records.extend(accounts::first_entries(name)?);
+                }
+                let change = Change::default().if_equal(user_key(name), None).use_reserve();
+                if self.directory.commit(name, change, &Entries::new(), &records).await? {
+                    return Ok(user);
+                }
             }
+            Err(contended(name))
         })
+    }
+
+    /// Moves the users that an older `ika s3 user create` has stored in the single object after its conversion.
+    #[doc(hidden)]
+    pub async fn adopt_strays(&self) -> Result<()> {
+        if !self.directory.table.refresh().await? {
+            return Ok(());
+        }
+        let strays = |letter| async move {
+            let entries = all_entries(self.object(), &[letter]).await?.into_iter();
+            Result::<Vec<_>>::Ok(entries.map(|(_, value)| value).filter(|value| *value != BARRIER).collect())
+        };
+        for user in strays(b'u').await? {
+            let User { name, .. } = decode(&user)?;
+            let profile = self.object().omap_values([profile_key(&name)]).await?.into_values().next();
+            let profile = profile.as_deref().map_or(Ok(Profile::default()), decode)?;
+            let keys = strays(b'k').await?.iter().map(|key| decode(key)).collect::<Result<Vec<UserKey>>>()?;
+            let key = keys.into_iter().find(|key| key.user == name);
+            match self.insert(&name, &profile, key.as_ref()).await {
+                Err(error) if error.kind == ErrorKind::Exists => {
+                    tracing::warn!(%error, "dropping a user that an earlier version of `ika` has created");
+                }
+                outcome => drop(outcome?),
+            }
+            let mut records = vec![user_key(&name), profile_key(&name)];
+            records.extend(key.map(|key| access_key(&key.access)));
+            self.object().omap_remove(records).await?;
+        }
+        Ok(())
     }
 
     /// A user's details. Empty for a user without any, and for an unknown user.
     pub async fn profile(&self, name: &str) -> Result<Profile> {
-        let found = self.object.omap_values([profile_key(name)]).await?;
-        found.values().next().map_or_else(|| Ok(Profile::default()), |bytes| decode(bytes))
+        self.directory.record(b'p', name).await?.as_deref().map_or(Ok(Profile::default()), decode)
     }
 
     #[doc(hidden)]
     pub async fn state(&self, name: &str) -> Result<UserState> {
-        let found = self.object.omap_values([state_key(name)]).await?;
-        found.values().next().map_or_else(|| Ok(UserState::default()), |bytes| decode(bytes))
+        self.directory.record(b'r', name).await?.as_deref().map_or(Ok(UserState::default()), decode)
     }
 
     /// The unique id of an existing user's account.
@@ -251,20 +282,19 @@ impl Users {
     #[doc(hidden)]
     pub async fn set_suspended(&self, name: &str, is_suspended: bool) -> Result<()> {
         let (user, state) = (self.user(name).await?, self.state(name).await?);
-        let operation = OpBuilder::new()
-            .compare_omap(user_key(name), Comparison::Equal, encode(&user))
-            .omap_set(BTreeMap::from([(state_key(name), encode(&UserState { is_suspended, ..state }))]));
-        Ok(self.object.operate(operation.use_reserve().full_try()).await.map(drop)?)
+        let change = if_unchanged(&[(user_key(name), encode(&user))].into());
+        let new = Entries::from([(state_key(name), encode(&UserState { is_suspended, ..state }))]);
+        if self.directory.commit(name, change, &Entries::new(), &new).await? { Ok(()) } else { Err(missing(name)) }
     }
 
     /// All users, by name.
     pub async fn list(&self) -> Result<Vec<User>> {
-        self.all(b"u").await
+        self.directory.all(b"u").await?.values().map(|value| decode(value)).collect()
     }
 
     /// A user; `NotFound` when there is none of that name.
     pub async fn user(&self, name: &str) -> Result<User> {
-        self.find(name).await?.ok_or_else(|| Error::not_found(format!("user `{name}` does not exist")))
+        self.find(name).await?.ok_or_else(|| missing(name))
     }
 
     #[doc(hidden)]
@@ -272,33 +302,50 @@ impl Users {
         if name.len() > NAME_BYTES_MAX {
             return Ok(None);
         }
-        self.object.omap_values([user_key(name)]).await?.values().next().map(|bytes| decode(bytes)).transpose()
+        self.directory.record(b'u', name).await?.as_deref().map(decode).transpose()
     }
 
     /// The names of the users with this e-mail address.
     #[doc(hidden)]
-    pub async fn with_email(&self, address: &str) -> Result<Vec<String>> {
-        let mut names = Vec::new();
-        for (key, value) in all_entries(&self.object, b"p").await? {
-            if decode::<Profile>(&value)?.email.is_some_and(|email| email.eq_ignore_ascii_case(address)) {
-                names.push(String::from_utf8_lossy(&key[1..]).into_owned());
+    pub fn with_email<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<Vec<String>>> {
+        Box::pin(async move {
+            let (mut names, text) = (Vec::new(), |name: &[u8]| String::from_utf8_lossy(name).into_owned());
+            if !self.directory.table.refresh().await? {
+                for (key, value) in self.directory.all(b"p").await? {
+                    if decode::<Profile>(&value)?.email.is_some_and(|email| email.eq_ignore_ascii_case(address)) {
+                        names.push(text(&key[1..]));
+                    }
+                }
+            } else if address.chars().count() <= GIVEN_CHARACTERS_MAX {
+                let prefix = pair_key(b'e', &address.to_ascii_lowercase(), "");
+                let listed = self.directory.all(&prefix).await?;
+                names.extend(listed.keys().map(|key| text(&key[prefix.len()..])));
             }
-        }
-        Ok(names)
+            Ok(names)
+        })
     }
 
     /// Removes a user with its keys and its IAM account. The caller checks that it has no buckets.
-    pub async fn remove(&self, name: &str) -> Result<()> {
-        self.user(name).await?;
-        let keys = self.keys(name).await?;
-        let keys = keys.iter().flat_map(|key| [access_key(&key.access), inactive_key(&key.access)]);
-        let gone = keys.chain([user_key(name), profile_key(name)]).collect();
-        let mut stored = BTreeMap::new();
-        if self.object.pool().cluster().map().daemons_support(types::Release::FOURTH) {
-            let incarnation = self.state(name).await?.incarnation.saturating_add(1);
-            stored.insert(state_key(name), encode(&UserState { incarnation, is_suspended: false }));
-        }
-        crate::accounts::Accounts::new(self.object.clone()).remove(name, gone, stored).await
+    pub fn remove<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let accounts = Accounts::new(self.directory.clone());
+            for _ in 0..ATTEMPTS_MAX {
+                let user = encode(&self.user(name).await?);
+                let mut old = self.directory.values(name, vec![profile_key(name)]).await?;
+                old.insert(user_key(name), user);
+                old.extend(self.key_records(name).await?);
+                let mut new = Entries::new();
+                if self.object().pool().cluster().map().daemons_support(types::Release::FOURTH) {
+                    let incarnation = self.state(name).await?.incarnation.saturating_add(1);
+                    new.insert(state_key(name), encode(&UserState { incarnation, is_suspended: false }));
+                }
+                let change = accounts.load(name).await?.add_to_removal(name, if_unchanged(&old), &mut old);
+                if self.directory.commit(name, change, &old, &new).await? {
+                    return accounts.unenroll(name).await;
+                }
+            }
+            Err(contended(name))
+        })
     }
 
     /// Generates a key for a user.
@@ -319,16 +366,35 @@ impl Users {
                 )));
             }
             let key = given.complete(name, self.now_ms().await?)?;
-            self.check_unused(&key).await?;
-            let operation = OpBuilder::new()
-                .compare_omap(user_key(name), Comparison::Equal, encode(&user))
-                .compare_omap(access_key(&key.access), Comparison::Equal, Bytes::new())
-                .omap_set(BTreeMap::from([(access_key(&key.access), encode(&key))]));
-            match self.object.operate(operation.use_reserve().full_try()).await {
-                Ok(_) => Ok(key),
-                Err(failure) if failure.step == Some(1) => Err(key_exists(&key)),
-                Err(failure) => Err(failure.error.context("create a key")),
+            let change = if_unchanged(&[(user_key(name), encode(&user))].into());
+            let new = Entries::from([(access_key(&key.access), encode(&key))]);
+            if self.directory.commit(name, change, &Entries::new(), &new).await? {
+                Ok(key)
+            } else {
+                Err(contended(name))
             }
+        })
+    }
+
+    fn key_records<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Entries>> {
+        Box::pin(async move {
+            if self.directory.table.refresh().await? {
+                let mut keys = Vec::new();
+                for listed in self.directory.section(b'o', name).await?.into_keys() {
+                    let access = String::from_utf8_lossy(&listed[name.len() + 2..]);
+                    keys.extend([access_key(&access), inactive_key(&access)]);
+                }
+                return self.directory.values(name, keys).await;
+            }
+            let mut records = Entries::new();
+            for prefix in [b"k", b"x"] {
+                for (key, value) in self.directory.all(prefix).await? {
+                    if decode::<UserKey>(&value)?.user == name {
+                        records.insert(key, value);
+                    }
+                }
+            }
+            Ok(records)
         })
     }
 
@@ -339,9 +405,7 @@ impl Users {
 
     /// A user's keys, each with whether it is active. The active ones come first.
     pub async fn keys_with_status(&self, name: &str) -> Result<Vec<(UserKey, bool)>> {
-        let (active, inactive): (Vec<UserKey>, Vec<UserKey>) = (self.all(b"k").await?, self.all(b"x").await?);
-        let keys = active.into_iter().map(|key| (key, true)).chain(inactive.into_iter().map(|key| (key, false)));
-        Ok(keys.filter(|(key, _)| key.user == name).collect())
+        self.key_records(name).await?.iter().map(|(key, value)| Ok((decode(value)?, key[0] == b'k'))).collect()
     }
 
     /// An inactive key is stored under another name, so gateways of every release refuse it.
@@ -349,24 +413,28 @@ impl Users {
     pub async fn set_key_active(&self, key: &UserKey, is_active: bool) -> Result<()> {
         let (active, inactive) = (access_key(&key.access), inactive_key(&key.access));
         let (from, to) = if is_active { (inactive, active) } else { (active, inactive) };
-        let operation = OpBuilder::new()
-            .compare_omap(from.clone(), Comparison::Equal, encode(key))
-            .omap_remove([from])
-            .omap_set(BTreeMap::from([(to, encode(key))]));
-        match self.object.operate(operation.use_reserve().full_try()).await {
-            // If the comparison failed, the key already has this status or has been removed.
-            Err(failure) if failure.step != Some(0) => Err(failure.error),
-            _ => Ok(()),
-        }
+        let [old, new] = [from, to].map(|name| Entries::from([(name, encode(key))]));
+        // If the condition fails, the key already has this status or has been removed.
+        self.directory.commit(&key.user, if_unchanged(&old), &old, &new).await.map(drop)
     }
 
     /// Removes a key; `NotFound` when there is none.
-    pub async fn remove_key(&self, access: &str) -> Result<()> {
-        let names = [access_key(access), inactive_key(access)];
-        if access.len() > GIVEN_CHARACTERS_MAX || self.object.omap_values(names.clone()).await?.is_empty() {
-            return Err(Error::not_found(format!("access key `{access}` does not exist")));
-        }
-        self.object.omap_remove(names).await
+    pub fn remove_key<'a>(&'a self, access: &'a str) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let missing = || Error::not_found(format!("access key `{access}` does not exist"));
+            if access.len() > GIVEN_CHARACTERS_MAX {
+                return Err(missing());
+            }
+            for _ in 0..ATTEMPTS_MAX {
+                let mut old = self.directory.find(Claim::AccessKey(access)).await?;
+                old.remove(&accounts::index_key(access));
+                let key: UserKey = decode(old.values().next().ok_or_else(missing)?)?;
+                if self.directory.commit(&key.user, if_unchanged(&old), &old, &Entries::new()).await? {
+                    return Ok(());
+                }
+            }
+            Err(Error::retry(format!("access key `{access}` is being changed concurrently")))
+        })
     }
 
     /// The active key with this access key.
@@ -374,12 +442,13 @@ impl Users {
         if access.is_empty() || access.len() > GIVEN_CHARACTERS_MAX {
             return Ok(None);
         }
-        let found = self.object.omap_values([access_key(access)]).await?;
-        found.values().next().map(|bytes| decode(bytes)).transpose()
-    }
-
-    async fn all<T: serde::de::DeserializeOwned>(&self, prefix: &[u8]) -> Result<Vec<T>> {
-        all_entries(&self.object, prefix).await?.iter().map(|(_, value)| decode(value)).collect()
+        self.directory
+            .find(Claim::AccessKey(access))
+            .await?
+            .remove(&access_key(access))
+            .as_deref()
+            .map(decode)
+            .transpose()
     }
 }
 

@@ -9,7 +9,7 @@
 //! 2. A range leaves the record only when each of its tags is settled or will never be issued.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, HashMap},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
@@ -27,7 +27,10 @@ use telemetry::clock::boot_clock_now;
 use tokio::sync::Notify;
 use types::{Release, Time};
 
-use crate::pools::all_entries;
+use crate::{
+    pools::all_entries,
+    table::{BARRIER, Change, apply_to},
+};
 
 /// Tags in a range. A larger range needs fewer writes of the record, and a longer orphan scan after a crash.
 const RANGE_TAGS: u64 = 1024;
@@ -68,6 +71,8 @@ pub struct Writer {
     pub record: WriterRecord,
     pub release: Release,
     pub pins: Vec<Tag>,
+    /// Stored after the [`WriterExtension`]. The first programs of release 4 lack it.
+    pub knows_partitions: bool,
 }
 
 /// The omap key of a gateway's record.
@@ -92,7 +97,7 @@ pub struct WriteIntents {
     /// Whether the record has been stored.
     is_registered: AtomicBool,
     /// For each tag, the number of its downloads and the start of the first.
-    downloads: Mutex<BTreeMap<Tag, (usize, Time)>>,
+    downloads: Mutex<HashMap<Tag, (usize, Time)>>,
 }
 
 #[derive(Debug, Default)]
@@ -170,7 +175,13 @@ impl WriteIntents {
 
     /// The records of all writers, the newest last.
     pub async fn writers(&self) -> Result<Vec<Writer>> {
-        all_entries(&self.object, b"").await?.iter().map(|(key, value)| decode_record(key, value)).collect()
+        let entries = all_entries(&self.object, b"").await?;
+        entries.iter().filter(|(_, value)| *value != BARRIER).map(|(key, value)| decode_record(key, value)).collect()
+    }
+
+    /// Stops the orphan scans and garbage collections of programs that know no partitions.
+    pub(crate) async fn store_barrier(&self) -> Result<()> {
+        apply_to(&self.object, &Change::default().set([(record_key(0), BARRIER)])).await.map(drop)
     }
 
     /// The writers that serve clients.
@@ -196,7 +207,7 @@ impl WriteIntents {
         self.object.omap_remove([record_key(writer)]).await
     }
 
-    fn downloads(&self) -> MutexGuard<'_, BTreeMap<Tag, (usize, Time)>> {
+    fn downloads(&self) -> MutexGuard<'_, HashMap<Tag, (usize, Time)>> {
         self.downloads.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -249,7 +260,8 @@ impl WriteIntents {
         let now = boot_clock_now();
         let is_long = |(tag, (_, since)): (&Tag, &(usize, Time))| (now.since(*since) >= PIN_AFTER).then_some(*tag);
         let pins = self.downloads().iter().filter_map(is_long).collect();
-        let value = [encode(&record), encode(&WriterExtension { release: Release::CURRENT, pins })].concat();
+        let value =
+            [encode(&record), encode(&WriterExtension { release: Release::CURRENT, pins }), encode(&true)].concat();
         let entries = BTreeMap::from([(record_key(self.writer), value.into())]);
         // A gateway must stay alive on a full cluster, and removing a bucket needs a tag.
         let written = self.object.operate(OpBuilder::new().omap_set(entries).use_reserve().full_try()).await;
@@ -349,14 +361,25 @@ impl Drop for Pin {
 fn decode_record(key: &[u8], value: &Bytes) -> Result<Writer> {
     let writer = key.try_into().map_err(|_| Error::damaged("the key of a gateway record is not a client id"))?;
     let (record, rest) = decode_with_rest(value)?;
-    let WriterExtension { release, pins } =
-        if rest.is_empty() { WriterExtension { release: Release::FIRST, pins: Vec::new() } } else { decode(rest)? };
-    Ok(Writer { writer: u64::from_be_bytes(writer), record, release, pins })
+    let (WriterExtension { release, pins }, rest) = match rest {
+        [] => (WriterExtension { release: Release::FIRST, pins: Vec::new() }, rest),
+        _ => decode_with_rest(rest)?,
+    };
+    let knows_partitions = !rest.is_empty() && decode(rest)?;
+    Ok(Writer { writer: u64::from_be_bytes(writer), record, release, pins, knows_partitions })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_second_extension_announces_partitions() {
+        let stored = Bytes::from_static(b"\x01\x01n\x00\x03\x00\x01\x04\x00\x01\x01");
+        let read = |length| decode_record(&record_key(7), &stored.slice(..length)).unwrap();
+        let found = [6, 9, 11].map(read).map(|writer| (writer.release, writer.knows_partitions));
+        assert_eq!(found, [(Release::FIRST, false), (Release::FOURTH, false), (Release::FOURTH, true)]);
+    }
 
     #[test]
     fn a_range_is_forgotten_when_its_last_tag_is_settled() {

@@ -11,14 +11,15 @@ use s3_store::{
     objects::Actor,
     timers::pause,
 };
-use telemetry::{Counter, CounterBy, Gauge, MetricRegistry};
+use telemetry::{Counter, CounterBy, Gauge, MetricRegistry, clock::boot_clock_now};
 
 use crate::{
     delivery::{DELIVERIES_AT_ONCE, Servers, deliver},
     destinations::Destinations,
     garbage::Collection,
     lifecycle,
-    orphan_scan::{DEAD_AFTER, OrphanScan, Swept},
+    orphan_scan::{OrphanScan, Swept},
+    partitioning::PartitioningWorker,
     queue_worker::{Handler, QueueWorker},
     worker::{Progress, Worker},
 };
@@ -82,7 +83,7 @@ impl Background {
             Box::new(QueueWorker::new(name, queue, at_once, Arc::clone(self), handler))
         };
         vec![
-            on_queue("garbage", storage.queue("garbage"), TASKS_AT_ONCE, |this, task| {
+            on_queue("garbage", storage.garbage.clone(), TASKS_AT_ONCE, |this, task| {
                 Box::pin(async move { this.collection(false).garbage(task).await })
             }),
             on_queue("bucket-cleanup", storage.buckets.cleanup.clone(), TASKS_AT_ONCE, |this, task| {
@@ -91,11 +92,12 @@ impl Background {
             on_queue("lifecycle", storage.buckets.lifecycle.clone(), TASKS_AT_ONCE, |this, task| {
                 Box::pin(lifecycle::run(&this.storage, this.actor, &this.lifecycle_actions, task))
             }),
-            on_queue("events", storage.queue("events"), DELIVERIES_AT_ONCE, |this, task| {
+            on_queue("events", storage.events.clone(), DELIVERIES_AT_ONCE, |this, task| {
                 Box::pin(deliver(&this.storage, &this.destinations, &this.events, &this.servers, task))
             }),
             Box::new(OrphanWorker(Arc::clone(self), OrphanScan::new(Arc::clone(storage)))),
             Box::new(ConversionWorker(Arc::clone(storage))),
+            Box::new(PartitioningWorker::new(Arc::clone(storage))),
             Box::new(GarbageScanWorker(Arc::clone(self))),
             Box::new(EarlyGarbageWorker(Arc::clone(self))),
         ]
@@ -116,6 +118,11 @@ impl Background {
         Ok(collected)
     }
 
+    /// Partitions the tables of a new cluster, which need not wait for the worker.
+    pub fn partition_if_unused(&self) -> BoxFuture<'_, Result<bool>> {
+        Box::pin(self.storage.partition_if_unused())
+    }
+
     /// Removes all garbage now, even if it is being downloaded.
     pub fn collect(&self) -> BoxFuture<'_, Result<Collected>> {
         Box::pin(async move {
@@ -129,10 +136,14 @@ impl Background {
     pub fn scan_for_orphans(&self) -> BoxFuture<'_, Result<Swept>> {
         Box::pin(async move {
             let mut scan = OrphanScan::new(Arc::clone(&self.storage));
-            let first = scan.round().await?;
-            pause(DEAD_AFTER).await;
-            let Swept { gateways, removed, kept } = scan.round().await?;
-            Ok(Swept { gateways: first.gateways + gateways, removed: first.removed + removed, kept: first.kept + kept })
+            let (mut all, started) = (scan.round().await?, boot_clock_now());
+            while scan.has_silent_writer(started) {
+                pause(Duration::from_secs(1)).await;
+                let Swept { gateways, removed, kept } = scan.round().await?;
+                all =
+                    Swept { gateways: all.gateways + gateways, removed: all.removed + removed, kept: all.kept + kept };
+            }
+            Ok(all)
         })
     }
 }
@@ -183,7 +194,7 @@ impl Worker for GarbageScanWorker {
     fn work(&mut self) -> BoxFuture<'_, Result<Progress>> {
         Box::pin(async move {
             let waiting = self.0.collect_legacy(Grace::After(Duration::from_millis(GRACE_MS))).await?.waiting;
-            let queued = self.0.storage.queue("garbage").due(u64::MAX, b"", 1000).await?.len();
+            let queued = self.0.storage.garbage.due(u64::MAX, b"", 1000).await?.len();
             self.0.garbage_waiting.set(f64::from(u32::try_from(waiting + queued as u64).unwrap_or(u32::MAX)));
             Ok(Progress::Idle(COLLECT_INTERVAL))
         })

@@ -82,9 +82,10 @@ pub(crate) async fn deliver(
 ) -> client::Result<Next> {
     let (delivery, now_ms): (Delivery, _) = (decode(&payload)?, storage.clock.now().confirmed_ms());
     let count = |outcome: &str| outcomes.with(outcome).increment();
-    let (_, account, _) = parse_arn(&delivery.topic).unwrap_or_default();
+    let topic = storage.accounts.by_name(&delivery.topic).await?;
+    let (_, account, _) = parse_arn(&topic).unwrap_or_default();
     let stored = storage.accounts.load(account).await?;
-    let subscriptions = stored.account.topic(&delivery.topic).into_iter().flat_map(|topic| &topic.subscriptions);
+    let subscriptions = stored.account.topic(&topic).into_iter().flat_map(|topic| &topic.subscriptions);
     let is_wanted = |(id, _): &(&String, &String)| delivery.subscription.as_ref().is_none_or(|wanted| wanted == *id);
     let subscriptions: Vec<_> = subscriptions.filter(is_wanted).collect();
     let for_one =
@@ -96,7 +97,7 @@ pub(crate) async fn deliver(
             return Ok(Next::Done);
         }
         _ => {
-            storage.queue("events").push_on_reserve(now_ms, subscriptions.iter().map(for_one).collect()).await?;
+            storage.events.push_on_reserve(now_ms, subscriptions.iter().map(for_one).collect()).await?;
             return Ok(Next::Done);
         }
     };

@@ -16,7 +16,7 @@ use client::{
 };
 use futures::future::BoxFuture;
 use hyper::{Method, Request, header::CONTENT_TYPE};
-use s3_http::outbound::{Channel, Trust, Url, in_time};
+use s3_http::outbound::{Client, Trust, Url, in_time};
 use s3_store::pools::all_entries;
 use serde::{Deserialize, Serialize};
 use telemetry::clock::boot_clock_now;
@@ -172,12 +172,12 @@ impl Destinations {
                 request = request.method(Method::POST).header(CONTENT_TYPE, "application/json");
             }
             let exchange = async {
-                let mut channel = Channel::connect(&url, destination.authorities.as_deref()).await?;
-                let response = channel.send(request, json.clone().unwrap_or_default()).await?;
+                let client = Client::new(&url, destination.authorities.as_deref())?;
+                let response = client.send(request, json.clone().unwrap_or_default()).await?;
                 match response.status() {
                     status if !status.is_success() => Err(Error::retry(format!("{} replied {status}", url.origin()))),
                     _ if json.is_some() => Ok(Bytes::new()),
-                    _ => channel.collect(response.into_body(), REPLY_BYTES_MAX).await,
+                    _ => client.collect(response.into_body(), REPLY_BYTES_MAX).await,
                 }
             };
             in_time(&url, REQUEST_TIMEOUT, exchange).await

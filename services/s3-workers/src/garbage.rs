@@ -208,10 +208,10 @@ impl<'a> Collection<'a> {
     /// Removes some garbage before it is due, if space is short. Replaced data counts toward no quota, so one user's
     /// overwrites could otherwise keep the cluster full. Returns whether there was anything to do.
     pub async fn early(&self) -> Result<bool> {
-        let queue = self.storage.queue("garbage");
+        let queue = &self.storage.garbage;
         let now = queue.now_ms();
         // An earlier task may be leased.
-        let after = queue.task(now + LEASE_MS + CLOCK_ERROR_MS, &[])?.key;
+        let after = queue.position(now + LEASE_MS + CLOCK_ERROR_MS);
         let tasks = queue.due(now + GRACE_MS - SHORT_GRACE_MS, &after, REMOVALS_AT_ONCE).await?;
         if tasks.is_empty() || !self.is_space_short().await? {
             return Ok(false);
@@ -247,7 +247,7 @@ impl<'a> Collection<'a> {
         // A pending `Destroy` may belong to a creation that is still running.
         let is_garbage = |payload: &Bytes| !matches!(decode(payload), Ok(Cleanup::Destroy(_)));
         self.run_all(&buckets.cleanup, |payload| is_garbage(&payload).then(|| self.cleanup(payload))).await?;
-        self.run_all(&self.storage.queue("garbage"), |payload| Some(self.garbage(payload))).await?;
+        self.run_all(&self.storage.garbage, |payload| Some(self.garbage(payload))).await?;
         Ok(self.collected.into_inner().unwrap_or_else(PoisonError::into_inner))
     }
 }

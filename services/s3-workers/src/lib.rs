@@ -13,6 +13,7 @@ mod destinations;
 mod garbage;
 mod lifecycle;
 mod orphan_scan;
+mod partitioning;
 mod queue_worker;
 #[cfg(test)]
 mod tests;

@@ -14,6 +14,7 @@ use client::{
 use futures::{StreamExt, stream};
 use s3_store::{
     Storage, StoreError, StoreResult,
+    attributes::STANDARD,
     blobs::Written,
     body::Body,
     lifecycle::{
@@ -218,7 +219,7 @@ impl Step<'_> {
                 (moved.data, moved.placement, whole) = (data, placement, Some(written));
             }
         }
-        moved.attributes.storage_class = Some(class.to_owned());
+        moved.attributes.storage_class = (class != STANDARD).then(|| class.to_owned());
         self.settle(whole, self.store.replace(key, version, &moved, (self.actor, Some("LifecycleTransition"))).await)
             .await
     }
@@ -231,7 +232,7 @@ impl Step<'_> {
                 let Item::Entry { key, value: upload, .. } = item else { continue };
                 let time = self.rules.abortion(&key, upload.started_ms, self.clock);
                 if time.is_some_and(|(time, _)| time <= self.clock.now_ms) && self.is_in_force().await? {
-                    match self.store.abort(&key, upload.id).await {
+                    match self.store.abort(&key, upload.id, self.actor).await {
                         Ok(()) => self.actions.with("abort").increment(),
                         Err(StoreError::NoSuchUpload) => {}
                         Err(error) => return Err(error),

@@ -28,7 +28,7 @@ use telemetry::clock::boot_clock_now;
 use types::Time;
 
 /// How long a gateway's record may stay unchanged: twelve heartbeats, to allow for a busy host.
-pub(crate) const DEAD_AFTER: Duration = Duration::from_secs(60);
+const DEAD_AFTER: Duration = Duration::from_secs(60);
 /// How long a dead gateway stays blocklisted: a year, which is the limit.
 const FENCE_SECONDS: u64 = 365 * 24 * 3600;
 
@@ -76,6 +76,11 @@ impl OrphanScan {
         Ok(report)
     }
 
+    /// Whether the last round saw a record that has not changed since `time`.
+    pub fn has_silent_writer(&self, time: Time) -> bool {
+        self.seen.values().any(|(_, since)| *since <= time)
+    }
+
     fn is_dead(&mut self, writer: u64, record: &WriterRecord, now: Time) -> bool {
         if record.name == self.storage.intents.name() && writer < self.storage.intents.writer() {
             return true;
@@ -107,8 +112,7 @@ impl OrphanScan {
                 }
                 // The blob may have been replaced a moment ago, and still have readers.
                 let garbage = [Garbage::Orphan { pool, tag, pin: part.map_or(tag, |(upload, _)| upload) }];
-                let (queue, due_ms) =
-                    (self.storage.queue("garbage"), self.storage.clock.now().confirmed_ms() + GRACE_MS);
+                let (queue, due_ms) = (&self.storage.garbage, self.storage.clock.now().confirmed_ms() + GRACE_MS);
                 queue.push_on_reserve(due_ms, vec![encode(&garbage.as_slice())]).await?;
                 report.removed += 1;
             }

@@ -42,7 +42,7 @@ impl<C: Send + Sync + 'static> Worker for QueueWorker<C> {
     fn work(&mut self) -> BoxFuture<'_, Result<Progress>> {
         Box::pin(async move {
             let room = self.at_once - self.running.len();
-            let due = if room == 0 { Vec::new() } else { self.queue.due(self.queue.now_ms(), b"", room).await? };
+            let due = if room == 0 { Vec::new() } else { self.queue.poll(room).await? };
             for task in due {
                 let (queue, context, handler) = (self.queue.clone(), Arc::clone(&self.context), self.handler);
                 self.running.spawn(async move { queue.run(task, |payload| handler(&context, payload)).await });

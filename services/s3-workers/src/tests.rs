@@ -1,5 +1,8 @@
 //! Gateways on a cluster in memory: costs, conversion, bucket removal, and the cleanup after a dead gateway.
 
+mod late_changes;
+mod partitions;
+
 use std::{
     collections::BTreeMap,
     sync::{
@@ -66,7 +69,7 @@ async fn create(storage: &Arc<Storage>, name: &str, is_sharded: bool) -> Arc<Buc
         storage.buckets.create_sharded(new).await
     } else {
         assert!(storage.upgrade().await.unwrap());
-        storage.buckets.create(new, &storage.indexes, 8).await
+        storage.buckets.create(new, &storage.indexes, 8, &Silent).await
     };
     assert!(matches!(made, Ok(Made::Now)), "{made:?}");
     storage.buckets.look(name).await.unwrap().unwrap()
@@ -117,7 +120,7 @@ async fn upload(store: &Store, key: &str, parts: u16) -> Upload {
     store.begin(key, &upload).await.unwrap();
     for number in 1..=parts {
         let (written, part) = write_data(store, key, Some((id, number))).await;
-        store.put_part(key, id, &part).await.unwrap();
+        store.put_part(key, id, &part, &Silent).await.unwrap();
         written.committed();
     }
     store.upload(key, id).await.unwrap().unwrap()
@@ -194,7 +197,7 @@ async fn requests_cost_the_same_with_ten_thousand_and_five_million_keys() {
     for count in [10_000, 5_000_000] {
         let (name, id) = (format!("keys-{count}"), storage.unique_id().await.unwrap());
         let new = NewBucket { name: &name, id, owner: "ada", region: None, settings: Vec::new() };
-        storage.buckets.create(new, &storage.indexes, index::Settings::default().leaf_keys).await.unwrap();
+        storage.buckets.create(new, &storage.indexes, index::Settings::default().leaf_keys, &Silent).await.unwrap();
         let bucket = storage.buckets.look(&name).await.unwrap().unwrap();
         let index = storage.indexes.open(&bucket.index_name().unwrap()).await.unwrap();
         let value = Version::default().to_value().unwrap();
@@ -238,7 +241,7 @@ async fn a_bucket_is_converted_while_two_gateways_change_it() {
     complete(&store, "parts", &upload(&store, "parts", 2).await, 2, &[]).await;
     let unfinished = upload(&store, "nul\0", 3).await;
     let rules = vec![s3_store::cors::Rule { origins: vec!["*".into()], ..Default::default() }];
-    first.set_cors_rules(&bucket, &rules).await.unwrap();
+    first.set_cors_rules(&bucket, &rules, &Silent).await.unwrap();
 
     let is_converted = AtomicBool::new(false);
     let writer = async |number: usize| {
@@ -340,7 +343,7 @@ async fn a_removal_never_takes_an_acknowledged_object_and_leaves_nothing() {
         let remove = async || {
             let now = storage.bucket_now(&bucket).await.unwrap();
             let Layout::Indexed(record) = &now.layout else { panic!("the bucket has shards") };
-            storage.buckets.remove(&name, record, &storage.indexes).await.unwrap()
+            storage.buckets.remove(&name, record, &storage.indexes, &Silent).await.unwrap()
         };
         // Each round starts the write a few calls later.
         let write = async {
@@ -415,7 +418,7 @@ async fn a_long_download_keeps_its_data() {
         () = is_pinned => {}
         error = reader.keep_alive() => panic!("{error}"),
     }
-    let task = collector.queue("garbage").due(u64::MAX, b"", 1).await.unwrap().remove(0);
+    let task = collector.garbage.due(u64::MAX, b"", 1).await.unwrap().remove(0);
     let removed = MetricRegistry::new("test").counter("removed", "", "Removed.");
     let next = Collection::new(&collector, &removed, false).garbage(task.payload().unwrap()).await.unwrap();
     assert!(matches!(next, Next::Again { .. }));
@@ -425,7 +428,8 @@ async fn a_long_download_keeps_its_data() {
 #[tokio::test]
 async fn gateways_share_due_tasks_and_keep_failed_ones() {
     let rig = Rig::start().await;
-    let queues = [rig.gateway("a").await.queue("test"), rig.gateway("b").await.queue("test")];
+    assert!(rig.gateway("c").await.partition().await.unwrap());
+    let queues = [rig.gateway("a").await.events.clone(), rig.gateway("b").await.events.clone()];
     queues[0].push_on_reserve(0, (0..20).map(|number| vec![number].into()).collect()).await.unwrap();
     queues[0].push_on_reserve(wall_clock_milliseconds() + 3_600_000, vec![vec![20].into()]).await.unwrap();
     let runs: Arc<[AtomicUsize; 21]> = Arc::default();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use client::{Error, Result};
 use futures::future::BoxFuture;
-use s3_http::outbound::{Channel, Url, in_time};
+use s3_http::outbound::{Client, Url, in_time};
 use s3_store::{
     checksum::{base64, from_base64},
     encryption::{
@@ -29,9 +29,9 @@ async fn call(key: &VaultKey, verb: &str, body: Value, field: &str) -> Result<St
     let exchange = async {
         let token = client::read_text_file(&key.token_file)?;
         let request = hyper::Request::post(format!("{mount}/{verb}/{name}")).header("x-vault-token", token.trim());
-        let mut channel = Channel::connect(&url, key.authorities.as_deref()).await?;
-        let (head, reply) = channel.send(request, body.to_string().into()).await?.into_parts();
-        let reply: Value = serde_json::from_slice(&channel.collect(reply, REPLY_BYTES_MAX).await?).unwrap_or_default();
+        let vault = Client::new(&url, key.authorities.as_deref())?;
+        let (head, reply) = vault.send(request, body.to_string().into()).await?.into_parts();
+        let reply: Value = serde_json::from_slice(&vault.collect(reply, REPLY_BYTES_MAX).await?).unwrap_or_default();
         let value = reply["data"][field].as_str().filter(|_| head.status.is_success());
         value
             .map(str::to_owned)

@@ -23,13 +23,13 @@ use s3_http::{
     tags::Tags,
 };
 use s3_policy::{Acl, Context, Decision, Operation, Ownership, Resource, Scope, authorize};
-use s3_store::{Storage, buckets::BucketInfo};
+use s3_store::{Storage, accounts::Stored, buckets::BucketInfo};
 use s3s::{S3Error, S3ErrorCode, S3Result, dto::CopySource};
 
 use crate::{
     access::settings::AccessSettings,
     access_log::AccessLog,
-    auth::Keys,
+    auth::{CACHE_LIFETIME, Keys},
     errors::of_cluster,
     iam::SigningKeys,
     limits::Throttle,
@@ -133,7 +133,7 @@ impl Service {
                 return Err(no_such_bucket());
             }
             request.exchange.note(|notes| notes.bucket = Some((Arc::clone(&side.bucket), key.to_owned())));
-            side.check_owner(head.header("x-amz-expected-bucket-owner"))?;
+            self.check_owner(&side, head.header("x-amz-expected-bucket-owner")).await?;
             target = Some(side);
         }
         let mut source = None;
@@ -144,13 +144,18 @@ impl Service {
                 return Err(not_implemented("Access points are not supported."));
             };
             let side = self.side(&bucket, &key, version_id.as_deref()).await?;
-            side.check_owner(head.header("x-amz-source-expected-bucket-owner"))?;
+            self.check_owner(&side, head.header("x-amz-source-expected-bucket-owner")).await?;
             source = Some(side);
         }
         let has_policies = request.user.caller.has_policies()
             || target.iter().chain(&source).any(|side| side.settings.access.policy.is_some());
         let copied = source.as_ref().map(|side| format!("{}/{}", side.bucket.name, side.key));
-        let context = has_policies.then(|| context::of_request(request, operation.name, copied)).transpose()?;
+        let mut context = has_policies.then(|| context::of_request(request, operation.name, copied)).transpose()?;
+        if let Some(context) = &mut context {
+            for side in target.iter().chain(&source) {
+                self.owner(side).await?.account.add_number_to(context);
+            }
+        }
         let authorization = Authorization {
             operation,
             target,
@@ -175,6 +180,16 @@ impl Service {
         self.gateway.access.throttle.admit(&request.user, bucket, &head.method)?;
         request.exchange.note(|notes| notes.is_admitted = true);
         Ok(())
+    }
+
+    async fn owner(&self, side: &Side) -> S3Result<Arc<Stored>> {
+        self.gateway.storage.accounts.recent(&side.bucket.owner, CACHE_LIFETIME).await.map_err(of_cluster)
+    }
+
+    /// `expected` is the name or the number of an account.
+    async fn check_owner(&self, side: &Side, expected: Option<String>) -> S3Result<()> {
+        let is_named = expected.as_ref().is_none_or(|expected| *expected == side.bucket.owner);
+        if is_named || expected == self.owner(side).await?.account.number { Ok(()) } else { Err(denied()) }
     }
 
     async fn side(&self, name: &str, key: &str, version: Option<&str>) -> S3Result<Side> {
@@ -296,10 +311,6 @@ fn tenant_of(account: &str) -> &str {
 }
 
 impl Side {
-    fn check_owner(&self, expected: Option<String>) -> S3Result<()> {
-        if expected.is_none_or(|expected| expected == self.bucket.owner) { Ok(()) } else { Err(denied()) }
-    }
-
     fn describe(&self, context: &mut Context) {
         context.add("s3:ResourceAccount", &self.bucket.owner);
         context.add("aws:ResourceAccount", &self.bucket.owner);

@@ -25,7 +25,7 @@ use time::{OffsetDateTime, macros::format_description};
 use types::Time;
 
 use crate::{
-    access::settings::AccessSettings,
+    access::{acls::log_object_access, settings::AccessSettings},
     errors::of_cluster,
     gateway::Gateway,
     request::{Exchange, Notes},
@@ -212,6 +212,7 @@ impl Gateway {
         service.describe(&mut context);
         context.add("aws:SourceArn", format!("arn:aws:s3:::{}", source.name));
         context.add("aws:SourceAccount", &source.owner);
+        self.storage.accounts.load(&source.owner).await.map_err(of_cluster)?.account.add_number_to(&mut context);
         context.add("aws:SecureTransport", "true");
         let settings = bucket.access_settings()?;
         let decision =
@@ -258,7 +259,8 @@ impl Gateway {
         key += &time.format(format_description!("[year]-[month]-[day]-[hour]-[minute]-[second]-")).unwrap_or_default();
         key += &hex::encode_upper(random_bytes::<8>().map_err(of_cluster)?);
         let _reservation = self.access.quotas.reserve(&self.storage, &bucket, (1, text.len() as u64)).await?;
-        Service { gateway: Arc::clone(self) }.put_bytes(&bucket, &key, text.into()).await
+        let access = log_object_access(&target.target_grants.unwrap_or_default(), &bucket.access_settings()?.access)?;
+        Service { gateway: Arc::clone(self) }.put_bytes(&bucket, &key, access, text.into()).await
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use client::{Cluster, Error, Result};
 use futures::future::BoxFuture;
-use s3_http::outbound::{Channel, Url};
+use s3_http::outbound::{Client, Url};
 use s3_store::{
     buckets::Bucket,
     garbage::Collected,
@@ -40,8 +40,8 @@ pub struct BucketUsage {
 pub enum Collection {
     /// Replaced and deleted data goes at once; who is reading it is cut off.
     Garbage,
-    /// What gateways that died left half written goes too. Takes a minute: a gateway is dead when it has been silent
-    /// for so long.
+    /// What gateways that died left half written goes too. Takes up to a minute: a gateway is dead when it has been
+    /// silent for so long.
     GarbageAndHalfWritten,
 }
 
@@ -134,7 +134,7 @@ impl Administration {
     pub fn buckets(&self, count_max: usize) -> BoxFuture<'_, Result<Vec<BucketUsage>>> {
         Box::pin(async move {
             let mut usages = Vec::new();
-            for bucket in self.gateway.storage.buckets.list_records(None).await?.into_iter().take(count_max) {
+            for bucket in self.gateway.storage.buckets.first_records(count_max).await? {
                 // The bucket may have been removed since it was listed.
                 let Some((objects, bytes)) =
                     s3_store::indexes::unless_missing(self.gateway.storage.usage(&bucket).await)?
@@ -166,9 +166,9 @@ impl Administration {
 /// Checks that a server replies. With TLS, whose certificate this host need not trust, a connection is enough.
 async fn probe(endpoint: &str) -> Result<()> {
     let url = Url::parse(endpoint)?;
-    let mut channel = Channel::connect(&Url { is_secure: false, ..url.clone() }, None).await?;
-    if !url.is_secure {
-        channel.send(hyper::Request::builder().uri("/-/health"), bytes::Bytes::new()).await?;
+    if url.is_secure {
+        let connected = tokio::net::TcpStream::connect((url.host.trim_matches(['[', ']']), url.port)).await;
+        return connected.map(drop).map_err(|error| Error::retry(format!("connect to {endpoint}: {error}")));
     }
-    Ok(())
+    Client::new(&url, None)?.send(hyper::Request::builder().uri("/-/health"), bytes::Bytes::new()).await.map(drop)
 }

@@ -9,7 +9,8 @@ use s3_store::{
     buckets::BucketInfo,
     checksum::{base64, from_base64},
     encryption::{
-        BLOCKS_CUSTOMER_KEYS, BucketDefault, Choice, DEFAULT_KEY, Envelope, KeySource, Keys, ObjectKey, SETTING, Secret,
+        BLOCKS_CUSTOMER_KEYS, BlocksCustomerKeys, BucketDefault, Choice, DEFAULT_KEY, Envelope, KeySource, Keys,
+        ObjectKey, SETTING, Secret,
     },
 };
 use s3s::{S3ErrorCode, S3Result};
@@ -97,7 +98,9 @@ pub(crate) fn choose(head: Option<&Head>, bucket: &BucketInfo) -> S3Result<Optio
         _ if key_id.is_some() || context.is_some() => {
             Err(invalid_argument(format!("A KMS key id or context needs the header `{ALGORITHM}: aws:kms`.")))
         }
-        (Some(_), None) if bucket.decoded(BLOCKS_CUSTOMER_KEYS).map_err(of_cluster)? == Some(true) => {
+        (Some(_), None)
+            if bucket.decoded(BLOCKS_CUSTOMER_KEYS).map_err(of_cluster)? == Some(BlocksCustomerKeys(true)) =>
+        {
             Err(access_denied("The bucket blocks encryption with customer-provided keys (SSE-C)."))
         }
         (Some(key), None) => Ok(Some(Choice::Customer(key))),

@@ -80,7 +80,7 @@ impl Form {
         let mut size = 0;
         let filename = loop {
             match parser.next_event()? {
-                None => parser.push(&raw.next().await.ok_or_else(|| malformed("the body ends before the file"))??),
+                None => parser.push(raw.next().await.ok_or_else(|| malformed("the body ends before the file"))??),
                 Some(Event::End) => return Err(invalid_argument("The form has no field `file`.")),
                 Some(Event::Part { name, filename }) if name.eq_ignore_ascii_case("file") => break filename,
                 Some(Event::Part { name, .. }) => {

@@ -1,6 +1,7 @@
 //! The IAM, STS and SNS APIs, and temporary credentials.
 
 mod api;
+mod numbers;
 mod tokens;
 mod web_identity;
 

@@ -9,6 +9,7 @@ use s3_http::{
 };
 use s3_policy::format_time;
 use s3_store::{
+    StoreError, StoreResult,
     buckets::BucketInfo,
     objects::{Actor, Event},
 };
@@ -161,8 +162,8 @@ impl Actor for Request {
         true
     }
 
-    fn has_given_up(&self) -> bool {
-        self.exchange.note(|notes| notes.has_given_up)
+    fn check_waiting(&self) -> StoreResult<()> {
+        if self.exchange.note(|notes| notes.has_given_up) { Err(StoreError::Busy) } else { Ok(()) }
     }
 
     fn marker_access(&self) -> Vec<u8> {

@@ -28,6 +28,7 @@ use s3_http::{
     times::seconds,
     xml,
 };
+use s3_policy::text_element;
 use s3_store::{
     memory::{Budget, PRIVATE_BYTES},
     timers::{pause, within},
@@ -120,6 +121,7 @@ impl Pipeline {
             address: *peer,
             is_secure: tls_version.is_some(),
             tls_version: *tls_version,
+            silence_max: Some(SILENCE_MAX),
             _connection: Some(Arc::clone(slot)),
             ..Exchange::default()
         };
@@ -287,13 +289,20 @@ impl Pipeline {
         if is_control {
             return Service { gateway: Arc::clone(&self.gateway) }.control(Arc::new(request)).await;
         }
-        let mut running = self.execute(request);
-        while !exchange.note(|notes| notes.is_copying) {
-            if let Some(outcome) = within(SILENCE_MAX, &mut running).await {
-                return outcome;
-            }
-        }
-        Ok(early_reply(Box::pin(async move { running.await.unwrap_or_else(error_response) })))
+        self.execute_or_reply_early(request).await
+    }
+
+    /// Returns when the request has ended, or when a long copy has set the headers of its reply.
+    pub async fn execute_or_reply_early(&self, request: Request) -> S3Result<HttpResponse> {
+        let (exchange, mut running) = (Arc::clone(&request.exchange), self.execute(request));
+        let early = tokio::select! {
+            biased;
+            early = exchange.early_reply.wait() => early,
+            outcome = &mut running => return outcome,
+        };
+        let mut response = early_reply(Box::pin(async move { running.await.unwrap_or_else(error_response) }));
+        response.headers_mut().extend(early.headers.clone());
+        Ok(response)
     }
 
     fn is_website(&self, head: &Head, bucket: &str) -> bool {
@@ -449,8 +458,8 @@ fn complete_error(response: &mut HttpResponse, id: &str) {
         return;
     };
     let reason = response.status().canonical_reason().filter(|_| !start.contains("<Message>"));
-    let message = reason.map(|reason| format!("<Message>{reason}</Message>")).unwrap_or_default();
-    *response.body_mut() = format!("{start}{message}<RequestId>{id}</RequestId></Error>").into();
+    let message = reason.map(|reason| text_element("Message", reason)).unwrap_or_default();
+    *response.body_mut() = format!("{start}{message}{}</Error>", text_element("RequestId", id)).into();
 }
 
 /// Validates the request's XML. Every document passes here before the protocol library reads it.

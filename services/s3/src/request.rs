@@ -3,6 +3,7 @@
 use std::{
     net::IpAddr,
     sync::{Arc, Mutex, OnceLock, PoisonError},
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -15,9 +16,9 @@ use s3_http::{
     head::Head,
     payload::Payload,
 };
-use s3_store::{buckets::BucketInfo, memory::Share};
+use s3_store::{buckets::BucketInfo, memory::Share, objects::VersionId};
 use s3s::{S3Result, path::S3Path};
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, SetOnce};
 
 use crate::{access::Authorization, auth::Identity};
 
@@ -35,8 +36,18 @@ pub(crate) struct Exchange {
     /// `1.2` or `1.3`, if the gateway terminates TLS.
     pub tls_version: Option<&'static str>,
     pub notes: Mutex<Notes>,
+    /// How long a copy may run before its reply begins. `None` if the client has no time-out.
+    pub silence_max: Option<Duration>,
+    pub early_reply: SetOnce<EarlyReply>,
     /// An operation continues when its client disconnects, and counts against the limit of connections until it ends.
     pub _connection: Option<Arc<OwnedSemaphorePermit>>,
+}
+
+/// The beginning of the reply to a copy that is still running.
+pub(crate) struct EarlyReply {
+    pub headers: HeaderMap,
+    /// The id that the headers announce for the new version.
+    pub version: VersionId,
 }
 
 /// What the pipeline learns about a request on its way, for rate limits and access logs.
@@ -59,8 +70,6 @@ pub(crate) struct Notes {
     pub is_control: bool,
     /// Whether the client has received a 503 while the operation was still running.
     pub has_given_up: bool,
-    /// Whether a copy has passed its checks and is moving data.
-    pub is_copying: bool,
 }
 
 impl Exchange {

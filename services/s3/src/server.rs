@@ -81,7 +81,11 @@ pub struct Server {
 impl Server {
     /// Creates the gateway's pools if they are missing.
     pub async fn open(cluster: Cluster, settings: Settings) -> client::Result<Self> {
-        Ok(Self { gateway: Gateway::open(cluster, settings).await?, options: Arc::default() })
+        let gateway = Gateway::open(cluster, settings).await?;
+        if let Err(error) = gateway.background.partition_if_unused().await {
+            tracing::warn!(%error, "the meta pool will be partitioned in the background");
+        }
+        Ok(Self { gateway, options: Arc::default() })
     }
 
     /// Replaces the default options.

@@ -19,9 +19,13 @@ mod upload_listings;
 mod uploads;
 mod versioning;
 
-use std::{any::Any, sync::Arc};
+use std::{
+    any::Any,
+    sync::Arc,
+    task::{Poll, ready},
+};
 
-use futures::future::BoxFuture;
+use futures::{FutureExt, future::BoxFuture};
 use s3_http::{
     errors::{access_denied, internal_error},
     parameters::{self, Accepted},
@@ -69,27 +73,34 @@ impl Service {
     }
 }
 
-fn request_of(extensions: &hyper::http::Extensions) -> S3Result<Arc<Request>> {
-    extensions.get().cloned().ok_or_else(|| access_denied("Access Denied"))
+/// Converts the erased output back to the operation's own type.
+fn typed<O: 'static>(mut running: BoxFuture<'_, S3Result<Output>>) -> BoxFuture<'_, S3Result<S3Response<O>>> {
+    Box::pin(std::future::poll_fn(move |context| {
+        let output = ready!(running.poll_unpin(context))?;
+        Poll::Ready(Ok(S3Response::new(*output.downcast().expect("an operation returns its own output type"))))
+    }))
 }
 
 /// Each row: the library's method and types, the operation's name, its accepted parameters, and the method that runs
-/// it.
+/// it. The methods are not `async`, which would compile a state machine around each large input type.
 macro_rules! operations {
     ($($name:ident($input:ident) -> $output:ident: $title:literal, $accepted:ident, $method:ident;)*) => {
         #[cfg(test)]
         const OPERATIONS: &[&str] = &[$($title),*];
 
-        #[async_trait::async_trait]
         impl S3 for Service {
-            $(async fn $name(&self, parsed: S3Request<dto::$input>) -> S3Result<S3Response<dto::$output>> {
-                let request = request_of(&parsed.extensions)?;
+            $(fn $name<'a: 'future, 'future>(
+                &'a self,
+                parsed: S3Request<dto::$input>,
+            ) -> BoxFuture<'future, S3Result<S3Response<dto::$output>>> {
+                let Some(request) = parsed.extensions.get::<Arc<Request>>().cloned() else {
+                    return typed(Box::pin(std::future::ready(Err(access_denied("Access Denied")))));
+                };
                 let (service, own, input) = (self.clone(), Arc::clone(&request), parsed.input);
                 let execution = Box::pin(async move {
                     Ok(Box::<dto::$output>::new(service.$method(&own, input).await?) as Output)
                 });
-                let output = self.run($title, &parameters::$accepted, request, execution).await?;
-                Ok(S3Response::new(*output.downcast().expect("an operation returns its own output type")))
+                typed(self.run($title, &parameters::$accepted, request, execution))
             })*
         }
     };

@@ -1,5 +1,7 @@
 //! A property of every configuration document: a mistyped copy is refused, or reads back with all that it says.
 
+mod copies;
+
 use bytes::Bytes;
 use client::ErrorKind;
 use hyper::Method;

@@ -19,6 +19,7 @@ const PURE_PACKAGES: &[&str] = &[
     "ipnet",
     "postcard",
     "prost",
+    "quick-xml",
     "reed-solomon-erasure",
     "rustc-hash",
     "rusty_erasure",

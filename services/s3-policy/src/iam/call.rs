@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt::Display, ops::RangeInclusive, sync::Arc};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use super::SharedPolicy;
-use crate::{Caller, Policy, PolicyKind};
+use crate::{Caller, Policy, PolicyKind, element, text_element};
 
 /// Tags of an entity or a session.
 pub(super) const TAGS_MAX: usize = 50;
@@ -202,23 +202,6 @@ pub fn parse_arn(arn: &str) -> Option<(&str, &str, &str)> {
         ["arn", "aws", service, _, account, resource] => Some((service, account, resource)),
         _ => None,
     }
-}
-
-/// An element around XML.
-pub fn element(name: &str, xml: impl Display) -> String {
-    format!("<{name}>{xml}</{name}>")
-}
-
-/// An element around text.
-pub fn text_element(name: &str, text: impl Display) -> String {
-    element(name, escape(&text.to_string()))
-}
-
-/// Characters that XML cannot carry are replaced.
-pub(super) fn escape(text: &str) -> String {
-    let is_illegal =
-        |letter| matches!(letter, '\0'..='\x08' | '\x0b' | '\x0c' | '\x0e'..='\x1f' | '\u{fffe}' | '\u{ffff}');
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace(is_illegal, "\u{fffd}")
 }
 
 /// IAM returns policies percent-encoded.

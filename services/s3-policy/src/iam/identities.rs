@@ -5,9 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Account, CLUSTER_ACCOUNT, Call, ENTITIES_MAX, Execution, Fault, SharedPolicy,
-    call::{escape, policy_element},
-    check_room, element, format_time, tags, text_element,
+    Account, CLUSTER_ACCOUNT, Call, ENTITIES_MAX, Execution, Fault, SharedPolicy, call::policy_element, check_room,
+    element, format_time, tags, text_element,
 };
 use crate::{PolicyKind, PrincipalIds};
 
@@ -413,7 +412,9 @@ impl Identity {
                 let name = name()?;
                 self.inline.remove(name).map(|_| String::new()).ok_or_else(|| missing(name))
             }
-            "List_Policies" => call.page("PolicyNames", self.inline.keys().map(|name| (name, escape(name)))),
+            "List_Policies" => {
+                call.page("PolicyNames", self.inline.keys().map(|name| (name, crate::xml::escape(name))))
+            }
             "Detach_Policy" => {
                 let arn = call.required("PolicyArn")?;
                 self.attached.take(arn).map(|_| String::new()).ok_or_else(|| missing(arn))

@@ -93,6 +93,7 @@ impl Account {
     /// The caller for a session of this account. `None` when its user or role has been deleted.
     pub fn caller(&self, session: &Session, cluster: &Self) -> Option<Caller> {
         let mut caller = Caller::root(&self.name);
+        self.add_number_to(&mut caller.attributes);
         caller.is_temporary = session.lifetime_ms.is_some();
         if let Ok(enrolled) = cluster.find(Kind::User, &self.name) {
             caller.cluster_policies = cluster.policies_of(enrolled);
@@ -193,6 +194,7 @@ impl Account {
         let found = found.filter(|identity| self.arn_of(Kind::Role, identity) == arn);
         let (identity, role) = (found.and_then(|identity| Some((identity, identity.role.as_ref()?))))
             .ok_or_else(|| Fault::not_authorized(caller, &action, arn))?;
+        self.add_number_to(&mut context);
         context.add("sts:RoleSessionName", name);
         for (key, value) in &identity.tags {
             context.add(&format!("aws:ResourceTag/{key}"), value);

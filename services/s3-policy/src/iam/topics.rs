@@ -43,7 +43,7 @@ fn entry(key: &str, value: &str) -> String {
 
 /// On AWS every topic has a policy. This one allows what the owner may do without any.
 fn default_policy(arn: &str, owner: &str) -> String {
-    let principal = json!({ "AWS": Caller::root(owner).arn });
+    let (principal, arn) = (json!({ "AWS": Caller::root(owner).arn }), crate::with_account(arn, owner));
     let statement = json!({ "Effect": "Allow", "Principal": principal, "Action": "sns:*", "Resource": arn });
     json!({ "Version": "2012-10-17", "Statement": [statement] }).to_string()
 }
@@ -157,7 +157,9 @@ impl Account {
         let bound =
             topic.and_then(|topic| Some(Policy::clone(topic.policy.as_ref()?).bound_to(topic.policy_ids.clone())));
         let (arn, policy) = (topic.map_or(arn, |topic| &topic.arn), bound.as_ref());
-        authorize(caller, action, Resource::Other { arn, owner: &self.name, policy }, context).is_allowed()
+        let mut context = context.clone();
+        self.add_number_to(&mut context);
+        authorize(caller, action, Resource::Other { arn, owner: &self.name, policy }, &context).is_allowed()
     }
 
     pub(super) fn execute_on_topics(&mut self, execution: &Execution<'_>) -> Result<String, Fault> {
@@ -190,8 +192,8 @@ impl Account {
                 let mut entries = entry("TopicArn", &topic.arn) + &entry("Owner", &owner);
                 entries += &entry("SubscriptionsConfirmed", &topic.subscriptions.len().to_string());
                 entries += &entry("DisplayName", &topic.display_name);
-                entries +=
-                    &entry("Policy", topic.policy.as_deref().map_or(&default_policy(&topic.arn, &owner), Policy::text));
+                let default = default_policy(&topic.arn, self.number.as_ref().unwrap_or(&owner));
+                entries += &entry("Policy", topic.policy.as_deref().map_or(&default, Policy::text));
                 return Ok(element("Attributes", entries));
             }
             ("TagResource" | "UntagResource" | "ListTagsForResource", Some(topic)) => {

@@ -55,7 +55,7 @@ impl Buckets {
             };
             // Stored first, so that shards without a bucket are found after a crash.
             let note = BTreeMap::from([(id_key(b'n', id), encode(&bucket.shards))]);
-            self.object.operate(OpBuilder::new().omap_set(note).full_try()).await?;
+            self.table.single.operate(OpBuilder::new().omap_set(note).full_try()).await?;
             self.shards(&bucket).make().await?;
             let mut records = BTreeMap::from([(bucket_key(name), encode(&bucket))]);
             records.extend(region.map(|region| (id_key(b'l', id), encode(&region))));
@@ -75,7 +75,7 @@ impl Buckets {
     /// Removes shards that list nothing, and the records about them.
     pub async fn forget_shards(&self, shards: &Shards) -> Result<()> {
         shards.remove().await?;
-        self.object.omap_remove([b'n', b'r', b'l', b'v'].map(|letter| id_key(letter, shards.bucket()))).await
+        self.table.single.omap_remove([b'n', b'r', b'l', b'v'].map(|letter| id_key(letter, shards.bucket()))).await
     }
 
     async fn replace(&self, old: &Bucket, new: &Bucket) -> Result<bool> {
@@ -138,7 +138,7 @@ impl Buckets {
     }
 
     async fn noted_shards(&self, letter: u8) -> Result<Vec<Shards>> {
-        let notes = all_entries(&self.object, &[letter]).await?;
+        let notes = all_entries(&self.table.single, &[letter]).await?;
         let notes = notes.iter().filter(|(key, _)| key != SCAN_STOP_KEY);
         notes.map(|(key, count)| Ok(self.shards_of(tag_of(key)?, decode(count)?))).collect()
     }

@@ -23,7 +23,7 @@ use types::Release;
 
 use crate::{
     Storage, StoreError, StoreResult,
-    buckets::{Bucket, BucketInfo, Buckets, Layout, Record, bucket_key, entries_of, id_key, pair_key},
+    buckets::{Bucket, BucketInfo, Buckets, Layout, Record, SCHEMA, bucket_key, entries_of, id_key, pair_key},
     garbage::{Cleanup, GRACE_MS},
     indexes::OpenIndex,
     legacy::shards::Shards,
@@ -80,7 +80,11 @@ impl Buckets {
             && (old.number != new.number || new.progress == Progress::Cancelled)
         {
             let destroy = encode(&Cleanup::Destroy(index_name(bucket, old.number)));
-            let task = self.cleanup.task(self.cleanup.now_ms() + ABANDONED_MS, &destroy)?;
+            let task = self.cleanup.task(
+                SCHEMA.partition_of(bucket.to_bytes()),
+                self.cleanup.now_ms() + ABANDONED_MS,
+                &destroy,
+            )?;
             entries.insert(task.key, task.value);
         }
         self.change("", 1, Self::attempt_change(bucket, old).omap_set(entries).use_reserve()).await
@@ -135,24 +139,22 @@ impl Storage {
     }
 
     /// Converts the released buckets if that is possible. Returns whether nothing is left in the released format.
-    pub fn convert_all(&self) -> BoxFuture<'_, Result<bool>> {
-        Box::pin(async move {
-            if self.buckets.format().await? == Some(true) {
-                return Ok(true);
+    pub async fn convert_all(&self) -> Result<bool> {
+        if self.buckets.format().await? == Some(true) {
+            return Ok(true);
+        }
+        let mut buckets = self.buckets.list_records(None).await?;
+        // Without buckets the catalog stays as it is, and released gateways can still use it.
+        if buckets.is_empty() && self.buckets.format().await?.is_none() || !self.upgrade().await? {
+            return Ok(false);
+        }
+        buckets.retain(|bucket| bucket.layout == Layout::Sharded);
+        for bucket in buckets {
+            if let Err(error) = self.convert(&bucket).await {
+                tracing::warn!(%error, bucket = bucket.name, "cannot convert a bucket; it stays usable");
             }
-            let mut buckets = self.buckets.list_records(None).await?;
-            // Without buckets the catalog stays as it is, and released gateways can still use it.
-            if buckets.is_empty() && self.buckets.format().await?.is_none() || !self.upgrade().await? {
-                return Ok(false);
-            }
-            buckets.retain(|bucket| bucket.layout == Layout::Sharded);
-            for bucket in buckets {
-                if let Err(error) = self.convert(&bucket).await {
-                    tracing::warn!(%error, bucket = bucket.name, "cannot convert a bucket; it stays usable");
-                }
-            }
-            self.finish_upgrade().await
-        })
+        }
+        self.finish_upgrade().await
     }
 
     /// The bucket with an ordered index, which this call may have to make.
@@ -304,7 +306,7 @@ impl Converter<'_> {
             is_removing: false,
         };
         let retire = encode(&Cleanup::RetireShards { bucket: now.id, shards: now.shards });
-        let retire = buckets.cleanup.task(buckets.cleanup.now_ms() + GRACE_MS, &retire)?;
+        let retire = buckets.cleanup.task(SCHEMA.partition_of(name), buckets.cleanup.now_ms() + GRACE_MS, &retire)?;
         let mut entries = entries_of(name, &record);
         entries.insert(retire.key, retire.value);
         entries.insert(id_key(b'v', now.id), encode(&Attempt { progress: Progress::Done, ..self.attempt }));

@@ -7,8 +7,9 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::records::{self, IndexOwner, Part, Placement, Upload, Version, VersionId};
 use crate::{
-    buckets::{Record, Versioning},
-    encryption::{BucketDefault, Envelope, KeySource, Keyring, NamedKey},
+    buckets::{self, Record, Versioning},
+    directory,
+    encryption::{BlocksCustomerKeys, BucketDefault, Envelope, KeySource, Keyring, NamedKey},
     garbage::{Cleanup, Garbage},
     legacy::conversion::{Attempt, Progress},
     lifecycle::{
@@ -18,6 +19,8 @@ use crate::{
     lock::{self, Lock, Mode, Period, Retention},
     options::Options,
     outbox::Message,
+    queue,
+    table::Schema,
     write_intents::WriterExtension,
 };
 
@@ -105,6 +108,31 @@ fn records_of_the_meta_pool() {
 #[test]
 fn records_of_release_4() {
     check(crate::users::UserState { incarnation: 2, is_suspended: true }, "02 01");
+    assert_eq!([crate::encryption::BLOCKS_CUSTOMER_KEYS, buckets::REVISION], ["blocks-sse-c", "revision"]);
+    check(BlocksCustomerKeys(true), "01");
+    check(BlocksCustomerKeys(false), "00");
+}
+
+#[test]
+fn entries_of_partitions() {
+    let placed = |schema: &Schema, key: &[u8], value: &[u8]| -> Vec<String> {
+        let placed = (schema.place)(key, &value.to_vec().into()).unwrap();
+        placed
+            .iter()
+            .map(|(at, key, value)| format!("{} {} {}", at.0, key.escape_ascii(), hex::encode(value)))
+            .collect()
+    };
+    for key in [b"bphotos".as_slice(), b"i\0\x01", b"oada\0photos", b"sphotos\0acl"] {
+        assert_eq!(placed(&buckets::SCHEMA, key, b"photos"), [format!("4 {} 70686f746f73", key.escape_ascii())]);
+    }
+    assert_eq!(placed(&buckets::SCHEMA, b"y9", b""), ["25 y9 "]);
+    assert_eq!(placed(&queue::SCHEMA, b"t9", b""), ["1 t9 "]);
+    assert_eq!(
+        placed(&directory::SCHEMA, b"kAK", b"\x01\x03ada\x02AK\x00\x07"),
+        ["13 kAK 010361646102414b0007", r"13 oada\x00AK ", "5 cAK 010d00"]
+    );
+    assert_eq!(placed(&directory::SCHEMA, b"pada", b"\x01\x00\x01\x02A@")[1], r"13 ea@\x00ada ");
+    assert_eq!(placed(&directory::SCHEMA, b"u123456789012", b"")[1], "11 m123456789012 010a00");
 }
 
 #[test]

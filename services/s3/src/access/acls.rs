@@ -85,6 +85,21 @@ fn grant_in_document(grant: dto::Grant) -> S3Result<Requested> {
     Ok((permission, kind.to_owned(), value.ok_or_else(|| malformed("A Grantee lacks the element of its type."))?))
 }
 
+fn log_grant(grant: &dto::TargetGrant) -> S3Result<Requested> {
+    let permission = grant.permission.as_ref().map(|permission| permission.as_str().to_owned().into());
+    grant_in_document(dto::Grant { grantee: grant.grantee.clone(), permission })
+}
+
+/// The owner and ACL of a log object. `grants` are from [`Service::bind_log_grants`].
+pub(crate) fn log_object_access(grants: &[dto::TargetGrant], target: &BucketAccess) -> S3Result<Vec<u8>> {
+    let mut acl = Acl::private(&target.acl.owner);
+    for grant in grants.iter().filter(|_| target.has_acls()) {
+        let (permission, _, value) = log_grant(grant)?;
+        acl.grants.push(Grant { grantee: Grantee::of_uri(&value).unwrap_or(Grantee::Account(value)), permission });
+    }
+    check_public(target, &acl).map(|()| encode_object_acl(&acl, &target.acl.owner))
+}
+
 impl Service {
     /// The ACL in a request's canned header, grant headers or `document`. `None` when it has none.
     pub(crate) async fn requested_acl(
@@ -123,7 +138,10 @@ impl Service {
         let users = &self.gateway.storage.users;
         let found = match kind {
             "uri" => Grantee::of_uri(&value),
-            "id" => users.find(&value).await.map_err(of_cluster)?.map(|user| Grantee::Account(user.name)),
+            "id" => {
+                let name = self.gateway.storage.accounts.by_name(&value).await.map_err(of_cluster)?;
+                users.find(&name).await.map_err(of_cluster)?.map(|user| Grantee::Account(user.name))
+            }
             "emailaddress" => match &users.with_email(&value).await.map_err(of_cluster)?[..] {
                 [name] => Some(Grantee::Account(name.clone())),
                 [] => return Err(refuse(S3ErrorCode::UnresolvableGrantByEmailAddress, "No user has this address.")),
@@ -138,6 +156,34 @@ impl Service {
             found => found,
         };
         found.ok_or_else(|| invalid_argument(format!("The grantee {kind}=`{value}` does not exist.")))
+    }
+
+    /// Looks up the grantees of log objects. The result names each account by its unique id (decision 0310).
+    pub(crate) async fn bind_log_grants(
+        &self,
+        grants: Vec<dto::TargetGrant>,
+        target: &BucketAccess,
+    ) -> S3Result<Vec<dto::TargetGrant>> {
+        if !target.has_acls() {
+            return Err(acls_are_disabled());
+        }
+        if grants.len() > GRANTS_MAX {
+            return Err(malformed("An ACL may have at most 100 grants."));
+        }
+        let mut bound = Vec::new();
+        for grant in grants {
+            let (_, kind, value) = log_grant(&grant)?;
+            let grantee = self.grantee(&kind, value, &target.acl.owner).await?;
+            let uri = grantee.uri().map(str::to_owned);
+            let (kind, id) = match grantee {
+                Grantee::Account(id) => (dto::Type::CANONICAL_USER, Some(id)),
+                _ => (dto::Type::GROUP, None),
+            };
+            let grantee =
+                dto::Grantee { display_name: None, email_address: None, id, type_: dto::Type::from_static(kind), uri };
+            bound.push(dto::TargetGrant { grantee: Some(grantee), ..grant });
+        }
+        log_object_access(&bound, target).map(|_| bound)
     }
 
     /// The owner and ACL of an object that the account `writer` uploads. The bucket's owner owns anonymous uploads.

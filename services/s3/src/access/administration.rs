@@ -10,6 +10,7 @@ use s3_store::buckets::BucketInfo;
 use crate::{
     Administration, Destinations, UserClient,
     access::settings::{self, AccessSettings, encode},
+    notifications::Internal,
     pipeline::error_response,
     user_client::error_of,
 };
@@ -65,7 +66,7 @@ impl Administration {
         if found.setting(settings::POLICY).is_none() {
             return Err(Error::not_found(format!("bucket `{bucket}` has no policy")));
         }
-        self.gateway.storage.set_setting(&found, settings::POLICY, None).await.map_err(Error::from)
+        self.gateway.storage.set_setting(&found, settings::POLICY, None, &Internal).await.map_err(Error::from)
     }
 
     async fn user_settings(&self, user: &str) -> Result<AccountSettings> {
@@ -90,6 +91,29 @@ impl Administration {
     /// Makes a user an administrator of the cluster-wide account, who can grant any access to any bucket.
     pub fn set_admin<'a>(&'a self, user: &'a str, is_admin: bool) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move { self.change_user(user, |settings| settings.is_admin = is_admin).await })
+    }
+
+    /// The 12-digit id in the user's ARNs. `None` for a user from an earlier version, whose ARNs have its name.
+    pub fn account_id<'a>(&'a self, user: &'a str) -> BoxFuture<'a, Result<Option<String>>> {
+        Box::pin(async move {
+            let number = self.gateway.storage.accounts.load(user).await?.account.number.clone();
+            Ok(number.or_else(|| s3_policy::is_account_number(user).then(|| user.to_owned())))
+        })
+    }
+
+    /// Gives a user a 12-digit account id unless it has one, and returns the id. ARNs with the name stay valid.
+    pub fn assign_account_id<'a>(&'a self, user: &'a str) -> BoxFuture<'a, Result<String>> {
+        Box::pin(async move {
+            self.users().user(user).await?;
+            if !self.gateway.storage.is_partitioned().await? {
+                return Err(Error::invalid(
+                    "account ids need a finished upgrade: upgrade all gateways, run `ika osd require-osd-release 4`, \
+                     and let a gateway run for a minute",
+                ));
+            }
+            self.gateway.storage.accounts.assign_number(user).await?;
+            self.account_id(user).await?.ok_or_else(|| Error::not_found(format!("user `{user}` does not exist")))
+        })
     }
 
     /// Whether the user is suspended.
@@ -156,6 +180,10 @@ impl Administration {
         limit: T,
     ) -> Result<()> {
         let value = (limit != T::default()).then(|| encode(&limit));
-        self.gateway.storage.set_setting(&*self.existing_bucket(bucket).await?, name, value).await.map_err(Error::from)
+        self.gateway
+            .storage
+            .set_setting(&*self.existing_bucket(bucket).await?, name, value, &Internal)
+            .await
+            .map_err(Error::from)
     }
 }

@@ -8,7 +8,8 @@ use types::Release;
 pub(crate) async fn resolve(storage: &Storage, policy: &Policy) -> client::Result<Result<PrincipalIds, String>> {
     let mut ids = PrincipalIds::new();
     for principal in policy.principals() {
-        let name = principal.strip_prefix("arn:aws:iam:::user/").unwrap_or(principal);
+        let name = storage.accounts.by_name(principal).await?;
+        let name = name.strip_prefix("arn:aws:iam:::user/").unwrap_or(&name);
         let id = match parse_arn(name) {
             Some((_, account, _)) => storage.accounts.load(account).await?.account.principal_id(name),
             None => storage.users.account_id(name).await?,

@@ -62,11 +62,15 @@ impl Administration {
                 )));
             }
             self.require_new_formats().await?;
-            let (id, pools) = (self.gateway.storage.cluster.pool(pool).await?.id(), &self.gateway.storage.pools);
+            let target = self.gateway.storage.cluster.pool(pool).await?;
+            let (id, pools) = (target.id(), &self.gateway.storage.pools);
             if [pools.meta.id(), pools.index.id()].contains(&id) {
                 return Err(Error::invalid(format!("invalid pool `{pool}`: it holds the gateways' metadata")));
             }
             let id = (id != pools.data.id()).then_some(id.0);
+            if id.is_some() {
+                s3_store::pools::open_to_gateways(&target).await?;
+            }
             let set = |options: &mut Options| {
                 options.storage_classes.insert(class.to_owned(), id);
                 options.pools.extend(id.filter(|id| !options.pools.contains(id)));
@@ -118,13 +122,13 @@ impl Administration {
         })
     }
 
-    /// Makes the gateways apply the lifecycle rules of all buckets now. Does not wait for them.
+    /// Makes the gateways apply the lifecycle rules of all buckets within 15 seconds. Does not wait for them.
     pub fn start_lifecycle(&self) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let (queue, now) =
                 (&self.gateway.storage.buckets.lifecycle, self.gateway.storage.clock.now().confirmed_ms());
             // A pass that is running, or due within the length of a lease, is left alone.
-            let mut after = queue.task(now + s3_store::queue::LEASE_MS, &[])?.key;
+            let mut after = queue.position(now + s3_store::queue::LEASE_MS);
             loop {
                 let tasks = queue.due(u64::MAX, &after, 100).await?;
                 let Some(last) = tasks.last() else { return Ok(()) };

@@ -13,13 +13,13 @@ use s3_http::{
 };
 use s3_policy::{
     CLUSTER_ACCOUNT, Call, Caller, CallerKind, Context, Fault, IamKey, Resource, Session, authorize, element,
-    format_time, parse_arn, text_element,
+    format_time, parse_arn, root_element, text_element,
 };
 use s3_store::users::{UserKey, random_bytes};
 use s3_workers::Purpose;
 use s3s::{HttpResponse, S3Error, S3ErrorCode};
 
-use super::tokens::Ticket;
+use super::{numbers, tokens::Ticket};
 use crate::{
     access::{
         context::{of_caller, of_exchange},
@@ -90,11 +90,12 @@ pub(crate) async fn serve(gateway: &Gateway, mut head: Head, body: Bytes, exchan
     let id = text_element("RequestId", &exchange.id);
     let call = parse(gateway, &head, &body);
     let (_, namespace) = call.as_ref().map_or(IAM, api_of);
-    let root = |name: &str, xml: String| format!("<{name} xmlns=\"{namespace}\">{xml}</{name}>");
+    let root = |name: &str, xml: String| root_element(name, namespace, &xml);
     let outcome = async {
         let call = call?;
         let xml = dispatch(gateway, &mut head, &body, exchange, &call).await?;
-        let content = element(&format!("{}Result", call.action), xml) + &element("ResponseMetadata", &id);
+        let result = element(&format!("{}Result", call.action), xml);
+        let content = numbers::by_number(&gateway.storage.accounts, &result).await? + &element("ResponseMetadata", &id);
         Ok(root(&format!("{}Response", call.action), content))
     };
     let (status, xml) = match outcome.await {
@@ -136,6 +137,7 @@ async fn dispatch(
 ) -> Result<String, Failure> {
     let access = &gateway.access;
     if call.action == "AssumeRoleWithWebIdentity" {
+        let call = &numbers::by_name(&gateway.storage.accounts, call).await?;
         let stored = gateway.storage.accounts.load(account_in(call.required("RoleArn")?)?).await?;
         let text = call.required("WebIdentityToken")?;
         let token = access
@@ -155,6 +157,7 @@ async fn dispatch(
     let identity = access.keys.authenticate_call(head, body, service, seconds(call.now_ms)).await?;
     access.throttle.admit(&identity, None, &head.method)?;
     gateway.metrics.requests.with(service).increment();
+    let call = &numbers::by_name(&gateway.storage.accounts, call).await?;
     let (caller, context) = (&*identity.caller, of_caller(&identity.caller, head, exchange));
     match call.action.as_str() {
         "GetCallerIdentity" => Ok(text_element("Arn", &caller.arn)

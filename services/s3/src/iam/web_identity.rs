@@ -7,7 +7,7 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
-use ring::signature;
+use jsonwebtoken::{Algorithm, DecodingKey, Header, Validation};
 use s3_policy::{Account, Fault, WebIdentity};
 use s3_workers::{Destinations, Purpose};
 use serde_json::Value;
@@ -31,7 +31,7 @@ fn invalid(message: impl Into<String>) -> Fault {
 }
 
 fn decode(text: &str) -> Option<Vec<u8>> {
-    URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).ok()
+    URL_SAFE_NO_PAD.decode(text).ok()
 }
 
 /// A string, or the strings of a list.
@@ -41,46 +41,51 @@ fn strings(value: &Value) -> Vec<&str> {
 
 /// A parsed token that has not been verified.
 struct Token<'a> {
-    header: Value,
+    text: &'a str,
+    header: Header,
     claims: Value,
-    signed: &'a str,
-    signature: Vec<u8>,
+}
+
+/// Checks only the signature. The library would check the lifetime against the host's clock, not the cluster time.
+fn validation(algorithm: Algorithm) -> Validation {
+    let mut validation = Validation::new(algorithm);
+    validation.required_spec_claims.clear();
+    (validation.validate_exp, validation.validate_aud) = (false, false);
+    validation
 }
 
 impl<'a> Token<'a> {
     fn parse(text: &'a str) -> Option<Self> {
-        let (signed, signature) = text.rsplit_once('.').filter(|_| text.len() <= TOKEN_BYTES_MAX)?;
-        let (header, claims) = signed.split_once('.')?;
-        let json = |part| serde_json::from_slice::<Value>(&decode(part)?).ok().filter(Value::is_object);
-        let header = json(header).filter(|header| header.get("crit").is_none())?;
-        Some(Self { header, claims: json(claims)?, signed, signature: decode(signature)? })
+        let text = Some(text.trim_end_matches('=')).filter(|_| text.len() <= TOKEN_BYTES_MAX)?;
+        // The claims name the issuer, whose keys then verify them.
+        let mut unverified = validation(Algorithm::RS256);
+        unverified.insecure_disable_signature_validation();
+        let token = jsonwebtoken::decode::<Value>(text, &DecodingKey::from_secret(&[]), &unverified).ok()?;
+        // The library ignores critical extensions, which RFC 7515 forbids.
+        let header: Value = serde_json::from_slice(&decode(text.split('.').next()?)?).ok()?;
+        header.get("crit").is_none().then_some(Self { text, header: token.header, claims: token.claims })
     }
 
     /// `key` is a JSON Web Key. Only asymmetric algorithms are accepted.
     fn is_signed_by(&self, key: &Value) -> Option<()> {
-        let agrees = |name: &str| key[name].is_null() || self.header[name].is_null() || key[name] == self.header[name];
-        if !agrees("kid") || !agrees("alg") || key["use"] == "enc" {
+        let Header { alg, kid, .. } = &self.header;
+        if key["kid"].as_str().zip(kid.as_ref()).is_some_and(|(own, named)| own != named)
+            || key["alg"].as_str().is_some_and(|own| own.parse() != Ok(*alg))
+            || key["use"] == "enc"
+        {
             return None;
         }
-        let (message, field) = (self.signed.as_bytes(), |name: &str| decode(key[name].as_str()?));
-        let rsa = |parameters| {
-            let number =
-                |name| field(name).map(|bytes| bytes.into_iter().skip_while(|byte| *byte == 0).collect::<Vec<_>>());
-            let key = signature::RsaPublicKeyComponents { n: number("n")?, e: number("e")? };
-            key.verify(parameters, message, &self.signature).ok()
+        // Some providers pad their keys, with `=` or with leading zeros.
+        let field = |name: &str| key[name].as_str().map(|text| text.trim_end_matches('='));
+        let number = |name| Some(decode(field(name)?)?.into_iter().skip_while(|byte| *byte == 0).collect::<Vec<_>>());
+        let key = match alg {
+            Algorithm::RS256 | Algorithm::RS384 | Algorithm::RS512 => {
+                DecodingKey::from_rsa_raw_components(&number("n")?, &number("e")?)
+            }
+            Algorithm::ES256 | Algorithm::ES384 => DecodingKey::from_ec_components(field("x")?, field("y")?).ok()?,
+            _ => return None,
         };
-        let curve = |algorithm: &'static signature::EcdsaVerificationAlgorithm| {
-            let point = [vec![4], field("x")?, field("y")?].concat();
-            signature::UnparsedPublicKey::new(algorithm, point).verify(message, &self.signature).ok()
-        };
-        match self.header["alg"].as_str()? {
-            "RS256" => rsa(&signature::RSA_PKCS1_2048_8192_SHA256),
-            "RS384" => rsa(&signature::RSA_PKCS1_2048_8192_SHA384),
-            "RS512" => rsa(&signature::RSA_PKCS1_2048_8192_SHA512),
-            "ES256" => curve(&signature::ECDSA_P256_SHA256_FIXED),
-            "ES384" => curve(&signature::ECDSA_P384_SHA384_FIXED),
-            _ => None,
-        }
+        jsonwebtoken::decode::<Value>(self.text, &key, &validation(*alg)).is_ok().then_some(())
     }
 
     /// Checks the lifetime and the audience of a token with a valid signature. `now` is in seconds since 1970.
@@ -137,6 +142,11 @@ impl SigningKeys {
         let provider = account
             .provider(issuer)
             .ok_or_else(|| invalid(format!("The role's account has no provider `{issuer}`.")))?;
+        let unreachable =
+            |cause| Fault::new(400, "IDPCommunicationError", format!("The provider's keys are unavailable: {cause}."));
+        // Before the cache, so that a change of the allowed destinations applies at once.
+        let allowed = destinations.check(Purpose::IdentityProvider, &discovery_url(issuer)).await;
+        allowed.map_err(|error| unreachable(error.message))?;
         let slot = {
             let mut slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
             if slots.len() >= CACHED_MAX {
@@ -159,8 +169,6 @@ impl SigningKeys {
         };
         *fetched = Some((at, keys.clone()));
         drop(fetched);
-        let unreachable =
-            |cause| Fault::new(400, "IDPCommunicationError", format!("The provider's keys are unavailable: {cause}."));
         if !is_signed(&keys.map_err(unreachable)?) {
             return Err(invalid("The token's signature does not match a key of the provider."));
         }
@@ -168,12 +176,16 @@ impl SigningKeys {
     }
 }
 
+fn discovery_url(issuer: &str) -> String {
+    format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'))
+}
+
 async fn fetch_keys(destinations: &Destinations, issuer: &str) -> client::Result<Vec<Value>> {
     let fetch = async |url: &str| {
         let body = destinations.send(Purpose::IdentityProvider, url, None).await?;
         serde_json::from_slice::<Value>(&body).map_err(|_| client::Error::invalid(format!("{url} is not JSON")))
     };
-    let discovery = fetch(&format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'))).await?;
+    let discovery = fetch(&discovery_url(issuer)).await?;
     let url = discovery["jwks_uri"].as_str().filter(|_| discovery["issuer"] == issuer);
     let url = url.ok_or_else(|| client::Error::invalid("the discovery document has another issuer or no jwks_uri"))?;
     Ok(fetch(url).await?["keys"].as_array().into_iter().flatten().take(100).cloned().collect())

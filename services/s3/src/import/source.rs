@@ -1,9 +1,6 @@
 //! A bucket on another S3 server, read with path-style requests that are signed with SigV4.
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use client::{Error, ErrorKind, Result};
@@ -12,7 +9,7 @@ use http_body_util::BodyExt;
 use hyper::{HeaderMap, Method, Request, StatusCode, body::Incoming};
 use s3_http::{
     head::{encode_component, encode_path},
-    outbound::{Channel, Url, in_time},
+    outbound::{Client, Url, in_time},
     signature::sigv4,
     times::{format_amz_date, seconds},
     xml::Element,
@@ -29,7 +26,7 @@ const DOCUMENT_BYTES_MAX: usize = 8 << 20;
 pub(super) struct Remote {
     source: ImportSource,
     url: Url,
-    idle: Mutex<Vec<Channel>>,
+    client: Client,
 }
 
 /// A successful reply whose body has not been read.
@@ -37,7 +34,6 @@ struct Reply {
     status: StatusCode,
     headers: HeaderMap,
     body: Incoming,
-    channel: Channel,
 }
 
 impl Remote {
@@ -46,16 +42,12 @@ impl Remote {
         if url.query.is_some() || source.bucket.is_empty() || source.bucket.contains('/') {
             return Err(Error::invalid("invalid source: expected an endpoint without a query, and a bucket name"));
         }
-        Ok(Arc::new(Self { source, url, idle: Mutex::default() }))
-    }
-
-    fn release(&self, channel: Channel) {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner).push(channel);
+        Ok(Arc::new(Self { client: Client::new(&url, source.authorities.as_deref())?, source, url }))
     }
 
     /// `headers` have lower-case names.
     async fn send(&self, method: Method, key: &str, query: &[(&str, &str)], headers: &[(&str, &str)]) -> Result<Reply> {
-        let ImportSource { bucket, region, credentials, session_token, authorities, .. } = &self.source;
+        let ImportSource { bucket, region, credentials, session_token, .. } = &self.source;
         let separator = if key.is_empty() { "" } else { "/" };
         let path =
             format!("{}/{}{separator}{}", self.url.path.trim_end_matches('/'), encode_path(bucket), encode_path(key));
@@ -77,19 +69,11 @@ impl Remote {
             request = request.header("authorization", sigv4::sign(access, secret, region, &date, &line, &signed));
         }
         let exchange = async {
-            let mut channel = loop {
-                let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
-                let Some(mut channel) = idle else { break Channel::connect(&self.url, authorities.as_deref()).await? };
-                if channel.is_reusable().await {
-                    break channel;
-                }
-            };
-            let (parts, body) = channel.send(request, Bytes::new()).await?.into_parts();
+            let (parts, body) = self.client.send(request, Bytes::new()).await?.into_parts();
             if parts.status.is_success() {
-                return Ok(Reply { status: parts.status, headers: parts.headers, body, channel });
+                return Ok(Reply { status: parts.status, headers: parts.headers, body });
             }
-            let document = channel.collect(body, DOCUMENT_BYTES_MAX).await?;
-            self.release(channel);
+            let document = self.client.collect(body, DOCUMENT_BYTES_MAX).await?;
             Err(match error_of(parts.status, &document) {
                 error if error.kind == ErrorKind::Exists => {
                     Error::retry("the source object changed while it was copied")
@@ -101,10 +85,8 @@ impl Remote {
     }
 
     pub async fn document(&self, key: &str, query: &[(&str, &str)]) -> Result<Bytes> {
-        let Reply { body, channel, .. } = self.send(Method::GET, key, query, &[]).await?;
-        let document = in_time(&self.url, IDLE_TIMEOUT, channel.collect(body, DOCUMENT_BYTES_MAX)).await?;
-        self.release(channel);
-        Ok(document)
+        let body = self.send(Method::GET, key, query, &[]).await?.body;
+        in_time(&self.url, IDLE_TIMEOUT, self.client.collect(body, DOCUMENT_BYTES_MAX)).await
     }
 
     pub fn list<'a>(&'a self, prefix: &'a str, token: Option<&'a str>) -> BoxFuture<'a, Result<Listing>> {
@@ -116,9 +98,7 @@ impl Remote {
     }
 
     pub async fn head(&self, key: &str, query: &[(&str, &str)]) -> Result<HeaderMap> {
-        let Reply { headers, channel, .. } = self.send(Method::HEAD, key, query, &[]).await?;
-        self.release(channel);
-        Ok(headers)
+        Ok(self.send(Method::HEAD, key, query, &[]).await?.headers)
     }
 
     /// The object's tags, as the value of `x-amz-tagging`.
@@ -141,20 +121,19 @@ impl Remote {
             (format!("\"{etag}\""), range.map(|(start, length)| format!("bytes={start}-{}", start + length - 1)));
         let mut headers = vec![("if-match", &*etag), ("accept-encoding", "identity")];
         headers.extend(bytes.as_deref().map(|bytes| ("range", bytes)));
-        let Reply { status, body, channel, .. } = self.send(Method::GET, key, &[], &headers).await?;
+        let Reply { status, body, .. } = self.send(Method::GET, key, &[], &headers).await?;
         if range.is_some() && status != StatusCode::PARTIAL_CONTENT {
             return Err(Error::invalid(format!("{} does not support ranges", self.url.origin())));
         }
-        let next = |(remote, mut body, channel): (Arc<Self>, Incoming, Channel)| async move {
+        let next = |(remote, mut body): (Arc<Self>, Incoming)| async move {
             let frame = async {
                 body.frame().await.transpose().map_err(|error| Error::retry(format!("read the source: {error}")))
             };
             let Some(frame) = in_time(&remote.url, IDLE_TIMEOUT, frame).await? else {
-                remote.release(channel);
                 return Ok(None);
             };
-            Ok(Some((frame.into_data().unwrap_or_default(), (remote, body, channel))))
+            Ok(Some((frame.into_data().unwrap_or_default(), (remote, body))))
         };
-        Ok(futures::stream::try_unfold((Arc::clone(self), body, channel), next).boxed())
+        Ok(futures::stream::try_unfold((Arc::clone(self), body), next).boxed())
     }
 }

@@ -82,7 +82,7 @@ impl Service {
         };
         let made = if storage.upgrade().await.map_err(of_cluster)? {
             let leaf_keys = storage.options.read().await.map_err(of_cluster)?.leaf_keys;
-            storage.buckets.create(new, &storage.indexes, leaf_keys).await
+            storage.buckets.create(new, &storage.indexes, leaf_keys, request).await
         } else if has_settings {
             return Err(not_upgraded());
         } else {
@@ -171,7 +171,7 @@ impl Service {
             return Err(refuse(S3ErrorCode::MaxMessageLengthExceeded, "A CORS configuration may have at most 64 KiB."));
         }
         let rules = cors::rules_of(input.cors_configuration.cors_rules)?;
-        self.gateway.storage.set_cors_rules(&*self.bucket(request).await?, &rules).await.map_err(of_store)?;
+        self.gateway.storage.set_cors_rules(&*self.bucket(request).await?, &rules, request).await.map_err(of_store)?;
         Ok(PutBucketCorsOutput::default())
     }
 
@@ -180,7 +180,7 @@ impl Service {
         request: &Request,
         _: DeleteBucketCorsInput,
     ) -> S3Result<DeleteBucketCorsOutput> {
-        self.gateway.storage.set_cors_rules(&*self.bucket(request).await?, &[]).await.map_err(of_store)?;
+        self.gateway.storage.set_cors_rules(&*self.bucket(request).await?, &[], request).await.map_err(of_store)?;
         Ok(DeleteBucketCorsOutput::default())
     }
 
@@ -224,14 +224,14 @@ impl Service {
             return Err(not_empty());
         }
         let removed = match &bucket.layout {
-            Layout::Indexed(record) => storage.buckets.remove(&bucket.name, record, &storage.indexes).await,
+            Layout::Indexed(record) => storage.buckets.remove(&bucket.name, record, &storage.indexes, request).await,
             Layout::Sharded => {
                 let (mut query, mut after, mut more) = (Query { items_max: 1000, ..Query::default() }, None, true);
                 while more {
                     let page = store.uploads(&query, after).await.map_err(of_store)?;
                     for item in page.items {
                         let Item::Entry { key, value: upload, .. } = item else { continue };
-                        match store.abort(&key, upload.id).await {
+                        match store.abort(&key, upload.id, request).await {
                             Ok(()) | Err(StoreError::NoSuchUpload) => {
                                 (query.after, after) = (key.into(), Some(upload.id))
                             }

@@ -14,7 +14,7 @@ use s3_http::{
     tags::{self, Tags},
     xml,
 };
-use s3_policy::{element, text_element};
+use s3_policy::{element, root_element, text_element};
 use s3_store::{buckets::SettingsChange, storage::BEGINNINGS_MAX};
 use s3s::{
     HttpResponse, S3ErrorCode, S3Result,
@@ -79,7 +79,7 @@ impl Service {
             }
             let values = vec![(SETTING, (!tags.is_empty()).then(|| encode(&tags)))];
             let change = SettingsChange { values, unchanged: &[SETTING], task: None };
-            if storage.buckets.change_settings(&bucket, change).await.map_err(of_cluster)? {
+            if storage.buckets.change_settings(&bucket, change, request).await.map_err(of_cluster)? {
                 let mut response = HttpResponse::default();
                 *response.status_mut() = StatusCode::NO_CONTENT;
                 return Ok(response);
@@ -94,7 +94,7 @@ fn show(tags: Tags) -> HttpResponse {
         tags.into_iter().map(|(key, value)| element("Tag", text_element("Key", key) + &text_element("Value", value)));
     let (tags, namespace) =
         (element("Tags", tags.collect::<String>()), "http://awss3control.amazonaws.com/doc/2018-08-20/");
-    let document = format!("<ListTagsForResourceResult xmlns=\"{namespace}\">{tags}</ListTagsForResourceResult>");
+    let document = root_element("ListTagsForResourceResult", namespace, &tags);
     let mut response = HttpResponse::new(document.into());
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/xml"));
     response

@@ -13,8 +13,9 @@ use s3_store::{
     body::{Body, SINGLE_BYTES_MAX},
     buckets::Versioning,
     checksum::Algorithm,
-    objects::{Actor, Part, Version},
+    objects::{Actor, Part, Version, VersionId},
     storage::BEGINNINGS_MAX,
+    timers::pause,
 };
 use s3s::{
     S3ErrorCode, S3Result,
@@ -36,7 +37,7 @@ use crate::{
     checksum::{parse_algorithm, show_checksum},
     encryption::{self, Headers},
     errors::of_store,
-    request::Request,
+    request::{EarlyReply, Request},
 };
 
 /// The key and version of a copy's source.
@@ -56,6 +57,29 @@ fn replaces(request: &Request, directive: &str) -> S3Result<bool> {
         Some("REPLACE") => Ok(true),
         Some(other) => Err(invalid_argument(format!("Invalid {directive} `{other}`: expected COPY or REPLACE."))),
     }
+}
+
+/// Begins the reply when the client has waited too long. The headers must already describe the result.
+async fn reply_early(request: &Request, source: &Found, target: &Target) -> S3Result<()> {
+    let Some(silence) = request.exchange.silence_max else { return Ok(()) };
+    pause(silence).await;
+    let mut id = VersionId::Null;
+    if target.part.is_none() {
+        id = target.store.next_version_id(&target.key).await.map_err(of_store)?;
+        let (size, modified_ms) = (source.version.size, target.store.storage.clock.now().now_ms());
+        let version = Version { id, size, modified_ms, ..target.object.clone() };
+        show_written(request, &target.store.bucket, &target.key, &version)?;
+    } else {
+        encryption::show(target.object.encryption.as_ref(), request)?;
+    }
+    if let Some(id) = source.shown_version() {
+        request.set_reply_header("x-amz-copy-source-version-id", &id)?;
+    }
+    request
+        .exchange
+        .early_reply
+        .set(EarlyReply { headers: request.take_reply_headers(), version: id })
+        .map_err(|_| busy())
 }
 
 impl Service {
@@ -78,13 +102,26 @@ impl Service {
         target: &Target,
         checksum: Option<Algorithm>,
     ) -> S3Result<Option<(Written, Part)>> {
+        // An early reply describes the previous attempt, so the client must start the next one.
+        if request.exchange.early_reply.initialized() {
+            return Err(busy());
+        }
         let length = range.end - range.start;
         self.reserve(request, length).await?;
         let envelope = found.version.encryption.as_ref();
         let key = encryption::open(envelope, &self.gateway.storage.keys, &request.head, Headers::CopySource).await?;
         let Some(bytes) = self.open(found, range, key.as_ref()).await? else { return Ok(None) };
-        request.exchange.note(|notes| notes.is_copying = true);
-        match self.write_data(target, Body::of_object(bytes, length, checksum)).await {
+        let mut writing = std::pin::pin!(self.write_data(target, Body::of_object(bytes, length, checksum)));
+        let written = tokio::select! {
+            written = &mut writing => written,
+            replied = reply_early(request, found, target) => {
+                if let Err(error) = replied {
+                    tracing::warn!(error = error.message(), "a long copy cannot begin its reply");
+                }
+                writing.await
+            }
+        };
+        match written {
             Err(StoreError::Cluster(error)) if error.kind == client::ErrorKind::NotFound => Ok(None),
             written => written.map(Some).map_err(of_store),
         }
@@ -160,6 +197,7 @@ impl Service {
                     };
                     (Some(written), target.object_of(part))
                 };
+            condition.announced_id = request.exchange.early_reply.get().map(|early| early.version);
             let cause: (&dyn Actor, _) = (request, "ObjectCreated:Copy");
             let Some(version) = self.commit(&target, version, &condition, written, cause).await? else { continue };
             show_written(request, &target.store.bucket, &target.key, &version)?;

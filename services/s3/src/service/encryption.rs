@@ -5,10 +5,10 @@ use s3_http::{
     errors::{invalid_argument, no_such_bucket, refuse},
     xml,
 };
-use s3_policy::{element, text_element};
+use s3_policy::{element, root_element, text_element};
 use s3_store::{
-    buckets::SettingsChange,
-    encryption::{BLOCKS_CUSTOMER_KEYS, BucketDefault, SETTING},
+    buckets::{Layout, SettingsChange},
+    encryption::{BLOCKS_CUSTOMER_KEYS, BlocksCustomerKeys, BucketDefault, SETTING},
 };
 use s3s::{S3ErrorCode, S3Result, dto};
 
@@ -29,7 +29,7 @@ impl Service {
     ) -> S3Result<dto::GetBucketEncryptionOutput> {
         let bucket = self.bucket(request).await?;
         let stored: Option<BucketDefault> = bucket.decoded(SETTING).map_err(of_cluster)?;
-        let blocks: Option<bool> = bucket.decoded(BLOCKS_CUSTOMER_KEYS).map_err(of_cluster)?;
+        let blocks: Option<BlocksCustomerKeys> = bucket.decoded(BLOCKS_CUSTOMER_KEYS).map_err(of_cluster)?;
         if stored.is_none() && blocks.is_none() {
             let code = S3ErrorCode::ServerSideEncryptionConfigurationNotFoundError;
             let mut error = refuse(code, "The bucket has no default encryption.");
@@ -44,12 +44,10 @@ impl Service {
             rule += &element("ApplyServerSideEncryptionByDefault", default);
             rule.extend(bucket_key.map(|is_enabled| text_element("BucketKeyEnabled", is_enabled)));
         }
-        let blocked = blocks.map(|blocks| text_element("EncryptionType", if blocks { "SSE-C" } else { "NONE" }));
+        let blocked = blocks.map(|blocks| text_element("EncryptionType", if blocks.0 { "SSE-C" } else { "NONE" }));
         rule.extend(blocked.map(|blocked| element("BlockedEncryptionTypes", blocked)));
-        let (root, namespace) = ("ServerSideEncryptionConfiguration", xml::NAMESPACE);
-        request
-            .reply_document
-            .get_or_init(|| format!("<{root} xmlns=\"{namespace}\"><Rule>{rule}</Rule></{root}>").into());
+        let document = root_element("ServerSideEncryptionConfiguration", xml::NAMESPACE, &element("Rule", rule));
+        request.reply_document.get_or_init(|| document.into());
         let empty = dto::ServerSideEncryptionConfiguration { rules: Vec::new() };
         Ok(dto::GetBucketEncryptionOutput { server_side_encryption_configuration: Some(empty) })
     }
@@ -75,7 +73,7 @@ impl Service {
         let values = vec![(SETTING, default), (BLOCKS_CUSTOMER_KEYS, blocks.as_ref().map(encode))];
         let bucket = storage.converted(&*self.bucket(request).await?).await.map_err(of_store)?;
         let change = SettingsChange { values, ..SettingsChange::default() };
-        let is_changed = storage.buckets.change_settings(&bucket, change).await.map_err(of_cluster)?;
+        let is_changed = storage.buckets.change_settings(&bucket, change, request).await.map_err(of_cluster)?;
         if is_changed { Ok(dto::PutBucketEncryptionOutput {}) } else { Err(no_such_bucket()) }
     }
 
@@ -84,8 +82,13 @@ impl Service {
         request: &Request,
         _: dto::DeleteBucketEncryptionInput,
     ) -> S3Result<dto::DeleteBucketEncryptionOutput> {
-        self.gateway.storage.set_setting(&*self.bucket(request).await?, SETTING, None).await.map_err(of_store)?;
-        self.store_setting(request, BLOCKS_CUSTOMER_KEYS, None).await
+        let storage = &self.gateway.storage;
+        let bucket = storage.bucket_now(&*self.bucket(request).await?).await.map_err(of_store)?;
+        let change =
+            SettingsChange { values: vec![(SETTING, None), (BLOCKS_CUSTOMER_KEYS, None)], ..Default::default() };
+        let is_removed = bucket.layout == Layout::Sharded
+            || storage.buckets.change_settings(&bucket, change, request).await.map_err(of_cluster)?;
+        if is_removed { Ok(dto::DeleteBucketEncryptionOutput {}) } else { Err(no_such_bucket()) }
     }
 }
 
@@ -109,13 +112,13 @@ fn bucket_default(default: &dto::ServerSideEncryptionByDefault, bucket_key: Opti
 }
 
 /// `None` if the document has no blocked encryption types.
-fn blocks_customer_keys(document: &[u8]) -> S3Result<Option<bool>> {
+fn blocks_customer_keys(document: &[u8]) -> S3Result<Option<BlocksCustomerKeys>> {
     let root = xml::validate(document)?;
     let types = root.all("Rule").flat_map(|rule| rule.all("BlockedEncryptionTypes")).flat_map(|list| &list.children);
     match types.map(|blocked| blocked.text.as_str()).collect::<Vec<_>>()[..] {
         [] => Ok(None),
-        ["NONE"] => Ok(Some(false)),
-        ["SSE-C"] => Ok(Some(true)),
+        ["NONE"] => Ok(Some(BlocksCustomerKeys(false))),
+        ["SSE-C"] => Ok(Some(BlocksCustomerKeys(true))),
         _ => Err(malformed("The blocked EncryptionType is either SSE-C or NONE.")),
     }
 }

@@ -2,12 +2,15 @@
 
 use bytes::Bytes;
 use s3_http::errors::{access_denied, invalid_argument, not_implemented, refuse};
-use s3_policy::{Caller, Context, parse_arn};
+use s3_policy::{Caller, Context, account_name, parse_arn};
 use s3s::{S3ErrorCode, S3Result, dto};
 
 use super::Service;
 use crate::{
-    access::{context::of_caller, settings},
+    access::{
+        context::of_caller,
+        settings::{self, AccessSettings},
+    },
     errors::of_cluster,
     notifications,
     request::Request,
@@ -82,15 +85,19 @@ impl Service {
     /// The topic must exist, and either the caller or S3 on behalf of the bucket must be allowed to publish to it.
     async fn check_topic(&self, request: &Request, arn: &str) -> S3Result<()> {
         let missing = || invalid_argument(format!("The topic `{arn}` does not exist."));
+        let accounts = &self.gateway.storage.accounts;
+        let arn = &accounts.by_name(arn).await.map_err(of_cluster)?;
         let (_, account, _) = parse_arn(arn).ok_or_else(missing)?;
-        let account = &self.gateway.storage.accounts.load(account).await.map_err(of_cluster)?.account;
+        let account = &accounts.load(account).await.map_err(of_cluster)?.account;
         let (bucket, caller) = (self.bucket(request).await?, &*request.user.caller);
         let (service, mut of_service) = (Caller::service("s3.amazonaws.com"), Context::default());
         service.describe(&mut of_service);
+        let owner = accounts.load(&bucket.owner).await.map_err(of_cluster)?;
         let askers = [(caller, of_caller(caller, &request.head, &request.exchange)), (&service, of_service)];
         let may_publish = askers.into_iter().any(|(caller, mut context)| {
             context.add("aws:SourceArn", format!("arn:aws:s3:::{}", bucket.name));
             context.add("aws:SourceAccount", &bucket.owner);
+            owner.account.add_number_to(&mut context);
             account.permits_on_topic(caller, "sns:Publish", arn, &context)
         });
         if !may_publish {
@@ -104,7 +111,12 @@ impl Service {
         request: &Request,
         _: dto::GetBucketLoggingInput,
     ) -> S3Result<dto::GetBucketLoggingOutput> {
-        Ok(dto::GetBucketLoggingOutput { logging_enabled: self.access_settings(request).await?.logging.clone() })
+        let mut logging_enabled = self.access_settings(request).await?.logging.clone();
+        let grants = logging_enabled.iter_mut().flat_map(|target| &mut target.target_grants).flatten();
+        for id in grants.filter_map(|grant| grant.grantee.as_mut()?.id.as_mut()) {
+            *id = account_name(id).to_owned();
+        }
+        Ok(dto::GetBucketLoggingOutput { logging_enabled })
     }
 
     pub(super) async fn write_logging(
@@ -116,9 +128,6 @@ impl Service {
         let Some(target) = &mut status.logging_enabled else {
             return self.store_setting(request, settings::LOGGING, None).await;
         };
-        if target.target_grants.take().is_some_and(|grants| !grants.is_empty()) {
-            return Err(not_implemented("TargetGrants are not implemented. Use a policy on the target bucket."));
-        }
         let simple =
             || dto::TargetObjectKeyFormat { partitioned_prefix: None, simple_prefix: Some(dto::SimplePrefix {}) };
         let format = target.target_object_key_format.get_or_insert_with(simple);
@@ -132,7 +141,14 @@ impl Service {
         if target.target_prefix.len() > LOG_PREFIX_BYTES_MAX {
             return Err(invalid_argument("The TargetPrefix may have at most 512 bytes."));
         }
-        self.gateway.log_target(&*self.bucket(request).await?, target).await?;
+        let bucket = self.gateway.log_target(&*self.bucket(request).await?, target).await?;
+        if let Some(grants) = target.target_grants.take().filter(|grants| !grants.is_empty()) {
+            // A gateway that knows no partitions would ignore the grants.
+            if !self.gateway.storage.is_partitioned().await.map_err(of_cluster)? {
+                return Err(not_implemented("TargetGrants need a finished upgrade of all gateways to release 4."));
+            }
+            target.target_grants = Some(self.bind_log_grants(grants, &bucket.access_settings()?.access).await?);
+        }
         self.store_setting(request, settings::LOGGING, stored(&status)?).await
     }
 }

@@ -7,6 +7,7 @@ use s3_store::{
     buckets::SettingsChange,
     lifecycle::{Configuration, Pass, SETTING},
     objects::records::random,
+    storage_classes::BUILT_IN,
 };
 use s3s::{S3ErrorCode, S3Result, dto};
 
@@ -69,8 +70,13 @@ impl Service {
             classes.extend(rule.transitions.iter().map(|(_, class)| class.clone()));
             classes.extend(rule.noncurrent_transitions.iter().map(|(_, class)| class.clone()));
         }
+        // Objects return to STANDARD only from the operator's own classes, which have no order.
         if classes.contains(STANDARD) {
-            return Err(refuse(S3ErrorCode::InvalidStorageClass, "A transition cannot move objects to STANDARD."));
+            let options = self.gateway.storage.options.read().await.map_err(of_cluster)?;
+            if options.storage_classes.keys().all(|class| BUILT_IN.contains(&class.as_str())) {
+                let message = "A transition cannot move objects from a storage class of AWS to STANDARD.";
+                return Err(refuse(S3ErrorCode::InvalidStorageClass, message));
+            }
         }
         for class in classes {
             self.gateway.storage.pool_of(Some(&class)).await.map_err(of_store)?;
@@ -85,9 +91,9 @@ impl Service {
             self.gateway.storage.converted(&*self.bucket(request).await?).await.map_err(of_store)?,
         );
         let pass = Pass { bucket: bucket.name.clone(), id: bucket.id, generation, after: String::new() };
-        let task = Some(buckets.lifecycle.task(buckets.lifecycle.now_ms(), &encode(&pass)).map_err(of_cluster)?);
+        let task = Some(encode(&pass));
         let change = SettingsChange { values: vec![(SETTING, Some(stored))], unchanged: &[], task };
-        if !buckets.change_settings(&bucket, change).await.map_err(of_cluster)? {
+        if !buckets.change_settings(&bucket, change, request).await.map_err(of_cluster)? {
             return Err(no_such_bucket());
         }
         Ok(dto::PutBucketLifecycleConfigurationOutput {
@@ -100,7 +106,11 @@ impl Service {
         request: &Request,
         _: dto::DeleteBucketLifecycleInput,
     ) -> S3Result<dto::DeleteBucketLifecycleOutput> {
-        self.gateway.storage.set_setting(&*self.bucket(request).await?, SETTING, None).await.map_err(of_store)?;
+        self.gateway
+            .storage
+            .set_setting(&*self.bucket(request).await?, SETTING, None, request)
+            .await
+            .map_err(of_store)?;
         Ok(dto::DeleteBucketLifecycleOutput {})
     }
 }

@@ -113,8 +113,15 @@ impl Service {
     }
 
     /// Stores an object on the gateway's own behalf. It belongs to the bucket's owner.
-    pub(crate) async fn put_bytes(&self, bucket: &Arc<BucketInfo>, key: &str, bytes: Bytes) -> S3Result<()> {
-        let target = self.new_object(None, bucket, key, Attributes::default()).await?;
+    pub(crate) async fn put_bytes(
+        &self,
+        bucket: &Arc<BucketInfo>,
+        key: &str,
+        access: Vec<u8>,
+        bytes: Bytes,
+    ) -> S3Result<()> {
+        let mut target = self.new_object(None, bucket, key, Attributes::default()).await?;
+        target.object.access = access;
         let length = bytes.len() as u64;
         let body = Body::of_object(stream::iter([Ok(bytes)]).boxed(), length, None);
         let (written, part) = self.write_data(&target, body).await.map_err(of_store)?;

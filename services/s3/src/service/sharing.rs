@@ -37,10 +37,7 @@ impl Service {
         value: Option<Bytes>,
     ) -> S3Result<O> {
         let bucket = self.bucket(request).await?;
-        // Nothing to remove. This also works for a bucket that cannot have settings yet.
-        if value.is_some() || bucket.setting(name).is_some() {
-            self.gateway.storage.set_setting(&bucket, name, value).await.map_err(of_store)?;
-        }
+        self.gateway.storage.set_setting(&bucket, name, value, request).await.map_err(of_store)?;
         Ok(O::default())
     }
 

@@ -85,7 +85,7 @@ impl Service {
         let tags = Some(tags::of_bucket_document(input.tagging)?).filter(|tags| !tags.is_empty());
         self.gateway
             .storage
-            .set_setting(&*self.bucket(request).await?, SETTING, tags.as_ref().map(encode))
+            .set_setting(&*self.bucket(request).await?, SETTING, tags.as_ref().map(encode), request)
             .await
             .map_err(of_store)?;
         Ok(dto::PutBucketTaggingOutput {})
@@ -96,7 +96,11 @@ impl Service {
         request: &Request,
         _: dto::DeleteBucketTaggingInput,
     ) -> S3Result<dto::DeleteBucketTaggingOutput> {
-        self.gateway.storage.set_setting(&*self.bucket(request).await?, SETTING, None).await.map_err(of_store)?;
+        self.gateway
+            .storage
+            .set_setting(&*self.bucket(request).await?, SETTING, None, request)
+            .await
+            .map_err(of_store)?;
         Ok(dto::DeleteBucketTaggingOutput {})
     }
 }

@@ -159,7 +159,7 @@ impl Service {
         part: &Part,
     ) -> S3Result<()> {
         let outcome = match target.part {
-            Some((upload, _)) => target.store.put_part(&target.key, upload, part).await,
+            Some((upload, _)) => target.store.put_part(&target.key, upload, part, request).await,
             None => Err(StoreError::NoSuchUpload),
         };
         self.gateway.storage.blobs.settle(Some(written), outcome.is_ok(), outcome).await.map_err(of_store)?;
@@ -217,7 +217,11 @@ impl Service {
         if initiated.is_some_and(|initiated| initiated != seconds(upload.started_ms)) {
             return Err(condition_failed());
         }
-        store.abort(&input.key, upload.id).await.map_err(of_store).map(|()| AbortMultipartUploadOutput::default())
+        store
+            .abort(&input.key, upload.id, request)
+            .await
+            .map_err(of_store)
+            .map(|()| AbortMultipartUploadOutput::default())
     }
 }
 

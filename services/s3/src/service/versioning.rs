@@ -61,7 +61,7 @@ impl Service {
             check(&bucket)?;
             let values = vec![(name, Some(value.clone()))];
             let change = SettingsChange { values, unchanged: &[VERSIONING, s3_store::lock::SETTING], task: None };
-            if self.gateway.storage.buckets.change_settings(&bucket, change).await.map_err(of_cluster)? {
+            if self.gateway.storage.buckets.change_settings(&bucket, change, request).await.map_err(of_cluster)? {
                 return Ok(());
             }
         }

@@ -97,10 +97,9 @@ fn parse_path(what: &str, text: &str) -> Result<String> {
 
 fn parse_clients(words: &[String]) -> Result<Vec<String>> {
     let is_valid = |text: &str| {
-        let (address, prefix) = text.split_once('/').unwrap_or((text, "1"));
-        let bits = address.parse::<IpAddr>().map(|address| if address.is_ipv4() { 32 } else { 128 });
-        let is_number = prefix.bytes().all(|byte| byte.is_ascii_digit());
-        text == "*" || is_number && bits.is_ok_and(|bits| prefix.parse().is_ok_and(|prefix: u8| prefix <= bits))
+        // The text goes into Ganesha's configuration as it is.
+        let is_plain = !text.contains(|letter: char| letter.is_whitespace() || letter == '+');
+        text == "*" || text.parse::<IpAddr>().is_ok() || (is_plain && text.parse::<map::Subnets>().is_ok())
     };
     let given: Vec<&str> = words.iter().flat_map(|word| word.split(',')).filter(|text| !text.is_empty()).collect();
     if let Some(wrong) = given.iter().find(|text| !is_valid(text)) {

@@ -1,0 +1,58 @@
+//! The early reply to a long copy.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use http_body_util::BodyExt;
+use hyper::Method;
+use s3_policy::{Session, Subject};
+
+use crate::{
+    Administration, HttpOptions,
+    pipeline::Pipeline,
+    request::{Content, Exchange, Request},
+    user_client::Call,
+};
+
+#[tokio::test]
+async fn a_long_copy_announces_its_version_and_encryption() {
+    let cluster = testing::Cluster::start(testing::Settings { osds: 1, ..Default::default() }).await.unwrap();
+    let s3 = Administration::open(cluster.connect().await.unwrap()).await.unwrap();
+    s3.provide_user("ada").await.unwrap();
+    let client = s3.as_user("ada").await.unwrap();
+    let create = Call::new(Method::PUT, "bucket", "", &[]).with("x-amz-bucket-object-lock-enabled", "true").unwrap();
+    client.document(create, Bytes::new()).await.unwrap();
+    client.put("bucket", "source", "text".into()).await.unwrap();
+    // The copy cannot end while its pool needs more OSDs than the cluster has.
+    cluster.create_pool("slow").await.unwrap();
+    s3.set_storage_class("SLOW", "slow").await.unwrap();
+    let command = async |name: &str, arguments: &[(&str, &str)]| {
+        let arguments = arguments.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+        s3.gateway.storage.cluster.command(name, arguments, Vec::new()).await.unwrap();
+        s3.gateway.storage.cluster.refresh_map().await.unwrap();
+    };
+    for setting in ["size", "min_size"] {
+        command("osd pool set", &[("pool", "slow"), ("var", setting), ("val", "2")]).await;
+    }
+
+    let Call { mut head, target } = Call::new(Method::PUT, "bucket", "copy", &[]);
+    for (name, value) in
+        [("copy-source", "bucket/source"), ("server-side-encryption", "AES256"), ("storage-class", "SLOW")]
+    {
+        head.add_header(&format!("x-amz-{name}"), value).unwrap();
+    }
+    let (user, _) = s3.gateway.access.keys.identity(&Session::permanent("ada", Subject::Root)).await.unwrap().unwrap();
+    let exchange = Arc::new(Exchange { silence_max: Some(Duration::ZERO), ..Exchange::default() });
+    let pipeline = Pipeline::new(Arc::clone(&s3.gateway), &HttpOptions::default());
+    let request = Request::new(head, target, user, Content::empty(), &exchange);
+    let (early, body) = pipeline.execute_or_reply_early(request).await.unwrap().into_parts();
+    assert!(exchange.early_reply.initialized());
+    command("osd pool set", &[("pool", "slow"), ("var", "min_size"), ("val", "1")]).await;
+    assert!(body.collect().await.unwrap().to_bytes().ends_with(b"</CopyObjectResult>"));
+
+    assert_eq!(early.headers["x-amz-server-side-encryption"], "AES256");
+    for (key, header) in [("copy", "x-amz-version-id"), ("source", "x-amz-copy-source-version-id")] {
+        let stored = client.send(Call::new(Method::HEAD, "bucket", key, &[]), Content::empty()).await.unwrap();
+        assert_eq!(early.headers[header], stored.headers()["x-amz-version-id"]);
+    }
+}
