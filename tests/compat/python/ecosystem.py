@@ -61,7 +61,7 @@ def check_restic_role(bucket):
 
 
 def check_opentofu(_):
-    key = account("100000000001")
+    key = account("platform")
     shutil.copy(pathlib.Path(__file__).parent.parent / "opentofu/main.tf", ".")
     tofu = tool("tofu", TF_VAR_port=str(ADDRESS.port), TF_CLI_ARGS="-no-color", **exports(key))
     tofu("init", f"-plugin-dir={TOOLS}/plugins")

@@ -6,6 +6,7 @@ import os
 import sys
 import traceback
 import urllib.parse
+from concurrent.futures import ThreadPoolExecutor
 
 os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
 
@@ -86,15 +87,19 @@ def presign(method, target, seconds=3600):
     return request.url.removeprefix(ENDPOINT)
 
 
-def main(namespace):
+def main(namespace, at_once=1):
     """Runs the `check_` functions that the arguments name, or all. Each gets a bucket named after it."""
     names = sys.argv[1:] or [name.removeprefix("check_") for name in namespace if name.startswith("check_")]
     failed = []
-    for name in names:
+
+    def run(name):
         try:
             namespace[f"check_{name}"](name.replace("_", "-"))
             print(f"ok {name}")
         except Exception:  # one failure must not hide the others
             failed.append(name)
             traceback.print_exc()
+
+    with ThreadPoolExecutor(at_once) as pool:
+        list((pool.map if at_once > 1 else map)(run, names))
     sys.exit(f"failed: {failed}" if failed else 0)

@@ -9,6 +9,7 @@ import json
 import os
 import random
 import subprocess
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -17,10 +18,17 @@ from harness import MIB, TIMEOUT, main, read, refused, s3, signed
 
 second = boto3.client("s3", endpoint_url=os.environ["SECOND_ENDPOINT"], region_name="us-east-1", config=s3.meta.config)
 CUSTOMER = {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": b"1" * 32}
+COLLECTING = threading.Lock()
 
 
 def ika(*words):
     return subprocess.run([os.environ["IKA"], *words], capture_output=True, check=True, timeout=TIMEOUT).stdout
+
+
+def collect():
+    """A collection skips the garbage that a concurrent one has taken."""
+    with COLLECTING:
+        ika("s3", "gc")
 
 
 def stored(pool):
@@ -91,7 +99,7 @@ def check_versions_follow_a_model(bucket):
     [usage] = [one["usage"] for one in json.loads(ika("-f", "json", "s3", "bucket", "ls")) if one["bucket"] == bucket]
     bodies = [body for history in model.values() for _, body in history if body]
     assert usage == {"num_objects": len(bodies), "size": sum(map(len, bodies))}, usage
-    ika("s3", "gc")
+    collect()
     for key, history in model.items():
         for id, body in history:
             if body:
@@ -116,7 +124,7 @@ def check_delete_markers_hide_keys(bucket):
     s3.copy_object(Bucket=bucket, Key="dir/k", CopySource=f"{bucket}/dir/k", MetadataDirective="REPLACE")
     for _, id, _, _ in versions(bucket)[1:]:
         s3.delete_object(Bucket=bucket, Key="dir/k", VersionId=id)
-    ika("s3", "gc")
+    collect()
     assert read(bucket, "dir/k") == b"old"
 
 
@@ -208,7 +216,7 @@ def check_an_erasure_coded_class(bucket):
     assert len(stored("coded")) == 9
     for key in (*sizes, "parts"):
         s3.delete_object(Bucket=bucket, Key=key)
-    ika("s3", "gc")
+    collect()
     assert stored("coded") == [] and read(bucket, "replicated") == data
 
 
@@ -225,6 +233,7 @@ def check_lifecycle(bucket):
     parts = [b"1" * 5 * MIB, b"2"]
     etag = multipart(bucket, "move/parts", parts, ServerSideEncryption="AES256")["ETag"]
     put(bucket, "move/plain", b"moved")
+    put(bucket, "warm", b"back", StorageClass="CHILLED")
     for key in ("expire/upload", "other"):
         s3.create_multipart_upload(Bucket=bucket, Key=key)
     rules = [{"ID": str(number), "Status": "Enabled", **rule} for number, rule in enumerate([
@@ -233,22 +242,24 @@ def check_lifecycle(bucket):
         {"Filter": {"Prefix": "trim/"}, "NoncurrentVersionExpiration": {"NoncurrentDays": 1, "NewerNoncurrentVersions": 2}},
         {"Filter": {"Tag": {"Key": "temporary", "Value": "yes"}}, "Expiration": {"Days": 1}},
         {"Filter": {"Prefix": "move/"}, "Transitions": [{"Days": 1, "StorageClass": "CHILLED"}]},
+        {"Filter": {"Prefix": "warm"}, "Transitions": [{"Days": 1, "StorageClass": "STANDARD"}]},
     ])]
     s3.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": rules})
     assert second.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"] == rules
     current = lambda: [(one["Key"], one["StorageClass"]) for one in s3.list_objects_v2(Bucket=bucket)["Contents"]]
-    moved, kept = ["move/parts", "move/plain"], ["other", "tagged/2", "trim/k"]
+    moved, kept = ["move/parts", "move/plain"], ["other", "tagged/2", "trim/k", "warm"]
     eventually(current, [(key, "CHILLED") for key in moved] + [(key, "STANDARD") for key in kept])
     eventually(lambda: [(key, id == held) for key, id, _, _ in versions(bucket, Prefix="expire/")],
                [("expire/held", False), ("expire/held", True)])
     eventually(lambda: [id for _, id, _, _ in versions(bucket, Prefix="trim/")], newest)
     eventually(lambda: [one["Key"] for one in s3.list_multipart_uploads(Bucket=bucket)["Uploads"]], ["other"])
     s3.delete_bucket_lifecycle(Bucket=bucket)
-    ika("s3", "gc")
+    collect()
     assert len(versions(bucket, Prefix="other")) == 2 and len(stored("chilled")) == 4
-    assert [read(bucket, key) for key in moved] == [b"".join(parts), b"moved"]
+    assert [read(bucket, key) for key in (*moved, "warm")] == [b"".join(parts), b"moved", b"back"]
     assert s3.head_object(Bucket=bucket, Key="move/parts")["ETag"] == etag
 
 
 if __name__ == "__main__":
-    main(globals())
+    # The checks spend most of their time waiting for caches, new pools and lifecycle days.
+    main(globals(), at_once=7)

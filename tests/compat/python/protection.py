@@ -3,6 +3,7 @@
 import contextlib
 import datetime
 import os
+import pathlib
 import re
 import subprocess
 import urllib.parse
@@ -85,6 +86,38 @@ def check_reused_account_names(bucket):
         ika("user", "rm", "guest")
 
 
+def check_account_ids(bucket):
+    """The id and the name of an account mean the same, in an Allow and in a Deny."""
+    create(bucket, k=b"1")
+    key = account("numbered")
+    own, theirs = (connect("sts", one).get_caller_identity()["Account"] for one in (None, key))
+    assert re.fullmatch(r"\d{12}", own) and ika("user", "assign-id", "numbered")["account_id"] == theirs != own
+    ika("user", "create", theirs, status=1)
+    s3.head_bucket(Bucket=bucket, ExpectedBucketOwner=own)
+    refused("403", s3.head_bucket, Bucket=bucket, ExpectedBucketOwner=theirs)
+    guest, read_all = connect("s3", key), {"Action": "s3:GetObject", "Resource": "*"}
+    for owner, caller in (own, theirs), ("tester", "numbered"):
+        arn = f"arn:aws:iam::{caller}:root"
+        keys = {"aws:PrincipalAccount": caller, "aws:PrincipalArn": arn, "s3:ResourceAccount": owner}
+        allow = {**read_all, "Principal": {"AWS": arn}}
+        for operator, expected in ("StringEquals", "AccessDenied"), ("StringNotEquals", None):
+            for name, value in keys.items():
+                deny = {**allow, "Effect": "Deny", "Condition": {operator: {name: value}}}
+                s3.put_bucket_policy(Bucket=bucket, Policy=policy(allow, deny))
+                assert error_of(guest.get_object, Bucket=bucket, Key="k") == expected, deny
+    trust = policy({"Principal": {"AWS": theirs}, "Action": "sts:AssumeRole"})
+    role = iam.create_role(RoleName="shared", AssumeRolePolicyDocument=trust)["Role"]["Arn"]
+    assert role == f"arn:aws:iam::{own}:role/shared"
+    their_iam = connect("iam", key)
+    their_iam.create_user(UserName="u")
+    managed = their_iam.create_policy(PolicyName="p", PolicyDocument=policy({"Action": "sts:AssumeRole", "Resource": role}))
+    their_iam.attach_user_policy(UserName="u", PolicyArn=managed["Policy"]["Arn"])
+    sts = connect("sts", their_iam.create_access_key(UserName="u")["AccessKey"])
+    for arn in role, role.replace(own, "tester"):
+        session = sts.assume_role(RoleArn=arn, RoleSessionName="job")["AssumedRoleUser"]["Arn"]
+        assert session == f"arn:aws:sts::{own}:assumed-role/shared/job"
+
+
 def check_running_writes_count(bucket):
     create(bucket)
     ika("quota", "set", "--bucket", bucket, "--max-size", "10")
@@ -150,6 +183,21 @@ def check_suspend_and_chown(bucket):
     other.copy_object(Bucket=bucket, Key="copy", CopySource=f"{bucket}/shared")
     report = ika("bucket", "check", bucket, "--remove-damaged")
     assert report == {"versions": 3, "damaged": [], "damaged_left": 0, "counters": "right"}, report
+
+
+def check_gateway_key_reaches_class_pools(bucket):
+    """The key has the OSD capabilities with which earlier versions enrolled gateways."""
+    config, pools = pathlib.Path(os.environ["IKA_CONFIG"]), (f"allow rwx pool=.s3.{name}" for name in ("meta", "index", "data"))
+    keyring = subprocess.check_output([IKA, "auth", "get-or-create", "client.s3.own", "mon", "allow r", "osd", ", ".join(pools)])
+    config.with_name("client.s3.own.keyring").write_bytes(keyring)
+    own = config.with_name("own.toml")
+    own.write_text('name = "client.s3.own"\n' + "".join(re.findall(r"(?m)^(?:cluster|monitors) = .*\n", config.read_text())))
+    create(bucket)
+    subprocess.run([IKA, "osd", "pool", "create", "cold", "1"], check=True)
+    with gateway("own", IKA_CONFIG=str(own)) as (url, _):
+        ika("storage-class", "set", "COLD", "cold")
+        connect("s3", endpoint=url).put_object(Bucket=bucket, Key="k", Body=b"1", StorageClass="COLD")
+    assert read(bucket, "k") == b"1"
 
 
 def check_wrong_clock(bucket):

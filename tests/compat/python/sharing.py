@@ -285,12 +285,14 @@ def check_a_new_user_inherits_nothing(_):
 
 def check_web_identity(bucket):
     create(bucket, k=b"1")
-    (public, private), requests = rsa.newkeys(2048), []
+    # Finding primes takes Python many seconds.
+    p, q, requests = 2**1024 - 105, 2**1024 - 179, []
+    private = rsa.PrivateKey(p * q, 65537, pow(65537, -1, (p - 1) * (q - 1)), p, q)
     encode = lambda data: base64.urlsafe_b64encode(data).rstrip(b"=").decode()
 
     def reply(request, _):
         requests.append(request.path)
-        key = {"kty": "RSA", "kid": "a", "n": encode(public.n.to_bytes(256, "big")), "e": "AQAB"}
+        key = {"kty": "RSA", "kid": "a", "n": encode(private.n.to_bytes(256, "big")), "e": "AQAB"}
         return 200, {}, json.dumps({"issuer": issuer, "jwks_uri": f"{issuer}/keys", "keys": [key]}).encode()
 
     def token(**claims):
@@ -308,7 +310,6 @@ def check_web_identity(bucket):
     refused("IDPCommunicationError", assume, WebIdentityToken=token(), **role)
     assert requests == []
     ika("destination", "allow", "identity-provider", issuer)
-    until(lambda: error_of(assume, WebIdentityToken=token(), **role) is None)
     connect("s3", assume(WebIdentityToken=token(), **role)["Credentials"]).get_object(Bucket=bucket, Key="k")
     forged = token(sub="x").rpartition(".")[0] + "." + token().rpartition(".")[2]
     for code, text in (("AccessDenied", token(sub="x")), ("ExpiredTokenException", token(exp=1)),
@@ -440,7 +441,9 @@ def slow_events_survive_a_killed_gateway(bucket):
 def check_access_logs(bucket):
     create(bucket, k=b"123")
     create("logs")
-    status = {"Bucket": bucket, "BucketLoggingStatus": {"LoggingEnabled": {"TargetBucket": "logs", "TargetPrefix": "in/"}}}
+    grants = [{"Grantee": {"Type": "CanonicalUser", "ID": "other"}, "Permission": "READ"}]
+    target = {"TargetBucket": "logs", "TargetPrefix": "in/", "TargetGrants": grants}
+    status = {"Bucket": bucket, "BucketLoggingStatus": {"LoggingEnabled": target}}
     refused("AccessDenied", s3.put_bucket_logging, **status)
     service = {"Service": "logging.s3.amazonaws.com"}
     s3.put_bucket_policy(Bucket="logs", Policy=policy({"Principal": service, "Action": "s3:PutObject", "Resource": "arn:aws:s3:::logs/in/*"}))
@@ -455,6 +458,8 @@ def check_access_logs(bucket):
         return all(id in lines for id in ids) and [lines[id] for id in ids]
 
     allowed, denied = until(records)
+    assert s3.get_bucket_logging(Bucket=bucket)["LoggingEnabled"]["TargetGrants"] == grants
+    other.get_object(Bucket="logs", Key=s3.list_objects_v2(Bucket="logs")["Contents"][0]["Key"])
     assert len(allowed) == 26 and allowed[3:5] + allowed[6:8] == ["127.0.0.1", "tester", "REST.GET.OBJECT", "k"], allowed
     assert allowed[9:13] == ["200", "-", "3", "3"] and (denied[4], denied[9], denied[10]) == ("-", "403", "AccessDenied")
 

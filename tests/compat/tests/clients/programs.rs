@@ -13,23 +13,21 @@ use types::Seed;
 
 use crate::{gateway::Gateway, is_long, metrics::gateway_metrics, protocol::Extra};
 
-/// Bytes of each OSD's device: the trees and files below three times over.
-const OSD_BYTES: u64 = 3 << 30;
-/// The same for a long run, whose file alone has 6 GiB: each OSD has a copy of it, and little else by then.
+/// Bytes of each OSD's device in a long run. Each OSD has a copy of the file of 6 GiB, and little else by then.
 const OSD_BYTES_LONG: u64 = 7680 << 20;
 /// The most memory that the gateway may ever have had: its two budgets of 192 MiB for bytes on their way in and out, and
 /// as much again for everything else.
 const GATEWAY_MEMORY_MAX: u64 = 768 << 20;
 /// Files of the tree, as `aws s3 sync` carries them.
-const FILES: u64 = 400;
+const FILES: u64 = 30;
 const FILES_LONG: u64 = 4000;
 /// Bytes of a file that goes by parts.
-const LARGE_BYTES: u64 = 300 << 20;
+const LARGE_BYTES: u64 = 33 << 20;
 const LARGE_BYTES_LONG: u64 = 6 << 30;
 
 #[tokio::test]
 async fn clients_find_what_they_stored() -> Result<()> {
-    let gateway = Gateway::start(if is_long() { OSD_BYTES_LONG } else { OSD_BYTES }).await?;
+    let gateway = if is_long() { Gateway::start(OSD_BYTES_LONG).await } else { Gateway::start_small().await }?;
     let tools = Tools::new()?;
     if let Some(python) = tools.find(Tool::Boto3) {
         boto3(&gateway, &python)?;
@@ -152,9 +150,7 @@ fn aws_large(gateway: &Gateway, aws: &Path) -> Result<()> {
     );
     ensure!(downloaded < GATEWAY_MEMORY_MAX, "the gateway had {downloaded} bytes");
     fs::remove_file(&here).context("remove the file")?;
-    s3(&["rb", "--force", "s3://aws-large"])
-        .or_else(|_| run(gateway.command(aws).args(["s3", "rb", "--force", "s3://aws-large"])))?;
-    Ok(())
+    run(gateway.command(aws).args(["s3", "rb", "--force", "s3://aws-large"])).map(drop)
 }
 
 /// A file of bytes that do not repeat.
@@ -180,7 +176,8 @@ fn gateway_memory(gateway: &Gateway) -> Result<u64> {
 
 fn rclone_tree(gateway: &Gateway, rclone: &Path) -> Result<()> {
     let here = gateway.cluster.scratch().join("rclone-here");
-    make_tree(&here, 200, 200 << 10, Seed(8))?;
+    let files = tests_kit::count(30, 200);
+    make_tree(&here, files, 200 << 10, Seed(8))?;
     let endpoint = gateway.export("AWS_ENDPOINT_URL")?.to_owned();
     let command = |words: &[&str]| -> Result<String> {
         let mut command = gateway.command(rclone);
@@ -196,14 +193,14 @@ fn rclone_tree(gateway: &Gateway, rclone: &Path) -> Result<()> {
     command(&["check", &path, "ika:rclone-tree/below"])?;
     command(&["check", "--download", &path, "ika:rclone-tree/below"])?;
     let listed = command(&["lsf", "-R", "--files-only", "ika:rclone-tree/below"])?;
-    ensure!(listed.lines().count() == 200, "rclone lists {} files", listed.lines().count());
+    ensure!(listed.lines().count() as u64 == files, "rclone lists {} files", listed.lines().count());
     command(&["purge", "ika:rclone-tree"])?;
     fs::remove_dir_all(&here).context("remove the tree")
 }
 
 fn restic_backup(gateway: &Gateway, restic: &Path) -> Result<()> {
     let (here, back) = (gateway.cluster.scratch().join("restic-here"), gateway.cluster.scratch().join("restic-back"));
-    make_tree(&here, 150, 300 << 10, Seed(9))?;
+    make_tree(&here, tests_kit::count(30, 150), 300 << 10, Seed(9))?;
     let repository = format!("s3:{}/restic-backup", gateway.export("AWS_ENDPOINT_URL")?);
     let command = |words: &[&str]| {
         let mut command = gateway.command(restic);

@@ -1,6 +1,6 @@
 //! Clusters that release 3 stored open whole. They have fixed ports, so each gets a network namespace of its own.
 
-use std::process::Command;
+use std::{process::Command, time::Duration};
 
 use anyhow::{Result, ensure};
 use tests_compat::{Tool, Tools};
@@ -29,6 +29,9 @@ fn every_service_opens_whole_below_and_above_the_gate() -> Result<()> {
         ensure!(raised.status.success(), "{raised:?}");
         cluster.kill_all().await?;
         cluster.up().await?;
+        if crate::is_long() {
+            wait_for_partitions(&cluster).await?;
+        }
         cluster.ika_json(&["s3", "gc"])?;
         check_content(&cluster, &python, &["--finish-upload"])?;
         check_services()?;
@@ -36,6 +39,19 @@ fn every_service_opens_whole_below_and_above_the_gate() -> Result<()> {
         ensure!(errors.is_empty(), "unexpected ERROR lines:\n{}", errors.join("\n"));
         Ok(())
     })
+}
+
+/// The gateway first waits half a minute for older gateways.
+async fn wait_for_partitions(cluster: &TestCluster) -> Result<()> {
+    let users = cluster.connect().await?.pool(".s3.meta").await?.object("users");
+    let mut pace = tokio::time::interval(Duration::from_secs(1));
+    for _ in 0..180 {
+        pace.tick().await;
+        if users.omap_values(["~state"]).await?.values().eq(["partitioned"]) {
+            return Ok(());
+        }
+    }
+    anyhow::bail!("the users are not partitioned")
 }
 
 /// The archive is the directory of `ika up --mons 1 --osds 1`, whose OSD was created with `--external-journal`. The OSD
