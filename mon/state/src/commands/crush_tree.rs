@@ -255,9 +255,24 @@ pub(super) fn add_bucket(_: &View<'_>, draft: &mut Draft, arguments: &Arguments)
     let place = location(arguments.words("args"))?;
     edit(draft, |crush| {
         let id = crush.create_bucket(name, kind).map_err(from_crush)?;
-        if place.is_empty() { Ok(()) } else { crush.move_bucket(id, &place).map_err(from_crush) }
+        if !place.is_empty() {
+            crush.move_bucket(id, &place).map_err(from_crush)?;
+        }
+        // Unlike Ceph, which ignores the location above the first bucket that exists.
+        let is_above = |other: &str| crush.item_by_name(other).is_some_and(|other| contains(crush, other, id));
+        let Some((kind, other)) = place.iter().find(|(_, other)| !is_above(other)) else { return Ok(()) };
+        let actual: Vec<String> = crush.location_of(id).iter().map(|(kind, name)| format!("{kind}={name}")).collect();
+        Err(Error::invalid(format!(
+            "invalid CRUSH location `{kind}={other}`: the existing buckets would place {name} at {}",
+            actual.join(" ")
+        )))
     })?;
     Ok(answer_status(format!("added bucket {name} type {kind} to crush map")))
+}
+
+fn contains(crush: &CrushMap, top: i32, item: i32) -> bool {
+    top == item
+        || crush.bucket(top).is_some_and(|bucket| bucket.items().iter().any(|child| contains(crush, *child, item)))
 }
 
 pub(super) fn move_item(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
