@@ -127,7 +127,10 @@ pub async fn run_with(
     )
     .context("cannot listen for OSD reports")?;
     let dashboard = match &settings.dashboard {
-        Some(dashboard) => Some(listen_for_browsers(SocketAddr::new(settings.listen, dashboard.port))?),
+        Some(dashboard) => Some(listen_for_browsers(SocketAddr::new(
+            extensions.dashboard_listen.unwrap_or(settings.listen),
+            dashboard.port,
+        ))?),
         None => None,
     };
     let board = Arc::new(Board::default());
@@ -190,6 +193,7 @@ fn work<'a>(
         };
         let Some((listener, dashboard)) = dashboard.zip(settings.dashboard.as_ref()) else { match managing.await {} };
         let address = listener.local_addr().context("cannot get the dashboard's listening address")?;
+        let address = if address.ip().is_unspecified() { (settings.listen, address.port()).into() } else { address };
         let scheme = if extensions.certificate.is_some() { "https" } else { "http" };
         let url = dashboard.url.clone().unwrap_or_else(|| format!("{scheme}://{address}/"));
         tracing::info!(url, "serving the dashboard");

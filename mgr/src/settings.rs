@@ -37,6 +37,8 @@ pub struct DashboardSettings {
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Extensions {
+    /// The address of the dashboard, if it differs from the manager's.
+    pub dashboard_listen: Option<IpAddr>,
     /// With a certificate, the dashboard's port speaks HTTPS.
     pub certificate: Option<Certificate>,
     /// Further endpoints of the REST API.

@@ -1,6 +1,6 @@
 //! Arguments of `ika mgr run`.
 
-use std::path::PathBuf;
+use std::{net::IpAddr, path::PathBuf};
 
 use clap::{Args, Subcommand};
 
@@ -30,6 +30,9 @@ pub struct RunMgr {
     /// Serve the dashboard and /metrics on this port of the same address
     #[arg(long, value_name = "PORT")]
     pub dashboard_port: Option<u16>,
+    /// Serve the dashboard on this address instead, such as 0.0.0.0
+    #[arg(long, value_name = "IP", env = "IKA_DASHBOARD_LISTEN", requires = "dashboard_port")]
+    pub dashboard_listen: Option<IpAddr>,
     /// Public URL of the dashboard, if it differs from the listening address
     #[arg(long, value_name = "URL", requires = "dashboard_port")]
     pub dashboard_url: Option<String>,

@@ -33,6 +33,7 @@ pub fn execute(arguments: &Mgr) -> Result<()> {
     if let Some(chain) = &run.tls_cert {
         extensions.certificate = Some(Certificate::load(chain, run.tls_key.as_ref().unwrap_or(chain))?);
     }
+    extensions.dashboard_listen = run.dashboard_listen;
     extensions.endpoints = mgr_services::endpoints();
     extensions.owners = Some(Arc::new(Services));
     let serving = |address: SocketAddr| announce_ready(&format!("mgr.{} serves on {address}", daemon.id));
