@@ -11,6 +11,7 @@ use std::{fs, io::ErrorKind, path::PathBuf};
 
 use anyhow::{Context, Result, bail};
 use client::{Cluster, Config, Error};
+use lifecycle::retirement::Step;
 use serde::Serialize;
 use types::{EntityName, OsdId, OsdUuid};
 
@@ -307,8 +308,15 @@ async fn purge_when_safe(
         if !exists {
             return Ok((folder, false));
         }
-        let was_running = is_local && stop_if_running(launcher, &folder, osd).await?;
-        if was_running || drain.cluster.map().is_up(osd) {
+        let step = drain.state(is_local && process_of(&folder, osd)?.is_some()).next_step();
+        match step {
+            Step::MarkOut => bail!(Error::exists(format!("osd.{osd} has been marked in again, so it is not retired"))),
+            Step::Stop => {
+                stop_if_running(launcher, &folder, osd).await?;
+            }
+            Step::AwaitDown | Step::Purge => {}
+        }
+        if step != Step::Purge {
             drop(folder);
             let down = tokio::time::timeout(READY_TIMEOUT, drain.cluster.wait_for(|map| !map.is_up(osd))).await;
             down.with_context(|| format!("osd.{osd} is still up; stop its process and repeat the command"))??;

@@ -17,13 +17,13 @@ use types::{Epoch, OsdId, Uuid};
 
 use crate::{
     AddedOsd, Folder, Medium, RunningProcess,
-    added_osds::check_new_device,
-    devices::{Content, Survey, erase_label, kernel_candidates},
+    devices::{Content, Survey, kernel_candidates},
     folder::sync_directory,
     hosts::enroll,
     launch::{Launcher, READY_TIMEOUT},
     monitor_commands::command,
     plan::{Daemon, Role, create_osd_arguments, host_of, simulated_host},
+    preparation::clear_device,
     ready::{POLL_INTERVAL, wait_for_osds},
     shape::check_room,
     volumes::{deactivate, find_both, provision},
@@ -149,13 +149,17 @@ pub(crate) fn relink(folder: &mut Folder, osd: OsdId, device: &Path) -> Result<(
 
 /// Points `block` in the OSD's data directory at the device, atomically.
 pub(crate) fn link_device(folder: &Folder, osd: OsdId, device: &Path) -> Result<()> {
-    let (data, block) = (folder.osd_path(osd), folder.block_path(osd));
+    link_block(&folder.osd_path(osd), device)
+}
+
+pub(crate) fn link_block(data: &Path, device: &Path) -> Result<()> {
+    let block = data.join("block");
     if fs::symlink_metadata(&block).is_ok_and(|file| !file.is_symlink()) {
         bail!("{} is not a symbolic link; move it away to use {}", block.display(), device.display());
     }
     let new = data.join("block.new");
     let link = || {
-        fs::create_dir_all(&data)?;
+        fs::create_dir_all(data)?;
         match fs::remove_file(&new) {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
             _ => {}
@@ -164,7 +168,7 @@ pub(crate) fn link_device(folder: &Folder, osd: OsdId, device: &Path) -> Result<
         fs::rename(&new, &block)
     };
     link().with_context(|| format!("link {} to {}", block.display(), device.display()))?;
-    sync_directory(&data)
+    sync_directory(data)
 }
 
 /// Whether the map's entry for this id is this host's OSD. After a purge, the id may belong to an OSD elsewhere.
@@ -301,10 +305,7 @@ async fn create(launcher: &mut Launcher<'_>, folder: &Folder, cluster: &Cluster,
         Box::pin(provision(launcher.program, folder, cluster, osd)).await?;
     } else if let Some(AddedOsd { uuid, medium: Medium::Device(device), .. }) = folder.added_osd(osd) {
         // Checked again just before formatting: since the device was recorded, a reboot may have renamed the disks.
-        match Survey::new(launcher.program).content(device).await {
-            Content::Store(label) if label.uuid == *uuid && label.is_unused() => erase_label(device)?,
-            content => check_new_device(device, &content, folder.config().cluster, Some(&cluster.map()))?,
-        }
+        clear_device(launcher.program, device, *uuid, &cluster.map()).await?;
         link_device(folder, osd, device)?;
     } else {
         check_room(folder.path(), unallocated_bytes(folder, osd))?;

@@ -18,6 +18,7 @@ mod layout;
 mod partitions;
 mod provisioning;
 mod search;
+mod standalone;
 mod tools;
 
 pub(crate) use activation::{activate, check_key, deactivate};
@@ -28,4 +29,5 @@ pub(crate) use layout::{Layout, Volumes, inherit_options, plan_layouts};
 pub(crate) use partitions::osds_on;
 pub(crate) use provisioning::{erase, provision};
 pub(crate) use search::find_both;
+pub(crate) use standalone::{erase_disk, prepare_encrypted};
 pub(crate) use tools::signatures;

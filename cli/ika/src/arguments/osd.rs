@@ -1,4 +1,6 @@
-//! Arguments of `ika osd run`, `create` and `watch-exit`.
+//! Arguments of `ika osd run`, `create`, `prepare` and `watch-exit`.
+
+use std::path::PathBuf;
 
 use clap::{Args, Subcommand, builder::FalseyValueParser};
 use types::Uuid;
@@ -20,6 +22,8 @@ pub enum OsdVerb {
     Run(RunOsd),
     /// Format a device or a new backing file for an OSD
     Create(CreateOsd),
+    /// Check a device and format it for an OSD that has never started; do nothing if the OSD has a store
+    Prepare(PrepareOsd),
     /// Report to the monitors when an OSD process dies; `ika osd run` starts this exit watcher
     #[command(alias = "witness")]
     WatchExit(WatchExit),
@@ -71,4 +75,30 @@ pub struct CreateOsd {
     /// Keep the journal in the data directory instead of on `block`, for a hard disk whose directory is on an SSD
     #[arg(long)]
     pub external_journal: bool,
+}
+
+/// `ika osd prepare`
+#[derive(Debug, Args)]
+pub struct PrepareOsd {
+    /// The cluster configuration file
+    #[arg(long, value_name = "FILE", env = "IKA_CONFIG")]
+    pub config: PathBuf,
+    /// The OSD's number
+    #[arg(long, value_name = "ID")]
+    pub id: u32,
+    /// The OSD's data directory
+    #[arg(long, value_name = "DIR")]
+    pub data: PathBuf,
+    /// The UUID that was registered for this id with `ika osd new`
+    #[arg(long, value_name = "UUID")]
+    pub uuid: Uuid,
+    /// The OSD's device
+    #[arg(long, value_name = "PATH")]
+    pub device: PathBuf,
+    /// Encrypt or unlock the disk with a key that the monitors keep for this host, and mount the data directory
+    #[arg(long, value_name = "HOST")]
+    pub encrypt_for: Option<String>,
+    /// Erase the store of this purged OSD from the device
+    #[arg(long, value_name = "UUID", env = "IKA_OSD_REPLACES")]
+    pub replaces: Option<Uuid>,
 }

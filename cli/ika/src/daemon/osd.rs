@@ -13,7 +13,7 @@ use super::{announce_ready, begin, crash_directory, make_private, shutdown_signa
 use crate::{
     arguments::{
         daemon::Daemon,
-        osd::{CreateOsd, Osd, OsdVerb, RunOsd},
+        osd::{CreateOsd, Osd, OsdVerb, PrepareOsd, RunOsd},
     },
     crash_reports,
     exit_watcher::{self, ExitWatcher},
@@ -24,6 +24,7 @@ pub fn execute(arguments: &Osd) -> Result<()> {
     match &arguments.verb {
         OsdVerb::Run(run) => run_osd(run),
         OsdVerb::Create(create) => create_osd(create),
+        OsdVerb::Prepare(prepare) => prepare_osd(prepare),
         OsdVerb::WatchExit(watch) => exit_watcher::run(watch),
     }
 }
@@ -40,6 +41,19 @@ fn create_osd(arguments: &CreateOsd) -> Result<()> {
         store: StoreOptions::default(),
     })?;
     println!("created osd.{} in {}", arguments.daemon.id, arguments.daemon.data.display());
+    Ok(())
+}
+
+fn prepare_osd(arguments: &PrepareOsd) -> Result<()> {
+    let (config, id, data) = (Config::load(&arguments.config)?, OsdId(arguments.id), arguments.data.clone());
+    let mut wanted = local::Preparation::new(id, arguments.uuid, std::path::absolute(&arguments.device)?, data.clone());
+    (wanted.encrypt_for, wanted.replaces) = (arguments.encrypt_for.clone(), arguments.replaces);
+    super::current_thread()?.block_on(wanted.run(&crate::local_cluster::own_program()?, &config))?;
+    if !osd::is_created(&data) {
+        let (cluster, uuid) = (config.cluster, Some(OsdUuid(arguments.uuid)));
+        osd::create(&CreateSettings { cluster, id, uuid, data, size: None, store: StoreOptions::default() })?;
+        println!("created osd.{id} in {}", arguments.data.display());
+    }
     Ok(())
 }
 

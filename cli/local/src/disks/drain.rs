@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, bail};
 use client::{Cluster, Error, ErrorKind, PublishedMap};
+use lifecycle::retirement;
 use serde_json::Value;
 use telemetry::clock::boot_clock_now;
 use types::{OsdId, OsdUuid};
@@ -32,8 +33,7 @@ impl Drain<'_> {
         if let (Some(class), None) = (class_of(self.osd), class_of(new)) {
             command(self.cluster, "osd crush set-device-class", &[("class", class), ("ids", &new.to_string())]).await?;
         }
-        // Draining an OSD that is down cannot reduce redundancy.
-        if map.is_up(self.osd) {
+        if self.state(false).needs_room() {
             check_placement(&*self.cluster.refresh_map().await.context("get the cluster map")?, self.osd)?;
         }
         Ok(())
@@ -52,6 +52,12 @@ impl Drain<'_> {
             ));
         }
         command(self.cluster, "osd out", &[("ids", &osd.to_string())]).await.map(drop)
+    }
+
+    pub fn state(&self, has_process: bool) -> retirement::Osd {
+        let map = self.cluster.map();
+        let is_in = map.osds.get(&self.osd).is_some_and(|state| state.is_in());
+        retirement::Osd { is_in, is_up: map.is_up(self.osd), has_process }
     }
 
     fn exists(&self) -> bool {

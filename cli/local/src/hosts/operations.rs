@@ -63,22 +63,22 @@ pub(super) async fn obstacle_to_stopping(
     monitor: Option<&str>,
     osds: &[OsdId],
 ) -> Result<Option<Obstacle>> {
-    if let Some(monitor) = monitor {
-        match cluster.command_line(&["mon", "ok-to-stop", monitor], Vec::new()).await {
+    let ids: Vec<u32> = osds.iter().map(|osd| osd.0).collect();
+    for check in lifecycle::stop::plan_checks(monitor, &ids) {
+        let reply = match cluster.command_line(&check, Vec::new()).await {
             Err(error) if error.kind == ErrorKind::Exists => return Ok(Some(Obstacle::Unsafe(error.message))),
-            reply => drop(reply?),
+            // The check of a monitor says no with an error, and that of OSDs with a report.
+            Ok(_) if check[0] == "mon" => continue,
+            reply => reply?,
+        };
+        let report: Value = serde_json::from_slice(&reply.output)?;
+        let has = |list: &str| report[list].as_array().is_some_and(|pgs| !pgs.is_empty());
+        if report["ok_to_stop"] != true {
+            let is_known = has("bad_become_inactive") || has("bad_already_inactive");
+            return Ok(Some(if is_known { Obstacle::Unsafe(reply.status) } else { Obstacle::Unknown(reply.status) }));
         }
     }
-    if osds.is_empty() {
-        return Ok(None);
-    }
-    let (status, report) = osd_command(cluster, "ok-to-stop", osds).await?;
-    let has = |list: &str| report[list].as_array().is_some_and(|pgs| !pgs.is_empty());
-    Ok(match report["ok_to_stop"] == true {
-        true => None,
-        false if has("bad_become_inactive") || has("bad_already_inactive") => Some(Obstacle::Unsafe(status)),
-        false => Some(Obstacle::Unknown(status)),
-    })
+    Ok(None)
 }
 
 fn check_state(host: &Host, allowed: &[HostState]) -> Result<()> {

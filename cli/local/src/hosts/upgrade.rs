@@ -28,7 +28,6 @@ use crate::{
 
 /// Exists while upgrades are paused.
 const PAUSED_KEY: &str = "host-planner/upgrade_paused";
-const ORDER: [&str; 6] = ["mon.", "mgr.", "osd.", "mds.", "s3.", "nbd."];
 
 /// Daemons of one kind on one host, which restart together.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,13 +53,8 @@ impl Step {
 
 /// Groups outdated daemons, given as host, name and process id, into steps.
 fn plan_steps(outdated: impl IntoIterator<Item = (String, String, i32)>) -> Vec<Step> {
-    let mut steps: BTreeMap<_, BTreeMap<String, i32>> = BTreeMap::new();
-    for (host, name, pid) in outdated {
-        let stage = ORDER.iter().position(|prefix| name.starts_with(prefix)).unwrap_or(ORDER.len());
-        let alone = (!name.starts_with("osd.")).then(|| name.clone());
-        steps.entry((stage, host, alone)).or_default().insert(name, pid);
-    }
-    steps.into_iter().map(|((_, host, _), daemons)| Step { host, daemons }).collect()
+    let batches = lifecycle::upgrade::plan_batches(outdated);
+    batches.into_iter().map(|batch| Step { host: batch.domain, daemons: batch.daemons }).collect()
 }
 
 fn steps_of(hosts: &[Host]) -> Vec<Step> {
@@ -103,7 +97,7 @@ async fn obstacle_to_step(cluster: &Cluster, step: &Step, accept_downtime: bool)
         return Ok(None);
     }
     let (monitor, monitors) = (step.ids("mon.").next(), cluster.map().monitors.len());
-    if monitor.is_some() && monitors < 3 {
+    if monitor.is_some() && !lifecycle::stop::has_spare_monitor(monitors) {
         bail!(Error::exists(format!(
             "restarting one of {monitors} monitors interrupts the quorum; add hosts, or pass --accept-downtime"
         )));

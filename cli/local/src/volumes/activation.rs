@@ -22,6 +22,8 @@ use crate::{
     osds::link_device,
 };
 
+pub(super) const MOUNT: &str = "mount -t ext4 -o noatime,nodev,nosuid,noexec,errors=remount-ro";
+
 /// Prepares a partitioned OSD for its start. Other OSDs need nothing.
 pub(crate) async fn activate(folder: &Folder, osd: OsdId) -> Result<()> {
     let Some((uuid, volumes)) = folder.volumes(osd) else { return Ok(()) };
@@ -97,7 +99,7 @@ pub(super) async fn mount(folder: &Folder, device: &Path, directory: &Path) -> R
     unmount(folder, directory).await?;
     check_file_system(device).await?;
     fs::create_dir(directory).with_context(|| format!("create directory {}", directory.display()))?;
-    let tool = mount_tool(folder, "mount -t ext4 -o noatime,nodev,nosuid,noexec,errors=remount-ro")?;
+    let tool = mount_tool(folder, MOUNT)?;
     tool.arg(device).arg(directory).run().await?;
     ensure!(mounted_on(folder, directory)? == wanted, "{} is not mounted on {}", device.display(), directory.display());
     Ok(())

@@ -26,8 +26,8 @@ fn key_name(host: &str, osd: Uuid) -> String {
 
 impl Key {
     /// Stores a new key with the monitors, unless an interrupted attempt has stored one.
-    pub async fn provide(folder: &Folder, cluster: &Cluster, osd: Uuid) -> Result<Self> {
-        let name = key_name(folder.joined_as().unwrap_or_default(), osd);
+    pub async fn provide(host: &str, cluster: &Cluster, osd: Uuid) -> Result<Self> {
+        let name = key_name(host, osd);
         if let Some(key) = cluster.key_value(&name).await.with_context(|| format!("get {name}"))? {
             return Ok(Self(key));
         }
@@ -37,9 +37,13 @@ impl Key {
     }
 
     pub async fn fetch(folder: &Folder, osd: Uuid) -> Result<Self> {
-        let name = key_name(folder.joined_as().unwrap_or_default(), osd);
-        let fetched = async { connect_as_osd(folder, REPLY_TIMEOUT).await?.key_value(&name).await };
-        let key = fetched.await.context("get the dm-crypt key from the monitors")?;
+        let cluster = connect_as_osd(folder, REPLY_TIMEOUT).await.context("get the dm-crypt key from the monitors")?;
+        Self::get(folder.joined_as().unwrap_or_default(), &cluster, osd).await
+    }
+
+    pub async fn get(host: &str, cluster: &Cluster, osd: Uuid) -> Result<Self> {
+        let name = key_name(host, osd);
+        let key = cluster.key_value(&name).await.context("get the dm-crypt key from the monitors")?;
         let key = key.with_context(|| format!("the monitors have no config-key {name}; restore it from a backup"))?;
         // A key that was restored from a file may end with a newline.
         Ok(Self(key.trim_end().to_owned()))

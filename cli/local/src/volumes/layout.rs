@@ -127,7 +127,7 @@ fn plan_layout(medium: &Medium, options: &StorageOptions, is_managed: bool) -> R
     Ok(if is_managed && medium.device().is_some() { Layout::Fallback(reason) } else { Layout::Directory })
 }
 
-fn plan_volumes(disk: &Path, bytes: u64, options: &StorageOptions) -> Result<Volumes> {
+pub(super) fn plan_volumes(disk: &Path, bytes: u64, options: &StorageOptions) -> Result<Volumes> {
     for tool in ["sfdisk", "partx", "mkfs.ext4", "mount"].into_iter().chain(options.encrypt.then_some("cryptsetup")) {
         path_of(tool)?;
     }

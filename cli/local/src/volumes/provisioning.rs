@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use client::Cluster;
+use client::{Cluster, PublishedMap};
 use types::{Epoch, OsdId, Uuid};
 
 use super::{
@@ -38,10 +38,7 @@ pub(crate) async fn provision(program: &Path, folder: &Folder, cluster: &Cluster
     deactivate(folder, osd).await?;
     // Each disk is checked again: since it was recorded, a reboot may have renamed the disks.
     if find(folder, uuid, Part::Data, &[]).await.is_err() {
-        check_new_device(disk, &Survey::new(program).content(disk).await, map.cluster, Some(&map))?;
-        let entry = |(part, extent)| encode_entry(uuid, part, volumes.encrypted, extent);
-        let entries: String = divide_data_disk(disk, volumes)?.into_iter().map(entry).collect();
-        add_entries(disk, &entries).await?;
+        partition(program, &map, disk, uuid, volumes).await?;
     }
     if let Some(disk) = &volumes.db_device
         && find(folder, uuid, Part::Metadata, &[]).await.is_err()
@@ -52,12 +49,33 @@ pub(crate) async fn provision(program: &Path, folder: &Folder, cluster: &Cluster
     format(folder, cluster, osd, uuid, volumes).await
 }
 
+/// Creates an OSD's partitions on its data disk, which must be empty.
+pub(super) async fn partition(
+    program: &Path,
+    map: &PublishedMap,
+    disk: &Path,
+    uuid: Uuid,
+    volumes: &Volumes,
+) -> Result<()> {
+    check_new_device(disk, &Survey::new(program).content(disk).await, map.cluster, Some(map))?;
+    let entry = |(part, extent)| encode_entry(uuid, part, volumes.encrypted, extent);
+    let entries: String = divide_data_disk(disk, volumes)?.into_iter().map(entry).collect();
+    add_entries(disk, &entries).await
+}
+
+/// Empties both volumes.
+pub(super) async fn initialize(osd: OsdId, data: &Path, metadata: &Path) -> Result<()> {
+    erase_label(data)?;
+    // The database has few, large files, and does not run as root.
+    Tool::new("mkfs.ext4 -q -F -b 4096 -i 262144 -m 0 -L")?.arg(format!("ika-osd.{osd}")).arg(metadata).run().await
+}
+
 async fn format(folder: &Folder, cluster: &Cluster, osd: OsdId, uuid: Uuid, volumes: &Volumes) -> Result<()> {
     settle().await?;
     let [data, metadata] = find_both(folder, uuid, &[]).await?;
     let mut devices = [data.node().await?, metadata.node().await?];
     if volumes.encrypted {
-        let key = Key::provide(folder, cluster, uuid).await?;
+        let key = Key::provide(folder.joined_as().unwrap_or_default(), cluster, uuid).await?;
         for partition in &devices {
             key.format(partition).await?;
         }
@@ -65,9 +83,7 @@ async fn format(folder: &Folder, cluster: &Cluster, osd: OsdId, uuid: Uuid, volu
         devices = unlock(folder, osd, uuid, &devices).await?;
     }
     let ([data, metadata], directory) = (devices, folder.osd_path(osd));
-    erase_label(&data)?;
-    // The database has few, large files, and does not run as root.
-    Tool::new("mkfs.ext4 -q -F -b 4096 -i 262144 -m 0 -L")?.arg(format!("ika-osd.{osd}")).arg(&metadata).run().await?;
+    initialize(osd, &data, &metadata).await?;
     mount(folder, &metadata, &directory).await?;
     let restricted = fs::set_permissions(&directory, Permissions::from_mode(0o700));
     restricted.with_context(|| format!("change the mode of {}", directory.display()))?;

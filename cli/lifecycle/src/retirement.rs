@@ -1,0 +1,44 @@
+//! The steps that retire an OSD, with or without a replacement. Each follows from the current state, so an interrupted
+//! retirement continues.
+
+/// An OSD that is in the map and is to be retired.
+#[derive(Debug, Clone, Copy)]
+pub struct Osd {
+    /// Whether the map marks the OSD in.
+    pub is_in: bool,
+    /// Whether the map marks the OSD up.
+    pub is_up: bool,
+    /// Whether the caller still runs, or would restart, the OSD's process.
+    pub has_process: bool,
+}
+
+/// What the caller does next.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Step {
+    /// Mark the OSD out, which moves its data.
+    MarkOut,
+    /// Stop the process, once `osd safe-to-destroy` says yes.
+    Stop,
+    /// Wait until the map marks the OSD down.
+    AwaitDown,
+    /// Purge the OSD, once `osd safe-to-destroy` says yes. Only then may its device be erased.
+    Purge,
+}
+
+impl Osd {
+    /// Whether the other OSDs must be able to hold all replicas before the drain begins. Draining an OSD that is down
+    /// cannot reduce redundancy.
+    pub fn needs_room(self) -> bool {
+        self.is_up
+    }
+
+    /// The next step.
+    pub fn next_step(self) -> Step {
+        match self {
+            Self { is_in: true, .. } => Step::MarkOut,
+            Self { has_process: true, .. } => Step::Stop,
+            Self { is_up: true, .. } => Step::AwaitDown,
+            Self { .. } => Step::Purge,
+        }
+    }
+}

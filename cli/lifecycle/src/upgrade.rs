@@ -1,0 +1,30 @@
+//! The order in which outdated daemons restart.
+
+use std::collections::BTreeMap;
+
+const ROLES: [&str; 6] = ["mon", "mgr", "osd", "mds", "s3", "nbd"];
+
+/// The position of a role such as `osd`, or of a daemon such as `osd.3`. Unknown roles come last.
+pub fn rank(name: &str) -> usize {
+    ROLES.iter().position(|role| name.split('.').next() == Some(role)).unwrap_or(ROLES.len())
+}
+
+/// Daemons of one role and failure domain that restart together.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Batch<T> {
+    /// The failure domain.
+    pub domain: String,
+    /// The caller's handles, by daemon name.
+    pub daemons: BTreeMap<String, T>,
+}
+
+/// Orders daemons, given as failure domain, name and handle. Only OSDs share a batch.
+pub fn plan_batches<T>(outdated: impl IntoIterator<Item = (String, String, T)>) -> Vec<Batch<T>> {
+    let mut batches: BTreeMap<_, BTreeMap<String, T>> = BTreeMap::new();
+    for (domain, name, handle) in outdated {
+        let alone = (rank(&name) != rank("osd")).then(|| name.clone());
+        batches.entry((rank(&name), domain, alone)).or_default().insert(name, handle);
+    }
+    batches.into_iter().map(|((_, domain, _), daemons)| Batch { domain, daemons }).collect()
+}
