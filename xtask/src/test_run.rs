@@ -133,7 +133,7 @@ impl Selection {
         let names_processes = own().any(|argument| WITH_PROCESSES.iter().any(|(name, _)| argument.contains(name)));
         Self {
             packages: if names_packages { SHARED_FEATURES } else { "--workspace" },
-            needs_programs: !names_packages || names_processes,
+            needs_programs: !names_packages || names_processes || own().any(|argument| argument.ends_with("ika-csi")),
             has_binaries: !has(&["--doc"]),
             has_documentation: !has(&TARGET_SELECTORS),
             is_build_only: has(&["--no-run"]),

@@ -5,6 +5,7 @@ pub(crate) mod images;
 mod subvolumes;
 
 use client::Cluster;
+use filesystem::Admission;
 
 use crate::{
     Kind,
@@ -24,6 +25,12 @@ pub(crate) struct Blueprint<'a> {
     pub source: Option<&'a SnapshotId>,
     /// Whether the volume may go on sharing data with its source.
     pub may_share: bool,
+    /// Whether several nodes may write to the image.
+    pub shared_disk: bool,
+    /// The parameters that name the claim.
+    pub labels: &'a Strings,
+    /// Ends a copy that another controller has taken over.
+    pub admission: &'a Admission,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -44,6 +51,9 @@ pub(crate) trait Backend: Send + Sync {
     async fn grow(&self, volume: &VolumeId, bytes: u64) -> Result<()>;
 
     async fn usage(&self, volume: &VolumeId) -> Result<Usage>;
+
+    /// Returns when these clients can no longer change the volume.
+    async fn fence(&self, volume: &VolumeId, clients: &[u64]) -> Result<()>;
 
     /// Returns false if the volume must stay for its snapshots or clones. A missing volume counts as removed.
     async fn remove(&self, volume: &VolumeId) -> Result<bool>;
@@ -68,6 +78,12 @@ pub(crate) fn parameter_names(kind: Kind) -> [&'static str; 3] {
         Kind::Block => ["pool", "dataPool", "objectSize"],
         Kind::File => ["fsName", "pool", "mode"],
     }
+}
+
+/// The names of the claim and of its volume, which the provisioner adds with `--extra-create-metadata`.
+pub(crate) fn labels(given: &Strings) -> Strings {
+    let keys = ["pvc/name", "pvc/namespace", "pv/name"].map(|key| format!("{RESERVED_PREFIX}{key}"));
+    keys.into_iter().filter_map(|key| given.get(&key).map(|value| (key, value.clone()))).collect()
 }
 
 /// Drops the parameters of Kubernetes and the empty ones, and refuses unknown ones.

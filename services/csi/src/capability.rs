@@ -13,6 +13,8 @@ const CAPACITY_UNIT_BYTES: u64 = 1 << 20;
 pub(crate) const CAPACITY_DEFAULT_BYTES: u64 = 1 << 30;
 /// The size limit of an image.
 const CAPACITY_BYTES_MAX: u64 = 1 << 60;
+/// `mkfs.xfs` refuses a smaller device.
+const XFS_BYTES_MIN: u64 = 300 << 20;
 
 /// How a workload uses a volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,6 +25,8 @@ pub(crate) struct Access {
     pub is_read_only: bool,
     /// Only one workload may use the volume (ReadWriteOncePod).
     pub is_single_writer: bool,
+    /// Several nodes may write (ReadWriteMany).
+    pub is_shared: bool,
     pub mount_options: Vec<String>,
 }
 
@@ -33,10 +37,11 @@ impl Access {
         if !(AccessMode::SINGLE_NODE_WRITER..=AccessMode::SINGLE_NODE_MULTI_WRITER).contains(&mode) {
             return Err(Fault::invalid(format!("invalid access mode {mode}: expected 1 to 7")));
         }
-        if kind == Kind::Block
-            && matches!(mode, AccessMode::MULTI_NODE_SINGLE_WRITER | AccessMode::MULTI_NODE_MULTI_WRITER)
-        {
-            return Err(Fault::invalid("a writable block volume serves one node; use a file volume for ReadWriteMany"));
+        let is_shared = matches!(mode, AccessMode::MULTI_NODE_SINGLE_WRITER | AccessMode::MULTI_NODE_MULTI_WRITER);
+        if kind == Kind::Block && is_shared && capability.mount.is_some() {
+            return Err(Fault::invalid(
+                "ext4 and XFS serve one node; ReadWriteMany needs a file volume or volumeMode: Block",
+            ));
         }
         let mount = capability.mount.as_ref();
         let file_system = match (kind, mount.map(|mount| mount.fs_type.as_str())) {
@@ -58,8 +63,14 @@ impl Access {
             is_raw: mount.is_none(),
             is_read_only: matches!(mode, AccessMode::SINGLE_NODE_READER_ONLY | AccessMode::MULTI_NODE_READER_ONLY),
             is_single_writer: mode == AccessMode::SINGLE_NODE_SINGLE_WRITER,
+            is_shared,
             mount_options,
         })
+    }
+
+    /// The size of the smallest volume that can be formatted.
+    pub fn bytes_min(&self) -> u64 {
+        if self.file_system == Some("xfs") { XFS_BYTES_MIN } else { 0 }
     }
 }
 

@@ -6,6 +6,7 @@
 //! | Key | Value |
 //! | --- | --- |
 //! | `volume/ID`, `snapshot/ID` | A [`Record`] as JSON, with a format version |
+//! | `static/ID` | The record of a static volume, while it is attached |
 //! | `volume-name/NAME`, `snapshot-name/NAME` | The id of the record that has the name and is not deleted |
 //!
 //! Every change compares the records that it relies on, so concurrent controllers cannot overwrite each other.
@@ -20,23 +21,32 @@ use tonic::Code;
 use crate::{
     Kind,
     fault::{Fault, Result, if_found},
+    ids::VolumeId,
     messages::Strings,
 };
 
 const VERSION: u32 = 1;
+/// Marks a shared disk, whose writers earlier releases would not fence.
+const VERSION_SHARED_DISK: u32 = 2;
 const PAGE_KEYS: u32 = 1000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Table {
     Volumes,
     Snapshots,
+    Static,
 }
 
 impl Table {
+    pub fn of(volume: &VolumeId) -> Self {
+        if volume.is_static() { Self::Static } else { Self::Volumes }
+    }
+
     fn noun(self) -> &'static str {
         match self {
             Self::Volumes => "volume",
             Self::Snapshots => "snapshot",
+            Self::Static => "static",
         }
     }
 
@@ -64,12 +74,18 @@ pub(crate) enum State {
     Deleted,
 }
 
-/// A node's right to map a block volume.
+/// A node's right to use a volume.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Attachment {
     /// Differs for each attachment. `None` while the node is being fenced.
     pub token: Option<String>,
+    /// The former token, while the node is being fenced.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revoked: Option<String>,
     pub read_only: bool,
+    /// Whether other nodes may write too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub shared: bool,
 }
 
 /// A volume or a snapshot.
@@ -87,6 +103,9 @@ pub(crate) struct Record {
     pub ancestors: u32,
     /// By node id.
     pub attachments: BTreeMap<String, Attachment>,
+    /// Whether several nodes may write to the image.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub shared_disk: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -98,7 +117,8 @@ struct Versioned {
 
 impl Record {
     fn encode(&self) -> Bytes {
-        serde_json::to_vec(&Versioned { version: VERSION, record: self.clone() }).expect("the keys are strings").into()
+        let version = if self.shared_disk { VERSION_SHARED_DISK } else { VERSION };
+        serde_json::to_vec(&Versioned { version, record: self.clone() }).expect("the keys are strings").into()
     }
 }
 
@@ -114,8 +134,12 @@ pub(crate) struct Entry {
 impl Entry {
     fn decode(table: Table, id: String, stored: Bytes) -> Result<Self> {
         let problem = match serde_json::from_slice(&stored) {
-            Ok(Versioned { version: VERSION, record }) => return Ok(Self { table, id, record, stored }),
-            Ok(Versioned { version, .. }) => format!("it has version {version}, but this release reads {VERSION}"),
+            Ok(Versioned { version: VERSION | VERSION_SHARED_DISK, record }) => {
+                return Ok(Self { table, id, record, stored });
+            }
+            Ok(Versioned { version, .. }) => {
+                format!("it has version {version}, but this release reads up to {VERSION_SHARED_DISK}")
+            }
             Err(error) => error.to_string(),
         };
         Err(Fault::new(Code::Internal, format!("cannot read the record of `{id}`: {problem}")))
@@ -142,6 +166,11 @@ impl Catalog {
             }
         };
         Ok(Self(cluster.pool(&pool).await?.namespace("csi").object(kind.name())))
+    }
+
+    /// Another object of the catalog's pool and namespace.
+    pub fn sibling(&self, name: String) -> Object {
+        self.0.pool().object(name)
     }
 
     async fn value(&self, key: Vec<u8>) -> Result<Option<Bytes>> {
@@ -205,6 +234,12 @@ impl Catalog {
         self.update(entry, Record { state: State::Deleted, ..entry.record.clone() }).await
     }
 
+    /// Removes a record and releases its name.
+    pub async fn remove(&self, entry: &Entry) -> Result<()> {
+        let keys = [entry.table.record_key(&entry.id), entry.table.name_key(&entry.record.name)];
+        self.run(entry.unchanged(OpBuilder::new().use_reserve()).omap_remove(keys), &entry.id).await
+    }
+
     /// Removes a deleted record.
     pub async fn forget(&self, entry: &Entry) -> Result<()> {
         self.run(OpBuilder::new().use_reserve().omap_remove([entry.table.record_key(&entry.id)]), &entry.id).await
@@ -229,7 +264,9 @@ mod tests {
     fn the_record_format_is_stable_and_later_versions_are_refused() {
         let decode = |text: &str| Entry::decode(Table::Volumes, "id".into(), text.to_owned().into());
         assert_eq!(decode(STORED).unwrap().record.encode(), STORED);
-        assert!(decode(&STORED.replace(r#""version":1"#, r#""version":2"#)).unwrap_err().message.contains("version 2"));
+        assert!(decode(&STORED.replace(r#""version":1"#, r#""version":3"#)).unwrap_err().message.contains("version 3"));
+        let shared = STORED.replacen(":1,", ":2,", 1).replace("}}}", r#","shared":true}},"shared_disk":true}"#);
+        assert_eq!(decode(&shared).unwrap().record.encode(), shared);
         assert_eq!(decode(&STORED[..40]).unwrap_err().code, Code::Internal);
     }
 }

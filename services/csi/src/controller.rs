@@ -27,11 +27,9 @@ const OPERATION_TIMEOUT: Duration = Duration::from_secs(120);
 /// The length of a Kubernetes name. CSI guarantees 128.
 const NAME_BYTES_MAX: usize = 253;
 
-/// CREATE_DELETE_VOLUME, LIST_VOLUMES, CREATE_DELETE_SNAPSHOT, LIST_SNAPSHOTS, CLONE_VOLUME, EXPAND_VOLUME and
-/// SINGLE_NODE_MULTI_WRITER.
-const CAPABILITIES: &[i32] = &[1, 3, 5, 6, 7, 9, 13];
-/// PUBLISH_UNPUBLISH_VOLUME and PUBLISH_READONLY.
-const BLOCK_CAPABILITIES: &[i32] = &[2, 8];
+/// CREATE_DELETE_VOLUME, PUBLISH_UNPUBLISH_VOLUME, LIST_VOLUMES, CREATE_DELETE_SNAPSHOT, LIST_SNAPSHOTS, CLONE_VOLUME,
+/// PUBLISH_READONLY, EXPAND_VOLUME and SINGLE_NODE_MULTI_WRITER.
+const CAPABILITIES: &[i32] = &[1, 2, 3, 5, 6, 7, 8, 9, 13];
 
 /// Creates, deletes, expands, snapshots and attaches volumes.
 pub struct Controller {
@@ -80,12 +78,8 @@ fn check_name(name: &str) -> Result<()> {
 #[async_trait::async_trait]
 impl Handler for Controller {
     async fn handle(&self, method: &str, request: Bytes) -> Result<Bytes> {
-        let is_block = self.driver.kind == Kind::Block;
         match method.strip_prefix("/csi.v1.Controller/").unwrap_or_default() {
-            "ControllerGetCapabilities" => {
-                let more = if is_block { BLOCK_CAPABILITIES } else { &[] };
-                encode(Ok(CapabilitiesResponse::of(&[CAPABILITIES, more].concat())))
-            }
+            "ControllerGetCapabilities" => encode(Ok(CapabilitiesResponse::of(CAPABILITIES))),
             "CreateVolume" => encode(self.create_volume(decode(request)?).await),
             "DeleteVolume" => encode(self.delete_volume(decode(request)?).await),
             "ControllerExpandVolume" => encode(self.expand_volume(decode(request)?).await),
@@ -94,8 +88,8 @@ impl Handler for Controller {
             "CreateSnapshot" => encode(self.create_snapshot(decode(request)?).await),
             "DeleteSnapshot" => encode(self.delete_snapshot(decode(request)?).await),
             "ListSnapshots" => encode(self.list_snapshots(decode(request)?).await),
-            "ControllerPublishVolume" if is_block => encode(self.attach(decode(request)?).await),
-            "ControllerUnpublishVolume" if is_block => encode(self.detach(decode(request)?).await),
+            "ControllerPublishVolume" => encode(self.attach(decode(request)?).await),
+            "ControllerUnpublishVolume" => encode(self.detach(decode(request)?).await),
             _ => self.driver.identify(method),
         }
     }

@@ -9,7 +9,7 @@ use tonic::Code;
 use crate::{
     fault::{Fault, Result},
     messages::{CapabilitiesResponse, Capability, CapabilityType, GetPluginInfoResponse, ProbeResponse},
-    rpc::{encode, unknown_method},
+    rpc::{PROBE, encode, unknown_method},
 };
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -90,7 +90,7 @@ impl Driver {
                 reply.capabilities.push(Capability { service_or_rpc: None, volume_expansion });
                 encode(Ok(reply))
             }
-            "/csi.v1.Identity/Probe" => encode(Ok(ProbeResponse { ready: Some(true) })),
+            PROBE => encode(Ok(ProbeResponse { ready: Some(true) })),
             _ => Err(unknown_method(method)),
         }
     }

@@ -2,6 +2,7 @@
 //!
 //! A volume id is `LOCATION/csi-vol-HEX` and a snapshot id is `VOLUME@csi-snap-HEX`. The location is the pool of an
 //! image or the file system of a subvolume, so a block volume's id is also its name for `ika image`.
+//! A static volume, which the driver did not create, has the id `LOCATION/NAME`.
 
 use std::fmt;
 
@@ -15,6 +16,8 @@ pub(crate) const NODE_PREFIX: &str = "ika/";
 const RANDOM_BYTES: usize = 12;
 /// Keeps a snapshot id within the 128 bytes that CSI allows.
 const LOCATION_BYTES_MAX: usize = 60;
+/// Keeps the name of the state file within 255 bytes.
+const STATIC_NAME_BYTES_MAX: usize = 60;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct VolumeId {
@@ -57,14 +60,31 @@ impl VolumeId {
 
     /// Fails with `NotFound`, because no volume has a malformed id.
     pub fn parse(text: &str) -> Result<Self> {
+        let is_name = |name: &str| {
+            name.len() <= STATIC_NAME_BYTES_MAX
+                && name.starts_with(|first: char| first.is_ascii_alphanumeric())
+                && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+        };
         match text.rsplit_once('/') {
-            Some((location, name))
-                if (1..=LOCATION_BYTES_MAX).contains(&location.len()) && is_generated(name, VOLUME_PREFIX) =>
-            {
+            Some((location, name)) if (1..=LOCATION_BYTES_MAX).contains(&location.len()) && is_name(name) => {
                 Ok(Self { location: location.to_owned(), name: name.to_owned() })
             }
-            _ => Err(Fault::not_found(format!("volume `{text:.128}` does not exist: expected an id of this driver"))),
+            _ => Err(Fault::not_found(format!(
+                "volume `{text:.128}` does not exist: expected POOL/IMAGE or FILE_SYSTEM/SUBVOLUME, with a name of up \
+                 to {STATIC_NAME_BYTES_MAX} letters, digits, `-`, `_` and `.`"
+            ))),
         }
+    }
+
+    /// Refuses a static volume, which the driver only attaches and mounts.
+    pub fn parse_provisioned(text: &str) -> Result<Self> {
+        Some(Self::parse(text)?).filter(|volume| !volume.is_static()).ok_or_else(|| {
+            Fault::not_found(format!("volume `{text}` was not created by this driver; use `ika image` or `ika fs`"))
+        })
+    }
+
+    pub fn is_static(&self) -> bool {
+        !is_generated(&self.name, VOLUME_PREFIX)
     }
 }
 
@@ -77,7 +97,9 @@ impl SnapshotId {
     pub fn parse(text: &str) -> Result<Self> {
         let parts = text.rsplit_once('@').filter(|(_, name)| is_generated(name, SNAPSHOT_PREFIX));
         parts
-            .and_then(|(volume, name)| Some(Self { volume: VolumeId::parse(volume).ok()?, name: name.to_owned() }))
+            .and_then(|(volume, name)| {
+                Some(Self { volume: VolumeId::parse_provisioned(volume).ok()?, name: name.to_owned() })
+            })
             .ok_or_else(|| {
                 Fault::not_found(format!("snapshot `{text:.128}` does not exist: expected an id of this driver"))
             })
@@ -107,9 +129,15 @@ mod tests {
         assert_eq!((snapshot.to_string().as_str(), snapshot.volume.location.as_str()), (text, "a/b@c"));
         let longest = SnapshotId::generate(VolumeId::generate(&"p".repeat(60)).unwrap()).unwrap();
         assert!(longest.to_string().len() <= 128 && VolumeId::generate(&"p".repeat(61)).is_err());
-        for foreign in
-            ["", "pool/disk", "/csi-vol-0123456789abcdef01234567", "p/csi-vol-../../../../../../../../", text]
-        {
+        assert!(VolumeId::parse(&format!("p/{}", "n".repeat(60))).unwrap().is_static());
+        for foreign in [
+            "",
+            "pool/..",
+            &format!("p/{}", "n".repeat(61)),
+            "/csi-vol-0123456789abcdef01234567",
+            "p/csi-vol-../../../../../../../../",
+            text,
+        ] {
             assert_eq!(VolumeId::parse(foreign).unwrap_err().code, Code::NotFound);
         }
     }

@@ -2,14 +2,16 @@
 //! them.
 //!
 //! Each volume has a file in the state directory from before it is served until after it is released. A new mounter
-//! resumes those volumes: devices continue where they paused, and file volumes are mounted again.
+//! resumes those volumes: devices and mounts continue where they paused.
 
 mod device;
 pub(crate) mod protocol;
 mod share;
+mod worker;
 
 use std::{
     collections::HashMap,
+    ffi::OsString,
     fs,
     io::ErrorKind,
     path::{Path, PathBuf},
@@ -22,23 +24,27 @@ use prost::Message;
 use tokio::{task::JoinSet, time::MissedTickBehavior};
 use tonic::Code;
 
+pub use self::worker::serve_file_volume;
 use self::{
     device::Device,
     protocol::{Report, Staging},
-    share::Share,
+    share::{Processes, Share},
 };
 use crate::{
     ConfigSource, Socket,
     fault::{Fault, Result},
     ids::VolumeId,
+    keeper,
     locks::Locks,
-    rpc::{Handler, decode, encode, unknown_method},
+    rpc::{Handler, PROBE, decode, encode, unknown_method},
 };
 
 /// The extension of a state file, which is also its format version.
 const STATE_EXTENSION: &str = "staging-1";
 /// The pause between attempts to resume a volume.
 const RESUME_INTERVAL: Duration = Duration::from_secs(5);
+/// How often the workers of file volumes are checked.
+const WORKER_POLL: Duration = Duration::from_millis(500);
 /// Time for all volumes to write back their data at shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
 
@@ -59,6 +65,7 @@ struct Slot {
 pub struct Mounter {
     config: ConfigSource,
     directory: PathBuf,
+    processes: Option<Processes>,
     /// By volume id.
     slots: Mutex<HashMap<String, Slot>>,
     locks: Locks,
@@ -83,9 +90,22 @@ impl Mounter {
             }
         }
         Ok((
-            Self { config, directory: directory.to_owned(), slots: Mutex::new(slots), locks: Locks::default() },
+            Self {
+                config,
+                directory: directory.to_owned(),
+                processes: None,
+                slots: Mutex::new(slots),
+                locks: Locks::default(),
+            },
             socket,
         ))
+    }
+
+    /// Serves each file volume from its own process, whose mount survives a crash. This executable must call
+    /// [`serve_file_volume`] when it gets `arguments`.
+    #[must_use]
+    pub fn with_workers(self, arguments: Vec<OsString>) -> Self {
+        Self { processes: Some(Processes { arguments, keeper: self.directory.join(keeper::SOCKET) }), ..self }
     }
 
     /// Serves until `shutdown` completes, and then writes back all data. Devices stay and wait for the next mounter.
@@ -94,7 +114,10 @@ impl Mounter {
         for id in mounter.slots().keys() {
             resuming.spawn(Arc::clone(&mounter).resume(id.clone()));
         }
-        let served = socket.serve(mounter.clone(), shutdown).await;
+        let served = tokio::select! {
+            served = socket.serve(mounter.clone(), shutdown) => served,
+            never = mounter.replace_crashed_workers(&mut resuming) => match never {},
+        };
         resuming.shutdown().await;
         let servers: Vec<_> = mounter.slots().values().filter_map(|slot| slot.server.clone().ok()).collect();
         let suspended = futures::future::join_all(servers.into_iter().map(|server| async move {
@@ -107,6 +130,21 @@ impl Mounter {
         tokio::time::timeout(SHUTDOWN_TIMEOUT, suspended).await.map_err(late)?.into_iter().chain([served]).collect()
     }
 
+    async fn replace_crashed_workers(self: &Arc<Self>, resuming: &mut JoinSet<()>) -> std::convert::Infallible {
+        let mut poll = tokio::time::interval(WORKER_POLL);
+        loop {
+            poll.tick().await;
+            while resuming.try_join_next().is_some() {}
+            for (id, slot) in self.slots().iter_mut() {
+                if matches!(&slot.server, Ok(Server::Share(share)) if share.has_crashed()) {
+                    tracing::warn!(volume = id, "the worker has ended; starting another");
+                    slot.server = Err(Fault::new(Code::Unavailable, "its worker is restarting"));
+                    resuming.spawn(Arc::clone(self).resume(id.clone()));
+                }
+            }
+        }
+    }
+
     fn slots(&self) -> MutexGuard<'_, HashMap<String, Slot>> {
         self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -116,7 +154,8 @@ impl Mounter {
     }
 
     fn state_file(&self, volume: &VolumeId) -> PathBuf {
-        self.directory.join(&volume.name).with_extension(STATE_EXTENSION)
+        let name = if volume.is_static() { hex::encode(volume.to_string()) } else { volume.name.clone() };
+        self.directory.join(name).with_extension(STATE_EXTENSION)
     }
 
     /// Retries until the volume is served, is unstaged, or is found to be detached or deleted.
@@ -141,7 +180,9 @@ impl Mounter {
         let server = if staging.is_block {
             Device::start(self.config.clone(), staging.clone()).await.map(|device| Server::Device(Arc::new(device)))
         } else {
-            Share::start(&self.config, &staging).await.map(|share| Server::Share(Arc::new(share)))
+            Share::start(self.config.clone(), self.processes.as_ref(), staging.clone())
+                .await
+                .map(|share| Server::Share(Arc::new(share)))
         };
         if server.is_ok() {
             tracing::info!(volume = staging.volume, "serving a volume");
@@ -154,7 +195,11 @@ impl Mounter {
         let (id, volume) = (staging.volume.clone(), VolumeId::parse(&staging.volume)?);
         let _lock = self.locks.acquire(&id).await?;
         let slot = self.slot(&id);
-        let is_mapped = staging.is_block && device::mapping(&volume)?.is_some();
+        let is_mapped = if staging.is_block {
+            device::mapping(&volume)?.is_some()
+        } else {
+            slot.is_some() && worker::staging_mount(&staging)?.is_some()
+        };
         match &slot {
             Some(slot) if slot.staging == staging => {}
             // The kernel may cache what the device held before another node changed it.
@@ -175,7 +220,9 @@ impl Mounter {
             Some(Ok(server)) => server,
             _ => self.launch(staging.clone()).await?,
         };
-        if let Server::Device(device) = server {
+        if let Server::Device(device) = server
+            && !staging.is_recovery
+        {
             device.prepare(&staging.file_system).await?;
         }
         self.inspect(&id)
@@ -227,6 +274,7 @@ impl Mounter {
 impl Handler for Mounter {
     async fn handle(&self, method: &str, request: Bytes) -> Result<Bytes> {
         match method {
+            PROBE => encode(Ok(())),
             protocol::START => encode(self.start(decode(request)?).await),
             protocol::INSPECT => encode(self.inspect(&decode::<String>(request)?)),
             protocol::STOP => encode(self.stop(decode(request)?).await),

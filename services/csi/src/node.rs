@@ -17,13 +17,15 @@ use crate::{
     capability::{Access, Capacities, signed},
     controller::{NODE_KEY, TOKEN_KEY},
     fault::{Fault, Result, if_found, missing, require},
-    ids::{NODE_PREFIX, VolumeId},
+    ids::{NODE_PREFIX, VolumeId, random_hex},
+    keeper,
     locks::Locks,
     messages::{
         CapabilitiesResponse, NodeExpandVolumeRequest, NodeExpandVolumeResponse, NodeGetInfoResponse,
         NodeGetVolumeStatsResponse, NodePublishVolumeRequest, NodeStageVolumeRequest, VolumeCondition,
         VolumePathRequest, VolumeUsage,
     },
+    mount_group,
     mount_table::{self, MountEntry},
     mounter::protocol::{self, Report, Staging, share_source},
     programs,
@@ -36,6 +38,8 @@ pub(crate) const NODE_ID_BYTES_MAX: usize = 256;
 const CAPABILITIES: &[i32] = &[1, 2, 4, 5];
 /// EXPAND_VOLUME.
 const BLOCK_CAPABILITIES: &[i32] = &[3];
+/// VOLUME_MOUNT_GROUP.
+const GROUP_CAPABILITIES: &[i32] = &[6];
 /// How long a device may take to follow the size of its image, and how often it is checked.
 const RESIZE_TIMEOUT: Duration = Duration::from_secs(30);
 const RESIZE_POLL: Duration = Duration::from_millis(100);
@@ -46,6 +50,8 @@ pub struct Node {
     driver: Driver,
     id: String,
     mounter: Client,
+    keeper: PathBuf,
+    applies_groups: bool,
     locks: Locks,
 }
 
@@ -74,6 +80,23 @@ impl Staged {
         Ok(found.map(|mount| mount.point))
     }
 
+    /// Mounts a block volume on its staging path, unless it is mounted there.
+    async fn mount_file_system(&self) -> Result<()> {
+        let Report { staging, device, is_read_only, .. } = &self.report;
+        let (path, is_read_only) = (Path::new(&staging.path), *is_read_only || staging.is_recovery);
+        if self.mount_on(path)?.is_some() {
+            return Ok(());
+        }
+        if staging.file_system == "ext4" && !is_read_only {
+            programs::check_ext4(device).await?;
+        }
+        // A clone has the UUID of its source, which XFS would refuse on the same host.
+        let mut options = vec![if staging.file_system == "xfs" { "nouuid" } else { "defaults" }.to_owned()];
+        options.extend(staging.options.iter().cloned().chain(is_read_only.then(|| "ro".to_owned())));
+        fs::create_dir_all(path).map_err(Fault::io(format!("create {}", path.display())))?;
+        programs::mount(&staging.file_system, device, path, &options).await
+    }
+
     fn device_bytes(&self) -> Result<u64> {
         let path = format!("/sys/block/{}/size", self.report.device.trim_start_matches("/dev/"));
         let sectors =
@@ -89,12 +112,27 @@ impl Node {
         if !(1..=bytes_max).contains(&name.len()) {
             return Err(Fault::invalid(format!("invalid node id `{name}`: expected 1 to {bytes_max} bytes")));
         }
-        Ok(Self { driver, id, mounter: Client::new(state_directory.join(protocol::SOCKET)), locks: Locks::default() })
+        let (mounter, keeper) =
+            (Client::new(state_directory.join(protocol::SOCKET)), state_directory.join(keeper::SOCKET));
+        Ok(Self { applies_groups: driver.kind == Kind::File, driver, id, mounter, keeper, locks: Locks::default() })
+    }
+
+    /// Leaves a pod's `fsGroup` to the kubelet, which follows the driver's `fsGroupPolicy`.
+    #[must_use]
+    pub fn without_mount_group(self) -> Self {
+        Self { applies_groups: false, ..self }
     }
 
     /// Serves the Identity and Node services until `shutdown` completes. Mounts and devices stay.
     pub async fn serve(self, socket: Socket, shutdown: impl Future<Output = ()>) -> Result<()> {
-        socket.serve(Arc::new(self), shutdown).await
+        if self.driver.kind == Kind::Block {
+            return socket.serve(Arc::new(self), shutdown).await;
+        }
+        let keeper = keeper::serve(Socket::bind(&self.keeper.to_string_lossy())?);
+        tokio::select! {
+            served = socket.serve(Arc::new(self), shutdown) => served,
+            kept = keeper => kept,
+        }
     }
 
     /// Fails with `NotFound` if the volume is not staged.
@@ -129,7 +167,8 @@ impl Node {
             ..Staging::default()
         };
         staging.options.extend(access.is_read_only.then(|| "ro".to_owned()));
-        if kind == Kind::Block {
+        // The CSIDriver of an earlier chart does not attach file volumes.
+        if kind == Kind::Block || !request.publish_context.is_empty() {
             staging.token = request.publish_context.get(TOKEN_KEY).ok_or_else(|| missing("publish_context"))?.clone();
             staging.node.clone_from(&self.id);
             if request.publish_context.get(NODE_KEY) != Some(&self.id) {
@@ -140,14 +179,30 @@ impl Node {
             }
         }
         let _lock = self.locks.acquire(id).await?;
-        let staged = Staged { volume, report: self.mounter.call(protocol::START, &staging).await? };
-        let Some(file_system) = access.file_system else { return Ok(()) };
-        if staged.mount_on(&path)?.is_none() {
-            // A clone has the UUID of its source, which XFS would refuse on the same host.
-            let mut options = vec![if file_system == "xfs" { "nouuid" } else { "defaults" }.to_owned()];
-            options.extend(staging.options.into_iter().chain(staged.report.is_read_only.then(|| "ro".to_owned())));
-            fs::create_dir_all(&path).map_err(Fault::io(format!("create {}", path.display())))?;
-            programs::mount(file_system, &staged.report.device, &path, &options).await?;
+        if let Some(earlier) = if_found(self.staged(id).await)? {
+            let known = &earlier.report.staging;
+            if known.is_recovery {
+                self.release(&earlier).await?;
+            } else if kind == Kind::File && known.token.is_empty() && earlier.mount_on(&path)?.is_some() {
+                // The volume was staged before the driver required attachments.
+                staging = Staging { path: staging.path, options: staging.options, ..known.clone() };
+            }
+        }
+        let mut staged = self.start(&volume, &staging).await?;
+        if access.file_system.is_none() {
+            return Ok(());
+        }
+        if let Err(error) = staged.mount_file_system().await {
+            if !staged.report.is_read_only {
+                return Err(error);
+            }
+            // `noload` would hide the changes that are only in the journal, including synced ones.
+            tracing::info!(%volume, %error, "cannot mount the read-only device; replaying its journal");
+            self.release(&staged).await?;
+            let writable = self.start(&volume, &Staging { is_recovery: true, ..staging.clone() }).await?;
+            writable.mount_file_system().await.and(self.release(&writable).await)?;
+            staged = self.start(&volume, &staging).await?;
+            staged.mount_file_system().await?;
         }
         // The volume may be larger than the snapshot that it was made from.
         match staged.mount_on(&path)? {
@@ -164,28 +219,41 @@ impl Node {
         let Some(staged) = staged.filter(|staged| path == Path::new(&staged.report.staging.path)) else {
             return Ok(());
         };
+        self.release(&staged).await
+    }
+
+    async fn start(&self, volume: &VolumeId, staging: &Staging) -> Result<Staged> {
+        Ok(Staged { volume: volume.clone(), report: self.mounter.call(protocol::START, staging).await? })
+    }
+
+    async fn release(&self, staged: &Staged) -> Result<()> {
+        let (id, path) = (&staged.report.staging.volume, PathBuf::from(&staged.report.staging.path));
         if let Some(target) = staged.publication()? {
             return Err(Fault::precondition(format!("volume `{id}` is still published at {}", target.display())));
         }
         if staged.mount_on(&path)?.is_some() {
             programs::unmount(&path, false).await?;
         }
-        self.mounter.call(protocol::STOP, &id.to_owned()).await
+        self.mounter.call(protocol::STOP, id).await
     }
 
-    async fn publish(&self, request: NodePublishVolumeRequest) -> Result<()> {
+    async fn publish(&self, request: NodePublishVolumeRequest, group: Option<u32>) -> Result<()> {
         let id = require("volume_id", &request.volume_id)?;
         let target = mount_table::resolve(require("target_path", &request.target_path)?)?;
         let access = Access::parse(self.driver.kind, request.volume_capability.as_ref())?;
         VolumeId::parse(id)?;
         let _lock = self.locks.acquire(id).await?;
         let unstaged = || Fault::precondition(format!("volume `{id}` is not staged for this access type"));
-        let staged = if_found(self.staged(id).await)?.ok_or_else(unstaged)?;
+        let staged = if_found(self.staged(id).await)?
+            .filter(|staged| !staged.report.staging.is_recovery)
+            .ok_or_else(unstaged)?;
         let Report { staging, device, failure, .. } = &staged.report;
         if !failure.is_empty() {
             return Err(Fault::precondition(format!("volume `{id}` is not served: {failure}")));
         }
-        if request.publish_context.get(TOKEN_KEY).is_some_and(|token| *token != staging.token) {
+        if !staging.token.is_empty()
+            && request.publish_context.get(TOKEN_KEY).is_some_and(|token| *token != staging.token)
+        {
             return Err(protocol::stale_attachment(id));
         }
         let staging_mount = staged.mount_on(Path::new(&staging.path))?;
@@ -216,15 +284,17 @@ impl Node {
         {
             return Err(Fault::precondition(format!("volume `{id}` is already published at {}", other.display())));
         }
-        let created = if access.is_raw {
-            fs::OpenOptions::new().create(true).append(true).open(&target).map(drop)
+        if let Some(group) = group.filter(|_| self.applies_groups && !is_read_only) {
+            let root = source.to_owned();
+            let applied = tokio::task::spawn_blocking(move || mount_group::apply(&root, group)).await?;
+            applied.map_err(Fault::io(format!("give volume `{id}` to group {group}")))?;
+        }
+        create_mount_point(&target, access.is_raw)?;
+        if is_read_only {
+            bind_read_only(source, &target, flags, access.is_raw).await?;
         } else {
-            fs::create_dir_all(&target)
-        };
-        created.map_err(Fault::io(format!("create {}", target.display())))?;
-        // Making a bind mount read-only clears the flags that are not repeated, such as nosuid.
-        let options = if is_read_only { format!("{flags},ro") } else { "rw".to_owned() };
-        programs::bind(source, &target, &options).await?;
+            programs::bind(source, &target, "rw").await?;
+        }
         if staged.mount_on(&target)?.is_none() {
             // A workload must never write to the bare staging directory.
             programs::unmount(&target, false).await?;
@@ -238,14 +308,7 @@ impl Node {
         let id = require("volume_id", &request.volume_id)?;
         let target = mount_table::resolve(require("target_path", &request.path)?)?;
         let _lock = self.locks.acquire(id).await?;
-        programs::unmount(&target, false).await?;
-        // Neither call removes data: a directory must be empty, and so must a file.
-        let removed = match fs::symlink_metadata(&target) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-            Ok(found) if found.is_file() && found.len() == 0 => fs::remove_file(&target),
-            _ => fs::remove_dir(&target),
-        };
-        removed.map_err(Fault::io(format!("remove {}", target.display())))
+        remove_mount_point(&target).await
     }
 
     async fn statistics(&self, request: VolumePathRequest) -> Result<NodeGetVolumeStatsResponse> {
@@ -285,6 +348,39 @@ impl Node {
     }
 }
 
+fn create_mount_point(path: &Path, is_file: bool) -> Result<()> {
+    let created = if is_file {
+        fs::OpenOptions::new().create(true).append(true).open(path).map(drop)
+    } else {
+        fs::create_dir_all(path)
+    };
+    created.map_err(Fault::io(format!("create {}", path.display())))
+}
+
+async fn remove_mount_point(path: &Path) -> Result<()> {
+    programs::unmount(path, false).await?;
+    // Neither call removes data: a directory must be empty, and so must a file.
+    let removed = match fs::symlink_metadata(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        Ok(found) if found.is_file() && found.len() == 0 => fs::remove_file(path),
+        _ => fs::remove_dir(path),
+    };
+    removed.map_err(Fault::io(format!("remove {}", path.display())))
+}
+
+/// A change of flags does not propagate out of this container, so the target is bound from a mount that has them.
+async fn bind_read_only(source: &Path, target: &Path, flags: &str, is_file: bool) -> Result<()> {
+    let scratch = mount_table::resolve(&format!("{}/ika-csi-{}", std::env::temp_dir().display(), random_hex()?))?;
+    create_mount_point(&scratch, is_file)?;
+    // Making a bind mount read-only clears the flags that are not repeated, such as nosuid.
+    let options = format!("{flags},ro");
+    let bound = async {
+        programs::bind(source, &scratch, &options).await?;
+        programs::bind(&scratch, target, &options).await
+    };
+    bound.await.and(remove_mount_point(&scratch).await)
+}
+
 fn file_system_usage(point: &Path) -> Result<Vec<VolumeUsage>, String> {
     let found = nix::sys::statvfs::statvfs(point).map_err(|errno| format!("statvfs failed: {}", errno.desc()))?;
     let usage = |unit, scale: u64, total: u64, free: u64, available: u64| {
@@ -304,13 +400,21 @@ impl Handler for Node {
         let is_block = self.driver.kind == Kind::Block;
         match method.strip_prefix("/csi.v1.Node/").unwrap_or_default() {
             "NodeGetCapabilities" => {
-                let more = if is_block { BLOCK_CAPABILITIES } else { &[] };
+                let more = if is_block {
+                    BLOCK_CAPABILITIES
+                } else if self.applies_groups {
+                    GROUP_CAPABILITIES
+                } else {
+                    &[]
+                };
                 encode(Ok(CapabilitiesResponse::of(&[CAPABILITIES, more].concat())))
             }
             "NodeGetInfo" => encode(Ok(NodeGetInfoResponse { node_id: self.id.clone() })),
             "NodeStageVolume" => encode(self.stage(decode(request)?).await),
             "NodeUnstageVolume" => encode(self.unstage(decode(request)?).await),
-            "NodePublishVolume" => encode(self.publish(decode(request)?).await),
+            "NodePublishVolume" => {
+                encode(self.publish(decode(request.clone())?, mount_group::requested(request)?).await)
+            }
             "NodeUnpublishVolume" => encode(self.unpublish(decode(request)?).await),
             "NodeGetVolumeStats" => encode(self.statistics(decode(request)?).await),
             "NodeExpandVolume" if is_block => encode(self.expand(decode(request)?).await),

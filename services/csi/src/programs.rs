@@ -31,6 +31,22 @@ pub(crate) async fn format(file_system: &str, device: &str) -> Result<()> {
     }
 }
 
+/// Makes the repairs to ext4 that are safe without an operator, as at boot. Fails if errors remain.
+pub(crate) async fn check_ext4(device: &str) -> Result<()> {
+    const UNCORRECTED: i32 = 4;
+    let output = Command::new("e2fsck").args(["-p", device]).stdin(Stdio::null()).output().await;
+    let output = output.map_err(Fault::io("run e2fsck"))?;
+    let report = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).trim().to_owned();
+    if output.status.code().is_none_or(|code| code & UNCORRECTED != 0) {
+        return Err(Fault::precondition(format!("{device} has errors; run e2fsck on this node: {report:.1000}")));
+    }
+    // If the device holds no ext4, the mount fails next.
+    if !output.status.success() {
+        tracing::warn!(device, status = %output.status, report, "e2fsck did not find a clean file system");
+    }
+    Ok(())
+}
+
 pub(crate) async fn mount(file_system: &str, device: &str, point: &Path, options: &[String]) -> Result<()> {
     let options = ["--internal-only", "-t", file_system, "-o", &options.join(",")];
     run("mount", &options, &[device.as_ref(), point.as_ref()]).await
@@ -54,5 +70,25 @@ pub(crate) async fn grow(mounted: &MountEntry) -> Result<()> {
     match mounted.file_system.as_str() {
         "xfs" => run("xfs_growfs", &["-d"], &[mounted.point.as_ref()]).await,
         _ => run("resize2fs", &[], &[mounted.source.as_ref()]).await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn ext4_with_errors_that_need_an_operator_is_refused() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        file.as_file().set_len(8 << 20).unwrap();
+        let device = file.path().to_str().unwrap();
+        if let Err(fault) = format("ext4", device).await {
+            return tests_kit::skip(fault.message);
+        }
+        check_ext4(device).await.unwrap();
+        for request in ["clri <2>", "ssv state 2"] {
+            run("debugfs", &["-w", "-R", request, device], &[]).await.unwrap();
+        }
+        assert_eq!(check_ext4(device).await.unwrap_err().code, Code::FailedPrecondition);
     }
 }

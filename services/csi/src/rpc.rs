@@ -25,8 +25,12 @@ use tonic::{
     transport::{Endpoint, Server},
 };
 
-use crate::fault::{Fault, Result};
+use crate::{
+    fault::{Fault, Result},
+    mounter::protocol::INSPECT,
+};
 
+pub(crate) const PROBE: &str = "/csi.v1.Identity/Probe";
 /// CSI limits a map to 4 KiB and a string to 128 bytes, so real requests are far smaller.
 const REQUEST_BYTES_MAX: usize = 256 << 10;
 /// Calls at once on one connection.
@@ -55,7 +59,7 @@ pub(crate) fn unknown_method(method: &str) -> Fault {
 
 /// A listening Unix socket that only its owner and group can connect to.
 #[derive(Debug)]
-pub struct Socket(UnixListener);
+pub struct Socket(pub(crate) UnixListener);
 
 impl Socket {
     /// Listens at `unix:///PATH` or `PATH`, and replaces the socket of a process that has ended.
@@ -131,7 +135,13 @@ impl UnaryService<Bytes> for Call {
         let Self { handler, method } = self.clone();
         let task = tokio::spawn(async move {
             let reply = handler.handle(&method, request.into_inner()).await;
-            reply.inspect_err(|fault| tracing::warn!(method, code = ?fault.code, error = %fault, "call failed"))
+            // The node service inspects each volume before it is staged.
+            if let Err(fault) = &reply
+                && (method.as_str(), fault.code) != (INSPECT, Code::NotFound)
+            {
+                tracing::warn!(method, code = ?fault.code, error = %fault, "call failed");
+            }
+            reply
         });
         Box::pin(async move {
             let reply = task.await.map_err(Fault::from).flatten();
@@ -148,6 +158,11 @@ impl Client {
     /// Does not connect yet.
     pub fn new(socket: impl Into<PathBuf>) -> Self {
         Self(socket.into())
+    }
+
+    /// Checks that a controller, a node service or a mounter replies.
+    pub async fn probe(&self) -> Result<()> {
+        self.call(PROBE, &()).await
     }
 
     /// Calls a method such as `/csi.v1.Identity/Probe`.

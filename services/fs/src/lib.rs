@@ -12,6 +12,7 @@
 //! 4. Data is buffered only under a write grant, and the MDS learns only of a size that the OSDs have.
 
 mod admin;
+mod admission;
 #[doc(hidden)]
 pub mod backend;
 mod buffer;
@@ -24,6 +25,7 @@ mod vocabulary;
 mod volume;
 
 pub use admin::VolumeAdmin;
+pub use admission::Admission;
 pub use mds_state::{
     Credentials, Errno, FILE_BYTES_MAX, FileKind, Lock, LockKind, NAME_BYTES_MAX, OBJECT_BYTES, Timestamp,
     protocol::{CheckReport, SessionInfo, SetAttr, SetTime, SnapshotInfo, VolumeStatus},

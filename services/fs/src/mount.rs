@@ -45,6 +45,8 @@ pub struct MountOptions {
     pub path: String,
     /// Every change fails with `EROFS`.
     pub read_only: bool,
+    /// Decides whether a new session may be used.
+    pub admission: Option<crate::Admission>,
     /// Names the sessions, in at most 255 bytes. If they crash or [retire](FileSystem::retire), their locks are kept
     /// for a mount of the same entity and name. Needs release 4.
     pub session_name: String,
@@ -62,6 +64,7 @@ pub struct MountOptions {
 /// What the volumes of a mount know about the program that uses them.
 #[derive(Default)]
 pub(crate) struct FrontEnd {
+    pub admission: Option<crate::Admission>,
     pub identity: Identity,
     pub defers_metadata: bool,
     cache_bytes: Option<u64>,
@@ -182,6 +185,7 @@ impl FileSystem {
             cache_bytes,
             ..FrontEnd::default()
         };
+        let front_end = FrontEnd { admission: options.admission, ..front_end };
         let (front_end, tables) = (Arc::new(front_end), Mutex::default());
         let mount = Arc::new(Mount { backend, is_read_only: options.read_only, front_end, tables });
         let whole = Self { mount, root: subvolume.map_or(Ok(TOP), subvolume_root)? };

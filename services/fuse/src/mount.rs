@@ -2,6 +2,7 @@
 
 use std::{
     io,
+    os::fd::OwnedFd,
     path::{Path, PathBuf},
     sync::Arc,
     thread,
@@ -59,6 +60,14 @@ impl Mount {
     /// returned future restarts the command and never resolves. Dropping it kills the command.
     pub fn start_standby(&self, command: Command) -> io::Result<impl Future<Output = ()> + use<>> {
         self.connection.start_standby(command)
+    }
+
+    /// The descriptors for [`Standby::from_descriptors`](crate::Standby::from_descriptors), if the kernel lets another
+    /// process continue the mount. While they are open, requests wait for that process.
+    pub fn descriptors(&self) -> io::Result<Option<[OwnedFd; 2]>> {
+        let Connection { device, records, features, .. } = &self.connection;
+        let descriptors = [device.0.try_clone()?.into(), records.0.try_clone()?.into()];
+        Ok((features & crate::protocol::feature::RESEND != 0).then_some(descriptors))
     }
 
     /// Serves requests until the file system is unmounted, or unmounts it when `shutdown` resolves. The caller must

@@ -5,7 +5,10 @@
 use std::{
     fs::File,
     io,
-    os::{fd::AsFd, unix::process::parent_id},
+    os::{
+        fd::{AsFd, OwnedFd},
+        unix::process::parent_id,
+    },
     path::Path,
     sync::Arc,
     time::Duration,
@@ -73,15 +76,23 @@ pub struct Standby(Connection);
 impl Standby {
     /// Takes the mount from the standard streams, and replaces those with `/dev/null`.
     pub fn inherit() -> io::Result<Self> {
-        let device = Arc::new(Device(io::stdin().as_fd().try_clone_to_owned()?.into()));
-        let records = Arc::new(Records(io::stdout().as_fd().try_clone_to_owned()?.into()));
-        let [[features, takeovers, ino, snapshot]] = records.read(Table::Mount)?[..] else {
-            return Err(io::Error::other("standard output does not hold the records of a mount"));
-        };
+        let standby = Self::from_descriptors([
+            io::stdin().as_fd().try_clone_to_owned()?,
+            io::stdout().as_fd().try_clone_to_owned()?,
+        ])?;
         // The process was started as `/proc/self/exe`.
         nix::sys::prctl::set_name(c"ika")?;
         let null = File::options().read(true).write(true).open("/dev/null")?;
         nix::unistd::dup2_stdin(&null).and_then(|()| nix::unistd::dup2_stdout(&null))?;
+        Ok(standby)
+    }
+
+    /// Takes the mount from the [descriptors](Mount::descriptors) of a process that ran the same executable.
+    pub fn from_descriptors([device, records]: [OwnedFd; 2]) -> io::Result<Self> {
+        let (device, records) = (Arc::new(Device(device.into())), Arc::new(Records(records.into())));
+        let [[features, takeovers, ino, snapshot]] = records.read(Table::Mount)?[..] else {
+            return Err(io::Error::other("the inherited file does not hold the records of a mount"));
+        };
         Ok(Self(Connection { device, records, features, takeovers: takeovers + 1, root: InodeId { ino, snapshot } }))
     }
 
@@ -98,8 +109,13 @@ impl Standby {
         while parent_id() == parent && !Caller::find(parent).is_some_and(|parent| parent.is_zombie()) {
             sleep_until(Instant::now() + POLL_INTERVAL).await;
         }
+        self.await_caches().await;
+    }
+
+    /// Resolves when the sessions of a process that has just died may be ended.
+    pub async fn await_caches(&self) {
         sleep_until(Instant::now() + CACHE_EXPIRY).await;
-        tracing::warn!(parent, "the process of the mount has died; taking over");
+        tracing::warn!("the process of the mount has died; taking over");
         self.0.device.notify(NOTIFY_RESEND, Body::default());
     }
 

@@ -19,7 +19,7 @@ pub struct Csi {
     pub log_format: LogFormat,
 }
 
-/// The processes of the CSI drivers. Each runs until SIGTERM or SIGINT.
+/// The processes of the CSI drivers. A service runs until SIGTERM or SIGINT.
 #[derive(Debug, Subcommand)]
 pub enum CsiVerb {
     /// Serve the controller service, which manages volumes and snapshots
@@ -29,6 +29,9 @@ pub enum CsiVerb {
         /// The cluster configuration file, which names the key [default: $IKA_CONFIG, or ika-data/ika.toml]
         #[arg(long, value_name = "FILE")]
         config: Option<PathBuf>,
+        /// Start even if the configuration file does not exist yet
+        #[arg(long, requires = "config")]
+        config_may_be_missing: bool,
     },
     /// Serve the node service, which mounts volumes for workloads; needs root and a mounter
     Node {
@@ -37,6 +40,9 @@ pub enum CsiVerb {
         /// The unique name of this node [default: the hostname]
         #[arg(long, value_name = "NAME")]
         node_id: Option<String>,
+        /// Leave a pod's fsGroup to the kubelet instead of applying it to file volumes
+        #[arg(long)]
+        no_mount_group: bool,
         /// The mounter's state directory
         #[arg(long, value_name = "DIR", default_value = STATE_DIRECTORY_DEFAULT)]
         state_dir: PathBuf,
@@ -46,9 +52,23 @@ pub enum CsiVerb {
         /// The cluster configuration file, which names the key [default: $IKA_CONFIG, or ika-data/ika.toml]
         #[arg(long, value_name = "FILE")]
         config: Option<PathBuf>,
+        /// Start even if the configuration file does not exist yet
+        #[arg(long, requires = "config")]
+        config_may_be_missing: bool,
         /// Keep the socket and the list of volumes here; a reboot should empty the directory
         #[arg(long, value_name = "DIR", default_value = STATE_DIRECTORY_DEFAULT)]
         state_dir: PathBuf,
+    },
+    /// Serve one file volume; `ika csi mounter` starts this process
+    Worker {
+        /// The cluster configuration file
+        #[arg(long, value_name = "FILE")]
+        config: PathBuf,
+    },
+    /// Check that a controller, node service or mounter replies
+    Probe {
+        /// The path of its socket
+        socket: PathBuf,
     },
 }
 

@@ -47,6 +47,13 @@ impl Image {
         Ok(LockInfo { kind: LockKind::Exclusive, tag: "internal".to_owned(), holders: vec![holder] })
     }
 
+    /// Permanently fences a client of an image without `exclusive-lock`, and ends its share of the lock.
+    pub async fn fence_shared_writer(&self, client: ClientId) -> Result<()> {
+        self.session.location.evict(client).await?;
+        self.session.location.announce().await;
+        Ok(())
+    }
+
     /// Fences one of the [`lockers`](Self::lockers) and releases its lock.
     pub async fn remove_locker(&self, client: ClientId, cookie: &str) -> Result<()> {
         if cookie == format!("{AUTOMATIC_COOKIE}{client}") {

@@ -2,6 +2,7 @@
 
 use block::{CreateOptions, Image, ImageSpec, Images, OpenOptions};
 use client::{Cluster, ErrorCode};
+use types::ClientId;
 
 use super::{Backend, Blueprint, Usage};
 use crate::{
@@ -25,6 +26,37 @@ pub(crate) async fn close<T>(image: Image, outcome: Result<T>) -> Result<T> {
     outcome.and_then(|value| Ok(closed.map(|()| value)?))
 }
 
+pub(crate) fn is_shared(image: &Image) -> bool {
+    !image.features().contains(&"exclusive-lock")
+}
+
+/// Fails unless several nodes can write to the image.
+pub(crate) async fn check_shared(cluster: &Cluster, volume: &VolumeId) -> Result<()> {
+    let image = open(cluster, volume).await?;
+    let checked = is_shared(&image).then_some(()).ok_or_else(|| {
+        Fault::precondition(format!(
+            "ReadWriteMany needs a shared image; run `ika image feature disable {volume} exclusive-lock object-map`"
+        ))
+    });
+    close(image, checked).await
+}
+
+async fn complete(image: &Image, blueprint: Blueprint<'_>) -> Result<()> {
+    if blueprint.source.is_some() && !blueprint.may_share {
+        image.flatten(&|_, _| {}).await?;
+    }
+    if image.size() < blueprint.bytes {
+        image.resize(blueprint.bytes, false, &|_, _| {}).await?;
+    }
+    if is_shared(image) != blueprint.shared_disk {
+        image.update_features(&["exclusive-lock", "object-map"], !blueprint.shared_disk).await?;
+    }
+    for (key, value) in blueprint.labels {
+        image.metadata_set(key, value).await?;
+    }
+    Ok(())
+}
+
 #[async_trait::async_trait]
 impl Backend for ImageBackend {
     fn locations(&self) -> Result<Vec<String>> {
@@ -35,17 +67,22 @@ impl Backend for ImageBackend {
         let object_size = blueprint.parameters.get("objectSize").map(|size| types::parse_size(size)).transpose()?;
         let options = CreateOptions { object_size, data_pool: blueprint.parameters.get("dataPool").cloned() };
         let images = Images::new(&self.0, &volume.location, "").await?;
-        let Some(source) = blueprint.source else {
-            return Ok(images.create(&volume.name, blueprint.bytes, &options).await?);
-        };
-        let parent = ImageSpec { snapshot: Some(source.name.clone()), ..spec(&source.volume) };
-        images.create_clone(&parent, &volume.name, &options).await?;
-        if !blueprint.may_share {
-            let image = open(&self.0, volume).await?;
-            let flattened = image.flatten(&|_, _| {}).await.map_err(Fault::from);
-            close(image, flattened).await?;
+        if let Some(source) = blueprint.source {
+            let parent = ImageSpec { snapshot: Some(source.name.clone()), ..spec(&source.volume) };
+            images.create_clone(&parent, &volume.name, &options).await?;
+        } else {
+            images.create(&volume.name, blueprint.bytes, &options).await?;
         }
-        self.grow(volume, blueprint.bytes).await
+        let image = open(&self.0, volume).await?;
+        let completed = complete(&image, blueprint).await;
+        close(image, completed).await
+    }
+
+    async fn fence(&self, volume: &VolumeId, clients: &[u64]) -> Result<()> {
+        let image = open(&self.0, volume).await?;
+        let fences = clients.iter().map(|client| image.fence_shared_writer(ClientId(*client)));
+        let fenced = futures::future::try_join_all(fences).await;
+        close(image, fenced.map(drop).map_err(Fault::from)).await
     }
 
     async fn grow(&self, volume: &VolumeId, bytes: u64) -> Result<()> {

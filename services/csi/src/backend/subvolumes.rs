@@ -1,7 +1,7 @@
 //! File volumes: one subvolume each, whose quota is the capacity. A volume with a source is a full copy.
 
 use client::{Cluster, CommandArguments, mds::FsMap};
-use filesystem::{FileSystem, MountOptions, VolumeAdmin};
+use filesystem::{Admission, FileSystem, MountOptions, VolumeAdmin};
 
 use super::{Backend, Blueprint, Usage, copy::copy_tree};
 use crate::{
@@ -30,16 +30,23 @@ impl SubvolumeBackend {
         Ok(FsMap::of(&map)?.subvolume(&volume.location, &volume.name)?.quota_bytes)
     }
 
-    async fn mount(&self, volume: &VolumeId, snapshot: Option<&str>) -> Result<FileSystem> {
+    async fn mount(&self, volume: &VolumeId, snapshot: Option<&str>, admission: &Admission) -> Result<FileSystem> {
         let mut options = MountOptions::default();
+        options.admission = Some(admission.clone());
         let below = snapshot.map(|name| format!("/.snap/{name}")).unwrap_or_default();
         options.path = format!("/volumes/{}{below}", volume.name);
         Ok(FileSystem::mount(&self.0, &volume.location, options).await?)
     }
 
-    async fn copy(&self, source: &SnapshotId, volume: &VolumeId) -> Result<()> {
-        let from = self.mount(&source.volume, Some(&source.name)).await?;
-        let to = self.mount(volume, None).await?;
+    async fn copy(&self, source: &SnapshotId, volume: &VolumeId, admission: &Admission) -> Result<()> {
+        // The controller that began the copy may still be running.
+        let admin = self.admin(volume).await?;
+        let status = admin.status().await;
+        admin.close().await;
+        let earlier: Vec<u64> = status?.sessions.iter().map(|session| session.client).collect();
+        let to = self.mount(volume, None, admission).await?;
+        self.fence(volume, &earlier).await?;
+        let from = self.mount(&source.volume, Some(&source.name), admission).await?;
         let copied = copy_tree(&from, &to).await.and(to.unmount().await).and(from.unmount().await);
         copied.map_err(|errno| Fault::from(client::Error::from(errno).context(format!("copy `{source}`"))))
     }
@@ -57,10 +64,20 @@ impl Backend for SubvolumeBackend {
         // A copy gets its quota at the end, because its source may exceed its own quota.
         let size = blueprint.source.is_none().then(|| ("size", blueprint.bytes.to_string()));
         let arguments = [size, given("pool_layout", "pool"), given("mode", "mode")];
-        self.command("create", volume, arguments.into_iter().flatten().collect()).await?;
+        if if_found(self.quota(volume).await)?.is_none() {
+            self.command("create", volume, arguments.into_iter().flatten().collect()).await?;
+        }
         let Some(source) = blueprint.source else { return Ok(()) };
-        self.copy(source, volume).await?;
+        self.copy(source, volume, blueprint.admission).await?;
         self.grow(volume, blueprint.bytes).await
+    }
+
+    async fn fence(&self, volume: &VolumeId, clients: &[u64]) -> Result<()> {
+        let admin = self.admin(volume).await?;
+        let evictions = futures::future::join_all(clients.iter().map(|client| admin.evict(*client))).await;
+        admin.close().await;
+        // `NotFound`: the session has ended.
+        evictions.into_iter().try_for_each(|evicted| if_found(evicted).map(drop))
     }
 
     async fn grow(&self, volume: &VolumeId, bytes: u64) -> Result<()> {

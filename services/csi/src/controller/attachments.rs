@@ -1,18 +1,19 @@
-//! Attaches block volumes to nodes, and fences a node when its volume is detached.
+//! Attaches volumes to nodes, and fences a node when its volume is detached.
 //!
 //! A detachment revokes the attachment's token, then blocklists the owner of the image's lock, and then removes the
 //! attachment. A mounter takes the lock and then checks its token. In either order of the two, the node cannot write
-//! once the attachment is gone.
+//! once the attachment is gone. `fencing` does the same for clients without that lock.
 
 use block::Image;
 
-use super::Controller;
+use super::{Controller, Session};
 use crate::{
     Kind,
     backend::images,
     capability::Access,
-    catalog::{Attachment, Catalog, Entry, Table},
+    catalog::{Attachment, Catalog, Entry, Record, State, Table},
     fault::{Fault, Result, if_found, require},
+    fencing::Clients,
     ids::{NODE_PREFIX, VolumeId, random_hex},
     messages::{ControllerPublishVolumeRequest, ControllerPublishVolumeResponse, ControllerUnpublishVolumeRequest},
 };
@@ -20,7 +21,7 @@ use crate::{
 /// The keys of the publish context.
 pub(crate) const NODE_KEY: &str = "node";
 pub(crate) const TOKEN_KEY: &str = "attachment";
-/// Nodes that can read one volume; this bounds the size of its record.
+/// Nodes that can use one volume; this bounds the size of its record.
 const ATTACHMENTS_MAX: usize = 512;
 
 impl Controller {
@@ -29,26 +30,38 @@ impl Controller {
         request: ControllerPublishVolumeRequest,
     ) -> Result<ControllerPublishVolumeResponse> {
         let (id, node) = (require("volume_id", &request.volume_id)?, require("node_id", &request.node_id)?);
-        let read_only =
-            Access::parse(Kind::Block, request.volume_capability.as_ref())?.is_read_only || request.readonly;
+        let access = Access::parse(self.driver.kind, request.volume_capability.as_ref())?;
+        let (read_only, shared) = (access.is_read_only || request.readonly, access.is_shared);
         let volume = VolumeId::parse(id)?;
         if !node.starts_with(NODE_PREFIX) || node.len() > crate::node::NODE_ID_BYTES_MAX {
             return Err(Fault::not_found(format!("node `{node:.256}` does not exist: expected an id of this driver")));
         }
         let _lock = self.locks.acquire(id).await?;
-        let catalog = self.session().await?.catalog(&volume.location).await?;
-        let entry = catalog.ready(Table::Volumes, id).await?;
+        let session = self.session().await?;
+        let catalog = session.catalog(&volume.location).await?;
+        let shared_disk = shared && session.kind == Kind::Block;
+        if shared_disk {
+            images::check_shared(&session.cluster, &volume).await?;
+        }
+        let entry = session.attachable(&catalog, &volume).await?;
         let attachments = &entry.record.attachments;
         let token = match attachments.get(node) {
             Some(Attachment { token: None, .. }) => {
                 return Err(Fault::precondition(format!("volume `{id}` is still being detached from node `{node}`")));
             }
-            Some(found) if found.read_only != read_only => {
+            Some(found) if (found.read_only, found.shared) != (read_only, shared) => {
                 return Err(Fault::exists(format!("volume `{id}` is attached to node `{node}` in another mode")));
             }
             Some(Attachment { token: Some(token), .. }) => token.clone(),
             None => {
-                if let Some((other, _)) = attachments.iter().find(|(_, other)| !(read_only && other.read_only)) {
+                // Only a file volume stays consistent for a reader that does not expect writers.
+                let tolerates_writers =
+                    |shared: bool, read_only: bool| shared || (read_only && session.kind == Kind::File);
+                let is_compatible = |other: &Attachment| {
+                    (read_only && other.read_only)
+                        || (tolerates_writers(shared, read_only) && tolerates_writers(other.shared, other.read_only))
+                };
+                if let Some((other, _)) = attachments.iter().find(|(_, other)| !is_compatible(other)) {
                     return Err(Fault::precondition(format!("volume `{id}` is attached to node `{other}`")));
                 }
                 if attachments.len() >= ATTACHMENTS_MAX {
@@ -57,7 +70,11 @@ impl Controller {
                     )));
                 }
                 let (token, mut record) = (random_hex()?, entry.record.clone());
-                record.attachments.insert(node.to_owned(), Attachment { token: Some(token.clone()), read_only });
+                record.attachments.insert(
+                    node.to_owned(),
+                    Attachment { token: Some(token.clone()), revoked: None, read_only, shared },
+                );
+                record.shared_disk |= shared_disk;
                 catalog.update(&entry, record).await?;
                 tracing::info!(%volume, node, read_only, "attached a volume");
                 token
@@ -73,12 +90,12 @@ impl Controller {
         let _lock = self.locks.acquire(id).await?;
         let session = self.session().await?;
         let Some(catalog) = if_found(session.catalog(&volume.location).await)? else { return Ok(()) };
-        let Some(entry) = catalog.get(Table::Volumes, id).await? else { return Ok(()) };
+        let Some(entry) = catalog.get(Table::of(&volume), id).await? else { return Ok(()) };
         let (mut record, mut has_writer) = (entry.record.clone(), false);
         for (node, attachment) in &mut record.attachments {
             // Without a node id, the call applies to all nodes.
             if request.node_id.is_empty() || *node == request.node_id {
-                attachment.token = None;
+                attachment.revoked = attachment.token.take().or(attachment.revoked.take());
             }
             has_writer |= attachment.token.is_none() && !attachment.read_only;
         }
@@ -86,19 +103,54 @@ impl Controller {
             return Ok(());
         }
         let entry = catalog.update(&entry, record.clone()).await?;
-        if has_writer && let Some(image) = if_found(images::open(&session.cluster, &volume).await)? {
+        for token in record.attachments.values().filter_map(|attachment| attachment.revoked.as_ref()) {
+            let registered = Clients::of(&catalog, token);
+            let clients = registered.list().await?;
+            if !clients.is_empty() {
+                if_found(session.backend.fence(&volume, &clients).await)?;
+            }
+            registered.clear().await?;
+        }
+        if has_writer
+            && session.kind == Kind::Block
+            && let Some(image) = if_found(images::open(&session.cluster, &volume).await)?
+        {
             let fenced = fence(&image, &catalog, &entry).await;
             images::close(image, fenced).await?;
         }
         record.attachments.retain(|_, attachment| attachment.token.is_some());
-        catalog.update(&entry, record).await?;
+        if volume.is_static() && record.attachments.is_empty() {
+            catalog.remove(&entry).await?;
+        } else {
+            catalog.update(&entry, record).await?;
+        }
         tracing::info!(%volume, node = request.node_id, "detached a volume");
         Ok(())
     }
 }
 
+impl Session {
+    /// The record that holds a volume's attachments. A static volume gets one if it exists.
+    async fn attachable(&self, catalog: &Catalog, volume: &VolumeId) -> Result<Entry> {
+        let id = volume.to_string();
+        if !volume.is_static() {
+            return catalog.ready(Table::Volumes, &id).await;
+        }
+        if let Some(entry) = catalog.get(Table::Static, &id).await? {
+            return Ok(entry);
+        }
+        self.backend.usage(volume).await?;
+        let record = Record { name: id.clone(), state: State::Ready, ..Record::default() };
+        catalog.insert(Table::Static, id, record, None).await
+    }
+}
+
 /// Blocklists the owner of the image's lock. After a clean unstage, there is none.
 async fn fence(image: &Image, catalog: &Catalog, revoked: &Entry) -> Result<()> {
+    // The lock of a shared disk belongs to a snapshot or a resize, which another node may be running.
+    if revoked.record.shared_disk && images::is_shared(image) {
+        return Ok(());
+    }
     let Some(owner) = image.lock_owner().await? else { return Ok(()) };
     // If another controller has finished this detachment, the owner may be the next node.
     catalog.update(revoked, revoked.record.clone()).await?;

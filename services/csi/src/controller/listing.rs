@@ -14,7 +14,7 @@ use crate::{
 const PAGE_ENTRIES_MAX: usize = 10_000;
 
 fn paginate(mut entries: Vec<Entry>, token: &str, entries_max: i32) -> Result<(Vec<Entry>, String)> {
-    if !token.is_empty() && VolumeId::parse(token).is_err() && SnapshotId::parse(token).is_err() {
+    if !token.is_empty() && VolumeId::parse_provisioned(token).is_err() && SnapshotId::parse(token).is_err() {
         return Err(Fault::new(Code::Aborted, format!("invalid starting token `{token:.128}`: expected a next_token")));
     }
     let length = match usize::try_from(entries_max) {
@@ -58,7 +58,7 @@ impl Controller {
 
     pub(super) async fn list_snapshots(&self, request: ListSnapshotsRequest) -> Result<ListSnapshotsResponse> {
         let (id, source) = (request.snapshot_id, request.source_volume_id);
-        let mut entries = match (SnapshotId::parse(&id), VolumeId::parse(&source)) {
+        let mut entries = match (SnapshotId::parse(&id), VolumeId::parse_provisioned(&source)) {
             (Ok(snapshot), _) => self.entries(Table::Snapshots, Some(&snapshot.volume), &id).await?,
             (_, Ok(volume)) if id.is_empty() => self.entries(Table::Snapshots, Some(&volume), &source).await?,
             _ if id.is_empty() && source.is_empty() => self.entries(Table::Snapshots, None, "").await?,

@@ -27,7 +27,7 @@ impl Controller {
         let (name, source) = (request.name, require("source_volume_id", &request.source_volume_id)?);
         check_name(&name)?;
         own_parameters(&request.parameters, &[])?;
-        let snapshot = SnapshotId::generate(VolumeId::parse(source)?)?;
+        let snapshot = SnapshotId::generate(VolumeId::parse_provisioned(source)?)?;
         let _lock = self.locks.acquire(source).await?;
         let session = self.session().await?;
         let catalog = session.catalog(&snapshot.volume.location).await?;

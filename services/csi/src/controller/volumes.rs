@@ -1,7 +1,7 @@
 //! Creates, expands and deletes volumes.
 //!
-//! A creation that was interrupted is discarded and begins again under a new id. A deleted volume stays in the cluster
-//! until its snapshots and clones are gone.
+//! An interrupted copy of a file volume is resumed. Any other interrupted creation is discarded and begins again under
+//! a new id. A deleted volume stays in the cluster until its snapshots and clones are gone.
 
 use futures::future::BoxFuture;
 use tonic::Code;
@@ -9,20 +9,27 @@ use tonic::Code;
 use super::{Controller, Session, check_name};
 use crate::{
     Kind,
-    backend::{Blueprint, own_parameters, parameter_names},
+    backend::{Blueprint, labels, own_parameters, parameter_names},
     capability::{Access, Capacities, signed},
     catalog::{Catalog, Entry, Record, State, Table},
     fault::{Fault, Result, if_found, missing, require},
+    fencing::admission,
     ids::{SnapshotId, VolumeId, is_own_snapshot},
     messages::{
         Confirmed, ControllerExpandVolumeRequest, ControllerExpandVolumeResponse, CreateVolumeRequest,
-        DeleteVolumeRequest, SourceId, ValidateVolumeCapabilitiesRequest, ValidateVolumeCapabilitiesResponse, Volume,
-        VolumeContentSource, VolumeResponse,
+        DeleteVolumeRequest, SourceId, Strings, ValidateVolumeCapabilitiesRequest, ValidateVolumeCapabilitiesResponse,
+        Volume, VolumeContentSource, VolumeResponse,
     },
 };
 
 /// A clone with more ancestors is flattened, because each ancestor can cost a read.
 const ANCESTORS_MAX: u32 = 4;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Attempt {
+    First,
+    Resumed,
+}
 
 /// Where a volume's content comes from.
 enum Source {
@@ -34,14 +41,14 @@ impl Source {
     fn of_request(source: &VolumeContentSource) -> Result<Self> {
         match (&source.snapshot, &source.volume) {
             (Some(snapshot), None) => SnapshotId::parse(require("snapshot_id", &snapshot.id)?).map(Self::Snapshot),
-            (None, Some(volume)) => VolumeId::parse(require("volume_id", &volume.id)?).map(Self::Volume),
+            (None, Some(volume)) => VolumeId::parse_provisioned(require("volume_id", &volume.id)?).map(Self::Volume),
             _ => Err(Fault::invalid("invalid content source: expected either a snapshot or a volume")),
         }
     }
 
     fn of_record(record: &Record) -> Option<Self> {
         let id = record.source.as_ref()?;
-        SnapshotId::parse(id).map(Self::Snapshot).or_else(|_| VolumeId::parse(id).map(Self::Volume)).ok()
+        SnapshotId::parse(id).map(Self::Snapshot).or_else(|_| VolumeId::parse_provisioned(id).map(Self::Volume)).ok()
     }
 
     fn id(&self) -> String {
@@ -83,13 +90,20 @@ impl Controller {
         let (kind, name) = (self.driver.kind, request.name);
         check_name(&name)?;
         request.volume_capabilities.first().ok_or_else(|| missing("volume_capabilities"))?;
-        request.volume_capabilities.iter().try_for_each(|wanted| Access::parse(kind, Some(wanted)).map(drop))?;
+        let accesses = request.volume_capabilities.iter().map(|wanted| Access::parse(kind, Some(wanted)));
+        let (accesses, labels) = (accesses.collect::<Result<Vec<_>>>()?, labels(&request.parameters));
         own_parameters(&request.mutable_parameters, &[])?;
         let (known, capacities) = (parameter_names(kind), Capacities::parse(request.capacity_range.as_ref())?);
         let parameters = own_parameters(&request.parameters, &known)?;
         let volume = VolumeId::generate(parameters.get(known[0]).ok_or_else(|| missing(known[0]))?)?;
         let source = request.volume_content_source.as_ref().map(Source::of_request).transpose()?;
         let mut record = Record { name, parameters, source: source.as_ref().map(Source::id), ..Record::default() };
+        record.shared_disk = kind == Kind::Block && accesses.iter().any(|access| access.is_shared);
+        let is_wanted = |found: &Record| {
+            capacities.contains(found.bytes)
+                && (&found.parameters, &found.source, found.shared_disk)
+                    == (&record.parameters, &record.source, record.shared_disk)
+        };
 
         let _lock = self.locks.acquire(&format!("new volume {}", record.name)).await?;
         let session = self.session().await?;
@@ -99,11 +113,18 @@ impl Controller {
         })?;
         match catalog.named(Table::Volumes, &record.name).await? {
             Some(entry) if entry.record.state == State::Ready => {
-                let Record { name, bytes, parameters, source, .. } = &entry.record;
-                if capacities.contains(*bytes) && *parameters == record.parameters && *source == record.source {
+                let name = &record.name;
+                if is_wanted(&entry.record) {
                     return Ok(describe(&entry));
                 }
                 return Err(Fault::exists(format!("volume `{name}` exists with another size, source or parameters")));
+            }
+            Some(entry) if is_wanted(&entry.record) && session.can_resume(&entry).await? => {
+                // The changed record ends the copy of the earlier controller.
+                let record = Record { created_ms: entry.record.created_ms + 1, ..entry.record.clone() };
+                return session
+                    .finish(&catalog, &catalog.update(&entry, record).await?, &labels, Attempt::Resumed)
+                    .await;
             }
             Some(interrupted) => session.delete(&catalog, &interrupted).await?,
             None => {}
@@ -117,24 +138,16 @@ impl Controller {
                 record.ancestors = origin.ancestors + 1;
             }
         }
-        record.bytes = capacities.choose(minimum)?;
+        record.bytes =
+            capacities.choose(accesses.iter().map(Access::bytes_min).fold(capacities.choose(minimum)?, u64::max))?;
         record.created_ms = telemetry::clock::wall_clock_milliseconds();
         let entry = catalog.insert(Table::Volumes, volume.to_string(), record, None).await?;
-        if let Err(fault) = session.build(&volume, &entry.record, source.as_ref()).await {
-            // After most errors, the orchestrator assumes that no volume exists.
-            if let Err(error) = session.delete(&catalog, &entry).await {
-                tracing::warn!(%volume, %error, "cannot remove an incomplete volume");
-            }
-            return Err(fault);
-        }
-        let entry = catalog.update(&entry, Record { state: State::Ready, ..entry.record.clone() }).await?;
-        tracing::info!(%volume, name = entry.record.name, bytes = entry.record.bytes, "created a volume");
-        Ok(describe(&entry))
+        session.finish(&catalog, &entry, &labels, Attempt::First).await
     }
 
     pub(super) async fn delete_volume(&self, request: DeleteVolumeRequest) -> Result<()> {
         let id = require("volume_id", &request.volume_id)?;
-        let Ok(volume) = VolumeId::parse(id) else { return Ok(()) };
+        let Ok(volume) = VolumeId::parse_provisioned(id) else { return Ok(()) };
         let _lock = self.locks.acquire(id).await?;
         let session = self.session().await?;
         let Some(catalog) = if_found(session.catalog(&volume.location).await)? else { return Ok(()) };
@@ -162,7 +175,7 @@ impl Controller {
     ) -> Result<ControllerExpandVolumeResponse> {
         let id = require("volume_id", &request.volume_id)?;
         let range = request.capacity_range.as_ref().ok_or_else(|| missing("capacity_range"))?;
-        let (capacities, volume) = (Capacities::parse(Some(range))?, VolumeId::parse(id)?);
+        let (capacities, volume) = (Capacities::parse(Some(range))?, VolumeId::parse_provisioned(id)?);
         let _lock = self.locks.acquire(id).await?;
         let session = self.session().await?;
         let catalog = session.catalog(&volume.location).await?;
@@ -183,8 +196,12 @@ impl Controller {
     ) -> Result<ValidateVolumeCapabilitiesResponse> {
         let (id, volume_capabilities) = (require("volume_id", &request.volume_id)?, request.volume_capabilities);
         volume_capabilities.first().ok_or_else(|| missing("volume_capabilities"))?;
-        let volume = VolumeId::parse(id)?;
-        self.session().await?.catalog(&volume.location).await?.ready(Table::Volumes, id).await?;
+        let (volume, session) = (VolumeId::parse(id)?, self.session().await?);
+        if volume.is_static() {
+            session.backend.usage(&volume).await?;
+        } else {
+            session.catalog(&volume.location).await?.ready(Table::Volumes, id).await?;
+        }
         let refusal = volume_capabilities.iter().find_map(|wanted| Access::parse(self.driver.kind, Some(wanted)).err());
         let confirmed = refusal.is_none().then_some(Confirmed { volume_capabilities });
         Ok(ValidateVolumeCapabilitiesResponse { confirmed, message: refusal.map(|it| it.message).unwrap_or_default() })
@@ -192,14 +209,56 @@ impl Controller {
 }
 
 impl Session {
-    async fn build(&self, volume: &VolumeId, record: &Record, source: Option<&Source>) -> Result<()> {
+    /// Whether an incomplete volume is a copy whose source snapshot still exists.
+    async fn can_resume(&self, entry: &Entry) -> Result<bool> {
+        let Some(source) = Source::of_record(&entry.record).filter(|_| self.kind == Kind::File) else {
+            return Ok(false);
+        };
+        let snapshot = source.snapshot_for(&VolumeId::parse(&entry.id)?);
+        let usage = if_found(self.backend.usage(&snapshot.volume).await)?;
+        Ok(usage.is_some_and(|usage| usage.snapshots.contains(&snapshot.name)))
+    }
+
+    /// Creates the content of a recorded volume.
+    async fn finish(
+        &self,
+        catalog: &Catalog,
+        entry: &Entry,
+        labels: &Strings,
+        attempt: Attempt,
+    ) -> Result<VolumeResponse> {
+        if let Err(fault) = self.build(catalog, entry, labels, attempt).await {
+            // After most errors, the orchestrator assumes that no volume exists.
+            if let Err(error) = self.delete(catalog, entry).await {
+                tracing::warn!(volume = entry.id, %error, "cannot remove an incomplete volume");
+            }
+            return Err(fault);
+        }
+        let entry = catalog.update(entry, Record { state: State::Ready, ..entry.record.clone() }).await?;
+        tracing::info!(volume = entry.id, name = entry.record.name, bytes = entry.record.bytes, "created a volume");
+        Ok(describe(&entry))
+    }
+
+    async fn build(&self, catalog: &Catalog, entry: &Entry, labels: &Strings, attempt: Attempt) -> Result<()> {
+        let (volume, record, source) = (&VolumeId::parse(&entry.id)?, &entry.record, Source::of_record(&entry.record));
+        let (source, own) = (source.as_ref(), (catalog.clone(), entry.clone()));
+        let admission = &admission(move |_| {
+            let (catalog, own) = own.clone();
+            async move {
+                let found = catalog.get(Table::Volumes, &own.id).await?.filter(|found| found.record == own.record);
+                found.map(drop).ok_or_else(|| Fault::not_found("another controller has taken over the copy"))
+            }
+        });
         let snapshot = source.map(|source| source.snapshot_for(volume));
         let temporary = snapshot.as_ref().filter(|_| matches!(source, Some(Source::Volume(_))));
-        if let Some(temporary) = temporary {
+        if let Some(temporary) = temporary.filter(|_| attempt == Attempt::First) {
             self.backend.create_snapshot(temporary).await?;
         }
         let (bytes, parameters, may_share) = (record.bytes, &record.parameters, record.ancestors > 0);
-        self.backend.create(volume, Blueprint { bytes, parameters, source: snapshot.as_ref(), may_share }).await?;
+        let shared_disk = record.shared_disk;
+        let blueprint =
+            Blueprint { bytes, parameters, source: snapshot.as_ref(), may_share, shared_disk, labels, admission };
+        self.backend.create(volume, blueprint).await?;
         if let Some(temporary) = temporary {
             self.backend.remove_snapshot(temporary).await?;
         }
@@ -213,7 +272,7 @@ impl Session {
     async fn delete(&self, catalog: &Catalog, entry: &Entry) -> Result<()> {
         catalog.mark_deleted(entry).await?;
         tracing::info!(volume = entry.id, name = entry.record.name, "deleted a volume");
-        self.collect(&VolumeId::parse(&entry.id)?).await
+        self.collect(&VolumeId::parse_provisioned(&entry.id)?).await
     }
 
     /// Removes a volume's data if it is deleted and nothing depends on it, and then does the same for its source.

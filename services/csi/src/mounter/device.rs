@@ -3,19 +3,20 @@
 use std::{thread, time::Duration};
 
 use block::{DiffOptions, Image, OpenOptions};
-use client::Cluster;
 use nbd::kernel::{DeviceServer, Mapping};
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tonic::Code;
+use types::ClientId;
 
 use super::protocol::Staging;
 use crate::{
     ConfigSource, Kind,
-    backend::images::{close, spec},
-    catalog::{Catalog, Table},
+    backend::images::{close, is_shared, spec},
+    catalog::Catalog,
     driver::connect,
     fault::{Fault, Result},
+    fencing::{Clients, check_attachment, register},
     ids::VolumeId,
     programs,
 };
@@ -38,31 +39,49 @@ pub(super) fn mapping(volume: &VolumeId) -> Result<Option<Mapping>> {
     Ok(Mapping::list()?.into_iter().find(|mapping| mapping.spec() == spec(volume)))
 }
 
-/// Returns whether the attachment is read-only. Fails with `NotFound` once it has been revoked.
-async fn check_attachment(cluster: &Cluster, volume: &VolumeId, staging: &Staging) -> Result<bool> {
-    let catalog = Catalog::open(cluster, Kind::Block, &volume.location).await?;
-    match catalog.ready(Table::Volumes, &staging.volume).await?.record.attachments.get(&staging.node) {
-        Some(attachment) if attachment.token.as_ref() == Some(&staging.token) => Ok(attachment.read_only),
-        _ => Err(Fault::not_found(format!("volume `{volume}` has been detached from node `{}`", staging.node))),
-    }
+fn client_of(image: &Image) -> u64 {
+    image.header_object().pool().cluster().client_id().0
 }
 
-async fn attach(config: &ConfigSource, volume: &VolumeId, staging: &Staging) -> Result<(Image, DeviceServer)> {
+/// Becomes a writer of a shared disk, in place of the client of a mounter that crashed with writes in flight.
+async fn join_writers(image: &Image, catalog: &Catalog, staging: &Staging) -> Result<Clients> {
+    if staging.is_recovery {
+        return Err(Fault::precondition("the journal of a shared image is not replayed; mount it writable once"));
+    }
+    let clients = Clients::of(catalog, &staging.token);
+    for earlier in clients.list().await? {
+        image.fence_shared_writer(ClientId(earlier)).await?;
+        clients.remove(earlier).await?;
+    }
+    register(catalog, staging, client_of(image)).await.map(|()| clients)
+}
+
+/// Also returns the list in which the image's client is registered, if any.
+async fn attach(
+    config: &ConfigSource,
+    volume: &VolumeId,
+    staging: &Staging,
+) -> Result<(Image, DeviceServer, Option<Clients>)> {
     let cluster = connect(config, None).await?;
-    let read_only = check_attachment(&cluster, volume, staging).await?;
+    let catalog = Catalog::open(&cluster, Kind::Block, &volume.location).await?;
+    let read_only = check_attachment(&catalog, staging).await?.read_only && !staging.is_recovery;
+    let mut clients = None;
     let image = Image::open(&cluster, &spec(volume), &OpenOptions { read_only, ..OpenOptions::default() }).await?;
     let attached = async {
-        if !read_only {
+        if !read_only && is_shared(&image) {
+            clients = Some(join_writers(&image, &catalog, staging).await?);
+        } else if !read_only {
             image.lock_acquire().await?;
             // A detachment that began before this point may not have seen the lock.
-            check_attachment(&cluster, volume, staging).await?;
+            check_attachment(&catalog, staging).await?;
         }
         // `NotFound` would say that the volume is gone, but here it means a missing kernel module.
         let server = DeviceServer::attach(image.clone(), REATTACH_TIMEOUT).await;
         server.map_err(|error| Fault::precondition(error.message))
     };
-    match attached.await {
-        Ok(server) => Ok((image, server)),
+    let attached = attached.await;
+    match attached {
+        Ok(server) => Ok((image, server, clients)),
         Err(fault) => close(image, Err(fault)).await,
     }
 }
@@ -81,12 +100,16 @@ impl Device {
                 Err(error) => return drop(ready.send(Err(Fault::io("start a runtime")(error)))),
             };
             runtime.block_on(async {
-                let (image, server) = match attach(&config, &served, &staging).await {
+                let (image, server, clients) = match attach(&config, &served, &staging).await {
                     Ok(attached) => attached,
                     Err(fault) => return drop(ready.send(Err(fault))),
                 };
+                let client = client_of(&image);
                 drop(ready.send(Ok((image, server.mapping().clone()))));
-                ended.send_replace(Some(server.run(suspended).await.map_err(Fault::from)));
+                ended.send_replace(Some(match (server.run(suspended).await, clients) {
+                    (Ok(()), Some(clients)) => clients.remove(client).await,
+                    (outcome, _) => outcome.map_err(Fault::from),
+                }));
             });
         };
         thread::Builder::new().name("nbd".to_owned()).spawn(serve).map_err(Fault::io("start a thread"))?;

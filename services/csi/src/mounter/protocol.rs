@@ -25,11 +25,14 @@ pub(crate) struct Staging {
     pub file_system: String,
     #[prost(string, repeated, tag = "5")]
     pub options: Vec<String>,
-    /// The node and the token of a block volume's attachment.
+    /// The node and the token of the attachment. A file volume has none under `attachRequired: false`.
     #[prost(string, tag = "6")]
     pub node: String,
     #[prost(string, tag = "7")]
     pub token: String,
+    /// Maps a read-only attachment writable, so that its file system can replay the journal.
+    #[prost(bool, tag = "8")]
+    pub is_recovery: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -67,7 +70,18 @@ mod tests {
     #[test]
     fn the_state_file_format_is_stable() {
         let [volume, path, file_system, node, token] = ["v", "/p", "xfs", "n", "t"].map(str::to_owned);
-        let staging = Staging { volume, path, is_block: true, file_system, options: vec!["ro".into()], node, token };
+        let staging = Staging {
+            volume,
+            path,
+            is_block: true,
+            file_system,
+            options: vec!["ro".into()],
+            node,
+            token,
+            ..Staging::default()
+        };
         assert_eq!(staging.encode_to_vec(), b"\x0a\x01v\x12\x02/p\x18\x01\x22\x03xfs\x2a\x02ro\x32\x01n\x3a\x01t");
+        let flags = Staging { is_recovery: true, ..Staging::default() };
+        assert_eq!(flags.encode_to_vec(), b"\x40\x01");
     }
 }

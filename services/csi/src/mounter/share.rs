@@ -1,95 +1,128 @@
-//! Serves one file volume as a FUSE mount on its staging path.
+//! Starts and controls the worker that serves one file volume.
 
 use std::{
-    fs,
+    ffi::OsString,
+    fs, io,
+    os::fd::OwnedFd,
     path::{Path, PathBuf},
     time::Duration,
 };
 
-use filesystem::{Errno, FileSystem, MountOptions};
+use tokio::{
+    io::AsyncWriteExt,
+    net::UnixStream,
+    process::{Child, Command},
+    sync::Mutex,
+    time::timeout,
+};
 use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
-use super::protocol::{Staging, share_source};
+use super::{
+    protocol::Staging,
+    worker::{self, Assignment, Reply, staging_mount},
+};
 use crate::{
     ConfigSource,
-    capability::fuse_options,
-    driver::connect,
     fault::{Fault, Result},
-    ids::VolumeId,
-    mount_table, programs,
+    programs,
 };
 
-const MOUNT_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long an unstage waits for the session to end. A copy of the mount in another namespace keeps it open.
 const END_TIMEOUT: Duration = Duration::from_secs(10);
+const ZOMBIE_POLL: Duration = Duration::from_secs(1);
+
+/// How workers are started as processes of this executable.
+pub(super) struct Processes {
+    pub arguments: Vec<OsString>,
+    pub keeper: PathBuf,
+}
 
 pub(super) struct Share {
-    file_system: FileSystem,
-    path: PathBuf,
-    source: String,
+    staging: Staging,
+    channel: Mutex<UnixStream>,
     ended: CancellationToken,
 }
 
-fn is_mounted(source: &str, path: &Path) -> Result<bool> {
-    Ok(mount_table::find(path)?.is_some_and(|mount| mount.source == Path::new(source)))
+fn spawn(processes: &Processes, channel: UnixStream) -> io::Result<Child> {
+    let mut command = Command::new("/proc/self/exe");
+    // A signal from a terminal must reach only the mounter, which then suspends its workers.
+    command.arg0("ika").args(&processes.arguments).process_group(0).stdin(OwnedFd::from(channel.into_std()?)).spawn()
 }
 
-fn write_back_failed(errno: Errno) -> Fault {
-    Fault::new(Code::Internal, format!("cannot write the buffered data: {errno}"))
+/// A killed worker cannot be reaped while one of its invalidations waits for a request, which its successor serves.
+async fn await_death(mut child: Child) {
+    let status = format!("/proc/{}/status", child.id().unwrap_or_default());
+    let parent = format!("\nPPid:\t{}\n", std::process::id());
+    let is_zombie = |text: String| text.contains("\nState:\tZ") && text.contains(&parent);
+    while timeout(ZOMBIE_POLL, child.wait()).await.is_err() && !fs::read_to_string(&status).is_ok_and(is_zombie) {}
+}
+
+async fn outcome(channel: &mut UnixStream) -> Result<()> {
+    let Reply { code, message } = worker::receive(channel).await.map_err(Fault::io("get the worker's reply"))?;
+    if Code::from(code) == Code::Ok { Ok(()) } else { Err(Fault::new(code.into(), message)) }
 }
 
 impl Share {
-    /// Mounts the volume, in place of the dead mount of an earlier mounter if there is one.
-    pub async fn start(config: &ConfigSource, staging: &Staging) -> Result<Self> {
-        let (volume, options) = (VolumeId::parse(&staging.volume)?, fuse_options(&staging.options)?);
-        let (source, path) = (share_source(&volume), PathBuf::from(&staging.path));
-        let mut wanted = MountOptions::default();
-        (wanted.path, wanted.read_only) = (format!("/volumes/{}", volume.name), options.is_read_only());
-        let cluster = connect(config, None).await?;
-        let late = |_| Fault::new(Code::Unavailable, format!("no metadata server has replied in {MOUNT_TIMEOUT:?}"));
-        let mounting = FileSystem::mount(&cluster, &volume.location, wanted);
-        let file_system = tokio::time::timeout(MOUNT_TIMEOUT, mounting).await.map_err(late)??;
-        if is_mounted(&source, &path)? {
-            programs::unmount(&path, true).await?;
+    /// Mounts the volume, or continues its mount. Without `processes`, the worker is a task.
+    pub async fn start(config: ConfigSource, processes: Option<&Processes>, staging: Staging) -> Result<Self> {
+        let (mut channel, theirs) = UnixStream::pair().map_err(Fault::io("create a socket pair"))?;
+        let ended = CancellationToken::new();
+        let (running, volume) = (ended.clone().drop_guard(), staging.volume.clone());
+        if let Some(processes) = processes {
+            let child = spawn(processes, theirs).map_err(Fault::io("start a worker"))?;
+            tokio::spawn(async move {
+                await_death(child).await;
+                drop(running);
+            });
+        } else {
+            tokio::spawn(async move {
+                if let Err(error) = worker::serve(config, theirs).await {
+                    tracing::error!(volume, %error, "a mount ended with an error");
+                }
+                drop(running);
+            });
         }
-        let share = Self {
-            file_system: file_system.clone(),
-            path: path.clone(),
-            source: source.clone(),
-            ended: CancellationToken::new(),
-        };
-        let served = file_system.clone();
-        let mount =
-            move || fs::create_dir_all(&path).and_then(|()| fuse::Mount::new(&served, &source, &path, &options));
-        let mount =
-            tokio::task::spawn_blocking(mount).await?.map_err(Fault::io(format!("mount on {}", staging.path)))?;
-        let ended = share.ended.clone().drop_guard();
-        tokio::spawn(async move {
-            let served = mount.serve(std::future::pending()).await.map_err(Fault::io("serve the mount"));
-            if let Err(error) = served.and(file_system.unmount().await.map_err(write_back_failed)) {
-                tracing::error!(%volume, %error, "a mount ended with an error");
-            }
-            drop(ended);
-        });
-        Ok(share)
+        let keeper = processes.map(|processes| processes.keeper.display().to_string());
+        let assignment = Assignment { staging, keeper };
+        worker::send(&mut channel, &assignment).await.map_err(Fault::io("write to the worker"))?;
+        outcome(&mut channel).await?;
+        Ok(Self { staging: assignment.staging, channel: Mutex::new(channel), ended })
     }
 
     pub fn is_mounted(&self) -> Result<bool> {
-        Ok(!self.ended.is_cancelled() && is_mounted(&self.source, &self.path)?)
+        Ok(!self.ended.is_cancelled() && staging_mount(&self.staging)?.is_some())
     }
 
-    /// Waits until the data is durable. The node service has unmounted the staging path.
+    /// Whether the worker has ended and may have left its mount behind.
+    pub fn has_crashed(&self) -> bool {
+        self.ended.is_cancelled() && staging_mount(&self.staging) != Ok(None)
+    }
+
+    async fn command(&self, command: u8) -> Result<()> {
+        let mut channel = self.channel.lock().await;
+        channel.write_u8(command).await.map_err(Fault::io("write to the worker"))?;
+        outcome(&mut channel).await
+    }
+
+    /// Waits until the data is durable.
     pub async fn stop(&self) -> Result<()> {
-        if tokio::time::timeout(END_TIMEOUT, self.ended.cancelled()).await.is_err() {
-            tracing::warn!(source = self.source, "the mount is still in use; it is served until its last user ends");
-            self.file_system.sync().await.map_err(write_back_failed)?;
+        // The volume may have been resumed since the node service unmounted it.
+        if staging_mount(&self.staging)?.is_some() {
+            programs::unmount(Path::new(&self.staging.path), false).await?;
+        }
+        if timeout(END_TIMEOUT, self.ended.cancelled()).await.is_err() {
+            tracing::warn!(
+                volume = self.staging.volume,
+                "the mount is still in use; it is served until its last user ends"
+            );
+            self.command(worker::SYNC).await?;
         }
         Ok(())
     }
 
-    /// Writes the buffered data and ends the session. The mount then fails every call.
+    /// Writes the buffered data and ends the worker.
     pub async fn suspend(&self) -> Result<()> {
-        if self.ended.is_cancelled() { Ok(()) } else { self.file_system.unmount().await.map_err(write_back_failed) }
+        if self.ended.is_cancelled() { Ok(()) } else { self.command(worker::SUSPEND).await }
     }
 }

@@ -54,9 +54,8 @@ async fn calls_are_idempotent_and_conflicts_are_refused() {
             let fault = harness.call::<()>("CreateVolume", request).await.unwrap_err();
             assert!(matches!(fault.code, Code::InvalidArgument | Code::NotFound), "{parameter}: {fault:?}");
         }
-        let mut request = harness.request("shared and raw", MIB, "");
-        request.volume_capabilities = vec![capability("raw", AccessMode::MULTI_NODE_MULTI_WRITER)];
-        assert_eq!(code(harness.call::<()>("CreateVolume", request).await), Code::InvalidArgument);
+        let shared = capability(if kind == Kind::Block { "ext4" } else { "raw" }, AccessMode::MULTI_NODE_MULTI_WRITER);
+        assert_eq!(code(harness.create_for("shared", MIB, shared).await), Code::InvalidArgument);
 
         for id in [&one, &one, &two, &snapshot, &snapshot, "disks/foreign"] {
             harness.delete(id).await.unwrap();
@@ -103,12 +102,8 @@ async fn snapshots_and_clones_outlive_their_sources() {
 #[tokio::test]
 async fn an_interrupted_creation_begins_again() {
     let harness = Harness::start(Kind::Block).await;
-    let (first, catalog) = (harness.create("v", MIB, "").await.unwrap(), harness.catalog().await);
-    let mut records = catalog.omap_values([format!("volume/{first}")]).await.unwrap();
-    for record in records.values_mut() {
-        *record = String::from_utf8_lossy(record).replace("ready", "creating").into();
-    }
-    catalog.omap_set(records).await.unwrap();
+    let first = harness.create("v", MIB, "").await.unwrap();
+    harness.interrupt(&first).await;
     assert_eq!(code(harness.snapshot("s", &first).await), Code::NotFound);
     let second = harness.create("v", MIB, "").await.unwrap();
     assert_ne!(second, first);
@@ -146,4 +141,68 @@ async fn a_volume_moves_only_after_its_writer_is_fenced() {
     assert_ne!(harness.attach(&volume, "a", reader).await.unwrap(), context);
     harness.attach(&volume, "b", reader).await.unwrap();
     assert_eq!(code(harness.attach(&volume, "c", writer).await), Code::FailedPrecondition);
+}
+
+#[tokio::test]
+async fn an_image_fits_its_file_system_and_names_its_claim() {
+    let harness = Harness::start(Kind::Block).await;
+    let volume = harness.create_for("v", 100 * MIB, capability("xfs", AccessMode::SINGLE_NODE_WRITER)).await.unwrap();
+    let image = open(&harness, &volume.volume_id).await;
+    assert_eq!([volume.capacity_bytes, image.size().cast_signed()], [300 * MIB; 2]);
+    assert_eq!(image.metadata_get("csi.storage.k8s.io/pvc/name").await.unwrap().unwrap(), "claim");
+}
+
+#[tokio::test]
+async fn a_static_image_is_attached_and_never_deleted() {
+    let (harness, id) = (Harness::start(Kind::Block).await, "disks/imported.raw");
+    assert_eq!(code(harness.attach(id, "a", AccessMode::SINGLE_NODE_WRITER).await), Code::NotFound);
+    let images = block::Images::new(&harness.admin, "disks", "").await.unwrap();
+    images.create("imported.raw", 1 << 20, &Default::default()).await.unwrap();
+    let refusal = harness.attach(id, "a", AccessMode::MULTI_NODE_MULTI_WRITER).await.unwrap_err();
+    assert!(refusal.message.contains("feature disable"));
+    for (node, other) in [("a", "b"), ("b", "a")] {
+        harness.attach(id, node, AccessMode::SINGLE_NODE_WRITER).await.unwrap();
+        assert_eq!(code(harness.attach(id, other, AccessMode::SINGLE_NODE_WRITER).await), Code::FailedPrecondition);
+        harness.detach(id, node).await;
+    }
+    harness.delete(id).await.unwrap();
+    images.remove("imported.raw", &|_, _| {}).await.unwrap();
+    harness.assert_empty().await;
+}
+
+#[tokio::test]
+async fn detaching_a_shared_disk_fences_only_that_node() {
+    let (harness, mode) = (Harness::start(Kind::Block).await, AccessMode::MULTI_NODE_MULTI_WRITER);
+    let volume = harness.create_for("v", MIB, capability("raw", mode)).await.unwrap().volume_id;
+    let mut images = Vec::new();
+    for (offset, node) in [(0, "a"), (1, "b")] {
+        let (context, image) = (harness.attach(&volume, node, mode).await.unwrap(), open(&harness, &volume).await);
+        let clients = harness.catalog().await.pool().object(format!("clients.{}", context["attachment"]));
+        let client = image.header_object().pool().cluster().client_id().0.to_string();
+        clients.omap_set([(client.into_bytes(), bytes::Bytes::new())].into()).await.unwrap();
+        image.write(offset, node.into()).await.unwrap();
+        images.push(image);
+    }
+    assert_eq!(code(harness.attach(&volume, "c", AccessMode::SINGLE_NODE_WRITER).await), Code::FailedPrecondition);
+    harness.detach(&volume, "a").await;
+    images[1].write(2, "c".into()).await.unwrap();
+    assert_eq!(images[0].write(0, "!".into()).await.unwrap_err().code(), Some(ErrorCode::Blocklisted));
+    assert_eq!(images[1].read(0, 3).await.unwrap(), "abc");
+}
+
+#[tokio::test]
+async fn the_keys_reach_only_the_volumes() {
+    let harness = Harness::start(Kind::File).await;
+    harness.admin.command_line(&["osd", "pool", "create", "other"], "").await.unwrap();
+    for name in ["csi", "csi-controller"] {
+        let config = client::Config::load(&harness.path.join(format!("client.{name}.toml"))).unwrap();
+        let cluster = client::Cluster::connect(&config).await.unwrap();
+        for (pool, namespace) in [("other", ""), ("cephfs.home.meta", "fs.1")] {
+            let object = cluster.pool(pool).await.unwrap().namespace(namespace).object("users");
+            assert_eq!(object.read(0..1).await.unwrap_err().kind, client::ErrorKind::Denied);
+            assert_eq!(object.write_full("x").await.unwrap_err().kind, client::ErrorKind::Denied);
+        }
+        let catalog = cluster.pool("cephfs.home.meta").await.unwrap().namespace("csi").object("file");
+        assert_eq!(catalog.write_full("").await.is_ok(), name != "csi");
+    }
 }

@@ -9,23 +9,34 @@ use std::{
 
 use client::{Cluster, Config};
 use csi::{
-    Client, ConfigSource, Controller, Driver, Fault, Kind, Mounter, Node, Socket,
+    Client, ConfigSource, Controller, Driver, Fault, Kind, Socket,
     messages::{
         AccessMode, CapacityRange, ControllerExpandVolumeRequest, ControllerExpandVolumeResponse,
         ControllerPublishVolumeRequest, ControllerPublishVolumeResponse, ControllerUnpublishVolumeRequest,
-        CreateSnapshotRequest, CreateVolumeRequest, Empty, MountVolume, SnapshotResponse, SourceId, Strings,
+        CreateSnapshotRequest, CreateVolumeRequest, Empty, MountVolume, SnapshotResponse, SourceId, Strings, Volume,
         VolumeCapability, VolumeContentSource, VolumeResponse,
     },
 };
 use prost::Message;
-use tokio::task::JoinHandle;
-use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
+use crate::container::Container;
+
 pub const MIB: i64 = 1 << 20;
-/// The capabilities that docs/operating/csi.md gives the driver.
-const CAPABILITIES: [&str; 6] =
-    ["mon", "profile rbd, allow r, allow service fs rw", "osd", "profile rbd", "mds", "allow rws"];
+/// The capabilities for `mon`, `mds` and `osd` that docs/operating/csi.md gives the drivers.
+const CONTROLLER: [&str; 3] = [
+    "profile rbd, allow service fs rw",
+    "allow rws",
+    "allow rw tag cephfs data=* namespace=fs.*, allow rw tag cephfs metadata=* namespace=csi, \
+     profile rbd pool=disks namespace='', allow rw pool=disks namespace=csi",
+];
+const NODE: [&str; 3] = [
+    "profile rbd",
+    "allow rw path=/volumes",
+    "allow r namespace=csi, allow rw tag cephfs data=* namespace=fs.*, \
+     allow rw tag cephfs metadata=* namespace=csi object_prefix clients., \
+     profile rbd pool=disks namespace='', allow rw pool=disks namespace=csi object_prefix clients.",
+];
 
 pub fn code<T>(result: Result<T, Fault>) -> Code {
     result.err().map_or(Code::Ok, |fault| fault.code)
@@ -37,20 +48,10 @@ pub fn capability(fs_type: &str, mode: i32) -> VolumeCapability {
     VolumeCapability { block: mount.is_none().then_some(Empty {}), mount, access_mode: Some(AccessMode { mode }) }
 }
 
-pub struct Service(pub CancellationToken, pub JoinHandle<Result<(), Fault>>);
-
-impl Service {
-    pub async fn stop(self) {
-        self.0.cancel();
-        self.1.await.unwrap().unwrap();
-    }
-}
-
 pub struct Harness {
     pub admin: Cluster,
     pub path: PathBuf,
     kind: Kind,
-    config: ConfigSource,
     _directory: tempfile::TempDir,
     _memory: testing::Cluster,
 }
@@ -64,34 +65,78 @@ impl Harness {
             memory.create_pool("disks").await.unwrap();
         } else {
             admin.command_line(&["fs", "volume", "create", "home"], "").await.unwrap();
-            let settings = mds::MdsSettings::new(memory.config().clone(), "a", "127.0.0.1:0".parse().unwrap());
+            let mut settings = mds::MdsSettings::new(memory.config().clone(), "a", "127.0.0.1:0".parse().unwrap());
+            // Fencing a frozen node takes this long.
+            settings.session_timeout = std::time::Duration::from_secs(8);
             tokio::spawn(async { mds::run(settings, drop, std::future::pending()).await.unwrap() });
         }
-        admin.command_line(&[&["auth", "get-or-create", "client.csi"][..], &CAPABILITIES].concat(), "").await.unwrap();
-        let entry = admin.command_line(&["auth", "get", "client.csi"], "").await.unwrap().output;
-        let entry: serde_json::Value = serde_json::from_slice(&entry).unwrap();
-        let secret = Some(entry[0]["key"].as_str().unwrap().parse().unwrap());
-        let config = Config { key: None, name: "client.csi".parse().unwrap(), secret, ..memory.config().clone() };
-        let config: ConfigSource = Arc::new(move || Ok(config.clone()));
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().canonicalize().unwrap();
+        for (name, [mon, mds, osd]) in [("client.csi", NODE), ("client.csi-controller", CONTROLLER)] {
+            let words = ["auth", "get-or-create", name, "mon", mon, "mds", mds, "osd", osd];
+            let entry: serde_json::Value =
+                serde_json::from_slice(&admin.command_line(&words, "").await.unwrap().output).unwrap();
+            fs::write(
+                path.join(format!("{name}.keyring")),
+                format!("[{name}]\nkey = {}\n", entry[0]["key"].as_str().unwrap()),
+            )
+            .unwrap();
+            let config = Config { key: None, name: name.parse().unwrap(), ..memory.config().clone() };
+            fs::write(path.join(format!("{name}.toml")), config.to_toml()).unwrap();
+        }
+        let file = path.join("client.csi-controller.toml");
+        let config: ConfigSource = Arc::new(move || Config::load(&file));
         let socket = Socket::bind(&format!("unix://{}/controller", path.display())).unwrap();
-        let controller = Controller::new(Driver::new(kind, None).unwrap(), config.clone());
+        let controller = Controller::new(Driver::new(kind, None).unwrap(), config);
         tokio::spawn(controller.serve(socket, std::future::pending()));
-        Self { admin, path, kind, config, _directory: directory, _memory: memory }
+        Self { admin, path, kind, _directory: directory, _memory: memory }
     }
 
-    pub fn mounter(&self, node: &str) -> Service {
-        let (mounter, socket) = Mounter::open(&self.path.join(node), self.config.clone()).unwrap();
-        let stop = CancellationToken::new();
-        Service(stop.clone(), tokio::spawn(mounter.serve(socket, stop.cancelled_owned())))
+    /// A harness whose directory propagates mounts in both directions. `None`, and the test counts as skipped, unless
+    /// this process is root and the kernel supports the volumes.
+    pub async fn with_nodes(kind: Kind) -> Option<Self> {
+        let needed = if kind == Kind::Block { "/sys/module/nbd" } else { "/dev/fuse" };
+        if !nix::unistd::geteuid().is_root() || !Path::new(needed).exists() {
+            tests_kit::skip(format!("this test needs root and {needed}"));
+            return None;
+        }
+        let harness = Self::start(kind).await;
+        assert!(
+            Command::new("mount")
+                .args(["--bind", "--make-shared"])
+                .args([&harness.path; 2])
+                .status()
+                .unwrap()
+                .success()
+        );
+        Some(harness)
     }
 
-    pub fn node(&self, node: &str) -> Service {
-        let (directory, stop) = (self.path.join(node), CancellationToken::new());
-        let socket = Socket::bind(directory.join("node").to_str().unwrap()).unwrap();
-        let service = Node::new(Driver::new(self.kind, None).unwrap(), node, &directory).unwrap();
-        Service(stop.clone(), tokio::spawn(service.serve(socket, stop.cancelled_owned())))
+    pub async fn mounter(&self, node: &str) -> Container {
+        let state = self.path.join(node);
+        Container::start(&self.path, &format!("mounter --config client.csi.toml --state-dir {}", state.display())).await
+    }
+
+    pub async fn node(&self, node: &str) -> Container {
+        let (state, driver) = (self.path.join(node), if self.kind == Kind::Block { "block" } else { "file" });
+        let arguments =
+            format!("node --driver {driver} --node-id {node} --endpoint {node}/node --state-dir {}", state.display());
+        Container::start(&self.path, &arguments).await
+    }
+
+    /// Leaves a volume's record as a controller does that is killed during the creation.
+    pub async fn interrupt(&self, volume: &str) {
+        let catalog = self.catalog().await;
+        let mut records = catalog.omap_values([format!("volume/{volume}")]).await.unwrap();
+        for record in records.values_mut() {
+            *record = String::from_utf8_lossy(record).replace("ready", "creating").into();
+        }
+        catalog.omap_set(records).await.unwrap();
+    }
+
+    pub async fn create_for(&self, name: &str, bytes: i64, capability: VolumeCapability) -> Result<Volume, Fault> {
+        let request = CreateVolumeRequest { volume_capabilities: vec![capability], ..self.request(name, bytes, "") };
+        Ok(self.call::<VolumeResponse>("CreateVolume", request).await?.volume.unwrap())
     }
 
     pub async fn call<R: Message + Default>(&self, method: &str, request: impl Message) -> Result<R, Fault> {
@@ -107,9 +152,7 @@ impl Harness {
             name: name.into(),
             capacity_range: Some(CapacityRange { required_bytes, limit_bytes: 0 }),
             volume_capabilities: vec![capability("", AccessMode::SINGLE_NODE_WRITER)],
-            parameters: [location, ("csi.storage.k8s.io/pvc/name", "ignored")]
-                .map(|(k, v)| (k.into(), v.into()))
-                .into(),
+            parameters: [location, ("csi.storage.k8s.io/pvc/name", "claim")].map(|(k, v)| (k.into(), v.into())).into(),
             volume_content_source: (!source.is_empty()).then_some(VolumeContentSource { snapshot, volume }),
             ..CreateVolumeRequest::default()
         }
@@ -141,7 +184,7 @@ impl Harness {
         let request = ControllerPublishVolumeRequest {
             volume_id: volume.into(),
             node_id: format!("ika/{node}"),
-            volume_capability: Some(capability("", mode)),
+            volume_capability: Some(capability(if self.kind == Kind::Block { "raw" } else { "" }, mode)),
             readonly: false,
         };
         Ok(self.call::<ControllerPublishVolumeResponse>("ControllerPublishVolume", request).await?.publish_context)
@@ -170,7 +213,7 @@ impl Harness {
 }
 
 impl Drop for Harness {
-    /// Detaches the mounts of a failed test.
+    /// Detaches the directory, and the mounts of a failed test.
     fn drop(&mut self) {
         let table = fs::read_to_string("/proc/self/mounts").unwrap();
         for point in table.lines().rev().filter_map(|line| line.split(' ').nth(1)) {

@@ -1,6 +1,4 @@
-//! Mounts and devices. These tests need root.
-
-use std::path::Path;
+//! The calls of a kubelet, and block volumes on a node. These tests need root.
 
 use csi::{
     Client, Fault, Kind,
@@ -14,65 +12,63 @@ use tonic::Code;
 
 use crate::harness::{Harness, MIB, capability, code};
 
-/// Whether this process is root and `path` exists. Otherwise the test counts as skipped.
-fn can_use(path: &str) -> bool {
-    let can = nix::unistd::geteuid().is_root() && Path::new(path).exists();
-    if !can {
-        tests_kit::skip(format!("this test needs root and {path}"));
-    }
-    can
-}
-
-async fn shell(harness: &Harness, script: &str) {
+pub async fn shell(harness: &Harness, script: &str) {
     let mut command = tokio::process::Command::new("bash");
     let output =
         command.args(["-eux", "-o", "pipefail", "-c", script]).current_dir(&harness.path).output().await.unwrap();
     assert!(output.status.success(), "{}{}", output.stdout.escape_ascii(), String::from_utf8_lossy(&output.stderr));
 }
 
-/// A volume on the node `a`. Its targets are relative to the harness's directory.
-struct Claim<'h> {
+/// A volume on a node. Its targets are relative to the harness's directory.
+pub struct Claim<'h> {
     harness: &'h Harness,
     volume: String,
+    node: &'static str,
     capability: VolumeCapability,
     context: Strings,
 }
 
 impl<'h> Claim<'h> {
-    async fn block(harness: &'h Harness, volume: &str, fs_type: &str) -> Self {
-        let context = harness.attach(volume, "a", AccessMode::SINGLE_NODE_WRITER).await.unwrap();
-        Self {
-            harness,
-            volume: volume.into(),
-            capability: capability(fs_type, AccessMode::SINGLE_NODE_WRITER),
-            context,
-        }
+    pub async fn block(harness: &'h Harness, volume: &str, fs_type: &str) -> Self {
+        Self::attached(harness, volume, "a", fs_type, AccessMode::SINGLE_NODE_WRITER).await
     }
 
-    fn file(harness: &'h Harness, volume: &str, mode: i32) -> Self {
-        Self { harness, volume: volume.into(), capability: capability("", mode), context: Strings::new() }
+    pub async fn attached(harness: &'h Harness, volume: &str, node: &'static str, fs_type: &str, mode: i32) -> Self {
+        let context = harness.attach(volume, node, mode).await.unwrap();
+        Self { harness, volume: volume.into(), node, capability: capability(fs_type, mode), context }
     }
 
-    async fn call<R: Message + Default>(&self, method: &str, request: impl Message) -> Result<R, Fault> {
-        Client::new(self.harness.path.join("a/node")).call(&format!("/csi.v1.Node/{method}"), &request).await
+    /// A file volume under `attachRequired: false`.
+    pub fn file(harness: &'h Harness, volume: &str, mode: i32) -> Self {
+        Self { harness, volume: volume.into(), node: "a", capability: capability("", mode), context: Strings::new() }
     }
 
-    fn at(&self, name: &str) -> VolumePathRequest {
+    pub fn staging(&self) -> VolumePathRequest {
+        self.at(&format!("{}/{}", self.node, self.volume))
+    }
+
+    pub async fn call<R: Message + Default>(&self, method: &str, request: impl Message) -> Result<R, Fault> {
+        Client::new(self.harness.path.join(self.node).join("node"))
+            .call(&format!("/csi.v1.Node/{method}"), &request)
+            .await
+    }
+
+    pub fn at(&self, name: &str) -> VolumePathRequest {
         VolumePathRequest { volume_id: self.volume.clone(), path: self.harness.path.join(name).display().to_string() }
     }
 
-    async fn stage(&self) -> Result<(), Fault> {
-        let VolumePathRequest { volume_id, path: staging_target_path } = self.at(&self.volume);
+    pub async fn stage(&self) -> Result<(), Fault> {
+        let VolumePathRequest { volume_id, path: staging_target_path } = self.staging();
         let (publish_context, volume_capability) = (self.context.clone(), Some(self.capability.clone()));
         let request = NodeStageVolumeRequest { volume_id, publish_context, staging_target_path, volume_capability };
         self.call("NodeStageVolume", request).await
     }
 
-    async fn publish(&self, target: &str, readonly: bool) -> Result<(), Fault> {
+    pub async fn publish(&self, target: &str, readonly: bool) -> Result<(), Fault> {
         let request = NodePublishVolumeRequest {
             volume_id: self.volume.clone(),
             publish_context: self.context.clone(),
-            staging_target_path: self.at(&self.volume).path,
+            staging_target_path: self.staging().path,
             target_path: self.at(target).path,
             volume_capability: Some(self.capability.clone()),
             readonly,
@@ -80,109 +76,32 @@ impl<'h> Claim<'h> {
         self.call("NodePublishVolume", request).await
     }
 
-    async fn mount(&self, target: &str) {
+    pub async fn mount(&self, target: &str) {
         for _ in 0..2 {
             self.stage().await.unwrap();
             self.publish(target, false).await.unwrap();
         }
     }
 
-    async fn release(&self, target: &str) {
+    pub async fn release(&self, target: &str) {
         for _ in 0..2 {
             self.call::<()>("NodeUnpublishVolume", self.at(target)).await.unwrap();
-            self.call::<()>("NodeUnstageVolume", self.at(&self.volume)).await.unwrap();
+            self.call::<()>("NodeUnstageVolume", self.staging()).await.unwrap();
         }
     }
 
     /// The size, or `None` if the volume's condition is abnormal.
-    async fn size(&self, target: &str) -> Option<i64> {
+    pub async fn size(&self, target: &str) -> Option<i64> {
         let reply: NodeGetVolumeStatsResponse = self.call("NodeGetVolumeStats", self.at(target)).await.unwrap();
         (!reply.volume_condition.unwrap().abnormal).then(|| reply.usage[0].total)
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn file_mounts_survive_the_node_service_and_return_after_the_mounter() {
-    if !can_use("/dev/fuse") {
-        return;
-    }
-    let harness = Harness::start(Kind::File).await;
-    let (mounter, node) = (harness.mounter("a"), harness.node("a"));
-    let volume = harness.create("v", MIB, "").await.unwrap();
-    let claim = Claim::file(&harness, &volume, AccessMode::MULTI_NODE_MULTI_WRITER);
-    assert_eq!(code(claim.publish("pod", false).await), Code::FailedPrecondition);
-    claim.mount("pod").await;
-    claim.publish("reader", true).await.unwrap();
-    assert_eq!(code(claim.publish("reader", false).await), Code::AlreadyExists);
-    assert_eq!(code(claim.call::<()>("NodeUnstageVolume", claim.at(&volume)).await), Code::FailedPrecondition);
-    assert_eq!(code(harness.delete(&volume).await), Code::FailedPrecondition);
-
-    node.stop().await;
-    let script = "echo kept >pod/f; grep kept reader/f; if touch reader/g; then false; fi
-        grep -F \"$PWD/reader\" /proc/mounts | grep nosuid
-        if head -c 2M /dev/zero >pod/large; then false; fi; rm pod/large";
-    shell(&harness, script).await;
-    let _node = harness.node("a");
-    assert_eq!(claim.size("pod").await, Some(MIB));
-    harness.expand(&volume, 4 * MIB).await;
-    shell(&harness, "timeout 60 sh -c 'until head -c 2M /dev/zero >pod/large; do sleep 0.1; done'").await;
-    claim.call::<()>("NodeUnpublishVolume", claim.at("reader")).await.unwrap();
-
-    mounter.stop().await;
-    let _mounter = harness.mounter("a");
-    claim.stage().await.unwrap();
-    assert_eq!(claim.size("pod").await, None);
-    claim.mount("pod").await;
-    shell(&harness, "grep kept pod/f; test ! -e reader").await;
-    claim.release("pod").await;
-    harness.delete(&volume).await.unwrap();
-    harness.assert_empty().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_restored_file_volume_equals_its_snapshot() {
-    if !can_use("/dev/fuse") {
-        return;
-    }
-    let harness = Harness::start(Kind::File).await;
-    let _services = (harness.mounter("a"), harness.node("a"));
-    let volume = harness.create("v", 64 * MIB, "").await.unwrap();
-    let claim = Claim::file(&harness, &volume, AccessMode::SINGLE_NODE_SINGLE_WRITER);
-    claim.mount("pod").await;
-    assert_eq!(code(claim.publish("second", false).await), Code::FailedPrecondition);
-    let archive =
-        "tar -C pod -c --sort=name --xattrs --numeric-owner --pax-option=delete=atime,delete=ctime,exthdr.name=x .";
-    let fill = "cd pod; mkdir -p d/e empty; head -c 100k /dev/urandom >d/f; ln d/f d/e/hard; ln -s ../f d/e/soft
-        mkfifo pipe; echo x | dd of=sparse bs=1M seek=5; truncate -s 9M sparse; touch d/{1..12} $'\\xff name'
-        python3 -c 'import os; os.setxattr(\"d/f\", \"user.a\", b\"b\")'
-        chown -h 7:8 . d/f d/e/soft; chmod 4750 d/f; chmod 2775 d; cd ..";
-    shell(&harness, &format!("{fill}; {archive} >before")).await;
-    let snapshot = harness.snapshot("s", &volume).await.unwrap();
-    shell(&harness, "rm -r pod/d; echo later >pod/sparse").await;
-    claim.release("pod").await;
-    harness.delete(&volume).await.unwrap();
-
-    let restored = harness.create("restored", 0, &snapshot).await.unwrap();
-    let clone = harness.create("clone", 0, &restored).await.unwrap();
-    harness.delete(&snapshot).await.unwrap();
-    harness.delete(&restored).await.unwrap();
-    let claim = Claim::file(&harness, &clone, AccessMode::SINGLE_NODE_WRITER);
-    claim.mount("pod").await;
-    shell(&harness, &format!("{archive} | cmp before -")).await;
-    assert_eq!(claim.size("pod").await, Some(64 * MIB));
-    claim.release("pod").await;
-    harness.delete(&clone).await.unwrap();
-    harness.assert_empty().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the nbd module, e2fsprogs and xfsprogs"]
 async fn block_volumes_keep_their_data_through_restarts_growth_and_fencing() {
-    if !can_use("/sys/module/nbd") {
-        return;
-    }
-    let harness = Harness::start(Kind::Block).await;
-    let (mut mounter, _node) = (harness.mounter("a"), harness.node("a"));
+    let Some(harness) = Harness::with_nodes(Kind::Block).await else { return };
+    let (mut mounter, _node) = (harness.mounter("a").await, harness.node("a").await);
     shell(&harness, "head -c 64k /dev/urandom >data").await;
     for (fs_type, file) in [("ext4", "pod/f"), ("xfs", "pod/f"), ("raw", "pod")] {
         let write = format!("dd if=data of={file} bs=64k conv=fsync,notrunc");
@@ -191,7 +110,7 @@ async fn block_volumes_keep_their_data_through_restarts_growth_and_fencing() {
         let claim = Claim::block(&harness, &volume, fs_type).await;
         claim.mount("pod").await;
         mounter.stop().await;
-        mounter = harness.mounter("a");
+        mounter = harness.mounter("a").await;
         shell(&harness, &write).await;
 
         let required_bytes = harness.expand(&volume, 512 * MIB).await;
@@ -218,9 +137,8 @@ async fn block_volumes_keep_their_data_through_restarts_growth_and_fencing() {
             format!("if dd if=/dev/zero of={file} bs=64k count=1 oflag=direct conv=fsync,notrunc; then false; fi");
         shell(&harness, &fails).await;
         if fs_type == "ext4" {
-            mounter.0.cancel();
-            drop(mounter.1.await.unwrap());
-            mounter = harness.mounter("a");
+            mounter.kill().await;
+            mounter = harness.mounter("a").await;
             shell(&harness, &fails).await;
         }
         assert_eq!(claim.size("pod").await, None);
@@ -234,4 +152,35 @@ async fn block_volumes_keep_their_data_through_restarts_growth_and_fencing() {
         harness.delete(&volume).await.unwrap();
     }
     harness.assert_empty().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the nbd module, e2fsprogs and xfsprogs"]
+async fn readers_of_an_unclean_snapshot_see_its_journal_and_a_shared_disk_is_fenced() {
+    let Some(harness) = Harness::with_nodes(Kind::Block).await else { return };
+    let _services = (harness.mounter("a").await, harness.node("a").await);
+    for fs_type in ["ext4", "xfs"] {
+        let created = harness.create_for(fs_type, 16 * MIB, capability(fs_type, AccessMode::SINGLE_NODE_WRITER)).await;
+        let claim = Claim::block(&harness, &created.unwrap().volume_id, fs_type).await;
+        claim.mount("pod").await;
+        shell(&harness, "echo synced | dd of=pod/f conv=fsync").await;
+        let copy = harness.create(&format!("{fs_type} copy"), 0, &claim.volume).await.unwrap();
+        claim.release("pod").await;
+        let reader = Claim::attached(&harness, &copy, "a", fs_type, AccessMode::MULTI_NODE_READER_ONLY).await;
+        reader.mount("pod").await;
+        shell(&harness, "grep synced pod/f; test $(blockdev --getro $(findmnt -no SOURCE $PWD/pod)) = 1").await;
+        reader.release("pod").await;
+    }
+    let mode = AccessMode::MULTI_NODE_MULTI_WRITER;
+    let volume = harness.create_for("shared", MIB, capability("raw", mode)).await.unwrap().volume_id;
+    let claim = Claim::attached(&harness, &volume, "a", "raw", mode).await;
+    claim.mount("pod").await;
+    let write = "echo a | dd of=pod bs=4k oflag=direct conv=sync,notrunc";
+    shell(&harness, write).await;
+    let other = block::Image::open(&harness.admin, &volume.parse().unwrap(), &Default::default()).await.unwrap();
+    other.write(1, "b".into()).await.unwrap();
+    shell(&harness, "dd if=pod bs=4k count=1 iflag=direct | grep -a ab").await;
+    harness.detach(&volume, "a").await;
+    shell(&harness, &format!("if {write}; then false; fi")).await;
+    claim.release("pod").await;
 }

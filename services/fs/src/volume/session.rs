@@ -102,6 +102,12 @@ impl Volume {
         }
         let messages = async {
             while let Some(message) = receiver.next().await {
+                let is_new = matches!(message, ServerMessage::Welcome { .. }) && self.lock().session.is_none();
+                if let Some(admission) = self.front_end.admission.as_ref().filter(|_| is_new)
+                    && let Err(refusal) = admission.check(client).await
+                {
+                    return self.fail(Errno::EIO, refusal);
+                }
                 self.receive(generation, message);
             }
         };
