@@ -46,6 +46,11 @@ spec:
                   type: string
                   enum: [Retain, Delete]
                   default: Retain
+                secretNamespace:
+                  description: Keep a copy of the Secret here. The chart's operator.secretNamespaces must list it.
+                  type: string
+                  maxLength: 63
+                  pattern: '^[a-z0-9]([-a-z0-9]*[a-z0-9])?$'
                 bucketName:
                   description: The name of the bucket. By default, the name of this resource.
                   type: string

@@ -56,10 +56,27 @@ spec:
                   enum: [osd, host, rack, zone, region]
                   default: host
                 allowDowntime:
-                  description: Restart OSDs for an update even if placement groups become inactive meanwhile.
+                  description: Stop OSDs for an update or a node drain even if placement groups become inactive meanwhile.
                   type: boolean
                   default: false
-                priorityClassName: { type: string }
+                priorityClassName:
+                  description: By default, system-node-critical for monitors and OSDs, and else system-cluster-critical.
+                  type: string
+                recovery:
+                  description: Rebuild a quorum that is lost for good from one surviving monitor.
+                  type: object
+                  required: [survivor, lost]
+                  properties:
+                    survivor: &monitor { type: string, maxLength: 32, pattern: '^mon\.[a-z0-9]+$' }
+                    lost:
+                      description: All other monitors. They are stopped and replaced.
+                      type: array
+                      minItems: 1
+                      maxItems: 16
+                      items: *monitor
+                    acceptUnconfirmedMap:
+                      description: Use a map that no OSD confirms. OSDs delete the pools that the map lacks.
+                      type: boolean
                 tolerations:
                   description: The tolerations of all daemons.
                   type: array
@@ -134,6 +151,9 @@ spec:
                         required: [name, devices]
                         properties:
                           name: { type: string, minLength: 1, maxLength: 253 }
+                          encrypted:
+                            description: Encrypt new OSDs with dm-crypt. Each needs a whole disk of at least 2 GiB.
+                            type: boolean
                           devices:
                             description: Paths that survive a reboot, such as those in /dev/disk/by-id.
                             type: array

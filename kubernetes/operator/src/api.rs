@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use anyhow::{Context, Result};
 use kube::{
     Client,
-    api::{DeleteParams, ListParams, PostParams, Preconditions},
+    api::{DeleteParams, GetParams, ListParams, PostParams, Preconditions},
     core::Request,
 };
 use reconciler::{Kind, Object};
@@ -17,7 +17,10 @@ const PAGE_OBJECTS: u32 = 500;
 
 /// The API server, as seen from one namespace.
 #[derive(Clone)]
-pub struct Api(Client);
+pub struct Api {
+    client: Client,
+    namespace: String,
+}
 
 /// Whether a request failed because its object was changed or deleted after it was observed.
 pub fn is_outdated(error: &anyhow::Error) -> bool {
@@ -39,11 +42,16 @@ fn name_of(object: &Value) -> &str {
 impl Api {
     /// Connects with the pod's service account, or with the kubeconfig outside a pod.
     pub async fn connect() -> Result<Self> {
-        Client::try_default().await.map(Self).context("configure the Kubernetes client")
+        let client = Client::try_default().await.context("configure the Kubernetes client")?;
+        Ok(Self { namespace: client.default_namespace().to_owned(), client })
+    }
+
+    pub fn in_namespace(&self, namespace: &str) -> Self {
+        Self { client: self.client.clone(), namespace: namespace.to_owned() }
     }
 
     pub fn namespace(&self) -> &str {
-        self.0.default_namespace()
+        &self.namespace
     }
 
     fn collection(&self, kind: Kind) -> Request {
@@ -51,7 +59,7 @@ impl Api {
     }
 
     async fn send(&self, request: http::Request<Vec<u8>>) -> Result<Value> {
-        let reply = tokio::time::timeout(TIMEOUT, self.0.request::<Value>(request)).await;
+        let reply = tokio::time::timeout(TIMEOUT, self.client.request::<Value>(request)).await;
         Ok(reply.context("the API server did not reply")??)
     }
 
@@ -69,6 +77,13 @@ impl Api {
                 None | Some("") => return Ok(objects),
                 Some(token) => parameters.continue_token = Some(token.to_owned()),
             }
+        }
+    }
+
+    pub async fn get(&self, kind: Kind, name: &str) -> Result<Option<Object>> {
+        match self.send(self.collection(kind).get(name, &GetParams::default())?).await {
+            Err(error) if is_outdated(&error) => Ok(None),
+            found => found.map(|found| Some(Object(found))).with_context(|| format!("get {kind:?} {name}")),
         }
     }
 

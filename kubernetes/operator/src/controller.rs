@@ -30,13 +30,13 @@ pub fn log(subject: &str, message: &str) {
 }
 
 /// Reconciles until SIGTERM or SIGINT. A pass may be interrupted anywhere, so nothing needs to finish.
-pub async fn run(image: &str, interval: Duration) -> Result<()> {
+pub async fn run(image: &str, interval: Duration, heartbeat: Option<&String>) -> Result<()> {
     let mut terminate = signal(SignalKind::terminate()).context("install the SIGTERM handler")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("install the SIGINT handler")?;
     let api = Api::connect().await?;
     log("operator", &format!("reconciling namespace {}", api.namespace()));
     tokio::select! {
-        () = supervise(&api, image, interval) => {}
+        () = supervise(&api, image, interval, heartbeat) => {}
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
     }
@@ -52,9 +52,12 @@ async fn cluster_names(api: &Api) -> Result<BTreeSet<String>> {
     Ok(names)
 }
 
-async fn supervise(api: &Api, image: &str, interval: Duration) {
+async fn supervise(api: &Api, image: &str, interval: Duration, heartbeat: Option<&String>) {
     let mut tasks: BTreeMap<String, JoinHandle<()>> = BTreeMap::new();
     loop {
+        if let Some(Err(error)) = heartbeat.map(|file| std::fs::write(file, "")) {
+            log("operator", &format!("cannot write the heartbeat file: {error}"));
+        }
         match cluster_names(api).await {
             Ok(names) => {
                 // A task finishes only by a panic, and is then started again.

@@ -1,11 +1,6 @@
 //! Runs the `ika` program, which is on the PATH of the operator's image.
 
-use std::{
-    fmt,
-    path::Path,
-    process::{Output, Stdio},
-    time::Duration,
-};
+use std::{fmt, io::Write, path::Path, process::Output, time::Duration};
 
 use anyhow::{Context, Result};
 use serde_json::Value;
@@ -15,6 +10,8 @@ use tokio::process::Command;
 const TIMEOUT_SECONDS: &str = "15";
 /// When a command that ignores its timeout is killed.
 const KILL_AFTER: Duration = Duration::from_secs(60);
+/// The smallest buffer of a pipe.
+const INPUT_BYTES_MAX: usize = 4096;
 
 /// A command that ran and failed.
 #[derive(Debug)]
@@ -24,8 +21,6 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// The exit code of the error kind `not_found`.
-    pub const NOT_FOUND: i32 = 3;
     /// The exit codes with which a yes/no command says no: EAGAIN and EBUSY.
     pub const NO: [i32; 2] = [11, 16];
 
@@ -53,19 +48,27 @@ impl fmt::Display for Failure {
 impl std::error::Error for Failure {}
 
 /// Runs `ika ARGUMENTS` without a time limit, and returns its standard output.
-pub async fn run(config: &Path, arguments: &[&str]) -> Result<Vec<u8>> {
+pub async fn run(config: &Path, arguments: &[&str], input: &str) -> Result<Vec<u8>> {
+    anyhow::ensure!(input.len() < INPUT_BYTES_MAX, "the input is too long: expected under {INPUT_BYTES_MAX} bytes");
+    let (reader, mut writer) = std::io::pipe().context("create a pipe")?;
+    writeln!(writer, "{input}").context("write to a pipe")?;
+    drop(writer);
     let mut command = Command::new("ika");
-    command.args(arguments).env("IKA_CONFIG", config).stdin(Stdio::null()).kill_on_drop(true);
+    command.args(arguments).env("IKA_CONFIG", config).stdin(reader).kill_on_drop(true);
     let output = command.output().await.context("start the program ika")?;
     if output.status.success() { Ok(output.stdout) } else { Err(Failure::of(&output).into()) }
 }
 
 /// Sends a command to the cluster, and returns its JSON output. Empty output is `null`.
 pub async fn command(config: &Path, words: &[impl AsRef<str>]) -> Result<Value> {
+    command_with_input(config, words, "").await
+}
+
+pub async fn command_with_input(config: &Path, words: &[impl AsRef<str>], input: &str) -> Result<Value> {
     let words: Vec<&str> = words.iter().map(AsRef::as_ref).collect();
     let arguments = [&["--format", "json", "--timeout", TIMEOUT_SECONDS], &words[..]].concat();
     let reply = async {
-        let output = tokio::time::timeout(KILL_AFTER, run(config, &arguments)).await.context("no reply")??;
+        let output = tokio::time::timeout(KILL_AFTER, run(config, &arguments, input)).await.context("no reply")??;
         if output.trim_ascii().is_empty() {
             return Ok(Value::Null);
         }

@@ -9,11 +9,7 @@ mod ika;
 mod pass;
 mod prepare;
 
-use std::{
-    path::{Path, PathBuf},
-    process::ExitCode,
-    time::Duration,
-};
+use std::{path::PathBuf, process::ExitCode, time::Duration};
 
 use anyhow::{Context, Result};
 use clap::{Arg, ArgMatches, Command, value_parser};
@@ -34,6 +30,7 @@ fn command() -> Command {
             Command::new("run")
                 .about("Reconcile the resources of the current namespace until SIGTERM or SIGINT")
                 .arg(option("image", "IMAGE", "The image of a cluster that names none"))
+                .arg(option("heartbeat", "FILE", "Create this file after each interval, for a probe").required(false))
                 .arg(interval.required(false).default_value("5").value_parser(value_parser!(u64).range(1..=300))),
         )
         .subcommand(
@@ -47,7 +44,8 @@ fn command() -> Command {
                 .about("Format an empty device for a new OSD; reads $IKA_CONFIG")
                 .args(daemon)
                 .arg(option("uuid", "UUID", "The OSD's UUID"))
-                .arg(option("device", "PATH", "The OSD's device")),
+                .arg(option("device", "PATH", "The OSD's device"))
+                .arg(option("encrypt-for", "HOST", "Encrypt the disk with a key of this host").required(false)),
         )
 }
 
@@ -55,12 +53,12 @@ async fn execute(name: &str, arguments: &ArgMatches) -> Result<()> {
     let text = |name: &str| arguments.get_one::<String>(name).expect("the option is required").as_str();
     if name == "run" {
         let interval = Duration::from_secs(*arguments.get_one("interval").expect("the option has a default"));
-        return controller::run(text("image"), interval).await;
+        return controller::run(text("image"), interval, arguments.get_one("heartbeat")).await;
     }
     let config = PathBuf::from(std::env::var_os("IKA_CONFIG").context("IKA_CONFIG is not set")?);
     match name {
         "prepare-mon" => prepare::monitor(&config, text("id"), text("data"), text("address")).await,
-        _ => prepare::osd(&config, text("id"), text("data"), text("uuid"), Path::new(text("device"))).await,
+        _ => prepare::osd(),
     }
 }
 

@@ -5,7 +5,8 @@ use std::{collections::BTreeMap, fs, path::Path};
 use anyhow::{Context, Result, anyhow};
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use reconciler::{
-    Action, CLUSTER_LABEL, CONFIG_FILE, Kind, Object, Observed, Outcome, Plan, SETTLE_SECONDS, Step, Storage,
+    Action, CLUSTER_LABEL, CONFIG_FILE, Kind, LOST_SECONDS, Object, Observed, Outcome, Plan, SETTLE_SECONDS, Step,
+    Storage,
 };
 use ring::rand::{SecureRandom, SystemRandom};
 use serde_json::json;
@@ -52,6 +53,7 @@ async fn list_labelled(api: &Api, kind: Kind, cluster: &str) -> Result<BTreeMap<
 async fn observe(api: &Api, cluster: &str, image: &str, config: &Path) -> Result<Observed> {
     // Taken first: a pod counts as settled only if it was so before the storage cluster was queried.
     let settled_before = timestamp(Timestamp::now() - SignedDuration::from_secs(SETTLE_SECONDS));
+    let lost_before = timestamp(Timestamp::now() - SignedDuration::from_secs(LOST_SECONDS));
     // The query may take long. The objects are listed after it, so that the actions follow the current specs.
     let secrets = list_labelled(api, Kind::Secret, cluster).await?;
     let storage =
@@ -74,17 +76,13 @@ async fn observe(api: &Api, cluster: &str, image: &str, config: &Path) -> Result
     let mut random = vec![[0; 16]; RANDOM_VALUES];
     SystemRandom::new().fill(random.as_flattened_mut()).map_err(|_| anyhow!("the kernel gave no random bytes"))?;
     let (cluster, namespace, default_image) = (cluster.to_owned(), api.namespace().to_owned(), image.to_owned());
-    Ok(Observed { cluster, namespace, default_image, settled_before, random, objects, storage })
+    Ok(Observed { cluster, namespace, default_image, settled_before, lost_before, random, objects, storage })
 }
 
 async fn query(config: &Path) -> Result<Storage> {
     let mut outputs = json!({});
     for (field, command) in Storage::COMMANDS {
-        match ika::command(config, &command.split(' ').collect::<Vec<_>>()).await {
-            Ok(output) => outputs[field] = output,
-            Err(error) if Failure::code_of(&error) == Some(Failure::NOT_FOUND) => {}
-            Err(error) => return Err(error),
-        }
+        outputs[field] = ika::command(config, &command.split(' ').collect::<Vec<_>>()).await?;
     }
     serde_json::from_value(outputs).context("unexpected output of ika")
 }
@@ -94,7 +92,8 @@ async fn execute(api: &Api, config: &Path, plan: &Plan) -> Progress {
     let (mut outcomes, mut progress) = (Vec::new(), Progress::Idle);
     for (index, step) in plan.steps.iter().enumerate() {
         let outcome = perform_step(api, config, step).await;
-        let has_effect = step.actions.iter().any(|action| !matches!(action, Action::Require(_)));
+        let has_effect =
+            step.actions.iter().any(|action| !matches!(action, Action::Require(_) | Action::CopySecret(_)));
         if has_effect && matches!(outcome, Outcome::Done | Outcome::Outdated) {
             progress = Progress::Changed;
         }
@@ -151,6 +150,17 @@ async fn perform(api: &Api, config: &Path, action: &Action) -> Result<()> {
                 secret["stringData"][field] = text.into();
             }
             api.create(Kind::Secret, &secret).await
+        }
+        Action::RunWithInput(words, input) => ika::command_with_input(config, words, input).await.map(drop),
+        Action::CopySecret(copy) => {
+            let api = api.in_namespace(&copy.namespace);
+            let found = api.get(Kind::Secret, &copy.name).await;
+            let found =
+                found.context("read the copy of the Secret, whose namespace must be in operator.secretNamespaces")?;
+            match copy.plan(found).map_err(anyhow::Error::msg)? {
+                Some(action) => Box::pin(perform(&api, config, &action)).await,
+                None => Ok(()),
+            }
         }
         Action::CreateBucket(request) => bucket::create(request).await,
         Action::DeleteBucket(request) => bucket::delete(request).await,

@@ -24,6 +24,8 @@ pub enum Action {
     },
     /// Run `ika` with these arguments.
     Run(Vec<String>),
+    /// Run `ika` with these arguments and this line on its standard input.
+    RunWithInput(Vec<String>, String),
     /// Run a yes/no command of `ika`. The step continues only after a yes.
     Require(Vec<String>),
     /// Run `ika`, and create a Secret with fields of its output.
@@ -35,10 +37,49 @@ pub enum Action {
         /// The Secret.
         secret: Value,
     },
+    /// Bring a Secret of another namespace up to date.
+    CopySecret(SecretCopy),
     /// Create a bucket.
     CreateBucket(BucketRequest),
     /// Delete a bucket if it exists. This fails if the bucket is not empty.
     DeleteBucket(BucketRequest),
+}
+
+/// The annotation that names the original of a copied Secret.
+const SOURCE: &str = "ika.io/source";
+
+/// A Secret in another namespace, which the operator does not observe.
+#[derive(Debug, Clone, PartialEq)]
+pub struct SecretCopy {
+    /// The namespace of the copy.
+    pub namespace: String,
+    /// The name of both Secrets.
+    pub name: String,
+    /// The namespace of the original.
+    pub(crate) source: String,
+    /// `None` deletes the copy.
+    pub(crate) data: Option<Value>,
+}
+
+impl SecretCopy {
+    /// The action in the copy's namespace, given the Secret that has its name. Another Secret is never changed.
+    pub fn plan(&self, found: Option<Object>) -> Result<Option<Action>, String> {
+        let is_own = |found: &Object| found.annotation(SOURCE) == self.source;
+        let secret = |metadata: &Value| Kind::Secret.typed(json!({ "metadata": metadata, "data": self.data }));
+        Ok(match (found, &self.data) {
+            (found, None) => found.filter(is_own).map(|found| Action::delete(Kind::Secret, &found)),
+            (None, _) => {
+                let metadata = json!({ "name": self.name, "annotations": { SOURCE: self.source } });
+                Some(Action::Create(Kind::Secret, secret(&metadata)))
+            }
+            (Some(found), _) if !is_own(&found) => {
+                return Err(format!("namespace {} already has another Secret {}", self.namespace, self.name));
+            }
+            (Some(Object(found)), Some(data)) => {
+                (found["data"] != *data).then(|| Action::Replace(Kind::Secret, secret(&found["metadata"])))
+            }
+        })
+    }
 }
 
 /// A request to an S3 gateway.
@@ -62,6 +103,11 @@ impl Action {
     pub(crate) fn require(command: &str, arguments: impl IntoIterator<Item = impl ToString>) -> Self {
         let arguments = arguments.into_iter().map(|argument| argument.to_string());
         Self::Require(command.split(' ').map(str::to_owned).chain(arguments).collect())
+    }
+
+    /// The checks that must pass before these daemons stop.
+    pub(crate) fn may_stop(monitor: Option<&str>, osds: &[u32]) -> Vec<Self> {
+        lifecycle::stop::plan_checks(monitor, osds).into_iter().map(Self::Require).collect()
     }
 
     pub(crate) fn delete(kind: Kind, object: &Object) -> Self {

@@ -1,8 +1,8 @@
 //! An `IkaBucket`: an S3 user, a Secret with its key, and the bucket.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
-use crate::{Action, BucketRequest, Kind, Plan, context::Context, object_stores};
+use crate::{Action, BucketRequest, Kind, Plan, SecretCopy, context::Context, object_stores};
 
 const ACCESS_KEY: &str = "AWS_ACCESS_KEY_ID";
 const SECRET_KEY: &str = "AWS_SECRET_ACCESS_KEY";
@@ -46,13 +46,22 @@ fn request(context: &Context<'_>, plan: &mut Plan) -> Option<BucketRequest> {
 
 pub(crate) fn plan(context: &Context<'_>, plan: &mut Plan) {
     plan.status["secretName"] = secret_name(plan).into();
+    let secret = context.observed.get(Kind::Secret, &secret_name(plan));
+    let copy = secret.and_then(|secret| copy(context, plan, Some(secret.0["data"].clone())));
     // Ready is set only after the gateway has confirmed the bucket.
-    if plan.resource.is_ready() && context.observed.get(Kind::Secret, &secret_name(plan)).is_some() {
-        return;
+    if plan.resource.is_ready() && secret.is_some() {
+        plan.add(copy);
+    } else if let Some(request) = request(context, plan) {
+        plan.add([Action::CreateBucket(request)].into_iter().chain(copy));
     }
-    if let Some(request) = request(context, plan) {
-        plan.add([Action::CreateBucket(request)]);
-    }
+}
+
+/// Changes the Secret in the application's namespace, if there is one.
+fn copy(context: &Context<'_>, plan: &Plan, data: Option<Value>) -> Option<Action> {
+    let (namespace, source) =
+        (plan.resource.text("/spec/secretNamespace").to_owned(), context.observed.namespace.clone());
+    (!namespace.is_empty() && namespace != source)
+        .then(|| Action::CopySecret(SecretCopy { namespace, name: secret_name(plan), source, data }))
 }
 
 /// Deletes the bucket, then the Secret and the user. Without the Secret, the next pass provides the user again, so the
@@ -61,5 +70,6 @@ pub(crate) fn deletion(context: &Context<'_>, plan: &mut Plan) -> Option<Vec<Act
     let request = request(context, plan)?;
     let secret = context.observed.get(Kind::Secret, &secret_name(plan))?;
     let remove_user = Action::run(&["s3", "user", "rm", &user(plan)]);
-    Some(vec![Action::DeleteBucket(request), Action::delete(Kind::Secret, secret), remove_user])
+    let first = [Action::DeleteBucket(request)].into_iter().chain(copy(context, plan, None));
+    Some(first.chain([Action::delete(Kind::Secret, secret), remove_user]).collect())
 }

@@ -3,17 +3,14 @@
 use crate::{
     Action, Kind, Observed, Plan, Storage,
     context::{Context, Stage},
-    csi, disruption, monitors,
+    csi, dashboard, disruption, drains, monitors,
     observed::Osd,
-    osds,
-    pods::{self, DATA_PATH, Stateless},
+    osds, pods, quorum_recovery,
     reconcile::parse_spec,
     record::Record,
     secret_name,
     spec::ClusterSpec,
 };
-
-const DASHBOARD_PORT: u16 = 8080;
 
 /// Reads the cluster's record. If there is none yet, plans its creation.
 pub(crate) fn open<'a>(observed: &'a Observed, plan: &mut Plan) -> Option<Context<'a>> {
@@ -47,12 +44,17 @@ fn plan_creation(observed: &Observed, spec: &ClusterSpec, plan: &mut Plan) {
 
 /// Plans the cluster's daemons. Returns the stage of the services that run on the cluster.
 pub(crate) fn plan(context: &Context<'_>, plan: &mut Plan) -> Stage {
+    if quorum_recovery::plan(context, plan) {
+        drains::plan_monitor_budget(context, plan, false);
+        plan.add(drains::close_osd_budget(context, plan));
+        return Stage::Held;
+    }
     let has_monitors = monitors::plan(context, plan);
-    disruption::plan_monitor_budget(context, plan, has_monitors);
+    drains::plan_monitor_budget(context, plan, has_monitors);
     let storage = match &context.observed.storage {
         Ok(storage) => storage,
         Err(cause) => {
-            disruption::plan_osd_budget(context, plan, false);
+            plan.add(drains::close_osd_budget(context, plan));
             plan.status["health"] = "Unknown".into();
             plan.wait("NoQuorum", format!("the monitors do not reply: {cause}"));
             return Stage::Held;
@@ -69,15 +71,8 @@ pub(crate) fn plan(context: &Context<'_>, plan: &mut Plan) -> Stage {
     }
     plan_config(context, plan);
     csi::plan(context, storage, plan);
-    let managers = Stateless {
-        name: &format!("{}-mgr", context.name()),
-        role: "mgr",
-        spec: &context.spec.managers,
-        arguments: &["--data", DATA_PATH, "--dashboard-port", &DASHBOARD_PORT.to_string()],
-        http: Some((DASHBOARD_PORT, "/metrics")),
-    };
     let stage = Stage::Open.next(has_monitors);
-    let stage = stage.next(pods::plan_stateless(context, plan, &managers, stage) && storage.status.mgrmap.available);
+    let stage = stage.next(dashboard::plan(context, storage, plan, stage));
     let daemons = osds::plan(context, storage, plan, stage);
     let has_osds = disruption::plan(context, storage, plan, &daemons, stage);
     let is_updated = |(osd, _): &(&Osd, _)| {
@@ -102,14 +97,21 @@ fn plan_record(context: &Context<'_>, storage: &Storage, plan: &mut Plan) {
     record.is_bootstrapped = true;
     osds::update_record(context, storage, &mut record);
     if record != context.record {
-        plan.add([record.save(context.observed)]);
+        let is_new = record.is_hardened && !context.record.is_bootstrapped;
+        let require = is_new.then(|| Action::run(&["auth", "require-daemon-keys"]));
+        plan.add(require.into_iter().chain([record.save(context.observed)]));
         plan.wait("WaitingForOsds", "adding OSDs");
     }
 }
 
 /// Sets the options of the spec, and removes those that an earlier spec set.
 fn plan_config(context: &Context<'_>, plan: &mut Plan) {
-    let (wanted, applied) = (&context.spec.config, &context.record.config);
+    let mut wanted = context.spec.config.clone();
+    // S3 keys are stored as objects, so they would otherwise cross the network in clear.
+    for name in ["ms_cluster_mode", "ms_service_mode"].into_iter().filter(|_| context.record.is_hardened) {
+        wanted.entry("global".to_owned()).or_default().entry(name.to_owned()).or_insert_with(|| "secure".to_owned());
+    }
+    let (wanted, applied) = (&wanted, &context.record.config);
     if wanted == applied {
         return;
     }

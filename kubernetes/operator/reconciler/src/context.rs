@@ -5,7 +5,7 @@ use serde_json::Value;
 use crate::{
     Action, CLUSTER_LABEL, Kind, Object, Observed, Plan,
     object::{DIGEST, digest},
-    record::Record,
+    record::{OsdRecord, Record},
     spec::ClusterSpec,
 };
 
@@ -46,6 +46,30 @@ impl Context<'_> {
 
     pub fn is_retired(&self, name: &str) -> bool {
         self.spec.retire.iter().any(|retired| retired == name)
+    }
+
+    /// Saves a changed record. Only the first change of a pass succeeds; the next pass plans the others again.
+    pub fn save(&self, change: impl FnOnce(&mut Record)) -> Option<Action> {
+        let mut record = self.record.clone();
+        change(&mut record);
+        (record != self.record).then(|| record.save(self.observed))
+    }
+
+    /// Saves a change to the records of the OSDs with these IDs.
+    pub fn save_osds(&self, ids: &[u32], change: fn(&mut OsdRecord)) -> Option<Action> {
+        self.save(|record| {
+            record.osds.iter_mut().filter(|entry| entry.id.is_some_and(|id| ids.contains(&id))).for_each(change)
+        })
+    }
+
+    /// The address on which an HTTP server listens. It includes the pod's loopback, for `kubectl port-forward`, but
+    /// never all interfaces of a node.
+    pub fn http_address(&self) -> &'static str {
+        match self.record.monitors.iter().any(|monitor| monitor.address.is_ipv6()) {
+            _ if self.spec.host_network => "$(POD_IP)",
+            true => "::",
+            false => "0.0.0.0",
+        }
     }
 
     /// Completes an object with its type, its name and the cluster's label.

@@ -24,8 +24,15 @@ pub(crate) fn plan(context: &Context<'_>, storage: &Storage, plan: &mut Plan, st
         });
     if exists(storage, &name) {
         let name = &format!("{name}-mds");
-        let servers = Stateless { name, role: "mds", spec: &metadata_servers, arguments: &[], http: None };
-        pods::plan_stateless(context, plan, &servers, stage);
+        let servers = Stateless {
+            name,
+            role: "mds",
+            spec: &metadata_servers,
+            arguments: &["--listen", "$(POD_IP)"],
+            variables: &[],
+            http: None,
+        };
+        pods::plan_stateless(context, storage, plan, &servers, stage);
     } else if are_ready == [true; 2] {
         let create = Action::run(&["fs", "new", &name, &metadata, &data]);
         plan.announce("Created", format!("created file system {name}"), vec![create]);

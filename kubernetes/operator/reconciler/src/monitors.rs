@@ -5,6 +5,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use lifecycle::stop::has_spare_monitor;
 use serde_json::{Value, json};
 
 use crate::{
@@ -14,9 +15,6 @@ use crate::{
     record::{Monitor, Record},
     spec::ClusterSpec,
 };
-
-/// The smallest number of monitors that keeps a quorum while one restarts.
-pub(crate) const REDUNDANT_COUNT: usize = 3;
 
 fn addresses(node: &Object) -> impl Iterator<Item = IpAddr> {
     let internal = node.list("/status/addresses").iter().filter(|address| address["type"] == "InternalIP");
@@ -66,6 +64,14 @@ fn leaving<'a>(context: &'a Context<'_>, storage: &Storage) -> Option<(&'a Monit
         let has_address = node.is_some_and(|node| addresses(node).any(|address| address == monitor.address.ip()));
         !has_address && !storage.is_in_quorum(&monitor.name)
     };
+    let is_dead = |monitor: &&Monitor| {
+        let ready = context.observed.get(Kind::Node, &monitor.node).and_then(|node| node.condition("Ready"));
+        let since =
+            ready.filter(|ready| ready["status"] != "True").and_then(|ready| ready["lastTransitionTime"].as_str());
+        since.is_some_and(|since| since <= context.observed.lost_before.as_str())
+            && !storage.is_in_quorum(&monitor.name)
+            && add(context.observed, &context.spec, &mut context.record.clone()).is_ok()
+    };
     let retired = monitors.iter().find(|monitor| context.is_retired(&format!("mon.{}", monitor.name)));
     let surplus = monitors.split_last().filter(|(_, others)| {
         others.len() >= context.spec.monitors.daemon.count
@@ -73,6 +79,7 @@ fn leaving<'a>(context: &'a Context<'_>, storage: &Storage) -> Option<(&'a Monit
     });
     let lost = monitors.iter().find(is_lost).map(|monitor| (monitor, "its node is gone or has another address"));
     lost.or(retired.map(|monitor| (monitor, "it is retired")))
+        .or(monitors.iter().find(is_dead).map(|monitor| (monitor, "its node has been unready for ten minutes")))
         .or(surplus.map(|(monitor, _)| (monitor, "the count was lowered")))
 }
 
@@ -108,12 +115,17 @@ fn plan_members<'a>(context: &'a Context<'_>, storage: &Storage, plan: &mut Plan
     None
 }
 
-fn pod(context: &Context<'_>, monitor: &Monitor) -> Value {
+pub(crate) fn directory(context: &Context<'_>, Monitor { name, rebuilds, .. }: &Monitor) -> Value {
+    let suffix = if *rebuilds == 0 { String::new() } else { format!(".{rebuilds}") };
+    pods::host_directory(context, &format!("mon.{name}{suffix}"))
+}
+
+pub(crate) fn pod(context: &Context<'_>, monitor: &Monitor) -> Value {
     let arguments = ["--id", &monitor.name, "--data", DATA_PATH];
     let mut pod = pods::pod(context, "mon", context.image(), &arguments, &context.spec.monitors.daemon.resources);
-    let (address, volume) =
-        (monitor.address.to_string(), pods::host_directory(context, &format!("mon.{}", monitor.name)));
-    pods::make_stateful(&mut pod, volume, &[&["prepare-mon", "--address", &address], &arguments[..]].concat());
+    pods::make_stateful(&mut pod, directory(context, monitor));
+    let prepare = ["prepare-mon", "--address", &monitor.address.to_string()];
+    pods::run_first(&mut pod, &["ika-operator"], &[&prepare[..], &arguments].concat());
     pod["hostNetwork"] = true.into();
     let (container, port) = (&mut pod["containers"][0], monitor.address.port());
     container["ports"] = json!([{ "name": "mon", "containerPort": port }]);
@@ -140,8 +152,8 @@ pub(crate) fn plan(context: &Context<'_>, plan: &mut Plan) -> bool {
     let next = running.first().filter(|_| may_stop_one);
     // Restarting a monitor that does not serve costs nothing, and lets a corrected spec repair a failed update.
     for (name, pod) in stopped.iter().chain(next) {
-        let is_checked = may_stop_one && context.record.monitors.len() >= REDUNDANT_COUNT;
-        let check = is_checked.then(|| Action::require("mon ok-to-stop", [name]));
+        let is_checked = may_stop_one && has_spare_monitor(context.record.monitors.len());
+        let check = Action::may_stop(is_checked.then_some(*name), &[]);
         let actions = check.into_iter().chain([Action::delete(Kind::Pod, pod)]).collect();
         plan.announce("Restarted", format!("restarted mon.{name} to update it"), actions);
     }

@@ -51,9 +51,11 @@ pub(crate) fn plan(context: &Context<'_>, storage: &Storage, plan: &mut Plan, st
     let (name, url) = (&workload(&plan.resource), url(observed, &plan.resource));
     // A gateway creates missing pools with the default layout.
     if are_ready == [true; 3] || observed.get(Kind::Deployment, name).is_some() {
-        let arguments = &["--port", &PORT.to_string(), "--endpoint", &url];
-        let gateways = Stateless { name, role: "s3", spec: &gateways, arguments, http: Some((PORT, "/-/health")) };
-        pods::plan_stateless(context, plan, &gateways, stage);
+        let arguments = &["--listen", context.http_address(), "--port", &PORT.to_string(), "--endpoint", &url];
+        let gateways =
+            Stateless { name, role: "s3", spec: &gateways, arguments, variables: &[], http: Some((PORT, "/-/health")) };
+        pods::plan_stateless(context, storage, plan, &gateways, stage);
+        plan.add(context.ensure(plan, Kind::Service, name, pods::service(context, "s3", name, ("http", PORT))));
         plan.status["endpoint"] = url.into();
     }
 }

@@ -8,6 +8,8 @@ use crate::{Kind, Object};
 
 /// How long a restarted daemon must have been ready before the next one stops. By then the map shows the new process.
 pub const SETTLE_SECONDS: i64 = 10;
+/// How long a node must have been unready before its monitor is replaced. OSDs are marked out after the same time.
+pub const LOST_SECONDS: i64 = 600;
 
 /// Everything that one pass knows about one cluster.
 #[derive(Debug, Clone)]
@@ -20,7 +22,9 @@ pub struct Observed {
     pub default_image: String,
     /// [`SETTLE_SECONDS`] ago, in the format of Kubernetes timestamps, which sort as text.
     pub settled_before: String,
-    /// Fresh random bytes. Their number limits the OSDs that one pass adds.
+    /// [`LOST_SECONDS`] ago.
+    pub lost_before: String,
+    /// Fresh random bytes. The first value is for secrets, and the number of the others limits the OSDs that one pass adds.
     pub random: Vec<[u8; 16]>,
     /// The cluster's custom resources and labelled objects, and all nodes, by name.
     pub objects: BTreeMap<Kind, BTreeMap<String, Object>>,
@@ -48,22 +52,26 @@ pub struct Storage {
     pub(crate) metadata: Vec<OsdMetadata>,
     pub(crate) rules: Vec<Rule>,
     pub(crate) file_systems: Vec<Named>,
-    /// Absent if the entity does not exist.
-    #[serde(default)]
-    pub(crate) csi: Vec<Entity>,
+    pub(crate) auth: Entities,
+    pub(crate) dashboard_users: Vec<Named>,
 }
 
 impl Storage {
-    /// Each field with its `ika` command. A command that reports `not_found` leaves its field out.
-    pub const COMMANDS: [(&str, &str); 7] = [
+    /// Each field with its `ika` command.
+    pub const COMMANDS: [(&str, &str); 8] = [
         ("status", "status"),
         ("map", "osd dump"),
         ("tree", "osd tree"),
         ("metadata", "osd metadata"),
         ("rules", "osd crush rule dump"),
         ("file_systems", "fs ls"),
-        ("csi", "auth get client.csi"),
+        ("auth", "auth ls"),
+        ("dashboard_users", "dashboard user ls"),
     ];
+
+    pub(crate) fn entity(&self, name: &str) -> Option<&Entity> {
+        self.auth.auth_dump.iter().find(|known| known.entity == name)
+    }
 
     pub(crate) fn is_in_quorum(&self, monitor: &str) -> bool {
         self.status.quorum_names.iter().any(|name| name == monitor)
@@ -130,6 +138,7 @@ pub(crate) struct MonitorMap {
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct ManagerMap {
     pub available: bool,
+    pub active_name: Option<String>,
 }
 
 #[derive(Debug, Clone, Deserialize)]
@@ -164,9 +173,20 @@ pub(crate) struct Osd {
     #[serde(rename = "in")]
     pub inside: u8,
     pub up_from: u64,
+    #[serde(default)]
+    pub state: Vec<String>,
 }
 
 impl Osd {
+    pub fn has_run(&self) -> bool {
+        self.up_from != 0
+    }
+
+    /// Whether the OSD serves no data and is expected to serve none.
+    pub fn is_unused(&self) -> bool {
+        !(self.is_up() || (self.is_in() && self.has_run()))
+    }
+
     pub fn is_up(&self) -> bool {
         self.up != 0
     }
@@ -201,6 +221,7 @@ pub(crate) struct TreeNode {
     pub kind: String,
     #[serde(default)]
     pub children: Vec<i64>,
+    pub device_class: Option<String>,
 }
 
 #[derive(Debug, Clone, Deserialize)]
@@ -213,9 +234,26 @@ pub(crate) struct OsdMetadata {
 pub(crate) struct Rule {
     pub rule_id: u32,
     pub rule_name: String,
+    #[serde(default)]
+    pub steps: Vec<RuleStep>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct RuleStep {
+    /// `ROOT` or `ROOT~CLASS`.
+    pub item_name: Option<String>,
+    #[serde(rename = "type")]
+    pub kind: Option<String>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct Entities {
+    pub auth_dump: Vec<Entity>,
 }
 
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct Entity {
+    pub entity: String,
     pub key: String,
+    pub caps: BTreeMap<String, String>,
 }

@@ -2,14 +2,17 @@
 //!
 //! A monitor or an OSD is a StatefulSet of one pod with the update strategy `OnDelete`: Kubernetes never runs two
 //! copies, and only the operator decides when a change restarts the pod. Other daemons are Deployments.
+//!
+//! A pod may run an earlier image than the operator. A new setting is therefore a variable, which that image ignores.
 
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
 use crate::{
-    Action, CLUSTER_LABEL, CONFIG_FILE, Kind, Object, Plan,
+    Action, CLUSTER_LABEL, CONFIG_FILE, Kind, Object, Plan, Storage,
     context::{Context, Stage},
+    keys,
     object::digest,
     secret_name,
     spec::DaemonSpec,
@@ -25,6 +28,12 @@ const PLACEMENT: &str = "ika.io/placement";
 /// Where a pod finds its volume `data`.
 pub(crate) const DATA_PATH: &str = "/var/lib/ika";
 const CONFIG_PATH: &str = "/etc/ika";
+/// The position of the volume `config`, and of its mount.
+pub(crate) const CONFIG_VOLUME: usize = 1;
+/// What a daemon requests unless its spec has resources. An OSD requests its cache on top.
+const MEMORY_REQUEST_MIB: u64 = 256;
+/// How long a daemon without local state waits for a node that is unreachable. Kubernetes would wait five minutes.
+const UNREACHABLE_SECONDS: u32 = 30;
 const UNPRIVILEGED_USER: u32 = 65532;
 const HOST_KEY: &str = "kubernetes.io/hostname";
 pub(crate) const ZONE_KEY: &str = "topology.kubernetes.io/zone";
@@ -32,12 +41,16 @@ pub(crate) const ZONE_KEY: &str = "topology.kubernetes.io/zone";
 /// The spec of an unprivileged pod that runs `ika ROLE run ARGUMENTS` with an empty volume `data`.
 pub(crate) fn pod(context: &Context<'_>, role: &str, image: &str, arguments: &[&str], resources: &Value) -> Value {
     let field = |name: &str, path: &str| json!({ "name": name, "valueFrom": { "fieldRef": { "fieldPath": path } } });
+    let memory = MEMORY_REQUEST_MIB + if role == "osd" { context.spec.osds.memory_mib() } else { 0 };
+    let requests = json!({ "requests": { "cpu": "100m", "memory": format!("{memory}Mi") } });
+    let resources = if resources.is_null() { &requests } else { resources };
+    let priority = if ["mon", "osd"].contains(&role) { "system-node-critical" } else { "system-cluster-critical" };
     json!({
         "automountServiceAccountToken": false,
         "enableServiceLinks": false,
         "hostNetwork": context.spec.host_network,
         "imagePullSecrets": context.spec.image_pull_secrets,
-        "priorityClassName": context.spec.priority_class_name,
+        "priorityClassName": context.spec.priority_class_name.as_deref().unwrap_or(priority),
         "tolerations": context.spec.tolerations,
         "terminationGracePeriodSeconds": 60,
         "securityContext": {
@@ -84,18 +97,60 @@ pub(crate) fn push(list: &mut Value, item: Value) {
     }
 }
 
-/// Makes the volume `data` durable, and runs `ika-operator ARGUMENTS` on it before the daemon.
-pub(crate) fn make_stateful(pod: &mut Value, mut volume: Value, arguments: &[&str]) {
+/// Adds a volume, and mounts it in the pod's first container.
+pub(crate) fn mount(pod: &mut Value, name: &str, mut volume: Value, path: &str) {
+    volume["name"] = name.into();
+    push(&mut pod["volumes"], volume);
+    push(&mut pod["containers"][0]["volumeMounts"], json!({ "name": name, "mountPath": path }));
+}
+
+pub(crate) fn set_variable(container: &mut Value, name: &str, value: &str) {
+    push(&mut container["env"], json!({ "name": name, "value": value }));
+}
+
+/// Replaces the volume `data` with a durable one.
+pub(crate) fn make_stateful(pod: &mut Value, mut volume: Value) {
+    if volume["hostPath"].is_object() {
+        // SELinux denies ordinary containers the directories of the host.
+        pod["securityContext"]["seLinuxOptions"] = json!({ "type": "spc_t" });
+    }
     volume["name"] = "data".into();
     pod["volumes"][0] = volume;
     // Host directories and devices belong to root.
     pod["securityContext"]["runAsUser"] = 0.into();
     pod["securityContext"]["runAsGroup"] = 0.into();
+}
+
+/// Runs a command before the daemon, in a copy of its container.
+pub(crate) fn run_first(pod: &mut Value, command: &[&str], arguments: &[&str]) {
     let mut prepare = pod["containers"][0].clone();
     prepare["name"] = "prepare".into();
-    prepare["command"] = json!(["ika-operator"]);
+    prepare["command"] = json!(command);
     prepare["args"] = json!(arguments);
     pod["initContainers"] = json!([prepare]);
+}
+
+/// Restarts a daemon whose admin socket has not replied for five minutes. The reply does not depend on the cluster.
+pub(crate) fn add_liveness_probe(pod: &mut Value, daemon: &str) {
+    pod["containers"][0]["livenessProbe"] = json!({
+        "exec": { "command": ["/bin/sh", "-c", format!("exec ika daemon {daemon} version")] },
+        "periodSeconds": 60,
+        "timeoutSeconds": 30,
+        "failureThreshold": 5,
+    });
+}
+
+/// A Service for the pods of a workload, with the name and number of its port.
+pub(crate) fn service(context: &Context<'_>, role: &str, workload: &str, (name, port): (&str, u16)) -> Value {
+    let (labels, ports) = (pod_labels(context, role, workload), json!([{ "name": name, "port": port }]));
+    json!({ "metadata": { "labels": labels }, "spec": { "selector": labels, "ports": ports } })
+}
+
+/// A disruption budget.
+pub(crate) fn budget(selector: &Value, unavailable: u8) -> Value {
+    let spec =
+        json!({ "selector": selector, "maxUnavailable": unavailable, "unhealthyPodEvictionPolicy": "AlwaysAllow" });
+    json!({ "spec": spec })
 }
 
 /// A daemon's directory on its node.
@@ -167,6 +222,7 @@ pub(crate) fn plan_stateful<'a>(
     placement: &Value,
 ) -> PodState<'a> {
     let name = set_name(context, role, id);
+    add_liveness_probe(&mut pod, &format!("{role}.{id}"));
     let (revision, placed) = (digest(&pod), digest(placement));
     place(&mut pod, placement);
     let mut labels = pod_labels(context, role, &name);
@@ -202,28 +258,43 @@ pub(crate) struct Stateless<'a> {
     pub name: &'a str,
     pub role: &'a str,
     pub spec: &'a DaemonSpec,
-    /// The arguments besides `--id` and `--listen`.
+    /// The arguments besides `--id`.
     pub arguments: &'a [&'a str],
-    /// The port that a Service of the same name exposes, and the path of the readiness probe.
+    pub variables: &'a [(&'a str, &'a str)],
+    /// The HTTP port, and the path of the readiness probe.
     pub http: Option<(u16, &'a str)>,
 }
 
-/// Plans a Deployment and its Service. Returns whether all its pods are available and run the wanted image.
-pub(crate) fn plan_stateless(context: &Context<'_>, plan: &mut Plan, daemon: &Stateless<'_>, stage: Stage) -> bool {
-    let &Stateless { name, role, spec, arguments, http } = daemon;
+/// Plans a Deployment and its budget. Returns whether all its pods are available and run the wanted image.
+pub(crate) fn plan_stateless(
+    context: &Context<'_>,
+    storage: &Storage,
+    plan: &mut Plan,
+    daemon: &Stateless<'_>,
+    stage: Stage,
+) -> bool {
+    let &Stateless { name, role, spec, arguments, variables, http } = daemon;
     let image = context.image_for(Kind::Deployment, name, stage);
-    let arguments = [&["--id", "$(POD_NAME)", "--listen", "$(POD_IP)"], arguments].concat();
+    let arguments = [&["--id", "$(POD_NAME)"], arguments].concat();
     let mut pod = pod(context, role, image, &arguments, &spec.resources);
+    if !keys::provide(context, storage, plan, name, None, &mut pod) {
+        plan.wait("WaitingForPods", format!("creating the keys of Deployment {name}"));
+        return false;
+    }
+    variables.iter().for_each(|(name, value)| set_variable(&mut pod["containers"][0], name, value));
+    add_liveness_probe(&mut pod, &format!("{role}.$POD_NAME"));
+    let mut unreachable =
+        json!({ "key": "node.kubernetes.io/unreachable", "operator": "Exists", "effect": "NoExecute" });
+    unreachable["tolerationSeconds"] = UNREACHABLE_SECONDS.into();
+    push(&mut pod["tolerations"], unreachable);
     let labels = pod_labels(context, role, name);
     place(&mut pod, &spread(&labels, &spec.node_selector));
     if let Some((port, path)) = http {
         let container = &mut pod["containers"][0];
         container["ports"] = json!([{ "name": "http", "containerPort": port }]);
         container["readinessProbe"] = json!({ "httpGet": { "path": path, "port": port }, "timeoutSeconds": 5 });
-        let ports = json!([{ "name": "http", "port": port }]);
-        let service = json!({ "metadata": { "labels": labels }, "spec": { "selector": labels, "ports": ports } });
-        plan.add(context.ensure(plan, Kind::Service, name, service));
     }
+    plan.add(context.ensure(plan, Kind::PodDisruptionBudget, name, budget(&json!({ "matchLabels": labels }), 1)));
     // On the host's network, a new pod may need the port of the pod that it replaces.
     let surge = u8::from(!context.spec.host_network);
     let deployment = json!({ "spec": {

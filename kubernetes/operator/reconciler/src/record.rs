@@ -1,4 +1,4 @@
-//! The operator's durable state for one cluster, kept in a Secret together with the daemons' configuration file.
+//! The operator's durable state for one cluster, kept in a Secret together with the monitors' configuration file.
 //!
 //! The Secret has no owner, so it outlives the `IkaCluster`. A new resource of the same name adopts the cluster.
 
@@ -15,6 +15,12 @@ pub const CONFIG_FILE: &str = "ika.toml";
 pub const BOOTSTRAP_FILE: &str = "bootstrap";
 const RECORD_FILE: &str = "record.json";
 const VERSION: u32 = 1;
+/// Marks a cluster whose daemons an earlier operator would start wrongly.
+const VERSION_EXTENDED: u32 = 2;
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
 
 /// The name of the Secret that holds a cluster's record.
 pub fn secret_name(cluster: &str) -> String {
@@ -33,6 +39,22 @@ pub(crate) struct Record {
     pub osds: Vec<OsdRecord>,
     /// The options that the operator has set, by section and name.
     pub config: BTreeMap<String, BTreeMap<String, String>>,
+    /// Whether the cluster was created with required daemon keys and encrypted traffic.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_hardened: bool,
+    /// Pools without the application `rbd` that may hold volumes from when `client.csi` reached every pool.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub csi_pools: Vec<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub recovery: Option<Recovery>,
+}
+
+/// A rebuild of the monitors that has begun.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Recovery {
+    pub survivor: String,
+    /// The UUID of the OSD whose map is compared with the survivor's.
+    pub osd: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,6 +62,9 @@ pub(crate) struct Monitor {
     pub name: String,
     pub node: String,
     pub address: SocketAddr,
+    /// Each rebuild gives the monitor a new data directory.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub rebuilds: u32,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,6 +75,23 @@ pub(crate) struct OsdRecord {
     pub id: Option<u32>,
     /// The node on which the OSD last booted.
     pub node: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_encrypted: bool,
+    /// The UUID of the device's former OSD, once that was safe to destroy.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub replaces: Option<String>,
+    /// Set from a restart by the operator until the OSD is up again.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_updating: bool,
+    /// Whether the operator has set `noout` for a drain.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub has_noout: bool,
+}
+
+impl OsdRecord {
+    pub fn new(uuid: String, source: Source, is_encrypted: bool) -> Self {
+        Self { uuid, source, id: None, node: None, is_encrypted, replaces: None, is_updating: false, has_noout: false }
+    }
 }
 
 /// The entry of the spec that an OSD was created for.
@@ -71,6 +113,9 @@ impl Record {
             monitors_added: 0,
             osds: Vec::new(),
             config: BTreeMap::new(),
+            is_hardened: true,
+            csi_pools: Vec::new(),
+            recovery: None,
         }
     }
 
@@ -80,8 +125,8 @@ impl Record {
         // The parser's message may quote the cluster key.
         let record: Self = serde_json::from_str(&text)
             .map_err(|error| invalid(format!("unexpected content at column {}", error.column())))?;
-        if record.version != VERSION {
-            return Err(invalid(format!("version {}: expected {VERSION}", record.version)));
+        if ![VERSION, VERSION_EXTENDED].contains(&record.version) {
+            return Err(invalid(format!("version {}: expected {VERSION} or {VERSION_EXTENDED}", record.version)));
         }
         Ok(record)
     }
@@ -91,7 +136,7 @@ impl Record {
         let letter = ('a'..='z').nth(self.monitors_added);
         let name = letter.map_or_else(|| format!("m{}", self.monitors_added), String::from);
         self.monitors_added += 1;
-        self.monitors.push(Monitor { name, node: node.to_owned(), address });
+        self.monitors.push(Monitor { name, node: node.to_owned(), address, rebuilds: 0 });
     }
 
     /// The lines of a configuration file that hold no secret.
@@ -104,7 +149,12 @@ impl Record {
     pub fn save(&self, observed: &Observed) -> Action {
         let config = format!("{}key = {}\nsockets = \"/run/ika\"\n", self.client_config(), json!(self.key));
         let bootstrap = (!self.is_bootstrapped).then(|| (BOOTSTRAP_FILE, String::new()));
-        let entries = [(CONFIG_FILE, config), (RECORD_FILE, json!(self).to_string())];
+        let is_extended = self.is_hardened
+            || self.recovery.is_some()
+            || self.monitors.iter().any(|monitor| monitor.rebuilds > 0)
+            || self.osds.iter().any(|osd| osd.is_encrypted);
+        let record = Self { version: if is_extended { VERSION_EXTENDED } else { VERSION }, ..self.clone() };
+        let entries = [(CONFIG_FILE, config), (RECORD_FILE, json!(record).to_string())];
         let data = secret_data(entries.into_iter().chain(bootstrap));
         let name = secret_name(&observed.cluster);
         match observed.get(Kind::Secret, &name) {
@@ -120,7 +170,7 @@ impl Record {
     }
 }
 
-fn hex(bytes: &[u8]) -> String {
+pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 

@@ -23,6 +23,7 @@ pub(crate) struct ClusterSpec {
     pub osds: OsdsSpec,
     #[serde(default)]
     pub retire: Vec<String>,
+    pub recovery: Option<RecoverySpec>,
     /// Options by section and name.
     #[serde(default)]
     pub config: BTreeMap<String, BTreeMap<String, String>>,
@@ -57,10 +58,20 @@ pub(crate) struct OsdsSpec {
     pub volume_sets: Vec<VolumeSet>,
 }
 
+impl OsdsSpec {
+    /// The CRD allows only a number with `Mi` or `Gi`.
+    pub fn memory_mib(&self) -> u64 {
+        let number: u64 = self.memory.trim_end_matches(char::is_alphabetic).parse().unwrap_or(0);
+        if self.memory.ends_with("Gi") { number << 10 } else { number }
+    }
+}
+
 #[derive(Debug, Deserialize)]
 pub(crate) struct NodeDevices {
     pub name: String,
     pub devices: Vec<String>,
+    #[serde(default)]
+    pub encrypted: bool,
 }
 
 #[derive(Debug, Deserialize)]
@@ -127,4 +138,13 @@ pub(crate) struct ObjectStoreSpec {
     pub metadata_pool: Layout,
     pub data_pool: Layout,
     pub gateways: DaemonSpec,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct RecoverySpec {
+    pub survivor: String,
+    pub lost: Vec<String>,
+    #[serde(default)]
+    pub accept_unconfirmed_map: bool,
 }

@@ -1,5 +1,7 @@
 //! The reconciler against a model of Kubernetes and of the storage cluster.
 
+mod access;
+mod failures;
 mod world;
 
 use serde_json::{Value, json};
@@ -61,7 +63,7 @@ fn creation_converges_when_the_operator_is_killed_after_every_action() {
     world.settle();
     assert_eq!(world.reason(Kind::IkaCluster, "c"), "Reconciled");
     assert_eq!((world.osds.len(), world.all(Kind::StatefulSet).len()), (6, 9));
-    assert!(world.log.contains(&"osd crush add-bucket n2 host zone=y root=default".to_owned()), "{:?}", world.log);
+    assert!(world.log.contains(&"osd crush add-bucket n2 host zone=zone_y root=default".to_owned()), "{:?}", world.log);
 }
 
 #[test]
@@ -114,7 +116,13 @@ fn the_stored_formats_are_fixed() {
     );
     let secret = |text: &str| Object(json!({ "data": crate::object::secret_data([("record.json", text.to_owned())]) }));
     assert_eq!(serde_json::to_string(&Record::decode(&secret(text)).unwrap()).unwrap(), text);
-    assert!(Record::decode(&secret(&text.replacen(":1,", ":2,", 1))).unwrap_err().contains("version 2"));
+    assert!(Record::decode(&secret(&text.replacen(":1,", ":3,", 1))).unwrap_err().contains("version 3"));
+    let extended = text
+        .replacen(":1,", ":2,", 1)
+        .replace(r#"3300""#, r#"3300","rebuilds":1"#)
+        .replace("null}", r#"null,"is_encrypted":true,"replaces":"w","is_updating":true,"has_noout":true}"#)
+        .replace("}}}", r#"}},"is_hardened":true,"csi_pools":["p"],"recovery":{"survivor":"a","osd":"u"}}"#);
+    assert_eq!(serde_json::to_string(&Record::decode(&secret(&extended)).unwrap()).unwrap(), extended);
     assert_eq!(digest(&json!(1)), "af63ac4c86019afc");
 }
 
@@ -209,6 +217,10 @@ fn an_updated_osd_that_failed_stops_the_update_even_after_it_is_out() {
 #[test]
 fn the_budget_lets_one_host_be_drained() {
     let mut world = World::running();
+    assert_eq!(osd_budget(&world), json!([0, null]));
+    world.edit(Kind::Node, "n2")["spec"]["unschedulable"] = true.into();
+    world.pass();
+    assert_eq!(world.log, ["osd ok-to-stop 2 3"]);
     assert_eq!(osd_budget(&world), json!([1, null]));
     world.remove(Kind::Pod, "c-osd-2-0");
     world.pass();
@@ -302,6 +314,7 @@ fn options_are_set_once_and_removed_with_their_entry() {
     world.settle();
     world.spec()["config"] = json!({});
     world.settle();
+    world.log.retain(|line| !line.ends_with("_mode secure"));
     assert_eq!(world.log, ["config set -- osd a -1 x", "config rm -- osd a"]);
 }
 

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::{Action, Kind, Object, Observed, Outcome, Plan, changed_status, reconcile};
 
-const PAST: &str = "2030-01-01T00:00:00Z";
+pub const PAST: &str = "2030-01-01T00:00:00Z";
 pub const NOW: &str = "2030-01-01T00:01:00Z";
 
 #[derive(Clone)]
@@ -19,7 +19,7 @@ pub struct World {
     pub is_clean: bool,
     /// The reply to every yes/no command.
     pub is_safe: bool,
-    /// The commands and deletions so far.
+    /// The commands and deletions so far, except those of keys.
     pub log: Vec<String>,
     /// The operator is killed after this many actions of each pass.
     pub actions_per_pass: usize,
@@ -27,6 +27,14 @@ pub struct World {
     pub removed_monitors: Vec<String>,
     pub hosts: BTreeMap<usize, String>,
     pub buckets: Vec<String>,
+    /// Further CRUSH buckets.
+    pub tree: Vec<Value>,
+    /// Capabilities, by entity.
+    pub entities: BTreeMap<String, Value>,
+    pub noout: Vec<String>,
+    pub dashboard_password: Option<String>,
+    /// The pods that never become ready.
+    pub failing: Vec<&'static str>,
     pub counter: u64,
 }
 
@@ -46,6 +54,11 @@ impl World {
             removed_monitors: Vec::new(),
             hosts: BTreeMap::new(),
             buckets: Vec::new(),
+            tree: Vec::new(),
+            entities: [("client.admin".to_owned(), json!({}))].into(),
+            noout: Vec::new(),
+            dashboard_password: None,
+            failing: Vec::new(),
             counter: 0,
         };
         for (number, zone) in ["x", "x", "y", "z"].into_iter().enumerate() {
@@ -127,27 +140,30 @@ impl World {
         let osds = self.osds.iter().map(|(id, uuid)| {
             let flags = [self.ready_pod("osd", id).is_some(), !self.out.contains(id), self.hosts.contains_key(id)];
             let [up, inside, up_from] = flags.map(u8::from);
-            json!({ "osd": id, "uuid": uuid, "up": up, "in": inside, "up_from": up_from })
+            let state = Vec::from_iter(self.noout.contains(&format!("osd.{id}")).then_some("noout"));
+            json!({ "state": state, "osd": id, "uuid": uuid, "up": up, "in": inside, "up_from": up_from })
         });
         let tree = self.buckets.iter().zip(1_i64..).map(|(name, number)| {
             let children: Vec<&usize> = self.hosts.iter().filter(|(_, host)| *host == name).map(|(id, _)| id).collect();
             json!({ "id": -number, "name": name, "type": "host", "children": children })
         });
+        let entities = self.entities.iter().map(|(name, caps)| json!({ "entity": name, "key": "a2V5", "caps": caps }));
         let state = if self.is_clean { "active+clean+scrubbing" } else { "active+recovering" };
         Some(json!({
             "status": {
                 "health": { "status": "HEALTH_OK", "checks": {} },
                 "quorum_names": quorum,
                 "monmap": { "mons": members.map(|name| json!({ "name": name })).collect::<Value>() },
-                "mgrmap": { "available": true },
+                "mgrmap": { "available": true, "active_name": "c-mgr-1" },
                 "pgmap": { "num_pgs": 1, "pgs_by_state": [{ "state_name": state, "count": 1 }] },
             },
             "map": { "osds": osds.collect::<Value>(), "pools": self.pools },
-            "tree": { "nodes": tree.collect::<Value>() },
+            "tree": { "nodes": tree.chain(self.tree.clone()).collect::<Value>() },
             "metadata": self.hosts.iter().map(|(id, host)| json!({ "id": id, "hostname": host })).collect::<Value>(),
-            "rules": [{ "rule_id": 1, "rule_name": "ika-host" }],
+            "rules": [{ "rule_id": 1, "rule_name": "ika-host", "steps": [{ "type": "host" }] }],
             "file_systems": [],
-            "csi": [{ "key": "a2V5" }],
+            "auth": { "auth_dump": entities.collect::<Value>() },
+            "dashboard_users": self.dashboard_password.iter().map(|_| json!({ "name": "admin" })).collect::<Value>(),
         }))
     }
 
@@ -159,6 +175,7 @@ impl World {
             namespace: "ika".to_owned(),
             default_image: "old".to_owned(),
             settled_before: PAST.to_owned(),
+            lost_before: PAST.to_owned(),
             random: (self.counter - 64..self.counter).map(|number| u128::from(number).to_le_bytes()).collect(),
             objects: self.objects.clone(),
             storage: storage.ok_or_else(|| "timed out".to_owned()),
@@ -166,14 +183,27 @@ impl World {
     }
 
     fn run(&mut self, words: &[String]) {
-        self.log.push(words.join(" "));
+        if words[0] != "auth" || words.len() == 2 {
+            self.log.push(words.join(" "));
+        }
         match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
             ["osd", "new", uuid] => {
                 let id = (0..).find(|id| !self.osds.contains_key(id)).unwrap();
                 self.osds.insert(id, uuid.to_owned());
             }
             ["osd", "out", id] => self.out.push(id.parse().unwrap()),
-            ["osd", "purge", id, _] => self.osds.retain(|other, _| other.to_string() != id),
+            ["osd", "purge", id, _] => {
+                let id = id.parse().unwrap();
+                self.osds.remove(&id);
+                self.hosts.remove(&id);
+                self.out.retain(|other| *other != id);
+            }
+            ["auth", "enroll" | "get-or-create" | "caps", name, ref caps @ ..] => {
+                self.entities.insert(name.to_owned(), caps.chunks_exact(2).map(|pair| (pair[0], pair[1])).collect());
+            }
+            ["auth", "rm", name] => drop(self.entities.remove(name)),
+            ["osd", "set-group", ..] => self.noout.extend_from_slice(&words[3..]),
+            ["osd", "unset-group", ..] => self.noout.retain(|name| !words.contains(name)),
             ["osd", "crush", "add-bucket", name, ..] => self.buckets.push(name.to_owned()),
             ["mon", "add", name, _] => self.added_monitors.push(name.to_owned()),
             ["mon", "rm", name] => self.removed_monitors.push(name.to_owned()),
@@ -195,7 +225,7 @@ impl World {
                 self.put(*kind, value.clone());
             }
             Action::Delete { kind, name, .. } => {
-                self.log.push(format!("delete {name}"));
+                self.log.extend((*kind != Kind::Secret).then(|| format!("delete {name}")));
                 self.remove(*kind, name);
                 if *kind == Kind::StatefulSet {
                     self.remove(Kind::Pod, &format!("{name}-0"));
@@ -205,9 +235,15 @@ impl World {
             Action::Require(words) if words[1] == "ok-to-stop" => self.log.push(words.join(" ")),
             Action::Require(_) => {}
             Action::Run(words) => self.run(words),
+            Action::RunWithInput(_, password) => self.dashboard_password = Some(password.clone()),
             other => self.log.push(format!("{other:?}")),
         }
         Outcome::Done
+    }
+
+    pub fn fail(&mut self, pod: &'static str) {
+        self.failing.push(pod);
+        self.edit(Kind::Pod, pod)["status"]["conditions"][0]["status"] = "False".into();
     }
 
     /// One pass of the operator.
@@ -221,7 +257,9 @@ impl World {
                     if budget == 0 {
                         return;
                     }
-                    budget -= usize::from(!matches!(action, Action::Require(_)));
+                    // Repeating one of these commands changes nothing, so the step must be able to get past it.
+                    let is_repeated = matches!(action, Action::Run(words) if self.log.contains(&words.join(" ")) || (words[1] == "enroll" && self.entities.contains_key(&words[2])));
+                    budget -= usize::from(!is_repeated && !matches!(action, Action::Require(_)));
                     outcome = self.perform(action);
                     if outcome != Outcome::Done {
                         break;
@@ -252,7 +290,9 @@ impl World {
             let terms = "/spec/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution/nodeSelectorTerms";
             let pinned = pod.text(&format!("{terms}/0/matchFields/0/values/0")).to_owned();
             let node = if pinned.is_empty() { self.all(Kind::Node)[0].name().to_owned() } else { pinned };
-            let is_ready = pod.text("/spec/containers/0/image") != "broken" && self.get(Kind::Node, &node).is_some();
+            let is_ready = pod.text("/spec/containers/0/image") != "broken"
+                && !self.failing.contains(&name.as_str())
+                && self.get(Kind::Node, &node).is_some();
             if let Some(id) = pod.label("ika.io/id").parse().ok().filter(|_| is_ready) {
                 self.hosts.insert(id, node.clone());
             }
@@ -272,25 +312,17 @@ impl World {
     /// Runs passes until nothing changes. Pods start only after every second pass, so the operator also sees them gone.
     pub fn settle(&mut self) {
         for _ in 0..100 {
-            let before = (
-                self.objects.clone(),
-                self.osds.clone(),
-                self.out.clone(),
-                self.buckets.clone(),
-                self.added_monitors.clone(),
-            );
+            let state = |world: &Self| {
+                (
+                    world.objects.clone(),
+                    json!([world.osds, world.out, world.buckets, world.added_monitors, world.entities]),
+                )
+            };
+            let (before, logged) = (state(self), self.log.len());
             self.pass();
             self.pass();
             self.start_pods();
-            if before
-                == (
-                    self.objects.clone(),
-                    self.osds.clone(),
-                    self.out.clone(),
-                    self.buckets.clone(),
-                    self.added_monitors.clone(),
-                )
-            {
+            if before == state(self) && (logged == self.log.len() || self.actions_per_pass > 1) {
                 return;
             }
         }

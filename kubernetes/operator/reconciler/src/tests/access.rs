@@ -1,0 +1,62 @@
+//! Keys, Secrets and the dashboard.
+
+use serde_json::json;
+
+use super::{add_pool, world::World};
+use crate::{Action, Kind, Object, SecretCopy};
+
+#[test]
+fn only_monitors_get_the_cluster_key_and_every_daemon_has_requests_and_a_probe() {
+    let mut world = World::new();
+    world.settle();
+    assert_eq!(world.log[..2], ["auth require-daemon-keys", "config set -- global ms_cluster_mode secure"]);
+    for workload in [Kind::StatefulSet, Kind::Deployment].into_iter().flat_map(|kind| world.all(kind)) {
+        let pod = &workload.0["spec"]["template"]["spec"];
+        assert_eq!(pod["volumes"].to_string().contains(r#""c-cluster""#), workload.name().starts_with("c-mon"));
+        let daemon = &pod["containers"][0];
+        assert!(daemon["livenessProbe"].is_object() && daemon["resources"]["requests"].is_object());
+    }
+}
+
+#[test]
+fn an_unrestricted_csi_key_keeps_only_the_pools_that_may_hold_volumes() {
+    let mut world = World::running();
+    add_pool(&mut world, "Retain");
+    world.entities.insert("client.csi".into(), json!({ "osd": "profile rbd" }));
+    for (name, application, is_granted) in
+        [("before", "own", true), (".s3.meta", "rgw", false), ("after", "own", false), ("disks", "rbd", true)]
+    {
+        let mut pool = world.pools[0].clone();
+        (pool["pool_name"], pool["application_metadata"]) = (name.into(), json!({ application: {} }));
+        world.pools.push(pool);
+        world.settle();
+        for entity in ["client.csi", "client.csi-controller"] {
+            assert_eq!(world.entities[entity]["osd"].to_string().contains(&format!("pool={name} ")), is_granted);
+        }
+    }
+}
+
+#[test]
+fn the_service_selects_the_active_manager_and_a_secret_has_the_password() {
+    let mut world = World::running();
+    assert_eq!(world.get(Kind::Secret, "c-dashboard").unwrap().secret_text("password"), world.dashboard_password);
+    let selector = world.get(Kind::Service, "c-mgr").unwrap().0["spec"]["selector"].clone();
+    world.entities.extend(["mgr.c-mgr-0", "mgr.c-mgr-1"].map(|name| (name.to_owned(), json!({}))));
+    for name in ["c-mgr-1", "c-mgr-2"] {
+        world.put(Kind::Pod, json!({ "metadata": { "name": name, "labels": selector } }));
+        world.pass();
+        assert_eq!(world.get(Kind::Pod, name).unwrap().0["metadata"]["labels"] == selector, name == "c-mgr-1");
+    }
+    assert!(!world.entities.contains_key("mgr.c-mgr-0") && world.entities.contains_key("mgr.c-mgr-1"));
+}
+
+#[test]
+fn a_copy_never_changes_another_secret() {
+    let copy = |data| SecretCopy { namespace: "app".into(), name: "b".into(), source: "ika".into(), data };
+    let Ok(Some(Action::Create(_, own))) = copy(Some(json!(1))).plan(None) else { panic!("no copy is created") };
+    let (own, other) = (Some(Object(own)), Some(Object(json!({}))));
+    assert_eq!([copy(Some(json!(1))).plan(own.clone()), copy(None).plan(other.clone())], [Ok(None), Ok(None)]);
+    assert!(copy(Some(json!(1))).plan(other).is_err());
+    assert!(matches!(copy(Some(json!(2))).plan(own.clone()), Ok(Some(Action::Replace(..)))));
+    assert!(matches!(copy(None).plan(own), Ok(Some(Action::Delete { .. }))));
+}
