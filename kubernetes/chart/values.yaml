@@ -1,5 +1,5 @@
-# Required: an image with the programs `ika` and `ika-operator` on its PATH.
-image: ""
+# An image with the programs `ika` and `ika-operator` on its PATH. This is the tag of `./dev image`.
+image: localhost/ika:0.1.0
 imagePullSecrets: []
 
 operator:
@@ -10,11 +10,33 @@ operator:
     requests: { cpu: 50m, memory: 128Mi }
   nodeSelector: {}
   tolerations: []
+  # The namespaces that may receive the Secrets of buckets. The operator can read and change all Secrets there.
+  secretNamespaces: []
+
+# With a `spec`, the chart creates the IkaCluster `ika` and the resources below it, each by name with its spec.
+# `null` omits a resource. They all stay when the release is uninstalled.
+cluster:
+  spec: {}
+  pools: { blocks: {} }
+  fileSystems: { home: {} }
+  objectStores: { store: {} }
+  buckets: {}
 
 csi:
-  enabled: false
-  # The Secret with ika.toml and client.csi.keyring. The operator creates CLUSTER-csi.
+  enabled: true
+  # The nodes' Secret with ika.toml and client.csi.keyring. The operator creates CLUSTER-csi.
   secretName: ika-csi
+  # By default SECRET_NAME-controller, which the operator creates too, or `secretName` without the operator.
+  controllerSecretName: ""
+  controllerReplicas: 2
+  # For file volumes. With `File`, the driver applies a pod's fsGroup, unless the root directory already has it.
+  fsGroupPolicy: File
+  # Of each container. A memory limit on the mounter would stall the volumes of its node when it is reached.
+  resources:
+    controller: { requests: { cpu: 10m, memory: 64Mi } }
+    node: { requests: { cpu: 10m, memory: 32Mi } }
+    mounter: { requests: { cpu: 100m, memory: 256Mi } }
+    sidecar: { requests: { cpu: 5m, memory: 32Mi } }
   kubeletDir: /var/lib/kubelet
   # Volume snapshots need the CRDs and the controller of kubernetes-csi/external-snapshotter.
   snapshots: false
@@ -27,10 +49,10 @@ csi:
     registrar: registry.k8s.io/sig-storage/csi-node-driver-registrar:v2.14.0
     resizer: registry.k8s.io/sig-storage/csi-resizer:v1.14.0
     snapshotter: registry.k8s.io/sig-storage/csi-snapshotter:v8.3.0
-  # By name, for example:
-  #   ika-block: { driver: block, parameters: { pool: blocks } }
-  #   ika-file: { driver: file, parameters: { fsName: home }, reclaimPolicy: Retain }
-  storageClasses: {}
+  # By name; `null` omits a class. Further fields: default, reclaimPolicy, volumeBindingMode and mountOptions.
+  storageClasses:
+    ika-block: { driver: block, parameters: { pool: blocks } }
+    ika-file: { driver: file, parameters: { fsName: home } }
 
 # A ServiceMonitor and the alert rules. They need the CRDs of the Prometheus operator.
 monitoring:

@@ -13,7 +13,7 @@ HOST, PORT = "127.0.0.1", 6443
 SERVER = f"https://{HOST}:{PORT}"
 # Without the node lifecycle controller, nodes need no heartbeats.
 CONTROLLERS = "deployment,replicaset,statefulset,daemonset,disruption,garbagecollector,serviceaccount," + (
-    "root-ca-cert-publisher,persistentvolume-binder,pvc-protection,pv-protection"
+    "root-ca-cert-publisher,persistentvolume-binder,pvc-protection,pv-protection,endpointslice"
 )
 
 

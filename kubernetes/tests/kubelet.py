@@ -1,6 +1,7 @@
 """Stands in for the kubelets of all nodes: runs scheduled pods as local processes, and reports their status.
 
-A process gets exactly the command, arguments, environment, user, volumes and secrets of its container.
+A process gets exactly the command, arguments, environment, user, volumes and secrets of its container. Only the first
+container of a pod runs, and sidecars.py replaces the others.
 """
 
 import base64
@@ -47,14 +48,14 @@ class Kubelet:
             listed = {pod["metadata"]["uid"]: pod for pod in self.api.get(f"{NAMESPACE}/pods")["items"]}
             for uid, pod in listed.items():
                 containers = pod["spec"]["containers"]
-                can_run = len(containers) == 1 and containers[0]["image"] in self.images
+                can_run = containers[0]["image"] in self.images
                 if uid not in self.pods and "nodeName" in pod["spec"] and can_run:
                     self.pods[uid] = Pod(self, pod)
                     self.spawn(self.pods[uid].run)
             for uid, pod in list(self.pods.items()):
                 if uid not in listed or "deletionTimestamp" in listed[uid]["metadata"]:
                     pod.deleted.set()
-            time.sleep(1)
+            time.sleep(2)
 
     def running(self, prefix):
         pods = list(self.pods.values())
@@ -94,9 +95,10 @@ class Pod:
             return self.directory / name
         if "secret" in volume:
             secret = self.api.get(f"{NAMESPACE}/secrets/{volume['secret']['secretName']}")
-            return secret and self.write_files(
-                name, {key: base64.b64decode(text) for key, text in secret["data"].items()}
-            )
+            if not secret:
+                return volume["secret"].get("optional") and self.write_files(name, {})
+            keys = [item["key"] for item in volume["secret"].get("items", [])] or secret["data"]
+            return self.write_files(name, {key: base64.b64decode(secret["data"][key]) for key in keys})
         if "projected" in volume:
             account = f"{NAMESPACE}/serviceaccounts/{self.spec['serviceAccountName']}/token"
             token = self.api.request("POST", account, {"spec": {"expirationSeconds": 86400}})["status"]["token"]
@@ -124,6 +126,10 @@ class Pod:
             )
         own = container["command"] + container.get("args", [])
         own = [re.sub(r"\$\((\w+)\)", lambda match: environment[match[1]], word) for word in own]
+        # All pods share one network namespace, so none may listen on every address.
+        own = [self.address if word == "0.0.0.0" else word for word in own]
+        if "IKA_DASHBOARD_LISTEN" in environment:
+            environment["IKA_DASHBOARD_LISTEN"] = self.address
         mounts = [(path, path, False) for path in SYSTEM + self.kubelet.libraries if Path(path).exists()]
         mounts.append(("/image", self.kubelet.images[container["image"]], True))
         for mount in container.get("volumeMounts", []):

@@ -14,11 +14,14 @@ import subprocess
 import sys
 import tempfile
 import time
+import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import control_plane
 from control_plane import ApiError, ControlPlane
 from kubelet import NAMESPACE, Kubelet
+from sidecars import CLAIMS, Sidecars
 
 CHART = Path(__file__).resolve().parent.parent / "chart"
 RESOURCES = "/apis/ika.io/v1alpha1/namespaces/ika"
@@ -31,6 +34,7 @@ CONTENT = os.urandom(300_000)
 class Test:
     def __init__(self, directory, ika, operator, tools):
         self.directory, self.devices = directory, []
+        self.nodes = [{"name": node, "devices": [DEVICE]} for node in ["node1", "node2", "node3"]]
         images = {}
         for tag in ["1", "2", "broken"]:
             images[f"ika:{tag}"] = image = directory / f"image-{tag}"
@@ -115,6 +119,13 @@ class Test:
         assert done.returncode == 0, f"ika {words}: {done.stderr}"
         return done.stdout
 
+    def run_as_node(self, *words):
+        """Runs a command with the key of the CSI nodes."""
+        for name, text in self.secret("ika-csi").items():
+            (self.directory / name).touch(0o600)
+            (self.directory / name).write_text(text)
+        return subprocess.run([self.program, "--config", self.directory / "ika.toml", *words], capture_output=True)
+
     def ika(self, *words):
         return json.loads(self.run_ika("--format", "json", *words))
 
@@ -161,18 +172,31 @@ def refused(request, text):
         raise AssertionError(f"the API server accepted what it should refuse with `{text}`")
 
 
-def installs_the_chart(test):
+def cluster_spec(test):
+    spec = {"osds": {"memory": "256Mi", "nodes": test.nodes}, "managers": {"count": 1}}
+    return spec | {"config": {"global": {"osd_pool_default_pg_num": "8"}}}
+
+
+def installs_the_example(test):
     api = test.api
-    install = ["install", "ika", CHART, "--namespace=ika", "--create-namespace"]
-    assert "schema" in api.run("helm", *install, "--set=image=ika:1,operator.replica=2", check=False).stderr
-    # The API server validates the CSI driver's objects. Its pods do not run here, so the upgrade removes them again.
-    classes = '--set-json=csi.storageClasses={"a":{"driver":"block","parameters":{"pool":"blocks"}}}'
-    api.run("helm", *install, "--set=image=ika:absent,operator.enabled=false,csi.enabled=true", classes)
-    assert api.get("/apis/storage.k8s.io/v1/storageclasses/a")["provisioner"] == "block.csi.ika.io"
-    assert len(api.get("/apis/apps/v1/namespaces/ika/daemonsets")["items"]) == 3
-    api.run("helm", "upgrade", *install[1:], "--reset-values", "--set=image=ika:1")
-    rendered = api.run("helm", "template", CHART, "--set=image=ika:1,monitoring.enabled=true").stdout
-    assert "kind: ServiceMonitor" in rendered and "alert: IkaHealthError" in rendered
+    api.run("kubectl", "create", "namespace", "ika")
+    api.run("kubectl", "label", "namespace", "ika", "pod-security.kubernetes.io/enforce=privileged")
+    install = ["install", "ika", CHART, "--namespace=ika", f"--values={CHART}/../example/values.yaml"]
+    assert "schema" in api.run("helm", *install, "--set=operator.replica=2", check=False).stderr
+    cluster = {
+        "spec": cluster_spec(test),
+        "pools": {"blocks": {"failureDomain": "zone", "compression": "aggressive"}},
+        "fileSystems": {"home": {"metadataServers": {"count": 1}}},
+        "objectStores": {"store": {"gateways": {"count": 1}}},
+    }
+    # The stand-in for the kubelet cannot run the node services.
+    values = {"image": "ika:1", "cluster": cluster, "csi": {"nodeSelector": {"kubernetes.io/hostname": "absent"}}}
+    install += ["--values=-", "--wait", "--timeout=20m"]
+    test.installation = ThreadPoolExecutor().submit(api.run, "helm", *install, text=json.dumps(values))
+    test.wait_for(
+        "the operator",
+        lambda: test.installation.result() if test.installation.done() else test.kubelet.running("ika-operator"),
+    )
     for request in ["delete persistentvolumeclaims", "list secrets --namespace=default", "update nodes"]:
         account = "--as=system:serviceaccount:ika:ika-operator"
         assert api.run("kubectl", "auth", "can-i", *request.split(), account, check=False).stdout == "no\n"
@@ -180,19 +204,13 @@ def installs_the_chart(test):
     refused(lambda: test.create("IkaPool", "a.b", {"cluster": "ika"}), "metadata.name")
 
 
-def create_cluster(test, image=None):
-    nodes = [{"name": node, "devices": [DEVICE]} for node in ["node1", "node2", "node3"]]
-    spec = {"osds": {"memory": "256Mi", "nodes": nodes}, "managers": {"count": 1}, "image": image}
-    test.create("IkaCluster", "ika", spec | {"config": {"global": {"osd_pool_default_pg_num": "8"}}})
-
-
 def creates_a_cluster_although_the_operator_is_killed(test):
     test.device("node1")
     test.device("node2")
-    used = test.device("node3")
+    used = test.device("node3", "/dev/used")
     with open(used, "r+b") as device:
         device.write(b"data of a user.")
-    create_cluster(test)
+    os.renames(used, used := test.kubelet.directory / f"node3{DEVICE}")
     test.wait_for("a monitor", lambda: test.kubelet.running("ika-mon"))
     test.kill_operator()
     test.wait_for("an OSD's UUID", lambda: test.status().get("osds"))
@@ -200,7 +218,7 @@ def creates_a_cluster_although_the_operator_is_killed(test):
 
     def is_refused():
         logs = [pod.log for pod in list(test.kubelet.pods.values()) if pod.role == "osd" and pod.node == "node3"]
-        return any(log.exists() and "the device is not empty" in log.read_text() for log in logs)
+        return any(log.exists() and "is not empty" in log.read_text() for log in logs)
 
     test.wait_for("the refusal of a used device", is_refused)
     with open(used, "r+b") as device:
@@ -210,15 +228,12 @@ def creates_a_cluster_although_the_operator_is_killed(test):
     test.wait_until_healthy()
     for osd in test.status()["osds"]:
         location = test.ika("osd", "find", str(osd["id"]))["crush_location"]
-        assert location == {"host": osd["node"], "zone": ZONES[osd["node"]], "root": "default"}, location
+        assert location == {"host": osd["node"], "zone": "zone_" + ZONES[osd["node"]], "root": "default"}, location
     assert sorted(ZONES[pod.node] for pod in test.kubelet.running("ika-mon")) == ["zone-a", "zone-b", "zone-c"]
 
 
 def stores_data_in_a_pool_a_file_system_and_a_bucket(test):
-    test.create("IkaPool", "blocks", {"cluster": "ika", "failureDomain": "zone", "compression": "aggressive"})
-    test.create("IkaFileSystem", "home", {"cluster": "ika", "metadataServers": {"count": 1}})
-    test.create("IkaObjectStore", "store", {"cluster": "ika", "gateways": {"count": 1}})
-    test.create("IkaBucket", "photos", {"cluster": "ika"})
+    test.installation.result()
     test.wait_until_ready("ikapools/blocks", "ikafilesystems/home", "ikaobjectstores/store", "ikabuckets/photos")
     test.wait_until_healthy()
     test.run_ika("object", "--pool", "blocks", "put", "kept", "-", data=CONTENT)
@@ -226,15 +241,47 @@ def stores_data_in_a_pool_a_file_system_and_a_bucket(test):
     test.check_data()
     settings = test.ika("osd", "pool", "get", "blocks", "all")
     assert (settings["size"], settings["crush_rule"], settings["compression_mode"]) == (3, "ika-zone", "aggressive")
-    files = test.secret("ika-csi")
-    assert "key" not in files["ika.toml"]
-    for name, text in files.items():
-        (test.directory / name).touch(0o600)
-        (test.directory / name).write_text(text)
-    client = [test.program, "--config", test.directory / "ika.toml", "--timeout", "120"]
-    for command in ["image create blocks/volume --size 1G", "fs subvolume create home volume 1G"]:
-        subprocess.run([*client, *command.split()], check=True, stdout=subprocess.DEVNULL)
+    assert (
+        test.api.get("/api/v1/namespaces/default/secrets/photos-bucket")["data"]
+        == test.api.get(f"{NAMESPACE}/secrets/photos-bucket")["data"]
+    )
     test.run_ika("fs", "check", "home")
+
+
+def restricts_keys_and_passes_the_liveness_probes(test):
+    assert test.ika("auth", "status")["daemon_keys_required"]
+    assert json.dumps(test.ika("config", "dump")).count("secure") == 2
+    assert b"lacks the capability" in test.run_as_node("object", "--pool", ".s3.meta", "get", "users", "-").stderr
+    for pod in test.kubelet.running(""):
+        assert pod.passes(pod.container["livenessProbe"]), pod.name
+        assert pod.role in (None, "mon") or "key =" not in (pod.volumes["config"] / "ika.toml").read_text()
+
+
+def signs_in_to_the_active_dashboard(test):
+    def addresses(service):
+        path = "/apis/discovery.k8s.io/v1/namespaces/ika/endpointslices"
+        path += f"?labelSelector=kubernetes.io/service-name={service}"
+        return [
+            endpoint["addresses"][0] for found in test.api.get(path)["items"] for endpoint in found["endpoints"] or []
+        ]
+
+    test.change({"managers": {"count": 2}})
+    test.wait_for("a standby", lambda: len(addresses("ika-mgr-metrics")) == 2)
+    (address,), secret = addresses("ika-mgr"), test.secret("ika-dashboard")
+    login = json.dumps({"user": secret["username"], "password": secret["password"]}).encode()
+    urllib.request.urlopen(
+        urllib.request.Request(f"http://{address}:8080/api/login", login, {"Content-Type": "application/json"})
+    ).close()
+    test.change({"managers": {"count": 1}})
+    test.wait_until_healthy()
+
+
+def binds_the_claims_of_the_example(test):
+    test.api.run("kubectl", "apply", "--namespace=default", f"--filename={CHART}/../example/app.yaml")
+    sidecars = Sidecars(test.kubelet)
+    for claim in test.api.get(CLAIMS)["items"]:
+        sidecars.attach_and_detach(sidecars.provision(claim))
+    test.wait_for("the scheduler", lambda: "nodeName" in test.api.get("/api/v1/namespaces/default/pods/app")["spec"])
 
 
 def adds_an_osd_on_persistent_volumes(test):
@@ -303,6 +350,7 @@ def updates_in_order_although_the_operator_is_killed(test):
 
 def lets_only_one_host_be_drained(test):
     (first, second), (other,) = test.osd_pods("node1"), test.osd_pods("node2")
+    assert not test.evict(first)
     test.api.run("kubectl", "cordon", "node1")
     test.wait_for("the first eviction", lambda: test.evict(first))
     assert not test.evict(other)
@@ -310,6 +358,7 @@ def lets_only_one_host_be_drained(test):
     test.wait_for("both OSDs to be down", lambda: test.ika("osd", "stat")["num_up_osds"] == 2)
     assert not test.evict(other)
     test.check_data()
+    test.wait_for("noout", lambda: sum("noout" in osd["state"] for osd in test.ika("osd", "dump")["osds"]) == 2)
     test.api.run("kubectl", "uncordon", "node1")
     test.wait_until_healthy()
 
@@ -323,6 +372,28 @@ def replaces_the_monitor_of_a_deleted_node(test):
     test.wait_for("mon.d", lambda: test.kubelet.running("ika-mon-d"))
     test.wait_until_healthy()
     assert sorted(test.ika("quorum_status")["quorum_names"]) == ["b", "c", "d"]
+
+
+def replaces_an_osd_in_place_if_its_data_can_move(test):
+    first, second = (osd["uuid"] for osd in test.status()["osds"][:2])
+    test.change({"retire": [second]})
+    test.wait_for_message("cannot move", "ikaclusters/ika")
+    test.change({"retire": [first]})
+    test.wait_until_healthy()
+    uuids = [osd["uuid"] for osd in test.status()["osds"]]
+    assert len(uuids) == 4 and first not in uuids and second in uuids, uuids
+    test.check_data()
+
+
+def rebuilds_a_lost_quorum(test):
+    lost = sorted(set(test.ika("quorum_status")["quorum_names"]) - {"b"})
+    test.api.run("kubectl", "scale", "--replicas=0", *[f"statefulset/ika-mon-{name}" for name in lost])
+    test.wait_for("the loss of the quorum", lambda: test.status()["health"] == "Unknown")
+    test.change({"recovery": {"survivor": "mon.b", "lost": [f"mon.{name}" for name in lost]}})
+    test.wait_until_healthy()
+    names = test.ika("quorum_status")["quorum_names"]
+    assert len(names) == 3 and not set(names) & set(lost), names
+    test.check_data()
 
 
 def retires_an_osd_and_keeps_its_claims(test):
@@ -369,7 +440,7 @@ def adopts_the_data_of_a_deleted_cluster(test):
         return test.api.get(f"{NAMESPACE}/pods?labelSelector=ika.io/role%20in%20(mon,mgr,osd)")["items"]
 
     test.wait_for("the daemons to stop", lambda: not daemons())
-    create_cluster(test, "ika:2")
+    test.create("IkaCluster", "ika", cluster_spec(test) | {"image": "ika:2"})
     test.wait_until_healthy()
     assert test.status()["fsid"] == fsid and test.ika("osd", "ls") == [0, 1, 2]
     assert "mon_allow_pool_delete" not in json.dumps(test.ika("config", "dump"))
@@ -401,14 +472,19 @@ def reports_events_and_is_never_forbidden(test):
 
 
 STEPS = [
-    installs_the_chart,
+    installs_the_example,
     creates_a_cluster_although_the_operator_is_killed,
     stores_data_in_a_pool_a_file_system_and_a_bucket,
+    restricts_keys_and_passes_the_liveness_probes,
+    signs_in_to_the_active_dashboard,
+    binds_the_claims_of_the_example,
     adds_an_osd_on_persistent_volumes,
     stops_a_broken_update_at_the_first_monitor,
     updates_in_order_although_the_operator_is_killed,
     lets_only_one_host_be_drained,
     replaces_the_monitor_of_a_deleted_node,
+    replaces_an_osd_in_place_if_its_data_can_move,
+    rebuilds_a_lost_quorum,
     retires_an_osd_and_keeps_its_claims,
     deletes_data_only_when_the_resource_says_so,
     adopts_the_data_of_a_deleted_cluster,
@@ -417,9 +493,8 @@ STEPS = [
 ]
 
 
-def start():
+def start(ika, operator, tools):
     """Enters the namespaces, and starts the control plane."""
-    ika, operator, tools = (Path(path).resolve() for path in sys.argv[1:])
     if os.getpid() != 1:
         # When this process ends, the kernel kills every process of the test.
         namespaces = ["--net", "--mount", "--pid", "--fork", "--mount-proc", "--kill-child"]
@@ -434,9 +509,8 @@ def start():
     return Test(directory, ika, operator, tools)
 
 
-def main():
-    test = start()
-    for step in STEPS:
+def run(test, steps):
+    for step in steps:
         begun = time.monotonic()
         try:
             step(test)
@@ -449,4 +523,4 @@ def main():
 
 
 if __name__ == "__main__":
-    main()
+    run(start(*(Path(path).resolve() for path in sys.argv[1:])), STEPS)

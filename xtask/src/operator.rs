@@ -19,11 +19,45 @@ fn target_option() -> Result<String> {
     Ok(format!("--target-dir={}", steps::target_folder()?.join("operator").display()))
 }
 
-/// Checks formatting and lints.
+/// Checks the chart, formatting and lints.
 pub(crate) fn check(root: &Path) -> Result<()> {
+    check_chart(root)?;
     steps::cargo(root, &["fmt", MANIFEST, "--all", "--check"])?;
     let clippy = ["clippy", MANIFEST, "--workspace", "--all-targets", "--locked", &target_option()?];
     steps::cargo(root, &[&clippy[..], &["--", "-D", "warnings"]].concat())
+}
+
+/// Renders the chart without values, with the manual's example, and with its optional parts.
+fn check_chart(root: &Path) -> Result<()> {
+    let image = concat!("localhost/ika:", env!("CARGO_PKG_VERSION"));
+    let cases: [(&[&str], &[&str]); 3] = [
+        (
+            &[],
+            &[
+                "name: ika-operator",
+                image,
+                "name: block.csi",
+                "name: file.csi",
+                "provisioner: block.csi",
+                "provisioner: file.csi",
+            ],
+        ),
+        (&["--values=kubernetes/example/values.yaml"], &["kind: IkaCluster", "kind: IkaPool", "kind: IkaBucket"]),
+        (
+            &["--set=monitoring.enabled=true,csi.snapshots=true"],
+            &["alert: IkaHealthError", "kind: VolumeSnapshotClass"],
+        ),
+    ];
+    for (options, expected) in cases {
+        let output =
+            Command::new("helm").args(["template", "ika", "kubernetes/chart"]).args(options).current_dir(root).output();
+        let output = output.context("start helm, which ./dev check installs")?;
+        ensure!(output.status.success(), "helm template {options:?}: {}", String::from_utf8_lossy(&output.stderr));
+        for text in expected {
+            ensure!(String::from_utf8_lossy(&output.stdout).contains(text), "helm template {options:?} lacks `{text}`");
+        }
+    }
+    Ok(())
 }
 
 /// Builds the operator and returns its path.

@@ -1,3 +1,5 @@
+{{/* `helm upgrade --reuse-values` lacks the defaults of new values, so the templates do not rely on them. */}}
+
 {{/* The labels of every object of the release. */}}
 {{- define "ika.labels" -}}
 app.kubernetes.io/name: ika
@@ -55,4 +57,18 @@ subjects: [{ kind: ServiceAccount, name: {{ $name }}, namespace: {{ $root.Releas
 {{- end }}
 {{- end }}
 {{- end }}
+{{- end }}
+
+{{/* Moves a pod off a lost node after 30 seconds instead of five minutes. */}}
+{{- define "ika.impatient" -}}
+- { key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 30 }
+- { key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 30 }
+{{- end }}
+
+{{/* The liveness probe of a CSI process. Takes its socket. The reply does not depend on the storage cluster. */}}
+{{- define "ika.csi.probe" -}}
+exec: { command: [ika, csi, probe, {{ . }}] }
+periodSeconds: 60
+timeoutSeconds: 30
+failureThreshold: 5
 {{- end }}

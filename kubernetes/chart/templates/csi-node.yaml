@@ -22,6 +22,8 @@ spec:
     spec:
       automountServiceAccountToken: false
       hostNetwork: {{ $isMounter }}
+      {{- /* A mount must see its callers to tell a fatal signal from one that a program handles. */}}
+      hostPID: {{ $isMounter }}
       priorityClassName: system-node-critical
       terminationGracePeriodSeconds: 40
       imagePullSecrets: {{ toJson $.Values.imagePullSecrets }}
@@ -32,9 +34,16 @@ spec:
         - name: driver
           image: {{ $.Values.image | quote }}
           {{- if $isMounter }}
-          command: [ika, csi, mounter, --config, /etc/ika/ika.toml]
+          command: [ika, csi, mounter, --config, /etc/ika/ika.toml, --config-may-be-missing]
+          resources: {{ ($.Values.csi.resources).mounter | default dict | toJson }}
+          livenessProbe: {{- include "ika.csi.probe" "/run/ika/csi/mounter.sock" | nindent 12 }}
           {{- else }}
           command: [ika, csi, node, --driver, {{ $part }}, --endpoint, "unix:///csi/csi.sock", --node-id, $(NODE_NAME)]
+          {{- if ne ($.Values.csi.fsGroupPolicy | default "File") "File" }}
+          args: [--no-mount-group]
+          {{- end }}
+          resources: {{ ($.Values.csi.resources).node | default dict | toJson }}
+          livenessProbe: {{- include "ika.csi.probe" "/csi/csi.sock" | nindent 12 }}
           env: [{ name: NODE_NAME, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }]
           {{- end }}
           securityContext: { privileged: true }
@@ -45,12 +54,16 @@ spec:
             - { name: state, mountPath: /run/ika }
         {{- if $isMounter }}
             - { name: config, mountPath: /etc/ika, readOnly: true }
+            - { name: modules, mountPath: /lib/modules, readOnly: true }
         {{- else }}
             - { name: socket, mountPath: /csi }
         - name: registrar
           image: {{ $.Values.csi.sidecars.registrar | quote }}
           args: [--csi-address=/csi/csi.sock, {{ printf "--kubelet-registration-path=%s/csi.sock" $plugin | quote }}]
           securityContext: {{- include "ika.unprivileged" $ | nindent 12 }}
+            {{- /* SELinux denies an ordinary container the socket of a privileged one. */}}
+            seLinuxOptions: { type: spc_t }
+          resources: {{ ($.Values.csi.resources).sidecar | default dict | toJson }}
           volumeMounts: [{ name: socket, mountPath: /csi }, { name: registration, mountPath: /registration }]
         {{- end }}
       volumes:
@@ -59,7 +72,9 @@ spec:
         - { name: sys, hostPath: { path: /sys, type: Directory } }
         - { name: state, hostPath: { path: /run/ika, type: DirectoryOrCreate } }
         {{- if $isMounter }}
-        - { name: config, secret: { secretName: {{ $.Values.csi.secretName | quote }}, defaultMode: 256 } }
+        - name: config
+          secret: { secretName: {{ $.Values.csi.secretName | quote }}, defaultMode: 256, optional: true }
+        - { name: modules, hostPath: { path: /lib/modules } }
         {{- else }}
         - { name: socket, hostPath: { path: {{ quote $plugin }}, type: DirectoryOrCreate } }
         - { name: registration, hostPath: { path: {{ print $kubelet "/plugins_registry" | quote }}, type: Directory } }

@@ -9,7 +9,7 @@ spec:
   selector:
     matchLabels: { ika.io/role: mgr }
   endpoints:
-    - port: http
+    - port: metrics
       path: /metrics
       interval: {{ .Values.monitoring.interval | quote }}
       # The alert rules tell clusters apart by their job.
