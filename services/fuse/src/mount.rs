@@ -67,7 +67,7 @@ impl Mount {
     pub fn descriptors(&self) -> io::Result<Option<[OwnedFd; 2]>> {
         let Connection { device, records, features, .. } = &self.connection;
         let descriptors = [device.0.try_clone()?.into(), records.0.try_clone()?.into()];
-        Ok((features & crate::protocol::feature::RESEND != 0).then_some(descriptors))
+        Ok((features & feature::RESEND != 0).then_some(descriptors))
     }
 
     /// Serves requests until the file system is unmounted, or unmounts it when `shutdown` resolves. The caller must
