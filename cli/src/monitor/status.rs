@@ -91,7 +91,11 @@ fn services(status: &Value) -> Vec<String> {
         osd += &format!("; {} remapped pgs", number(&map["num_remapped_pgs"]));
     }
     let mds = super::fs::summary(&status["fsmap"]).map(|summary| format!("mds: {summary}"));
-    [Some(mon), Some(mgr), mds, Some(osd)].into_iter().flatten().collect()
+    let registered = status["servicemap"]["services"].as_object().into_iter().flatten();
+    let registered = registered.map(|(name, service)| {
+        format!("{name}: {}", scalar(&service["daemons"]["summary"])).escape_debug().to_string()
+    });
+    [Some(mon), Some(mgr), mds, Some(osd)].into_iter().flatten().chain(registered).collect()
 }
 
 fn placement_groups(map: &Value) -> Vec<String> {

@@ -51,7 +51,7 @@ impl Default for AdminDesk {
     fn default() -> Self {
         let desk = Self { answers: Arc::default() };
         desk.declare(Question { words: "version", also: &[], argument: "", help: "Show the daemon's version" }, |_| {
-            Ok(json!({ "version": env!("CARGO_PKG_VERSION") }))
+            Ok(json!({ "version": env!("CARGO_PKG_VERSION"), "release": types::Release::CURRENT }))
         });
         desk.declare(
             Question { words: "process", also: &[], argument: "", help: "Show CPU time, memory use and thread count" },

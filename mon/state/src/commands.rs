@@ -46,6 +46,8 @@ mod pool_snapshots;
 pub(crate) mod pool_users;
 mod progress;
 mod releases;
+pub(crate) mod service_map;
+mod snapshot_times;
 mod status;
 mod suggest;
 mod table;

@@ -19,7 +19,7 @@ use wire::{ClusterDigest, FailureEvidence};
 
 use crate::{
     clock::Clock,
-    commands::{pool_users::Announcements, time::WrongClocks},
+    commands::{pool_users::Announcements, service_map::ServiceMap, time::WrongClocks},
     releases::Releases,
     services::{
         cluster_network::ClusterNetwork, failure::Patience, failure_domain::PossibleSince, mds::Beacons,
@@ -133,6 +133,7 @@ pub(crate) struct Memory {
     /// What members last said of their hosts.
     pub vitals: BTreeMap<MonId, Vitals>,
     pub announcements: Announcements,
+    pub service_map: ServiceMap,
     pub clock: Clock,
     /// How far each monitor's clock was ahead of the cluster time when `vitals` arrived.
     pub mon_skews_ms: BTreeMap<MonId, i64>,

@@ -19,6 +19,7 @@ mod osd;
 mod pg;
 mod pool;
 pub(super) mod releases;
+mod service;
 mod upmap;
 
 use super::table::CommandSpec;
@@ -39,6 +40,7 @@ const FAMILIES: &[&[CommandSpec]] = &[
     pg::COMMANDS,
     config::COMMANDS,
     crash::COMMANDS,
+    service::COMMANDS,
     fs::COMMANDS,
 ];
 

@@ -192,6 +192,7 @@ pub(super) fn rm(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> R
     pool_users::check_unused(view, draft.map(), pool, arguments, "remove")?;
     let pool = Arc::clone(pool);
     draft.map().drop_snapshot_archive(pool.id).into_iter().try_for_each(|change| draft.change(change))?;
+    super::snapshot_times::forget_pool(view, draft, pool.id);
     draft.change(Change::PoolRemove(pool.id))?;
     erasure_pools::remove_rule(draft, &pool)?;
     Ok(answer_status(format!("pool '{name}' removed")))

@@ -53,6 +53,7 @@ pub(super) fn make_named(view: &View<'_>, draft: &mut Draft, arguments: &Argumen
     pool.flags = pool.flags.with(PoolFlags::POOL_SNAPSHOTS);
     let id = next_number(&mut pool)?;
     pool.snapshots.insert(id.0, name.to_owned());
+    super::snapshot_times::record(view, draft, &pool, id)?;
     let sentence = format!("created snapshot '{name}' of pool '{}'", pool.name);
     publish(draft, pool, id, sentence)
 }

@@ -39,7 +39,7 @@ pub(super) fn status(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
             "modules": [],
             "services": {},
         },
-        "servicemap": { "epoch": 0, "modified": "", "services": {} },
+        "servicemap": { "epoch": 0, "modified": "", "services": super::service_map::summaries(view) },
         "progress_events": progress::events(view),
         "digest_age_ms": view.digest_age_ms(),
     })))

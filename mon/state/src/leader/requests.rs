@@ -178,6 +178,7 @@ impl Leader {
         }
         match spec.prefix {
             TimeReading::COMMAND => self.memory.wrong_clocks.note(now, state, &work.asker, &arguments)?,
+            commands::service_map::BEACON => self.memory.service_map.note(now, &work.asker, &arguments)?,
             ANNOUNCE => self.memory.announcements.note(now, state, &work.asker, &arguments)?,
             _ => {}
         }

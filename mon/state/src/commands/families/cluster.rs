@@ -84,7 +84,8 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     query(
         "get_command_descriptions",
         &[],
-        read("get_command_descriptions"),
+        // The `ceph` program sends this before any command, so the client profiles must allow it.
+        read("mon"),
         "List the monitor commands with their arguments and required permissions",
         general::descriptions,
     ),

@@ -3,7 +3,7 @@
 use types::limits;
 
 use crate::commands::{
-    autoscale, df, pool, pool_snapshots,
+    autoscale, df, pool, pool_snapshots, snapshot_times,
     table::{
         ArgumentKind::{self, Choice, Integer, Pool, Text},
         CONFIRM, CONFIRM_TWICE, CommandSpec, DryRun, FORCE, TEXT, change, may, need, query, read, write,
@@ -105,6 +105,13 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         DryRun::No,
         "Create a named snapshot of a pool",
         pool_snapshots::make_named,
+    ),
+    query(
+        "osd pool lssnap",
+        &[need("pool", Pool)],
+        read("osd"),
+        "List the named snapshots of a pool",
+        snapshot_times::list,
     ),
     change(
         "osd pool rmsnap",
