@@ -2,16 +2,59 @@
 //!
 //! Two builds: the plain one has exactly the product's machines; the other has the feature `simulation`, in which bugs
 //! can be planted and placement groups tell what they hear (decision 0051).
+//!
+//! The simulations of the services are tests of their crates, which `--world` runs with the chosen seeds.
 
 use std::{path::Path, process::Command};
 
 use anyhow::{Context, Result, ensure};
-use clap::Args;
+use clap::{Args, ValueEnum};
 
 use crate::steps;
 
+/// The simulation of one service.
+#[derive(Clone, Copy, ValueEnum)]
+enum World {
+    /// Clients that compete for an image's lock
+    Block,
+    /// Clients of an index whose leaves split
+    Index,
+    /// Mounts and metadata servers of a file system
+    Fs,
+}
+
+impl World {
+    /// Runs the tests that take their seeds from `variable`.
+    fn run_seeds(self, root: &Path, variable: &str, seeds: &str) -> Result<()> {
+        let filters: &[&str] = match self {
+            Self::Block => &["a_former_owners_write_never_lands"],
+            Self::Index => &["simulation::concurrent_clients"],
+            Self::Fs => &["simulation::clients_and_servers", "simulation::warm_kernel_caches"],
+        };
+        self.test(root, filters, &[(variable, seeds)])
+    }
+
+    fn find_planted_bugs(self, root: &Path) -> Result<()> {
+        self.test(root, &["planted_bugs", "simulation::finds_"], &[])
+    }
+
+    fn test(self, root: &Path, filters: &[&str], variables: &[(&str, &str)]) -> Result<()> {
+        let [package, target] = match self {
+            Self::Block => ["--package=ika-block", "--lib"],
+            Self::Index => ["--package=ika-index", "--test=index"],
+            Self::Fs => ["--package=ika-fs", "--test=fs"],
+        };
+        let test =
+            ["test", "--locked", steps::SHARED_FEATURES, package, target, "--", "--nocapture", "--test-threads=1"];
+        steps::cargo_with(root, &[&test[..], filters].concat(), variables)
+    }
+}
+
 #[derive(Args)]
 pub(crate) struct Sitting {
+    /// Simulate this service instead of a cluster
+    #[arg(long, conflicts_with_all = ["profile", "minutes", "threads", "state", "bug", "coverage"])]
+    world: Option<World>,
     /// The seeds, as 0..20000.
     #[arg(long, default_value = "0..2000")]
     seeds: String,
@@ -42,6 +85,9 @@ pub(crate) struct Sitting {
 pub(crate) struct Replay {
     /// The seed.
     seed: u64,
+    /// Simulate this service instead of a cluster
+    #[arg(long, conflicts_with_all = ["profile", "until", "pg", "object", "pause", "step"])]
+    world: Option<World>,
     /// The profile, unless the seed's own.
     #[arg(long)]
     profile: Option<String>,
@@ -63,6 +109,11 @@ pub(crate) struct Replay {
 }
 
 pub(crate) fn sit(root: &Path, sitting: &Sitting) -> Result<()> {
+    match sitting.world {
+        Some(world) if sitting.planted => return world.find_planted_bugs(root),
+        Some(world) => return world.run_seeds(root, "IKA_SEEDS", &sitting.seeds),
+        None => {}
+    }
     let mut words: Vec<String> = Vec::new();
     let mut name = |name: &str, value: Option<&str>| {
         if let Some(value) = value {
@@ -92,6 +143,9 @@ pub(crate) fn sit(root: &Path, sitting: &Sitting) -> Result<()> {
 }
 
 pub(crate) fn replay(root: &Path, replay: &Replay) -> Result<()> {
+    if let Some(world) = replay.world {
+        return world.run_seeds(root, "IKA_SEED", &replay.seed.to_string());
+    }
     let mut words = vec![replay.seed.to_string()];
     let named = [
         ("profile", &replay.profile),

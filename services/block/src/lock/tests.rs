@@ -65,6 +65,7 @@ struct World {
     messages: Vec<(ClientId, Message)>,
     tickets: Ticket,
     fenced_writes: u64,
+    is_traced: bool,
 }
 
 fn fenced() -> Error {
@@ -87,6 +88,7 @@ impl World {
             messages: Vec::new(),
             tickets: 0,
             fenced_writes: 0,
+            is_traced: std::env::var_os("IKA_SEED").is_some(),
         };
         (0..2 + seed.0 % 2).for_each(|_| world.open());
         world
@@ -117,7 +119,14 @@ impl World {
         self.handle(id, event(ticket));
     }
 
+    fn trace(&self, id: ClientId, verb: &str, what: &dyn std::fmt::Debug) {
+        if self.is_traced {
+            println!("epoch {} tenure {}: client.{id} {verb} {what:?}", self.epoch, self.tenures);
+        }
+    }
+
     fn handle(&mut self, id: ClientId, event: Event) {
+        self.trace(id, "handles", &event);
         if matches!(event, Event::Abandon(_)) {
             self.watchers.remove(&id);
         }
@@ -191,6 +200,7 @@ impl World {
             return Ok(());
         }
         let (id, message) = self.messages.swap_remove(position);
+        self.trace(id, "delivers", &message);
         let mut replies = Vec::new();
         match message {
             Message::Event(_) if self.clients[&id].crashed => {}

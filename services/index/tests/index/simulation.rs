@@ -269,6 +269,7 @@ fn run(seed: Seed, faults: Faults) -> Result<(u64, BTreeMap<&'static str, u64>),
     let mut tasks: Vec<Task> = (0..clients).map(|_| start(&mut random, 0)).collect();
     let (mut flights, mut recent, mut step) = (Vec::<Flight>::new(), VecDeque::new(), 0);
     let is_random = matches!(faults, Faults::Random(_));
+    let is_traced = is_random && std::env::var_os("IKA_SEED").is_some();
 
     let result = loop {
         let mut failure = None;
@@ -311,6 +312,9 @@ fn run(seed: Seed, faults: Faults) -> Result<(u64, BTreeMap<&'static str, u64>),
             Ok(output) => output,
             Err(failure) => break Err(failure),
         };
+        if is_traced {
+            print!("step {step}: {}", describe(&request, &output));
+        }
         if recent.len() == 30 {
             recent.pop_front();
         }
@@ -329,13 +333,15 @@ fn run(seed: Seed, faults: Faults) -> Result<(u64, BTreeMap<&'static str, u64>),
         }
     };
     result.map(|()| (step, world.seen.take())).map_err(|failure| {
-        let calls = recent.iter().map(|(request, output)| {
-            let write = (request.method == "leaf_write").then(|| decode::<LeafWrite>(&request.input));
-            let reply = output.as_ref().map(|output| decode::<Reply>(output));
-            format!("{} {} {write:?} -> {reply:?}\n", request.object, request.method)
-        });
+        let calls = recent.iter().map(|(request, output)| describe(request, output));
         format!("seed {seed}, step {step}: {failure}\nlast calls:\n{}", calls.collect::<String>())
     })
+}
+
+fn describe(request: &Request, output: &Result<Bytes>) -> String {
+    let write = (request.method == "leaf_write").then(|| decode::<LeafWrite>(&request.input));
+    let reply = output.as_ref().map(|output| decode::<Reply>(output));
+    format!("{} {} {write:?} -> {reply:?}\n", request.object, request.method)
 }
 
 #[test]
