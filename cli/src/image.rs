@@ -9,6 +9,7 @@ mod inspect;
 mod lifecycle;
 mod locks;
 mod metadata;
+mod migration;
 mod mirror;
 mod session;
 mod settings;
@@ -86,6 +87,7 @@ async fn dispatch(session: &Session, command: ImageCommand) -> Result<()> {
         ImageCommand::Lock(command) => locks::run(session, command).await,
         ImageCommand::Trash(command) => trash::run(session, command).await,
         ImageCommand::ImageMeta(command) => metadata::run(session, command).await,
+        ImageCommand::Migration(command) => Box::pin(migration::run(session, command)).await,
         ImageCommand::Mirror(command) => mirror::run(session, command).await,
         ImageCommand::Bench(options) => bench::run(session, &options).await,
     }

@@ -15,6 +15,7 @@ use super::{
     lifecycle::LifecycleCommand,
     locks::LockCommand,
     metadata::MetadataCommand,
+    migration::MigrationCommand,
     mirror::MirrorCommand,
     settings::SettingsCommand,
     snapshots::SnapshotCommand,
@@ -112,6 +113,9 @@ pub(super) enum ImageCommand {
     /// Manage an image's metadata, which includes its I/O limits
     #[command(subcommand)]
     ImageMeta(MetadataCommand),
+    /// Move an image to another pool, namespace or layout
+    #[command(subcommand)]
+    Migration(MigrationCommand),
     /// Mirror an image to a second cluster
     #[command(subcommand)]
     Mirror(MirrorCommand),

@@ -56,7 +56,7 @@ pub(super) enum InspectCommand {
         #[arg(long, short)]
         all: bool,
     },
-    /// List the clients that have an image open
+    /// List the clients that have an image open, and show its migration
     Status {
         /// The image
         image: String,
@@ -102,13 +102,18 @@ pub(super) async fn run(session: &Session, command: InspectCommand) -> Result<()
             session.console.show(|| lines.collect(), || values.collect())
         }
         InspectCommand::Status { image } => {
-            let watchers = session.open_read_only(&session.image_spec(&image)?).await?.watchers().await?;
+            let image = session.open_read_only(&session.image_spec(&image)?).await?;
+            let watchers = image.watchers().await?;
             let lines: String =
                 watchers.iter().map(|it| format!("\n\twatcher=client.{} cookie={}", it.client.0, it.cookie)).collect();
             let values: Value =
                 watchers.iter().map(|it| json!({ "client": it.client.0, "cookie": it.cookie })).collect();
-            let plain = || format!("Watchers:{}", if lines.is_empty() { " none" } else { &lines });
-            session.console.show(plain, || json!({ "watchers": values }))
+            let mut plain = format!("Watchers:{}", if lines.is_empty() { " none" } else { &lines });
+            let mut value = json!({ "watchers": values });
+            if let Some((text, migration)) = super::migration::of(session, &image).await? {
+                (plain, value["migration"]) = (format!("{plain}\n{text}"), migration);
+            }
+            session.console.show(|| plain, || value)
         }
     }
 }

@@ -69,7 +69,7 @@ impl Session {
     /// The images of `POOL[/NAMESPACE]`.
     pub async fn pool(&self, text: Option<&str>) -> Result<Images> {
         let (pool, namespace) = self.pool_spec(text);
-        Images::new(&self.cluster, pool, namespace).await
+        Ok(Images::new(&self.cluster, pool, namespace).await?.with_defaults(self.defaults.clone()))
     }
 
     /// The images beside the named one.
@@ -79,7 +79,9 @@ impl Session {
 
     /// [`images`](Self::images) for creating an image with the layout's features.
     pub async fn creator(&self, spec: &ImageSpec, layout: &Layout) -> Result<Images> {
-        Ok(self.images(spec).await?.with_defaults(layout.features(&self.defaults)))
+        let images = self.images(spec).await?;
+        let defaults = layout.features(&images.defaults()?);
+        Ok(images.with_defaults(defaults))
     }
 
     pub async fn open(&self, spec: &ImageSpec) -> Result<Image> {

@@ -66,6 +66,7 @@ const OPTIONS: &[(&str, Kind, &str)] = &[
     ("mon_config", Kind::Switch, "true"),
     ("public_network", Kind::Text, ""),
     ("rbd_cache", Kind::Switch, "false"),
+    ("rbd_skip_partial_discard", Kind::Switch, "false"),
     ("run_dir", Kind::Text, "/var/run/ceph"),
 ];
 

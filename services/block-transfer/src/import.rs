@@ -82,7 +82,7 @@ pub async fn import_image_diffs(
     reader.expect_end().await?;
     // Set last, so that I/O limits among the metadata do not slow the import.
     for (key, value) in header.metadata.iter().filter(|(key, _)| !block::is_state_key(key)) {
-        image.metadata_set(key, value).await?;
+        image.metadata_restore(key, value).await?;
     }
     Ok(())
 }

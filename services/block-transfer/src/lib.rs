@@ -1,4 +1,4 @@
-//! Moves the content of block images: diff streams, export files, copies and mirrors.
+//! Moves the content of block images: diff streams, export files, copies, mirrors and migrations.
 //!
 //! Every transfer is a sequence of [`Change`]s from a source (an image or a stream) to a target (an image or a
 //! stream). The stream formats are those of Ceph's `rbd`, so images move between the two systems. The manual is
@@ -9,6 +9,7 @@ mod export;
 pub mod format;
 mod import;
 mod merge;
+pub mod migration;
 pub mod mirror;
 mod ranges;
 mod staging;

@@ -1,6 +1,6 @@
 //! A new image that gets its name only when it is complete.
 
-use block::{CreateOptions, Image, Images, OpenOptions, SnapshotRecord};
+use block::{CreateOptions, Image, Images, OpenOptions, SnapshotInfo, SnapshotRecord};
 use client::{Error, ErrorKind, Result};
 
 /// Appended to the name while the image is being filled.
@@ -76,13 +76,23 @@ pub(crate) async fn open_if_exists(images: &Images, name: &str, options: &OpenOp
     }
 }
 
-async fn remove(images: &Images, image: &Image) -> Result<()> {
+/// Removes every snapshot, including the protected ones.
+pub(crate) async fn remove_snapshots(image: &Image) -> Result<()> {
     for SnapshotRecord { info: snapshot, .. } in image.all_snapshots().await? {
-        if snapshot.protected {
-            image.snapshot_unprotect(&snapshot.name).await?;
-        }
-        image.snapshot_remove_any(&snapshot.name).await?;
+        remove_snapshot(image, &snapshot).await?;
     }
+    Ok(())
+}
+
+pub(crate) async fn remove_snapshot(image: &Image, snapshot: &SnapshotInfo) -> Result<()> {
+    if snapshot.protected {
+        image.snapshot_unprotect(&snapshot.name).await?;
+    }
+    image.snapshot_remove_any(&snapshot.name).await
+}
+
+async fn remove(images: &Images, image: &Image) -> Result<()> {
+    remove_snapshots(image).await?;
     image.close().await?;
     images.remove(&image.spec().image, &|_, _| {}).await
 }

@@ -85,7 +85,7 @@ pub async fn copy(source: &Image, target: &Image, progress: Progress<'_>) -> Res
     writer.flush().await?;
     // Set last, so that I/O limits among the metadata do not slow the copy.
     for (key, value) in source.metadata_list().await?.iter().filter(|(key, _)| !block::is_state_key(key)) {
-        target.metadata_set(key, value).await?;
+        target.metadata_restore(key, value).await?;
     }
     Ok(())
 }

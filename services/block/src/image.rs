@@ -2,7 +2,6 @@
 
 mod administration;
 mod locks;
-mod options;
 mod snapshots;
 
 use std::{fmt, ops::Range, sync::Arc, time::Duration};
@@ -123,10 +122,17 @@ impl Image {
         options: &OpenOptions,
         limits: &Limits,
     ) -> Result<Self> {
-        let session = Session::open(location, &spec.to_string(), options, limits).await?;
-        let opened =
-            Opened { spec, at: SnapshotId::HEAD, snapshot_size: None, read_only: options.read_only, is_view: false };
-        let image = Self { _closer: Arc::new(Closer(Arc::clone(&session))), session, opened: Arc::new(opened) };
+        let (location, session_options, limits) = (location.clone(), options.clone(), limits.clone());
+        // If the caller gives up, the image is opened and closed in the background, so that no watch stays behind.
+        let open = async move {
+            let (session, read_only) = (
+                Session::open(&location, &spec.to_string(), &session_options, &limits).await?,
+                session_options.read_only,
+            );
+            let opened = Opened { spec, at: SnapshotId::HEAD, snapshot_size: None, read_only, is_view: false };
+            Ok::<_, Error>(Self { _closer: Arc::new(Closer(Arc::clone(&session))), session, opened: Arc::new(opened) })
+        };
+        let image = Uncancellable::new(&tokio::runtime::Handle::current(), open).await?;
         let Some(name) = &options.snapshot else { return Ok(image) };
         match image.snapshot_of(name) {
             Ok(opened) => Ok(Self { opened: Arc::new(opened), ..image }),

@@ -23,7 +23,7 @@ use crate::{
     directory::Directory,
     features::{self, Disabled},
     is_state_key,
-    location::{Location, call, list_omap},
+    location::{Location, call, list_omap, pool_by_id, reserved},
     tasks::{Uncancellable, random_number},
     view::View,
 };
@@ -49,7 +49,7 @@ pub struct Images {
     /// With the namespace applied.
     pub(crate) pool: Pool,
     namespace: String,
-    defaults: Defaults,
+    pub(crate) defaults: Defaults,
 }
 
 impl Images {
@@ -72,6 +72,22 @@ impl Images {
     /// Applies the client's configuration to the images that this handle creates and opens.
     pub fn with_defaults(self, defaults: Defaults) -> Self {
         Self { defaults, ..self }
+    }
+
+    /// What a new image gets: the client's configuration, overridden by the pool's options.
+    pub fn defaults(&self) -> Result<Defaults> {
+        self.defaults.in_pool(&self.pool)
+    }
+
+    /// The pool, with the namespace applied.
+    pub fn pool(&self) -> &Pool {
+        &self.pool
+    }
+
+    /// The images of another pool and namespace of the same cluster, with this handle's configuration.
+    pub async fn in_pool(&self, pool: types::PoolId, namespace: &str) -> Result<Self> {
+        let pool = pool_by_id(self.pool.cluster(), pool).await?.namespace(namespace);
+        Ok(Self { pool, namespace: namespace.to_owned(), defaults: self.defaults.clone() })
     }
 
     /// The pool's name.
@@ -104,7 +120,7 @@ impl Images {
 
     /// Creates an empty image of up to 1 EiB. It takes no space until it is written.
     pub async fn create(&self, name: &str, size: u64, options: &CreateOptions) -> Result<()> {
-        let header = self.new_header(size, self.defaults.object_size, options).await?;
+        let header = self.new_header(size, self.defaults()?.object_size, options).await?;
         self.add(name, header, BTreeMap::new()).await
     }
 
@@ -167,7 +183,7 @@ impl Images {
         })?;
         let mut header = Header::new(size, order, wall_clock_milliseconds());
         header.check()?;
-        if let Some(name) = options.data_pool.as_ref().or(self.defaults.data_pool.as_ref()) {
+        if let Some(name) = options.data_pool.as_ref().or(self.defaults()?.data_pool.as_ref()) {
             header.data_pool = Some(self.pool.cluster().pool(name).await?.id()).filter(|id| *id != self.pool.id());
         }
         Ok(header)
@@ -176,7 +192,7 @@ impl Images {
     /// The name is claimed first, so that whatever a crash leaves behind can be listed and removed.
     async fn add(&self, name: &str, header: Header, metadata: BTreeMap<String, Bytes>) -> Result<()> {
         check_name("image", name)?;
-        let disabled = features::disabled_at_creation(&self.defaults.features)?;
+        let disabled = features::disabled_at_creation(&self.defaults()?.features)?;
         let (images, name, id) = (self.clone(), name.to_owned(), format!("{:016x}", random_number()?));
         let add = async move {
             let claim = OpBuilder::new().full_try();
@@ -224,7 +240,8 @@ impl Images {
         if let Some(parent) = &header.parent {
             let link = ChildLink { snapshot: parent.snapshot, child: location.image.clone() };
             let parent = Location::find(location.cluster(), &parent.image).await?;
-            call(&parent.header(), OpBuilder::new().full_try(), "child_attach", &link).await?;
+            // The reserve lets an image migrate out of a full pool.
+            call(&parent.header(), reserved(), "child_attach", &link).await?;
         }
         let ready = async {
             location.change(&Change::Ready).await?;

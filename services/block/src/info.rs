@@ -1,5 +1,6 @@
 //! Descriptions of images, snapshots and locks. Times are in milliseconds since 1970, and sizes in bytes.
 
+use client::{Error, ErrorCode, Result, classes::rbd::Header};
 use types::{ClientId, ClusterTime};
 
 use crate::ImageSpec;
@@ -126,6 +127,14 @@ pub const MIRROR_SNAPSHOT_PREFIX: &str = ".mirror.";
 /// Begins the name of an image's part of a group snapshot.
 pub(crate) const GROUP_SNAPSHOT_PREFIX: &str = ".group-snapshot.";
 
+/// The snapshot at which the two images of a migration are equal.
+pub const MIGRATION_SNAPSHOT: &str = ".ika-migration";
+
+pub(crate) fn check_not_migrating(header: &Header) -> Result<()> {
+    let message = "the image is part of a migration; run `migration commit` or `migration abort` first";
+    header.snapshot_named(MIGRATION_SNAPSHOT).map_or(Ok(()), |_| Err(Error::coded(ErrorCode::Busy, message)))
+}
+
 /// What a snapshot belongs to. Users list and change only their own snapshots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -136,6 +145,10 @@ pub enum SnapshotKind {
     Mirror,
     /// A part of a group snapshot.
     Group,
+    /// The start of a migration.
+    Migration,
+    /// A removed snapshot that clones still need.
+    Trash,
 }
 
 impl SnapshotKind {
@@ -145,6 +158,8 @@ impl SnapshotKind {
             Self::Mirror
         } else if name.starts_with(GROUP_SNAPSHOT_PREFIX) {
             Self::Group
+        } else if name == MIGRATION_SNAPSHOT {
+            Self::Migration
         } else {
             Self::User
         }
@@ -156,6 +171,8 @@ impl SnapshotKind {
             Self::User => "user",
             Self::Mirror => "mirror",
             Self::Group => "group",
+            Self::Migration => "migration",
+            Self::Trash => "trash",
         }
     }
 }
@@ -172,7 +189,7 @@ pub struct SnapshotRecord {
     pub token: u64,
 }
 
-/// A configuration option as it applies to an open image.
+/// A configuration option as it applies to an open image or to a pool.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ImageOption {
@@ -180,6 +197,20 @@ pub struct ImageOption {
     pub name: String,
     /// The value in effect.
     pub value: String,
-    /// Whether the value is stored in the image. Otherwise it comes from the client's configuration.
+    /// Whether the value is stored in the image.
     pub is_stored: bool,
+    /// Where the value comes from.
+    pub source: OptionSource,
+}
+
+/// Where an option is set. Each level overrides those before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum OptionSource {
+    /// The client's configuration.
+    Config,
+    /// The image's pool.
+    Pool,
+    /// The image.
+    Image,
 }

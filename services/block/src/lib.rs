@@ -38,8 +38,10 @@ mod lock;
 mod maintenance;
 mod object_locks;
 mod object_map;
+mod options;
 mod ownership;
 mod peers;
+mod pool_settings;
 mod presence;
 mod session;
 mod sharing;
@@ -55,8 +57,8 @@ pub use groups::{Group, GroupSnapshot};
 pub use image::{Image, OpenOptions, REQUEST_BYTES_MAX};
 pub use images::{CreateOptions, Images, OBJECT_SIZE_DEFAULT};
 pub use info::{
-    ChildInfo, FEATURES, ImageEntry, ImageInfo, ImageOption, LockOwner, MIRROR_SNAPSHOT_PREFIX, ParentInfo,
-    SnapshotInfo, SnapshotKind, SnapshotRecord, TrashEntry, is_state_key,
+    ChildInfo, FEATURES, ImageEntry, ImageInfo, ImageOption, LockOwner, MIGRATION_SNAPSHOT, MIRROR_SNAPSHOT_PREFIX,
+    OptionSource, ParentInfo, SnapshotInfo, SnapshotKind, SnapshotRecord, TrashEntry, is_state_key,
 };
 pub use layout::nonzero_runs;
 pub use spec::ImageSpec;

@@ -171,7 +171,6 @@ impl Session {
                 outcome => outcome?,
             },
             Step::Prepare => {
-                self.establish_presence().await?;
                 let state = self.refresh().await?;
                 if state.header.is_shared() && !locked(&self.ownership).is_sharing {
                     self.drain_sharers().await?;

@@ -10,7 +10,7 @@ use futures::{
 };
 use serde::{Deserialize, Serialize};
 use tokio::{
-    sync::{Notify, oneshot, watch},
+    sync::{Notify, watch},
     time::timeout,
 };
 use types::ClientId;
@@ -34,7 +34,7 @@ const DELEGATED_MAX: usize = 64;
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Message {
     HeaderChanged,
-    /// Asks for an empty reply, which is also what earlier releases give to a message that they do not know.
+    /// Asks for [`Reply::ReadOnly`], or else an empty reply. Earlier releases always give the empty one.
     Ping,
     /// Asks the owner to release the lock.
     Release {
@@ -51,6 +51,8 @@ pub(crate) enum Message {
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Reply {
     Releasing,
+    /// The receiver will not write to the image.
+    ReadOnly,
     /// The lock is pinned.
     Refused,
     /// The receiver does not run the task: it is not the owner, or does not understand the message.
@@ -128,13 +130,13 @@ impl Session {
     }
 
     /// Serves notifications until the image is closed.
-    pub async fn listen(self: Arc<Self>, watch: Watch, first_presence: oneshot::Receiver<Watch>) {
-        let (mut watch, mut presence, rewatched) = (Some(watch), None, Notify::new());
+    pub async fn listen(self: Arc<Self>, watch: Watch, mut presence: Option<Watch>) {
+        let (mut watch, rewatched) = (Some(watch), Notify::new());
         let mut stop = self.stop_listening.subscribe();
         tokio::select! {
             error = self.serve(&mut watch, &rewatched) => self.abandon(&error),
             error = self.follow_header(&rewatched) => self.abandon(&error),
-            error = self.keep_presence(first_presence, &mut presence) => self.abandon(&error),
+            error = self.keep_presence(&mut presence), if !self.is_read_only => self.abandon(&error),
             () = stop.wait_for(|stop| *stop).map(drop) => {}
         }
         let [watch, presence] = [watch, presence].map(|watch| OptionFuture::from(watch.map(unwatch)));
@@ -150,7 +152,7 @@ impl Session {
                 self.receive(notification);
             }
             *watch = None;
-            match self.location.header().watch_with_timeout(self.watch_timeout).await {
+            match self.location.header().watch_with_timeout(self.header_timeout).await {
                 Ok(renewed) => {
                     *watch = Some(renewed);
                     rewatched.notify_one();
@@ -195,6 +197,9 @@ impl Session {
                     None
                 }
                 .boxed()
+            }
+            Ok(Message::Ping) if self.is_read_only || self.check_open().is_err() => {
+                async { Some(Reply::ReadOnly) }.boxed()
             }
             Ok(Message::Release { owner }) if owner == me => {
                 self.lock_event(Event::PeerRequest);

@@ -1,26 +1,41 @@
-//! Whether a client that holds the lock is still alive.
+//! Whether a client that has the image open is still alive.
 //!
 //! Another writer may fence a client whose watch on the header has expired. Snapshots, resizes and removals are less
-//! urgent and wait longer: from its first lock on, a client also watches the object map, with three times the timeout.
+//! urgent and wait longer: a client that may write also watches the object map, with three times the timeout. A read-only
+//! client has only the watch on the header, with that longer timeout.
 //! The OSDs measure both times, and leave out the time during which they were unavailable.
 
 use std::time::Duration;
 
-use client::{ClientId, Error, ErrorCode, ErrorKind, Result, Watch, Watcher};
-use tokio::sync::oneshot;
+use client::{ClientId, Error, ErrorCode, ErrorKind, Result, Watch, Watcher, classes::encode_json};
 
 use crate::{
-    location::Location,
-    peers::{Message, POLL_INTERVAL},
+    location::{Location, NOTIFY_TIMEOUT},
+    peers::{Message, POLL_INTERVAL, Reply},
     session::Session,
-    tasks::{locked, pause},
+    tasks::pause,
 };
 
 const TIMEOUT_FACTOR: u32 = 3;
 /// The longest timeout that an OSD accepts.
 const TIMEOUT_MAX: Duration = Duration::from_secs(3600);
 
+/// How long a silent client keeps its image from being removed or rolled back.
+pub(crate) fn presence_timeout(watch_timeout: Duration) -> Duration {
+    watch_timeout.saturating_mul(TIMEOUT_FACTOR).min(TIMEOUT_MAX)
+}
+
 impl Location {
+    /// Fails with `Busy` while a client other than `own` has the image open.
+    pub async fn check_unused(&self, own: Option<ClientId>) -> Result<()> {
+        let Some(watcher) = self.users().await?.into_iter().find(|watcher| Some(watcher.client) != own) else {
+            return Ok(());
+        };
+        let (client, seconds) = (watcher.client, watcher.timeout_ms.div_ceil(1000));
+        let message = format!("client.{client} has the image open; if that client has crashed, retry in {seconds} s");
+        Err(Error::coded(ErrorCode::Busy, message))
+    }
+
     /// The watches on the object map, and then those on the header.
     pub async fn users(&self) -> Result<Vec<Watcher>> {
         let mut users = match self.map().watchers().await {
@@ -38,31 +53,16 @@ impl Location {
 }
 
 impl Session {
-    /// Registers the watch on the object map, unless the listener already keeps it.
-    pub async fn establish_presence(&self) -> Result<()> {
-        if locked(&self.presence).is_some() {
-            let watch = self.watch_map().await?;
-            // If the listener has ended, the watch expires by itself.
-            drop(locked(&self.presence).take().map(|listener| listener.send(watch)));
-        }
-        Ok(())
-    }
-
     /// Keeps the watch on the object map in `held`, and registers it again whenever it is lost. Never returns.
-    pub async fn keep_presence(&self, first: oneshot::Receiver<Watch>, held: &mut Option<Watch>) -> Error {
-        *held = first.await.ok();
+    pub async fn keep_presence(&self, held: &mut Option<Watch>) -> Error {
         loop {
             while let Some(watch) = held
                 && watch.next().await.is_ok()
             {}
             pause(POLL_INTERVAL).await;
-            let renewed = self.watch_map().await;
+            let renewed = self.location.map().watch_with_timeout(presence_timeout(self.watch_timeout)).await;
             *held = renewed.inspect_err(|error| tracing::debug!(%error, "cannot watch the object map")).ok();
         }
-    }
-
-    async fn watch_map(&self) -> Result<Watch> {
-        self.location.map().watch_with_timeout((self.watch_timeout * TIMEOUT_FACTOR).min(TIMEOUT_MAX)).await
     }
 
     /// Waits until each other holder of the lock has replied or may be fenced, and returns those that replied.
@@ -96,19 +96,35 @@ impl Session {
         }
     }
 
-    /// Fails with `LockBusy` while another client writes to the image.
+    /// Fails with `LockBusy` while another client may write to the image, whether or not it holds the lock now.
     pub async fn check_no_other_writer(&self) -> Result<()> {
-        let mut writers = self.live_writers().await?;
-        // Every snapshot takes the shared lock from its holders, so an idle writer may not hold it now.
-        if self.state().header.is_shared() {
-            writers.extend(self.location.map().watchers().await?.iter().map(|watcher| watcher.client));
+        let writer = match self.live_writers().await?.first() {
+            Some(holder) => Some(*holder),
+            None if self.state().header.write_protected => None,
+            None => self.idle_writer().await?,
+        };
+        writer.map_or(Ok(()), |writer| {
+            let message = format!("client.{writer} has the image open for writing; stop that client first");
+            Err(Error::coded(ErrorCode::LockBusy, message))
+        })
+    }
+
+    /// Waits until each other client has replied or expired, and returns one that does not say that it only reads.
+    async fn idle_writer(&self) -> Result<Option<ClientId>> {
+        let (mut harmless, read_only) = (vec![self.location.cluster().client_id()], encode_json(&Reply::ReadOnly));
+        while self.location.users().await?.iter().any(|user| !harmless.contains(&user.client)) {
+            let known = harmless.len();
+            for reply in self.location.header().notify(encode_json(&Message::Ping), NOTIFY_TIMEOUT).await?.answers {
+                match reply.client {
+                    client if harmless.contains(&client) => {}
+                    client if reply.payload == read_only => harmless.push(client),
+                    client => return Ok(Some(client)),
+                }
+            }
+            if harmless.len() == known {
+                pause(POLL_INTERVAL).await;
+            }
         }
-        match writers.iter().find(|writer| **writer != self.location.cluster().client_id()) {
-            Some(writer) => Err(Error::coded(
-                ErrorCode::LockBusy,
-                format!("client.{writer} is writing to the image; stop that client first"),
-            )),
-            None => Ok(()),
-        }
+        Ok(None)
     }
 }

@@ -7,12 +7,12 @@ use std::{
 };
 
 use client::{
-    Announcement, Error, ErrorCode, ErrorKind, Pool, Result, SnapshotContext, SnapshotId, Watch,
+    Announcement, Error, ErrorCode, ErrorKind, Pool, Result, SnapshotContext, SnapshotId,
     classes::rbd::{Change, Header, HeaderChange},
 };
 use tokio::{
     runtime::Handle,
-    sync::{RwLock, oneshot, watch},
+    sync::{RwLock, watch},
     task::JoinHandle,
 };
 
@@ -25,6 +25,8 @@ use crate::{
     object_map::ObjectMap,
     ownership::Ownership,
     peers::{self, Delegated},
+    pool_settings,
+    presence::presence_timeout,
     tasks::locked,
     throttle::{Limits, Throttle},
     view::View,
@@ -49,11 +51,12 @@ pub(crate) struct State {
 pub(crate) struct Session {
     pub location: Location,
     pub overrides_protection: bool,
+    pub is_read_only: bool,
     pub watch_timeout: Duration,
-    /// The limits that apply where the image sets none.
+    /// The timeout of the watch on the header.
+    pub header_timeout: Duration,
+    /// The limits that apply where neither the image nor its pool sets one.
     pub default_limits: Limits,
-    /// Passes the first watch on the object map to the listener.
-    pub presence: Mutex<Option<oneshot::Sender<Watch>>>,
     /// Keeps the monitors from deleting the pools of the image and its ancestors.
     pub announcement: Announcement,
     pub runtime: Handle,
@@ -107,7 +110,7 @@ impl State {
         let mut attempts = 0;
         loop {
             let (header, stored) = location.read().await?;
-            let limits = defaults.overridden_by(&stored.limits);
+            let limits = defaults.overridden_by(&pool_settings::options(&location.pool)).overridden_by(&stored.limits);
             header.check_ready()?;
             let known = previous.and_then(|previous| previous.head.parent.clone()).filter(|_| reuse_parents);
             let parent = match header.live_parent() {
@@ -159,26 +162,33 @@ impl Session {
         default_limits: &Limits,
     ) -> Result<Arc<Self>> {
         let location = Location::find(&image.cluster().child().await?, &image.image).await?;
+        let (is_read_only, long_timeout) =
+            (options.read_only || options.snapshot.is_some(), presence_timeout(options.watch_timeout));
+        let header_timeout = if is_read_only { long_timeout } else { options.watch_timeout };
         // The watch comes first, so that no change after the read goes unnoticed.
-        let watch = match location.header().watch_with_timeout(options.watch_timeout).await {
+        let watch = match location.header().watch_with_timeout(header_timeout).await {
             Ok(watch) => watch,
             Err(error) if error.kind == ErrorKind::NotFound => return Err(location.missing()),
             Err(error) => return Err(error),
         };
-        let state = match State::load(&location, default_limits, None, false).await {
-            Ok(state) => state,
+        let load = async {
+            let state = State::load(&location, default_limits, None, false).await?;
+            Ok((state, if is_read_only { None } else { Some(location.map().watch_with_timeout(long_timeout).await?) }))
+        };
+        let (state, presence) = match load.await {
+            Ok(loaded) => loaded,
             Err(error) => {
                 peers::unwatch(watch).await;
                 return Err(error);
             }
         };
-        let (presence, first_presence) = oneshot::channel();
         let session = Arc::new(Self {
             announcement: location.cluster().announce_image(name, state.head.pools()),
             location,
             watch_timeout: options.watch_timeout,
             default_limits: default_limits.clone(),
-            presence: Mutex::new(Some(presence)),
+            is_read_only,
+            header_timeout,
             overrides_protection: options.override_write_protection,
             runtime: Handle::current(),
             states: watch::Sender::new(Arc::new(state)),
@@ -194,7 +204,7 @@ impl Session {
             listener: tokio::sync::Mutex::default(),
         });
         let mut listener = session.listener.lock().await;
-        *listener = Some(tokio::spawn(Arc::clone(&session).listen(watch, first_presence)));
+        *listener = Some(tokio::spawn(Arc::clone(&session).listen(watch, presence)));
         drop(listener);
         Ok(session)
     }

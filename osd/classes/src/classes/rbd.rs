@@ -28,6 +28,9 @@ pub const FORMAT: u8 = 1;
 /// Bytes in the name of an image, a snapshot or a namespace, and in a metadata key.
 pub const NAME_BYTES_MAX: usize = 255;
 
+/// Ceph's flags of layering, exclusive-lock, object-map, fast-diff, deep-flatten and data-pool.
+const SUPPORTED_FEATURES: u64 = 0xbd;
+
 /// The class.
 #[derive(Debug)]
 pub struct Rbd;
@@ -50,6 +53,7 @@ impl ObjectClass for Rbd {
                 Method::write("map_change"),
                 Method::write("map_compact"),
                 Method::write("sharing_change"),
+                Method::read("get_all_features"),
             ]
         }
     }
@@ -65,6 +69,7 @@ impl ObjectClass for Rbd {
             "map_change" => object_map::change(call, decode_json(input)?)?,
             "sharing_change" => sharing::change(call, decode_json(input)?)?,
             "map_compact" => return object_map::compact(call, &decode_json(input)?),
+            "get_all_features" => return Ok(Bytes::copy_from_slice(&SUPPORTED_FEATURES.to_le_bytes())),
             _ => return Err(unknown_method(self, method)),
         }
         Ok(Bytes::new())

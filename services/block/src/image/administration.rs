@@ -14,8 +14,8 @@ use crate::{
     location::{call, list_omap, reserved},
     lock::Event,
     maintenance::Task,
+    options::check_metadata,
     tasks::locked,
-    throttle::Limits,
 };
 
 impl Image {
@@ -172,6 +172,15 @@ impl Image {
         Ok(watchers)
     }
 
+    /// Fails with [`ErrorCode::Busy`] while another client has the image open, or has been silent for less than 30 s.
+    pub async fn check_unused(&self) -> Result<()> {
+        self.session
+            .location
+            .check_unused(Some(self.client_id()))
+            .await
+            .map_err(|error| error.context(format!("`{}`", self.spec())))
+    }
+
     /// Reads one metadata value.
     pub async fn metadata_get(&self, key: &str) -> Result<Option<String>> {
         self.session.check_open()?;
@@ -182,9 +191,17 @@ impl Image {
     /// Sets a metadata key of up to 255 bytes to a value of up to 64 KiB. An image has at most 1,000 keys.
     ///
     /// The keys `conf_rbd_qos_[read_|write_]{iops|bps}_{limit|burst}` limit the I/O of each open handle. They are
-    /// validated here and take effect at once.
+    /// validated here and take effect at once. A key `conf_rbd_*` fails as unsupported if images do not apply it.
     pub async fn metadata_set(&self, key: &str, value: &str) -> Result<()> {
-        Limits::default().set(key, value)?;
+        check_metadata(key, value)?;
+        self.metadata_restore(key, value).await
+    }
+
+    /// Sets an entry that comes from a backup or another image. An unsupported option is kept, with a warning.
+    pub async fn metadata_restore(&self, key: &str, value: &str) -> Result<()> {
+        if let Err(error) = check_metadata(key, value) {
+            tracing::warn!(image = %self.spec(), %error, "a copied option has no effect");
+        }
         self.change_metadata(OpBuilder::new().full_try(), key, Some(value)).await
     }
 

@@ -1,7 +1,7 @@
 //! The snapshots and clones of an open image.
 
 use client::{
-    Error, ErrorCode, Result, SnapshotId,
+    Error, ErrorCode, ErrorKind, Result, SnapshotId,
     classes::rbd::{Change, ChildLink, ImageRef},
 };
 
@@ -38,13 +38,18 @@ impl Image {
         Ok(all.filter(|record| record.kind == SnapshotKind::User).map(|record| record.info).collect())
     }
 
-    /// Lists the snapshots of all kinds, oldest first.
+    /// Lists the snapshots of all kinds except [`SnapshotKind::Trash`], oldest first.
     pub async fn all_snapshots(&self) -> Result<Vec<SnapshotRecord>> {
+        Ok(self.stored_snapshots().await?.into_iter().filter(|record| record.kind != SnapshotKind::Trash).collect())
+    }
+
+    /// Lists the snapshots of all kinds, oldest first. A removed one has its last name, which may be in use again.
+    pub async fn stored_snapshots(&self) -> Result<Vec<SnapshotRecord>> {
         self.session.check_open()?;
         let state = self.session.refresh().await?;
-        let visible = state.header.snapshots.iter().filter(|snapshot| !snapshot.removed);
+        let visible = state.header.snapshots.iter().filter(|snapshot| !snapshot.is_garbage());
         let described = visible.map(|snapshot| SnapshotRecord {
-            kind: SnapshotKind::of(&snapshot.name),
+            kind: if snapshot.removed { SnapshotKind::Trash } else { SnapshotKind::of(&snapshot.name) },
             token: snapshot.token,
             info: SnapshotInfo {
                 id: snapshot.id.0,
@@ -83,7 +88,7 @@ impl Image {
 
     /// Atomically restores the size and content of a snapshot. This handle takes the lock.
     ///
-    /// Fails with [`ErrorCode::LockBusy`] while another running client holds the lock.
+    /// Fails with [`ErrorCode::LockBusy`] while another running client has the image open for writing.
     pub async fn snapshot_rollback(&self, name: &str, progress: Progress<'_>) -> Result<()> {
         self.check_unprotected().await?;
         self.session.refresh().await?.header.snapshot_named(name)?;
@@ -131,10 +136,14 @@ impl Image {
         self.session.run_at_owner(Task::Flatten, progress).await
     }
 
-    /// The current name of a related image, or its id if it has none, and whether the image is in the trash.
+    /// The current name of a related image, and whether the image is in the trash. The id stands in for a name that
+    /// is missing or that this client may not read: Glance lists clones in pools that only Cinder can read.
     pub(super) async fn name_of(&self, image: &ImageRef) -> Result<(ImageSpec, bool)> {
         let location = Location::find(self.session.location.cluster(), image).await?;
-        let entry = Directory::of(&location.pool).find_id(&image.id).await?;
+        let entry = match Directory::of(&location.pool).find_id(&image.id).await {
+            Err(error) if error.kind == ErrorKind::Denied && error.code() != Some(ErrorCode::Blocklisted) => None,
+            found => found?,
+        };
         let (name, in_trash) =
             entry.map_or_else(|| (image.id.clone(), false), |entry| (entry.name, entry.trash.is_some()));
         let (pool, namespace) = (location.pool.name().to_owned(), image.namespace.clone());

@@ -9,6 +9,7 @@ use client::{
 
 use crate::{
     Group, Images, Progress, SnapshotKind,
+    info::check_not_migrating,
     location::{Location, if_exists, reserved, unless_pool_is_gone},
     object_map::{ALL_OBJECTS, ObjectMap},
     tasks::for_each,
@@ -73,9 +74,10 @@ async fn begin_removal(location: &Location) -> Result<Option<Header>> {
     // An image that cannot be opened loses its snapshots here. The others only free the removed ones.
     let is_lost = !header.snapshots.is_empty() && has_lost_pool(location, &header).await?;
     if is_lost {
-        check_unused(location).await?;
+        location.check_unused(None).await?;
     }
     header = remove_snapshots(location, &header, |_| is_lost).await?;
+    check_not_migrating(&header)?;
     let mut without_mirror = header.clone();
     without_mirror.snapshots.retain(|snapshot| {
         SnapshotKind::of(&snapshot.name) != SnapshotKind::Mirror || snapshot.protected || snapshot.children > 0
@@ -87,7 +89,7 @@ async fn begin_removal(location: &Location) -> Result<Option<Header>> {
         ));
     }
     without_mirror.check_no_snapshots()?;
-    check_unused(location).await?;
+    location.check_unused(None).await?;
     if let Some(owner) = header.owner() {
         match location.break_lock(owner).await {
             // If there is a new owner, the next change fails.
@@ -99,15 +101,6 @@ async fn begin_removal(location: &Location) -> Result<Option<Header>> {
     location.change(&Change::BeginRemoval).await?;
     location.announce().await;
     Ok(location.try_read().await?.map(|(header, _)| header))
-}
-
-async fn check_unused(location: &Location) -> Result<()> {
-    if let Some(watcher) = location.users().await?.first() {
-        let (client, seconds) = (watcher.client, watcher.timeout_ms.div_ceil(1000));
-        let message = format!("client.{client} has the image open; if that client has crashed, retry in {seconds} s");
-        return Err(Error::coded(ErrorCode::Busy, message));
-    }
-    Ok(())
 }
 
 async fn has_lost_pool(location: &Location, header: &Header) -> Result<bool> {

@@ -7,7 +7,7 @@ use client::{
     classes::rbd::{DirectoryChange, Entry, Stage, TRASH_PREFIX},
 };
 
-use crate::{Images, Progress, TrashEntry};
+use crate::{Images, Progress, TrashEntry, info::check_not_migrating};
 
 impl Images {
     /// Moves an image to the trash and returns its id. Its snapshots, clones and open handles keep working.
@@ -29,6 +29,10 @@ impl Images {
     /// Restores an image from the trash under its last name, or under `new_name`.
     pub async fn trash_restore(&self, id: &str, new_name: Option<&str>) -> Result<()> {
         self.trash_entry(id).await?;
+        // The source of a migration is the write-protected one of its two images.
+        if let Some((header, _)) = self.location(id).try_read().await?.filter(|(header, _)| header.write_protected) {
+            check_not_migrating(&header)?;
+        }
         self.directory()
             .change(&DirectoryChange::Restore { id: id.to_owned(), name: new_name.map(str::to_owned) })
             .await

@@ -69,8 +69,9 @@ async fn a_crashed_rollback_is_atomic_and_the_next_write_finishes_it() {
     let image = rig.filled("a", OBJECTS, 1).await;
     image.snapshot_create("s").await.unwrap();
     image.write(0, filled(2, SIZE)).await.unwrap();
-    image.lock_release().await.unwrap();
+    image.close().await.unwrap();
     crash(&rig, "a", async |image, progress| image.snapshot_rollback("s", progress).await).await;
+    let image = rig.open("a").await;
     assert!(header(&rig, image.id()).await.pending.is_some());
     assert_same(&content(&rig.open("a").await).await, &filled(1, SIZE), "during the rollback");
     assert_eq!(image.snapshot_remove("s").await.unwrap_err().code(), Some(client::ErrorCode::Busy));

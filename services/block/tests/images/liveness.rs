@@ -2,7 +2,7 @@
 
 use std::{pin::pin, time::Duration};
 
-use block::{CreateOptions, Images};
+use block::{CreateOptions, Images, OpenOptions};
 use client::{Cluster, ErrorCode, OpBuilder, Options};
 use futures::{
     FutureExt,
@@ -53,6 +53,20 @@ async fn a_short_silence_survives_a_snapshot_and_a_removal() {
     let mut snapshot = pin!(admin.snapshot_create("s"));
     tokio::time::timeout(Duration::from_millis(500), &mut snapshot).await.unwrap_err();
     futures::try_join!(resumed, snapshot).unwrap();
+}
+
+#[tokio::test]
+async fn a_guest_that_never_wrote_prevents_a_rollback_and_has_30_seconds() {
+    let rig = Rig::start().await;
+    let admin = rig.filled("a", 1, 1).await;
+    admin.snapshot_create("s").await.unwrap();
+    for options in [OpenOptions::default(), OpenOptions::read_only(), OpenOptions::at_snapshot("s")] {
+        let guest = rig.images.open("a", &options).await.unwrap();
+        assert!(admin.check_unused().await.unwrap_err().message.contains("retry in 30 s"));
+        let refusal = admin.snapshot_rollback("s", QUIET).await.err().and_then(|error| error.code());
+        assert_eq!(refusal, (!options.read_only).then_some(ErrorCode::LockBusy));
+        guest.close().await.unwrap();
+    }
 }
 
 #[tokio::test]
