@@ -27,7 +27,8 @@ pub(crate) struct Connection {
     pub cluster: Cluster,
     /// The same connection with the configured timeouts, which each request of an image obeys.
     pub image_cluster: Cluster,
-    pub image_defaults: block::Defaults,
+    /// Follows the options that the program sets after it has connected.
+    pub image_defaults: Mutex<block::Defaults>,
     pub executor: Arc<Executor>,
     pub notify_timeout: Duration,
     operation_timeout: Option<Duration>,
@@ -51,7 +52,7 @@ impl Connection {
         let notify_timeout = settings.timeout("client_notify_timeout")?.unwrap_or_default();
         let connect_timeout = settings.timeout("client_mount_timeout")?;
         let config = settings.client_config()?;
-        let image_defaults = block::Defaults::from_settings(settings)?;
+        let image_defaults = Mutex::new(block::Defaults::from_settings(settings)?);
         if settings.explains_errors() {
             settings.warnings().iter().cloned().for_each(explain);
         }
@@ -84,7 +85,8 @@ impl Connection {
 
     /// The images of a pool and namespace, with this connection's options.
     pub async fn images(&self, pool: &str, namespace: &str) -> client::Result<block::Images> {
-        Ok(block::Images::new(&self.image_cluster, pool, namespace).await?.with_defaults(self.image_defaults.clone()))
+        let defaults = lock(&self.image_defaults).clone();
+        Ok(block::Images::new(&self.image_cluster, pool, namespace).await?.with_defaults(defaults))
     }
 
     /// Runs a blocking call on the calling thread. Fails with `ESHUTDOWN` if the connection is closed first.

@@ -185,6 +185,12 @@ impl Pointer<u8> {
         self.fill(capacity, &terminated(text.as_ref()))?;
         Ok(text.as_ref().len())
     }
+
+    /// [`fill_text`](Self::fill_text) that zeroes the rest of the buffer, where Ceph uses strncpy or memset.
+    pub fn fill_padded(self, capacity: usize, text: impl AsRef<[u8]>) -> Result<c_int> {
+        (self.fill_text(capacity, text)?..capacity).for_each(|index| self.at(index).set(0));
+        Ok(0)
+    }
 }
 
 impl Pointer<Buffer> {

@@ -10,6 +10,7 @@ mod io;
 mod lists;
 mod locks;
 mod metadata;
+mod migration;
 mod open;
 mod options;
 mod pools;

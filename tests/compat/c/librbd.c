@@ -207,6 +207,7 @@ static void clones_and_copies(void) {
     char names[32];
     count = sizeof names;
     EXPECT(2, rbd_list(io, names, &count));
+    EXPECT(sizeof names, count);
 }
 
 /* A limit of one request a second keeps reads in flight. */

@@ -147,6 +147,19 @@ class Librados(unittest.TestCase):
         with other.open_ioctx("test") as io:
             self.assertRaises(rados.TimedOut, io.write_full, "late", b"x")
 
+    def test_the_service_map(self):
+        self.cluster.service_daemon_register("iscsi", "a", {"daemon_type": "portal"})
+        self.assert_errno(errno.EEXIST, self.cluster.service_daemon_register, "iscsi", "b", {})
+        self.cluster.service_daemon_update({"luns": "2"})
+        self.assertTrue(any(b"luns" in self.command("service dump") for _ in range(10000)))
+        self.assertIn(b"iscsi: 1 portal active (1 hosts)", self.command("status"))
+
+    def test_a_snapshot_has_a_creation_time(self):
+        self.command("osd pool create", pool="stamped", pg_num=1)
+        with self.cluster.open_ioctx("stamped") as io:
+            io.create_snap("s")
+            self.assertGreater(io.lookup_snap("s").get_timestamp().year, 2020)
+
     def test_cluster_log(self):
         lines = queue.Queue()
         self.cluster.monitor_log("info", lambda *fields: lines.put(fields[-1]), None)

@@ -47,7 +47,7 @@ class Images(unittest.TestCase):
         self.assertEqual(image.data_pool_id(), self.io.get_pool_id())
         self.assertEqual(image.group(), {"pool": -1, "name": ""})
         self.assertLess(abs(datetime.datetime.utcnow() - image.create_timestamp()), datetime.timedelta(hours=1))
-        self.assertEqual(self.api.features_to_string(5), "layering,exclusive-lock")
+        self.assertEqual(self.api.features_to_string(5), "exclusive-lock,layering")
         self.api.create(self.io, "b", MIB, data_pool="demo")
         self.assertEqual(self.open("b").data_pool_id(), self.cluster.pool_lookup("demo"))
         self.assertEqual(self.api.pool_stats_get(self.io)["image_provisioned_bytes"], 5 * MIB)
@@ -109,6 +109,9 @@ class Images(unittest.TestCase):
         group.create_snap("s")
         self.assertEqual([image["name"] for image in group.list_images()], ["a"])
         self.assertEqual(list(group.list_snaps()), [{"name": "s", "state": 1}])
+        [part] = self.image.list_snaps()
+        self.assertEqual((part["group"]["name"], part["group"]["snap_name"]), ("g", "s"))
+        self.assertEqual(self.image.op_features(), rbd.RBD_OPERATION_FEATURE_GROUP)
         self.api.group_rename(self.io, "g", "h")
         self.assertEqual((self.image.group()["name"], self.api.group_list(self.io)), ("h", ["h"]))
         self.api.group_remove(self.io, "h")
@@ -123,6 +126,11 @@ class Images(unittest.TestCase):
             "config image set b rbd_cache_policy writeback",
             "deep cp --image b --dest c --image-shared",
             "feature enable c exclusive-lock",
+            "migration prepare c d",
+            "migration abort c",
+            "migration prepare c --data-pool demo",
+            "migration execute c",
+            "migration commit c",
             "lock add c host1",
             "group create g",
             "group image add --group g --image c",
@@ -143,6 +151,7 @@ class Images(unittest.TestCase):
         self.assertEqual(self.extents(image), [(MIB - 4096, 4096, True), (3 * MIB, 4096, True)])
         self.assertEqual(self.extents(image, "s", whole_object=True), [(MIB, MIB, False), (3 * MIB, MIB, True)])
         image.set_snap("s")
+        self.assertFalse(image.is_exclusive_lock_owner())
         self.assertEqual(image.read(MIB - 1, 2), b"11")
         self.assertRaises(rbd.ReadOnlyImage, image.write, b"x", 0)
         image.set_snap(None)
@@ -173,6 +182,50 @@ class Images(unittest.TestCase):
         self.assertRaises(rbd.ImageNotFound, child.parent_info)
         self.assertEqual(self.open("c").read(0, 6), b"parent")
 
+    def test_a_removed_snapshot_is_listed_while_it_has_clones(self):
+        self.image.create_snap("s")
+        self.assertRaises(rbd.ReadOnlyImage, self.open("a", read_only=True).unprotect_snap, "s")
+        self.api.clone(self.io, "a", "s", self.io, "b")
+        self.image.remove_snap("s")
+        self.image.create_snap("s")
+        removed, new = self.image.list_snaps()
+        self.assertEqual((removed["trash"], new["name"]), ({"original_name": "s"}, "s"))
+        self.assertRaises(rbd.ImageBusy, self.image.remove_snap_by_id, removed["id"])
+
+    def test_a_diff_includes_the_writes_in_flight(self):
+        self.image.aio_write(b"x" * 4096, 0, lambda _: None)
+        self.assertEqual(self.extents(self.image), [(0, 4096, True)])
+
+    def test_options_of_the_connected_program_and_of_the_pool(self):
+        self.cluster.conf_set("rbd_default_order", "16")
+        self.addCleanup(self.cluster.conf_set, "rbd_default_order", "22")
+        self.api.create(self.io, "b", MIB)
+        self.api.pool_init(self.io, True)
+        subprocess.run(["rbd", "config", "pool", "set", "test", "rbd_default_order", "17"], check=True)
+        self.addCleanup(self.api.config_remove, self.io, "rbd_default_order")
+        self.assertIn({"name": "rbd_default_order", "value": "17", "source": 1}, list(self.api.config_list(self.io)))
+        self.api.create(self.io, "c", MIB)
+        self.assertEqual([self.open(name).stat()["order"] for name in "bc"], [16, 17])
+        self.api.pool_metadata_set(self.io, "site", "east")
+        self.assertEqual(dict(self.api.pool_metadata_list(self.io)), {"conf_rbd_default_order": "17", "site": "east"})
+        self.api.pool_metadata_remove(self.io, "site")
+        self.assertRaises(KeyError, self.api.pool_metadata_get, self.io, "site")
+
+    def test_a_shared_disk_migrates_to_another_pool(self):
+        self.api.create(self.io, "b", MIB, features=1)
+        with rbd.Image(self.io, "b") as source:
+            source.write(b"old", 0)
+        with self.cluster.open_ioctx("demo") as demo:
+            self.api.migration_prepare(self.io, "b", demo, "moved")
+            status = self.api.migration_status(self.io, "b")
+            self.assertEqual((status["dest_image_name"], status["state"]), ("moved", 2))
+            with rbd.Image(demo, "moved") as moved:
+                moved.write(b"new", 3)
+                self.api.migration_execute(demo, "moved")
+                self.api.migration_commit(demo, "moved")
+                self.assertEqual((moved.read(0, 6), moved.features()), (b"oldnew", 1))
+        self.assertEqual((self.api.list(self.io), list(self.api.trash_list(self.io))), (["a"], []))
+
     def test_copies(self):
         self.image.metadata_set("owner", "lab")
         for name in ("s", "t"):
@@ -198,6 +251,7 @@ class Images(unittest.TestCase):
         self.image.lock_break(rbd.RBD_LOCK_MODE_EXCLUSIVE, owner["owner"])
         self.image.write(b"new", 0)
         self.assertRaises(rbd.ConnectionShutdown, other.write, b"old", 0)
+        self.assertRaises(rbd.ConnectionShutdown, other.is_exclusive_lock_owner)
         self.assertRaises(rbd.ConnectionShutdown, other.close)
         self.assertEqual(self.image.read(0, 3), b"new")
 

@@ -197,7 +197,8 @@ int rados_conf_parse_argv_remainder(rados_t cluster, int argc, const char **argv
 /* Applies the command-line options in an environment variable. NULL means `CEPH_ARGS`. */
 int rados_conf_parse_env(rados_t cluster, const char *variable);
 
-/* Sets an option for a later `rados_connect`. Returns -ENOENT for an unknown name. */
+/* Sets an option for a later `rados_connect`, or an `rbd_` option for the images that are created or opened later.
+ * Returns -ENOENT for an unknown name. */
 int rados_conf_set(rados_t cluster, const char *option, const char *value);
 
 /* Copies an option's value. Returns -ENAMETOOLONG if the buffer is too small. */
@@ -827,6 +828,9 @@ int rados_ioctx_snap_lookup(rados_ioctx_t io, const char *name, rados_snap_t *id
 /* Copies the name of a snapshot. Returns -ERANGE if it does not fit. */
 int rados_ioctx_snap_get_name(rados_ioctx_t io, rados_snap_t id, char *name, int length);
 
+/* Gets the time of a named snapshot's creation. Returns -ENODATA if the monitors did not record it then. */
+int rados_ioctx_snap_get_stamp(rados_ioctx_t io, rados_snap_t id, time_t *time);
+
 /* Makes the context read from a snapshot and refuse writes with -EROFS. `LIBRADOS_SNAP_HEAD` or 0 reverts that. */
 void rados_ioctx_snap_set_read(rados_ioctx_t io, rados_snap_t id);
 
@@ -957,9 +961,13 @@ int rados_mgr_command(rados_t cluster, const char **command, size_t count, const
 int rados_pg_command(rados_t cluster, const char *pg, const char **command, size_t count, const char *input,
     size_t input_length, char **output, size_t *output_length, char **status, size_t *status_length);
 
-/* Runs an admin socket command on the monitor `name`. A manager must be active. */
+/* Runs an admin socket command on the monitor with this name or rank. A manager must be active. */
 int rados_mon_command_target(rados_t cluster, const char *name, const char **command, size_t count, const char *input,
     size_t input_length, char **output, size_t *output_length, char **status, size_t *status_length);
+
+/* Returns the status of the monitor `name` and the cluster's health as JSON, also before `rados_connect`. This
+ * needs a quorum and an active manager. Free `output` with `rados_buffer_free`. */
+int rados_ping_monitor(rados_t cluster, const char *name, char **output, size_t *length);
 
 /* Runs an admin socket command on the manager `name`. A manager must be active. */
 int rados_mgr_command_target(rados_t cluster, const char *name, const char **command, size_t count, const char *input,
@@ -978,25 +986,22 @@ int rados_monitor_log(rados_t cluster, const char *level, rados_log_callback_t c
 /* Subscribes like `rados_monitor_log`, with a callback that also receives the channel. */
 int rados_monitor_log2(rados_t cluster, const char *level, rados_log_callback2_t callback, void *argument);
 
-/* ---- Unsupported features ---- */
+/* ---- The service map ---- */
 
-/* Not supported: returns -EOPNOTSUPP. */
-int rados_ping_monitor(rados_t cluster, const char *monitor, char **output, size_t *length);
-
-/* Not supported: returns -EOPNOTSUPP. */
+/* Lists the program in the service map while it is connected. `metadata` is up to 8 KiB of NUL-terminated keys and
+ * values, and ends with an empty key. Returns -EEXIST if the handle is registered already. */
 int rados_service_register(rados_t cluster, const char *service, const char *daemon, const char *metadata);
 
-/* Not supported: returns -EOPNOTSUPP. */
+/* Replaces the status of a registered program. `status` has the form of the metadata. */
 int rados_service_update_status(rados_t cluster, const char *status);
+
+/* ---- Unsupported features ---- */
 
 /* Not supported: returns -EOPNOTSUPP. */
 int rados_ioctx_pool_set_auid(rados_ioctx_t io, uint64_t auid);
 
 /* Not supported: returns -EOPNOTSUPP. */
 int rados_ioctx_pool_get_auid(rados_ioctx_t io, uint64_t *auid);
-
-/* Not supported: returns -EOPNOTSUPP. */
-int rados_ioctx_snap_get_stamp(rados_ioctx_t io, rados_snap_t id, time_t *time);
 
 /* Not supported: returns -EOPNOTSUPP. */
 int rados_cache_pin(rados_ioctx_t io, const char *object);

@@ -45,6 +45,8 @@ extern "C" {
 /* From rbd_get_op_features. */
 #define RBD_OPERATION_FEATURE_CLONE_PARENT 1ull
 #define RBD_OPERATION_FEATURE_CLONE_CHILD 2ull
+#define RBD_OPERATION_FEATURE_GROUP 4ull
+#define RBD_OPERATION_FEATURE_SNAP_TRASH 8ull
 
 /* rbd_get_flags never sets these. */
 #define RBD_FLAG_OBJECT_MAP_INVALID 1
@@ -95,7 +97,11 @@ typedef enum {
 } rbd_pool_stat_option_t;
 
 typedef enum { RBD_LOCK_MODE_EXCLUSIVE, RBD_LOCK_MODE_SHARED } rbd_lock_mode_t;
-typedef enum { RBD_SNAP_NAMESPACE_TYPE_USER } rbd_snap_namespace_type_t;
+typedef enum {
+    RBD_SNAP_NAMESPACE_TYPE_USER,
+    RBD_SNAP_NAMESPACE_TYPE_GROUP,
+    RBD_SNAP_NAMESPACE_TYPE_TRASH
+} rbd_snap_namespace_type_t;
 typedef enum { RBD_TRASH_IMAGE_SOURCE_USER } rbd_trash_image_source_t;
 
 typedef void *rbd_image_t;
@@ -184,6 +190,30 @@ typedef struct {
     uint64_t cookie;
 } rbd_image_watcher_t;
 
+typedef struct {
+    int64_t group_pool;
+    char *group_name, *group_snap_name;
+} rbd_snap_group_namespace_t;
+
+typedef enum {
+    RBD_IMAGE_MIGRATION_STATE_UNKNOWN = -1,
+    RBD_IMAGE_MIGRATION_STATE_ERROR,
+    RBD_IMAGE_MIGRATION_STATE_PREPARING,
+    RBD_IMAGE_MIGRATION_STATE_PREPARED,
+    RBD_IMAGE_MIGRATION_STATE_EXECUTING,
+    RBD_IMAGE_MIGRATION_STATE_EXECUTED,
+    RBD_IMAGE_MIGRATION_STATE_ABORTING
+} rbd_image_migration_state_t;
+
+typedef struct {
+    int64_t source_pool_id;
+    char *source_pool_namespace, *source_image_name, *source_image_id;
+    int64_t dest_pool_id;
+    char *dest_pool_namespace, *dest_image_name, *dest_image_id;
+    rbd_image_migration_state_t state;
+    char *state_description;
+} rbd_image_migration_status_t;
+
 /* BEGIN GENERATED FUNCTIONS */
 
 /* ---- Pools and namespaces ---- */
@@ -247,7 +277,7 @@ void rbd_image_options_clear(rbd_image_options_t options);
 /* Returns 1 if no option is set, and 0 otherwise. */
 int rbd_image_options_is_empty(rbd_image_options_t options);
 
-/* Stores the names of feature flags, separated by commas. */
+/* Stores the names of feature flags, sorted and separated by commas. */
 int rbd_features_to_string(uint64_t features, char *names, size_t *size);
 
 /* Parses feature flags: a decimal number, or names separated by commas. */
@@ -258,8 +288,8 @@ int rbd_features_from_string(const char *names, uint64_t *features);
 /* Returns the version of Ceph's API that the library implements. */
 void rbd_version(int *major, int *minor, int *extra);
 
-/* Stores the image names as NUL-terminated strings, and returns their total size. `size` is the buffer's size on
- * entry and the result's size on return. Returns -ERANGE if the buffer is too small. */
+/* Stores the image names as NUL-terminated strings, and returns their total size. If the buffer's `size` is too
+ * small, sets it to what is needed and returns -ERANGE. */
 int rbd_list(rados_ioctx_t io, char *names, size_t *size);
 
 /* Lists the images. As for every array, `count` is the capacity on entry and the number of results on return, and
@@ -649,8 +679,17 @@ int rbd_snap_get_name(rbd_image_t image, uint64_t id, char *name, size_t *size);
 /* Gets a snapshot's ID. */
 int rbd_snap_get_id(rbd_image_t image, const char *name, uint64_t *id);
 
-/* Sets `kind` to `RBD_SNAP_NAMESPACE_TYPE_USER`, if the snapshot exists. */
+/* Reports whether a snapshot is the user's, part of a group's snapshot, or removed and kept for its clones. */
 int rbd_snap_get_namespace_type(rbd_image_t image, uint64_t id, rbd_snap_namespace_type_t *kind);
+
+/* Copies the last name of a removed snapshot. */
+int rbd_snap_get_trash_namespace(rbd_image_t image, uint64_t id, char *name, size_t size);
+
+/* Names the group's snapshot that a snapshot is part of. Returns -ENOENT if the image has left that group. */
+int rbd_snap_get_group_namespace(rbd_image_t image, uint64_t id, rbd_snap_group_namespace_t *names, size_t size);
+
+/* Frees the strings of the result of `rbd_snap_get_group_namespace`. */
+int rbd_snap_group_namespace_cleanup(rbd_snap_group_namespace_t *names, size_t size);
 
 /* ---- Parents and clones ---- */
 
@@ -677,7 +716,7 @@ int rbd_get_parent_info2(rbd_image_t image, char *pool, size_t pool_size, char *
 /* Gets the offset below which a clone inherits data, or 0 if the image has no parent. */
 int rbd_get_overlap(rbd_image_t image, uint64_t *overlap);
 
-/* Gets the `RBD_OPERATION_FEATURE_*` flags that say whether the image is a clone and whether it has clones. */
+/* Gets the `RBD_OPERATION_FEATURE_*` flags. */
 int rbd_get_op_features(rbd_image_t image, uint64_t *features);
 
 /* Copies all inherited data into the clone and its snapshots, and detaches the clone from its parent. */
@@ -743,7 +782,8 @@ int rbd_deep_copy_with_progress(rbd_image_t image, rados_ioctx_t io, const char 
 
 /* ---- Locks and watchers ---- */
 
-/* Sets `is_owner` to 1 if this handle owns the exclusive lock, and to 0 otherwise. */
+/* Sets `is_owner` to 1 if this handle owns the exclusive lock, and to 0 otherwise. Returns -ESHUTDOWN if another
+ * client has broken the lock. */
 int rbd_is_exclusive_lock_owner(rbd_image_t image, int *is_owner);
 
 /* Takes the exclusive lock and keeps it, so that the writes of other handles return -EROFS. The mode
@@ -788,13 +828,13 @@ void rbd_watchers_list_cleanup(rbd_image_watcher_t *watchers, size_t count);
 
 /* ---- Metadata ---- */
 
-/* Lists the I/O limits, and the options that are stored as metadata with the prefix `conf_`. */
+/* Lists the I/O limits, and the options that the image or its pool stores as metadata with the prefix `conf_`. */
 int rbd_config_image_list(rbd_image_t image, rbd_config_option_t *options, int *count);
 
 /* Frees the strings of the results of `rbd_config_image_list`. */
 void rbd_config_image_list_cleanup(rbd_config_option_t *options, int count);
 
-/* Copies a value in the form of `rbd_get_name`. */
+/* Copies a value. If `size` is too small, sets it to what is needed and returns -ERANGE. */
 int rbd_metadata_get(rbd_image_t image, const char *key, char *value, size_t *size);
 
 /* Sets a key of up to 255 bytes to a value of up to 64 KiB. */
@@ -806,6 +846,62 @@ int rbd_metadata_remove(rbd_image_t image, const char *key);
 /* Stores up to `limit` keys after `start`, and their values, in the form of `rbd_list`. A limit of 0 means all. */
 int rbd_metadata_list(rbd_image_t image, const char *start, uint64_t limit, char *keys, size_t *keys_size,
     char *values, size_t *values_size);
+
+/* Lists the I/O limits and the options that the pool stores. */
+int rbd_config_pool_list(rados_ioctx_t io, rbd_config_option_t *options, int *count);
+
+/* Frees the strings of the results of `rbd_config_pool_list`. */
+void rbd_config_pool_list_cleanup(rbd_config_option_t *options, int count);
+
+/* Copies a value of the pool in the form of `rbd_metadata_get`. */
+int rbd_pool_metadata_get(rados_ioctx_t io, const char *key, char *value, size_t *size);
+
+/* Sets a key of the pool. The key `conf_NAME` sets an option, which needs the permission to change pools. */
+int rbd_pool_metadata_set(rados_ioctx_t io, const char *key, const char *value);
+
+/* Removes a key of the pool. */
+int rbd_pool_metadata_remove(rados_ioctx_t io, const char *key);
+
+/* Lists the keys and values of the pool in the form of `rbd_metadata_list`. */
+int rbd_pool_metadata_list(rados_ioctx_t io, const char *start, uint64_t limit, char *keys, size_t *keys_size,
+    char *values, size_t *values_size);
+
+/* ---- Migration ---- */
+
+/* Hides an image that is not open, and creates its replacement, which clients can use at once. The features and the
+ * order default to the source's. An empty `new_name` keeps the name. */
+int rbd_migration_prepare(rados_ioctx_t io, const char *name, rados_ioctx_t new_io, const char *new_name,
+    rbd_image_options_t options);
+
+/* Copies the remaining data while the new image is in use. `name` is that of either image. */
+int rbd_migration_execute(rados_ioctx_t io, const char *name);
+
+/* `rbd_migration_execute` with progress. */
+int rbd_migration_execute_with_progress(rados_ioctx_t io, const char *name, librbd_progress_fn_t callback,
+    void *argument);
+
+/* Removes the source of an executed migration. */
+int rbd_migration_commit(rados_ioctx_t io, const char *name);
+
+/* `rbd_migration_commit` with progress. */
+int rbd_migration_commit_with_progress(rados_ioctx_t io, const char *name, librbd_progress_fn_t callback,
+    void *argument);
+
+/* Returns to the source, with all changes to the new image, which must not be open. */
+int rbd_migration_abort(rados_ioctx_t io, const char *name);
+
+/* `rbd_migration_abort` with progress. */
+int rbd_migration_abort_with_progress(rados_ioctx_t io, const char *name, librbd_progress_fn_t callback,
+    void *argument);
+
+/* Describes a migration. Returns -EINVAL if the image has none. `size` is that of `status`. */
+int rbd_migration_status(rados_ioctx_t io, const char *name, rbd_image_migration_status_t *status, size_t size);
+
+/* Frees the strings of the result of `rbd_migration_status`. */
+void rbd_migration_status_cleanup(rbd_image_migration_status_t *status);
+
+/* Describes the source as JSON, in the form of `rbd_get_name`. Returns -ENOENT if the image has no migration. */
+int rbd_get_migration_source_spec(rbd_image_t image, char *spec, size_t *size);
 
 /* ---- Groups ---- */
 
@@ -830,7 +926,7 @@ int rbd_group_image_remove(rados_ioctx_t io, const char *group, rados_ioctx_t im
 /* Takes an image, which may be in the trash, out of a group. */
 int rbd_group_image_remove_by_id(rados_ioctx_t io, const char *group, rados_ioctx_t image_io, const char *id);
 
-/* Lists the images of a group. `size` is that of one element. */
+/* Lists the images of a group, and returns their number. `size` is that of one element. */
 int rbd_group_image_list(rados_ioctx_t io, const char *group, rbd_group_image_info_t *images, size_t size,
     size_t *count);
 
@@ -849,7 +945,7 @@ int rbd_group_snap_remove(rados_ioctx_t io, const char *group, const char *name)
 /* Renames a group's snapshot. */
 int rbd_group_snap_rename(rados_ioctx_t io, const char *group, const char *from, const char *to);
 
-/* Lists the snapshots of a group. `size` is that of one element. */
+/* Lists the snapshots of a group, and returns their number. `size` is that of one element. */
 int rbd_group_snap_list(rados_ioctx_t io, const char *group, rbd_group_snap_info_t *snapshots, size_t size,
     size_t *count);
 

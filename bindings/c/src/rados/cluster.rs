@@ -9,7 +9,7 @@ use client::ceph::{Settings, Source};
 use serde::Deserialize;
 use types::{EntityKind, EntityName};
 
-use super::{cluster_log::Subscription, watch::Watches};
+use super::{cluster_log::Subscription, service::Registration, watch::Watches};
 use crate::{
     callbacks::lock,
     connection::Connection,
@@ -30,12 +30,13 @@ pub(crate) struct Client {
     connection: OnceLock<Arc<Connection>>,
     pub watches: Watches,
     pub log: Mutex<Option<Subscription>>,
+    pub service: Registration,
 }
 
 impl Client {
     pub fn new(settings: Settings) -> Self {
-        let (connecting, connection, watches, log) = Default::default();
-        Self { settings: Mutex::new(settings), connecting, connection, watches, log }
+        let (connecting, connection, watches, log, service) = Default::default();
+        Self { settings: Mutex::new(settings), connecting, connection, watches, log, service }
     }
 
     /// A client of this user, with `CEPH_ARGS` applied.
@@ -60,7 +61,7 @@ impl Client {
     pub fn read_file(&self, paths: Text) -> Result<c_int> {
         let mut settings = lock(&self.settings);
         match settings.read_file(paths.optional_text()?) {
-            Ok(()) => Ok(0),
+            Ok(()) => self.apply_image_options(&settings).map(|()| 0),
             // Programs try the default path and go on without a file.
             Err(error) if error.kind == client::ErrorKind::NotFound => Err(Errno::NOT_FOUND),
             Err(error) => Err(explained(&settings, &error)),
@@ -74,7 +75,7 @@ impl Client {
         }
         let settings = self.settings();
         let connection = Connection::open(&settings).map_err(|error| explained(&settings, &error))?;
-        self.connection.get_or_init(|| Arc::new(connection));
+        self.service.send_beacons(self.connection.get_or_init(|| Arc::new(connection)));
         Ok(0)
     }
 
@@ -84,7 +85,17 @@ impl Client {
 
     pub fn configure<T>(&self, change: impl FnOnce(&mut Settings) -> client::Result<T>) -> Result<T> {
         let mut settings = lock(&self.settings);
-        change(&mut settings).map_err(|error| explained(&settings, &error))
+        let result = change(&mut settings).map_err(|error| explained(&settings, &error))?;
+        self.apply_image_options(&settings).map(|()| result)
+    }
+
+    /// Ceph: librbd reads its options whenever it creates or opens an image.
+    fn apply_image_options(&self, settings: &Settings) -> Result<()> {
+        if let Some(connection) = self.connection.get() {
+            *lock(&connection.image_defaults) =
+                block::Defaults::from_settings(settings).map_err(|error| explained(settings, &error))?;
+        }
+        Ok(())
     }
 }
 
@@ -207,7 +218,8 @@ export!(
         cluster.get()?.configure(|settings| settings.parse_environment(variable)).map(|()| 0)
     }
 
-    /// Sets an option for a later `rados_connect`. Returns -ENOENT for an unknown name.
+    /// Sets an option for a later `rados_connect`, or an `rbd_` option for the images that are created or opened later.
+    /// Returns -ENOENT for an unknown name.
     fn rados_conf_set(cluster: Rados, option: Text, value: Text) -> c_int {
         let (option, value) = (option.text()?, value.text()?);
         cluster.get()?.configure(|settings| settings.set(Source::Program, option, value)).map(|()| 0)

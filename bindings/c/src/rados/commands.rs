@@ -6,7 +6,7 @@ use client::{Cluster, CommandArguments, CommandReply, Error, ErrorCode, ErrorKin
 use serde_json::{Value, json};
 
 use super::{
-    cluster::Rados,
+    cluster::{Client, Rados},
     command_json::{self, Description, Request, Response},
 };
 use crate::{
@@ -57,7 +57,15 @@ fn run_on_monitors(
     input: (Input, usize),
     outputs: Outputs,
 ) -> Result<c_int> {
-    run(cluster, command, outputs, async |cluster, request| {
+    run(cluster, command, outputs, async |cluster, mut request| {
+        if request.prefix == "mon dump"
+            && let Some(epoch) = request.arguments.remove("epoch")
+            && epoch != cluster.refresh_map().await?.epoch().0.to_string()
+        {
+            return Err(Error::not_found(format!(
+                "there is no monitor map of epoch {epoch}; only the current one is kept"
+            )));
+        }
         if request.prefix == DESCRIBE {
             let rows: Vec<Description> = cluster.command_as(DESCRIBE, CommandArguments::new()).await?;
             let rows = rows.iter().map(Description::to_ceph).chain(SCRUBS.iter().map(scrub_description));
@@ -81,6 +89,7 @@ fn run_on_monitors(
 /// Runs an admin socket command on the daemon `KIND.NAME`, through the active manager.
 fn run_on_daemon(cluster: Rados, target: &str, command: (Out<Text>, usize), outputs: Outputs) -> Result<c_int> {
     run(cluster, command, outputs, async |cluster, request| {
+        let target = &without_rank(cluster, target).await?;
         let arguments = |line: String| {
             CommandArguments::from([("target".to_owned(), target.to_owned()), ("args".to_owned(), line)])
         };
@@ -92,6 +101,19 @@ fn run_on_daemon(cluster: Rados, target: &str, command: (Out<Text>, usize), outp
             [&request.prefix].into_iter().chain(request.arguments.values()).map(String::as_str).collect();
         Ok(request.respond(cluster.command("tell", arguments(words.join(" ")), Vec::new()).await?))
     })
+}
+
+/// Replaces `mon.RANK` by `mon.NAME`, unless a monitor has that number as its name.
+async fn without_rank(cluster: &Cluster, target: &str) -> client::Result<String> {
+    let Some(rank) = target.strip_prefix("mon.").and_then(|rank| rank.parse::<u64>().ok()) else {
+        return Ok(target.to_owned());
+    };
+    let dump: Value = cluster.command_as("mon dump", CommandArguments::new()).await?;
+    let find = |key: &str, value: Value| dump["mons"].as_array()?.iter().find(|monitor| monitor[key] == value);
+    let found = find("name", rank.to_string().into()).or_else(|| find("rank", rank.into()));
+    Ok(found
+        .and_then(|monitor| monitor["name"].as_str())
+        .map_or_else(|| target.to_owned(), |name| format!("mon.{name}")))
 }
 
 /// Describes a usage such as `dump pg PGID` or `log level [FILTER]`. An admin command has at most one argument.
@@ -203,7 +225,7 @@ export!(
         })
     }
 
-    /// Runs an admin socket command on the monitor `name`. A manager must be active.
+    /// Runs an admin socket command on the monitor with this name or rank. A manager must be active.
     fn rados_mon_command_target(
         cluster: Rados,
         name: Text,
@@ -218,6 +240,17 @@ export!(
     ) -> c_int {
         let outputs = [(output, output_length), (status, status_length)];
         run_on_daemon(cluster, &format!("mon.{}", name.text().unwrap_or_default()), (command, count), outputs)
+    }
+
+    /// Returns the status of the monitor `name` and the cluster's health as JSON, also before `rados_connect`. This
+    /// needs a quorum and an active manager. Free `output` with `rados_buffer_free`.
+    fn rados_ping_monitor(cluster: Rados, name: Text, output: Out<Buffer>, length: Out<usize>) -> c_int {
+        let (client, name) = (Client::new(cluster.get()?.settings()), name.text()?);
+        client.connect()?;
+        let (connection, target) = (client.connection()?, format!("mon.{}", name.strip_prefix("mon.").unwrap_or(name)));
+        let status: Value = connection.query("tell", &[("target", &target), ("args", "status")])?;
+        let reply = json!({ "health": connection.query::<Value>("health", &[])?, "mon_status": status });
+        output.set_allocated(length, reply.to_string().as_bytes()).map(|()| 0)
     }
 
     /// Runs an admin socket command on the manager `name`. A manager must be active.

@@ -20,6 +20,7 @@ pub(crate) const HEADER: Header = Header {
         ("Watches and notifications", super::watch::FUNCTIONS),
         ("Commands", super::commands::FUNCTIONS),
         ("The cluster log", super::cluster_log::FUNCTIONS),
+        ("The service map", super::service::FUNCTIONS),
         ("Unsupported features", super::unsupported::FUNCTIONS),
     ],
     types: &[

@@ -259,6 +259,8 @@ export!(
             return Err(Errno::UNSUPPORTED);
         }
         let (begin, end, items) = (begin.cursor()?, end.cursor()?, items.required_for(capacity)?);
+        // Programs free the items after a failure too.
+        items.fill(capacity, &vec![ListItem::new(&ObjectName::default())?; capacity])?;
         let (mut listing, mut found) = (Listing::new(io, Some(begin), fit(capacity).unwrap_or(u32::MAX))?, Vec::new());
         while found.len() < capacity
             && let Some(name) = listing.next(&end)?
@@ -266,7 +268,6 @@ export!(
             found.push(name);
         }
         let count = found.len();
-        found.resize(capacity, ObjectName::default());
         items.fill(capacity, &found.iter().map(ListItem::new).collect::<Result<Vec<_>>>()?)?;
         move_to(next, listing.upcoming().min(&end).clone());
         fit(count)

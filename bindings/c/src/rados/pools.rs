@@ -47,7 +47,7 @@ fn fill_names(buffer: Buffer, length: usize, names: &[String]) -> Result<c_int> 
     let all = string_list(names);
     let mut part = all[..all.len().min(length)].to_vec();
     part.truncate(part.iter().rposition(|byte| *byte == 0).map_or(0, |last| last + 1));
-    part.resize(length.min(all.len() + 1), 0);
+    part.resize(length, 0);
     buffer.fill(length, &part)?;
     fit(all.len() + 1)
 }

@@ -3,6 +3,7 @@
 use std::{ffi::c_int, sync::Arc};
 
 use client::{SnapshotContext, SnapshotId, SubOp};
+use libc::time_t;
 
 use super::{aio::Aio, ioctx::Io};
 use crate::{
@@ -13,6 +14,13 @@ use crate::{
 
 /// `rados_snap_t`.
 pub(crate) type SnapId = u64;
+
+/// An entry of `osd pool lssnap`.
+#[derive(serde::Deserialize)]
+struct Listed {
+    snapid: SnapId,
+    created_ms: Option<u64>,
+}
 
 fn list(io: Io) -> Result<Vec<client::Snapshot>> {
     let io = io.get()?;
@@ -79,10 +87,15 @@ export!(
     /// Copies the name of a snapshot. Returns -ERANGE if it does not fit.
     fn rados_ioctx_snap_get_name(io: Io, id: SnapId, name: Buffer, length: c_int) -> c_int {
         let snapshot = list(io)?.into_iter().find(|snapshot| snapshot.id.0 == id).ok_or(Errno::NOT_FOUND)?;
-        // Ceph pads the buffer as strncpy does, and python3-rados relies on that.
-        let (capacity, mut padded): (usize, _) = (fit(length)?, snapshot.name.into_bytes());
-        padded.resize(capacity.max(padded.len() + 1), 0);
-        name.fill(capacity, &padded).map(|()| 0)
+        name.fill_padded(fit(length)?, snapshot.name)
+    }
+
+    /// Gets the time of a named snapshot's creation. Returns -ENODATA if the monitors did not record it then.
+    fn rados_ioctx_snap_get_stamp(io: Io, id: SnapId, time: Out<time_t>) -> c_int {
+        let io = io.get()?;
+        let listed: Vec<Listed> = io.connection.query("osd pool lssnap", &[("pool", &io.pool_name()?)])?;
+        let created_ms = listed.iter().find(|snapshot| snapshot.snapid == id).ok_or(Errno::NOT_FOUND)?.created_ms;
+        time.store(fit(created_ms.ok_or(Errno(libc::ENODATA))? / 1000)?)
     }
 
     /// Makes the context read from a snapshot and refuse writes with -EROFS. `LIBRADOS_SNAP_HEAD` or 0 reverts that.

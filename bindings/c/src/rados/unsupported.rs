@@ -2,30 +2,13 @@
 
 use std::ffi::c_int;
 
-use libc::time_t;
-
-use super::{cluster::Rados, ioctx::Io, listing::List, snapshots::SnapId};
+use super::{ioctx::Io, listing::List};
 use crate::{
     errno::Errno,
-    pointers::{Buffer, Out, Text},
+    pointers::{Out, Text},
 };
 
 export!(
-    /// Not supported: returns -EOPNOTSUPP.
-    fn rados_ping_monitor(_cluster: Rados, _monitor: Text, _output: Out<Buffer>, _length: Out<usize>) -> c_int {
-        Err(Errno::UNSUPPORTED)
-    }
-
-    /// Not supported: returns -EOPNOTSUPP.
-    fn rados_service_register(_cluster: Rados, _service: Text, _daemon: Text, _metadata: Text) -> c_int {
-        Err(Errno::UNSUPPORTED)
-    }
-
-    /// Not supported: returns -EOPNOTSUPP.
-    fn rados_service_update_status(_cluster: Rados, _status: Text) -> c_int {
-        Err(Errno::UNSUPPORTED)
-    }
-
     /// Not supported: returns -EOPNOTSUPP.
     fn rados_ioctx_pool_set_auid(_io: Io, _auid: u64) -> c_int {
         Err(Errno::UNSUPPORTED)
@@ -33,11 +16,6 @@ export!(
 
     /// Not supported: returns -EOPNOTSUPP.
     fn rados_ioctx_pool_get_auid(_io: Io, _auid: Out<u64>) -> c_int {
-        Err(Errno::UNSUPPORTED)
-    }
-
-    /// Not supported: returns -EOPNOTSUPP.
-    fn rados_ioctx_snap_get_stamp(_io: Io, _id: SnapId, _time: Out<time_t>) -> c_int {
         Err(Errno::UNSUPPORTED)
     }
 

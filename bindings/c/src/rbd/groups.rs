@@ -5,12 +5,12 @@ use std::ffi::c_int;
 use block::{Group, GroupSnapshot};
 
 use super::{
-    lists::{self, Record, fill_names},
+    lists::{self, Record, fill_names, keeping_size, sized},
     progress::{ProgressCallback, Reporter},
     relatives::pool_id,
 };
 use crate::{
-    errno::{Errno, Result},
+    errno::{Errno, Result, fit},
     pointers::{Buffer, Opaque, Out, Text},
     rados::ioctx::Io,
 };
@@ -64,11 +64,6 @@ fn roll_back(io: Io, group: Text, name: Text, reporter: Reporter) -> Result<c_in
     io.work(reporter, async |images, progress| images.group(group)?.snapshot_rollback(name, progress).await).map(|()| 0)
 }
 
-/// Refuses an array whose elements have another size than ours.
-fn sized<R>(array: Out<R>, size: usize) -> Result<Out<R>> {
-    if size == size_of::<R>() { Ok(array) } else { Err(Errno::RANGE) }
-}
-
 export!(
     /// Creates an empty group.
     fn rbd_group_create(io: Io, name: Text) -> c_int {
@@ -82,7 +77,7 @@ export!(
 
     /// Lists the groups in the form of `rbd_list`.
     fn rbd_group_list(io: Io, names: Buffer, size: Out<usize>) -> c_int {
-        fill_names(names, size, io.with_images(async |images| images.groups().await)?)
+        keeping_size(size, || fill_names(names, size, io.with_images(async |images| images.groups().await)?))
     }
 
     /// Renames a group.
@@ -108,14 +103,14 @@ export!(
         change(io, group, id, async |group, id| group.remove_image(&images, id).await)
     }
 
-    /// Lists the images of a group. `size` is that of one element.
+    /// Lists the images of a group, and returns their number. `size` is that of one element.
     fn rbd_group_image_list(io: Io, group: Text, images: Out<GroupImage>, size: usize, count: Out<usize>) -> c_int {
         let list = || {
             let specs = run(io, group, async |group| group.images().await)?.into_iter();
             specs.map(|spec| Ok((spec.image, pool_id(&io.get()?.connection, &spec.pool)?))).collect()
         };
         let record = |(name, pool): &(String, i64)| GroupImage { name: Buffer::duplicate(name), pool: *pool, state: 0 };
-        lists::fill(sized(images, size)?, count, list, record).map(|_| 0)
+        lists::fill(sized(images, size)?, count, list, record).and_then(fit)
     }
 
     /// Frees the strings of the results of `rbd_group_image_list`.
@@ -144,7 +139,7 @@ export!(
         change(io, group, from, async |group, from| group.snapshot_rename(from, to).await)
     }
 
-    /// Lists the snapshots of a group. `size` is that of one element.
+    /// Lists the snapshots of a group, and returns their number. `size` is that of one element.
     fn rbd_group_snap_list(
         io: Io,
         group: Text,
@@ -157,7 +152,7 @@ export!(
             state: snapshot.complete.into(),
         };
         lists::fill(sized(snapshots, size)?, count, || run(io, group, async |group| group.snapshots().await), record)
-            .map(|_| 0)
+            .and_then(fit)
     }
 
     /// Frees the strings of the results of `rbd_group_snap_list`.

@@ -18,6 +18,7 @@ pub(crate) const HEADER: Header = Header {
         ("Copies", super::copies::FUNCTIONS),
         ("Locks and watchers", super::locks::FUNCTIONS),
         ("Metadata", super::metadata::FUNCTIONS),
+        ("Migration", super::migration::FUNCTIONS),
         ("Groups", super::groups::FUNCTIONS),
     ],
     types: &[
@@ -43,6 +44,8 @@ pub(crate) const HEADER: Header = Header {
         ("GroupImage", "rbd_group_image_info_t"),
         ("ListedGroupSnapshot", "rbd_group_snap_info_t"),
         ("ConfigOption", "rbd_config_option_t"),
+        ("MigrationStatus", "rbd_image_migration_status_t"),
+        ("GroupNamespace", "rbd_snap_group_namespace_t"),
         ("ImageWatcher", "rbd_image_watcher_t"),
     ],
 };

@@ -5,7 +5,7 @@ use std::ffi::c_int;
 use block::{CreateOptions, Image, ImageEntry, ImageSpec, Images, OBJECT_SIZE_DEFAULT, OpenOptions};
 
 use super::{
-    lists::{self, Record, fill_names},
+    lists::{self, Record, fill_names, keeping_size},
     options::{Options, Values},
     progress::{ProgressCallback, Reporter},
 };
@@ -58,8 +58,9 @@ fn report_order(options: &CreateOptions, order: Out<c_int>) -> Result<c_int> {
 }
 
 fn create(io: Io, name: Text, size: u64, values: &Values, order: Out<c_int>) -> Result<c_int> {
-    let (name, options) = (name.text()?, values.resolve(io.get()?.connection.image_defaults.object_size())?);
-    io.get()?.connection.run(values.images(io)?.create(name, size, &options))?;
+    let images = values.images(io)?;
+    let (name, options) = (name.text()?, values.resolve(images.defaults()?.object_size())?);
+    io.get()?.connection.run(images.create(name, size, &options))?;
     report_order(&options, order)
 }
 
@@ -71,10 +72,16 @@ fn clone(parent: (Io, Text, Text), io: Io, name: Text, values: &Values, order: O
         image: parent.1.text()?.to_owned(),
         snapshot: Some(parent.2.text()?.to_owned()),
     };
-    let object_size = parent_io.connection.run(async {
+    let (object_size, is_protected) = parent_io.connection.run(async {
         let image = Image::open(&parent_io.connection.image_cluster, &parent, &OpenOptions::read_only()).await?;
-        image.close().await.map(|()| image.object_size())
+        let snapshots = image.snapshots().await;
+        image.close().await?;
+        Ok((
+            image.object_size(),
+            snapshots?.iter().any(|found| Some(found.id) == image.snapshot_id() && found.protected),
+        ))
     })?;
+    values.check_clone_format(is_protected)?;
     let options = values.resolve(object_size)?;
     io.get()?.connection.run(values.images(io)?.create_clone(&parent, name, &options))?;
     report_order(&options, order)
@@ -96,10 +103,10 @@ export!(
         Ok(())
     }
 
-    /// Stores the image names as NUL-terminated strings, and returns their total size. `size` is the buffer's size on
-    /// entry and the result's size on return. Returns -ERANGE if the buffer is too small.
+    /// Stores the image names as NUL-terminated strings, and returns their total size. If the buffer's `size` is too
+    /// small, sets it to what is needed and returns -ERANGE.
     fn rbd_list(io: Io, names: Buffer, size: Out<usize>) -> c_int {
-        fill_names(names, size, list(io)?.into_iter().map(|entry| entry.name))
+        keeping_size(size, || fill_names(names, size, list(io)?.into_iter().map(|entry| entry.name)))
     }
 
     /// Lists the images. As for every array, `count` is the capacity on entry and the number of results on return, and

@@ -7,7 +7,6 @@ use block::DiffOptions;
 use super::{
     open::Rbd,
     request::{Buffers, Request, clip, errno},
-    snapshots::{HEAD, name_of},
 };
 use crate::{
     errno::{Errno, Result, fit},
@@ -30,7 +29,7 @@ fn proceed(verdict: c_int) -> Result<()> {
 }
 
 fn read_iterate(image: Rbd, offset: u64, length: u64, callback: ReadCallback, argument: Opaque) -> Result<u64> {
-    let (image, callback) = (image.get()?, callback.ok_or(Errno::INVALID)?);
+    let (image, callback) = (image.settled()?, callback.ok_or(Errno::INVALID)?);
     let selected = image.selected();
     let (length, object_size, mut done) = (clip(&selected, offset, length)?, selected.object_size(), 0);
     while done < length {
@@ -45,16 +44,17 @@ fn read_iterate(image: Rbd, offset: u64, length: u64, callback: ReadCallback, ar
 
 fn diff_iterate(
     image: Rbd,
-    options: &DiffOptions,
+    (options, base): (&DiffOptions, Option<u64>),
     offset: u64,
     length: u64,
     callback: DiffCallback,
     argument: Opaque,
 ) -> Result<c_int> {
-    let (image, callback) = (image.get()?, callback.ok_or(Errno::INVALID)?);
+    let (image, callback) = (image.settled()?, callback.ok_or(Errno::INVALID)?);
     let selected = image.selected();
     let (range, object_size) = (offset..offset + clip(&selected, offset, length)?, selected.object_size());
-    for extent in image.connection.run(selected.diff(range, options))? {
+    let diff = async { selected.diff_since(range, base.or(selected.diff_base(options).await?), options).await };
+    for extent in image.connection.run(diff)? {
         // Programs size their buffers on the assumption that an extent lies within one object.
         let (mut start, end) = (extent.offset, extent.offset + extent.length);
         while start < end {
@@ -168,7 +168,7 @@ export!(
         callback: DiffCallback,
         argument: Opaque,
     ) -> c_int {
-        diff_iterate(image, &since(from)?, offset, length, callback, argument)
+        diff_iterate(image, (&since(from)?, None), offset, length, callback, argument)
     }
 
     /// `rbd_diff_iterate` that can leave out a clone's inherited data, or report whole objects, which is much faster.
@@ -184,7 +184,7 @@ export!(
     ) -> c_int {
         let (include_parent, whole_object) = (include_parent != 0, whole_object != 0);
         let options = DiffOptions { include_parent, whole_object, ..since(from)? };
-        diff_iterate(image, &options, offset, length, callback, argument)
+        diff_iterate(image, (&options, None), offset, length, callback, argument)
     }
 
     /// `rbd_diff_iterate2` with the snapshot's ID, or 0 for none, and `RBD_DIFF_ITERATE_FLAG_*` flags.
@@ -197,12 +197,11 @@ export!(
         callback: DiffCallback,
         argument: Opaque,
     ) -> c_int {
-        if flags & !(INCLUDE_PARENT | WHOLE_OBJECT) != 0 || from == HEAD {
+        if flags & !(INCLUDE_PARENT | WHOLE_OBJECT) != 0 {
             return Err(Errno::INVALID);
         }
-        let from_snapshot = if from == 0 { None } else { Some(name_of(image, from)?) };
         let (include_parent, whole_object) = (flags & INCLUDE_PARENT != 0, flags & WHOLE_OBJECT != 0);
-        let options = DiffOptions { from_snapshot, include_parent, whole_object };
-        diff_iterate(image, &options, offset, length, callback, argument)
+        let options = DiffOptions { from_snapshot: None, include_parent, whole_object };
+        diff_iterate(image, (&options, (from != 0).then_some(from)), offset, length, callback, argument)
     }
 );

@@ -81,3 +81,14 @@ pub(super) fn fill_names(buffer: Buffer, size: Out<usize>, names: impl IntoItera
 pub(super) fn fill_string(buffer: Buffer, size: Out<usize>, text: &str) -> Result<c_int> {
     fill_names(buffer, size, [text.to_owned()]).map(|_| 0)
 }
+
+/// Restores `size` after a successful `fill`. Ceph sets it only if it is too small, and programs reuse it.
+pub(super) fn keeping_size(size: Out<usize>, fill: impl FnOnce() -> Result<c_int>) -> Result<c_int> {
+    let capacity = size.get().ok_or(Errno::INVALID)?;
+    fill().inspect(|_| size.set(capacity))
+}
+
+/// Refuses an array whose elements have another size than ours.
+pub(super) fn sized<R>(array: Out<R>, size: usize) -> Result<Out<R>> {
+    if size == size_of::<R>() { Ok(array) } else { Err(Errno::RANGE) }
+}

@@ -54,8 +54,11 @@ fn lock(image: Rbd, cookie: Text, shared_tag: Option<&str>) -> Result<c_int> {
 }
 
 export!(
-    /// Sets `is_owner` to 1 if this handle owns the exclusive lock, and to 0 otherwise.
+    /// Sets `is_owner` to 1 if this handle owns the exclusive lock, and to 0 otherwise. Returns -ESHUTDOWN if another
+    /// client has broken the lock.
     fn rbd_is_exclusive_lock_owner(image: Rbd, is_owner: Out<c_int>) -> c_int {
+        is_owner.store(0)?;
+        owner(image)?;
         is_owner.store(image.get()?.live.is_lock_owner().into())
     }
 

@@ -65,6 +65,15 @@ impl OpenImage {
             Some(name) => self.live.at_snapshot(name).await?,
             None => self.live.clone(),
         };
+        self.switch_to(image).await
+    }
+
+    /// Ceph: a handle that reads a snapshot gives up the lock.
+    pub async fn switch_to(&self, image: Image) -> client::Result<()> {
+        if image.snapshot_id().is_some() && self.live.is_lock_owner() {
+            self.connection.executor.flush(self.number).await;
+            self.live.lock_release().await?;
+        }
         *lock(&self.selected) = image;
         Ok(())
     }
@@ -81,6 +90,13 @@ impl OpenImage {
 }
 
 impl Rbd {
+    /// Waits for the asynchronous requests in flight. Ceph does so before a diff, a resize or a rollback.
+    pub(super) fn settled(self) -> Result<Arc<OpenImage>> {
+        let image = self.get()?;
+        image.connection.block_on(image.connection.executor.flush(image.number))?;
+        Ok(image)
+    }
+
     /// Runs a blocking call.
     pub(super) fn run<T>(self, call: impl AsyncFnOnce(&OpenImage) -> client::Result<T>) -> Result<T> {
         let image = self.get()?;
@@ -98,7 +114,7 @@ impl Rbd {
         reporter: Reporter,
         operation: impl AsyncFnOnce(Image, block::Progress<'_>) -> client::Result<()>,
     ) -> Result<c_int> {
-        let image = self.get()?;
+        let image = self.settled()?;
         reporter.run(&image.connection, async |progress| operation(image.selected(), progress).await).map(|()| 0)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, ffi::c_int, sync::Mutex};
 
-use block::{CreateOptions, Images};
+use block::{CreateOptions, Image, Images};
 use client::ceph::{feature_flags, feature_names, parse_features};
 
 use super::lists::fill_string;
@@ -27,6 +27,7 @@ const JOURNAL_POOL: c_int = 7;
 const FEATURES_SET: c_int = 8;
 const FEATURES_CLEAR: c_int = 9;
 const DATA_POOL: c_int = 10;
+const CLONE_FORMAT: c_int = 12;
 const LAST: c_int = 13;
 
 #[derive(Clone, Default)]
@@ -45,14 +46,29 @@ impl Values {
 
     /// The context's images, which give new images the features of these options.
     pub fn images(&self, io: Io) -> Result<Images> {
-        let (defaults, number) =
-            (io.get()?.connection.image_defaults.clone(), |option| self.numbers.get(&option).copied().unwrap_or(0));
+        let images = io.images()?;
+        let (defaults, number) = (images.defaults()?, |option| self.numbers.get(&option).copied().unwrap_or(0));
         let flags = match number(FEATURES) {
             0 => feature_flags(defaults.features().iter().map(String::as_str))?,
             flags => flags,
         };
         let names = feature_names((flags | number(FEATURES_SET)) & !number(FEATURES_CLEAR))?;
-        Ok(io.images()?.with_defaults(defaults.with_features(names.into_iter().map(str::to_owned).collect())))
+        Ok(images.with_defaults(defaults.with_features(names.into_iter().map(str::to_owned).collect())))
+    }
+
+    /// Makes the features of `source` the default.
+    pub fn inheriting(mut self, source: &Image) -> Result<Self> {
+        self.numbers.entry(FEATURES).or_insert(feature_flags(source.features())?);
+        Ok(self)
+    }
+
+    /// Ceph: clone format 1 needs a protected snapshot. The clones of both formats are stored alike.
+    pub fn check_clone_format(&self, is_protected: bool) -> Result<()> {
+        match self.numbers.get(&CLONE_FORMAT) {
+            None | Some(2) => Ok(()),
+            Some(1) if is_protected => Ok(()),
+            Some(_) => Err(Errno::INVALID),
+        }
     }
 
     /// Refuses what an image cannot be. `object_size` applies unless the options have an order.
@@ -124,7 +140,7 @@ export!(
     /// Copies a pool name. Returns -ENOENT if the option is not set, and -E2BIG if the buffer is too small.
     fn rbd_image_options_get_string(options: Options, option: c_int, value: Buffer, size: usize) -> c_int {
         let text = options.with(option, Some(true), |all| all.strings.get(&option).cloned().ok_or(Errno::NOT_FOUND))?;
-        value.required()?.fill_text(size, text).map(|_| 0).map_err(|_| Errno::TOO_BIG)
+        value.required()?.fill_padded(size, text).map_err(|_| Errno::TOO_BIG)
     }
 
     /// Gets a number. Returns -ENOENT if the option is not set.
@@ -158,9 +174,11 @@ export!(
         options.values().map(|values| (values.numbers.is_empty() && values.strings.is_empty()).into())
     }
 
-    /// Stores the names of feature flags, separated by commas.
+    /// Stores the names of feature flags, sorted and separated by commas.
     fn rbd_features_to_string(features: u64, names: Buffer, size: Out<usize>) -> c_int {
-        fill_string(names, size, &feature_names(features)?.join(","))
+        let mut sorted = feature_names(features)?;
+        sorted.sort_unstable();
+        fill_string(names, size, &sorted.join(","))
     }
 
     /// Parses feature flags: a decimal number, or names separated by commas.

@@ -17,7 +17,7 @@ use crate::{
 type PoolStats = Handle<Mutex<[Out<u64>; 8]>>;
 
 /// Runs a call on the pool's default namespace, whichever one the context has selected.
-fn in_pool<T>(io: Io, call: impl AsyncFnOnce(Images) -> client::Result<T>) -> Result<T> {
+pub(super) fn in_pool<T>(io: Io, call: impl AsyncFnOnce(Images) -> client::Result<T>) -> Result<T> {
     let io = io.get()?;
     let pool = io.pool_name()?;
     io.connection.run(async { call(io.connection.images(&pool, "").await?).await })

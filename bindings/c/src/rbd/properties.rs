@@ -161,12 +161,12 @@ export!(
 
     /// Copies the image's ID.
     fn rbd_get_id(image: Rbd, id: Buffer, size: usize) -> c_int {
-        id.fill_text(size, image.get()?.live.id()).map(|_| 0)
+        id.fill_padded(size, image.get()?.live.id())
     }
 
     /// Copies the prefix of the names of the data objects.
     fn rbd_get_block_name_prefix(image: Rbd, prefix: Buffer, size: usize) -> c_int {
-        prefix.fill_text(size, info(image)?.block_name_prefix).map(|_| 0)
+        prefix.fill_padded(size, info(image)?.block_name_prefix)
     }
 
     /// Returns the ID of the pool that holds the data objects.
@@ -179,10 +179,9 @@ export!(
 
     /// Gets the image's group. If it has none, the name is empty and the pool is -1.
     fn rbd_get_group(image: Rbd, group: Out<GroupInfo>, size: usize) -> c_int {
-        if size != size_of::<GroupInfo>() {
-            return Err(Errno::RANGE);
-        }
-        let (out, group) = (group.required()?, image.run(async |image| image.live.group().await)?);
+        // Programs call the cleanup function after a failure too.
+        lists::sized(group, size)?.store(GroupInfo::default())?;
+        let (out, group) = (group, image.run(async |image| image.live.group().await)?);
         let (name, pool) = group.as_ref().map_or(("", -1), |group| (group.name(), group.pool().id().0.cast_signed()));
         out.store(GroupInfo { name: Buffer::duplicate(name), pool })
     }

@@ -2,7 +2,7 @@
 
 use std::ffi::c_int;
 
-use block::{ChildInfo, Image, ImageSpec, Images, OpenOptions, ParentInfo};
+use block::{ChildInfo, Image, ImageSpec, Images, OpenOptions, ParentInfo, SnapshotKind};
 use client::Cluster;
 
 use super::{
@@ -22,6 +22,10 @@ use crate::{
 const CLONE_PARENT: u64 = 1;
 /// `RBD_OPERATION_FEATURE_CLONE_CHILD`.
 const CLONE_CHILD: u64 = 2;
+/// `RBD_OPERATION_FEATURE_GROUP`.
+const GROUP: u64 = 4;
+/// `RBD_OPERATION_FEATURE_SNAP_TRASH`.
+const SNAPSHOT_TRASH: u64 = 8;
 
 /// `rbd_linked_image_spec_t`.
 #[repr(C)]
@@ -205,11 +209,16 @@ export!(
         overlap.store(info(image)?.parent.map_or(0, |parent| parent.overlap))
     }
 
-    /// Gets the `RBD_OPERATION_FEATURE_*` flags that say whether the image is a clone and whether it has clones.
+    /// Gets the `RBD_OPERATION_FEATURE_*` flags.
     fn rbd_get_op_features(image: Rbd, features: Out<u64>) -> c_int {
-        let has_clones = snapshots::list(image)?.iter().any(|snapshot| snapshot.children > 0);
-        let is_clone = image.get()?.live.parent_snapshot_id().is_some();
-        features.store(u64::from(has_clones) * CLONE_PARENT + u64::from(is_clone) * CLONE_CHILD)
+        let snapshots = snapshots::list(image)?;
+        let flags = [
+            (CLONE_PARENT, snapshots.iter().any(|snapshot| snapshot.info.children > 0)),
+            (CLONE_CHILD, image.get()?.live.parent_snapshot_id().is_some()),
+            (GROUP, image.run(async |image| image.live.group().await)?.is_some()),
+            (SNAPSHOT_TRASH, snapshots.iter().any(|snapshot| snapshot.kind == SnapshotKind::Trash)),
+        ];
+        features.store(flags.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag).sum())
     }
 
     /// Copies all inherited data into the clone and its snapshots, and detaches the clone from its parent.

@@ -2,19 +2,19 @@
 
 use std::ffi::c_int;
 
-use block::{OpenOptions, SnapshotInfo};
+use block::{OpenOptions, SnapshotInfo, SnapshotKind, SnapshotRecord};
 use client::classes::rbd::SNAPSHOTS_MAX;
 use libc::timespec;
 
 use super::{
-    lists::{self, Record, fill_string},
+    lists::{self, Record, fill_string, sized},
     open::Rbd,
     progress::{ProgressCallback, Reporter},
     properties::timespec_of,
     relatives::visit,
 };
 use crate::{
-    errno::{Errno, Result},
+    errno::{Errno, Result, fit},
     pointers::{Buffer, Opaque, Out, Text},
 };
 
@@ -22,7 +22,7 @@ use crate::{
 type SnapshotNamespace = c_int;
 
 /// `LIBRADOS_SNAP_HEAD`.
-pub(super) const HEAD: u64 = u64::MAX - 1;
+const HEAD: u64 = u64::MAX - 1;
 /// `RBD_SNAP_REMOVE_UNPROTECT`.
 const UNPROTECT: u32 = 1;
 /// `RBD_SNAP_REMOVE_FLATTEN`.
@@ -43,21 +43,57 @@ impl Record for ListedSnapshot {
     }
 }
 
-pub(super) fn list(image: Rbd) -> Result<Vec<SnapshotInfo>> {
-    image.run(async |image| image.live.snapshots().await)
+/// `rbd_snap_group_namespace_t`.
+#[repr(C)]
+#[derive(Clone, Copy, Default)]
+struct GroupNamespace {
+    pool: i64,
+    group: Buffer,
+    snapshot: Buffer,
+}
+
+impl Record for GroupNamespace {
+    fn strings(self) -> impl IntoIterator<Item = Buffer> {
+        [self.group, self.snapshot]
+    }
+}
+
+/// The kinds of snapshots that are listed, in the order of `rbd_snap_namespace_type_t`.
+const NAMESPACES: [SnapshotKind; 3] = [SnapshotKind::User, SnapshotKind::Group, SnapshotKind::Trash];
+
+pub(super) fn list(image: Rbd) -> Result<Vec<SnapshotRecord>> {
+    let all = image.run(async |image| image.live.stored_snapshots().await)?;
+    Ok(all.into_iter().filter(|snapshot| NAMESPACES.contains(&snapshot.kind)).collect())
+}
+
+/// A removed snapshot is not listed under its last name, which a new snapshot may have.
+fn listed_name(SnapshotRecord { info, kind, token, .. }: &SnapshotRecord) -> String {
+    if *kind == SnapshotKind::Trash { format!(".trash.{token:016x}") } else { info.name.clone() }
+}
+
+fn find(image: Rbd, name: Text) -> Result<Option<SnapshotInfo>> {
+    let name = name.text()?;
+    Ok(image.run(async |image| image.live.snapshots().await)?.into_iter().find(|snapshot| snapshot.name == name))
 }
 
 fn named(image: Rbd, name: Text) -> Result<SnapshotInfo> {
-    let name = name.text()?;
-    list(image)?.into_iter().find(|snapshot| snapshot.name == name).ok_or(Errno::NOT_FOUND)
+    find(image, name)?.ok_or(Errno::NOT_FOUND)
 }
 
-fn numbered(image: Rbd, id: u64) -> Result<SnapshotInfo> {
-    list(image)?.into_iter().find(|snapshot| snapshot.id == id).ok_or(Errno::NOT_FOUND)
+/// [`named`] for a change, which a read-only handle refuses first.
+fn changeable(image: Rbd, name: Text) -> Result<SnapshotInfo> {
+    if image.get()?.live.is_read_only() { Err(Errno(libc::EROFS)) } else { named(image, name) }
 }
 
-pub(super) fn name_of(image: Rbd, id: u64) -> Result<String> {
-    numbered(image, id).map(|snapshot| snapshot.name)
+fn numbered(image: Rbd, id: u64) -> Result<SnapshotRecord> {
+    list(image)?.into_iter().find(|snapshot| snapshot.info.id == id).ok_or(Errno::NOT_FOUND)
+}
+
+fn name_in(kind: SnapshotKind, image: Rbd, id: u64) -> Result<String> {
+    Some(numbered(image, id)?)
+        .filter(|snapshot| snapshot.kind == kind)
+        .map(|snapshot| snapshot.info.name)
+        .ok_or(Errno::INVALID)
 }
 
 fn create(image: Rbd, name: Text) -> Result<c_int> {
@@ -89,7 +125,7 @@ fn remove(image: Rbd, name: &str, flags: u32, reporter: Reporter) -> Result<c_in
 
 fn roll_back(image: Rbd, name: Text, reporter: Reporter) -> Result<c_int> {
     let name = name.text()?;
-    let image = image.get()?;
+    let image = image.settled()?;
     let outcome = reporter
         .run(&image.connection, async |progress| Ok(image.selected().snapshot_rollback(name, progress).await))?;
     outcome.map(|()| 0).map_err(super::request::errno)
@@ -99,10 +135,10 @@ export!(
     /// Lists the snapshots, oldest first and followed by an entry without a name, and returns their number. If
     /// `capacity` is too small, sets it to what is needed and returns -ERANGE.
     fn rbd_snap_list(image: Rbd, snapshots: Out<ListedSnapshot>, capacity: Out<c_int>) -> c_int {
-        let record = |SnapshotInfo { id, size, name, .. }: &_| ListedSnapshot {
-            id: *id,
-            size: *size,
-            name: Buffer::duplicate(name),
+        let record = |snapshot: &SnapshotRecord| ListedSnapshot {
+            id: snapshot.info.id,
+            size: snapshot.info.size,
+            name: Buffer::duplicate(&listed_name(snapshot)),
         };
         lists::fill_terminated(snapshots, capacity, || list(image), record)
     }
@@ -115,8 +151,7 @@ export!(
 
     /// Reports whether a snapshot exists.
     fn rbd_snap_exists(image: Rbd, name: Text, exists: Out<bool>) -> c_int {
-        let name = name.text()?;
-        exists.store(list(image)?.iter().any(|snapshot| snapshot.name == name))
+        exists.store(find(image, name)?.is_some())
     }
 
     /// Creates a snapshot, after the handle's requests in flight.
@@ -141,7 +176,10 @@ export!(
 
     /// `rbd_snap_remove` by ID.
     fn rbd_snap_remove_by_id(image: Rbd, id: u64) -> c_int {
-        remove(image, &name_of(image, id)?, 0, Reporter::SILENT)
+        match numbered(image, id)? {
+            SnapshotRecord { kind: SnapshotKind::Trash, .. } => Err(Errno(libc::EBUSY)),
+            SnapshotRecord { info, .. } => remove(image, &info.name, 0, Reporter::SILENT),
+        }
     }
 
     /// Restores the size and the content of a snapshot.
@@ -162,7 +200,7 @@ export!(
 
     /// Protects a snapshot from removal. Returns -EBUSY if it is protected already.
     fn rbd_snap_protect(image: Rbd, name: Text) -> c_int {
-        match named(image, name)? {
+        match changeable(image, name)? {
             SnapshotInfo { protected: true, .. } => Err(Errno(libc::EBUSY)),
             SnapshotInfo { name, .. } => image.change(async |image| image.live.snapshot_protect(&name).await),
         }
@@ -170,7 +208,7 @@ export!(
 
     /// Unprotects a snapshot. Returns -EBUSY while it has clones, and -EINVAL if it is not protected.
     fn rbd_snap_unprotect(image: Rbd, name: Text) -> c_int {
-        match named(image, name)? {
+        match changeable(image, name)? {
             SnapshotInfo { protected: false, .. } => Err(Errno::INVALID),
             SnapshotInfo { name, .. } => image.change(async |image| image.live.snapshot_unprotect(&name).await),
         }
@@ -188,7 +226,7 @@ export!(
 
     /// Gets the time of a snapshot's creation.
     fn rbd_snap_get_timestamp(image: Rbd, id: u64, time: Out<timespec>) -> c_int {
-        time.store(timespec_of(numbered(image, id)?.created_ms))
+        time.store(timespec_of(numbered(image, id)?.info.created_ms))
     }
 
     /// Selects the snapshot that the handle reads, or the live image for NULL. A snapshot is read-only.
@@ -199,13 +237,14 @@ export!(
 
     /// `rbd_snap_set` by ID. `LIBRADOS_SNAP_HEAD` is the live image.
     fn rbd_snap_set_by_id(image: Rbd, id: u64) -> c_int {
-        let name = if id == HEAD { None } else { Some(name_of(image, id)?) };
-        image.change(async |image| image.select(name.as_deref()).await)
+        image.change(async |image| {
+            image.switch_to(if id == HEAD { image.live.clone() } else { image.live.at_snapshot_id(id).await? }).await
+        })
     }
 
     /// Copies a snapshot's name in the form of `rbd_get_name`.
     fn rbd_snap_get_name(image: Rbd, id: u64, name: Buffer, size: Out<usize>) -> c_int {
-        fill_string(name, size, &name_of(image, id)?)
+        fill_string(name, size, &listed_name(&numbered(image, id)?))
     }
 
     /// Gets a snapshot's ID.
@@ -213,8 +252,32 @@ export!(
         id.store(named(image, name)?.id)
     }
 
-    /// Sets `kind` to `RBD_SNAP_NAMESPACE_TYPE_USER`, if the snapshot exists.
+    /// Reports whether a snapshot is the user's, part of a group's snapshot, or removed and kept for its clones.
     fn rbd_snap_get_namespace_type(image: Rbd, id: u64, kind: Out<SnapshotNamespace>) -> c_int {
-        numbered(image, id).and_then(|_| kind.store(0))
+        let found = numbered(image, id)?.kind;
+        kind.store(fit(NAMESPACES.iter().take_while(|listed| **listed != found).count())?)
+    }
+
+    /// Copies the last name of a removed snapshot.
+    fn rbd_snap_get_trash_namespace(image: Rbd, id: u64, name: Buffer, size: usize) -> c_int {
+        name.fill_text(size, name_in(SnapshotKind::Trash, image, id)?).map(|_| 0)
+    }
+
+    /// Names the group's snapshot that a snapshot is part of. Returns -ENOENT if the image has left that group.
+    fn rbd_snap_get_group_namespace(image: Rbd, id: u64, names: Out<GroupNamespace>, size: usize) -> c_int {
+        let (names, part) = (sized(names, size)?.required()?, name_in(SnapshotKind::Group, image, id)?);
+        let group = image.run(async |image| image.live.group().await)?.ok_or(Errno::NOT_FOUND)?;
+        let snapshots = image.get()?.connection.run(group.snapshots())?;
+        let whole = snapshots.iter().find(|snapshot| snapshot.image_snapshot() == part).ok_or(Errno::NOT_FOUND)?;
+        names.store(GroupNamespace {
+            pool: group.pool().id().0.cast_signed(),
+            group: Buffer::duplicate(group.name()),
+            snapshot: Buffer::duplicate(&whole.name),
+        })
+    }
+
+    /// Frees the strings of the result of `rbd_snap_get_group_namespace`.
+    fn rbd_snap_group_namespace_cleanup(names: Out<GroupNamespace>, size: usize) -> c_int {
+        lists::free(sized(names, size)?, 1).map(|()| 0)
     }
 );

@@ -22,6 +22,11 @@ fn the_library_exports_cephs_functions_with_cephs_types_and_nothing_else() -> Re
     assert!(exported.iter().all(is_cephs), "{exported:?}");
     let dynamic = output(Command::new("readelf").arg("--dynamic").arg(directory()?.join("librados.so.2")))?;
     assert!(!dynamic.contains("rocksdb") && !dynamic.contains("stdc++"), "{dynamic}");
+    for library in ["librados.so.2", "librbd.so.1", "libcephfs.so.2"] {
+        let segments = output(Command::new("readelf").args(["--segments", "--wide"]).arg(directory()?.join(library)))?;
+        let has_plain_stack = segments.lines().any(|line| line.contains("GNU_STACK") && !line.contains("RWE"));
+        assert!(has_plain_stack, "{library} asks for an executable stack");
+    }
     Ok(())
 }
 
@@ -80,6 +85,7 @@ async fn the_ceph_command_operates_the_cluster() -> Result<()> {
     for daemon in ["osd.0", "mon.a"] {
         assert!(ceph(&format!("tell {daemon} version"))?.contains(env!("CARGO_PKG_VERSION")), "{daemon}");
     }
+    assert!(ceph("ping mon.a")?.contains("mon_status"));
     assert_eq!(exit_code("tell osd.0 dump pg")?, Some(22));
     rados.finish()
 }
