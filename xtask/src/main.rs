@@ -8,6 +8,7 @@ mod bench;
 mod dashboard;
 mod image;
 mod operator;
+mod perl;
 mod python;
 mod release;
 mod simulator;
@@ -99,6 +100,7 @@ fn run(word: Word, root: &Path) -> Result<()> {
             tidy::run(root)?;
             dashboard::build(root, dashboard::Difference::Refused)?;
             python::check(root)?;
+            perl::check(root)?;
             operator::check(root)?;
             let clippy = ["clippy", "--workspace", "--all-targets", "--locked", "--keep-going"];
             steps::cargo(root, &[&clippy[..], &["--", "-D", "warnings"]].concat())

@@ -3,6 +3,7 @@
 mod crashes;
 mod devices;
 mod fixture;
+mod live_migration;
 mod mirror;
 mod nbd_client;
 mod programs;
