@@ -37,6 +37,11 @@ impl Unpacked {
         Self::find(tools, "samba", &["samba", "samba-vfs-modules", "smbclient"], |_| Ok(()))
     }
 
+    /// OpenStack's drivers for volumes, backups and images.
+    pub fn openstack(tools: &Tools) -> Option<Self> {
+        Self::find(tools, "openstack", &["python3-cinder", "python3-glance-store"], |_| Ok(()))
+    }
+
     /// Unpacks `packages` and runs `prepare` on the result, once for each `name`.
     pub(crate) fn find(
         tools: &Tools,

@@ -6,7 +6,7 @@ use anyhow::Result;
 use serde_json::Value;
 use tests_compat::{Tool, Tools, Unpacked, run};
 
-use crate::libraries::{Libraries, check_against_header, output, source};
+use crate::libraries::{Libraries, check_against_header, example, output, source};
 
 const MIB: u64 = 1 << 20;
 
@@ -30,6 +30,25 @@ async fn python3_rbd_and_the_example_of_the_manual() -> Result<()> {
     libraries.cluster.connect().await?.command_line(&["osd", "pool", "create", "demo", "4"], "").await?;
     run(libraries.command("/usr/bin/python3").arg(source("python/librbd.py")))?;
     assert_eq!(libraries.run_example("librbd.md", "rbd", &pkg_config)?, "hello from an image\n");
+    libraries.finish()
+}
+
+#[tokio::test]
+#[ignore = "downloads OpenStack's drivers"]
+async fn cinder_and_glance_work_with_the_keys_of_the_manual() -> Result<()> {
+    let tools = Tools::new()?;
+    let needed = [Tool::Ceph, Tool::PythonRbd].map(|tool| tools.find(tool));
+    let ([Some(_), Some(_)], Some(openstack)) = (needed, Unpacked::openstack(&tools)) else { return Ok(()) };
+    let libraries = Libraries::start().await?;
+    let setup = format!("ika() {{ \"$0\" \"$@\"; }}\n{}", example("openstack.md", "sh")?);
+    let mut shell = libraries.command("sh");
+    shell.env("IKA_CONFIG", libraries.cluster.path().join("ika.toml"));
+    run(shell.args(["-ec", &setup]).arg(libraries.cluster.program()))?;
+    let mut python = libraries.command("/usr/bin/python3");
+    python.envs(openstack.environment(Some(&libraries.variables["LD_LIBRARY_PATH"])));
+    run(python
+        .env("PYTHONPATH", openstack.path("usr/lib/python3/dist-packages"))
+        .arg(source("python/cinder_glance.py")))?;
     libraries.finish()
 }
 
