@@ -131,7 +131,7 @@ const TABLE: &[Row] = &[
         ],
     ),
     row("ika-block", "face", &["ika-types", "ika-client", "ika-telemetry"]),
-    row("ika-block-transfer", "face", &["ika-client", "ika-block"]),
+    row("ika-block-transfer", "face", &["ika-types", "ika-client", "ika-block"]),
     row("ika-nbd", "face", &["ika-client", "ika-tls", "ika-telemetry", "ika-block"]),
     row(
         "ika-cli",
