@@ -51,7 +51,7 @@ export!(
     /// Tags the pool for images. Without `force`, returns -EPERM if the pool has another application.
     fn rbd_pool_init(io: Io, force: bool) -> c_int {
         io.enable_application("rbd", force)?;
-        in_pool(io, async |images| images.init().await).map(|()| 0)
+        in_pool(io, async |images| images.init_forced().await).map(|()| 0)
     }
 
     /// Creates a namespace for images.
