@@ -553,12 +553,9 @@ impl Volume {
             node.forget_metadata();
             node.serial = 0;
         }
-        let claim = |(&ino, node): (&Ino, &Box<Node>)| Claim {
-            ino,
-            level: node.level,
-            grant: node.grant.as_ref().map(|grant| grant.id),
-        };
-        let mut claims = state.nodes.iter().map(claim).collect();
+        let claim =
+            |ino: Ino, node: &Node| Claim { ino, level: node.level, grant: node.grant.as_ref().map(|grant| grant.id) };
+        let mut claims = state.nodes.iter().map(|(&ino, node)| claim(ino, node)).collect();
         state.log.reclaim(&mut claims);
         claims
     }
