@@ -11,13 +11,15 @@ use super::{
 const ARCHITECTURE_LINES_MAX: usize = 400;
 
 /// Files at the root. Whatever else lies there was left by somebody's measurement, and would be committed with the next change.
-const TOP_FILES: [&str; 11] = [
+const TOP_FILES: [&str; 13] = [
     "ARCHITECTURE.md",
+    "CHANGELOG.md",
     "CONTRIBUTING.md",
     "Cargo.lock",
     "Cargo.toml",
     "LICENSE",
     "README.md",
+    "SECURITY.md",
     "clippy.toml",
     "dev",
     "ruff.toml",

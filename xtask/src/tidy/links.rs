@@ -13,7 +13,8 @@ use super::{
 
 pub(super) fn check(workspace: &Workspace, findings: &mut Findings) {
     let root = &workspace.root;
-    let mut pages = ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md"].map(|name| root.join(name)).to_vec();
+    let top_pages = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md"];
+    let mut pages = top_pages.map(|name| root.join(name)).to_vec();
     collect_pages(&root.join("docs"), &mut pages);
     for page in pages {
         let file = relative(root, &page);
