@@ -11,7 +11,10 @@ use nix::fcntl::{FallocateFlags, fallocate};
 use store::{DiskStore, Identity, StoreOptions};
 use types::{OsdUuid, StoreUuid, Uuid};
 
-use crate::settings::{CreateSettings, device_path, metadata_path};
+use crate::{
+    file_system::GROWING_MARK,
+    settings::{CreateSettings, device_path, metadata_path},
+};
 
 /// The folder's mark that making it has ended; without it whatever is there is made anew.
 const CREATED_MARK: &str = "created";
@@ -29,6 +32,21 @@ pub fn create(settings: &CreateSettings) -> Result<()> {
 /// Makes an OSD whose journal is in its data directory, for a directory on a faster device than the OSD's own.
 pub fn create_with_external_journal(settings: &CreateSettings) -> Result<()> {
     create_with(settings, DiskStore::format_with_external_journal)
+}
+
+/// Makes an OSD whose backing file grows and shrinks with the data. `settings.size` must be `None`.
+pub fn create_growing(settings: &CreateSettings) -> Result<()> {
+    // Enough to detect the file system's block size.
+    const FIRST_BYTES: u64 = 1 << 20;
+    let device = device_path(&settings.data);
+    if settings.size.is_some() || device.is_symlink() {
+        bail!("{} cannot grow: expected neither a size nor a link to a device", device.display());
+    }
+    create_with(&CreateSettings { size: Some(FIRST_BYTES), ..settings.clone() }, |file, db, identity, options| {
+        DiskStore::format_growing(file, db, identity, options)?;
+        let mark = settings.data.join(GROWING_MARK);
+        fs::write(&mark, "").map_err(|error| types::Error::closed(format!("write {}: {error}", mark.display())))
+    })
 }
 
 fn create_with(

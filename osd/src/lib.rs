@@ -13,6 +13,7 @@ mod cluster_network;
 mod completions;
 mod create;
 mod damage;
+mod file_system;
 mod monitors;
 mod network_stack;
 mod peers;
@@ -26,7 +27,7 @@ mod stopped;
 mod stored;
 mod worker;
 
-pub use create::{create, create_with_external_journal, is_created};
+pub use create::{create, create_growing, create_with_external_journal, is_created};
 pub use settings::{CreateSettings, DeviceSettings, FreeSpace, OsdSettings};
 pub use start::{draw_nonce, run, run_over, run_with_credential};
 pub use stopped::{ArchiveSubject, ImportRequest, PoolCheck, StoppedOsd, StoppedPg, StorePaths};

@@ -17,6 +17,7 @@ use crate::{
     admin::{self, Window},
     cluster_network::ClusterPort,
     create::random_bytes,
+    file_system::{count_sharers, follow_sharers},
     monitors::Monitors,
     network_stack,
     peers::Peers,
@@ -71,7 +72,12 @@ pub async fn run_with_credential(
     if device.free_space == FreeSpace::Discarded {
         store.discard_free_space();
     }
-    serve(settings, credential, Arc::new(store), found.osd_uuid, serving, shutdown).await
+    store.share_file_system(count_sharers(&device.data));
+    let store = Arc::new(store);
+    tokio::select! {
+        ended = serve(settings, credential, store.clone(), found.osd_uuid, serving, shutdown) => ended,
+        never = follow_sharers(device.data, store) => match never {},
+    }
 }
 
 /// The same over a store that is open already and holds what this OSD, in this life of its number, left in it, on any

@@ -25,6 +25,8 @@ use crate::{
 pub(crate) const EVENTS_MAX: usize = 1024;
 /// Events taken before completions and the deadline are looked at again.
 const EVENTS_PER_TURN: usize = 64;
+/// Committed bytes between two checks of the store's capacity: a quarter of a growing store's smallest spare.
+const CAPACITY_CHECK_BYTES: usize = 8 << 20;
 
 /// What the worker's thread hears.
 #[derive(Debug)]
@@ -73,6 +75,9 @@ pub(crate) struct Worker {
     pub asked: Vec<Asked>,
     pub own_reads: OwnReads,
     pub postponed: Postponed,
+    /// The capacity that the machine knows, and the bytes that were committed since it was last checked.
+    capacity_bytes: u64,
+    unchecked_bytes: usize,
 }
 
 /// Unlike tokio's `yield_now` without a system call that looks at all sockets.
@@ -197,7 +202,10 @@ impl Worker {
                     self.peers.send(now, (to, nonce), address, message, &mut self.ready);
                 }
                 Action::Disconnect(osd) => self.peers.disconnect(osd),
-                Action::Commit { owner, ticket, transaction } => self.postponed.push(owner, ticket, transaction),
+                Action::Commit { owner, ticket, transaction } => {
+                    self.unchecked_bytes += transaction.data_bytes();
+                    self.postponed.push(owner, ticket, transaction);
+                }
                 Action::StoreConfig(changes) => {
                     self.submit_postponed(Then::GoOn);
                     let completions = self.completions.clone();
@@ -218,6 +226,7 @@ impl Worker {
                 Action::MeasureUsage => {
                     self.submit_postponed(Then::GoOn);
                     let usage = self.store.usage().map_err(|error| anyhow!("measure the store: {error}"))?;
+                    (self.capacity_bytes, self.unchecked_bytes) = (usage.total_bytes, 0);
                     self.ready.push_back(Event::Usage(usage));
                 }
                 Action::Settings(settings) => {
@@ -231,6 +240,17 @@ impl Worker {
             }
         }
         self.actions = actions;
+        if self.unchecked_bytes >= CAPACITY_CHECK_BYTES { self.check_capacity() } else { Ok(()) }
+    }
+
+    /// The machine accounts for its own writes. A growing store also loses capacity to other users of its file system.
+    fn check_capacity(&mut self) -> Result<()> {
+        self.unchecked_bytes = 0;
+        let usage = self.store.usage().map_err(|error| anyhow!("measure the store: {error}"))?;
+        if usage.total_bytes + (CAPACITY_CHECK_BYTES as u64) < self.capacity_bytes {
+            self.capacity_bytes = usage.total_bytes;
+            self.ready.push_back(Event::Usage(usage));
+        }
         Ok(())
     }
 }
@@ -263,6 +283,8 @@ impl Worker {
             asked: Vec::new(),
             own_reads: OwnReads::new(),
             postponed: Postponed::default(),
+            capacity_bytes: 0,
+            unchecked_bytes: 0,
         }
     }
 }

@@ -25,7 +25,7 @@ pub(crate) use split::SplitDevice;
 
 use std::{path::Path, sync::Arc};
 
-use types::{DeviceCounts, Result};
+use types::{DeviceCounts, Error, Result};
 
 /// Alignment of every offset, length and memory address given to a device. Those with larger blocks are made to take it.
 pub const DEVICE_ALIGNMENT: usize = buffers::ALIGNMENT;
@@ -93,6 +93,17 @@ pub trait BlockDevice: Send + Sync {
     /// Tells the device that the content of a range is not needed. What is read there afterwards is anything. An error
     /// means that it takes no such hints.
     fn discard(&self, offset: u64, length: u64) -> Result<()>;
+
+    /// Allocates a range of a file, and extends the file if the range ends behind it. It changes no content, and is
+    /// durable after the next flush. After an error, a part of the range may be allocated.
+    fn reserve(&self, _offset: u64, _length: u64) -> Result<()> {
+        Err(Error::invalid(format!("device {} cannot grow", self.name())))
+    }
+
+    /// The bytes that [`Self::reserve`] can still allocate.
+    fn available_bytes(&self) -> Result<u64> {
+        Ok(0)
+    }
 
     /// What was done with it since it was opened.
     fn counts(&self) -> DeviceCounts;

@@ -17,6 +17,7 @@ mod external_journal;
 mod few;
 mod fsck;
 mod group;
+mod growth;
 mod journal;
 pub(crate) mod keys;
 mod metadata;

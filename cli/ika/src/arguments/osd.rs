@@ -72,6 +72,9 @@ pub struct CreateOsd {
     /// Create the backing file `block` with this size; otherwise `block` must exist as a file or a link to a device
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     pub size: Option<u64>,
+    /// Create a backing file `block` that grows and shrinks with the data; only release 4 and later can open it
+    #[arg(long, conflicts_with_all = ["size", "external_journal"])]
+    pub growing: bool,
     /// Keep the journal in the data directory instead of on `block`, for a hard disk whose directory is on an SSD
     #[arg(long)]
     pub external_journal: bool,

@@ -31,7 +31,11 @@ pub fn execute(arguments: &Osd) -> Result<()> {
 
 fn create_osd(arguments: &CreateOsd) -> Result<()> {
     let config = Config::load(&arguments.daemon.config)?;
-    let create = if arguments.external_journal { osd::create_with_external_journal } else { osd::create };
+    let create = match (arguments.growing, arguments.external_journal) {
+        (true, _) => osd::create_growing,
+        (false, true) => osd::create_with_external_journal,
+        (false, false) => osd::create,
+    };
     create(&CreateSettings {
         cluster: config.cluster,
         id: osd_id(&arguments.daemon)?,

@@ -14,7 +14,11 @@ use std::{
         unix::fs::{FileExt, FileTypeExt, OpenOptionsExt},
     },
     path::Path,
-    sync::{Arc, mpsc::sync_channel},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+        mpsc::sync_channel,
+    },
     time::Duration,
 };
 
@@ -22,7 +26,10 @@ use nix::{
     errno::Errno,
     fcntl::{FallocateFlags, OFlag, fallocate},
     libc::{RWF_DSYNC, iovec, pwritev2},
-    sys::statfs::{EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, fstatfs},
+    sys::{
+        statfs::{BTRFS_SUPER_MAGIC, EXT4_SUPER_MAGIC, FsType, XFS_SUPER_MAGIC, fstatfs},
+        statvfs::fstatvfs,
+    },
 };
 use types::{DeviceCounts, Error, Result};
 
@@ -43,11 +50,18 @@ const LOCK_WAIT_MAX: Duration = Duration::from_secs(3);
 /// The pause between attempts to claim a busy block device.
 const CLAIM_RETRY: Duration = Duration::from_millis(50);
 
+/// btrfs, ZFS and bcachefs. They write every block to a new location, so a reservation guarantees nothing.
+const COPY_ON_WRITE: [FsType; 3] = [BTRFS_SUPER_MAGIC, FsType(0x2fc1_2fc1), FsType(0xca45_1a4e)];
+/// The least and the most free space that a growing file leaves on a file system without reservations.
+const MARGIN_BYTES: [u64; 2] = [1 << 30, 3 << 30];
+
 /// A device of the operating system.
 pub struct FileDevice {
     path: Arc<Path>,
     file: Arc<File>,
-    size_bytes: u64,
+    size_bytes: AtomicU64,
+    /// Set once the file system has rejected `fallocate`.
+    lacks_fallocate: AtomicBool,
     /// Whether a write may ask to be durable when it returns: the kernel itself sees to it here. Others, such as file systems in
     /// user space, may leave it to somebody who forgets it.
     syncs_writes: bool,
@@ -70,14 +84,14 @@ impl FileDevice {
         .map_err(|error| failed("open", &error))?;
         lock(&file).map_err(|error| failed("lock", &error))?;
         let size = file.seek(SeekFrom::End(0)).map_err(|error| failed("measure", &error))?;
-        let size_bytes = size - size % DEVICE_ALIGNMENT as u64;
+        let (size_bytes, lacks_fallocate) = ((size - size % DEVICE_ALIGNMENT as u64).into(), false.into());
         let file = Arc::new(file);
         let reads = ReadRing::new();
         let reads = reads
             .inspect_err(|error| tracing::info!(%error, "io_uring is unavailable; using synchronous reads and writes"))
             .ok();
         let syncs_writes = syncs_writes(&file).map_err(|error| failed("look at", &error))?;
-        Ok(Self { path: path.into(), file, size_bytes, syncs_writes, reads, tally: Tally::default() })
+        Ok(Self { path: path.into(), file, size_bytes, lacks_fallocate, syncs_writes, reads, tally: Tally::default() })
     }
 
     /// Makes a file of this size with all its blocks allocated, for clusters without spare block devices.
@@ -150,7 +164,7 @@ impl BlockDevice for FileDevice {
     }
 
     fn size_bytes(&self) -> u64 {
-        self.size_bytes
+        self.size_bytes.load(Ordering::Relaxed)
     }
 
     fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<()> {
@@ -199,6 +213,36 @@ impl BlockDevice for FileDevice {
             let (offset, length) = (offset.cast_signed(), length.cast_signed());
             fallocate(&self.file, hole, offset, length).map_err(failed)
         }
+    }
+
+    fn reserve(&self, offset: u64, length: u64) -> Result<()> {
+        let end = offset + length;
+        let reserved = loop {
+            match fallocate(&self.file, FallocateFlags::empty(), offset.cast_signed(), length.cast_signed()) {
+                Err(Errno::EINTR) => {}
+                Err(Errno::EOPNOTSUPP) => {
+                    if !self.lacks_fallocate.swap(true, Ordering::Relaxed) {
+                        tracing::warn!(device = self.name(), "the file system lacks fallocate; keeping a margin free");
+                    }
+                    break if end > self.size_bytes() { self.file.set_len(end) } else { Ok(()) };
+                }
+                reserved => break reserved.map_err(std::io::Error::from),
+            }
+        };
+        reserved.map_err(|error| self.failed(&format!("reserve {length} bytes for"), &error))?;
+        self.size_bytes.fetch_max(end, Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn available_bytes(&self) -> Result<u64> {
+        let failed = |errno: Errno| self.failed("get the free space for", &errno.into());
+        let (space, kind) = (fstatvfs(&self.file).map_err(failed)?, fstatfs(&self.file).map_err(failed)?);
+        let is_unreserved =
+            COPY_ON_WRITE.contains(&kind.filesystem_type()) || self.lacks_fallocate.load(Ordering::Relaxed);
+        // The margin covers the store's spare, which is at most an eighth of the file.
+        let [least, most] = MARGIN_BYTES;
+        let margin = if is_unreserved { (least + self.size_bytes() / 8).min(most) } else { 0 };
+        Ok(space.blocks_available().saturating_mul(space.fragment_size()).saturating_sub(margin))
     }
 
     fn flush(&self) -> Result<()> {

@@ -99,6 +99,14 @@ impl<D: BlockDevice> BlockDevice for LargeBlocks<D> {
         if begin < end { self.device.discard(begin, end - begin) } else { Ok(()) }
     }
 
+    fn reserve(&self, offset: u64, length: u64) -> Result<()> {
+        self.device.reserve(self.down(offset), self.up(offset + length) - self.down(offset))
+    }
+
+    fn available_bytes(&self) -> Result<u64> {
+        self.device.available_bytes()
+    }
+
     fn counts(&self) -> DeviceCounts {
         self.device.counts()
     }

@@ -129,6 +129,7 @@ impl Engine {
     /// Writes the allocation down, for an end at which everything submitted is carried out, trimmed and free. Nothing may
     /// be submitted any more.
     pub fn save_allocation(&self) -> Result<()> {
+        self.end_growth();
         let (moment, packs, parts, groups) = {
             let state = self.state();
             if state.tail_sequence != state.next_sequence || !state.pending_free.is_empty() {
@@ -164,7 +165,7 @@ impl Engine {
             let counts = self.state().shared.group(group);
             put(shared_key(group), counts)?;
         }
-        let header = encode_header(&self.layout, moment, packs, crc.finalize());
+        let header = encode_header(&self.current_layout(&self.state()), moment, packs, crc.finalize());
         batch.push(KeyChange::Put { key: Bytes::from_static(BITMAP), value: header.into() });
         self.keys.write(&batch_of(&batch))?;
         self.keys.flush()

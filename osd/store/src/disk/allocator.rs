@@ -9,7 +9,7 @@
 //! 1. `free_units` is the number of zero bits below `unit_count`.
 //! 2. A unit with further references is used.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::Range};
 
 use super::few::Few;
 
@@ -25,6 +25,9 @@ impl Run {
         self.first + self.count
     }
 }
+
+/// The blocks of one word of the bitmap: 256 KiB. A growing store reserves and punches whole granules.
+pub(crate) const GRANULE_UNITS: u64 = 64;
 
 /// Words of the bitmap searched for long runs before short ones are taken: 1 GiB of device, some microseconds.
 const LONG_SEARCH_WORDS: usize = 4096;
@@ -100,6 +103,35 @@ impl Allocator {
         }
         self.cursor = at;
         Some(runs)
+    }
+
+    /// Appends free blocks.
+    pub fn extend(&mut self, count: u64) {
+        self.unit_count += count;
+        self.free_units += count;
+        self.used.resize(Self::position(self.unit_count.next_multiple_of(64)).0, 0);
+    }
+
+    /// Takes the granules of a range that are entirely free, after skipping `kept` of them. The data area must consist
+    /// of whole granules.
+    pub fn take_free_granules(&mut self, granules: Range<usize>, kept: &mut u64) -> Vec<Run> {
+        let mut runs: Vec<Run> = Vec::new();
+        for granule in granules {
+            if self.used[granule] != 0 {
+                continue;
+            }
+            if *kept > 0 {
+                *kept -= 1;
+                continue;
+            }
+            let first = granule as u64 * GRANULE_UNITS;
+            self.mark(Run { first, count: GRANULE_UNITS }, true);
+            match runs.last_mut() {
+                Some(last) if last.end() == self.first_unit + first => last.count += GRANULE_UNITS,
+                _ => runs.push(Run { first: self.first_unit + first, count: GRANULE_UNITS }),
+            }
+        }
+        runs
     }
 
     /// Searches from the beginning again, so that tests see units used again as early as that may happen.

@@ -44,7 +44,7 @@ impl Engine {
     /// Whether the ring is half used, or units wait to be written back that take too much memory, or that nobody is likely to
     /// write again soon.
     pub fn wants_checkpoint(&self, state: &State) -> bool {
-        self.checkpoint_scope(state).is_some()
+        self.checkpoint_scope(state).is_some() || state.wants_resize()
     }
 
     /// Wakes the checkpoint's thread when there is work for it, once.
@@ -59,7 +59,7 @@ impl Engine {
     pub fn checkpoint_scope(&self, state: &State) -> Option<Scope> {
         if state.refusal.is_some() || state.durable_through < state.tail_sequence {
             None
-        } else if state.ring_used() > self.layout.ring_bytes / 2 {
+        } else if state.ring_used() > self.layout.ring_bytes / 2 || state.wants_release(state.is_idle) {
             Some(Scope::Trim)
         } else if state.is_idle
             || state.new_units > NEW_UNITS_MAX
@@ -127,7 +127,7 @@ impl Engine {
             let last = state.groups.iter().take_while(|group| group.sequence_last <= target).last();
             Superblock {
                 identity: self.identity,
-                layout: self.layout,
+                layout: self.current_layout(&state),
                 generation: self.generation,
                 writes: state.superblock_writes + 1,
                 tail_position: last.map_or(state.tail_position, |group| group.end_position),
@@ -156,10 +156,14 @@ impl Engine {
             self.discard(&mut freed);
             state = self.state();
         }
+        if let Some(growth) = &mut state.growth {
+            growth.has_freed |= !freed.is_empty();
+        }
         for run in freed {
             state.unreleased_units -= run.count;
             state.allocator.free(run);
         }
+        self.wake_checkpoint(&mut state);
         Ok(())
     }
 

@@ -21,6 +21,7 @@ use super::{
     allocation::Allocation,
     checkpoint::DATABASE_FREE_BYTES_MIN,
     group::Record,
+    growth::Urgency,
     keys::{config_key, header_key, omap_range, prefix_range, segment_key},
     object::Segment,
     pack::Packer,
@@ -70,6 +71,7 @@ pub(crate) struct Engine {
     pub keys: Arc<dyn KeyValue>,
     pub identity: Identity,
     pub generation: u64,
+    /// As it was when the store was opened. The data area of a growing store ends at [`Self::current_layout`].
     pub layout: Layout,
     /// Memory taken by units that wait to be written back at which that begins.
     pub write_back_bytes: usize,
@@ -250,13 +252,11 @@ impl Engine {
                     }
                 }
                 Err(Stop::Space) => {
-                    if made_space || state.unreleased_units == 0 {
-                        break Err(full_error(&state));
-                    }
-                    drop(state);
-                    self.make_space();
-                    made_space = true;
+                    let may_succeed = self.find_space(state, &change, &mut made_space);
                     state = self.state();
+                    if !may_succeed {
+                        break Err(state.refusal.clone().unwrap_or_else(|| full_error(&state)));
+                    }
                 }
             }
         };
@@ -278,6 +278,23 @@ impl Engine {
         self.wake_journal(state);
         self.signals.prepared.notify_all();
         true
+    }
+
+    /// Tries the next remedy for a change that found too few blocks. Returns `false` if none is left.
+    fn find_space(&self, state: MutexGuard<'_, State>, change: &Change, made_space: &mut bool) -> bool {
+        let (free, has_unreleased) = (state.allocator.free_units(), state.unreleased_units > 0);
+        let urgency =
+            if state.stops_at_refusal || change.data_bytes() == 0 { Urgency::Required } else { Urgency::Write };
+        drop(state);
+        let units = change.data_bytes() as u64 / UNIT_BYTES + 1;
+        if self.grow(units, Urgency::Spare, free) {
+            return true;
+        }
+        if has_unreleased && !std::mem::replace(made_space, true) {
+            self.make_space();
+            return true;
+        }
+        self.grow(units, urgency, free)
     }
 
     /// Brings everything submitted so far to its end, so that what it freed is free.
@@ -403,14 +420,21 @@ impl Engine {
 
     pub fn usage(&self) -> Result<StoreUsage> {
         let metadata = self.keys.usage()?;
-        let state = self.state();
+        let available = if self.layout.is_growing { self.device.available_bytes()? } else { 0 };
+        let mut state = self.state();
         let total = state.allocator.unit_count() * UNIT_BYTES;
         // Units that removals gave back count as free: a write that needs them makes them so first.
         let free = (state.allocator.free_units() + state.unreleased_units) * UNIT_BYTES;
+        let (used, total) =
+            state.growing_capacity(available, metadata.used_bytes).unwrap_or((total.saturating_sub(free), total));
+        if self.layout.is_growing {
+            state.database_full = metadata.free_bytes < DATABASE_FREE_BYTES_MIN;
+            self.wake_checkpoint(&mut state);
+        }
         let waiting: usize = state.unprepared.iter().map(|submission| submission.change.data_bytes()).sum();
         // The worse of the two halves: data without room for its metadata is no room.
         let is_database_full = metadata.free_bytes < 2 * DATABASE_FREE_BYTES_MIN;
-        let used = if is_database_full { total } else { total.saturating_sub(free).saturating_add(waiting as u64) };
+        let used = if is_database_full { total } else { used.saturating_add(waiting as u64) };
         Ok(StoreUsage {
             total_bytes: total,
             used_bytes: used.min(total),
@@ -550,6 +574,7 @@ impl Beginning {
             unwritten: super::unwritten::Unwritten::default(),
             pending_runs: std::collections::BTreeMap::new(),
             allocator: allocation.allocator,
+            growth: None,
             shared: allocation.shared,
             packs: allocation.packs,
             pending_free: VecDeque::new(),

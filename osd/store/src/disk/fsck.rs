@@ -225,7 +225,8 @@ impl Engine {
         let mut report = FsckReport::default();
         let metadata = Metadata { view: self.keys.view(), pending: Overlay::default() };
         let hear = &mut |_| {};
-        let walk = Walk::new(&metadata, &*self.device, &self.layout, None, &mut report, hear).run(depth)?;
+        let layout = self.current_layout(&self.state());
+        let walk = Walk::new(&metadata, &*self.device, &layout, None, &mut report, hear).run(depth)?;
         self.check_allocation(walk, &mut report);
         Ok(report)
     }
@@ -236,6 +237,12 @@ impl Engine {
         let found = &mut walk.allocation;
         for unit in state.pending_free.iter().flat_map(|freed| &freed.runs).flat_map(|run| run.first..run.end()) {
             found.allocator.set_used(unit);
+        }
+        let holes = state.growth.iter().flat_map(|growth| growth.holes());
+        for unit in holes.flat_map(|hole| hole.first..hole.end()) {
+            if found.allocator.contains(unit) && !found.allocator.set_used(unit) {
+                report.add(Problem::Allocation { unit, is_referred_to: true });
+            }
         }
         for unit in found.allocator.differences(&state.allocator) {
             report.add(Problem::Allocation { unit, is_referred_to: found.allocator.is_used(unit) });

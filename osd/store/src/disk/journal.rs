@@ -116,7 +116,7 @@ impl Engine {
     /// more, gives back the memory of groups, and of payloads what is due, and says so.
     pub fn step_rest(&self) -> bool {
         let mut state = self.state();
-        if state.unwritten.version_count() > 0 {
+        if state.unwritten.version_count() > 0 || state.wants_release(true) || state.awaits_apply() {
             state.is_idle = true;
             self.wake_checkpoint(&mut state);
             return false;

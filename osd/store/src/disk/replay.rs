@@ -93,6 +93,18 @@ pub(crate) fn format(
     format_layout(device, keys, identity, Layout::plan(device.size_bytes(), ring_bytes)?)
 }
 
+/// Writes an empty store whose file grows with the data.
+pub(crate) fn format_growing(
+    device: &dyn BlockDevice,
+    keys: &dyn KeyValue,
+    identity: Identity,
+    ring_bytes: Option<u64>,
+) -> Result<()> {
+    let layout = Layout::plan_growing(ring_bytes)?;
+    device.reserve(0, layout.device_bytes)?;
+    format_layout(device, keys, identity, layout)
+}
+
 /// Writes an empty ring, the database's identity and the superblocks. It does not touch the data area.
 pub(super) fn format_layout(
     device: &dyn BlockDevice,
@@ -126,7 +138,7 @@ pub(super) fn format_layout(
 }
 
 /// Writes both copies, one after the other.
-fn write_both(device: &dyn BlockDevice, mut superblock: Superblock) -> Result<()> {
+pub(super) fn write_both(device: &dyn BlockDevice, mut superblock: Superblock) -> Result<()> {
     for _ in 0..2 {
         superblock.writes += 1;
         superblock.write(device)?;
@@ -203,7 +215,7 @@ pub(crate) fn open(device: Arc<dyn BlockDevice>, keys: Arc<dyn KeyValue>, memory
         last_sequence,
         position: end_position,
         superblock_writes,
-        reserve_units: (layout.data_units / RESERVE_SHARE).max(16),
+        reserve_units: if layout.is_growing { 16 } else { (layout.data_units / RESERVE_SHARE).max(16) },
         record_bytes_max: usize::try_from(layout.record_bytes_max()).unwrap_or(usize::MAX),
         cache_bytes: memory.cache_bytes,
         data_bytes: memory.data_bytes,
@@ -211,7 +223,7 @@ pub(crate) fn open(device: Arc<dyn BlockDevice>, keys: Arc<dyn KeyValue>, memory
     let mut state = beginning.state(allocation);
     state.head_position = end_position + group.buffer.len() as u64;
     state.groups.push_back(super::state::GroupMark { sequence_last: last_sequence, end_position: state.head_position });
-    Ok(Engine {
+    let engine = Engine {
         device,
         keys: Arc::new(FilteredKeyValue::new(keys, HEADER, memory.filter_bytes)),
         identity,
@@ -227,7 +239,11 @@ pub(crate) fn open(device: Arc<dyn BlockDevice>, keys: Arc<dyn KeyValue>, memory
         }),
         apply_gate: Mutex::default(),
         checkpoint_gate: Mutex::new(()),
-    })
+    };
+    if layout.is_growing {
+        engine.begin_growth()?;
+    }
+    Ok(engine)
 }
 
 /// Refuses halves of different stores, and an old copy of one half. Returns how often the database was opened.

@@ -25,6 +25,7 @@ use super::{
     changes::Changes,
     few::Few,
     group::{DirectRun, Record},
+    growth::Growth,
     overlay::Overlay,
     pace::Pace,
     pack::Pack,
@@ -174,6 +175,8 @@ pub(crate) struct State {
     /// Runs on their way to the device, by first place.
     pub pending_runs: BTreeMap<u64, Arc<DirectRun>>,
     pub allocator: Allocator,
+    /// `None` for a device of a fixed size.
+    pub growth: Option<Growth>,
     pub shared: SharedUnits,
     /// Packs that something refers to.
     pub packs: PackTotals,

@@ -3,6 +3,7 @@
 use std::{
     fs::File,
     io::Read,
+    num::NonZeroU32,
     os::unix::fs::FileTypeExt,
     path::Path,
     sync::{Arc, Condvar, Mutex, MutexGuard},
@@ -145,6 +146,16 @@ impl DiskStore {
         external_journal::format(&*device, &*external_journal::create_file(db, &layout)?, &keys, identity, layout)
     }
 
+    /// Makes an empty store in an existing file, which then grows and shrinks with the data. The journal has 128 MiB
+    /// by default. Refuses a file that holds a store, and a directory that holds a database.
+    pub fn format_growing(file: &Path, db: &Path, identity: Identity, options: &StoreOptions) -> Result<()> {
+        if !file.is_file() {
+            return Err(Error::invalid(format!("invalid device {}: expected a regular file", file.display())));
+        }
+        let (device, keys) = Self::open_unformatted(file, db, options)?;
+        replay::format_growing(&*device, &keys, identity, options.journal_bytes)
+    }
+
     fn open_unformatted(
         device: &Path,
         db: &Path,
@@ -283,9 +294,17 @@ impl DiskStore {
     }
 
     /// From now on the device is told which space is free (discard, trim), in batches with each checkpoint. For flash
-    /// and thin devices; a file gives the space back to its file system, which may then be short of it later.
+    /// and thin devices; a file gives the space back to its file system, which may then be short of it later. A growing
+    /// store returns its free space anyway.
     pub fn discard_free_space(&self) {
-        self.engine.state().discards = true;
+        self.engine.state().discards = !self.engine.layout.is_growing;
+    }
+
+    /// Makes a growing store count only its share of the file system's free space as capacity. `stores` includes it.
+    pub fn share_file_system(&self, stores: NonZeroU32) {
+        if let Some(growth) = &mut self.engine.state().growth {
+            growth.sharers = stores;
+        }
     }
 
     /// Checks the store against itself. Nothing should be submitted meanwhile.
@@ -424,6 +443,7 @@ impl ObjectStore for DiskStore {
         drop(engine.wait_prepared());
         while engine.step_journal() {}
         engine.step_checkpoint(Scope::Trim);
+        engine.step_resize();
         let result = engine.check_open().and_then(|()| engine.save_allocation());
         self.stop(Error::closed("the store is closed; open it again"));
         result
@@ -492,6 +512,7 @@ fn run_checkpoint(engine: &Engine) {
             if let Some(scope) = scope {
                 engine.step_checkpoint(scope);
             }
+            engine.step_resize();
         },
     );
 }

@@ -27,7 +27,7 @@
 use bytes::Bytes;
 use types::{ClusterId, Error, OsdId, OsdUuid, Result, StoreUuid, Uuid};
 
-use super::codec::Decoder;
+use super::{allocator::GRANULE_UNITS, codec::Decoder};
 use crate::{
     device::{AlignedBuffer, BLOCK_BYTES_MAX, BlockDevice},
     object_store::UNIT_BYTES,
@@ -48,8 +48,10 @@ const FEATURE_PACKS: u64 = 1;
 const FEATURE_COPIES: u64 = 2;
 /// Feature bit: the ring is in the database directory (`external_journal.rs`). Only such a store requires it.
 const FEATURE_EXTERNAL_JOURNAL: u64 = 4;
+/// Feature bit: the device is a file that grows and has holes (`growth.rs`). Only such a store requires it.
+const FEATURE_GROWING: u64 = 8;
 /// Feature bits that this program knows; a store that requires others is refused.
-const KNOWN_FEATURES: u64 = FEATURE_PACKS | FEATURE_COPIES | FEATURE_EXTERNAL_JOURNAL;
+const KNOWN_FEATURES: u64 = FEATURE_PACKS | FEATURE_COPIES | FEATURE_EXTERNAL_JOURNAL | FEATURE_GROWING;
 /// Feature bits of every store that this program has made or opened. They are required before anything has them:
 /// a bit that came with the first compressed write would make that write wait for a superblock, and no released program
 /// lacks them.
@@ -72,6 +74,8 @@ pub(crate) const RING_BYTES_MIN: u64 = 1 << 20;
 /// Largest ring when none is asked for. At half a ring metadata is flushed: 128 MiB of 4 KiB overwrites are some
 /// 10 MB of metadata, enough for one sensible file.
 const RING_BYTES_DEFAULT_MAX: u64 = 256 << 20;
+/// The default ring of a growing store. It cannot grow later, and is most of what an empty store takes.
+const GROWING_RING_BYTES: u64 = 128 << 20;
 
 /// Whose store it is. Both halves hold it; a half of another store is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -117,6 +121,7 @@ pub(crate) struct Layout {
     pub data_start: u64,
     pub data_units: u64,
     pub has_external_journal: bool,
+    pub is_growing: bool,
 }
 
 impl Layout {
@@ -145,7 +150,15 @@ impl Layout {
             data_start,
             data_units,
             has_external_journal: false,
+            is_growing: false,
         })
+    }
+
+    /// The layout of a new growing store, whose data area is empty.
+    pub fn plan_growing(ring_bytes: Option<u64>) -> Result<Self> {
+        let ring_bytes = ring_bytes.unwrap_or(GROWING_RING_BYTES).next_multiple_of(BLOCK_BYTES_MAX as u64);
+        let layout = Self::plan(u64::MAX, Some(ring_bytes))?;
+        Ok(Self { device_bytes: layout.data_start, data_units: 0, is_growing: true, ..layout })
     }
 
     /// The layout on a device that may have been enlarged. The data area is last, so only its end moves.
@@ -153,6 +166,9 @@ impl Layout {
         if device_bytes <= self.device_bytes {
             return self;
         }
+        // An interrupted extension may have left a part of a granule.
+        let excess = if self.is_growing { (device_bytes - self.data_start) % (GRANULE_UNITS * UNIT_BYTES) } else { 0 };
+        let device_bytes = device_bytes - excess;
         Self { device_bytes, data_units: (device_bytes - self.data_start) / UNIT_BYTES, ..self }
     }
 
@@ -198,7 +214,8 @@ impl Superblock {
         };
         let (uuids, osd) = identity.split_at(48);
         let journal_feature = if self.layout.has_external_journal { FEATURE_EXTERNAL_JOURNAL } else { 0 };
-        for word in [REQUIRED_FEATURES | journal_feature, 0] {
+        let growing_feature = if self.layout.is_growing { FEATURE_GROWING } else { 0 };
+        for word in [REQUIRED_FEATURES | journal_feature | growing_feature, 0] {
             out.extend_from_slice(&word.to_le_bytes());
         }
         out.extend_from_slice(uuids);
@@ -278,6 +295,7 @@ impl Superblock {
             data_start: decoder.take_u64()?,
             data_units: decoder.take_u64()?,
             has_external_journal: required & FEATURE_EXTERNAL_JOURNAL != 0,
+            is_growing: required & FEATURE_GROWING != 0,
         };
         Ok(Some(Self {
             identity: Identity::decode(&identity),
@@ -372,7 +390,7 @@ mod tests {
     #[test]
     fn a_store_for_newer_programs_is_refused_with_the_reason() {
         let device = MemoryDevice::new(4 << 20);
-        for (at, word) in [(14, "format 9"), (16, "features 0x8"), (102, "in 10 partitions, this being number 0")] {
+        for (at, word) in [(14, "format 9"), (17, "features 0x900"), (102, "in 10 partitions, this being number 0")] {
             let mut bytes = superblock(4).encode();
             bytes[at] = 9;
             let crc = crc32fast::hash(&bytes[CRC_END..]);

@@ -13,6 +13,7 @@ mod crash;
 mod device_full;
 mod external_journal;
 mod golden;
+mod growing;
 mod halves;
 mod held;
 mod model;
@@ -27,7 +28,7 @@ use types::{ClusterId, OsdId, OsdUuid, StoreUuid, Uuid};
 use super::{
     engine::Engine,
     replay::{self, EngineMemory},
-    superblock::Identity,
+    superblock::{Identity, Superblock},
 };
 use crate::{
     device::{BlockDevice, MemoryDevice},
@@ -65,7 +66,10 @@ pub(super) fn formatted(device_bytes: usize) -> (MemoryDevice, MemoryKeyValue) {
 }
 
 pub(super) fn open(device: &Arc<MemoryDevice>, keys: &Arc<impl KeyValue + 'static>) -> types::Result<Engine> {
-    let device: Arc<dyn BlockDevice> = Arc::clone(device) as _;
+    let device: Arc<dyn BlockDevice> = match Superblock::read(&**device) {
+        Ok(superblock) if superblock.layout.is_growing => Arc::new(growing::SparseFile::on(device)),
+        _ => Arc::clone(device) as _,
+    };
     let keys: Arc<dyn KeyValue> = Arc::clone(keys) as _;
     replay::open(device, keys, small_memory())
 }

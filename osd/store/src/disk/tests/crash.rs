@@ -19,7 +19,7 @@ use types::{
 
 use super::{
     super::{checkpoint::Scope, engine::Engine, fsck::FsckDepth, state::Change, superblock::SUPERBLOCK_OFFSETS},
-    formatted, open, runs,
+    formatted, growing, open, runs,
     workload::{compare, random_step, settle, transaction},
 };
 use crate::{
@@ -156,6 +156,9 @@ impl Driver {
             Step::Checkpoint if self.draw(2) == 0 => engine.step_checkpoint(Scope::WriteBack),
             Step::Checkpoint => engine.step_checkpoint(Scope::Trim),
         }
+        if step == Step::Checkpoint {
+            engine.step_resize();
+        }
         self.running.lock().expect("not poisoned").pop();
     }
 
@@ -174,13 +177,16 @@ impl Driver {
 }
 
 fn record(seed: Seed) -> Recorded {
-    let (device, keys) = formatted(DEVICE_BYTES);
+    record_on(formatted(DEVICE_BYTES), seed)
+}
+
+fn record_on((device, keys): (MemoryDevice, MemoryKeyValue), seed: Seed) -> Recorded {
     let tape = Tape::new(device.content(), keys.content());
     let device = Arc::new(MemoryDevice::recorded(device.content(), Arc::clone(&tape)));
     let keys = Arc::new(MemoryKeyValue::recorded(keys.content(), Arc::clone(&tape)));
     let engine = Arc::new(open(&device, &keys).expect("open"));
     // A device in memory spoils what is discarded.
-    engine.state().discards = seed.0.is_multiple_of(2);
+    engine.state().discards = seed.0.is_multiple_of(2) && !engine.layout.is_growing;
     let driver = Arc::new(Driver {
         seed,
         lazy: seed.0.is_multiple_of(3),
@@ -200,6 +206,7 @@ fn record(seed: Seed) -> Recorded {
     // An orderly end, which crashes may cut short too.
     settle(&engine);
     engine.step_checkpoint(Scope::Trim);
+    engine.step_resize();
     engine.save_allocation().expect("an orderly end");
     let recorded = driver.recorded.lock().expect("not poisoned");
     Recorded {
@@ -282,6 +289,32 @@ fn a_crash_leaves_a_prefix_with_everything_acknowledged() {
             crash_once(&recorded, end, style, &mut random, &format!("seed {seed}"));
         }
     }
+}
+
+/// Crashes right after a reservation or a punch, in the superblock writes of an extension, and in the first writes to
+/// the new blocks.
+#[test]
+fn a_crash_while_the_file_grows_or_shrinks_loses_nothing() {
+    let mut punch_count = 0;
+    for seed in 2000..2000 + runs(6, 60) {
+        let mut random = SeededRandom::new(Seed(!seed));
+        let recorded = record_on(growing::formatted(DEVICE_BYTES), Seed(seed));
+        let inode = (DEVICE_BYTES - 4096) as u64;
+        let resizes =
+            recorded.tape.positions(|event| matches!(event, TapeEvent::DeviceWrite { offset, .. } if *offset == inode));
+        let punches = recorded.tape.positions(|event| {
+            matches!(event, TapeEvent::DeviceWrite { data, .. } if data.len() >= 256 << 10 && data[..64] == [0xdd; 64])
+        });
+        punch_count += punches.len();
+        for places in [resizes, punches].iter().filter(|places| !places.is_empty()) {
+            for _ in 0..runs(6, 20) {
+                let at = places[random.below(places.len() as u64) as usize];
+                let end = (at + 1 + random.below(10) as usize).min(recorded.tape.length());
+                crash_once(&recorded, end, STYLES[random.below(4) as usize], &mut random, &format!("seed {seed}"));
+            }
+        }
+    }
+    assert!(punch_count >= 3, "{punch_count} punches");
 }
 
 /// Between two flushes a device may lose any part of what was written: here each prefix of it is what is left, and once

@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// Submits, brings to the end, and tells the outcome.
-fn outcome(engine: &Engine, transaction: Transaction) -> Result<()> {
+pub(super) fn outcome(engine: &Engine, transaction: Transaction) -> Result<()> {
     let outcome = Arc::new(Mutex::new(None));
     let told = Arc::clone(&outcome);
     engine.submit(
@@ -35,7 +35,7 @@ fn set_omap(number: u64, entries: u32) -> Transaction {
     Transaction::of(vec![StoreOp::OmapSet { object: object(number), entries }])
 }
 
-fn write(number: u64, offset: u64, length: usize) -> Transaction {
+pub(super) fn write(number: u64, offset: u64, length: usize) -> Transaction {
     let data = Bytes::from(vec![number as u8; length]);
     Transaction::of(vec![StoreOp::Write { object: object(number), offset, data }])
 }
