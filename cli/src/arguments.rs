@@ -27,7 +27,7 @@ pub(crate) use words::{Meaning, MonitorCommand, understand};
 const AFTER_HELP: &str = "\
 Monitor commands are sent to the cluster unchanged: `ika osd pool create demo`, `ika osd out 3`, …
 They accept -i FILE for input and -o FILE for output.
-`ika PREFIX --help` asks the cluster for matching commands; `ika help PREFIX` and `ika man PREFIX` work offline.
+`ika help COMMAND` and `ika man COMMAND` describe a command, and work without a cluster.
 
 Exit codes: 0 success, 1 failure or differences found, 2 invalid usage, 3 not found, 4 already exists or
 condition not met, 5 permission denied, 6 full, 7 timed out, 8 damaged data.

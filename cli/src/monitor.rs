@@ -27,11 +27,16 @@ use std::{
     process::ExitCode,
 };
 
-use client::{Cluster, CommandArguments, CommandReply, Error, Result};
+use client::{Cluster, CommandArguments, CommandReply, Error, ErrorKind, Result};
+use serde::Deserialize;
 use serde_json::Value;
 
 use self::verdict::Question;
-use crate::{arguments::MonitorCommand, console::Console};
+use crate::{
+    arguments::MonitorCommand,
+    console::Console,
+    offline::{self, CommandTree},
+};
 
 pub use log::new_lines;
 pub(crate) use log::watch;
@@ -43,7 +48,12 @@ pub const KEY_COMMANDS: &[(&str, &str)] = &[
 ];
 
 /// Executes a monitor command and prints its reply.
-pub(crate) async fn carry_out(cluster: &Cluster, command: &MonitorCommand, console: Console) -> Result<ExitCode> {
+pub(crate) async fn carry_out(
+    cluster: &Cluster,
+    command: &MonitorCommand,
+    commands: Option<CommandTree>,
+    console: Console,
+) -> Result<ExitCode> {
     let words: Vec<&str> = command.words.iter().map(String::as_str).collect();
     if let Some((name, text)) = KEY_COMMANDS.iter().find(|(name, _)| words == name.split(' ').collect::<Vec<_>>()) {
         match *name {
@@ -54,7 +64,7 @@ pub(crate) async fn carry_out(cluster: &Cluster, command: &MonitorCommand, conso
         return Ok(ExitCode::SUCCESS);
     }
     if command.help {
-        return help(cluster, &command.words, console).await.map(|()| ExitCode::SUCCESS);
+        return help(cluster, &command.words, commands, console).await.map(|()| ExitCode::SUCCESS);
     }
     if let ["mon", "backup", path] = words[..] {
         return write_backup(cluster, Path::new(path), console).await.map(|()| ExitCode::SUCCESS);
@@ -78,6 +88,7 @@ pub(crate) async fn carry_out(cluster: &Cluster, command: &MonitorCommand, conso
     let reply = match cluster.command_line(&words, input).await {
         Ok(reply) => reply,
         Err(error) => {
+            let error = explain(cluster, &command.words, commands, error).await;
             let usual = console.fail(&error);
             return Ok(question.and_then(|_| verdict::exit_code_of(&error)).map_or(usual, ExitCode::from));
         }
@@ -99,6 +110,38 @@ pub(crate) async fn carry_out(cluster: &Cluster, command: &MonitorCommand, conso
             }
             Ok(ExitCode::from(code))
         }
+    }
+}
+
+/// A row of the monitors' command table.
+#[derive(Debug, Deserialize)]
+struct Description {
+    prefix: String,
+    /// Monitors of release 1 do not state it.
+    perm: Option<String>,
+}
+
+impl Description {
+    /// The command that the words begin with.
+    fn find<'t>(table: &'t [Self], words: &[&str]) -> Option<&'t Self> {
+        let matching = table.iter().filter(|row| words.starts_with(&row.prefix.split(' ').collect::<Vec<_>>()));
+        matching.max_by_key(|row| row.prefix.len())
+    }
+}
+
+async fn describe_commands(cluster: &Cluster) -> Result<Vec<Description>> {
+    cluster.command_as("get_command_descriptions", CommandArguments::new()).await
+}
+
+/// Replaces the monitors' refusal of an unknown command, because they cannot suggest the program's own commands.
+async fn explain(cluster: &Cluster, words: &[String], commands: Option<CommandTree>, error: Error) -> Error {
+    let all = commands.filter(|_| error.kind == ErrorKind::Invalid);
+    let Some(Err(unknown)) = all.map(|all| offline::check(&all(), words)) else { return error };
+    // The monitors also accept several words in one argument, or say why they do not.
+    let words: Vec<&str> = words.iter().flat_map(|word| word.split_whitespace()).collect();
+    match describe_commands(cluster).await {
+        Ok(table) if Description::find(&table, &words).is_none() => unknown,
+        _ => error,
     }
 }
 
@@ -224,7 +267,7 @@ fn number(value: &Value) -> u64 {
 }
 
 /// Usage of the commands that begin with the words.
-async fn help(cluster: &Cluster, words: &[String], console: Console) -> Result<()> {
+async fn help(cluster: &Cluster, words: &[String], commands: Option<CommandTree>, console: Console) -> Result<()> {
     let answer = cluster.command("get_command_descriptions", CommandArguments::new(), Vec::new()).await?;
     let table: Value = serde_json::from_slice(&answer.output)
         .map_err(|error| Error::internal(format!("cannot parse the monitors' command table: {error}")))?;
@@ -238,6 +281,9 @@ async fn help(cluster: &Cluster, words: &[String], console: Console) -> Result<(
         .filter(|row| row["prefix"].as_str().is_some_and(begins))
         .collect();
     if rows.is_empty() {
+        if let Some(all) = commands.filter(|_| !console.format.is_json()) {
+            return console.data(&offline::help(&all(), words)?);
+        }
         return Err(Error::not_found(format!("no command begins with `{wanted}`; `ika help` lists all commands")));
     }
     if console.format.is_json() {
@@ -280,16 +326,13 @@ async fn write_reply(
         _ => reply.output.to_vec(),
     };
     // A client may lack the permission to list commands; its file is private, too.
-    let table = cluster.command_as("get_command_descriptions", CommandArguments::new()).await.unwrap_or_default();
+    let table = describe_commands(cluster).await.unwrap_or_default();
     let written =
         if is_public(&table, words) { std::fs::write(path, bytes) } else { auth::write_private(path, &bytes) };
     written.map_err(|error| Error::invalid(format!("cannot write {}: {error}", path.display())))
 }
 
 /// Whether the command table says that the command requires no `x` permission. Older monitors do not say.
-fn is_public(table: &Value, words: &[&str]) -> bool {
-    let name = |row: &Value| row["prefix"].as_str().unwrap_or_default().to_owned();
-    let rows = table.as_array().into_iter().flatten();
-    let matching = rows.filter(|row| words.starts_with(&name(row).split(' ').collect::<Vec<_>>()));
-    matching.max_by_key(|row| name(row).len()).is_some_and(|row| row["perm"] == "r" || row["perm"] == "rw")
+fn is_public(table: &[Description], words: &[&str]) -> bool {
+    Description::find(table, words).is_some_and(|row| matches!(row.perm.as_deref(), Some("r" | "rw")))
 }

@@ -1,6 +1,6 @@
 //! From the words of the command line to an exit code.
 
-use std::{ffi::OsString, io, process::ExitCode};
+use std::{ffi::OsString, io, pin::pin, process::ExitCode, time::Duration};
 
 use clap::{CommandFactory, FromArgMatches, Parser};
 use client::{Cluster, Config, Error, Options, Result};
@@ -8,16 +8,30 @@ use telemetry::logging::{self, Destination, LineKind};
 use types::{EntityKind, EntityName};
 
 use crate::{
-    arguments::{Arguments, Command, GlobalOptions, Meaning, VerifyArguments, understand},
+    arguments::{Arguments, Command, GlobalOptions, Meaning, MonitorCommand, VerifyArguments, understand},
     console::Console,
-    daemon, dashboard, image, monitor, object, placement_group, s3_gateway, verify,
+    daemon, dashboard, image, monitor, object,
+    offline::{self, CommandTree},
+    placement_group, s3_gateway, verify,
 };
 
 /// Exit code for a wrong command line; clap's own.
 const USAGE: u8 = 2;
 
+/// How long a command that this program does not know waits for monitors that might know it.
+const UNKNOWN_COMMAND_WAIT: Duration = Duration::from_secs(3);
+
 /// Carries out an operator's command; `arguments` begins with the program's name.
 pub fn run(arguments: Vec<OsString>) -> ExitCode {
+    dispatch(arguments, None)
+}
+
+/// Like [`run`], but corrects mistyped commands and prints help from `commands` where the monitors cannot.
+pub fn run_with_commands(arguments: Vec<OsString>, commands: CommandTree) -> ExitCode {
+    dispatch(arguments, Some(commands))
+}
+
+fn dispatch(arguments: Vec<OsString>, commands: Option<CommandTree>) -> ExitCode {
     let words: Option<Vec<String>> = arguments.into_iter().skip(1).map(|word| word.into_string().ok()).collect();
     let Some(words) = words else {
         eprintln!("ika: invalid command line: expected UTF-8 text");
@@ -30,8 +44,7 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
             ExitCode::from(USAGE)
         }
         Ok(Meaning::Monitor(command)) => {
-            let global = command.global.clone();
-            in_cluster(&global, async |cluster, console| monitor::carry_out(&cluster, &command, console).await)
+            in_runtime(&command.global, async |console| run_monitor_command(&command, commands, console).await)
         }
         Ok(Meaning::Watch(global)) => in_cluster(&global, async |cluster, console| {
             monitor::watch(&cluster, console).await.map(|()| ExitCode::SUCCESS)
@@ -93,6 +106,29 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
     }
 }
 
+async fn run_monitor_command(
+    command: &MonitorCommand,
+    commands: Option<CommandTree>,
+    console: Console,
+) -> Result<ExitCode> {
+    let check = || commands.filter(|_| !command.help).map_or(Ok(()), |all| offline::check(&all(), &command.words));
+    let mut connecting = pin!(connect(&command.global));
+    let connected = match tokio::time::timeout(UNKNOWN_COMMAND_WAIT, &mut connecting).await {
+        Ok(connected) => connected,
+        Err(_) => {
+            check()?;
+            connecting.await
+        }
+    };
+    match (connected, commands) {
+        (Ok(cluster), _) => until_interrupted(monitor::carry_out(&cluster, command, commands, console)).await,
+        (Err(_), Some(all)) if command.help && !console.format.is_json() => {
+            console.data(&offline::help(&all(), &command.words)?).map(|()| ExitCode::SUCCESS)
+        }
+        (Err(error), _) => check().and(Err(error)),
+    }
+}
+
 fn parse(words: &[String]) -> Result<Arguments, clap::Error> {
     let adapt = |family: clap::Command| {
         if family.get_name() == "image" { image::with_named_arguments(family, words) } else { family }
@@ -110,18 +146,19 @@ fn refuse(error: &clap::Error) -> ExitCode {
 
 /// Runs `work` on a connection, until it ends or SIGINT arrives.
 fn in_cluster(global: &GlobalOptions, work: impl AsyncFnOnce(Cluster, Console) -> Result<ExitCode>) -> ExitCode {
-    in_runtime(global, async |console| {
-        let cluster = connect(global).await?;
-        tokio::select! {
-            // A command that also waits for SIGINT decides its own outcome.
-            biased;
-            outcome = work(cluster, console) => outcome,
-            interrupted = tokio::signal::ctrl_c() => match interrupted {
-                Ok(()) => Err(Error::closed("interrupted; requests that were already sent may have taken effect")),
-                Err(error) => Err(Error::internal(format!("cannot install the signal handler: {error}"))),
-            },
-        }
-    })
+    in_runtime(global, async |console| until_interrupted(work(connect(global).await?, console)).await)
+}
+
+async fn until_interrupted(work: impl Future<Output = Result<ExitCode>>) -> Result<ExitCode> {
+    tokio::select! {
+        // A command that also waits for SIGINT decides its own outcome.
+        biased;
+        outcome = work => outcome,
+        interrupted = tokio::signal::ctrl_c() => match interrupted {
+            Ok(()) => Err(Error::closed("interrupted; requests that were already sent may have taken effect")),
+            Err(error) => Err(Error::internal(format!("cannot install the signal handler: {error}"))),
+        },
+    }
 }
 
 /// Connects to the cluster that `ika.toml` describes.

@@ -4,6 +4,7 @@
 //! Commands of daemons and most of operators' are declared with clap, those of the monitors and of placement groups in
 //! tables of their own. Here all are put together. Does not know: what any of them does.
 
+mod groups;
 #[cfg(test)]
 mod tests;
 
@@ -17,12 +18,28 @@ use mon_state::{ArgumentForm, CommandDescription, command_descriptions};
 
 use crate::arguments::Own;
 
+/// The programs within `ika` that parse their own options.
+const PLACEMENT_TOOLS: [(&str, &str); 2] = [
+    ("crushtool", "Build, edit and test CRUSH maps in files; `ika crushtool --help` lists Ceph's options"),
+    ("osdmaptool", "Test and balance cluster maps in files; `ika osdmaptool --help` lists Ceph's options"),
+];
+
+/// The program's version, its release and its commit. `deploy/package` reads the first word.
+fn version() -> String {
+    format!("{} (release {}, commit {})", env!("CARGO_PKG_VERSION"), types::Release::CURRENT, env!("IKA_COMMIT"))
+}
+
+/// `ika --version`
+pub fn print_version() -> Result<()> {
+    print(format!("ika {}\n", version()).as_bytes())
+}
+
 /// The whole tree. A command that only leads to others requires one of them.
 pub fn commands() -> Command {
     let operators = cli::command();
     let mut all = Command::new("ika")
-        .version(env!("CARGO_PKG_VERSION"))
-        .about("A distributed object and block storage system")
+        .version(version())
+        .about("A distributed storage system for S3, block images, files and objects")
         .subcommand_required(true)
         .args(operators.get_arguments().map(|option| option.clone().global(false)));
     if let Some(more) = operators.get_after_help() {
@@ -50,23 +67,34 @@ pub fn commands() -> Command {
         let filled = |command: Command| command.about(*help).args(arguments.split(' ').map(argument));
         all = with_command(all, words, &filled);
     }
-    for (words, help) in cli::KEY_COMMANDS {
+    for (words, help) in cli::KEY_COMMANDS.iter().chain(&PLACEMENT_TOOLS) {
         all = with_command(all, words, &|command| command.about(*help));
     }
     let filled = command_descriptions()
         .fold(all, |all, described| with_command(all, described.words, &|command| fill(command, &described)));
     // Each source numbers its commands from zero, so only the names give a common order.
-    with_contents(filled.mut_subcommands(|family| family.display_order(0)))
+    with_descriptions("", filled.mut_subcommands(|family| family.display_order(0)))
 }
 
-/// Whoever only leads to others says to which.
-fn with_contents(command: Command) -> Command {
-    let contents: Vec<&str> = command.get_subcommands().map(Command::get_name).collect();
+/// The tree with the usage line of every command.
+pub fn built_commands() -> Command {
+    let mut all = commands().disable_help_subcommand(true);
+    all.build();
+    all
+}
+
+/// Describes the families below the command at `path` that no declaration describes.
+fn with_descriptions(path: &str, command: Command) -> Command {
     // clap would add another `help` beside that of `config`, and not find its way among the two.
-    let has_help = contents.contains(&"help");
-    let contents = format!("Subcommands: {}", contents.join(", "));
-    let command = if command.get_about().is_none() { command.about(contents) } else { command };
-    command.disable_help_subcommand(has_help).mut_subcommands(with_contents)
+    let has_help = command.find_subcommand("help").is_some();
+    let command = match groups::FAMILIES.iter().find(|(family, _)| *family == path) {
+        Some((_, about)) => command.about(*about),
+        None => command,
+    };
+    command.disable_help_subcommand(has_help).mut_subcommands(|child| {
+        let path = format!("{path} {}", child.get_name());
+        with_descriptions(path.trim_start(), child)
+    })
 }
 
 fn fill(command: Command, described: &CommandDescription) -> Command {
@@ -103,7 +131,13 @@ pub fn help(words: &[String]) -> Result<()> {
 }
 
 fn help_text(words: &[String]) -> Result<String> {
-    Ok(find(words)?.render_long_help().to_string())
+    let mut command = find(words)?;
+    if !words.is_empty() {
+        return Ok(command.render_long_help().to_string());
+    }
+    let list = groups::list(&command);
+    let template = format!("{{about}}\n\n{{usage-heading}} {{usage}}\n\n{list}Options:\n{{options}}{{after-help}}");
+    Ok(command.help_template(template).render_help().to_string())
 }
 
 /// `ika completions SHELL`
@@ -130,12 +164,9 @@ pub fn man(words: &[String], folder: Option<&Path>) -> Result<()> {
 
 /// The command at these words, as part of the tree.
 fn find(words: &[String]) -> Result<Command> {
-    let mut all = commands().disable_help_subcommand(true);
-    all.build();
-    words.iter().try_fold(all, |command, word| {
-        let found = command.find_subcommand(word).cloned();
-        found.with_context(|| format!("unknown command `ika {}`; `ika help` lists the commands", words.join(" ")))
-    })
+    let all = built_commands();
+    let found = words.iter().try_fold(&all, |command, word| command.find_subcommand(word));
+    Ok(found.cloned().ok_or_else(|| cli::unknown_command(&all, words))?)
 }
 
 fn print(bytes: &[u8]) -> Result<()> {

@@ -146,6 +146,7 @@ fn output_files_are_private_unless_the_command_table_says_otherwise() {
         { "prefix": "osd getmap", "perm": "r" },
         { "prefix": "osd getcrushmap" },
     ]);
+    let table: Vec<super::Description> = serde_json::from_value(table).expect("a command table");
     assert!(super::is_public(&table, &["osd", "getmap"]));
     for private in [["mon", "backup"], ["osd", "getcrushmap"], ["new", "command"]] {
         assert!(!super::is_public(&table, &private), "{private:?}");

@@ -9,11 +9,12 @@ use super::*;
 const HEAD: &str = "\
 # Commands
 
-This page lists every `ika` command. It is generated from the command declarations. Where Ceph has the same command, the
-syntax and the JSON output match Ceph's. `ika crushtool` and `ika osdmaptool` match the Ceph tools of the same names.
+This page is generated from the command declarations. It omits aliases and the commands that only daemons send. Where
+Ceph has the same command, the syntax and the JSON output match Ceph's.
 
-`ika help COMMAND` and `ika man COMMAND` show details without a running cluster. `ika COMMAND --help` asks the monitors,
-which may run a newer release. `ika help` lists the global options, such as `--format json`.
+`ika help COMMAND` and `ika man COMMAND` describe the `[options]`, and need no cluster. `ika COMMAND --help` prefers
+the monitors' description, because they may run a newer release. `ika help` lists the global options, such as
+`--format json`.
 
 ## Arguments
 
@@ -64,11 +65,16 @@ requires `x` is written with mode 0600.
 ## General commands
 ";
 
+/// More optional flags than this appear as `[options]`.
+const OPTIONS_SHOWN_MAX: usize = 2;
+
 /// How a command is given.
 fn usage(path: &str, command: &Command) -> String {
     let mut usage = path.to_owned();
-    let arguments = command.get_arguments().filter(|argument| !argument.is_hide_set() && !argument.is_global_set());
-    for argument in arguments {
+    let arguments = || command.get_arguments().filter(|argument| !argument.is_hide_set() && !argument.is_global_set());
+    let is_option = |argument: &&Arg| !argument.is_positional() && !argument.is_required_set();
+    let is_abridged = arguments().filter(is_option).count() > OPTIONS_SHOWN_MAX;
+    for argument in arguments().filter(|argument| !is_abridged || !is_option(argument)) {
         let dots = if argument.get_num_args().is_some_and(|count| count.max_values() > 1) { "..." } else { "" };
         let value = value_name(argument);
         let takes_value = matches!(argument.get_action(), ArgAction::Set | ArgAction::Append);
@@ -80,7 +86,7 @@ fn usage(path: &str, command: &Command) -> String {
         let text = if argument.is_required_set() { text } else { format!("[{text}]") };
         usage = format!("{usage} {text}");
     }
-    usage
+    if is_abridged { usage + " [options]" } else { usage }
 }
 
 fn value_name(argument: &Arg) -> String {
@@ -90,8 +96,9 @@ fn value_name(argument: &Arg) -> String {
 
 fn row(text: &mut String, path: &str, command: &Command) {
     let help = command.get_about().map(ToString::to_string).unwrap_or_default();
-    let cell = |text: &str| text.lines().next().unwrap_or_default().replace('|', "\\|");
-    writeln!(text, "| `{}` | {} |", cell(&usage(path, command)), cell(&help)).unwrap();
+    if !["(alias of ", "(sent by ", "(a step of "].iter().any(|remark| help.contains(remark)) {
+        writeln!(text, "- `{}`: {}", usage(path, command), help.lines().next().unwrap_or_default()).unwrap();
+    }
 }
 
 fn rows(text: &mut String, path: &str, command: &Command) {
@@ -104,17 +111,15 @@ fn rows(text: &mut String, path: &str, command: &Command) {
 }
 
 fn page() -> String {
-    const TABLE: &str = "\n| command | what it does |\n| --- | --- |\n";
     let mut text = HEAD.to_owned();
     let all = commands();
     let (families, single): (Vec<_>, Vec<_>) = all.get_subcommands().partition(|command| command.has_subcommands());
-    text += TABLE;
+    text.push('\n');
     for command in single {
         row(&mut text, command.get_name(), command);
     }
     for family in families {
-        writeln!(text, "\n## {}", family.get_name()).unwrap();
-        text += TABLE;
+        writeln!(text, "\n## {}\n", family.get_name()).unwrap();
         rows(&mut text, family.get_name(), family);
     }
     text
@@ -137,7 +142,7 @@ fn the_page_of_commands_is_current() {
 #[test]
 fn every_command_has_help_and_a_page() {
     fn check(path: &str, command: &Command) {
-        assert!(command.get_about().is_some(), "`{path}` has no help");
+        assert!(command.get_about().is_some(), "`{path}` has no help; for a family, add it to FAMILIES in groups.rs");
         command.get_subcommands().for_each(|child| check(&format!("{path} {}", child.get_name()), child));
     }
     check("ika", &commands());
@@ -145,7 +150,7 @@ fn every_command_has_help_and_a_page() {
     let help = help_text(&words("osd pool create")).unwrap();
     assert!(help.contains("Usage: ika osd pool create") && help.contains("<pool>"), "{help}");
     assert!(help_text(&words("osd run")).unwrap().contains("--data <DIR>"));
-    assert!(find(&words("osd pool crate")).unwrap_err().to_string().contains("`ika help`"));
+    assert!(find(&words("osd pool crate")).unwrap_err().to_string().contains("did you mean `osd pool create`?"));
 
     let folder = tempfile::tempdir().unwrap();
     man(&[], Some(folder.path())).unwrap();
@@ -153,12 +158,28 @@ fn every_command_has_help_and_a_page() {
     assert!(written.contains(".TH") && written.contains("pg_num"), "{written}");
 }
 
+#[test]
+fn every_command_is_listed_once_in_a_group() {
+    let mut grouped: Vec<&str> = groups::GROUPS.iter().flat_map(|(_, names)| *names).copied().collect();
+    let (all, help) = (commands(), help_text(&[]).unwrap());
+    for name in all.get_subcommands().map(Command::get_name) {
+        let at = grouped.iter().position(|listed| *listed == name);
+        grouped.swap_remove(at.unwrap_or_else(|| panic!("`ika {name}` has no group; add it to GROUPS in groups.rs")));
+        let summary = help.lines().find_map(|line| line.strip_prefix(&format!("  {name} "))).unwrap().trim();
+        assert!(summary.starts_with(char::is_uppercase) && summary.len() <= 100, "{name}: {summary}");
+    }
+    assert!(grouped.iter().all(|name| all.find_subcommand(name).is_none()), "one of {grouped:?} is in two groups");
+    for (family, _) in groups::FAMILIES {
+        assert!(find(&family.split(' ').map(str::to_owned).collect::<Vec<_>>()).is_ok(), "{family}");
+    }
+}
+
 /// Two commands of one name under the same parent once ended the one for bash with a panic.
 #[test]
 fn every_shell_completes_commands() {
     for shell in Shell::value_variants() {
         let script = String::from_utf8(completions(*shell)).unwrap();
-        assert!(script.contains("create-replicated") && script.contains("dashboard"), "{shell}");
+        assert!(script.contains("autoscale-status") && script.contains("dashboard"), "{shell}");
     }
     let mut bash = std::process::Command::new("bash").arg("-n").stdin(std::process::Stdio::piped()).spawn().unwrap();
     std::io::Write::write_all(&mut bash.stdin.take().unwrap(), &completions(Shell::Bash)).unwrap();

@@ -214,6 +214,29 @@ fn without_numbers(text: &str) -> String {
 }
 
 #[test]
+fn help_and_suggestions_need_no_cluster() -> Result<()> {
+    let directory = tests_daemons::temporary_folder()?;
+    for (line, code, expected) in [
+        ("--version", 0, &*format!(" (release {}, commit ", types::Release::CURRENT)),
+        ("--help", 0, "\nStore data:\n  s3 "),
+        ("osd pool create --help", 0, "Usage: ika osd pool create"),
+        ("stauts", 2, "did you mean `status`?"),
+        ("osd pol craete demo", 2, "did you mean `osd pool create`?"),
+        ("osd rn -f json", 2, r#"{"error":{"kind":"invalid","message":"unknown command `osd rn`; did you mean"#),
+        ("osd pool", 2, "incomplete command `osd pool`"),
+        ("help moutn", 2, "did you mean `mount`?"),
+        ("image craete", 2, "'create'"),
+        ("status", 3, "absent.toml"),
+    ] {
+        let mut ika = Command::new(tests_daemons::program()?);
+        let output = ika.args(words(line)).env("IKA_CONFIG", directory.path().join("absent.toml")).output()?;
+        let text = String::from_utf8_lossy(if code == 0 { &output.stdout } else { &output.stderr });
+        ensure!(output.status.code() == Some(code) && text.contains(expected), "ika {line}: {output:?}");
+    }
+    Ok(())
+}
+
+#[test]
 fn the_command_line_says_what_was_approved() -> Result<()> {
     let cluster = Runtime::new()?.block_on(TestCluster::start(1, 3))?;
     let mut number = 0;

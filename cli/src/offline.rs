@@ -1,0 +1,100 @@
+//! What the program can say about a monitor command without the monitors: its help, or that it is mistyped.
+//!
+//! The monitors may run a newer release with more commands, so they are always asked first.
+
+use clap::Command;
+use client::{Error, Result};
+
+/// Builds the tree of all commands of the program. It runs only after a failure, because it takes milliseconds.
+pub type CommandTree = fn() -> Command;
+
+/// A longer word is no typo of any command, and comparing it would take time in proportion to its length.
+const WORD_BYTES_MAX: usize = 256;
+
+/// The command that the first words name, and the words after its name.
+fn descend<'t, 'w>(all: &'t Command, words: &'w [String]) -> (&'t Command, &'w [String]) {
+    match words.split_first().and_then(|(word, rest)| Some((all.find_subcommand(word)?, rest))) {
+        Some((command, rest)) => descend(command, rest),
+        None => (all, words),
+    }
+}
+
+/// Refuses words that do not begin with a complete command.
+pub(crate) fn check(all: &Command, words: &[String]) -> Result<()> {
+    let (command, rest) = descend(all, words);
+    if !command.is_subcommand_required_set() {
+        return Ok(());
+    }
+    if !rest.is_empty() {
+        return Err(unknown_command(all, words));
+    }
+    let mut next: Vec<&str> = command.get_subcommands().map(Command::get_name).collect();
+    next.sort_unstable();
+    Err(Error::invalid(format!("incomplete command `{}`: expected one of {}", words.join(" "), next.join(", "))))
+}
+
+/// The help of the command or family that the words name.
+pub(crate) fn help(all: &Command, words: &[String]) -> Result<String> {
+    let (command, rest) = descend(all, words);
+    if command.is_subcommand_required_set() && !rest.is_empty() {
+        return Err(unknown_command(all, words));
+    }
+    Ok(command.clone().render_long_help().to_string())
+}
+
+/// The error for words that name no command of this tree. It suggests the closest command, if one is close.
+pub fn unknown_command(all: &Command, words: &[String]) -> Error {
+    let (family, rest) = descend(all, words);
+    let mut path: Vec<&str> = words[..words.len() - rest.len()].iter().map(String::as_str).collect();
+    let (known, mut command) = (path.len(), family);
+    for word in rest {
+        let Some(next) = closest_subcommand(command, word) else { break };
+        path.push(next.get_name());
+        command = next;
+    }
+    let advice = if path.len() > known {
+        format!("did you mean `{}`?", path.join(" "))
+    } else {
+        format!("`{}` lists the commands", [&["ika help"][..], &path].concat().join(" "))
+    };
+    Error::invalid(format!("unknown command `{}`; {advice}", words.join(" ")))
+}
+
+fn closest_subcommand<'t>(family: &'t Command, word: &str) -> Option<&'t Command> {
+    if word.len() > WORD_BYTES_MAX {
+        return None;
+    }
+    let word = word.to_lowercase();
+    let candidates = family.get_subcommands().filter(|command| !command.is_hide_set());
+    candidates
+        .map(|command| (strsim::osa_distance(&word, command.get_name()), command))
+        .filter(|(edits, command)| *edits <= (command.get_name().len() / 3).clamp(1, 4))
+        .min_by_key(|(edits, _)| *edits)
+        .map(|(_, command)| command)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn words_are_checked_against_the_tree() {
+        let family = |name: &'static str| Command::new(name).subcommand_required(true);
+        let pool = family("pool").subcommands(["ls", "create"].map(Command::new));
+        let osd = family("osd").subcommands([Command::new("tree"), pool]);
+        let all = family("ika").subcommands([Command::new("status"), osd]);
+        let long = "s".repeat(WORD_BYTES_MAX + 1);
+        for (line, expected) in [
+            ("osd pool create demo", ""),
+            ("stauts", "unknown command `stauts`; did you mean `status`?"),
+            ("STATUS", "unknown command `STATUS`; did you mean `status`?"),
+            ("osd pol craete demo", "unknown command `osd pol craete demo`; did you mean `osd pool create`?"),
+            ("osd sandwich", "unknown command `osd sandwich`; `ika help osd` lists the commands"),
+            ("osd pool", "incomplete command `osd pool`: expected one of create, ls"),
+            (&long, &format!("unknown command `{long}`; `ika help` lists the commands")),
+        ] {
+            let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
+            assert_eq!(check(&all, &words).err().map(|error| error.message).unwrap_or_default(), expected);
+        }
+    }
+}
