@@ -1,18 +1,11 @@
 //! A small cluster for tests: three OSDs on two hosts, one pool of four placement groups, and what they would report.
 
-use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc};
 
-use map::PublishedMap;
-use map::{Change, ClusterMap, Increment, ManagerEntry, Managers, MonitorEntry, Pool, PoolFlags, PoolKind, Weight};
-use types::{
-    BootNonce, CacheCounts, ClusterId, Epoch, LogVersion, MonId, OsdId, OsdUuid, PgId, PoolId, StoreCounts, StoreUsage,
-    Uuid,
-};
+use map::{Change, Increment, ManagerEntry, Managers, Pool, PublishedMap};
+use tests_maps::{MapBuilder, address, replicated_pool};
+use types::{BootNonce, CacheCounts, Epoch, LogVersion, OsdId, PgId, PoolId, StoreCounts, StoreUsage};
 use wire::{IoCounters, OsdStatistics, PgStateFlags, PgStatistics, StatisticsReport};
-
-fn address(port: u16) -> SocketAddr {
-    SocketAddr::from(([10, 0, 0, 1], port))
-}
 
 /// The map: `mgr.x` is active, `mgr.y` stands by, osd.2 is down.
 pub(crate) fn map() -> Arc<PublishedMap> {
@@ -24,63 +17,18 @@ pub(crate) fn map() -> Arc<PublishedMap> {
 
 /// The same before osd.2 went down.
 pub(crate) fn map_with_all_up() -> Arc<PublishedMap> {
-    let monitors = [("a", 3300), ("b", 3301)].into_iter().zip(0..);
-    let monitors = monitors
-        .map(|((name, port), id)| (MonId(id), MonitorEntry { name: name.to_owned(), address: address(port) }))
-        .collect();
-    let map = ClusterMap::first(ClusterId(Uuid([0xab; 16])), monitors, 1_700_000_000_000).unwrap();
-    let mut crush = (*map.crush).clone();
-    let mut changes = Vec::new();
-    for number in 0..3_u16 {
-        let osd = OsdId(number.into());
-        let host = format!("host{}", number % 2);
-        crush.add_osd(number.into(), 0x10000, &[("host", &host), ("root", "default")]).unwrap();
-        let uuid = OsdUuid(Uuid([u8::try_from(number).unwrap() + 1; 16]));
-        changes.push(Change::OsdCreate { osd, uuid });
-        changes.push(Change::OsdUp {
-            osd,
-            uuid,
-            address: address(6800 + number),
-            nonce: BootNonce(u64::from(number) + 1),
-            host,
-        });
-        changes.push(Change::OsdWeight { osd, weight: Weight::ONE, weight_before_out: None });
+    let mut map = MapBuilder::new(&["a", "b"]).unwrap();
+    for osd in 0..3 {
+        map.add_osd(osd, &format!("host{}", osd % 2), 1).unwrap();
     }
-    changes.push(Change::Crush(Arc::new(crush)));
-    changes.push(Change::PoolSet(Arc::new(pool())));
+    map.add_pool(Pool { size: 2, min_size: 1, ..replicated_pool(PoolId(1), "a \"pool\"", 4) });
     let manager =
         |name: &str, port| ManagerEntry { name: name.to_owned(), address: address(port), nonce: BootNonce(9) };
-    changes.push(Change::Managers(Managers {
+    map.add(Change::Managers(Managers {
         active: Some(manager("x", 7001)),
         standbys: BTreeMap::from([("y".to_owned(), manager("y", 7002))]),
     }));
-    let increment = Increment::new(&map, map.modified_ms + 1, changes).unwrap();
-    PublishedMap::new(map.apply(&increment).unwrap()).unwrap()
-}
-
-fn pool() -> Pool {
-    Pool {
-        id: PoolId(1),
-        name: "a \"pool\"".to_owned(),
-        kind: PoolKind::Replicated,
-        size: 2,
-        min_size: 1,
-        crush_rule: 0,
-        object_hash: 2,
-        pg_num: 4,
-        pgp_num: 4,
-        resizing: map::Resizing::default(),
-        flags: PoolFlags::HASHPSPOOL,
-        quota_bytes: 0,
-        quota_objects: 0,
-        applications: BTreeMap::new(),
-        snapshot_sequence: 0,
-        snapshots: BTreeMap::new(),
-        removed_snapshots: types::SnapshotRanges::default(),
-        options: BTreeMap::new(),
-        created: Epoch::ZERO,
-        changed: Epoch::ZERO,
-    }
+    map.build().unwrap()
 }
 
 /// A report of an OSD that leads every group and has written so many times to the first.

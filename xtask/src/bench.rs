@@ -43,6 +43,7 @@ pub(crate) fn run(root: &Path, arguments: &[String]) -> Result<()> {
         Build::Pgo => release::build(root, release::Profile::Kept)?,
     };
     let mut command = Command::new(programs.join("ika-bench"));
+    command.env("IKA_PROGRAM", programs.join("ika"));
     if matches!(arguments[0], "images" | "services" | "all") {
         let libraries = if build == Build::Package {
             build_release(&["--package=ika-c"])?;
@@ -71,6 +72,7 @@ fn plan(mut arguments: Vec<&str>) -> Result<(Build, Vec<&str>)> {
         [true, false] => Build::Plain,
         [false, true] => Build::Package,
         _ if matches!(arguments[0], "all" | "map-changes" | "tenfold" | "saturation") => Build::Package,
+        _ if matches!(arguments[0], "pauses" | "recovery" | "monitors") => Build::Plain,
         _ => Build::Pgo,
     };
     Ok((build, arguments))
@@ -90,6 +92,7 @@ mod tests {
             ("--plain --compare", Build::Plain, "all --compare"),
             ("services --compare", Build::Pgo, "services --compare"),
             ("--package services", Build::Package, "services"),
+            ("pauses 5", Build::Plain, "pauses 5"),
             ("tenfold", Build::Package, "tenfold"),
         ] {
             assert_eq!(plan(given.split_whitespace().collect()).unwrap(), (build, passed.split(' ').collect()));

@@ -2,15 +2,12 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::SocketAddr,
-    sync::Arc,
     time::Duration,
 };
 
-use map::{
-    Change, ClusterMap, Increment, Mapping, MonitorEntry, Pool, PoolFlags, PoolKind, PublishedMap, Remapper, Weight,
-};
-use types::{BootNonce, ClusterId, Epoch, MonId, OsdId, OsdUuid, PoolId, SeededRandom, StoreUsage, Uuid};
+use map::{Change, Mapping, Pool, Remapper, Weight};
+use tests_maps::{MapBuilder, replicated_pool};
+use types::{OsdId, PoolId, SeededRandom, StoreUsage};
 
 use crate::{situation::changed, *};
 
@@ -18,60 +15,23 @@ const TIB: u64 = 1 << 40;
 const SPEED: RecoverySpeed = RecoverySpeed { bytes_per_osd_second: 100 << 20, measured: true };
 const LIMITS: Limits = Limits { misplaced_ratio: 0.05, changes: 10_000 };
 
-fn replicated(pg_num: u32) -> Pool {
-    Pool {
-        id: PoolId(1),
-        name: "replicated".to_owned(),
-        kind: PoolKind::Replicated,
-        size: 3,
-        min_size: 2,
-        crush_rule: 0,
-        object_hash: 2,
-        pg_num,
-        pgp_num: pg_num,
-        resizing: map::Resizing::default(),
-        flags: PoolFlags::HASHPSPOOL,
-        quota_bytes: 0,
-        quota_objects: 0,
-        applications: BTreeMap::new(),
-        snapshot_sequence: 0,
-        snapshots: BTreeMap::new(),
-        removed_snapshots: types::SnapshotRanges::default(),
-        options: BTreeMap::new(),
-        created: Epoch::ZERO,
-        changed: Epoch::ZERO,
-    }
-}
-
 /// A half-full cluster of 4, 8 and 12 TiB devices with a replicated pool and a 2+2 pool, and PGs of uneven sizes.
 fn cluster(hosts: u32, osds_per_host: u32, pgs_per_osd: u32) -> Situation {
-    let address = |port: u32| SocketAddr::from(([127, 0, 0, 1], u16::try_from(port).unwrap()));
-    let monitors = [(MonId(0), MonitorEntry { name: "a".to_owned(), address: address(3300) })].into();
-    let map = ClusterMap::first(ClusterId(Uuid([1; 16])), monitors, 0).unwrap();
-    let (mut hierarchy, mut changes, mut usage) = ((*map.crush).clone(), Vec::new(), BTreeMap::new());
+    let (mut map, mut usage) = (MapBuilder::new(&["a"]).unwrap(), BTreeMap::new());
     let count = hosts * osds_per_host;
     for number in 0..count {
-        let (osd, host, size) = (OsdId(number), format!("host{}", number / osds_per_host), 4 + 4 * (number % 3));
-        hierarchy.add_osd(number.cast_signed(), size << 16, &[("host", &host), ("root", "default")]).unwrap();
-        let uuid = OsdUuid(Uuid((u128::from(number) + 1).to_le_bytes()));
-        changes.push(Change::OsdCreate { osd, uuid });
-        changes.push(Change::OsdUp { osd, uuid, address: address(6800 + number), nonce: BootNonce(1), host });
-        changes.push(Change::OsdWeight { osd, weight: Weight::ONE, weight_before_out: None });
-        usage.insert(osd, StoreUsage { total_bytes: u64::from(size) * TIB, ..StoreUsage::default() });
+        let size = 4 + 4 * (number % 3);
+        map.add_osd(number, &format!("host{}", number / osds_per_host), size).unwrap();
+        usage.insert(OsdId(number), StoreUsage { total_bytes: u64::from(size) * TIB, ..StoreUsage::default() });
     }
     let pg_num = (count * pgs_per_osd / 7).max(4);
-    let erasure = Pool {
-        id: PoolId(2),
-        name: "erasure".to_owned(),
-        crush_rule: hierarchy.create_simple_rule("erasure", "default", "host", crush::Mode::Indep, None).unwrap(),
-        ..replicated(pg_num)
-    };
+    let crush_rule = map.crush().create_simple_rule("erasure", "default", "host", crush::Mode::Indep, None).unwrap();
+    let erasure = Pool { crush_rule, ..replicated_pool(PoolId(2), "erasure", pg_num) };
     let erasure =
         erasure.with_erasure(map::ErasureLayout { data_shards: 2, parity_shards: 2, stripe_unit: 16 << 10 }, "default");
-    changes.push(Change::Crush(Arc::new(hierarchy)));
-    changes.extend([replicated(pg_num), erasure].map(|pool| Change::PoolSet(Arc::new(pool))));
-    let map = map.apply(&Increment::new(&map, 1, changes).unwrap()).unwrap();
-    let mapping = Mapping::of(&PublishedMap::new(map).unwrap());
+    map.add_pool(replicated_pool(PoolId(1), "replicated", pg_num));
+    map.add_pool(erasure);
+    let mapping = Mapping::of(&map.build().unwrap());
     let (mut random, mean) =
         (SeededRandom::new(types::Seed(count.into())), u64::from(count) * 4 * TIB / 5 / u64::from(pg_num));
     let mut load =

@@ -159,6 +159,21 @@ impl Spread {
         let (least, most) = (*values.first()?, *values.last()?);
         Some(Self { median: values[values.len() / 2], least, most })
     }
+
+    /// As the cell of a table, in bold if no round reached the target.
+    pub fn against(self, target: Option<f64>) -> String {
+        if target.is_some_and(|target| self.most < target) { format!("**{self}**") } else { self.to_string() }
+    }
+}
+
+/// The median of the values that are numbers; not a number if there are none.
+pub(crate) fn median(values: impl Iterator<Item = f64>) -> f64 {
+    Spread::of(values).map_or(f64::NAN, |spread| spread.median)
+}
+
+/// Only the median of some values, as the cell of a table.
+pub(crate) fn median_cell(values: impl Iterator<Item = f64>) -> String {
+    spread_cell(std::iter::once(median(values)))
 }
 
 /// The spread of some values as the cell of a table.

@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::{
     ceph_cluster::{self, CephCluster, RBD},
     device_writes::{SETTLING_MAX, settle},
-    figures::{Spread, number_at},
+    figures::{number_at, spread_cells},
     fio::{FIO, Fio},
     options::Options,
     own_cluster::{DEVICES_DEFAULT, OwnCluster, Transport},
@@ -109,10 +109,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
             }
         }
         for (system, rounds) in systems.iter().zip(results) {
-            let spread = |column: usize| Spread::of(rounds.iter().map(|round| round[column]));
-            let cells: Vec<_> =
-                (0..6).map(|column| spread(column).map_or("–".to_owned(), |cell| cell.to_string())).collect();
-            println!("| {} | {} | {} |", workload.0, system.name, cells.join(" | "));
+            println!("| {} | {} | {} |", workload.0, system.name, spread_cells(&rounds));
         }
     }
     drop(ceph);

@@ -11,9 +11,9 @@ use futures::{StreamExt, TryStreamExt, future::try_join_all, stream};
 use telemetry::{ProcessStatistics, clock::boot_clock_now};
 
 use crate::{
+    figures::spread_cell,
     options::Options,
     own_cluster::{OwnCluster, Transport},
-    spread::Spread,
 };
 
 const BLOCK: Bytes = Bytes::from_static(&[0x5a; 4096]);
@@ -41,7 +41,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 
 async fn measure(config: &Config, options: &Options) -> Result<()> {
     let pool = Cluster::connect(config).await?.pool(POOL).await?;
-    let (mut writes, mut reads) = (Spread::default(), Spread::default());
+    let (mut writes, mut reads) = (Vec::new(), Vec::new());
     for round in 0..options.rounds {
         let blocks = &pool.namespace(format!("blocks {round}"));
         let block = |index: usize| blocks.object(index.to_string());
@@ -50,6 +50,7 @@ async fn measure(config: &Config, options: &Options) -> Result<()> {
         let read = |index| async move { block(index % written).read(0..4096).await.map(drop) };
         add_cost(&mut reads, options.seconds, read).await?;
     }
+    let [writes, reads] = [writes, reads].map(|rounds| spread_cell(rounds.into_iter()));
     println!("| CPU time per 4 KiB write, {IN_FLIGHT} in flight, µs | {writes} |");
     println!("| CPU time per 4 KiB read, {IN_FLIGHT} in flight, µs | {reads} |");
     println!("| list {OBJECTS} objects, s | {:.3} |", list(&pool.namespace("many")).await?.as_secs_f64());
@@ -61,7 +62,7 @@ async fn measure(config: &Config, options: &Options) -> Result<()> {
 }
 
 /// Keeps operations in flight for so long, and notes the processor time of one. Says how many there were.
-async fn add_cost<F>(costs: &mut Spread, seconds: u32, operation: impl Fn(usize) -> F) -> Result<usize>
+async fn add_cost<F>(costs: &mut Vec<f64>, seconds: u32, operation: impl Fn(usize) -> F) -> Result<usize>
 where
     F: Future<Output = client::Result<()>>,
 {
@@ -70,7 +71,7 @@ where
     let ends = stream::iter(indices).map(operation).buffer_unordered(IN_FLIGHT);
     let count = ends.try_fold(0, async |count, ()| Ok(count + 1)).await?;
     let spent = ProcessStatistics::own()?.cpu_time().saturating_sub(before);
-    costs.add(spent.as_nanos() as f64 / count as f64);
+    costs.push(spent.as_secs_f64() * 1e6 / count as f64);
     Ok(count)
 }
 

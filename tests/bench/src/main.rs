@@ -14,32 +14,36 @@ mod images;
 mod ladder;
 mod library;
 mod map_changes;
+mod monitors;
 mod object_bench;
 mod options;
 mod own_cluster;
+mod pauses;
 mod placement;
 mod plot;
 mod processor_time;
 mod program;
 mod quality;
+mod recovery;
 mod s3;
 mod sample_cluster;
 mod saturation;
 mod scaling;
 mod services;
-mod spread;
 mod tenfold;
 
 use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::Parser;
+use tokio::runtime::Runtime;
 
 use options::Options;
 
 const AFTER_HELP: &str = "\
 `./dev bench` builds and measures a release with PGO. With --plain, it measures the programs that the tests use. With
 --package, it measures the build of `./dev package`; this is the default for all, map-changes, tenfold and saturation.
+For pauses, recovery and monitors, the default is --plain.
 Without a command it runs `ladder`, but `./dev bench --compare` runs `all` unless an option of `ladder` or --only is given.";
 
 /// Run ika's benchmarks
@@ -75,6 +79,12 @@ enum Command {
     All(services::Options),
     /// Measure 4 KiB writes and reads against the queue depth, the number of OSDs or the number of objects
     Scaling(scaling::Options),
+    /// Measure the longest gap between acknowledged writes when one of three OSDs fails
+    Pauses(pauses::Options),
+    /// Measure what recovery and backfill move, their speed, and the latency of clients meanwhile
+    Recovery(recovery::Options),
+    /// Measure monitor commands per second, the spread of a new map to 10,000 subscribers, or an idle cluster
+    Monitors(monitors::Options),
     /// Compare CRUSH mapping speed with Ceph's crushtool, and measure the cost of adding or removing an OSD
     Placement,
     /// Measure how evenly CRUSH distributes data, and how much data a change moves
@@ -120,6 +130,9 @@ fn run(command: Command) -> Result<()> {
             println!();
             saturation::run(&options::parse(&rounds)?)
         }
+        Command::Pauses(options) => Runtime::new()?.block_on(pauses::run(options)),
+        Command::Recovery(options) => Runtime::new()?.block_on(recovery::run(options)),
+        Command::Monitors(options) => Runtime::new()?.block_on(monitors::run(options)),
         Command::S3(options) => s3::run(options),
         Command::Scaling(options) => scaling::run(&options.validated()?),
     }

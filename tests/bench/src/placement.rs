@@ -5,7 +5,11 @@ use std::fs;
 use anyhow::{Context, Result, anyhow, ensure};
 use crush::{Algorithm, Bucket, CompiledMap, CrushMap, Mode, Registers, WEIGHT_ONE, Workspace};
 
-use crate::{crushtool, processor_time, spread::Spread};
+use crate::{
+    crushtool,
+    figures::{median, spread_cell},
+    processor_time,
+};
 
 /// Copies of an object.
 const REPLICAS: usize = 3;
@@ -46,18 +50,20 @@ pub(crate) fn run() -> Result<()> {
             if has_yardstick {
                 compare(&map, rule, &crushtool::mappings(&path, rule, REPLICAS, INPUTS_COMPARED)?)?;
             }
-            let mut theirs = Spread::default();
-            let mut ours: Vec<Spread> = kinds.iter().map(|_| Spread::default()).collect();
+            let (mut theirs, mut ours) = (Vec::new(), vec![Vec::new(); kinds.len()]);
             for _ in 0..ROUNDS {
                 if has_yardstick {
-                    theirs.add(crushtool::nanoseconds_per_mapping(&path, rule, REPLICAS, INPUTS)?);
+                    theirs.push(crushtool::nanoseconds_per_mapping(&path, rule, REPLICAS, INPUTS)? / 1e3);
                 }
-                for (registers, spread) in kinds.iter().zip(&mut ours) {
-                    spread.add(nanoseconds_per_mapping(&map, rule, *registers)?);
+                for (registers, rounds) in kinds.iter().zip(&mut ours) {
+                    rounds.push(nanoseconds_per_mapping(&map, rule, *registers)? / 1e3);
                 }
             }
-            print!("| {} ({racks} × {hosts} × {osds}) | {name} | {theirs} |", racks * hosts * osds);
-            ours.iter().for_each(|spread| print!(" {spread} | {:.1} |", theirs.median() / spread.median()));
+            let (cell, baseline) = (spread_cell(theirs.iter().copied()), median(theirs.into_iter()));
+            print!("| {} ({racks} × {hosts} × {osds}) | {name} | {cell} |", racks * hosts * osds);
+            for rounds in ours {
+                print!(" {} | {:.1} |", spread_cell(rounds.iter().copied()), baseline / median(rounds.into_iter()));
+            }
             println!();
         }
     }

@@ -5,13 +5,13 @@
 use std::{fs, sync::Arc};
 
 use anyhow::{Context, Result};
-use crush::CrushMap;
-use map::{Change, ClusterMap, Increment, Mapping, Movement, PublishedMap, Weight, copies_by_osd, movement};
+use map::{Change, ClusterMap, Mapping, Movement, PublishedMap, Weight, copies_by_osd, movement};
+use tests_maps::MapBuilder;
 use types::OsdId;
 
 use crate::{
     plot::{Bars, Curve, draw_quality},
-    sample_cluster::{COPIES_PER_OSD, POOL, SIZE, arrival, cluster, place_osd, remove_osd},
+    sample_cluster::{COPIES_PER_OSD, POOL, SIZE, add_osd, cluster},
 };
 
 /// OSDs and hosts.
@@ -34,9 +34,8 @@ pub(crate) fn run(plot: Option<&str>) -> Result<()> {
     for (osds, hosts, before) in clusters {
         let mapping = Mapping::of(&before);
         let mut ratios = Vec::new();
-        for (name, changes) in steps(&before, osds, hosts)? {
-            let after = before.apply(&Increment::new(&before, 0, changes)?)?;
-            ratios.push((name, print_movement(osds, name, &compare(&mapping, &after))));
+        for (name, after) in steps(&before, osds, hosts)? {
+            ratios.push((name, print_movement(osds, name, &compare(&mapping, &after.build()?))));
         }
         bars.push(Bars { name: format!("{osds} OSDs"), values: ratios });
     }
@@ -53,14 +52,12 @@ fn compare(before: &Mapping, after: &Arc<PublishedMap>) -> Movement {
 }
 
 /// One OSD more, one out, and one gone.
-fn steps(map: &ClusterMap, osds: u32, hosts: u32) -> Result<[(&'static str, Vec<Change>); 3]> {
-    let mut larger = CrushMap::clone(&map.crush);
-    place_osd(&mut larger, osds, hosts)?;
-    let added = arrival(osds, hosts).into_iter().chain([Change::Crush(Arc::new(larger))]).collect();
-    let out = vec![Change::OsdWeight { osd: OsdId(0), weight: Weight::ZERO, weight_before_out: None }];
-    let mut smaller = CrushMap::clone(&map.crush);
-    remove_osd(&mut smaller, 0)?;
-    Ok([("one added", added), ("one out", out), ("one removed", vec![Change::Crush(Arc::new(smaller))])])
+fn steps(map: &ClusterMap, osds: u32, hosts: u32) -> Result<[(&'static str, MapBuilder); 3]> {
+    let [mut added, mut out, mut removed] = [(); 3].map(|()| MapBuilder::after(map.clone()));
+    add_osd(&mut added, osds, hosts)?;
+    out.add(Change::OsdWeight { osd: OsdId(0), weight: Weight::ZERO, weight_before_out: None });
+    removed.crush().remove(0)?;
+    Ok([("one added", added), ("one out", out), ("one removed", removed)])
 }
 
 /// Prints a row, and returns the copies on each OSD as shares of the mean, the fewest first.

@@ -20,6 +20,7 @@ use load::{End, Figures, Load, Order};
 pub(crate) use service::Service;
 
 use crate::{
+    figures::{median, spread_cell},
     options::Options,
     own_cluster::{OwnCluster, Transport},
 };
@@ -40,7 +41,7 @@ const BUCKET: &str = "ika-bench";
 const BUCKET_LISTED: &str = "ika-bench-listed";
 
 /// Figures of all rounds, by what was measured (in order) and by service.
-type Found = BTreeMap<(usize, String, usize), Vec<Figures>>;
+type Found = BTreeMap<(usize, String), BTreeMap<usize, Vec<Figures>>>;
 
 pub(crate) fn run(options: Options) -> Result<()> {
     let peer = if options.compare { Some(Service::peer()?) } else { None };
@@ -111,7 +112,7 @@ async fn measure(cluster: &OwnCluster, services: &[Service], options: &Options) 
                         made.push(figures.count);
                     }
                     let row = 2 * kind + usize::from(method == Method::GET);
-                    found.entry((row, what, at)).or_default().push(figures);
+                    found.entry((row, what)).or_default().entry(at).or_default().push(figures);
                 }
             }
             clean(cluster, services, round, bytes, &made).await?;
@@ -121,7 +122,8 @@ async fn measure(cluster: &OwnCluster, services: &[Service], options: &Options) 
             let deadline = boot_clock_now() + seconds(options);
             let figures = load::list(service, BUCKET_LISTED, LISTED, deadline).await?;
             eprintln!("bench: round {round}: LIST: {}: {:.1}/s", service.name, figures.per_second);
-            found.entry((2 * SIZES.len(), format!("LIST of {LISTED} keys"), at)).or_default().push(figures);
+            let row = (2 * SIZES.len(), format!("LIST of {LISTED} keys"));
+            found.entry(row).or_default().entry(at).or_default().push(figures);
         }
     }
     Ok(found)
@@ -158,47 +160,28 @@ async fn clean(cluster: &OwnCluster, services: &[Service], round: u32, bytes: us
     cluster.ika(&["s3", "gc"]).map(drop)
 }
 
-fn median(figures: &[Figures], of: impl Fn(&Figures) -> f64) -> f64 {
-    let mut values: Vec<f64> = figures.iter().map(of).collect();
-    values.sort_by(f64::total_cmp);
-    values[values.len() / 2]
-}
-
 /// A row for each load: medians, least and most of the rates, and the ratio of the medians.
 fn table(services: &[Service], found: &Found) -> String {
-    use std::fmt::Write;
-    let mut text = String::from("| load |");
-    for service in services {
-        write!(text, " {} per second (min–max) | p50 ms | p99 ms | CPU ms |", service.name).expect("text grows");
+    let line = |cells: Vec<String>| format!("| {} |\n", cells.join(" | "));
+    let mut heads = vec!["load".to_owned()];
+    for Service { name, .. } in services {
+        heads.extend([&format!("{name} per second (min–max)"), "p50 ms", "p99 ms", "CPU ms"].map(str::to_owned));
     }
-    text += if services.len() > 1 { " ratio |\n" } else { "\n" };
-    text += &format!(
-        "| --- |{}{}\n",
-        " --- | --- | --- | --- |".repeat(services.len()),
-        if services.len() > 1 { " --- |" } else { "" }
-    );
-    let mut rows: BTreeMap<(usize, &String), Vec<&Vec<Figures>>> = BTreeMap::new();
-    for ((row, what, _), figures) in found {
-        rows.entry((*row, what)).or_default().push(figures);
-    }
-    for ((_, what), columns) in rows {
-        write!(text, "| {what} |").expect("text grows");
-        for figures in &columns {
-            let rates = figures.iter().map(|figures| figures.per_second);
-            let (least, most) =
-                rates.fold((f64::MAX, 0.0_f64), |(least, most), rate| (least.min(rate), most.max(rate)));
-            let rate = median(figures, |figures| figures.per_second);
-            let digits = if rate < 100.0 { 1 } else { 0 };
-            let cpu = median(figures, |figures| figures.service_cpu_ms);
-            let (p50, p99) = (median(figures, |figures| figures.p50_ms), median(figures, |figures| figures.p99_ms));
-            write!(text, " {rate:.digits$} ({least:.digits$}–{most:.digits$}) | {p50:.2} | {p99:.2} | {cpu:.2} |")
-                .expect("text grows");
+    heads.extend((services.len() > 1).then(|| "ratio".to_owned()));
+    let rule = vec!["---".to_owned(); heads.len()];
+    let mut text = line(heads) + &line(rule);
+    for ((_, what), columns) in found {
+        let mut cells = vec![what.clone()];
+        let mut rates = Vec::new();
+        for rounds in columns.values() {
+            let of = |figure: fn(&Figures) -> f64| median(rounds.iter().map(figure));
+            cells.push(spread_cell(rounds.iter().map(|round| round.per_second)));
+            let times = [of(|round| round.p50_ms), of(|round| round.p99_ms), of(|round| round.service_cpu_ms)];
+            cells.extend(times.map(|time| format!("{time:.2}")));
+            rates.push(of(|round| round.per_second));
         }
-        if let [ours, theirs] = columns[..] {
-            let ratio = median(ours, |figures| figures.per_second) / median(theirs, |figures| figures.per_second);
-            write!(text, " {ratio:.2} |").expect("text grows");
-        }
-        text.push('\n');
+        cells.extend(rates.get(1).map(|theirs| format!("{:.2}", rates[0] / theirs)));
+        text += &line(cells);
     }
     text
 }
@@ -219,9 +202,8 @@ mod tests {
             p999_ms: 3.0,
             service_cpu_ms: 0.5,
         };
-        let mut found = Found::new();
-        found.insert((0, "PUT".to_owned(), 0), [300.0, 900.0, 600.0].map(figures).to_vec());
-        found.insert((0, "PUT".to_owned(), 1), [20.0, 30.0, 10.0].map(figures).to_vec());
+        let rounds = [[300.0, 900.0, 600.0], [20.0, 30.0, 10.0]].map(|rates| rates.map(figures).to_vec());
+        let found = Found::from([((0, "PUT".to_owned()), rounds.into_iter().enumerate().collect())]);
         let text = table(&[service("ours"), service("theirs")], &found);
         assert_eq!(
             text.lines().last().unwrap(),

@@ -108,10 +108,8 @@ fn table(title: &str, [small, large]: &[Vec<Values>; 2], target: Option<f64>) ->
     for (row, (name, _)) in small[0].iter().enumerate() {
         let [small, large] = [small, large].map(|rounds| rounds.iter().map(|round| round[row].1));
         let percent = small.clone().zip(large.clone()).map(|(small, large)| 100.0 * large / small);
-        let is_missed = Spread::of(percent.clone()).zip(target).is_some_and(|(spread, target)| spread.most < target);
-        let bold = if is_missed { "**" } else { "" };
-        let (small, large, percent) = (spread_cell(small), spread_cell(large), spread_cell(percent));
-        lines.push(format!("| {name} | {small} | {large} | {bold}{percent}{bold} |"));
+        let percent = Spread::of(percent).map_or("–".to_owned(), |spread| spread.against(target));
+        lines.push(format!("| {name} | {} | {} | {percent} |", spread_cell(small), spread_cell(large)));
     }
     lines.join("\n") + "\n"
 }

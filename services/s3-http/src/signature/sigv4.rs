@@ -52,15 +52,9 @@ impl Credential {
         ))
     }
 
-    fn signing_key(&self, secret: &str) -> hmac::Key {
-        let first = hmac::Key::new(hmac::HMAC_SHA256, format!("AWS4{secret}").as_bytes());
-        let derive = |key, part: &str| hmac::Key::new(hmac::HMAC_SHA256, hmac::sign(&key, part.as_bytes()).as_ref());
-        self.scope.split('/').fold(first, derive)
-    }
-
     /// Verifies the signature of a form's base64 policy.
     pub fn verify_policy(&self, secret: &str, policy: &str, signature: &str) -> S3Result<()> {
-        if matches(&self.signing_key(secret), policy, signature) { Ok(()) } else { Err(signature_mismatch()) }
+        if matches(&signing_key(secret, &self.scope), policy, signature) { Ok(()) } else { Err(signature_mismatch()) }
     }
 }
 
@@ -152,7 +146,7 @@ impl Signed {
             return Err(access_denied("The signature must cover the Host header."));
         }
         check_signed_headers(head, is_signed)?;
-        let key = self.credential.signing_key(secret);
+        let key = signing_key(secret, &self.credential.scope);
         let context = format!("{}\n{}", self.timestamp, self.credential.scope);
         let is_match = |request: Vec<u8>| {
             matches(&key, &format!("{ALGORITHM}\n{context}\n{}", sha256_hex(&request)), &self.signature)
@@ -195,10 +189,20 @@ pub fn sign(access: &str, secret: &str, region: &str, timestamp: &str, line: &st
     let scope = format!("{timestamp:.8}/{region}/s3/aws4_request");
     let names = headers.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(";");
     let lines: String = headers.iter().map(|(name, value)| format!("{name}:{value}\n")).collect();
-    let request = sha256_hex(format!("{line}\n{lines}\n{names}\n{EMPTY_SHA256}").as_bytes());
-    let key = Credential { access_key: access.to_owned(), scope: scope.clone() }.signing_key(secret);
-    let signature = hex::encode(hmac::sign(&key, format!("{ALGORITHM}\n{timestamp}\n{scope}\n{request}").as_bytes()));
+    let signature = signature(secret, &scope, timestamp, &format!("{line}\n{lines}\n{names}\n{EMPTY_SHA256}"));
     format!("{ALGORITHM} Credential={access}/{scope}, SignedHeaders={names}, Signature={signature}")
+}
+
+/// The signature of a canonical request. `scope` is `DATE/REGION/SERVICE/aws4_request`.
+pub fn signature(secret: &str, scope: &str, timestamp: &str, request: &str) -> String {
+    let text = format!("{ALGORITHM}\n{timestamp}\n{scope}\n{}", sha256_hex(request.as_bytes()));
+    hex::encode(hmac::sign(&signing_key(secret, scope), text.as_bytes()))
+}
+
+fn signing_key(secret: &str, scope: &str) -> hmac::Key {
+    let first = hmac::Key::new(hmac::HMAC_SHA256, format!("AWS4{secret}").as_bytes());
+    let derive = |key, part: &str| hmac::Key::new(hmac::HMAC_SHA256, hmac::sign(&key, part.as_bytes()).as_ref());
+    scope.split('/').fold(first, derive)
 }
 
 fn check_algorithm(algorithm: &str) -> Result<(), S3Error> {

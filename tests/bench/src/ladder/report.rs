@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt, time::Duration};
 use serde_json::{Map, Value, json};
 
 use super::load::{Load, Rung};
-use crate::figures::{Figure, Figures, Spread, number};
+use crate::figures::{Figure, Figures, median_cell, number, spread_cell};
 
 /// What the ratio of a single write to its floor is called.
 const OVER_FLOOR: &str = "one write, over the floor";
@@ -69,9 +69,9 @@ impl Report {
 
     /// In Markdown: medians of each side, and ratios with their least and most.
     pub fn tables(&self) -> String {
-        let median = |spread: Spread| Spread { least: spread.median, most: spread.median, ..spread };
+        let median = |values: Vec<f64>| median_cell(values.into_iter());
         let sides = [Side::Ika, Side::Ceph].map(|side| table(&format!("{side}: median"), &self.rows(side), median));
-        let ratios = table("ratio: median (min–max)", &self.ratios(), |spread| spread);
+        let ratios = table("ratio: median (min–max)", &self.ratios(), |values| spread_cell(values.into_iter()));
         sides.into_iter().chain([ratios]).flatten().collect::<Vec<_>>().join("\n")
     }
 
@@ -91,7 +91,7 @@ fn json_of(rounds: &[Figures]) -> Value {
 }
 
 /// With the columns that any row has a figure for; `None` without any.
-fn table(title: &str, rows: &[Row], shown: impl Fn(Spread) -> Spread) -> Option<String> {
+fn table(title: &str, rows: &[Row], cell: impl Fn(Vec<f64>) -> String) -> Option<String> {
     let is_found = |figure: &Figure| rows.iter().any(|(_, rounds)| figure.spread(rounds).is_some());
     let columns: Vec<Figure> = Figure::ALL.into_iter().filter(is_found).collect();
     let line = |first: &str, cell: &dyn Fn(&Figure) -> String| {
@@ -99,7 +99,7 @@ fn table(title: &str, rows: &[Row], shown: impl Fn(Spread) -> Spread) -> Option<
     };
     let mut text = line(title, &|figure| figure.title().to_owned()) + &line("---", &|_| "---".to_owned());
     for (name, rounds) in rows {
-        text += &line(name, &|figure| figure.spread(rounds).map_or("–".to_owned(), |found| shown(found).to_string()));
+        text += &line(name, &|figure| cell(rounds.iter().map(|round| round.of(*figure)).collect()));
     }
     (!columns.is_empty()).then_some(text)
 }

@@ -3,21 +3,21 @@
 //! Signature Version 4 in the query, as AWS's "Authenticating Requests: Using Query Parameters" has it, with the body
 //! unsigned: what is measured is the service, and both of a comparison verify the same signature.
 
-use std::{
-    env,
-    time::{Duration, UNIX_EPOCH},
-};
+use std::{env, time::Duration};
 
 use anyhow::{Context, Result};
-use hmac::{Hmac, KeyInit, Mac};
+use s3_http::{
+    head::encode_component,
+    signature::sigv4,
+    times::{format_amz_date, seconds},
+};
 use serde_json::Value;
-use sha2::{Digest, Sha256};
-use telemetry::clock::wall_clock_now;
+use telemetry::clock::wall_clock_milliseconds;
 
 use crate::{options::peer_processes, own_cluster::OwnCluster, processor_time};
 
 /// Seconds for which addresses are valid: longer than any measurement.
-const VALID_SECONDS: u32 = 86_400;
+const VALID_SECONDS: &str = "86400";
 
 /// A service and a key for it.
 #[derive(Debug, Clone)]
@@ -67,7 +67,7 @@ impl Service {
     /// The service that the variables `PEER_…` name.
     pub fn peer() -> Result<Self> {
         let variable = |name: &str| {
-            env::var(name).with_context(|| format!("{name} is not set; see docs/reference/performance.md"))
+            env::var(name).with_context(|| format!("{name} is not set; `./dev bench --help` lists the variables"))
         };
         let mut peer = Self::new(
             &env::var("PEER_NAME").unwrap_or_else(|_| "peer".to_owned()),
@@ -87,45 +87,22 @@ impl Service {
 
     /// A signed path and query for `/BUCKET/KEY` (or the bucket, when the key is empty).
     pub fn presign(&self, method: &str, bucket: &str, key: &str, query: &[(&str, &str)]) -> String {
-        let (date, time) = date_and_time();
-        let scope = format!("{date}/{}/s3/aws4_request", self.region);
+        let timestamp = format_amz_date(seconds(wall_clock_milliseconds())).unwrap_or_default();
+        let scope = format!("{timestamp:.8}/{}/s3/aws4_request", self.region);
         let path = if key.is_empty() { format!("/{bucket}") } else { format!("/{bucket}/{key}") };
-        let mut pairs: Vec<(String, String)> = vec![
-            ("X-Amz-Algorithm".into(), "AWS4-HMAC-SHA256".into()),
-            ("X-Amz-Credential".into(), encode(&format!("{}/{scope}", self.access))),
-            ("X-Amz-Date".into(), format!("{date}T{time}Z")),
-            ("X-Amz-Expires".into(), VALID_SECONDS.to_string()),
-            ("X-Amz-SignedHeaders".into(), "host".into()),
+        let credential = format!("{}/{scope}", self.access);
+        let mut pairs = vec![
+            ("X-Amz-Algorithm", sigv4::ALGORITHM),
+            ("X-Amz-Credential", &credential),
+            ("X-Amz-Date", &timestamp),
+            ("X-Amz-Expires", VALID_SECONDS),
+            ("X-Amz-SignedHeaders", "host"),
         ];
-        pairs.extend(query.iter().map(|(name, value)| ((*name).to_owned(), encode(value))));
-        pairs.sort();
-        let query = pairs.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join("&");
-        let canonical = format!("{method}\n{path}\n{query}\nhost:{}\n\nhost\nUNSIGNED-PAYLOAD", self.host);
-        let digest = hex::encode(Sha256::digest(canonical));
-        let text = format!("AWS4-HMAC-SHA256\n{date}T{time}Z\n{scope}\n{digest}");
-        let mut key = format!("AWS4{}", self.secret).into_bytes();
-        for word in [date.as_str(), &self.region, "s3", "aws4_request", &text] {
-            key = keyed(&key, word.as_bytes());
-        }
-        format!("{path}?{query}&X-Amz-Signature={}", hex::encode(key))
+        pairs.extend(query);
+        pairs.sort_unstable();
+        let pairs: Vec<_> = pairs.iter().map(|(name, value)| format!("{name}={}", encode_component(value))).collect();
+        let query = pairs.join("&");
+        let request = format!("{method}\n{path}\n{query}\nhost:{}\n\nhost\nUNSIGNED-PAYLOAD", self.host);
+        format!("{path}?{query}&X-Amz-Signature={}", sigv4::signature(&self.secret, &scope, &timestamp, &request))
     }
-}
-
-fn keyed(key: &[u8], text: &[u8]) -> Vec<u8> {
-    let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes a key of any length");
-    mac.update(text);
-    mac.finalize().into_bytes().to_vec()
-}
-
-fn encode(text: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte);
-    text.bytes().map(|byte| if plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") }).collect()
-}
-
-/// `20260102` and `030405`, in UTC.
-fn date_and_time() -> (String, String) {
-    let now = wall_clock_now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let time = time::OffsetDateTime::UNIX_EPOCH + now;
-    let date = format!("{:04}{:02}{:02}", time.year(), u8::from(time.month()), time.day());
-    (date, format!("{:02}{:02}{:02}", time.hour(), time.minute(), time.second()))
 }

@@ -2,7 +2,7 @@
 
 use super::workloads::Goal;
 use crate::{
-    figures::Spread,
+    figures::{Spread, median_cell},
     plot::{Ratio, draw_ratios},
 };
 
@@ -30,8 +30,7 @@ impl Row {
     }
 
     fn median(&self, system: usize, of: impl Fn(&Sample) -> f64) -> String {
-        let median = Spread::of(self.samples[system].iter().map(of)).map(|spread| spread.median);
-        cell(Spread::of(median.into_iter()))
+        median_cell(self.samples[system].iter().map(of))
     }
 
     /// The peers that were measured, each with its index.
@@ -43,10 +42,6 @@ impl Row {
             Some((peer, name, Ratio { name: format!("{} / {name}", self.goal.name), spread, target }))
         })
     }
-}
-
-fn cell(value: Option<impl ToString>) -> String {
-    value.map_or("–".to_owned(), |value| value.to_string())
 }
 
 /// A ratio is bold if no round reached the target.
@@ -62,8 +57,8 @@ pub(super) fn table(rows: &[Row]) -> String {
             lines.push(format!("{own} |{}", " – |".repeat(5)));
         }
         lines.extend(row.ratios().map(|(peer, name, Ratio { spread, target, .. })| {
-            let bold = if target.is_some_and(|target| spread.most < target) { "**" } else { "" };
-            format!("{own} | {name} | {} | {bold}{spread}{bold} | {} |", results(peer), cell(target))
+            let shown = target.map_or("–".to_owned(), |target| target.to_string());
+            format!("{own} | {name} | {} | {} | {shown} |", results(peer), spread.against(target))
         }));
     }
     lines.join("\n") + "\n"

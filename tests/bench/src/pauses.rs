@@ -1,38 +1,40 @@
-//! Measures how long writes stop when one of three OSDs goes: the table "Pauses" of docs/reference/performance.md.
+//! `ika-bench pauses`: how long writes stop when one of three OSDs fails.
 //!
-//! `cargo run -p ika-tests-daemons --example write_pause -- [TRIALS] [killed|frozen|stopped|alone|silent]`
-//!
-//! The first three happen to OSDs that share one machine, the last two to OSDs on hosts of their own, which needs root.
+//! Each of 32 PGs has one 4 KiB writer, whose rest between two writes is part of the pause.
 
 use std::{env, time::Duration};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
+use clap::{Args, ValueEnum};
 use tests_daemons::{HostedCluster, OwnNetwork, PauseMeter, TestCluster, again_in_own_network};
+
+use crate::figures::Spread;
 
 /// A pause longer than this is a cluster that does not come back.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// How an OSD goes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Args)]
+pub(crate) struct Options {
+    /// Repeat each failure this many times
+    #[arg(default_value_t = 20)]
+    trials: usize,
+    /// Measure only this failure; `alone` and `silent` need root
+    failure: Option<Blow>,
+}
+
+/// How an OSD fails.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Blow {
     Killed,
     Frozen,
     Stopped,
-    /// Killed where no other OSD is.
+    /// Killed on a host without other OSDs
     Alone,
-    /// Nobody hears its host any more.
+    /// Its host is cut off
     Silent,
 }
 
 impl Blow {
-    const ALL: [(&str, Self); 5] = [
-        ("killed", Self::Killed),
-        ("frozen", Self::Frozen),
-        ("stopped", Self::Stopped),
-        ("alone", Self::Alone),
-        ("silent", Self::Silent),
-    ];
-
     fn words(self) -> &'static str {
         match self {
             Self::Killed => "killed (SIGKILL), beside others",
@@ -55,14 +57,8 @@ enum Stage {
     Hosts(HostedCluster),
 }
 
-#[tokio::main]
-async fn main() -> Result<()> {
-    let mut arguments = env::args().skip(1);
-    let trials: usize = arguments.next().map_or(Ok(20), |word| word.parse()).context("TRIALS is a number")?;
-    let wanted = arguments.next();
-    let is_wanted = |name: &str| wanted.as_deref().is_none_or(|wanted| wanted == name);
-    let blows: Vec<Blow> = Blow::ALL.into_iter().filter(|(name, _)| is_wanted(name)).map(|(_, blow)| blow).collect();
-    ensure!(!blows.is_empty(), "there is killed, frozen, stopped, alone, silent");
+pub(crate) async fn run(Options { trials, failure }: Options) -> Result<()> {
+    let blows = failure.map_or_else(|| Blow::value_variants().to_vec(), |blow| vec![blow]);
     let needs_hosts = blows.iter().any(|blow| blow.needs_hosts());
     match if needs_hosts { again_in_own_network(env::args_os().skip(1))? } else { OwnNetwork::Inside } {
         OwnNetwork::Inside => {}
@@ -94,9 +90,7 @@ async fn measure(mut stage: Stage, trials: usize, blows: &[Blow]) -> Result<()> 
             eprintln!("{blow:?} {trial}: {:.3} s", pause.as_secs_f64());
             pauses.push(pause.as_secs_f64());
         }
-        pauses.sort_by(f64::total_cmp);
-        let at = |index: usize| pauses.get(index).copied().unwrap_or_default();
-        let (least, median, most) = (at(0), at(trials / 2), at(trials.saturating_sub(1)));
+        let Spread { least, median, most } = Spread::of(pauses.into_iter()).context("no trial was made")?;
         println!("| {} | {trials} | {least:.3} | {median:.3} | {most:.3} |", blow.words());
     }
     meter.finish().await

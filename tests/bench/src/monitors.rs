@@ -1,7 +1,4 @@
-//! Measures what monitors do in a second, and what an idle cluster costs: the tables "Monitors" and "An idle cluster" of
-//! docs/reference/performance.md.
-//!
-//! `cargo run -p ika-tests-daemons --example monitor_figures -- [commands|subscribers|idle] [SECONDS]`
+//! `ika-bench monitors`: the rate of monitor commands, the spread of a new map, and the cost of an idle cluster.
 
 use std::{
     collections::BTreeMap,
@@ -15,7 +12,8 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
+use clap::{Args, ValueEnum};
 use client::{Cluster, CommandArguments, Config};
 use net::{ClusterKey, Credential, Identity, control::ControlClient};
 use telemetry::{ProcessStatistics, clock::boot_clock_now};
@@ -28,16 +26,28 @@ const CLIENTS: u64 = 32;
 const SUBSCRIBERS: u64 = 10_000;
 const SUBSCRIBERS_PER_CONNECTION: u64 = 100;
 
-#[tokio::main]
-async fn main() -> Result<()> {
-    let mut arguments = std::env::args().skip(1);
-    let what = arguments.next().unwrap_or_else(|| "commands".to_owned());
-    let seconds: u64 = arguments.next().map_or(Ok(10), |word| word.parse()).context("SECONDS is a number")?;
-    match what.as_str() {
-        "commands" => commands(Duration::from_secs(seconds)).await,
-        "subscribers" => subscribers().await,
-        "idle" => idle(Duration::from_secs(seconds)).await,
-        other => bail!("`{other}` is not measured; there is commands, subscribers, idle"),
+#[derive(Debug, Clone, Args)]
+pub(crate) struct Options {
+    /// What to measure
+    #[arg(value_enum, default_value = "commands")]
+    subject: Subject,
+    /// Measure `commands` or `idle` for this many seconds
+    #[arg(default_value_t = 10)]
+    seconds: u64,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Subject {
+    Commands,
+    Subscribers,
+    Idle,
+}
+
+pub(crate) async fn run(Options { subject, seconds }: Options) -> Result<()> {
+    match subject {
+        Subject::Commands => commands(Duration::from_secs(seconds)).await,
+        Subject::Subscribers => subscribers().await,
+        Subject::Idle => idle(Duration::from_secs(seconds)).await,
     }
 }
 

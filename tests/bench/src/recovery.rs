@@ -1,7 +1,4 @@
-//! Measures what healing moves, how fast it is, and what clients feel of it: "Pauses and recovery" of
-//! docs/reference/performance.md.
-//!
-//! `cargo run -p ika-tests-daemons --example recovery_speed -- [GIB] [PART…] [OPTION=VALUE…]`
+//! `ika-bench recovery`: what recovery moves, how fast it is, and how it delays clients.
 //!
 //! It begins with plain writes of 4 MiB on an idle cluster, the measure of speed. Then come the parts that were named, or all:
 //!
@@ -9,7 +6,7 @@
 //! - `idle`: one gets an empty device, on an idle cluster: how fast it is filled.
 //! - `busy`: the same with clients at work: in how many seconds their p99 keeps to the goal, beside the same load before.
 //!   The death of the OSD that gets the empty device is a time of its own: what clients feel of that is the pause of
-//!   `write_pause`, not the copying.
+//!   `ika-bench pauses`, not the copying.
 
 use std::{
     sync::{
@@ -21,6 +18,7 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
+use clap::Args;
 use client::Pool;
 use telemetry::clock::{boot_clock_now, instant_of};
 use tests_daemons::TestCluster;
@@ -40,15 +38,27 @@ const REPORTED_WITHIN: Duration = Duration::from_secs(5);
 /// The default of `recovery.client_p99_ms`.
 const GOAL_DEFAULT: Duration = Duration::from_millis(100);
 
-#[tokio::main]
-async fn main() -> Result<()> {
-    let mut arguments = std::env::args().skip(1);
-    let gib: u64 = arguments.next().map_or(Ok(2), |word| word.parse()).context("GIB is a number")?;
+#[derive(Debug, Clone, Args)]
+pub(crate) struct Options {
+    /// Store this many GiB on each OSD
+    #[arg(default_value_t = 2)]
+    gib: u64,
+    /// Measure only these of `absence`, `idle` and `busy`; OPTION=VALUE configures the cluster
+    #[arg(value_name = "PART")]
+    parts: Vec<String>,
+}
+
+const PARTS: [&str; 3] = ["absence", "idle", "busy"];
+
+pub(crate) async fn run(Options { gib, parts }: Options) -> Result<()> {
+    let (settings, parts): (Vec<String>, Vec<String>) = parts.into_iter().partition(|word| word.contains('='));
+    for part in &parts {
+        ensure!(PARTS.contains(&part.as_str()), "invalid part `{part}`: expected one of {}", PARTS.join(", "));
+    }
     let objects = (gib << 30) / OBJECT_BYTES;
     // Room for the data, what is written over it before the space is free again, and the reserve.
     let cluster = TestCluster::start_sized(3, 3, (gib * 2 + 2) << 30).await?;
     let mut goal = GOAL_DEFAULT;
-    let (settings, parts): (Vec<String>, Vec<String>) = arguments.partition(|word| word.contains('='));
     let is_wanted = |part: &str| parts.is_empty() || parts.iter().any(|named| named == part);
     for setting in settings {
         let (option, value) = setting.split_once('=').context("settings are OPTION=VALUE")?;
