@@ -9,7 +9,7 @@ use client::{
     Error, ErrorCode, Result,
     classes::rbd::{ImageRef, check_name},
 };
-use futures::future::{join_all, try_join_all};
+use futures::future::{BoxFuture, join_all, try_join_all};
 
 use super::{Group, GroupSnapshot, record::Record};
 use crate::{
@@ -34,6 +34,12 @@ impl Group {
     /// Takes a crash-consistent snapshot of all members, also while they are in use. Fails with
     /// [`ErrorCode::LockBusy`] if a client keeps a member's lock with [`Image::lock_acquire`].
     pub async fn snapshot_create(&self, name: &str) -> Result<()> {
+        self.snapshot_create_with(name, Box::pin(async { Ok(()) })).await
+    }
+
+    /// Takes a snapshot like [`Self::snapshot_create`], and runs `while_paused` while no member can change. Another
+    /// snapshot that is taken there therefore shows the same instant. The pause is limited to 8 seconds in all.
+    pub async fn snapshot_create_with(&self, name: &str, while_paused: BoxFuture<'_, Result<()>>) -> Result<()> {
         let token = random_number()?;
         let begin = |record: &mut Record| {
             check_new_name(record, name)?;
@@ -51,7 +57,7 @@ impl Group {
         let (snapshot, members) = self.update(begin).await?;
         let created = async {
             let images = self.open(&members).await?;
-            snapshot_together(&images, &snapshot.image_snapshot()).await.and(close(&images).await)?;
+            snapshot_together(&images, &snapshot.image_snapshot(), while_paused).await.and(close(&images).await)?;
             self.update(|record| {
                 let own = record.snapshots.iter_mut().find(|snapshot| snapshot.token == token);
                 let own = own.ok_or_else(|| Error::not_found("the snapshot was removed while it was being created"))?;
@@ -131,7 +137,7 @@ fn check_new_name(record: &mut Record, name: &str) -> Result<()> {
     record.snapshot(name).map_or(Ok(()), |_| Err(Error::exists(format!("the group already has a snapshot `{name}`"))))
 }
 
-async fn snapshot_together(images: &[Image], name: &str) -> Result<()> {
+async fn snapshot_together(images: &[Image], name: &str, while_paused: BoxFuture<'_, Result<()>>) -> Result<()> {
     // A silent writer is waited for before any image is paused.
     try_join_all(images.iter().map(|image| image.session.live_writers())).await?;
     // In order, so that two creators do not wait for each other.
@@ -140,7 +146,7 @@ async fn snapshot_together(images: &[Image], name: &str) -> Result<()> {
         for image in images {
             paused.push((image.session.job(Task::Snapshot(name.to_owned()))?, image.session.permit().await?));
         }
-        Ok::<_, Error>(paused)
+        while_paused.await.map(|()| paused)
     };
     let late = |_| Error::coded(ErrorCode::TimedOut, format!("the group's writers did not pause within {PAUSE_MAX:?}"));
     let paused = tokio::time::timeout(PAUSE_MAX, pause).await.map_err(late)??;
