@@ -59,6 +59,9 @@ pub enum Own {
     Nbd(nbd::Nbd),
     /// Run a Container Storage Interface (CSI) driver for Kubernetes
     Csi(csi::Csi),
+    /// `ika backup`, `ika remote`, `ika job` and `ika schedule`
+    #[command(flatten)]
+    Backup(backup_cli::Command),
     /// Inspect or repair the store of a stopped OSD, or benchmark a store
     Store(store::Store),
     /// Set up programs that were built for Ceph

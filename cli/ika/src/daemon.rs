@@ -1,5 +1,6 @@
 //! What every daemon process needs: a log, an admin socket, a runtime and signal handling. One module per daemon kind.
 
+pub mod backup;
 pub mod csi;
 pub mod mds;
 pub mod mgr;

@@ -57,6 +57,7 @@ fn main() -> ExitCode {
         Own::Join(options) => local_cluster::join(&options),
         Own::Down(options) => local_cluster::down(&options),
         Own::Disk(options) => return disks::run(&options),
+        Own::Backup(command) => return daemon::backup::execute(&command),
         Own::Mon(options) => daemon::mon::execute(&options),
         Own::Osd(options) => daemon::osd::execute(&options),
         Own::Mgr(options) => daemon::mgr::execute(&options),

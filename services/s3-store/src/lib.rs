@@ -45,6 +45,7 @@ pub mod storage;
 pub mod storage_classes;
 mod table;
 pub mod timers;
+mod user_export;
 pub mod users;
 pub mod write_intents;
 

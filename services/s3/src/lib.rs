@@ -36,6 +36,7 @@ mod metrics;
 mod notifications;
 mod pipeline;
 mod quotas;
+mod raw_request;
 mod request;
 mod server;
 mod service;
@@ -49,6 +50,9 @@ pub use administration::layout::StoredVersion;
 pub use administration::{Administration, BucketUsage, Collection, SharedOptions};
 pub use gateway::{REGION_DEFAULT, Settings};
 pub use import::{ImportOptions, ImportSource, Imported};
+pub use migration::{MigrationFinding, MigrationKind, MigrationObserver, MigrationOptions, MigrationReport};
+#[doc(hidden)]
+pub use raw_request::RawRequest;
 pub use s3_policy::{Quota, RateLimit};
 pub use s3_store::buckets::Bucket;
 pub use s3_store::encryption::{EncryptionKey, vault::VaultKey};

@@ -16,7 +16,7 @@ pub struct Target {
 }
 
 /// All of them.
-pub const TARGETS: [Target; 20] = [
+pub const TARGETS: [Target; 21] = [
     Target { name: "crush_text", run: placement::text, budget: Budget::PLACEMENT_MAP },
     Target { name: "crush_binary", run: placement::binary, budget: Budget::PLACEMENT_MAP },
     Target { name: "map_full", run: cluster_map::full, budget: Budget::PLACEMENT_MAP },
@@ -34,6 +34,7 @@ pub const TARGETS: [Target; 20] = [
     Target { name: "store_value", run: store_format::value, budget: Budget::MESSAGE },
     Target { name: "nbd_connection", run: block_service::nbd_connection, budget: Budget::MESSAGE },
     Target { name: "image_stream", run: block_service::image_stream, budget: Budget::MESSAGE },
+    Target { name: "backup_repository", run: backup_repository::untrusted::decode, budget: Budget::MESSAGE },
     Target { name: "mds_session", run: file_system::session, budget: Budget::MESSAGE },
     Target { name: "fuse_request", run: file_system::fuse_request, budget: Budget::MESSAGE },
     Target { name: "mds_stored", run: file_system::stored, budget: Budget::MESSAGE },

@@ -132,6 +132,28 @@ const TABLE: &[Row] = &[
     ),
     row("ika-block", "face", &["ika-types", "ika-client", "ika-telemetry"]),
     row("ika-block-transfer", "face", &["ika-types", "ika-client", "ika-block"]),
+    row("ika-jobs", "face", &["ika-types", "ika-client", "ika-telemetry"]),
+    row("ika-backup-repository", "face", &["ika-types", "ika-s3-http", "ika-telemetry"]),
+    row(
+        "ika-backup",
+        "face",
+        &[
+            "ika-types",
+            "ika-client",
+            "ika-backup-repository",
+            "ika-jobs",
+            "ika-block",
+            "ika-block-transfer",
+            "ika-fs",
+            "ika-s3",
+            "ika-s3-http",
+        ],
+    ),
+    row(
+        "ika-backup-cli",
+        "face",
+        &["ika-types", "ika-client", "ika-telemetry", "ika-cli", "ika-backup", "ika-backup-repository", "ika-jobs"],
+    ),
     row("ika-nbd", "face", &["ika-client", "ika-tls", "ika-telemetry", "ika-block"]),
     row(
         "ika-cli",

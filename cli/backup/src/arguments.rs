@@ -1,0 +1,320 @@
+//! The command lines.
+
+use std::{net::SocketAddr, path::PathBuf, time::Duration};
+
+use backup::Source;
+use clap::{Args, Subcommand};
+use cli::Format;
+use jobs::Retention;
+use types::EntityName;
+
+const SOURCES_HELP: &str = "image:POOL/[NAMESPACE/]IMAGE, volume:FS[/SUBVOLUME], bucket:NAME, or cluster for the \
+                            monitors' store and the S3 users";
+
+/// The families of commands.
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Create, verify, restore and schedule backups of images, volumes, buckets and the cluster's state
+    Backup(Family<BackupVerb>),
+    /// Manage the directories and S3 buckets that store backups
+    Remote(Family<RemoteVerb>),
+    /// List and control scheduled and background jobs, or run a worker for them
+    Job(Family<JobVerb>),
+    /// Schedule snapshots with a retention
+    Schedule(Family<ScheduleVerb>),
+}
+
+impl Command {
+    /// The options of `ika job worker`, which the program runs as a daemon. `None` for every other command.
+    pub fn worker(&self) -> Option<(&Connection, &WorkerOptions)> {
+        match self {
+            Self::Job(Family { connection, verb: JobVerb::Worker(options) }) => Some((connection, options)),
+            _ => None,
+        }
+    }
+}
+
+/// A family of commands with the options that all have.
+#[derive(Debug, Args)]
+pub struct Family<Verb: Subcommand> {
+    #[command(flatten)]
+    pub(crate) connection: Connection,
+    #[command(subcommand)]
+    pub(crate) verb: Verb,
+}
+
+/// How to reach the cluster, and how to show results.
+#[derive(Debug, Args)]
+pub struct Connection {
+    /// Use this configuration file [default: $IKA_CONFIG, or this host's]
+    #[arg(long, global = true, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+    /// Authenticate as this entity [default: client.admin]
+    #[arg(long, short = 'n', global = true, value_name = "ENTITY")]
+    pub(crate) name: Option<EntityName>,
+    /// Use this keyring [default: NAME.keyring next to the configuration file]
+    #[arg(long, short = 'k', global = true, value_name = "FILE")]
+    pub(crate) keyring: Option<PathBuf>,
+    /// Set the format of output and errors
+    #[arg(long, short = 'f', global = true, value_enum, value_name = "FORMAT", default_value = "plain")]
+    pub(crate) format: Format,
+    /// Give up after a duration such as 2h [default: no limit]
+    #[arg(long, global = true, value_name = "DURATION", value_parser = types::parse_duration)]
+    pub(crate) timeout: Option<Duration>,
+}
+
+/// What opens a repository. An S3 key comes from the environment.
+#[derive(Debug, Args)]
+pub struct Secrets {
+    /// Read the repository's passphrase from this file, or from standard input for `-`
+    #[arg(long, value_name = "FILE")]
+    pub passphrase_file: Option<PathBuf>,
+    /// Sign S3 requests for this region [default: $AWS_DEFAULT_REGION, or us-east-1]
+    #[arg(long, value_name = "REGION")]
+    pub region: Option<String>,
+    /// Trust only the certificate authorities in this PEM file
+    #[arg(long, value_name = "FILE")]
+    pub ca_file: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+pub struct Place {
+    /// The name of a remote; or, without a cluster, a path that contains `/` or s3:URL, with --passphrase-file
+    #[arg(value_name = "REMOTE")]
+    pub remote: String,
+    #[command(flatten)]
+    pub secrets: Secrets,
+}
+
+#[derive(Debug, Args)]
+pub struct Rate {
+    /// Transfer at most this many bytes per second from or to the cluster, such as 50M
+    #[arg(long, value_name = "SIZE", value_parser = parse_rate)]
+    pub limit: Option<u64>,
+}
+
+#[derive(Debug, Args)]
+pub struct Timing {
+    /// Run at this interval, such as 1h or 1d
+    #[arg(long, value_name = "DURATION", value_parser = types::parse_duration)]
+    pub every: Duration,
+    /// Run first at this time of day in UTC [default: now]
+    #[arg(long, value_name = "HH:MM", value_parser = parse_time_of_day)]
+    pub at: Option<u64>,
+    /// Change the job if it exists
+    #[arg(long)]
+    pub replace: bool,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum RemoteVerb {
+    /// Add a remote, and create its repository if it has none; an S3 key comes from $AWS_ACCESS_KEY_ID and
+    /// $AWS_SECRET_ACCESS_KEY
+    #[command(mut_arg("passphrase_file", |argument| argument.required(true)))]
+    Add {
+        /// The remote's name
+        #[arg(value_name = "NAME")]
+        remote: String,
+        /// A directory, or s3:https://HOST/BUCKET[/PREFIX]
+        #[arg(verbatim_doc_comment)]
+        #[allow(rustdoc::bare_urls, rustdoc::broken_intra_doc_links, reason = "this is help text")]
+        location: String,
+        #[command(flatten)]
+        secrets: Secrets,
+        /// Change the remote if it exists, for example to give it a new key
+        #[arg(long)]
+        replace: bool,
+    },
+    /// List the remotes, without their secrets
+    Ls,
+    /// Forget a remote and its secrets; its backups stay
+    Rm {
+        /// The remote's name
+        #[arg(value_name = "NAME")]
+        remote: String,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub enum BackupVerb {
+    /// Back up each source now
+    Create {
+        #[command(flatten)]
+        place: Place,
+        #[arg(required = true, value_name = "SOURCE", help = SOURCES_HELP)]
+        sources: Vec<Source>,
+        #[command(flatten)]
+        rate: Rate,
+        /// Leave the work to a worker, as a job with this name
+        #[arg(long, value_name = "JOB", conflicts_with_all = ["passphrase_file", "region", "ca_file"])]
+        background: Option<String>,
+    },
+    /// List the backups, oldest first
+    Ls {
+        #[command(flatten)]
+        place: Place,
+        /// List only the backups of these sources
+        #[arg(value_name = "SOURCE")]
+        sources: Vec<Source>,
+    },
+    /// Read backups and check all their data
+    Verify {
+        #[command(flatten)]
+        place: Place,
+        /// The id of a backup, or a source for its newest backup [default: all]
+        #[arg(value_name = "BACKUP")]
+        backups: Vec<String>,
+        /// Check only that all data exists, without reading it
+        #[arg(long)]
+        quick: bool,
+    },
+    /// Restore a backup under a name that is not in use
+    Restore(Restore),
+    /// Remove backups; `backup prune` then frees their space
+    Rm {
+        #[command(flatten)]
+        place: Place,
+        /// The id of a backup
+        #[arg(required = true, value_name = "ID")]
+        ids: Vec<String>,
+    },
+    /// Expire old backups and retire the data that no backup needs; the next prune deletes that data
+    Prune {
+        #[command(flatten)]
+        place: Place,
+        /// Apply --keep only to these sources
+        #[arg(value_name = "SOURCE", requires = "keep")]
+        sources: Vec<Source>,
+        /// Remove the backups of each source that rules such as "7d 4w 12M" do not keep [default: remove none]
+        #[arg(long, value_name = "RULES")]
+        keep: Option<Retention>,
+        /// List the backups that would be removed, and change nothing
+        #[arg(long, requires = "keep")]
+        dry_run: bool,
+    },
+    /// Remove all locks of a repository; a backup or prune that is still running then fails
+    Unlock {
+        #[command(flatten)]
+        place: Place,
+    },
+    /// Create a job that backs up the sources regularly
+    Schedule {
+        /// The job's name
+        job: String,
+        /// The name of a remote
+        remote: String,
+        #[arg(required = true, value_name = "SOURCE", help = SOURCES_HELP)]
+        sources: Vec<Source>,
+        #[command(flatten)]
+        timing: Timing,
+        /// Remove the job's backups that rules such as "7d 4w 12M" do not keep, and prune [default: keep all]
+        #[arg(long, value_name = "RULES")]
+        keep: Option<Retention>,
+        #[command(flatten)]
+        rate: Rate,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct Restore {
+    #[command(flatten)]
+    pub place: Place,
+    /// The id of a backup, or a source for its newest backup
+    pub backup: String,
+    /// Restore to this source of the same kind; for `cluster`, write its files to this new directory
+    #[arg(long, value_name = "TARGET")]
+    pub to: Option<String>,
+    /// Use a target that exists: an image moves to the trash, and files and objects with the same names are replaced
+    #[arg(long)]
+    pub force: bool,
+    /// Give a bucket to this S3 user [default: its original owner]
+    #[arg(long, value_name = "USER")]
+    pub owner: Option<String>,
+    /// Store an image's data in this pool, or in the image's pool for "" [default: its original data pool]
+    #[arg(long, value_name = "POOL")]
+    pub data_pool: Option<String>,
+    #[command(flatten)]
+    pub rate: Rate,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum ScheduleVerb {
+    /// Create a job that takes snapshots regularly, and removes its own older ones
+    Snapshot {
+        /// The job's name, with which the snapshots' names begin
+        job: String,
+        /// image:POOL/IMAGE, volume:FS[/SUBVOLUME] or group:POOL/GROUP; a group and one volume are taken at one instant
+        #[arg(required = true, value_name = "SOURCE")]
+        #[allow(rustdoc::broken_intra_doc_links, reason = "this is help text")]
+        sources: Vec<Source>,
+        #[command(flatten)]
+        timing: Timing,
+        /// Keep the snapshots that rules such as "24h 7d 4w" select
+        #[arg(long, value_name = "RULES")]
+        keep: Retention,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct Named {
+    /// The job's name
+    pub job: String,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum JobVerb {
+    /// List the jobs with their state and progress
+    Ls,
+    /// Show a job's arguments and its last result
+    Show(Named),
+    /// Stop a job until it is resumed
+    Pause(Named),
+    /// Resume a paused job
+    Resume(Named),
+    /// Make a job due at once
+    Run(Named),
+    /// Stop and remove a job; its backups and snapshots stay
+    Cancel(Named),
+    /// Run the jobs that are due, until SIGTERM or SIGINT
+    Worker(WorkerOptions),
+}
+
+/// `ika job worker`
+#[derive(Debug, Args)]
+pub struct WorkerOptions {
+    /// The worker's name; `ika daemon job.ID` addresses it [default: the host name]
+    #[arg(long, value_name = "ID")]
+    pub id: Option<String>,
+    /// Run this many jobs at once
+    #[arg(long, value_name = "COUNT", default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..=64))]
+    pub(crate) jobs: u8,
+    /// Let another worker take a job when this one has been silent for so long: 2s to 1h
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_lease)]
+    pub(crate) lease: Duration,
+    /// Serve metrics for Prometheus at this address, such as 127.0.0.1:9285
+    #[arg(long, value_name = "IP:PORT")]
+    pub(crate) metrics: Option<SocketAddr>,
+    /// Append log lines to this file; SIGHUP reopens it [default: standard error]
+    #[arg(long, value_name = "FILE")]
+    pub log: Option<PathBuf>,
+    /// Format of log lines
+    #[arg(long, value_name = "FORMAT", default_value = "text", value_parser = ["text", "json"])]
+    pub log_format: String,
+}
+
+fn parse_rate(text: &str) -> Result<u64, String> {
+    Some(cli::parse_size(text)?).filter(|rate| *rate >= 1024).ok_or_else(|| "expected at least 1K".to_owned())
+}
+
+fn parse_lease(text: &str) -> Result<Duration, String> {
+    let lease = types::parse_duration(text).map_err(|error| error.message)?;
+    Some(lease).filter(|lease| (2..=3600).contains(&lease.as_secs())).ok_or_else(|| "expected 2s to 1h".to_owned())
+}
+
+/// Milliseconds since midnight.
+fn parse_time_of_day(text: &str) -> Result<u64, String> {
+    match text.split_once(':').map(|(hours, minutes)| (hours.parse::<u64>(), minutes.parse::<u64>())) {
+        Some((Ok(hours @ 0..24), Ok(minutes @ 0..60))) => Ok((hours * 60 + minutes) * 60_000),
+        _ => Err("expected a time of day such as 02:30".to_owned()),
+    }
+}

@@ -1,0 +1,241 @@
+//! `ika backup`
+
+use std::{path::Path, sync::Arc};
+
+use backup::{Backup, BackupJob, BackupSpec, Catalog, Remotes, RestoreOptions, Session, Source};
+use backup_repository::{Id, LockKind, Repository};
+use client::{Error, ErrorKind, Result};
+use jobs::{Kind, Meter, Retention};
+use serde_json::{Value, json};
+
+use crate::{
+    arguments::{BackupVerb, Place, Rate, Restore, Timing},
+    invocation::{Invocation, with_progress},
+    job_commands::create_job,
+    text::{bytes, or_dash, table, time},
+};
+
+pub(crate) async fn run(call: &Invocation<'_>, verb: &BackupVerb) -> Result<()> {
+    match verb {
+        BackupVerb::Create { place, sources, rate, background: None } => create(call, place, sources, rate).await,
+        BackupVerb::Create { place, sources, rate, background: Some(job) } => {
+            let spec = BackupSpec { remote: place.remote.clone(), sources: sources.clone(), keep: None };
+            schedule(call, job, spec, None, rate).await
+        }
+        BackupVerb::Schedule { job, remote, sources, timing, keep, rate } => {
+            let spec = BackupSpec { remote: remote.clone(), sources: sources.clone(), keep: keep.clone() };
+            schedule(call, job, spec, Some(timing), rate).await
+        }
+        BackupVerb::Ls { place, sources } => {
+            let catalog = Catalog::read(&*place.open(call).await?).await?;
+            let listed: Vec<&Backup> = catalog.backups.iter().filter(|backup| is_among(backup, sources)).collect();
+            show(call, &listed)?;
+            catalog.damaged.into_iter().next().map_or(Ok(()), |(_, error)| Err(error))
+        }
+        BackupVerb::Verify { place, backups, quick } => {
+            let repository = place.open(call).await?;
+            reading(call, &repository, verify(call, &repository, backups, !quick)).await
+        }
+        BackupVerb::Restore(arguments) => {
+            let repository = arguments.place.open(call).await?;
+            reading(call, &repository, restore(call, &repository, arguments)).await
+        }
+        BackupVerb::Rm { place, ids } => {
+            let repository = place.open(call).await?;
+            let catalog = Catalog::read(&repository).await?;
+            let ids: Vec<Id> = ids.iter().map(|id| catalog.complete_id(id)).collect::<Result<_>>()?;
+            for id in &ids {
+                repository.remove_manifest(*id).await?;
+            }
+            let text = || ids.iter().map(|id| format!("Removed the backup {}.\n", id.short())).collect();
+            call.console.show(text, || json!({ "removed": ids }))
+        }
+        BackupVerb::Prune { place, sources, keep, dry_run } => {
+            prune(call, &place.open(call).await?, sources, keep.as_ref(), *dry_run).await
+        }
+        BackupVerb::Unlock { place } => {
+            let count = place.open(call).await?.break_locks().await?;
+            call.console.show(|| format!("Locks removed: {count}."), || json!({ "removed": count }))
+        }
+    }
+}
+
+fn is_among(backup: &Backup, sources: &[Source]) -> bool {
+    sources.is_empty() || sources.contains(&backup.source)
+}
+
+fn value_of(Backup { id, source, job, manifest, summary, .. }: &Backup) -> Value {
+    json!({
+        "id": id, "time": manifest.time, "source": source, "cluster": manifest.hostname, "job": job,
+        "size": summary.size, "bytes_read": summary.bytes_read, "bytes_sent": summary.bytes_sent,
+    })
+}
+
+fn show(call: &Invocation<'_>, backups: &[&Backup]) -> Result<()> {
+    let row = |Backup { id, source, job, manifest, summary, .. }: &Backup| {
+        let [size, read, sent] = [summary.size, summary.bytes_read, summary.bytes_sent].map(bytes);
+        [id.short(), time(manifest.time.milliseconds()), source.to_string(), size, read, sent, or_dash(job.clone())]
+    };
+    let text = || table(["ID", "TIME", "SOURCE", "SIZE", "READ", "SENT", "JOB"], backups.iter().copied().map(row));
+    call.console.show(text, || backups.iter().copied().map(value_of).collect())
+}
+
+async fn check_sources(call: &Invocation<'_>, sources: &[Source]) -> Result<()> {
+    for (at, source) in sources.iter().enumerate() {
+        if sources[..at].contains(source) {
+            return Err(Error::invalid(format!("the source {source} is given twice")));
+        }
+        source.check_has_backups()?;
+        source.check_exists(call.cluster().await?).await?;
+    }
+    Ok(())
+}
+
+async fn create(call: &Invocation<'_>, place: &Place, sources: &[Source], rate: &Rate) -> Result<()> {
+    check_sources(call, sources).await?;
+    let (cluster, meter) = (call.cluster().await?, Meter::new(rate.limit));
+    let (session, mut made, mut failure) = (Session::begin(&place.open(call).await?).await?, Vec::new(), None::<Error>);
+    let back_up_all = async {
+        for source in sources {
+            match session.back_up(cluster, source, None, &meter).await {
+                Ok(backup) => made.push(backup),
+                Err(error) => failure = Some(failure.take().map_or(error.clone(), |first| error.context(first))),
+            }
+        }
+    };
+    with_progress(&meter, back_up_all).await;
+    let outcome = session.end(failure.map_or(Ok(()), Err)).await;
+    if !made.is_empty() {
+        show(call, &made.iter().collect::<Vec<_>>())?;
+    }
+    outcome
+}
+
+async fn schedule(
+    call: &Invocation<'_>,
+    job: &str,
+    spec: BackupSpec,
+    timing: Option<&Timing>,
+    rate: &Rate,
+) -> Result<()> {
+    Remotes(call.cluster().await?).get(&spec.remote).await?;
+    check_sources(call, &spec.sources).await?;
+    create_job(call, job, BackupJob.name(), json!(spec), timing, rate.limit).await
+}
+
+/// Runs `work` under a shared lock. A remote that is full or read-only takes no lock, and must still be readable.
+async fn reading(
+    call: &Invocation<'_>,
+    repository: &Arc<Repository>,
+    work: impl Future<Output = Result<()>>,
+) -> Result<()> {
+    let work = Box::pin(work);
+    match repository.lock(LockKind::Shared).await {
+        Ok(lock) => {
+            let outcome = work.await;
+            lock.release_after(outcome).await
+        }
+        Err(error) if matches!(error.kind, ErrorKind::Full | ErrorKind::Denied) => {
+            remark(call, &format!("continuing without a lock: {error}"));
+            work.await
+        }
+        Err(error) => Err(error),
+    }
+}
+
+fn remark(call: &Invocation<'_>, text: &str) {
+    let line =
+        if call.console.format.is_json() { json!({ "warning": text }).to_string() } else { format!("warning: {text}") };
+    call.console.remark(&line);
+}
+
+async fn verify(call: &Invocation<'_>, repository: &Repository, names: &[String], reads_data: bool) -> Result<()> {
+    let (catalog, meter) = (Catalog::read(repository).await?, Meter::new(None));
+    let (selected, unreadable): (Vec<&Backup>, &[_]) = match names {
+        [] => (catalog.backups.iter().collect(), &catalog.damaged),
+        names => (names.iter().map(|name| catalog.select(name)).collect::<Result<_>>()?, &[]),
+    };
+    let manifests: Vec<_> = selected.iter().map(|backup| (backup.id, backup.manifest.clone())).collect();
+    let advance = |done: u64, total: u64| {
+        meter.expect(total - meter.progress().total);
+        meter.advance(done - meter.progress().done);
+    };
+    let mut report = with_progress(&meter, repository.verify(&manifests, reads_data, &advance)).await?;
+    report.damaged_backups.extend(unreadable.iter().map(|(id, error)| (*id, error.to_string())));
+    let (count, damaged) = (selected.len() + unreadable.len(), &report.damaged_backups);
+    let text = || {
+        let backups = damaged.iter().map(|(id, cause)| format!("backup {} is damaged: {cause}", id.short()));
+        let total = format!("Intact backups: {} of {count}. Read {}.", count - damaged.len(), bytes(report.bytes_read));
+        report.problems.iter().cloned().chain(backups).chain([total]).collect::<Vec<_>>().join("\n")
+    };
+    let value = || {
+        let damaged: Value = damaged.iter().map(|(id, cause)| json!({ "id": id, "cause": cause })).collect();
+        json!({ "backups": count, "bytes_read": report.bytes_read, "problems": report.problems, "damaged": damaged })
+    };
+    call.console.show(text, value)?;
+    match damaged.first().map(|(_, cause)| cause).or(report.problems.first()) {
+        Some(cause) => Err(Error::damaged(format!("the repository is damaged: {cause}"))),
+        None => Ok(()),
+    }
+}
+
+async fn restore(call: &Invocation<'_>, repository: &Arc<Repository>, arguments: &Restore) -> Result<()> {
+    let Restore { backup, to, force, owner, data_pool, rate, .. } = arguments;
+    let catalog = Catalog::read(repository).await?;
+    let backup = catalog.select(backup)?;
+    repository.load_index().await?;
+    let (target, remarks) = if let Some(directory) = to.as_ref().filter(|_| backup.source == Source::Cluster) {
+        if *force || owner.is_some() || data_pool.is_some() || rate.limit.is_some() {
+            return Err(Error::invalid("--force, --owner, --data-pool and --limit do not apply to a directory"));
+        }
+        backup::restore_state_files(repository, backup, Path::new(directory)).await?;
+        (directory.clone(), Vec::new())
+    } else {
+        let (mut options, meter) = (RestoreOptions::default(), Meter::new(rate.limit));
+        options.target = to.as_deref().map(str::parse).transpose()?;
+        (options.force, options.owner, options.data_pool) = (*force, owner.clone(), data_pool.clone());
+        let work = backup::restore(call.cluster().await?, repository, backup, &options, &meter);
+        (options.target.as_ref().unwrap_or(&backup.source).to_string(), with_progress(&meter, work).await?)
+    };
+    let text = || {
+        let (id, time) = (backup.id.short(), time(backup.manifest.time.milliseconds()));
+        let notes: String = remarks.iter().map(|remark| format!("\nNote: {remark}.")).collect();
+        format!("Restored the backup {id} of {time} to {target}.{notes}")
+    };
+    call.console.show(text, || json!({ "backup": value_of(backup), "target": target, "notes": remarks }))
+}
+
+async fn prune(
+    call: &Invocation<'_>,
+    repository: &Arc<Repository>,
+    sources: &[Source],
+    keep: Option<&Retention>,
+    is_dry_run: bool,
+) -> Result<()> {
+    let lock = if is_dry_run { None } else { Some(repository.lock(LockKind::Exclusive).await?) };
+    let catalog = Catalog::read(repository).await?;
+    let expired = keep.map(|keep| catalog.expired(keep, |backup| is_among(backup, sources))).unwrap_or_default();
+    let Some(lock) = lock else { return show(call, &expired) };
+    for backup in &expired {
+        repository.remove_manifest(backup.id).await?;
+    }
+    let outcome = lock.prune().await.map_err(|error| match expired.len() {
+        0 => error,
+        count => error.context(format!("removed {count} expired backups")),
+    });
+    let pruned = lock.release_after(outcome).await?;
+    if pruned.is_short_of_space {
+        remark(call, "the remote is full, so partly used packs were not rewritten; prune again");
+    }
+    let text = || {
+        let [deleted, retired] = [pruned.deleted_bytes, pruned.retired_bytes].map(bytes);
+        format!("Backups removed: {}. Deleted {deleted}; the next prune deletes {retired}.", expired.len())
+    };
+    let value = || {
+        json!({
+            "removed": expired.iter().map(|backup| backup.id).collect::<Vec<_>>(), "deleted_bytes": pruned.deleted_bytes,
+            "retired_bytes": pruned.retired_bytes, "repacked_bytes": pruned.repacked_bytes,
+        })
+    };
+    call.console.show(text, value)
+}

@@ -1,0 +1,93 @@
+//! Runs one command: its connection, its timeout, signals and its progress bar.
+
+use std::{path::absolute, process::ExitCode, time::Duration};
+
+use cli::{Console, Progress, Unit};
+use client::{Cluster, Config, Error, Result};
+use jobs::Meter;
+use tokio::{
+    sync::OnceCell,
+    time::{interval, timeout},
+};
+
+use crate::{Command, Connection, arguments::Family, backups, job_commands, remotes};
+
+/// How long an interrupted command tries to remove its lock from a repository.
+const UNLOCK_MAX: Duration = Duration::from_secs(10);
+
+impl Connection {
+    /// Fails if the command line has options that only a command takes, and not the worker.
+    pub fn check_for_daemon(&self) -> Result<()> {
+        if self.timeout.is_some() || self.format.is_json() {
+            return Err(Error::invalid("--timeout and --format do not apply to a worker; see --log-format"));
+        }
+        Ok(())
+    }
+
+    /// Loads the configuration, and applies `--name` and `--keyring`.
+    pub fn load_config(&self) -> Result<Config> {
+        let mut config = Config::load(&Config::find(self.config.as_deref())?)?;
+        config.name = self.name.clone().unwrap_or(config.name);
+        let keyring = self.keyring.as_ref().map(absolute).transpose();
+        config.keyring =
+            keyring.map_err(|error| Error::invalid(format!("invalid --keyring: {error}")))?.or(config.keyring);
+        Ok(config)
+    }
+}
+
+pub(crate) struct Invocation<'a> {
+    pub console: Console,
+    connection: &'a Connection,
+    cluster: OnceCell<Cluster>,
+}
+
+impl Invocation<'_> {
+    /// Connects at the first call, so that commands which need no cluster work without one.
+    pub async fn cluster(&self) -> Result<&Cluster> {
+        self.cluster.get_or_try_init(async || Cluster::connect(&self.connection.load_config()?).await).await
+    }
+}
+
+/// Runs any command except `ika job worker`. It ends early when `interrupted` completes.
+pub async fn run(command: &Command, interrupted: impl Future<Output = ()>) -> ExitCode {
+    let (Command::Backup(Family { connection, .. })
+    | Command::Remote(Family { connection, .. })
+    | Command::Job(Family { connection, .. })
+    | Command::Schedule(Family { connection, .. })) = command;
+    let call = Invocation { console: Console { format: connection.format }, connection, cluster: OnceCell::new() };
+    let work = Box::pin(async {
+        match command {
+            Command::Backup(family) => Box::pin(backups::run(&call, &family.verb)).await,
+            Command::Remote(family) => Box::pin(remotes::run(&call, &family.verb)).await,
+            Command::Job(family) => Box::pin(job_commands::run(&call, &family.verb)).await,
+            Command::Schedule(family) => Box::pin(job_commands::schedule_snapshots(&call, &family.verb)).await,
+        }
+    });
+    let outcome = tokio::select! {
+        outcome = timeout(connection.timeout.unwrap_or(Duration::MAX), work) => {
+            outcome.unwrap_or_else(|_| Err(Error::retry("timed out")))
+        }
+        () = interrupted => Err(Error::closed("interrupted")),
+    };
+    if timeout(UNLOCK_MAX, backup_repository::finish_unlocking()).await.is_err() {
+        call.console.remark("the repository is still locked; `ika backup unlock` removes the lock");
+    }
+    outcome.map_or_else(|error| call.console.fail(&error), |()| ExitCode::SUCCESS)
+}
+
+/// Shows the meter's progress on a terminal while `work` runs.
+pub(crate) async fn with_progress<T>(meter: &Meter, work: impl Future<Output = T>) -> T {
+    let (mut work, mut ticks) = (Box::pin(work), interval(Duration::from_millis(200)));
+    let (mut bar, mut total) = (Progress::new(Unit::Bytes, None), 0);
+    loop {
+        tokio::select! {
+            outcome = &mut work => return outcome,
+            _ = ticks.tick() => {}
+        }
+        let progress = meter.progress();
+        if progress.total != total {
+            (bar, total) = (Progress::new(Unit::Bytes, Some(progress.total)), progress.total);
+        }
+        bar.reach(progress.done);
+    }
+}

@@ -1,0 +1,159 @@
+//! `ika job` and `ika schedule`
+
+use backup::{SnapshotJob, SnapshotSpec};
+use client::{Error, Result};
+use jobs::{Definition, Event, Job, Jobs, Kind, State};
+use serde_json::{Value, json};
+
+use crate::{
+    arguments::{JobVerb, Named, ScheduleVerb, Timing},
+    invocation::Invocation,
+    text::{bytes, duration, or_dash, table, time},
+};
+
+const DAY_MS: u64 = 86_400_000;
+const INTERVAL_MAX_MS: u64 = 366 * DAY_MS;
+
+pub(crate) async fn run(call: &Invocation<'_>, verb: &JobVerb) -> Result<()> {
+    let jobs = Jobs::new(call.cluster().await?);
+    let (name, job) = match verb {
+        JobVerb::Ls => return list(call, &jobs).await,
+        JobVerb::Show(Named { job: name }) => {
+            let (job, now_ms) = (jobs.get(name).await?, jobs.now_ms().await?);
+            return call.console.show(|| details(name, &job, now_ms), || value_of(name, &job, now_ms));
+        }
+        JobVerb::Cancel(Named { job: name }) => {
+            jobs.cancel(name).await?;
+            return call.console.show(|| format!("Removed the job {name}."), || json!({ "name": name }));
+        }
+        JobVerb::Pause(Named { job }) => (job, jobs.control(job, Event::Pause).await?),
+        JobVerb::Resume(Named { job }) => (job, jobs.control(job, Event::Resume).await?),
+        JobVerb::Run(Named { job }) => (job, jobs.control(job, Event::Trigger).await?),
+        JobVerb::Worker(_) => return Err(Error::internal("the worker runs as a daemon")),
+    };
+    show_state(call, name, &job, jobs.now_ms().await?)
+}
+
+fn show_state(call: &Invocation<'_>, name: &str, job: &Job, now_ms: u64) -> Result<()> {
+    let text = || match (job.state(now_ms), job.next_run_ms()) {
+        (State::Scheduled | State::Failed | State::Waiting, Some(next_ms)) => {
+            let when = if next_ms > now_ms { format!("at {}", time(next_ms)) } else { "now".to_owned() };
+            format!("The job {name} is due {when}. It needs a running `ika job worker`.")
+        }
+        (state, _) => format!("The job {name} is {}.", state.name()),
+    };
+    call.console.show(text, || value_of(name, job, now_ms))
+}
+
+pub(crate) async fn schedule_snapshots(call: &Invocation<'_>, verb: &ScheduleVerb) -> Result<()> {
+    let ScheduleVerb::Snapshot { job, sources, timing, keep } = verb;
+    let spec = SnapshotSpec::new(sources.clone(), keep.clone())?;
+    for source in sources {
+        source.check_exists(call.cluster().await?).await?;
+    }
+    create_job(call, job, SnapshotJob.name(), json!(spec), Some(timing), None).await
+}
+
+/// Without `timing`, the job runs once.
+pub(crate) async fn create_job(
+    call: &Invocation<'_>,
+    name: &str,
+    kind: &str,
+    spec: Value,
+    timing: Option<&Timing>,
+    limit: Option<u64>,
+) -> Result<()> {
+    let jobs = Jobs::new(call.cluster().await?);
+    let now_ms = jobs.now_ms().await?;
+    let mut definition = Definition::new(kind, spec, now_ms);
+    definition.bytes_per_second = limit;
+    if let Some(Timing { every, at, .. }) = timing {
+        let interval_ms =
+            u64::try_from(every.as_millis()).ok().filter(|every| (1000..=INTERVAL_MAX_MS).contains(every));
+        definition.interval_ms =
+            Some(interval_ms.ok_or_else(|| Error::invalid("invalid --every: expected 1s to 366d"))?);
+        definition.start_ms += at.map_or(0, |at_ms| (at_ms + DAY_MS - now_ms % DAY_MS) % DAY_MS);
+    }
+    let job = jobs.create(name, definition, timing.is_some_and(|timing| timing.replace)).await?;
+    show_state(call, name, &job, now_ms)
+}
+
+fn is_overdue(job: &Job, now_ms: u64) -> bool {
+    job.deadline().is_some_and(|(overdue_ms, _)| overdue_ms <= now_ms)
+}
+
+fn state_of(job: &Job, now_ms: u64) -> String {
+    format!("{}{}", job.state(now_ms).name(), if is_overdue(job, now_ms) { ", overdue" } else { "" })
+}
+
+fn progress_of(job: &Job, now_ms: u64) -> Option<String> {
+    let (lease, progress) = (job.lease().filter(|_| job.state(now_ms) == State::Running)?, job.progress());
+    let total = progress.total.max(progress.done);
+    let amount = if total > 0 { format!("{} of {} ", bytes(progress.done), bytes(total)) } else { String::new() };
+    Some(format!("{amount}on {}", lease.worker))
+}
+
+fn next_run_of(job: &Job, now_ms: u64) -> Option<u64> {
+    job.next_run_ms().filter(|_| !matches!(job.state(now_ms), State::Running | State::Paused))
+}
+
+fn value_of(name: &str, job: &Job, now_ms: u64) -> Value {
+    let (definition, state) = (job.definition(), job.state(now_ms));
+    let lease = job.lease().filter(|_| state == State::Running);
+    json!({
+        "name": name, "kind": definition.kind, "arguments": definition.spec, "interval_ms": definition.interval_ms,
+        "bytes_per_second": definition.bytes_per_second, "state": state.name(), "overdue": is_overdue(job, now_ms),
+        "next_run_ms": next_run_of(job, now_ms), "worker": lease.map(|lease| &lease.worker),
+        "progress": lease.map(|_| job.progress()), "last_result": job.last_outcome(),
+        "last_success_ms": job.last_success_ms(), "successes": job.successes(), "failures": job.failures(),
+    })
+}
+
+fn details(name: &str, job: &Job, now_ms: u64) -> String {
+    let definition = job.definition();
+    let last = job.last_outcome().map(|last| {
+        format!(
+            "{} at {}: {}",
+            if last.is_success { "success" } else { "failure" },
+            time(last.finished_ms),
+            last.message
+        )
+    });
+    let rows = [
+        ("kind", Some(definition.kind.clone())),
+        ("arguments", Some(definition.spec.to_string())),
+        ("every", definition.interval_ms.map(duration)),
+        ("limit", definition.bytes_per_second.map(|rate| format!("{}/s", bytes(rate)))),
+        ("state", Some(state_of(job, now_ms))),
+        ("progress", progress_of(job, now_ms)),
+        ("next run", next_run_of(job, now_ms).map(time)),
+        ("last result", last),
+        ("last success", job.last_success_ms().map(time)),
+    ];
+    table(["name", name], rows.map(|(label, value)| [label.to_owned(), or_dash(value)]))
+}
+
+async fn list(call: &Invocation<'_>, jobs: &Jobs) -> Result<()> {
+    let (listed, now_ms) = (jobs.list().await?, jobs.now_ms().await?);
+    let row = |(name, job): &(String, Result<Job>)| {
+        let cells = match job {
+            Ok(job) => [
+                Some(job.definition().kind.clone()),
+                Some(state_of(job, now_ms)),
+                job.definition().interval_ms.map(duration),
+                job.last_success_ms().map(time),
+                next_run_of(job, now_ms).map(time),
+                progress_of(job, now_ms),
+            ],
+            Err(_) => [None, Some("unreadable".to_owned()), None, None, None, None],
+        };
+        let [kind, state, every, last, next, progress] = cells.map(or_dash);
+        [name.clone(), kind, state, every, last, next, progress]
+    };
+    let value = |(name, job): &(String, Result<Job>)| match job {
+        Ok(job) => value_of(name, job, now_ms),
+        Err(error) => json!({ "name": name, "state": "unreadable", "error": error.message }),
+    };
+    let head = ["NAME", "KIND", "STATE", "EVERY", "LAST SUCCESS", "NEXT RUN", "PROGRESS"];
+    call.console.show(|| table(head, listed.iter().map(row)), || listed.iter().map(value).collect())
+}

@@ -1,0 +1,92 @@
+//! `ika remote`, and how other commands name a repository.
+
+use std::{env, path::absolute, sync::Arc};
+
+use backup::{Remote, Remotes};
+use backup_repository::Repository;
+use client::{Error, Result, read_text_file, read_text_input};
+use serde_json::json;
+
+use crate::{
+    arguments::{Place, RemoteVerb, Secrets},
+    invocation::Invocation,
+    text::table,
+};
+
+const PASSPHRASE_BYTES_MAX: usize = 1024;
+
+fn remote_at(location: &str, Secrets { passphrase_file, region, ca_file }: &Secrets) -> Result<Remote> {
+    let file = passphrase_file.as_ref().ok_or_else(|| Error::invalid("a location needs --passphrase-file"))?;
+    let text = read_text_input(file)?;
+    // restic also ignores the blanks around a passphrase, so it can use the same file.
+    let passphrase = text.trim();
+    if passphrase.is_empty() || passphrase.len() > PASSPHRASE_BYTES_MAX || passphrase.contains('\n') {
+        let file = file.display();
+        return Err(Error::invalid(format!(
+            "invalid passphrase in {file}: expected one line of 1 to {PASSPHRASE_BYTES_MAX} bytes"
+        )));
+    }
+    if location.starts_with("s3:") {
+        let mut remote = Remote::new(location, passphrase);
+        let variable = |name| env::var(name).ok().filter(|value| !value.is_empty());
+        (remote.access_key, remote.secret_key) = (variable("AWS_ACCESS_KEY_ID"), variable("AWS_SECRET_ACCESS_KEY"));
+        remote.session_token = variable("AWS_SESSION_TOKEN");
+        remote.region = region.clone().or_else(|| variable("AWS_DEFAULT_REGION"));
+        remote.authorities = ca_file.as_deref().map(read_text_file).transpose()?;
+        return Ok(remote);
+    }
+    if region.is_some() || ca_file.is_some() {
+        return Err(Error::invalid("--region and --ca-file apply only to a location that begins with s3:"));
+    }
+    let has_scheme = location.split('/').next().is_some_and(|first| first.contains(':'));
+    let path = absolute(location).ok().filter(|_| !has_scheme);
+    let invalid = || Error::invalid("invalid location: expected a directory, or s3:https://HOST/BUCKET[/PREFIX]");
+    Ok(Remote::new(path.as_ref().and_then(|path| path.to_str()).ok_or_else(invalid)?, passphrase))
+}
+
+impl Place {
+    pub(crate) async fn open(&self, call: &Invocation<'_>) -> Result<Arc<Repository>> {
+        let Self { remote, secrets } = self;
+        if remote.contains(['/', ':']) {
+            return remote_at(remote, secrets)?.open().await;
+        }
+        if secrets.passphrase_file.is_some() || secrets.region.is_some() || secrets.ca_file.is_some() {
+            return Err(Error::invalid(format!(
+                "the remote `{remote}` has its own passphrase and settings; for a directory, write ./{remote}"
+            )));
+        }
+        Remotes(call.cluster().await?).get(remote).await?.open().await
+    }
+}
+
+pub(crate) async fn run(call: &Invocation<'_>, verb: &RemoteVerb) -> Result<()> {
+    match verb {
+        RemoteVerb::Add { remote: name, location, secrets, replace } => {
+            let remote = remote_at(location, secrets)?;
+            let location = remote.location().to_owned();
+            let is_new = Remotes(call.cluster().await?).add(name, remote, *replace).await?;
+            let text = || {
+                format!(
+                    "Added the remote {name}, with {} repository at {location}.\nKeep its passphrase outside the \
+                     cluster: no backup can be restored without it.",
+                    if is_new { "a new" } else { "the existing" }
+                )
+            };
+            call.console.show(text, || json!({ "name": name, "location": location, "created": is_new }))
+        }
+        RemoteVerb::Ls => {
+            let (remotes, mut rows) = (Remotes(call.cluster().await?), Vec::new());
+            for name in remotes.names().await? {
+                let location = remotes.get(&name).await?.location().to_owned();
+                rows.push([name, location]);
+            }
+            let value = || rows.iter().map(|[name, location]| json!({ "name": name, "location": location })).collect();
+            call.console.show(|| table(["NAME", "LOCATION"], rows.clone()), value)
+        }
+        RemoteVerb::Rm { remote: name } => {
+            Remotes(call.cluster().await?).remove(name).await?;
+            let text = || format!("Removed the remote {name}. Its backups stay, and so do the snapshots ika-backup-*.");
+            call.console.show(text, || json!({ "name": name }))
+        }
+    }
+}

@@ -1,0 +1,172 @@
+//! A repository in a directory. A file is written below `tmp`, synced, and then renamed.
+
+use std::{
+    fmt,
+    fs::{self, DirBuilder, File, OpenOptions},
+    io::{self, Read, Seek, SeekFrom, Write},
+    ops::Range,
+    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    path::{Path, PathBuf},
+};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use types::{Error, ErrorKind, Result};
+
+use super::{Backend, READ_BYTES_MAX};
+use crate::{cipher::random, repository::blocking};
+
+const TEMPORARY: &str = "tmp";
+
+/// A directory of this host. Only [`Backend::prepare`] creates it, so a disk that is not mounted causes an error.
+#[derive(Debug, Clone)]
+pub struct Directory(PathBuf);
+
+impl Directory {
+    /// Does no I/O.
+    pub fn new(root: impl Into<PathBuf>) -> Self {
+        Self(root.into())
+    }
+
+    async fn run<T: Send + 'static>(
+        &self,
+        verb: &'static str,
+        path: &str,
+        work: impl FnOnce(&Path, &Path) -> io::Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let (root, path) = (self.0.clone(), self.0.join(path));
+        blocking(move || {
+            work(&root, &path).map_err(|error| {
+                let kind = match error.kind() {
+                    io::ErrorKind::NotFound => ErrorKind::NotFound,
+                    io::ErrorKind::AlreadyExists => ErrorKind::Exists,
+                    io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => ErrorKind::Full,
+                    io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => ErrorKind::Denied,
+                    _ if verb == "read" && error.raw_os_error() == Some(nix::libc::EIO) => ErrorKind::Damaged,
+                    _ => ErrorKind::Closed,
+                };
+                Error { kind, message: format!("{verb} {}: {error}", path.display()) }
+            })
+        })
+        .await
+    }
+
+    async fn write(&self, path: &str, bytes: Bytes, replaces: bool) -> Result<()> {
+        let name = hex::encode(random::<16>()?);
+        self.run("write", path, move |root, path| {
+            let (temporary, parent) = (root.join(TEMPORARY).join(name), path.parent().unwrap_or(root));
+            provide(root, &root.join(TEMPORARY))?;
+            provide(root, parent)?;
+            let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
+            let stored = file.write_all(&bytes).and_then(|()| file.sync_all()).and_then(|()| {
+                // Some file systems have no hard links, so only the absence of an existing file is checked there.
+                match (!replaces).then(|| fs::hard_link(&temporary, path)) {
+                    Some(Err(_)) if path.exists() => Err(io::ErrorKind::AlreadyExists.into()),
+                    Some(Ok(())) => Ok(()),
+                    _ => fs::rename(&temporary, path),
+                }
+            });
+            stored.and(unless_missing(fs::remove_file(&temporary)))?;
+            // Another writer may have created a directory without having synced its parent yet.
+            parent.ancestors().take_while(|directory| directory.starts_with(root)).try_for_each(sync)
+        })
+        .await
+    }
+}
+
+fn sync(directory: &Path) -> io::Result<()> {
+    File::open(directory)?.sync_all()
+}
+
+/// Creates a directory below `root`, but not `root` itself.
+fn provide(root: &Path, directory: &Path) -> io::Result<()> {
+    let Some(parent) = directory.parent().filter(|_| directory != root && !directory.is_dir()) else { return Ok(()) };
+    provide(root, parent)?;
+    match DirBuilder::new().mode(0o700).create(directory) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        outcome => outcome,
+    }
+}
+
+fn unless_missing<T>(outcome: io::Result<T>) -> io::Result<Option<T>> {
+    match outcome {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        outcome => outcome.map(Some),
+    }
+}
+
+impl fmt::Display for Directory {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.display().fmt(f)
+    }
+}
+
+#[async_trait]
+impl Backend for Directory {
+    async fn prepare(&self) -> Result<()> {
+        self.run("create", "", |root, _| {
+            DirBuilder::new().recursive(true).mode(0o700).create(root)?;
+            // restic expects these.
+            for name in ["data", "index", "keys", "locks", "snapshots"] {
+                provide(root, &root.join(name))?;
+            }
+            root.parent().map_or(Ok(()), sync)
+        })
+        .await
+    }
+
+    async fn put(&self, path: &str, bytes: Bytes) -> Result<()> {
+        self.write(path, bytes, true).await
+    }
+
+    async fn put_new(&self, path: &str, bytes: Bytes) -> Result<()> {
+        self.write(path, bytes, false).await
+    }
+
+    async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<Bytes> {
+        self.run("read", path, |_, path| {
+            let mut file = File::open(path)?;
+            let (size, range) = (file.metadata()?.len(), range.unwrap_or(0..u64::MAX));
+            let length = usize::try_from(range.end.min(size).saturating_sub(range.start)).ok();
+            let length = length.filter(|length| *length <= READ_BYTES_MAX).ok_or(io::ErrorKind::FileTooLarge)?;
+            let mut bytes = vec![0; length];
+            file.seek(SeekFrom::Start(range.start))?;
+            file.read_exact(&mut bytes).map(|()| bytes.into())
+        })
+        .await
+    }
+
+    async fn list(&self, directory: &str) -> Result<Vec<(String, u64)>> {
+        let mut waiting = vec![directory.to_owned()];
+        self.run("list", directory, move |root, _| {
+            let mut files = Vec::new();
+            while let Some(directory) = waiting.pop() {
+                for entry in unless_missing(fs::read_dir(root.join(&directory)))?.into_iter().flatten() {
+                    let entry = entry?;
+                    let path = format!("{directory}/{}", entry.file_name().to_string_lossy());
+                    match unless_missing(fs::metadata(entry.path()))? {
+                        Some(found) if found.is_dir() => waiting.extend((!directory.contains('/')).then_some(path)),
+                        Some(found) => files.push((path, found.len())),
+                        None => {}
+                    }
+                }
+            }
+            Ok(files)
+        })
+        .await
+    }
+
+    async fn remove(&self, path: &str) -> Result<()> {
+        self.run("remove", path, |root, path| {
+            unless_missing(fs::remove_file(path))?.map_or(Ok(()), |()| sync(path.parent().unwrap_or(root)))
+        })
+        .await
+    }
+
+    async fn remove_unfinished(&self) -> Result<()> {
+        for (path, _) in self.list(TEMPORARY).await? {
+            self.remove(&path).await?;
+        }
+        Ok(())
+    }
+}

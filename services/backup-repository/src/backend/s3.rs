@@ -1,0 +1,270 @@
+//! A repository in a bucket of any S3 service, with path-style requests and retries.
+
+use std::{
+    fmt,
+    ops::Range,
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use hyper::{Method, Request, StatusCode, body::Body};
+use s3_http::{
+    head::{encode_component, encode_path},
+    outbound::{Client, Url, in_time},
+    signature::sigv4,
+    times::{format_amz_date, seconds},
+    xml::Element,
+};
+use telemetry::clock::wall_clock_milliseconds;
+use tokio::time::{Instant, sleep_until};
+use types::{Error, ErrorKind, Result};
+
+use super::{Backend, READ_BYTES_MAX};
+use crate::{Id, cipher::random};
+
+/// Attempts of one request: about two minutes of pauses. A server that has never replied gets fewer.
+const ATTEMPTS_MAX: u32 = 12;
+const FIRST_ATTEMPTS_MAX: u32 = 4;
+/// A pause doubles this many times.
+const DOUBLINGS_MAX: u32 = 6;
+/// The slowest transfer that does not time out, in bytes per second.
+const RATE_MIN: u64 = 32 << 10;
+const REGION_DEFAULT: &str = "us-east-1";
+
+/// How to reach a bucket.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct S3Settings {
+    /// `http[s]://HOST[:PORT]/BUCKET[/PREFIX]`
+    pub url: String,
+    /// The region that requests are signed for.
+    pub region: String,
+    /// The access key.
+    pub access_key: String,
+    /// The secret key.
+    pub secret_key: String,
+    /// For temporary credentials.
+    pub session_token: Option<String>,
+    /// PEM certificates that replace the operating system's certificate authorities.
+    pub authorities: Option<String>,
+    /// How long a reply may take, beyond the time for the transfer.
+    pub timeout: Duration,
+    /// The pause before the first retry.
+    pub first_pause: Duration,
+}
+
+impl S3Settings {
+    /// With the region `us-east-1` and the default time limits.
+    pub fn new(url: &str, access_key: &str, secret_key: &str) -> Self {
+        Self {
+            url: url.to_owned(),
+            region: REGION_DEFAULT.to_owned(),
+            access_key: access_key.to_owned(),
+            secret_key: secret_key.to_owned(),
+            session_token: None,
+            authorities: None,
+            timeout: Duration::from_secs(30),
+            first_pause: Duration::from_millis(250),
+        }
+    }
+}
+
+/// A prefix in a bucket.
+pub struct S3 {
+    settings: S3Settings,
+    url: Url,
+    bucket: String,
+    /// Empty, or ends with a slash.
+    prefix: String,
+    client: Client,
+    has_replied: AtomicBool,
+}
+
+#[derive(Default)]
+struct Call<'a> {
+    method: Method,
+    /// `None` addresses the bucket.
+    path: Option<&'a str>,
+    /// Sorted by name.
+    query: &'a [(&'a str, &'a str)],
+    header: Option<(&'a str, String)>,
+    body: Bytes,
+}
+
+impl S3 {
+    /// Does no I/O.
+    pub fn new(settings: S3Settings) -> Result<Self> {
+        let url = Url::parse(&settings.url)?;
+        let path = url.path.trim_matches('/');
+        let is_plain = |part: &str| !matches!(part, "" | "." | "..") && encode_path(part) == part;
+        if url.query.is_some() || !path.split('/').all(is_plain) {
+            return Err(Error::invalid(
+                "invalid S3 location: expected s3:http[s]://HOST[:PORT]/BUCKET[/PREFIX], with only letters, digits and \
+                 characters of -_.~/ in the prefix",
+            ));
+        }
+        let (bucket, prefix) =
+            path.split_once('/').map_or((path, String::new()), |(one, rest)| (one, format!("{rest}/")));
+        let (bucket, client) = (bucket.to_owned(), Client::new(&url, settings.authorities.as_deref())?);
+        Ok(Self { settings, url, bucket, prefix, client, has_replied: AtomicBool::new(false) })
+    }
+
+    /// Sends a request until it succeeds or fails for good. Every request is idempotent.
+    async fn send(&self, call: Call<'_>) -> Result<(StatusCode, Bytes)> {
+        // The name of a file is its SHA-256, except for `config`.
+        let id =
+            call.path.filter(|_| call.method == Method::PUT).and_then(|path| path.rsplit('/').next()?.parse().ok());
+        let hash = id.unwrap_or_else(|| Id::of(&call.body)).to_string();
+        let mut attempts = 0;
+        let error = loop {
+            attempts += 1;
+            let error = match self.attempt(&call, &hash).await {
+                Ok(reply) => return Ok(reply),
+                Err(error) if error.kind == ErrorKind::Retry => error,
+                Err(error) => break error,
+            };
+            if attempts >= if self.has_replied.load(Ordering::Relaxed) { ATTEMPTS_MAX } else { FIRST_ATTEMPTS_MAX } {
+                break error.context(format!("gave up after {attempts} attempts"));
+            }
+            let pause = self.settings.first_pause * (1 << (attempts - 1).min(DOUBLINGS_MAX));
+            let jitter = pause * u32::from(random::<1>()?[0]) / 256;
+            tracing::info!(%error, attempts, "repeating a request to the remote");
+            sleep_until(Instant::now() + pause + jitter).await;
+        };
+        Err(error.context(format!("{} {self}/{}", call.method, call.path.unwrap_or_default())))
+    }
+
+    async fn attempt(&self, call: &Call<'_>, hash: &str) -> Result<(StatusCode, Bytes)> {
+        let S3Settings { region, access_key, secret_key, session_token, timeout, .. } = &self.settings;
+        let key = call.path.map_or(String::new(), |path| format!("/{}{path}", self.prefix));
+        let path = format!("/{}{key}", self.bucket);
+        let pairs = call.query.iter().map(|(name, value)| format!("{name}={}", encode_component(value)));
+        let query = pairs.collect::<Vec<_>>().join("&");
+        let (host, date) =
+            (self.url.authority(), format_amz_date(seconds(wall_clock_milliseconds())).unwrap_or_default());
+        let mut signed = vec![("host", &*host), ("x-amz-content-sha256", hash), ("x-amz-date", &date)];
+        signed.extend(session_token.as_deref().map(|token| ("x-amz-security-token", token)));
+        let scope = format!("{date:.8}/{region}/s3/aws4_request");
+        let names = signed.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(";");
+        let lines: String = signed.iter().map(|(name, value)| format!("{name}:{value}\n")).collect();
+        let canonical = format!("{}\n{path}\n{query}\n{lines}\n{names}\n{hash}", call.method);
+        let signature = sigv4::signature(secret_key, &scope, &date, &canonical);
+        let authorization = format!(
+            "{} Credential={access_key}/{scope}, SignedHeaders={names}, Signature={signature}",
+            sigv4::ALGORITHM
+        );
+        let uri = if query.is_empty() { path } else { format!("{path}?{query}") };
+        let mut request = Request::builder().method(&call.method).uri(uri).header("authorization", authorization);
+        for (name, value) in
+            signed[1..].iter().copied().chain(call.header.as_ref().map(|(name, value)| (*name, &**value)))
+        {
+            request = request.header(name, value);
+        }
+        let limit = |bytes: u64| *timeout + Duration::from_secs(bytes / RATE_MIN);
+        let response = self.client.send(request, call.body.clone());
+        let (head, body) = in_time(&self.url, limit(call.body.len() as u64), response).await?.into_parts();
+        self.has_replied.store(true, Ordering::Relaxed);
+        let length = body.size_hint().exact().unwrap_or(1 << 20).min(READ_BYTES_MAX as u64);
+        let body = in_time(&self.url, limit(length), self.client.collect(body, READ_BYTES_MAX)).await?;
+        if head.status.is_success() { Ok((head.status, body)) } else { Err(error_of(head.status, &body)) }
+    }
+}
+
+fn error_of(status: StatusCode, document: &[u8]) -> Error {
+    let root = Element::parse(document);
+    let field = |name| root.as_ref().and_then(|root| root.text(name));
+    let code = field("Code").unwrap_or(status.as_str());
+    let kind = match status.as_u16() {
+        507 => ErrorKind::Full,
+        _ if code.ends_with("QuotaExceeded") => ErrorKind::Full,
+        408 | 429 | 500 | 502..=504 => ErrorKind::Retry,
+        _ if matches!(code, "RequestTimeout" | "OperationAborted" | "SlowDown" | "IncompleteBody") => ErrorKind::Retry,
+        401 | 403 => ErrorKind::Denied,
+        404 => ErrorKind::NotFound,
+        412 => ErrorKind::Exists,
+        416 => ErrorKind::Damaged,
+        _ => ErrorKind::Invalid,
+    };
+    let cause = if kind == ErrorKind::Full { "the remote is full: " } else { "" };
+    let message = field("Message").or(status.canonical_reason()).unwrap_or_default();
+    Error { kind, message: format!("{cause}{code:.100}: {message:.300}").replace(char::is_control, " ") }
+}
+
+impl fmt::Display for S3 {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "s3:{}{}", self.url.origin(), self.url.path.trim_end_matches('/'))
+    }
+}
+
+#[async_trait]
+impl Backend for S3 {
+    async fn prepare(&self) -> Result<()> {
+        match self.list("keys").await {
+            Err(error) if error.kind == ErrorKind::NotFound => {}
+            outcome => return outcome.map(drop),
+        }
+        let body = match &*self.settings.region {
+            REGION_DEFAULT => String::new(),
+            region => format!(
+                "<CreateBucketConfiguration><LocationConstraint>{region}</LocationConstraint></CreateBucketConfiguration>"
+            ),
+        };
+        self.send(Call { method: Method::PUT, body: body.into(), ..Call::default() }).await.map(drop)
+    }
+
+    async fn put(&self, path: &str, body: Bytes) -> Result<()> {
+        self.send(Call { method: Method::PUT, path: Some(path), body, ..Call::default() }).await.map(drop)
+    }
+
+    async fn put_new(&self, path: &str, body: Bytes) -> Result<()> {
+        let header = Some(("if-none-match", "*".to_owned()));
+        match self.send(Call { method: Method::PUT, path: Some(path), header, body: body.clone(), query: &[] }).await {
+            // An attempt whose reply was lost may have stored the file.
+            Err(error) if error.kind == ErrorKind::Exists && self.get(path, None).await? == body => Ok(()),
+            // Some services have no conditional writes.
+            Err(error) if error.message.contains("NotImplemented") => self.put(path, body).await,
+            outcome => outcome.map(drop),
+        }
+    }
+
+    async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<Bytes> {
+        let header = range.as_ref().map(|range| ("range", format!("bytes={}-{}", range.start, range.end.max(1) - 1)));
+        let (status, body) = self.send(Call { path: Some(path), header, ..Call::default() }).await?;
+        if range.is_some() && status != StatusCode::PARTIAL_CONTENT {
+            return Err(Error::invalid(format!("{self} does not support reads of ranges")));
+        }
+        Ok(body)
+    }
+
+    async fn list(&self, directory: &str) -> Result<Vec<(String, u64)>> {
+        let invalid = || Error::invalid(format!("{self} replied with an invalid listing"));
+        let (prefix, mut files, mut token) = (format!("{}{directory}/", self.prefix), Vec::new(), None::<String>);
+        loop {
+            let mut query = Vec::from_iter(token.as_deref().map(|token| ("continuation-token", token)));
+            query.extend([("list-type", "2"), ("prefix", &prefix)]);
+            let (_, document) = self.send(Call { query: &query, ..Call::default() }).await?;
+            let page = Element::parse(&document).filter(|root| root.name == "ListBucketResult").ok_or_else(invalid)?;
+            for entry in page.all("Contents") {
+                let path = entry.text("Key").and_then(|key| key.strip_prefix(&self.prefix)).ok_or_else(invalid)?;
+                files.push((
+                    path.to_owned(),
+                    entry.text("Size").and_then(|size| size.parse().ok()).ok_or_else(invalid)?,
+                ));
+            }
+            if page.text("IsTruncated") != Some("true") {
+                return Ok(files);
+            }
+            let next = page.text("NextContinuationToken").filter(|next| Some(*next) != token.as_deref());
+            token = Some(next.ok_or_else(invalid)?.to_owned());
+        }
+    }
+
+    async fn remove(&self, path: &str) -> Result<()> {
+        match self.send(Call { method: Method::DELETE, path: Some(path), ..Call::default() }).await {
+            Err(error) if error.kind == ErrorKind::NotFound => Ok(()),
+            outcome => outcome.map(drop),
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! Authenticated encryption with AES-256 in counter mode and Poly1305-AES.
+//!
+//! ```text
+//! 0    16  nonce: the first counter, and the input of the MAC's AES
+//! 16   n   ciphertext
+//! 16+n 16  MAC of the ciphertext
+//! ```
+
+use aes::{
+    Aes128, Aes256,
+    cipher::{Array, BlockCipherEncrypt, KeyInit, KeyIvInit, StreamCipher},
+};
+use poly1305::Poly1305;
+use ring::rand::{SecureRandom, SystemRandom};
+use types::{Error, Result};
+
+/// The bytes that encryption adds.
+pub(crate) const OVERHEAD: usize = 32;
+
+pub(crate) fn random<const N: usize>() -> Result<[u8; N]> {
+    let mut bytes = [0; N];
+    SystemRandom::new().fill(&mut bytes).map_err(|_| Error::internal("the kernel supplies no random bytes"))?;
+    Ok(bytes)
+}
+
+#[derive(Clone)]
+pub(crate) struct Cipher {
+    pub encrypt: [u8; 32],
+    pub mac_k: [u8; 16],
+    pub mac_r: [u8; 16],
+}
+
+impl Cipher {
+    pub fn new(key: &[u8; 64]) -> Self {
+        Self {
+            encrypt: std::array::from_fn(|at| key[at]),
+            mac_k: std::array::from_fn(|at| key[32 + at]),
+            mac_r: std::array::from_fn(|at| key[48 + at]),
+        }
+    }
+
+    pub fn seal(&self, plaintext: &[u8]) -> Result<Vec<u8>> {
+        let nonce = random()?;
+        let mut sealed = Vec::with_capacity(plaintext.len() + OVERHEAD);
+        sealed.extend_from_slice(&nonce);
+        sealed.extend_from_slice(plaintext);
+        self.apply_keystream(nonce, &mut sealed[nonce.len()..]);
+        let mac = self.mac(nonce, &sealed[nonce.len()..]);
+        sealed.extend_from_slice(&mac);
+        Ok(sealed)
+    }
+
+    pub fn open(&self, sealed: &[u8]) -> Result<Vec<u8>> {
+        let parts = sealed.split_first_chunk().and_then(|(nonce, rest)| Some((*nonce, rest.split_last_chunk()?)));
+        let (nonce, (ciphertext, mac)) = parts.ok_or_else(|| Error::damaged("the encrypted data is too short"))?;
+        // One comparison of two numbers takes the same time wherever they differ.
+        if u128::from_ne_bytes(self.mac(nonce, ciphertext)) != u128::from_ne_bytes(*mac) {
+            return Err(Error::damaged("the data does not match its authentication code"));
+        }
+        let mut plaintext = ciphertext.to_vec();
+        self.apply_keystream(nonce, &mut plaintext);
+        Ok(plaintext)
+    }
+
+    fn apply_keystream(&self, nonce: [u8; 16], data: &mut [u8]) {
+        ctr::Ctr128BE::<Aes256>::new(&self.encrypt.into(), &nonce.into()).apply_keystream(data);
+    }
+
+    fn mac(&self, nonce: [u8; 16], ciphertext: &[u8]) -> [u8; 16] {
+        let mut pad = Array::from(nonce);
+        Aes128::new(&self.mac_k.into()).encrypt_block(&mut pad);
+        let mut key = [0; 32];
+        key[..16].copy_from_slice(&self.mac_r);
+        key[16..].copy_from_slice(&pad);
+        Poly1305::new(&key.into()).compute_unpadded(ciphertext).into()
+    }
+}

@@ -1,0 +1,51 @@
+//! A backup repository in restic's format, version 2, on a directory or an S3 service (decision 0420).
+//!
+//! ```text
+//! config          the format's version and the repository's id
+//! keys/ID         the master key, encrypted with a passphrase
+//! data/XX/ID      packs: blobs of file data or of trees, each compressed and encrypted by itself
+//! index/ID        which pack has which blob
+//! snapshots/ID    manifests: the root tree of one backup
+//! locks/ID        the programs that use the repository
+//! ```
+//!
+//! Owns: the format, its locks, pruning and verification. Does not know: the cluster, or what the files stand for.
+//!
+//! Invariants
+//! 1. A pack is durable before an index names it, and all indexes are durable before the manifest is written.
+//! 2. A blob is returned only if its MAC and its SHA-256 are right.
+//! 3. A prune deletes only packs that were in no index when it began, and only if no backup lacks a blob.
+//!
+//! A crash leaves a lock, and packs or indexes that no backup needs. A later prune removes them.
+
+mod backend;
+mod cipher;
+mod id;
+mod index;
+mod keys;
+mod lock;
+mod manifest;
+mod pack;
+mod prune;
+mod reader;
+mod repository;
+#[cfg(test)]
+mod tests;
+mod timestamp;
+mod tree;
+#[doc(hidden)]
+pub mod untrusted;
+mod verify;
+mod writer;
+
+pub use backend::{Backend, Directory, S3, S3Settings};
+pub use id::Id;
+pub use lock::{Lock, LockKind, finish_unlocking};
+pub use manifest::{Manifest, Manifests};
+pub use pack::BlobKind;
+pub use prune::Pruned;
+pub use repository::Repository;
+pub use timestamp::Timestamp;
+pub use tree::{Name, Node, NodeKind, Tree, Xattr};
+pub use verify::Verified;
+pub use writer::Writer;

@@ -1,0 +1,66 @@
+//! Manifests, which restic calls snapshots: one file for each complete backup.
+
+use futures::{StreamExt, stream};
+use serde::{Deserialize, Serialize};
+use types::{Error, ErrorKind, Result};
+
+use crate::{
+    Id, Repository, Timestamp,
+    repository::{REQUESTS_AT_ONCE, SNAPSHOTS},
+};
+
+/// One backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Manifest {
+    /// When the backup began.
+    pub time: Timestamp,
+    /// The root directory.
+    pub tree: Id,
+    /// restic groups backups by `hostname` and these.
+    #[serde(default)]
+    pub paths: Vec<String>,
+    /// Where the data comes from.
+    #[serde(default)]
+    pub hostname: String,
+    /// Labels, by which restic can select backups.
+    #[serde(default)]
+    pub tags: Vec<String>,
+    /// Statistics. restic ignores them, and drops them when it rewrites the manifest.
+    #[serde(default)]
+    pub ika: serde_json::Value,
+}
+
+/// The manifests of a repository.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Manifests {
+    /// Oldest first.
+    pub readable: Vec<(Id, Manifest)>,
+    /// Each with the reason why it cannot be read.
+    pub damaged: Vec<(Id, Error)>,
+}
+
+impl Repository {
+    /// Reads all manifests. Call this before [`Self::load_index`], so that the index covers them.
+    pub async fn manifests(&self) -> Result<Manifests> {
+        let read = |(id, _)| async move { (id, self.read_file::<Manifest>(SNAPSHOTS, id).await) };
+        let mut files = stream::iter(self.list(SNAPSHOTS).await?).map(read).buffered(REQUESTS_AT_ONCE);
+        let mut manifests = Manifests::default();
+        while let Some((id, outcome)) = files.next().await {
+            match outcome {
+                Ok(manifest) => manifests.readable.push((id, manifest)),
+                Err(error) if error.kind == ErrorKind::Damaged => manifests.damaged.push((id, error)),
+                // The backup was removed after the listing.
+                Err(error) if error.kind == ErrorKind::NotFound => {}
+                Err(error) => return Err(error),
+            }
+        }
+        manifests.readable.sort_by_key(|(id, manifest)| (manifest.time, *id));
+        Ok(manifests)
+    }
+
+    /// Removes a backup. A prune then frees the data that no other backup has.
+    pub async fn remove_manifest(&self, id: Id) -> Result<()> {
+        self.remove_file(SNAPSHOTS, id).await
+    }
+}

@@ -1,0 +1,197 @@
+//! Packs, and the blobs in them.
+//!
+//! ```text
+//! pack     encrypted blobs | encrypted header | the header's length as u32
+//! header   for each blob: type as u8 | stored length as u32 | plain length as u32, if compressed | id
+//! type     bit 0: a tree; bit 1: compressed with zstd
+//! ```
+//! Numbers are little-endian.
+
+use std::{io::Read, ops::Range};
+
+use serde::{Deserialize, Serialize};
+use types::{Error, Result};
+
+use crate::{
+    Id,
+    cipher::{Cipher, OVERHEAD},
+};
+
+/// The bytes of a blob or of a decompressed file. The tree of a very large directory or file is the largest.
+pub(crate) const PLAIN_BYTES_MAX: usize = 1 << 30;
+/// A pack is closed at this size or number of blobs. The number keeps its index entry far below 8 MiB.
+const PACK_BYTES: usize = if cfg!(test) { 64 << 10 } else { 16 << 20 };
+const PACK_BLOBS: usize = 20_000;
+const COMPRESSION_LEVEL: i32 = 3;
+
+/// What a blob holds. A pack has blobs of one kind.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum BlobKind {
+    /// A chunk of a file.
+    Data,
+    /// A [`Tree`](crate::Tree).
+    Tree,
+}
+
+/// A blob's position in its pack, as an index file stores it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Blob {
+    pub id: Id,
+    #[serde(rename = "type")]
+    pub kind: BlobKind,
+    pub offset: u32,
+    pub length: u32,
+    /// Zero if the blob is not compressed.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub uncompressed_length: u32,
+}
+
+fn is_zero(length: &u32) -> bool {
+    *length == 0
+}
+
+fn length_of(bytes: &[u8]) -> u32 {
+    u32::try_from(bytes.len()).expect("blobs and packs are far smaller than 4 GiB")
+}
+
+pub(crate) fn compress(plain: &[u8]) -> Result<Vec<u8>> {
+    zstd::bulk::compress(plain, COMPRESSION_LEVEL).map_err(|error| Error::internal(format!("compress: {error}")))
+}
+
+pub(crate) fn decompress(compressed: &[u8], bytes_max: usize) -> Result<Vec<u8>> {
+    let mut plain = Vec::new();
+    zstd::Decoder::with_buffer(compressed)
+        .and_then(|decoder| decoder.take(bytes_max as u64 + 1).read_to_end(&mut plain))
+        .map_err(|error| Error::damaged(format!("decompress: {error}")))?;
+    if plain.len() > bytes_max {
+        return Err(Error::damaged(format!("the decompressed data exceeds {bytes_max} bytes")));
+    }
+    Ok(plain)
+}
+
+impl Blob {
+    /// Compresses and encrypts a blob. Its offset is set when it joins a pack.
+    pub fn seal(cipher: &Cipher, kind: BlobKind, id: Id, plain: &[u8]) -> Result<(Self, Vec<u8>)> {
+        if plain.len() > PLAIN_BYTES_MAX {
+            return Err(Error::invalid(format!("a blob has {} bytes; the limit is {PLAIN_BYTES_MAX}", plain.len())));
+        }
+        let compressed = Some(compress(plain)?).filter(|compressed| compressed.len() < plain.len());
+        let sealed = cipher.seal(compressed.as_deref().unwrap_or(plain))?;
+        let uncompressed_length = if compressed.is_some() { length_of(plain) } else { 0 };
+        Ok((Self { id, kind, offset: 0, length: length_of(&sealed), uncompressed_length }, sealed))
+    }
+
+    /// Decrypts and verifies the blob. `bytes` is the part of its pack that begins at the offset `start`.
+    pub fn open(&self, cipher: &Cipher, bytes: &[u8], start: u32) -> Result<Vec<u8>> {
+        let sealed = bytes.get((self.offset - start) as usize..).and_then(|rest| rest.get(..self.length as usize));
+        let mut plain = cipher.open(sealed.ok_or_else(|| Error::damaged("the pack is too short"))?)?;
+        if self.uncompressed_length > 0 {
+            plain = decompress(&plain, PLAIN_BYTES_MAX.min(self.uncompressed_length as usize))?;
+        }
+        if plain.len() as u64 != self.plain_length() || Id::of(&plain) != self.id {
+            return Err(Error::damaged(format!("the blob {} does not match its id", self.id.short())));
+        }
+        Ok(plain)
+    }
+
+    pub fn plain_length(&self) -> u64 {
+        match self.uncompressed_length {
+            0 => u64::from(self.length).saturating_sub(OVERHEAD as u64),
+            length => length.into(),
+        }
+    }
+
+    pub fn range(&self) -> Range<u64> {
+        self.offset.into()..u64::from(self.offset) + u64::from(self.length)
+    }
+}
+
+/// A pack with all its blobs, as an index file stores it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Pack {
+    pub id: Id,
+    pub blobs: Vec<Blob>,
+}
+
+impl Pack {
+    /// The size that the pack's file must have.
+    pub fn size(&self) -> u64 {
+        let stored = |blob: &Blob| u64::from(blob.length) + if blob.uncompressed_length > 0 { 41 } else { 37 };
+        self.blobs.iter().map(stored).sum::<u64>() + OVERHEAD as u64 + 4
+    }
+}
+
+/// A pack that is being filled.
+#[derive(Default)]
+pub(crate) struct OpenPack {
+    bytes: Vec<u8>,
+    blobs: Vec<Blob>,
+}
+
+impl OpenPack {
+    pub fn add(&mut self, blob: Blob, sealed: &[u8]) {
+        self.blobs.push(Blob { offset: length_of(&self.bytes), ..blob });
+        self.bytes.extend_from_slice(sealed);
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.blobs.is_empty()
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.bytes.len() >= PACK_BYTES || self.blobs.len() >= PACK_BLOBS
+    }
+
+    pub fn close(mut self, cipher: &Cipher) -> Result<(Pack, Vec<u8>)> {
+        let header = cipher.seal(&encode_header(&self.blobs))?;
+        self.bytes.extend_from_slice(&header);
+        self.bytes.extend_from_slice(&length_of(&header).to_le_bytes());
+        Ok((Pack { id: Id::of(&self.bytes), blobs: self.blobs }, self.bytes))
+    }
+}
+
+pub(crate) fn encode_header(blobs: &[Blob]) -> Vec<u8> {
+    let mut header = Vec::new();
+    for blob in blobs {
+        let is_compressed = blob.uncompressed_length > 0;
+        header.push(u8::from(blob.kind == BlobKind::Tree) | (u8::from(is_compressed) << 1));
+        header.extend(blob.length.to_le_bytes());
+        header.extend(is_compressed.then(|| blob.uncompressed_length.to_le_bytes()).into_iter().flatten());
+        header.extend(blob.id.0);
+    }
+    header
+}
+
+pub(crate) fn decode_header(mut header: &[u8]) -> Result<Vec<Blob>> {
+    fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
+        let (first, rest) = bytes.split_first_chunk()?;
+        *bytes = rest;
+        Some(*first)
+    }
+    let (mut blobs, mut end) = (Vec::new(), 0_u32);
+    while let Some([flags]) = take(&mut header) {
+        let mut next = || {
+            let length = u32::from_le_bytes(take(&mut header)?);
+            let uncompressed_length = match flags {
+                0 | 1 => 0,
+                2 | 3 => Some(u32::from_le_bytes(take(&mut header)?)).filter(|length| *length > 0)?,
+                _ => return None,
+            };
+            let (kind, offset) = (if flags & 1 == 1 { BlobKind::Tree } else { BlobKind::Data }, end);
+            end = end.checked_add(length)?;
+            Some(Blob { id: Id(take(&mut header)?), kind, offset, length, uncompressed_length })
+        };
+        blobs.push(next().ok_or_else(|| Error::damaged("the pack's header is invalid"))?);
+    }
+    Ok(blobs)
+}
+
+/// Where the encrypted header is in a pack of `size` bytes that ends with `tail`.
+pub(crate) fn header_range(size: u64, tail: &[u8]) -> Result<Range<u64>> {
+    let range = tail.last_chunk().and_then(|length| {
+        let end = size.checked_sub(4)?;
+        Some(end.checked_sub(u32::from_le_bytes(*length).into())?..end).filter(|range| !range.is_empty())
+    });
+    range.ok_or_else(|| Error::damaged("the length of the pack's header is invalid"))
+}

@@ -1,0 +1,151 @@
+//! Reads and verifies trees and the content of files.
+
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+};
+
+use bytes::Bytes;
+use futures::{
+    StreamExt, TryStreamExt,
+    stream::{self, BoxStream},
+};
+use types::{Error, ErrorKind, Result};
+
+use crate::{
+    BlobKind, Id, Node, Repository, Tree,
+    index::Index,
+    pack::{Blob, Pack, decode_header, header_range},
+    repository::{DATA, REQUESTS_AT_ONCE, blocking, path_of},
+};
+
+/// Adjacent blobs are fetched with one request, up to this many plain bytes.
+const REQUEST_BYTES: u64 = 4 << 20;
+/// A chunk that stands for a hole has a power of two in this range as its length.
+const HOLE_BYTES: std::ops::RangeInclusive<u64> = 64 << 10..=8 << 20;
+
+/// Blobs that are adjacent in a pack, each with its offset in the file.
+struct Request {
+    pack: Id,
+    blobs: Vec<(u64, Blob)>,
+}
+
+pub(crate) fn missing(id: Id) -> Error {
+    Error::damaged(format!("the blob {} is missing from the repository", id.short()))
+}
+
+pub(crate) fn in_pack(id: Id, error: Error) -> Error {
+    error.context(format!("the pack `{}` is damaged", path_of(DATA, id)))
+}
+
+impl Repository {
+    /// Reads a tree.
+    pub async fn tree(&self, id: Id) -> Result<Tree> {
+        let (pack, blob) = self.locate(BlobKind::Tree, id).await?;
+        Tree::decode(&self.fetch(Request { pack, blobs: vec![(0, blob)] }).await?[0].1)
+    }
+
+    /// The chunks of a file in order, each with its offset. With `skips_holes`, chunks of zeroes may be left out.
+    pub async fn content(
+        self: &Arc<Self>,
+        node: &Node,
+        skips_holes: bool,
+    ) -> Result<BoxStream<'static, Result<(u64, Bytes)>>> {
+        let (mut requests, mut offset, mut zeroes) = (Vec::<Request>::new(), 0, HashMap::new());
+        for &id in node.blobs() {
+            let (pack, blob) = self.locate(BlobKind::Data, id).await?;
+            let (start, length) = (offset, blob.plain_length());
+            offset += length;
+            // Zeroes compress to almost nothing, so other chunks cost no hash here.
+            let may_be_hole = HOLE_BYTES.contains(&length) && length.is_power_of_two() && blob.length < 4096;
+            let hash_zeroes = || Id::of(&vec![0; blob.uncompressed_length as usize]);
+            if skips_holes && may_be_hole && *zeroes.entry(length).or_insert_with(hash_zeroes) == id {
+                continue;
+            }
+            let continues = |last: &&mut Request| {
+                let is_adjacent = last.blobs.last().is_some_and(|(_, last)| last.range().end == blob.range().start);
+                last.pack == pack && is_adjacent && offset - last.blobs[0].0 <= REQUEST_BYTES
+            };
+            match requests.last_mut().filter(continues) {
+                Some(last) => last.blobs.push((start, blob)),
+                None => requests.push(Request { pack, blobs: vec![(start, blob)] }),
+            }
+        }
+        if offset != node.size {
+            return Err(Error::damaged(format!("`{}` has {offset} bytes of data: expected {}", node.name, node.size)));
+        }
+        let repository = Arc::clone(self);
+        // Tasks keep receiving while the caller is busy with a chunk; otherwise their requests would time out.
+        let fetch = move |request| {
+            let repository = Arc::clone(&repository);
+            let task = tokio::spawn(async move { repository.fetch(request).await });
+            async move { task.await.map_err(|error| Error::internal(format!("read a pack: {error}")))? }
+        };
+        let batches = stream::iter(requests).map(fetch).buffered(REQUESTS_AT_ONCE);
+        Ok(batches.map_ok(|chunks| stream::iter(chunks).map(Ok)).try_flatten().boxed())
+    }
+
+    /// The whole content of a small file.
+    pub async fn read_all(self: &Arc<Self>, node: &Node) -> Result<Vec<u8>> {
+        let chunks: Vec<Bytes> = self.content(node, false).await?.map_ok(|(_, chunk)| chunk).try_collect().await?;
+        Ok(chunks.concat())
+    }
+
+    /// Calls `visit` for each blob below `root`, except below the trees in `seen`, to which it adds those that it reads.
+    pub(crate) async fn walk(
+        &self,
+        root: Id,
+        seen: &mut HashSet<Id>,
+        visit: &mut (dyn FnMut(BlobKind, Id) -> Result<()> + Send),
+    ) -> Result<()> {
+        let mut waiting = Vec::from_iter(seen.insert(root).then_some(root));
+        while !waiting.is_empty() {
+            let batch = waiting.split_off(waiting.len().saturating_sub(REQUESTS_AT_ONCE));
+            batch.iter().try_for_each(|id| visit(BlobKind::Tree, *id))?;
+            let trees = futures::future::try_join_all(batch.into_iter().map(|id| self.tree(id))).await?;
+            for node in trees.into_iter().flat_map(Tree::into_nodes) {
+                node.blobs().iter().try_for_each(|id| visit(BlobKind::Data, *id))?;
+                waiting.extend(node.subtree.filter(|id| seen.insert(*id)));
+            }
+        }
+        Ok(())
+    }
+
+    async fn fetch(&self, Request { pack, blobs }: Request) -> Result<Vec<(u64, Bytes)>> {
+        let (first, last) = (blobs[0].1, blobs[blobs.len() - 1].1);
+        let bytes = self.backend.get(&path_of(DATA, pack), Some(first.range().start..last.range().end)).await?;
+        let cipher = self.cipher.clone();
+        let open = move |(offset, blob): (u64, Blob)| Ok((offset, blob.open(&cipher, &bytes, first.offset)?.into()));
+        blocking(move || blobs.into_iter().map(open).collect()).await.map_err(|error| in_pack(pack, error))
+    }
+
+    async fn locate(&self, kind: BlobKind, id: Id) -> Result<(Id, Blob)> {
+        let found = self.index().find(kind, id);
+        match found {
+            Some(found) => Ok(found),
+            None => self.unindexed.get_or_try_init(|| self.scan()).await?.find(kind, id).ok_or_else(|| missing(id)),
+        }
+    }
+
+    /// Reads the headers of the packs that no index names, so that a restore survives the loss of an index file.
+    async fn scan(&self) -> Result<Index> {
+        let mut packs = self.list(DATA).await?;
+        for id in self.index().packs() {
+            packs.remove(id);
+        }
+        let mut index = Index::default();
+        for (id, size) in packs.into_iter().filter(|(_, size)| *size > 4) {
+            let header = async {
+                let path = path_of(DATA, id);
+                let range = header_range(size, &self.backend.get(&path, Some(size - 4..size)).await?)?;
+                decode_header(&self.cipher.open(&self.backend.get(&path, Some(range)).await?)?)
+            };
+            match header.await {
+                Ok(blobs) => index.add(&Pack { id, blobs }),
+                Err(error) if error.kind == ErrorKind::Damaged => tracing::warn!(pack = %id, %error, "skipped a pack"),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(index)
+    }
+}

@@ -1,0 +1,254 @@
+//! An open repository: its key, its files and its index.
+
+use std::{
+    collections::{BTreeMap, HashSet},
+    fmt,
+    sync::{
+        Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+
+use bytes::Bytes;
+use futures::{StreamExt, stream};
+use serde::{Serialize, de::DeserializeOwned};
+use telemetry::clock::wall_clock_milliseconds;
+use tokio::sync::OnceCell;
+use types::{Error, ErrorKind, Result};
+
+use crate::{
+    Backend, BlobKind, Id, Timestamp,
+    cipher::{Cipher, random},
+    index::{Index, IndexFile},
+    keys::{Config, KeyFile},
+    pack::{PLAIN_BYTES_MAX, compress, decompress},
+};
+
+const CONFIG: &str = "config";
+const KEYS: &str = "keys";
+pub(crate) const DATA: &str = "data";
+pub(crate) const INDEX: &str = "index";
+pub(crate) const LOCKS: &str = "locks";
+pub(crate) const SNAPSHOTS: &str = "snapshots";
+
+/// Reads or deletions that one operation has in flight.
+pub(crate) const REQUESTS_AT_ONCE: usize = 4;
+/// Key files that a passphrase is tried on. Each takes a fraction of a second.
+const KEYS_MAX: usize = 32;
+/// Begins the plaintext of a file whose JSON is compressed.
+const COMPRESSED: u8 = 2;
+
+pub(crate) fn to_json(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).expect("the documents have only text as keys")
+}
+
+pub(crate) fn from_json<T: DeserializeOwned>(json: &[u8]) -> Result<T> {
+    serde_json::from_slice(json).map_err(|error| Error::damaged(format!("invalid JSON: {error}")))
+}
+
+/// Runs work that needs the CPU or the disk outside the runtime's threads.
+pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+    tokio::task::spawn_blocking(work).await.map_err(|error| Error::internal(format!("a task failed: {error}")))?
+}
+
+pub(crate) fn path_of(directory: &str, id: Id) -> String {
+    let name = id.to_string();
+    if directory == DATA { format!("{DATA}/{}/{name}", &name[..2]) } else { format!("{directory}/{name}") }
+}
+
+async fn list(backend: &dyn Backend, directory: &str) -> Result<BTreeMap<Id, u64>> {
+    let known = |(path, size): (String, u64)| {
+        let id = path.rsplit('/').next()?.parse().ok()?;
+        (path_of(directory, id) == path).then_some((id, size))
+    };
+    Ok(backend.list(directory).await?.into_iter().filter_map(known).collect())
+}
+
+/// What loading the index has found.
+#[derive(Default)]
+pub(crate) struct Inventory {
+    /// The readable index files.
+    pub files: Vec<Id>,
+    pub damaged_files: Vec<Error>,
+    /// The sizes of the pack files, indexed or not.
+    pub packs: BTreeMap<Id, u64>,
+    /// Indexed packs that are missing or have the wrong size. The index in memory omits them.
+    pub lost_packs: HashSet<Id>,
+    /// Whether a pack is in several index files.
+    pub has_duplicates: bool,
+}
+
+/// An open repository.
+pub struct Repository {
+    pub(crate) backend: Arc<dyn Backend>,
+    pub(crate) cipher: Cipher,
+    id: Id,
+    index: RwLock<Index>,
+    /// The blobs of the packs that no index names. Only a reader that misses a blob loads them.
+    pub(crate) unindexed: OnceCell<Index>,
+    sent: AtomicU64,
+}
+
+impl fmt::Debug for Repository {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Repository({})", self.backend)
+    }
+}
+
+impl Repository {
+    /// Creates a repository. Fails with `Exists` if the location has one, or the remains of one.
+    pub async fn create(backend: Arc<dyn Backend>, passphrase: &str) -> Result<Arc<Self>> {
+        if passphrase.is_empty() {
+            return Err(Error::invalid("the passphrase is empty"));
+        }
+        backend.prepare().await?;
+        let has_config = match backend.get(CONFIG, None).await {
+            Err(error) if error.kind == ErrorKind::NotFound => false,
+            found => found.map(|_| true)?,
+        };
+        if has_config || !list(&*backend, DATA).await?.is_empty() {
+            return Err(Error::exists(format!("{backend} already has a repository, or packs without a `config` file")));
+        }
+        let (cipher, config) = (Cipher::new(&random()?), Config::generate()?);
+        let (master, secret, now) = (cipher.clone(), passphrase.to_owned(), wall_clock_milliseconds());
+        let key = to_json(&blocking(move || KeyFile::new(&master, &secret, Timestamp::from_milliseconds(now))).await?);
+        backend.put(&path_of(KEYS, Id::of(&key)), key.into()).await?;
+        backend.put_new(CONFIG, cipher.seal(&to_json(&config))?.into()).await?;
+        Self::open(backend, passphrase).await
+    }
+
+    /// Fails with `NotFound` if the location has no repository, and with `Denied` for a wrong passphrase.
+    pub async fn open(backend: Arc<dyn Backend>, passphrase: &str) -> Result<Arc<Self>> {
+        let config = backend.get(CONFIG, None).await.map_err(|error| match error.kind {
+            ErrorKind::NotFound => error.context(format!("{backend} has no backup repository")),
+            _ => error,
+        })?;
+        let keys = list(&*backend, KEYS).await?;
+        let mut failure = match keys.len() {
+            0 => Error::damaged(format!("{backend} has no key file")),
+            1..=KEYS_MAX => Error::denied(format!("wrong passphrase for the repository {backend}")),
+            count => return Err(Error::invalid(format!("{backend} has {count} key files; the limit is {KEYS_MAX}"))),
+        };
+        for id in keys.into_keys() {
+            let (path, passphrase, config) = (path_of(KEYS, id), passphrase.to_owned(), config.clone());
+            let key = backend.get(&path, None).await?;
+            let unlock = move || {
+                check_id(id, &key)?;
+                let Some(cipher) = from_json::<KeyFile>(&key)?.open(&passphrase)? else { return Ok(None) };
+                // An interrupted creation leaves a key that does not fit.
+                let config = cipher.open(&config).map_err(|error| error.context("decrypt `config`"))?;
+                Ok(Some((cipher, from_json::<Config>(&config)?)))
+            };
+            match blocking(unlock).await {
+                Ok(Some((cipher, Config { version: Config::VERSION, id, .. }))) => {
+                    let (index, unindexed, sent) = Default::default();
+                    return Ok(Arc::new(Self { backend, cipher, id, index, unindexed, sent }));
+                }
+                Ok(Some((_, Config { version, .. }))) => {
+                    return Err(Error::invalid(format!("{backend} has the repository format {version}: expected 2")));
+                }
+                Ok(None) => {}
+                Err(error) => failure = error.context(format!("use `{path}` of {backend}")),
+            }
+        }
+        Err(failure)
+    }
+
+    /// Distinguishes the repository from all others, wherever it is stored.
+    pub fn id(&self) -> Id {
+        self.id
+    }
+
+    /// The bytes that this handle has written.
+    pub fn bytes_sent(&self) -> u64 {
+        self.sent.load(Ordering::Relaxed)
+    }
+
+    /// Loads the index. It omits lost packs and damaged index files, so a backup stores their blobs again.
+    pub async fn load_index(&self) -> Result<()> {
+        self.take_inventory().await?.damaged_files.iter().for_each(|error| tracing::warn!(%error, "skipped an index"));
+        Ok(())
+    }
+
+    /// Whether the index has all these blobs.
+    pub fn has_all(&self, kind: BlobKind, ids: &[Id]) -> bool {
+        let index = self.index();
+        ids.iter().all(|id| index.find(kind, *id).is_some())
+    }
+
+    pub(crate) async fn take_inventory(&self) -> Result<Inventory> {
+        // In this order, the listing has every pack that the index files name.
+        let files = self.list(INDEX).await?;
+        let mut found = Inventory { packs: self.list(DATA).await?, ..Inventory::default() };
+        *self.index_mut() = Index::default();
+        let read = |(id, _)| async move { (id, self.read_file::<IndexFile>(INDEX, id).await) };
+        let (mut files, mut seen) = (stream::iter(files).map(read).buffered(REQUESTS_AT_ONCE), HashSet::new());
+        while let Some((id, outcome)) = files.next().await {
+            let file = match outcome {
+                Err(error) if error.kind == ErrorKind::Damaged => {
+                    found.damaged_files.push(error);
+                    continue;
+                }
+                outcome => outcome?,
+            };
+            found.files.push(id);
+            for pack in &file.packs {
+                if !seen.insert(pack.id) {
+                    found.has_duplicates = true;
+                } else if found.packs.get(&pack.id) == Some(&pack.size()) {
+                    self.index_mut().add(pack);
+                } else {
+                    found.lost_packs.insert(pack.id);
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    pub(crate) fn index(&self) -> RwLockReadGuard<'_, Index> {
+        self.index.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn index_mut(&self) -> RwLockWriteGuard<'_, Index> {
+        self.index.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The ids and sizes of the files in a directory. Files with other names are not part of the repository.
+    pub(crate) async fn list(&self, directory: &str) -> Result<BTreeMap<Id, u64>> {
+        list(&*self.backend, directory).await
+    }
+
+    pub(crate) async fn put(&self, directory: &str, id: Id, bytes: Bytes) -> Result<()> {
+        let length = bytes.len() as u64;
+        self.backend.put(&path_of(directory, id), bytes).await?;
+        self.sent.fetch_add(length, Ordering::Relaxed);
+        Ok(())
+    }
+
+    pub(crate) async fn write_file(&self, directory: &str, value: &impl Serialize) -> Result<Id> {
+        let sealed = self.cipher.seal(&[&[COMPRESSED][..], &compress(&to_json(value))?].concat())?;
+        let id = Id::of(&sealed);
+        self.put(directory, id, sealed.into()).await.map(|()| id)
+    }
+
+    pub(crate) async fn read_file<T: DeserializeOwned>(&self, directory: &str, id: Id) -> Result<T> {
+        let path = path_of(directory, id);
+        let sealed = self.backend.get(&path, None).await?;
+        let decode = || {
+            check_id(id, &sealed)?;
+            match &self.cipher.open(&sealed)?[..] {
+                [COMPRESSED, compressed @ ..] => from_json(&decompress(compressed, PLAIN_BYTES_MAX)?),
+                json => from_json(json),
+            }
+        };
+        decode().map_err(|error| error.context(format!("`{path}` is damaged")))
+    }
+
+    pub(crate) async fn remove_file(&self, directory: &str, id: Id) -> Result<()> {
+        self.backend.remove(&path_of(directory, id)).await
+    }
+}
+
+pub(crate) fn check_id(id: Id, bytes: &[u8]) -> Result<()> {
+    if Id::of(bytes) == id { Ok(()) } else { Err(Error::damaged("the file's SHA-256 differs from its name")) }
+}

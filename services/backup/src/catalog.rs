@@ -1,0 +1,119 @@
+//! The backups that ika has made in a repository.
+
+use std::collections::BTreeMap;
+
+use backup_repository::{Id, Manifest, Repository};
+use client::{Error, Result};
+use jobs::Retention;
+use serde::{Deserialize, Serialize};
+
+use crate::Source;
+
+pub(crate) const SOURCE_TAG: &str = "ika:";
+pub(crate) const JOB_TAG: &str = "ika-job:";
+
+/// What a backup cost, and what the next one needs to know. A restore does not depend on it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Summary {
+    /// The bytes of the source, with its holes.
+    pub size: u64,
+    /// The bytes that were read from the cluster.
+    pub bytes_read: u64,
+    /// The bytes of packs and indexes that were sent to the remote.
+    pub bytes_sent: u64,
+    /// The id of the image or volume. Another one with the same name has another id.
+    pub(crate) origin: String,
+    /// The id of the snapshot that was read.
+    pub(crate) snapshot: u64,
+}
+
+/// One backup.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Backup {
+    /// restic's id of the snapshot.
+    pub id: Id,
+    /// What was backed up.
+    pub source: Source,
+    /// The job that made it, if any.
+    pub job: Option<String>,
+    /// Its time, its root, and the cluster's id as the host name.
+    pub manifest: Manifest,
+    /// All zero if restic has rewritten the manifest.
+    pub summary: Summary,
+}
+
+impl Backup {
+    /// `None` for a backup of another program.
+    pub(crate) fn of(id: Id, manifest: Manifest) -> Option<Self> {
+        let tag = |prefix| manifest.tags.iter().find_map(|tag| tag.strip_prefix(prefix));
+        let (source, job) = (tag(SOURCE_TAG)?.parse().ok()?, tag(JOB_TAG).map(str::to_owned));
+        Some(Self { id, source, job, summary: Summary::deserialize(&manifest.ika).unwrap_or_default(), manifest })
+    }
+}
+
+/// The backups of a repository at one moment.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Catalog {
+    /// Oldest first.
+    pub backups: Vec<Backup>,
+    /// The manifests that cannot be read.
+    pub damaged: Vec<(Id, Error)>,
+}
+
+impl Catalog {
+    /// Reads all manifests.
+    pub async fn read(repository: &Repository) -> Result<Self> {
+        let manifests = repository.manifests().await?;
+        let backups = manifests.readable.into_iter().filter_map(|(id, manifest)| Backup::of(id, manifest)).collect();
+        Ok(Self { backups, damaged: manifests.damaged })
+    }
+
+    /// The one id that begins with `prefix`. Its manifest may be damaged.
+    pub fn complete_id(&self, prefix: &str) -> Result<Id> {
+        if !(4..=64).contains(&prefix.len()) || !prefix.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+            return Err(Error::invalid(format!("invalid backup id `{prefix}`: expected 4 to 64 hexadecimal digits")));
+        }
+        let ids = self.backups.iter().map(|backup| backup.id).chain(self.damaged.iter().map(|(id, _)| *id));
+        match ids.filter(|id| id.to_string().starts_with(&prefix.to_ascii_lowercase())).collect::<Vec<_>>()[..] {
+            [id] => Ok(id),
+            [] => Err(Error::not_found(format!("backup `{prefix}` does not exist; `ika backup ls` lists the backups"))),
+            _ => Err(Error::invalid(format!("several backups begin with `{prefix}`; give more digits"))),
+        }
+    }
+
+    /// The backup with an id that begins with `text`, or the newest backup of the source `text`.
+    pub fn select(&self, text: &str) -> Result<&Backup> {
+        if text.contains(':') || text == "cluster" {
+            let source: Source = text.parse()?;
+            if let Some((_, error)) = self.damaged.first() {
+                return Err(error.clone().context("the newest backup is unknown; name a backup by its id"));
+            }
+            let newest = self.backups.iter().rfind(|backup| backup.source == source);
+            return newest.ok_or_else(|| Error::not_found(format!("the repository has no backup of {source}")));
+        }
+        let id = self.complete_id(text)?;
+        match self.damaged.iter().find(|(other, _)| *other == id) {
+            Some((_, error)) => Err(error.clone()),
+            None => Ok(self.backups.iter().find(|backup| backup.id == id).expect("the id is in one of the lists")),
+        }
+    }
+
+    /// The selected backups that `retention` does not keep. It applies to each source of each cluster by itself.
+    pub fn expired(&self, retention: &Retention, is_selected: impl Fn(&Backup) -> bool) -> Vec<&Backup> {
+        let mut series = BTreeMap::<_, Vec<&Backup>>::new();
+        for backup in self.backups.iter().filter(|backup| is_selected(backup)) {
+            series.entry((&backup.manifest.hostname, &backup.source)).or_default().push(backup);
+        }
+        let mut expired = Vec::new();
+        for backups in series.into_values() {
+            let times: Vec<u64> = backups.iter().map(|backup| backup.manifest.time.milliseconds()).collect();
+            expired
+                .extend(backups.into_iter().zip(retention.keeps(&times)).filter(|(_, kept)| !kept).map(|pair| pair.0));
+        }
+        expired
+    }
+}

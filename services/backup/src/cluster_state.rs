@@ -1,0 +1,113 @@
+//! The cluster's own state: the monitors' store with all keys, the users of S3, and exports for the operator.
+
+use std::{
+    collections::BTreeMap,
+    fs::{DirBuilder, File, OpenOptions},
+    io::Write,
+    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    path::Path,
+    sync::Arc,
+};
+
+use backup_repository::{Repository, Tree};
+use client::{Cluster, Error, ErrorKind, Result};
+use jobs::Jobs;
+use s3::Administration;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    Backup, bucket,
+    restore::{DOCUMENT_VERSION, Restorer},
+    saver::{Saver, to_json},
+};
+
+const S3_STATE: &str = "s3.json";
+/// Each file with the monitor command whose output it is.
+const EXPORTS: [(&str, &[&str]); 6] = [
+    ("monitors.backup", &["mon", "backup"]),
+    ("auth.json", &["auth", "ls"]),
+    ("config.json", &["config", "dump"]),
+    ("osd-dump.json", &["osd", "dump"]),
+    ("fs.json", &["fs", "ls"]),
+    ("crushmap", &["osd", "getcrushmap"]),
+];
+
+#[derive(Default, Serialize, Deserialize)]
+struct S3State {
+    version: u32,
+    /// The stored records of each user, in hexadecimal. They have versions of their own.
+    users: BTreeMap<String, BTreeMap<String, String>>,
+    /// The names of the keys of SSE-KMS. A bucket's backup has the plaintext, so new keys can take their place.
+    encryption_keys: Vec<String>,
+}
+
+pub(crate) async fn save(saver: &Saver<'_>) -> Result<Backup> {
+    let (cluster, mut root) = (saver.cluster, Vec::new());
+    for (name, command) in EXPORTS {
+        let output = cluster.command_line(command, "").await.map_err(|error| error.context(command.join(" ")))?.output;
+        saver.meter.transfer(output.len() as u64).await;
+        root.push(saver.save_file(name, output).await?);
+    }
+    let mut state = S3State { version: DOCUMENT_VERSION, ..S3State::default() };
+    cluster.refresh_map().await?;
+    if let Some(administration) = Administration::open_existing(cluster.clone()).await? {
+        for (name, records) in administration.users().export().await? {
+            state
+                .users
+                .insert(name, records.iter().map(|(key, value)| (hex::encode(key), hex::encode(value))).collect());
+        }
+        state.encryption_keys = administration.encryption_keys().await?.into_iter().map(|key| key.name).collect();
+    }
+    root.push(saver.save_file(S3_STATE, to_json(&state)).await?);
+    let jobs = Jobs::new(cluster).list().await?.into_iter();
+    let jobs: BTreeMap<_, _> = jobs.map(|(name, job)| (name, job.ok().map(|job| job.definition().clone()))).collect();
+    root.push(saver.save_file("jobs.json", to_json(&jobs)).await?);
+    saver.commit(root, "cluster".to_owned(), 0).await
+}
+
+/// Adds the users of S3, with their keys and IAM accounts, and the named keys that the cluster does not have.
+pub(crate) async fn restore(restorer: &Restorer<'_>, cluster: &Cluster) -> Result<Vec<String>> {
+    if restorer.options.force {
+        return Err(Error::invalid("--force does not apply: existing users are never replaced"));
+    }
+    let state: S3State = restorer.document(S3_STATE).await?;
+    let mut remarks =
+        vec!["pools, settings and client keys were not changed; --to DIR writes them to files".to_owned()];
+    if state.users.is_empty() && state.encryption_keys.is_empty() {
+        return Ok(remarks);
+    }
+    let administration = bucket::administration(cluster).await?;
+    for (name, records) in &state.users {
+        let decode = |(key, value)| Ok((hex::decode(key)?, hex::decode(value)?.into()));
+        let records = records.iter().map(decode).collect::<Result<_, hex::FromHexError>>();
+        let records =
+            records.map_err(|error| Error::damaged(format!("the backup's `{S3_STATE}` is invalid: {error}")))?;
+        let account =
+            if name.is_empty() { "the cluster-wide IAM account".to_owned() } else { format!("S3 user `{name}`") };
+        if !administration.users().import(name, &records).await.map_err(|error| error.context(&account))? {
+            remarks.push(format!("{account} already exists, and was left as it is"));
+        }
+    }
+    for name in &state.encryption_keys {
+        match administration.create_encryption_key(name).await {
+            Err(error) if error.kind == ErrorKind::Exists => {}
+            outcome => outcome?,
+        }
+    }
+    Ok(remarks)
+}
+
+/// The files hold secret keys, so only their owner may read them.
+pub(crate) async fn write_files(repository: &Arc<Repository>, root: Tree, directory: &Path) -> Result<()> {
+    let failed = |error: std::io::Error| match format!("write to the new directory {}: {error}", directory.display()) {
+        message if error.kind() == std::io::ErrorKind::AlreadyExists => Error::exists(message),
+        message => Error::invalid(message),
+    };
+    DirBuilder::new().mode(0o700).create(directory).map_err(failed)?;
+    for node in root.into_nodes() {
+        let (bytes, path) = (repository.read_all(&node).await?, directory.join(node.name.to_string()));
+        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path).map_err(failed)?;
+        file.write_all(&bytes).and_then(|()| file.sync_all()).map_err(failed)?;
+    }
+    File::open(directory).and_then(|directory| directory.sync_all()).map_err(failed)
+}

@@ -1,0 +1,176 @@
+//! An image is the file `image.raw`, in chunks of a fixed size.
+//!
+//! A backup keeps its snapshot, so that the next one can ask which extents have changed.
+
+use std::{collections::BTreeMap, ops::Range, time::Duration};
+
+use backup_repository::{Node, NodeKind};
+use block::{CreateOptions, DiffOptions, Image, ImageSpec, OpenOptions, is_state_key, nonzero_runs};
+use block_transfer::StagedImage;
+use client::{Cluster, Error, ErrorKind, Result};
+use futures::{TryStreamExt, future::try_join_all};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    Backup,
+    restore::{DOCUMENT_VERSION, HOLE_BYTES, Restorer, already_exists},
+    saver::{Chunk, Layout, Saver, length, note_cleanup, snapshot_removed, to_json},
+    source::images_of,
+};
+
+const DATA: &str = "image.raw";
+const PROPERTIES: &str = "image.json";
+const CHUNK_BYTES_MIN: u64 = 64 << 10;
+/// The bytes of one diff, which bounds the memory for its extents.
+const WINDOW_BYTES: usize = 4 << 30;
+const WRITES_AT_ONCE: usize = 16;
+
+#[derive(Serialize, Deserialize)]
+struct Properties {
+    version: u32,
+    object_size: u64,
+    data_pool: Option<String>,
+    features: Vec<String>,
+    metadata: BTreeMap<String, String>,
+}
+
+pub(crate) async fn save(saver: &Saver<'_>, spec: &ImageSpec) -> Result<Backup> {
+    let image = Image::open(saver.cluster, spec, &OpenOptions::default()).await?;
+    let work = async {
+        let name = saver.snapshot_name();
+        image.snapshot_create(&name).await?;
+        let outcome = save_snapshot(saver, &image, &name).await;
+        let remove_unneeded = async {
+            let Ok(backup) = &outcome else { return image.snapshot_remove(&name).await };
+            for snapshot in image.snapshots().await? {
+                if snapshot.id < backup.summary.snapshot && snapshot.name.starts_with(&saver.snapshot_prefix()) {
+                    note_cleanup(image.snapshot_remove(&snapshot.name).await);
+                }
+            }
+            Ok(())
+        };
+        note_cleanup(remove_unneeded.await);
+        outcome
+    };
+    let outcome = work.await;
+    let closed = image.close().await;
+    outcome.and_then(|backup| closed.map(|()| backup))
+}
+
+async fn save_snapshot(saver: &Saver<'_>, image: &Image, name: &str) -> Result<Backup> {
+    let view = image.at_snapshot(name).await?;
+    let (info, id) = (view.info().await?, view.snapshot_id().expect("the view shows a snapshot"));
+    let (layout, origin) = (Layout::new(view.size(), CHUNK_BYTES_MIN)?, format!("image {}", image.id()));
+    saver.meter.expect(layout.size);
+    let has_snapshot = async |id| Ok::<_, Error>(image.snapshots().await?.iter().any(|snapshot| snapshot.id == id));
+    let mut base = None;
+    if let Some((old, old_id)) = saver.previous(&origin, DATA).await?
+        && old_id < id
+        && has_snapshot(old_id).await?
+    {
+        // A clone that was shrunk has lost inherited data without a change of its own objects.
+        let before = image.at_snapshot_id(old_id).await?.info().await?;
+        base = (before.parent == info.parent).then_some((old, old_id));
+    }
+    let plan = plan(saver, &view, layout, base.as_ref()).await?;
+    let mut data = saver.node(DATA, NodeKind::File);
+    let read = async |offset, length| view.read(offset, length).await;
+    (data.size, data.content) = (layout.size, Some(saver.save_chunks(layout, plan, read).await?));
+    for id in base.map(|(_, id)| id).into_iter().chain([id]) {
+        has_snapshot(id).await?.then_some(()).ok_or_else(snapshot_removed)?;
+    }
+    let mut metadata = image.metadata_list().await?;
+    metadata.retain(|key, _| !is_state_key(key));
+    let features = image.features().into_iter().map(str::to_owned).collect();
+    let (version, object_size, data_pool) = (DOCUMENT_VERSION, info.object_size, info.data_pool);
+    let properties = to_json(&Properties { version, object_size, data_pool, features, metadata });
+    saver.commit(vec![data, saver.save_file(PROPERTIES, properties).await?], origin, id).await
+}
+
+/// `base` is the last backup's file, and the id of its snapshot.
+async fn plan(saver: &Saver<'_>, view: &Image, layout: Layout, base: Option<&(Node, u64)>) -> Result<Vec<Chunk>> {
+    let old_chunk = |at| base.and_then(|(old, _)| saver.old_chunk(old, CHUNK_BYTES_MIN, layout, at));
+    let mut plan: Vec<Chunk> = (0..layout.count()).map(|at| old_chunk(at).map_or(Chunk::Hole, Chunk::Known)).collect();
+    let options = DiffOptions::default();
+    for start in (0..layout.size).step_by(WINDOW_BYTES) {
+        let window = start..layout.size.min(start + WINDOW_BYTES as u64);
+        if plan[layout.chunks(window.clone())].contains(&Chunk::Hole) {
+            for extent in view.diff_since(window.clone(), None, &options).await?.iter().filter(|extent| extent.exists) {
+                let touched = &mut plan[layout.chunks(extent.offset..extent.offset + extent.length)];
+                touched.iter_mut().filter(|chunk| **chunk == Chunk::Hole).for_each(|chunk| *chunk = Chunk::Read);
+            }
+        }
+        let Some((_, old_id)) = base else { continue };
+        for extent in view.diff_since(window, Some(*old_id), &options).await? {
+            let changed = extent.offset..extent.offset + extent.length;
+            for at in layout.chunks(changed.clone()) {
+                let Range { start, end } = layout.bytes(at..at + 1);
+                let is_zeroed = !extent.exists && changed.start <= start && end <= changed.end;
+                plan[at] = if is_zeroed { Chunk::Hole } else { Chunk::Read };
+            }
+        }
+    }
+    Ok(plan)
+}
+
+/// The image gets its name only when it is complete. An image that it replaces moves to the trash.
+pub(crate) async fn restore(restorer: &Restorer<'_>, cluster: &Cluster, spec: &ImageSpec) -> Result<Vec<String>> {
+    let (images, data) = (images_of(cluster, spec).await?, restorer.entry(DATA)?);
+    let properties: Properties = restorer.document(PROPERTIES).await?;
+    let is_replaceable = async || match images.open(&spec.image, &OpenOptions::read_only()).await {
+        Err(error) if error.kind == ErrorKind::NotFound => Ok(false),
+        opened => {
+            let image = opened?;
+            let allowed = if restorer.options.force { image.check_unused().await } else { Err(already_exists()) };
+            allowed.and(image.close().await).map(|()| true)
+        }
+    };
+    let replaces = is_replaceable().await?;
+    let data_pool = restorer.options.data_pool.clone().or(properties.data_pool.clone()).filter(|pool| !pool.is_empty());
+    if let Some(pool) = &data_pool {
+        cluster.pool(pool).await.map_err(|error| error.context("open the data pool, which --data-pool can change"))?;
+    }
+    let name = if replaces { format!("{}.restored", spec.image) } else { spec.image.clone() };
+    let options = CreateOptions { object_size: Some(properties.object_size), data_pool };
+    let staged = StagedImage::create(&images, &name, data.size, &options).await?;
+    if let Err(error) = fill(restorer, staged.image(), data, &properties).await {
+        return staged.abort().await.map_err(|failure| failure.context(&error)).and(Err(error));
+    }
+    staged.commit().await?;
+    if !replaces {
+        return Ok(Vec::new());
+    }
+    let swap = async {
+        is_replaceable().await?;
+        let id = images.trash_move(&spec.image, Duration::ZERO).await?;
+        images.rename(&name, &spec.image).await.map(|()| vec![format!("the former image is in the trash as {id}")])
+    };
+    swap.await.map_err(|error| error.context(format!("the restored image is `{name}`, and cannot replace the old one")))
+}
+
+async fn fill(restorer: &Restorer<'_>, image: &Image, data: &Node, properties: &Properties) -> Result<()> {
+    let (meter, done) = (restorer.meter, restorer.meter.progress().done);
+    let write = async |(offset, chunk): (u64, bytes::Bytes)| {
+        meter.transfer(chunk.len() as u64).await;
+        let write_run =
+            |run: Range<u64>| image.write(offset + run.start, chunk.slice(length(run.start)..length(run.end)));
+        try_join_all(nonzero_runs(&chunk, HOLE_BYTES).into_iter().map(write_run)).await?;
+        meter.advance((done + offset + chunk.len() as u64).saturating_sub(meter.progress().done));
+        Ok(())
+    };
+    restorer.repository.content(data, true).await?.try_for_each_concurrent(WRITES_AT_ONCE, write).await?;
+    let has_now = image.features();
+    let wanted = |name: &str| properties.features.iter().any(|feature| feature == name);
+    for enabled in [false, true] {
+        let differs = |name: &&str| wanted(name) == enabled && has_now.contains(name) != enabled;
+        let names: Vec<&str> = block::FEATURES.iter().copied().filter(differs).collect();
+        if !names.is_empty() {
+            image.update_features(&names, enabled).await?;
+        }
+    }
+    // Last, because the metadata may limit the rate of writes.
+    for (key, value) in &properties.metadata {
+        image.metadata_restore(key, value).await?;
+    }
+    Ok(())
+}

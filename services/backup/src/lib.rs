@@ -1,0 +1,41 @@
+//! Backups of images, file volumes, buckets and the cluster's own state, and the schedules of backups and snapshots.
+//!
+//! Each backup is one manifest of a repository, with the tag `ika:SOURCE` and the cluster's id as its host name:
+//!
+//! ```text
+//! image     image.raw, image.json
+//! volume    files/…, volume.json
+//! bucket    objects/…, bucket.json
+//! cluster   monitors.backup, s3.json, and exports for the operator
+//! ```
+//!
+//! Owns: how each source maps to files, and what has changed. Does not know: the repository's format, or leases.
+//!
+//! Invariants
+//! 1. Any read error fails the backup. A manifest is written only if the snapshots that were read still exist.
+//! 2. A chunk of an earlier backup is reused only if the repository still has it.
+//! 3. A restore needs only the repository, and changes nothing that exists unless it is forced.
+//!
+//! A crash leaves a snapshot named `ika-backup-…`, which the next backup of that source removes.
+
+mod backup_schedule;
+mod bucket;
+mod catalog;
+mod cluster_state;
+mod image;
+mod remote;
+mod restore;
+mod saver;
+mod snapshot_schedule;
+mod source;
+#[cfg(test)]
+mod tests;
+mod volume;
+
+pub use backup_schedule::{BackupJob, BackupSpec};
+pub use catalog::{Backup, Catalog, Summary};
+pub use remote::{Remote, Remotes};
+pub use restore::{RestoreOptions, restore, restore_state_files};
+pub use saver::Session;
+pub use snapshot_schedule::{SnapshotJob, SnapshotSpec};
+pub use source::Source;

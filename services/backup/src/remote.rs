@@ -1,0 +1,143 @@
+//! Remotes: named repositories with their secrets, as JSON under the monitors' keys `remote/NAME`.
+
+use std::{fmt, path::Path, sync::Arc};
+
+use backup_repository::{Backend, Directory, Id, Repository, S3, S3Settings};
+use client::{Cluster, CommandArguments, Error, ErrorKind, Result};
+use jobs::{Jobs, check_name};
+use serde::{Deserialize, Serialize};
+use types::Release;
+
+const KEY_PREFIX: &str = "remote/";
+const VERSION: u32 = 1;
+
+/// Where a repository is, and what opens it. `Debug` shows only the location.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Remote {
+    version: u32,
+    location: String,
+    passphrase: String,
+    /// The repository that was at the location when the remote was added.
+    repository: Option<Id>,
+    /// For S3.
+    pub access_key: Option<String>,
+    /// For S3.
+    pub secret_key: Option<String>,
+    /// For temporary credentials of S3.
+    pub session_token: Option<String>,
+    /// For S3. The default is `us-east-1`.
+    pub region: Option<String>,
+    /// For S3: PEM certificates that replace the operating system's certificate authorities.
+    pub authorities: Option<String>,
+}
+
+impl fmt::Debug for Remote {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Remote({})", self.location)
+    }
+}
+
+impl Remote {
+    /// `location` is an absolute path, or `s3:URL` with the bucket and a prefix as the URL's path.
+    pub fn new(location: &str, passphrase: &str) -> Self {
+        let (repository, access_key, secret_key, session_token, region, authorities) = Default::default();
+        let (version, location, passphrase) = (VERSION, location.to_owned(), passphrase.to_owned());
+        Self { version, location, passphrase, repository, access_key, secret_key, session_token, region, authorities }
+    }
+
+    /// In the form that restic takes for `--repo`.
+    pub fn location(&self) -> &str {
+        &self.location
+    }
+
+    fn backend(&self) -> Result<Arc<dyn Backend>> {
+        let Some(url) = self.location.strip_prefix("s3:") else {
+            if !Path::new(&self.location).is_absolute() {
+                return Err(Error::invalid(
+                    "invalid location: expected an absolute path or s3:https://HOST/BUCKET[/PREFIX]",
+                ));
+            }
+            return Ok(Arc::new(Directory::new(&self.location)));
+        };
+        let (access_key, secret_key) = self.access_key.as_ref().zip(self.secret_key.as_ref()).ok_or_else(|| {
+            Error::invalid("an S3 remote needs a key; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
+        })?;
+        let mut settings = S3Settings::new(url, access_key, secret_key);
+        settings.region = self.region.clone().unwrap_or(settings.region);
+        (settings.session_token, settings.authorities) = (self.session_token.clone(), self.authorities.clone());
+        Ok(Arc::new(S3::new(settings)?))
+    }
+
+    /// Opens the repository. It needs no cluster.
+    pub async fn open(&self) -> Result<Arc<Repository>> {
+        let repository = Repository::open(self.backend()?, &self.passphrase).await?;
+        if self.repository.is_some_and(|id| id != repository.id()) {
+            let location = &self.location;
+            return Err(Error::exists(format!(
+                "{location} now has another repository; `ika remote add --replace` accepts it"
+            )));
+        }
+        Ok(repository)
+    }
+}
+
+/// The remotes of a cluster. Reading one needs the monitor capability `x`.
+#[derive(Debug, Clone, Copy)]
+pub struct Remotes<'a>(pub &'a Cluster);
+
+impl Remotes<'_> {
+    /// Stores a remote after opening its repository. Creates the repository if there is none, and returns whether it did.
+    pub async fn add(self, name: &str, mut remote: Remote, replaces: bool) -> Result<bool> {
+        check_name("remote", name)?;
+        // Older monitors would show the secrets to every client that may read their store.
+        if !self.0.refresh_map().await?.daemons_support(Release::FOURTH) {
+            return Err(Error::invalid("remotes need `require_osd_release` 4; finish the upgrade first"));
+        }
+        let key = format!("{KEY_PREFIX}{name}");
+        if self.0.key_value(&key).await?.is_some() && !replaces {
+            return Err(Error::exists(format!("remote `{name}` already exists; add --replace to change it")));
+        }
+        let (repository, is_new) = match remote.open().await {
+            Err(error) if error.kind == ErrorKind::NotFound => {
+                (Repository::create(remote.backend()?, &remote.passphrase).await?, true)
+            }
+            opened => (opened?, false),
+        };
+        remote.repository = Some(repository.id());
+        // As input and not as an argument, which the monitors may log.
+        self.0.command_line(&["config-key", "set", &key], crate::saver::to_json(&remote)).await.map(|_| is_new)
+    }
+
+    /// One remote.
+    pub async fn get(self, name: &str) -> Result<Remote> {
+        check_name("remote", name)?;
+        let text = self.0.key_value(&format!("{KEY_PREFIX}{name}")).await?;
+        let text =
+            text.ok_or_else(|| Error::not_found(format!("remote `{name}` does not exist; see `ika remote ls`")))?;
+        // The parser's message could quote a secret.
+        let remote = serde_json::from_str::<Remote>(&text).ok().filter(|remote| remote.version == VERSION);
+        remote.ok_or_else(|| {
+            Error::damaged(format!("the record of the remote `{name}` is invalid, or of a later release"))
+        })
+    }
+
+    /// The names of all remotes.
+    pub async fn names(self) -> Result<Vec<String>> {
+        let keys: Vec<String> = self.0.command_as("config-key ls", CommandArguments::new()).await?;
+        Ok(keys.iter().filter_map(|key| key.strip_prefix(KEY_PREFIX)).map(str::to_owned).collect())
+    }
+
+    /// Forgets a remote that no job uses. The repository stays.
+    pub async fn remove(self, name: &str) -> Result<()> {
+        match self.get(name).await {
+            Err(error) if error.kind != ErrorKind::Damaged => return Err(error),
+            _ => {}
+        }
+        for (job, record) in Jobs::new(self.0).list().await? {
+            if record.is_ok_and(|job| job.next_run_ms().is_some() && job.definition().spec["remote"] == name) {
+                return Err(Error::exists(format!("job `{job}` uses the remote `{name}`; cancel it first")));
+            }
+        }
+        self.0.command_line(&["config-key", "rm", &format!("{KEY_PREFIX}{name}")], "").await.map(drop)
+    }
+}

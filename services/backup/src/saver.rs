@@ -1,0 +1,304 @@
+//! What the backups of all sources share: the lock, chunks, documents and the manifest.
+
+use std::{cell::RefCell, collections::BTreeMap, ops::Range, sync::Arc};
+
+use backup_repository::{BlobKind, Id, Lock, LockKind, Manifest, Node, NodeKind, Repository, Timestamp, Tree, Writer};
+use bytes::Bytes;
+use client::{Cluster, Error, ErrorKind, Result};
+use futures::{StreamExt, TryStreamExt, stream};
+use jobs::Meter;
+use serde::Serialize;
+use tokio::sync::Semaphore;
+
+use crate::{
+    Backup, Catalog, Source, Summary, bucket,
+    catalog::{JOB_TAG, SOURCE_TAG},
+    cluster_state, image, volume,
+};
+
+/// The chunks of files and objects, unless they are very large.
+pub(crate) const FILE_CHUNK_BYTES: u64 = 1 << 20;
+/// Chunks double in size until there are at most this many, or until they reach restic's limit.
+const CHUNKS_WANTED: u64 = 1 << 18;
+const CHUNK_BYTES_MAX: u64 = 8 << 20;
+/// The ids of one file's chunks are in one tree, which must fit into memory. The limit is 32 TiB.
+const CHUNKS_MAX: u64 = 1 << 22;
+/// Adjacent chunks are read together, up to this many bytes.
+pub(crate) const READ_BYTES: u64 = 4 << 20;
+/// The reads of one file, and the KiB of all reads, that are in memory.
+const READS_OF_FILE: usize = 6;
+const BUFFER_KIB: usize = 48 << 10;
+
+pub(crate) fn to_json(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).expect("the documents have only text as keys")
+}
+
+pub(crate) fn length(bytes: u64) -> usize {
+    usize::try_from(bytes).expect("ika runs on 64-bit systems")
+}
+
+/// How a file or an image is cut into chunks. It follows from the size alone, and must not change between releases:
+/// the next backup finds a chunk of this one by its position.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Layout {
+    pub size: u64,
+    pub chunk_bytes: u64,
+}
+
+impl Layout {
+    pub fn new(size: u64, chunk_bytes_min: u64) -> Result<Self> {
+        let chunk_bytes = size.div_ceil(CHUNKS_WANTED).next_power_of_two().clamp(chunk_bytes_min, CHUNK_BYTES_MAX);
+        if size.div_ceil(chunk_bytes) > CHUNKS_MAX {
+            return Err(Error::invalid(format!("the size is {size} bytes; the limit of a backup is 32 TiB")));
+        }
+        Ok(Self { size, chunk_bytes })
+    }
+
+    pub fn count(self) -> usize {
+        length(self.size.div_ceil(self.chunk_bytes))
+    }
+
+    /// The bytes of some chunks.
+    pub fn bytes(self, chunks: Range<usize>) -> Range<u64> {
+        chunks.start as u64 * self.chunk_bytes..self.size.min(chunks.end as u64 * self.chunk_bytes)
+    }
+
+    /// The chunks that a range of bytes touches.
+    pub fn chunks(self, bytes: Range<u64>) -> Range<usize> {
+        length(bytes.start / self.chunk_bytes)..length(bytes.end.min(self.size).div_ceil(self.chunk_bytes))
+    }
+}
+
+/// Where the content of one chunk comes from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Chunk {
+    Known(Id),
+    Hole,
+    Read,
+}
+
+/// Makes backups into one repository, under one shared lock.
+#[derive(Debug)]
+pub struct Session {
+    repository: Arc<Repository>,
+    lock: Lock,
+    catalog: Catalog,
+}
+
+impl Session {
+    /// Locks the repository and loads its index.
+    pub async fn begin(repository: &Arc<Repository>) -> Result<Self> {
+        let lock = repository.lock(LockKind::Shared).await?;
+        let catalog = Catalog::read(repository).await?;
+        repository.load_index().await.map(|()| Self { repository: Arc::clone(repository), lock, catalog })
+    }
+
+    /// Backs up one source. `job` names the job that does so.
+    pub async fn back_up(
+        &self,
+        cluster: &Cluster,
+        source: &Source,
+        job: Option<&str>,
+        meter: &Meter,
+    ) -> Result<Backup> {
+        let saver = Saver {
+            cluster,
+            repository: &self.repository,
+            writer: Writer::new(&self.lock),
+            meter,
+            time: Timestamp::from_milliseconds(cluster.time().await?.now_ms()),
+            catalog: &self.catalog,
+            source,
+            job,
+            before: [meter.progress().done, meter.transferred(), self.repository.bytes_sent()],
+            buffer: Semaphore::new(BUFFER_KIB),
+            holes: RefCell::default(),
+        };
+        let outcome = match source {
+            Source::Image(spec) => Box::pin(image::save(&saver, spec)).await,
+            Source::Volume(file_system, name) => Box::pin(volume::save(&saver, file_system, name.as_deref())).await,
+            Source::Bucket(name) => Box::pin(bucket::save(&saver, name)).await,
+            Source::Cluster => Box::pin(cluster_state::save(&saver)).await,
+            Source::Group(_) => return Err(source.check_has_backups().expect_err("a group has no backups")),
+        };
+        outcome.map_err(|error| error.context(format!("back up {source}")))
+    }
+
+    /// Releases the lock, and returns `outcome`.
+    pub async fn end<T>(self, outcome: Result<T>) -> Result<T> {
+        self.lock.release_after(outcome).await
+    }
+}
+
+/// The backup of one source, while it is made.
+pub(crate) struct Saver<'a> {
+    pub cluster: &'a Cluster,
+    pub repository: &'a Repository,
+    pub writer: Writer<'a>,
+    pub meter: &'a Meter,
+    pub time: Timestamp,
+    catalog: &'a Catalog,
+    source: &'a Source,
+    job: Option<&'a str>,
+    /// The counts of bytes processed, read and sent at the start.
+    before: [u64; 3],
+    buffer: Semaphore,
+    /// The chunks of zeroes that are stored, by length.
+    holes: RefCell<BTreeMap<u64, Id>>,
+}
+
+impl Saver<'_> {
+    /// Begins the names of the snapshots that backups into this repository take.
+    pub fn snapshot_prefix(&self) -> String {
+        format!("ika-backup-{}-", self.repository.id().short())
+    }
+
+    pub fn snapshot_name(&self) -> String {
+        format!("{}{}", self.snapshot_prefix(), self.time.milliseconds())
+    }
+
+    /// The entry `name` in the root of this cluster's last backup of `origin`, and the id of that backup's snapshot.
+    pub async fn previous(&self, origin: &str, name: &str) -> Result<Option<(Node, u64)>> {
+        let cluster = self.cluster.map().cluster.to_string();
+        let is_earlier = |backup: &&Backup| backup.manifest.hostname == cluster && backup.summary.origin == origin;
+        let Some(last) = self.catalog.backups.iter().filter(is_earlier).max_by_key(|backup| backup.summary.snapshot)
+        else {
+            return Ok(None);
+        };
+        let root = self.old_tree(Some(last.manifest.tree)).await?;
+        Ok(root.find(name.as_bytes()).map(|node| (node.clone(), last.summary.snapshot)))
+    }
+
+    /// A tree of an earlier backup. A missing or damaged one counts as empty, so that its files are read again.
+    pub async fn old_tree(&self, id: Option<Id>) -> Result<Tree> {
+        let Some(id) = id.filter(|id| self.repository.has_all(BlobKind::Tree, &[*id])) else {
+            return Ok(Tree::default());
+        };
+        match self.repository.tree(id).await {
+            Err(error) if error.kind == ErrorKind::Damaged => {
+                tracing::warn!(%error, "cannot use a directory of the last backup");
+                Ok(Tree::default())
+            }
+            tree => tree,
+        }
+    }
+
+    /// The chunk of the file `old` that has the same bytes as the chunk `at` of `layout`, if the repository has it.
+    pub fn old_chunk(&self, old: &Node, chunk_bytes_min: u64, layout: Layout, at: usize) -> Option<Id> {
+        let before = Layout::new(old.size, chunk_bytes_min).ok()?;
+        let is_aligned = before.count() == old.blobs().len() && before.bytes(at..at + 1) == layout.bytes(at..at + 1);
+        old.blobs().get(at).copied().filter(|id| is_aligned && self.repository.has_all(BlobKind::Data, &[*id]))
+    }
+
+    /// Reads and stores what `plan` asks for, and returns the ids of all chunks.
+    pub async fn save_chunks(
+        &self,
+        layout: Layout,
+        mut plan: Vec<Chunk>,
+        read: impl AsyncFn(u64, usize) -> Result<Bytes>,
+    ) -> Result<Vec<Id>> {
+        let mut runs: Vec<Range<usize>> = Vec::new();
+        for (at, chunk) in plan.iter_mut().enumerate() {
+            let Range { start, end } = layout.bytes(at..at + 1);
+            match (*chunk, runs.last_mut()) {
+                (Chunk::Read, Some(run)) if run.end == at && (run.len() as u64) < READ_BYTES / layout.chunk_bytes => {
+                    run.end += 1
+                }
+                (Chunk::Read, _) => runs.push(at..at + 1),
+                (Chunk::Hole, _) => *chunk = Chunk::Known(self.hole(end - start).await?),
+                (Chunk::Known(_), _) => {}
+            }
+            self.meter.advance(if *chunk == Chunk::Read { 0 } else { end - start });
+        }
+        let save = async |run: Range<usize>| {
+            let Range { start, end } = layout.bytes(run.clone());
+            let kibibytes = u32::try_from((end - start).div_ceil(1024)).expect("a read has at most 8 MiB");
+            let _buffer = self.buffer.acquire_many(kibibytes).await.expect("the semaphore is never closed");
+            self.meter.transfer(end - start).await;
+            let data = read(start, length(end - start)).await?;
+            if data.len() != length(end - start) {
+                return Err(Error::damaged(format!(
+                    "the read at {start} returned {} of {} bytes",
+                    data.len(),
+                    end - start
+                )));
+            }
+            Ok((run, self.save_data(&data, layout.chunk_bytes).await?))
+        };
+        let mut saved = stream::iter(runs).map(save).buffer_unordered(READS_OF_FILE);
+        while let Some((run, ids)) = saved.try_next().await? {
+            run.zip(ids).for_each(|(at, id)| plan[at] = Chunk::Known(id));
+        }
+        let known = |chunk| if let Chunk::Known(id) = chunk { id } else { unreachable!("every chunk was stored") };
+        Ok(plan.into_iter().map(known).collect())
+    }
+
+    /// Cuts `data` into chunks and stores them.
+    pub async fn save_data(&self, data: &Bytes, chunk_bytes: u64) -> Result<Vec<Id>> {
+        let chunks = data.chunks(length(chunk_bytes)).map(|chunk| data.slice_ref(chunk)).collect();
+        let ids = self.writer.save(BlobKind::Data, chunks).await?;
+        self.meter.advance(data.len() as u64);
+        Ok(ids)
+    }
+
+    async fn hole(&self, bytes: u64) -> Result<Id> {
+        let known = self.holes.borrow().get(&bytes).copied();
+        let Some(id) = known else {
+            let id = self.writer.save(BlobKind::Data, vec![vec![0; length(bytes)].into()]).await?[0];
+            self.holes.borrow_mut().extend(bytes.is_power_of_two().then_some((bytes, id)));
+            return Ok(id);
+        };
+        Ok(id)
+    }
+
+    /// A private file or directory with the time of the backup.
+    pub fn node(&self, name: &str, kind: NodeKind) -> Node {
+        let mut node = Node::new(name, kind, if kind == NodeKind::Dir { 0o700 } else { 0o600 });
+        (node.mtime, node.atime, node.ctime) = (self.time, self.time, self.time);
+        node
+    }
+
+    /// Stores a small file.
+    pub async fn save_file(&self, name: &str, data: impl Into<Bytes>) -> Result<Node> {
+        let (mut node, data): (_, Bytes) = (self.node(name, NodeKind::File), data.into());
+        (node.size, node.content) = (data.len() as u64, Some(self.save_data(&data, FILE_CHUNK_BYTES).await?));
+        Ok(node)
+    }
+
+    /// Completes the backup, whose root has these entries.
+    pub async fn commit(&self, root: Vec<Node>, origin: String, snapshot: u64) -> Result<Backup> {
+        let documents: u64 = root.iter().filter(|node| node.name.0.ends_with(b".json")).map(|node| node.size).sum();
+        let tree = self.writer.save_tree(&Tree::new(root)?).await?;
+        self.writer.flush().await?;
+        let summary = Summary {
+            size: self.meter.progress().done.saturating_sub(self.before[0] + documents),
+            bytes_read: self.meter.transferred() - self.before[1],
+            bytes_sent: self.repository.bytes_sent() - self.before[2],
+            origin,
+            snapshot,
+        };
+        let job = self.job.map(|job| format!("{JOB_TAG}{job}"));
+        let manifest = Manifest {
+            time: self.time,
+            tree,
+            paths: vec![format!("/{}", self.source.to_string().replacen(':', "/", 1))],
+            hostname: self.cluster.map().cluster.to_string(),
+            tags: [format!("{SOURCE_TAG}{}", self.source)].into_iter().chain(job).collect(),
+            ika: serde_json::json!(summary),
+        };
+        let id = self.writer.commit(&manifest).await?;
+        Ok(Backup { id, source: self.source.clone(), job: self.job.map(str::to_owned), manifest, summary })
+    }
+}
+
+/// The error for a snapshot that has gone during a backup. What was read from it may be wrong.
+pub(crate) fn snapshot_removed() -> Error {
+    Error::retry("a snapshot that the backup needs was removed meanwhile, possibly by a concurrent backup")
+}
+
+/// Logs the failure to remove a snapshot. The next backup tries again.
+pub(crate) fn note_cleanup(outcome: Result<()>) {
+    if let Err(error) = outcome {
+        tracing::warn!(%error, "cannot remove the snapshot of a backup");
+    }
+}

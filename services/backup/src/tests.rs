@@ -1,0 +1,143 @@
+//! Backups of images on a cluster in memory. The other sources need daemons; their tests are in `tests/compat`.
+
+use std::sync::Arc;
+
+use backup_repository::{Directory, Repository};
+use block::{CreateOptions, Image, Images, OpenOptions};
+use bytes::Bytes;
+use client::{Cluster, ErrorKind, Result};
+use jobs::Meter;
+use types::{Seed, SeededRandom};
+
+use crate::{Backup, Remote, RestoreOptions, Session, Source, restore, saver::Layout};
+
+const MIB: u64 = 1 << 20;
+
+struct Site {
+    cluster: Cluster,
+    images: Images,
+    repository: Arc<Repository>,
+    random: SeededRandom,
+    _directory: tempfile::TempDir,
+}
+
+impl Site {
+    async fn new(cluster: &Cluster) -> Result<Self> {
+        let directory = tempfile::tempdir().unwrap();
+        let repository = Repository::create(Arc::new(Directory::new(directory.path())), "secret").await?;
+        let (images, random) = (Images::new(cluster, "demo", "").await?, SeededRandom::new(Seed(1)));
+        Ok(Self { cluster: cluster.clone(), images, repository, random, _directory: directory })
+    }
+
+    async fn create(&self, name: &str, size: u64) -> Result<Image> {
+        self.images.create(name, size, &CreateOptions { object_size: Some(MIB), data_pool: None }).await?;
+        self.images.open(name, &OpenOptions::default()).await
+    }
+
+    async fn write(&mut self, image: &Image, offset: u64, length: u64) -> Result<()> {
+        let mut data = vec![0; usize::try_from(length).unwrap()];
+        data.chunks_mut(8).for_each(|word| word.copy_from_slice(&self.random.draw().to_le_bytes()[..word.len()]));
+        image.write(offset, data.into()).await
+    }
+
+    async fn back_up(&self, name: &str) -> Result<Backup> {
+        let session = Session::begin(&self.repository).await?;
+        let source = format!("image:demo/{name}").parse()?;
+        let outcome = Box::pin(session.back_up(&self.cluster, &source, None, &Meter::new(None))).await;
+        session.end(outcome).await
+    }
+
+    async fn restore(&self, backup: &Backup, force: bool) -> Result<Bytes> {
+        let options = RestoreOptions { target: Some("image:demo/copy".parse()?), force, ..RestoreOptions::default() };
+        Box::pin(restore(&self.cluster, &self.repository, backup, &options, &Meter::new(None))).await?;
+        let copy = self.images.open("copy", &OpenOptions::read_only()).await?;
+        let bytes = content(&copy).await;
+        copy.close().await.and(bytes)
+    }
+}
+
+async fn content(image: &Image) -> Result<Bytes> {
+    image.read(0, usize::try_from(image.size()).unwrap()).await
+}
+
+#[test]
+fn a_change_of_one_percent_costs_at_most_three() {
+    testing::run(async |pool| {
+        let (mut site, size) = (Site::new(pool.cluster()).await?, 50 * MIB);
+        let image = site.create("disk", size).await?;
+        site.write(&image, 0, size).await?;
+        let (first, original) = (site.back_up("disk").await?, content(&image).await?);
+        assert_eq!((first.summary.size, first.summary.bytes_read), (size, size));
+        // Eight unaligned writes of 64 KiB.
+        for at in 0..8 {
+            site.write(&image, at * 6 * MIB + 12_345, 64 << 10).await?;
+        }
+        let second = site.back_up("disk").await?;
+        let cost = second.summary.bytes_read.max(second.summary.bytes_sent);
+        assert!(cost <= size * 3 / 100, "{:?}", second.summary);
+        assert_eq!(site.back_up("disk").await?.summary.bytes_read, 0);
+        assert_eq!(image.snapshots().await?.len(), 1);
+
+        assert!(site.restore(&second, false).await? == content(&image).await?);
+        assert_eq!(site.restore(&first, false).await.unwrap_err().kind, ErrorKind::Exists);
+        assert!(site.restore(&first, true).await? == original);
+        assert_eq!(site.images.trash_list().await?.len(), 1);
+        image.close().await
+    });
+}
+
+#[test]
+fn each_backup_of_a_clone_restores_after_discards_resizes_rollbacks_and_lost_snapshots() {
+    testing::run(async |pool| {
+        let mut site = Site::new(pool.cluster()).await?;
+        let parent = site.create("parent", 3 * MIB).await?;
+        site.write(&parent, 0, 3 * MIB).await?;
+        parent.snapshot_create("base").await?;
+        site.images.create_clone(&"demo/parent@base".parse()?, "disk", &CreateOptions::default()).await?;
+        let image = site.images.open("disk", &OpenOptions::default()).await?;
+        image.snapshot_create("start").await?;
+        for round in 0..40 {
+            for _ in 0..2 {
+                let offset = site.random.below(image.size());
+                let length = 1 + site.random.below(image.size() - offset);
+                match site.random.below(12) {
+                    0..4 => site.write(&image, offset, length.min(200_000)).await?,
+                    4..7 => image.discard(offset, length).await?,
+                    7..10 => image.resize(1 + site.random.below(4 * MIB), true, &|_, _| {}).await?,
+                    10 => image.snapshot_rollback("start", &|_, _| {}).await?,
+                    _ => {
+                        for snapshot in image.snapshots().await?.iter().skip(1) {
+                            image.snapshot_remove(&snapshot.name).await?;
+                        }
+                    }
+                }
+            }
+            if round == 30 {
+                image.flatten(&|_, _| {}).await?;
+            }
+            let backup = site.back_up("disk").await?;
+            assert!(site.restore(&backup, false).await? == content(&image).await?, "round {round}");
+            site.images.remove("copy", &|_, _| {}).await?;
+        }
+        image.close().await.and(parent.close().await)
+    });
+}
+
+#[test]
+fn the_names_and_layouts_of_stored_backups_are_fixed() {
+    for text in ["image:a/b", "image:a/b/c", "group:a/b", "volume:a", "volume:a/b", "bucket:a", "cluster"] {
+        assert_eq!(text.parse::<Source>().unwrap().to_string(), text);
+    }
+    for text in ["", "a/b", "image:", "image:a/b@c", "volume:a/", "volume:a/b/c", "bucket:a/b", "cluster:a", "pool:a"] {
+        assert_eq!(text.parse::<Source>().unwrap_err().kind, ErrorKind::Invalid, "{text}");
+    }
+    let chunk_bytes = |size| Layout::new(size, 64 << 10).ok().map(|layout| layout.chunk_bytes >> 10);
+    let sizes = [0, 16 << 30, (16 << 30) + 1, 1 << 40, 32 << 40, (32 << 40) + 1];
+    assert_eq!(sizes.map(chunk_bytes), [Some(64), Some(64), Some(128), Some(4096), Some(8192), None]);
+    assert_eq!(
+        serde_json::to_string(&Remote::new("/a", "b")).unwrap(),
+        r#"{"version":1,"location":"/a","passphrase":"b","repository":null,"access_key":null,"secret_key":null,"#
+            .to_owned()
+            + r#""session_token":null,"region":null,"authorities":null}"#
+    );
+}

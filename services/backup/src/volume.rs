@@ -1,0 +1,77 @@
+//! A file volume is the directory `files`, with all attributes of its entries.
+
+mod restore;
+mod save;
+
+use backup_repository::{NodeKind, Timestamp};
+use client::{Cluster, Result, mds::FsMap};
+use filesystem::{FileKind, FileSystem, MountOptions, VolumeAdmin};
+pub(crate) use restore::restore;
+pub(crate) use save::save;
+use serde::{Deserialize, Serialize};
+
+const FILES: &str = "files";
+const PROPERTIES: &str = "volume.json";
+/// The files of one directory that are processed at once.
+const FILES_AT_ONCE: usize = 32;
+
+const KINDS: [(FileKind, NodeKind); 7] = [
+    (FileKind::File, NodeKind::File),
+    (FileKind::Directory, NodeKind::Dir),
+    (FileKind::Symlink, NodeKind::Symlink),
+    (FileKind::Fifo, NodeKind::Fifo),
+    (FileKind::Socket, NodeKind::Socket),
+    (FileKind::CharDevice, NodeKind::CharDev),
+    (FileKind::BlockDevice, NodeKind::Dev),
+];
+
+#[derive(Serialize, Deserialize)]
+struct Properties {
+    version: u32,
+    /// Zero is no limit.
+    quota_bytes: u64,
+}
+
+fn stored_time(filesystem::Timestamp { seconds, nanoseconds }: filesystem::Timestamp) -> Timestamp {
+    Timestamp { seconds, nanoseconds }
+}
+
+/// A volume as the file system map describes it.
+pub(crate) struct Volume(client::mds::Volume);
+
+impl Volume {
+    pub async fn find(cluster: &Cluster, file_system: &str, subvolume: Option<&str>) -> Result<Self> {
+        let map = FsMap::of(cluster.refresh_map().await?.map())?;
+        let volume = match subvolume {
+            Some(name) => map.subvolume(file_system, name)?,
+            None => map.resolve(file_system, "/")?.0,
+        };
+        Ok(Self(volume.clone()))
+    }
+
+    /// Never reused within a cluster.
+    pub fn id(&self) -> u64 {
+        self.0.id.0
+    }
+
+    pub async fn admin(&self, cluster: &Cluster) -> Result<VolumeAdmin> {
+        VolumeAdmin::open(cluster, &self.0.file_system, self.0.subvolume.as_deref()).await
+    }
+
+    async fn mount(&self, cluster: &Cluster, read_only: bool) -> Result<FileSystem> {
+        let mut options = MountOptions::default();
+        (options.path, options.read_only, options.cache_bytes) = (self.0.path(), read_only, Some(32 << 20));
+        FileSystem::mount(cluster, &self.0.file_system, options).await
+    }
+}
+
+/// The entries of a directory, without `.` and `..`.
+async fn list(mount: &FileSystem, directory: filesystem::InodeId) -> Result<Vec<filesystem::DirEntry>> {
+    let (mut entries, mut position) = (Vec::new(), 0);
+    loop {
+        let page = mount.read_dir(directory, position, &filesystem::Credentials::root()).await?;
+        let Some(last) = page.last() else { return Ok(entries) };
+        position = last.next;
+        entries.extend(page.into_iter().filter(|entry| !matches!(&entry.name[..], b"." | b"..")));
+    }
+}

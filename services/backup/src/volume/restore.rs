@@ -1,0 +1,206 @@
+//! Restores the files of a backup into a volume.
+
+use std::collections::HashMap;
+
+use backup_repository::{Node, NodeKind, Timestamp};
+use block::nonzero_runs;
+use client::{Cluster, Error, ErrorKind, Result};
+use filesystem::{Credentials, Errno, FileKind, FileSystem, InodeId, SetAttr, SetTime};
+use futures::{StreamExt, TryStreamExt, stream};
+use nix::libc::{O_EXCL, O_WRONLY};
+
+use super::{FILES, FILES_AT_ONCE, KINDS, PROPERTIES, Properties, Volume, list};
+use crate::{
+    restore::{HOLE_BYTES, Restorer, already_exists, subtree},
+    saver::{READ_BYTES, length},
+};
+
+/// Creates a missing subvolume. An existing volume must be empty, unless the restore is forced.
+pub(crate) async fn restore(
+    restorer: &Restorer<'_>,
+    cluster: &Cluster,
+    file_system: &str,
+    subvolume: Option<&str>,
+) -> Result<Vec<String>> {
+    let Properties { quota_bytes, .. } = restorer.document(PROPERTIES).await?;
+    let (volume, created) = match (Volume::find(cluster, file_system, subvolume).await, subvolume) {
+        (Err(error), Some(name)) if error.kind == ErrorKind::NotFound => {
+            cluster.command_line(&["fs", "subvolume", "create", "--", file_system, name], "").await?;
+            (Volume::find(cluster, file_system, subvolume).await?, subvolume)
+        }
+        (found, _) => (found?, None),
+    };
+    let mount = volume.mount(cluster, false).await?;
+    let work = async {
+        let entries = list(&mount, mount.root()).await?;
+        // The root volume also shows the directory of the subvolumes.
+        let is_empty = entries.iter().all(|entry| subvolume.is_none() && entry.name == b"volumes");
+        if !is_empty && !restorer.options.force {
+            return Err(already_exists());
+        }
+        let files = Files { restorer, mount: &mount, root: Credentials::root(), replaces: !is_empty };
+        Box::pin(files.volume(restorer.entry(FILES)?.clone())).await
+    };
+    let outcome = work.await;
+    outcome.and(mount.unmount().await.map_err(Error::from))?;
+    // Last, because a volume may hold more than its quota.
+    if let Some(name) = created.filter(|_| quota_bytes > 0) {
+        let quota = quota_bytes.to_string();
+        cluster.command_line(&["fs", "subvolume", "resize", "--", file_system, name, &quota], "").await?;
+    }
+    Ok(Vec::new())
+}
+
+struct Files<'a> {
+    restorer: &'a Restorer<'a>,
+    mount: &'a FileSystem,
+    root: Credentials,
+    /// Whether entries with the same names may exist.
+    replaces: bool,
+}
+
+enum Step {
+    Fill(InodeId, Node, String),
+    /// After the directory's entries, which would change its times and inherit its default ACL.
+    Finish(InodeId, Node, String),
+}
+
+impl Files<'_> {
+    async fn volume(&self, root: Node) -> Result<()> {
+        let (mut steps, mut linked) = (vec![Step::Fill(self.mount.root(), root, String::new())], HashMap::new());
+        while let Some(step) = steps.pop() {
+            let at = |path: &str, name: &dyn std::fmt::Display, error: Error| error.context(format!("`{path}/{name}`"));
+            let (directory, node, path) = match step {
+                Step::Fill(directory, node, path) => (directory, node, path),
+                Step::Finish(id, node, path) => {
+                    self.set_attributes(id, &node).await.map_err(|error| at(&path, &"", error))?;
+                    continue;
+                }
+            };
+            let entries = self.restorer.repository.tree(subtree(&node)?).await?.into_nodes();
+            steps.push(Step::Finish(directory, node, path.clone()));
+            let mut small = Vec::new();
+            for entry in entries {
+                let in_entry = |error| at(&path, &entry.name, error);
+                if entry.kind() == NodeKind::Dir {
+                    let id = self.create(directory, &entry).await.map_err(in_entry)?;
+                    steps.push(Step::Fill(id, entry.clone(), format!("{path}/{}", entry.name)));
+                } else if let Some(id) = linked.get(&entry.inode) {
+                    self.link(*id, directory, &entry).await.map_err(in_entry)?;
+                } else if entry.links > 1 || entry.size > READ_BYTES {
+                    // A large file has many requests in flight by itself.
+                    let id = self.create(directory, &entry).await.map_err(in_entry)?;
+                    linked.extend((entry.links > 1).then_some((entry.inode, id)));
+                } else {
+                    small.push(entry);
+                }
+            }
+            let create = async |entry: Node| {
+                Box::pin(self.create(directory, &entry)).await.map(drop).map_err(|error| at(&path, &entry.name, error))
+            };
+            stream::iter(small).map(create).buffer_unordered(FILES_AT_ONCE).try_collect::<()>().await?;
+        }
+        Ok(())
+    }
+
+    /// Removes an entry that is in the way of `node`. Returns the directory that can be used instead, if there is one.
+    async fn make_room(&self, parent: InodeId, node: &Node) -> Result<Option<InodeId>> {
+        if !self.replaces {
+            return Ok(None);
+        }
+        let (name, root) = (&node.name.0, &self.root);
+        match self.mount.lookup(parent, name, root).await {
+            Err(Errno::ENOENT) => {}
+            Ok(found) if found.kind == FileKind::Directory && node.kind() == NodeKind::Dir => {
+                return Ok(Some(found.id));
+            }
+            Ok(found) if found.kind == FileKind::Directory => self.mount.rmdir(parent, name, root).await?,
+            Ok(_) => self.mount.unlink(parent, name, root).await?,
+            Err(errno) => return Err(errno.into()),
+        }
+        Ok(None)
+    }
+
+    async fn link(&self, id: InodeId, parent: InodeId, node: &Node) -> Result<()> {
+        self.make_room(parent, node).await?;
+        self.mount.link(id, parent, &node.name.0, &self.root).await?;
+        self.restorer.meter.advance(node.size);
+        Ok(())
+    }
+
+    /// Creates an entry. Except for a directory, it is complete afterwards.
+    async fn create(&self, parent: InodeId, node: &Node) -> Result<InodeId> {
+        if let Some(existing) = self.make_room(parent, node).await? {
+            return Ok(existing);
+        }
+        let (name, root) = (&node.name.0, &self.root);
+        let id = match node.kind() {
+            NodeKind::Dir => return Ok(self.mount.mkdir(parent, name, 0o700, 0, root).await?.id),
+            NodeKind::Symlink => self.mount.symlink(parent, name, node.link_target(), root).await?.id,
+            NodeKind::File => self.create_file(parent, node).await?,
+            special => {
+                let (kind, _) = KINDS.into_iter().find(|(_, kind)| *kind == special).expect("the table has all kinds");
+                self.mount.mknod(parent, name, kind.mode_bits() | 0o600, 0, node.device, root).await?.id
+            }
+        };
+        self.set_attributes(id, node).await.map(|()| id)
+    }
+
+    async fn create_file(&self, parent: InodeId, node: &Node) -> Result<InodeId> {
+        let mut content = self.restorer.repository.content(node, true).await?;
+        let (attr, handle) = self.mount.create(parent, &node.name.0, 0o600, 0, O_WRONLY | O_EXCL, &self.root).await?;
+        let write = async {
+            let mut done = 0;
+            while let Some((offset, chunk)) = content.try_next().await? {
+                self.restorer.meter.transfer(chunk.len() as u64).await;
+                for run in nonzero_runs(&chunk, HOLE_BYTES) {
+                    let data = &chunk[length(run.start)..length(run.end)];
+                    if self.mount.write_at(handle, offset + run.start, data).await? != data.len() {
+                        return Err(Error::damaged("the backup has a chunk that is too large"));
+                    }
+                }
+                let end = offset + chunk.len() as u64;
+                self.restorer.meter.advance(end - std::mem::replace(&mut done, end));
+            }
+            self.restorer.meter.advance(node.size - done);
+            if self.mount.getattr(attr.id).await?.size != node.size {
+                let size = SetAttr { size: Some(node.size), ..SetAttr::default() };
+                self.mount.setattr(attr.id, &size, Some(handle), &self.root).await?;
+            }
+            Ok(attr.id)
+        };
+        let (written, closed) = (write.await, self.mount.close(handle).await);
+        let outcome = written.and_then(|id| Ok(closed.map(|()| id)?));
+        // A part of a file must not be taken for the whole.
+        if let Err(error) = &outcome {
+            self.mount
+                .unlink(parent, &node.name.0, &self.root)
+                .await
+                .map_err(|errno| Error::from(errno).context(error))?;
+        }
+        outcome
+    }
+
+    async fn set_attributes(&self, id: InodeId, node: &Node) -> Result<()> {
+        let (mount, root) = (self.mount, &self.root);
+        let mut changes = SetAttr { uid: Some(node.uid), gid: Some(node.gid), ..SetAttr::default() };
+        // A change of the owner clears set-id bits and capabilities, so it comes before them.
+        if node.permissions() & 0o6000 != 0 || !node.extended_attributes.is_empty() {
+            mount.setattr(id, &std::mem::take(&mut changes), None, root).await?;
+        }
+        if self.replaces {
+            // An existing directory keeps its own xattrs, and passes its default ACL on.
+            for name in mount.list_xattrs(id, root).await? {
+                mount.remove_xattr(id, &name, root).await?;
+            }
+        }
+        for xattr in &node.extended_attributes {
+            mount.set_xattr(id, xattr.name(), xattr.value(), 0, root).await?;
+        }
+        let time =
+            |Timestamp { seconds, nanoseconds }| Some(SetTime::At(filesystem::Timestamp { seconds, nanoseconds }));
+        (changes.atime, changes.mtime) = (time(node.atime), time(node.mtime));
+        changes.mode = (node.kind() != NodeKind::Symlink).then(|| node.permissions());
+        Ok(mount.setattr(id, &changes, None, root).await.map(drop)?)
+    }
+}

@@ -1,0 +1,218 @@
+//! Backs up a snapshot of a volume in one scan.
+//!
+//! A file is unchanged if the last backup has the same inode number and ctime at its path; the MDS increases the ctime
+//! with every change. Of a large file that has changed, only the objects that differ between the snapshots are read.
+
+use backup_repository::{BlobKind, Node, NodeKind, Tree, Xattr};
+use client::{Error, ErrorKind, Pool, Result, SnapshotId};
+use filesystem::{
+    Attr, Credentials, DirEntry, Errno, FileKind, FileSystem, InodeId, OBJECT_BYTES, SnapshotInfo, VolumeAdmin,
+};
+use futures::{StreamExt, TryStreamExt, stream};
+
+use super::{FILES, FILES_AT_ONCE, KINDS, PROPERTIES, Properties, Volume, list, stored_time};
+use crate::{
+    Backup,
+    restore::DOCUMENT_VERSION,
+    saver::{Chunk, FILE_CHUNK_BYTES, Layout, Saver, note_cleanup, snapshot_removed, to_json},
+};
+
+pub(crate) async fn save(saver: &Saver<'_>, file_system: &str, subvolume: Option<&str>) -> Result<Backup> {
+    let volume = Volume::find(saver.cluster, file_system, subvolume).await?;
+    let admin = volume.admin(saver.cluster).await?;
+    let work = async {
+        let snapshot = admin.create_snapshot(&saver.snapshot_name()).await?;
+        let outcome = save_snapshot(saver, &volume, &admin, &snapshot).await;
+        let remove_unneeded = async {
+            if outcome.is_err() {
+                return admin.remove_snapshot(&snapshot.name).await;
+            }
+            for old in admin.snapshots().await? {
+                if old.number < snapshot.number && old.name.starts_with(&saver.snapshot_prefix()) {
+                    admin.remove_snapshot(&old.name).await?;
+                }
+            }
+            Ok(())
+        };
+        note_cleanup(remove_unneeded.await);
+        outcome
+    };
+    let outcome = work.await;
+    admin.close().await;
+    outcome
+}
+
+async fn save_snapshot(
+    saver: &Saver<'_>,
+    volume: &Volume,
+    admin: &VolumeAdmin,
+    snapshot: &SnapshotInfo,
+) -> Result<Backup> {
+    let (cluster, origin) = (saver.cluster, format!("volume {}", volume.id()));
+    let (old, old_number) = saver.previous(&origin, FILES).await?.unzip();
+    let is_base = |other: &SnapshotInfo| Some(other.number) == old_number && other.number < snapshot.number;
+    let base = admin.snapshots().await?.into_iter().find(is_base);
+    saver.meter.expect(admin.status().await?.bytes);
+    let pool = cluster.map().pools.get(&volume.0.data_pool).map(|pool| pool.name.clone());
+    let pool = cluster.pool(&pool.ok_or_else(|| Error::not_found("the volume's data pool does not exist"))?).await?;
+    let (objects, mount) = (pool.namespace(volume.0.namespace()), volume.mount(cluster, true).await?);
+    let scan = Scan { saver, mount: &mount, objects, snapshot, base: base.as_ref(), root: Credentials::root() };
+    let files = Box::pin(scan.volume(old)).await;
+    let unmounted = mount.unmount().await;
+    let remaining = admin.snapshots().await?;
+    if !base.iter().chain([snapshot]).all(|needed| remaining.iter().any(|other| other.number == needed.number)) {
+        return Err(snapshot_removed());
+    }
+    let files = files?;
+    unmounted?;
+    let properties = to_json(&Properties { version: DOCUMENT_VERSION, quota_bytes: volume.0.quota_bytes });
+    saver.commit(vec![files, saver.save_file(PROPERTIES, properties).await?], origin, snapshot.number).await
+}
+
+struct Scan<'a> {
+    saver: &'a Saver<'a>,
+    mount: &'a FileSystem,
+    /// The volume's namespace in its data pool.
+    objects: Pool,
+    snapshot: &'a SnapshotInfo,
+    /// The snapshot of the last backup.
+    base: Option<&'a SnapshotInfo>,
+    root: Credentials,
+}
+
+/// A directory whose subdirectories are not all saved yet.
+struct Open {
+    node: Node,
+    path: String,
+    saved: Vec<Node>,
+    /// Each with its entry in the last backup.
+    waiting: Vec<(DirEntry, Option<Node>)>,
+}
+
+impl Scan<'_> {
+    /// Without recursion, because a tree can have any depth.
+    async fn volume(&self, old: Option<Node>) -> Result<Node> {
+        let id = InodeId { snapshot: self.snapshot.number, ..self.mount.root() };
+        let entry = DirEntry { name: FILES.into(), id, kind: FileKind::Directory, next: 0 };
+        let mut stack = vec![self.open(&entry, old, String::new()).await?];
+        loop {
+            let top = stack.last_mut().expect("the loop ends with the root");
+            if let Some((entry, old)) = top.waiting.pop() {
+                let path = format!("{}/{}", top.path, String::from_utf8_lossy(&entry.name));
+                stack.push(self.open(&entry, old, path).await?);
+                continue;
+            }
+            let Open { mut node, saved, .. } = stack.pop().expect("the stack has a top");
+            node.subtree = Some(self.saver.writer.save_tree(&Tree::new(saved)?).await?);
+            match stack.last_mut() {
+                Some(parent) => parent.saved.push(node),
+                None => return Ok(node),
+            }
+        }
+    }
+
+    /// Saves everything in a directory except its subdirectories.
+    async fn open(&self, directory: &DirEntry, old: Option<Node>, path: String) -> Result<Open> {
+        let (node, entries, old) = futures::try_join!(
+            self.node(directory, old.as_ref()),
+            list(self.mount, directory.id),
+            self.saver.old_tree(old.as_ref().and_then(|old| old.subtree)),
+        )
+        .map_err(|error| error.context(format!("`{}/`", path.escape_debug())))?;
+        let (directories, files): (Vec<_>, Vec<_>) =
+            entries.into_iter().partition(|entry| entry.kind == FileKind::Directory);
+        let save = async |entry: DirEntry| {
+            let shown = || format!("`{}`", format!("{path}/{}", String::from_utf8_lossy(&entry.name)).escape_debug());
+            Box::pin(self.node(&entry, old.find(&entry.name))).await.map_err(|error| error.context(shown()))
+        };
+        let saved = stream::iter(files).map(save).buffer_unordered(FILES_AT_ONCE).try_collect().await?;
+        let waiting = directories.into_iter().map(|entry| (entry.clone(), old.find(&entry.name).cloned())).collect();
+        Ok(Open { node, path, saved, waiting })
+    }
+
+    async fn node(&self, entry: &DirEntry, old: Option<&Node>) -> Result<Node> {
+        let attr = self.mount.getattr(entry.id).await?;
+        let (_, kind) = KINDS.into_iter().find(|(kind, _)| *kind == attr.kind).expect("the table has all kinds");
+        let mut node = Node::new(&entry.name[..], kind, attr.mode);
+        (node.mtime, node.atime, node.ctime) =
+            (stored_time(attr.mtime), stored_time(attr.atime), stored_time(attr.ctime));
+        (node.uid, node.gid, node.inode, node.device) = (attr.uid, attr.gid, attr.id.ino, attr.rdev);
+        node.links = if kind == NodeKind::Dir { 0 } else { attr.nlink.into() };
+        node.size = if kind == NodeKind::File { attr.size } else { 0 };
+        let old = old.filter(|old| old.inode == node.inode && old.kind() == kind);
+        let unchanged = old.filter(|old| (old.ctime, old.mtime, old.size) == (node.ctime, node.mtime, node.size));
+        if let Some(old) = unchanged.filter(|old| self.saver.repository.has_all(BlobKind::Data, old.blobs())) {
+            (node.content, node.extended_attributes) = (old.content.clone(), old.extended_attributes.clone());
+            node.set_link_target(old.link_target());
+            self.saver.meter.advance(node.size);
+            return Ok(node);
+        }
+        let mut names = self.mount.list_xattrs(entry.id, &self.root).await?;
+        names.sort();
+        for name in names {
+            node.extended_attributes.push(Xattr::new(&name, self.mount.get_xattr(entry.id, &name, &self.root).await?));
+        }
+        match kind {
+            NodeKind::Symlink => node.set_link_target(&self.mount.readlink(entry.id).await?),
+            NodeKind::File if attr.size > 0 => node.content = Some(Box::pin(self.content(&attr, old)).await?),
+            _ => {}
+        }
+        Ok(node)
+    }
+
+    async fn content(&self, attr: &Attr, old: Option<&Node>) -> Result<Vec<backup_repository::Id>> {
+        let layout = Layout::new(attr.size, FILE_CHUNK_BYTES)?;
+        let mut plan = vec![if layout.count() == 1 { Chunk::Read } else { Chunk::Hole }; layout.count()];
+        let mut offset = if layout.count() == 1 { attr.size } else { 0 };
+        while offset < attr.size
+            && let Some(data) = self.mount.next_data(attr.id, offset).await?
+        {
+            offset = data.end;
+            plan[layout.chunks(data)].fill(Chunk::Read);
+        }
+        if let Some(old) =
+            old.filter(|old| old.size.min(attr.size) > OBJECT_BYTES && layout.chunk_bytes <= OBJECT_BYTES)
+        {
+            for start in self.unchanged_objects(attr.id).await? {
+                for at in layout.chunks(start..start + OBJECT_BYTES) {
+                    plan[at] = self.saver.old_chunk(old, FILE_CHUNK_BYTES, layout, at).map_or(plan[at], Chunk::Known);
+                }
+            }
+        }
+        let handle = self.mount.open(attr.id, nix::libc::O_RDONLY, &self.root).await?;
+        let read = async |offset, length| Ok(self.mount.read(handle, offset, length).await?);
+        let content = self.saver.save_chunks(layout, plan, read).await;
+        let closed = self.mount.close(handle).await;
+        content.and_then(|content| Ok(closed.map(|()| content)?))
+    }
+
+    /// The offsets of the file's objects that are the same in both snapshots, and lie wholly within its data.
+    async fn unchanged_objects(&self, id: InodeId) -> Result<Vec<u64>> {
+        let Some(base) = self.base else { return Ok(Vec::new()) };
+        let mut before: Vec<(u64, String)> =
+            match self.mount.data_objects(InodeId { snapshot: base.number, ..id }).await {
+                Err(Errno::ESTALE | Errno::ENOENT) => return Ok(Vec::new()),
+                objects => objects?.collect(),
+            };
+        let mut now: Vec<(u64, String)> = self.mount.data_objects(id).await?.collect();
+        // The last object may still have bytes that a truncation has cut off.
+        before.pop();
+        now.pop();
+        now.retain(|object| before.binary_search(object).is_ok());
+        let (from, to) = (SnapshotId(base.data_snapshot), SnapshotId(self.snapshot.data_snapshot));
+        let check = async |(offset, name): (u64, String)| {
+            let object = self.objects.object(name);
+            let (old, new) = (object.at(from), object.at(to));
+            match futures::try_join!(old.stat(), new.stat(), object.clones()) {
+                // A write between the snapshots would have left a clone for the first of them.
+                Ok((old, new, clones)) => Ok((old == new
+                    && clones.iter().all(|record| !(from..to).contains(&record.clone)))
+                .then_some(offset)),
+                Err(error) if error.kind == ErrorKind::NotFound => Ok(None),
+                Err(error) => Err(error),
+            }
+        };
+        let offsets: Vec<Option<u64>> = stream::iter(now).map(check).buffered(8).try_collect().await?;
+        Ok(offsets.into_iter().flatten().collect())
+    }
+}

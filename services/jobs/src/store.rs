@@ -1,0 +1,203 @@
+//! The records of all jobs: the omap of the object `jobs` in the pool `.jobs`, changed by compare-and-swap.
+//!
+//! The nearest deadlines are copied to the monitors' key `jobs/deadlines`, from which they raise `JOB_OVERDUE`.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use client::{ClientId, Cluster, Comparison, Error, ErrorKind, Object, Result};
+use serde_json::{Value, json};
+use types::Release;
+
+use crate::{Definition, Event, Job};
+
+const POOL: &str = ".jobs";
+const DEADLINES_KEY: &str = "jobs/deadlines";
+/// Every worker reads all records at each poll.
+const JOBS_MAX: usize = 1000;
+/// The bytes of a job's arguments, and of its checkpoint.
+const DOCUMENT_BYTES_MAX: usize = 24 << 10;
+/// Keeps the monitors' value below its limit of 64 KiB.
+const DEADLINES_MAX: usize = 40;
+const NAME_BYTES_MAX: usize = 64;
+const ATTEMPTS_MAX: usize = 32;
+
+/// Checks the name of a job, or of another `thing` with the same rules.
+pub fn check_name(thing: &str, name: &str) -> Result<()> {
+    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
+    if is_plain && name.starts_with(char::is_alphanumeric) && name.len() <= NAME_BYTES_MAX {
+        return Ok(());
+    }
+    Err(Error::invalid(format!(
+        "invalid {thing} name `{name}`: expected a letter or digit, then letters, digits or characters of -_., \
+         {NAME_BYTES_MAX} at most"
+    )))
+}
+
+fn check_size(what: &str, document: &Value) -> Result<()> {
+    match document.to_string().len() {
+        0..=DOCUMENT_BYTES_MAX => Ok(()),
+        bytes => {
+            Err(Error::invalid(format!("the job's {what} would have {bytes} bytes; the limit is {DOCUMENT_BYTES_MAX}")))
+        }
+    }
+}
+
+fn no_such_job(name: &str) -> Error {
+    Error::not_found(format!("job `{name}` does not exist; `ika job ls` lists the jobs"))
+}
+
+/// The jobs of a cluster.
+#[derive(Debug, Clone)]
+pub struct Jobs {
+    cluster: Cluster,
+}
+
+impl Jobs {
+    /// Creates nothing; the pool appears with the first job.
+    pub fn new(cluster: &Cluster) -> Self {
+        Self { cluster: cluster.clone() }
+    }
+
+    /// The time to which all records refer.
+    pub async fn now_ms(&self) -> Result<u64> {
+        Ok(self.cluster.time().await?.confirmed_ms())
+    }
+
+    /// Fails with `NotFound` before the first job.
+    async fn object(&self) -> Result<Object> {
+        if !self.cluster.map().pools.values().any(|pool| pool.name == POOL) {
+            return Err(Error::not_found("the cluster has no jobs"));
+        }
+        Ok(self.cluster.pool(POOL).await?.using_reserve().object("jobs"))
+    }
+
+    /// All jobs by name. A record that cannot be decoded is listed with its error.
+    pub async fn list(&self) -> Result<Vec<(String, Result<Job>)>> {
+        let mut jobs: Vec<(String, Result<Job>)> = Vec::new();
+        loop {
+            let after = jobs.last().map(|(name, _)| name.clone()).unwrap_or_default();
+            let page = match async { self.object().await?.omap_page(after, "", 200).await }.await {
+                Err(error) if error.kind == ErrorKind::NotFound => return Ok(jobs),
+                page => page?,
+            };
+            let decode = |(name, bytes): &(Vec<u8>, Bytes)| (String::from_utf8_lossy(name).into(), Job::decode(bytes));
+            jobs.extend(page.entries.iter().map(decode));
+            if !page.more || page.entries.is_empty() {
+                return Ok(jobs);
+            }
+        }
+    }
+
+    async fn load(&self, name: &str) -> Result<Bytes> {
+        check_name("job", name)?;
+        match async { self.object().await?.omap_values([name]).await }.await {
+            Err(error) if error.kind == ErrorKind::NotFound => Err(no_such_job(name)),
+            found => found?.into_values().next().ok_or_else(|| no_such_job(name)),
+        }
+    }
+
+    /// Replaces or removes a record if it is still `old`, which is empty for a missing one.
+    async fn swap(&self, name: &str, old: Bytes, new: Option<&Job>) -> Result<bool> {
+        let guarded = self.object().await?.update().full_try().create().compare_omap(name, Comparison::Equal, old);
+        let change = match new {
+            Some(job) => guarded.omap_set(BTreeMap::from([(name.into(), job.encode().into())])),
+            None => guarded.omap_remove([name]),
+        };
+        match change.run().await {
+            Err(failure) if failure.error.kind == ErrorKind::Exists => Ok(false),
+            outcome => outcome.map(|_| true).map_err(|failure| failure.error),
+        }
+    }
+
+    /// One job.
+    pub async fn get(&self, name: &str) -> Result<Job> {
+        Job::decode(&self.load(name).await?).map_err(|error| error.context(format!("job `{name}`")))
+    }
+
+    /// Creates a job. If the name is taken, `replaces` redefines that job; otherwise the call fails with `Exists`.
+    pub async fn create(&self, name: &str, definition: Definition, replaces: bool) -> Result<Job> {
+        check_name("job", name)?;
+        check_size("arguments", &definition.spec)?;
+        if definition.interval_ms.is_some_and(|interval_ms| interval_ms < 1000)
+            || definition.bytes_per_second == Some(0)
+        {
+            return Err(Error::invalid("invalid job: expected an interval of at least 1s and a rate limit above zero"));
+        }
+        if !self.cluster.refresh_map().await?.daemons_support(Release::FOURTH) {
+            return Err(Error::invalid("jobs need `require_osd_release` 4; finish the upgrade first"));
+        }
+        let jobs = self.list().await?;
+        if jobs.is_empty() {
+            self.provide_pool().await?;
+        } else if replaces && jobs.iter().any(|(other, _)| other == name) {
+            return self.control(name, Event::Redefine(definition)).await;
+        } else if jobs.len() >= JOBS_MAX {
+            return Err(Error::full(format!("the limit of {JOBS_MAX} jobs is reached; cancel some first")));
+        }
+        let job = Job::new(definition);
+        if !self.swap(name, Bytes::new(), Some(&job)).await? {
+            return Err(Error::exists(format!("job `{name}` already exists; add --replace to change it")));
+        }
+        self.publish_deadlines().await.map(|()| job)
+    }
+
+    async fn provide_pool(&self) -> Result<()> {
+        if self.object().await.is_err() {
+            self.cluster.command_line(&["osd", "pool", "create", POOL, "1", "--autoscale-mode", "off"], "").await?;
+        }
+        self.cluster.command_line(&["osd", "pool", "application", "enable", POOL, "jobs"], "").await?;
+        self.cluster.wait_for(|map| map.pools.values().any(|pool| pool.name == POOL)).await.map(drop)
+    }
+
+    /// Applies an operator's event, and updates the health check.
+    pub async fn control(&self, name: &str, event: Event) -> Result<Job> {
+        let job = self.apply(name, event).await?;
+        self.publish_deadlines().await.map(|()| job)
+    }
+
+    pub(crate) async fn apply(&self, name: &str, event: Event) -> Result<Job> {
+        if let Event::Checkpoint { checkpoint, .. } = &event {
+            check_size("checkpoint", checkpoint)?;
+        }
+        for _ in 0..ATTEMPTS_MAX {
+            let (old, in_job) = (self.load(name).await?, |error: Error| error.context(format!("job `{name}`")));
+            let mut job = Job::decode(&old).map_err(in_job)?;
+            job.handle(event.clone(), self.now_ms().await?).map_err(in_job)?;
+            if self.swap(name, old, Some(&job)).await? {
+                return Ok(job);
+            }
+        }
+        Err(Error::retry(format!("job `{name}` is being changed concurrently")))
+    }
+
+    /// Fences the job's run, if it has one, and removes the job.
+    pub async fn cancel(&self, name: &str) -> Result<()> {
+        for _ in 0..ATTEMPTS_MAX {
+            let old = self.load(name).await?;
+            if let Some(lease) = Job::decode(&old).ok().as_ref().and_then(Job::lease) {
+                self.cluster.blocklist(ClientId(lease.client)).await?;
+            }
+            if self.swap(name, old, None).await? {
+                return self.publish_deadlines().await;
+            }
+        }
+        Err(Error::retry(format!("job `{name}` is being changed concurrently")))
+    }
+
+    /// Concurrent calls may leave an outdated value, which the next call of a worker corrects.
+    pub(crate) async fn publish_deadlines(&self) -> Result<()> {
+        let deadline = |(name, job): (String, Result<Job>)| match job {
+            Ok(job) => job.deadline().map(|(overdue_ms, cause)| (overdue_ms, name, cause)),
+            Err(error) => Some((0, name, format!("cannot run: {:.300}", error.message))),
+        };
+        let mut deadlines: Vec<_> = self.list().await?.into_iter().filter_map(deadline).collect();
+        deadlines.sort();
+        let entry = |(overdue_ms, job, cause)| json!({ "job": job, "overdue_ms": overdue_ms, "cause": cause });
+        let text = deadlines.into_iter().take(DEADLINES_MAX).map(entry).collect::<Value>().to_string();
+        if self.cluster.key_value(DEADLINES_KEY).await?.as_deref().unwrap_or("[]") != text {
+            self.cluster.command_line(&["config-key", "set", DEADLINES_KEY], text).await?;
+        }
+        Ok(())
+    }
+}

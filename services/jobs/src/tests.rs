@@ -1,0 +1,128 @@
+//! Workers on a cluster in memory.
+
+use std::{cell::RefCell, future::pending, rc::Rc, time::Duration};
+
+use async_trait::async_trait;
+use client::{Cluster, Error, ErrorCode, ErrorKind, Result};
+use serde_json::{Value, json};
+use tokio::time::{Instant, interval};
+
+use crate::{Definition, Event, Job, Jobs, Kind, Meter, Run, State, Worker, WorkerSettings};
+
+/// Counts its runs in the checkpoint, and then does what its arguments say. Keeps the connection of each run.
+#[derive(Default, Clone)]
+struct Counting(Rc<RefCell<Vec<Cluster>>>);
+
+#[async_trait(?Send)]
+impl Kind for Counting {
+    fn name(&self) -> &'static str {
+        "counting"
+    }
+
+    async fn run(&self, run: &Run<'_>) -> Result<String> {
+        let runs = run.checkpoint::<u64>()? + 1;
+        self.0.borrow_mut().push(run.cluster().clone());
+        run.save_checkpoint(&runs).await?;
+        match &*run.spec::<String>()? {
+            "fail" => Err(Error::full("no space")),
+            "hang once" if runs > 1 => Ok(format!("run {runs}")),
+            _ => pending().await,
+        }
+    }
+}
+
+async fn create(cluster: &Cluster, spec: &str, interval_ms: Option<u64>) -> Result<Jobs> {
+    let jobs = Jobs::new(cluster);
+    let definition = Definition { interval_ms, ..Definition::new("counting", json!(spec), jobs.now_ms().await?) };
+    jobs.create("job", definition, false).await.map(|_| jobs)
+}
+
+/// Runs a worker beside `work`, and then drops it as a crash would.
+async fn with_worker<T>(cluster: &Cluster, kind: &Counting, work: impl Future<Output = Result<T>>) -> Result<T> {
+    let settings = WorkerSettings { lease: Duration::from_secs(3), ..WorkerSettings::new("a") };
+    let worker = Worker::new(cluster, settings, vec![Box::new(kind.clone())]);
+    tokio::select! {
+        outcome = Box::pin(worker.run(pending())) => panic!("the worker ended: {outcome:?}"),
+        outcome = Box::pin(work) => outcome,
+    }
+}
+
+async fn until<T>(mut probe: impl AsyncFnMut() -> Result<Option<T>>) -> Result<T> {
+    let (deadline, mut poll) = (Instant::now() + Duration::from_secs(120), interval(Duration::from_millis(50)));
+    loop {
+        if let Some(found) = probe().await? {
+            return Ok(found);
+        }
+        assert!(poll.tick().await < deadline, "timed out");
+    }
+}
+
+async fn job_with(jobs: &Jobs, condition: impl Fn(&Job) -> bool) -> Result<Job> {
+    until(async || Ok(Some(jobs.get("job").await?).filter(&condition))).await
+}
+
+async fn assert_fenced(kind: &Counting, run: usize) {
+    let cluster = kind.0.borrow()[run].clone();
+    cluster.refresh_map().await.unwrap();
+    let refused = cluster.pool("demo").await.unwrap().object("late").write_full("x").await.unwrap_err();
+    assert_eq!(refused.code(), Some(ErrorCode::Blocklisted));
+}
+
+#[test]
+fn a_successor_fences_a_crashed_worker_and_continues_from_the_checkpoint() {
+    testing::run(async |pool| {
+        let (cluster, kind) = (pool.cluster(), Counting::default());
+        let jobs = create(cluster, "hang once", None).await?;
+        assert_eq!(create(cluster, "other", None).await.unwrap_err().kind, ErrorKind::Exists);
+        with_worker(cluster, &kind, job_with(&jobs, |job| job.checkpoint() == 1)).await?;
+        let job = with_worker(cluster, &kind, job_with(&jobs, |job| job.state(0) == State::Done)).await?;
+        assert_eq!(job.last_outcome().unwrap().message, "run 2");
+        assert_fenced(&kind, 0).await;
+        Ok(())
+    });
+}
+
+#[test]
+fn a_pause_stops_the_run_and_a_cancellation_fences_it() {
+    testing::run(async |pool| {
+        let (cluster, kind) = (pool.cluster(), Counting::default());
+        let jobs = create(cluster, "hang", None).await?;
+        let operate = async {
+            job_with(&jobs, |job| job.checkpoint() == 1).await?;
+            jobs.control("job", Event::Pause).await?;
+            job_with(&jobs, |job| job.lease().is_some_and(|lease| lease.until_ms == 0)).await?;
+            jobs.control("job", Event::Resume).await?;
+            job_with(&jobs, |job| job.checkpoint() == 2).await?;
+            jobs.cancel("job").await
+        };
+        with_worker(cluster, &kind, operate).await?;
+        assert!(jobs.list().await?.is_empty());
+        assert_fenced(&kind, 0).await;
+        assert_fenced(&kind, 1).await;
+        Ok(())
+    });
+}
+
+#[test]
+fn a_job_that_keeps_failing_raises_the_health_check_until_it_is_paused() {
+    testing::run(async |pool| {
+        let cluster = pool.cluster();
+        let jobs = create(cluster, "fail", Some(1000)).await?;
+        let detail = async || -> Result<Option<String>> {
+            let health: Value =
+                serde_json::from_slice(&cluster.command_line(&["health", "detail"], "").await?.output).unwrap();
+            Ok(health["checks"]["JOB_OVERDUE"]["detail"][0]["message"].as_str().map(str::to_owned))
+        };
+        let fails = until(async || Ok(detail().await?.filter(|detail| detail == "job job fails: no space")));
+        with_worker(cluster, &Counting::default(), fails).await?;
+        jobs.control("job", Event::Pause).await?;
+        until(async || Ok(detail().await?.is_none().then_some(()))).await
+    });
+}
+
+#[tokio::test(start_paused = true)]
+async fn concurrent_transfers_share_the_rate() {
+    let (meter, start) = (Meter::new(Some(1000)), Instant::now());
+    futures::future::join_all((0..20).map(|_| meter.transfer(500))).await;
+    assert_eq!((start.elapsed().as_secs(), meter.transferred()), (10, 10_000));
+}

@@ -1,0 +1,515 @@
+"""Backups and jobs on real processes. Usage: backups.py drill|jobs|failures, in an empty directory.
+
+The environment names the programs IKA, MINIO and RESTIC. All servers are started here and listen on loopback.
+"""
+
+import contextlib
+import datetime
+import hashlib
+import http.client
+import http.server
+import itertools
+import json
+import os
+import pathlib
+import random
+import shlex
+import shutil
+import signal
+import socket
+import stat
+import subprocess
+import sys
+import threading
+import time
+
+for inherited in [name for name in os.environ if name.startswith("AWS_") or name.lower().endswith("_proxy")]:
+    del os.environ[inherited]
+os.environ.update(AWS_EC2_METADATA_DISABLED="true", HOME=os.getcwd(), RESTIC_PASSWORD_FILE="passphrase",
+                  AWS_ACCESS_KEY_ID="minio-user", AWS_SECRET_ACCESS_KEY="minio-secret")
+
+import boto3  # noqa: E402
+import botocore.config  # noqa: E402
+
+MIB = 1 << 20
+IKA = os.environ["IKA"]
+RANDOM = random.Random(1)
+CLEANUP = contextlib.ExitStack()
+
+
+def run(*words, code=0, **options):
+    done = subprocess.run(words, capture_output=True, text=True, errors="replace", timeout=600, **options)
+    assert done.returncode == code, f"{words}: {done.returncode} instead of {code}: {done.stdout} {done.stderr}"
+    return done.stderr if code else done.stdout
+
+
+def ika(line):
+    return run(IKA, *shlex.split(line))
+
+
+def ask(line):
+    return json.loads(ika(f"{line} --format json"))
+
+
+def refused(line, code, cause):
+    message = run(IKA, *shlex.split(line), code=code)
+    assert cause in message, message
+
+
+def start(*words, **options):
+    process = subprocess.Popen(words, stdout=subprocess.DEVNULL, **options)
+    CLEANUP.callback(kill, process)
+    return process
+
+
+def kill(process):
+    process.kill()
+    process.wait()
+
+
+def until(what, probe):
+    deadline = time.monotonic() + 240
+    while not (found := probe()):
+        assert time.monotonic() < deadline, f"timed out waiting until {what}"
+        time.sleep(0.1)
+    return found
+
+
+def free_port():
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        return probe.getsockname()[1]
+
+
+def get(port, path):
+    try:
+        connection = http.client.HTTPConnection("127.0.0.1", port, timeout=60)
+        connection.request("GET", path)
+        reply = connection.getresponse()
+        return reply.status == 200 and (reply.read().decode() or True)
+    except OSError:
+        return False
+
+
+def start_minio():
+    port = free_port()
+    environment = dict(os.environ, MINIO_ROOT_USER="minio-user", MINIO_ROOT_PASSWORD="minio-secret", MINIO_UPDATE="off",
+                       MINIO_BROWSER="off", MINIO_CALLHOME_ENABLE="off", MINIO_CI_CD="1")
+    start(os.environ["MINIO"], "server", "--quiet", "--address", f"127.0.0.1:{port}", "minio", env=environment)
+    until("MinIO serves", lambda: get(port, "/minio/health/cluster"))
+    return port
+
+
+@contextlib.contextmanager
+def cluster(name):
+    """A cluster with the pool `demo` and the file system `home`. It is destroyed afterwards."""
+    os.environ["IKA_CONFIG"] = os.path.abspath(f"{name}/ika.toml")
+    try:
+        ika(f"up --data {name} --mons 1 --osds 1 --osd-size 2G --detach")
+        ika("config set global osd_pool_default_pg_num 4")
+        ika("fs volume create home")
+        yield
+    finally:
+        ika(f"down --data {name}")
+    shutil.rmtree(name)
+
+
+@contextlib.contextmanager
+def mounted():
+    os.makedirs("mount", exist_ok=True)
+    process = start(IKA, "mount", "--foreground", "home", "mount")
+    until("the mount exists", lambda: os.path.ismount("mount"))
+    try:
+        yield pathlib.Path("mount")
+    finally:
+        run("umount", "--lazy", "mount")
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            process.wait(60)
+
+
+def s3_client(key):
+    config = botocore.config.Config(s3={"addressing_style": "path"}, read_timeout=240, proxies={})
+    return boto3.client("s3", endpoint_url=ask("s3 env --user other")["AWS_ENDPOINT_URL"], region_name="us-east-1", config=config,
+                        aws_access_key_id=key["AWS_ACCESS_KEY_ID"], aws_secret_access_key=key["AWS_SECRET_ACCESS_KEY"])
+
+
+def write_at(path, offset, data):
+    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT)
+    os.pwrite(descriptor, data, offset)
+    os.close(descriptor)
+
+
+def digest(path):
+    return hashlib.sha256(pathlib.Path(os.fsdecode(path)).read_bytes()).hexdigest()
+
+
+def import_image(name, megabytes):
+    pathlib.Path("image").write_bytes(RANDOM.randbytes(megabytes * MIB))
+    ika(f"image import image demo/{name}")
+    return digest("image")
+
+
+def image_digest(spec):
+    pathlib.Path("image").unlink(missing_ok=True)
+    ika(f"image export {spec} image")
+    return digest("image")
+
+
+def make_files(root):
+    for number in range(200):
+        (root / f"many/{number % 7}").mkdir(parents=True, exist_ok=True)
+        (root / f"many/{number % 7}/{number}").write_bytes(RANDOM.randbytes(40_000))
+    for name in [b"empty", b'quote " and \\', b"line\nbreak", b"not utf-8 \xff", "é😀".encode()]:
+        (root / os.fsdecode(name)).write_bytes(name * (name != b"empty"))
+    write_at(root / "sparse", 40 * MIB, b"island")
+    os.truncate(root / "sparse", 50 * MIB + 1)
+    (root / "program").write_bytes(b"#!/bin/sh\n")
+    os.chown(root / "program", 1234, 5678)
+    os.chmod(root / "program", 0o6751)
+    os.setxattr(root / "program", "user.binary", b"\0\xff")
+    os.setxattr(root / "program", "user.empty", b"")
+    os.utime(root / "program", ns=(1, 1_234_567_890_123_456_789))
+    os.link(root / "program", root / "many/link")
+    os.symlink("../nowhere", root / "symlink")
+    os.chown(root / "symlink", 7, 8, follow_symlinks=False)
+    os.mkfifo(root / "fifo", 0o640)
+    os.mknod(root / "device", stat.S_IFCHR | 0o600, os.makedev(240, 3))
+    (root / "shared").mkdir()
+    (root / "shared/older than the ACL").write_bytes(b"x")
+    acl = bytes.fromhex("02000000" "01000700ffffffff" "02000500d2040000" "04000500ffffffff" "10000500ffffffff" "20000000ffffffff")
+    for name in ["system.posix_acl_access", "system.posix_acl_default"]:
+        os.setxattr(root / "shared", name, acl)
+    os.chmod(root / "shared", 0o3750)
+    os.chown(root, 11, 12)
+
+
+def describe_files(root):
+    found, first_names = {}, {}
+    for path in sorted([root, *root.rglob("*")]):
+        name, info = str(path.relative_to(root)), path.lstat()
+        xattrs = {key: os.getxattr(path, key, follow_symlinks=False) for key in os.listxattr(path, follow_symlinks=False)}
+        content = digest(path) if stat.S_ISREG(info.st_mode) else os.readlink(path) if path.is_symlink() else info.st_rdev
+        found[name] = (oct(info.st_mode), info.st_uid, info.st_gid, info.st_mtime_ns, xattrs, content,
+                       first_names.setdefault(info.st_ino, name))
+    return found
+
+
+def assert_same(found, expected):
+    differences = {name: (found.get(name), expected.get(name)) for name in {*found, *expected} if found.get(name) != expected.get(name)}
+    assert not differences, differences
+
+
+def make_objects(s3):
+    s3.create_bucket(Bucket="photos", ObjectLockEnabledForBucket=True, ObjectOwnership="ObjectWriter")
+    for key in ["a", "a/b", "a/", "a//b", "../up", "100%", "é +&"]:
+        s3.put_object(Bucket="photos", Key=key, Body=key.encode() * (key != "a/"))
+    until_2040 = datetime.datetime(2040, 1, 1, tzinfo=datetime.timezone.utc)
+    s3.put_object(Bucket="photos", Key="rich", Body=b"text", ContentType="text/x-test", CacheControl="no-cache",
+                  Metadata={"colour": "blue"}, Tagging="a=b&c=d%20e", ServerSideEncryption="AES256", GrantRead="id=other",
+                  ObjectLockMode="GOVERNANCE", ObjectLockRetainUntilDate=until_2040, ObjectLockLegalHoldStatus="ON")
+    s3.put_object(Bucket="photos", Key="sealed", Body=b"secret", ServerSideEncryption="aws:kms", SSEKMSKeyId="finance")
+    pathlib.Path("upload").write_bytes(RANDOM.randbytes(9 * MIB))
+    s3.upload_file("upload", "photos", "parts")
+    s3.put_bucket_tagging(Bucket="photos", Tagging={"TagSet": [{"Key": "team", "Value": "x"}]})
+    s3.put_bucket_cors(Bucket="photos", CORSConfiguration={"CORSRules": [{"AllowedMethods": ["GET"], "AllowedOrigins": ["*"]}]})
+    rule = {"ID": "old", "Status": "Enabled", "Filter": {"Prefix": "tmp/"}, "Expiration": {"Days": 9}}
+    s3.put_bucket_lifecycle_configuration(Bucket="photos", LifecycleConfiguration={"Rules": [rule]})
+    deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:DeleteBucket", "Resource": "arn:aws:s3:::photos"}
+    s3.put_bucket_policy(Bucket="photos", Policy=json.dumps({"Version": "2012-10-17", "Statement": [deny]}))
+
+
+def describe_objects(s3):
+    def plain(reply):
+        return {name: value for name, value in reply.items() if name not in ["ResponseMetadata", "LastModified", "VersionId"] and "Checksum" not in name}
+    found = {}
+    for key in [entry["Key"] for page in s3.get_paginator("list_objects_v2").paginate(Bucket="photos") for entry in page["Contents"]]:
+        reply = plain(s3.get_object(Bucket="photos", Key=key))
+        reply["Body"] = hashlib.sha256(reply["Body"].read()).hexdigest()
+        if key.startswith("load/"):
+            assert reply["Body"] == hashlib.sha256(key.encode()).hexdigest()
+            continue
+        if reply.get("ServerSideEncryption") == "aws:kms":
+            del reply["ETag"]
+        found[key] = (reply, [plain(call(Bucket="photos", Key=key)) for call in [s3.get_object_tagging, s3.get_object_acl]])
+    for call in ["bucket_tagging", "bucket_cors", "bucket_lifecycle_configuration", "bucket_policy", "bucket_versioning",
+                 "object_lock_configuration", "bucket_ownership_controls"]:
+        found[call] = plain(getattr(s3, f"get_{call}")(Bucket="photos"))
+    return found
+
+
+@contextlib.contextmanager
+def repeating(step):
+    """Calls `step` with 0, 1, … in a thread."""
+    stop, begun, failures = threading.Event(), threading.Event(), []
+
+    def repeat():
+        try:
+            for number in itertools.takewhile(lambda _: not stop.wait(0.05), itertools.count()):
+                step(number)
+                begun.set()
+        except Exception as error:
+            failures.append(error)
+            begun.set()
+    thread = threading.Thread(target=repeat)
+    thread.start()
+    try:
+        begun.wait()
+        yield
+    finally:
+        stop.set()
+        thread.join()
+    assert not failures, failures
+
+
+def drill():
+    location = f"s3:http://127.0.0.1:{start_minio()}/backups/site"
+    with cluster("a"), mounted() as mount:
+        key = ask("s3 env --user ada")
+        s3 = s3_client(key)
+        ika("s3 kms create finance")
+        make_objects(s3)
+        ika("fs subvolume create home ada 1G")
+        volume = mount / "volumes/ada"
+        make_files(volume)
+        (mount / "large").write_bytes(RANDOM.randbytes(14 * MIB))
+        write_at("disk", 20 * MIB + 8192, RANDOM.randbytes(2 * MIB))
+        os.truncate("disk", 33 * MIB + 512)
+        ika("image import disk demo/disk")
+        ika("image image-meta set demo/disk colour blue")
+        extents = ask("image diff demo/disk")
+        import_image("busy", 4)
+        assert ask(f"remote add site {location} --passphrase-file passphrase")["created"]
+        assert "horse" not in ika("remote ls --format json")
+        ika("auth get-or-create client.reader mon 'allow rw' -o reader.keyring")
+        run(IKA, "config-key", "get", "remote/site", "--name", "client.reader", "--keyring", "reader.keyring", code=5)
+
+        ika("backup create site volume:home/ada volume:home bucket:photos")
+        for number in [3, 100]:
+            (volume / f"many/{number % 7}/{number}").write_bytes(RANDOM.randbytes(40_000))
+        write_at(mount / "large", 5 * MIB, b"changed")
+        s3.put_object_tagging(Bucket="photos", Key="parts", Tagging={"TagSet": [{"Key": "later", "Value": "yes"}]})
+        files, large, objects = ask("backup create site volume:home/ada volume:home bucket:photos")
+        assert files["bytes_read"] == 80_000 and files["bytes_sent"] <= 200 * 40_000 * 0.03, files
+        assert large["bytes_read"] == 6 * MIB and large["bytes_sent"] < 1.1 * MIB, large
+        assert objects["bytes_read"] == 0, objects
+
+        def load(number):
+            write_at(volume / "load", number * 5000, RANDOM.randbytes(6000))
+            s3.put_object(Bucket="photos", Key=f"load/{number}", Body=f"load/{number}".encode())
+        writer = start(IKA, *"image bench demo/busy --io-type write --io-pattern rand --io-threads 1 --io-total 1T".split())
+        with repeating(load):
+            until("the image is written", lambda: ask("image lock ls demo/busy"))
+            ika("backup create site volume:home/ada bucket:photos image:demo/busy image:demo/disk cluster")
+        assert writer.poll() is None
+        kill(writer)
+        [snapshot] = (volume / ".snap").iterdir()
+        files, large, objects = describe_files(snapshot), digest(mount / "large"), describe_objects(s3)
+        assert len(files) > 220 and "load" in files
+        [snapshot] = ask("image snap ls demo/busy")
+        busy = image_digest(f"demo/busy@{snapshot['name']}")
+
+    offline = f"{location} --passphrase-file passphrase"
+    assert len(ask(f"backup ls {offline}")) == 11
+    assert ask(f"backup verify {offline}")["bytes_read"] > 30 * MIB
+    refused(f"backup ls {location} --passphrase-file wrong", 5, "wrong passphrase")
+    ika(f"backup restore {offline} cluster --to state")
+    assert pathlib.Path("state/monitors.backup").read_bytes().startswith(b"IKAMONBK")
+    restic = [os.environ["RESTIC"], "--no-cache", "--repo", location]
+    assert "no errors were found" in run(*restic, "check", "--read-data")
+    for source in ["volume:home/ada", "image:demo/disk", "bucket:photos"]:
+        run(*restic, "restore", "latest", "--tag", f"ika:{source}", "--target", "by-restic")
+    assert digest("by-restic/image.raw") == digest("disk") and digest("by-restic/objects/parts") == digest("upload")
+    assert_same(describe_files(pathlib.Path("by-restic/files")), files)
+
+    with cluster("b"):
+        assert not ask(f"remote add site {offline}")["created"]
+        refused("backup restore site bucket:photos", 3, "restore the source `cluster` first")
+        for source in ["cluster", "bucket:photos", "volume:home/ada", "volume:home", "image:demo/disk", "image:demo/busy"]:
+            notes = ask(f"backup restore site {source}")["notes"]
+            assert source == "cluster" or not notes, notes
+        for source in ["bucket:photos", "volume:home/ada", "image:demo/disk"]:
+            refused(f"backup restore site {source}", 4, "already exists")
+        assert_same(describe_objects(s3_client(key)), objects)
+        assert (image_digest("demo/disk"), image_digest("demo/busy")) == (digest("disk"), busy)
+        assert ask("image diff demo/disk") == extents and ika("image image-meta get demo/disk colour").strip() == "blue"
+        assert ask("fs subvolume info home ada")["bytes_quota"] == 1 << 30
+        with mounted() as mount:
+            volume = mount / "volumes/ada"
+            assert_same(describe_files(volume), files)
+            assert digest(mount / "large") == large and (volume / "program").stat().st_atime_ns == 1
+            with open(volume / "sparse") as sparse:
+                assert os.lseek(sparse.fileno(), 0, os.SEEK_DATA) == 40 * MIB
+                assert os.lseek(sparse.fileno(), 40 * MIB, os.SEEK_HOLE) <= 40 * MIB + 4096
+            (volume / "program").write_bytes(b"overwritten")
+            (volume / "shared/older than the ACL").unlink()
+            ika("backup restore site volume:home/ada --force")
+            assert_same(describe_files(volume), files)
+        ika("fs check home")
+
+
+def worker(name, *more):
+    return start(IKA, "job", "worker", "--id", name, "--lease", "6s", *more)
+
+
+def job_until(name, what, condition):
+    return until(f"the job {name} {what}", lambda: (job := ask(f"job show {name}")) and condition(job) and job)
+
+
+def jobs():
+    with cluster("a"):
+        content = import_image("disk", 8)
+        ika("fs subvolume create home ada")
+        ika("image group create demo/machine")
+        ika("image create demo/member --size 1M")
+        ika("image group image add demo/machine demo/member")
+        ika("remote add local repository --passphrase-file passphrase")
+        refused("backup schedule nightly local image:demo/none --every 1d", 3, "image:demo/none")
+        refused("schedule snapshot x volume:home volume:home/ada --every 1h --keep 1d", 2, "second volume")
+
+        ika("image snap create demo/disk@often-20200101T000000Z")
+        ika("schedule snapshot often image:demo/disk --every 1s --keep 2n")
+        ika("schedule snapshot both group:demo/machine volume:home/ada --every 1s --keep 2n")
+        ika("backup schedule twice local cluster volume:home/ada --every 2s --keep 2n")
+        ika("backup create local image:demo/member image:demo/disk --limit 100K --background slow")
+        refused("remote rm local", 4, "uses the remote")
+        first = worker("first")
+        for name in ["often", "both", "twice"]:
+            job_until(name, "has run three times", lambda job: job["successes"] >= 3)
+        job_until("slow", "reads its second source", lambda job: job["progress"] and job["progress"]["total"] == 9 * MIB)
+        kill(first)
+        until("health reports the loss", lambda: "JOB_OVERDUE" in ask("health detail")["checks"])
+        assert len(ask("backup ls local image:demo/member")) == 1 and not ask("backup ls local image:demo/disk")
+
+        # The successor has the same limit, which its backup of a new and empty image does not reach.
+        ika("image rename demo/disk demo/full")
+        ika("image create demo/disk --size 1M")
+        ika("job cancel often")
+        port = free_port()
+        second = worker("second", "--metrics", f"127.0.0.1:{port}")
+        job_until("slow", "is done", lambda job: job["state"] == "done")
+        assert [len(ask(f"backup ls local image:demo/{name}")) for name in ["member", "disk"]] == [1, 1]
+        assert 'ika_job_takeovers_total{name="slow"} 1' in get(port, "/metrics")
+        for name in ["both", "twice"]:
+            successes = ask(f"job show {name}")["successes"]
+            job_until(name, "runs again", lambda job: job["successes"] > successes)
+            ika(f"job pause {name}")
+        until("health is clear", lambda: "JOB_OVERDUE" not in ask("health detail")["checks"])
+        second.terminate()
+        assert second.wait(120) == 0
+
+        # A run that was stopped may have taken one more than it has expired.
+        names = lambda line: [snapshot.get("name") or snapshot["snapshot"] for snapshot in ask(line)]
+        own = [name for name in names("image snap ls demo/full") if name.startswith("often-")]
+        assert own[0] == "often-20200101T000000Z" and len(own) in [3, 4], own
+        group = names("image group snap ls demo/machine")
+        volume = [name for name in names("fs subvolume snapshot ls home ada") if name.startswith("both-")]
+        assert len(group) in [2, 3] and len(set(group) & set(volume)) >= 2, (group, volume)
+        assert len(ask("backup ls local cluster")) in [2, 3]
+        assert image_digest(f"demo/full@{own[-1]}") == content
+        ika("backup verify local")
+        assert [job["state"] for job in ask("job ls")] == ["paused", "done", "paused"]
+
+
+def throttling_proxy(port):
+    """Forwards to MinIO, but refuses every third request and drops the reply to every seventh."""
+    numbers = itertools.count(1)
+
+    class Handler(http.server.BaseHTTPRequestHandler):
+        def forward(self):
+            number, body = next(numbers), self.rfile.read(int(self.headers.get("content-length", 0)))
+            status, reply = 503, b"<Error><Code>SlowDown</Code></Error>"
+            if number % 3:
+                connection = http.client.HTTPConnection("127.0.0.1", port, timeout=240)
+                connection.request(self.command, self.path, body, dict(self.headers))
+                response = connection.getresponse()
+                status, reply = response.status, response.read()
+            if number % 7:
+                self.send_response_only(status)
+                self.send_header("content-length", len(reply))
+                self.end_headers()
+                self.wfile.write(reply)
+        do_GET = do_PUT = do_DELETE = forward
+
+    server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    return server.server_port
+
+
+def failures():
+    def assert_restores(remote, content):
+        ika(f"backup restore {remote} image:demo/small --to image:demo/copy")
+        assert image_digest("demo/copy") == content
+        ika("image rm demo/copy")
+
+    packs = lambda directory: sorted(pathlib.Path(directory).glob("data/*/*"), key=lambda path: path.stat().st_size)
+    with cluster("a"):
+        content = import_image("small", 2)
+        import_image("large", 48)
+        ika(f"remote add throttled s3:http://127.0.0.1:{throttling_proxy(start_minio())}/backups --passphrase-file passphrase")
+        ika("backup create throttled image:demo/small")
+        assert_restores("throttled", content)
+        refused(f"remote add none s3:http://127.0.0.1:{free_port()}/backups --passphrase-file passphrase", 7, "gave up")
+
+        os.mkdir("tiny")
+        run("mount", "-t", "tmpfs", "-o", "size=8M", "tmpfs", "tiny")
+        CLEANUP.callback(run, "umount", "--lazy", "tiny")
+        ika("remote add tiny tiny/repository --passphrase-file passphrase")
+        ika("backup create tiny image:demo/small")
+        refused("backup create tiny image:demo/large", 6, "No space left")
+        assert not ask("image snap ls demo/large")
+        with contextlib.suppress(OSError):
+            pathlib.Path("tiny/filler").write_bytes(bytes(8 * MIB))
+        assert_restores("tiny", content)
+
+        ika("remote add local repository --passphrase-file passphrase")
+        refused("remote add again repository --passphrase-file wrong", 5, "wrong passphrase")
+        ika("backup create local image:demo/small")
+        [*_, pack] = before = packs("repository")
+        backup = start(IKA, *"backup create local image:demo/large --limit 4M".split())
+        until("a pack is stored", lambda: len(packs("repository")) > len(before))
+        backup.send_signal(signal.SIGSTOP)
+        refused("backup prune local", 4, f"locked by process {backup.pid}")
+        kill(backup)
+        assert len(ask("backup ls local")) == 1
+        assert_restores("local", content)
+        for delay in [0, 0.005, 0.02, 0.1]:
+            [large] = ask("backup create local image:demo/large")
+            assert len(ask("image snap ls demo/large")) == 1
+            ika(f"backup rm local {large['id'][:8]}")
+            prune = start(IKA, "backup", "prune", "local")
+            until("the prune has begun", lambda: prune.poll() is not None or os.listdir("repository/locks"))
+            time.sleep(delay)
+            kill(prune)
+            ika("backup verify local")
+        ika("backup create local image:demo/small")
+        assert len(ask("backup prune local --keep 1n --dry-run")) == len(ask("backup prune local --keep 1n")["removed"]) == 1
+        ika("backup prune local")
+        assert sum(path.stat().st_size for path in packs("repository")) < 3 * MIB
+        assert "no errors" in run(os.environ["RESTIC"], "--no-cache", "--repo", "repository", "check", "--read-data")
+
+        write_at(pack, 1000, b"rot")
+        refused("backup verify local", 8, pack.name)
+        refused("backup restore local image:demo/small --to image:demo/copy", 8, pack.name)
+        assert not [name for name in ask("image ls demo") if name.startswith("copy")]
+        pack.unlink()
+        ika("backup create local image:demo/small")
+        ika("backup prune local")
+        ika("backup verify local")
+        assert_restores("local", content)
+
+        # A repository that restic has created, and into which it also backs up.
+        restic = [os.environ["RESTIC"], "--no-cache", "--repo", "foreign"]
+        run(*restic, "init", "--repository-version", "2")
+        run(*restic, "backup", "image")
+        ika("remote add foreign foreign --passphrase-file passphrase")
+        ika("backup create foreign image:demo/large image:demo/small")
+        ika("backup prune foreign --keep 1n")
+        ika("backup prune foreign")
+        run(*restic, "prune")
+        assert "no errors" in run(*restic, "check", "--read-data") and len(json.loads(run(*restic, "snapshots", "--json"))) == 3
+        assert_restores("foreign", content)
+
+
+pathlib.Path("passphrase").write_bytes(b"\xef\xbb\xbfcorrect horse\r\n")
+pathlib.Path("wrong").write_text("wrong\n")
+with CLEANUP:
+    {"drill": drill, "jobs": jobs, "failures": failures}[sys.argv[1]]()

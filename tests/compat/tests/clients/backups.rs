@@ -1,0 +1,45 @@
+//! Backups and jobs on real processes, with MinIO as the remote and restic as the independent reader.
+
+use std::process::Command;
+
+use anyhow::Result;
+use tests_compat::{Tool, Tools, run};
+use tests_daemons::{Processes, program, temporary_folder};
+
+use crate::{
+    fs::fixture::{MountPoint, can_mount},
+    libraries::source,
+};
+
+/// Runs one scenario of `backups.py`, which starts its own clusters.
+fn scenario(name: &str) -> Result<()> {
+    let tools = Tools::new()?;
+    let (Some(python), Some(restic), Some(minio), true) =
+        (tools.find(Tool::Boto3), tools.find(Tool::Restic), tools.conda(&["minio-server"]), can_mount())
+    else {
+        return Ok(());
+    };
+    let scratch = temporary_folder()?;
+    let at = |name: &str| scratch.path().join(name);
+    let _clusters = ["a", "b"].map(|name| Processes { folder: at(name) });
+    let _mounts = ["mount", "tiny"].map(|name| MountPoint(at(name)));
+    let mut command = Command::new(python);
+    command.arg("-B").arg(source("python").join("backups.py")).arg(name).current_dir(scratch.path());
+    run(command.env("IKA", program()?).env("RESTIC", restic).env("MINIO", minio.join("bin/minio"))).map(drop)
+}
+
+#[test]
+fn a_destroyed_cluster_is_restored_by_ika_and_by_restic() -> Result<()> {
+    scenario("drill")
+}
+
+#[test]
+fn jobs_continue_after_their_worker_is_killed() -> Result<()> {
+    scenario("jobs")
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn earlier_backups_survive_failures_of_the_remote_and_kills() -> Result<()> {
+    scenario("failures")
+}
