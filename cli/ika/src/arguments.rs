@@ -14,6 +14,7 @@ pub mod nbd;
 pub mod nfs;
 pub mod osd;
 pub mod s3;
+pub mod server;
 pub mod store;
 pub mod tools;
 
@@ -25,6 +26,8 @@ use clap::{CommandFactory, Parser};
 #[derive(Debug, Parser)]
 #[command(name = "ika", version, about = "A distributed object and block storage system")]
 pub enum Own {
+    /// Serve S3 and the dashboard from directories, in the foreground; other hosts can join later
+    Server(server::Server),
     /// Create or start a cluster on this host
     Up(host::Up),
     /// Create a production cluster with this host as its first

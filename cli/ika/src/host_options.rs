@@ -54,8 +54,13 @@ pub async fn run(arguments: &DaemonOptions, console: Console, progress: Progress
 
 /// `https` if this host's daemon of that role has a certificate, otherwise `http`.
 pub fn url_scheme(set_up: &hosts::SetUp, role: &str) -> Result<&'static str> {
-    let all = hosts::daemon_options(&set_up.directory)?;
-    let options = all.get(&format!("{role}.{}", set_up.host)).or_else(|| all.get(role));
+    scheme_of(&set_up.directory, &set_up.host, role)
+}
+
+/// [`url_scheme`] for the host of a cluster directory.
+pub fn scheme_of(directory: &Path, host: &str, role: &str) -> Result<&'static str> {
+    let all = hosts::daemon_options(directory)?;
+    let options = all.get(&format!("{role}.{host}")).or_else(|| all.get(role));
     let has_certificate = options.into_iter().flatten().any(|word| word.split('=').next() == Some("--tls-cert"));
     Ok(if has_certificate { "https" } else { "http" })
 }

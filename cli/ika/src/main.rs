@@ -16,6 +16,7 @@ mod host_options;
 mod host_setup;
 mod local_cluster;
 mod manual;
+mod server;
 mod simulator;
 mod stopped_store;
 mod store_bench;
@@ -37,19 +38,24 @@ fn main() -> ExitCode {
     if let Some((tool, arguments)) = placement_tool(&arguments) {
         return tool.run(&arguments);
     }
-    if let Some(words) = asked_for_help(&arguments) {
-        return end(manual::help(&words));
+    let moved = arguments::with_options_last(&arguments);
+    if moved.as_ref().unwrap_or(&arguments).get(1).is_some_and(|word| word == "--version" || word == "-V") {
+        return end(manual::print_version());
     }
-    let arguments = arguments::with_options_last(&arguments).filter(|moved| is_own(moved)).unwrap_or(arguments);
+    if let Some(words) = asked_for_help(moved.as_ref().unwrap_or(&arguments)) {
+        return end_of_manual(manual::help(&words));
+    }
+    let arguments = moved.filter(|moved| is_own(moved)).unwrap_or(arguments);
     if !is_own(&arguments) {
-        return cli::run(arguments);
+        return cli::run_with_commands(arguments, manual::built_commands);
     }
     let outcome = match Own::parse_from(arguments) {
         Own::Sim(options) => simulator::run(&options),
         Own::Compat(arguments::compat::Compat::Env(options)) => compat::print_environment(&options),
-        Own::Man(options) => manual::man(&options.words, options.out.as_deref()),
+        Own::Man(options) => return end_of_manual(manual::man(&options.words, options.out.as_deref())),
         Own::Completions { shell } => manual::complete(shell),
         Own::Up(options) => local_cluster::up(&options),
+        Own::Server(options) => return server::run(&options),
         Own::Init(options) => host_setup::init(&options),
         Own::Host(options) => return fleet::host(&options),
         Own::Device(options) => return fleet::device(&options),
@@ -85,12 +91,22 @@ fn end(outcome: anyhow::Result<()>) -> ExitCode {
     }
 }
 
+/// Like [`end`], but an unknown command has the exit code of invalid usage.
+fn end_of_manual(outcome: anyhow::Result<()>) -> ExitCode {
+    match outcome.as_ref().err().and_then(|error| error.downcast_ref()) {
+        Some(error) => cli::Console { format: cli::Format::Plain }.fail(error),
+        None => end(outcome),
+    }
+}
+
 /// `ika`, `ika --help` or `ika help WORDS`: the words. Help of a single command is given where that is carried out.
 fn asked_for_help(arguments: &[OsString]) -> Option<Vec<String>> {
     let words: Vec<String> = arguments.iter().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
     match words.first().map(String::as_str) {
         None => Some(Vec::new()),
-        Some("--help" | "-h" | "help") => Some(words[1..].to_vec()),
+        Some("--help" | "-h" | "help") => {
+            Some(words.into_iter().skip(1).take_while(|word| !word.starts_with('-')).collect())
+        }
         Some(_) => None,
     }
 }

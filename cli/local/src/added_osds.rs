@@ -17,6 +17,10 @@ use crate::{
 
 /// OSDs on one host.
 pub(crate) const OSDS_MAX: u32 = 64;
+/// The size that stands for a backing file that grows and shrinks with the data.
+pub(crate) const GROWING: u64 = 0;
+/// Covers the journal and the spare of an empty growing file.
+pub(crate) const GROWING_BYTES_MIN: u64 = 256 << 20;
 
 /// The record of an added OSD in `ika.toml`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,7 +47,7 @@ pub struct AddedOsd {
 pub enum Medium {
     /// A device, by the path at which its label was last seen.
     Device(PathBuf),
-    /// A backing file of this size in the OSD's data directory.
+    /// A backing file of this size in the OSD's data directory. With size zero, the file grows with the data.
     SizeBytes(u64),
 }
 
@@ -55,12 +59,17 @@ impl Medium {
 
     /// Bytes needed on the file system of the cluster directory.
     pub(crate) fn file_bytes(&self) -> u64 {
-        if let Self::SizeBytes(bytes) = self { *bytes } else { 0 }
+        match self {
+            Self::Device(_) => 0,
+            Self::SizeBytes(GROWING) => GROWING_BYTES_MIN,
+            Self::SizeBytes(bytes) => *bytes,
+        }
     }
 
     pub(crate) fn describe(&self) -> String {
         match self {
             Self::Device(device) => format!("the empty device {}", device.display()),
+            Self::SizeBytes(GROWING) => "a new file that grows with the data".to_owned(),
             Self::SizeBytes(bytes) => format!("a new file of {} MiB", bytes >> 20),
         }
     }

@@ -17,7 +17,7 @@ use types::{EntityName, OsdId, OsdUuid};
 
 use crate::{
     AddedOsd, Folder, Medium, StopOrder,
-    added_osds::check_new_device,
+    added_osds::{GROWING, check_new_device},
     devices::{Survey, canonical, erase_label},
     folder::Locked,
     launch::{Launcher, READY_TIMEOUT},
@@ -224,6 +224,14 @@ async fn plan_replacement(
         return Ok(earlier.clone());
     }
     match &medium {
+        Medium::SizeBytes(GROWING) if *replacement == Replacement::AsBefore => {
+            if folder.added_osd(osd).is_some_and(|old| folder.directories().contains_key(&old.uuid)) {
+                bail!(Error::invalid(format!(
+                    "osd.{osd} has a directory of its own; give `ika server` a new one, then run `ika disk retire {osd}`"
+                )));
+            }
+            check_room(folder.path(), medium.file_bytes())?;
+        }
         Medium::SizeBytes(bytes) => check_osd_size(*bytes).and_then(|()| check_room(folder.path(), *bytes))?,
         Medium::Device(device) => match Survey::new(&options.program).content(device).await {
             // An interrupted attempt formatted the device.

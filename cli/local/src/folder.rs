@@ -18,7 +18,7 @@ use types::{ClusterId, OsdId, Uuid};
 
 use crate::{
     AddedOsd, Medium,
-    hosts::Managed,
+    hosts::{Listeners, Managed},
     plan::{Daemon, simulated_host},
     port::choose_free,
     volumes::Volumes,
@@ -33,7 +33,7 @@ pub struct Topology {
     pub osds: u32,
     /// Hosts that CRUSH tells apart; OSDs are dealt to them in turn.
     pub hosts: u32,
-    /// Bytes of each OSD's device file.
+    /// Bytes of each OSD's device file, or zero for files that grow with the data.
     pub osd_size_bytes: u64,
     /// The address that daemons listen on.
     #[serde(default = "listen_default")]
@@ -101,6 +101,9 @@ struct LocalTable {
     /// The partitioned OSDs among them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     volumes: BTreeMap<Uuid, Volumes>,
+    /// The OSDs of a server that have a directory of their own, with the path at which it was last seen.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    directories: BTreeMap<Uuid, PathBuf>,
 }
 
 impl LocalTable {
@@ -118,6 +121,7 @@ impl LocalTable {
             monitor,
             osd,
             volumes,
+            directories: BTreeMap::new(),
         }
     }
 }
@@ -141,7 +145,7 @@ const CLUSTER_FILE: &str = "ika.toml";
 pub(crate) const ADMIN_KEYRING: &str = "client.admin.keyring";
 
 /// How long the lock of a folder is waited for: longer than a killed process takes to end, shorter than patience.
-const LOCK_WAIT_MAX: Duration = Duration::from_secs(3);
+pub(crate) const LOCK_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// A cluster's folder, locked against others who would start or stop it.
 #[derive(Debug)]
@@ -247,9 +251,61 @@ impl Folder {
     pub(crate) fn set_addresses(&mut self, listen: IpAddr, monitors: Vec<SocketAddr>) -> Result<()> {
         let LocalTable { topology, monitor, .. } = &mut self.file.local;
         topology.listen = listen;
-        let services = [&mut topology.s3, &mut topology.dashboard, &mut topology.nbd].into_iter().flatten();
+        let services = [&mut topology.s3, &mut topology.dashboard].into_iter().flatten();
+        let services = services.filter(|address| !address.ip().is_unspecified());
         services.chain(monitor.iter_mut().map(|line| &mut line.address)).for_each(|address| address.set_ip(listen));
         self.file.config.monitors = monitors;
+        write_file(&self.path, &self.file)
+    }
+
+    /// Changes the addresses and ports of a managed host in one write. Unchanged ones need no space on the disk.
+    pub(crate) fn set_listeners(&mut self, listeners: &Listeners) -> Result<()> {
+        let (ClusterFile { config, local }, monitor) = (&mut self.file, listeners.monitor);
+        let managed = local.managed.as_mut().context("only a managed host has listeners")?;
+        let (s3, dashboard) = (Some(listeners.s3), Some(listeners.dashboard));
+        let topology = Topology { listen: monitor.ip(), s3, dashboard, ..local.topology.clone() };
+        if (&topology, monitor.port()) == (&local.topology, managed.monitor_port) {
+            return Ok(());
+        }
+        (local.topology, managed.monitor_port) = (topology, monitor.port());
+        for line in &mut local.monitor {
+            config.monitors.retain(|address| ![line.address, monitor].contains(address));
+            config.monitors.push(monitor);
+            line.address = monitor;
+        }
+        write_file(&self.path, &self.file)
+    }
+
+    /// Turns a directory of `ika up` into that of a managed host whose daemons have no keys yet.
+    pub(crate) fn convert_to_managed(
+        &mut self,
+        host: &str,
+        managed: Managed,
+        monitor: (&str, SocketAddr),
+    ) -> Result<()> {
+        let local = &mut self.file.local;
+        local.osd.iter_mut().for_each(|osd| osd.host = None);
+        local.topology = Topology { mons: 0, hosts: 1, ..local.topology.clone() };
+        (local.is_founded, local.reduced_pool_size, local.mds) = (false, None, None);
+        (local.joined_as, local.managed) = (Some(host.to_owned()), Some(managed));
+        local.monitor = monitor_lines(Some(monitor));
+        self.file.config.monitors = vec![monitor.1];
+        write_file(&self.path, &self.file)
+    }
+
+    /// The further directories of a server, by the UUID of their OSD.
+    pub(crate) fn directories(&self) -> &BTreeMap<Uuid, PathBuf> {
+        &self.file.local.directories
+    }
+
+    /// Records the directory of an OSD, and the OSD itself if it is new.
+    pub(crate) fn put_directory(&mut self, osd: AddedOsd, directory: &Path) -> Result<()> {
+        let local = &mut self.file.local;
+        match local.directories.insert(osd.uuid, directory.to_owned()) {
+            Some(before) if before == directory => return Ok(()),
+            Some(_) => {}
+            None => local.osd.push(osd),
+        }
         write_file(&self.path, &self.file)
     }
 
@@ -314,7 +370,7 @@ impl Folder {
 
     /// Writes the dashboard's first password down, for nobody else to read.
     pub fn write_dashboard_password(&self, password: &str) -> Result<()> {
-        write_private(&self.path, "dashboard-password", &format!("{password}\n"))
+        write_private(&self.path, "dashboard-password", format!("{password}\n"))
     }
 
     /// The monitors by name, with their addresses.
@@ -441,6 +497,7 @@ impl Folder {
         }
         local.osd.retain(|record| record.id != Some(osd));
         local.volumes.retain(|uuid, _| local.osd.iter().any(|record| record.uuid == *uuid));
+        local.directories.retain(|uuid, _| local.osd.iter().any(|record| record.uuid == *uuid));
         local.retired.extend(is_first.then_some(osd));
         write_file(&self.path, &self.file)
     }
@@ -559,18 +616,20 @@ fn read_file(path: &Path) -> Result<Option<ClusterFile>> {
 
 /// A folder with other things in it and no cluster file is not ours to fill.
 fn refuse_strangers(path: &Path) -> Result<()> {
-    let ours = ["run", "log", "lock", "ika.toml.new", ADMIN_KEYRING, "client.admin.keyring.new", "lost+found"];
+    let Some(name) = find_foreign_entry(path)? else { return Ok(()) };
+    bail!("{} holds `{name}` but no ika.toml; specify an empty or new directory with --data", path.display())
+}
+
+/// An entry that neither the file system nor an interrupted first start has left in a directory.
+pub(crate) fn find_foreign_entry(path: &Path) -> Result<Option<String>> {
+    let ours = ["run", "log", "lock", "agent.lock", "ika.toml.new", "ika-directory.toml.new", "lost+found"];
     for entry in fs::read_dir(path).with_context(|| format!("list {}", path.display()))? {
         let name = entry.with_context(|| format!("list {}", path.display()))?.file_name();
-        if !ours.iter().any(|known| *known == name) {
-            bail!(
-                "{} holds `{}` but no ika.toml; specify an empty or new directory with --data",
-                path.display(),
-                name.to_string_lossy()
-            );
+        if !ours.iter().chain(&[ADMIN_KEYRING, "client.admin.keyring.new"]).any(|known| *known == name) {
+            return Ok(Some(name.to_string_lossy().into_owned()));
         }
     }
-    Ok(())
+    Ok(None)
 }
 
 fn new_file(topology: &Topology) -> Result<ClusterFile> {
@@ -586,10 +645,10 @@ fn new_file(topology: &Topology) -> Result<ClusterFile> {
 /// Writes beside and renames, so that a reader never sees half a file. It holds the key: nobody else may read it.
 fn write_file(path: &Path, file: &ClusterFile) -> Result<()> {
     let text = toml::to_string(file).context("serialize ika.toml")?;
-    write_private(path, CLUSTER_FILE, &text)
+    write_private(path, CLUSTER_FILE, text)
 }
 
-pub(crate) fn write_private(path: &Path, name: &str, text: &str) -> Result<()> {
+pub(crate) fn write_private(path: &Path, name: &str, content: impl AsRef<[u8]>) -> Result<()> {
     use std::os::unix::fs::OpenOptionsExt;
     let (new, name) = (path.join(format!("{name}.new")), path.join(name));
     let mut out = OpenOptions::new()
@@ -599,7 +658,7 @@ pub(crate) fn write_private(path: &Path, name: &str, text: &str) -> Result<()> {
         .mode(0o600)
         .open(&new)
         .with_context(|| format!("write {}", new.display()))?;
-    out.write_all(text.as_bytes()).with_context(|| format!("write {}", new.display()))?;
+    out.write_all(content.as_ref()).with_context(|| format!("write {}", new.display()))?;
     out.sync_all().with_context(|| format!("flush {}", new.display()))?;
     fs::rename(&new, &name).with_context(|| format!("replace {}", name.display()))?;
     sync_directory(path)

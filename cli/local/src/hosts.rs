@@ -1,4 +1,4 @@
-//! Clusters of managed hosts: `ika init`, `ika join`, the host agent, `ika host`, `ika device` and `ika upgrade`.
+//! Clusters of managed hosts: `ika init`, `ika server`, `ika join`, the host agent, and the commands that manage hosts.
 //!
 //! Each host runs an agent. The agent keeps the host's daemons running, reports them to the monitors' key-value store,
 //! and applies the roles and requests that it finds there. The agent next to the leading monitor also assigns the roles.
@@ -6,6 +6,7 @@
 //! ```text
 //! DIR/client.host.HOST.keyring   the agent's key
 //! DIR/etc/NAME/                  one daemon's configuration, keyring and arguments
+//! DIR/backups/                   monitor backups
 //! DIR/stopped/NAME               present while the agent must not restart the daemon
 //! DIR/leaving-maintenance        present until the monitors know that this host has left maintenance
 //! ```
@@ -17,6 +18,8 @@
 
 mod addresses;
 mod agent;
+mod backups;
+mod client_daemons;
 mod cluster_key;
 mod confinement;
 mod disruption;
@@ -26,6 +29,7 @@ mod options;
 mod placement;
 mod planner;
 mod records;
+mod server;
 mod setup;
 mod supervisor;
 mod systemd;
@@ -41,6 +45,8 @@ pub(crate) use options::options_of;
 pub use options::{daemon_options, restart_daemons, set_daemon_options};
 pub(crate) use records::Managed;
 pub use records::{Assignment, DaemonStatus, Host, HostRole, HostState, HostStatus, Request, list_hosts};
+pub(crate) use server::{Listeners, link_directory};
+pub use server::{Server, ServerAddresses, ServerOptions};
 pub use setup::{HostOptions, SetUp, Supervisor, init, is_managed_join, join};
 pub use systemd::SYSTEM_DIRECTORY;
 pub(crate) use systemd::{start_unit, uses_systemd};

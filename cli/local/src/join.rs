@@ -14,13 +14,13 @@ use types::{EntityName, OsdId};
 
 use crate::{
     Failure, Folder, Launched, Report, Topology, WantedOsds,
-    added_osds::{AddedOsd, Medium, check_new_device, count_missing},
+    added_osds::{AddedOsd, GROWING, Medium, check_new_device, count_missing},
     devices::{Survey, canonical},
     hosts::host_entity,
     launch::{Launcher, READY_TIMEOUT},
     monitor_commands::{REPLY_TIMEOUT, connect},
     osds::{Location, Locations, is_in_map, locate_all, report_missing, start_existing, start_new},
-    shape::{OSD_SIZE_BYTES_DEFAULT, check_osd_size, check_room},
+    shape::{check_osd_size, check_room},
     volumes::{Layout, StorageOptions, plan_layouts},
 };
 
@@ -44,7 +44,7 @@ pub struct JoinOptions {
     pub listen: Option<IpAddr>,
     /// The OSDs that the host should have.
     pub osds: WantedOsds,
-    /// Size of each new backing file; 10 GiB by default.
+    /// Size of each new backing file. By default it is that of the first `ika join`, or the files grow with the data.
     pub osd_size_bytes: Option<u64>,
 }
 
@@ -54,7 +54,7 @@ impl JoinOptions {
     }
 
     pub(crate) fn osd_size_bytes(&self) -> u64 {
-        self.osd_size_bytes.unwrap_or(OSD_SIZE_BYTES_DEFAULT)
+        self.osd_size_bytes.unwrap_or(GROWING)
     }
 }
 
@@ -108,7 +108,7 @@ impl JoinPlan {
     }
 
     pub(crate) async fn make_with(options: JoinOptions, storage: &StorageOptions) -> Result<Self> {
-        check_osd_size(options.osd_size_bytes())?;
+        options.osd_size_bytes.map_or(Ok(()), check_osd_size)?;
         let mut survey = Survey::new(&options.program);
         survey.probe(options.devices()).await;
         let (mut host, media) = match Folder::open_if_made(&options.data)? {
@@ -218,8 +218,8 @@ async fn plan_new_host(options: &JoinOptions, survey: &mut Survey) -> Result<(Ho
     let cluster = connect_with_token(options).await?;
     let map = cluster.map();
     let additions = match options.osds {
-        WantedOsds::AsBefore => plan_files(options, 0, 1)?,
-        WantedOsds::Count(count) => plan_files(options, 0, count)?,
+        WantedOsds::AsBefore => plan_files(options, options.osd_size_bytes(), 0, 1)?,
+        WantedOsds::Count(count) => plan_files(options, options.osd_size_bytes(), 0, count)?,
         WantedOsds::Devices(_) => distinct(options.devices()).into_iter().map(Medium::Device).collect(),
     };
     count_missing(0, u32::try_from(additions.len()).unwrap_or(u32::MAX))?;
@@ -263,7 +263,8 @@ async fn plan_member(folder: Folder, options: &JoinOptions, survey: &mut Survey)
     }
     let has = folder.osd_count().saturating_sub(u32::try_from(purged.len())?);
     if let WantedOsds::Count(count) = options.osds {
-        additions = plan_files(options, has, count)?;
+        let size_bytes = options.osd_size_bytes.unwrap_or(folder.topology().osd_size_bytes);
+        additions = plan_files(options, size_bytes, has, count)?;
     } else if !additions.is_empty() {
         count_missing(has, has + u32::try_from(additions.len())?)?;
     }
@@ -284,10 +285,10 @@ async fn plan_member(folder: Folder, options: &JoinOptions, survey: &mut Survey)
     Ok((Host::Member(Box::new(Member { folder, locations, purged, cluster, refused })), additions))
 }
 
-pub(crate) fn plan_files(options: &JoinOptions, has: u32, wanted: u32) -> Result<Vec<Medium>> {
+pub(crate) fn plan_files(options: &JoinOptions, size_bytes: u64, has: u32, wanted: u32) -> Result<Vec<Medium>> {
     let missing = count_missing(has, wanted)?;
-    check_room(&options.data, options.osd_size_bytes().saturating_mul(missing.into()))?;
-    Ok((0..missing).map(|_| Medium::SizeBytes(options.osd_size_bytes())).collect())
+    check_room(&options.data, Medium::SizeBytes(size_bytes).file_bytes().saturating_mul(missing.into()))?;
+    Ok((0..missing).map(|_| Medium::SizeBytes(size_bytes)).collect())
 }
 
 /// Each device once, by the first of its names.

@@ -137,8 +137,10 @@ impl<'l> Launcher<'l> {
             }
         }
         let deadline = boot_clock_now() + timeout;
-        for (name, process) in starting {
-            match process.ready(deadline).await {
+        for (name, mut process) in starting {
+            let ready = process.ready(deadline).await;
+            // A server outlives its daemons, and reports why each has exited.
+            match ready.and_then(|()| if folder.managed().is_some() { process.detach(name.clone()) } else { Ok(()) }) {
                 Ok(()) => self.report.started.push(name),
                 Err(error) => self.fail(name, error),
             }

@@ -13,13 +13,14 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 use client::{Cluster, PublishedMap};
-use types::{Epoch, OsdId, Uuid};
+use types::{Epoch, OsdId, Release, Uuid};
 
 use crate::{
     AddedOsd, Folder, Medium, RunningProcess,
+    added_osds::GROWING,
     devices::{Content, Survey, kernel_candidates},
     folder::sync_directory,
-    hosts::enroll,
+    hosts::{enroll, link_directory},
     launch::{Launcher, READY_TIMEOUT},
     monitor_commands::command,
     plan::{Daemon, Role, create_osd_arguments, host_of, simulated_host},
@@ -28,6 +29,9 @@ use crate::{
     shape::check_room,
     volumes::{deactivate, find_both, provision},
 };
+
+/// The size of a backing file that may not grow yet.
+const BELOW_GATE_BYTES: u64 = 10 << 30;
 
 /// Where the device of a stopped OSD is.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -300,6 +304,13 @@ async fn create(launcher: &mut Launcher<'_>, folder: &Folder, cluster: &Cluster,
     if is_created(folder, osd) {
         return Ok(());
     }
+    // Until the gate is raised, the operator may go back to a program that cannot open a growing store.
+    let medium = match folder.medium(osd) {
+        Medium::SizeBytes(GROWING) if !cluster.map().daemons_support(Release::FOURTH) => {
+            Medium::SizeBytes(BELOW_GATE_BYTES)
+        }
+        medium => medium,
+    };
     if folder.volumes(osd).is_some() {
         launcher.say(&format!("preparing the partitions of osd.{osd}"));
         Box::pin(provision(launcher.program, folder, cluster, osd)).await?;
@@ -308,12 +319,14 @@ async fn create(launcher: &mut Launcher<'_>, folder: &Folder, cluster: &Cluster,
         clear_device(launcher.program, device, *uuid, &cluster.map()).await?;
         link_device(folder, osd, device)?;
     } else {
-        check_room(folder.path(), unallocated_bytes(folder, osd))?;
+        link_directory(folder, osd)?;
+        let fixed = if medium == folder.medium(osd) { 0 } else { medium.file_bytes() };
+        check_room(&folder.osd_path(osd), unallocated_bytes(folder, osd).max(fixed))?;
     }
     if needs_daemon_keys(folder, cluster).await {
         enroll(folder, cluster, &Daemon::osd(osd), &host_of(folder, osd)).await?;
     }
-    launcher.create(&Daemon::osd(osd), create_osd_arguments(folder, osd)).await
+    launcher.create(&Daemon::osd(osd), create_osd_arguments(folder, osd, &medium)).await
 }
 
 /// Whether the monitors refuse the cluster key from an OSD. Earlier releases lack `auth status` and accept the key.

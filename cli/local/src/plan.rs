@@ -2,12 +2,17 @@
 //!
 //! A new kind of daemon needs a [`Role`], an entry in [`daemons`], and its arguments in [`standard_arguments`].
 
-use std::{ffi::OsString, net::SocketAddr};
+use std::{
+    ffi::OsString,
+    net::{IpAddr, SocketAddr},
+};
 
 use types::OsdId;
 
 use crate::{
     Folder, Medium,
+    added_osds::GROWING,
+    folder::listen_default,
     hosts::{HostRole, daemon_config_path, options_of, uses_systemd},
 };
 
@@ -26,6 +31,8 @@ pub(crate) enum Role {
     Nbd,
     /// A metadata server.
     Mds,
+    /// A job worker.
+    Job,
     /// The host agent.
     Agent,
 }
@@ -40,8 +47,14 @@ impl Role {
             Self::S3 => "s3",
             Self::Nbd => "nbd",
             Self::Mds => "mds",
+            Self::Job => "job",
             Self::Agent => "host",
         }
+    }
+
+    /// Whether the daemon of a managed host authenticates as `client.NAME`.
+    pub(crate) fn is_client(self) -> bool {
+        matches!(self, Self::S3 | Self::Nbd | Self::Job)
     }
 
     /// Whether the daemon is a client of the cluster. A service has no data directory, starts last and stops first.
@@ -87,6 +100,7 @@ pub(crate) fn daemons(folder: &Folder) -> Vec<Daemon> {
     let osds = folder.osds().into_iter().map(Daemon::osd);
     if let (Some(managed), Some(host)) = (folder.managed(), folder.joined_as()) {
         let services = managed.services.iter().filter_map(|role| service(*role, host));
+        let services = services.chain(managed.job_worker.then(|| Daemon::new(Role::Job, host)));
         // The agent is first, so that it is stopped before it can restart the others.
         return [Daemon::agent()].into_iter().chain(mons).chain(osds).chain(services).collect();
     }
@@ -105,6 +119,7 @@ pub(crate) fn service(role: HostRole, host: &str) -> Option<Daemon> {
         HostRole::Mgr => Role::Mgr,
         HostRole::S3 => Role::S3,
         HostRole::Mds => Role::Mds,
+        HostRole::Nbd => Role::Nbd,
     };
     Some(Daemon::new(role, host))
 }
@@ -113,17 +128,41 @@ pub(crate) fn service(role: HostRole, host: &str) -> Option<Daemon> {
 pub(crate) fn fixed_address(folder: &Folder, daemon: &Daemon) -> Option<SocketAddr> {
     match daemon.role {
         Role::Mon => folder.monitors().find(|(name, _)| *name == daemon.id).map(|(_, address)| address),
-        Role::Osd | Role::Mds | Role::Agent => None,
+        Role::Osd | Role::Mds | Role::Job | Role::Agent => None,
         Role::Mgr => folder.topology().dashboard,
         Role::S3 => folder.topology().s3,
         Role::Nbd => folder.topology().nbd,
     }
 }
 
+fn has_option(folder: &Folder, daemon: &Daemon, name: &str) -> bool {
+    options_of(folder, daemon).iter().any(|word| word.split('=').next() == Some(name))
+}
+
+fn listen_address(folder: &Folder, daemon: &Daemon) -> Option<IpAddr> {
+    let (host, fixed) = (folder.topology().listen, fixed_address(folder, daemon).map(|address| address.ip()));
+    match daemon.role {
+        Role::Job | Role::Agent => None,
+        // NBD stays on loopback until the operator has decided how clients are authenticated.
+        Role::Nbd => {
+            let is_open =
+                ["--tls-client-ca", "--allow-unauthenticated"].iter().any(|name| has_option(folder, daemon, name));
+            Some(if is_open { host } else { fixed.unwrap_or_else(listen_default) })
+        }
+        Role::Mon | Role::S3 => Some(fixed.unwrap_or(host)),
+        // A manager's address goes into the cluster map, unlike that of its dashboard.
+        Role::Mgr | Role::Osd | Role::Mds => Some(host),
+    }
+}
+
+fn wildcard_address(folder: &Folder, daemon: &Daemon) -> Option<SocketAddr> {
+    fixed_address(folder, daemon).filter(|address| address.ip().is_unspecified() && folder.managed().is_some())
+}
+
 /// `ROLE VERB` and the options that identify the daemon.
 fn arguments_for(folder: &Folder, daemon: &Daemon, verb: &str) -> Vec<OsString> {
     let mut arguments: Vec<OsString> = vec![daemon.role.name().into(), verb.into()];
-    let is_confined = folder.managed().is_some() && verb == "run";
+    let is_confined = folder.managed().is_some() && verb != "create";
     add(
         &mut arguments,
         "--config",
@@ -143,6 +182,19 @@ fn add(arguments: &mut Vec<OsString>, option: &str, value: impl Into<OsString>) 
 /// The arguments that run a daemon.
 pub(crate) fn run_arguments(folder: &Folder, daemon: &Daemon) -> Vec<OsString> {
     let mut arguments = standard_arguments(folder, daemon);
+    let has = |name| has_option(folder, daemon, name);
+    // A service that listens on all addresses still publishes one at which other hosts reach it.
+    if let Some(address) = wildcard_address(folder, daemon) {
+        let own = SocketAddr::new(folder.topology().listen, address.port());
+        let scheme = if has("--tls-cert") { "https" } else { "http" };
+        match daemon.role {
+            Role::S3 if !has("--endpoint") => add(&mut arguments, "--endpoint", format!("{scheme}://{own}")),
+            Role::Mgr if !has("--dashboard-listen") => {
+                add(&mut arguments, "--dashboard-listen", address.ip().to_string())
+            }
+            _ => {}
+        }
+    }
     arguments.extend(options_of(folder, daemon).into_iter().map(OsString::from));
     arguments
 }
@@ -152,16 +204,18 @@ pub(crate) fn standard_arguments(folder: &Folder, daemon: &Daemon) -> Vec<OsStri
     if daemon.role == Role::Agent {
         return vec!["host".into(), "run".into(), "--data".into(), folder.path().into()];
     }
-    let mut arguments = arguments_for(folder, daemon, "run");
+    let mut arguments = arguments_for(folder, daemon, if daemon.role == Role::Job { "worker" } else { "run" });
     let address = fixed_address(folder, daemon);
-    add(&mut arguments, "--listen", address.map_or(folder.topology().listen, |address| address.ip()).to_string());
+    if let Some(listen) = listen_address(folder, daemon) {
+        add(&mut arguments, "--listen", listen.to_string());
+    }
     if !uses_systemd(folder) {
         add(&mut arguments, "--log", folder.log_path(&daemon.name));
     }
     let port = address.map(|address| address.port().to_string());
     let own_option = match daemon.role {
         Role::Mon if folder.managed().is_some() => address.map(|address| ("--address", address.to_string())),
-        Role::Mon | Role::Mds | Role::Agent => None,
+        Role::Mon | Role::Mds | Role::Job | Role::Agent => None,
         Role::Osd => daemon.id.parse().ok().map(|osd| ("--host", host_of(folder, OsdId(osd)))),
         Role::Mgr => port.map(|port| ("--dashboard-port", port)),
         Role::S3 | Role::Nbd => port.map(|port| ("--port", port)),
@@ -183,7 +237,7 @@ pub(crate) fn create_mon_arguments(folder: &Folder, mon: &Daemon, bootstraps: bo
 }
 
 /// The arguments that create an OSD.
-pub(crate) fn create_osd_arguments(folder: &Folder, osd: OsdId) -> Vec<OsString> {
+pub(crate) fn create_osd_arguments(folder: &Folder, osd: OsdId, medium: &Medium) -> Vec<OsString> {
     let mut arguments = arguments_for(folder, &Daemon::osd(osd), "create");
     if let Some(record) = folder.added_osd(osd) {
         add(&mut arguments, "--uuid", record.uuid.to_string());
@@ -191,8 +245,10 @@ pub(crate) fn create_osd_arguments(folder: &Folder, osd: OsdId) -> Vec<OsString>
     if folder.volumes(osd).is_some_and(|(_, volumes)| volumes.db_device.is_some()) {
         arguments.push("--external-journal".into());
     }
-    if let Medium::SizeBytes(bytes) = folder.medium(osd) {
-        add(&mut arguments, "--size", bytes.to_string());
+    match medium {
+        Medium::SizeBytes(GROWING) => arguments.push("--growing".into()),
+        Medium::SizeBytes(bytes) => add(&mut arguments, "--size", bytes.to_string()),
+        Medium::Device(_) => {}
     }
     arguments
 }

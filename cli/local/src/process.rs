@@ -163,7 +163,7 @@ impl Starting {
     }
 
     /// Waits for the readiness line on the daemon's standard output. A daemon that misses the deadline keeps running.
-    pub async fn ready(self, deadline: Time) -> Result<()> {
+    pub async fn ready(&mut self, deadline: Time) -> Result<()> {
         let mut poll = tokio::time::interval(Duration::from_millis(5));
         while boot_clock_now() < deadline && wait_until_readable(&self.stdout, Time::ZERO) == Ok(false) {
             poll.tick().await;
@@ -182,12 +182,12 @@ impl Starting {
     }
 
     /// [`Self::ready`] for callers without a runtime.
-    pub fn ready_blocking(mut self, deadline: Time) -> Result<()> {
+    pub fn ready_blocking(&mut self, deadline: Time) -> Result<()> {
         if !wait_until_readable(&self.stdout, deadline).context("wait for the daemon")? {
             bail!("is running, but is not ready yet; see {}", self.log_path.display());
         }
         let mut line = String::new();
-        BufReader::new(self.stdout).read_line(&mut line).context("read the daemon's readiness line")?;
+        BufReader::new(&mut self.stdout).read_line(&mut line).context("read the daemon's readiness line")?;
         if line.trim().is_empty() {
             let status = self.child.wait().context("wait for the daemon to exit")?;
             bail!("failed to start ({status}): {}", exit_cause(&self.log_path, self.log_start));

@@ -21,7 +21,7 @@ const OPTION: &str = "osd_pool_default_size";
 /// The default value of [`OPTION`].
 pub(crate) const FULL_SIZE: u32 = 3;
 /// The id of the default CRUSH rule, which puts replicas on different hosts.
-const HOST_RULE: u32 = 0;
+pub(crate) const HOST_RULE: u32 = 0;
 
 pub(crate) fn configured_size(map: &PublishedMap) -> Option<u32> {
     map.configuration.iter().find(|(option, ..)| *option == OPTION).and_then(|(.., value)| value.parse().ok())

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail};
 
 use crate::{
     AddedOsd, Folder, Medium, PortChoice, Topology, UpOptions,
-    added_osds::count_missing,
+    added_osds::{GROWING, count_missing},
     folder::listen_default,
     osds::{is_created, unallocated_bytes},
     plan::least_used_host,
@@ -20,7 +20,6 @@ use crate::{
 const SPARE_BYTES: u64 = 1 << 30;
 /// The smallest useful backing file: the journal, the metadata reserve and some data.
 const OSD_SIZE_BYTES_MIN: u64 = 1 << 30;
-pub(crate) const OSD_SIZE_BYTES_DEFAULT: u64 = 10 << 30;
 
 /// Validates the options and returns the topology of a new cluster.
 pub(crate) fn wanted_topology(options: &UpOptions) -> Result<Topology> {
@@ -29,7 +28,7 @@ pub(crate) fn wanted_topology(options: &UpOptions) -> Result<Topology> {
     let listen = options.listen.unwrap_or_else(listen_default);
     // No other host can join a loopback cluster, so it simulates one host per OSD.
     let hosts = options.hosts.unwrap_or(if listen.is_loopback() { osds } else { 1 });
-    let osd_size_bytes = options.osd_size_bytes.unwrap_or(OSD_SIZE_BYTES_DEFAULT);
+    let osd_size_bytes = options.osd_size_bytes.unwrap_or(GROWING);
     if !(1..=7).contains(&mons) {
         bail!("invalid --mons {mons}: expected 1 to 7 monitors, preferably an odd number");
     }
@@ -37,7 +36,7 @@ pub(crate) fn wanted_topology(options: &UpOptions) -> Result<Topology> {
     if !(1..=osds).contains(&hosts) {
         bail!("invalid --hosts {hosts}: expected 1 to {osds}, the number of OSDs");
     }
-    check_osd_size(osd_size_bytes)?;
+    options.osd_size_bytes.map_or(Ok(()), check_osd_size)?;
     let s3 = choose_address(listen, options.s3, None)?;
     let dashboard = choose_address(listen, options.dashboard, None)?;
     let nbd = choose_nbd_address(listen, options.nbd, None)?;
@@ -90,7 +89,7 @@ pub(crate) fn apply_options(folder: &mut Folder, options: &UpOptions) -> Result<
     let osd_size_bytes = options.osd_size_bytes.unwrap_or(has.osd_size_bytes);
     // Once monitors exist, they allocate the ids, because other hosts may have OSDs too.
     let (first, added) = if folder.is_founded() { (has.osds, missing) } else { (has.osds + missing, 0) };
-    check_room(folder.path(), osd_size_bytes.saturating_mul(added.into()))?;
+    check_room(folder.path(), Medium::SizeBytes(osd_size_bytes).file_bytes().saturating_mul(added.into()))?;
     let topology = Topology {
         osds: first,
         hosts: options.hosts.unwrap_or(has.hosts.max(more_hosts)),
@@ -130,11 +129,11 @@ pub(crate) fn check_room(directory: &Path, bytes: u64) -> Result<()> {
     let needed = bytes.saturating_add(SPARE_BYTES);
     if needed > available {
         bail!(
-            "not enough space in {}: new OSDs and a 1 GiB reserve need {} MiB, and {} MiB are free; use a smaller \
-             --osd-size or another --data",
+            "not enough space in {}: new OSDs and a 1 GiB reserve need {} MiB, and {} MiB are free; use {}",
             directory.display(),
             needed >> 20,
-            available >> 20
+            available >> 20,
+            if bytes < OSD_SIZE_BYTES_MIN { "another directory" } else { "a smaller --osd-size or another --data" }
         );
     }
     Ok(())

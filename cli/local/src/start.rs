@@ -34,7 +34,7 @@ pub struct UpOptions {
     pub osds: Option<u32>,
     /// Number of CRUSH hosts; by default one per OSD on loopback, and one otherwise.
     pub hosts: Option<u32>,
-    /// Size of each new backing file; 10 GiB by default.
+    /// Size of each new backing file. By default the files of a new cluster grow with the data.
     pub osd_size_bytes: Option<u64>,
     /// The address that daemons listen on; 127.0.0.1 by default. It cannot change later.
     pub listen: Option<IpAddr>,

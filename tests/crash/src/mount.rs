@@ -334,7 +334,9 @@ impl Filesystem for Recorder {
         mode: i32,
         reply: ReplyEmpty,
     ) {
-        if mode != 0 {
+        // FALLOC_FL_PUNCH_HOLE with FALLOC_FL_KEEP_SIZE.
+        const PUNCH: i32 = 3;
+        if mode != 0 && mode != PUNCH {
             return reply.error(Errno::EOPNOTSUPP);
         }
         let mut state = self.state();
@@ -342,7 +344,14 @@ impl Filesystem for Recorder {
             Some(Node::File(content)) => content.len(),
             Some(Node::Folder(_)) | None => return reply.error(Errno::ENOENT),
         };
-        state.resize(inode.0, size.max(position(offset + length)));
+        if mode == PUNCH {
+            let (offset, end) = (position(offset).min(size), position(offset + length).min(size));
+            let data: Arc<[u8]> = vec![0; end - offset].into();
+            state.files.write(inode.0, offset, &data);
+            state.record(Event::Write { inode: inode.0, offset, data });
+        } else {
+            state.resize(inode.0, size.max(position(offset + length)));
+        }
         reply.ok();
     }
 }

@@ -101,7 +101,19 @@ struct Run {
 /// Commits in flight at once: enough for groups of several.
 const IN_FLIGHT: usize = 6;
 
-fn run(seed: Seed) -> Option<Run> {
+fn format_fixed(device: &Path, db: &Path) -> types::Result<()> {
+    FileDevice::create_file(device, DEVICE_BYTES)?;
+    DiskStore::format(device, db, identity(), &options())
+}
+
+fn format_growing(device: &Path, db: &Path) -> types::Result<()> {
+    FileDevice::create_file(device, 4096)?;
+    DiskStore::format_growing(device, db, identity(), &options())
+}
+
+type Format = fn(&Path, &Path) -> types::Result<()>;
+
+fn run(seed: Seed, format: Format) -> Option<Run> {
     let folder = tempfile::tempdir().expect("a folder");
     let mount = match RecordingMount::begin(folder.path()) {
         Ok(mount) => mount,
@@ -111,8 +123,7 @@ fn run(seed: Seed) -> Option<Run> {
         }
     };
     let (device, db) = paths(folder.path());
-    FileDevice::create_file(&device, DEVICE_BYTES).expect("make the device");
-    DiskStore::format(&device, &db, identity(), &options()).expect("format");
+    format(&device, &db).expect("format");
     mount.record();
 
     let mut random = SeededRandom::new(seed);
@@ -202,8 +213,17 @@ fn check_image(run: &Run, end: usize, kept: Kept, random: &mut SeededRandom, con
 
 #[test]
 fn a_loss_of_power_leaves_a_prefix_with_everything_acknowledged() {
+    check_runs(format_fixed);
+}
+
+#[test]
+fn a_file_that_grows_and_shrinks_survives_a_loss_of_power() {
+    check_runs(format_growing);
+}
+
+fn check_runs(format: Format) {
     for seed in 0..count(1, 20) {
-        let Some(run) = run(Seed(seed)) else { return };
+        let Some(run) = run(Seed(seed), format) else { return };
         let events = run.history.events();
         let places = |wanted: fn(&Event) -> bool| -> Vec<usize> {
             events.iter().enumerate().filter(|(_, event)| wanted(event)).map(|(index, _)| index).collect()

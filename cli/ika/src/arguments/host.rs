@@ -21,7 +21,7 @@ pub struct Up {
     /// Number of CRUSH hosts to spread the OSDs over [default: one per OSD; 1 with --listen]
     #[arg(long, value_name = "N")]
     pub hosts: Option<u32>,
-    /// Size of each new OSD's backing file, at least 1G [default: 10G]
+    /// Reserve this size for each new OSD's backing file, at least 1G [default: as before, or files that grow]
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     pub osd_size: Option<u64>,
     /// Create the demo pool and the S3 data pool with this erasure code, such as 4+2; --osds then defaults to K+M
@@ -103,7 +103,7 @@ pub struct HostSetup {
     /// cluster of `ika up` without --device]
     #[arg(long, value_name = "N", conflicts_with = "device")]
     pub osds: Option<u32>,
-    /// Size of each new OSD's backing file, at least 1G [default: 10G]
+    /// Reserve this size for each new OSD's backing file, at least 1G [default: as before, or files that grow]
     #[arg(long, value_name = "SIZE", value_parser = parse_size, conflicts_with = "device")]
     pub osd_size: Option<u64>,
     /// Name of this host in the CRUSH hierarchy [default: the hostname]
@@ -113,7 +113,7 @@ pub struct HostSetup {
     #[arg(long, value_name = "ADDRESS")]
     pub listen: Option<String>,
     /// Run exactly these daemons besides OSDs, separated by commas; `osd` alone means no others [default: auto]
-    #[arg(long, value_name = "ROLE", value_delimiter = ',', value_parser = ["auto", "mon", "mgr", "s3", "mds", "osd"])]
+    #[arg(long, value_name = "ROLE", value_delimiter = ',', value_parser = ["auto", "mon", "mgr", "s3", "mds", "nbd", "osd"])]
     pub role: Vec<String>,
     /// What runs the daemons [default: systemd, if it is running and the directory is /var/lib/ika]
     #[arg(long, value_enum, value_name = "KIND")]

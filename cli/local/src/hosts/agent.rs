@@ -1,7 +1,13 @@
 //! The host agent, `ika host run`: applies the host's assignment and request, and reports the host's status.
 
 use std::{
-    collections::BTreeSet, net::SocketAddr, os::unix::process::CommandExt, path::Path, process::Stdio, time::Duration,
+    collections::BTreeSet,
+    fs::{File, TryLockError},
+    net::SocketAddr,
+    os::unix::process::CommandExt,
+    path::Path,
+    process::Stdio,
+    time::Duration,
 };
 
 use anyhow::{Context, Result, bail, ensure};
@@ -11,19 +17,23 @@ use tokio::time::{Interval, MissedTickBehavior};
 use types::Time;
 
 use super::{
-    Assignment, DaemonStatus, HostRole, HostState, HostStatus, Managed, Request, SYSTEM_DIRECTORY, cluster_key, enroll,
-    host_entity, inventory,
-    planner::{assign_roles, raise_redundancy, repeat_while_leading},
+    Assignment, DaemonStatus, HostRole, HostState, HostStatus, Managed, Request, SYSTEM_DIRECTORY,
+    backups::back_up_monitors,
+    client_daemons::{apply_job_worker, fetch_nbd_key},
+    cluster_key, enroll, host_entity, inventory,
+    planner::{Silences, assign_roles, raise_redundancy, repeat_while_leading},
     prepare_daemon,
     records::{Record, monitor_at, send_request},
     supervisor::supervise,
 };
 use crate::{
     Folder, RunningProcess,
+    folder::LOCK_WAIT_MAX,
     join::connect_as_osd,
     launch::Launcher,
     monitor_commands::REPLY_TIMEOUT,
     plan::{Daemon, Role, create_mon_arguments, daemons, run_arguments, service},
+    ready::POLL_INTERVAL,
     stop::{clear_stopped, is_marked_stopped, stop_selected},
 };
 
@@ -70,8 +80,7 @@ pub async fn run_agent(
 ) -> Result<()> {
     let folder = Folder::snapshot(data)?;
     let has_systemd = managed(&folder)?.systemd;
-    let lock = std::fs::File::create(folder.path().join("agent.lock")).context("create agent.lock")?;
-    ensure!(lock.try_lock().is_ok(), "another agent is running in {}", data.display());
+    let _lock = lock_agent(folder.path()).await?;
     let (agent, pid) = (Daemon::agent(), i32::try_from(std::process::id())?);
     RunningProcess::record(pid, &folder.run_path(&agent.name))?;
     // `ika down` lasts until the agent starts again.
@@ -81,17 +90,42 @@ pub async fn run_agent(
     ready();
     tokio::select! {
         () = shutdown => {}
-        () = supervise(data, program) => {}
-        () = synchronize(data, program) => {}
-        () = follow_pending_keys(data) => {}
+        () = run_duties(data, program) => {}
         () = follow_program(&folder, program) => {}
-        () = repeat_while_leading(data, "assign roles", assign_roles) => {}
-        () = repeat_while_leading(data, "raise the replica count", raise_redundancy) => {}
     }
     if !has_systemd {
         stop_selected(&Folder::snapshot(data)?, |name| name != agent.name).await?;
     }
     Ok(())
+}
+
+/// Takes the lock that an agent or a server holds while it runs. A process that was just killed may still have it.
+pub(super) async fn lock_agent(data: &Path) -> Result<File> {
+    let path = data.join("agent.lock");
+    let lock = File::create(&path).with_context(|| format!("create {}", path.display()))?;
+    let (deadline, mut retry) = (boot_clock_now() + LOCK_WAIT_MAX, tokio::time::interval(POLL_INTERVAL));
+    loop {
+        retry.tick().await;
+        match lock.try_lock() {
+            Ok(()) => return Ok(lock),
+            Err(TryLockError::WouldBlock) if boot_clock_now() < deadline => {}
+            Err(TryLockError::WouldBlock) => bail!("another agent or server is running in {}", data.display()),
+            Err(TryLockError::Error(error)) => return Err(error).with_context(|| format!("lock {}", path.display())),
+        }
+    }
+}
+
+/// Supervises the daemons and follows the monitors. It never returns.
+pub(super) async fn run_duties(data: &Path, program: &Path) {
+    let silences = Silences::default();
+    tokio::select! {
+        () = supervise(data, program) => {}
+        () = synchronize(data, program) => {}
+        () = follow_pending_keys(data) => {}
+        () = back_up_monitors(data) => {}
+        () = repeat_while_leading(data, "assign roles", async |cluster| assign_roles(cluster, &silences).await) => {}
+        () = repeat_while_leading(data, "raise the replica count", raise_redundancy) => {}
+    }
 }
 
 pub(super) fn managed(folder: &Folder) -> Result<Managed> {
@@ -222,10 +256,11 @@ async fn apply(seen: &Folder, program: &Path, cluster: &Cluster, request: &Reque
         folder.change_config(|config| config.monitors = addresses)?;
         daemons(&folder).iter().try_for_each(|daemon| prepare_daemon(&folder, daemon))?;
     }
-    apply_monitor(seen, program, cluster, SocketAddr::new(seen.topology().listen, before.monitor_port)).await
+    apply_monitor(seen, program, cluster, SocketAddr::new(seen.topology().listen, before.monitor_port)).await?;
+    apply_job_worker(seen, cluster).await
 }
 
-async fn apply_services(
+pub(super) async fn apply_services(
     seen: &Folder,
     cluster: &Cluster,
     before: &BTreeSet<HostRole>,
@@ -236,7 +271,10 @@ async fn apply_services(
     }
     let host = seen.joined_as().unwrap_or_default();
     for daemon in services.difference(before).filter_map(|role| service(*role, host)) {
-        enroll(seen, cluster, &daemon, host).await?;
+        match daemon.role {
+            Role::Nbd => fetch_nbd_key(seen, cluster, &daemon).await?,
+            _ => enroll(seen, cluster, &daemon, host).await?,
+        }
     }
     let dropped: Vec<Daemon> = before.difference(&services).filter_map(|role| service(*role, host)).collect();
     let mut folder = Folder::open(seen.path())?;

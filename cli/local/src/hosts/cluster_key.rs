@@ -52,7 +52,7 @@ pub(super) async fn provide_admin_keyring(folder: &Folder, key: ClusterKey) -> R
     let entities = command(&cluster, "auth ls", &[]).await?;
     let entities = entities["auth_dump"].as_array().context("the reply to `auth ls` has no entities")?;
     match entities.iter().find(|entry| entry["entity"] == "client.admin").and_then(|entry| entry["key"].as_str()) {
-        Some(key) => write_private(folder.path(), ADMIN_KEYRING, &format!("[client.admin]\n\tkey = {key}\n")),
+        Some(key) => write_private(folder.path(), ADMIN_KEYRING, format!("[client.admin]\n\tkey = {key}\n")),
         None => Ok(()),
     }
 }

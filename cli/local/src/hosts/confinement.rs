@@ -34,7 +34,7 @@ pub(crate) fn host_entity(folder: &Folder) -> EntityName {
 }
 
 fn entity(daemon: &Daemon) -> Result<EntityName> {
-    Ok(if daemon.role == Role::S3 { format!("client.{}", daemon.name) } else { daemon.name.clone() }.parse()?)
+    Ok(if daemon.role.is_client() { format!("client.{}", daemon.name) } else { daemon.name.clone() }.parse()?)
 }
 
 fn daemon_directory(folder: &Folder, daemon: &Daemon) -> PathBuf {
@@ -65,6 +65,14 @@ pub(crate) async fn enroll(folder: &Folder, cluster: &Cluster, daemon: &Daemon, 
     fs::remove_file(&fetched).with_context(|| format!("remove {}", fetched.display()))
 }
 
+/// Stores a key that was not enrolled next to the configuration file that the daemon uses.
+pub(super) fn store_key(folder: &Folder, daemon: &Daemon, key: &str) -> Result<()> {
+    let (entity, directory, owner) = (entity(daemon)?, daemon_directory(folder, daemon), daemon_user(folder)?);
+    provide_directory(&directory, owner.as_ref())?;
+    let keyring = format!("[{entity}]\n\tkey = {key}\n");
+    write_owned(&directory, &format!("{entity}.keyring"), keyring.as_bytes(), owner.as_ref())
+}
+
 /// Writes a managed daemon's configuration, and gives the daemon access to its files and device.
 pub(crate) fn prepare_daemon(folder: &Folder, daemon: &Daemon) -> Result<()> {
     if folder.managed().is_none() || daemon.role == Role::Agent {
@@ -75,7 +83,7 @@ pub(crate) fn prepare_daemon(folder: &Folder, daemon: &Daemon) -> Result<()> {
     provide_directory(&host.sockets_directory(), owner.as_ref())?;
     let config = Config {
         key: host.key.filter(|_| daemon.role == Role::Mon),
-        name: if daemon.role == Role::S3 { entity(daemon)? } else { host.name.clone() },
+        name: if daemon.role.is_client() { entity(daemon)? } else { host.name.clone() },
         keyring: None,
         sockets: Some(host.sockets_directory()),
         ..host

@@ -253,6 +253,7 @@ pub async fn remove_host(cluster: &Cluster, name: &str, say: Progress<'_>) -> Re
         }
         say(&format!("purged osd.{osd}"));
     }
+    super::client_daemons::revoke_keys(cluster, name).await?;
     cluster.command_line(&["auth", "rm-host", name], Vec::new()).await?;
     match cluster.command_line(&["osd", "crush", "rm", name], Vec::new()).await {
         Err(error) if error.kind == ErrorKind::NotFound => {}

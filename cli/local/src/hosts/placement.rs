@@ -1,7 +1,8 @@
 //! Decides which hosts run monitors, managers, gateways and metadata servers. A pure function of the host records.
 //!
 //! A host keeps a role until the operator drains the host or changes its `--role`, or until the role can be spread over
-//! more racks. A failure moves nothing.
+//! more racks. The roles of a lost host move to spare hosts, except for its monitor: that one may be running behind a
+//! network partition, so only the operator replaces it.
 
 use std::collections::BTreeSet;
 
@@ -14,6 +15,8 @@ pub(super) struct Site {
     pub rack: Option<String>,
     /// Whether one of the host's OSDs is up.
     pub is_up: bool,
+    /// Whether the host has shown no sign of life for minutes.
+    pub is_lost: bool,
 }
 
 /// The roles of each host. `sites` and the result are in the order of `hosts`.
@@ -24,7 +27,15 @@ pub(super) fn plan_roles(hosts: &[Host], sites: &[Site]) -> Vec<BTreeSet<HostRol
         let holds = |index: &usize| hosts[*index].assignment.roles.contains(&role);
         let (mut chosen, mut spare): (Vec<usize>, Vec<usize>) =
             eligible.iter().partition(|index| holds(index) || hosts[**index].status.roles.is_some());
-        spare.retain(|index| hosts[*index].request.state == HostState::Active);
+        spare.retain(|index| hosts[*index].request.state == HostState::Active && !sites[*index].is_lost);
+        if role != HostRole::Mon {
+            let is_abandoned = |index: &usize| {
+                let host = &hosts[*index];
+                sites[*index].is_lost && host.status.roles.is_none() && host.request.state == HostState::Active
+            };
+            let replaced: Vec<usize> = chosen.iter().copied().filter(is_abandoned).take(spare.len()).collect();
+            chosen.retain(|index| !replaced.contains(index));
+        }
         spare.sort_by_key(|index| hosts[*index].assignment.roles.union(&planned[*index]).count());
         let count = wanted(role, chosen.len() + spare.len());
         while chosen.len() < count
@@ -70,7 +81,7 @@ fn spread_over_racks(hosts: &[Host], sites: &[Site], count: usize, chosen: &mut 
 
 fn is_eligible(host: &Host, role: HostRole) -> bool {
     matches!(host.request.state, HostState::Active | HostState::Maintenance)
-        && host.status.roles.as_ref().is_none_or(|roles| roles.contains(&role))
+        && host.status.roles.as_ref().map_or(role != HostRole::Nbd, |roles| roles.contains(&role))
         && (role != HostRole::Mon || host.status.has_cluster_key)
 }
 
@@ -81,6 +92,7 @@ fn wanted(role: HostRole, eligible_hosts: usize) -> usize {
         (HostRole::Mon, 3..5) | (HostRole::S3, _) => 3,
         (HostRole::Mon, _) => 5,
         (HostRole::Mgr | HostRole::Mds, _) => 2,
+        (HostRole::Nbd, _) => 0,
     }
 }
 
@@ -129,7 +141,8 @@ mod tests {
     fn roles_move_to_running_hosts_in_other_racks() {
         let mut hosts = [host("a"), host("b"), host("c"), host("d")];
         (1..=3).for_each(|joined| drop(settle(&mut hosts[..joined])));
-        let mut sites = ["1", "1", "2", "3"].map(|rack| Site { rack: Some(rack.to_owned()), is_up: rack == "1" });
+        let mut sites =
+            ["1", "1", "2", "3"].map(|rack| Site { rack: Some(rack.to_owned()), is_up: rack == "1", is_lost: false });
         assert_eq!(settle_in(&mut hosts, &sites), ["mon,mgr,s3,mds", "mon,mgr,s3,mds", "mon,s3", ""]);
         sites.iter_mut().for_each(|site| site.is_up = true);
         let spread = ["mon,mgr,s3,mds", "", "mon,s3,mds", "mon,mgr,s3"];
@@ -137,7 +150,21 @@ mod tests {
         hosts[1].assignment.roles.insert(HostRole::Mon);
         assert_eq!(settle_in(&mut hosts, &sites), spread, "the old monitor is still in the map");
         sites[3].is_up = false;
-        assert_eq!(settle_in(&mut hosts, &sites), spread, "a failure moves nothing");
+        assert_eq!(settle_in(&mut hosts, &sites), spread, "a short failure moves nothing");
+    }
+
+    #[test]
+    fn services_leave_a_lost_host_if_another_can_take_them() {
+        let (mut hosts, mut sites) = ([host("a"), host("b"), host("c")], [(); 3].map(|()| Site::default()));
+        (1..=3).for_each(|joined| drop(settle(&mut hosts[..joined])));
+        sites[0].is_lost = true;
+        hosts[0].request.state = HostState::Maintenance;
+        assert_eq!(settle_in(&mut hosts, &sites), ["mon,mgr,s3,mds", "mon,mgr,s3,mds", "mon,s3"]);
+        hosts[0].request.state = HostState::Active;
+        let moved = ["mon,s3", "mon,mgr,s3,mds", "mon,mgr,s3,mds"];
+        assert_eq!(settle_in(&mut hosts, &sites), moved);
+        sites[0].is_lost = false;
+        assert_eq!(settle_in(&mut hosts, &sites), moved, "the roles stay when the host returns");
     }
 
     #[test]

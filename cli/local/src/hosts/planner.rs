@@ -2,14 +2,22 @@
 //!
 //! Every step is idempotent, so two planners may overlap during an election. The planner acts as its monitor.
 
-use std::path::Path;
+use std::{
+    collections::BTreeMap,
+    path::Path,
+    sync::{Mutex, PoisonError},
+    time::Duration,
+};
 
 use anyhow::Result;
 use client::Cluster;
+use telemetry::clock::boot_clock_now;
+use types::Time;
 
 use super::{
     Assignment, Host, HostRole,
     agent::{Repeating, SYNC_INTERVAL},
+    client_daemons::publish_nbd_key,
     cluster_key::monitor_config,
     list_hosts,
     operations::finish_maintenance,
@@ -24,6 +32,35 @@ use crate::{
 
 /// The value to which ika lowered `osd_pool_default_size`. Any other configured size is the operator's.
 pub(super) const REDUCED_SIZE_KEY: &str = "host-planner/reduced_pool_size";
+
+/// How long an agent may be silent before its host's roles move. It reports every minute.
+const LOST_AFTER: Duration = Duration::from_secs(600);
+/// A longer pause between two rounds means that the quorum or the leadership was lost.
+const ROUND_GAP_MAX: Duration = Duration::from_secs(30);
+
+/// For how long each host has not reported, on this planner's own clock.
+#[derive(Debug, Default)]
+pub(super) struct Silences(Mutex<BTreeMap<String, Silence>>);
+
+#[derive(Debug, Clone, Copy)]
+struct Silence {
+    reported_ms: u64,
+    since: Time,
+    observed: Time,
+}
+
+impl Silences {
+    /// Time in which no host could report does not count.
+    fn is_lost(&self, host: &Host, now: Time) -> bool {
+        let mut silences = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        silences.retain(|_, silence| now.since(silence.observed) <= ROUND_GAP_MAX);
+        let reported_ms = host.status.reported_ms;
+        let known = silences.get(&host.name).filter(|silence| silence.reported_ms == reported_ms);
+        let since = known.map_or(now, |silence| silence.since);
+        silences.insert(host.name.clone(), Silence { reported_ms, since, observed: now });
+        now.since(since) >= LOST_AFTER
+    }
+}
 
 /// Repeats a duty whenever this host's monitor leads. It never returns.
 pub(super) async fn repeat_while_leading(data: &Path, name: &'static str, duty: impl AsyncFn(&Cluster) -> Result<()>) {
@@ -47,7 +84,7 @@ pub(super) async fn repeat_while_leading(data: &Path, name: &'static str, duty: 
     }
 }
 
-pub(super) async fn assign_roles(cluster: &Cluster) -> Result<()> {
+pub(super) async fn assign_roles(cluster: &Cluster, silences: &Silences) -> Result<()> {
     let mut hosts = list_hosts(cluster).await?;
     cluster.refresh_map().await?;
     let stored: Vec<Assignment> = hosts.iter().map(|host| host.assignment.clone()).collect();
@@ -56,9 +93,12 @@ pub(super) async fn assign_roles(cluster: &Cluster) -> Result<()> {
             host.assignment.roles.insert(HostRole::Mon);
         }
     }
-    let sites: Vec<Site> = hosts.iter().map(|host| site_of(cluster, host)).collect();
+    let sites: Vec<Site> = hosts.iter().map(|host| site_of(cluster, host, silences)).collect();
     let planned = plan_roles(&hosts, &sites);
     for ((host, roles), stored) in hosts.iter_mut().zip(planned).zip(stored) {
+        if roles.contains(&HostRole::Nbd) && !stored.roles.contains(&HostRole::Nbd) {
+            publish_nbd_key(cluster, &host.name).await?;
+        }
         host.assignment = Assignment { roles };
         // `ika join` waits for the record, also on a host that gets no role.
         if host.assignment != stored
@@ -73,11 +113,12 @@ pub(super) async fn assign_roles(cluster: &Cluster) -> Result<()> {
     change_monitors(cluster, &hosts).await
 }
 
-fn site_of(cluster: &Cluster, host: &Host) -> Site {
+fn site_of(cluster: &Cluster, host: &Host, silences: &Silences) -> Site {
     let map = cluster.map();
     let location = map.crush.item_by_name(&host.name).map(|item| map.crush.location_of(item)).unwrap_or_default();
     let rack = location.into_iter().find(|(kind, _)| kind == "rack").map(|(_, name)| name);
-    Site { rack, is_up: host.osds(cluster).into_iter().any(|osd| map.is_up(osd)) }
+    let is_up = host.osds(cluster).into_iter().any(|osd| map.is_up(osd));
+    Site { rack, is_up, is_lost: silences.is_lost(host, boot_clock_now()) && !is_up }
 }
 
 /// Adds the assigned monitors. A monitor is removed only when all assigned monitors are in the quorum.
@@ -132,5 +173,23 @@ pub(super) async fn raise_redundancy(cluster: &Cluster) -> Result<()> {
             Ok(cluster.set_key_value(REDUCED_SIZE_KEY, now.to_string()).await?)
         }
         _ => command(cluster, "config-key rm", &[("key", REDUCED_SIZE_KEY)]).await.map(drop),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::hosts::records::tests::host;
+
+    #[test]
+    fn a_host_is_lost_after_ten_observed_minutes_without_a_report() {
+        let (silences, mut host) = (Silences::default(), host("a"));
+        let first_lost = |host: &Host, seconds: std::ops::Range<u64>| {
+            seconds.step_by(10).find(|second| silences.is_lost(host, Time::ZERO + Duration::from_secs(*second)))
+        };
+        assert_eq!(first_lost(&host, 0..500), None);
+        assert_eq!(first_lost(&host, 1000..2000), Some(1600), "the gap restarts the count");
+        host.status.reported_ms += 1;
+        assert_eq!(first_lost(&host, 1610..3000), Some(2210));
     }
 }

@@ -5,6 +5,7 @@
 //! | `host/HOST/status` | the host's agent | [`HostStatus`] |
 //! | `host/HOST/request` | the operator's commands | [`Request`] |
 //! | `host/HOST/assignment` | the planner | [`Assignment`] |
+//! | `host/HOST/nbd-key` | the planner | the key of the host's NBD server |
 //! | `host-planner/cluster` | `ika init` | the format version |
 //!
 //! Readers ignore unknown fields, so a later version may add fields with defaults.
@@ -41,10 +42,12 @@ pub enum HostRole {
     S3,
     /// A metadata server.
     Mds,
+    /// An NBD server. Only `--role` assigns it.
+    Nbd,
 }
 
 impl HostRole {
-    pub(super) const ALL: [Self; 4] = [Self::Mon, Self::Mgr, Self::S3, Self::Mds];
+    pub(super) const ALL: [Self; 5] = [Self::Mon, Self::Mgr, Self::S3, Self::Mds, Self::Nbd];
 }
 
 impl fmt::Display for HostRole {
@@ -54,6 +57,7 @@ impl fmt::Display for HostRole {
             Self::Mgr => "mgr",
             Self::S3 => "s3",
             Self::Mds => "mds",
+            Self::Nbd => "nbd",
         })
     }
 }
@@ -63,7 +67,7 @@ impl FromStr for HostRole {
 
     fn from_str(text: &str) -> Result<Self, Error> {
         let role = Self::ALL.into_iter().find(|role| role.to_string() == text);
-        role.ok_or_else(|| Error::invalid(format!("invalid role `{text}`: expected mon, mgr, s3 or mds")))
+        role.ok_or_else(|| Error::invalid(format!("invalid role `{text}`: expected mon, mgr, s3, mds or nbd")))
     }
 }
 
@@ -114,6 +118,16 @@ pub(crate) struct Managed {
     pub services: BTreeSet<HostRole>,
     #[serde(default)]
     pub state: HostState,
+    /// Whether the host runs a job worker, which then has its key.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub job_worker: bool,
+}
+
+impl Managed {
+    /// An active host whose daemons have no keys yet.
+    pub(super) fn new(systemd: bool, monitor_port: u16, roles: Option<BTreeSet<HostRole>>) -> Self {
+        Self { systemd, monitor_port, roles, services: BTreeSet::new(), state: HostState::Active, job_worker: false }
+    }
 }
 
 /// A daemon in a [`HostStatus`].

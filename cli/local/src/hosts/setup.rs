@@ -16,7 +16,7 @@ use types::{ClusterId, Uuid};
 use super::{
     Assignment, HostRole, HostState, HostStatus, Managed, Request, SYSTEM_DIRECTORY,
     agent::{is_monitor_created, managed},
-    cluster_key, host_entity,
+    cluster_key, enroll, host_entity,
     planner::REDUCED_SIZE_KEY,
     records::{CLUSTER_KEY, FORMAT_VERSION, Record, monitor_at},
     systemd,
@@ -25,7 +25,7 @@ use crate::{
     Folder, JoinOptions, JoinPlan, Launched, Medium, Report, Topology, WantedOsds,
     added_osds::check_new_device,
     devices::Survey,
-    folder::{random_bytes, write_private},
+    folder::{ADMIN_KEYRING, random_bytes, write_private},
     join::{check_host, connect_as_osd, connect_with_token, distinct, host_config, local_address_towards, plan_files},
     launch::{Launcher, Progress, READY_TIMEOUT},
     monitor_commands::{REPLY_TIMEOUT, command, connect},
@@ -39,7 +39,10 @@ use crate::{
 };
 
 /// `ika mon create` gives the first monitor of a cluster this name.
-const FIRST_MONITOR: &str = "a";
+pub(super) const FIRST_MONITOR: &str = "a";
+pub(super) const MONITOR_PORT: u16 = 3300;
+pub(super) const S3_PORT: u16 = 7480;
+pub(super) const DASHBOARD_PORT: u16 = 8080;
 /// Keeps the path of an admin socket, which has the host's name, below the kernel's limit.
 const HOST_BYTES_MAX: usize = 63;
 
@@ -138,32 +141,47 @@ pub async fn init(options: JoinOptions, more: &HostOptions, progress: Progress<'
             )?
         }
     };
-    let first = Daemon::new(Role::Mon, FIRST_MONITOR);
-    let is_new = !folder.is_founded();
-    if is_new && !is_monitor_created(&folder, &first) {
-        write_private(folder.path(), "client.admin.keyring", folder.config().admin_keyring()?.as_ref())?;
-        launcher.create(&first, create_mon_arguments(&folder, &first, true)).await?;
-    }
-    start_monitor(&folder, &mut launcher).await?;
-    let admin = connect(&folder.config(), READY_TIMEOUT).await.context("connect to the monitors")?;
-    if is_new {
-        configure_cluster(&folder, &admin, &options).await?;
-        folder.set_founded()?;
-    }
+    let admin = if folder.is_founded() {
+        start_monitor(&folder, &mut launcher).await?;
+        connect(&folder.config(), READY_TIMEOUT).await.context("connect to the monitors")?
+    } else {
+        bootstrap(&mut folder, &mut launcher, u32::try_from(new_media(&options)?.len())?).await?
+    };
     let mut set_up = start_host(folder, options.clone(), &more.storage, &mut launcher).await?;
     let token = command(&admin, "auth join-token", &[("monitor", "true")]).await?;
     set_up.token = token["token"].as_str().map(str::to_owned);
     Ok(Some(set_up))
 }
 
-async fn configure_cluster(folder: &Folder, admin: &Cluster, options: &JoinOptions) -> Result<()> {
-    command(admin, "auth require-daemon-keys", &[]).await?;
+/// Creates and starts the first monitor, and configures a cluster that begins with `osds` OSDs. OSDs that exist already
+/// get their keys. Returns a connection as `client.admin`.
+pub(super) async fn bootstrap(folder: &mut Folder, launcher: &mut Launcher<'_>, osds: u32) -> Result<Cluster> {
+    let first = Daemon::new(Role::Mon, folder.monitors().next().context("this host has no monitor")?.0);
+    if !folder.path().join(ADMIN_KEYRING).exists() {
+        write_private(folder.path(), ADMIN_KEYRING, folder.config().admin_keyring()?.as_ref())?;
+    }
+    if !is_monitor_created(folder, &first) {
+        // A new monitor would have none of the pools, and the OSDs would then delete their data.
+        ensure!(folder.osds().is_empty(), "{} is missing; `ika mon rebuild` recreates it from the OSDs", first.name);
+        launcher.create(&first, create_mon_arguments(folder, &first, true)).await?;
+    }
+    start_monitor(folder, launcher).await?;
+    let admin = connect(&folder.config(), READY_TIMEOUT).await.context("connect to the monitors")?;
+    for osd in folder.osds() {
+        enroll(folder, &admin, &Daemon::osd(osd), folder.joined_as().unwrap_or_default()).await?;
+    }
+    configure_cluster(folder, &admin, osds).await?;
+    folder.set_founded().map(|()| admin)
+}
+
+async fn configure_cluster(folder: &Folder, admin: &Cluster, osds: u32) -> Result<()> {
+    // The map of a converted cluster may still list its former manager, which has no key.
+    command(admin, "auth require-daemon-keys", &[("force", "true")]).await?;
     // S3 keys are stored as objects, so they would otherwise cross the network in clear.
     for name in ["ms_service_mode", "ms_cluster_mode"] {
         command(admin, "config set", &[("who", "global"), ("name", name), ("value", "secure")]).await?;
     }
-    let osds = u32::try_from(new_media(options)?.len())?;
-    if (1..FULL_SIZE).contains(&osds) {
+    if (1..FULL_SIZE).contains(&osds) && admin.map().pools.is_empty() {
         admin.set_key_value(REDUCED_SIZE_KEY, osds.to_string()).await?;
         set_default_size(admin, osds).await?;
     }
@@ -284,9 +302,20 @@ async fn open_existing(
 
 fn new_media(options: &JoinOptions) -> Result<Vec<Medium>> {
     match options.osds {
-        WantedOsds::Count(count) => plan_files(options, 0, count),
+        WantedOsds::Count(count) => plan_files(options, options.osd_size_bytes(), 0, count),
         _ => Ok(distinct(options.devices()).into_iter().map(Medium::Device).collect()),
     }
+}
+
+pub(super) fn check_host_name(host: &str) -> Result<()> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    ensure!(
+        host.starts_with(|first: char| first.is_ascii_alphanumeric())
+            && host.len() <= HOST_BYTES_MAX
+            && host.bytes().all(is_allowed),
+        "invalid host name `{host}`: expected up to {HOST_BYTES_MAX} letters, digits, `-`, `_` and `.`; use --host"
+    );
+    Ok(())
 }
 
 /// Checks everything that can be checked before the first change.
@@ -299,13 +328,7 @@ async fn check_new_host(
     launcher: &mut Launcher<'_>,
 ) -> Result<(Topology, Managed)> {
     let host = &options.host;
-    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
-    ensure!(
-        host.starts_with(|first: char| first.is_ascii_alphanumeric())
-            && host.len() <= HOST_BYTES_MAX
-            && host.bytes().all(is_allowed),
-        "invalid host name `{host}`: expected up to {HOST_BYTES_MAX} letters, digits, `-`, `_` and `.`; use --host"
-    );
+    check_host_name(host)?;
     ensure!(!listen.is_unspecified(), "invalid --listen {listen}: expected an address that other hosts can reach");
     let is_systemd_usual = systemd::is_booted() && options.data == Path::new(SYSTEM_DIRECTORY);
     let systemd = more.supervisor.map_or(is_systemd_usual, |supervisor| supervisor == Supervisor::Systemd);
@@ -313,15 +336,18 @@ async fn check_new_host(
         systemd::check(&options.data, &options.program)?;
     }
     let address = |port: Option<u16>, default| SocketAddr::new(listen, port.unwrap_or(default));
-    let (monitor, s3, dashboard) =
-        (address(more.monitor_port, 3300), address(more.s3_port, 7480), address(more.dashboard_port, 8080));
+    let (monitor, s3, dashboard) = (
+        address(more.monitor_port, MONITOR_PORT),
+        address(more.s3_port, S3_PORT),
+        address(more.dashboard_port, DASHBOARD_PORT),
+    );
     for (role, address) in [(HostRole::Mon, monitor), (HostRole::S3, s3), (HostRole::Mgr, dashboard)] {
         if more.roles.as_ref().is_none_or(|roles| roles.contains(&role)) {
             check_free(address)?;
         }
     }
     let osd_size_bytes = options.osd_size_bytes();
-    check_osd_size(osd_size_bytes)?;
+    options.osd_size_bytes.map_or(Ok(()), check_osd_size)?;
     let (mut media, mut survey) = (Vec::new(), Survey::new(&options.program));
     for medium in new_media(options)? {
         if let Some(device) = medium.device() {
@@ -351,11 +377,10 @@ async fn check_new_host(
         dashboard: Some(dashboard),
         nbd: None,
     };
-    let (roles, services) = (more.roles.clone(), BTreeSet::new());
-    Ok((topology, Managed { systemd, monitor_port: monitor.port(), roles, services, state: HostState::Active }))
+    Ok((topology, Managed::new(systemd, monitor.port(), more.roles.clone())))
 }
 
-async fn start_monitor(folder: &Folder, launcher: &mut Launcher<'_>) -> Result<()> {
+pub(super) async fn start_monitor(folder: &Folder, launcher: &mut Launcher<'_>) -> Result<()> {
     fs::create_dir_all(folder.path().join(STOPPED_DIRECTORY)).context("create the directory `stopped`")?;
     if managed(folder)?.systemd {
         systemd::install(launcher.program).await?;

@@ -20,6 +20,7 @@ mod recovery;
 mod rolling_upgrade;
 mod rot;
 mod separation;
+mod server;
 mod signals;
 mod simulator;
 mod small_clusters;

@@ -1,0 +1,37 @@
+//! Arguments of `ika server`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+/// `ika server`
+#[derive(Debug, Args)]
+#[command(after_help = "IKA_ROOT_USER and IKA_ROOT_PASSWORD set the S3 access key and secret, and the dashboard's \
+                        sign-in. IKA_ROOT_USER_FILE and IKA_ROOT_PASSWORD_FILE name files that hold them. Without \
+                        these variables, the first start generates keys and prints them.")]
+pub struct Server {
+    /// Directories for the data, one per disk; each must be new, empty or one of this server
+    #[arg(value_name = "DIR", required = true)]
+    pub directories: Vec<PathBuf>,
+    /// Port of S3 [default: 7480, or as before]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    pub s3_port: Option<u16>,
+    /// Port of the dashboard [default: 8080, or as before]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    pub dashboard_port: Option<u16>,
+    /// Port of the monitor, to which other hosts connect [default: 3300, a free port with --s3-port, or as before]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    pub mon_port: Option<u16>,
+    /// Listen only on this IP address or DNS name; 0.0.0.0 means all addresses [default: 0.0.0.0, or as before]
+    #[arg(long, value_name = "ADDRESS")]
+    pub listen: Option<String>,
+    /// Name of a new server in the CRUSH hierarchy [default: the hostname at the first start]
+    #[arg(long, value_name = "NAME")]
+    pub host: Option<String>,
+    /// Start even if directories are missing or OSDs fail; an empty directory gets a new OSD
+    #[arg(long)]
+    pub degraded: bool,
+    /// Convert a cluster directory of `ika up`; this cannot be undone
+    #[arg(long)]
+    pub convert: bool,
+}

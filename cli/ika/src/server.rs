@@ -1,0 +1,121 @@
+//! `ika server`: signals, the order of the start, and output.
+
+mod init_process;
+mod root_user;
+
+use std::{net::SocketAddr, pin::pin, process::ExitCode, time::Duration};
+
+use anyhow::Result;
+use local::hosts::{Server, ServerOptions};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+};
+
+use crate::{
+    arguments::{self, daemon::LogFormat},
+    daemon::{current_thread, shutdown_signal, start_log},
+    end,
+    host_network::resolve_listen,
+    host_options::scheme_of,
+    local_cluster::{own_program, print, row, say},
+};
+use root_user::Credentials;
+
+const PROBE_INTERVAL: Duration = Duration::from_millis(50);
+/// How long the gateway may take to reply before the operator gets a hint.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Runs the server until SIGTERM or SIGINT.
+pub fn run(arguments: &arguments::server::Server) -> ExitCode {
+    if std::process::id() == 1 {
+        return init_process::run().unwrap_or_else(|error| end(Err(error)));
+    }
+    end(serve(arguments))
+}
+
+fn serve(arguments: &arguments::server::Server) -> Result<()> {
+    start_log("host", "agent", None, LogFormat::Text)?;
+    let credentials = Credentials::from_environment()?;
+    let mut options = ServerOptions::new(arguments.directories.clone(), own_program()?);
+    options.listen = arguments.listen.as_deref().map(resolve_listen).transpose()?;
+    options.host.clone_from(&arguments.host);
+    (options.monitor_port, options.s3_port, options.dashboard_port) =
+        (arguments.mon_port, arguments.s3_port, arguments.dashboard_port);
+    (options.degraded, options.convert) = (arguments.degraded, arguments.convert);
+    current_thread()?.block_on(async {
+        let mut shutdown = pin!(shutdown_signal()?);
+        let server = Server::open(options).await?;
+        let outcome = loop {
+            tokio::select! {
+                () = &mut shutdown => break Ok(()),
+                outcome = Box::pin(start_and_supervise(&server, credentials.as_ref())) => match outcome {
+                    Ok(()) => say("this host has lost its address; restarting the daemons"),
+                    Err(error) => break Err(error),
+                },
+            }
+        };
+        let stopped = server.stop().await;
+        outcome.and(stopped).map(|()| say("stopped"))
+    })
+}
+
+/// Returns when the daemons must move to another address.
+async fn start_and_supervise(server: &Server, credentials: Option<&Credentials>) -> Result<()> {
+    server.start_storage(&mut say).await?;
+    let is_first_start = server.is_first_start()?;
+    // The first key exists before the gateway accepts a connection.
+    if is_first_start {
+        let admin = server.connect().await?;
+        match credentials {
+            Some(credentials) => credentials.apply(&admin).await?,
+            None => print(&root_user::generate(&admin, server.directory()).await?)?,
+        }
+        server.enable_services(&admin).await?;
+    }
+    // A later start may have to wait for other hosts, so the agent runs meanwhile.
+    let finish = async {
+        if let Some(credentials) = credentials.filter(|_| !is_first_start) {
+            credentials.apply_when_available(server).await?;
+        }
+        announce(server).await?;
+        std::future::pending().await
+    };
+    tokio::select! {
+        () = server.supervise() => Ok(()),
+        failed = finish => failed,
+    }
+}
+
+/// Prints the addresses once the gateway and the dashboard reply.
+async fn announce(server: &Server) -> Result<()> {
+    let (addresses, directory) = (server.addresses()?, server.directory());
+    let mut text = format!("The server {} is ready.\n", addresses.host);
+    for (name, role, address) in [("s3", "s3", addresses.s3), ("dashboard", "mgr", addresses.dashboard)] {
+        let Some(port) = address.map(|address| address.port()) else { continue };
+        let reachable = SocketAddr::new(addresses.listen, port);
+        if tokio::time::timeout(PATIENCE, wait_for_reply(reachable)).await.is_err() {
+            say(&format!("{role} does not reply yet; see `ika status` and {}", directory.join("log").display()));
+            wait_for_reply(reachable).await;
+        }
+        let note = if address == Some(reachable) { "" } else { " (and all other addresses of this host)" };
+        row(&mut text, name, format_args!("{}://{reachable}{note}", scheme_of(directory, &addresses.host, role)?));
+    }
+    row(&mut text, "monitors", addresses.monitors.iter().map(ToString::to_string).collect::<Vec<_>>().join(","));
+    row(&mut text, "commands", format_args!("export IKA_CONFIG={}", directory.join("ika.toml").display()));
+    print(&text)
+}
+
+/// A daemon binds its port before it serves, so a connection alone proves nothing. A TLS server replies with an alert.
+async fn wait_for_reply(address: SocketAddr) {
+    let probe = async || {
+        let mut stream = TcpStream::connect(address).await?;
+        stream.write_all(b"OPTIONS / HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").await?;
+        stream.read(&mut [0; 4096]).await
+    };
+    let mut interval = tokio::time::interval(PROBE_INTERVAL);
+    interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    while probe().await.is_err() {
+        interval.tick().await;
+    }
+}

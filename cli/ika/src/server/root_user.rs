@@ -1,0 +1,118 @@
+//! The first user of a server: the S3 user `root`, and an administrator of the dashboard.
+
+use std::{env, path::Path, time::Duration};
+
+use anyhow::{Context, Result, bail, ensure};
+use client::{Cluster, DashboardRole, DashboardUser, ErrorKind, PasswordHash};
+use local::hosts::Server;
+use s3::{Administration, GivenKey};
+
+use crate::local_cluster::{row, say};
+
+const S3_USER: &str = "root";
+/// The `config-key` that holds the last `IKA_ROOT_USER`, so that its key ends when the variable changes.
+const APPLIED_NAME_KEY: &str = "server/root_user";
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// `IKA_ROOT_USER` and `IKA_ROOT_PASSWORD`.
+pub(super) struct Credentials {
+    name: String,
+    password: String,
+}
+
+/// The value of a variable, or the content of the file that `NAME_FILE` names. An empty variable counts as unset.
+fn variable(name: &str) -> Result<Option<String>> {
+    let get = |name: &str| env::var_os(name).filter(|value| !value.is_empty());
+    match (get(name), get(&format!("{name}_FILE"))) {
+        (Some(_), Some(_)) => bail!("both {name} and {name}_FILE are set: expected one"),
+        (None, Some(path)) => {
+            let text = client::read_text_file(Path::new(&path)).with_context(|| format!("invalid {name}_FILE"))?;
+            Ok(Some(text.trim_end_matches(['\r', '\n']).to_owned()))
+        }
+        (value, None) => Ok(value.map(|value| value.to_string_lossy().into_owned())),
+    }
+}
+
+impl Credentials {
+    /// Accepts only what both S3 and the dashboard accept.
+    pub fn from_environment() -> Result<Option<Self>> {
+        let (name, password) = match (variable("IKA_ROOT_USER")?, variable("IKA_ROOT_PASSWORD")?) {
+            (Some(name), Some(password)) => (name, password),
+            (None, None) => return Ok(None),
+            _ => bail!("only one of IKA_ROOT_USER and IKA_ROOT_PASSWORD is set: expected both or neither"),
+        };
+        ensure!(
+            (3..=64).contains(&name.len())
+                && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.@".contains(&byte)),
+            "invalid IKA_ROOT_USER {name:?}: expected 3 to 64 letters, digits or characters of -_.@"
+        );
+        ensure!(
+            (8..=128).contains(&password.len()) && password.bytes().all(|byte| matches!(byte, b' '..=b'~')),
+            "invalid IKA_ROOT_PASSWORD: expected 8 to 128 printable ASCII characters"
+        );
+        Ok(Some(Self { name, password }))
+    }
+
+    /// Makes these the root user's credentials, and ends the previous ones. Unchanged credentials need no write, so a
+    /// full server starts too. An interrupted change is completed by the next call.
+    pub async fn apply(&self, admin: &Cluster) -> Result<()> {
+        let s3 = Administration::open(admin.clone()).await.context("open the S3 pools")?;
+        let (users, previous) = (s3.users(), admin.key_value(APPLIED_NAME_KEY).await?);
+        let existing = users.key(&self.name).await?;
+        if let Some(key) = existing.as_ref().filter(|key| key.user != S3_USER) {
+            bail!(client::Error::exists(format!("invalid IKA_ROOT_USER: user {} has that access key", key.user)));
+        }
+        if previous.as_ref() == Some(&self.name) && existing.is_some_and(|key| key.secret == self.password) {
+            return Ok(());
+        }
+        if let Some(previous) = previous.as_deref().filter(|previous| *previous != self.name) {
+            admin.remove_dashboard_user(previous).await?;
+        }
+        admin.set_dashboard_user_role(&self.name, DashboardRole::Admin).await?;
+        admin.set_dashboard_user_password(&self.name, &PasswordHash::of(&self.password)?).await?;
+        match users.create(S3_USER).await {
+            Err(error) if error.kind != ErrorKind::Exists => return Err(error.into()),
+            _ => s3.set_admin(S3_USER, true).await?,
+        }
+        for key in users.keys(S3_USER).await? {
+            if key.access == self.name || Some(&key.access) == previous.as_ref() {
+                users.remove_key(&key.access).await?;
+            }
+        }
+        admin.set_key_value(APPLIED_NAME_KEY, self.name.clone()).await?;
+        let key = GivenKey { access: Some(self.name.clone()), secret: Some(self.password.clone()) };
+        users.add_key(S3_USER, key).await.map(drop).context("create the root user's key")
+    }
+
+    /// Retries until the cluster serves. Fails only if the cluster refuses the credentials.
+    pub async fn apply_when_available(&self, server: &Server) -> Result<()> {
+        let mut interval = tokio::time::interval(RETRY_INTERVAL);
+        loop {
+            interval.tick().await;
+            let Err(error) = async { self.apply(&server.connect().await?).await }.await else { return Ok(()) };
+            let kind = error.downcast_ref::<client::Error>().map(|error| error.kind);
+            if matches!(kind, Some(ErrorKind::Exists | ErrorKind::Invalid | ErrorKind::Denied | ErrorKind::NotFound)) {
+                return Err(error.context("apply IKA_ROOT_USER and IKA_ROOT_PASSWORD"));
+            }
+            say(&format!("cannot apply IKA_ROOT_USER and IKA_ROOT_PASSWORD yet: {error:#}"));
+        }
+    }
+}
+
+/// Creates the root user with a random key unless it has one, and returns the text that shows its credentials.
+pub(super) async fn generate(admin: &Cluster, directory: &Path) -> Result<String> {
+    let s3 = Administration::open(admin.clone()).await.context("open the S3 pools")?;
+    let (_, key) = s3.provide_user(S3_USER).await.context("create the root user")?;
+    s3.set_admin(S3_USER, true).await?;
+    if admin.key_value(APPLIED_NAME_KEY).await?.is_none() {
+        admin.set_key_value(APPLIED_NAME_KEY, key.access.clone()).await?;
+    }
+    let mut text = format!("The root user has these keys; `ika s3 env --user {S3_USER}` shows them again.\n");
+    row(&mut text, "access key", &key.access);
+    row(&mut text, "secret key", &key.secret);
+    let (user, password) = (DashboardUser::DEFAULT_NAME, directory.join("dashboard-password"));
+    if password.exists() {
+        row(&mut text, "dashboard", format_args!("user {user}; the password is in {}", password.display()));
+    }
+    Ok(text)
+}

@@ -1,0 +1,105 @@
+//! Backs up the monitors' state on every host that runs a monitor, and in every further directory of a server.
+//!
+//! ```text
+//! DIR/backups/monitors       the newest backup, as from `ika mon backup`
+//! DIR/backups/monitors.N     one backup of each of the last seven days; 1 is the newest
+//! DIR/backups/ika.toml       the cluster directory's file, which a rebuild needs
+//! ```
+
+use std::{
+    fs,
+    io::ErrorKind,
+    os::unix::fs::DirBuilderExt,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use anyhow::{Context, Result};
+use telemetry::clock::boot_clock_now;
+
+use super::{agent::Repeating, cluster_key::monitor_config};
+use crate::{
+    Folder,
+    folder::write_private,
+    monitor_commands::{REPLY_TIMEOUT, connect},
+};
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+const BACKUP_INTERVAL: Duration = Duration::from_secs(600);
+const DAY: Duration = Duration::from_secs(86_400);
+const DAILY_BACKUPS: u32 = 7;
+const BACKUP_FILE: &str = "monitors";
+
+/// Takes a backup periodically, and soon after `ika.toml` has changed. It never returns.
+pub(super) async fn back_up_monitors(data: &Path) {
+    let (mut repeating, mut last) = (Repeating::new("back up the monitors", CHECK_INTERVAL), None);
+    loop {
+        repeating.tick().await;
+        let once = async {
+            let folder = Folder::snapshot(data)?;
+            let text = fs::read(folder.config_path()).context("read ika.toml")?;
+            let is_current = last.as_ref().is_some_and(|(due, saved)| boot_clock_now() < *due && *saved == text);
+            let Some((monitor, _)) = folder.monitors().next().filter(|_| !is_current) else { return Ok(()) };
+            let cluster = connect(&monitor_config(&folder, monitor), REPLY_TIMEOUT).await?;
+            let backup = cluster.command("mon backup", Default::default(), Vec::new()).await?.output;
+            last = Some((boot_clock_now() + BACKUP_INTERVAL, text.clone()));
+            // A directory that is not mounted must not get the backup, which has all keys.
+            let mounted =
+                folder.added_osds().iter().filter(|osd| osd.id.is_some_and(|id| folder.osd_path(id).exists()));
+            let mut targets: Vec<PathBuf> =
+                mounted.filter_map(|osd| folder.directories().get(&osd.uuid).cloned()).collect();
+            targets.push(folder.path().to_owned());
+            // One failed disk must neither block the agent nor keep the backup from the others.
+            let write = move || targets.iter().map(|target| store(target, &backup, &text)).fold(Ok(()), Result::and);
+            tokio::task::spawn_blocking(write).await?
+        };
+        let outcome = once.await;
+        repeating.finish(outcome);
+    }
+}
+
+fn store(directory: &Path, backup: &[u8], cluster_file: &[u8]) -> Result<()> {
+    let backups = directory.join("backups");
+    let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(&backups);
+    created.with_context(|| format!("create directory {}", backups.display()))?;
+    write_private(&backups, "ika.toml", cluster_file)?;
+    write_private(&backups, BACKUP_FILE, backup)?;
+    rotate(&backups).with_context(|| format!("rotate the backups in {}", backups.display()))
+}
+
+/// Keeps the newest backup as a daily one. Retention counts files, so a wrong clock drops at most one per jump.
+fn rotate(backups: &Path) -> std::io::Result<()> {
+    let (newest, daily) = (backups.join(BACKUP_FILE), |day: u32| backups.join(format!("{BACKUP_FILE}.{day}")));
+    let now = fs::metadata(&newest)?.modified()?;
+    if let Ok(then) = fs::metadata(daily(1)).and_then(|file| file.modified())
+        && now.duration_since(then).unwrap_or_else(|earlier| earlier.duration()) < DAY
+    {
+        return Ok(());
+    }
+    for day in (1..DAILY_BACKUPS).rev() {
+        match fs::rename(daily(day), daily(day + 1)) {
+            Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+    }
+    fs::copy(newest, daily(1)).and_then(|_| fs::File::open(daily(1))?.sync_all())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_backup_of_each_of_seven_days_is_kept() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| directory.path().join("backups").join(name);
+        for day in 0..9 {
+            store(directory.path(), &[day, 0], b"").unwrap();
+            store(directory.path(), &[day, 1], b"").unwrap();
+            let daily = fs::File::open(path("monitors.1")).unwrap();
+            daily.set_modified(daily.metadata().unwrap().modified().unwrap() - 2 * DAY).unwrap();
+        }
+        let content = ["monitors", "monitors.1", "monitors.7", "monitors.8"].map(|name| fs::read(path(name)).ok());
+        assert_eq!(content, [Some(vec![8, 1]), Some(vec![8, 0]), Some(vec![2, 0]), None]);
+    }
+}

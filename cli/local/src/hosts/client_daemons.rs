@@ -1,0 +1,78 @@
+//! The daemons of a managed host whose keys `auth enroll` does not hand out: the job worker and the NBD server.
+//!
+//! A job worker needs an administrator's rights, so it runs beside a monitor, whose identity creates its key. The planner
+//! creates the key of an NBD server, and leaves it in `host/HOST/nbd-key` for the host's agent.
+
+use anyhow::{Context, Result};
+use client::{Cluster, ErrorKind};
+use serde_json::Value;
+
+use super::{Managed, agent::managed, cluster_key::monitor_config, confinement::store_key};
+use crate::{
+    Folder,
+    monitor_commands::{REPLY_TIMEOUT, command, connect},
+    plan::{Daemon, Role},
+    stop::stop_selected,
+};
+
+/// It appears with the cluster's first job.
+const JOBS_POOL: &str = ".jobs";
+
+fn nbd_key_name(host: &str) -> String {
+    format!("host/{host}/nbd-key")
+}
+
+/// Returns the key of a client, which is created with these capabilities if it does not exist.
+async fn provide_key(cluster: &Cluster, entity: &str, capabilities: &[&str]) -> Result<String> {
+    let reply = match cluster.command_line(&["auth", "get", entity], Vec::new()).await {
+        Err(error) if error.kind == ErrorKind::NotFound => {
+            cluster.command_line(&[&["auth", "get-or-create", entity], capabilities].concat(), Vec::new()).await
+        }
+        // The operator may have narrowed its capabilities.
+        reply => reply,
+    };
+    let entries: Value = serde_json::from_slice(&reply.with_context(|| format!("get a key for {entity}"))?.output)?;
+    entries[0]["key"].as_str().map(str::to_owned).with_context(|| format!("the monitors sent no key for {entity}"))
+}
+
+/// Runs a worker while this host has a monitor and the cluster has jobs.
+pub(super) async fn apply_job_worker(seen: &Folder, cluster: &Cluster) -> Result<()> {
+    let has_jobs = cluster.map().pools.values().any(|pool| pool.name == JOBS_POOL);
+    let monitor = seen.monitors().next().filter(|_| has_jobs);
+    if monitor.is_some() == managed(seen)?.job_worker {
+        return Ok(());
+    }
+    let worker = Daemon::new(Role::Job, seen.joined_as().unwrap_or_default());
+    if let Some((monitor, _)) = monitor {
+        let cluster = connect(&monitor_config(seen, monitor), REPLY_TIMEOUT).await?;
+        let everything = ["mon", "mgr", "osd", "mds"].map(|service| [service, "allow *"]).concat();
+        store_key(seen, &worker, &provide_key(&cluster, &format!("client.{}", worker.name), &everything).await?)?;
+    }
+    let mut folder = Folder::open(seen.path())?;
+    stop_selected(&folder, |name| name == worker.name).await?;
+    folder.set_managed(Managed { job_worker: monitor.is_some(), ..managed(&folder)? })
+}
+
+/// The planner's part for a host that gets the role `nbd`.
+pub(super) async fn publish_nbd_key(cluster: &Cluster, host: &str) -> Result<()> {
+    let key =
+        provide_key(cluster, &format!("client.nbd.{host}"), &["mon", "profile rbd", "osd", "profile rbd"]).await?;
+    Ok(cluster.set_key_value(&nbd_key_name(host), key).await?)
+}
+
+/// The agent's part.
+pub(super) async fn fetch_nbd_key(folder: &Folder, cluster: &Cluster, server: &Daemon) -> Result<()> {
+    let key = cluster.key_value(&nbd_key_name(&server.id)).await?;
+    store_key(folder, server, &key.context("the planner has not created the NBD server's key")?)
+}
+
+/// Revokes the keys that `auth rm-host` does not know.
+pub(super) async fn revoke_keys(cluster: &Cluster, host: &str) -> Result<()> {
+    for role in [Role::Job, Role::Nbd] {
+        match cluster.command_line(&["auth", "rm", &format!("client.{}.{host}", role.name())], Vec::new()).await {
+            Err(error) if error.kind == ErrorKind::NotFound => {}
+            reply => drop(reply?),
+        }
+    }
+    command(cluster, "config-key rm", &[("key", &nbd_key_name(host))]).await.map(drop)
+}

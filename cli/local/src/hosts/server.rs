@@ -1,0 +1,316 @@
+//! `ika server`: a managed host that sets itself up and runs its agent in the foreground (decision 0411).
+//!
+//! Invariants
+//! 1. A server changes nothing in a cluster directory before it holds the agent's lock.
+//! 2. A server never creates an OSD in place of one whose directory is missing, unless it starts degraded.
+
+mod conversion;
+mod directories;
+mod listeners;
+
+use std::{
+    collections::BTreeSet,
+    fs::{self, File},
+    net::{IpAddr, SocketAddr},
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context, Result, bail, ensure};
+use client::{Cluster, ClusterKey, Config};
+use types::{ClusterId, Uuid};
+
+use super::{
+    HostRole, HostState, Managed,
+    agent::{apply_services, lock_agent, managed, run_duties},
+    host_entity,
+    setup::{FIRST_MONITOR, bootstrap, check_host_name, start_monitor},
+};
+use crate::{
+    Folder, RunningProcess, Topology,
+    added_osds::{GROWING, GROWING_BYTES_MIN},
+    devices::Survey,
+    folder::random_bytes,
+    join::connect_as_osd,
+    launch::{Launcher, Progress, READY_TIMEOUT},
+    monitor_commands::connect,
+    osds::{is_created, locate_all, report_missing, start_existing, start_new},
+    plan::{Daemon, daemons},
+    ready::wait_for_osds,
+    shape::check_room,
+    stop::{clear_stopped, stop_selected},
+};
+use directories::Directories;
+pub(crate) use directories::link_directory;
+pub(crate) use listeners::Listeners;
+
+/// The options of `ika server`. `None` keeps the stored value, or selects the default for a new server.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct ServerOptions {
+    /// One directory per OSD. The first directory of a new server also becomes its cluster directory.
+    pub directories: Vec<PathBuf>,
+    /// The executable that the daemons run.
+    pub program: PathBuf,
+    /// The name of a new host; by default the hostname.
+    pub host: Option<String>,
+    /// The only address to listen on. With an unspecified address, which is the default, S3 and the dashboard listen on
+    /// all addresses, and the other daemons follow the host's main address.
+    pub listen: Option<IpAddr>,
+    /// The monitor's port.
+    pub monitor_port: Option<u16>,
+    /// The gateway's port.
+    pub s3_port: Option<u16>,
+    /// The dashboard's port.
+    pub dashboard_port: Option<u16>,
+    /// Starts even if directories are missing or OSDs fail.
+    pub degraded: bool,
+    /// Converts a cluster directory of `ika up`.
+    pub convert: bool,
+}
+
+impl ServerOptions {
+    /// The default options for these directories and this executable.
+    pub fn new(directories: Vec<PathBuf>, program: PathBuf) -> Self {
+        let (host, listen, monitor_port, s3_port, dashboard_port, degraded, convert) = Default::default();
+        Self { directories, program, host, listen, monitor_port, s3_port, dashboard_port, degraded, convert }
+    }
+}
+
+/// Where a server listens.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct ServerAddresses {
+    /// The host's name in the cluster.
+    pub host: String,
+    /// The address at which other hosts reach this host.
+    pub listen: IpAddr,
+    /// The monitors of the cluster.
+    pub monitors: Vec<SocketAddr>,
+    /// The gateway, if the host runs one. The IP address may be unspecified.
+    pub s3: Option<SocketAddr>,
+    /// The dashboard, if the host runs a manager. The IP address may be unspecified.
+    pub dashboard: Option<SocketAddr>,
+}
+
+/// A locked cluster directory. Dropping it stops nothing.
+#[derive(Debug)]
+pub struct Server {
+    options: ServerOptions,
+    directories: Directories,
+    _lock: File,
+}
+
+impl Server {
+    /// Checks and locks the directories.
+    pub async fn open(options: ServerOptions) -> Result<Self> {
+        let directories = Directories::inspect(&options.directories)?;
+        let main = &directories.main;
+        if directories.is_new {
+            new_host_name(&options)?;
+            Listeners::choose(None, &options)?.check_free(|_| true)?;
+            directories.all().try_for_each(|path| check_room(path, GROWING_BYTES_MIN))?;
+        } else {
+            check_existing(&Folder::snapshot(main)?, &options)?;
+        }
+        fs::create_dir_all(main).with_context(|| format!("create directory {}", main.display()))?;
+        let lock = lock_agent(main).await?;
+        // Another server may have set the directories up in the meantime.
+        let directories = Directories::inspect(&options.directories)?;
+        Ok(Self { options, directories, _lock: lock })
+    }
+
+    /// The cluster directory.
+    pub fn directory(&self) -> &Path {
+        &self.directories.main
+    }
+
+    /// Creates what is missing, and starts the monitor and the OSDs.
+    pub async fn start_storage(&self, progress: Progress<'_>) -> Result<()> {
+        let mut launcher = Launcher::new(&self.options.program, progress);
+        let mut folder = self.prepare(&mut launcher).await?;
+        if !managed(&folder)?.state.runs_daemons() {
+            launcher.say("this host is in maintenance; its daemons start after `ika host maintenance exit`");
+            return Ok(());
+        }
+        // A cluster directory that was restored from a backup has no keyrings.
+        if !folder.is_founded() || !folder.path().join(format!("{}.keyring", host_entity(&folder))).exists() {
+            folder.set_managed(Managed { services: BTreeSet::new(), ..managed(&folder)? })?;
+            let osds = folder.osd_count();
+            bootstrap(&mut folder, &mut launcher, osds).await?;
+        } else {
+            start_monitor(&folder, &mut launcher).await?;
+        }
+        // A host of a larger cluster keeps running, so that it can form a quorum with hosts that start later.
+        let is_alone = is_only_monitor(&folder);
+        if is_alone {
+            launcher.report.check()?;
+            let has_run = launcher.report.started.iter().any(|name| name.starts_with("mon."));
+            ensure!(
+                has_run,
+                "the monitor's directory is missing; `ika mon rebuild` recreates it from `backups/monitors`"
+            );
+        }
+        let locations = locate_all(&folder, &mut Survey::new(&self.options.program), &[]).await?;
+        start_existing(&mut launcher, &mut folder, &locations).await;
+        report_missing(&mut launcher, &mut folder, &locations, None).await?;
+        if let Err(error) = complete_osds(&mut launcher, &mut folder).await {
+            launcher.fail("cluster", error);
+        }
+        match launcher.report.check() {
+            Err(error) if is_alone && !self.options.degraded => {
+                bail!("{error}; --degraded starts the server all the same")
+            }
+            Err(error) => launcher.say(&format!("warning: {error}")),
+            Ok(()) => {}
+        }
+        Ok(())
+    }
+
+    /// Brings `ika.toml` in line with the options, the directories and the host's addresses. No daemon runs afterwards.
+    async fn prepare(&self, launcher: &mut Launcher<'_>) -> Result<Folder> {
+        let options = &self.options;
+        let mut folder = Folder::open_if_made(self.directory())?.map_or_else(|| self.create(), Ok)?;
+        for name in ["run", "log"] {
+            fs::create_dir_all(folder.path().join(name)).with_context(|| format!("create the directory `{name}`"))?;
+        }
+        let directories = Directories::inspect(&options.directories)?;
+        directories.check_against(&folder, options.degraded)?;
+        // The daemons of a server that was killed are still running.
+        if stop_daemons(&folder).await? > 0 {
+            launcher.say("stopped the daemons of the previous run");
+        }
+        if folder.managed().is_none() {
+            conversion::convert(&mut folder, launcher, &new_host_name(options)?).await?;
+        }
+        RunningProcess::record(i32::try_from(std::process::id())?, &folder.run_path(&Daemon::agent().name))?;
+        daemons(&folder).iter().try_for_each(|daemon| clear_stopped(&folder, &daemon.name))?;
+
+        let (listeners, before) = (Listeners::choose(Some(&folder), options)?, folder.topology().listen);
+        let roles = managed(&folder)?.roles;
+        listeners.check_free(|role| roles.as_ref().is_none_or(|roles| roles.contains(&role)))?;
+        if listeners.monitor.ip() != before {
+            launcher.say(&format!("moving the daemons from {before} to {}", listeners.monitor.ip()));
+        }
+        folder.set_listeners(&listeners)?;
+        directories.record(&mut folder, launcher)?;
+        Ok(folder)
+    }
+
+    fn create(&self) -> Result<Folder> {
+        let Listeners { monitor, s3, dashboard } = Listeners::choose(None, &self.options)?;
+        let topology = Topology {
+            mons: 0,
+            osds: 0,
+            hosts: 1,
+            osd_size_bytes: GROWING,
+            listen: monitor.ip(),
+            s3: Some(s3),
+            dashboard: Some(dashboard),
+            nbd: None,
+        };
+        let cluster = ClusterId(Uuid::from_random(random_bytes()?));
+        let config = Config::new(cluster, ClusterKey(random_bytes()?), vec![monitor]);
+        let (host, managed) = (new_host_name(&self.options)?, new_managed(monitor.port(), Vec::new()));
+        Folder::make_managed(self.directory(), config, &host, topology, managed, Some((FIRST_MONITOR, monitor)))
+    }
+
+    /// Whether the server has never started its gateway.
+    pub fn is_first_start(&self) -> Result<bool> {
+        let folder = Folder::snapshot(self.directory())?;
+        let Managed { roles, services, state, .. } = managed(&folder)?;
+        let has_gateway = roles.is_some_and(|roles| roles.contains(&HostRole::S3));
+        Ok(has_gateway && services.is_empty() && state == HostState::Active && is_only_monitor(&folder))
+    }
+
+    /// Connects as `client.admin`.
+    pub async fn connect(&self) -> Result<Cluster> {
+        connect(&Folder::snapshot(self.directory())?.config(), READY_TIMEOUT).await.context("connect to the monitors")
+    }
+
+    /// Gives a new server its roles without waiting for the planner. The agent then starts their daemons.
+    pub async fn enable_services(&self, admin: &Cluster) -> Result<()> {
+        let folder = Folder::snapshot(self.directory())?;
+        let Managed { roles, services, .. } = managed(&folder)?;
+        let wanted =
+            roles.into_iter().flatten().filter(|role| ![HostRole::Mon, HostRole::Nbd].contains(role)).collect();
+        apply_services(&folder, admin, &services, wanted).await
+    }
+
+    /// Where the server listens.
+    pub fn addresses(&self) -> Result<ServerAddresses> {
+        let folder = Folder::snapshot(self.directory())?;
+        let (topology, services) = (folder.topology(), managed(&folder)?.services);
+        Ok(ServerAddresses {
+            host: folder.joined_as().unwrap_or_default().to_owned(),
+            listen: topology.listen,
+            monitors: folder.config().monitors,
+            s3: topology.s3.filter(|_| services.contains(&HostRole::S3)),
+            dashboard: topology.dashboard.filter(|_| services.contains(&HostRole::Mgr)),
+        })
+    }
+
+    /// Runs the agent. Returns when the host has lost its address and has another, for which the server must start again.
+    pub async fn supervise(&self) {
+        tokio::select! {
+            () = run_duties(self.directory(), &self.options.program) => {}
+            () = listeners::wait_for_other_address(self.directory()) => {}
+        }
+    }
+
+    /// Stops the daemons.
+    pub async fn stop(&self) -> Result<()> {
+        if !self.directory().join("ika.toml").exists() {
+            return Ok(());
+        }
+        stop_daemons(&Folder::snapshot(self.directory())?).await.map(drop)
+    }
+}
+
+/// A server has no metadata server, which would only take memory until there is a file system.
+fn new_managed(monitor_port: u16, further_roles: Vec<HostRole>) -> Managed {
+    let roles = [HostRole::Mon, HostRole::Mgr, HostRole::S3].into_iter().chain(further_roles).collect();
+    Managed::new(false, monitor_port, Some(roles))
+}
+
+fn new_host_name(options: &ServerOptions) -> Result<String> {
+    let hostname = || nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned();
+    match &options.host {
+        Some(host) => check_host_name(host).map(|()| host.clone()),
+        None => Ok(Some(hostname()).filter(|name| check_host_name(name).is_ok()).unwrap_or_else(|| "server".into())),
+    }
+}
+
+fn check_existing(folder: &Folder, options: &ServerOptions) -> Result<()> {
+    let (path, host) = (folder.path().display(), folder.joined_as().unwrap_or_default());
+    let Some(managed) = folder.managed() else {
+        ensure!(host.is_empty(), "{path} has joined a cluster of `ika up`; start it with `ika join`");
+        ensure!(options.convert, "{path} holds a cluster of `ika up`; add --convert to turn it into a server for good");
+        return Ok(());
+    };
+    ensure!(!managed.systemd, "systemd runs the daemons of {path}; start them with `systemctl start ika.target`");
+    ensure!(managed.state != HostState::Removed, "host {host} in {path} has been removed from its cluster");
+    match options.host.as_deref().filter(|name| *name != host) {
+        Some(name) => bail!("invalid --host {name}: {path} belongs to host {host}, which cannot be renamed"),
+        None => Ok(()),
+    }
+}
+
+fn is_only_monitor(folder: &Folder) -> bool {
+    folder.monitors().next().is_some() && folder.config().monitors.len() == 1
+}
+
+/// Returns how many were running.
+async fn stop_daemons(folder: &Folder) -> Result<usize> {
+    stop_selected(folder, |name| name != Daemon::agent().name).await
+}
+
+/// Creates the new OSDs, and waits until all are up. A host without new OSDs in a larger cluster needs no quorum here.
+async fn complete_osds(launcher: &mut Launcher<'_>, folder: &mut Folder) -> Result<()> {
+    let has_new = folder.added_osds().iter().any(|osd| osd.id.is_none())
+        || folder.osds().into_iter().any(|osd| !is_created(folder, osd));
+    if !has_new && !is_only_monitor(folder) {
+        return Ok(());
+    }
+    let cluster = connect_as_osd(folder, READY_TIMEOUT).await.context("connect to the monitors")?;
+    if has_new { start_new(launcher, folder, &cluster).await } else { wait_for_osds(launcher, folder, &cluster).await }
+}

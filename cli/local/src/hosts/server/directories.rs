@@ -1,0 +1,204 @@
+//! The directories of a server. One is the cluster directory, and each of the others holds one OSD:
+//!
+//! ```text
+//! DIR/ika-directory.toml   the label: the cluster and the OSD's UUID; written before `ika.toml` records the OSD
+//! DIR/osd-UUID/            the OSD's data directory; `osd.N` in the cluster directory is a link to it
+//! DIR/backups/             monitor backups, and a copy of `ika.toml`
+//! ```
+//!
+//! Labels identify the directories, so their order and their mount points may change.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    io::ErrorKind,
+    os::unix::fs::{MetadataExt, symlink},
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context, Result, bail, ensure};
+use nix::unistd::{AccessFlags, Uid, access};
+use serde::{Deserialize, Serialize};
+use types::{ClusterId, OsdId, Uuid};
+
+use crate::{
+    AddedOsd, Folder, Medium,
+    added_osds::{GROWING, GROWING_BYTES_MIN, OSDS_MAX},
+    folder::{find_foreign_entry, sync_directory, write_private},
+    launch::Launcher,
+    shape::check_room,
+};
+
+const LABEL_FILE: &str = "ika-directory.toml";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+struct Label {
+    cluster: ClusterId,
+    osd_uuid: Uuid,
+}
+
+impl Label {
+    fn read(directory: &Path) -> Result<Option<Self>> {
+        let path = directory.join(LABEL_FILE);
+        if !path.exists() {
+            return Ok(None);
+        }
+        toml::from_str(&client::read_text_file(&path)?).map(Some).with_context(|| format!("invalid {}", path.display()))
+    }
+}
+
+fn data_directory(directory: &Path, osd: Uuid) -> PathBuf {
+    directory.join(format!("osd-{osd}"))
+}
+
+/// The directories on the command line, as absolute paths without links.
+#[derive(Debug)]
+pub(super) struct Directories {
+    /// The cluster directory.
+    pub main: PathBuf,
+    /// Whether `main` holds no cluster yet.
+    pub is_new: bool,
+    /// The other directories. One without a label is empty.
+    others: Vec<(PathBuf, Option<Label>)>,
+}
+
+impl Directories {
+    /// Refuses directories that cannot belong to one server. Changes nothing.
+    pub fn inspect(given: &[PathBuf]) -> Result<Self> {
+        let count = given.len();
+        ensure!((1..=OSDS_MAX as usize).contains(&count), "invalid number of directories {count}: expected 1 to 64");
+        let paths: Vec<PathBuf> = given.iter().map(|path| resolve(path)).collect::<Result<_>>()?;
+        for (index, path) in paths.iter().enumerate() {
+            if let Some(other) = paths[..index].iter().find(|other| path.starts_with(other) || other.starts_with(path))
+            {
+                bail!("{} and {} overlap: expected separate directories", other.display(), path.display());
+            }
+        }
+        let (clusters, others): (Vec<_>, Vec<_>) = paths.into_iter().partition(|path| path.join("ika.toml").exists());
+        let mut others: Vec<_> =
+            others.into_iter().map(|path| Ok((path.clone(), label_of(&path)?))).collect::<Result<_>>()?;
+        match (clusters.as_slice(), others.iter().find(|(_, label)| label.is_some())) {
+            ([main], _) => Ok(Self { main: main.clone(), is_new: false, others }),
+            ([first, second, ..], _) => {
+                bail!("both {} and {} hold a cluster: expected one", first.display(), second.display())
+            }
+            ([], Some((path, _))) => bail!(
+                "{} belongs to a server whose first directory, with ika.toml, is missing; mount it and name it too",
+                path.display()
+            ),
+            ([], None) => Ok(Self { main: others.remove(0).0, is_new: true, others }),
+        }
+    }
+
+    pub fn all(&self) -> impl Iterator<Item = &Path> {
+        [self.main.as_path()].into_iter().chain(self.others.iter().map(|(path, _)| path.as_path()))
+    }
+
+    /// Refuses directories of other clusters and of removed OSDs, and a start that lacks a directory.
+    pub fn check_against(&self, folder: &Folder, degraded: bool) -> Result<()> {
+        let mut missing = folder.directories().clone();
+        let mut seen = BTreeMap::new();
+        for (path, label) in &self.others {
+            let (shown, Some(label)) = (path.display(), label) else { continue };
+            ensure!(label.cluster == folder.config().cluster, "{shown} belongs to another cluster, {}", label.cluster);
+            if let Some(other) = seen.insert(label.osd_uuid, path) {
+                bail!("{shown} and {} hold the same OSD: one is a copy", other.display());
+            }
+            if missing.remove(&label.osd_uuid).is_none() && data_directory(path, label.osd_uuid).exists() {
+                bail!("{shown} holds an OSD that this server does not have; omit the directory, or empty it");
+            }
+        }
+        let Some((uuid, path)) = missing.first_key_value().filter(|_| !degraded) else { return Ok(()) };
+        let id = folder.added_osds().iter().find(|osd| osd.uuid == *uuid).and_then(|osd| osd.id);
+        bail!(
+            "the directory of {}, last seen at {}, is missing or empty; mount it and name it on the command line. If \
+             it is lost, start with --degraded",
+            id.map_or_else(|| "a new OSD".to_owned(), |id| format!("osd.{id}")),
+            path.display()
+        )
+    }
+
+    /// Records an OSD for each new directory, and the present paths of the others.
+    pub fn record(&self, folder: &mut Folder, launcher: &mut Launcher<'_>) -> Result<()> {
+        let new_osd = || AddedOsd::new(Medium::SizeBytes(GROWING));
+        if !folder.is_founded() && folder.osd_count() == 0 {
+            folder.add_osds(vec![new_osd()?])?;
+        }
+        for (path, label) in &self.others {
+            let uuid = match label {
+                Some(label) => label.osd_uuid,
+                None => {
+                    check_room(path, GROWING_BYTES_MIN)?;
+                    let label = Label { cluster: folder.config().cluster, osd_uuid: new_osd()?.uuid };
+                    fs::create_dir_all(path).with_context(|| format!("create directory {}", path.display()))?;
+                    write_private(path, LABEL_FILE, toml::to_string(&label)?)?;
+                    label.osd_uuid
+                }
+            };
+            folder.put_directory(AddedOsd { uuid, ..new_osd()? }, path)?;
+            if let Some(osd) = folder.added_osds().iter().find(|osd| osd.uuid == uuid).and_then(|osd| osd.id) {
+                link_directory(folder, osd)?;
+            }
+        }
+        let mut file_systems = BTreeMap::new();
+        for path in self.all() {
+            let device = fs::metadata(path).with_context(|| format!("inspect {}", path.display()))?.dev();
+            if let Some(other) = file_systems.insert(device, path) {
+                launcher.say(&format!(
+                    "warning: {} and {} are on one file system; they share its capacity and are not redundant",
+                    other.display(),
+                    path.display()
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Resolves a directory that need not exist yet, and checks that this user can write to it.
+fn resolve(path: &Path) -> Result<PathBuf> {
+    let absolute = std::path::absolute(path).with_context(|| format!("invalid directory `{}`", path.display()))?;
+    let existing = absolute.ancestors().find(|ancestor| ancestor.exists()).context("a file system has a root")?;
+    ensure!(existing.is_dir(), "invalid directory {}: {} is a file", path.display(), existing.display());
+    if let Err(error) = access(existing, AccessFlags::R_OK | AccessFlags::W_OK | AccessFlags::X_OK) {
+        bail!("{} is not writable by user {}: {}", existing.display(), Uid::effective(), error.desc());
+    }
+    let resolved = existing.canonicalize().with_context(|| format!("resolve {}", existing.display()))?;
+    Ok(resolved.components().chain(absolute.strip_prefix(existing)?.components()).collect())
+}
+
+/// The label of a directory without `ika.toml`. Refuses one with other content.
+fn label_of(path: &Path) -> Result<Option<Label>> {
+    let label = Label::read(path)?;
+    if label.is_some() || !path.exists() {
+        return Ok(label);
+    }
+    if path.join(".minio.sys").exists() {
+        bail!("{} holds MinIO's data; start ika in an empty directory, and run `ika s3 import`", path.display());
+    }
+    match find_foreign_entry(path)? {
+        Some(name) => bail!("{} holds `{name}`: expected an empty directory, or one of an ika server", path.display()),
+        None => Ok(None),
+    }
+}
+
+/// Points `osd.N` at the OSD's own directory, if it has one.
+pub(crate) fn link_directory(folder: &Folder, osd: OsdId) -> Result<()> {
+    let recorded = folder.added_osd(osd).and_then(|record| folder.directories().get_key_value(&record.uuid));
+    let Some((uuid, directory)) = recorded else { return Ok(()) };
+    let is_mounted = Label::read(directory)?.is_some_and(|label| label.osd_uuid == *uuid);
+    ensure!(is_mounted, "its directory {} is missing or empty", directory.display());
+    let (link, target) = (folder.osd_path(osd), data_directory(directory, *uuid));
+    if fs::read_link(&link).is_ok_and(|linked| linked == target) && target.exists() {
+        return Ok(());
+    }
+    let new = folder.path().join("osd-link.new");
+    let replace = || {
+        fs::create_dir_all(&target)?;
+        fs::remove_file(&new).or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })?;
+        symlink(&target, &new)?;
+        fs::rename(&new, &link)
+    };
+    replace().with_context(|| format!("link {} to {}", link.display(), target.display()))?;
+    sync_directory(directory).and_then(|()| sync_directory(folder.path()))
+}

@@ -1,0 +1,109 @@
+//! A server with several directories, and the conversion of a directory of `ika up`.
+
+use std::{fs, path::Path, process::Command};
+
+use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
+use tests_daemons::{Processes, TestCluster, program, temporary_folder};
+
+use super::{MIB, Running, S3, eventually, ika, in_own_network, refuses, server, stdout, wait_for_replicas};
+
+#[test]
+fn directories_may_move_and_the_first_may_be_lost() -> Result<()> {
+    in_own_network("directories::directories_may_move_and_the_first_may_be_lost", async {
+        let directory = temporary_folder()?;
+        let [first, second, moved] = ["first", "second", "moved"].map(|name| directory.path().join(name));
+        let (s3, _processes) = (S3::local(), Processes { folder: first.clone() });
+        let running = Running::start(&mut server(&[&first, &second])?).await?;
+        ensure!(running.said().contains("are on one file system"), "{}", running.said());
+        s3.create_bucket()?;
+        s3.put("object", MIB)?;
+        wait_for_replicas(&first, 2).await?;
+        running.stop()?;
+
+        fs::rename(&second, &moved)?;
+        refuses(&mut server(&[&first, &second])?, "the directory of osd.1")?;
+        refuses(&mut server(&[&first])?, "the directory of osd.1")?;
+        refuses(&mut server(&[&second, &moved])?, "first directory, with ika.toml, is missing")?;
+        ensure!(!second.exists());
+        let running = Running::start(&mut server(&[&moved, &first])?).await?;
+        eventually("the backup has the new path", || {
+            ensure!(fs::read_to_string(moved.join("backups/ika.toml"))?.contains("moved"));
+            Ok(())
+        })
+        .await?;
+        s3.put("after-the-backup", MIB)?;
+        running.stop()?;
+
+        // "A lost directory" in the manual.
+        fs::remove_dir_all(&first)?;
+        let restore = r#"mkdir "$1" && cp "$2/backups/ika.toml" "$1" &&
+            "$0" mon rebuild --config "$1/ika.toml" --id a --data "$1/mon.a" \
+                --from-backup "$2/backups/monitors" --from-osds "$2"/osd-*"#;
+        stdout(Command::new("sh").args(["-c", restore]).arg(program()?).args([&first, &moved]).output()?)?;
+        let running = Running::start(server(&[&first, &moved])?.arg("--degraded")).await?;
+        s3.check("after-the-backup", MIB)?;
+        ika(&first, &format!("disk replace 0 --data {}", first.display()))?;
+        running.stop()?;
+        let running = Running::start(&mut server(&[&first, &moved])?).await?;
+        wait_for_replicas(&first, 2).await?;
+        s3.check("object", MIB)?;
+        running.stop()
+    })
+}
+
+/// The listing and the first objects of each bucket of the user `demo`.
+fn content(data: &Path) -> Result<Vec<Vec<u8>>> {
+    let environment = ika(data, "s3 env")?;
+    let text = |name: &str| environment[name].as_str().with_context(|| format!("no {name}"));
+    let get = |path: &str| {
+        let mut curl = Command::new("curl");
+        curl.args(["-sS", "--fail-with-body", "--noproxy", "*", "--aws-sigv4", "aws:amz:us-east-1:s3", "--user"]);
+        curl.arg(format!("{}:{}", text("AWS_ACCESS_KEY_ID")?, text("AWS_SECRET_ACCESS_KEY")?));
+        curl.args(["-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]);
+        stdout(curl.arg(format!("{}/{path}", text("AWS_ENDPOINT_URL")?)).output()?)
+    };
+    let elements = |xml: Vec<u8>, tag: &str| -> Vec<String> {
+        let xml = String::from_utf8_lossy(&xml).into_owned();
+        xml.split(tag).skip(1).filter_map(|rest| rest.split('<').next()).map(str::to_owned).collect()
+    };
+    let is_plain = |key: &String| key.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_./".contains(&byte));
+    let mut found = Vec::new();
+    for bucket in elements(get("")?, "<Name>") {
+        let keys = elements(get(&bucket)?, "<Key>");
+        found.push(keys.join("\n").into_bytes());
+        for key in keys.into_iter().filter(is_plain).take(5) {
+            match get(&format!("{bucket}/{key}")) {
+                Err(error) if error.to_string().contains("customer-provided key") => {}
+                content => found.push(content?),
+            }
+        }
+    }
+    ensure!(found.len() > 1, "the sample has objects");
+    Ok(found)
+}
+
+#[test]
+fn a_released_directory_of_ika_up_converts() -> Result<()> {
+    in_own_network("directories::a_released_directory_of_ika_up_converts", async {
+        let samples = ["cluster-b48996e.tar.xz", "cluster-f6ee2f9c.tar.xz"];
+        for sample in &samples[..usize::try_from(tests_kit::count(1, 2))?] {
+            let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("../compat/stored").join(sample);
+            let cluster = TestCluster::start_from_archive(&archive).await?;
+            let data = cluster.path();
+            let before = content(data)?;
+            refuses(&mut server(&[data])?, "add --convert")?;
+
+            let running = Running::start(server(&[data])?.args(["--convert", "--host", "one"])).await?;
+            ensure!(content(data)? == before);
+            wait_for_replicas(data, 3).await?;
+            let nodes = ika(data, "osd tree")?["nodes"].take();
+            let hosts = nodes.as_array().into_iter().flatten().filter(|node| node["type"] == "host");
+            ensure!(hosts.map(|host| host["name"].clone()).collect::<Value>() == json!(["one"]), "{nodes}");
+            ensure!(ika(data, "quorum_status")?["quorum_names"].as_array().map(Vec::len) == Some(1));
+            ensure!(ika(data, "auth status")?["daemon_keys_required"] == true);
+            running.stop()?;
+        }
+        Ok(())
+    })
+}
