@@ -36,7 +36,7 @@ pub enum Own {
     Join(host::Join),
     /// Stop the daemons of a cluster directory
     Down(host::Down),
-    /// List, replace or retire the disks of this host
+    /// List, replace, retire or adopt the disks of this host
     Disk(disk::Disk),
     /// List, drain, remove or maintain the hosts of a cluster
     Host(fleet::Host),

@@ -12,7 +12,7 @@ use serde_json::json;
 use types::{Error, ErrorKind, OsdId};
 
 use crate::{
-    arguments::disk::{Disk, DiskVerb, Replace, Retire, Storage},
+    arguments::disk::{Adopt, Disk, DiskVerb, Replace, Retire, Storage},
     daemon::{current_thread, shutdown_signal},
     host_setup::data_directory,
     local_cluster::{own_program, say, start_log},
@@ -21,12 +21,14 @@ use crate::{
 /// Runs a disk command. Errors and exit codes have the same form as those of cluster commands.
 pub fn run(arguments: &Disk) -> ExitCode {
     let (DiskVerb::Ls(host)
+    | DiskVerb::Adopt(Adopt { host, .. })
     | DiskVerb::Retire(Retire { host, .. })
     | DiskVerb::Replace(Replace { old: Retire { host, .. }, .. })) = &arguments.verb;
     let console = Console { format: host.format };
     let command = async {
         match &arguments.verb {
             DiskVerb::Ls(host) => list(&data_directory(&host.data), console).await,
+            DiskVerb::Adopt(arguments) => adopt(arguments, console).await,
             DiskVerb::Retire(retire) => remove(retire, None, console).await,
             DiskVerb::Replace(replace) => remove(&replace.old, Some(replace), console).await,
         }
@@ -74,6 +76,18 @@ async fn list(data: &Path, console: Console) -> Result<()> {
     Ok(console.show(|| format!("OSD      STATE    DEVICE\n{}", rows.iter().map(line).collect::<String>()), || value)?)
 }
 
+fn report_progress(console: Console, line: &str) {
+    if console.format.is_json() { console.remark(&json!({ "progress": line }).to_string()) } else { say(line) }
+}
+
+async fn adopt(arguments: &Adopt, console: Console) -> Result<()> {
+    let (osd, data) = (arguments.osd, data_directory(&arguments.host.data));
+    let disks: Vec<_> = arguments.device.iter().map(absolute).collect::<Result<_, _>>()?;
+    let keyring = arguments.keyring.as_ref().map(absolute).transpose()?;
+    local::adopt_disk(&data, &own_program()?, osd, &disks, keyring, &mut |line| report_progress(console, line)).await?;
+    Ok(console.show(|| format!("osd.{osd} runs on this host."), || json!({ "osd": osd }))?)
+}
+
 async fn remove(arguments: &Retire, replace: Option<&Replace>, console: Console) -> Result<()> {
     let osd = arguments.osd;
     let options = DiskOptions {
@@ -91,9 +105,7 @@ async fn remove(arguments: &Retire, replace: Option<&Replace>, console: Console)
         return Ok(console.show(|| steps.join("\n"), || json!({ "dry_run": true, "osd": osd, "steps": steps }))?);
     }
     let shutdown = shutdown_signal()?;
-    let progress = |line: &str| {
-        if console.format.is_json() { console.remark(&json!({ "progress": line }).to_string()) } else { say(line) }
-    };
+    let progress = |line: &str| report_progress(console, line);
     let limited = async {
         match arguments.timeout {
             Some(timeout) => tokio::time::timeout(timeout, plan.carry_out(progress)).await.ok(),

@@ -137,7 +137,7 @@ impl DiskPlan {
             None => {}
         }
         if self.uuid.is_none() {
-            lines.push(format!("forget osd.{osd}, which has already been purged, and keep its data"));
+            lines.push(format!("forget osd.{osd}, which has already been purged or moved, and keep its data"));
             return lines;
         }
         let pgs = drain::pgs_on(&self.cluster.map(), osd);

@@ -56,4 +56,4 @@ pub use released::{Daemon, Role};
 pub use start::{Launched, MoreOptions, PortChoice, UpOptions, launch, launch_erasure_coded, launch_with};
 pub use started::{Started, up};
 pub use stop::{StopOrder, daemon_names, down, down_where, kill, running_daemons, stop_daemon};
-pub use volumes::StorageOptions;
+pub use volumes::{StorageOptions, adopt_disk};

@@ -178,6 +178,10 @@ pub(crate) fn link_block(data: &Path, device: &Path) -> Result<()> {
 /// Whether the map's entry for this id is this host's OSD. After a purge, the id may belong to an OSD elsewhere.
 pub(crate) fn is_in_map(folder: &Folder, map: &PublishedMap, osd: OsdId) -> bool {
     let Some(state) = map.osds.get(&osd) else { return false };
+    // Another host has adopted the disk.
+    if folder.volumes(osd).is_some() && state.up_from != Epoch::ZERO && state.host != host_of(folder, osd) {
+        return false;
+    }
     // The first OSDs have no recorded UUID, and the map has the host name of their last boot. That name may be stale.
     let is_simulated = |host: &str| host.strip_prefix("host").is_some_and(|number| number.parse::<u32>().is_ok());
     folder.added_osd(osd).is_some_and(|record| record.uuid == state.uuid.0)
@@ -216,7 +220,10 @@ pub(crate) async fn forget_purged(
     let kept = folder.set_aside(osd)?;
     folder.remove_osd(osd)?;
     let suffix = kept.as_ref().map(|path| format!("; its data directory is kept as {}", path.display()));
-    launcher.say(&format!("osd.{osd} has been purged from the cluster{}", suffix.unwrap_or_default()));
+    launcher.say(&format!(
+        "osd.{osd} has been purged from the cluster or moved to another host{}",
+        suffix.unwrap_or_default()
+    ));
     Ok(kept)
 }
 

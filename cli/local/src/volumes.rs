@@ -22,6 +22,7 @@ mod standalone;
 mod tools;
 
 pub(crate) use activation::{activate, check_key, deactivate};
+pub use adoption::adopt_disk;
 pub(crate) use adoption::{adopt, is_adoptable};
 pub(crate) use encryption::remove_key;
 pub use layout::StorageOptions;

@@ -25,6 +25,25 @@ pub enum DiskVerb {
     Replace(Replace),
     /// Remove the disk of an OSD: move its data to other OSDs, then purge the OSD and erase its label
     Retire(Retire),
+    /// Start an OSD whose partitioned disk has moved to this host, with its data
+    Adopt(Adopt),
+}
+
+/// `ika disk adopt`
+#[derive(Debug, Args)]
+pub struct Adopt {
+    /// The OSD, such as 3 or osd.3
+    #[arg(value_name = "OSD", value_parser = parse_osd)]
+    pub osd: OsdId,
+    /// Options of every disk command
+    #[command(flatten)]
+    pub host: Host,
+    /// Look for the OSD's partitions on this disk; may be repeated [default: the disks that the kernel reports]
+    #[arg(long, value_name = "PATH")]
+    pub device: Vec<PathBuf>,
+    /// The keyring of client.admin [default: client.admin.keyring in the cluster directory]
+    #[arg(long, short = 'k', value_name = "FILE")]
+    pub keyring: Option<PathBuf>,
 }
 
 /// Options of every disk command.

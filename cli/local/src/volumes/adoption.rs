@@ -1,19 +1,25 @@
-//! Restores the records and keys of a host's OSDs after the host has lost its cluster directory. Writes to no disk.
+//! Records partitioned OSDs that exist already: after a host has lost its cluster directory, and after a disk has moved
+//! to another host. Writes to no disk.
 
-use std::{collections::BTreeSet, path::PathBuf};
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+};
 
-use anyhow::{Context, Result};
-use client::{Cluster, PublishedMap};
+use anyhow::{Context, Result, bail};
+use client::{Cluster, Config, Error, ErrorKind, PublishedMap};
 use types::{Epoch, OsdId, Uuid};
 
-use super::{Volumes, find_both, partitions::Partition};
+use super::{Volumes, encryption::move_key, find_both, partitions::Partition};
 use crate::{
     AddedOsd, Folder, Medium,
     devices::{Content, canonical},
     hosts::enroll,
-    launch::Launcher,
-    osds::is_created,
+    launch::{Launcher, Progress, READY_TIMEOUT},
+    monitor_commands::{REPLY_TIMEOUT, connect},
+    osds::{is_created, process_of},
     plan::Daemon,
+    ready::wait_for_osds,
 };
 
 /// The OSDs that last ran on a host.
@@ -51,6 +57,54 @@ pub(crate) async fn adopt(launcher: &mut Launcher<'_>, folder: &mut Folder, clus
             }
         }
     }
+}
+
+/// `ika disk adopt`: starts an OSD whose disk has moved to this host, and moves it in the CRUSH hierarchy. It acts as
+/// `client.admin`, with `keyring` if one is given. Repeating it completes an interrupted run.
+pub async fn adopt_disk(
+    data: &Path,
+    program: &Path,
+    osd: OsdId,
+    disks: &[PathBuf],
+    keyring: Option<PathBuf>,
+    progress: Progress<'_>,
+) -> Result<()> {
+    let (mut folder, daemon) = (Folder::open(data)?, Daemon::osd(osd));
+    let Some(host) = folder.managed().and(folder.joined_as()).map(str::to_owned) else {
+        bail!(Error::invalid("only a host of `ika init` or `ika server` can adopt a disk"));
+    };
+    let config = Config { keyring: keyring.or(folder.config().keyring), ..folder.config() };
+    let cluster = connect(&config, 3 * REPLY_TIMEOUT).await.context("connect to the monitors")?;
+    let map = cluster.refresh_map().await?;
+    let state = map.osds.get(&osd).filter(|state| state.up_from != Epoch::ZERO);
+    let state = state.ok_or_else(|| Error::not_found(format!("osd.{osd} does not exist, or has never started")))?;
+    let uuid = state.uuid.0;
+    if folder.osds().contains(&osd) && folder.volumes(osd).is_none_or(|(recorded, _)| recorded != uuid) {
+        bail!(Error::exists(format!("this host has another or an unpartitioned osd.{osd}; see `ika disk ls`")));
+    }
+    let mut launcher = Launcher::new(program, progress);
+    if process_of(&folder, osd)?.is_none() {
+        if state.up {
+            bail!(Error::exists(format!("osd.{osd} is up on host {}; stop it before you move its disk", state.host)));
+        }
+        let partitions = find_both(&folder, uuid, disks).await?;
+        if partitions[0].encrypted {
+            move_key(&cluster, &state.host, &host, uuid).await?;
+        }
+        // The former host still has the OSD's key.
+        match cluster.command_line(&["auth", "rm", &daemon.name], Vec::new()).await {
+            Err(error) if error.kind == ErrorKind::NotFound => {}
+            reply => drop(reply?),
+        }
+        // Before the OSD is recorded, so that it never serves in the failure domain of its former host.
+        let mut words = ["osd", "crush", "move", &daemon.name, &format!("host={host}")].map(str::to_owned).to_vec();
+        words.extend(map.crush.item_by_name(&host).is_none().then(|| "root=default".to_owned()));
+        cluster.command_line(&words, Vec::new()).await.context("move the OSD in the CRUSH hierarchy")?;
+        restore(&mut folder, &cluster, osd, uuid, partitions).await?;
+    }
+    launcher.start(&folder, READY_TIMEOUT, |other| *other == daemon).await;
+    wait_for_osds(&mut launcher, &folder, &cluster).await?;
+    launcher.report.check()
 }
 
 async fn restore(

@@ -67,6 +67,17 @@ pub(crate) async fn remove_key(cluster: &Cluster, host: &str, osd: Uuid) -> Resu
     command(cluster, "config-key rm", &[("key", &key_name(host, osd))]).await.map(drop)
 }
 
+/// Hands an OSD's key to another host. The old copy is removed last.
+pub(super) async fn move_key(cluster: &Cluster, from: &str, to: &str, osd: Uuid) -> Result<()> {
+    if from == to {
+        return Ok(());
+    }
+    if cluster.key_value(&key_name(to, osd)).await?.is_none() {
+        cluster.set_key_value(&key_name(to, osd), Key::get(from, cluster, osd).await?.0).await?;
+    }
+    remove_key(cluster, from, osd).await
+}
+
 fn mapping_name(osd: Uuid, part: Part) -> String {
     format!("ika-{osd}-{part}")
 }

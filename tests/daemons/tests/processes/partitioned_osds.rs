@@ -214,6 +214,34 @@ fn disks_are_checked_set_up_after_an_interruption_and_replaced() -> Result<()> {
 }
 
 #[test]
+fn a_disk_moves_to_another_host_with_its_data() -> Result<()> {
+    test_with_loop_devices("a_disk_moves_to_another_host_with_its_data", async {
+        let mut rack = Rack::start()?;
+        rack.add_disk("a", 2)?;
+        rack.join(2, "", "--role osd")?;
+        rack.join(3, "", "--role osd --device a")?;
+        rack.write_objects().await?;
+        let adopt = "disk adopt 0 --data h2 --device a -k h1/client.admin.keyring";
+        refused(rack.ika(adopt), "is up on host h3")?;
+        let old_key = rack.ika("auth get-key osd.0")?;
+        rack.ika("down --data h3 --only osd.0")?;
+        rack.unmount()?;
+
+        rack.ika(adopt)?;
+        rack.ika(adopt)?;
+        rack.check_objects().await?;
+        let location: serde_json::Value = serde_json::from_str(&rack.ika("osd find 0 --format json")?)?;
+        ensure!(location["crush_location"]["host"] == "h2", "{location}");
+        ensure!(rack.ika("auth get-key osd.0")? != old_key);
+
+        // The former host only forgets the OSD.
+        rack.ika("disk retire 0 --data h3 -k h1/client.admin.keyring")?;
+        ensure!(!rack.ika("disk ls --data h3")?.contains("osd.0"));
+        rack.check_objects().await
+    })
+}
+
+#[test]
 fn osds_restart_while_the_system_disk_is_full() -> Result<()> {
     test_with_loop_devices("osds_restart_while_the_system_disk_is_full", async {
         let mut rack = Rack::start()?;
