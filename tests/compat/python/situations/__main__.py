@@ -1,0 +1,95 @@
+"""Runs verified workloads of every service through bad situations. Needs root, /dev/fuse and a C compiler."""
+
+import argparse
+import json
+import os
+import random
+import shutil
+import subprocess
+import sys
+import tempfile
+import traceback
+from pathlib import Path
+
+from .hosts import system
+from .rows import LONG_ONLY, ROWS
+from .runner import FAILED, Results, print_table, run_rows
+from .world import Options, World
+
+# When the harness ends, the kernel ends all processes in these namespaces and removes their mounts and networks. The
+# shell is their first process, and collects the orphans.
+NAMESPACES = "setpriv --pdeathsig KILL unshare --net --mount --pid --mount-proc --kill-child".split()
+# The load is paced, but the daemons have deadlines in real time. So they get the CPU before compilers and other tests.
+FIRST_PROCESS = ["nice", "-n", "-5", "bash", "-c", '"$@"; exit', "harness"]
+
+
+def parse_arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser("situations", description=__doc__)
+    parser.add_argument("rows", nargs="*", metavar="ROW", help=f"Run only these rows: {', '.join(ROWS)}")
+    parser.add_argument("--program", type=Path, required=True, help="Test this `ika`")
+    parser.add_argument("--libraries", type=Path, help="Use the C libraries here, and not in `lib` beside the program")
+    parser.add_argument("--nfs-packages", type=Path, help="Also test NFS, with the packages that are unpacked here")
+    parser.add_argument("--long", action="store_true", help="Run each row in full, and combine situations at random")
+    parser.add_argument("--clusters", type=int, choices=range(1, 5), default=1, help="Divide the rows among clusters")
+    parser.add_argument("--seed", type=int, default=random.randrange(1 << 32), help="Repeat the choices of a run")
+    parser.add_argument("--keep", action="store_true", help="Keep the logs also if the run passes")
+    parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
+    arguments = parser.parse_args()
+    for name in set(arguments.rows) - set(ROWS):
+        parser.error(f"invalid row `{name}`: expected one of {', '.join(ROWS)}")
+    wanted = arguments.rows or [name for name in ROWS if arguments.long or name not in LONG_ONLY]
+    arguments.rows = [name for name in ROWS if name in wanted]
+    return arguments
+
+
+def run_outside(arguments: argparse.Namespace) -> int:
+    """Starts one harness for each cluster, and merges their results."""
+    print(f"the seed is {arguments.seed}", flush=True)
+    count = min(arguments.clusters, len(arguments.rows))
+    environment = {**os.environ, "PYTHONPATH": str(Path(__file__).resolve().parents[1])}
+    again = [*NAMESPACES, *FIRST_PROCESS, sys.executable, "-B", "-m", __package__, *sys.argv[1:]]
+    with tempfile.TemporaryDirectory(prefix="ika-") as parent:
+        roots = [Path(parent, str(number)) for number in range(count)]
+        harnesses = []
+        for root in roots:
+            root.mkdir()
+            harnesses.append(
+                subprocess.Popen([*again, f"--seed={arguments.seed}", f"--inside={root}"], env=environment)
+            )
+        statuses = [harness.wait() for harness in harnesses]
+        results: Results = {}
+        for root, status in zip(roots, statuses):
+            if (root / "results.json").exists():
+                results |= json.loads((root / "results.json").read_text())
+            if (status or arguments.keep) and (root / "log").exists():
+                print(f"the logs of cluster {root.name} are in {shutil.move(root / 'log', f'{parent}-log{root.name}')}")
+    print_table(arguments.rows, results)
+    return int(any(statuses))
+
+
+def run_inside(arguments: argparse.Namespace) -> int:
+    if os.getppid() != 1:
+        sys.exit("--inside is only for the harness's own namespaces")
+    system("mount", "-t", "tmpfs", "run", "/run")
+    program, root = arguments.program.resolve(), arguments.inside
+    libraries = (arguments.libraries or program.with_name("lib")).resolve()
+    nfs_packages = arguments.nfs_packages and arguments.nfs_packages.resolve()
+    world = World(Options(program, libraries, nfs_packages, arguments.long, arguments.seed), root)
+    try:
+        world.start()
+        results = run_rows(world, arguments.rows[int(root.name) :: arguments.clusters])
+        (root / "results.json").write_text(json.dumps(results))
+        return int(any(FAILED in cells.values() for cells in results.values()))
+    except Exception:
+        traceback.print_exc()
+        return 1
+    finally:
+        world.cluster.save_logs()
+
+
+if __name__ == "__main__":
+    parsed = parse_arguments()
+    exit_status = run_inside(parsed) if parsed.inside else run_outside(parsed)
+    # The workloads' threads still run, and must not see the interpreter shut down.
+    sys.stdout.flush()
+    os._exit(exit_status)
