@@ -53,9 +53,9 @@ pub(super) fn list(all: &Command) -> String {
     let line = |command: &Command| format!("  {:NAME_COLUMNS$} {}\n", command.get_name(), summary(command));
     let paragraph = |(heading, names): &(&str, &[&str])| {
         let lines: String = names.iter().filter_map(|name| all.find_subcommand(name)).map(line).collect();
-        (!lines.is_empty()).then(|| format!("{heading}:\n{lines}\n"))
+        format!("{heading}:\n{lines}\n")
     };
-    GROUPS.iter().filter_map(paragraph).collect()
+    GROUPS.iter().map(paragraph).collect()
 }
 
 /// The description, without its examples and remarks.

@@ -66,7 +66,7 @@ requires `x` is written with mode 0600.
 ";
 
 /// More optional flags than this appear as `[options]`.
-const OPTIONS_SHOWN_MAX: usize = 2;
+const OPTIONS_SHOWN_MAX: usize = 1;
 
 /// How a command is given.
 fn usage(path: &str, command: &Command) -> String {
@@ -168,7 +168,7 @@ fn every_command_is_listed_once_in_a_group() {
         let summary = help.lines().find_map(|line| line.strip_prefix(&format!("  {name} "))).unwrap().trim();
         assert!(summary.starts_with(char::is_uppercase) && summary.len() <= 100, "{name}: {summary}");
     }
-    assert!(grouped.iter().all(|name| all.find_subcommand(name).is_none()), "one of {grouped:?} is in two groups");
+    assert!(grouped.is_empty(), "{grouped:?} are no commands, or are in two groups");
     for (family, _) in groups::FAMILIES {
         assert!(find(&family.split(' ').map(str::to_owned).collect::<Vec<_>>()).is_ok(), "{family}");
     }
