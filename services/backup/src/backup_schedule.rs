@@ -61,7 +61,7 @@ impl Kind for BackupJob {
         }
         session.end(Ok(())).await?;
         let (count, read, sent) = (checkpoint.done.len(), run.meter().transferred(), repository.bytes_sent());
-        let summary = format!("backed up {count} sources: read {read} bytes, sent {sent} bytes");
+        let summary = format!("sources backed up: {count}; read {read} bytes, sent {sent} bytes");
         let expire = async {
             let Some(keep) = &spec.keep else { return Ok(()) };
             let (catalog, origin) = (Catalog::read(&repository).await?, cluster.map().cluster.to_string());

@@ -7,8 +7,10 @@ mod save;
 
 use std::collections::BTreeMap;
 
+use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use client::{Cluster, Error, Result};
+use md5::{Digest, Md5};
 pub(crate) use restore::restore;
 use s3::{Administration, Quota, RateLimit, RawRequest, UserClient};
 pub(crate) use save::save;
@@ -63,8 +65,6 @@ impl Bucket<'_> {
 
     /// Reads, writes or deletes a subresource of an object, or of the bucket if `key` is empty.
     async fn setting(&self, method: &str, key: &str, name: &str, document: &str) -> Result<Bytes> {
-        use base64::{Engine, engine::general_purpose::STANDARD};
-        use md5::{Digest, Md5};
         let digest = (method == "PUT").then(|| ("content-md5".to_owned(), STANDARD.encode(Md5::digest(document))));
         let request = RawRequest { query: &[(name, "")], headers: digest.as_slice(), ..self.request(method, key) };
         self.client.raw_document(request, document.to_owned().into()).await

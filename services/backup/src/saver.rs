@@ -169,18 +169,16 @@ impl Saver<'_> {
         Ok(root.find(name.as_bytes()).map(|node| (node.clone(), last.summary.snapshot)))
     }
 
-    /// A tree of an earlier backup. A missing or damaged one counts as empty, so that its files are read again.
+    /// A tree of an earlier backup. A missing one counts as empty, so that its files are read again.
     pub async fn old_tree(&self, id: Option<Id>) -> Result<Tree> {
         let Some(id) = id.filter(|id| self.repository.has_all(BlobKind::Tree, &[*id])) else {
             return Ok(Tree::default());
         };
-        match self.repository.tree(id).await {
-            Err(error) if error.kind == ErrorKind::Damaged => {
-                tracing::warn!(%error, "cannot use a directory of the last backup");
-                Ok(Tree::default())
-            }
-            tree => tree,
-        }
+        // The index has a damaged tree too, so the new backup would refer to it instead of storing it again.
+        self.repository.tree(id).await.map_err(|error| match error.kind {
+            ErrorKind::Damaged => Error::damaged(format!("{error}; move it out of the repository and back up again")),
+            _ => error,
+        })
     }
 
     /// The chunk of the file `old` that has the same bytes as the chunk `at` of `layout`, if the repository has it.

@@ -1,11 +1,11 @@
 //! Backups of images on a cluster in memory. The other sources need daemons; their tests are in `tests/compat`.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use backup_repository::{Directory, Repository};
 use block::{CreateOptions, Image, Images, OpenOptions};
 use bytes::Bytes;
-use client::{Cluster, ErrorKind, Result};
+use client::{Cluster, Error, ErrorKind, Result};
 use jobs::Meter;
 use types::{Seed, SeededRandom};
 
@@ -120,6 +120,29 @@ fn each_backup_of_a_clone_restores_after_discards_resizes_rollbacks_and_lost_sna
             site.images.remove("copy", &|_, _| {}).await?;
         }
         image.close().await.and(parent.close().await)
+    });
+}
+
+#[test]
+fn no_image_of_a_group_changes_while_another_snapshot_is_taken_with_it() {
+    testing::run(async |pool| {
+        let site = Site::new(pool.cluster()).await?;
+        let (image, group) = (site.create("disk", MIB).await?, site.images.group("machine")?);
+        group.create().await?;
+        group.add_image(&site.images, image.id()).await?;
+        image.write(0, "before".into()).await?;
+        let writer = image.clone();
+        let try_to_write = async move {
+            let write = tokio::time::timeout(Duration::from_millis(500), writer.write(0, "during".into()));
+            assert!(write.await.is_err());
+            Ok(())
+        };
+        group.snapshot_create_with("first", Box::pin(try_to_write)).await?;
+        let failed = group.snapshot_create_with("second", Box::pin(async { Err(Error::full("no space")) })).await;
+        assert_eq!(failed.unwrap_err().kind, ErrorKind::Full);
+        let [snapshot] = &group.snapshots().await?[..] else { panic!("the failed snapshot remains") };
+        assert_eq!(image.at_snapshot(&snapshot.image_snapshot()).await?.read(0, 6).await?, "before");
+        image.close().await
     });
 }
 

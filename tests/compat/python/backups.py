@@ -116,19 +116,23 @@ def cluster(name):
 @contextlib.contextmanager
 def mounted():
     os.makedirs("mount", exist_ok=True)
-    process = start(IKA, "mount", "--foreground", "home", "mount")
+    process = start(IKA, "mount", "--foreground", "home", "mount", start_new_session=True)
     until("the mount exists", lambda: os.path.ismount("mount"))
     try:
         yield pathlib.Path("mount")
     finally:
         run("umount", "--lazy", "mount")
+        # The mount namespace of another test may keep the mount alive, and with it the process and its standby.
+        process.terminate()
         with contextlib.suppress(subprocess.TimeoutExpired):
             process.wait(60)
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGKILL)
 
 
-def s3_client(key):
+def s3_client(key, service="s3"):
     config = botocore.config.Config(s3={"addressing_style": "path"}, read_timeout=240, proxies={})
-    return boto3.client("s3", endpoint_url=ask("s3 env --user other")["AWS_ENDPOINT_URL"], region_name="us-east-1", config=config,
+    return boto3.client(service, endpoint_url=ask("s3 env --user other")["AWS_ENDPOINT_URL"], region_name="us-east-1", config=config,
                         aws_access_key_id=key["AWS_ACCESS_KEY_ID"], aws_secret_access_key=key["AWS_SECRET_ACCESS_KEY"])
 
 
@@ -267,6 +271,12 @@ def drill():
         s3 = s3_client(key)
         ika("s3 kms create finance")
         make_objects(s3)
+        iam = s3_client(key, "iam")
+        iam.create_user(UserName="reader")
+        may_read = {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "s3:GetObject", "Resource": "*"}]}
+        iam.put_user_policy(UserName="reader", PolicyName="read", PolicyDocument=json.dumps(may_read))
+        reader = iam.create_access_key(UserName="reader")["AccessKey"]
+        reader = {"AWS_ACCESS_KEY_ID": reader["AccessKeyId"], "AWS_SECRET_ACCESS_KEY": reader["SecretAccessKey"]}
         ika("fs subvolume create home ada 1G")
         volume = mount / "volumes/ada"
         make_files(volume)
@@ -329,6 +339,7 @@ def drill():
         for source in ["bucket:photos", "volume:home/ada", "image:demo/disk"]:
             refused(f"backup restore site {source}", 4, "already exists")
         assert_same(describe_objects(s3_client(key)), objects)
+        assert s3_client(reader).get_object(Bucket="photos", Key="a")["Body"].read() == b"a"
         assert (image_digest("demo/disk"), image_digest("demo/busy")) == (digest("disk"), busy)
         assert ask("image diff demo/disk") == extents and ika("image image-meta get demo/disk colour").strip() == "blue"
         assert ask("fs subvolume info home ada")["bytes_quota"] == 1 << 30
@@ -341,6 +352,8 @@ def drill():
                 assert os.lseek(sparse.fileno(), 40 * MIB, os.SEEK_HOLE) <= 40 * MIB + 4096
             (volume / "program").write_bytes(b"overwritten")
             (volume / "shared/older than the ACL").unlink()
+            (volume / "empty").unlink()
+            (volume / "empty").mkdir()
             ika("backup restore site volume:home/ada --force")
             assert_same(describe_files(volume), files)
         ika("fs check home")
@@ -365,13 +378,13 @@ def jobs():
         refused("backup schedule nightly local image:demo/none --every 1d", 3, "image:demo/none")
         refused("schedule snapshot x volume:home volume:home/ada --every 1h --keep 1d", 2, "second volume")
 
+        first = worker("first")
         ika("image snap create demo/disk@often-20200101T000000Z")
         ika("schedule snapshot often image:demo/disk --every 1s --keep 2n")
         ika("schedule snapshot both group:demo/machine volume:home/ada --every 1s --keep 2n")
         ika("backup schedule twice local cluster volume:home/ada --every 2s --keep 2n")
-        ika("backup create local image:demo/member image:demo/disk --limit 100K --background slow")
+        ika("backup create local image:demo/member image:demo/disk --limit 1K --background slow")
         refused("remote rm local", 4, "uses the remote")
-        first = worker("first")
         for name in ["often", "both", "twice"]:
             job_until(name, "has run three times", lambda job: job["successes"] >= 3)
         job_until("slow", "reads its second source", lambda job: job["progress"] and job["progress"]["total"] == 9 * MIB)
@@ -485,6 +498,22 @@ def failures():
         ika("backup prune local")
         assert sum(path.stat().st_size for path in packs("repository")) < 3 * MIB
         assert "no errors" in run(os.environ["RESTIC"], "--no-cache", "--repo", "repository", "check", "--read-data")
+
+        # A forced restore that meets damage leaves the old file.
+        ika("remote add files files --passphrase-file passphrase")
+        with mounted() as mount:
+            (mount / "file").write_bytes(RANDOM.randbytes(MIB))
+            ika("backup create files volume:home")
+            (mount / "file").write_bytes(b"newer")
+            trees, data = packs("files")
+            write_at(data, 1000, b"rot")
+            refused("backup restore files volume:home --force", 8, data.name)
+            assert [(path.name, path.read_bytes()) for path in mount.iterdir()] == [("file", b"newer")]
+        write_at(trees, 20, b"rot")
+        refused("backup create files volume:home", 8, "move it out of the repository")
+        trees.unlink()
+        ika("backup create files volume:home")
+        ika("backup restore files volume:home --force")
 
         write_at(pack, 1000, b"rot")
         refused("backup verify local", 8, pack.name)

@@ -8,8 +8,10 @@ use std::{
 };
 
 use async_trait::async_trait;
+use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use hyper::{Method, Request, StatusCode, body::Body};
+use md5::{Digest, Md5};
 use s3_http::{
     head::{encode_component, encode_path},
     outbound::{Client, Url, in_time},
@@ -22,7 +24,7 @@ use tokio::time::{Instant, sleep_until};
 use types::{Error, ErrorKind, Result};
 
 use super::{Backend, READ_BYTES_MAX};
-use crate::{Id, cipher::random};
+use crate::{Id, cipher::random, repository::blocking};
 
 /// Attempts of one request: about two minutes of pauses. A server that has never replied gets fewer.
 const ATTEMPTS_MAX: u32 = 12;
@@ -89,7 +91,7 @@ struct Call<'a> {
     path: Option<&'a str>,
     /// Sorted by name.
     query: &'a [(&'a str, &'a str)],
-    header: Option<(&'a str, String)>,
+    headers: Vec<(&'a str, String)>,
     body: Bytes,
 }
 
@@ -112,11 +114,15 @@ impl S3 {
     }
 
     /// Sends a request until it succeeds or fails for good. Every request is idempotent.
-    async fn send(&self, call: Call<'_>) -> Result<(StatusCode, Bytes)> {
+    async fn send(&self, mut call: Call<'_>) -> Result<(StatusCode, Bytes)> {
         // The name of a file is its SHA-256, except for `config`.
         let id =
             call.path.filter(|_| call.method == Method::PUT).and_then(|path| path.rsplit('/').next()?.parse().ok());
         let hash = id.unwrap_or_else(|| Id::of(&call.body)).to_string();
+        // A bucket with object lock refuses a write without this.
+        let body = call.body.clone();
+        let md5 = blocking(move || Ok((!body.is_empty()).then(|| STANDARD.encode(Md5::digest(&body))))).await?;
+        call.headers.extend(md5.map(|md5| ("content-md5", md5)));
         let mut attempts = 0;
         let error = loop {
             attempts += 1;
@@ -158,7 +164,7 @@ impl S3 {
         let uri = if query.is_empty() { path } else { format!("{path}?{query}") };
         let mut request = Request::builder().method(&call.method).uri(uri).header("authorization", authorization);
         for (name, value) in
-            signed[1..].iter().copied().chain(call.header.as_ref().map(|(name, value)| (*name, &**value)))
+            signed[1..].iter().copied().chain(call.headers.iter().map(|(name, value)| (*name, &**value)))
         {
             request = request.header(name, value);
         }
@@ -219,8 +225,8 @@ impl Backend for S3 {
     }
 
     async fn put_new(&self, path: &str, body: Bytes) -> Result<()> {
-        let header = Some(("if-none-match", "*".to_owned()));
-        match self.send(Call { method: Method::PUT, path: Some(path), header, body: body.clone(), query: &[] }).await {
+        let headers = vec![("if-none-match", "*".to_owned())];
+        match self.send(Call { method: Method::PUT, path: Some(path), headers, body: body.clone(), query: &[] }).await {
             // An attempt whose reply was lost may have stored the file.
             Err(error) if error.kind == ErrorKind::Exists && self.get(path, None).await? == body => Ok(()),
             // Some services have no conditional writes.
@@ -231,7 +237,8 @@ impl Backend for S3 {
 
     async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<Bytes> {
         let header = range.as_ref().map(|range| ("range", format!("bytes={}-{}", range.start, range.end.max(1) - 1)));
-        let (status, body) = self.send(Call { path: Some(path), header, ..Call::default() }).await?;
+        let (status, body) =
+            self.send(Call { path: Some(path), headers: header.into_iter().collect(), ..Call::default() }).await?;
         if range.is_some() && status != StatusCode::PARTIAL_CONTENT {
             return Err(Error::invalid(format!("{self} does not support reads of ranges")));
         }

@@ -25,6 +25,7 @@ use crate::{
 /// The chunks of one part. Most clients upload parts of 8 MiB too, so their objects keep their ETags.
 const PART_CHUNKS: usize = 8;
 const PARTS_MAX: usize = 10_000;
+const SINGLE_BYTES_MAX: u64 = 5 << 30;
 /// Further remarks are only counted.
 const REMARKS_MAX: usize = 100;
 
@@ -134,7 +135,7 @@ impl Target<'_> {
                 .retain(|name, _| !matches!(&**name, "x-amz-object-lock-retain-until-date" | "x-amz-object-lock-mode"));
         }
         let headers = Vec::from_iter(headers);
-        if had_parts && node.size > 0 {
+        if (had_parts && node.size > 0) || node.size > SINGLE_BYTES_MAX {
             self.put_parts(key, node, &headers).await?;
         } else {
             self.upload(RawRequest { headers: &headers, ..self.bucket.request("PUT", key) }, node).await?;

@@ -48,7 +48,11 @@ pub(crate) async fn restore(
         let quota = quota_bytes.to_string();
         cluster.command_line(&["fs", "subvolume", "resize", "--", file_system, name, &quota], "").await?;
     }
-    Ok(Vec::new())
+    let differs = created.is_none() && volume.0.quota_bytes != quota_bytes;
+    Ok(differs
+        .then(|| format!("the volume keeps its quota; the original's was {quota_bytes} bytes"))
+        .into_iter()
+        .collect())
 }
 
 struct Files<'a> {
@@ -130,6 +134,9 @@ impl Files<'_> {
 
     /// Creates an entry. Except for a directory, it is complete afterwards.
     async fn create(&self, parent: InodeId, node: &Node) -> Result<InodeId> {
+        if self.replaces && node.kind() == NodeKind::File {
+            return self.replace_file(parent, node).await;
+        }
         if let Some(existing) = self.make_room(parent, node).await? {
             return Ok(existing);
         }
@@ -144,6 +151,25 @@ impl Files<'_> {
             }
         };
         self.set_attributes(id, node).await.map(|()| id)
+    }
+
+    /// The old file stays until the new one is complete.
+    async fn replace_file(&self, parent: InodeId, node: &Node) -> Result<InodeId> {
+        let mut staged = node.clone();
+        staged.name.0 = format!(".ika-restore-{:x}", node.inode).into();
+        self.make_room(parent, &staged).await?;
+        let id = self.create_file(parent, &staged).await?;
+        self.set_attributes(id, node).await?;
+        let rename = || self.mount.rename(parent, &staged.name.0, parent, &node.name.0, 0, &self.root);
+        if let Err(errno) = rename().await {
+            let is_cleared = errno == Errno::EISDIR && self.make_room(parent, node).await.is_ok();
+            if !is_cleared {
+                self.make_room(parent, &staged).await?;
+                return Err(errno.into());
+            }
+            rename().await?;
+        }
+        Ok(id)
     }
 
     async fn create_file(&self, parent: InodeId, node: &Node) -> Result<InodeId> {
