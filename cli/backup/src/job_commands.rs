@@ -20,7 +20,7 @@ pub(crate) async fn run(call: &Invocation<'_>, verb: &JobVerb) -> Result<()> {
         JobVerb::Ls => return list(call, &jobs).await,
         JobVerb::Show(Named { job: name }) => {
             let (job, now_ms) = (jobs.get(name).await?, jobs.now_ms().await?);
-            return call.console.show(|| details(name, &job, now_ms), || value_of(name, &job, now_ms));
+            return call.console.show(|| details(name, &job, now_ms), || job.describe(name, now_ms));
         }
         JobVerb::Cancel(Named { job: name }) => {
             jobs.cancel(name).await?;
@@ -42,7 +42,7 @@ fn show_state(call: &Invocation<'_>, name: &str, job: &Job, now_ms: u64) -> Resu
         }
         (state, _) => format!("The job {name} is {}.", state.name()),
     };
-    call.console.show(text, || value_of(name, job, now_ms))
+    call.console.show(text, || job.describe(name, now_ms))
 }
 
 pub(crate) async fn schedule_snapshots(call: &Invocation<'_>, verb: &ScheduleVerb) -> Result<()> {
@@ -78,12 +78,8 @@ pub(crate) async fn create_job(
     show_state(call, name, &job, now_ms)
 }
 
-fn is_overdue(job: &Job, now_ms: u64) -> bool {
-    job.deadline().is_some_and(|(overdue_ms, _)| overdue_ms <= now_ms)
-}
-
 fn state_of(job: &Job, now_ms: u64) -> String {
-    format!("{}{}", job.state(now_ms).name(), if is_overdue(job, now_ms) { ", overdue" } else { "" })
+    format!("{}{}", job.state(now_ms).name(), if job.is_overdue(now_ms) { ", overdue" } else { "" })
 }
 
 fn progress_of(job: &Job, now_ms: u64) -> Option<String> {
@@ -95,18 +91,6 @@ fn progress_of(job: &Job, now_ms: u64) -> Option<String> {
 
 fn next_run_of(job: &Job, now_ms: u64) -> Option<u64> {
     job.next_run_ms().filter(|_| !matches!(job.state(now_ms), State::Running | State::Paused))
-}
-
-fn value_of(name: &str, job: &Job, now_ms: u64) -> Value {
-    let (definition, state) = (job.definition(), job.state(now_ms));
-    let lease = job.lease().filter(|_| state == State::Running);
-    json!({
-        "name": name, "kind": definition.kind, "arguments": definition.spec, "interval_ms": definition.interval_ms,
-        "bytes_per_second": definition.bytes_per_second, "state": state.name(), "overdue": is_overdue(job, now_ms),
-        "next_run_ms": next_run_of(job, now_ms), "worker": lease.map(|lease| &lease.worker),
-        "progress": lease.map(|_| job.progress()), "last_result": job.last_outcome(),
-        "last_success_ms": job.last_success_ms(), "successes": job.successes(), "failures": job.failures(),
-    })
 }
 
 fn details(name: &str, job: &Job, now_ms: u64) -> String {
@@ -134,6 +118,9 @@ fn details(name: &str, job: &Job, now_ms: u64) -> String {
 }
 
 async fn list(call: &Invocation<'_>, jobs: &Jobs) -> Result<()> {
+    if call.console.format.is_json() {
+        return call.console.json(&jobs.describe_all().await?);
+    }
     let (listed, now_ms) = (jobs.list().await?, jobs.now_ms().await?);
     let row = |(name, job): &(String, Result<Job>)| {
         let cells = match job {
@@ -150,10 +137,6 @@ async fn list(call: &Invocation<'_>, jobs: &Jobs) -> Result<()> {
         let [kind, state, every, last, next, progress] = cells.map(or_dash);
         [name.clone(), kind, state, every, last, next, progress]
     };
-    let value = |(name, job): &(String, Result<Job>)| match job {
-        Ok(job) => value_of(name, job, now_ms),
-        Err(error) => json!({ "name": name, "state": "unreadable", "error": error.message }),
-    };
     let head = ["NAME", "KIND", "STATE", "EVERY", "LAST SUCCESS", "NEXT RUN", "PROGRESS"];
-    call.console.show(|| table(head, listed.iter().map(row)), || listed.iter().map(value).collect())
+    call.console.data(&table(head, listed.iter().map(row)))
 }

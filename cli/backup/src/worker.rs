@@ -10,8 +10,8 @@ use hyper_util::rt::TokioIo;
 use jobs::{Worker, WorkerSettings};
 use serde_json::json;
 use telemetry::{
-    admin::{AdminDesk, Question},
     MetricRegistry,
+    admin::{AdminDesk, Question},
 };
 use tokio::{
     net::TcpListener,

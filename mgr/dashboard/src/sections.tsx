@@ -8,6 +8,7 @@ import { Configuration } from "./sections/configuration";
 import { FileSystems } from "./sections/file-systems";
 import { Hosts } from "./sections/hosts";
 import { Images } from "./sections/images";
+import { Jobs } from "./sections/jobs";
 import { Log } from "./sections/log";
 import { Outlook } from "./sections/outlook";
 import { Pools } from "./sections/pools";
@@ -23,6 +24,7 @@ const SECTIONS: [name: string, title: string, view?: FunctionComponent<SectionPr
   ["images", "Images", Images],
   ["files", "File systems", FileSystems],
   ["s3", "S3", S3],
+  ["jobs", "Jobs", Jobs],
   ["log", "Log", Log],
   ["configuration", "Configuration", Configuration],
 ];

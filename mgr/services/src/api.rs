@@ -4,15 +4,15 @@ use client::Result;
 use mgr::api::{Endpoint, Reply};
 use serde_json::Value;
 
-use crate::{images, s3_gateway};
+use crate::{images, job_records, s3_gateway};
 
 /// Supplies the manager with buckets and with the owners of objects.
 #[derive(Debug, Clone, Copy)]
 pub struct Services;
 
-/// The REST endpoints of images, S3 users, buckets and objects.
+/// The REST endpoints of images, S3 users, buckets, objects and jobs.
 pub fn endpoints() -> Vec<Endpoint> {
-    [images::ENDPOINTS, s3_gateway::ENDPOINTS].concat()
+    [images::ENDPOINTS, s3_gateway::ENDPOINTS, job_records::ENDPOINTS].concat()
 }
 
 /// A handler from an `async fn(Call) -> Result<Reply>`.

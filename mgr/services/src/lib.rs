@@ -1,7 +1,8 @@
-//! What the manager knows about block images and S3: their REST endpoints, and the names behind their objects.
+//! What the manager knows about block images, S3 and jobs: their REST endpoints, and the names behind their objects.
 
 mod api;
 mod images;
+mod job_records;
 mod owners;
 mod s3_gateway;
 

@@ -4,7 +4,7 @@
 mod simulation;
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 use types::{Error, Result};
 
 const VERSION: u32 = 1;
@@ -294,6 +294,25 @@ impl Job {
             _ => (due_ms, "waits for a worker; start one with `ika job worker`".to_owned()),
         };
         Some((late_ms.saturating_add(grace_ms), cause))
+    }
+
+    /// Whether the job's [deadline](Self::deadline) has passed.
+    pub fn is_overdue(&self, now_ms: u64) -> bool {
+        self.deadline().is_some_and(|(overdue_ms, _)| overdue_ms <= now_ms)
+    }
+
+    /// The job as commands and the REST API show it.
+    pub fn describe(&self, name: &str, now_ms: u64) -> Value {
+        let (definition, state) = (&self.definition, self.state(now_ms));
+        let lease = self.lease().filter(|_| state == State::Running);
+        let next_run_ms = self.next_run_ms().filter(|_| !matches!(state, State::Running | State::Paused));
+        json!({
+            "name": name, "kind": definition.kind, "arguments": definition.spec, "interval_ms": definition.interval_ms,
+            "bytes_per_second": definition.bytes_per_second, "state": state.name(), "overdue": self.is_overdue(now_ms),
+            "next_run_ms": next_run_ms, "worker": lease.map(|lease| &lease.worker),
+            "progress": lease.map(|_| self.progress), "last_result": self.last,
+            "last_success_ms": self.last_success_ms, "successes": self.successes, "failures": self.failures,
+        })
     }
 
     /// Equal for all attempts at one due time. It changes with each success and with each interval.

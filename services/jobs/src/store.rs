@@ -89,6 +89,16 @@ impl Jobs {
         }
     }
 
+    /// All jobs, each as [`Job::describe`] shows it.
+    pub async fn describe_all(&self) -> Result<Value> {
+        let (jobs, now_ms) = (self.list().await?, self.now_ms().await?);
+        let describe = |(name, job): (String, Result<Job>)| match job {
+            Ok(job) => job.describe(&name, now_ms),
+            Err(error) => json!({ "name": name, "state": "unreadable", "error": error.message }),
+        };
+        Ok(jobs.into_iter().map(describe).collect())
+    }
+
     async fn load(&self, name: &str) -> Result<Bytes> {
         check_name("job", name)?;
         match async { self.object().await?.omap_values([name]).await }.await {

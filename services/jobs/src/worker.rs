@@ -230,8 +230,7 @@ impl Worker {
     async fn find_due(&self, expired: &mut BTreeMap<(u64, u64), Instant>) -> Result<Vec<(String, Job)>> {
         let (listed, now_ms) = (self.jobs.list().await?, self.jobs.now_ms().await?);
         let mut jobs: Vec<_> = listed.into_iter().filter_map(|(name, job)| Some((name, job.ok()?))).collect();
-        let is_overdue = |job: &Job| job.deadline().is_some_and(|(overdue_ms, _)| overdue_ms <= now_ms);
-        self.metrics.overdue.set(jobs.iter().filter(|(_, job)| is_overdue(job)).count() as f64);
+        self.metrics.overdue.set(jobs.iter().filter(|(_, job)| job.is_overdue(now_ms)).count() as f64);
         let (running, seen) = (self.running.borrow(), std::mem::take(expired));
         self.metrics.running.set(running.len() as f64);
         jobs.retain(|(name, job)| {

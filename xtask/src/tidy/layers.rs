@@ -95,7 +95,7 @@ const TABLE: &[Row] = &[
         "shell",
         &["ika-types", "ika-map", "ika-wire", "ika-mgr-planning", "ika-net", "ika-client", "ika-tls", "ika-telemetry"],
     ),
-    row("ika-mgr-services", "face", &["ika-types", "ika-client", "ika-mgr", "ika-s3", "ika-block"]),
+    row("ika-mgr-services", "face", &["ika-types", "ika-client", "ika-mgr", "ika-s3", "ika-block", "ika-jobs"]),
     row("ika-tls", "shell", &["ika-client"]),
     row(
         "ika-c",

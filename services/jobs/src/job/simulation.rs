@@ -147,7 +147,7 @@ impl World {
     }
 
     fn is_overdue(&self) -> bool {
-        self.job.deadline().is_some_and(|(overdue_ms, _)| overdue_ms <= self.now_ms)
+        self.job.is_overdue(self.now_ms)
     }
 }
 

@@ -123,7 +123,7 @@ async fn an_admin_changes_the_cluster_and_others_cannot() -> Result<()> {
     shows(&browser, r#"audit: user admin from 127.0.0.1: POST /api/v1/osds/{ids}/out {"ids":"3"}"#).await?;
 
     for section in
-        ["outlook", "activity", "hosts", "pools", "images", "files", "s3", "s3/photos", "log", "configuration"]
+        ["outlook", "activity", "hosts", "pools", "images", "files", "s3", "s3/photos", "jobs", "log", "configuration"]
     {
         go(&browser, section).await?;
         let refusal = browser.value("document.querySelector('.refusal')?.textContent").await?;

@@ -1,0 +1,63 @@
+// Backup and snapshot jobs.
+import type { JSX } from "preact";
+import { path, post, useQuery } from "../api";
+import { Action } from "../change";
+import { bytes } from "../format.js";
+import { Card } from "../parts.jsx";
+import { Loaded, Table, date } from "../table";
+
+/** A job whose record cannot be read has only a name, a state and an error. */
+interface Job {
+  name: string;
+  state: string;
+  error?: string;
+  kind?: string;
+  overdue?: boolean;
+  arguments?: { sources?: string[] };
+  worker?: string | null;
+  progress?: { done: number; total: number } | null;
+  next_run_ms?: number | null;
+  last_success_ms?: number | null;
+  last_result?: { message: string } | null;
+}
+
+const time = (milliseconds?: number | null): string => (milliseconds ? date(milliseconds) : "–");
+
+function progress({ progress: counts, worker }: Job): string {
+  if (!counts || !worker) return "–";
+  const total = Math.max(counts.done, counts.total);
+  return `${total > 0 ? `${bytes(counts.done)} of ${bytes(total)} ` : ""}on ${worker}`;
+}
+
+export function Jobs(): JSX.Element {
+  return (
+    <Card id="jobs" title="Jobs" wide>
+      <Loaded query={useQuery<Job[]>("/jobs", {}, 5000)}>{(jobs) => (
+        <Table rows={jobs} empty="No jobs. Create one with ika backup schedule or ika schedule snapshot." columns={[
+          ["Name", (job) => job.name],
+          ["Kind", (job) => job.kind ?? "–"],
+          ["Sources", (job) => job.arguments?.sources?.join(", ") ?? "–", "text"],
+          ["State", (job) => (job.overdue ? <strong>{job.state}, overdue</strong> : job.state)],
+          ["Progress", progress],
+          ["Last success", (job) => time(job.last_success_ms)],
+          ["Next run", (job) => time(job.next_run_ms)],
+          ["Last result", (job) => job.error ?? job.last_result?.message ?? "–", "text"],
+          ["", (job) => <Changes job={job} />, "number"],
+        ]} />
+      )}</Loaded>
+    </Card>
+  );
+}
+
+function Changes({ job: { name, state } }: { job: Job }): JSX.Element {
+  const action = (label: string, verb: string, effect: string): JSX.Element => (
+    <Action label={label} title={`${label}: ${name}`} effect={() => effect} apply={() => post(path`/jobs/${name}/${verb}`)} />
+  );
+  if (state === "paused") return action("Resume", "resume", "The job runs again. If it has missed a due time, it runs at once.");
+  return (
+    <>
+      {state !== "running" && action("Run now", "run", "A worker runs the job at once. Its later due times do not change.")}
+      {state !== "done" && action("Pause", "pause", "The current run stops, and none starts until the job is resumed.")}
+    </>
+  );
+}
