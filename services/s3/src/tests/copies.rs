@@ -32,7 +32,8 @@ async fn a_long_copy_announces_its_version_and_encryption() {
         s3.gateway.storage.cluster.refresh_map().await.unwrap();
     };
     for setting in ["size", "min_size"] {
-        command("osd pool set", &[("pool", "slow"), ("var", setting), ("val", "2")]).await;
+        command("osd pool set", &[("pool", "slow"), ("var", setting), ("val", "2"), ("yes_i_really_mean_it", "true")])
+            .await;
     }
 
     let Call { mut head, target } = Call::new(Method::PUT, "bucket", "copy", &[]);
