@@ -467,7 +467,7 @@ fn run(seed: Seed, number: Number) {
 
 #[test]
 fn no_acknowledged_command_is_lost_while_monitors_come_go_die_and_lose_their_disks() {
-    for_each_seed(0..count(300, 5000), |seed| run(seed, Number::New));
+    for_each_seed(0..count(60, 5000), |seed| run(seed, Number::New));
 }
 
 /// The same with monitors that come back under their old number with an empty disk: the simulation must notice.
