@@ -1,6 +1,7 @@
 //! `ika s3 …`: users, keys, buckets and garbage of the S3 gateway.
 
 mod access;
+mod migration;
 
 use client::{Cluster, Error, Result};
 use s3::{Administration, Collection, GivenKey, Profile, Repairs, UserKey};
@@ -35,6 +36,7 @@ pub(crate) async fn carry_out(cluster: Cluster, arguments: S3Arguments, console:
         S3Command::Ratelimit(command) => access::rate_limit(&s3, command, console).await,
         S3Command::Destination(command) => access::destination(&s3, command, console).await,
         S3Command::Import(arguments) => access::import(&s3, arguments, console).await,
+        S3Command::Migrate(arguments) => migration::migrate(&s3, arguments, console).await,
         S3Command::Gc { half_written } => {
             let what = if half_written { Collection::GarbageAndHalfWritten } else { Collection::Garbage };
             let (collected, swept) = s3.collect(what).await?;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use client::{Error, Result};
+use indicatif::{HumanBytes, ProgressBar};
 use s3::{Administration, EncryptionKey};
 use serde_json::json;
 
@@ -59,8 +60,28 @@ async fn storage_class(s3: &Administration, command: S3ClassCommand, console: Co
         }
         S3ClassCommand::Set { class, pool } => (s3.set_storage_class(&class, &pool).await)
             .inspect(|()| console.remark(&format!("new objects of class {class} are stored in pool {pool}"))),
+        S3ClassCommand::Move { class, pool } => move_class(s3, &class, &pool, console).await,
         S3ClassCommand::Rm { class } => (s3.remove_storage_class(&class).await)
             .inspect(|()| console.remark(&format!("removed the pool of class {class}; existing objects stay in it"))),
+    }
+}
+
+async fn move_class(s3: &Administration, class: &str, pool: &str, console: Console) -> Result<()> {
+    let bar = ProgressBar::new_spinner();
+    let progress = |versions, bytes| bar.set_message(format!("moved {versions} versions ({})", HumanBytes(bytes)));
+    let outcome = s3.move_storage_class(class, pool, &progress).await;
+    bar.finish_and_clear();
+    let s3::Relocated { versions, bytes, changed, failed, first_error, uploads, .. } = outcome?;
+    console.show(
+        || format!("moved {versions} versions ({bytes} bytes) to pool {pool}; their old space returns in five minutes"),
+        || json!({ "versions": versions, "bytes": bytes, "changed": changed, "failed": failed, "uploads": uploads }),
+    )?;
+    match first_error {
+        Some(error) => Err(error.context(format_args!("{failed} versions were not moved"))),
+        None if changed + uploads > 0 => Err(Error::retry(format!(
+            "{changed} changing versions and {uploads} multipart uploads in progress are left; repeat the command later"
+        ))),
+        None => Ok(()),
     }
 }
 

@@ -1,6 +1,7 @@
 //! `ika s3`: users, keys and buckets of the gateways.
 
 pub(crate) mod access;
+pub(crate) mod migration;
 
 use std::path::PathBuf;
 
@@ -42,6 +43,8 @@ pub(crate) enum S3Command {
     Destination(access::S3DestinationCommand),
     /// Copy a bucket from another S3 server and verify it; repeat the command to resume
     Import(access::S3Import),
+    /// Move a whole MinIO, radosgw or other S3 installation here; repeat the command until the cut-over
+    Migrate(migration::S3Migrate),
     /// Remove the data of replaced and deleted objects now; running downloads of such data fail
     Gc {
         /// Also remove orphaned data of dead gateways; takes a minute

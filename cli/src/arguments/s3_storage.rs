@@ -36,6 +36,13 @@ pub(crate) enum S3ClassCommand {
         /// A replicated or erasure-coded pool
         pool: String,
     },
+    /// Set the pool of a class, and move the existing objects of the class there; repeat the command to resume
+    Move {
+        /// The class, such as STANDARD
+        class: String,
+        /// A replicated or erasure-coded pool
+        pool: String,
+    },
     /// Remove the pool of a class; existing objects stay where they are
     Rm {
         /// The class

@@ -1,5 +1,7 @@
 //! `ika s3 quota`, `ratelimit`, `destination` and `import`.
 
+use std::path::{Path, PathBuf};
+
 use client::{Error, Result};
 use indicatif::{HumanBytes, ProgressBar};
 use s3::{Administration, Holder, ImportOptions, ImportSource, Imported, Purpose};
@@ -13,7 +15,7 @@ use crate::{
 };
 
 /// Failed objects that the JSON summary of an import names. Standard error has them all.
-const FAILURES_LISTED_MAX: usize = 1000;
+pub(super) const FAILURES_LISTED_MAX: usize = 1000;
 
 fn holder_of(holder: &S3Holder) -> Holder<'_> {
     holder.user.as_deref().map_or_else(|| Holder::Bucket(holder.bucket.as_deref().unwrap_or_default()), Holder::User)
@@ -104,17 +106,30 @@ pub(super) async fn destination(s3: &Administration, command: S3DestinationComma
     Ok(())
 }
 
-pub(super) async fn import(s3: &Administration, arguments: S3Import, console: Console) -> Result<()> {
-    let target = arguments.to.unwrap_or_else(|| arguments.bucket.clone());
+/// Another server. `key` is an access key with the file of its secret.
+pub(super) fn source(
+    endpoint: String,
+    region: String,
+    key: Option<(String, PathBuf)>,
+    ca_file: Option<&Path>,
+) -> Result<ImportSource> {
     let mut source = ImportSource::default();
-    (source.endpoint, source.bucket, source.region) = (arguments.endpoint, arguments.bucket, arguments.region);
-    source.authorities = arguments.ca_file.as_deref().map(client::read_text_file).transpose()?;
-    if let Some((access, path)) = arguments.access_key.zip(arguments.secret_key_file) {
+    (source.endpoint, source.region) = (endpoint, region);
+    source.authorities = ca_file.map(client::read_text_file).transpose()?;
+    if let Some((access, path)) = key {
         let text = client::read_text_input(&path)?;
         let mut lines = text.lines().filter(|line| !line.is_empty()).map(str::to_owned);
         let secret = lines.next().ok_or_else(|| Error::invalid(format!("{} has no secret key", path.display())))?;
         (source.credentials, source.session_token) = (Some((access, secret)), lines.next());
     }
+    Ok(source)
+}
+
+pub(super) async fn import(s3: &Administration, arguments: S3Import, console: Console) -> Result<()> {
+    let target = arguments.to.unwrap_or_else(|| arguments.bucket.clone());
+    let key = arguments.access_key.zip(arguments.secret_key_file);
+    let mut source = source(arguments.endpoint, arguments.region, key, arguments.ca_file.as_deref())?;
+    source.bucket = arguments.bucket;
     let mut options = ImportOptions::default();
     (options.prefix, options.concurrency, options.overwrite) =
         (arguments.prefix, arguments.concurrency.into(), arguments.overwrite);

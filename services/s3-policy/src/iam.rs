@@ -3,6 +3,7 @@
 mod call;
 mod identities;
 mod managed;
+mod migrated;
 mod principals;
 mod providers;
 mod sessions;
@@ -18,6 +19,7 @@ pub use call::{Call, Fault, format_time, parse_arn};
 pub use identities::IamKey;
 use identities::{Identity, Kind};
 use managed::ManagedPolicy;
+pub use migrated::{ForeignIdentities, ForeignUser};
 pub use providers::Provider;
 pub use sessions::{Session, Subject, WebIdentity};
 pub use topics::Topic;

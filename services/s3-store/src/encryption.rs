@@ -16,9 +16,9 @@ use cipher::{unwrap_key, wrap_key};
 
 pub use cipher::{Encryptor, ObjectKey, Salt, Secret, decrypt};
 pub use keys::EncryptionKey;
-pub use keys::Keys;
 #[cfg(test)]
 pub(crate) use keys::{Keyring, NamedKey};
+pub use keys::{Keys, name_in as key_name};
 
 /// The name of the setting that holds a bucket's [`BucketDefault`].
 pub const SETTING: &str = "encryption";

@@ -7,6 +7,7 @@
 mod golden;
 mod indexed;
 mod listing;
+pub mod migrated;
 pub mod records;
 
 use std::{
@@ -143,6 +144,8 @@ pub(crate) struct Edit<'a> {
     pub new: Option<&'a Version>,
     /// `old` must have no older version.
     pub is_oldest: bool,
+    /// No other version may have the position or the foreign id of `new`.
+    pub needs_vacancy: bool,
     pub completion: Option<Completion<'a>>,
     pub events: Vec<Vec<u8>>,
 }
@@ -369,7 +372,7 @@ impl Store {
             let _exclusive = self.storage.key_locks.lock((self.bucket.id, key.to_owned())).await;
             let bucket = self.storage.bucket_again(&self.bucket).await?;
             let versioning = bucket.versioning();
-            version.modified_ms = self.storage.clock.now().now_ms();
+            (version.modified_ms, version.foreign_id) = (self.storage.clock.now().now_ms(), None);
             version.lock = version.lock.with_default(&bucket, version.modified_ms)?;
             let index = if let Backend::Indexed(Indexed(index)) = self.backend() { Some(index) } else { None };
             // If the key is new, one call suffices.

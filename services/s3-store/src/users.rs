@@ -186,6 +186,11 @@ impl Users {
         self.insert(name, &Profile::default(), None).await
     }
 
+    #[doc(hidden)]
+    pub async fn create_with_profile(&self, name: &str, profile: &Profile) -> Result<User> {
+        self.insert(name, profile, None).await
+    }
+
     /// Creates a user and its first key, both or neither.
     ///
     /// # Errors

@@ -101,7 +101,7 @@ async fn check_version(
             Err(StoreError::Locked) => false,
             removed => removed?.is_some(),
         };
-    Ok(Some(DamagedVersion { key: key.to_owned(), version_id: version.id.to_string(), is_removed }))
+    Ok(Some(DamagedVersion { key: key.to_owned(), version_id: version.shown_id(), is_removed }))
 }
 
 /// What the counters should be.

@@ -15,6 +15,7 @@ mod lifecycle;
 mod orphan_scan;
 mod partitioning;
 mod queue_worker;
+mod relocation;
 #[cfg(test)]
 mod tests;
 mod vault;
@@ -25,5 +26,6 @@ pub use check::{BucketCheck, DamagedVersion, Repairs, check_bucket};
 pub use delivery::Delivery;
 pub use destinations::{Destination, Destinations, Purpose};
 pub use orphan_scan::Swept;
+pub use relocation::{Relocated, gather_in_pool};
 pub use vault::Vault;
 pub use worker::{Progress, Status, Statuses, Supervisor, Worker};

@@ -9,23 +9,23 @@ use std::sync::Arc;
 use bytes::Bytes;
 use client::{
     Error, Result,
-    classes::s3_index::{Data, decode, encode},
+    classes::s3_index::{decode, encode},
 };
 use futures::{StreamExt, stream};
 use s3_store::{
     Storage, StoreError, StoreResult,
     attributes::STANDARD,
-    blobs::Written,
-    body::Body,
     lifecycle::{
         Configuration, Pass,
         rules::{self, Action, Clock, Standing},
     },
-    objects::{Actor, Deletion, Item, Part, Placement, Precondition, Query, Scope, Store, Version, VersionsAfter},
+    objects::{Actor, Deletion, Item, Precondition, Query, Scope, Store, Version, VersionsAfter},
     options::DAY_MS,
     queue::Next,
 };
 use telemetry::CounterBy;
+
+use crate::relocation::relocate;
 
 const PAGE_ITEMS: u32 = 1000;
 const ACTIONS_AT_ONCE: usize = 8;
@@ -184,44 +184,11 @@ impl Step<'_> {
         }
     }
 
-    /// Copies the stored bytes of a part to another pool. Encrypted data stays encrypted.
-    async fn copy(&self, key: &str, version: &Version, part: &Part, pool: Option<u64>) -> StoreResult<Option<Written>> {
-        let Data::Blob(blob) = part.data else { return Ok(None) };
-        if part.placement.pool == pool {
-            return Ok(None);
-        }
-        let stored = vec![Part { size: blob.size, ..part.clone() }];
-        let bytes = self.storage.blobs.read(version.data, stored, 0..blob.size, None)?;
-        let upload = if let Data::Parts { upload, .. } = version.data { Some((upload, part.number)) } else { None };
-        let (owner, mut body) = (self.store.data_owner(key, upload), Body::of_object(bytes, blob.size, None));
-        self.storage.blobs.write(pool, &owner, &mut body).await.map(Some)
-    }
-
-    async fn settle(&self, written: Option<Written>, outcome: StoreResult<bool>) -> StoreResult<bool> {
-        self.storage.blobs.settle(written, matches!(outcome, Ok(true)), outcome).await
-    }
-
-    /// Moves the parts one by one, and then changes the class. An interrupted transition continues in the next pass.
+    /// An interrupted transition continues in the next pass.
     async fn transition(&self, key: &str, version: &Version, class: &str) -> StoreResult<bool> {
-        let pool = self.storage.pool_of(Some(class)).await?;
-        let Some(parts) = self.store.parts_of(key, version).await? else { return Ok(false) };
-        let (mut moved, mut whole) = (version.clone(), None);
-        for part in parts {
-            let Some(written) = self.copy(key, version, &part, pool).await? else { continue };
-            let (data, placement) = (written.data, Placement { pool, ..part.placement });
-            if matches!(version.data, Data::Parts { .. }) {
-                let outcome =
-                    self.store.move_part(key, version, &part, &Part { data, placement, ..part.clone() }).await;
-                if !self.settle(Some(written), outcome).await? {
-                    return Ok(false);
-                }
-            } else {
-                (moved.data, moved.placement, whole) = (data, placement, Some(written));
-            }
-        }
+        let (pool, mut moved) = (self.storage.pool_of(Some(class)).await?, version.clone());
         moved.attributes.storage_class = (class != STANDARD).then(|| class.to_owned());
-        self.settle(whole, self.store.replace(key, version, &moved, (self.actor, Some("LifecycleTransition"))).await)
-            .await
+        relocate(&self.store, key, (version, moved), pool, (self.actor, Some("LifecycleTransition"))).await
     }
 
     async fn abort_uploads(&self) -> StoreResult<()> {

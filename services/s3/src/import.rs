@@ -5,7 +5,7 @@
 //! metadata. A repeated import therefore skips what is complete, and needs no state of its own.
 
 mod protection;
-mod source;
+pub(crate) mod source;
 
 use std::{
     sync::{Arc, Mutex, PoisonError},
@@ -107,11 +107,11 @@ fn length(headers: &HeaderMap) -> Result<u64> {
     length.ok_or_else(|| Error::invalid("the reply to HeadObject has no length"))
 }
 
-fn md5_of(text: &str) -> Option<[u8; 16]> {
+pub(crate) fn md5_in(text: &str) -> Option<[u8; 16]> {
     hex::decode(text).ok()?.try_into().ok()
 }
 
-async fn with_retries<T, F: Future<Output = Result<T>>>(attempt: impl Fn() -> F) -> Result<T> {
+pub(crate) async fn with_retries<T, F: Future<Output = Result<T>>>(attempt: impl Fn() -> F) -> Result<T> {
     for number in 1..ATTEMPTS_MAX {
         match attempt().await {
             Err(error) if error.kind == ErrorKind::Retry => pause(Duration::from_millis(100 << number)).await,
@@ -200,7 +200,7 @@ impl Import<'_> {
             };
             for start in (0..original.size.div_ceil(step).max(1)).map(|number| number * step) {
                 let length = step.min(original.size - start);
-                let bytes = self.remote.read(key, &original.etag, original.range(start, length)).await?;
+                let bytes = self.remote.read(key, None, &original.etag, original.range(start, length)).await?;
                 let md5 = bytes.try_fold(Md5::new(), async |md5, bytes| Ok(md5.chain_update(&bytes))).await?;
                 pieces.push((length, Some(md5.finalize().into())));
             }
@@ -210,30 +210,19 @@ impl Import<'_> {
 
     /// The pieces whose upload should reproduce the source's ETag. `None` when they cannot be known.
     async fn pieces_of_etag(&self, original: &Original<'_>) -> Result<Option<Vec<Piece>>> {
-        let Some((digest, count)) = original.etag.split_once('-') else {
-            return Ok(md5_of(&original.etag)
+        if !original.etag.contains('-') {
+            return Ok(md5_in(&original.etag)
                 .filter(|_| original.size <= SINGLE_BYTES_MAX)
                 .map(|md5| vec![(original.size, Some(md5))]));
-        };
-        let Some(count) = md5_of(digest).and(count.parse().ok()).filter(|count| (1..=PARTS_MAX).contains(count)) else {
+        }
+        let Some(sizes) = self.remote.part_sizes(original.key, None, &original.etag, original.size).await? else {
             return Ok(None);
         };
-        let mut pieces = Vec::new();
-        for number in 1..=count {
-            match self.remote.head(original.key, &[("partNumber", &number.to_string())]).await {
-                Err(error) if error.kind == ErrorKind::Invalid => return Ok(None),
-                headers => pieces.push((length(&headers?)?, None)),
-            }
-            // A server that ignores the parameter reports the whole size each time.
-            if pieces.iter().fold(0_u64, |sum, (length, _)| sum.saturating_add(*length)) > original.size {
-                return Ok(None);
-            }
-        }
+        let pieces: Vec<Piece> = sizes.into_iter().map(|length| (length, None)).collect();
         let is_valid = |(at, (length, _)): (usize, &Piece)| {
             *length <= SINGLE_BYTES_MAX && (*length >= 5 << 20 || at + 1 == pieces.len())
         };
-        let is_complete = pieces.iter().map(|(length, _)| length).sum::<u64>() == original.size;
-        Ok((is_complete && pieces.iter().enumerate().all(is_valid)).then_some(pieces))
+        Ok(pieces.iter().enumerate().all(is_valid).then_some(pieces))
     }
 
     /// Uploads the pieces. With `keeps_etag`, the result must have the source's ETag.
@@ -308,22 +297,24 @@ impl Import<'_> {
         }
         let bytes = match length {
             0 => futures::stream::empty().boxed(),
-            _ => self.remote.read(original.key, &original.etag, original.range(start, length)).await?,
+            _ => self.remote.read(original.key, None, &original.etag, original.range(start, length)).await?,
         };
-        let seen = Arc::new(Mutex::new((Md5::new(), None)));
+        let seen = Arc::new(Mutex::new((Md5::new(), 0, None)));
         let state = Arc::clone(&seen);
         let observe = move |item: Result<Bytes>| {
-            let (md5, failure) = &mut *state.lock().unwrap_or_else(PoisonError::into_inner);
+            let (md5, count, failure) = &mut *state.lock().unwrap_or_else(PoisonError::into_inner);
+            *count += item.as_ref().map_or(0, |bytes| bytes.len() as u64);
             item.inspect(|bytes| md5.update(bytes)).map_err(|error| {
                 *failure = Some(error);
                 incomplete()
             })
         };
         let outcome = self.client.upload(call, length, bytes.map(observe).boxed()).await;
-        let (md5, failure) = std::mem::take(&mut *seen.lock().unwrap_or_else(PoisonError::into_inner));
+        let (read, count, failure) = std::mem::take(&mut *seen.lock().unwrap_or_else(PoisonError::into_inner));
+        let read: [u8; 16] = read.finalize().into();
         match outcome {
-            Ok(etag) => Ok((etag, md5.finalize().into())),
-            Err(error) if error.message.starts_with("BadDigest") => Err(mismatch()),
+            Ok(etag) => Ok((etag, read)),
+            Err(_) if count == length && md5.is_some_and(|expected| expected != read) => Err(mismatch()),
             Err(error) => Err(failure.unwrap_or(error)),
         }
     }

@@ -33,6 +33,7 @@ mod lifecycle;
 mod limits;
 mod lock;
 mod metrics;
+mod migration;
 mod notifications;
 mod pipeline;
 mod quotas;
@@ -43,6 +44,7 @@ mod service;
 #[cfg(test)]
 mod tests;
 mod user_client;
+mod waiting;
 mod website;
 
 pub use access::administration::Holder;
@@ -58,7 +60,7 @@ pub use s3_store::buckets::Bucket;
 pub use s3_store::encryption::{EncryptionKey, vault::VaultKey};
 pub use s3_store::garbage::Collected;
 pub use s3_store::users::{GivenKey, Profile, User, UserKey, Users};
-pub use s3_workers::{BucketCheck, DamagedVersion, Repairs, Swept};
+pub use s3_workers::{BucketCheck, DamagedVersion, Relocated, Repairs, Swept};
 pub use s3_workers::{Destination, Destinations, Purpose};
 pub use server::{Certificate, HttpOptions, Server, listen};
 pub use user_client::{ListedObject, Listing, UserClient};

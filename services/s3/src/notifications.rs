@@ -122,7 +122,7 @@ fn events(request: Option<&Request>, bucket: &BucketInfo, event: &Event<'_>) -> 
             (object["size"], object["eTag"]) = (version.size.into(), version.etag.as_str().into());
         }
         if version.id.to_string() != "null" {
-            object["versionId"] = version.id.to_string().into();
+            object["versionId"] = version.shown_id().into();
         }
         let principal =
             request.map(|request| &*request.user.caller.id).map(|id| if id.is_empty() { "anonymous" } else { id });
@@ -163,7 +163,8 @@ impl Actor for Request {
     }
 
     fn check_waiting(&self) -> StoreResult<()> {
-        if self.exchange.note(|notes| notes.has_given_up) { Err(StoreError::Busy) } else { Ok(()) }
+        let is_over = self.exchange.note(|notes| notes.waiting.is_over(telemetry::clock::boot_clock_now()));
+        if is_over { Err(StoreError::Busy) } else { Ok(()) }
     }
 
     fn marker_access(&self) -> Vec<u8> {

@@ -55,12 +55,7 @@ impl Listing {
     pub(crate) fn parse(document: &[u8]) -> Result<Self> {
         let invalid = || Error::invalid("the reply is not a listing of S3");
         let root = Element::parse(document).filter(|root| root.name == "ListBucketResult").ok_or_else(invalid)?;
-        let decode = |text: &str| match root.text("EncodingType") {
-            Some("url") => {
-                percent_encoding::percent_decode_str(&text.replace('+', " ")).decode_utf8().ok().map(String::from)
-            }
-            _ => Some(text.to_owned()),
-        };
+        let decode = |text: &str| decode_key(&root, text);
         let object = |entry: &Element| {
             let modified = s3s::dto::Timestamp::parse(s3s::dto::TimestampFormat::DateTime, entry.text("LastModified")?);
             Some(ListedObject {
@@ -79,6 +74,16 @@ impl Listing {
             prefixes: prefixes.collect::<Option<_>>().ok_or_else(invalid)?,
             next_token: next_token.transpose()?,
         })
+    }
+}
+
+/// A key or prefix in a listing, which is encoded only if the listing says so.
+pub(crate) fn decode_key(listing: &Element, text: &str) -> Option<String> {
+    match listing.text("EncodingType") {
+        Some("url") => {
+            percent_encoding::percent_decode_str(&text.replace('+', " ")).decode_utf8().ok().map(String::from)
+        }
+        _ => Some(text.to_owned()),
     }
 }
 
@@ -155,17 +160,20 @@ impl Call {
 }
 
 impl UserClient {
-    pub(crate) fn open<'a>(cluster: &'a Cluster, user: &'a str) -> BoxFuture<'a, Result<Self>> {
+    /// Without a user, every request must name one.
+    pub(crate) fn open<'a>(cluster: &'a Cluster, user: Option<&'a str>) -> BoxFuture<'a, Result<Self>> {
         Box::pin(async move {
             let cluster = cluster.connect_again().await?;
             let name = format!("administration-{}", cluster.client_id());
             let gateway =
                 Gateway::open(cluster, Settings { name, endpoint: String::new(), region: REGION_DEFAULT.to_owned() })
                     .await?;
-            gateway.storage.users.user(user).await?;
+            if let Some(user) = user {
+                gateway.storage.users.user(user).await?;
+            }
             Ok(Self {
                 pipeline: Pipeline::new(gateway, &HttpOptions::default()),
-                user: user.to_owned(),
+                user: user.unwrap_or_default().to_owned(),
                 heartbeat: OnceLock::new(),
             })
         })
@@ -182,8 +190,23 @@ impl UserClient {
         self.pipeline.gateway.storage.clock.now()
     }
 
+    pub(crate) fn gateway(&self) -> &Arc<Gateway> {
+        &self.pipeline.gateway
+    }
+
+    /// Begins to renew the client's record, which it needs before it writes.
+    pub(crate) fn keep_alive(&self) {
+        let gateway = Arc::clone(self.gateway());
+        self.heartbeat.get_or_init(|| tokio::spawn(async move { gateway.storage.keep_alive().await }).abort_handle());
+    }
+
     /// Executes a request. A status of 400 or more is an error.
-    pub(crate) fn send(&self, Call { head, target }: Call, content: Content) -> BoxFuture<'_, Result<HttpResponse>> {
+    pub(crate) fn send(&self, call: Call, content: Content) -> BoxFuture<'_, Result<HttpResponse>> {
+        self.send_as(&self.user, call, content)
+    }
+
+    fn send_as<'a>(&'a self, name: &'a str, call: Call, content: Content) -> BoxFuture<'a, Result<HttpResponse>> {
+        let Call { head, target } = call;
         Box::pin(async move {
             let gateway = &self.pipeline.gateway;
             if !s3s::path::check_bucket_name(target.get_bucket_name().unwrap_or_default()) {
@@ -192,12 +215,10 @@ impl UserClient {
                 ));
             }
             if !matches!(head.method, Method::GET | Method::HEAD) {
-                let gateway = Arc::clone(gateway);
-                self.heartbeat
-                    .get_or_init(|| tokio::spawn(async move { gateway.storage.keep_alive().await }).abort_handle());
+                self.keep_alive();
             }
-            let found = gateway.access.keys.identity(&Session::permanent(&self.user, Subject::Root)).await?;
-            let (user, _) = found.ok_or_else(|| Error::not_found(format!("user `{}` does not exist", self.user)))?;
+            let found = gateway.access.keys.identity(&Session::permanent(name, Subject::Root)).await?;
+            let (user, _) = found.ok_or_else(|| Error::not_found(format!("user `{name}` does not exist")))?;
             let exchange = Arc::new(Exchange {
                 id: self.pipeline.next_id(),
                 now_ms: gateway.storage.clock.now().latest_ms(),
@@ -215,7 +236,11 @@ impl UserClient {
 
     /// Executes a request with a document or no body, and returns the reply's document.
     pub(crate) async fn document(&self, call: Call, body: Bytes) -> Result<Bytes> {
-        let response = self.send(call, Content::document(body)).await?;
+        self.document_as(&self.user, call, body).await
+    }
+
+    pub(crate) async fn document_as(&self, user: &str, call: Call, body: Bytes) -> Result<Bytes> {
+        let response = self.send_as(user, call, Content::document(body)).await?;
         let collected =
             BodyExt::collect(response.into_body()).await.map_err(|error| Error::retry(error.to_string()))?;
         // CompleteMultipartUpload and copies may report an error after the status.

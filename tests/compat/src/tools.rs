@@ -56,6 +56,12 @@ pub enum Tool {
     Prometheus,
     /// Ceph's administration command, which is built on `PythonRados`.
     Ceph,
+    /// Ceph's monitor.
+    CephMon,
+    /// Ceph's OSD.
+    CephOsd,
+    /// Ceph's S3 gateway.
+    Radosgw,
     /// Ceph's header file for librados.
     LibradosHeader,
     /// Ceph's header file for libcephfs.
@@ -96,6 +102,9 @@ impl Tool {
             Self::Promtool => "promtool",
             Self::Prometheus => "prometheus",
             Self::Ceph => "ceph",
+            Self::CephMon => "ceph-mon",
+            Self::CephOsd => "ceph-osd",
+            Self::Radosgw => "radosgw",
             Self::LibradosHeader => "/usr/include/rados/librados.h",
             Self::LibcephfsHeader => "/usr/include/cephfs/libcephfs.h",
             Self::PythonCephfs => "/usr/share/doc/python3-cephfs/copyright",

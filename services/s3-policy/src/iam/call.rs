@@ -109,13 +109,7 @@ impl Call {
     /// The name of an entity.
     pub(super) fn name(&self, parameter: &str, bytes_max: usize) -> Result<&str, Fault> {
         let name = self.required(parameter)?;
-        if name.len() > bytes_max
-            || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+=,.@_-".contains(&byte))
-        {
-            let expected = format!("at most {bytes_max} letters, digits or characters of +=,.@_-");
-            return Err(Fault::invalid(format!("Invalid {parameter} `{name}`: expected {expected}.")));
-        }
-        Ok(name)
+        check_name(parameter, name, bytes_max).map(|()| name)
     }
 
     pub(super) fn path(&self, parameter: &str) -> Result<Option<&str>, Fault> {
@@ -194,6 +188,14 @@ impl Call {
         let marker = items.next().map(|(marker, _)| text_element("Marker", marker.as_ref()));
         Ok(list + &text_element("IsTruncated", marker.is_some()) + &marker.unwrap_or_default())
     }
+}
+
+pub(super) fn check_name(parameter: &str, name: &str, bytes_max: usize) -> Result<(), Fault> {
+    if name.len() > bytes_max || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+=,.@_-".contains(&byte)) {
+        let expected = format!("at most {bytes_max} letters, digits or characters of +=,.@_-");
+        return Err(Fault::invalid(format!("Invalid {parameter} `{name}`: expected {expected}.")));
+    }
+    Ok(())
 }
 
 /// The service, the account and the resource of an ARN.

@@ -41,7 +41,7 @@ impl Kind {
         ["User", "Group", "Role"][self as usize]
     }
 
-    fn name_bytes_max(self) -> usize {
+    pub fn name_bytes_max(self) -> usize {
         if self == Self::Group { 128 } else { 64 }
     }
 }
@@ -303,7 +303,7 @@ impl Account {
         Ok(xml)
     }
 
-    fn insert(&mut self, kind: Kind, identity: Identity) -> Result<(), Fault> {
+    pub(super) fn insert(&mut self, kind: Kind, identity: Identity) -> Result<(), Fault> {
         if self.find(kind, &identity.name).is_ok() {
             return Err(Fault::exists(format!("{} `{}`", kind.noun(), identity.name)));
         }

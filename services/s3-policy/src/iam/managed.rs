@@ -58,7 +58,7 @@ pub(super) struct ManagedPolicy {
 }
 
 impl ManagedPolicy {
-    fn new(arn: String, id: String, document: SharedPolicy, created_ms: u64) -> Self {
+    pub fn new(arn: String, id: String, document: SharedPolicy, created_ms: u64) -> Self {
         let versions = BTreeMap::from([(1, (document, created_ms))]);
         Self {
             arn,
@@ -79,7 +79,7 @@ impl ManagedPolicy {
         Some(Self::new(arn.to_owned(), format!("ANPA{}", name.to_ascii_uppercase()), Arc::new(document), 0))
     }
 
-    fn path(&self) -> &str {
+    pub fn path(&self) -> &str {
         let start = self.arn.find('/').unwrap_or(0);
         &self.arn[start..self.arn.len() - name_in(&self.arn).len()]
     }

@@ -65,8 +65,10 @@ fn master_name(id: u64) -> String {
 }
 
 /// The name in a key id, which may also be an alias or an ARN.
-fn name_in(key_id: &str) -> &str {
+pub fn name_in(key_id: &str) -> &str {
     let resource = key_id.strip_prefix("arn:").and_then(|arn| arn.splitn(5, ':').nth(4));
+    // MinIO's ARNs have neither a region nor an account.
+    let resource = resource.or_else(|| key_id.strip_prefix("arn:aws:kms:"));
     resource.and_then(|resource| resource.strip_prefix("key/")).unwrap_or_else(|| {
         let name = resource.unwrap_or(key_id);
         name.strip_prefix("alias/").unwrap_or(name)
@@ -280,7 +282,7 @@ mod tests {
 
     #[test]
     fn a_key_id_is_a_name_an_alias_or_an_arn() {
-        for id in ["a/b", "alias/a/b", "arn:aws:kms:us-east-1:1:key/a/b", "arn:aws:kms:::alias/a/b"] {
+        for id in ["a/b", "alias/a/b", "arn:aws:kms:us-east-1:1:key/a/b", "arn:aws:kms:::alias/a/b", "arn:aws:kms:a/b"] {
             assert_eq!(name_in(id), "a/b", "{id}");
         }
     }

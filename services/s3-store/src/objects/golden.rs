@@ -82,6 +82,18 @@ fn records_of_a_bucket_index() {
 }
 
 #[test]
+fn records_of_a_migration_in_release_4() {
+    let version = Version { foreign_id: Some("id".into()), ..Version::default() };
+    let value = version.to_value().unwrap();
+    assert_eq!(value[9..], [&encode(&Version::default())[..], &bytes("01 026964")].concat());
+    let read = Version::of_record(&records::version_key("k", 0), &value).unwrap();
+    assert_eq!(read, Version { guard: value[..9].to_vec(), ..version });
+    assert_eq!(records::foreign_key("k", "id"), bytes("6f6c00 66 a56145270ce6b3bebd1dd012b7394867"));
+    check(super::migrated::Migration { source: "s".into(), is_finished: true }, "0173 01");
+    check(BlocksCustomerKeys(true), "01");
+}
+
+#[test]
 fn records_of_the_meta_pool() {
     let (owner, region) = ("u".into(), Some("r".into()));
     let record =

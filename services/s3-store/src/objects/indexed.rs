@@ -23,6 +23,15 @@ fn unchanged(key: Vec<u8>, guard: &[u8]) -> Expectation {
     Expectation { from: key.clone(), to: successor(&key), first: Some((key, guard.to_vec())) }
 }
 
+fn absent(key: Vec<u8>) -> Expectation {
+    Expectation { to: successor(&key), from: key, first: None }
+}
+
+/// The record that leads from a version's foreign id to the version.
+fn foreign_record(key: &str, version: &Version) -> Option<Vec<u8>> {
+    version.foreign_id.as_deref().filter(|_| version.id != VersionId::Null).map(|id| records::foreign_key(key, id))
+}
+
 fn add(update: &mut Update, sign: i64, weight: [i64; 2]) {
     update.deltas = [update.deltas[0] + sign * weight[0], update.deltas[1] + sign * weight[1]];
 }
@@ -67,6 +76,10 @@ impl Indexed {
         self.0.get(&records::null_key(key)).await?.map_or(Ok(0), |value| Ok(records::record(&value)?.0))
     }
 
+    pub(super) async fn by_foreign_id(&self, key: &str, id: &str) -> Result<Option<VersionId>> {
+        self.0.get(&records::foreign_key(key, id)).await?.map(|value| Ok(records::record(&value)?.0)).transpose()
+    }
+
     pub async fn version(&self, key: &str, id: Option<VersionId>) -> Served<Option<Version>> {
         Ok(match id {
             None => self.newest(key).await?,
@@ -104,6 +117,9 @@ impl Indexed {
             if old.id == VersionId::Null && old.position != 0 {
                 batch = batch.delete(records::null_key(key));
             }
+            if let Some(record) = foreign_record(key, old) {
+                batch = batch.delete(record);
+            }
             add(&mut update, -1, old.weight());
             if edit.new.is_none_or(|new| new.data != old.data) {
                 self.discard(&mut update, key, old.data, old.placement, None);
@@ -113,6 +129,13 @@ impl Indexed {
             batch = batch.put(records::version_key(key, new.position), new.to_value()?);
             if new.id == VersionId::Null && new.position != 0 {
                 batch = batch.put(records::null_key(key), records::value(0, &new.position)?);
+            }
+            if let Some(record) = foreign_record(key, new) {
+                batch = batch.put(record, records::value(0, &new.id)?);
+            }
+            if edit.needs_vacancy && edit.old.is_none_or(|old| old.position != new.position) {
+                let records = [records::version_key(key, new.position)].into_iter().chain(foreign_record(key, new));
+                update.expectations.extend(records.map(absent));
             }
             add(&mut update, 1, new.weight());
         }
@@ -223,16 +246,31 @@ impl Indexed {
         if let Some((upload, number)) = part {
             return Ok(self.part(key, upload, number).await?.is_some_and(|part| is_this(part.data)));
         }
+        self.find_version(key, |version| is_this(version.data)).await
+    }
+
+    /// Visits the versions of a key, newest first, until `visit` returns `true`.
+    async fn find_version(&self, key: &str, mut visit: impl FnMut(Version) -> bool) -> Result<bool> {
         let mut next = Some(Vec::new());
         while let Some(from) = next {
             let page = self.0.scan(&records::versions_prefix(key), &from, 1000).await?;
             for (key, value) in &page.entries {
-                if is_this(Version::of_record(key, value)?.data) {
+                if visit(Version::of_record(key, value)?) {
                     return Ok(true);
                 }
             }
             next = page.next;
         }
         Ok(false)
+    }
+
+    pub(super) async fn history(&self, key: &str) -> Result<Vec<Version>> {
+        let mut versions = Vec::new();
+        let collect = |version| {
+            versions.push(version);
+            false
+        };
+        self.find_version(key, collect).await?;
+        Ok(versions)
     }
 }

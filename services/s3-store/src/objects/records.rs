@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! o KEY 00 a POSITION          Version   newest first: the position is inverted
+//! o KEY 00 f HASH              VersionId of the version whose foreign id has this truncated SHA-256
 //! o KEY 00 n                   u64       the position of the null version, unless that is 0
 //! o KEY 00 p UPLOAD NUMBER     Part      of an upload in progress or of a version
 //! o KEY 00 u UPLOAD            Upload    in progress
@@ -9,15 +10,16 @@
 //! ```
 //! Each byte of KEY is increased by one. That keeps the order, because UTF-8 has no byte ff, and frees 00 to end the
 //! group. A value is a byte of marks, eight random bytes, a format byte and postcard. The first nine bytes are the
-//! record's *guard*, which a conditional change compares.
+//! record's *guard*, which a conditional change compares. Since release 4, a version may be followed by its foreign id.
 
 use std::fmt;
 
 use client::{
     Error, Result,
-    classes::s3_index::{Data, KEY_BYTES_MAX, Tag, decode, encode},
+    classes::s3_index::{Data, KEY_BYTES_MAX, Tag, decode, decode_with_rest, encode},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use sha2::{Digest, Sha256};
 
 use crate::{
     attributes::{Attributes, Extension},
@@ -100,6 +102,9 @@ pub struct Version {
     pub encryption: Option<Envelope>,
     #[serde(with = "with_extension")]
     pub attributes: Attributes,
+    /// The id on the server that the version was migrated from, which may be `null`.
+    #[serde(skip)]
+    pub foreign_id: Option<String>,
     /// Orders the versions of a key. It is stored in the record's key.
     #[serde(skip)]
     pub position: u64,
@@ -123,6 +128,7 @@ impl Default for Version {
             lock: Lock::default(),
             encryption: None,
             attributes: Attributes::default(),
+            foreign_id: None,
             position: 0,
             guard: Vec::new(),
         }
@@ -239,6 +245,10 @@ pub fn version_key(key: &str, position: u64) -> Vec<u8> {
     in_group(key, b'a', &(!position).to_be_bytes())
 }
 
+pub(crate) fn foreign_key(key: &str, id: &str) -> Vec<u8> {
+    in_group(key, b'f', &Sha256::digest(id)[..16])
+}
+
 pub(crate) fn null_key(key: &str) -> Vec<u8> {
     in_group(key, b'n', &[])
 }
@@ -275,22 +285,29 @@ pub fn value(marks: u8, record: &impl Serialize) -> Result<Vec<u8>> {
     Ok([&[marks], &random()?.to_be_bytes()[..], &encode(record)].concat())
 }
 
+fn split_guard(value: &[u8]) -> Result<(&[u8], &[u8])> {
+    value.split_at_checked(GUARD_BYTES).ok_or_else(|| Error::damaged("a bucket index record is too short"))
+}
+
 /// The record in a value, and its guard.
 pub fn record<T: DeserializeOwned>(value: &[u8]) -> Result<(T, Vec<u8>)> {
-    let (guard, rest) =
-        value.split_at_checked(GUARD_BYTES).ok_or_else(|| Error::damaged("a bucket index record is too short"))?;
+    let (guard, rest) = split_guard(value)?;
     Ok((decode(rest)?, guard.to_vec()))
 }
 
 impl Version {
     pub fn to_value(&self) -> Result<Vec<u8>> {
-        value(if self.is_marker { VERSION | MARKER } else { VERSION }, self)
+        let mut value = value(if self.is_marker { VERSION | MARKER } else { VERSION }, self)?;
+        value.extend(self.foreign_id.iter().flat_map(encode));
+        Ok(value)
     }
 
     pub fn of_record(key: &[u8], value: &[u8]) -> Result<Self> {
-        let (version, guard) = record(value)?;
+        let (guard, rest) = split_guard(value)?;
+        let (version, rest) = decode_with_rest(rest)?;
+        let foreign_id = (!rest.is_empty()).then(|| decode(rest)).transpose()?;
         let position = key.last_chunk().ok_or_else(|| Error::damaged("the key of a version is too short"))?;
-        Ok(Self { position: !u64::from_be_bytes(*position), guard, ..version })
+        Ok(Self { position: !u64::from_be_bytes(*position), guard: guard.to_vec(), foreign_id, ..version })
     }
 
     /// What the version adds to its bucket's objects and bytes.

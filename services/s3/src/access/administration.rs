@@ -35,7 +35,7 @@ impl Administration {
     /// # Errors
     /// `NotFound` when the user does not exist.
     pub async fn as_user(&self, user: &str) -> Result<UserClient> {
-        UserClient::open(&self.gateway.storage.cluster, user).await
+        UserClient::open(&self.gateway.storage.cluster, Some(user)).await
     }
 
     /// The URLs that gateways may send requests to.

@@ -88,17 +88,18 @@ impl Administration {
     /// Checks that the data of every version in a bucket's index exists, and that the bucket's counters are right.
     pub fn check_bucket<'a>(&'a self, bucket: &'a str, repairs: Repairs) -> BoxFuture<'a, Result<BucketCheck>> {
         Box::pin(async move {
-            let (storage, store) = (&self.gateway.storage, self.open_bucket(bucket).await?);
+            let store = self.open_bucket(bucket).await?;
             let checking = check_bucket(&store, &Internal, repairs);
-            if !repairs.remove_damaged {
-                return checking.await;
-            }
-            // A removal makes this client a writer, which is fenced unless it renews its record.
-            let report = tokio::select! {
-                report = checking => report,
-                error = storage.keep_alive() => Err(error),
-            };
-            storage.intents.close().await.and(report)
+            if repairs.remove_damaged { self.as_writer(checking).await } else { checking.await }
         })
+    }
+
+    /// Work that stores or removes data makes this client a writer, which is fenced unless it renews its record.
+    pub(super) async fn as_writer<T>(&self, work: BoxFuture<'_, Result<T>>) -> Result<T> {
+        let outcome = tokio::select! {
+            outcome = work => outcome,
+            error = self.gateway.storage.keep_alive() => Err(error),
+        };
+        self.gateway.storage.intents.close().await.and(outcome)
     }
 }

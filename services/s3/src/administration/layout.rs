@@ -45,7 +45,7 @@ impl Administration {
             let (mut page, mut outcome) = (store.versions_after(None).await?, Ok(()));
             while !page.is_empty() {
                 for (key, version) in &page {
-                    let (version_id, parts) = (&version.id.to_string(), store.parts_of(key, version).await?);
+                    let (version_id, parts) = (&version.shown_id(), store.parts_of(key, version).await?);
                     if parts.is_none() {
                         outcome = Err(Error::damaged(format!("the index lacks parts of the key `{key}`")));
                     }

@@ -10,13 +10,21 @@ use s3_store::{
     options::{DAY_MS, Options},
     queue::Next,
     storage_classes::BUILT_IN,
+    timers::pause,
 };
+use s3_workers::{Relocated, gather_in_pool};
 
 use super::Administration;
+use crate::notifications::Internal;
 
 const CLASS_BYTES_MAX: usize = 64;
 /// Storage classes, and pools that they have ever used.
 const CLASSES_MAX: usize = 64;
+
+/// Gateways follow a change of a class within two seconds.
+const FOLLOW_TIME: Duration = Duration::from_secs(3);
+/// Passes of a move. A later pass finds the uploads that began before the class had its new pool.
+const PASSES_MAX: usize = 4;
 
 /// Options that all gateways of a cluster share.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -82,6 +90,39 @@ impl Administration {
                 Ok(())
             };
             self.gateway.storage.options.change(set).await
+        })
+    }
+
+    /// Sets the pool of a storage class, and moves the existing data of the class there while the gateways serve. After
+    /// an interruption, call it again. The result has the sums of `versions` and `bytes`, and otherwise what is left.
+    ///
+    /// # Errors
+    /// `Full` when the pool is. The failure of a version is only counted.
+    pub fn move_storage_class<'a>(
+        &'a self,
+        class: &'a str,
+        pool: &'a str,
+        progress: &'a (dyn Fn(u64, u64) + Sync),
+    ) -> BoxFuture<'a, Result<Relocated>> {
+        let moving = async move {
+            let (storage, mut sum) = (&self.gateway.storage, Relocated::default());
+            let target = storage.pool_of(Some(class)).await?;
+            pause(FOLLOW_TIME).await;
+            for _ in 0..PASSES_MAX {
+                let (versions, bytes) = (sum.versions, sum.bytes);
+                let progress = |pass: &Relocated| progress(versions + pass.versions, bytes + pass.bytes);
+                sum = gather_in_pool(storage, &Internal, target, &progress).await?;
+                let is_last = sum.versions + sum.changed == 0;
+                (sum.versions, sum.bytes) = (versions + sum.versions, bytes + sum.bytes);
+                if is_last {
+                    break;
+                }
+            }
+            Ok(sum)
+        };
+        Box::pin(async move {
+            self.set_storage_class(class, pool).await?;
+            self.as_writer(Box::pin(moving)).await
         })
     }
 

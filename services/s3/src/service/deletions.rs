@@ -38,9 +38,10 @@ async fn delete(
 ) -> S3Result<Option<String>> {
     check_key(key)?;
     let bypasses_governance = request.bypasses_governance(key);
-    let deletion = Deletion { id: version_id(id)?, condition, bypasses_governance, ..Deletion::default() };
+    let id = version_id(store, key, id).await?;
+    let deletion = Deletion { id, condition, bypasses_governance, ..Deletion::default() };
     let version = store.delete(key, &deletion, request).await.map_err(of_store)?;
-    Ok(version.filter(|version| version.is_marker).map(|marker| marker.id.to_string()))
+    Ok(version.filter(|version| version.is_marker).map(|marker| marker.shown_id()))
 }
 
 async fn delete_listed(

@@ -6,7 +6,7 @@ use client::classes::s3_index::{PAGE_ITEMS_MAX, behind_all};
 use s3_http::{errors::invalid_argument, times::timestamp};
 use s3_store::{
     buckets::BucketInfo,
-    objects::{Item, Page, Query, Version, VersionId, VersionsAfter},
+    objects::{Item, Page, Query, Version, VersionsAfter},
 };
 use s3s::{
     S3Result,
@@ -231,23 +231,19 @@ impl Service {
         let names = Names::of(input.encoding_type.as_ref())?;
         let marker = input.key_marker.as_deref().filter(|key| !key.is_empty());
         let query = marker_query(marker, input.prefix.as_deref(), input.delimiter.as_deref(), input.max_keys)?;
+        let bucket = self.bucket(request).await?;
+        let store = self.gateway.storage.store(&bucket).await.map_err(of_store)?;
         let after = match (marker, input.version_id_marker.as_deref().filter(|id| !id.is_empty())) {
             (None, Some(_)) => return Err(invalid_argument("A version-id-marker needs a key-marker.")),
-            (Some(marker), Some(id)) if marker.as_bytes() == query.after => VersionsAfter::Version(
-                VersionId::parse(id).ok_or_else(|| invalid_argument(format!("Invalid version-id-marker `{id}`.")))?,
-            ),
+            (Some(marker), Some(id)) if marker.as_bytes() == query.after => {
+                let found = store.resolve(marker, id).await.map_err(of_store)?;
+                VersionsAfter::Version(
+                    found.ok_or_else(|| invalid_argument(format!("Invalid version-id-marker `{id}`.")))?,
+                )
+            }
             _ => VersionsAfter::Key,
         };
-        let bucket = self.bucket(request).await?;
-        let listing = self
-            .gateway
-            .storage
-            .store(&bucket)
-            .await
-            .map_err(of_store)?
-            .list(&query, Some(after))
-            .await
-            .map_err(of_store)?;
+        let listing = store.list(&query, Some(after)).await.map_err(of_store)?;
         let (mut history, mut prefixes) = (Vec::new(), Vec::new());
         let mut owners = Owners::new(self, &bucket);
         for item in &listing.items {
@@ -257,7 +253,7 @@ impl Service {
             };
             let object = show_object(names.show(key), value, Some(owners.of(&value.access).await?));
             let dto::Object { key, last_modified, owner, size, e_tag, checksum_algorithm, checksum_type, .. } = object;
-            let (version_id, is_latest) = (Some(value.id.to_string()), Some(*is_latest));
+            let (version_id, is_latest) = (Some(value.shown_id()), Some(*is_latest));
             if value.is_marker {
                 history.push(Listed::Marker(DeleteMarkerEntry { is_latest, key, last_modified, owner, version_id }));
             } else {
@@ -288,7 +284,7 @@ impl Service {
             common_prefixes: Some(prefixes),
             next_key_marker: last.map(|last| names.show(last.name())),
             next_version_id_marker: if let Some(Item::Entry { value, .. }) = last {
-                Some(value.id.to_string())
+                Some(value.shown_id())
             } else {
                 None
             },

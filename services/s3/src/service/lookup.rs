@@ -42,15 +42,16 @@ fn no_such_version() -> s3s::S3Error {
 }
 
 /// An empty id counts as none.
-pub(super) fn version_id(text: Option<&str>) -> S3Result<Option<VersionId>> {
-    text.filter(|text| !text.is_empty()).map(|text| VersionId::parse(text).ok_or_else(no_such_version)).transpose()
+pub(super) async fn version_id(store: &Store, key: &str, text: Option<&str>) -> S3Result<Option<VersionId>> {
+    let Some(text) = text.filter(|text| !text.is_empty()) else { return Ok(None) };
+    store.resolve(key, text).await.map_err(of_store)?.map(Some).ok_or_else(no_such_version)
 }
 
 impl Found {
     /// The value of `x-amz-version-id`. Buckets that have never been versioned show none.
     pub fn shown_version(&self) -> Option<String> {
         let is_versioned = self.bucket.versioning() != Versioning::Never || self.version.id != VersionId::Null;
-        is_versioned.then(|| self.version.id.to_string())
+        is_versioned.then(|| self.version.shown_id())
     }
 }
 
@@ -67,7 +68,12 @@ impl Service {
             Subject::Target => self.bucket(request).await?,
             Subject::Source => self.source_bucket(request).await?,
         };
-        let (store, id) = (self.gateway.storage.store(&bucket).await.map_err(of_store)?, version_id(id));
+        let store = self.gateway.storage.store(&bucket).await.map_err(of_store)?;
+        // An invalid id is reported only to a caller that may read the key.
+        let id = match version_id(&store, key, id).await {
+            Err(error) if *error.code() != S3ErrorCode::NoSuchVersion => return Err(error),
+            id => id,
+        };
         let version = match &id {
             Ok(id) => store.version(key, *id).await.map_err(of_store)?,
             Err(_) => None,
@@ -142,7 +148,7 @@ fn refuse_marker(request: &Request, subject: Subject, marker: &Version, is_by_id
             no_such_key()
         });
     }
-    request.set_reply_header("x-amz-version-id", &marker.id.to_string())?;
+    request.set_reply_header("x-amz-version-id", &marker.shown_id())?;
     if !is_by_id {
         return Ok(no_such_key());
     }

@@ -38,7 +38,7 @@ use crate::{
 };
 
 /// Where and how new data is stored.
-pub(super) struct Target {
+pub(crate) struct Target {
     pub store: Store,
     pub key: String,
     /// The object without its data.
@@ -59,7 +59,7 @@ impl Target {
 
 impl Service {
     /// Describes a new object, from the request's headers and the bucket's defaults.
-    pub(super) async fn new_object(
+    pub(crate) async fn new_object(
         &self,
         request: Option<&Request>,
         bucket: &Arc<BucketInfo>,
@@ -130,7 +130,7 @@ impl Service {
     }
 
     /// Stores a body and verifies it. Nothing remains of a body that is refused.
-    pub(super) async fn write_data(&self, target: &Target, mut body: Body) -> StoreResult<(Written, Part)> {
+    pub(crate) async fn write_data(&self, target: &Target, mut body: Body) -> StoreResult<(Written, Part)> {
         let number = target.part.map_or(0, |(_, number)| number);
         let mut placement = Placement { salt: None, ..target.object.placement };
         if let Some(key) = &target.object_key {

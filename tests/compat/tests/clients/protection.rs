@@ -61,3 +61,23 @@ async fn a_request_gets_503_while_too_few_osds_are_up() -> Result<()> {
     }
     run(command.arg("outage")).map(drop)
 }
+
+#[tokio::test]
+async fn a_minio_installation_migrates_and_its_data_moves_to_an_erasure_pool() -> Result<()> {
+    let Some(tools) = Tools::new()?.conda(&["minio-server", "minio-client"]) else { return Ok(()) };
+    let Some((gateway, mut command)) = start("migration.py").await? else { return Ok(()) };
+    run(command.env("TOOLS", tools).args(["minio", "move"]))?;
+    gateway.assert_no_errors()
+}
+
+#[tokio::test]
+#[ignore = "installs and starts a Ceph cluster"]
+async fn a_radosgw_installation_migrates() -> Result<()> {
+    let tools = Tools::new()?;
+    if [Tool::CephMon, Tool::CephOsd, Tool::Radosgw].into_iter().any(|tool| tools.find(tool).is_none()) {
+        return Ok(());
+    }
+    let Some((gateway, mut command)) = start("migration.py").await? else { return Ok(()) };
+    run(command.arg("radosgw"))?;
+    gateway.assert_no_errors()
+}

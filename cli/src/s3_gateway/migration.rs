@@ -1,0 +1,71 @@
+//! `ika s3 migrate`.
+
+use std::sync::{Mutex, PoisonError};
+
+use client::{Error, Result};
+use indicatif::{HumanBytes, ProgressBar};
+use s3::{Administration, MigrationFinding, MigrationKind, MigrationOptions, MigrationReport};
+use serde_json::json;
+
+use super::access::{FAILURES_LISTED_MAX, source};
+use crate::{
+    arguments::s3::migration::{S3Migrate, S3ServerKind},
+    console::Console,
+};
+
+fn summary(report: &MigrationReport, options: &MigrationOptions) -> String {
+    let MigrationReport {
+        users, buckets, copied, present, updated, verified, removed, changing, omitted, failed, ..
+    } = report;
+    let ending = match report.failed {
+        _ if options.dry_run => "dry run: nothing was changed\n",
+        0 if options.cut_over => "the cut-over is complete; point the clients at this cluster\n",
+        _ => "",
+    };
+    format!(
+        "{users} users, {buckets} buckets\n\
+         versions: {copied} copied ({}), {present} present ({updated} updated, {verified} verified), \
+         {removed} removed, {changing} changing\n\
+         {omitted} not carried over, {failed} failed\n{ending}",
+        HumanBytes(report.bytes)
+    )
+}
+
+pub(super) async fn migrate(s3: &Administration, arguments: S3Migrate, console: Console) -> Result<()> {
+    let key = Some((arguments.access_key, arguments.secret_key_file));
+    let source = source(arguments.endpoint, arguments.region, key, arguments.ca_file.as_deref())?;
+    let mut options = MigrationOptions::default();
+    options.kind = match arguments.kind {
+        S3ServerKind::Minio => MigrationKind::Minio,
+        S3ServerKind::Radosgw => MigrationKind::Radosgw,
+        S3ServerKind::S3 => MigrationKind::S3,
+    };
+    (options.user, options.buckets) = (arguments.user, arguments.buckets);
+    (options.concurrency, options.dry_run, options.verify) =
+        (arguments.concurrency.into(), arguments.dry_run, arguments.verify);
+    (options.cut_over, options.accept_omissions) = (arguments.cut_over, arguments.accept_omissions);
+    let (bar, findings) = (ProgressBar::new_spinner(), Mutex::new(Vec::new()));
+    let observe = |report: &MigrationReport, finding: Option<MigrationFinding>| {
+        bar.set_message(format!("{} copied ({}), {} present", report.copied, HumanBytes(report.bytes), report.present));
+        let Some(finding) = finding else { return };
+        let kind = if finding.is_failure { "failed" } else { "not carried over" };
+        // The names come from another server.
+        let line = format!("{kind}: {}: {}", finding.subject, finding.reason).replace(char::is_control, " ");
+        bar.suspend(|| console.remark(&line));
+        let mut findings = findings.lock().unwrap_or_else(PoisonError::into_inner);
+        if findings.len() < FAILURES_LISTED_MAX {
+            findings.push(finding);
+        }
+    };
+    let outcome = s3.migrate(&source, &options, &observe).await;
+    bar.finish_and_clear();
+    let report = outcome?;
+    let mut value = json!(report);
+    value["findings"] = json!(findings.into_inner().unwrap_or_else(PoisonError::into_inner));
+    console.show(|| summary(&report, &options), || value)?;
+    if report.failed > 0 {
+        let start = if options.cut_over { "the cut-over is not complete: " } else { "" };
+        return Err(Error::retry(format!("{start}{} things failed; the same command tries them again", report.failed)));
+    }
+    Ok(())
+}

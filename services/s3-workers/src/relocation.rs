@@ -1,0 +1,170 @@
+//! Moves the data of versions to another pool. Clients see no change of id, ETag, time or encryption.
+//!
+//! A part is copied first, and then its record points to the copy if the version is unchanged. The same transaction
+//! makes the old data garbage. A crash leaves at most an orphan, which the orphan scan removes.
+
+use std::sync::Arc;
+
+use client::{Error, ErrorKind, Result, classes::s3_index::Data};
+use futures::future::{BoxFuture, join_all};
+use s3_store::{
+    Storage, StoreError, StoreResult,
+    blobs::Written,
+    body::Body,
+    objects::{Actor, Item, Part, Placement, Query, Store, Version},
+};
+
+const VERSIONS_AT_ONCE: usize = 8;
+
+/// The result of one pass over all buckets.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Relocated {
+    /// Versions whose data was moved.
+    pub versions: u64,
+    /// Their bytes.
+    pub bytes: u64,
+    /// Versions that a client changed while they were copied.
+    pub changed: u64,
+    /// Versions that could not be moved.
+    pub failed: u64,
+    /// The cause of the first failure.
+    pub first_error: Option<Error>,
+    /// Multipart uploads in progress that still write to another pool.
+    pub uploads: u64,
+}
+
+/// Copies the stored bytes of a part to another pool. Encrypted data stays encrypted.
+async fn copy(
+    store: &Store,
+    key: &str,
+    version: &Version,
+    part: &Part,
+    pool: Option<u64>,
+) -> StoreResult<Option<Written>> {
+    let Data::Blob(blob) = part.data else { return Ok(None) };
+    if part.placement.pool == pool {
+        return Ok(None);
+    }
+    let stored = vec![Part { size: blob.size, ..part.clone() }];
+    let bytes = store.storage.blobs.read(version.data, stored, 0..blob.size, None)?;
+    let upload = if let Data::Parts { upload, .. } = version.data { Some((upload, part.number)) } else { None };
+    let (owner, mut body) = (store.data_owner(key, upload), Body::of_object(bytes, blob.size, None));
+    store.storage.blobs.write(pool, &owner, &mut body).await.map(Some)
+}
+
+/// Moves the parts of `old` one by one, and then replaces its record with `new`. Returns `false` if the version has
+/// changed. A repeated call skips the parts that have moved.
+pub(crate) async fn relocate(
+    store: &Store,
+    key: &str,
+    (old, mut new): (&Version, Version),
+    pool: Option<u64>,
+    cause: (&dyn Actor, Option<&'static str>),
+) -> StoreResult<bool> {
+    let settle = |written, outcome| store.storage.blobs.settle(written, matches!(outcome, Ok(true)), outcome);
+    let Some(parts) = store.parts_of(key, old).await? else { return Ok(false) };
+    let mut whole = None;
+    for part in parts {
+        let Some(written) = copy(store, key, old, &part, pool).await? else { continue };
+        let (data, placement) = (written.data, Placement { pool, ..part.placement });
+        if matches!(old.data, Data::Parts { .. }) {
+            let outcome = store.move_part(key, old, &part, &Part { data, placement, ..part.clone() }).await;
+            if !settle(Some(written), outcome).await? {
+                return Ok(false);
+            }
+        } else {
+            (new.data, new.placement, whole) = (data, placement, Some(written));
+        }
+    }
+    settle(whole, store.replace(key, old, &new, cause).await).await
+}
+
+struct Pass<'a> {
+    actor: &'a dyn Actor,
+    pool: Option<u64>,
+    progress: &'a (dyn Fn(&Relocated) + Sync),
+    result: Relocated,
+}
+
+impl Pass<'_> {
+    /// Whether new data of the version's storage class goes to the pool.
+    async fn belongs(&self, store: &Store, version: &Version) -> StoreResult<bool> {
+        match store.storage.pool_of(version.attributes.storage_class.as_deref()).await {
+            Err(StoreError::UnknownStorageClass { .. }) => Ok(false),
+            pool => Ok(pool? == self.pool),
+        }
+    }
+
+    /// `None` if there is nothing to move.
+    async fn move_version(&self, store: &Store, key: &str, version: &Version) -> StoreResult<Option<bool>> {
+        let is_elsewhere = |part: &Part| part.data != Data::Nothing && part.placement.pool != self.pool;
+        if !self.belongs(store, version).await?
+            || !store.parts_of(key, version).await?.is_some_and(|parts| parts.iter().any(is_elsewhere))
+        {
+            return Ok(None);
+        }
+        relocate(store, key, (version, version.clone()), self.pool, (self.actor, None)).await.map(Some)
+    }
+
+    async fn move_bucket(&mut self, store: &Store) -> StoreResult<()> {
+        let mut page = store.versions_after(None).await?;
+        while !page.is_empty() {
+            for versions in page.chunks(VERSIONS_AT_ONCE) {
+                let moves: Vec<_> = versions.iter().map(|(key, old)| self.move_version(store, key, old)).collect();
+                for ((key, version), outcome) in versions.iter().zip(join_all(moves).await) {
+                    match outcome.map_err(Error::from) {
+                        Ok(None) => {}
+                        Ok(Some(false)) => self.result.changed += 1,
+                        Ok(Some(true)) => {
+                            self.result.versions += 1;
+                            self.result.bytes += version.size;
+                        }
+                        Err(error) if error.kind == ErrorKind::Full => return Err(error.into()),
+                        Err(error) => {
+                            self.result.failed += 1;
+                            let error = error.context(format_args!("move {key:?} in `{}`", store.bucket.name));
+                            self.result.first_error.get_or_insert(error);
+                        }
+                    }
+                }
+                (self.progress)(&self.result);
+            }
+            page = store.versions_after(page.last()).await?;
+        }
+        let (mut query, mut after) = (Query { items_max: 500, ..Query::default() }, None);
+        loop {
+            let page = store.uploads(&query, after).await?;
+            for item in page.items {
+                let Item::Entry { key, value: upload, .. } = item else { continue };
+                let is_elsewhere = upload.object.placement.pool != self.pool;
+                self.result.uploads += u64::from(is_elsewhere && self.belongs(store, &upload.object).await?);
+                (query.after, after) = (key.into(), Some(upload.id));
+            }
+            if !page.more {
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// Moves every version whose storage class has `pool`, and whose data is elsewhere. Stops when the pool is full.
+pub fn gather_in_pool<'a>(
+    storage: &'a Arc<Storage>,
+    actor: &'a dyn Actor,
+    pool: Option<u64>,
+    progress: &'a (dyn Fn(&Relocated) + Sync),
+) -> BoxFuture<'a, Result<Relocated>> {
+    Box::pin(async move {
+        let mut pass = Pass { actor, pool, progress, result: Relocated::default() };
+        for listed in storage.buckets.list(None).await? {
+            let Some(bucket) = storage.buckets.look(&listed.name).await? else { continue };
+            let moving = async { pass.move_bucket(&storage.store(&storage.converted(&bucket).await?).await?).await };
+            match moving.await {
+                Ok(()) | Err(StoreError::NoSuchBucket) => {}
+                Err(error) => return Err(Error::from(error).context(format_args!("move the bucket `{}`", bucket.name))),
+            }
+        }
+        Ok(pass.result)
+    })
+}

@@ -1,0 +1,181 @@
+//! The keys of a bucket with their versions, from the source and from the cluster, a key at a time.
+
+use std::{cmp::Reverse, collections::VecDeque};
+
+use client::{Error, Result};
+use s3_http::{times::milliseconds, xml::Element};
+use s3_store::objects::{Store, Version, migrated::ID_BYTES_MAX};
+use s3s::dto::{Timestamp, TimestampFormat};
+
+use crate::{
+    import::{source::Remote, with_retries},
+    user_client::decode_key,
+};
+
+/// Versions of one key, which are held in memory together.
+const VERSIONS_MAX: usize = 1_000_000;
+/// S3's date formats end with the year 9999.
+const TIME_MS_MAX: u64 = 253_402_300_800_000;
+pub(super) const NULL: &str = "null";
+
+/// A version or delete marker in the source's listing.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Listed {
+    pub id: String,
+    pub is_marker: bool,
+    pub is_latest: bool,
+    pub size: u64,
+    pub etag: String,
+    pub modified_ms: u64,
+}
+
+pub(super) fn parse_time(text: &str) -> Option<u64> {
+    let time = milliseconds(Timestamp::parse(TimestampFormat::DateTime, text).ok()?);
+    u64::try_from(time).ok().filter(|time| *time < TIME_MS_MAX)
+}
+
+struct Page {
+    entries: Vec<(String, Listed)>,
+    /// The key marker and the version id marker of the next page.
+    next: Option<(String, String)>,
+}
+
+fn parse_page(document: &[u8]) -> Option<Page> {
+    let root = Element::parse(document).filter(|root| root.name == "ListVersionsResult")?;
+    let mut entries = Vec::new();
+    for entry in root.children.iter().filter(|child| matches!(child.name.as_str(), "Version" | "DeleteMarker")) {
+        let is_marker = entry.name == "DeleteMarker";
+        let id = entry.text("VersionId").filter(|id| !id.is_empty()).unwrap_or(NULL);
+        if id.len() > ID_BYTES_MAX || !id.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return None;
+        }
+        let listed = Listed {
+            id: id.to_owned(),
+            is_marker,
+            is_latest: entry.text("IsLatest") == Some("true"),
+            size: if is_marker { 0 } else { entry.text("Size")?.parse().ok()? },
+            etag: if is_marker { "" } else { entry.text("ETag")?.trim_matches('"') }.to_owned(),
+            modified_ms: parse_time(entry.text("LastModified")?)?,
+        };
+        entries.push((decode_key(&root, entry.text("Key")?)?, listed));
+    }
+    // Some servers list delete markers apart from versions. Only the times then give the order.
+    if !entries.is_sorted_by_key(|(key, listed)| (key, !listed.is_latest)) {
+        entries.sort_by_cached_key(|(key, listed)| (key.clone(), !listed.is_latest, Reverse(listed.modified_ms)));
+    }
+    let next = match entries.last() {
+        _ if root.text("IsTruncated") != Some("true") => None,
+        // radosgw does not encode NextKeyMarker, so the last entry is the safer marker.
+        Some((key, listed)) => Some((key.clone(), listed.id.clone())),
+        None => Some((decode_key(&root, root.text("NextKeyMarker")?)?, root.text("NextVersionIdMarker")?.to_owned())),
+    };
+    Some(Page { entries, next })
+}
+
+/// The source's keys that begin with a prefix.
+pub(super) struct SourceKeys<'a> {
+    remote: &'a Remote,
+    prefix: &'a str,
+    entries: VecDeque<(String, Listed)>,
+    next: Option<(String, String)>,
+}
+
+impl<'a> SourceKeys<'a> {
+    pub fn new(remote: &'a Remote, prefix: &'a str) -> Self {
+        Self { remote, prefix, entries: VecDeque::new(), next: Some(Default::default()) }
+    }
+
+    async fn peek(&mut self) -> Result<Option<&str>> {
+        while self.entries.is_empty()
+            && let Some(markers) = self.next.take()
+        {
+            let query = [("prefix", self.prefix), ("key-marker", &markers.0), ("version-id-marker", &markers.1)];
+            let mut query: Vec<_> = query.into_iter().filter(|(_, value)| !value.is_empty()).collect();
+            query.extend([("versions", ""), ("encoding-type", "url")]);
+            let page = parse_page(&with_retries(|| self.remote.document("", &query)).await?);
+            let page = page.ok_or_else(|| Error::invalid("the reply to ListObjectVersions is not a valid listing"))?;
+            if page.next.as_ref() == Some(&markers) {
+                return Err(Error::invalid("the source's listing does not advance"));
+            }
+            (self.entries, self.next) = (page.entries.into(), page.next);
+        }
+        Ok(self.entries.front().map(|(key, _)| key.as_str()))
+    }
+
+    /// The next key with its versions, oldest first.
+    pub async fn next(&mut self) -> Result<Option<(String, Vec<Listed>)>> {
+        let Some(key) = self.peek().await?.map(str::to_owned) else { return Ok(None) };
+        let (mut history, mut ids) = (Vec::new(), std::collections::BTreeSet::new());
+        while self.peek().await? == Some(&key) {
+            // A page may repeat versions when its marker has been deleted.
+            history.extend(self.entries.pop_front().map(|(_, listed)| listed).filter(|new| ids.insert(new.id.clone())));
+            if history.len() > VERSIONS_MAX {
+                return Err(Error::invalid(format!("the key {key:?} has more than {VERSIONS_MAX} versions")));
+            }
+        }
+        history.reverse();
+        Ok(Some((key, history)))
+    }
+}
+
+/// The cluster's keys.
+pub(super) struct StoredKeys<'a> {
+    /// `None` at the end, and for a bucket that does not exist.
+    store: Option<&'a Store>,
+    entries: VecDeque<(String, Version)>,
+    last: Option<(String, Version)>,
+}
+
+impl<'a> StoredKeys<'a> {
+    pub fn new(store: Option<&'a Store>) -> Self {
+        Self { store, entries: VecDeque::new(), last: None }
+    }
+
+    pub async fn peek(&mut self) -> Result<Option<&str>> {
+        if let Some(store) = self.store.filter(|_| self.entries.is_empty()) {
+            self.entries = store.versions_after(self.last.as_ref()).await?.into();
+            self.last = self.entries.back().cloned();
+            self.store = self.last.as_ref().map(|_| store);
+        }
+        Ok(self.entries.front().map(|(key, _)| key.as_str()))
+    }
+
+    /// The versions of `key`, if that is the next key.
+    pub async fn take(&mut self, key: &str) -> Result<Vec<Version>> {
+        let mut versions = Vec::new();
+        while self.peek().await? == Some(key) {
+            versions.extend(self.entries.pop_front().map(|(_, version)| version));
+        }
+        Ok(versions)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn order(entries: &[(&str, &str, &str, bool, u32)]) -> Vec<String> {
+        let entry = |(kind, key, id, is_latest, second): &(&str, &str, &str, bool, u32)| {
+            format!(
+                "<{kind}><Key>{key}</Key><VersionId>{id}</VersionId><IsLatest>{is_latest}</IsLatest><Size>1</Size>\
+                 <ETag>e</ETag><LastModified>2020-01-01T00:00:0{second}.000Z</LastModified></{kind}>"
+            )
+        };
+        let text =
+            format!("<ListVersionsResult>{}</ListVersionsResult>", entries.iter().map(entry).collect::<String>());
+        parse_page(text.as_bytes()).unwrap().entries.into_iter().map(|(_, listed)| listed.id).collect()
+    }
+
+    #[test]
+    fn the_order_of_a_listing_counts_unless_markers_are_listed_apart() {
+        let with_wrong_clock = [("Version", "a", "2", true, 1), ("DeleteMarker", "a", "1", false, 5)];
+        assert_eq!(order(&with_wrong_clock), ["2", "1"]);
+        let apart = [
+            ("Version", "a", "3", true, 3),
+            ("Version", "a", "1", false, 1),
+            ("Version", "b", "", true, 1),
+            ("DeleteMarker", "a", "2", false, 2),
+        ];
+        assert_eq!(order(&apart), ["3", "2", "1", "null"]);
+    }
+}
