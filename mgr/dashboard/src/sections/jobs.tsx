@@ -36,7 +36,7 @@ export function Jobs(): JSX.Element {
         <Table rows={jobs} empty="No jobs. Create one with ika backup schedule or ika schedule snapshot." columns={[
           ["Name", (job) => job.name],
           ["Kind", (job) => job.kind ?? "–"],
-          ["Sources", (job) => job.arguments?.sources?.join(", ") ?? "–", "text"],
+          ["Sources", (job) => job.arguments?.sources?.map((source) => <div key={source}>{source}</div>)],
           ["State", (job) => (job.overdue ? <strong>{job.state}, overdue</strong> : job.state)],
           ["Progress", progress],
           ["Last success", (job) => time(job.last_success_ms)],
