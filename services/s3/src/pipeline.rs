@@ -54,6 +54,7 @@ use crate::{
     request::{Content, Exchange, Request},
     server::HttpOptions,
     service::{Service, control},
+    waiting::while_client_waits,
     website::Visit,
 };
 
@@ -155,8 +156,8 @@ impl Pipeline {
         let mut cors = HeaderMap::new();
         let outcome = tokio::select! {
             biased;
-            outcome = self.handle(parts, raw, &exchange, &mut cors) => outcome,
-            error = self.stalled(&exchange, &received) => Err(error),
+            outcome = while_client_waits(&exchange, Box::pin(self.handle(parts, raw, &exchange, &mut cors))) => outcome,
+            error = self.stalled(&received) => Err(error),
         };
         let mut response = outcome.unwrap_or_else(error_response);
         complete_error(&mut response, &id);
@@ -196,14 +197,13 @@ impl Pipeline {
 
     /// Returns when a request has received nothing for [`STALL_MAX`] and the cluster has an outage. A cluster that is
     /// only slow fails no request.
-    async fn stalled(&self, exchange: &Exchange, received: &AtomicU64) -> S3Error {
+    async fn stalled(&self, received: &AtomicU64) -> S3Error {
         loop {
             let before = received.load(Ordering::Relaxed);
             pause(STALL_MAX).await;
             if received.load(Ordering::Relaxed) == before
                 && let Some(cause) = self.gateway.storage.outage()
             {
-                exchange.note(|notes| notes.has_given_up = true);
                 return refuse(
                     S3ErrorCode::ServiceUnavailable,
                     format!("The storage is unavailable: {cause}. Try again."),

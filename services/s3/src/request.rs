@@ -20,7 +20,7 @@ use s3_store::{buckets::BucketInfo, memory::Share, objects::VersionId};
 use s3s::{S3Result, path::S3Path};
 use tokio::sync::{OwnedSemaphorePermit, SetOnce};
 
-use crate::{access::Authorization, auth::Identity};
+use crate::{access::Authorization, auth::Identity, waiting::Waiting};
 
 /// One HTTP request and its reply. A request to a website makes several [`Request`]s.
 #[derive(Default)]
@@ -68,8 +68,7 @@ pub(crate) struct Notes {
     pub is_website: bool,
     /// Whether the request is a call of S3 Control.
     pub is_control: bool,
-    /// Whether the client has received a 503 while the operation was still running.
-    pub has_given_up: bool,
+    pub waiting: Waiting,
 }
 
 impl Exchange {
