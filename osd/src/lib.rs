@@ -25,10 +25,12 @@ mod space;
 mod start;
 mod stopped;
 mod stored;
+mod system_disk;
 mod worker;
 
 pub use create::{create, create_growing, create_with_external_journal, is_created};
 pub use settings::{CreateSettings, DeviceSettings, FreeSpace, OsdSettings};
 pub use start::{draw_nonce, run, run_over, run_with_credential};
 pub use stopped::{ArchiveSubject, ImportRequest, PoolCheck, StoppedOsd, StoppedPg, StorePaths};
+pub use system_disk::watch_system_disk;
 pub use worker::DeviceFailed;

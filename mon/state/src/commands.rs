@@ -51,6 +51,7 @@ pub(crate) mod service_map;
 mod snapshot_times;
 mod status;
 mod suggest;
+pub(crate) mod system_disk;
 mod table;
 pub(crate) mod time;
 pub(crate) mod view;

@@ -19,7 +19,7 @@ use wire::{ClusterDigest, FailureEvidence};
 
 use crate::{
     clock::Clock,
-    commands::{pool_users::Announcements, service_map::ServiceMap, time::WrongClocks},
+    commands::{pool_users::Announcements, service_map::ServiceMap, system_disk::FullDisks, time::WrongClocks},
     releases::Releases,
     services::{
         cluster_network::ClusterNetwork, failure::Patience, failure_domain::PossibleSince, mds::Beacons,
@@ -138,6 +138,7 @@ pub(crate) struct Memory {
     /// How far each monitor's clock was ahead of the cluster time when `vitals` arrived.
     pub mon_skews_ms: BTreeMap<MonId, i64>,
     pub wrong_clocks: WrongClocks,
+    pub full_disks: FullDisks,
     /// The epoch of the published map, and since when this leader knows it.
     pub epoch_since: Option<(Epoch, Time)>,
     /// Since when this leader leads.

@@ -99,6 +99,8 @@ fn run_osd(arguments: &RunOsd) -> Result<()> {
     let name = format!("osd.{}", daemon.id);
     let watcher = ExitWatcher::start(arguments, settings.nonce);
     let runtime = tokio::runtime::LocalRuntime::new().context("start the runtime")?;
+    // The configuration file is on the system disk. The OSD's own directory usually is not.
+    runtime.spawn_local(osd::watch_system_disk(&settings, credential.clone(), daemon.config.clone()));
     let ended = runtime.block_on(async {
         let running = osd::run_with_credential(settings, credential, device, serving, shutdown_signal()?);
         crash_reports::beside(running, config, &name, &crash_directory(daemon)).await

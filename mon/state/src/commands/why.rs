@@ -38,6 +38,7 @@ pub(crate) const MEANINGS: &[(&str, &str, &str)] = &[
     ("FS_DEGRADED", "requests wait while a metadata server replays the journal and clients reconnect", "ika fs status"),
     ("FS_VOLUME_FULL", "files in these volumes cannot grow", "ika fs subvolume resize FS SUBVOLUME SIZE"),
     ("HOST_CLOCK_SKEW", "log timestamps of these hosts are wrong; expiry follows the cluster time", "ika mon time"),
+    ("HOST_DISK_FULL", "monitors on these hosts are suspended; free space on their system disks", "ika health detail"),
     ("JOB_OVERDUE", "scheduled backups or snapshots are not being made; check the job workers", "ika job ls"),
     ("MDS_ALL_DOWN", "access to these volumes blocks until a metadata server runs", "ika mds run"),
     ("MDS_CLIENT_LATE_RELEASE", "files wait for a client, which usually waits for the OSDs", "ika fs client ls FS"),

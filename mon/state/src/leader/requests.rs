@@ -9,7 +9,7 @@ use wire::{CommandRequest, ControlReply, ControlRequest};
 use super::{Action, Leader, QUEUE_MAX, Token, Work};
 use crate::{
     answers::Known,
-    commands::{self, Handler, pool_users::ANNOUNCE, view::View},
+    commands::{self, Handler, pool_users::ANNOUNCE, system_disk, view::View},
     credentials::{cluster_key, ticket, ticket_keys},
     memory::{Heard, Said},
     releases::check_release,
@@ -169,7 +169,7 @@ impl Leader {
             argument: &argument,
             needs: commands::required_permissions(state, &work.asker, spec, &arguments)?,
         };
-        let is_for_every_client = [TimeReading::COMMAND, ANNOUNCE].contains(&spec.prefix);
+        let is_for_every_client = [TimeReading::COMMAND, ANNOUNCE, system_disk::REPORT].contains(&spec.prefix);
         if !(is_for_every_client && state.check_map_access(&work.asker).is_ok())
             && let Err(error) = state.check_access(&work.asker, &access)
             && !crate::daemon_keys::is_own_rotation(state, &work.asker, spec.prefix, arguments.given("entity"))
@@ -179,6 +179,7 @@ impl Leader {
         match spec.prefix {
             TimeReading::COMMAND => self.memory.wrong_clocks.note(now, state, &work.asker, &arguments)?,
             commands::service_map::BEACON => self.memory.service_map.note(now, &work.asker, &arguments)?,
+            system_disk::REPORT => self.memory.full_disks.note(now, state, &work.asker, &arguments)?,
             ANNOUNCE => self.memory.announcements.note(now, state, &work.asker, &arguments)?,
             _ => {}
         }

@@ -3,7 +3,7 @@
 use types::TimeReading;
 
 use crate::commands::{
-    mon, mon_members, pool_users,
+    mon, mon_members, pool_users, system_disk,
     table::{
         ArgumentKind::{Choice, Text, Words},
         CONFIRM, CommandSpec, DryRun, TEXT, change, may, need, query, read, read_secrets, write,
@@ -94,6 +94,13 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         read("mon"),
         "Report the pools in use (sent by open images and S3 gateways)",
         pool_users::announced,
+    ),
+    query(
+        system_disk::REPORT,
+        &[need("free_bytes", TEXT)],
+        read("mon"),
+        "Report that a host's system disk is full (sent by OSDs)",
+        system_disk::noted,
     ),
     query("mgr stat", &[], read("mgr"), "Show the active manager", mon::mgr_stat),
     query("mgr dump", &[], read("mgr"), "Show the active and standby managers", mon::mgr_dump),

@@ -1,0 +1,57 @@
+//! Reports a full system disk to the monitors. The host's own logs cannot, and its monitor is suspended by then.
+
+use std::{convert::Infallible, path::PathBuf, time::Duration};
+
+use net::{Credential, Identity, control::ControlClient};
+use nix::sys::statvfs::statvfs;
+use types::EntityName;
+use wire::{CommandId, CommandRequest, ControlReply, ControlRequest};
+
+use crate::OsdSettings;
+
+/// The monitors forget a report after 8 s.
+const INTERVAL: Duration = Duration::from_secs(2);
+/// A disk with less is full: a monitor on it suspends itself.
+const FREE_BYTES_MIN: u64 = 128 << 20;
+/// Long enough to pass over a monitor that does not reply.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Watches the file system of `path`, and raises the health check `HOST_DISK_FULL` while it is full.
+pub fn watch_system_disk(
+    settings: &OsdSettings,
+    credential: Credential,
+    path: PathBuf,
+) -> impl Future<Output = Infallible> + use<> {
+    let (cluster, entity, nonce) = (settings.cluster, EntityName::osd(settings.id), settings.nonce);
+    let addresses = settings.monitors.clone();
+    async move {
+        let monitors = ControlClient::new(Identity { cluster, entity, nonce, credential }, addresses);
+        let mut interval = tokio::time::interval(INTERVAL);
+        interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            interval.tick().await;
+            let Some(free_bytes) = free_bytes_if_full(path.clone()).await else { continue };
+            let request = CommandRequest {
+                // The monitors do not record the ids of read-only commands.
+                id: CommandId { asker: 0, sequence: u64::MAX },
+                prefix: "mon report-full-disk".to_owned(),
+                arguments: [("free_bytes".to_owned(), free_bytes.to_string())].into(),
+                input: Vec::new().into(),
+            };
+            if let Err(error) | Ok(ControlReply::Failed(error)) =
+                monitors.call(ControlRequest::Command(request), REPLY_TIMEOUT).await
+            {
+                tracing::debug!(%error, "cannot report the full system disk");
+            }
+        }
+    }
+}
+
+/// A file system that is read-only, or small and not used up, is no cause for alarm. Containers have both kinds.
+async fn free_bytes_if_full(path: PathBuf) -> Option<u64> {
+    let usage = tokio::task::spawn_blocking(move || statvfs(&path)).await.ok()?.ok()?;
+    let is_writable = !usage.flags().contains(nix::sys::statvfs::FsFlags::ST_RDONLY);
+    let free_bytes = usage.blocks_available().saturating_mul(usage.fragment_size());
+    let is_mostly_used = usage.blocks_available() < usage.blocks() / 10;
+    (is_writable && is_mostly_used && free_bytes < FREE_BYTES_MIN).then_some(free_bytes)
+}
