@@ -75,7 +75,9 @@ pub(crate) fn ceph_conf(cluster: impl std::fmt::Display, monitors: impl Iterator
 }
 
 impl Settings {
-    /// Ganesha's caches are off: the library's cache is coherent with other mounts, and Ganesha's is not.
+    /// Ganesha's caches are off: the library's cache is coherent with other mounts, and Ganesha's is not. Ganesha also
+    /// closes the files of NFS 3 clients every few seconds. By default it keeps them open until descriptors run short,
+    /// and an open file keeps its space after another client has removed it.
     pub(crate) fn ganesha_conf(&self, exports: &[Export]) -> String {
         let (data, port) = (self.data.display(), self.port);
         let protocols = if self.mount_port.is_some() { "3, 4" } else { "4" };
@@ -86,7 +88,7 @@ impl Settings {
              Enable_UDP = false; Enable_NLM = false; Enable_RQUOTA = false;\n}}\n\
              NFSV4 {{ Only_Numeric_Owners = true; RecoveryRoot = \"{data}/recovery\"; }}\n\
              NFS_KRB5 {{ Active_krb5 = false; }}\n\
-             MDCACHE {{ Dir_Chunk = 0; }}\n\
+             MDCACHE {{ Dir_Chunk = 0; FD_LWMark_Percent = 0; LRU_Run_Interval = 5; }}\n\
              CEPH {{ ceph_conf = \"{data}/ceph.conf\"; }}\n"
         );
         for Export { export_id, pseudo, path, fsal: Backend { user_id, fs_name }, clients, key } in exports {
