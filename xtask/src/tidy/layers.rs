@@ -150,7 +150,7 @@ const TABLE: &[Row] = &[
         ],
     ),
     row(
-        "ika-backup-cli",
+        "ika-cli-backup",
         "face",
         &["ika-types", "ika-client", "ika-telemetry", "ika-cli", "ika-backup", "ika-backup-repository", "ika-jobs"],
     ),

@@ -48,7 +48,7 @@ const BOUND_PACKAGES: &[(&str, &[&str])] = &[
     ("pyo3", &["ika-python"]),
     ("s3s", &["ika-s3", "ika-s3-http"]),
     ("io-uring", &["ika-store"]),
-    ("clap*", &["ika", "ika-cli", "ika-backup-cli", "ika-xtask", "ika-bench", "ika-tests-machines"]),
+    ("clap*", &["ika", "ika-cli", "ika-cli-backup", "ika-xtask", "ika-bench", "ika-tests-machines"]),
     ("comfy-table", &["ika-cli"]),
     ("indicatif", &["ika-cli"]),
     ("prometheus-client", &["ika-telemetry"]),
