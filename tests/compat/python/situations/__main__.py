@@ -53,9 +53,9 @@ def run_outside(arguments: argparse.Namespace) -> int:
         harnesses = []
         for root in roots:
             root.mkdir()
-            harnesses.append(
-                subprocess.Popen([*again, f"--seed={arguments.seed}", f"--inside={root}"], env=environment)
-            )
+            words = [*again, f"--seed={arguments.seed}", f"--inside={root}"]
+            # Linux may divide the CPU by session. In the caller's, a hundred processes would count as one compiler.
+            harnesses.append(subprocess.Popen(words, env=environment, start_new_session=True))
         statuses = [harness.wait() for harness in harnesses]
         results: Results = {}
         for root, status in zip(roots, statuses):

@@ -158,6 +158,7 @@ class World:
         self.expect_progress()
         self.health.wait_until_ok()
         self.say("health is HEALTH_OK")
+        self.cluster.seconds_since_election()
         with self.paused():
             in_parallel("keep locks and watches", lambda each: each.connection.call("check_held"), self.workloads)
             in_parallel("verify the data", Workload.verify, self.workloads)

@@ -20,10 +20,11 @@ def shifted_clock(host: Host, seconds: int) -> Iterator[None]:
 
 def check_token_expires(world: World) -> None:
     cluster = world.cluster
-    token = cluster.run("auth join-token 1s").strip()
     place = f"--data {cluster.root / 'stranger'} --host stranger --role osd --osds 1 --osd-size 1G"
-    join = f"join --mon {cluster.site.address} --token {token} {place} --dry-run"
-    until("a token for 1 s is refused", lambda: "token" in cluster.refusal(join), world.deadline(10))
+    tokens = [cluster.run(f"auth join-token {lifetime}").strip() for lifetime in ("1s", "1h")]
+    brief, lasting = (f"join --mon {cluster.site.address} --token {token} {place} --dry-run" for token in tokens)
+    cluster.run(lasting)
+    until("a token for 1 s is refused", lambda: "token" in cluster.refusal(brief), world.deadline(10))
 
 
 def wrong_clock(world: World) -> None:

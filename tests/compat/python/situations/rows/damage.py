@@ -33,7 +33,9 @@ def rot(world: World, host: Host, workloads: list[Workload]) -> None:
                 break
             data = os.pread(file, min(os.lseek(file, start, os.SEEK_HOLE) - start, 8 << 20), start)
             for match in pattern.finditer(data):
-                os.pwrite(file, b"!", start + match.start())
+                # The OSD may have reused a free block meanwhile.
+                if os.pread(file, len(match.group()), start + match.start()) == match.group():
+                    os.pwrite(file, b"!", start + match.start())
             start += len(data)
         os.fsync(file)
         os.posix_fadvise(file, 0, 0, os.POSIX_FADV_DONTNEED)

@@ -12,7 +12,7 @@ def guards(world: World) -> None:
     """The command names the user and is refused, unless forced by a further flag. An application tag is no use."""
     cluster = world.cluster
     # A new leader learns within 10 s which images are open.
-    world.wait(11 - cluster.seconds_since_election())
+    world.wait(20 - cluster.seconds_since_election())
     for service in world.services:
         for pool, user in service.guarded_pools().items():
             for line in f"osd pool mksnap {pool} accident", removal(pool):

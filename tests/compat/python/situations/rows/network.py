@@ -46,6 +46,12 @@ def partition(world: World) -> None:
     cluster, (east, west) = world.cluster, rooms(world)
     cluster.run("osd pool create probes 16 16 replicated --autoscale_mode off")
     cluster.run("osd pool application enable probes test")
+    # A manager in the room that loses would get no statistics from the other room.
+    if cluster.json("mgr stat")["active_name"] != cluster.site.name:
+        cluster.run("mgr fail")
+        until(
+            "the tie-breaker's manager is active", lambda: cluster.json("mgr stat")["active_name"] == cluster.site.name
+        )
     cluster.wait_until_clean()
     world.say("cutting the link between the rooms; both reach the tie-breaker")
     with cluster.network.partition(east, west):
