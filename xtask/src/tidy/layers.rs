@@ -178,7 +178,7 @@ const TABLE: &[Row] = &[
 const OPEN_LAYERS: [&str; 2] = ["binary", "rig"];
 
 /// The parts of the rig that tests inside crates may use.
-const KITS: [&str; 2] = ["ika-tests-kit", "ika-testing"];
+const KITS: [&str; 3] = ["ika-tests-kit", "ika-tests-maps", "ika-testing"];
 
 pub(super) fn check(member: &Member, findings: &mut Findings) {
     let file = member.manifest_path();
