@@ -25,6 +25,7 @@ class Workload:
         self.tolerated = {Cause.RETRY}
         # If set, the workload only overwrites these slots, and so keeps the space that it takes.
         self._steady_slots: list[int] = []
+        self.takes_snapshots = True
         self.violations: list[Exception] = []
         self.writes = 0
         # When the newest acknowledged write began and ended, and the longest time between two acknowledgements.
@@ -158,7 +159,7 @@ class Workload:
             slot = self._random.choice(LONE_SLOTS)
             with self.model.change(slot, is_deletion=True):
                 self.connection.call("delete", slot)
-        if self._steps % STEPS_PER_SNAPSHOT == 0:
+        if self.takes_snapshots and self._steps % STEPS_PER_SNAPSHOT == 0:
             self._snapshot(f"step{self._steps}")
         while self._doomed_snapshots:
             self.connection.call("remove_snapshot", self._doomed_snapshots[-1])

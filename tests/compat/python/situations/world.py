@@ -87,6 +87,11 @@ class World:
     def create_spares(self, is_erasure: bool) -> list[Workload]:
         """One further volume of each service, with data and without a running workload. The caller destroys them."""
         self._spares += 1
+        # A snapshot of a whole pool would keep the spare's data after its removal.
+        sharers = [workload for workload in self.workloads if workload.service.has_pool_snapshots]
+        with self.paused(sharers):
+            for workload in sharers:
+                workload.takes_snapshots = False
         volumes = {service: Volume(f"{service}-spare{self._spares}", is_erasure) for service in self.services}
         spares = [Workload(service, volume, self.options.seed) for service, volume in volumes.items()]
         in_parallel("create spare volumes", Workload.create, spares)
@@ -155,6 +160,8 @@ class World:
 
     def check_aftermath(self) -> None:
         """What must hold after every situation."""
+        for workload in self.workloads:
+            workload.takes_snapshots = True
         self.expect_progress()
         self.health.wait_until_ok()
         self.say("health is HEALTH_OK")

@@ -20,6 +20,7 @@ def rotten_blocks(world: World) -> Iterator[None]:
     world.cluster.wait_until_clean()
     with world.paused():
         damage.repair(world)
+    damage.repair(world, damage.inconsistent_pgs)
 
 
 @contextlib.contextmanager

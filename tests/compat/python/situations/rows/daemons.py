@@ -45,7 +45,7 @@ def crash(world: World) -> None:
         in_parallel("restart a server", lambda service: service.crash_server(Server.MAIN), world.services)
 
     if world.is_long:
-        world.say("killing all gateways")
+        world.say("stopping all gateways")
         with cluster.stopped("s3", cluster.with_role("s3")):
             world.health.wait_for("S3_GATEWAY_DOWN")
         world.health.wait_until_ok()

@@ -4,6 +4,7 @@ import contextlib
 import json
 import os
 import re
+from collections.abc import Callable
 
 from ..checks import Violation, expect, in_parallel, until
 from ..client import Failure
@@ -41,18 +42,30 @@ def rot(world: World, host: Host, workloads: list[Workload]) -> None:
         os.posix_fadvise(file, 0, 0, os.POSIX_FADV_DONTNEED)
 
 
-def damaged_pgs(world: World) -> set[str]:
+def differing_pgs(world: World) -> set[str]:
+    """Reads and compares all replicas and shards, which takes much CPU time."""
     report = json.loads(world.cluster.attempt("osd verify --format json").stdout)
-    flagged = {pg["pgid"] for pg in world.cluster.pgs() if "inconsistent" in pg["state"]}
-    return flagged | {entry["pgid"] for entry in report["differences"] + report["not_compared"]}
+    return {entry["pgid"] for entry in report["differences"] + report["not_compared"]}
 
 
-def repair(world: World) -> None:
+def inconsistent_pgs(world: World) -> set[str]:
+    return {pg["pgid"] for pg in world.cluster.pgs() if "inconsistent" in pg["state"]}
+
+
+def is_not_scrubbing(world: World) -> bool:
+    return not any("scrubbing" in pg["state"] for pg in world.cluster.pgs())
+
+
+def start_repairs(world: World, pgs: set[str]) -> None:
+    in_parallel("start a repair", lambda pg: world.cluster.run(f"pg repair {pg}"), pgs)
+
+
+def repair(world: World, find: Callable[[World], set[str]] = differing_pgs) -> None:
     def is_repaired() -> bool:
-        damaged = damaged_pgs(world)
-        in_parallel("start a repair", lambda pg: world.cluster.run(f"pg repair {pg}"), damaged)
+        damaged = find(world)
+        start_repairs(world, damaged)
         expect(not damaged, f"the PGs {sorted(damaged)} are damaged")
-        return True
+        return is_not_scrubbing(world)
 
     until("all replicas and shards are intact", is_repaired, interval=2)
     world.cluster.run("tell osd.* clear_shards_repaired")
@@ -76,9 +89,14 @@ def damage(world: World) -> None:
         hosts = world.random.sample(cluster.osd_hosts, 2)
         world.say(f"blocks rot on {hosts[0]} and {hosts[1]}")
         in_parallel("damage a device", lambda host: rot(world, host, world.workloads), hosts)
-        expect(damaged_pgs(world), "`osd verify` does not find the damage")
+        damaged = differing_pgs(world)
+        expect(damaged, "`osd verify` does not find the damage")
         in_parallel("read damaged data", Workload.verify, world.workloads)
         world.say("all data was served")
+        start_repairs(world, damaged)
+        # PG states are a few seconds old.
+        world.wait(3)
+        until("the repairs have ended", lambda: is_not_scrubbing(world), interval=1)
         repair(world)
 
     world.say("one object of each service is lost")
@@ -102,5 +120,4 @@ def damage(world: World) -> None:
     in_parallel("remove a volume with lost data", Workload.destroy, spares)
     for service in world.services:
         service.collect_garbage()
-    with world.paused():
-        repair(world)
+    repair(world, inconsistent_pgs)

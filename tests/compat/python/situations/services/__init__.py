@@ -34,6 +34,7 @@ class Service(ABC):
     client: type[Client]
     # What a clone may store of its own for each slot that it has inherited.
     copied_bytes = 0
+    has_pool_snapshots = False
     # The application tag of the data pools.
     application: str | None = None
 

@@ -82,6 +82,7 @@ class Objects(Service):
     name = "objects"
     client = ObjectClient
     application = "test"
+    has_pool_snapshots = True
 
     def client_arguments(self, volume: Volume, server: Server) -> tuple[object, ...]:
         return self.pool(volume.is_erasure), volume.name
