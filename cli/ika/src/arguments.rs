@@ -64,7 +64,7 @@ pub enum Own {
     Csi(csi::Csi),
     /// `ika backup`, `ika remote`, `ika job` and `ika schedule`
     #[command(flatten)]
-    Backup(backup_cli::Command),
+    Backup(cli_backup::Command),
     /// Inspect or repair the store of a stopped OSD, or benchmark a store
     Store(store::Store),
     /// Set up programs that were built for Ceph

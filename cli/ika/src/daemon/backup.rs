@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use anyhow::{Result, ensure};
-use backup_cli::{Command, Connection, WorkerOptions};
+use cli_backup::{Command, Connection, WorkerOptions};
 
 use super::{Admin, announce_ready, multi_thread, shutdown_signal, start_log, this_host};
 use crate::{arguments::daemon::LogFormat, end, local_cluster};
@@ -16,7 +16,7 @@ pub fn execute(command: &Command) -> ExitCode {
     let run = || {
         local_cluster::start_log("backup")?;
         let runtime = multi_thread()?;
-        let code = runtime.block_on(async { Ok(backup_cli::run(command, shutdown_signal()?).await) });
+        let code = runtime.block_on(async { Ok(cli_backup::run(command, shutdown_signal()?).await) });
         // A write to a directory that hangs must not keep the process alive.
         runtime.shutdown_background();
         code
@@ -37,7 +37,7 @@ fn run_worker(connection: &Connection, options: &WorkerOptions) -> Result<()> {
     let (admin, runtime) = (Admin::begin(&config, &format!("job.{id}")), multi_thread()?);
     let ready = || announce_ready(&format!("job.{id} runs the jobs of the cluster"));
     let outcome = runtime.block_on(async {
-        Ok(backup_cli::run_worker(&config, &id, options, &admin.desk, &ready, shutdown_signal()?).await?)
+        Ok(cli_backup::run_worker(&config, &id, options, &admin.desk, &ready, shutdown_signal()?).await?)
     });
     runtime.shutdown_background();
     outcome
