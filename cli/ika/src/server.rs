@@ -3,10 +3,12 @@
 mod init_process;
 mod root_user;
 
-use std::{net::SocketAddr, pin::pin, process::ExitCode, time::Duration};
+use std::{collections::BTreeSet, net::SocketAddr, pin::pin, process::ExitCode, time::Duration};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
+use client::Cluster;
 use local::hosts::{Server, ServerOptions};
+use s3::Administration;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -67,9 +69,11 @@ async fn start_and_supervise(server: &Server, credentials: Option<&Credentials>)
     // The first key exists before the gateway accepts a connection.
     if is_first_start {
         let admin = server.connect().await?;
+        let s3 = Administration::open(admin.clone()).await.context("open the S3 pools")?;
+        tag_class_pools(&admin, &s3).await?;
         match credentials {
-            Some(credentials) => credentials.apply(&admin).await?,
-            None => print(&root_user::generate(&admin, server.directory()).await?)?,
+            Some(credentials) => credentials.apply(&admin, &s3).await?,
+            None => print(&root_user::generate(&admin, &s3, server.directory()).await?)?,
         }
         server.enable_services(&admin).await?;
     }
@@ -85,6 +89,19 @@ async fn start_and_supervise(server: &Server, credentials: Option<&Credentials>)
         () = server.supervise() => Ok(()),
         failed = finish => failed,
     }
+}
+
+/// Lets the gateway's own key use the pools of storage classes. A converted cluster may have set them without the tag.
+async fn tag_class_pools(admin: &Cluster, s3: &Administration) -> Result<()> {
+    let mut untagged: BTreeSet<String> = admin.map().pools.values().map(|pool| pool.name.clone()).collect();
+    untagged.retain(|name| !name.starts_with(".s3."));
+    // STANDARD comes first, so a class that only follows it is not given a pool of its own.
+    for (class, pool) in s3.storage_classes().await? {
+        if untagged.remove(&pool) {
+            s3.set_storage_class(&class, &pool).await.with_context(|| format!("open pool {pool} to the gateway"))?;
+        }
+    }
+    Ok(())
 }
 
 /// Prints the addresses once the gateway and the dashboard reply.

@@ -55,8 +55,7 @@ impl Credentials {
 
     /// Makes these the root user's credentials, and ends the previous ones. Unchanged credentials need no write, so a
     /// full server starts too. An interrupted change is completed by the next call.
-    pub async fn apply(&self, admin: &Cluster) -> Result<()> {
-        let s3 = Administration::open(admin.clone()).await.context("open the S3 pools")?;
+    pub async fn apply(&self, admin: &Cluster, s3: &Administration) -> Result<()> {
         let (users, previous) = (s3.users(), admin.key_value(APPLIED_NAME_KEY).await?);
         let existing = users.key(&self.name).await?;
         if let Some(key) = existing.as_ref().filter(|key| key.user != S3_USER) {
@@ -89,7 +88,11 @@ impl Credentials {
         let mut interval = tokio::time::interval(RETRY_INTERVAL);
         loop {
             interval.tick().await;
-            let Err(error) = async { self.apply(&server.connect().await?).await }.await else { return Ok(()) };
+            let attempt = async {
+                let admin = server.connect().await?;
+                self.apply(&admin, &Administration::open(admin.clone()).await?).await
+            };
+            let Err(error) = attempt.await else { return Ok(()) };
             let kind = error.downcast_ref::<client::Error>().map(|error| error.kind);
             if matches!(kind, Some(ErrorKind::Exists | ErrorKind::Invalid | ErrorKind::Denied | ErrorKind::NotFound)) {
                 return Err(error.context("apply IKA_ROOT_USER and IKA_ROOT_PASSWORD"));
@@ -100,8 +103,7 @@ impl Credentials {
 }
 
 /// Creates the root user with a random key unless it has one, and returns the text that shows its credentials.
-pub(super) async fn generate(admin: &Cluster, directory: &Path) -> Result<String> {
-    let s3 = Administration::open(admin.clone()).await.context("open the S3 pools")?;
+pub(super) async fn generate(admin: &Cluster, s3: &Administration, directory: &Path) -> Result<String> {
     let (_, key) = s3.provide_user(S3_USER).await.context("create the root user")?;
     s3.set_admin(S3_USER, true).await?;
     if admin.key_value(APPLIED_NAME_KEY).await?.is_none() {

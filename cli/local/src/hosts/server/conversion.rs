@@ -142,7 +142,7 @@ async fn merge_hosts(folder: &Folder, launcher: &mut Launcher<'_>, cluster: &Clu
             run(cluster, &["osd", "pool", "set", &pool.name, "failure_domain", domain]).await?;
         }
     }
-    for osd in folder.osds().into_iter().filter(|osd| map.osds.get(osd).is_some()) {
+    for osd in folder.osds().into_iter().filter(|osd| map.osds.contains_key(osd)) {
         run(cluster, &["osd", "crush", "move", &format!("osd.{osd}"), "root=default", &format!("host={host}")]).await?;
     }
     let former: BTreeSet<&str> = map.osds.values().map(|osd| osd.host.as_str()).collect();
