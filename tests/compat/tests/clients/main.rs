@@ -18,6 +18,7 @@ mod protection;
 mod protocol;
 mod python_package;
 mod sharing;
+mod situations;
 mod stored_cluster;
 mod stored_erasure;
 mod stored_release_3;

@@ -100,6 +100,12 @@ async fn libnfs_reads_and_writes_exports() -> Result<()> {
         "#,
     )?;
 
+    // NFS 3 has no close, so the server must close a file by itself before the file's space can return.
+    let objects = || Ok::<_, anyhow::Error>(site.ika("object -p cephfs.home.data ls --all")?.lines().count());
+    let before = objects()?;
+    site.shell("nfs-cat nfs://127.0.0.1/all/large?version=3 >/dev/null; rm mnt/large")?;
+    wait_until("the space of a removed file returns", || Ok(objects()? + 2 <= before)).await?;
+
     let reads = |export: &str| Ok(site.shell(&format!("nfs-cat nfs://127.0.0.1/{export}/written3")).is_ok());
     site.ika("nfs export create cephfs main /later home --readonly --squash no_root_squash")?;
     wait_until("a new export is served", || reads("later")).await?;

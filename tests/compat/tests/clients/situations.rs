@@ -1,0 +1,41 @@
+//! Every service in every bad situation. `python/situations` is the harness, and `docs/concepts/reliability.md` has the
+//! rules. `IKA_SITUATIONS` selects rows by name, and `IKA_SEED` repeats the choices of a run.
+
+use std::{env, process::Command};
+
+use anyhow::{Context, Result, ensure};
+use tests_compat::{Tool, Tools, Unpacked};
+
+use crate::{
+    fs::fixture::can_mount,
+    is_long,
+    libraries::{directory, source},
+};
+
+#[test]
+fn every_service_keeps_the_rule_of_every_situation() -> Result<()> {
+    if !can_mount() {
+        return Ok(());
+    }
+    if !Command::new("unshare").args(["--net", "--mount", "--pid", "--fork", "true"]).status()?.success() {
+        tests_kit::skip("namespaces are unavailable");
+        return Ok(());
+    }
+    let tools = Tools::new()?;
+    let bindings = [Tool::PythonRados, Tool::PythonRbd].map(|tool| tools.find(tool));
+    let ([Some(_), Some(_)], Some(nfs)) = (bindings, Unpacked::nfs(&tools)) else { return Ok(()) };
+
+    // Debian's Python has the bindings. It ends with this test, and takes the clusters with it.
+    let mut harness = Command::new("setpriv");
+    harness.args(["--pdeathsig", "KILL", "/usr/bin/python3", "-B", "-m", "situations"]).current_dir(source("python"));
+    harness.args(env::var("IKA_SITUATIONS").unwrap_or_default().split_whitespace());
+    harness.arg("--program").arg(tests_daemons::program()?).arg("--libraries").arg(directory()?);
+    harness.arg("--nfs-packages").arg(nfs.path(""));
+    // The short form mostly waits for time-outs, so two clusters share its rows.
+    harness.arg(if is_long() { "--long" } else { "--clusters=2" });
+    harness.args(env::var("IKA_SEED").map(|seed| format!("--seed={seed}")));
+    harness.args(env::var_os("IKA_KEEP").map(|_| "--keep"));
+    let status = harness.status().context("start the harness")?;
+    ensure!(status.success(), "the harness failed ({status}); its output names the row and the seed");
+    Ok(())
+}
