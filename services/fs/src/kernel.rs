@@ -78,6 +78,13 @@ impl FileSystem {
         }
     }
 
+    /// Makes the next `fsync` of a file report that an earlier process has lost written data.
+    pub fn inherit_write_error(&self, id: InodeId) {
+        if let Some(volume) = self.leasing(id) {
+            volume.note_lost_writes(id.number());
+        }
+    }
+
     /// Whether the kernel may have pages of the file that are still valid.
     pub fn has_cached_pages(&self, id: InodeId) -> bool {
         self.leasing(id).is_none_or(|volume| volume.has_cached_pages(id.number()))

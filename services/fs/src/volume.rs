@@ -74,6 +74,8 @@ struct State {
     is_identified: bool,
     /// The MDS that sent the last `Welcome` has the protocol extensions.
     has_extensions: bool,
+    /// The kernel cannot drop a page during the write that has filled it, which range grants need.
+    avoids_ranges: bool,
     /// This connection has received `Extensions`.
     is_extended: bool,
     /// The session ends with `Retire`.

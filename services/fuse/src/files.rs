@@ -76,9 +76,12 @@ impl Requests {
         match call {
             FileCall::Read { offset, length, route } => fs.read_for_kernel(handle, offset, length, route).await,
             FileCall::Write { offset, data, route, flags, clears_set_id } => {
-                // When a write bypasses the page cache, the kernel neither clears the set-id bits nor syncs.
+                // When a write bypasses the page cache, the kernel neither removes privileges nor syncs.
                 if clears_set_id && self.clear_mode_bits(id, set_id_bits).await? {
                     self.notices.drop_attributes(id).await;
+                }
+                if route == Route::Direct {
+                    self.remove_capabilities(id).await?;
                 }
                 // The flags are the current ones: `fcntl` may have set O_APPEND after the open, as `fdopen` does.
                 fs.write_for_kernel(handle, (offset, flags & libc::O_APPEND != 0), &data, route).await?;
@@ -107,6 +110,16 @@ impl Requests {
                 fs.lock_for_kernel(handle, lock, is_flock, waits.then(|| interrupt.cancelled())).await.map(empty)
             }
         }
+    }
+
+    async fn remove_capabilities(&self, id: InodeId) -> Result<()> {
+        const NAME: &[u8] = b"security.capability";
+        let root = Credentials::root();
+        let removed = match self.fs.get_xattr(id, NAME, &root).await {
+            Ok(_) => self.fs.remove_xattr(id, NAME, &root).await,
+            Err(errno) => Err(errno),
+        };
+        if removed == Err(Errno::ENODATA) { Ok(()) } else { removed }
     }
 
     async fn seek(&self, id: InodeId, offset: u64, whence: i32) -> Result<u64> {

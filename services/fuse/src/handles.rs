@@ -66,6 +66,7 @@ impl Handles {
         let marked = records.iter().filter(|&&[.., marks]| marks & (DIRTY | LOCKED) != 0);
         let (marked, mut inodes) =
             (marked.map(|&[_, ino, snapshot, _]| InodeId { ino, snapshot }).collect::<BTreeSet<_>>(), BTreeSet::new());
+        let mut dirty = Vec::new();
         for (record, [number, ino, snapshot, marks]) in records.into_iter().enumerate() {
             if number == 0 {
                 self.files().free_records.push(record);
@@ -75,11 +76,13 @@ impl Handles {
             let is_lost = marks & LOST != 0 || marked.contains(&id) || (had_locks && mode != libc::O_RDONLY);
             let opened = if is_lost { Err(Errno::EIO) } else { fs.open(id, mode, &Credentials::checked(0, 0)).await };
             let handle = opened.inspect_err(|errno| tracing::warn!(ino, %errno, "an open file is lost")).ok();
+            dirty.extend((marks & DIRTY != 0).then_some(id));
             let marks = marks & FLAGS | if handle.is_none() { LOST } else { 0 };
             self.insert(&mut self.files(), (id, number), record, handle, marks)?;
             inodes.insert(id);
         }
         inodes.into_iter().for_each(|id| fs.inherit_pages(id));
+        dirty.into_iter().for_each(|id| fs.inherit_write_error(id));
         Ok(())
     }
 

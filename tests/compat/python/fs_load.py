@@ -115,6 +115,7 @@ def crash(directory, other, process):
     assert (os.pread(reader, 9, 0), (directory / "closed").read_text()) == (b"new", "new")
     assert (other / "clean").read_text() == "synced and continued"
     assert_lost(dirty)
+    assert_lost(os.open(directory / "dirty", os.O_RDONLY))
 
     fcntl.flock(reader, fcntl.LOCK_EX)
     kill(process)

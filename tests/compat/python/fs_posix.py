@@ -360,6 +360,23 @@ class TwoMounts(Case):
         for fd in one, two:
             self.assertEqual(os.pread(fd, MIB, 0), b"d" * 500_000 + b"c" * 500_000)
 
+    def test_a_writer_of_a_range_finds_the_end_of_the_file(self):
+        files = self.open(self.a / "file"), self.open(self.b / "file")
+        for number in range(20):
+            fd = files[number % 2]
+            os.pwrite(fd, bytes(mmap.PAGESIZE), 0)
+            self.assertEqual(os.lseek(fd, 0, os.SEEK_END), mmap.PAGESIZE + number)
+            os.write(fd, bytes([number]))
+        self.assertEqual(os.pread(files[0], MIB, mmap.PAGESIZE), bytes(range(20)))
+
+    def test_an_append_removes_file_capabilities(self):
+        file = self.a / "file"
+        file.touch()
+        os.setxattr(file, "security.capability", struct.pack("<5I", 0x02000001, 1 << 13, 0, 0, 0))
+        with file.open("ab") as appended:
+            appended.write(b"x")
+        self.assertEqual(os.listxattr(file), [])
+
     def test_an_unchanged_file_stays_in_the_page_cache(self):
         (self.a / "file").write_bytes(b"data")
         (self.b / "file").read_bytes()

@@ -13,13 +13,15 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use types::Time;
 
 use super::{
-    Response, State, Volume,
+    Lease, Response, State, Volume,
     mirror::{Cached, Mirror, PageUse, REPLY_DELAY, VALIDITY, expiry},
 };
 use crate::{Attr, Result, kernel::KernelCache};
 
 /// How long an invalidation runs before it counts as blocked by an unfinished request on its pages.
 const PATIENCE: Duration = Duration::from_millis(20);
+/// How long a write under a range grant waits for the kernel to drop the pages that it has filled.
+const FILLED_DROP_MAX: Duration = Duration::from_secs(5);
 /// The pause before an inode is invalidated again that the kernel has not created yet.
 const RETRY_PAUSE: Duration = Duration::from_millis(1);
 
@@ -289,6 +291,23 @@ impl Volume {
             mirror.finish_tail_drop();
         }
         self.changed.notify_waiters();
+    }
+
+    /// Drops the pages that a write under a range grant has filled, before that write returns. Otherwise a request for
+    /// the size would end the grant with an invalidation, and the kernel discards a reply that one has overtaken.
+    pub(super) async fn drop_filled(self: Arc<Self>, ino: Ino, written: Range<u64>, _lease: Lease) {
+        let page = self.page_bytes();
+        let filled = written.start.next_multiple_of(page)..written.end - written.end % page;
+        if filled.is_empty()
+            || timeout(FILLED_DROP_MAX, self.kernel().drop_pages(self.root.sibling(ino), filled)).await.is_ok()
+        {
+            return;
+        }
+        tracing::warn!(ino, "the kernel keeps written pages locked; writers will take whole files from now on");
+        let mut state = self.lock();
+        state.avoids_ranges = true;
+        state.mirrors.entry(ino).or_default().note_pages(false);
+        self.give_up(&mut state, ino, Level::Pin);
     }
 
     async fn drop_pages(&self, ino: Ino, range: Range<u64>) {

@@ -139,7 +139,7 @@ impl Volume {
                 Need::WriteRange { offset, length } => {
                     let state = self.lock();
                     let lowest = state.nodes.get(&ino).and_then(|node| node.range_start).unwrap_or(offset);
-                    match state.has_extensions {
+                    match state.has_extensions && !state.avoids_ranges {
                         true => Operation::AcquireRange { ino, write: offset..offset.saturating_add(length), lowest },
                         false => Operation::Acquire { ino, write: Some(WriteIntent { offset: Some(offset), length }) },
                     }

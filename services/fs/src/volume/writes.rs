@@ -183,18 +183,23 @@ impl Volume {
             if is_first_part {
                 state.timed_mirror(ino).set_split_append(Some(self.backend.now()));
             }
+            let fills_pages = route == Route::Cached && length >= page;
+            let lease = (fills_pages && state.nodes[&ino].has_range_grant()).then(|| self.hold(state, ino));
             let mirror = state.mirrors.entry(ino).or_default();
             request.iter().for_each(|request| mirror.note_buffered(request.id));
-            if route == Route::Cached && length >= page {
+            if fills_pages && lease.is_none() {
                 mirror.note_pages(false);
             }
             let drops_tail = written.end > inode.size && !inode.size.is_multiple_of(page) && mirror.start_tail_drop();
-            Ok(Some(drops_tail.then(|| self.runtime.spawn(Arc::clone(self).drop_tail(ino, inode.size)))))
+            let tail = drops_tail.then(|| self.runtime.spawn(Arc::clone(self).drop_tail(ino, inode.size)));
+            let filled = lease.map(|lease| self.runtime.spawn(Arc::clone(self).drop_filled(ino, written, lease)));
+            Ok(Some([tail, filled]))
         };
-        match self.with_lease(ino, Some(handle), Need::of_write(intent), attempt).await? {
-            Some(dropping) => dropping.await.map_err(|_| Errno::EIO),
-            None => Ok(()),
+        for dropping in self.with_lease(ino, Some(handle), Need::of_write(intent), attempt).await?.into_iter().flatten()
+        {
+            dropping.await.map_err(|_| Errno::EIO)?;
         }
+        Ok(())
     }
 
     fn end_split_append(self: &Arc<Self>, state: &mut State, ino: Ino) {
@@ -312,6 +317,10 @@ impl Volume {
         let flush = self.lock().nodes.get(&ino).and_then(|node| node.flush_report());
         self.ask(0, Operation::Sync { ino, flush }).await?;
         handle.map_or(Ok(()), |handle| self.check_handle(ino, handle))
+    }
+
+    pub fn note_lost_writes(&self, ino: Ino) {
+        self.lock().fail_writes(ino, Errno::EIO);
     }
 
     pub fn has_write_errors(&self) -> bool {
