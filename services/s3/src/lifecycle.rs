@@ -123,10 +123,20 @@ fn rule(document: dto::LifecycleRule, default_id: String) -> S3Result<Rule> {
     check(&rule).map(|()| rule)
 }
 
+/// Whether a rule deletes every object without saying so by an empty `Filter` or `Prefix`.
+fn lacks_filter(rule: &Rule) -> bool {
+    rule.expiration.is_some()
+        && rule.filter.form != Form::Filter
+        && rule.filter == Filter { form: rule.filter.form, ..Filter::default() }
+}
+
 fn check(rule: &Rule) -> S3Result<()> {
     let Rule { id, is_enabled, filter, .. } = rule.clone();
     let filters_objects = !filter.tags.is_empty() || filter.larger_than.or(filter.smaller_than).is_some();
     let times = || rule.transitions.iter().map(|(when, _)| when).chain(&rule.expiration);
+    if lacks_filter(rule) {
+        return Err(malformed("A rule that expires objects needs a Filter. An empty Filter selects all objects."));
+    }
     if id.chars().count() > ID_CHARACTERS_MAX {
         Err(invalid_argument(format!("The ID of a rule has at most {ID_CHARACTERS_MAX} characters.")))
     } else if filter.prefix.as_ref().is_some_and(|prefix| prefix.len() > client::classes::s3_index::KEY_BYTES_MAX) {
@@ -210,7 +220,8 @@ pub(crate) fn show(rule: &Rule) -> dto::LifecycleRule {
         id: Some(rule.id.clone()),
         status: dto::ExpirationStatus::from_static(if rule.is_enabled { "Enabled" } else { "Disabled" }),
         prefix: rule.filter.prefix.clone().filter(|_| rule.filter.form == Form::Prefix),
-        filter: show_filter(&rule.filter),
+        // A rule from an earlier release is shown so that a client can store it again.
+        filter: if lacks_filter(rule) { Some(Default::default()) } else { show_filter(&rule.filter) },
         expiration: (rule.expiration.is_some() || rule.removes_markers.is_some()).then_some(expiration),
         transitions: (!rule.transitions.is_empty()).then(|| transitions.collect()),
         noncurrent_version_transitions: (!rule.noncurrent_transitions.is_empty()).then(|| noncurrent.collect()),
@@ -257,6 +268,17 @@ mod tests {
             version.attributes.extension.tags.insert("k".into(), "v".into());
             let expiry = configuration.expiry("p", &version, calendar(0));
             expiry.map(|(time, _)| s3_http::times::format_http_date(s3_http::times::seconds(time)));
+        }
+    }
+
+    #[test]
+    fn a_rule_expires_all_objects_only_if_it_says_so() {
+        for (filter, is_valid) in
+            [("", false), ("<Filter><And/></Filter>", false), ("<Filter/>", true), ("<Prefix/>", true)]
+        {
+            let rule = format!("<Rule><Status>Enabled</Status>{filter}<Expiration><Days>1</Days></Expiration></Rule>");
+            let text = format!("<LifecycleConfiguration>{rule}</LifecycleConfiguration>");
+            assert_eq!(rules_of(text.as_bytes()).is_some(), is_valid, "{filter}");
         }
     }
 

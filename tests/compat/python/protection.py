@@ -45,6 +45,7 @@ def check_history_order(bucket):
     s3.create_bucket(Bucket=bucket, ObjectLockEnabledForBucket=True)
     made = [signed(method, f"/{bucket}/k").headers["x-amz-version-id"] for method in ("PUT", "DELETE", "PUT")]
     assert re.findall("<VersionId>(.*?)<", signed("GET", f"/{bucket}?versions").body.decode()) == made[::-1]
+    signed("DELETE", f"/{bucket}/k?versionId=").expect(400, "InvalidArgument")
     send("GET", f"/{bucket}/k", sign("GET", f"/{bucket}/k") | {"X-Amz-Cf-Id": "added-by-a-cdn"}).expect(200)
 
 

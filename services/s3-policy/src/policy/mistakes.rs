@@ -17,6 +17,19 @@ fn matching(pattern: &Pattern) -> impl Iterator<Item = &'static str> {
     s3_actions().filter(|action| pattern.matches(&format!("s3:{}", action.to_ascii_lowercase()), &Context::default()))
 }
 
+/// Whether requests with this action can have the condition key, which is in lower case.
+fn can_have(action: &str, key: &str) -> bool {
+    match key.split_once('/').map_or(key, |(family, _)| family) {
+        "s3:prefix" | "s3:delimiter" | "s3:max-keys" => action.starts_with("List"),
+        "s3:requestobjecttag" | "s3:requestobjecttagkeys" => action.starts_with("PutObject"),
+        "s3:existingobjecttag" => {
+            let names_key = matches!(action, "PutObject" | "DeleteObject" | "DeleteObjectVersion");
+            is_object_action(action) && !names_key && !action.contains("Multipart")
+        }
+        _ => true,
+    }
+}
+
 impl Policy {
     /// Refuses a bucket policy with a misspelling, or with a Deny that cannot apply to this bucket.
     pub fn check_for_bucket(&self, bucket: &str) -> Result<(), String> {
@@ -61,6 +74,21 @@ impl Statement {
         }
     }
 
+    /// Each denied action of S3 needs the keys without which a condition is false.
+    fn check_conditions(&self) -> Result<(), String> {
+        let needed = self.conditions.iter().filter(|condition| !condition.holds(&Context::default(), false));
+        let actions = self.actions.items.iter().filter(|action| text(action).starts_with("s3:"));
+        for key in needed.filter_map(|condition| condition.keys().next()) {
+            if let Some(action) = actions.clone().find(|pattern| !matching(pattern).any(|name| can_have(name, key))) {
+                return Err(format!(
+                    "the Deny never applies to `{}`, which has no condition key `{key}`",
+                    text(action)
+                ));
+            }
+        }
+        Ok(())
+    }
+
     pub(super) fn check_spelling(&self, kind: PolicyKind) -> Result<(), String> {
         // An identity policy from AWS may also mention services and actions that the gateway lacks.
         let is_strict =
@@ -75,6 +103,20 @@ impl Statement {
         let mut keys = self.conditions.iter().flat_map(Condition::keys).chain(variables);
         if let Some(key) = keys.find(|key| !is_known_key(key).unwrap_or(allows_others)) {
             return Err(format!("unsupported condition key `{key}`"));
+        }
+        if !self.allows && !self.actions.is_negated {
+            self.check_conditions()?;
+        }
+        let is_void = |arn: &&Pattern| {
+            text(arn).starts_with("arn:aws:s3:")
+                && !arn.can_extend("arn:aws:s3:::")
+                && !text(arn).contains(":accesspoint/")
+        };
+        if let Some(arn) = self.denied_resources().into_iter().flatten().find(is_void) {
+            return Err(format!(
+                "invalid resource `{}`: expected arn:aws:s3:::BUCKET or arn:aws:s3:::BUCKET/KEY",
+                text(arn)
+            ));
         }
         let may_be_object = |resource: &Pattern| !resource.is_fixed() || text(resource).contains('/');
         self.denied_resources().map_or(Ok(()), |resources| self.check_reach(true, resources.iter().any(may_be_object)))

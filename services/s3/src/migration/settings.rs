@@ -199,6 +199,9 @@ async fn checked_lifecycle(run: &Run<'_>, source: &SourceBucket) -> Outcome<Opti
     let Some(mut root) = fetch(source, "lifecycle").await? else { return Ok(None) };
     // MinIO adds the time of the last change.
     root.children.retain(|child| child.name != "ExpiryUpdatedAt");
+    for rule in root.children.iter_mut().filter(|rule| rule.text("Filter").or(rule.text("Prefix")).is_none()) {
+        rule.children.push(Element { name: "Filter".to_owned(), ..Element::default() });
+    }
     let parsed: dto::BucketLifecycleConfiguration = xml::parse(root.to_string().as_bytes()).map_err(Problem::of_s3)?;
     for rule in crate::lifecycle::parse(parsed.rules, 0).map_err(Problem::of_s3)? {
         let mut classes: Vec<_> = rule.transitions.into_iter().map(|(_, class)| class).collect();

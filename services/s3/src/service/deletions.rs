@@ -1,7 +1,10 @@
 //! DeleteObject and DeleteObjects.
 
 use futures::{StreamExt, stream};
-use s3_http::{errors::refuse, times::milliseconds};
+use s3_http::{
+    errors::{invalid_argument, refuse},
+    times::milliseconds,
+};
 use s3_store::objects::{Deletion, Precondition, Store};
 use s3s::{
     S3ErrorCode, S3Result,
@@ -37,6 +40,10 @@ async fn delete(
     condition: Precondition,
 ) -> S3Result<Option<String>> {
     check_key(key)?;
+    // An unset variable in a script must not delete the current version.
+    if id == Some("") {
+        return Err(invalid_argument("The version id must not be empty."));
+    }
     let bypasses_governance = request.bypasses_governance(key);
     let id = version_id(store, key, id).await?;
     let deletion = Deletion { id, condition, bypasses_governance, ..Deletion::default() };
