@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use block::{CreateOptions, Defaults, ImageSpec};
+use block::{CreateOptions, Defaults, Image, ImageSpec};
 use clap::{Args, Subcommand, builder::PossibleValuesParser};
 use client::Result;
 
@@ -157,6 +157,14 @@ pub(super) struct Layout {
 }
 
 impl Layout {
+    /// Makes the features of `source` the default, so that the copy of a shared disk is shared.
+    pub fn inheriting(mut self, source: &Image) -> Self {
+        if self.image_feature.is_empty() {
+            self.image_feature = source.features().into_iter().map(str::to_owned).collect();
+        }
+        self
+    }
+
     /// Applies the options that select features.
     pub fn features(&self, defaults: &Defaults) -> Defaults {
         let mut features =

@@ -129,13 +129,15 @@ pub(super) async fn run(session: &Session, command: TransferCommand) -> Result<(
             let spec = session.destination_spec(&options.image, &options.destination)?;
             let source = session.open_read_only(&session.spec(&options.source)?).await?;
             let fill = async |image: &Image| block_transfer::copy_with_snapshots(&source, image, &progress).await;
-            session.create_filled(&spec, 0, &options.layout, Some(source.object_size()), fill).await
+            session.create_filled(&spec, 0, &options.layout.inheriting(&source), Some(source.object_size()), fill).await
         }
         TransferCommand::Cp(CopyOptions { source, image, destination, layout }) => {
             let spec = session.destination_spec(&image, &destination)?;
             let source = session.open_read_only(&session.spec(&source)?).await?;
             let fill = async |image: &Image| block_transfer::copy(&source, image, &progress).await;
-            session.create_filled(&spec, source.size(), &layout, Some(source.object_size()), fill).await
+            session
+                .create_filled(&spec, source.size(), &layout.inheriting(&source), Some(source.object_size()), fill)
+                .await
         }
         TransferCommand::Import { path, image, export_format, destination, layout } => {
             let file_name = path.file_name().and_then(|name| name.to_str()).filter(|name| *name != "-");

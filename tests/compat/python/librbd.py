@@ -211,6 +211,13 @@ class Images(unittest.TestCase):
         self.api.pool_metadata_remove(self.io, "site")
         self.assertRaises(KeyError, self.api.pool_metadata_get, self.io, "site")
 
+    def test_the_copy_of_a_shared_disk_is_shared(self):
+        self.api.create(self.io, "b", MIB, features=1)
+        with rbd.Image(self.io, "b") as source:
+            source.copy(self.io, "c")
+        with rbd.Image(self.io, "c") as copy:
+            self.assertEqual(copy.features(), 1)
+
     def test_a_shared_disk_migrates_to_another_pool(self):
         self.api.create(self.io, "b", MIB, features=1)
         with rbd.Image(self.io, "b") as source:

@@ -26,7 +26,8 @@ enum Depth {
 fn copy(source: Rbd, depth: Depth, io: Io, name: Text, values: &Values, reporter: Reporter) -> Result<c_int> {
     let (source, name, connection) = (source.get()?.selected(), name.text()?, &io.get()?.connection);
     let (size, options) = (source.size(), values.resolve(source.object_size())?);
-    let staged = connection.run(StagedImage::create(&values.images(io)?, name, size, &options))?;
+    let images = values.clone().inheriting(&source)?.images(io)?;
+    let staged = connection.run(StagedImage::create(&images, name, size, &options))?;
     let filled = reporter.run(connection, async |progress| match depth {
         Depth::Content => block_transfer::copy(&source, staged.image(), progress).await,
         Depth::WithSnapshots => block_transfer::copy_with_snapshots(&source, staged.image(), progress).await,
