@@ -91,7 +91,9 @@ pub(crate) async fn wait_for_health(folder: &Folder, cluster: &Cluster) -> Resul
     loop {
         poll.tick().await;
         let health = command(cluster, "health", &[]).await?;
-        if !active_checks(&health).any(|(code, _)| is_transient(code)) {
+        // Writes that wait for space stay slow until an operator acts.
+        let is_full = active_checks(&health).any(|(code, _)| matches!(code.as_str(), "OSD_FULL" | "POOL_FULL"));
+        if !active_checks(&health).any(|(code, _)| is_transient(code) && !(is_full && code == "SLOW_OPS")) {
             return Ok(());
         }
         if boot_clock_now() >= deadline {
