@@ -282,7 +282,8 @@ mod tests {
 
     #[test]
     fn a_key_id_is_a_name_an_alias_or_an_arn() {
-        for id in ["a/b", "alias/a/b", "arn:aws:kms:us-east-1:1:key/a/b", "arn:aws:kms:::alias/a/b", "arn:aws:kms:a/b"] {
+        for id in ["a/b", "alias/a/b", "arn:aws:kms:us-east-1:1:key/a/b", "arn:aws:kms:::alias/a/b", "arn:aws:kms:a/b"]
+        {
             assert_eq!(name_in(id), "a/b", "{id}");
         }
     }
