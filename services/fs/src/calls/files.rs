@@ -323,11 +323,13 @@ impl FileSystem {
     }
 
     /// Makes everything durable that this mount has written to an inode. Reports a failed write once, even if the handle
-    /// that wrote has been closed.
+    /// that wrote has been closed. Closing a handle does not report that failure again, because an NFS server would pass
+    /// it on to the read for which it reopens the file.
     pub async fn sync_inode(&self, id: InodeId) -> Result<()> {
         if id.snapshot != InodeId::LIVE || id == SUBVOLUMES {
             return Ok(());
         }
-        self.volume(id)?.sync(id.number(), None).await
+        let volume = self.volume(id)?;
+        volume.sync(id.number(), None).await.inspect_err(|_| volume.note_reported(id.number()))
     }
 }

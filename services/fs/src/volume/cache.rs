@@ -54,6 +54,8 @@ pub(super) struct Open {
     pub error: Option<Errno>,
     /// The next write also reports `error`.
     pub fails_write: bool,
+    /// A `close` also reports `error`.
+    pub fails_close: bool,
 }
 
 /// A part of a listing.

@@ -169,7 +169,10 @@ impl Volume {
     ) -> Result<()> {
         let register = |state: &mut State| {
             let node = state.nodes.entry(ino).or_default();
-            node.opens.insert(handle, Open { is_writable, is_lost: false, error: None, fails_write: false });
+            node.opens.insert(
+                handle,
+                Open { is_writable, is_lost: false, error: None, fails_write: false, fails_close: false },
+            );
             node.was_opened = true;
         };
         if let Some(lease) = created {

@@ -63,7 +63,7 @@ impl State {
     pub(super) fn fail_writes(&mut self, ino: Ino, errno: Errno) {
         self.failed_flushes += 1;
         let opens = self.nodes.get_mut(&ino).into_iter().flat_map(|node| node.opens.values_mut());
-        opens.for_each(|open| (open.error, open.fails_write) = (Some(errno), true));
+        opens.for_each(|open| (open.error, open.fails_write, open.fails_close) = (Some(errno), true, true));
         if self.write_errors.len() >= WRITE_ERRORS_MAX {
             self.write_errors.pop_first();
         }
@@ -305,7 +305,10 @@ impl Volume {
         if !self.defer_flush(ino) {
             self.await_flush(ino).await;
         }
-        self.report(ino, |state| state.open(ino, handle)?.error.map_or(Ok(()), Err)).await
+        self.report(ino, |state| {
+            state.open(ino, handle).and_then(|open| open.error.filter(|_| open.fails_close).map_or(Ok(()), Err))
+        })
+        .await
     }
 
     /// Flushes the data, and then makes the size and the modification time durable. Reports a failed write once per
@@ -317,6 +320,15 @@ impl Volume {
         let flush = self.lock().nodes.get(&ino).and_then(|node| node.flush_report());
         self.ask(0, Operation::Sync { ino, flush }).await?;
         handle.map_or(Ok(()), |handle| self.check_handle(ino, handle))
+    }
+
+    /// Records that a sync without a handle has reported the file's last failure.
+    pub fn note_reported(&self, ino: Ino) {
+        let mut state = self.lock();
+        if !state.write_errors.contains_key(&ino) {
+            let opens = state.nodes.get_mut(&ino).into_iter().flat_map(|node| node.opens.values_mut());
+            opens.for_each(|open| open.fails_close = false);
+        }
     }
 
     pub fn note_lost_writes(&self, ino: Ino) {

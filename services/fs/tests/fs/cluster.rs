@@ -219,6 +219,7 @@ async fn a_write_that_failed_in_the_background_is_reported_by_every_kind_of_sync
     assert_eq!((fs.close(committed.1).await, fs.close(synced.1).await), (Err(Errno::ENOSPC), Err(Errno::ENOSPC)));
     assert_eq!((fs.sync_inode(sound.0).await, fs.fsync(reader).await), (Ok(()), Err(Errno::ENOSPC)));
     assert_eq!((fs.sync_inode(committed.0).await, fs.sync_inode(committed.0).await), (Err(Errno::ENOSPC), Ok(())));
+    assert_eq!((fs.sync_inode(open.0).await, fs.flush(open.1, None).await), (full, Ok(())));
     assert_eq!((fs.sync().await, fs.sync().await), (Err(Errno::ENOSPC), Ok(())));
     assert_eq!(fs.unmount().await, Err(Errno::ENOSPC));
 }
