@@ -1,5 +1,5 @@
 //! Every service in every bad situation. `python/situations` is the harness, and `docs/concepts/reliability.md` has the
-//! rules. `IKA_SITUATIONS` selects rows by name, and `IKA_SEED` repeats the choices of a run.
+//! rules. `IKA_SITUATIONS` selects rows by name, or all if it is empty. `IKA_SEED` repeats the choices of a run.
 
 use std::{env, process::Command};
 
@@ -11,6 +11,9 @@ use crate::{
     is_long,
     libraries::{directory, source},
 };
+
+/// The rows of `./dev test`. The others depend more on chance and on the machine's load, and run with `--long`.
+const USUAL_ROWS: &str = "checker guards";
 
 #[test]
 fn every_service_keeps_the_rule_of_every_situation() -> Result<()> {
@@ -28,7 +31,8 @@ fn every_service_keeps_the_rule_of_every_situation() -> Result<()> {
     // Debian's Python has the bindings. It ends with this test, and takes the clusters with it.
     let mut harness = Command::new("setpriv");
     harness.args(["--pdeathsig", "KILL", "/usr/bin/python3", "-B", "-m", "situations"]).current_dir(source("python"));
-    harness.args(env::var("IKA_SITUATIONS").unwrap_or_default().split_whitespace());
+    let rows = env::var("IKA_SITUATIONS").unwrap_or_else(|_| if is_long() { "" } else { USUAL_ROWS }.to_owned());
+    harness.args(rows.split_whitespace());
     harness.arg("--program").arg(tests_daemons::program()?).arg("--libraries").arg(directory()?);
     harness.arg("--nfs-packages").arg(nfs.path(""));
     // The short form mostly waits for time-outs, so two clusters share its rows.

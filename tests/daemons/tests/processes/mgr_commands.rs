@@ -67,6 +67,10 @@ async fn check_prediction(
             .is_some_and(|states| states.iter().all(|state| state["name"] == "active+clean"))
     })
     .await?;
+    // A PG is reported clean before the OSDs that received its data have reported.
+    wait_for_json(cluster, &["osd", "df"], |df| recovered(df) - before >= predicted - predicted / 20)
+        .await
+        .with_context(|| format!("wait until about {predicted} bytes have moved"))?;
     let moved = recovered(&cluster.ika_json(&["osd", "df"])?) - before;
     eprintln!("what-if {event} {osd}: {predicted} bytes predicted, {moved} moved");
     ensure!(moved.abs_diff(predicted) <= predicted / 20, "{predicted} bytes were predicted, but {moved} moved");
