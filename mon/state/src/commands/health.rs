@@ -280,7 +280,9 @@ fn pool_low_redundancy(view: &View<'_>) -> Option<Check> {
                  `ika config rm global osd_pool_default_size`"
             )
         } else {
-            "add OSDs with `ika up --osds 3`, which also adds replicas, or with `ika join`".to_owned()
+            "add OSDs with `ika up --osds 3` or more directories of `ika server`, which also adds replicas, \
+             or with `ika join`"
+                .to_owned()
         };
         let risk = if size == 1 { "one failed disk loses" } else { "two failed disks lose" };
         format!("pool '{name}' has size {size}, so {risk} data; {advice}")
