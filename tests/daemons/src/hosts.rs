@@ -35,6 +35,9 @@ pub enum OwnNetwork {
 
 /// Runs the named test in a network of its own, by starting it again there; says so where this machine cannot make one.
 pub fn test_in_own_network(test: &str, worker_threads: usize, body: impl Future<Output = Result<()>>) -> Result<()> {
+    // A name that matches no test would run nothing, and pass.
+    let listed = Command::new(std::env::current_exe()?).args(["--list", "--exact", test]).output()?;
+    ensure!(listed.stdout.starts_with(format!("{test}: test").as_bytes()), "this program has no test named {test}");
     match again_in_own_network(["--exact", test, "--nocapture", "--include-ignored"])? {
         OwnNetwork::Inside => {
             let mut runtime = tokio::runtime::Builder::new_multi_thread();
