@@ -152,15 +152,8 @@ impl S3 {
             (self.url.authority(), format_amz_date(seconds(wall_clock_milliseconds())).unwrap_or_default());
         let mut signed = vec![("host", &*host), ("x-amz-content-sha256", hash), ("x-amz-date", &date)];
         signed.extend(session_token.as_deref().map(|token| ("x-amz-security-token", token)));
-        let scope = format!("{date:.8}/{region}/s3/aws4_request");
-        let names = signed.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(";");
-        let lines: String = signed.iter().map(|(name, value)| format!("{name}:{value}\n")).collect();
-        let canonical = format!("{}\n{path}\n{query}\n{lines}\n{names}\n{hash}", call.method);
-        let signature = sigv4::signature(secret_key, &scope, &date, &canonical);
-        let authorization = format!(
-            "{} Credential={access_key}/{scope}, SignedHeaders={names}, Signature={signature}",
-            sigv4::ALGORITHM
-        );
+        let line = format!("{}\n{path}\n{query}", call.method);
+        let authorization = sigv4::sign(access_key, secret_key, region, &date, &line, &signed);
         let uri = if query.is_empty() { path } else { format!("{path}?{query}") };
         let mut request = Request::builder().method(&call.method).uri(uri).header("authorization", authorization);
         for (name, value) in

@@ -183,13 +183,14 @@ impl Signed {
     }
 }
 
-/// The `Authorization` header for an S3 request without a body. `line` is the method, the encoded path and the canonical
-/// query, on three lines. `headers` are sorted by their lower-case names.
+/// The `Authorization` header for an S3 request. `line` is the method, the encoded path and the canonical query, on three
+/// lines. `headers` are sorted by their lower-case names. A request with a body has its hash in `x-amz-content-sha256`.
 pub fn sign(access: &str, secret: &str, region: &str, timestamp: &str, line: &str, headers: &[(&str, &str)]) -> String {
     let scope = format!("{timestamp:.8}/{region}/s3/aws4_request");
     let names = headers.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(";");
     let lines: String = headers.iter().map(|(name, value)| format!("{name}:{value}\n")).collect();
-    let signature = signature(secret, &scope, timestamp, &format!("{line}\n{lines}\n{names}\n{EMPTY_SHA256}"));
+    let hash = headers.iter().find(|(name, _)| *name == "x-amz-content-sha256").map_or(EMPTY_SHA256, |(_, hash)| hash);
+    let signature = signature(secret, &scope, timestamp, &format!("{line}\n{lines}\n{names}\n{hash}"));
     format!("{ALGORITHM} Credential={access}/{scope}, SignedHeaders={names}, Signature={signature}")
 }
 
