@@ -8,3 +8,4 @@ mod web_identity;
 pub(crate) use api::{is_call, serve};
 pub(crate) use tokens::Tokens;
 pub(crate) use web_identity::SigningKeys;
+pub use web_identity::verify_id_token;

@@ -41,6 +41,7 @@ mod raw_request;
 mod request;
 mod server;
 mod service;
+mod signed_request;
 #[cfg(test)]
 mod tests;
 mod user_client;
@@ -51,6 +52,8 @@ pub use access::administration::Holder;
 pub use administration::layout::StoredVersion;
 pub use administration::{Administration, BucketUsage, Collection, SharedOptions};
 pub use gateway::{REGION_DEFAULT, Settings};
+#[doc(hidden)]
+pub use iam::verify_id_token;
 pub use import::{ImportOptions, ImportSource, Imported};
 pub use migration::{MigrationFinding, MigrationKind, MigrationObserver, MigrationOptions, MigrationReport};
 #[doc(hidden)]

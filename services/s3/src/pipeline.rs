@@ -228,7 +228,7 @@ impl Pipeline {
         });
     }
 
-    async fn handle(
+    pub async fn handle(
         &self,
         mut parts: Parts,
         raw: RawBody,

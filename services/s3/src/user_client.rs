@@ -109,7 +109,7 @@ pub(crate) fn error_of(status: StatusCode, document: &[u8]) -> Error {
 /// It has a connection of its own to the cluster. From its first write until it is closed or dropped, it renews a record
 /// like a gateway's, so that the data of an interrupted upload is found and removed.
 pub struct UserClient {
-    pipeline: Pipeline,
+    pub(crate) pipeline: Pipeline,
     user: String,
     heartbeat: OnceLock<AbortHandle>,
 }

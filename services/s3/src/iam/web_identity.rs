@@ -120,6 +120,17 @@ impl<'a> Token<'a> {
     }
 }
 
+/// The claims of a token that `issuer` has signed for `client` with one of `keys`. `now` is in seconds since 1970.
+pub fn verify_id_token(text: &str, keys: &[Value], issuer: &str, client: &str, now: u64) -> client::Result<Value> {
+    let token = Token::parse(text).filter(|token| keys.iter().any(|key| token.is_signed_by(key).is_some()));
+    let token = token.ok_or_else(|| client::Error::denied("The token is not signed with a key of the provider."))?;
+    if token.claims["iss"] != issuer {
+        return Err(client::Error::denied("The token has another issuer."));
+    }
+    token.identity(issuer, &[client.to_owned()], now).map_err(|fault| client::Error::denied(fault.message))?;
+    Ok(token.claims)
+}
+
 /// The outcome of the last fetch from one issuer.
 type Fetched = Option<(Time, Result<Vec<Value>, String>)>;
 

@@ -1,0 +1,65 @@
+//! Signed requests from within this process, for the dashboard. They are authenticated and authorized like requests from
+//! the network.
+
+use std::{net::IpAddr, sync::Arc};
+
+use bytes::Bytes;
+use client::{Error, Result};
+use futures::{StreamExt, TryStreamExt, future::BoxFuture, stream::BoxStream};
+use http_body_util::BodyExt;
+use hyper::{HeaderMap, Method, Response};
+use s3_http::xml::Element;
+use s3s::S3ErrorCode;
+
+use crate::{Administration, UserClient, pipeline::error_response, request::Exchange, user_client::error_of};
+
+#[doc(hidden)]
+impl Administration {
+    /// The ARN behind a permanent access key, and the key's secret. `None` if the key cannot be used.
+    pub fn key_holder<'a>(&'a self, access_key: &'a str) -> BoxFuture<'a, Result<Option<(String, String)>>> {
+        Box::pin(async move {
+            let credentials = match self.gateway.access.keys.credentials(access_key, None).await {
+                Err(error) if *error.code() == S3ErrorCode::InvalidAccessKeyId => return Ok(None),
+                found => found.map_err(|error| Error::retry(format!("look up an access key: {error}")))?,
+            };
+            let (secret, identity) = (credentials.secret.clone(), credentials.into_identity(true, "", None));
+            Ok((!identity.is_suspended).then(|| (identity.caller.arn.clone(), secret)))
+        })
+    }
+
+    /// A client for [`UserClient::serve_signed`].
+    pub fn for_signed_requests(&self) -> BoxFuture<'_, Result<UserClient>> {
+        UserClient::open(&self.gateway.storage.cluster, None)
+    }
+}
+
+#[doc(hidden)]
+impl UserClient {
+    /// Executes an S3 or IAM request of the client at `address`. A status of 400 or more is an error.
+    pub fn serve_signed(
+        &self,
+        request: hyper::Request<Bytes>,
+        address: Option<IpAddr>,
+        is_secure: bool,
+    ) -> BoxFuture<'_, Result<Response<BoxStream<'static, Result<Bytes>>>>> {
+        Box::pin(async move {
+            let (parts, body) = request.into_parts();
+            if !matches!(parts.method, Method::GET | Method::HEAD) {
+                self.keep_alive();
+            }
+            let (id, now_ms) = (self.pipeline.next_id(), self.time().latest_ms());
+            let exchange = Arc::new(Exchange { id, now_ms, address, is_secure, ..Exchange::default() });
+            let body = futures::stream::iter(Some(body).filter(|body| !body.is_empty()).map(Ok)).boxed();
+            let response = self.pipeline.handle(parts, body, &exchange, &mut HeaderMap::new()).await;
+            let response = response.unwrap_or_else(error_response);
+            if response.status().as_u16() >= 400 {
+                let document = response.body().bytes().unwrap_or_default();
+                // IAM wraps the element that S3 has as its root.
+                let inner = Element::parse(&document).and_then(|root| Some(root.all("Error").next()?.to_string()));
+                return Err(error_of(response.status(), inner.as_ref().map_or(&document, String::as_bytes)));
+            }
+            let failed = |error: s3s::StdError| Error::retry(error.to_string());
+            Ok(response.map(|body| TryStreamExt::map_err(body.into_data_stream(), failed).boxed()))
+        })
+    }
+}
