@@ -16,7 +16,7 @@ use crate::{
     background::Permits,
     boundary,
     erasure::Waiter,
-    recovery::{Arrival, PullRequest, ScanOwner},
+    recovery::{Arrival, PullRequest, Relatives, ScanOwner},
     snapshots::trim::TrimProgress,
     view::View,
     write::Loaded,
@@ -43,8 +43,10 @@ pub(crate) enum Pending {
     PullLoad(Box<PullRequest>),
     /// The objects with the same name as a part that a peer sent.
     Neighbours(PeerId, Box<Arrival>),
-    /// The data of these neighbours in the ranges of that part.
-    NeighbourData(PeerId, Box<Arrival>, Vec<ObjectId>),
+    /// The data of the neighbours in the ranges of that part.
+    NeighbourData(PeerId, Box<Arrival>, Relatives),
+    /// A few blocks of each distant clone.
+    DistantSamples(PeerId, Box<Arrival>, Relatives),
     /// A local read of a salvage, by its request number.
     Salvage(u64),
     /// A range of an object that a scrub tries to decode, by the chunk's number.

@@ -50,6 +50,7 @@ pub(crate) use gate::RecoveryGate;
 pub use receive::Arrival;
 pub use reserve::{Forced, Given, Reservation};
 pub use scan::ScanOwner;
+pub(crate) use sharing::Relatives;
 
 /// The generation under which parts of an object gather. No erasure-coded shard ever has that many rollback copies.
 pub const TEMPORARY_GENERATION: u64 = types::GENERATION_NONE - 1;

@@ -349,6 +349,7 @@ impl Pg {
             | Pending::TrimLook
             | Pending::Neighbours(..)
             | Pending::NeighbourData(..)
+            | Pending::DistantSamples(..)
             | Pending::Salvage(_)
             | Pending::ScrubProbe(_)
             | Pending::RescanList(_)
@@ -388,8 +389,11 @@ impl Pg {
             Pending::SnapshotList(arrival) => self.write_handler().continue_snapshot_list(arrival, results),
             Pending::CandidateLoad(object) => self.write_handler().continue_candidates(&object, results),
             Pending::Neighbours(from, arrival) => self.recovery_handler().read_neighbours(from, arrival, results),
-            Pending::NeighbourData(from, arrival, neighbours) => {
-                self.recovery_handler().compare_neighbours(from, *arrival, &neighbours, &results)
+            Pending::NeighbourData(from, arrival, relatives) => {
+                self.recovery_handler().compare_neighbours(from, arrival, relatives, &results)
+            }
+            Pending::DistantSamples(from, arrival, relatives) => {
+                self.recovery_handler().compare_samples(from, arrival, relatives, &results)
             }
             Pending::Salvage(number) => self.recovery_handler().continue_salvage(number, results),
             Pending::ScrubProbe(number) => {

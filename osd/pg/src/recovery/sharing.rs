@@ -1,5 +1,6 @@
 //! Recovered data takes no more space than on its source: blocks of zeroes become holes, and a block that equals the
-//! same block of the next older or newer clone is shared with that clone (decision 0301).
+//! same block of a neighbour is shared with that neighbour (decision 0301). The neighbours are the next older and the
+//! next newer clone, and the clones that a rollback has copied from.
 //!
 //! Invariant: a block is shared only if the neighbour's bytes came from the device, are equal, and have not changed
 //! between that read and the commit.
@@ -25,6 +26,42 @@ use crate::{
 /// The blocks of a part that a neighbour already has, by offset.
 pub(super) type Shared = BTreeMap<u64, ObjectId>;
 
+/// The number of distant clones that are sampled: half of them the oldest, and half the nearest.
+const DISTANT_CLONES_MAX: usize = 16;
+/// The blocks that are read from each distant clone. With four, the expected share of a part that is stored twice stays
+/// below 9 %, however much of the part has changed since the rollback.
+const SAMPLES: usize = 4;
+
+/// The objects of the same name with which a part is compared.
+#[derive(Debug, Clone)]
+pub struct Relatives {
+    /// These are compared in full.
+    neighbours: Vec<ObjectId>,
+    /// These become neighbours if a sample of the remaining blocks matches.
+    distant: Vec<ObjectId>,
+}
+
+impl Relatives {
+    /// Chooses among `listed`, the sorted objects with the name of the part.
+    fn of(part: &PushChunk, listed: &[ObjectId]) -> Self {
+        let complete = || listed.iter().filter(|listed| listed.generation == GENERATION_NONE);
+        let mut older: Vec<&ObjectId> = complete().filter(|listed| **listed < part.object).collect();
+        let mut newer = complete().filter(|listed| **listed > part.object);
+        let previous = older.pop();
+        let neighbours = previous.into_iter().chain(newer.next()).cloned().collect();
+        // A rollback clears the overlap, so an object that overlaps the previous clone descends from it.
+        let overlap = part.info.as_ref().and_then(|info| info.overlap.as_ref());
+        if overlap.zip(previous).is_some_and(|(overlap, previous)| overlap.clone == previous.snapshot) {
+            return Self { neighbours, distant: Vec::new() };
+        }
+        if older.len() > DISTANT_CLONES_MAX {
+            older.drain(DISTANT_CLONES_MAX / 2..older.len() - DISTANT_CLONES_MAX / 2);
+        }
+        let distant = older.into_iter().rev().chain(newer).take(DISTANT_CLONES_MAX).cloned().collect();
+        Self { neighbours, distant }
+    }
+}
+
 /// How a run of blocks is stored.
 #[derive(PartialEq)]
 enum Storage<'a> {
@@ -45,6 +82,18 @@ fn blocks_of(offset: u64, length: usize) -> impl Iterator<Item = (u64, Range<usi
 
 fn is_zero(block: &[u8]) -> bool {
     *block == [0; 4096][..block.len()]
+}
+
+/// Evenly spaced blocks, with their offsets, among those of the part that would take new space.
+fn sample_unshared(arrival: &Arrival) -> Vec<(u64, Bytes)> {
+    let mut blocks = Vec::new();
+    for (offset, data) in arrival.writes() {
+        blocks.extend(blocks_of(offset, data.len()).map(|(at, range)| (at, data.slice(range))));
+    }
+    blocks
+        .retain(|(at, block)| block.len() as u64 == BLOCK_BYTES && !arrival.shared.contains_key(at) && !is_zero(block));
+    let step = blocks.len().div_ceil(SAMPLES).max(1);
+    blocks.into_iter().skip(step / 2).step_by(step).collect()
 }
 
 /// The changes that give `target` these bytes.
@@ -123,33 +172,38 @@ impl RecoveryHandler<'_> {
             tracing::warn!(pg = %self.view.pg, %object, "cannot list the clones of a recovered object");
             return self.store_part(from, &arrival);
         };
-        let complete = || objects.iter().filter(|listed| listed.generation == GENERATION_NONE);
-        let (older, newer) = (complete().rfind(|listed| *listed < object), complete().find(|listed| *listed > object));
-        if let (Some(older), None) = (older, newer)
+        let last = objects.iter().rfind(|listed| listed.generation == GENERATION_NONE);
+        let older = objects.iter().rfind(|listed| listed.generation == GENERATION_NONE && *listed < object);
+        if let Some(older) = older
+            && last.is_some_and(|last| last <= object)
             && objects.len() == limits::SCAN_PAGE_OBJECTS
             && *older != objects[0]
         {
             return self.list_neighbours(from, Cursor::Before(older.clone()), arrival);
         }
-        let neighbours: Vec<ObjectId> = older.into_iter().chain(newer).cloned().collect();
-        if neighbours.is_empty() {
+        let relatives = Relatives::of(&arrival.chunk, &objects);
+        self.read_neighbour_data(from, arrival, relatives);
+    }
+
+    fn read_neighbour_data(&mut self, from: PeerId, arrival: Box<Arrival>, relatives: Relatives) {
+        if relatives.neighbours.is_empty() {
             return self.store_part(from, &arrival);
         }
         let mut reads = Vec::new();
         for (offset, data) in arrival.writes() {
-            let extent = Extent { offset, length: data.len() as u64 };
-            reads.extend(neighbours.iter().map(|object| StoreRead::Stored { object: object.clone(), extent }));
+            reads.extend(relatives.neighbours.iter().map(|object| read_like(object, offset, &data)));
         }
-        self.out.read_unchanged(reads, Pending::NeighbourData(from, arrival, neighbours));
+        self.out.read_unchanged(reads, Pending::NeighbourData(from, arrival, relatives));
     }
 
     pub(crate) fn compare_neighbours(
         &mut self,
         from: PeerId,
-        mut arrival: Arrival,
-        neighbours: &[ObjectId],
+        mut arrival: Box<Arrival>,
+        relatives: Relatives,
         results: &[Result<StoreReadResult>],
     ) {
+        let neighbours = &relatives.neighbours;
         for ((offset, data), results) in arrival.writes().into_iter().zip(results.chunks(neighbours.len())) {
             for (neighbour, result) in neighbours.iter().zip(results) {
                 // A neighbour that is damaged or has changed shares nothing.
@@ -161,6 +215,44 @@ impl RecoveryHandler<'_> {
                 }
             }
         }
-        self.store_part(from, &arrival);
+        if relatives.distant.is_empty() {
+            return self.store_part(from, &arrival);
+        }
+        let mut reads = Vec::new();
+        for (offset, block) in sample_unshared(&arrival) {
+            reads.extend(relatives.distant.iter().map(|object| read_like(object, offset, &block)));
+        }
+        if reads.is_empty() {
+            return self.store_part(from, &arrival);
+        }
+        self.out.read(reads, Pending::DistantSamples(from, arrival, relatives));
     }
+
+    /// Makes neighbours of the distant clones that have a sampled block, and compares the part again.
+    pub(crate) fn compare_samples(
+        &mut self,
+        from: PeerId,
+        mut arrival: Box<Arrival>,
+        Relatives { mut neighbours, distant }: Relatives,
+        results: &[Result<StoreReadResult>],
+    ) {
+        // The neighbours may have changed while the samples were read. Those that shared nothing are not read again.
+        neighbours.retain(|neighbour| arrival.shared.values().any(|source| source == neighbour));
+        for ((_, block), results) in sample_unshared(&arrival).into_iter().zip(results.chunks(distant.len())) {
+            let has_block =
+                |result: &Result<_>| matches!(result, Ok(StoreReadResult::Data(theirs)) if *theirs == block);
+            let holders =
+                || distant.iter().zip(results).filter(|(_, result)| has_block(result)).map(|(clone, _)| clone);
+            if !holders().any(|clone| neighbours.contains(clone)) {
+                neighbours.extend(holders().next().cloned());
+            }
+        }
+        arrival.shared.clear();
+        self.read_neighbour_data(from, arrival, Relatives { neighbours, distant: Vec::new() });
+    }
+}
+
+/// Reads the bytes of `object` that correspond to `data` at `offset`.
+fn read_like(object: &ObjectId, offset: u64, data: &Bytes) -> StoreRead {
+    StoreRead::Stored { object: object.clone(), extent: Extent { offset, length: data.len() as u64 } }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tests_machines::Script;
-use types::{ErrorKind, OsdId};
+use types::{ErrorKind, OsdId, SnapshotId};
 use wire::{PgStateFlags, ScrubOrder, SubOp};
 
 pub const BLOCK: u64 = 4096;
@@ -53,6 +53,48 @@ fn pulls_and_pushes_keep_holes_and_shared_blocks() {
             let absent = script.acting()[position];
             script.kill(absent);
             write_thin_snapshots(&mut script);
+            script.restart(absent);
+            script.wait_until_healed();
+            assert_eq!(used(&script)[0], used(&script)[1]);
+        }
+    }
+}
+
+/// Each snapshot rewrites `rewritten` of 40 blocks, and every other one begins with a rollback to the first.
+fn write_rollbacks(script: &mut Script, rewritten: u64) {
+    script.write("thin", blocks(99, 40));
+    for snapshot in 0..24 {
+        script.command(&format!("osd pool mksnap p s{snapshot}"));
+        if snapshot % 2 == 1 {
+            script.run("thin", SubOp::Rollback(SnapshotId(1))).expect("the snapshot exists");
+        } else {
+            script.run("thin", SubOp::Write { offset: 0, data: blocks(snapshot, rewritten) }).expect("there is space");
+        }
+    }
+}
+
+#[test]
+fn backfill_keeps_the_blocks_that_a_rollback_has_shared() {
+    for rewritten in [4, 40] {
+        for mut script in pools() {
+            write_rollbacks(&mut script, rewritten);
+            script.wait_until_healed();
+            let before = used(&script);
+            script.command(&format!("osd out {}", script.acting()[1]));
+            script.wait_until_healed();
+            assert_eq!(used(&script), before);
+        }
+    }
+}
+
+#[test]
+fn pulls_and_pushes_keep_the_blocks_that_a_rollback_has_shared() {
+    for position in [0, 1] {
+        for mut script in pools() {
+            script.write("thin", blocks(98, 2));
+            let absent = script.acting()[position];
+            script.kill(absent);
+            write_rollbacks(&mut script, 40);
             script.restart(absent);
             script.wait_until_healed();
             assert_eq!(used(&script)[0], used(&script)[1]);
