@@ -88,6 +88,8 @@ pub(crate) struct Scrub {
     look_at: Time,
     /// No place was to be had; nothing begins before this.
     put_off_until: Time,
+    /// The head of the log when the last completed run began.
+    checked_through: LogVersion,
     /// Chunks so far: names questions and answers.
     chunks: u64,
 }
@@ -99,6 +101,8 @@ pub(crate) struct Run {
     depth: ScrubDepth,
     /// The operator's request; `None` for a scheduled scrub.
     order: Option<ScrubOrder>,
+    /// The run reads only the inconsistent objects that clients have since changed, and does not count as a scrub.
+    is_recheck: bool,
     phase: Phase,
     stamp_ms: u64,
     version: LogVersion,

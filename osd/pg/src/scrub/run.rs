@@ -49,11 +49,16 @@ impl ScrubHandler<'_> {
         if self.plan_first_scrubs(self.out.now) {
             self.publish_scrub_record();
         }
-        let Some((depth, order)) = self.scrub_wanted(self.out.now) else {
-            self.scrub.look_at = self.next_look(self.out.now);
-            return;
-        };
-        self.scrub.run = Some(self.new_run(depth, order, self.out.now));
+        self.scrub.run = Some(match self.scrub_wanted(self.out.now) {
+            Some((depth, order)) => self.new_run(depth, order, self.out.now),
+            None if self.is_recheck_wanted() => {
+                Run { is_recheck: true, ..self.new_run(ScrubDepth::Data, None, self.out.now) }
+            }
+            None => {
+                self.scrub.look_at = self.next_look(self.out.now);
+                return;
+            }
+        });
         if self.scrub.place == Place::None {
             self.scrub.place = Place::Asked;
             self.out.act(Action::RequestScrubPlace);
@@ -69,6 +74,7 @@ impl ScrubHandler<'_> {
         Run {
             depth,
             order,
+            is_recheck: false,
             phase: Phase::Places,
             stamp_ms,
             version: self.meta.log.head(),
@@ -173,6 +179,10 @@ impl ScrubHandler<'_> {
     }
 
     fn search_on(&mut self) -> bool {
+        if self.scrub.run.as_ref().is_some_and(|run| run.is_recheck) {
+            self.begin_recheck();
+            return true;
+        }
         let end = self.view.range().end();
         let Some(run) = &mut self.scrub.run else { return false };
         if run.position >= end {
@@ -186,6 +196,17 @@ impl ScrubHandler<'_> {
             self.begin_chunk_listing();
         }
         false
+    }
+
+    /// Skips the search. The findings about unchanged objects stay as they are.
+    fn begin_recheck(&mut self) {
+        let (changed, kept): (Vec<_>, Vec<_>) =
+            self.meta.inconsistent.iter().cloned().partition(|found| self.has_changed(found));
+        let Some(run) = &mut self.scrub.run else { return };
+        run.suspects_beyond = self.meta.scrub_record.errors.saturating_sub(self.meta.inconsistent.len() as u64);
+        run.suspects = self.meta.inconsistent.iter().map(|found| found.object.clone()).collect();
+        run.targets = changed.into_iter().map(|found| found.object).collect();
+        (run.found, run.phase) = (kept, Phase::Confirm);
     }
 
     fn confirm_on(&mut self) -> bool {
@@ -204,18 +225,20 @@ impl ScrubHandler<'_> {
         let Some(run) = &mut self.scrub.run else { return };
         let found = std::mem::take(&mut run.found);
         let (stamp_ms, version, depth) = (run.stamp_ms, run.version, run.depth);
-        let (beyond, repaired) = (run.suspects_beyond, run.repaired);
+        let (beyond, repaired, is_recheck) = (run.suspects_beyond, run.repaired, run.is_recheck);
         let due = (self.due_after(ScrubDepth::Metadata, stamp_ms), self.due_after(ScrubDepth::Data, stamp_ms));
         let record = &mut self.meta.scrub_record;
-        (record.scrub_version, record.scrub_stamp_ms, record.scrub_due_ms) = (version, stamp_ms, due.0);
-        if depth == ScrubDepth::Data {
-            (record.deep_version, record.deep_stamp_ms, record.deep_due_ms) = (version, stamp_ms, due.1);
+        if !is_recheck {
+            (record.scrub_version, record.scrub_stamp_ms, record.scrub_due_ms) = (version, stamp_ms, due.0);
+            if depth == ScrubDepth::Data {
+                (record.deep_version, record.deep_stamp_ms, record.deep_due_ms) = (version, stamp_ms, due.1);
+            }
+            (record.cursor, record.cursor_depth, record.cursor_stamp_ms) = (None, None, 0);
         }
         let listed = u64::try_from(found.len()).unwrap_or(u64::MAX);
         record.errors = listed.saturating_add(beyond);
         record.repaired += repaired;
-        (record.cursor, record.cursor_depth, record.cursor_stamp_ms) = (None, None, 0);
-        if listed > 0 {
+        if listed > 0 && !is_recheck {
             // ERROR: a person must look. What is wrong with which object is in the list.
             tracing::error!(pg = %self.view.pg, objects = record.errors, "a scrub found objects that it could not repair");
         }
@@ -225,7 +248,9 @@ impl ScrubHandler<'_> {
         self.meta.set_found(found);
         self.publish_scrub_record();
         self.end_run();
-        self.scrub.look_at = self.out.now;
+        self.scrub.checked_through = version;
+        // A client may keep writing to a damaged object, so rechecks pause.
+        self.scrub.look_at = if is_recheck { self.next_look(self.out.now) } else { self.out.now };
     }
 
     /// Remembers where a restart goes on: before the first suspect, since suspects are not stored.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use map::ClusterFlags;
 use types::Time;
-use wire::{ScrubDepth, ScrubOrder};
+use wire::{InconsistentObject, ScrubDepth, ScrubOrder};
 
 use super::ScrubHandler;
 
@@ -75,6 +75,18 @@ impl ScrubHandler<'_> {
         }
         let blind = self.meta.scrub_record.errors > 0 && self.meta.inconsistent.is_empty();
         (!blind && is_due(ScrubDepth::Metadata, ClusterFlags::NOSCRUB)).then_some((ScrubDepth::Metadata, None))
+    }
+
+    /// Whether the log has a write or removal of the object that no run has seen.
+    pub(super) fn has_changed(&self, found: &InconsistentObject) -> bool {
+        let seen = found.version.max(self.scrub.checked_through);
+        self.meta.log.newest_of(&found.object).is_some_and(|entry| entry.version > seen)
+    }
+
+    /// Whether a client may have replaced or removed an inconsistent object.
+    pub(super) fn is_recheck_wanted(&self) -> bool {
+        !self.view.map.flags.contains(ClusterFlags::NOSCRUB)
+            && self.meta.inconsistent.iter().any(|found| self.has_changed(found))
     }
 
     /// When the schedule is worth another look.

@@ -77,6 +77,33 @@ fn a_failed_repair_leaves_the_intact_blocks_readable() {
 }
 
 #[test]
+fn an_inconsistent_object_is_forgotten_once_a_client_has_replaced_it() {
+    let replace = || SubOp::WriteFull(content());
+    for cure in [SubOp::Remove, replace()] {
+        for script in [Script::replicated(2), Script::erasure(2, 1)] {
+            let mut script = damaged(script, &[(0, 3), (1, 3)]);
+            script.write("object-other", content());
+            (0..2).for_each(|position| script.damage(position, "object-other", 3 * BLOCK));
+            script.send_to_pg(SubOp::ScrubPg(ScrubOrder::Repair));
+            script.pass(Duration::from_secs(10));
+            let mut errors_after = |name, op| {
+                script.run(name, op).unwrap();
+                script.pass(Duration::from_secs(35));
+                script.primary().unwrap().statistics().scrub.unwrap().errors
+            };
+            assert_eq!(
+                errors_after(VICTIM, SubOp::Write { offset: 0, data: blocks(2, 1) }),
+                2,
+                "the damage is elsewhere"
+            );
+            assert_eq!(errors_after(VICTIM, cure.clone()), 1);
+            assert_eq!(errors_after("object-other", replace()), 0);
+            assert_eq!(script.state().to_string(), "active+clean");
+        }
+    }
+}
+
+#[test]
 fn a_lost_block_does_not_stop_the_writes_of_its_pg() {
     for is_given_up in [false, true] {
         let mut replicated = Script::replicated(2);
