@@ -35,13 +35,16 @@ pub(crate) async fn carry_out(cluster: &Cluster, arguments: ObjectArguments, con
     match &arguments.command {
         ObjectCommand::Lspools => return pools::list(cluster, console),
         ObjectCommand::Df => return pools::df(cluster, arguments.pool.as_deref(), console).await,
-        ObjectCommand::Purge { pool_name, really } => {
+        ObjectCommand::Purge { pool_name, really, force } => {
             let pool = cluster.pool(pool_name).await?;
             if !really {
                 return Err(Error::invalid(format!(
                     "this permanently removes every object in pool {pool_name}; pass --{} to confirm",
                     pools::REALLY
                 )));
+            }
+            if !force {
+                pools::check_unused(cluster, pool_name).await?;
             }
             return pools::remove_all(&pool, None, console).await;
         }

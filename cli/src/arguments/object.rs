@@ -49,6 +49,9 @@ pub(crate) enum ObjectCommand {
         /// Confirm the permanent removal
         #[arg(long = crate::object::pools::REALLY)]
         really: bool,
+        /// Purge the pool even if a file system, S3 or an open image uses it
+        #[arg(long)]
+        force: bool,
     },
     /// Export all objects of the pool, or of the snapshot in --snap, to a file; `-` is standard output
     Export {

@@ -22,6 +22,24 @@ pub(super) fn list(cluster: &Cluster, console: Console) -> Result<()> {
     console.show(|| names.iter().map(|name| format!("{name}\n")).collect(), || json!(names))
 }
 
+/// Refuses to purge a pool that a service uses.
+pub(super) async fn check_unused(cluster: &Cluster, pool: &str) -> Result<()> {
+    #[derive(Deserialize)]
+    struct Use {
+        user: Option<String>,
+    }
+    match cluster.command_as("osd pool in-use", CommandArguments::from([("pool".into(), pool.into())])).await {
+        Ok(Use { user: Some(user) }) => Err(Error::coded(
+            types::ErrorCode::Busy,
+            format!("pool '{pool}' is in use by {user}; add --force to purge it anyway"),
+        )),
+        Ok(Use { user: None }) => Ok(()),
+        // Older monitors do not have the command.
+        Err(error) if error.kind == types::ErrorKind::Invalid => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
 /// The monitors' figures, as far as they are of pools.
 #[derive(Deserialize)]
 struct Figures {

@@ -17,7 +17,7 @@ use super::{
     Arguments,
     health::{Check, Severity},
     table::FORCE,
-    view::{View, answer_status},
+    view::{View, answer_json, answer_status, pool_by_name},
 };
 use crate::{
     draft::Draft,
@@ -154,6 +154,13 @@ fn user(view: &View<'_>, map: &ClusterMap, pool: &Pool) -> Result<Option<String>
     }
     let image = view.memory.announcements.images.iter().find(|(_, image)| image.pools.contains(&pool.id));
     Ok(image.map(|((sender, _), image)| format!("image '{}', which {sender} has open", image.name)))
+}
+
+/// The reply to `osd pool in-use`.
+pub(super) fn show_use(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
+    let map = view.map.map();
+    let user = user(view, map, pool_by_name(map, arguments.text("pool"))?)?;
+    Ok(answer_json(&serde_json::json!({ "in_use": user.is_some(), "user": user })))
 }
 
 /// Refuses to `verb` a pool that is in use, unless the command has `--force`.

@@ -98,6 +98,13 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         autoscale::status,
     ),
     query("osd pool get-quota", &[need("pool", Pool)], read("osd"), "Show the quotas of a pool", pool::get_quota),
+    query(
+        "osd pool in-use",
+        &[need("pool", Pool)],
+        read("osd"),
+        "Show whether a file system, S3 or an open image uses a pool",
+        crate::commands::pool_users::show_use,
+    ),
     change(
         "osd pool mksnap",
         &[need("pool", Pool), need("snap", SNAPSHOT_NAME), FORCE],
