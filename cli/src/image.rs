@@ -37,9 +37,12 @@ pub(crate) async fn carry_out(global: &GlobalOptions, arguments: ImageArguments,
     if let ImageCommand::MergeDiff(options) = &arguments.command {
         return transfer::merge(options).await;
     }
+    let waits_for_quorum =
+        arguments.command.is_service() || matches!(arguments.command, ImageCommand::Device(DeviceCommand::Map(_)));
     let (cluster, defaults) = match arguments.ceph.settings(global)? {
         Some(settings) => ceph_options::connect(&settings, global).await?,
-        None => (crate::run::connect(global).await?, block::Defaults::default()),
+        None if waits_for_quorum => (crate::run::connect(global).await?, block::Defaults::default()),
+        None => (crate::run::connect_or_give_up(global).await?, block::Defaults::default()),
     };
     let listen = |kind| signal(kind).map_err(|error| Error::internal(format!("cannot listen for signals: {error}")));
     let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);

@@ -20,6 +20,9 @@ const USAGE: u8 = 2;
 
 /// How long a command that this program does not know waits for monitors that might know it.
 const UNKNOWN_COMMAND_WAIT: Duration = Duration::from_secs(3);
+/// How long a command without `--timeout` waits for a quorum. A last attempt follows, whose failure names the cause.
+const QUORUM_WAIT: Duration = Duration::from_secs(50);
+const LAST_ATTEMPT: Duration = Duration::from_secs(10);
 
 /// Carries out an operator's command; `arguments` begins with the program's name.
 pub fn run(arguments: Vec<OsString>) -> ExitCode {
@@ -112,7 +115,7 @@ async fn run_monitor_command(
     console: Console,
 ) -> Result<ExitCode> {
     let check = || commands.filter(|_| !command.help).map_or(Ok(()), |all| offline::check(&all(), &command.words));
-    let mut connecting = pin!(connect(&command.global));
+    let mut connecting = pin!(connect_or_give_up(&command.global));
     let connected = match tokio::time::timeout(UNKNOWN_COMMAND_WAIT, &mut connecting).await {
         Ok(connected) => connected,
         Err(_) => {
@@ -146,7 +149,7 @@ fn refuse(error: &clap::Error) -> ExitCode {
 
 /// Runs `work` on a connection, until it ends or SIGINT arrives.
 fn in_cluster(global: &GlobalOptions, work: impl AsyncFnOnce(Cluster, Console) -> Result<ExitCode>) -> ExitCode {
-    in_runtime(global, async |console| until_interrupted(work(connect(global).await?, console)).await)
+    in_runtime(global, async |console| until_interrupted(work(connect_or_give_up(global).await?, console)).await)
 }
 
 async fn until_interrupted(work: impl Future<Output = Result<ExitCode>>) -> Result<ExitCode> {
@@ -161,8 +164,24 @@ async fn until_interrupted(work: impl Future<Output = Result<ExitCode>>) -> Resu
     }
 }
 
+/// Connects for a command that is not a service. Without a quorum it fails after a minute, or after `--timeout`.
+pub(crate) async fn connect_or_give_up(global: &GlobalOptions) -> Result<Cluster> {
+    if global.timeout.is_none() {
+        if let Ok(outcome) = tokio::time::timeout(QUORUM_WAIT, connect(global)).await {
+            return outcome;
+        }
+        // This connection is only a probe, because its timeout would also apply to the command's requests.
+        connect_within(global, Some(LAST_ATTEMPT)).await?;
+    }
+    connect(global).await
+}
+
 /// Connects to the cluster that `ika.toml` describes.
 pub(crate) async fn connect(global: &GlobalOptions) -> Result<Cluster> {
+    connect_within(global, global.timeout).await
+}
+
+async fn connect_within(global: &GlobalOptions, timeout: Option<Duration>) -> Result<Cluster> {
     let mut config = Config::load(&Config::find(global.config.as_deref())?)?;
     let by_id = global.entity_id.as_ref().map(|id| EntityName::new(EntityKind::Client, id));
     if let Some(name) = global.entity.clone().or(by_id) {
@@ -175,7 +194,7 @@ pub(crate) async fn connect(global: &GlobalOptions) -> Result<Cluster> {
                 .map_err(|error| Error::invalid(format!("invalid keyring path {}: {error}", keyring.display())))?,
         );
     }
-    let options = Options { timeout: global.timeout, ..Options::default() };
+    let options = Options { timeout, ..Options::default() };
     Cluster::connect_with(&config, options).await
 }
 

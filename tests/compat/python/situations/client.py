@@ -81,7 +81,9 @@ class Client(ABC):
 
 def ika(*words: str, absent_is_ok: bool = False) -> None:
     """Runs a command for a client whose protocol has no equivalent."""
-    result = subprocess.run([os.environ["IKA_COMMAND"], *words], capture_output=True, text=True)
+    # Like a library client, the command outlasts every outage.
+    command = [os.environ["IKA_COMMAND"], *words, "--timeout", "15m"]
+    result = subprocess.run(command, capture_output=True, text=True)
     if result.returncode and not (absent_is_ok and result.returncode == 3):
         raise Failure(
             f"`ika {' '.join(words)}`: {result.stderr}", Cause.FULL if result.returncode == 6 else Cause.OTHER

@@ -8,7 +8,7 @@ import urllib.request
 from collections.abc import Iterator
 
 from ..checks import PATIENCE, expect, in_parallel, until
-from ..client import Cause
+from ..client import Cause, Failure
 from ..cluster import Cluster
 from ..hosts import Host, frozen, kill
 from ..services import Server
@@ -43,6 +43,12 @@ def crash(world: World) -> None:
     served = [workload for workload in world.workloads if workload.service.server_processes(Server.MAIN)]
     with world.tolerating(Cause.OTHER, served):
         in_parallel("restart a server", lambda service: service.crash_server(Server.MAIN), world.services)
+        # A file that was open in the dead mount fails at its next use, which may be much later.
+        mounted = [workload for workload in served if workload.service.name == "fuse"]
+        with world.paused(mounted):
+            for workload in mounted:
+                with contextlib.suppress(Failure):
+                    workload.disconnect()
 
     if world.is_long:
         world.say("stopping all gateways")
@@ -130,5 +136,8 @@ def quorum(world: World) -> None:
         expect(shown, "the dashboard's updates have ended")
         dashboard.events.close()
         world.say("the loss is reported")
-        world.wait(60 if world.is_long else 0)
+        if world.is_long:
+            message = cluster.refusal("df")
+            expect("quorum" in message, f"a command without --timeout does not name the cause: {message}")
+            world.wait(10)
     until("the metrics show the quorum", lambda: metric("ika_mgr_reaches_quorum") == [1])
