@@ -49,6 +49,10 @@ pub trait Attachment: Send + Sync + 'static {
     fn connect(&self) -> BoxFuture<'_, Result<Connection>>;
     /// Runs an operation on a data object, with at least this epoch. A missing object reads as empty.
     fn data(&self, barrier: u32, ino: Ino, index: u64, operation: DataOperation) -> BoxFuture<'_, Result<Bytes>>;
+    /// Whether the newest map gives the data pool a quota.
+    fn has_quota(&self) -> bool {
+        false
+    }
     /// The stored and the available bytes of the data pool.
     fn space(&self) -> BoxFuture<'_, Result<(u64, u64)>>;
 }

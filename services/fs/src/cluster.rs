@@ -194,6 +194,11 @@ impl Attachment for VolumeAttachment {
         .boxed()
     }
 
+    fn has_quota(&self) -> bool {
+        let map = self.pool.cluster().map();
+        map.map().pools.get(&self.pool.id()).is_some_and(|pool| pool.quota_bytes > 0 || pool.quota_objects > 0)
+    }
+
     fn space(&self) -> BoxFuture<'_, Result<(u64, u64)>> {
         async move {
             let usage: Value = self.pool.cluster().command_as("df", CommandArguments::new()).await?;

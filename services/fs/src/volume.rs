@@ -1,9 +1,9 @@
 //! The client of one volume: its shared state, and requests to the MDS.
 //!
-//! `session` keeps the connection, `cache` holds the leases, `io` and `writes` move file data, and `coherence` and
-//! `mirror` follow the kernel's caches. The state's mutex is never held across an await, and no task holds a lease
+//! `session` keeps the connection, `cache` holds the leases, `io` and `writes` move file data, and `coherence`, `mirror`
+//! and `sizes` follow the kernel's caches. The state's mutex is never held across an await, and no task holds a lease
 //! while it waits for another client's, so a recall can always finish. `deferring` and `log` hold the changes that
-//! the MDS does not have yet.
+//! the MDS does not have yet, and `room` limits deferred data to pools with space.
 
 mod cache;
 mod coherence;
@@ -11,7 +11,9 @@ mod deferring;
 mod io;
 mod log;
 mod mirror;
+mod room;
 mod session;
+mod sizes;
 mod writes;
 
 use std::{
@@ -98,6 +100,8 @@ struct State {
     mirrors: BTreeMap<Ino, Mirror>,
     /// The mirrors that hold something that times out.
     expiring: BTreeSet<Ino>,
+    /// The files that are open for reading, and may be longer than the kernel knows.
+    outdated_sizes: BTreeSet<Ino>,
     /// The files for which a task is requesting a write grant, and whether that is for a write-back during a recall.
     acquiring: BTreeSet<(Ino, bool)>,
     /// The number of nodes at which the cache is trimmed next.
@@ -182,6 +186,7 @@ impl Volume {
         let volume = Arc::new(Self { id, backend, root, front_end, state, changed, slots, delegating, runtime });
         tokio::spawn(Arc::clone(&volume).keep_session());
         tokio::spawn(Arc::clone(&volume).tick());
+        tokio::spawn(Arc::clone(&volume).poll_sizes());
         volume
     }
 

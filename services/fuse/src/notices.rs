@@ -1,4 +1,4 @@
-//! Invalidates the kernel's caches. Each notice gets a thread of its own, because the kernel may block it.
+//! Invalidates and updates the kernel's caches. Each notice gets a thread of its own, because the kernel may block it.
 
 use std::{ops::Range, sync::Arc};
 
@@ -14,6 +14,7 @@ use crate::{
 
 const INVAL_INODE: i32 = 2;
 const INVAL_ENTRY: i32 = 3;
+const STORE: i32 = 4;
 /// Without this flag the kernel also detaches the mounts and working directories below the name.
 const EXPIRE_ONLY: u32 = 1;
 /// The offset -1.
@@ -43,6 +44,12 @@ impl KernelCache for Notices {
 
     fn drop_pages(&self, id: InodeId, range: Range<u64>) -> BoxFuture<'static, ()> {
         self.invalidate(id, range.start, range.end - range.start).map(drop).boxed()
+    }
+
+    /// Stores no bytes at the new end of the file.
+    fn raise_size(&self, id: InodeId, size: u64) -> BoxFuture<'static, ()> {
+        let (device, body) = (Arc::clone(&self.device), Body::default().u64s(&[self.nodes.live(id), size, 0]));
+        spawn_blocking(move || device.notify(STORE, body)).map(drop).boxed()
     }
 
     fn expire_names(&self, directory: InodeId, names: Vec<Vec<u8>>) -> BoxFuture<'static, ()> {

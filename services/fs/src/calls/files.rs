@@ -96,7 +96,8 @@ impl FileSystem {
         let is_new = created.is_some();
         let source = if id.snapshot == InodeId::LIVE {
             let check = |inode: &Inode| if is_new { Ok(()) } else { check_open(inode, flags, caller) };
-            volume.open(id.number(), (handle, flags & ACCESS_MODE != READ_ONLY), created.flatten(), check).await?;
+            let access = (flags & ACCESS_MODE != WRITE_ONLY, flags & ACCESS_MODE != READ_ONLY);
+            volume.open(id.number(), handle, access, created.flatten(), check).await?;
             Source::Live(handle)
         } else {
             let inode = self.inode(id).await?;
@@ -105,6 +106,9 @@ impl FileSystem {
             Source::Snapshot(Box::new(inode), snapshot.ok_or(Errno::ESTALE)?.data_snapshot)
         };
         let file = Arc::new(OpenFile { volume, id, source, flags, caller: caller.clone() });
+        if file.live().is_some() && file.is_readable() {
+            file.volume.update_size(id.number()).await?;
+        }
         if flags & TRUNCATE != 0 && !is_new {
             let changes = SetAttr { size: Some(0), ..SetAttr::default() };
             file.volume.call(0, caller, Operation::SetAttr { ino: id.number(), changes, is_open: true }).await?;

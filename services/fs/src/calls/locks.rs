@@ -53,7 +53,8 @@ impl FileSystem {
     }
 
     /// Takes or releases a lock for the kernel. With `interrupted`, it waits for a conflicting lock until that future
-    /// resolves, and then fails with `EINTR` without having taken the lock.
+    /// resolves, and then fails with `EINTR` without having taken the lock. Under the lock, the kernel knows the size
+    /// that the previous holder has left, unless this is a write lock on a part of the file.
     #[doc(hidden)]
     pub async fn lock_for_kernel(
         &self,
@@ -62,12 +63,21 @@ impl FileSystem {
         is_flock: bool,
         interrupted: Option<impl Future<Output = ()>>,
     ) -> Result<()> {
-        let file = self.file(handle)?;
-        if !is_flock {
-            return self.lock(&file, Lock { end: lock.end.min(END), ..lock }, false, interrupted).await;
+        let (file, lock) = (self.file(handle)?, Lock { end: lock.end.min(END), ..lock });
+        if is_flock {
+            // Mounts of release 3 send `flock` as an `fcntl` lock, and only a newer MDS relates the two forms.
+            let is_identified = file.volume.is_identified().await?;
+            self.convert(&file, whole_file(lock.kind, lock.owner), is_identified, interrupted).await?;
+        } else {
+            self.lock(&file, lock, false, interrupted).await?;
         }
-        // Mounts of release 3 send `flock` as an `fcntl` lock, and only a newer MDS relates the two forms.
-        self.convert(&file, whole_file(lock.kind, lock.owner), file.volume.is_identified().await?, interrupted).await
+        // Writers that lock their own ranges must keep their range grants.
+        let needs_size = match lock.kind {
+            LockKind::Read => true,
+            LockKind::Write => is_flock || (lock.start, lock.end) == (0, END),
+            LockKind::Unlock => false,
+        };
+        if needs_size && file.live().is_some() { file.volume.update_size(file.id.number()).await } else { Ok(()) }
     }
 
     /// As on Linux, a `flock` conversion that has to wait gives up the old lock, so that two of them cannot deadlock.

@@ -47,6 +47,7 @@ impl Grant {
 
 #[derive(Debug)]
 pub(super) struct Open {
+    pub is_readable: bool,
     pub is_writable: bool,
     /// Buffered data or locks were lost with a session, so every later call fails.
     pub is_lost: bool,
@@ -157,6 +158,11 @@ impl Node {
             grant.ends_in_log = true;
         }
         (self.level, self.inode) = (Level::Shared, Some(inode));
+    }
+
+    /// Whether there is a shared lease that is not being returned.
+    pub fn keeps_shared(&self) -> bool {
+        self.level.min(self.lowering_to.unwrap_or(self.level)) == Level::Shared
     }
 
     pub fn has_range_grant(&self) -> bool {
@@ -494,6 +500,9 @@ impl Volume {
         if level == Level::None && node.is_idle() {
             state.nodes.remove(&ino);
         }
+        if level < Level::Shared {
+            self.note_outdated_size(state, ino);
+        }
         state.send_release(release);
     }
 
@@ -588,6 +597,7 @@ impl Volume {
         state.mirrors.values_mut().for_each(Mirror::lose_session);
         for ino in state.mirrors.keys().copied().collect::<Vec<_>>() {
             self.invalidate(state, ino);
+            self.note_outdated_size(state, ino);
         }
     }
 }

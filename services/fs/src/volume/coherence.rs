@@ -59,10 +59,7 @@ impl State {
     /// Whether the lease on the inode is certain to outlast a reply that the kernel caches now.
     fn covers_reply(&self, ino: Ino, now: Time) -> bool {
         self.valid_until > Some(expiry(now))
-            && self
-                .nodes
-                .get(&ino)
-                .is_some_and(|node| node.level.min(node.lowering_to.unwrap_or(node.level)) == Level::Shared)
+            && self.nodes.get(&ino).is_some_and(|node| node.keeps_shared())
             && !self.kernel(ino, Mirror::is_invalidating)
     }
 
@@ -76,7 +73,7 @@ impl State {
 }
 
 impl Volume {
-    fn kernel(&self) -> &dyn KernelCache {
+    pub(super) fn kernel(&self) -> &dyn KernelCache {
         &**self.front_end.kernel.get().expect("only a front end with a kernel makes these calls")
     }
 

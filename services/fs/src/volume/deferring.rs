@@ -13,7 +13,7 @@ use mds_state::{
 };
 use types::Time;
 
-use super::{Response, State, Volume, cache::Grant, is_change, log::Log};
+use super::{Response, State, Volume, cache::Grant, is_change, log::Log, room::Room};
 use crate::Result;
 
 /// Entries of a directory that is listed, so that its files are leased with it.
@@ -36,6 +36,7 @@ pub(super) struct Deferring {
     closed: BTreeSet<Ino>,
     /// A loss that no sync of a directory or of the mount has reported.
     pub error: Option<Errno>,
+    pub room: Room,
 }
 
 /// What the log holds of one inode.
@@ -381,8 +382,9 @@ impl Volume {
         let node = state.nodes.get(&ino).filter(|node| node.buffer.bytes() > 0);
         let is_deferred = node.and_then(|node| node.grant.as_ref()).is_some_and(|grant| grant.id == FIRST_GRANT)
             && state.deferring.closed.len() < CLOSED_MAX
-            // After a loss, such as on a full pool, programs that never sync must see errors too.
-            && state.deferring.error.is_none();
+            // After a loss, programs that never sync must see errors too.
+            && state.deferring.error.is_none()
+            && self.has_room(state);
         if is_deferred {
             state.deferring.closed.insert(ino);
             self.start_flush(state, ino);

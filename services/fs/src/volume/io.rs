@@ -79,7 +79,7 @@ impl State {
     }
 
     /// The number of finished `Resize` requests for a file, or `None` during one. They do not wait for reads.
-    fn resizes(&self, file: Ino) -> Option<u32> {
+    pub(super) fn resizes(&self, file: Ino) -> Option<u32> {
         let mut operations = self.pending.values().map(|pending| &pending.request.operation);
         let is_resizing =
             operations.any(|operation| matches!(operation, &Operation::Resize { ino, .. } if ino == file));
@@ -163,7 +163,8 @@ impl Volume {
     pub async fn open(
         self: &Arc<Self>,
         ino: Ino,
-        (handle, is_writable): (Handle, bool),
+        handle: Handle,
+        (is_readable, is_writable): (bool, bool),
         created: Option<Lease>,
         check: impl Fn(&Inode) -> Result<()>,
     ) -> Result<()> {
@@ -171,7 +172,7 @@ impl Volume {
             let node = state.nodes.entry(ino).or_default();
             node.opens.insert(
                 handle,
-                Open { is_writable, is_lost: false, error: None, fails_write: false, fails_close: false },
+                Open { is_readable, is_writable, is_lost: false, error: None, fails_write: false, fails_close: false },
             );
             node.was_opened = true;
         };
@@ -182,9 +183,14 @@ impl Volume {
                 return Ok(());
             }
         }
+        // The kernel has requested the size before the open, so only an unbroken lease shows that it is current.
+        let was_leased = self.lock().nodes.get(&ino).is_some_and(|node| node.keeps_shared());
         self.with_lease(ino, None, Need::Read, |state, inode| {
             check(&inode)?;
             register(state);
+            if !was_leased {
+                self.note_outdated_size(state, ino);
+            }
             Ok(Some(()))
         })
         .await
@@ -206,7 +212,7 @@ impl Volume {
         loop {
             let mut resizes = None;
             let bounds = |inode: &Inode| (range.start.min(inode.size)..range.end.min(inode.size), inode.data_end);
-            let (access, (range, data_end), buffered, snapshot, _lease) = match source {
+            let (access, (range, data_end), buffered, snapshot, lease) = match source {
                 Source::Snapshot(inode, snapshot) => {
                     (self.when_valid(|state| state.access()).await?, bounds(inode), Vec::new(), *snapshot, None)
                 }
@@ -226,6 +232,9 @@ impl Volume {
                     self.with_lease(ino, Some(handle), Need::Read, start).await?
                 }
             };
+            if let Some(lease) = &lease {
+                self.send_size(ino, lease).await;
+            }
             let is_buffered = buffered.last().is_some_and(|(_, data)| data.len() as u64 == range.end - range.start);
             let stored = range.start..if is_buffered { range.start } else { range.end.min(data_end) };
             let parts = read_objects(&access, ino, stored, snapshot).await;

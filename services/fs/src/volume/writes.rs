@@ -403,6 +403,7 @@ impl Volume {
         }
         node.assert_invariants();
         state.buffered_bytes -= before - node.buffer.bytes();
+        state.deferring.room.stored_at = error.is_none().then(|| self.backend.now());
         if node.buffer.bytes() == 0 {
             state.note_flushed(ino, error);
         }

@@ -82,6 +82,11 @@ impl KernelCache for Kernel {
         })
     }
 
+    /// The file always covers the actors' pages, so only the delay of this notice matters.
+    fn raise_size(&self, _: InodeId, _: u64) -> BoxFuture<'static, ()> {
+        pause(15).boxed()
+    }
+
     fn expire_names(&self, directory: InodeId, _: Vec<Vec<u8>>) -> BoxFuture<'static, ()> {
         let kernel = self.clone();
         self.notice(Missed::Names, async move {

@@ -8,7 +8,7 @@ use types::Seed;
 
 use super::{
     mount, run,
-    world::{Host, Path, SESSION_TIMEOUT_MS, World, pause},
+    world::{Host, Path, SESSION_TIMEOUT_MS, State, World, pause},
 };
 use crate::harness::{APPEND, create, get, list, mkdir, put, rename, stat};
 
@@ -99,12 +99,63 @@ fn a_closed_file_whose_data_is_lost_replaces_no_other() {
     script(true, async |world, one, other| {
         put(&other, "/config", "old").await?;
         mkdir(&one, "/d").await?;
+        put(&one, "/d/first", "first").await?;
         cut_off(world, Path::HostToOsds(0));
         put(&one, "/d/new", "new").await?;
         pause(500).await;
         cut_off(world, Path::HostToMds(0));
         assert_eq!(get(&other, "/d/new").await?, b"");
         assert_eq!(rename(&one, "/d/new", "/config", 0).await, Err(Errno::EIO));
+        Ok(())
+    });
+}
+
+/// `mv` from another file system removes its source if `close` succeeds.
+#[test]
+fn a_close_reports_a_full_pool_although_metadata_is_deferred() {
+    // Each warning with the milliseconds by which it precedes the last successful write.
+    let warnings: [(fn(&mut State), u64); 3] = [
+        (|state| state.has_quota = true, 0),
+        (|state| state.space = (0, 255 << 20), 1100),
+        (|state| state.space = (91 << 30, 9 << 30), 1100),
+    ];
+    for (warn, lead) in warnings {
+        script(true, async |world, one, _| {
+            put(&one, "/first", "first").await?;
+            warn(&mut world.lock());
+            pause(lead).await;
+            put(&one, "/last", "last").await.and(one.sync().await)?;
+            world.lock().is_full = true;
+            assert_eq!(put(&one, "/moved", "moved").await, Err(Errno::ENOSPC));
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_close_reports_a_full_pool_that_the_statistics_do_not_show_yet() {
+    script(true, async |world, one, _| {
+        put(&one, "/first", "first").await?;
+        world.lock().is_full = true;
+        pause(1000).await;
+        for path in ["/moved", "/next"] {
+            assert_eq!(put(&one, path, "moved").await, Err(Errno::ENOSPC));
+        }
+        Ok(())
+    });
+}
+
+/// Most kernels do not pass `sync` on to a FUSE mount.
+#[test]
+fn the_data_of_an_open_file_is_durable_after_two_seconds() {
+    script(false, async |world, one, other| {
+        let file = create(&one, "/log", 0).await?;
+        one.write(file, 0, b"written").await?;
+        pause(2200).await;
+        cut_off(world, Path::HostToOsds(0));
+        cut_off(world, Path::HostToMds(0));
+        assert_eq!(get(&other, "/log").await?, b"written");
+        assert_eq!(world.lock().statistics.evictions, 1);
         Ok(())
     });
 }

@@ -75,6 +75,11 @@ pub struct State {
     pub statistics: Statistics,
     /// Overrides the random cache size for each new MDS.
     pub cache_bytes: Option<u64>,
+    /// The stored and the available bytes of the data pool, as the statistics show them.
+    pub space: (u64, u64),
+    pub has_quota: bool,
+    /// The OSDs refuse file data.
+    pub is_full: bool,
     newest_id: u64,
     replaced: BTreeSet<u64>,
 }
@@ -121,6 +126,9 @@ impl World {
             failure: None,
             statistics: Statistics::default(),
             cache_bytes: None,
+            space: (0, u64::MAX),
+            has_quota: false,
+            is_full: false,
             newest_id: 0,
             replaced: BTreeSet::new(),
         };
@@ -419,16 +427,23 @@ impl Attachment for Host {
         async move {
             let was_alive = self.is_alive();
             self.world.travel(Path::HostToOsds(self.host)).await;
-            let objects = &mut self.world.lock().objects;
+            let State { objects, is_full, .. } = &mut *self.world.lock();
             if !was_alive || !objects.admits(self.client, barrier, Name::Data(ino, index)) {
                 return Err(Error::coded(ErrorCode::Blocklisted, "the client is fenced"));
+            }
+            if *is_full && matches!(operation, DataOperation::Write(..)) {
+                return Err(Error::full("an OSD is full"));
             }
             Ok(objects.data(ino, index, operation))
         }
         .boxed()
     }
 
+    fn has_quota(&self) -> bool {
+        self.world.lock().has_quota
+    }
+
     fn space(&self) -> BoxFuture<'_, Result<(u64, u64)>> {
-        async { Ok((0, u64::MAX)) }.boxed()
+        async { Ok(self.world.lock().space) }.boxed()
     }
 }
