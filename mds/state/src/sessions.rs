@@ -245,12 +245,17 @@ impl Sessions {
         found.map(|(other, _)| other).filter(|&other| other != client).collect()
     }
 
-    /// Whether `client` may take the locks of `holder`.
+    /// Whether `client` may take the locks of `holder`. A replaced server that still runs starts a new session with the
+    /// same name, so only the oldest open session of that name is the successor.
     pub fn succeeds(&self, client: u64, holder: u64) -> bool {
         let (new, old) = (&self.all[&client], &self.all[&holder]);
-        matches!((new.phase, old.phase), (Phase::Open, Phase::Retired(_) | Phase::Fencing(Locks::Retain)))
+        let is_candidate = |session: &Session| {
+            session.phase == Phase::Open && (session.name(), &session.stored.entity) == (old.name(), &old.stored.entity)
+        };
+        matches!(old.phase, Phase::Retired(_) | Phase::Fencing(Locks::Retain))
             && old.name().is_some()
-            && (new.name(), &new.stored.entity) == (old.name(), &old.stored.entity)
+            && is_candidate(new)
+            && !self.all.values().any(|other| other.stored.number < new.stored.number && is_candidate(other))
     }
 
     /// Advances the time. While the MDS is paused or cannot serve, the time does not count against any client.
