@@ -2,6 +2,7 @@
 
 mod access;
 mod migration;
+mod replication;
 
 use client::{Cluster, Error, Result};
 use s3::{Administration, Collection, GivenKey, Profile, Repairs, UserKey};
@@ -14,7 +15,7 @@ use crate::{
 
 /// Carries a command out.
 pub(crate) async fn carry_out(cluster: Cluster, arguments: S3Arguments, console: Console) -> Result<()> {
-    let s3 = Administration::open(cluster).await?;
+    let s3 = Administration::open(cluster.clone()).await?;
     match arguments.command {
         S3Command::Env { user } => environment(&s3, &user, console).await,
         S3Command::User(command) => user(&s3, command, console).await,
@@ -37,6 +38,7 @@ pub(crate) async fn carry_out(cluster: Cluster, arguments: S3Arguments, console:
         S3Command::Destination(command) => access::destination(&s3, command, console).await,
         S3Command::Import(arguments) => access::import(&s3, arguments, console).await,
         S3Command::Migrate(arguments) => migration::migrate(&s3, arguments, console).await,
+        S3Command::Replication(command) => replication::run(&s3, &cluster, command, console).await,
         S3Command::Gc { half_written } => {
             let what = if half_written { Collection::GarbageAndHalfWritten } else { Collection::Garbage };
             let (collected, swept) = s3.collect(what).await?;

@@ -45,6 +45,9 @@ pub(crate) enum S3Command {
     Import(access::S3Import),
     /// Move a whole MinIO, radosgw or other S3 installation here; repeat the command until the cut-over
     Migrate(migration::S3Migrate),
+    /// Show the lag of bucket replication, and decide who may replicate to a remote
+    #[command(subcommand)]
+    Replication(S3ReplicationCommand),
     /// Remove the data of replaced and deleted objects now; running downloads of such data fail
     Gc {
         /// Also remove orphaned data of dead gateways; takes a minute
@@ -53,6 +56,36 @@ pub(crate) enum S3Command {
     },
     #[command(flatten)]
     Storage(super::s3_storage::S3StorageCommand),
+}
+
+/// `ika s3 replication`
+#[derive(Debug, Subcommand)]
+pub(crate) enum S3ReplicationCommand {
+    /// Show the pending changes and the last error of each replication rule
+    Status,
+    /// Let a user's buckets replicate to a remote, with the remote's key
+    Allow {
+        /// A remote from `ika remote add --for-replication`
+        remote: String,
+        /// The owner of the buckets
+        #[arg(long, value_name = "NAME")]
+        user: String,
+    },
+    /// Stop a user's buckets from replicating to a remote; their changes stay pending
+    Revoke {
+        /// The remote's name
+        remote: String,
+        /// The owner of the buckets
+        #[arg(long, value_name = "NAME")]
+        user: String,
+    },
+    /// List the remotes that users may replicate to
+    Remotes,
+    /// Send all versions that a bucket's rules select again, including replicas; only ika skips those that it has
+    Resync {
+        /// The source bucket
+        bucket: String,
+    },
 }
 
 /// `ika s3 user`

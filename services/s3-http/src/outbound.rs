@@ -1,4 +1,4 @@
-//! An HTTP/1.1 client for webhooks, identity providers and imports. It follows no redirects and uses no proxy.
+//! An HTTP/1.1 client for webhooks, identity providers and S3 servers. It follows no redirects and uses no proxy.
 
 use std::{
     path::PathBuf,
@@ -7,9 +7,14 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::{Response, Uri, body::Incoming, header::HOST, http::request::Builder};
+use futures::{TryStreamExt, future::BoxFuture, stream::BoxStream};
+use http_body_util::{BodyExt, Full, Limited, StreamBody, combinators::UnsyncBoxBody};
+use hyper::{
+    Response, Uri,
+    body::{Frame, Incoming},
+    header::HOST,
+    http::request::Builder,
+};
 use hyper_rustls::HttpsConnector;
 use hyper_util::{
     client::legacy::{self, connect::HttpConnector},
@@ -111,9 +116,11 @@ impl Trust {
     }
 }
 
+type Body = UnsyncBoxBody<Bytes, Error>;
+
 /// A pool of connections to one server.
 pub struct Client {
-    pool: legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    pool: legacy::Client<HttpsConnector<HttpConnector>, Body>,
     url: Url,
 }
 
@@ -138,10 +145,23 @@ impl Client {
 
     /// Sends a request whose URI is a path and a query.
     pub fn send(&self, request: Builder, body: Bytes) -> BoxFuture<'_, Result<Response<Incoming>>> {
+        self.exchange(request, Full::new(body).map_err(|never| match never {}).boxed_unsync())
+    }
+
+    /// Sends a body as it is produced. An error of the body breaks the request off.
+    pub fn send_stream(
+        &self,
+        request: Builder,
+        body: BoxStream<'static, Result<Bytes>>,
+    ) -> BoxFuture<'_, Result<Response<Incoming>>> {
+        self.exchange(request, StreamBody::new(body.map_ok(Frame::data)).boxed_unsync())
+    }
+
+    fn exchange(&self, request: Builder, body: Body) -> BoxFuture<'_, Result<Response<Incoming>>> {
         Box::pin(async move {
             let target = request.uri_ref().and_then(Uri::path_and_query).map_or("/", |target| target.as_str());
             let uri = self.url.origin() + target;
-            let request = (request.uri(uri).header(HOST, self.url.authority()).body(Full::new(body)))
+            let request = (request.uri(uri).header(HOST, self.url.authority()).body(body))
                 .map_err(|error| Error::invalid(format!("invalid request to {}: {error}", self.url.origin())))?;
             self.pool.request(request).await.map_err(|error| {
                 // The outer errors name only the stage that failed.

@@ -107,6 +107,8 @@ pub const PAYER: Accepted = accepts(&[], "requestPayment");
 pub const WEBSITE: Accepted = accepts(&[], "website");
 pub const NOTIFICATION: Accepted = accepts(&["x-amz-skip-destination-validation"], "notification");
 pub const LOGGING: Accepted = accepts(&[], "logging");
+pub const REPLICATION: Accepted = accepts(&["x-amz-bucket-object-lock-token"], "replication");
+pub const REPLICA: Accepted = accepts(&[], "ika-replica");
 
 /// Query parameters that S3 defines for some operation.
 const S3_PARAMETERS: &str = "abac accelerate acl analytics attributes bucket-region continuation-token cors delete \

@@ -9,6 +9,8 @@ use time::{
     macros::format_description,
 };
 
+/// S3's date formats end with the year 9999.
+pub const TIME_MS_END: u64 = 253_402_300_800_000;
 const AMZ_DATE: &[BorrowedFormatItem<'_>] = format_description!("[year][month][day]T[hour][minute][second]Z");
 
 /// From milliseconds since 1970.
@@ -40,6 +42,18 @@ pub fn parse_http_date(text: &str) -> Option<i64> {
     let text = text.replace(" UTC", " GMT");
     let time = OffsetDateTime::parse(&text, &Rfc2822).ok();
     Some(time.or_else(|| httpdate::parse_http_date(&text).ok().map(OffsetDateTime::from))?.unix_timestamp())
+}
+
+/// A time in ISO 8601 between 1970 and [`TIME_MS_END`], as milliseconds since 1970.
+pub fn parse_iso_time(text: &str) -> Option<u64> {
+    let time = milliseconds(Timestamp::parse(TimestampFormat::DateTime, text).ok()?);
+    u64::try_from(time).ok().filter(|time| *time < TIME_MS_END)
+}
+
+pub fn format_iso_time(milliseconds: u64) -> Option<String> {
+    let mut text = Vec::new();
+    timestamp(milliseconds).format(TimestampFormat::DateTime, &mut text).ok()?;
+    String::from_utf8(text).ok()
 }
 
 pub fn format_http_date(seconds: i64) -> Option<String> {

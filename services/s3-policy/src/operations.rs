@@ -102,6 +102,7 @@ const TABLE: &[Operation] = &[
     row("GetBucketAccelerateConfiguration", Scope::Bucket, "s3:GetAccelerateConfiguration"),
     row("PutBucketAccelerateConfiguration", Scope::Bucket, "s3:PutAccelerateConfiguration"),
     row("PutObject", Scope::Key, "s3:PutObject"),
+    row("ReplicateObject", Scope::Key, "s3:ReplicateObject"),
     row("CopyObject", Scope::Key, "s3:PutObject"),
     row("CreateMultipartUpload", Scope::Key, "s3:PutObject"),
     row("UploadPart", Scope::Key, "s3:PutObject"),
@@ -134,7 +135,7 @@ const OTHER_ACTIONS: &str = "BypassGovernanceRetention CreateBucketMetadataTable
     GetObjectVersionForReplication GetObjectVersionTorrent InitiateReplication \
     ObjectOwnerOverrideToBucketOwner PauseReplication PutAnalyticsConfiguration PutBucketAbac \
     PutIntelligentTieringConfiguration PutInventoryConfiguration PutMetricsConfiguration ReplicateDelete \
-    ReplicateObject ReplicateTags";
+    ReplicateTags";
 
 /// All actions, without the prefix `s3:`.
 pub(crate) fn s3_actions() -> impl Iterator<Item = &'static str> {

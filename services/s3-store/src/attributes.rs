@@ -87,12 +87,36 @@ impl Attributes {
         Ok(Self { extension, ..attributes })
     }
 
+    /// Names and values of the [`STORED_HEADERS`] that the object has. `format_date` takes seconds since 1970.
+    pub fn headers(&self, format_date: fn(i64) -> Option<String>) -> impl Iterator<Item = (&'static str, String)> {
+        let values = [
+            self.content_type.clone().or_else(|| Some("binary/octet-stream".to_owned())),
+            self.content_encoding.clone(),
+            self.content_language.clone(),
+            self.content_disposition.clone(),
+            self.cache_control.clone(),
+            self.extension.expires.clone().or_else(|| format_date(self.expires_ms?.div_euclid(1000))),
+            self.website_redirect.clone(),
+        ];
+        STORED_HEADERS.into_iter().zip(values).filter_map(|(name, value)| Some((name, value?)))
+    }
+
     pub fn storage_class_name(&self) -> String {
         self.storage_class.clone().unwrap_or_else(|| STANDARD.to_owned())
     }
 }
 
 pub const STANDARD: &str = "STANDARD";
+/// Headers that are stored as text and returned with the object.
+pub const STORED_HEADERS: [&str; 7] = [
+    "content-type",
+    "content-encoding",
+    "content-language",
+    "content-disposition",
+    "cache-control",
+    "expires",
+    "x-amz-website-redirect-location",
+];
 
 /// Values by key.
 pub type Tags = BTreeMap<String, String>;

@@ -143,6 +143,8 @@ pub struct BucketInfo {
     derived: std::sync::OnceLock<Option<Arc<dyn Any + Send + Sync>>>,
     /// Decoded on first use.
     pub lifecycle: std::sync::OnceLock<Option<crate::lifecycle::Configuration>>,
+    /// Decoded on first use.
+    pub(crate) replication: std::sync::OnceLock<Option<crate::replication::Configuration>>,
 }
 
 impl Deref for BucketInfo {
@@ -173,6 +175,7 @@ impl BucketInfo {
             versioning,
             derived: std::sync::OnceLock::new(),
             lifecycle: std::sync::OnceLock::new(),
+            replication: std::sync::OnceLock::new(),
         })
     }
 

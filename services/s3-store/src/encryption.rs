@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::StoreResult;
 use cipher::{unwrap_key, wrap_key};
 
-pub use cipher::{Encryptor, ObjectKey, Salt, Secret, decrypt};
+pub use cipher::{Encryptor, ObjectKey, Salt, Secret, decrypt, stored_size};
 pub use keys::EncryptionKey;
 #[cfg(test)]
 pub(crate) use keys::{Keyring, NamedKey};
@@ -98,6 +98,16 @@ impl Envelope {
     /// `None` if `wrapping` is not the key that wraps the object's key.
     pub fn unwrap_with(&self, wrapping: &Secret) -> Option<ObjectKey> {
         unwrap_key(wrapping, &self.wrapped, self.source.context()).map(ObjectKey)
+    }
+
+    /// The object's key. `None` if only the customer can unwrap it.
+    pub async fn open(&self, keys: &Keys) -> StoreResult<Option<ObjectKey>> {
+        let (_, wrapping) = match &self.source {
+            KeySource::Customer => return Ok(None),
+            KeySource::Server { version } => keys.key(DEFAULT_KEY, Some(*version)).await?,
+            KeySource::Named { key_id, version, .. } => keys.key(key_id, Some(*version)).await?,
+        };
+        Ok(Some(self.unwrap_with(&wrapping).ok_or_else(|| client::Error::damaged("cannot unwrap an object's key"))?))
     }
 
     /// As on AWS, the ETag is the MD5 digest of the data only with SSE-S3.

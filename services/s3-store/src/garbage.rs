@@ -15,6 +15,8 @@ pub enum Garbage {
     Parts { index: String, key: String, upload: Tag, only: Option<Vec<u16>> },
     /// A blob of unknown size.
     Orphan { pool: Option<u64>, tag: Tag, pin: Tag },
+    /// Since release 4: the tombstone of a replicated version, if it still has this guard.
+    Tombstone { index: String, record: Vec<u8>, guard: Vec<u8> },
 }
 
 /// A task of the catalog's cleanup queue.

@@ -41,6 +41,7 @@ pub mod outbox;
 mod partitioning;
 pub mod pools;
 pub mod queue;
+pub mod replication;
 pub mod storage;
 pub mod storage_classes;
 mod table;

@@ -52,6 +52,10 @@ pub struct Configuration {
     pub default: Option<(Mode, Period)>,
 }
 
+pub fn hold_name(is_on: bool) -> &'static str {
+    if is_on { "ON" } else { "OFF" }
+}
+
 impl Lock {
     /// Adds the bucket's default retention to a version that is created at `now_ms` without one.
     pub fn with_default(self, bucket: &BucketInfo, now_ms: u64) -> StoreResult<Self> {

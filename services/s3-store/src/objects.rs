@@ -4,11 +4,12 @@
 //! A conflict starts over. The index therefore orders all changes of a key across gateways.
 
 #[cfg(test)]
-mod golden;
+pub(crate) mod golden;
 mod indexed;
 mod listing;
 pub mod migrated;
 pub mod records;
+pub mod replicated;
 
 use std::{
     sync::{
@@ -23,12 +24,14 @@ use client::{
     classes::s3_index::{Data, Tag},
 };
 use futures::future::BoxFuture;
-use index::LeafId;
+use index::{Expectation, LeafId};
 
 use crate::{
     Storage, StoreError, StoreResult,
     buckets::{BucketInfo, Layout, Versioning},
     legacy::objects::Sharded,
+    outbox::Message,
+    replication::state::{Origin, next_position},
     storage::BEGINNINGS_MAX,
     timers::pause,
 };
@@ -148,6 +151,10 @@ pub(crate) struct Edit<'a> {
     pub needs_vacancy: bool,
     pub completion: Option<Completion<'a>>,
     pub events: Vec<Vec<u8>>,
+    /// The messages for replication.
+    pub changes: Vec<Message>,
+    /// Further conditions, which only an ordered index checks.
+    pub expectations: Vec<Expectation>,
 }
 
 /// Why an index did not serve a call.
@@ -397,7 +404,7 @@ impl Store {
                     return Err(StoreError::NoSuchKey);
                 }
                 condition.check(current)?;
-                let replaced = self.place(key, &mut version, current, versioning).await?;
+                let replaced = self.place(key, &mut version, current, &bucket).await?;
                 if let Some(id @ VersionId::Unique { position, .. }) = condition.announced_id {
                     if versioning != Versioning::Enabled || current.is_some_and(|current| current.position >= position)
                     {
@@ -412,11 +419,10 @@ impl Store {
                     return Ok(None);
                 }
                 let events = self.events(&bucket, actor, event, key, &version);
+                let changes = self.track_creation(&bucket, key, &mut version)?;
                 let (old, new) = (replaced.as_ref(), Some(&version));
-                if self
-                    .apply(actor, key, Edit { current: Some(current), old, new, completion, events, ..Edit::default() })
-                    .await?
-                {
+                let edit = Edit { current: Some(current), old, new, completion, events, changes, ..Edit::default() };
+                if self.apply(actor, key, edit).await? {
                     if let Some(index) = index {
                         index.note_put(current.is_some());
                     }
@@ -431,8 +437,9 @@ impl Store {
     pub fn next_version_id<'a>(&'a self, key: &'a str) -> BoxFuture<'a, StoreResult<VersionId>> {
         Box::pin(async move {
             let mut version = Version::default();
-            if self.storage.bucket_again(&self.bucket).await?.versioning() == Versioning::Enabled {
-                self.place(key, &mut version, self.version(key, None).await?.as_ref(), Versioning::Enabled).await?;
+            let bucket = self.storage.bucket_again(&self.bucket).await?;
+            if bucket.versioning() == Versioning::Enabled {
+                self.place(key, &mut version, self.version(key, None).await?.as_ref(), &bucket).await?;
             }
             Ok(version.id)
         })
@@ -444,11 +451,15 @@ impl Store {
         key: &str,
         version: &mut Version,
         current: Option<&Version>,
-        versioning: Versioning,
+        bucket: &BucketInfo,
     ) -> StoreResult<Option<Version>> {
         // The clock keeps the position of a deleted version from being used again.
-        let above = current.map_or(1, |current| current.position + 1).max(self.storage.clock.now().now_ms() << 10);
-        if versioning == Versioning::Enabled {
+        let (below, now_ms) = (current.map(|current| current.position), self.storage.clock.now().now_ms());
+        let above = match bucket.replication()? {
+            Some(_) => next_position(below, now_ms),
+            None => below.map_or(1, |below| below + 1).max(now_ms << 10),
+        };
+        if bucket.versioning() == Versioning::Enabled {
             version.position = above;
             version.id = VersionId::Unique { position: above, nonce: records::random()? };
             return Ok(None);
@@ -514,11 +525,21 @@ impl Store {
                     let access = actor.marker_access();
                     let modified_ms = self.storage.clock.now().now_ms();
                     let mut marker = Version { is_marker: true, modified_ms, access, ..Version::default() };
-                    let replaced = self.place(key, &mut marker, found.as_ref(), versioning).await?;
+                    let replaced = self.place(key, &mut marker, found.as_ref(), &bucket).await?;
+                    let mut changes = Vec::new();
+                    if actor.is_client() {
+                        changes = self.track_creation(&bucket, key, &mut marker)?;
+                    } else if bucket.replication()?.is_some() {
+                        marker.replication.origin = Origin::Lifecycle;
+                    }
                     let (current, old) = (Some(found.as_ref()), replaced.as_ref());
                     let events = self.events(&bucket, actor, marked, key, &marker);
                     if self
-                        .apply(actor, key, Edit { current, old, new: Some(&marker), events, ..Edit::default() })
+                        .apply(
+                            actor,
+                            key,
+                            Edit { current, old, new: Some(&marker), events, changes, ..Edit::default() },
+                        )
                         .await?
                     {
                         return Ok(Some(marker));
@@ -539,7 +560,9 @@ impl Store {
     ) -> BoxFuture<'a, StoreResult<bool>> {
         Box::pin(async move {
             let events = event.map(|event| self.events(&self.bucket, actor, event, key, new)).unwrap_or_default();
-            self.apply(actor, key, Edit { old: Some(old), new: Some(new), events, ..Edit::default() }).await
+            let mut new = new.clone();
+            let changes = self.track_change(key, old, &mut new).await?;
+            self.apply(actor, key, Edit { old: Some(old), new: Some(&new), events, changes, ..Edit::default() }).await
         })
     }
 

@@ -1,9 +1,9 @@
 //! Moves messages from the outboxes of index leaves to the queues.
 //!
-//! A change stores its garbage and its events in its leaf's outbox, atomically. Before a gateway first does that in an
-//! index, it *announces* the index in the object `outboxes`. It forwards its messages at once, and withdraws the
-//! announcement when the index is idle. The announcements of a gateway that has ended name every index that may have
-//! messages, so no other index is ever searched. A message may be forwarded twice.
+//! A change stores its garbage, its events and its need for replication in its leaf's outbox, atomically. Before a
+//! gateway first does that in an index, it *announces* the index in the object `outboxes`. It forwards its messages at
+//! once, and withdraws the announcement when the index is idle. The announcements of a gateway that has ended name
+//! every index that may have messages, so no other index is ever searched. A message may be forwarded twice.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,6 +28,10 @@ use crate::{
     indexes::{Indexes, OpenIndex, unless_missing},
     pools::all_entries,
     queue::Queue,
+    replication::{
+        TOMBSTONE_MS,
+        backlog::{Backlogs, Entry, Stream},
+    },
     timers::{pause, within},
     write_intents::WriteIntents,
 };
@@ -47,6 +51,31 @@ pub enum Message {
     Garbage(Garbage),
     /// A payload for the queue `events`.
     Event(Vec<u8>),
+    /// Since release 4.
+    Replicate(Stream, Entry),
+}
+
+/// Garbage, grouped into tasks.
+#[derive(Default)]
+struct Tasks {
+    tasks: Vec<Vec<Garbage>>,
+    /// Of the last task.
+    bytes: usize,
+}
+
+impl Tasks {
+    fn add(&mut self, garbage: Garbage, bytes: usize) {
+        match self.tasks.last_mut().filter(|_| self.bytes < TASK_BYTES) {
+            Some(task) => {
+                task.push(garbage);
+                self.bytes += bytes;
+            }
+            None => {
+                self.tasks.push(vec![garbage]);
+                self.bytes = bytes;
+            }
+        }
+    }
 }
 
 /// What this gateway still has to forward from one index.
@@ -84,12 +113,19 @@ pub struct Outboxes {
     intents: Arc<WriteIntents>,
     garbage: Queue,
     events: Queue,
+    backlogs: Arc<Backlogs>,
     sent: Notify,
 }
 
 impl Outboxes {
-    pub fn new(object: Object, intents: Arc<WriteIntents>, garbage: Queue, events: Queue) -> Self {
-        Self { object, intents, garbage, events, sent: Notify::new() }
+    pub fn new(
+        object: Object,
+        intents: Arc<WriteIntents>,
+        garbage: Queue,
+        events: Queue,
+        backlogs: Arc<Backlogs>,
+    ) -> Self {
+        Self { object, intents, garbage, events, backlogs, sent: Notify::new() }
     }
 
     fn key(&self, index: &OpenIndex) -> Vec<u8> {
@@ -131,25 +167,25 @@ impl Outboxes {
         loop {
             let messages = index.messages(leaf).await?;
             let Some(&(last, _)) = messages.last() else { return Ok(()) };
-            let (mut tasks, mut bytes, mut events) = (Vec::<Vec<Garbage>>::new(), usize::MAX, Vec::new());
+            let (mut garbage, mut tombstones, mut events) = (Tasks::default(), Tasks::default(), Vec::new());
+            let mut changes = BTreeMap::<Stream, Vec<Entry>>::new();
             for (_, message) in &messages {
                 match decode(message)? {
                     Message::Event(event) => events.push(event.into()),
-                    Message::Garbage(garbage) => match tasks.last_mut().filter(|_| bytes < TASK_BYTES) {
-                        Some(task) => {
-                            task.push(garbage);
-                            bytes += message.len();
-                        }
-                        None => {
-                            tasks.push(vec![garbage]);
-                            bytes = message.len();
-                        }
-                    },
+                    Message::Garbage(tombstone @ Garbage::Tombstone { .. }) => tombstones.add(tombstone, message.len()),
+                    Message::Garbage(data) => garbage.add(data, message.len()),
+                    Message::Replicate(stream, entry) => changes.entry(stream).or_default().push(entry),
                 }
             }
             let now = self.garbage.now_ms();
-            self.garbage.push_on_reserve(now + GRACE_MS, tasks.iter().map(encode).collect()).await?;
+            for (Tasks { tasks, .. }, delay_ms) in [(garbage, GRACE_MS), (tombstones, TOMBSTONE_MS)] {
+                self.garbage.push_on_reserve(now + delay_ms, tasks.iter().map(encode).collect()).await?;
+            }
             self.events.push_on_reserve(now, events).await?;
+            for (stream, entries) in changes {
+                self.backlogs.append(&stream, &entries).await?;
+                self.backlogs.wake(&stream).await?;
+            }
             index.trim(leaf, last).await?;
         }
     }

@@ -1,7 +1,10 @@
 //! One process's handle on everything that S3 stores in a cluster.
 
 use std::{
-    sync::{Arc, atomic::AtomicUsize},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicUsize},
+    },
     time::Duration,
 };
 
@@ -30,6 +33,7 @@ use crate::{
     outbox::Outboxes,
     pools::{Pools, provide_object},
     queue::Queue,
+    replication::backlog::Backlogs,
     users::Users,
     write_intents::WriteIntents,
 };
@@ -53,6 +57,9 @@ pub struct Storage {
     pub keys: Keys,
     pub garbage: Queue,
     pub events: Queue,
+    pub backlogs: Arc<Backlogs>,
+    /// Whether [`Self::require_replication`] has succeeded.
+    pub(crate) may_replicate: AtomicBool,
     /// How many pools of storage classes were known when the map was last refreshed for their tags.
     pub(crate) tagged_pools: AtomicUsize,
     pub(crate) key_locks: KeyLocks,
@@ -77,8 +84,15 @@ impl Storage {
                 Arc::new(WriteIntents::new(writers, name.to_owned(), endpoint.to_owned(), cluster.client_id().0));
             let [garbage, events] =
                 ["queue.garbage", "queue.events"].map(|name| Queue::named(&pools.meta, name, clock.clone()));
-            let outboxes =
-                Outboxes::new(pools.meta.object("outboxes"), Arc::clone(&intents), garbage.clone(), events.clone());
+            let (announcements, backlogs) =
+                (pools.meta.object("outboxes"), Arc::new(Backlogs::new(pools.meta.clone())));
+            let outboxes = Outboxes::new(
+                announcements,
+                Arc::clone(&intents),
+                garbage.clone(),
+                events.clone(),
+                Arc::clone(&backlogs),
+            );
             let directory = Directory::new(&pools.meta);
             directory.table.refresh().await?;
             let index_calls = registry.counter_by("index_calls", "", "method", "Calls of ordered bucket indexes.");
@@ -95,6 +109,8 @@ impl Storage {
                 buckets_converted: registry.counter("buckets_converted", "", "Buckets converted to an ordered index."),
                 garbage,
                 events,
+                backlogs,
+                may_replicate: AtomicBool::new(false),
                 intents,
                 cluster,
                 clock,

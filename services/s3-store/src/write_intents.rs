@@ -73,6 +73,8 @@ pub struct Writer {
     pub pins: Vec<Tag>,
     /// Stored after the [`WriterExtension`]. The first programs of release 4 lack it.
     pub knows_partitions: bool,
+    /// Stored after `knows_partitions`.
+    pub knows_replication: bool,
 }
 
 /// The omap key of a gateway's record.
@@ -260,8 +262,13 @@ impl WriteIntents {
         let now = boot_clock_now();
         let is_long = |(tag, (_, since)): (&Tag, &(usize, Time))| (now.since(*since) >= PIN_AFTER).then_some(*tag);
         let pins = self.downloads().iter().filter_map(is_long).collect();
-        let value =
-            [encode(&record), encode(&WriterExtension { release: Release::CURRENT, pins }), encode(&true)].concat();
+        let value = [
+            encode(&record),
+            encode(&WriterExtension { release: Release::CURRENT, pins }),
+            encode(&true),
+            encode(&true),
+        ]
+        .concat();
         let entries = BTreeMap::from([(record_key(self.writer), value.into())]);
         // A gateway must stay alive on a full cluster, and removing a bucket needs a tag.
         let written = self.object.operate(OpBuilder::new().omap_set(entries).use_reserve().full_try()).await;
@@ -365,8 +372,9 @@ fn decode_record(key: &[u8], value: &Bytes) -> Result<Writer> {
         [] => (WriterExtension { release: Release::FIRST, pins: Vec::new() }, rest),
         _ => decode_with_rest(rest)?,
     };
-    let knows_partitions = !rest.is_empty() && decode(rest)?;
-    Ok(Writer { writer: u64::from_be_bytes(writer), record, release, pins, knows_partitions })
+    let (knows_partitions, rest) = if rest.is_empty() { (false, rest) } else { decode_with_rest(rest)? };
+    let knows_replication = !rest.is_empty() && decode(rest)?;
+    Ok(Writer { writer: u64::from_be_bytes(writer), record, release, pins, knows_partitions, knows_replication })
 }
 
 #[cfg(test)]
@@ -374,11 +382,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_second_extension_announces_partitions() {
-        let stored = Bytes::from_static(b"\x01\x01n\x00\x03\x00\x01\x04\x00\x01\x01");
+    fn the_later_extensions_announce_partitions_and_replication() {
+        let stored = Bytes::from_static(b"\x01\x01n\x00\x03\x00\x01\x04\x00\x01\x01\x01\x01");
         let read = |length| decode_record(&record_key(7), &stored.slice(..length)).unwrap();
         let found = [6, 9, 11].map(read).map(|writer| (writer.release, writer.knows_partitions));
         assert_eq!(found, [(Release::FIRST, false), (Release::FOURTH, false), (Release::FOURTH, true)]);
+        assert_eq!([11, 13].map(|length| read(length).knows_replication), [false, true]);
     }
 
     #[test]

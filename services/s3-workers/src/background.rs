@@ -21,6 +21,7 @@ use crate::{
     orphan_scan::{OrphanScan, Swept},
     partitioning::PartitioningWorker,
     queue_worker::{Handler, QueueWorker},
+    replication::{ReplicationWorker, Replicator, status::StatusWorker},
     worker::{Progress, Worker},
 };
 
@@ -44,6 +45,8 @@ pub struct Background {
     garbage_waiting: Gauge,
     orphans_removed: Counter,
     lifecycle_actions: CounterBy,
+    replicator: Arc<Replicator>,
+    replication_status: StatusWorker,
 }
 
 impl std::fmt::Debug for Background {
@@ -57,6 +60,8 @@ impl Background {
     pub fn new(storage: Arc<Storage>, actor: &'static dyn Actor, registry: &MetricRegistry) -> Arc<Self> {
         Arc::new(Self {
             destinations: Destinations::new(storage.users.object().clone()),
+            replicator: Replicator::new(Arc::clone(&storage), actor, registry),
+            replication_status: StatusWorker::new(Arc::clone(&storage), registry),
             storage,
             actor,
             servers: Servers::default(),
@@ -95,6 +100,8 @@ impl Background {
             on_queue("events", storage.events.clone(), DELIVERIES_AT_ONCE, |this, task| {
                 Box::pin(deliver(&this.storage, &this.destinations, &this.events, &this.servers, task))
             }),
+            Box::new(ReplicationWorker::new(Arc::clone(&self.replicator))),
+            Box::new(self.replication_status.clone()),
             Box::new(OrphanWorker(Arc::clone(self), OrphanScan::new(Arc::clone(storage)))),
             Box::new(ConversionWorker(Arc::clone(storage))),
             Box::new(PartitioningWorker::new(Arc::clone(storage))),
@@ -194,7 +201,9 @@ impl Worker for GarbageScanWorker {
     fn work(&mut self) -> BoxFuture<'_, Result<Progress>> {
         Box::pin(async move {
             let waiting = self.0.collect_legacy(Grace::After(Duration::from_millis(GRACE_MS))).await?.waiting;
-            let queued = self.0.storage.garbage.due(u64::MAX, b"", 1000).await?.len();
+            // Later tasks remove only tombstones.
+            let queue = &self.0.storage.garbage;
+            let queued = queue.due(queue.now_ms() + 2 * GRACE_MS, b"", 1000).await?.len();
             self.0.garbage_waiting.set(f64::from(u32::try_from(waiting + queued as u64).unwrap_or(u32::MAX)));
             Ok(Progress::Idle(COLLECT_INTERVAL))
         })

@@ -71,11 +71,13 @@ impl<'a> Collection<'a> {
     /// Runs a task of the queue `garbage`.
     pub async fn garbage(&self, payload: Bytes) -> Result<Next> {
         let pins = self.pins().await?;
-        let (pinned, free): (Vec<_>, Vec<_>) = decode::<Vec<Garbage>>(&payload)?.into_iter().partition(|garbage| {
-            let (Garbage::Blob { pin, .. } | Garbage::Orphan { pin, .. } | Garbage::Parts { upload: pin, .. }) =
-                garbage;
-            pins.contains(pin)
-        });
+        let (pinned, free): (Vec<_>, Vec<_>) =
+            decode::<Vec<Garbage>>(&payload)?.into_iter().partition(|garbage| match garbage {
+                Garbage::Blob { pin, .. } | Garbage::Orphan { pin, .. } | Garbage::Parts { upload: pin, .. } => {
+                    pins.contains(pin)
+                }
+                Garbage::Tombstone { .. } => false,
+            });
         let removals = stream::iter(free).map(|garbage| self.remove(garbage));
         removals.buffer_unordered(REMOVALS_AT_ONCE).try_collect::<()>().await?;
         Ok(if pinned.is_empty() { Next::Done } else { self.later(encode(&pinned)) })
@@ -90,6 +92,11 @@ impl<'a> Collection<'a> {
                 }
             }
             Garbage::Orphan { pool, tag, .. } => blobs.remove_half(pool, tag).await?,
+            Garbage::Tombstone { index, record, guard } => {
+                if let Some(index) = unless_missing(self.storage.indexes.open(&index).await)? {
+                    unless_missing(Indexed(index).remove_tombstone(record, &guard).await)?;
+                }
+            }
             // The purge of a removed bucket removes all parts before it destroys the index.
             Garbage::Parts { index, key, upload, only } => {
                 unless_missing(self.remove_parts(&index, &key, upload, only.as_deref()).await)?;

@@ -1,5 +1,5 @@
-//! The background work of the S3 gateway: garbage collection, the orphan scan, lifecycle rules and event delivery.
-//! It also has the bucket check and the calls to other servers.
+//! The background work of the S3 gateway: garbage collection, the orphan scan, lifecycle rules, event delivery and
+//! replication. It also has the bucket check and the calls to other servers.
 //!
 //! Owns: when that work runs. Does not know: client requests. All gateways run all workers, so every task tolerates a
 //! crash and a second, concurrent run. This crate is off the data path, and development builds do not optimize it.
@@ -16,6 +16,7 @@ mod orphan_scan;
 mod partitioning;
 mod queue_worker;
 mod relocation;
+pub mod replication;
 #[cfg(test)]
 mod tests;
 mod vault;

@@ -154,7 +154,8 @@ impl Step<'_> {
         let condition = Precondition { unchanged: Some(version.guard.clone()), ..Precondition::default() };
         let scope = if matches!(standing, Standing::Current { .. }) { Scope::Sole } else { Scope::Noncurrent };
         let acting = async {
-            if !self.is_in_force().await? {
+            let bucket = self.storage.bucket_again(&self.store.bucket).await?;
+            if !self.is_in_force().await? || version.awaits_replication(key, bucket.replication()?) {
                 return Ok(None);
             }
             let (name, deletion) = match action {

@@ -2,6 +2,7 @@
 
 mod late_changes;
 mod partitions;
+mod replication;
 
 use std::{
     collections::BTreeMap,

@@ -244,8 +244,10 @@ impl Service {
             if operation.scope == Scope::Key { Resource::Key(access, &side.key) } else { Resource::Bucket(access) };
         let require = |action: &str| request.require(side, action, resource);
         require(operation.action(side.version.as_deref()))?;
-        if operation.name == "PutBucketLogging" && request.account() != side.bucket.owner {
-            // The logs would be written with the permissions of the bucket's owner.
+        if matches!(operation.name, "PutBucketLogging" | "PutBucketReplication")
+            && request.account() != side.bucket.owner
+        {
+            // Logs and replicas would be written with the permissions of the bucket's owner.
             return Err(denied());
         }
         if matches!(operation.name, "CreateMultipartUpload" | "CompleteMultipartUpload") {

@@ -11,21 +11,12 @@ use s3_http::{
 use s3_store::attributes::{Attributes, Extension, STANDARD};
 use s3s::{S3ErrorCode, S3Result, dto::Metadata};
 
+pub(crate) use s3_store::attributes::STORED_HEADERS;
+
 /// Bytes of all names and values of user metadata, as on AWS.
 const METADATA_BYTES_MAX: usize = 2048;
 /// Bytes of all [`STORED_HEADERS`] of an object.
 const HEADER_BYTES_MAX: usize = 8192;
-const REDIRECT: &str = "x-amz-website-redirect-location";
-/// Headers that are stored as text and returned with the object.
-pub(crate) const STORED_HEADERS: [&str; 7] = [
-    "content-type",
-    "content-encoding",
-    "content-language",
-    "content-disposition",
-    "cache-control",
-    "expires",
-    REDIRECT,
-];
 
 /// The attributes that a request gives to a new object. `metadata` is its decoded `x-amz-meta-*` headers.
 pub(crate) fn requested_attributes(head: &Head, metadata: Option<Metadata>) -> S3Result<Attributes> {
@@ -63,17 +54,7 @@ pub(crate) fn requested_attributes(head: &Head, metadata: Option<Metadata>) -> S
 
 /// Names and values of the [`STORED_HEADERS`] that the object has.
 pub(crate) fn headers_of(attributes: &Attributes) -> impl Iterator<Item = (&'static str, String)> {
-    let date = || format_http_date(attributes.expires_ms?.div_euclid(1000));
-    let values = [
-        attributes.content_type.clone().or_else(|| Some("binary/octet-stream".to_owned())),
-        attributes.content_encoding.clone(),
-        attributes.content_language.clone(),
-        attributes.content_disposition.clone(),
-        attributes.cache_control.clone(),
-        attributes.extension.expires.clone().or_else(date),
-        attributes.website_redirect.clone(),
-    ];
-    STORED_HEADERS.into_iter().zip(values).filter_map(|(name, value)| Some((name, value?)))
+    attributes.headers(format_http_date)
 }
 
 pub(crate) fn metadata_of(attributes: &Attributes) -> Option<Metadata> {

@@ -140,15 +140,7 @@ pub(crate) async fn open(
 ) -> S3Result<Option<ObjectKey>> {
     let customer = check_customer(envelope, head, headers)?;
     let Some(envelope) = envelope else { return Ok(None) };
-    let (_, wrapping) = match &envelope.source {
-        KeySource::Customer => return Ok(customer),
-        KeySource::Server { version } => keys.key(DEFAULT_KEY, Some(*version)).await.map_err(of_store)?,
-        KeySource::Named { key_id, version, .. } => keys.key(key_id, Some(*version)).await.map_err(of_store)?,
-    };
-    envelope
-        .unwrap_with(&wrapping)
-        .map(Some)
-        .ok_or_else(|| of_cluster(client::Error::damaged("cannot unwrap an object's key")))
+    Ok(envelope.open(keys).await.map_err(of_store)?.or(customer))
 }
 
 /// Sets the reply headers that describe the encryption.

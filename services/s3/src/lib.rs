@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! s3           server → pipeline → the protocol library → service; IAM, websites, administration
-//! s3_workers   garbage collection, orphan scan, lifecycle, event delivery
+//! s3_workers   garbage collection, orphan scan, lifecycle, event delivery, replication
 //! s3_http      signatures, body framing, XML; knows no cluster
 //! s3_store     buckets, versions, data, users, queues; knows no HTTP
 //! s3_policy    policies, ACLs, IAM accounts; pure
@@ -38,6 +38,7 @@ mod notifications;
 mod pipeline;
 mod quotas;
 mod raw_request;
+pub mod replication;
 mod request;
 mod server;
 mod service;

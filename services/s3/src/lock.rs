@@ -1,13 +1,13 @@
 //! Object lock in requests and replies.
 
 use s3_http::{
-    errors::{invalid_argument, invalid_request},
+    errors::{internal_error, invalid_argument, invalid_request},
     head::Head,
-    times::timestamp,
+    times::{TIME_MS_END, format_iso_time},
 };
 use s3_store::{
     buckets::BucketInfo,
-    lock::{Configuration, Lock, Mode, Retention, SETTING},
+    lock::{Configuration, Lock, Mode, Retention, SETTING, hold_name},
 };
 use s3s::{
     S3Result,
@@ -23,9 +23,8 @@ const LEGAL_HOLD: &str = "x-amz-object-lock-legal-hold";
 
 /// Refuses a date that is not in the future.
 pub(crate) fn new_retention(mode: Mode, until: Timestamp, now_ms: u64) -> S3Result<Retention> {
-    // S3's date formats end with the year 9999.
     let until_ms = u64::try_from(OffsetDateTime::from(until).unix_timestamp_nanos() / 1_000_000).ok();
-    match until_ms.filter(|until_ms| (now_ms..253_402_300_800_000).contains(until_ms)) {
+    match until_ms.filter(|until_ms| (now_ms..TIME_MS_END).contains(until_ms)) {
         Some(until_ms) => Ok(Retention { mode, until_ms }),
         None => Err(invalid_argument("The retain-until date must be in the future, and before the year 10000.")),
     }
@@ -39,10 +38,6 @@ pub(crate) fn lock_configuration(bucket: &BucketInfo) -> S3Result<Configuration>
 
 pub(crate) fn parse_hold(text: &str) -> Option<bool> {
     [true, false].into_iter().find(|is_on| hold_name(*is_on) == text)
-}
-
-pub(crate) fn hold_name(is_on: bool) -> &'static str {
-    if is_on { "ON" } else { "OFF" }
 }
 
 /// The lock that a request's headers give to a new object.
@@ -71,10 +66,8 @@ pub(crate) fn requested_lock(head: &Head, bucket: &BucketInfo, now_ms: u64) -> S
 /// Sets the reply headers that the caller may see.
 pub(crate) fn show_lock(lock: &Lock, request: &Request) -> S3Result<()> {
     if let Some(Retention { mode, until_ms }) = lock.retention.filter(|_| request.may("s3:GetObjectRetention")) {
-        let mut until = Vec::new();
-        timestamp(until_ms).format(TimestampFormat::DateTime, &mut until).map_err(s3s::S3Error::internal_error)?;
         request.set_reply_header(MODE, mode.name())?;
-        request.set_reply_header(RETAIN_UNTIL, &String::from_utf8_lossy(&until))?;
+        request.set_reply_header(RETAIN_UNTIL, &format_iso_time(until_ms).ok_or_else(internal_error)?)?;
     }
     match lock.legal_hold.filter(|_| request.may("s3:GetObjectLegalHold")) {
         Some(is_on) => request.set_reply_header(LEGAL_HOLD, hold_name(is_on)),

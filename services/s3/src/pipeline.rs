@@ -31,6 +31,7 @@ use s3_http::{
 use s3_policy::text_element;
 use s3_store::{
     memory::{Budget, PRIVATE_BYTES},
+    replication::replica,
     timers::{pause, within},
 };
 use s3s::{
@@ -53,7 +54,7 @@ use crate::{
     iam,
     request::{Content, Exchange, Request},
     server::HttpOptions,
-    service::{Service, control},
+    service::{Service, control, replicas},
     waiting::while_client_waits,
     website::Visit,
 };
@@ -278,6 +279,15 @@ impl Pipeline {
         }
         let (user, verifier) = keys.authenticate(&mut head, now).await?;
         let payload = Payload::new(raw, &head, verifier)?;
+        if head.headers.contains_key(replica::HEADER) {
+            return Err(invalid_argument(
+                "The sender takes this ika cluster for another S3 service. A proxy must pass on the header x-ika-replica.",
+            ));
+        }
+        if !is_control && replicas::is_call(&head) {
+            let request = Request::new(head, target, user, Content::data(payload), exchange);
+            return Service { gateway: Arc::clone(&self.gateway) }.replica(Arc::new(request)).await;
+        }
         let content = if has_object_data(&head, &target) {
             Content::data(payload)
         } else {

@@ -13,6 +13,8 @@ mod lookup;
 mod objects;
 mod outgoing;
 mod reads;
+pub(crate) mod replicas;
+mod replication;
 mod sharing;
 mod tagging;
 mod upload_listings;
@@ -213,6 +215,12 @@ operations! {
         "PutBucketNotificationConfiguration", NOTIFICATION, write_notifications;
     get_bucket_logging(GetBucketLoggingInput) -> GetBucketLoggingOutput: "GetBucketLogging", LOGGING, read_logging;
     put_bucket_logging(PutBucketLoggingInput) -> PutBucketLoggingOutput: "PutBucketLogging", LOGGING, write_logging;
+    get_bucket_replication(GetBucketReplicationInput) -> GetBucketReplicationOutput:
+        "GetBucketReplication", REPLICATION, read_replication;
+    put_bucket_replication(PutBucketReplicationInput) -> PutBucketReplicationOutput:
+        "PutBucketReplication", REPLICATION, write_replication;
+    delete_bucket_replication(DeleteBucketReplicationInput) -> DeleteBucketReplicationOutput:
+        "DeleteBucketReplication", REPLICATION, remove_replication;
     get_bucket_policy_status(GetBucketPolicyStatusInput) -> GetBucketPolicyStatusOutput:
         "GetBucketPolicyStatus", POLICY_STATUS, policy_status;
 }

@@ -8,10 +8,11 @@ use client::{Error, Result};
 use futures::{StreamExt, TryStreamExt, future::BoxFuture, stream::BoxStream};
 use http_body_util::BodyExt;
 use hyper::{HeaderMap, Method, Response};
+use s3_http::s3_client::error_of;
 use s3_http::xml::Element;
 use s3s::S3ErrorCode;
 
-use crate::{Administration, UserClient, pipeline::error_response, request::Exchange, user_client::error_of};
+use crate::{Administration, UserClient, pipeline::error_response, request::Exchange};
 
 #[doc(hidden)]
 impl Administration {

@@ -4,13 +4,14 @@
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use client::{Cluster, Error, ErrorKind, Result};
+use client::{Cluster, Error, Result};
 use futures::{StreamExt, TryStreamExt, future::BoxFuture, stream::BoxStream};
 use http_body_util::BodyExt;
 use hyper::{Method, StatusCode};
 use s3_http::{
     head::Head,
     payload::{Payload, RawBody},
+    s3_client::error_of,
     xml::Element,
 };
 use s3_policy::{Session, Subject};
@@ -85,23 +86,6 @@ pub(crate) fn decode_key(listing: &Element, text: &str) -> Option<String> {
         }
         _ => Some(text.to_owned()),
     }
-}
-
-/// The error for a reply of S3 with this status and error document.
-pub(crate) fn error_of(status: StatusCode, document: &[u8]) -> Error {
-    let root = Element::parse(document);
-    let field = |name| root.as_ref().and_then(|root| root.text(name));
-    let kind = match (status.as_u16(), field("Code")) {
-        (507, _) | (_, Some("QuotaExceeded")) => ErrorKind::Full,
-        (_, Some("BucketAlreadyExists" | "BucketAlreadyOwnedByYou")) | (412, _) => ErrorKind::Exists,
-        (401 | 403, _) => ErrorKind::Denied,
-        (404, _) => ErrorKind::NotFound,
-        (408 | 429 | 500 | 502..=504, _) | (_, Some("OperationAborted" | "RequestTimeout")) => ErrorKind::Retry,
-        _ => ErrorKind::Invalid,
-    };
-    let message = field("Message").unwrap_or(status.canonical_reason().unwrap_or_default());
-    let text = format!("{}: {message:.300}", field("Code").unwrap_or(status.as_str()));
-    Error { kind, message: text.replace(char::is_control, " ") }
 }
 
 /// An S3 client for one user that needs no gateway and no key.

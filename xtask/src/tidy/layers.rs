@@ -109,7 +109,7 @@ const TABLE: &[Row] = &[
     row("ika-local", "face", &["ika-types", "ika-lifecycle", "ika-client", "ika-telemetry"]),
     row("ika-index", "face", &["ika-types", "ika-client"]),
     row("ika-s3-store", "face", &["ika-s3-policy", "ika-types", "ika-client", "ika-index", "ika-telemetry"]),
-    row("ika-s3-http", "face", &["ika-types"]),
+    row("ika-s3-http", "face", &["ika-types", "ika-telemetry"]),
     row(
         "ika-s3-workers",
         "face",

@@ -10,16 +10,14 @@ use std::{
 use async_trait::async_trait;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use hyper::{Method, Request, StatusCode, body::Body};
+use hyper::{Method, StatusCode};
 use md5::{Digest, Md5};
 use s3_http::{
-    head::{encode_component, encode_path},
-    outbound::{Client, Url, in_time},
-    signature::sigv4,
-    times::{format_amz_date, seconds},
+    head::encode_path,
+    outbound::Url,
+    s3_client::{self, Credentials, REGION_DEFAULT, S3Client},
     xml::Element,
 };
-use telemetry::clock::wall_clock_milliseconds;
 use tokio::time::{Instant, sleep_until};
 use types::{Error, ErrorKind, Result};
 
@@ -33,7 +31,6 @@ const FIRST_ATTEMPTS_MAX: u32 = 4;
 const DOUBLINGS_MAX: u32 = 6;
 /// The slowest transfer that does not time out, in bytes per second.
 const RATE_MIN: u64 = 32 << 10;
-const REGION_DEFAULT: &str = "us-east-1";
 
 /// How to reach a bucket.
 #[derive(Clone)]
@@ -80,7 +77,7 @@ pub struct S3 {
     bucket: String,
     /// Empty, or ends with a slash.
     prefix: String,
-    client: Client,
+    client: S3Client,
     has_replied: AtomicBool,
 }
 
@@ -89,7 +86,6 @@ struct Call<'a> {
     method: Method,
     /// `None` addresses the bucket.
     path: Option<&'a str>,
-    /// Sorted by name.
     query: &'a [(&'a str, &'a str)],
     headers: Vec<(&'a str, String)>,
     body: Bytes,
@@ -109,7 +105,11 @@ impl S3 {
         }
         let (bucket, prefix) =
             path.split_once('/').map_or((path, String::new()), |(one, rest)| (one, format!("{rest}/")));
-        let (bucket, client) = (bucket.to_owned(), Client::new(&url, settings.authorities.as_deref())?);
+        let S3Settings { region, access_key, secret_key, session_token, authorities, .. } = settings.clone();
+        let (server, credentials) =
+            (Url { path: "/".to_owned(), ..url.clone() }, Credentials { access_key, secret_key, session_token });
+        let (bucket, client) =
+            (bucket.to_owned(), S3Client::new(server, &region, Some(credentials), authorities.as_deref())?);
         Ok(Self { settings, url, bucket, prefix, client, has_replied: AtomicBool::new(false) })
     }
 
@@ -123,10 +123,11 @@ impl S3 {
         let body = call.body.clone();
         let md5 = blocking(move || Ok((!body.is_empty()).then(|| STANDARD.encode(Md5::digest(&body))))).await?;
         call.headers.extend(md5.map(|md5| ("content-md5", md5)));
+        call.headers.push(("x-amz-content-sha256", hash));
         let mut attempts = 0;
         let error = loop {
             attempts += 1;
-            let error = match self.attempt(&call, &hash).await {
+            let error = match self.attempt(&call).await {
                 Ok(reply) => return Ok(reply),
                 Err(error) if error.kind == ErrorKind::Retry => error,
                 Err(error) => break error,
@@ -142,53 +143,23 @@ impl S3 {
         Err(error.context(format!("{} {self}/{}", call.method, call.path.unwrap_or_default())))
     }
 
-    async fn attempt(&self, call: &Call<'_>, hash: &str) -> Result<(StatusCode, Bytes)> {
-        let S3Settings { region, access_key, secret_key, session_token, timeout, .. } = &self.settings;
-        let key = call.path.map_or(String::new(), |path| format!("/{}{path}", self.prefix));
-        let path = format!("/{}{key}", self.bucket);
-        let pairs = call.query.iter().map(|(name, value)| format!("{name}={}", encode_component(value)));
-        let query = pairs.collect::<Vec<_>>().join("&");
-        let (host, date) =
-            (self.url.authority(), format_amz_date(seconds(wall_clock_milliseconds())).unwrap_or_default());
-        let mut signed = vec![("host", &*host), ("x-amz-content-sha256", hash), ("x-amz-date", &date)];
-        signed.extend(session_token.as_deref().map(|token| ("x-amz-security-token", token)));
-        let line = format!("{}\n{path}\n{query}", call.method);
-        let authorization = sigv4::sign(access_key, secret_key, region, &date, &line, &signed);
-        let uri = if query.is_empty() { path } else { format!("{path}?{query}") };
-        let mut request = Request::builder().method(&call.method).uri(uri).header("authorization", authorization);
-        for (name, value) in
-            signed[1..].iter().copied().chain(call.headers.iter().map(|(name, value)| (*name, &**value)))
-        {
-            request = request.header(name, value);
-        }
-        let limit = |bytes: u64| *timeout + Duration::from_secs(bytes / RATE_MIN);
-        let response = self.client.send(request, call.body.clone());
-        let (head, body) = in_time(&self.url, limit(call.body.len() as u64), response).await?.into_parts();
+    async fn attempt(&self, call: &Call<'_>) -> Result<(StatusCode, Bytes)> {
+        let key = &call.path.map_or(String::new(), |path| format!("{}{path}", self.prefix));
+        let headers: &Vec<_> = &call.headers.iter().map(|(name, value)| (*name, &**value)).collect();
+        let request =
+            s3_client::Call { method: call.method.clone(), bucket: &self.bucket, key, query: call.query, headers };
+        let limit = |bytes: u64| self.settings.timeout + Duration::from_secs(bytes / RATE_MIN);
+        let reply = self.client.send(request, call.body.clone(), limit(call.body.len() as u64)).await?;
         self.has_replied.store(true, Ordering::Relaxed);
-        let length = body.size_hint().exact().unwrap_or(1 << 20).min(READ_BYTES_MAX as u64);
-        let body = in_time(&self.url, limit(length), self.client.collect(body, READ_BYTES_MAX)).await?;
-        if head.status.is_success() { Ok((head.status, body)) } else { Err(error_of(head.status, &body)) }
+        let (status, length) = (reply.status, reply.length().unwrap_or(1 << 20).min(READ_BYTES_MAX as u64));
+        match reply.document(READ_BYTES_MAX, limit(length)).await {
+            Ok(body) => Ok((status, body)),
+            Err(error) if error.kind == ErrorKind::Full => Err(error.context("the remote is full")),
+            // The file is shorter than the index says.
+            Err(error) if status == StatusCode::RANGE_NOT_SATISFIABLE => Err(Error::damaged(error.message)),
+            Err(error) => Err(error),
+        }
     }
-}
-
-fn error_of(status: StatusCode, document: &[u8]) -> Error {
-    let root = Element::parse(document);
-    let field = |name| root.as_ref().and_then(|root| root.text(name));
-    let code = field("Code").unwrap_or(status.as_str());
-    let kind = match status.as_u16() {
-        507 => ErrorKind::Full,
-        _ if code.ends_with("QuotaExceeded") => ErrorKind::Full,
-        408 | 429 | 500 | 502..=504 => ErrorKind::Retry,
-        _ if matches!(code, "RequestTimeout" | "OperationAborted" | "SlowDown" | "IncompleteBody") => ErrorKind::Retry,
-        401 | 403 => ErrorKind::Denied,
-        404 => ErrorKind::NotFound,
-        412 => ErrorKind::Exists,
-        416 => ErrorKind::Damaged,
-        _ => ErrorKind::Invalid,
-    };
-    let cause = if kind == ErrorKind::Full { "the remote is full: " } else { "" };
-    let message = field("Message").or(status.canonical_reason()).unwrap_or_default();
-    Error { kind, message: format!("{cause}{code:.100}: {message:.300}").replace(char::is_control, " ") }
 }
 
 impl fmt::Display for S3 {

@@ -119,6 +119,34 @@ const REDIRECT: Content = Group(&[
     one("ReplaceKeyPrefixWith", Text),
     one("ReplaceKeyWith", Text),
 ]);
+const STATUS: Content = Group(&[one("Status", Text)]);
+const MINUTES: Content = Group(&[one("Minutes", Integer)]);
+const REPLICATION_DESTINATION: Content = Group(&[
+    one("Bucket", Text),
+    one("Account", Text),
+    one("StorageClass", Text),
+    one("AccessControlTranslation", Group(&[one("Owner", Text)])),
+    one("EncryptionConfiguration", Group(&[one("ReplicaKmsKeyID", Text)])),
+    one("ReplicationTime", Group(&[one("Status", Text), one("Time", MINUTES)])),
+    one("Metrics", Group(&[one("Status", Text), one("EventThreshold", MINUTES)])),
+]);
+const REPLICATION_RULE: Content = Group(&[
+    one("ID", Text),
+    one("Priority", Integer),
+    one("Status", Text),
+    one("Prefix", Text),
+    one(
+        "Filter",
+        Group(&[one("Prefix", Text), one("Tag", TAG), one("And", Group(&[one("Prefix", Text), many("Tag", TAG)]))]),
+    ),
+    one(
+        "SourceSelectionCriteria",
+        Group(&[one("SseKmsEncryptedObjects", STATUS), one("ReplicaModifications", STATUS)]),
+    ),
+    one("ExistingObjectReplication", STATUS),
+    one("DeleteMarkerReplication", STATUS),
+    one("Destination", REPLICATION_DESTINATION),
+]);
 const ROUTING_RULE: Content = Group(&[
     one("Condition", Group(&[one("HttpErrorCodeReturnedEquals", Integer), one("KeyPrefixEquals", Text)])),
     one("Redirect", REDIRECT),
@@ -159,6 +187,7 @@ const DOCUMENTS: &[Member] = &[
             one("RestrictPublicBuckets", Text),
         ]),
     ),
+    one("ReplicationConfiguration", Group(&[one("Role", Text), many("Rule", REPLICATION_RULE)])),
     one("RequestPaymentConfiguration", Group(&[one("Payer", Text)])),
     one("Retention", Group(&[one("Mode", Text), one("RetainUntilDate", Text)])),
     one("ServerSideEncryptionConfiguration", Group(&[many("Rule", ENCRYPTION_RULE)])),

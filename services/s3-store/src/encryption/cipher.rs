@@ -107,6 +107,11 @@ impl ObjectKey {
     }
 }
 
+/// The bytes of ciphertext for so many bytes of plaintext.
+pub fn stored_size(plain: u64) -> u64 {
+    plain + plain.div_ceil(CHUNK_BYTES) * TAG_BYTES
+}
+
 /// Encrypts one blob as its plaintext arrives.
 pub struct Encryptor {
     cipher: LessSafeKey,
@@ -118,8 +123,7 @@ pub struct Encryptor {
 impl Encryptor {
     /// The bytes of ciphertext that are still to come if `rest` more bytes of plaintext follow.
     pub fn output_for(&self, rest: u64) -> u64 {
-        let plain = rest + self.pending.len() as u64;
-        plain + plain.div_ceil(CHUNK_BYTES) * TAG_BYTES
+        stored_size(rest + self.pending.len() as u64)
     }
 
     /// Returns the chunks that are complete. Empty plaintext has no chunks.

@@ -28,13 +28,13 @@ const TAG: Tag = Tag { writer: 300, sequence: 2 };
 const BLOB: Blob = Blob { tag: TAG, size: 5, piece_bytes: 6 };
 const SALT: &str = "01 09090909090909090909090909090909";
 
-fn bytes(hexadecimal: &str) -> Vec<u8> {
+pub(crate) fn bytes(hexadecimal: &str) -> Vec<u8> {
     hex::decode(hexadecimal.replace(' ', "")).unwrap()
 }
 
 /// `hexadecimal` is the encoding after the version byte.
 #[track_caller]
-fn check<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: T, hexadecimal: &str) {
+pub(crate) fn check<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: T, hexadecimal: &str) {
     let expected = bytes(&format!("01{hexadecimal}"));
     assert_eq!(hex::encode(encode(&value)), hex::encode(&expected), "{value:?}");
     assert_eq!(decode::<T>(&expected).unwrap(), value);

@@ -19,11 +19,11 @@ use crate::{garbage::Garbage, indexes::OpenIndex, outbox::Message};
 pub struct Indexed(pub Arc<OpenIndex>);
 
 /// Requires that the record still has this guard.
-fn unchanged(key: Vec<u8>, guard: &[u8]) -> Expectation {
+pub(super) fn unchanged(key: Vec<u8>, guard: &[u8]) -> Expectation {
     Expectation { from: key.clone(), to: successor(&key), first: Some((key, guard.to_vec())) }
 }
 
-fn absent(key: Vec<u8>) -> Expectation {
+pub(super) fn absent(key: Vec<u8>) -> Expectation {
     Expectation { to: successor(&key), from: key, first: None }
 }
 
@@ -99,7 +99,7 @@ impl Indexed {
     }
 
     pub(super) async fn apply(&self, key: &str, edit: &Edit<'_>) -> Served<bool> {
-        let mut update = Update::default();
+        let mut update = Update { expectations: edit.expectations.clone(), ..Update::default() };
         let mut batch = Batch::default();
         if let Some(current) = edit.current {
             let first = current.map(|current| (records::version_key(key, current.position), current.guard.clone()));
@@ -119,6 +119,11 @@ impl Indexed {
             }
             if let Some(record) = foreign_record(key, old) {
                 batch = batch.delete(record);
+            }
+            if old.replication.is_shared() && edit.new.is_none_or(|new| !new.is_same_write(old)) {
+                let (record, value, expiry) = self.tombstone(key, old)?;
+                batch = batch.put(record, value);
+                update.messages.push(encode(&expiry).into());
             }
             add(&mut update, -1, old.weight());
             if edit.new.is_none_or(|new| new.data != old.data) {
@@ -150,6 +155,7 @@ impl Indexed {
             }
         }
         update.messages.extend(edit.events.iter().map(|event| encode(&Message::Event(event.clone())).into()));
+        update.messages.extend(edit.changes.iter().map(|change| encode(change).into()));
         // A change of a version's lock or tags can be what permits its deletion.
         let is_in_place = edit.current.is_none() && edit.old.is_some();
         batch.use_reserve = is_in_place || edit.new.is_none_or(|new| new.is_marker);

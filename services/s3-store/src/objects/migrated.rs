@@ -4,9 +4,9 @@ use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
 use super::{Actor, Backend, Conflicts, Edit, Store, Version, VersionId};
-use crate::{StoreError, StoreResult};
+use crate::{StoreError, StoreResult, replication::FOREIGN_REPLICAS};
 
-/// The name of the setting that holds a bucket's [`Migration`]. Only such a bucket has foreign version ids.
+/// The name of the setting that holds a bucket's [`Migration`]. Such a bucket has foreign version ids.
 pub const SETTING: &str = "migration";
 /// Bytes of a foreign version id. AWS allows as many.
 pub const ID_BYTES_MAX: usize = 1024;
@@ -36,7 +36,7 @@ impl Store {
             let own = VersionId::parse(text);
             match self.backend() {
                 Backend::Indexed(index)
-                    if self.bucket.setting(SETTING).is_some()
+                    if [SETTING, FOREIGN_REPLICAS].iter().any(|name| self.bucket.setting(name).is_some())
                         && own != Some(VersionId::Null)
                         && key.len() <= client::classes::s3_index::KEY_BYTES_MAX =>
                 {
@@ -60,6 +60,8 @@ impl Store {
             assert!(old.is_none_or(|old| (old.id, new.id) == (VersionId::Null, VersionId::Null)));
             let Backend::Indexed(index) = self.backend() else { return Err(StoreError::NotUpgraded) };
             old.map_or(Ok(()), |old| old.lock.check_removal(false, self.storage.clock.now().earliest_ms()))?;
+            let (bucket, new) = (self.storage.bucket_again(&self.bucket).await?, &mut new.clone());
+            let (changes, new) = (self.track_creation(&bucket, key, new)?, &*new);
             let mut conflicts = Conflicts::default();
             loop {
                 // Every write by a client changes the newest version, so this also guards against a second null version.
@@ -68,7 +70,7 @@ impl Store {
                     return Ok(false);
                 }
                 let edit = Edit { current: Some(current.as_ref()), old, new: Some(new), ..Edit::default() };
-                if self.apply(actor, key, Edit { needs_vacancy: true, ..edit }).await? {
+                if self.apply(actor, key, Edit { needs_vacancy: true, changes: changes.clone(), ..edit }).await? {
                     return Ok(true);
                 }
                 if index.newest(key).await? == current {

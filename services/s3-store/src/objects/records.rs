@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! o KEY 00 a POSITION          Version   newest first: the position is inverted
+//! o KEY 00 d HASH              Tombstone of the replicated version whose shown id has this truncated SHA-256
 //! o KEY 00 f HASH              VersionId of the version whose foreign id has this truncated SHA-256
 //! o KEY 00 n                   u64       the position of the null version, unless that is 0
 //! o KEY 00 p UPLOAD NUMBER     Part      of an upload in progress or of a version
@@ -10,7 +11,8 @@
 //! ```
 //! Each byte of KEY is increased by one. That keeps the order, because UTF-8 has no byte ff, and frees 00 to end the
 //! group. A value is a byte of marks, eight random bytes, a format byte and postcard. The first nine bytes are the
-//! record's *guard*, which a conditional change compares. Since release 4, a version may be followed by its foreign id.
+//! record's *guard*, which a conditional change compares. Since release 4, a version may be followed by its foreign id,
+//! or, with the format byte 2, by an optional foreign id and its replication state.
 
 use std::fmt;
 
@@ -26,6 +28,7 @@ use crate::{
     checksum::{Algorithm, Checksum, Scope},
     encryption::{Envelope, Salt},
     lock::Lock,
+    replication::state::{Phase, State},
 };
 
 /// Marks an object version or a delete marker.
@@ -36,6 +39,8 @@ pub(crate) const MARKER: u8 = 2;
 pub(crate) const LISTED_UPLOAD: u8 = 4;
 /// Marks a part.
 pub const PART: u8 = 8;
+/// Marks a version that some destination of replication lacks.
+pub(crate) const PENDING: u8 = 16;
 
 pub const OBJECTS: u8 = b'o';
 pub const UPLOADS: u8 = b'u';
@@ -102,9 +107,11 @@ pub struct Version {
     pub encryption: Option<Envelope>,
     #[serde(with = "with_extension")]
     pub attributes: Attributes,
-    /// The id on the server that the version was migrated from, which may be `null`.
+    /// The id on the server that the version was migrated or replicated from. A migrated one may be `null`.
     #[serde(skip)]
     pub foreign_id: Option<String>,
+    #[serde(skip)]
+    pub replication: State,
     /// Orders the versions of a key. It is stored in the record's key.
     #[serde(skip)]
     pub position: u64,
@@ -129,6 +136,7 @@ impl Default for Version {
             encryption: None,
             attributes: Attributes::default(),
             foreign_id: None,
+            replication: State::default(),
             position: 0,
             guard: Vec::new(),
         }
@@ -249,6 +257,10 @@ pub(crate) fn foreign_key(key: &str, id: &str) -> Vec<u8> {
     in_group(key, b'f', &Sha256::digest(id)[..16])
 }
 
+pub(crate) fn tombstone_key(key: &str, id: &str) -> Vec<u8> {
+    in_group(key, b'd', &Sha256::digest(id)[..16])
+}
+
 pub(crate) fn null_key(key: &str) -> Vec<u8> {
     in_group(key, b'n', &[])
 }
@@ -297,17 +309,26 @@ pub fn record<T: DeserializeOwned>(value: &[u8]) -> Result<(T, Vec<u8>)> {
 
 impl Version {
     pub fn to_value(&self) -> Result<Vec<u8>> {
-        let mut value = value(if self.is_marker { VERSION | MARKER } else { VERSION }, self)?;
-        value.extend(self.foreign_id.iter().flat_map(encode));
+        let is_pending = self.replication.progress.iter().any(|progress| progress.phase != Phase::Done);
+        let marks = VERSION | if self.is_marker { MARKER } else { 0 } | if is_pending { PENDING } else { 0 };
+        let mut value = value(marks, self)?;
+        if self.replication == State::default() {
+            value.extend(self.foreign_id.iter().flat_map(encode));
+        } else {
+            value.extend(encode_second(&(&self.foreign_id, &self.replication)));
+        }
         Ok(value)
     }
 
     pub fn of_record(key: &[u8], value: &[u8]) -> Result<Self> {
         let (guard, rest) = split_guard(value)?;
         let (version, rest) = decode_with_rest(rest)?;
-        let foreign_id = (!rest.is_empty()).then(|| decode(rest)).transpose()?;
+        let (foreign_id, replication) = match decode_second(rest) {
+            Some(both) => both?,
+            None => ((!rest.is_empty()).then(|| decode(rest)).transpose()?, State::default()),
+        };
         let position = key.last_chunk().ok_or_else(|| Error::damaged("the key of a version is too short"))?;
-        Ok(Self { position: !u64::from_be_bytes(*position), guard: guard.to_vec(), foreign_id, ..version })
+        Ok(Self { position: !u64::from_be_bytes(*position), guard: guard.to_vec(), foreign_id, replication, ..version })
     }
 
     /// What the version adds to its bucket's objects and bytes.

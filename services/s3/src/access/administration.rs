@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use client::{Error, Result};
 use futures::future::BoxFuture;
+use s3_http::s3_client::error_of;
 use s3_policy::{AccountSettings, Quota, RateLimit};
 use s3_store::buckets::BucketInfo;
 
@@ -12,7 +13,6 @@ use crate::{
     access::settings::{self, AccessSettings, encode},
     notifications::Internal,
     pipeline::error_response,
-    user_client::error_of,
 };
 
 /// Whose quota or rate limit is meant.

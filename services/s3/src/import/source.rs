@@ -1,39 +1,32 @@
-//! A bucket on another S3 server, read with path-style requests that are signed with SigV4.
+//! Reads a bucket on another S3 server.
 
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use client::{Error, ErrorKind, Result};
-use futures::{StreamExt, future::BoxFuture, stream::BoxStream};
-use http_body_util::BodyExt;
-use hyper::{HeaderMap, Method, Request, StatusCode, body::Incoming};
+use futures::future::BoxFuture;
+use hyper::{HeaderMap, Method, StatusCode};
 use s3_http::{
-    head::{encode_component, encode_path},
-    outbound::{Client, Url, in_time},
-    signature::sigv4,
-    times::{format_amz_date, seconds},
+    head::encode_component,
+    outbound::Url,
+    s3_client::{Call, Chunks, Credentials, Reply, S3Client, error_of},
     xml::Element,
 };
-use telemetry::clock::wall_clock_milliseconds;
 
 use super::{ImportSource, PARTS_MAX, length, md5_in};
-use crate::user_client::{Listing, error_of};
+use crate::user_client::Listing;
 
 /// How long the server may be silent.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 const DOCUMENT_BYTES_MAX: usize = 8 << 20;
 
 pub(crate) struct Remote {
-    source: ImportSource,
-    url: Url,
-    client: Arc<Client>,
+    client: S3Client,
+    bucket: String,
 }
 
-/// A reply whose body has not been read.
-struct Reply {
-    status: StatusCode,
-    headers: HeaderMap,
-    body: Incoming,
+async fn collect(reply: Reply) -> Result<Bytes> {
+    reply.body(DOCUMENT_BYTES_MAX, IDLE_TIMEOUT).await
 }
 
 impl Remote {
@@ -50,15 +43,22 @@ impl Remote {
         if url.query.is_some() {
             return Err(Error::invalid("invalid source: expected an endpoint without a query"));
         }
-        let client = Arc::new(Client::new(&url, source.authorities.as_deref())?);
-        Ok(Self { client, source: ImportSource { bucket: String::new(), ..source }, url })
+        let ImportSource { region, credentials, session_token, authorities, .. } = source;
+        let credentials =
+            credentials.map(|(access_key, secret_key)| Credentials { access_key, secret_key, session_token });
+        let client = S3Client::new(url, &region, credentials, authorities.as_deref())?;
+        Ok(Self { client, bucket: String::new() })
     }
 
     /// A bucket of the same server, optionally read with another key.
     pub fn of_bucket(&self, bucket: &str, credentials: Option<(String, String)>) -> Arc<Self> {
-        let credentials = credentials.or_else(|| self.source.credentials.clone());
-        let source = ImportSource { bucket: bucket.to_owned(), credentials, ..self.source.clone() };
-        Arc::new(Self { source, url: self.url.clone(), client: Arc::clone(&self.client) })
+        let client = credentials.map_or_else(
+            || self.client.clone(),
+            |(access_key, secret_key)| {
+                self.client.with_credentials(Credentials { access_key, secret_key, session_token: None })
+            },
+        );
+        Arc::new(Self { client, bucket: bucket.to_owned() })
     }
 
     /// Returns a reply of any status. `headers` have lower-case names.
@@ -69,43 +69,13 @@ impl Remote {
         query: &[(&str, &str)],
         headers: &[(&str, &str)],
     ) -> Result<Reply> {
-        let ImportSource { bucket, region, credentials, session_token, .. } = &self.source;
-        let separator = if key.is_empty() || bucket.is_empty() { "" } else { "/" };
-        let path =
-            format!("{}/{}{separator}{}", self.url.path.trim_end_matches('/'), encode_path(bucket), encode_path(key));
-        let mut pairs: Vec<_> =
-            query.iter().map(|(name, value)| format!("{name}={}", encode_component(value))).collect();
-        pairs.sort();
-        let query = pairs.join("&");
-        let (host, date) =
-            (self.url.authority(), format_amz_date(seconds(wall_clock_milliseconds())).unwrap_or_default());
-        let mut signed = vec![("host", &*host), ("x-amz-content-sha256", sigv4::EMPTY_SHA256), ("x-amz-date", &date)];
-        signed.extend(session_token.as_deref().map(|token| ("x-amz-security-token", token)));
-        signed.extend(headers.iter().filter(|(name, _)| name.starts_with("x-amz-")));
-        signed.sort_unstable();
-        let unsigned = headers.iter().filter(|(name, _)| !name.starts_with("x-amz-"));
-        let uri = if query.is_empty() { path.clone() } else { format!("{path}?{query}") };
-        let mut request = Request::builder().method(&method).uri(uri);
-        for (name, value) in signed.iter().filter(|(name, _)| *name != "host").chain(unsigned) {
-            request = request.header(*name, *value);
-        }
-        if let Some((access, secret)) = credentials {
-            let line = format!("{method}\n{path}\n{query}");
-            request = request.header("authorization", sigv4::sign(access, secret, region, &date, &line, &signed));
-        }
-        let (parts, body) =
-            in_time(&self.url, IDLE_TIMEOUT, self.client.send(request, Bytes::new())).await?.into_parts();
-        Ok(Reply { status: parts.status, headers: parts.headers, body })
-    }
-
-    async fn collect(&self, body: Incoming) -> Result<Bytes> {
-        in_time(&self.url, IDLE_TIMEOUT, self.client.collect(body, DOCUMENT_BYTES_MAX)).await
+        self.client.send(Call { method, bucket: &self.bucket, key, query, headers }, Bytes::new(), IDLE_TIMEOUT).await
     }
 
     fn refusal(&self, status: StatusCode, document: &[u8]) -> Error {
         match error_of(status, document) {
             error if error.kind == ErrorKind::Exists => Error::retry("the source object changed while it was copied"),
-            error => error.context(format!("read from {}", self.url.origin())),
+            error => error.context(format!("read from {}", self.client.url.origin())),
         }
     }
 
@@ -119,20 +89,20 @@ impl Remote {
         Box::pin(async move {
             match self.exchange(method, key, query, headers).await? {
                 reply if reply.status.is_success() => Ok(reply),
-                Reply { status, body, .. } => Err(self.refusal(status, &self.collect(body).await?)),
+                reply => Err(self.refusal(reply.status, &collect(reply).await?)),
             }
         })
     }
 
     pub async fn document(&self, key: &str, query: &[(&str, &str)]) -> Result<Bytes> {
-        self.collect(self.send(Method::GET, key, query, &[]).await?.body).await
+        collect(self.send(Method::GET, key, query, &[]).await?).await
     }
 
     /// A subresource. `None` if it is not set, or if the server does not implement it.
     pub fn optional<'a>(&'a self, key: &'a str, query: &'a [(&str, &str)]) -> BoxFuture<'a, Result<Option<Bytes>>> {
         Box::pin(async move {
-            let Reply { status, body, .. } = self.exchange(Method::GET, key, query, &[]).await?;
-            let document = self.collect(body).await?;
+            let reply = self.exchange(Method::GET, key, query, &[]).await?;
+            let (status, document) = (reply.status, collect(reply).await?);
             let is_gone = |root: Element| matches!(root.text("Code"), Some("NoSuchBucket" | "NoSuchVersion"));
             match status.as_u16() {
                 200..300 => Ok(Some(document)),
@@ -193,30 +163,21 @@ impl Remote {
 
     /// The whole object with this ETag, or `length` bytes of it from `start`.
     pub async fn read(
-        self: &Arc<Self>,
+        &self,
         key: &str,
         version: Option<&str>,
         etag: &str,
         range: Option<(u64, u64)>,
-    ) -> Result<BoxStream<'static, Result<Bytes>>> {
+    ) -> Result<Chunks> {
         let (etag, bytes) =
             (format!("\"{etag}\""), range.map(|(start, length)| format!("bytes={start}-{}", start + length - 1)));
         let mut headers = vec![("if-match", &*etag), ("accept-encoding", "identity")];
         headers.extend(bytes.as_deref().map(|bytes| ("range", bytes)));
         let query: Vec<_> = version.map(|id| ("versionId", id)).into_iter().collect();
-        let Reply { status, body, .. } = self.send(Method::GET, key, &query, &headers).await?;
-        if range.is_some() && status != StatusCode::PARTIAL_CONTENT {
-            return Err(Error::invalid(format!("{} does not support ranges", self.url.origin())));
+        let reply = self.send(Method::GET, key, &query, &headers).await?;
+        if range.is_some() && reply.status != StatusCode::PARTIAL_CONTENT {
+            return Err(Error::invalid(format!("{} does not support ranges", self.client.url.origin())));
         }
-        let next = |(remote, mut body): (Arc<Self>, Incoming)| async move {
-            let frame = async {
-                body.frame().await.transpose().map_err(|error| Error::retry(format!("read the source: {error}")))
-            };
-            let Some(frame) = in_time(&remote.url, IDLE_TIMEOUT, frame).await? else {
-                return Ok(None);
-            };
-            Ok(Some((frame.into_data().unwrap_or_default(), (remote, body))))
-        };
-        Ok(futures::stream::try_unfold((Arc::clone(self), body), next).boxed())
+        Ok(reply.chunks(IDLE_TIMEOUT))
     }
 }

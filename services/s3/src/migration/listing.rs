@@ -3,9 +3,8 @@
 use std::{cmp::Reverse, collections::VecDeque};
 
 use client::{Error, Result};
-use s3_http::{times::milliseconds, xml::Element};
+use s3_http::{times::parse_iso_time, xml::Element};
 use s3_store::objects::{Store, Version, migrated::ID_BYTES_MAX};
-use s3s::dto::{Timestamp, TimestampFormat};
 
 use crate::{
     import::{source::Remote, with_retries},
@@ -14,8 +13,6 @@ use crate::{
 
 /// Versions of one key, which are held in memory together.
 const VERSIONS_MAX: usize = 1_000_000;
-/// S3's date formats end with the year 9999.
-const TIME_MS_MAX: u64 = 253_402_300_800_000;
 pub(super) const NULL: &str = "null";
 
 /// A version or delete marker in the source's listing.
@@ -27,11 +24,6 @@ pub(super) struct Listed {
     pub size: u64,
     pub etag: String,
     pub modified_ms: u64,
-}
-
-pub(super) fn parse_time(text: &str) -> Option<u64> {
-    let time = milliseconds(Timestamp::parse(TimestampFormat::DateTime, text).ok()?);
-    u64::try_from(time).ok().filter(|time| *time < TIME_MS_MAX)
 }
 
 struct Page {
@@ -55,7 +47,7 @@ fn parse_page(document: &[u8]) -> Option<Page> {
             is_latest: entry.text("IsLatest") == Some("true"),
             size: if is_marker { 0 } else { entry.text("Size")?.parse().ok()? },
             etag: if is_marker { "" } else { entry.text("ETag")?.trim_matches('"') }.to_owned(),
-            modified_ms: parse_time(entry.text("LastModified")?)?,
+            modified_ms: parse_iso_time(entry.text("LastModified")?)?,
         };
         entries.push((decode_key(&root, entry.text("Key")?)?, listed));
     }

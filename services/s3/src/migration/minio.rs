@@ -11,7 +11,7 @@ use s3_store::objects::records::random;
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 
-use super::{Outcome, Run, listing::parse_time};
+use super::{Outcome, Run};
 use crate::import::{source::Remote, with_retries};
 
 /// Bytes of one file of the export, after decompression.
@@ -215,7 +215,7 @@ impl Identities {
     /// An unrestricted account becomes another key of its user. A restricted one becomes a user with the same policies,
     /// and with its restriction as the permissions boundary.
     fn add_service_account(&mut self, name: &str, account: &ServiceAccount, root: &str) -> Option<&'static str> {
-        if account.expiration.as_deref().and_then(parse_time).is_some_and(|time| time > 0) {
+        if account.expiration.as_deref().and_then(s3_http::times::parse_iso_time).is_some_and(|time| time > 0) {
             return Some("it has an expiry date, and access keys do not expire");
         }
         let mut user = match self.result.users.get(&account.parent) {

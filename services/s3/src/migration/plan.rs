@@ -22,8 +22,10 @@ fn is_same(listed: &Listed, stored: &Version) -> bool {
 
 /// `history` is oldest first. Versions that clients have stored in the cluster are never replaced or removed.
 pub(super) fn plan<'a>(history: &'a [Listed], stored: &'a [Version]) -> Vec<Step<'a>> {
+    // A replica may have a foreign id too.
+    let own = stored.iter().filter(|version| !version.replication.is_replica());
     let mut by_id: BTreeMap<&str, &Version> =
-        stored.iter().filter_map(|version| Some((version.foreign_id.as_deref()?, version))).collect();
+        own.filter_map(|version| Some((version.foreign_id.as_deref()?, version))).collect();
     let found: Vec<_> = history.iter().map(|listed| by_id.remove(listed.id.as_str())).collect();
     // From the newest version down, the highest position that leaves room for the newer ones.
     let (mut ceilings, mut ceiling) = (vec![0; history.len()], u64::MAX);

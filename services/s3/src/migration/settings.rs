@@ -24,7 +24,7 @@ const COPIED: [&str; 6] = ["tagging", "cors", "website", "encryption", "publicAc
 const REPORTED: [(&str, Option<&str>, &str); 3] = [
     ("notification", None, "create the topics and set the notifications again"),
     ("logging", Some("LoggingEnabled"), "set the logging again"),
-    ("replication", Some("Rule"), "replication is not supported"),
+    ("replication", Some("Rule"), "add a remote and set the replication again"),
 ];
 
 /// Lifecycle rules begin at the cut-over. Until then, only the source expires objects.

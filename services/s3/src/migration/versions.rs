@@ -7,6 +7,7 @@ use futures::future::BoxFuture;
 use hyper::Method;
 use s3_http::{
     head::{Head, header_text},
+    times::parse_iso_time,
     xml::Element,
 };
 use s3_store::{
@@ -21,7 +22,7 @@ use s3_store::{
 use super::{
     MigrationKind, Outcome, Problem, Run, SourceBucket,
     data::{PartSums, download, md5_of},
-    listing::{Listed, NULL, parse_time},
+    listing::{Listed, NULL},
     omission,
     plan::Step,
     settings::{provide_key, translate_acl},
@@ -73,7 +74,7 @@ fn lock_of(head: &Head) -> Outcome<Lock> {
         ["mode", "retain-until-date", "legal-hold"].map(|name| head.header(&format!("x-amz-object-lock-{name}")));
     let retention = match (mode.filter(|mode| !mode.is_empty()), until) {
         (None, _) => None,
-        (Some(mode), until) => match Mode::parse(&mode).zip(until.as_deref().and_then(parse_time)) {
+        (Some(mode), until) => match Mode::parse(&mode).zip(until.as_deref().and_then(parse_iso_time)) {
             Some((mode, until_ms)) => Some(Retention { mode, until_ms }),
             None => return omission(format!("invalid retention `{mode}` until {until:?}")),
         },

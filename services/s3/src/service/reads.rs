@@ -30,7 +30,7 @@ use crate::{
     attributes::{STORED_HEADERS, headers_of, metadata_of},
     checksum::show_checksum,
     encryption::{self, Headers},
-    errors::of_store,
+    errors::{of_cluster, of_store},
     lock::show_lock,
     request::Request,
 };
@@ -269,6 +269,8 @@ fn set_headers(request: &Request, found: &Found, section: &Section) -> S3Result<
     headers.extend(found.version.attributes.storage_class.clone().map(|class| ("x-amz-storage-class", class)));
     headers.extend(section.parts.map(|count| ("x-amz-mp-parts-count", count.to_string())));
     headers.extend((tags > 0 && request.may("s3:GetObjectTagging")).then(|| ("x-amz-tagging-count", tags.to_string())));
+    let status = found.version.replication_status(&found.key, found.bucket.replication().map_err(of_cluster)?);
+    headers.extend(status.map(|status| ("x-amz-replication-status", status.to_owned())));
     // The stored headers would also describe the error document if a `response-*` value were invalid.
     let outcome = headers.iter().try_for_each(|(name, value)| request.set_reply_header(name, value));
     outcome.and_then(|()| set_cache_headers(request, found)).inspect_err(|_| drop(request.take_reply_headers()))?;

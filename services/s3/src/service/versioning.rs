@@ -7,7 +7,8 @@ use s3_http::{
 };
 use s3_store::{
     buckets::{BucketInfo, SettingsChange, VERSIONING, Versioning},
-    lock::{Configuration, Mode, Period},
+    lock::{Configuration, Mode, Period, hold_name},
+    replication::{self, replica},
     storage::BEGINNINGS_MAX,
 };
 use s3s::{S3Error, S3ErrorCode, S3Result, dto};
@@ -47,7 +48,7 @@ fn no_lock() -> S3Error {
 }
 
 impl Service {
-    /// Stores the versioning or the object lock setting, if `check` accepts the other one at that moment.
+    /// Stores the versioning or the object lock setting, if `check` accepts the other settings at that moment.
     async fn set_checked(
         &self,
         request: &Request,
@@ -60,7 +61,8 @@ impl Service {
             let bucket = self.gateway.storage.converted(&bucket).await.map_err(of_store)?;
             check(&bucket)?;
             let values = vec![(name, Some(value.clone()))];
-            let change = SettingsChange { values, unchanged: &[VERSIONING, s3_store::lock::SETTING], task: None };
+            let unchanged = &[VERSIONING, s3_store::lock::SETTING, replication::SETTING];
+            let change = SettingsChange { values, unchanged, task: None };
             if self.gateway.storage.buckets.change_settings(&bucket, change, request).await.map_err(of_cluster)? {
                 return Ok(());
             }
@@ -73,6 +75,7 @@ impl Service {
         request: &Request,
         _: dto::GetBucketVersioningInput,
     ) -> S3Result<dto::GetBucketVersioningOutput> {
+        request.set_reply_header(replica::HEADER, "1")?;
         let status = match self.bucket(request).await?.versioning() {
             Versioning::Never => None,
             Versioning::Enabled => Some("Enabled"),
@@ -105,6 +108,10 @@ impl Service {
             Some(_) if versioning != Versioning::Enabled => {
                 Err(refuse(S3ErrorCode::InvalidBucketState, "A bucket with object lock cannot suspend versioning."))
             }
+            _ if versioning != Versioning::Enabled && bucket.setting(replication::SETTING).is_some() => Err(refuse(
+                S3ErrorCode::InvalidBucketState,
+                "A bucket with replication rules cannot suspend versioning.",
+            )),
             _ => Ok(()),
         };
         self.set_checked(request, VERSIONING, encode(&versioning), check).await?;
@@ -196,7 +203,7 @@ impl Service {
     ) -> S3Result<dto::GetObjectLegalHoldOutput> {
         let is_on =
             self.lock_of(request, &input.key, input.version_id.as_deref()).await?.legal_hold.ok_or_else(no_lock)?;
-        let status = Some(dto::ObjectLockLegalHoldStatus::from_static(lock::hold_name(is_on)));
+        let status = Some(dto::ObjectLockLegalHoldStatus::from_static(hold_name(is_on)));
         Ok(dto::GetObjectLegalHoldOutput { legal_hold: Some(dto::ObjectLockLegalHold { status }) })
     }
 

@@ -1,0 +1,209 @@
+//! The client for other S3 servers: path-style requests, SigV4 signatures and error replies. Callers decide on retries.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures::{StreamExt, future::BoxFuture, stream::BoxStream};
+use http_body_util::BodyExt;
+use hyper::{
+    HeaderMap, Method, Request, StatusCode,
+    body::{Body as _, Incoming},
+};
+use telemetry::clock::wall_clock_milliseconds;
+use types::{Error, ErrorKind, Result};
+
+use crate::{
+    head::{encode_component, encode_path, header_text},
+    outbound::{Client, Url, in_time},
+    signature::sigv4,
+    times::{format_amz_date, seconds},
+    xml::Element,
+};
+
+pub const REGION_DEFAULT: &str = "us-east-1";
+const CONTENT_SHA256: &str = "x-amz-content-sha256";
+
+pub type Chunks = BoxStream<'static, Result<Bytes>>;
+
+#[derive(Clone)]
+pub struct Credentials {
+    pub access_key: String,
+    pub secret_key: String,
+    pub session_token: Option<String>,
+}
+
+/// One server. Clones share their connections.
+#[derive(Clone)]
+pub struct S3Client {
+    /// Its path precedes the bucket.
+    pub url: Url,
+    region: String,
+    /// `None` for anonymous requests.
+    credentials: Option<Credentials>,
+    http: Arc<Client>,
+}
+
+/// A request without its body.
+#[derive(Debug, Clone, Default)]
+pub struct Call<'a> {
+    pub method: Method,
+    /// If this is empty, `key` is the whole path.
+    pub bucket: &'a str,
+    /// Empty for a request to the bucket.
+    pub key: &'a str,
+    pub query: &'a [(&'a str, &'a str)],
+    /// With lower-case names. A caller that knows the body's hash may add `x-amz-content-sha256`.
+    pub headers: &'a [(&'a str, &'a str)],
+}
+
+/// A reply of any status, whose body has not been read.
+pub struct Reply {
+    pub status: StatusCode,
+    pub headers: HeaderMap,
+    body: Incoming,
+    http: Arc<Client>,
+    url: Url,
+}
+
+impl S3Client {
+    /// Does no I/O. `authorities` are PEM certificates that replace those of the operating system.
+    pub fn new(url: Url, region: &str, credentials: Option<Credentials>, authorities: Option<&str>) -> Result<Self> {
+        Ok(Self { http: Arc::new(Client::new(&url, authorities)?), url, region: region.to_owned(), credentials })
+    }
+
+    pub fn with_credentials(&self, credentials: Credentials) -> Self {
+        Self { credentials: Some(credentials), ..self.clone() }
+    }
+
+    fn request(&self, call: &Call<'_>, length: u64, hash: impl FnOnce() -> String) -> hyper::http::request::Builder {
+        let Call { method, bucket, key, query, headers } = call;
+        let separator = if key.is_empty() || bucket.is_empty() { "" } else { "/" };
+        let path =
+            format!("{}/{}{separator}{}", self.url.path.trim_end_matches('/'), encode_path(bucket), encode_path(key));
+        let mut pairs: Vec<_> = query.iter().map(|(name, value)| (*name, encode_component(value))).collect();
+        pairs.sort();
+        let query = pairs.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join("&");
+        let date = format_amz_date(seconds(wall_clock_milliseconds())).unwrap_or_default();
+        let hash = headers.iter().all(|(name, _)| *name != CONTENT_SHA256).then(hash);
+        let token = self.credentials.as_ref().and_then(|credentials| credentials.session_token.as_deref());
+        let mut headers = headers.to_vec();
+        headers.push(("x-amz-date", &date));
+        headers.extend(hash.as_deref().map(|hash| (CONTENT_SHA256, hash)));
+        headers.extend(token.map(|token| ("x-amz-security-token", token)));
+        let uri = if query.is_empty() { path.clone() } else { format!("{path}?{query}") };
+        let mut request = Request::builder().method(method).uri(uri);
+        if matches!(*method, Method::PUT | Method::POST) {
+            request = request.header("content-length", length);
+        }
+        if let Some(Credentials { access_key, secret_key, .. }) = &self.credentials {
+            // Proxies may change other headers.
+            let signed = headers.iter().filter(|(name, _)| name.starts_with("x-amz-") || *name == "content-md5");
+            let fold = |value: &str| value.split_ascii_whitespace().collect::<Vec<_>>().join(" ");
+            let mut signed: Vec<_> = signed.map(|(name, value)| (*name, fold(value))).collect();
+            signed.push(("host", self.url.authority()));
+            signed.sort();
+            let signed: Vec<_> = signed.iter().map(|(name, value)| (*name, value.as_str())).collect();
+            let line = format!("{method}\n{path}\n{query}");
+            let authorization = sigv4::sign(access_key, secret_key, &self.region, &date, &line, &signed);
+            request = request.header("authorization", authorization);
+        }
+        headers.into_iter().fold(request, |request, (name, value)| request.header(name, value.as_bytes()))
+    }
+
+    fn reply(&self, response: hyper::Response<Incoming>) -> Reply {
+        let (head, body) = response.into_parts();
+        Reply { status: head.status, headers: head.headers, body, http: Arc::clone(&self.http), url: self.url.clone() }
+    }
+
+    /// Fails with `Retry` if the reply has not begun within `limit`.
+    pub fn send<'a>(&'a self, call: Call<'a>, body: Bytes, limit: Duration) -> BoxFuture<'a, Result<Reply>> {
+        Box::pin(async move {
+            let request = self.request(&call, body.len() as u64, || sigv4::sha256_hex(&body));
+            Ok(self.reply(in_time(&self.url, limit, self.http.send(request, body)).await?))
+        })
+    }
+
+    /// Sends `length` bytes that the signature does not cover. Fails with `Retry` after `idle` without progress.
+    pub fn upload<'a>(
+        &'a self,
+        call: Call<'a>,
+        (length, body): (u64, Chunks),
+        idle: Duration,
+    ) -> BoxFuture<'a, Result<Reply>> {
+        Box::pin(async move {
+            let request = self.request(&call, length, || "UNSIGNED-PAYLOAD".to_owned());
+            let has_progress = Arc::new(AtomicBool::new(false));
+            let flag = Arc::clone(&has_progress);
+            let body = body.inspect(move |_| flag.store(true, Ordering::Relaxed)).boxed();
+            let mut sending = self.http.send_stream(request, body);
+            loop {
+                match in_time(&self.url, idle, async { Ok((&mut sending).await) }).await {
+                    Err(_) if has_progress.swap(false, Ordering::Relaxed) => {}
+                    response => return Ok(self.reply(response??)),
+                }
+            }
+        })
+    }
+}
+
+impl Reply {
+    pub fn header(&self, name: &str) -> Option<String> {
+        self.headers.get(name).map(|value| header_text(value).into_owned())
+    }
+
+    /// The announced bytes of the body.
+    pub fn length(&self) -> Option<u64> {
+        self.body.size_hint().exact()
+    }
+
+    /// The body, of at most `bytes_max`, whatever the status is.
+    pub async fn body(self, bytes_max: usize, limit: Duration) -> Result<Bytes> {
+        in_time(&self.url, limit, self.http.collect(self.body, bytes_max)).await
+    }
+
+    /// The body of a successful reply. Any other reply becomes its error.
+    pub async fn document(self, bytes_max: usize, limit: Duration) -> Result<Bytes> {
+        let (status, document) = (self.status, self.body(bytes_max, limit).await?);
+        if status.is_success() {
+            return Ok(document);
+        }
+        let error = error_of(status, &document);
+        // The network has cut the request short.
+        Err(if error.message.starts_with("IncompleteBody:") { Error::retry(error.message) } else { error })
+    }
+
+    /// The body as it arrives. It fails with `Retry` if the server is silent for `idle`.
+    pub fn chunks(self, idle: Duration) -> Chunks {
+        let next = move |mut reply: Self| async move {
+            let broken = |error| Error::retry(format!("read from {}: {error}", reply.url.origin()));
+            let frame = async { reply.body.frame().await.transpose().map_err(broken) };
+            let frame = in_time(&reply.url, idle, frame).await?;
+            Ok(frame.map(|frame| (frame.into_data().unwrap_or_default(), reply)))
+        };
+        futures::stream::try_unfold(self, next).boxed()
+    }
+}
+
+/// The error for a reply with this status and error document. Its message begins with S3's error code and a colon.
+pub fn error_of(status: StatusCode, document: &[u8]) -> Error {
+    let root = Element::parse(document);
+    let field = |name| root.as_ref().and_then(|root| root.text(name));
+    let code = field("Code").unwrap_or(status.as_str());
+    let kind = match (status.as_u16(), code) {
+        (507, _) => ErrorKind::Full,
+        _ if code.ends_with("QuotaExceeded") => ErrorKind::Full,
+        (412, _) | (_, "BucketAlreadyExists" | "BucketAlreadyOwnedByYou") => ErrorKind::Exists,
+        (408 | 429 | 500 | 502..=504, _) | (_, "OperationAborted" | "RequestTimeout" | "SlowDown") => ErrorKind::Retry,
+        (401 | 403, _) => ErrorKind::Denied,
+        (404, _) => ErrorKind::NotFound,
+        _ => ErrorKind::Invalid,
+    };
+    let message = field("Message").or(status.canonical_reason()).unwrap_or_default();
+    Error { kind, message: format!("{code:.100}: {message:.300}").replace(char::is_control, " ") }
+}
