@@ -19,5 +19,7 @@ pub use change::{Change, Progress, changes};
 pub use export::{export_diff, export_image};
 pub use import::{BaseCheck, check_diff, import_diff, import_image_diffs};
 pub use merge::merge_diffs;
+#[doc(hidden)]
+pub use ranges::Ranges;
 pub use staging::StagedImage;
 pub use writer::{ImageWriter, copy, copy_with_snapshots};

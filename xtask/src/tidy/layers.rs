@@ -36,6 +36,7 @@ const TABLE: &[Row] = &[
     row("ika-mgr-planning", "pure", &["ika-types", "ika-map"]),
     row("ika-s3-policy", "pure", &[]),
     row("ika-lifecycle", "pure", &[]),
+    row("ika-mirror-state", "pure", &["ika-types"]),
     row("ika-buffers", "engine", &[]),
     row("ika-store", "engine", &["ika-types", "ika-buffers"]),
     row("ika-net", "engine", &["ika-types", "ika-auth", "ika-wire", "ika-buffers"]),
@@ -95,7 +96,11 @@ const TABLE: &[Row] = &[
         "shell",
         &["ika-types", "ika-map", "ika-wire", "ika-mgr-planning", "ika-net", "ika-client", "ika-tls", "ika-telemetry"],
     ),
-    row("ika-mgr-services", "face", &["ika-types", "ika-client", "ika-mgr", "ika-s3", "ika-block", "ika-jobs"]),
+    row(
+        "ika-mgr-services",
+        "face",
+        &["ika-types", "ika-client", "ika-mgr", "ika-s3", "ika-s3-http", "ika-block", "ika-jobs", "ika-local"],
+    ),
     row("ika-tls", "shell", &["ika-client"]),
     row(
         "ika-c",
@@ -103,7 +108,7 @@ const TABLE: &[Row] = &[
         &["ika-types", "ika-client", "ika-telemetry", "ika-block", "ika-block-transfer", "ika-fs", "ika-cli"],
     ),
     row("ika-fuse", "face", &["ika-fs"]),
-    row("ika-nfs", "face", &["ika-client"]),
+    row("ika-nfs", "face", &["ika-types", "ika-client", "ika-telemetry"]),
     row("ika-csi", "face", &["ika-types", "ika-client", "ika-telemetry", "ika-block", "ika-nbd", "ika-fs", "ika-fuse"]),
     row("ika-python", "face", &["ika-client", "ika-block", "ika-fs", "ika-features"]),
     row("ika-local", "face", &["ika-types", "ika-lifecycle", "ika-client", "ika-telemetry"]),
@@ -131,8 +136,13 @@ const TABLE: &[Row] = &[
         ],
     ),
     row("ika-block", "face", &["ika-types", "ika-client", "ika-telemetry"]),
-    row("ika-block-transfer", "face", &["ika-types", "ika-client", "ika-block"]),
+    row("ika-block-transfer", "face", &["ika-types", "ika-client", "ika-block", "ika-mirror-state"]),
     row("ika-jobs", "face", &["ika-types", "ika-client", "ika-telemetry"]),
+    row(
+        "ika-mirror",
+        "face",
+        &["ika-types", "ika-client", "ika-jobs", "ika-mirror-state", "ika-block", "ika-block-transfer", "ika-fs"],
+    ),
     row("ika-backup-repository", "face", &["ika-types", "ika-s3-http", "ika-telemetry"]),
     row(
         "ika-backup",
@@ -152,7 +162,17 @@ const TABLE: &[Row] = &[
     row(
         "ika-cli-backup",
         "face",
-        &["ika-types", "ika-client", "ika-telemetry", "ika-cli", "ika-backup", "ika-backup-repository", "ika-jobs"],
+        &[
+            "ika-types",
+            "ika-client",
+            "ika-telemetry",
+            "ika-cli",
+            "ika-backup",
+            "ika-backup-repository",
+            "ika-jobs",
+            "ika-mirror",
+            "ika-s3",
+        ],
     ),
     row("ika-nbd", "face", &["ika-client", "ika-tls", "ika-telemetry", "ika-block"]),
     row(

@@ -4,11 +4,9 @@
 use block::{DiffOptions, Image, SnapshotKind, SnapshotRecord};
 use client::{Error, ErrorKind, Result};
 use futures::StreamExt;
+use mirror_state::Checkpoint;
 
-use super::{
-    state::{self, Checkpoint},
-    user_snapshots,
-};
+use super::{Throttle, state, user_snapshots};
 use crate::{
     change::{Change, Progress, changes_since},
     writer::ImageWriter,
@@ -21,13 +19,14 @@ pub(super) struct Copier<'a> {
     primary: &'a Image,
     secondary: &'a Image,
     progress: Progress<'a>,
+    throttle: Throttle<'a>,
     /// Bytes of data that were written.
     pub bytes: u64,
 }
 
 impl<'a> Copier<'a> {
-    pub fn new(primary: &'a Image, secondary: &'a Image, progress: Progress<'a>) -> Self {
-        Self { primary, secondary, progress, bytes: 0 }
+    pub fn new(primary: &'a Image, secondary: &'a Image, progress: Progress<'a>, throttle: Throttle<'a>) -> Self {
+        Self { primary, secondary, progress, throttle, bytes: 0 }
     }
 
     /// Copies the missing user snapshots and an interrupted mirror snapshot, and ends with the mirror snapshot `last`.
@@ -39,7 +38,7 @@ impl<'a> Copier<'a> {
                 .truncate(position.ok_or_else(|| Error::not_found(format!("snapshot `{last}` has been removed")))? + 1);
         }
         loop {
-            let (held, stored) = (self.secondary.all_snapshots().await?, Checkpoint::load(self.secondary).await?);
+            let (held, stored) = (self.secondary.all_snapshots().await?, state::load_checkpoint(self.secondary).await?);
             let (missing, base, own_base) = compare(&source, &held);
             let is_at_base = own_base == held.iter().rfind(|snapshot| snapshot.kind == SnapshotKind::Mirror);
             let step_to = |target: &SnapshotRecord| match target.kind {
@@ -64,8 +63,8 @@ impl<'a> Copier<'a> {
             if offset.is_none() && (stored.is_some() || !is_at_base) {
                 state::reset(self.secondary, own_base.map(|base| &base.info)).await?;
             }
-            let Some(target) = target else { return Checkpoint::clear(self.secondary).await };
-            let checkpoint = Checkpoint { step: step_to(target), offset: offset.unwrap_or(0) };
+            let Some(target) = target else { return state::clear_checkpoint(self.secondary).await };
+            let checkpoint = Checkpoint::new(step_to(target), offset.unwrap_or(0));
             let Err(error) = self.copy(base.map(|base| base.info.id), target, checkpoint).await else { continue };
             // The user may remove a snapshot while it is being copied or serves as the base.
             let (count, remaining) = (source.len(), self.primary.all_snapshots().await?);
@@ -80,7 +79,7 @@ impl<'a> Copier<'a> {
 
     async fn copy(&mut self, base: Option<u64>, target: &SnapshotRecord, mut checkpoint: Checkpoint) -> Result<()> {
         let (source, options) = (self.primary.at_snapshot_id(target.info.id).await?, DiffOptions::default());
-        checkpoint.store(self.secondary).await?;
+        state::store_checkpoint(self.secondary, &checkpoint).await?;
         self.secondary.resize(source.size(), true, &|_, _| {}).await?;
         let mut changes = std::pin::pin!(changes_since(&source, checkpoint.offset, base, &options));
         let (mut writer, mut checkpointed_bytes) = (ImageWriter::new(self.secondary), self.bytes);
@@ -93,11 +92,12 @@ impl<'a> Copier<'a> {
             checkpoint.offset = change.range().end;
             if let Change::Write { data, .. } = &change {
                 self.bytes += data.len() as u64;
+                (self.throttle)(data.len() as u64).await;
             }
             writer.apply(change).await?;
             if self.bytes - checkpointed_bytes >= CHECKPOINT_BYTES {
                 writer.flush().await?;
-                checkpoint.store(self.secondary).await?;
+                state::store_checkpoint(self.secondary, &checkpoint).await?;
                 checkpointed_bytes = self.bytes;
             }
             (self.progress)(checkpoint.offset, source.size());
@@ -108,7 +108,7 @@ impl<'a> Copier<'a> {
             return user_snapshots::create(self.secondary, target).await;
         }
         self.secondary.snapshot_create_any(&target.info.name, None).await?;
-        Checkpoint::clear(self.secondary).await
+        state::clear_checkpoint(self.secondary).await
     }
 }
 

@@ -1,20 +1,8 @@
-//! The mirror state that is stored in an image: metadata keys and snapshot names.
+//! The mirror state that is stored in an image, and the steps that change it.
 
-use block::{Image, Images, MIRROR_SNAPSHOT_PREFIX, OpenOptions, SnapshotInfo, SnapshotKind};
+use block::{Image, Images, OpenOptions, SnapshotInfo, SnapshotKind};
 use client::{Error, ErrorKind, Result};
-
-/// A random id that both images of a mirror have.
-pub(super) const ID_KEY: &str = "ika_mirror_id";
-/// `OFFSET STEP` on the secondary: the changes of that step below the offset have been copied.
-const PROGRESS_KEY: &str = "ika_mirror_progress";
-/// Present from the start of a demotion until its snapshot exists.
-pub(super) const DEMOTING_KEY: &str = "ika_mirror_demoting";
-/// Present during a promotion, so that no sync hands the image's role over meanwhile.
-pub(super) const PROMOTING_KEY: &str = "ika_mirror_promoting";
-/// `SNAPSHOT IMAGE_ID` on a demoted primary: that peer has received the demotion, and may have been promoted.
-pub(super) const HANDOVER_KEY: &str = "ika_mirror_handover";
-/// Ends the name of the snapshot that holds the last content of a demoted primary.
-pub(super) const DEMOTED_SUFFIX: &str = ".demoted";
+use mirror_state::{Checkpoint, Replica, Step, key};
 
 /// Opens an image for [`promote`](super::promote) or [`demote`](super::demote), which change write-protected images.
 ///
@@ -34,64 +22,61 @@ pub(super) async fn snapshots(image: &Image) -> Result<Vec<SnapshotInfo>> {
     Ok(all.filter(|record| record.kind == SnapshotKind::Mirror).map(|record| record.info).collect())
 }
 
-/// The id of the image to which `image` has handed this demotion over.
-pub(super) async fn successor(image: &Image, demotion: &SnapshotInfo) -> Result<Option<String>> {
-    let text = image.metadata_get(HANDOVER_KEY).await?.unwrap_or_default();
-    Ok(text.split_once(' ').filter(|(name, _)| *name == demotion.name).map(|(_, id)| id.to_owned()))
+/// Reads the mirror state of an image, which need not be mirrored.
+///
+/// # Errors
+/// When the cluster refuses.
+pub async fn replica(image: &Image) -> Result<Replica> {
+    let (keys, snapshots) = (image.metadata_list().await?, snapshots(image).await?);
+    let label = format!("image `{}`", image.spec());
+    let mut replica = Replica::new(label, image.id().to_owned(), keys, !image.is_write_protected());
+    replica.snapshots = snapshots.into_iter().map(|snapshot| snapshot.name).collect();
+    Ok(replica)
 }
 
-pub(super) async fn remove_if_set(image: &Image, key: &str) -> Result<()> {
-    match image.metadata_remove(key).await {
-        Err(error) if error.kind == ErrorKind::NotFound => Ok(()),
-        outcome => outcome,
+pub(super) async fn perform(image: &Image, step: Step) -> Result<()> {
+    match step {
+        Step::Set(key, value) => image.metadata_set(key, &value).await,
+        Step::Unset(key) => match image.metadata_remove(&key).await {
+            Err(error) if error.kind == ErrorKind::NotFound => Ok(()),
+            outcome => outcome,
+        },
+        Step::SetWritable(is_writable) => image.set_write_protected(!is_writable).await,
+        Step::Inspect => Ok(()),
+        Step::TakeSnapshot(name) => image.snapshot_create_any(&name, None).await,
+        Step::RemoveSnapshot(name) => image.snapshot_remove_any(&name).await,
+        Step::RollBack => {
+            reset(image, snapshots(image).await?.last()).await?;
+            clear_checkpoint(image).await
+        }
     }
 }
 
-pub(super) fn is_demotion(snapshot: &SnapshotInfo) -> bool {
-    snapshot.name.ends_with(DEMOTED_SUFFIX)
+pub(super) async fn now_ms(image: &Image) -> Result<u64> {
+    Ok(image.header_object().pool().cluster().time().await?.now_ms())
 }
 
-/// Takes a mirror snapshot whose name ends with `suffix`, and returns the name.
-pub(super) async fn take_snapshot(image: &Image, suffix: &str) -> Result<String> {
-    let name = format!("{MIRROR_SNAPSHOT_PREFIX}{}{suffix}", random_id()?);
-    image.snapshot_create_any(&name, None).await.map(|()| name)
+pub(super) fn random_number() -> Result<u64> {
+    getrandom::u64().map_err(|error| Error::internal(format!("draw a random id: {error}")))
 }
 
-pub(super) fn random_id() -> Result<String> {
-    let id = getrandom::u64().map_err(|error| Error::internal(format!("draw a random id: {error}")))?;
-    Ok(format!("{id:016x}"))
+/// The step names a snapshot and its base, and their differences below the offset have been copied.
+pub(super) async fn load_checkpoint(image: &Image) -> Result<Option<Checkpoint>> {
+    image.metadata_get(key::PROGRESS).await?.as_deref().map(Checkpoint::decode).transpose()
 }
 
-/// A copy under way on the secondary.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Checkpoint {
-    /// Names the snapshot that is being copied and its base. Empty if the content is unknown.
-    pub step: String,
-    pub offset: u64,
+pub(super) async fn store_checkpoint(image: &Image, checkpoint: &Checkpoint) -> Result<()> {
+    image.metadata_set(key::PROGRESS, &checkpoint.encode()).await
 }
 
-impl Checkpoint {
-    /// `None` if the secondary equals its newest mirror snapshot.
-    pub async fn load(image: &Image) -> Result<Option<Self>> {
-        let Some(text) = image.metadata_get(PROGRESS_KEY).await? else { return Ok(None) };
-        let parse = |(offset, name): (&str, &str)| Some(Self { step: name.to_owned(), offset: offset.parse().ok()? });
-        let invalid = || Error::damaged(format!("invalid {PROGRESS_KEY} `{text}`: expected OFFSET STEP"));
-        text.split_once(' ').and_then(parse).map(Some).ok_or_else(invalid)
-    }
-
-    pub async fn store(&self, image: &Image) -> Result<()> {
-        image.metadata_set(PROGRESS_KEY, &format!("{} {}", self.offset, self.step)).await
-    }
-
-    pub async fn clear(image: &Image) -> Result<()> {
-        image.metadata_remove(PROGRESS_KEY).await
-    }
+pub(super) async fn clear_checkpoint(image: &Image) -> Result<()> {
+    image.metadata_remove(key::PROGRESS).await
 }
 
 /// Returns the secondary to `snapshot`, or empties it. This leaves a checkpoint that matches no step, so after a crash
 /// the next sync or promotion resets the image again.
 pub(super) async fn reset(image: &Image, snapshot: Option<&SnapshotInfo>) -> Result<()> {
-    Checkpoint { step: String::new(), offset: 0 }.store(image).await?;
+    store_checkpoint(image, &Checkpoint::default()).await?;
     match snapshot {
         Some(snapshot) => image.snapshot_rollback(&snapshot.name, &|_, _| {}).await,
         None => image.resize(0, true, &|_, _| {}).await,

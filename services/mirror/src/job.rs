@@ -1,0 +1,245 @@
+//! The job that syncs one pool or volume to a remote.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use async_trait::async_trait;
+use client::{ClientId, Cluster, Config, Error, ErrorKind, Options, Result, mds::FsMap};
+use futures::future::LocalBoxFuture;
+use jobs::{Event, Job, Jobs, Kind, Run, State};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep_until};
+use types::{ClusterId, Release};
+
+use crate::{Resource, pool::PoolSync, volume};
+
+/// How long the remote's monitors may take to reply. A run that waited for ever would keep other jobs from its worker.
+const MONITOR_TIMEOUT: Duration = Duration::from_secs(30);
+/// The errors of single images that a checkpoint keeps, and the characters of each.
+const ERRORS_MAX: usize = 20;
+const ERROR_CHARACTERS_MAX: usize = 200;
+/// How often a command looks whether another process has finished.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+pub(crate) async fn poll_pause() {
+    sleep_until(Instant::now() + POLL_INTERVAL).await;
+}
+
+/// Connects to another cluster that can hold mirrors.
+pub async fn connect(config: &Config) -> Result<Cluster> {
+    let options = Options { timeout: Some(MONITOR_TIMEOUT), ..Options::default() };
+    let peer = Cluster::connect_with(config, options).await?.with_timeouts(None, Some(MONITOR_TIMEOUT));
+    if !peer.map().daemons_support(Release::FOURTH) {
+        return Err(Error::invalid("mirrors need `require_osd_release` 4; finish the upgrade first"));
+    }
+    Ok(peer)
+}
+
+/// The arguments of a [`MirrorJob`].
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct MirrorSpec {
+    /// A pool or a volume of the job's cluster.
+    pub source: Resource,
+    /// The name of a remote.
+    pub remote: String,
+    /// A resource of the same kind in the remote.
+    pub destination: Resource,
+    /// The remote's pool for the data of new images and subvolumes.
+    pub data_pool: Option<String>,
+}
+
+fn wrong_kinds() -> Error {
+    Error::invalid("invalid mirror: expected two pools or two volumes; for one image, see `ika image mirror run`")
+}
+
+impl MirrorSpec {
+    /// A mirror to the same name in the remote.
+    pub fn new(source: Resource, remote: &str) -> Self {
+        Self { destination: source.clone(), source, remote: remote.to_owned(), data_pool: None }
+    }
+
+    /// Fails unless both clusters have what the mirror needs. A missing subvolume is created later.
+    pub async fn check(&self, cluster: &Cluster, peer: &Cluster) -> Result<()> {
+        self.source.check_exists(cluster).await?;
+        let in_remote = |error: Error| error.context(format!("remote `{}`", self.remote));
+        match (&self.source, &self.destination) {
+            (Resource::Pool(_), Resource::Pool(_)) => self.destination.check_exists(peer).await.map_err(in_remote)?,
+            (Resource::Volume(..), Resource::Volume(_, None)) if self.data_pool.is_some() => {
+                return Err(Error::invalid("a data pool applies only to a pool or a subvolume"));
+            }
+            (Resource::Volume(..), Resource::Volume(file_system, _)) => {
+                FsMap::of(peer.map().map())?.file_system(file_system).map_err(in_remote)?;
+            }
+            _ => return Err(wrong_kinds()),
+        }
+        match &self.data_pool {
+            Some(pool) => peer.pool(pool).await.map(drop).map_err(in_remote),
+            None => Ok(()),
+        }
+    }
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Checkpoint {
+    /// The remote and the client id of a run that may still have requests in flight there.
+    pub peer: Option<(ClusterId, u64)>,
+    /// The first errors of the last run that has ended, by image.
+    pub errors: BTreeMap<String, String>,
+}
+
+/// A mirror's job.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Mirror {
+    /// The job's name.
+    pub name: String,
+    /// What it mirrors.
+    pub spec: MirrorSpec,
+    job: Job,
+}
+
+impl Mirror {
+    /// The mirror jobs of a cluster.
+    pub async fn list(cluster: &Cluster) -> Result<Vec<Self>> {
+        let mut mirrors = Vec::new();
+        // `ika job ls` and the health check report unreadable records.
+        for (name, job) in Jobs::new(cluster).list().await? {
+            if let Some(job) = job.ok().filter(|job| job.definition().kind == MirrorJob::KIND) {
+                let invalid = |error| Error::damaged(format!("job `{name}` has invalid arguments: {error}"));
+                let spec = MirrorSpec::deserialize(&job.definition().spec).map_err(invalid)?;
+                mirrors.push(Self { name, spec, job });
+            }
+        }
+        Ok(mirrors)
+    }
+
+    /// The job that sends a resource.
+    pub async fn of(cluster: &Cluster, resource: &Resource) -> Result<Option<Self>> {
+        Ok(Self::list(cluster).await?.into_iter().find(|mirror| mirror.spec.source.contains(resource)))
+    }
+
+    /// Waits for a run that begins after this call. Returns why it has failed for `resource`, if it has.
+    pub async fn run_now(&self, cluster: &Cluster, resource: &Resource) -> Result<Option<String>> {
+        let jobs = Jobs::new(cluster);
+        let before = loop {
+            match jobs.control(&self.name, Event::Trigger).await {
+                Err(error) if error.kind == ErrorKind::Exists => {
+                    if jobs.get(&self.name).await?.state(0) == State::Paused {
+                        return Err(error);
+                    }
+                    poll_pause().await;
+                }
+                job => break job?,
+            }
+        };
+        loop {
+            let job = jobs.get(&self.name).await?;
+            if job.last_outcome() != before.last_outcome() || job.state(0) == State::Paused {
+                return Ok(Self { job, ..self.clone() }.error_of(resource));
+            }
+            poll_pause().await;
+        }
+    }
+
+    /// Why the job does not sync a resource.
+    pub(crate) fn error_of(&self, resource: &Resource) -> Option<String> {
+        if self.job.state(0) == State::Paused {
+            return Some(format!("the job {} is paused", self.name));
+        }
+        let failure = self.job.last_outcome().filter(|last| !last.is_success)?;
+        let Checkpoint { mut errors, .. } = Checkpoint::deserialize(self.job.checkpoint()).unwrap_or_default();
+        let has_all_errors = (1..ERRORS_MAX).contains(&errors.len());
+        let is_spared = has_all_errors && matches!(resource, Resource::Image(_));
+        errors.remove(&resource.to_string()).or((!is_spared).then(|| failure.message.clone()))
+    }
+}
+
+/// Returns the configuration and the key of a remote, given the job's cluster and the remote's name.
+pub type FindRemote = for<'a> fn(&'a Cluster, &'a str) -> LocalBoxFuture<'a, Result<Config>>;
+
+/// The kind of job `mirror`.
+#[derive(Debug, Clone, Copy)]
+pub struct MirrorJob(pub FindRemote);
+
+impl MirrorJob {
+    /// The name of the kind.
+    pub const KIND: &str = "mirror";
+
+    async fn take_over(&self, run: &Run<'_>, remote: &str, checkpoint: &mut Checkpoint) -> Result<Cluster> {
+        let peer = connect(&self.0(run.cluster(), remote).await?).await?;
+        let cluster = peer.map().cluster;
+        if let Some((_, predecessor)) = checkpoint.peer.filter(|(used, _)| *used == cluster) {
+            peer.blocklist(ClientId(predecessor)).await?;
+        }
+        checkpoint.peer = Some((cluster, peer.client_id().0));
+        Ok(peer)
+    }
+}
+
+#[async_trait(?Send)]
+impl Kind for MirrorJob {
+    fn name(&self) -> &'static str {
+        Self::KIND
+    }
+
+    async fn run(&self, run: &Run<'_>) -> Result<String> {
+        let (spec, mut checkpoint) = (run.spec::<MirrorSpec>()?, run.checkpoint::<Checkpoint>()?);
+        let in_remote = |error: Error| error.context(format!("remote `{}`", spec.remote));
+        let peer = self.take_over(run, &spec.remote, &mut checkpoint).await;
+        checkpoint.errors.retain(|_, _| peer.is_ok());
+        run.save_checkpoint(&checkpoint).await?;
+        let peer = peer.map_err(in_remote)?;
+        let mut failures = Vec::new();
+        let outcome = tokio::select! {
+            outcome = Box::pin(sync(run, &peer, &spec, &mut failures)) => outcome,
+            error = until_unreachable(&peer) => {
+                checkpoint.errors.clear();
+                return run.save_checkpoint(&checkpoint).await.and(Err(in_remote(error)));
+            }
+        };
+        let shorten = |(image, error): &(Resource, Error)| {
+            (image.to_string(), error.message.chars().take(ERROR_CHARACTERS_MAX).collect())
+        };
+        run.save_checkpoint(&Checkpoint {
+            peer: None,
+            errors: failures.iter().take(ERRORS_MAX).map(shorten).collect(),
+        })
+        .await?;
+        let (synced, count) = (outcome?, failures.len());
+        match failures.into_iter().next() {
+            Some((image, error)) => Err(error.context(format!("images that failed: {count}; {image}"))),
+            None => Ok(format!("synced: {synced}; sent {} bytes", run.meter().transferred())),
+        }
+    }
+}
+
+/// Returns the number of images or volumes that it has synced.
+async fn sync(
+    run: &Run<'_>,
+    peer: &Cluster,
+    spec: &MirrorSpec,
+    failures: &mut Vec<(Resource, Error)>,
+) -> Result<usize> {
+    let (cluster, meter, data_pool) = (run.cluster(), run.meter(), spec.data_pool.as_deref());
+    match (&spec.source, &spec.destination) {
+        (Resource::Pool(pool), Resource::Pool(peer_pool)) => {
+            PoolSync::open((cluster, pool), (peer, peer_pool), data_pool, meter).await?.run(failures).await
+        }
+        (Resource::Volume(file_system, name), Resource::Volume(peer_file_system, peer_name)) => {
+            let source = volume::Record::find(cluster, file_system, name.as_deref()).await?;
+            let destination = (peer, peer_file_system.as_str(), peer_name.as_deref());
+            Box::pin(volume::sync(source, destination, data_pool, meter)).await.map(usize::from)
+        }
+        _ => Err(wrong_kinds()),
+    }
+}
+
+async fn until_unreachable(peer: &Cluster) -> Error {
+    loop {
+        sleep_until(Instant::now() + MONITOR_TIMEOUT / 3).await;
+        if let Err(error) = peer.refresh_map().await {
+            return error;
+        }
+    }
+}

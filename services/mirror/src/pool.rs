@@ -1,0 +1,246 @@
+//! Syncs all images of a pool. An image and its copy are paired by their mirror id, so the copy follows renames.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
+
+use block::{Image, ImageEntry, ImageSpec, Images, OpenOptions, SnapshotKind};
+use block_transfer::mirror::{self, Divergence};
+use client::{Cluster, Error, ErrorKind, Result};
+use futures::{FutureExt, StreamExt, stream};
+use jobs::Meter;
+use mirror_state::{Replica, Role, key};
+
+use crate::Resource;
+
+/// `CLUSTER POOL_ID IMAGE_ID` of the other image of a pair that a job has synced.
+const PEER_KEY: &str = "ika_mirror_peer";
+/// Ends the name of an image that an import, a restore or a mirror is still creating.
+const STAGED_SUFFIX: &str = ".incomplete";
+/// How long the copy of a removed image cannot be purged from the trash.
+const TRASH_DELAY: Duration = Duration::from_secs(7 * 86_400);
+const READS_AT_ONCE: usize = 16;
+/// Each sync has up to 96 MiB in flight.
+const SYNCS_AT_ONCE: usize = 4;
+
+/// An image with its mirror state.
+pub(crate) struct Member {
+    pub spec: ImageSpec,
+    pub id: String,
+    pub replica: Result<Replica>,
+    /// When its newest mirror snapshot was created.
+    pub snapshot_ms: Option<u64>,
+    size: u64,
+}
+
+impl Member {
+    pub fn resource(&self) -> Resource {
+        Resource::Image(self.spec.clone())
+    }
+
+    fn mirror_id(&self) -> Option<&str> {
+        self.replica.as_ref().ok()?.get(key::ID)
+    }
+}
+
+/// Runs `work` on an image and closes it.
+pub(crate) async fn with_image<T>(image: Result<Image>, work: impl AsyncFnOnce(&Image) -> Result<T>) -> Result<T> {
+    let image = image?;
+    let (outcome, closed) = (Box::pin(work(&image)).await, image.close().await);
+    outcome.and_then(|value| closed.map(|()| value))
+}
+
+/// The images of one namespace, except those that are being created or migrated.
+async fn members(images: &Images) -> Result<Vec<Member>> {
+    let read = async |ImageEntry { name, id }| {
+        let (pool, namespace) = (images.pool_name().to_owned(), images.namespace().to_owned());
+        let spec = ImageSpec { pool, namespace, image: name, snapshot: None };
+        let inspect =
+            async |image: &Image| Ok((mirror::replica(image).await?, image.all_snapshots().await?, image.size()));
+        match with_image(images.open_by_id(&id, &OpenOptions::read_only()).await, inspect).await {
+            Ok((_, snapshots, _)) if snapshots.iter().any(|snapshot| snapshot.kind == SnapshotKind::Migration) => None,
+            Ok((replica, snapshots, size)) => {
+                let newest = snapshots.iter().rfind(|snapshot| snapshot.kind == SnapshotKind::Mirror);
+                Some(Member { spec, id, replica: Ok(replica), snapshot_ms: newest.map(|it| it.info.created_ms), size })
+            }
+            Err(error) if error.kind == ErrorKind::NotFound && error.code().is_none() => None,
+            Err(error) => Some(Member { spec, id, replica: Err(error), snapshot_ms: None, size: 0 }),
+        }
+    };
+    let listed = images.list().await?.into_iter().filter(|entry| !entry.name.ends_with(STAGED_SUFFIX));
+    Ok(stream::iter(listed).map(read).buffered(READS_AT_ONCE).filter_map(std::future::ready).collect().await)
+}
+
+async fn namespaces(images: &Images) -> Result<BTreeSet<String>> {
+    Ok(images.namespace_list().await?.into_iter().chain([String::new()]).collect())
+}
+
+/// The images of all namespaces.
+pub(crate) async fn all_members(cluster: &Cluster, pool: &str) -> Result<Vec<Member>> {
+    let (images, mut all) = (Images::new(cluster, pool, "").await?, Vec::new());
+    for namespace in namespaces(&images).await? {
+        all.extend(members(&images.in_pool(images.pool().id(), &namespace).await?).await?);
+    }
+    Ok(all)
+}
+
+/// A recreated pool or cluster has another site, so it never takes the copies of the old one for removed images.
+fn site(images: &Images) -> String {
+    format!("{} {} ", images.pool().cluster().map().cluster, images.pool().id().0)
+}
+
+/// One run for a pool, or for one of its namespaces.
+pub(crate) struct PoolSync<'a> {
+    local: Images,
+    peer: Images,
+    data_pool: Option<&'a str>,
+    meter: &'a Meter,
+}
+
+impl<'a> PoolSync<'a> {
+    pub async fn open(
+        (cluster, pool): (&Cluster, &str),
+        (peer, peer_pool): (&Cluster, &str),
+        data_pool: Option<&'a str>,
+        meter: &'a Meter,
+    ) -> Result<Self> {
+        let peer = Images::new(peer, peer_pool, "").await.map_err(|error| error.context("remote"))?;
+        Ok(Self { local: Images::new(cluster, pool, "").await?, peer, data_pool, meter })
+    }
+
+    /// Returns the number of synced images. An image that fails does not keep the others from their sync.
+    pub async fn run(&self, failures: &mut Vec<(Resource, Error)>) -> Result<usize> {
+        let (own, existing) = futures::try_join!(namespaces(&self.local), namespaces(&self.peer))?;
+        let mut work = Vec::new();
+        for namespace in own.union(&existing) {
+            if !existing.contains(namespace) {
+                self.peer.namespace_create(namespace).await?;
+            }
+            let local = self.local.in_pool(self.local.pool().id(), namespace).await?;
+            let part = Self { local, peer: self.peer.in_pool(self.peer.pool().id(), namespace).await?, ..*self };
+            work.push((part.prepare(failures).await?, part));
+        }
+        let all = work.iter().flat_map(|(members, part)| members.iter().map(move |member| (part, member)));
+        self.meter.expect(all.clone().map(|(_, member)| member.size).fold(0, u64::saturating_add));
+        let sync = async |(part, member): (&Self, &Member)| (member.resource(), part.sync(member).await);
+        let outcomes: Vec<_> = stream::iter(all).map(sync).buffer_unordered(SYNCS_AT_ONCE).collect().await;
+        let synced = outcomes.iter().filter(|(_, outcome)| outcome.is_ok()).count();
+        failures.extend(outcomes.into_iter().filter_map(|(image, outcome)| Some((image, outcome.err()?))));
+        Ok(synced)
+    }
+
+    /// Removes, renames and creates copies, and returns the images to sync. Every copy exists before the first is synced,
+    /// so that a planned promotion of the pool cannot overlook one.
+    async fn prepare(&self, failures: &mut Vec<(Resource, Error)>) -> Result<Vec<Member>> {
+        let (sources, copies) = futures::try_join!(members(&self.local), members(&self.peer))?;
+        let mut note = |member: &Member, outcome: Result<()>| {
+            let pool = self.local.pool_name().to_owned();
+            let image = Resource::Image(ImageSpec { pool, ..member.spec.clone() });
+            outcome.map_err(|error| failures.push((image, error))).is_ok()
+        };
+        let listed: BTreeSet<String> = self.local.list().await?.into_iter().map(|entry| entry.id).collect();
+        let by_id: BTreeMap<&str, &Member> = sources.iter().map(|source| (source.id.as_str(), source)).collect();
+        for copy in &copies {
+            let is_removed = |id: &str| match by_id.get(id) {
+                Some(source) => source.replica.is_ok() && source.mirror_id() != copy.mirror_id(),
+                None => !listed.contains(id),
+            };
+            if self.source_of(copy).is_some_and(is_removed) {
+                note(copy, self.move_to_trash(copy).await);
+            }
+        }
+
+        let copies: BTreeMap<&str, &Member> = copies.iter().filter_map(|it| Some((it.mirror_id()?, it))).collect();
+        let mut sending = Vec::new();
+        for source in sources {
+            let copy = source.mirror_id().and_then(|id| copies.get(id)).copied();
+            let has_primary_copy = copy.is_some_and(|copy| copy.replica.as_ref().is_ok_and(|copy| copy.is_writable));
+            match source.replica.as_ref().map_err(Error::clone).and_then(Replica::role) {
+                Ok(Role::Secondary) => {}
+                Ok(Role::Demoted) if has_primary_copy => {}
+                Ok(_) => {
+                    let misnamed = copy.filter(|copy| copy.spec.image != source.spec.image && !has_primary_copy);
+                    // Through another name, because images may have exchanged their names.
+                    let passing = misnamed.map(|copy| (&copy.spec.image, format!("{}.renaming", copy.id)));
+                    let renamed = match &passing {
+                        Some((from, to)) if *from != to => self.peer.rename(from, to).await,
+                        _ => Ok(()),
+                    };
+                    if note(&source, renamed) {
+                        let name = passing.map(|(_, to)| to).or(copy.map(|copy| copy.spec.image.clone()));
+                        sending.push((source, name, has_primary_copy));
+                    }
+                }
+                Err(error) => drop(note(&source, Err(error))),
+            }
+        }
+        let mut ready = Vec::new();
+        for (source, name, has_primary_copy) in sending {
+            let named = match name {
+                None => self.with_pair(&source, async |_, _| Ok(())).await,
+                Some(name) if name == source.spec.image => Ok(()),
+                Some(name) if has_primary_copy => {
+                    Err(Error::exists(format!("the peer's image `{name}` is a primary too")))
+                }
+                Some(name) => self.peer.rename(&name, &source.spec.image).await,
+            };
+            if note(&source, named) {
+                ready.push(source);
+            }
+        }
+        Ok(ready)
+    }
+
+    /// The id of the local image that has had all the content of a copy.
+    fn source_of<'m>(&self, copy: &'m Member) -> Option<&'m str> {
+        let replica = copy.replica.as_ref().ok().filter(|replica| replica.role() == Ok(Role::Secondary))?;
+        replica.get(PEER_KEY).filter(|_| !replica.has_received_demotion())?.strip_prefix(&site(&self.local))
+    }
+
+    /// The trash refuses to remove a secondary, so the copy becomes an ordinary image there.
+    async fn move_to_trash(&self, copy: &Member) -> Result<()> {
+        with_image(mirror::open(&self.peer, &copy.spec.image).await, async |image| {
+            self.peer.trash_move(&copy.spec.image, TRASH_DELAY).await?;
+            mirror::disable(image, true).await
+        })
+        .await
+    }
+
+    /// Opens an image and its copy, which is created if it is missing.
+    async fn with_pair(&self, source: &Member, work: impl AsyncFnOnce(&Image, &Image) -> Result<()>) -> Result<()> {
+        with_image(self.local.open_by_id(&source.id, &OpenOptions::default()).await, async |primary| {
+            let data_pool = self.data_pool.map(str::to_owned);
+            let secondary = mirror::prepare_secondary(primary, &self.peer, &source.spec.image, data_pool).await;
+            with_image(secondary, async |secondary| work(primary, secondary).await).await
+        })
+        .await
+    }
+
+    async fn sync(&self, source: &Member) -> Result<()> {
+        let reached = AtomicU64::new(0);
+        let progress = |offset: u64, _| {
+            let offset = offset.min(source.size);
+            self.meter.advance(offset.saturating_sub(reached.fetch_max(offset, Ordering::Relaxed)));
+        };
+        let synced = self.with_pair(source, async |primary, secondary| {
+            let (own, other) = futures::try_join!(mirror::replica(primary), mirror::replica(secondary))?;
+            if other.has(key::ID) && own.get(key::ID) == other.get(key::ID) {
+                for (image, stored, peer) in [
+                    (primary, own.get(PEER_KEY), site(&self.peer) + secondary.id()),
+                    (secondary, other.get(PEER_KEY), site(&self.local) + primary.id()),
+                ] {
+                    if stored != Some(&peer) {
+                        image.metadata_set(PEER_KEY, &peer).await?;
+                    }
+                }
+            }
+            let throttle = |bytes| self.meter.transfer(bytes).boxed();
+            mirror::sync_throttled(primary, secondary, Divergence::Refuse, &progress, &throttle).await.map(drop)
+        });
+        let synced = synced.await;
+        progress(source.size, 0);
+        synced
+    }
+}

@@ -1,0 +1,112 @@
+//! The role and the lag of every mirrored image and volume. This needs neither the remote nor an MDS.
+
+use client::{Cluster, Result, mds::FsMap};
+use futures::{StreamExt, TryStreamExt, stream};
+use mirror_state::{Replica, Role, key, snapshot_time_ms};
+
+use crate::{Mirror, Resource, pool::all_members, volume::Record};
+
+const READS_AT_ONCE: usize = 16;
+
+/// The state of one mirrored image or volume.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Status {
+    /// The image or volume; the pool, if a job has found no image.
+    pub resource: Resource,
+    /// `None` if the state cannot be read.
+    pub role: Option<Role>,
+    /// `first sync`, `synced`, `copying`, `last sync`, `promotable`, `changed`, `resync requested` or `unknown`.
+    pub state: &'static str,
+    /// Increases with each promotion.
+    pub generation: Option<u64>,
+    /// The remote to which a job of this cluster sends it.
+    pub remote: Option<String>,
+    /// The time on the primary up to which the secondary has all writes.
+    pub synced_ms: Option<u64>,
+    /// How long ago that was; zero after a demotion has arrived.
+    pub lag_ms: Option<u64>,
+    /// Why it is not being synced.
+    pub error: Option<String>,
+}
+
+impl Status {
+    fn unknown(resource: Resource, error: Option<String>) -> Self {
+        let (role, generation, remote, synced_ms, lag_ms) = Default::default();
+        Self { resource, role, state: "unknown", generation, remote, synced_ms, lag_ms, error }
+    }
+
+    /// `snapshot_ms` is the time of the newest snapshot, which is all that release 3 has stored.
+    fn of(resource: &Resource, replica: &Replica, snapshot_ms: Option<u64>, now_ms: u64) -> Result<Self> {
+        let role = replica.role()?;
+        let synced_ms = match replica.get(key::SYNCED) {
+            Some(synced) => snapshot_time_ms(synced).or(snapshot_ms),
+            None => snapshot_ms.filter(|_| !replica.has(key::HISTORY)),
+        };
+        let state = match role {
+            _ if replica.has(key::RESYNC) => "resync requested",
+            _ if replica.has(key::CHANGED) => "changed",
+            Role::Demoted if !replica.has(key::PROGRESS) => "last sync",
+            _ if synced_ms.is_none() => "first sync",
+            _ if replica.has(key::PROGRESS) => "copying",
+            _ if replica.has_received_demotion() => "promotable",
+            _ => "synced",
+        };
+        let lag_ms =
+            synced_ms.map(|synced| if replica.has_received_demotion() { 0 } else { now_ms.saturating_sub(synced) });
+        let generation = replica.generation()?;
+        Ok(Self { role: Some(role), state, generation, synced_ms, lag_ms, ..Self::unknown(resource.clone(), None) })
+    }
+}
+
+/// Describes the mirrors within `wanted`, or all if it is empty.
+pub async fn status(cluster: &Cluster, wanted: &[Resource]) -> Result<Vec<Status>> {
+    for resource in wanted {
+        resource.check_exists(cluster).await?;
+    }
+    let (mirrors, map) = (Mirror::list(cluster).await?, cluster.refresh_map().await?);
+    let is_wanted = |found: &Resource| {
+        wanted.is_empty() || wanted.iter().any(|wanted| wanted.contains(found) || found.contains(wanted))
+    };
+    let mut found = Vec::new();
+    for pool in map.pools.values() {
+        let resource = Resource::Pool(pool.name.clone());
+        let has_images = pool.applications.is_empty() || pool.applications.contains_key("rbd");
+        let is_named = wanted.contains(&resource) || mirrors.iter().any(|mirror| mirror.spec.source == resource);
+        if is_wanted(&resource) && (has_images || is_named) {
+            let members = all_members(cluster, &pool.name).await?;
+            found.extend(members.into_iter().map(|member| (member.resource(), member.replica, member.snapshot_ms)));
+        }
+    }
+    let volumes = FsMap::of(map.map())?.volumes.into_values().filter(|volume| !volume.is_removed);
+    let volumes =
+        volumes.map(|volume| (Resource::Volume(volume.file_system.clone(), volume.subvolume.clone()), volume));
+    let read = async |(resource, volume)| Ok((resource, Record::of(cluster, volume).await?.replica().await, None));
+    let volumes = stream::iter(volumes.filter(|(resource, _)| is_wanted(resource))).map(read).buffered(READS_AT_ONCE);
+    let volumes: Result<Vec<_>> = volumes.try_collect().await;
+    found.extend(volumes?);
+
+    let (now_ms, mut rows) = (cluster.time().await?.now_ms(), Vec::new());
+    let mirror_of = |resource: &Resource| mirrors.iter().find(|mirror| mirror.spec.source.contains(resource));
+    for (resource, replica, snapshot_ms) in found {
+        let is_mirrored = mirror_of(&resource).is_some() || replica.as_ref().map_or(true, |it| it.has(key::ID));
+        if is_mirrored && is_wanted(&resource) {
+            let status = replica.and_then(|replica| Status::of(&resource, &replica, snapshot_ms, now_ms));
+            rows.push(status.unwrap_or_else(|error| Status::unknown(resource, Some(error.message))));
+        }
+    }
+    for Mirror { spec, .. } in &mirrors {
+        let is_named = wanted.is_empty() || wanted.contains(&spec.source);
+        if is_named && !rows.iter().any(|row| spec.source.contains(&row.resource)) {
+            rows.push(Status::unknown(spec.source.clone(), None));
+        }
+    }
+    for row in &mut rows {
+        if let Some(mirror) = mirror_of(&row.resource) {
+            row.remote = Some(mirror.spec.remote.clone());
+            row.error = row.error.take().or_else(|| mirror.error_of(&row.resource));
+        }
+    }
+    rows.sort_by(|one, other| one.resource.cmp(&other.resource));
+    Ok(rows)
+}

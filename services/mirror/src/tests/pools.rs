@@ -1,0 +1,127 @@
+//! Pools of images.
+
+use block::{CreateOptions, Image, Images, OpenOptions};
+use block_transfer::mirror;
+use client::{Cluster, Error, Result};
+use jobs::Meter;
+use mirror_state::key;
+
+use super::small_cluster;
+use crate::{
+    Operation, Resource, Role, change_role,
+    pool::{PoolSync, with_image},
+    status,
+};
+
+struct Site {
+    cluster: Cluster,
+    images: Images,
+    _memory: testing::Cluster,
+}
+
+impl Site {
+    async fn start() -> Result<Self> {
+        let memory = testing::Cluster::start(small_cluster()).await?;
+        memory.create_pool("vms").await?;
+        let cluster = memory.connect().await?;
+        Ok(Self { images: Images::new(&cluster, "vms", "").await?, cluster, _memory: memory })
+    }
+
+    async fn write(&self, name: &str, text: &'static str) -> Result<()> {
+        with_image(self.images.open(name, &OpenOptions::default()).await, async |it| it.write(0, text.into()).await)
+            .await
+    }
+
+    async fn create(&self, name: &str, text: &'static str) -> Result<()> {
+        self.images.create(name, 1 << 20, &CreateOptions::default()).await?;
+        self.write(name, text).await
+    }
+
+    /// Each image's name and first byte.
+    async fn content(&self) -> Result<String> {
+        let mut all = Vec::new();
+        for entry in self.images.list().await? {
+            let image = self.images.open(&entry.name, &OpenOptions::read_only()).await;
+            let data = with_image(image, async |image| image.read(0, 1).await).await?;
+            all.push(format!("{}={}", entry.name, data.escape_ascii()));
+        }
+        Ok(all.join(" "))
+    }
+
+    /// Returns the bytes that were sent, or the first failure.
+    async fn sync(&self, peer: &Self) -> Result<u64> {
+        let (meter, mut failures) = (Meter::new(None), Vec::<(Resource, Error)>::new());
+        let sync = PoolSync::open((&self.cluster, "vms"), (&peer.cluster, "vms"), None, &meter).await?;
+        Box::pin(sync.run(&mut failures)).await?;
+        failures.pop().map_or(Ok(meter.transferred()), |(_, error)| Err(error))
+    }
+
+    async fn change(&self, operation: Operation) -> Result<usize> {
+        Box::pin(change_role(&self.cluster, &"pool:vms".parse()?, operation)).await
+    }
+}
+
+#[tokio::test]
+async fn copies_follow_new_renamed_and_removed_images_in_both_directions() -> Result<()> {
+    let (east, west) = (Site::start().await?, Site::start().await?);
+    east.images.namespace_create("team").await?;
+    Images::new(&east.cluster, "vms", "team").await?.create("inner", 4096, &CreateOptions::default()).await?;
+    for (name, text) in [("a", "1"), ("b", "2"), ("c", "3")] {
+        east.create(name, text).await?;
+    }
+    east.sync(&west).await?;
+    assert_eq!(west.content().await?, "a=1 b=2 c=3");
+    assert_eq!(Images::new(&west.cluster, "vms", "team").await?.list().await?.len(), 1);
+
+    for (from, to) in [("a", "x"), ("b", "a"), ("x", "b")] {
+        east.images.rename(from, to).await?;
+    }
+    assert_eq!((east.sync(&west).await?, west.content().await?), (0, "a=2 b=1 c=3".to_owned()));
+    east.images.remove("c", &|_, _| {}).await?;
+    east.create("c", "4").await?;
+    // An image of the peer is neither overwritten nor removed, and the others are synced.
+    west.create("own", "5").await?;
+    east.create("own", "6").await?;
+    assert!(east.sync(&west).await.unwrap_err().message.contains("is not a mirror of the source"));
+    east.images.remove("own", &|_, _| {}).await?;
+    east.sync(&west).await?;
+    assert_eq!(west.content().await?, "a=2 b=1 c=4 own=5");
+    let [trashed] = &west.images.trash_list().await?[..] else { panic!("the trash must have the old copy of c") };
+    west.images.trash_remove(&trashed.id, false, &|_, _| {}).await.unwrap_err();
+    west.images.trash_remove(&trashed.id, true, &|_, _| {}).await?;
+
+    east.change(Operation::Demote).await?;
+    west.change(Operation::Promote { force: false }).await.unwrap_err();
+    east.sync(&west).await?;
+    let rows = status(&west.cluster, &[]).await?;
+    assert!(rows.iter().all(|row| (row.role, row.state, row.lag_ms) == (Some(Role::Secondary), "promotable", Some(0))));
+    assert_eq!((rows.len(), west.change(Operation::Promote { force: false }).await?), (4, 4));
+    west.images.remove("a", &|_, _| {}).await?;
+    west.write("b", "7").await?;
+    assert_eq!(east.sync(&west).await?, 0);
+    west.sync(&east).await?;
+    assert_eq!(east.content().await?, "b=7 c=4 own=5");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_pair_of_release_3_continues_without_a_resync() -> Result<()> {
+    let (east, west) = (Site::start().await?, Site::start().await?);
+    for (site, is_secondary) in [(&east, false), (&west, true)] {
+        site.create("disk", "1").await?;
+        with_image(mirror::open(&site.images, "disk").await, async |image: &Image| {
+            image.metadata_set(key::ID, "00000000000000aa").await?;
+            image.snapshot_create_any(".mirror.00000000000000bb", None).await?;
+            image.set_write_protected(is_secondary).await
+        })
+        .await?;
+    }
+    let row = status(&west.cluster, &[]).await?.remove(0);
+    assert_eq!((row.state, row.generation, row.lag_ms.is_some()), ("synced", None, true));
+    assert_eq!(east.sync(&west).await?, 0);
+    east.write("disk", "2").await?;
+    east.sync(&west).await?;
+    assert_eq!(west.content().await?, "disk=2");
+    assert_eq!(status(&west.cluster, &[]).await?[0].generation, Some(1));
+    Ok(())
+}

@@ -1,0 +1,147 @@
+//! The shell of `mirror_state` for file volumes.
+//!
+//! The MDS does not know that a volume is a secondary, and accepts the writes of clients. A sync therefore compares the
+//! secondary with its newest snapshot before it copies, and with the source afterwards.
+
+mod content;
+mod copy;
+mod entries;
+mod record;
+mod session;
+mod tree;
+
+use client::{Cluster, Error, ErrorKind, Result};
+use jobs::Meter;
+use mirror_state::{Action, Checkpoint, Machine, Operation, Role, Step, key};
+pub(crate) use record::Record;
+use session::Volume;
+
+fn random_number() -> Result<u64> {
+    getrandom::u64().map_err(|error| Error::internal(format!("draw a random id: {error}")))
+}
+
+/// Syncs a volume to a file system and subvolume of the peer. Returns false if the source has nothing to send.
+pub(crate) async fn sync(
+    source: Record,
+    (peer, file_system, subvolume): (&Cluster, &str, Option<&str>),
+    data_pool: Option<&str>,
+    meter: &Meter,
+) -> Result<bool> {
+    let role = source.replica().await?.role()?;
+    if role == Role::Secondary {
+        return Ok(false);
+    }
+    let target = Record::provide(peer, file_system, subvolume, data_pool).await.map_err(|it| it.context("remote"))?;
+    let known = target.replica().await?;
+    if role == Role::Demoted && known.is_writable && known.has(key::ID) {
+        return Ok(false);
+    }
+    let operation = Operation::Sync { resync: false };
+    Volume::with(source, async |source| {
+        Volume::with(target, async |target| {
+            if !known.has(key::ID) {
+                pair(source, target).await?;
+            }
+            Machine::check(operation, &source.replica().await?, Some(&target.replica().await?))?;
+            source.lock(false).await?;
+            target.lock(false).await?;
+            run(operation, source, Some(target), meter).await.map(|()| true)
+        })
+        .await
+    })
+    .await
+}
+
+/// Makes an empty volume the secondary.
+async fn pair(source: &Volume, target: &Volume) -> Result<()> {
+    if !target.is_empty().await? {
+        return Err(Error::exists(format!(
+            "the peer's {} is not empty, and is not a mirror of the source",
+            target.record
+        )));
+    }
+    let id = match source.record.get(key::ID).await? {
+        Some(id) => id,
+        None => {
+            let id = format!("{:016x}", random_number()?);
+            source.record.set(key::ID, &id).await.map(|()| id)?
+        }
+    };
+    target.record.become_secondary(&id).await
+}
+
+pub(crate) async fn change_role(record: Record, operation: Operation) -> Result<()> {
+    Volume::with(record, async |volume| {
+        let replica = volume.replica().await?;
+        if !Machine::check(operation, &replica, None)? {
+            return Ok(());
+        }
+        if operation == Operation::Demote && replica.is_writable {
+            volume.check_unmounted().await?;
+        }
+        volume.lock(true).await?;
+        run(operation, volume, None, &Meter::new(None)).await
+    })
+    .await
+}
+
+async fn run(operation: Operation, local: &Volume, peer: Option<&Volume>, meter: &Meter) -> Result<()> {
+    let mut machine = Machine::new(operation, random_number()?);
+    loop {
+        let other = match peer {
+            Some(peer) => Some(peer.replica().await?),
+            None => None,
+        };
+        let actions = machine.handle(&local.replica().await?, other.as_ref(), local.record.now_ms().await?)?;
+        if actions.is_empty() {
+            return Ok(());
+        }
+        for action in actions {
+            match (action, peer) {
+                (Action::Local(step), _) => Box::pin(perform(local, step, meter)).await?,
+                (Action::Peer(step), Some(peer)) => Box::pin(perform(peer, step, meter)).await?,
+                (Action::Resume { .. }, Some(peer)) => {
+                    let Checkpoint { step, .. } = peer.replica().await?.checkpoint()?.unwrap_or_default();
+                    if local.replica().await?.holds(&step) {
+                        Box::pin(copy::copy(local, peer, &step, meter)).await?;
+                    }
+                }
+                (Action::Copy(snapshot), Some(peer)) => {
+                    peer.record.defer_quota(local.record.quota_bytes().await?).await?;
+                    Box::pin(copy::copy(local, peer, &snapshot, meter)).await?;
+                }
+                (_, None) => return Err(Error::internal("only a sync has a peer")),
+            }
+        }
+    }
+}
+
+async fn perform(volume: &Volume, step: Step, meter: &Meter) -> Result<()> {
+    let Volume { record, admin, .. } = volume;
+    match step {
+        Step::Set(key, value) => record.set(key, &value).await,
+        Step::Unset(key) => record.unset(&key).await,
+        Step::SetWritable(is_writable) => record.set_writable(is_writable).await,
+        Step::Inspect => volume.inspect(&volume.scan_live().await?).await.map(drop),
+        Step::TakeSnapshot(name) => admin.create_snapshot(&name).await.map(drop),
+        Step::RemoveSnapshot(name) => match admin.remove_snapshot(&name).await {
+            Err(error) if error.kind == ErrorKind::NotFound => Ok(()),
+            outcome => outcome,
+        },
+        Step::RollBack => {
+            let replica = volume.replica().await?;
+            if replica.has(key::CHANGED) {
+                admin.create_snapshot(&format!("before-promotion-{}", record.now_ms().await?)).await?;
+                record.unset(key::CHANGED).await?;
+            }
+            match replica.newest() {
+                Some(newest) => {
+                    record.set(key::PROGRESS, &Checkpoint::default().encode()).await?;
+                    copy::copy(volume, volume, newest, meter).await
+                }
+                // The files of an unfinished first sync may be all that is left of the primary.
+                None => record.unset(key::PROGRESS).await,
+            }
+        }
+    }
+}
