@@ -24,7 +24,7 @@ use tokio::{
     task::JoinSet,
     time::{Instant, sleep_until, timeout},
 };
-use types::{BootNonce, EntityKind, EntityName, Error, ErrorCode, Result};
+use types::{BootNonce, EntityKind, EntityName, Error, ErrorCode, ErrorKind, Result};
 
 use crate::{
     admin, connection,
@@ -49,8 +49,10 @@ pub struct MdsSettings {
     pub config: Config,
     /// The daemon's name without `mds.`.
     pub name: String,
-    /// The address for clients. With port zero, the kernel chooses one.
+    /// The address for clients. With port zero, the daemon takes one of `ports`.
     pub listen: SocketAddr,
+    /// The ports to try, in this order. With none, the kernel chooses.
+    pub ports: Vec<u16>,
     /// The memory for cached metadata and leases, divided evenly among the volumes. At least 1 MiB.
     pub cache_bytes: u64,
     /// The silence after which a client may be evicted: one second to one hour.
@@ -63,7 +65,22 @@ impl MdsSettings {
     /// Settings with a cache of 256 MiB and a session timeout of 20 seconds.
     pub fn new(config: Config, name: impl Into<String>, listen: SocketAddr) -> Self {
         let mds_state::Config { cache_bytes, session_timeout, .. } = mds_state::Config::default();
-        Self { config, name: name.into(), listen, cache_bytes, session_timeout, admin: AdminDesk::default() }
+        let (name, ports, admin) = (name.into(), Vec::new(), AdminDesk::default());
+        Self { config, name, listen, ports, cache_bytes, session_timeout, admin }
+    }
+
+    fn bind(&self, identity: &Identity, tickets: &ServiceTickets) -> Result<Listener> {
+        let (ip, ports) = (self.listen.ip(), &self.ports);
+        let bind = |port| Listener::bind((ip, port).into(), identity.clone(), ClientAccess::Tickets(tickets.clone()));
+        let (0, Some(min), Some(max)) = (self.listen.port(), ports.iter().min(), ports.iter().max()) else {
+            return bind(self.listen.port());
+        };
+        let is_in_use = |bound: &Result<Listener>| bound.as_ref().is_err_and(|error| error.kind == ErrorKind::Exists);
+        ports.iter().copied().map(bind).find(|bound| !is_in_use(bound)).unwrap_or_else(|| {
+            Err(Error::exists(format!(
+                "no port from {min} to {max} is free on {ip}; change --ms-bind-port-min or --ms-bind-port-max"
+            )))
+        })
     }
 
     fn check(&self) -> Result<()> {
@@ -119,7 +136,7 @@ pub async fn run(
         credential: net::ClusterKey::generate()?.into(),
     };
     let (tickets, volumes) = (ServiceTickets::new(Service::Mds), Volumes::default());
-    let listener = Listener::bind(settings.listen, identity, ClientAccess::Tickets(tickets.clone()))?;
+    let listener = settings.bind(&identity, &tickets)?;
     let (address, encryption) = (listener.local_address(), listener.encryption());
     admin::declare(&settings.admin, &settings.name, &volumes);
     serving(address);

@@ -18,7 +18,7 @@ use tokio::{
 use types::{BootNonce, OsdId};
 use wire::ControlRequest;
 
-use crate::{monitors::Monitors, sessions::Sessions};
+use crate::{monitors::Monitors, ports::bind_first_free, sessions::Sessions};
 
 /// The time between two checks of the interfaces, and the timeout of a probe.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -26,14 +26,15 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The OSD's second listener.
 pub(crate) struct ClusterPort {
     template: ListenerTemplate,
+    ports: Vec<u16>,
     sessions: Sessions,
     address: Option<SocketAddr>,
     accepting: JoinSet<()>,
 }
 
 impl ClusterPort {
-    pub fn new(template: ListenerTemplate, sessions: Sessions) -> Self {
-        Self { template, sessions, address: None, accepting: JoinSet::new() }
+    pub fn new(template: ListenerTemplate, ports: Vec<u16>, sessions: Sessions) -> Self {
+        Self { template, ports, sessions, address: None, accepting: JoinSet::new() }
     }
 
     /// Follows the map and the host's interfaces until the task is aborted.
@@ -74,7 +75,7 @@ impl ClusterPort {
         }
         self.close().await;
         let ip = candidates.first().with_context(|| format!("this host has no address in {subnets}"))?;
-        let listener = self.template.bind(SocketAddr::new(*ip, 0))?;
+        let listener = bind_first_free(*ip, &self.ports, |address| self.template.bind(address))?;
         tracing::info!(address = %listener.local_address(), "listening on the cluster network");
         self.address = Some(listener.local_address());
         self.accepting.spawn_local(self.sessions.clone().accept(listener));

@@ -17,6 +17,7 @@ mod file_system;
 mod monitors;
 mod network_stack;
 mod peers;
+mod ports;
 mod postponed;
 mod reads;
 mod sessions;
@@ -30,7 +31,7 @@ mod worker;
 
 pub use create::{create, create_growing, create_with_external_journal, is_created};
 pub use settings::{CreateSettings, DeviceSettings, FreeSpace, OsdSettings};
-pub use start::{draw_nonce, run, run_over, run_with_credential};
+pub use start::{draw_nonce, run, run_on_ports, run_over, run_with_credential};
 pub use stopped::{ArchiveSubject, ImportRequest, PoolCheck, StoppedOsd, StoppedPg, StorePaths};
 pub use system_disk::watch_system_disk;
 pub use worker::DeviceFailed;

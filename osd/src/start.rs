@@ -21,6 +21,7 @@ use crate::{
     monitors::Monitors,
     network_stack,
     peers::Peers,
+    ports::bind_first_free,
     sessions::Sessions,
     settings::{DeviceSettings, FreeSpace, OsdSettings, device_path, metadata_path},
     space::report_space,
@@ -54,6 +55,18 @@ pub async fn run_with_credential(
     serving: impl FnOnce(SocketAddr),
     shutdown: impl Future<Output = ()>,
 ) -> Result<()> {
+    run_on_ports(settings, credential, device, Vec::new(), serving, shutdown).await
+}
+
+/// Like [`run_with_credential`], but each listener takes the first free one of `ports`. With no ports, the kernel chooses.
+pub async fn run_on_ports(
+    settings: OsdSettings,
+    credential: Credential,
+    device: DeviceSettings,
+    ports: Vec<u16>,
+    serving: impl FnOnce(SocketAddr),
+    shutdown: impl Future<Output = ()>,
+) -> Result<()> {
     let path = device_path(&device.data);
     let (store, found) = DiskStore::open(&path, &metadata_path(&device.data), &device.store)
         .with_context(|| format!("open {}", path.display()))?;
@@ -75,7 +88,7 @@ pub async fn run_with_credential(
     store.share_file_system(count_sharers(&device.data));
     let store = Arc::new(store);
     tokio::select! {
-        ended = serve(settings, credential, store.clone(), found.osd_uuid, serving, shutdown) => ended,
+        ended = serve(settings, credential, store.clone(), found.osd_uuid, ports, serving, shutdown) => ended,
         never = follow_sharers(device.data, store) => match never {},
     }
 }
@@ -90,7 +103,9 @@ pub async fn run_over(
     shutdown: impl Future<Output = ()>,
 ) -> Result<()> {
     let credential = settings.key.clone().into();
-    tokio::task::LocalSet::new().run_until(serve(settings, credential, store, uuid, serving, shutdown)).await
+    tokio::task::LocalSet::new()
+        .run_until(serve(settings, credential, store, uuid, Vec::new(), serving, shutdown))
+        .await
 }
 
 async fn serve(
@@ -98,6 +113,7 @@ async fn serve(
     credential: Credential,
     store: Arc<dyn ObjectStore>,
     uuid: OsdUuid,
+    ports: Vec<u16>,
     serving: impl FnOnce(SocketAddr),
     shutdown: impl Future<Output = ()>,
 ) -> Result<()> {
@@ -105,7 +121,8 @@ async fn serve(
     let identity = Identity { cluster: settings.cluster, entity: EntityName::osd(settings.id), nonce, credential };
     let tickets = ServiceTickets::new(Service::Osd);
     let access = ClientAccess::Tickets(tickets.clone());
-    let mut listener = Listener::bind(SocketAddr::new(settings.listen, 0), identity.clone(), access)?;
+    let mut listener =
+        bind_first_free(settings.listen, &ports, |address| Listener::bind(address, identity.clone(), access.clone()))?;
     if settings.local_socket
         && let Err(error) = listener.listen_beside()
     {
@@ -136,7 +153,7 @@ async fn serve(
     let sessions = Sessions::new(identity.credential.clone(), tickets.clone(), listener.encryption(), events.clone());
     sessions.activity.declare(&settings.admin);
     let peers = Peers::new(Rc::new(identity.towards_osds(tickets.clone())), sessions.clone());
-    let cluster_port = ClusterPort::new(listener.template(), sessions.clone());
+    let cluster_port = ClusterPort::new(listener.template(), ports, sessions.clone());
     let cluster_port = tokio::task::spawn_local(cluster_port.run(settings.id, nonce, monitors.clone()));
     let accepting = tokio::task::spawn_local(sessions.accept(listener));
     let worker = Worker::new(machine, actions, store.clone(), peers, monitors.clone(), events, door);

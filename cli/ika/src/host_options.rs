@@ -14,6 +14,7 @@ use crate::{
     arguments::{
         Own,
         fleet::{DaemonOptions, OptionsVerb},
+        mds::{Mds, MdsVerb},
         mgr::{Mgr, MgrVerb},
         osd::{Osd, OsdVerb},
         s3::{S3, S3Verb},
@@ -74,7 +75,9 @@ fn check(arguments: Vec<OsString>) -> Result<()> {
         Ok(Own::Mgr(Mgr { verb: MgrVerb::Run(run) })) => {
             check_certificate(run.tls_cert.as_deref(), run.tls_key.as_deref())
         }
+        Ok(Own::Mds(Mds { verb: MdsVerb::Run(run) })) => run.ports.candidates().map(drop),
         Ok(Own::Osd(Osd { verb: OsdVerb::Run(run) })) => {
+            run.ports.candidates()?;
             Ok(StoreOptions { memory_bytes: usize::try_from(run.memory)?, ..StoreOptions::default() }
                 .checked()
                 .map(drop)?)

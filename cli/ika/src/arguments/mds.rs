@@ -4,7 +4,10 @@ use std::{net::IpAddr, path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand};
 
-use super::{daemon::LogFormat, parse_duration, parse_size};
+use super::{
+    daemon::{LogFormat, PortRange},
+    parse_duration, parse_size,
+};
 
 /// `ika mds`
 #[derive(Debug, Args)]
@@ -33,9 +36,12 @@ pub struct RunMds {
     /// Address to listen on; every client of the file system must reach it
     #[arg(long, value_name = "IP", default_value = "127.0.0.1")]
     pub listen: IpAddr,
-    /// Port to listen on; 0 picks a free one
+    /// Port to listen on; 0 picks a free one of the range
     #[arg(long, value_name = "PORT", default_value_t = 0)]
     pub port: u16,
+    /// The ports to choose from
+    #[command(flatten)]
+    pub ports: PortRange,
     /// Memory for cached metadata [default: 256M]
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     pub cache_size: Option<u64>,

@@ -47,6 +47,9 @@ pub struct RunOsd {
     /// Discard (TRIM) freed space, for flash and thinly provisioned devices
     #[arg(long)]
     pub discard: bool,
+    /// The ports to choose from
+    #[command(flatten)]
+    pub ports: super::daemon::PortRange,
 }
 
 /// `ika osd watch-exit`

@@ -62,7 +62,7 @@ fn prepare_osd(arguments: &PrepareOsd) -> Result<()> {
 }
 
 fn run_osd(arguments: &RunOsd) -> Result<()> {
-    let daemon = &arguments.daemon;
+    let (daemon, ports) = (&arguments.daemon, arguments.ports.candidates()?);
     let (config, admin) = begin("osd", daemon)?;
     if osd::is_created(&daemon.data) {
         make_private(&daemon.data);
@@ -102,7 +102,7 @@ fn run_osd(arguments: &RunOsd) -> Result<()> {
     // The configuration file is on the system disk. The OSD's own directory usually is not.
     runtime.spawn_local(osd::watch_system_disk(&settings, credential.clone(), daemon.config.clone()));
     let ended = runtime.block_on(async {
-        let running = osd::run_with_credential(settings, credential, device, serving, shutdown_signal()?);
+        let running = osd::run_on_ports(settings, credential, device, ports, serving, shutdown_signal()?);
         crash_reports::beside(running, config, &name, &crash_directory(daemon)).await
     });
     // The runtime's tasks own the OSD's sockets.
