@@ -31,6 +31,7 @@ mod general;
 pub(crate) mod health;
 pub(crate) mod health_mute;
 mod health_space;
+mod hosts;
 mod jobs;
 mod join_token;
 mod mgr;

@@ -29,7 +29,7 @@ pub(crate) fn required_permissions(
     let path: Vec<&str> = key.unwrap_or_default().split('/').collect();
     let is_secret = match path[..] {
         ["mgr", "dashboard", "url"] => false,
-        ["mgr", "dashboard", ..] | ["host", _, "dm-crypt", ..] | ["remote", ..] => true,
+        ["mgr", "dashboard", ..] | ["host", _, "dm-crypt" | "nbd-key" | "nfs-key", ..] | ["remote", ..] => true,
         // Keys that were made by hand for gateways have never needed `x`.
         ["s3", ..] => !pool_users::is_gateway(state, sender)?,
         _ => false,

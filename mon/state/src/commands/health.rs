@@ -62,6 +62,8 @@ impl Check {
 /// The codes of all checks.
 pub(crate) const CODES: &[&str] = &[
     "DAEMON_OLD_VERSION",
+    "DEVICE_HEALTH",
+    "FLOATING_ADDRESS",
     "FS_DEGRADED",
     "FS_VOLUME_FULL",
     "HOST_CLOCK_SKEW",
@@ -79,6 +81,7 @@ pub(crate) const CODES: &[&str] = &[
     "MON_DOWN",
     "MON_TIME_UNCONFIRMED",
     "MON_TOO_FEW",
+    "NFS_SERVER_DOWN",
     "OBJECT_UNFOUND",
     "OSDMAP_FLAGS",
     "OSD_BACKFILLFULL",
@@ -159,6 +162,7 @@ pub(crate) fn checks(view: &View<'_>) -> Vec<Check> {
     .chain(super::time::checks(view))
     .flatten()
     .chain(super::fs::health::checks(view))
+    .chain(super::hosts::checks(view))
     .collect();
     checks.sort_by_key(|check| check.code);
     checks

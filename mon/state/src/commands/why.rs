@@ -35,6 +35,8 @@ fn finding(says: impl Into<String>, next: impl Into<String>) -> Finding {
 /// What a check means, and what to do about it. Every check of `health` stands here.
 pub(crate) const MEANINGS: &[(&str, &str, &str)] = &[
     ("DAEMON_OLD_VERSION", "these daemons cannot join until they are upgraded", "ika health detail"),
+    ("DEVICE_HEALTH", "these disks may fail soon, and should be replaced", "ika device ls"),
+    ("FLOATING_ADDRESS", "clients of the floating address may fail, now or at a failover", "ika host floating-address"),
     ("FS_DEGRADED", "requests wait while a metadata server replays the journal and clients reconnect", "ika fs status"),
     ("FS_VOLUME_FULL", "files in these volumes cannot grow", "ika fs subvolume resize FS SUBVOLUME SIZE"),
     ("HOST_CLOCK_SKEW", "log timestamps of these hosts are wrong; expiry follows the cluster time", "ika mon time"),
@@ -64,6 +66,7 @@ pub(crate) const MEANINGS: &[(&str, &str, &str)] = &[
     ),
     ("MON_TIME_UNCONFIRMED", "expired data is deleted late until the clock is corrected or confirmed", "ika mon time"),
     ("MON_TOO_FEW", "the quorum survives no failure until a third monitor is added", "ika mon stat"),
+    ("NFS_SERVER_DOWN", "NFS clients wait; see the logs of the daemons nfs.HOST", "ika host ls"),
     ("OBJECT_UNFOUND", "no running OSD has the latest version of some objects", "ika pg dump_stuck unclean"),
     ("OSDMAP_FLAGS", "an operator has set cluster-wide flags that disable normal behavior", "ika osd unset FLAG"),
     ("OSD_BACKFILLFULL", "these OSDs are too full to accept backfill", "ika osd df"),

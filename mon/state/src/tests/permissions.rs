@@ -69,14 +69,16 @@ fn no_command_reveals_a_key_without_the_x_permission() {
 }
 
 #[test]
-fn a_dm_crypt_key_is_for_its_host_and_not_for_ordinary_clients() {
+fn the_keys_of_a_host_are_for_that_host_and_not_for_ordinary_clients() {
     let mut rig = Rig::new();
     let [own, other] = ["a", "b"].map(|host| {
         assert!(matches!(rig.command(&format!("auth enroll client.host.{host} {host}")), ControlReply::Answer(_)));
         format!("client.host.{host}").parse::<EntityName>().unwrap()
     });
     let clients = [own, other, client(&mut rig, "rw", "allow rw")];
-    for line in ["set host/a/dm-crypt/1 secret", "get host/a/dm-crypt/1", "rm host/a/dm-crypt/1"] {
+    let keys = ["dm-crypt/1", "nbd-key", "nfs-key"];
+    let lines = |key| [format!("set host/a/{key} secret"), format!("get host/a/{key}"), format!("rm host/a/{key}")];
+    for line in keys.into_iter().flat_map(lines) {
         let is_allowed =
             |client| matches!(ask(&mut rig, client, &format!("config-key {line}")), ControlReply::Answer(_));
         assert_eq!(clients.each_ref().map(is_allowed), [true, false, false], "{line}");
