@@ -38,24 +38,40 @@ pub(crate) fn module_missing() -> anyhow::Error {
     anyhow::anyhow!("nfs-ganesha cannot load its Ceph module; {INSTALL}")
 }
 
-pub(crate) fn find_program() -> Result<PathBuf> {
+/// Finds `ganesha.nfsd`. The error names the packages to install.
+pub fn find_program() -> Result<PathBuf> {
     let path = env::var_os("PATH").unwrap_or_default();
     let found = env::split_paths(&path).map(|directory| directory.join("ganesha.nfsd")).find(|file| file.is_file());
     found.with_context(|| format!("ganesha.nfsd is not in PATH; {INSTALL}"))
 }
 
+/// What tells one run of Ganesha from others.
+#[derive(Debug)]
+pub(crate) struct Identity {
+    /// The library appends this to the names of Ganesha's sessions.
+    pub suffix: String,
+    /// The suffix of the sessions that this run ends and succeeds.
+    pub previous_suffix: String,
+    /// With failover: selects the client records. It is also the boot epoch, by which clients notice a restart.
+    pub node: Option<u32>,
+}
+
+/// Dropping it kills the process.
 pub(crate) struct Ganesha {
     child: Child,
     log: Split<BufReader<ChildStderr>>,
 }
 
 impl Ganesha {
-    /// `setpriv` makes the kernel end Ganesha if this process is killed. The library appends the suffixes to the names
-    /// of this server's sessions and of those that it replaces.
-    pub fn start(program: &Path, settings: &Settings, suffix: &str, previous_suffix: &str) -> Result<Self> {
+    /// `setpriv` makes the kernel end Ganesha if this process is killed.
+    pub fn start(program: &Path, settings: &Settings, identity: &Identity) -> Result<Self> {
+        let Identity { suffix, previous_suffix, node } = identity;
         let mut command = Command::new("setpriv");
         command.args(["--pdeathsig", "TERM"]).arg(program).args(["-F", "-L", "STDERR"]);
         command.arg("-f").arg(settings.data.join("ganesha.conf")).arg("-p").arg(settings.data.join("ganesha.pid"));
+        if let Some(node) = node.map(|node| node.to_string()) {
+            command.args(["-I", &node, "-E", &node]);
+        }
         command.env("LD_LIBRARY_PATH", &settings.libraries).env_remove("CEPH_ARGS").process_group(0);
         command.env("IKA_SESSION_SUFFIX", suffix).env("IKA_PREDECESSOR_SUFFIX", previous_suffix);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);

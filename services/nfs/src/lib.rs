@@ -5,7 +5,9 @@
 
 mod configuration;
 mod ganesha;
+mod lease;
 mod server;
 
 pub use configuration::Settings;
+pub use ganesha::find_program;
 pub use server::Server;

@@ -30,10 +30,16 @@ pub struct RunNfs {
     /// The cluster configuration file [default: $IKA_CONFIG, or ika-data/ika.toml]
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// The server's data directory [default: nfs.CLUSTER_ID beside the configuration file]
+    /// The server's id, such as `a` for nfs.a in logs and in `ika daemon` [default: the cluster id]
+    #[arg(long, value_name = "ID")]
+    pub id: Option<String>,
+    /// Serve in turn with the other servers that have this option, and take over their clients and locks
+    #[arg(long)]
+    pub failover: bool,
+    /// The server's data directory [default: nfs.ID beside the configuration file]
     #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
-    /// The directory of ika's libcephfs.so.2 [default: lib beside this program]
+    /// The directory of ika's libcephfs.so.2 [default: that of the package ika-libs, or lib beside this program]
     #[arg(long, value_name = "DIR")]
     pub lib_dir: Option<PathBuf>,
     /// The TCP port of NFS

@@ -6,10 +6,10 @@ use anyhow::{Context, Result, ensure};
 use client::{Cluster, Config};
 use nfs::{Server, Settings};
 
-use super::{announce_ready, current_thread, load_config, shutdown_signal, start_log};
+use super::{Admin, announce_ready, current_thread, load_config, shutdown_signal, start_log};
 use crate::{
     arguments::nfs::{Nfs, NfsVerb},
-    local_cluster::own_program,
+    local_cluster::installed_file,
 };
 
 /// Ganesha exits if it cannot register NFS 3 here.
@@ -18,8 +18,10 @@ const RPCBIND_SOCKET: &str = "/run/rpcbind.sock";
 /// Runs an NFS server.
 pub fn execute(arguments: &Nfs) -> Result<()> {
     let NfsVerb::Run(options) = &arguments.verb;
-    let id = &options.cluster_id;
-    ensure!(!id.is_empty() && !id.contains('/'), "invalid cluster id `{id}`: expected a name without `/`");
+    let id = options.id.as_ref().unwrap_or(&options.cluster_id);
+    for (what, name) in [("cluster id", &options.cluster_id), ("--id", id)] {
+        ensure!(!name.is_empty() && !name.contains('/'), "invalid {what} `{name}`: expected a name without `/`");
+    }
     start_log("nfs", id, options.log.as_deref(), options.log_format)?;
     let config = load_config(&Config::find(options.config.as_deref())?)?;
     let has_v3 = !options.no_v3 && UnixStream::connect(RPCBIND_SOCKET).is_ok();
@@ -27,22 +29,28 @@ pub fn execute(arguments: &Nfs) -> Result<()> {
         tracing::warn!("rpcbind is not running, so only NFS 4 is served");
     }
     let data = options.data.clone().unwrap_or_else(|| config.folder.join(format!("nfs.{id}")));
-    let libraries = options.lib_dir.clone().unwrap_or(own_program()?.with_file_name("lib"));
+    let libraries = options.lib_dir.clone().unwrap_or(installed_file("lib")?);
     let server = Server::new(Settings {
-        cluster_id: id.clone(),
+        cluster_id: options.cluster_id.clone(),
         data: absolute(data).context("invalid --data")?,
         libraries: absolute(libraries).context("invalid --lib-dir")?,
         port: options.port,
         mount_port: has_v3.then_some(options.mount_port),
     })?;
+    let admin = Admin::begin(&config, &format!("nfs.{id}"));
+    server.declare_admin_commands(&admin.desk);
     let versions = if has_v3 { "3 and 4" } else { "4" };
-    let serving = || announce_ready(&format!("nfs.{id} serves NFS {versions} on port {}", options.port));
+    let verb = if options.failover { "stands by for" } else { "serves" };
+    let serving = || announce_ready(&format!("nfs.{id} {verb} NFS {versions} on port {}", options.port));
     current_thread()?.block_on(async {
         let mut shutdown = std::pin::pin!(shutdown_signal()?);
         let cluster = tokio::select! {
             cluster = Cluster::connect(&config) => cluster.context("connect to the monitors")?,
             () = &mut shutdown => return Ok(()),
         };
-        server.run(&cluster, serving, shutdown).await
+        match options.failover {
+            true => server.run_with_failover(&cluster, &config.name.id, serving, shutdown).await,
+            false => server.run(&cluster, serving, shutdown).await,
+        }
     })
 }
