@@ -62,6 +62,7 @@ fn replacement(arguments: &Replace) -> Result<Replacement> {
 
 async fn list(data: &Path, console: Console) -> Result<()> {
     let rows = local::list_disks(data, &own_program()?).await?;
+    let smart = local::read_smart_data(data).await?;
     let line = |row: &DiskRow| {
         let state = match row.state {
             DiskState::Running => "running",
@@ -69,10 +70,16 @@ async fn list(data: &Path, console: Console) -> Result<()> {
             DiskState::Missing => "missing",
         };
         let notes = row.replaces.map(|old| format!("replacing osd.{old}")).into_iter().chain(row.cause.clone());
+        let notes = notes.chain(smart.get(&row.osd).map(|smart| format!("SMART {smart}")));
         let notes: String = notes.map(|note| format!(" ({note})")).collect();
         format!("{:<8} {state:<8} {}{notes}\n", format!("osd.{}", row.osd), row.device.display())
     };
-    let value = serde_json::to_value(&rows)?;
+    let mut value = serde_json::to_value(&rows)?;
+    for (index, row) in rows.iter().enumerate() {
+        if let Some(smart) = smart.get(&row.osd) {
+            value[index]["smart"] = json!(smart);
+        }
+    }
     Ok(console.show(|| format!("OSD      STATE    DEVICE\n{}", rows.iter().map(line).collect::<String>()), || value)?)
 }
 

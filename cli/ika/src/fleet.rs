@@ -21,7 +21,7 @@ use crate::{
         fleet::{self, Connection, Device, DeviceVerb, HostVerb, Maintenance, Named, Upgrade, UpgradeVerb},
     },
     daemon::{self, announce_ready, current_thread, shutdown_signal},
-    end, host_network, host_options,
+    end, floating_address, host_network, host_options,
     local_cluster::{own_program, say, start_log},
 };
 
@@ -80,6 +80,9 @@ pub fn host(arguments: &fleet::Host) -> ExitCode {
                 hosts::exit_maintenance(cluster, host, progress).await?;
                 (host, "active", format!("Host {host} is active, and its daemons are running."))
             }
+            HostVerb::FloatingAddress { verb } => {
+                return floating_address::run(verb.as_ref(), cluster, console, progress).await;
+            }
             HostVerb::Ls => {
                 let hosts = hosts::list_hosts(cluster).await?;
                 let header = ["HOST", "ADDRESS", "STATE", "VERSION", "DAEMONS"];
@@ -108,6 +111,7 @@ fn host_row(host: &Host) -> [String; 5] {
     let daemons = status.daemons.iter().map(|(name, daemon)| match (daemon.pid, daemon.outdated) {
         (None, _) => format!("{name} (stopped)"),
         (Some(_), true) => format!("{name} (outdated)"),
+        (Some(_), false) if name.starts_with("nfs.") && !status.failover.serves_nfs => format!("{name} (standby)"),
         (Some(_), false) => name.clone(),
     });
     let (address, state) = (status.address.ip().to_string(), format!("{}{note}", host.request.state));
@@ -135,6 +139,7 @@ pub fn device(arguments: &Device) -> ExitCode {
                 size,
                 text(&device.model),
                 text(&device.in_use),
+                text(&device.smart.as_ref().map(ToString::to_string)),
             ]
         };
         let value = |(host, device): (&String, &hosts::Device)| {
@@ -142,7 +147,7 @@ pub fn device(arguments: &Device) -> ExitCode {
             value["host"] = json!(host);
             value
         };
-        let header = ["HOST", "PATH", "CLASS", "SIZE", "MODEL", "USE"];
+        let header = ["HOST", "PATH", "CLASS", "SIZE", "MODEL", "USE", "SMART"];
         Ok(console.show(|| table(header, devices().map(row)), || devices().map(value).collect())?)
     })
 }

@@ -75,6 +75,9 @@ fn host_options(setup: &HostSetup) -> Result<HostOptions> {
         let roles = setup.role.iter().filter(|role| *role != "osd").map(|role| role.parse());
         options.roles = Some(roles.collect::<Result<_, _>>()?);
     }
+    if setup.role.iter().any(|role| role == "nfs") {
+        nfs::find_program()?;
+    }
     options.supervisor = setup.supervisor.map(|choice| match choice {
         SupervisorChoice::Systemd => Supervisor::Systemd,
         SupervisorChoice::Agent => Supervisor::Agent,

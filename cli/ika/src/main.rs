@@ -11,6 +11,7 @@ mod daemon;
 mod disks;
 mod exit_watcher;
 mod fleet;
+mod floating_address;
 mod host_network;
 mod host_options;
 mod host_setup;

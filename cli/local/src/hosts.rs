@@ -7,6 +7,7 @@
 //! DIR/client.host.HOST.keyring   the agent's key
 //! DIR/etc/NAME/                  one daemon's configuration, keyring and arguments
 //! DIR/backups/                   monitor backups
+//! DIR/keepalived/                the configuration of the floating address
 //! DIR/stopped/NAME               present while the agent must not restart the daemon
 //! DIR/leaving-maintenance        present until the monitors know that this host has left maintenance
 //! ```
@@ -24,7 +25,9 @@ mod client_daemons;
 mod cluster_key;
 mod confinement;
 mod disruption;
+mod floating_address;
 mod inventory;
+mod keepalived;
 mod operations;
 mod options;
 mod placement;
@@ -32,6 +35,7 @@ mod planner;
 mod records;
 mod server;
 mod setup;
+mod summary;
 mod supervisor;
 mod systemd;
 mod upgrade;
@@ -41,6 +45,9 @@ pub use agent::{leave_maintenance_locally, run_agent};
 pub use agent_connection::AgentConnection;
 pub use confinement::exec_daemon;
 pub(crate) use confinement::{daemon_config_path, daemon_user, enroll, host_entity, prepare_daemon};
+pub use floating_address::{
+    FailoverStatus, FloatingAddress, floating_address, remove_floating_address, set_floating_address,
+};
 pub use inventory::Device;
 pub use operations::{drain_host, enter_maintenance, exit_maintenance, remove_host, undrain_host};
 pub(crate) use options::options_of;
@@ -50,6 +57,7 @@ pub use records::{Assignment, DaemonStatus, Host, HostRole, HostState, HostStatu
 pub(crate) use server::{Listeners, link_directory};
 pub use server::{Server, ServerAddresses, ServerOptions};
 pub use setup::{HostOptions, SetUp, Supervisor, init, is_managed_join, join};
+pub use summary::Summary;
 pub use systemd::SYSTEM_DIRECTORY;
 pub(crate) use systemd::{start_unit, uses_systemd};
 pub use upgrade::{UpgradeStatus, set_upgrade_paused, upgrade, upgrade_directory, upgrade_status};

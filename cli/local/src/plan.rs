@@ -4,7 +4,7 @@
 
 use std::{
     ffi::OsString,
-    net::{IpAddr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
 };
 
 use types::OsdId;
@@ -15,6 +15,9 @@ use crate::{
     folder::listen_default,
     hosts::{HostRole, daemon_config_path, options_of, uses_systemd},
 };
+
+/// The exports that the NFS servers of managed hosts serve.
+const NFS_CLUSTER_ID: &str = "main";
 
 /// A kind of daemon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,6 +32,8 @@ pub(crate) enum Role {
     S3,
     /// An NBD server.
     Nbd,
+    /// An NFS server.
+    Nfs,
     /// A metadata server.
     Mds,
     /// A job worker.
@@ -46,6 +51,7 @@ impl Role {
             Self::Mgr => "mgr",
             Self::S3 => "s3",
             Self::Nbd => "nbd",
+            Self::Nfs => "nfs",
             Self::Mds => "mds",
             Self::Job => "job",
             Self::Agent => "host",
@@ -54,7 +60,7 @@ impl Role {
 
     /// Whether the daemon of a managed host authenticates as `client.NAME`.
     pub(crate) fn is_client(self) -> bool {
-        matches!(self, Self::S3 | Self::Nbd | Self::Job)
+        matches!(self, Self::S3 | Self::Nbd | Self::Nfs | Self::Job)
     }
 
     /// Whether the daemon is a client of the cluster. A service has no data directory, starts last and stops first.
@@ -120,17 +126,24 @@ pub(crate) fn service(role: HostRole, host: &str) -> Option<Daemon> {
         HostRole::S3 => Role::S3,
         HostRole::Mds => Role::Mds,
         HostRole::Nbd => Role::Nbd,
+        HostRole::Nfs => Role::Nfs,
     };
     Some(Daemon::new(role, host))
 }
 
 /// The address that a daemon keeps across restarts, if it has one.
 pub(crate) fn fixed_address(folder: &Folder, daemon: &Daemon) -> Option<SocketAddr> {
+    // The floating address comes and goes, so only a listener on all addresses can serve it.
+    let widen = |address: SocketAddr| match folder.managed().and_then(|managed| managed.floating_address) {
+        None => address,
+        Some(_) if address.is_ipv4() => (Ipv4Addr::UNSPECIFIED, address.port()).into(),
+        Some(_) => (Ipv6Addr::UNSPECIFIED, address.port()).into(),
+    };
     match daemon.role {
         Role::Mon => folder.monitors().find(|(name, _)| *name == daemon.id).map(|(_, address)| address),
-        Role::Osd | Role::Mds | Role::Job | Role::Agent => None,
-        Role::Mgr => folder.topology().dashboard,
-        Role::S3 => folder.topology().s3,
+        Role::Osd | Role::Mds | Role::Nfs | Role::Job | Role::Agent => None,
+        Role::Mgr => folder.topology().dashboard.map(widen),
+        Role::S3 => folder.topology().s3.map(widen),
         Role::Nbd => folder.topology().nbd,
     }
 }
@@ -142,7 +155,7 @@ fn has_option(folder: &Folder, daemon: &Daemon, name: &str) -> bool {
 fn listen_address(folder: &Folder, daemon: &Daemon) -> Option<IpAddr> {
     let (host, fixed) = (folder.topology().listen, fixed_address(folder, daemon).map(|address| address.ip()));
     match daemon.role {
-        Role::Job | Role::Agent => None,
+        Role::Nfs | Role::Job | Role::Agent => None,
         // NBD stays on loopback until the operator has decided how clients are authenticated.
         Role::Nbd => {
             let is_open =
@@ -216,6 +229,10 @@ pub(crate) fn standard_arguments(folder: &Folder, daemon: &Daemon) -> Vec<OsStri
     let own_option = match daemon.role {
         Role::Mon if folder.managed().is_some() => address.map(|address| ("--address", address.to_string())),
         Role::Mon | Role::Mds | Role::Job | Role::Agent => None,
+        Role::Nfs => {
+            arguments.extend([NFS_CLUSTER_ID, "--failover"].map(OsString::from));
+            Some(("--data", folder.data_path(&daemon.name).display().to_string()))
+        }
         Role::Osd => daemon.id.parse().ok().map(|osd| ("--host", host_of(folder, OsdId(osd)))),
         Role::Mgr => port.map(|port| ("--dashboard-port", port)),
         Role::S3 | Role::Nbd => port.map(|port| ("--port", port)),

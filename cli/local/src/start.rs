@@ -126,7 +126,13 @@ pub async fn launch_with(
     let options = &code.map_or_else(|| Ok(options.clone()), |code| code.fit(options))?;
     let (mut folder, _) = Folder::open_or_make(&options.data, &wanted_topology(options)?)?;
     if let Some(host) = folder.joined_as() {
-        bail!("{} belongs to host {host}, which joined a cluster; start it with `ika join`", options.data.display());
+        let data = options.data.display();
+        match folder.managed() {
+            Some(managed) if !managed.systemd => {
+                bail!("{data} belongs to the managed host {host}; run it with `ika server {data}`")
+            }
+            _ => bail!("{data} belongs to host {host}, which joined a cluster; start it with `ika join`"),
+        }
     }
     apply_options(&mut folder, options)?;
     if let Some(count) = more.mds.or(folder.mds_count()).or(more.mds_default) {

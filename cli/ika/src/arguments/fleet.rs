@@ -1,6 +1,6 @@
 //! Arguments of the commands for managed hosts: `ika host`, `ika device` and `ika upgrade`.
 
-use std::{path::PathBuf, time::Duration};
+use std::{net::IpAddr, path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand};
 use cli::Format;
@@ -53,6 +53,11 @@ pub enum HostVerb {
     Maintenance(Maintenance),
     /// Restart this host's daemons on another address, or with other monitor addresses; needs no quorum
     SetAddress(SetAddress),
+    /// Show, set or remove the address that moves to a working host, for S3, the dashboard and NFS
+    FloatingAddress {
+        #[command(subcommand)]
+        verb: Option<FloatingVerb>,
+    },
     /// Manage extra command-line options of this host's daemons
     Options(DaemonOptions),
     /// Run the host agent in the foreground; `ika init` and `ika join` start it
@@ -67,6 +72,22 @@ pub enum HostVerb {
         #[arg(value_name = "DAEMON")]
         daemon: String,
     },
+}
+
+/// `ika host floating-address`
+#[derive(Debug, Subcommand)]
+pub enum FloatingVerb {
+    /// Set the address, and wait until a host has it; gateways and managers restart to listen on all addresses
+    Set {
+        /// An unused IP address in a subnet of the hosts
+        #[arg(value_name = "ADDRESS")]
+        address: IpAddr,
+        /// The VRRP router id, which must be unique on the network [default: the last byte of the address]
+        #[arg(long, value_name = "ID", value_parser = clap::value_parser!(u8).range(1..))]
+        router_id: Option<u8>,
+    },
+    /// Remove the address; gateways and managers restart
+    Rm,
 }
 
 /// `ika host set-address`
@@ -113,7 +134,7 @@ pub enum OptionsVerb {
 /// The daemons whose options change.
 #[derive(Debug, Args)]
 pub struct OptionsChange {
-    /// A role (mon, osd, mgr, s3 or mds), or a daemon such as osd.3, whose options replace those of its role
+    /// A role (mon, osd, mgr, s3, mds, nbd, nfs or job), or a daemon such as osd.3, whose options replace those of its role
     #[arg(value_name = "TARGET")]
     pub target: String,
     /// Restart the running daemons now, one by one, without checking that they are safe to stop
@@ -150,7 +171,7 @@ pub struct Device {
 /// Commands for the disks of all hosts.
 #[derive(Debug, Subcommand)]
 pub enum DeviceVerb {
-    /// List the disks of all hosts, or of one, with their class and use
+    /// List the disks of all hosts, or of one, with their class, use and SMART state
     Ls {
         /// Show only this host
         #[arg(value_name = "HOST")]

@@ -113,7 +113,7 @@ pub struct HostSetup {
     #[arg(long, value_name = "ADDRESS")]
     pub listen: Option<String>,
     /// Run exactly these daemons besides OSDs, separated by commas; `osd` alone means no others [default: auto]
-    #[arg(long, value_name = "ROLE", value_delimiter = ',', value_parser = ["auto", "mon", "mgr", "s3", "mds", "nbd", "osd"])]
+    #[arg(long, value_name = "ROLE", value_delimiter = ',', value_parser = ["auto", "mon", "mgr", "s3", "mds", "nbd", "nfs", "osd"])]
     pub role: Vec<String>,
     /// What runs the daemons [default: systemd, if it is running and the directory is /var/lib/ika]
     #[arg(long, value_enum, value_name = "KIND")]

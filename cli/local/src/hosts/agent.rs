@@ -13,14 +13,21 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use client::{Cluster, Config};
 use telemetry::clock::{boot_clock_now, wall_clock_milliseconds};
-use tokio::time::{Interval, MissedTickBehavior};
+use tokio::{
+    sync::watch,
+    time::{Interval, MissedTickBehavior},
+};
 use types::Time;
 
 use super::{
-    Assignment, DaemonStatus, HostRole, HostState, HostStatus, Managed, Request, SYSTEM_DIRECTORY,
+    Assignment, DaemonStatus, FailoverStatus, HostRole, HostState, HostStatus, Managed, Request, SYSTEM_DIRECTORY,
     backups::back_up_monitors,
-    client_daemons::{apply_job_worker, fetch_nbd_key},
-    cluster_key, enroll, host_entity, inventory,
+    client_daemons::{apply_job_worker, fetch_key},
+    cluster_key, enroll,
+    floating_address::{apply_floating_address, hold_floating_address},
+    host_entity,
+    inventory::{self, Verdicts, follow_smart_data},
+    keepalived::Keepalived,
     planner::{Silences, assign_roles, raise_redundancy, repeat_while_leading},
     prepare_daemon,
     records::{Record, monitor_at, send_request},
@@ -40,8 +47,18 @@ use crate::{
 pub(super) const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 /// How often an unchanged status is reported. Each report is a write on every monitor.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
+/// The interval on a host that has the floating address or serves NFS, so that health soon shows its loss.
+const SERVING_REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 const LEAVING_MAINTENANCE: &str = "leaving-maintenance";
+
+/// What the agent's duties tell each other.
+struct Findings {
+    /// When the monitors last replied, or the agent started.
+    synchronized: watch::Sender<Time>,
+    failover: watch::Sender<FailoverStatus>,
+    verdicts: watch::Sender<Verdicts>,
+}
 
 /// Paces a task that repeats, and logs an error only when it differs from the previous one.
 pub(super) struct Repeating {
@@ -71,7 +88,7 @@ impl Repeating {
     }
 }
 
-/// Runs the agent until `shutdown` completes. Without systemd, it then stops the daemons.
+/// Runs the agent until `shutdown` completes. It then gives up the floating address and, without systemd, stops the daemons.
 pub async fn run_agent(
     data: &Path,
     program: &Path,
@@ -93,10 +110,11 @@ pub async fn run_agent(
         () = run_duties(data, program) => {}
         () = follow_program(&folder, program) => {}
     }
+    let released = Keepalived::new(data).stop().await;
     if !has_systemd {
         stop_selected(&Folder::snapshot(data)?, |name| name != agent.name).await?;
     }
-    Ok(())
+    released
 }
 
 /// Takes the lock that an agent or a server holds while it runs. A process that was just killed may still have it.
@@ -118,9 +136,13 @@ pub(super) async fn lock_agent(data: &Path) -> Result<File> {
 /// Supervises the daemons and follows the monitors. It never returns.
 pub(super) async fn run_duties(data: &Path, program: &Path) {
     let silences = Silences::default();
+    let (failover, verdicts) = Default::default();
+    let findings = Findings { synchronized: watch::Sender::new(boot_clock_now()), failover, verdicts };
     tokio::select! {
         () = supervise(data, program) => {}
-        () = synchronize(data, program) => {}
+        () = synchronize(data, program, &findings) => {}
+        () = hold_floating_address(data, findings.synchronized.subscribe(), &findings.failover) => {}
+        () = follow_smart_data(data, &findings.verdicts) => {}
         () = follow_pending_keys(data) => {}
         () = back_up_monitors(data) => {}
         () = repeat_while_leading(data, "assign roles", async |cluster| assign_roles(cluster, &silences).await) => {}
@@ -190,7 +212,7 @@ async fn follow_program(folder: &Folder, program: &Path) {
     }
 }
 
-async fn synchronize(data: &Path, program: &Path) {
+async fn synchronize(data: &Path, program: &Path, findings: &Findings) {
     let (mut repeating, mut connection) = (Repeating::new("synchronize with the monitors", SYNC_INTERVAL), None);
     let mut applying = Repeating::new("apply the host's roles", SYNC_INTERVAL);
     let mut reported: Option<(HostStatus, Time)> = None;
@@ -209,6 +231,7 @@ async fn synchronize(data: &Path, program: &Path) {
             // The first call starts the reports with which health names a host whose clock is wrong.
             cluster.clock().await?;
             let request = Request::load(&cluster, host).await?.unwrap_or_default();
+            findings.synchronized.send_replace(boot_clock_now());
             if is_leaving_maintenance(&folder) {
                 if managed(&folder)?.state != HostState::Maintenance {
                     std::fs::remove_file(data.join(LEAVING_MAINTENANCE)).context("finish leaving maintenance")?;
@@ -220,10 +243,11 @@ async fn synchronize(data: &Path, program: &Path) {
                 }
             }
             applying.finish(apply(&folder, program, &cluster, &request).await);
-            let status = status(&Folder::snapshot(data)?, program, request.number)?;
+            let status = status(&Folder::snapshot(data)?, program, request.number, findings)?;
             if reported.as_ref().is_none_or(|(last, due)| *last != status || boot_clock_now() >= *due) {
                 HostStatus { reported_ms: wall_clock_milliseconds(), ..status.clone() }.store(&cluster, host).await?;
-                reported = Some((status, boot_clock_now() + REPORT_INTERVAL));
+                let interval = if status.failover.is_serving() { SERVING_REPORT_INTERVAL } else { REPORT_INTERVAL };
+                reported = Some((status, boot_clock_now() + interval));
             }
             Ok(Some(cluster))
         };
@@ -257,6 +281,7 @@ async fn apply(seen: &Folder, program: &Path, cluster: &Cluster, request: &Reque
         daemons(&folder).iter().try_for_each(|daemon| prepare_daemon(&folder, daemon))?;
     }
     apply_monitor(seen, program, cluster, SocketAddr::new(seen.topology().listen, before.monitor_port)).await?;
+    apply_floating_address(seen, cluster).await?;
     apply_job_worker(seen, cluster).await
 }
 
@@ -272,7 +297,7 @@ pub(super) async fn apply_services(
     let host = seen.joined_as().unwrap_or_default();
     for daemon in services.difference(before).filter_map(|role| service(*role, host)) {
         match daemon.role {
-            Role::Nbd => fetch_nbd_key(seen, cluster, &daemon).await?,
+            Role::Nbd | Role::Nfs => fetch_key(seen, cluster, &daemon).await?,
             _ => enroll(seen, cluster, &daemon, host).await?,
         }
     }
@@ -310,7 +335,7 @@ pub(super) fn is_monitor_created(folder: &Folder, mon: &Daemon) -> bool {
     folder.data_path(&mon.name).join("monitor.json").exists()
 }
 
-fn status(folder: &Folder, program: &Path, request: u64) -> Result<HostStatus> {
+fn status(folder: &Folder, program: &Path, request: u64, findings: &Findings) -> Result<HostStatus> {
     let managed = managed(folder)?;
     let daemon_status = |daemon: Daemon| {
         let process = RunningProcess::find(&folder.run_path(&daemon.name))?;
@@ -328,6 +353,7 @@ fn status(folder: &Folder, program: &Path, request: u64) -> Result<HostStatus> {
         reported_ms: 0,
         request,
         daemons: daemons.map(daemon_status).collect::<Result<_>>()?,
-        devices: inventory::devices(folder),
+        devices: inventory::devices(folder, &findings.verdicts.borrow()),
+        failover: findings.failover.borrow().clone(),
     })
 }

@@ -1,7 +1,7 @@
-//! The daemons of a managed host whose keys `auth enroll` does not hand out: the job worker and the NBD server.
+//! The daemons of a managed host whose keys `auth enroll` does not hand out: the job worker, NBD and NFS.
 //!
 //! A job worker needs an administrator's rights, so it runs beside a monitor, whose identity creates its key. The planner
-//! creates the key of an NBD server, and leaves it in `host/HOST/nbd-key` for the host's agent.
+//! creates the key of an NBD or NFS server, and leaves it in `host/HOST/ROLE-key` for the host's agent.
 
 use anyhow::{Context, Result};
 use client::{Cluster, ErrorKind};
@@ -18,8 +18,8 @@ use crate::{
 /// It appears with the cluster's first job.
 const JOBS_POOL: &str = ".jobs";
 
-fn nbd_key_name(host: &str) -> String {
-    format!("host/{host}/nbd-key")
+fn key_name(server: &Daemon) -> String {
+    format!("host/{}/{}-key", server.id, server.role.name())
 }
 
 /// Returns the key of a client, which is created with these capabilities if it does not exist.
@@ -53,26 +53,37 @@ pub(super) async fn apply_job_worker(seen: &Folder, cluster: &Cluster) -> Result
     folder.set_managed(Managed { job_worker: monitor.is_some(), ..managed(&folder)? })
 }
 
-/// The planner's part for a host that gets the role `nbd`.
-pub(super) async fn publish_nbd_key(cluster: &Cluster, host: &str) -> Result<()> {
-    let key =
-        provide_key(cluster, &format!("client.nbd.{host}"), &["mon", "profile rbd", "osd", "profile rbd"]).await?;
-    Ok(cluster.set_key_value(&nbd_key_name(host), key).await?)
+/// The planner's part for a host that gets the role `nbd` or `nfs`.
+pub(super) async fn publish_key(cluster: &Cluster, server: &Daemon) -> Result<()> {
+    let entity = format!("client.{}", server.name);
+    // An NFS server reads the keys of the exports, and hands its own to Ganesha for the client records.
+    let nfs = format!(
+        "profile simple-rados-client, allow service nfs r, \
+         allow command \"auth get-key\" with entity prefix client.nfs-export., \
+         allow command \"auth get-key\" with entity={entity}, \
+         allow command \"osd pool create\" with pool=.nfs, allow command \"osd pool application enable\" with pool=.nfs"
+    );
+    let capabilities = match server.role {
+        Role::Nfs => ["mon", &nfs, "osd", "allow rw pool=.nfs"],
+        _ => ["mon", "profile rbd", "osd", "profile rbd"],
+    };
+    Ok(cluster.set_key_value(&key_name(server), provide_key(cluster, &entity, &capabilities).await?).await?)
 }
 
 /// The agent's part.
-pub(super) async fn fetch_nbd_key(folder: &Folder, cluster: &Cluster, server: &Daemon) -> Result<()> {
-    let key = cluster.key_value(&nbd_key_name(&server.id)).await?;
-    store_key(folder, server, &key.context("the planner has not created the NBD server's key")?)
+pub(super) async fn fetch_key(folder: &Folder, cluster: &Cluster, server: &Daemon) -> Result<()> {
+    let key = cluster.key_value(&key_name(server)).await?;
+    store_key(folder, server, &key.with_context(|| format!("the planner has not created a key for {}", server.name))?)
 }
 
 /// Revokes the keys that `auth rm-host` does not know.
 pub(super) async fn revoke_keys(cluster: &Cluster, host: &str) -> Result<()> {
-    for role in [Role::Job, Role::Nbd] {
-        match cluster.command_line(&["auth", "rm", &format!("client.{}.{host}", role.name())], Vec::new()).await {
+    for daemon in [Role::Job, Role::Nbd, Role::Nfs].map(|role| Daemon::new(role, host)) {
+        match cluster.command_line(&["auth", "rm", &format!("client.{}", daemon.name)], Vec::new()).await {
             Err(error) if error.kind == ErrorKind::NotFound => {}
             reply => drop(reply?),
         }
+        command(cluster, "config-key rm", &[("key", &key_name(&daemon))]).await?;
     }
-    command(cluster, "config-key rm", &[("key", &nbd_key_name(host))]).await.map(drop)
+    Ok(())
 }

@@ -94,7 +94,7 @@ pub(crate) fn prepare_daemon(folder: &Folder, daemon: &Daemon) -> Result<()> {
     let arguments: Vec<_> = arguments.iter().map(|argument| argument.to_string_lossy()).collect();
     write_owned(&directory, ARGUMENTS_FILE, &serde_json::to_vec(&arguments)?, Some(&owner))?;
     let data = folder.data_path(&daemon.name);
-    if daemon.role == Role::Mgr {
+    if matches!(daemon.role, Role::Mgr | Role::Nfs) {
         provide_directory(&data, Some(&owner))?;
     }
     if data.exists() {

@@ -1,17 +1,29 @@
-//! Lists a host's disks from sysfs. It reads no disk, so a disk that hangs does not block the agent.
+//! Lists a host's disks from sysfs. Only a task of its own reads SMART data, so a disk that hangs does not block the agent.
 
 use std::{
+    collections::{BTreeMap, BTreeSet},
     fs,
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use serde::{Deserialize, Serialize};
+use telemetry::clock::boot_clock_now;
+use tokio::sync::watch;
 use types::OsdId;
 
-use crate::{Folder, devices::canonical};
+use super::agent::Repeating;
+use crate::{Folder, Smart, devices::canonical, smart};
 
 /// Keeps a status below the 64 KiB limit of a `config-key` value.
 const DEVICES_MAX: usize = 256;
+/// How soon the SMART data of a new disk is read, and how often that of the others.
+const NEW_DISKS_INTERVAL: Duration = Duration::from_secs(5);
+const SMART_INTERVAL: Duration = Duration::from_secs(600);
+
+/// The last verdict on each disk.
+pub(super) type Verdicts = BTreeMap<PathBuf, Smart>;
 
 /// A disk, or another device or file that an OSD uses.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,9 +41,36 @@ pub struct Device {
     pub osd: Option<OsdId>,
     /// What uses the device. A device without a user may still hold data.
     pub in_use: Option<String>,
+    /// What the SMART data says, for a disk of an OSD that has such data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub smart: Option<Smart>,
 }
 
-pub(super) fn devices(folder: &Folder) -> Vec<Device> {
+/// Keeps the verdicts on the OSDs' disks current. A disk in standby keeps its last one. It never returns.
+pub(super) async fn follow_smart_data(data: &Path, verdicts: &watch::Sender<Verdicts>) {
+    let (mut repeating, mut due) = (Repeating::new("read SMART data", NEW_DISKS_INTERVAL), BTreeMap::new());
+    loop {
+        repeating.tick().await;
+        let Some(folder) = repeating.finish(Folder::snapshot(data)) else { continue };
+        let disks: BTreeSet<PathBuf> =
+            folder.osds().into_iter().flat_map(|osd| smart::disks_of(&folder, osd)).collect();
+        // The replacement of a disk may have the same path, but is a new device.
+        let identify = |disk: PathBuf| (fs::metadata(&disk).map(|node| node.ino()).unwrap_or_default(), disk);
+        let disks: Vec<(u64, PathBuf)> = disks.into_iter().map(identify).collect();
+        due.retain(|known, _| disks.contains(known));
+        verdicts.send_modify(|verdicts| verdicts.retain(|disk, _| due.keys().any(|(_, known)| known == disk)));
+        for (node, disk) in disks {
+            let due = due.entry((node, disk.clone())).or_insert_with(boot_clock_now);
+            if boot_clock_now() >= *due {
+                *due = boot_clock_now() + SMART_INTERVAL;
+                let verdict = repeating.finish(smart::read(&disk).await).flatten();
+                verdicts.send_modify(|verdicts| verdicts.extend(verdict.map(|verdict| (disk, verdict))));
+            }
+        }
+    }
+}
+
+pub(super) fn devices(folder: &Folder, verdicts: &Verdicts) -> Vec<Device> {
     let mounts = ["/proc/mounts", "/proc/swaps"].map(|path| fs::read_to_string(path).unwrap_or_default()).join("\n");
     let sysfs = Path::new("/sys/class/block");
     let mut devices = Vec::new();
@@ -40,13 +79,14 @@ pub(super) fn devices(folder: &Folder) -> Vec<Device> {
         let name = path.strip_prefix("/dev").ok().map(|name| name.to_string_lossy().replace('/', "!"));
         let device = name.and_then(|name| describe(&sysfs.join(name), &mounts)).unwrap_or_else(|| {
             let size_bytes = fs::metadata(&path).map_or(0, |file| file.len());
-            Device { path, size_bytes, class: None, model: None, osd: None, in_use: None }
+            Device { path, size_bytes, class: None, model: None, osd: None, in_use: None, smart: None }
         });
         devices.push(Device { osd: Some(osd), in_use: Some(format!("osd.{osd}")), ..device });
     }
     let unused: Vec<Device> =
         disks(sysfs, &mounts).into_iter().filter(|disk| devices.iter().all(|used| used.path != disk.path)).collect();
-    devices.into_iter().chain(unused).take(DEVICES_MAX).collect()
+    let assessed = |device: Device| Device { smart: verdicts.get(&device.path).cloned(), ..device };
+    devices.into_iter().chain(unused).take(DEVICES_MAX).map(assessed).collect()
 }
 
 /// Whole disks with a medium. Virtual devices, such as loop and NBD devices, have no `device` link.
@@ -78,7 +118,8 @@ fn describe(entry: &Path, mounts: &str) -> Option<Device> {
         (read("ro").is_some_and(|flag| flag == "1"), "read-only"),
     ];
     let in_use = uses.into_iter().find_map(|(applies, reason)| applies.then(|| reason.to_owned()));
-    Some(Device { path, size_bytes, class: class.map(str::to_owned), model: read("device/model"), osd: None, in_use })
+    let (class, model) = (class.map(str::to_owned), read("device/model"));
+    Some(Device { path, size_bytes, class, model, osd: None, in_use, smart: None })
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ use crate::{
     stop::stop_selected,
 };
 
-const ROLES: [Role; 7] = [Role::Mon, Role::Osd, Role::Mgr, Role::S3, Role::Mds, Role::Nbd, Role::Job];
+const ROLES: [Role; 8] = [Role::Mon, Role::Osd, Role::Mgr, Role::S3, Role::Mds, Role::Nbd, Role::Nfs, Role::Job];
 
 /// The extra options of this host, by role or daemon name.
 pub fn daemon_options(data: &Path) -> Result<BTreeMap<String, Vec<String>>> {
@@ -62,7 +62,7 @@ fn example_of(folder: &Folder, target: &str) -> Result<Daemon> {
     let of_role = ROLES.into_iter().find(|role| role.name() == target).map(|role| Daemon::new(role, "0"));
     let Some(daemon) = named.or(of_role) else {
         bail!(Error::invalid(format!(
-            "invalid target `{target}`: expected mon, osd, mgr, s3, mds, nbd, job, or a daemon such as osd.3"
+            "invalid target `{target}`: expected mon, osd, mgr, s3, mds, nbd, nfs, job, or a daemon such as osd.3"
         )));
     };
     Ok(daemon)

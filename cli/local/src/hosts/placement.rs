@@ -81,7 +81,7 @@ fn spread_over_racks(hosts: &[Host], sites: &[Site], count: usize, chosen: &mut 
 
 fn is_eligible(host: &Host, role: HostRole) -> bool {
     matches!(host.request.state, HostState::Active | HostState::Maintenance)
-        && host.status.roles.as_ref().map_or(role != HostRole::Nbd, |roles| roles.contains(&role))
+        && host.status.roles.as_ref().map_or(!role.is_explicit(), |roles| roles.contains(&role))
         && (role != HostRole::Mon || host.status.has_cluster_key)
 }
 
@@ -92,7 +92,7 @@ fn wanted(role: HostRole, eligible_hosts: usize) -> usize {
         (HostRole::Mon, 3..5) | (HostRole::S3, _) => 3,
         (HostRole::Mon, _) => 5,
         (HostRole::Mgr | HostRole::Mds, _) => 2,
-        (HostRole::Nbd, _) => 0,
+        (HostRole::Nbd | HostRole::Nfs, _) => 0,
     }
 }
 

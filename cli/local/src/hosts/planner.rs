@@ -1,4 +1,4 @@
-//! The duties of the agent next to the leading monitor: roles, monitor membership, device classes and replica counts.
+//! The duties of the agent next to the leading monitor: roles, monitors, device classes, replica counts and health.
 //!
 //! Every step is idempotent, so two planners may overlap during an election. The planner acts as its monitor.
 
@@ -17,16 +17,18 @@ use types::Time;
 use super::{
     Assignment, Host, HostRole,
     agent::{Repeating, SYNC_INTERVAL},
-    client_daemons::publish_nbd_key,
+    client_daemons::publish_key,
     cluster_key::monitor_config,
     list_hosts,
     operations::finish_maintenance,
     placement::{Site, plan_roles},
     records::Record,
+    summary::publish_summary,
 };
 use crate::{
     Folder,
     monitor_commands::{REPLY_TIMEOUT, command, connect},
+    plan::service,
     redundancy::{FULL_SIZE, configured_size, raise_by_one},
 };
 
@@ -51,14 +53,14 @@ struct Silence {
 
 impl Silences {
     /// Time in which no host could report does not count.
-    fn is_lost(&self, host: &Host, now: Time) -> bool {
+    fn observe(&self, host: &Host, now: Time) -> Duration {
         let mut silences = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         silences.retain(|_, silence| now.since(silence.observed) <= ROUND_GAP_MAX);
         let reported_ms = host.status.reported_ms;
         let known = silences.get(&host.name).filter(|silence| silence.reported_ms == reported_ms);
         let since = known.map_or(now, |silence| silence.since);
         silences.insert(host.name.clone(), Silence { reported_ms, since, observed: now });
-        now.since(since) >= LOST_AFTER
+        now.since(since)
     }
 }
 
@@ -93,11 +95,14 @@ pub(super) async fn assign_roles(cluster: &Cluster, silences: &Silences) -> Resu
             host.assignment.roles.insert(HostRole::Mon);
         }
     }
-    let sites: Vec<Site> = hosts.iter().map(|host| site_of(cluster, host, silences)).collect();
+    let silences: Vec<Duration> = hosts.iter().map(|host| silences.observe(host, boot_clock_now())).collect();
+    let sites: Vec<Site> =
+        hosts.iter().zip(&silences).map(|(host, silence)| site_of(cluster, host, *silence)).collect();
     let planned = plan_roles(&hosts, &sites);
     for ((host, roles), stored) in hosts.iter_mut().zip(planned).zip(stored) {
-        if roles.contains(&HostRole::Nbd) && !stored.roles.contains(&HostRole::Nbd) {
-            publish_nbd_key(cluster, &host.name).await?;
+        let added = roles.difference(&stored.roles).filter(|role| role.is_explicit());
+        for server in added.filter_map(|role| service(*role, &host.name)).collect::<Vec<_>>() {
+            publish_key(cluster, &server).await?;
         }
         host.assignment = Assignment { roles };
         // `ika join` waits for the record, also on a host that gets no role.
@@ -110,15 +115,16 @@ pub(super) async fn assign_roles(cluster: &Cluster, silences: &Silences) -> Resu
     }
     finish_maintenance(cluster, &hosts).await?;
     set_device_classes(cluster, &hosts).await?;
-    change_monitors(cluster, &hosts).await
+    // Neither failure may hold up the other step.
+    change_monitors(cluster, &hosts).await.and(publish_summary(cluster, &hosts, &silences).await)
 }
 
-fn site_of(cluster: &Cluster, host: &Host, silences: &Silences) -> Site {
+fn site_of(cluster: &Cluster, host: &Host, silence: Duration) -> Site {
     let map = cluster.map();
     let location = map.crush.item_by_name(&host.name).map(|item| map.crush.location_of(item)).unwrap_or_default();
     let rack = location.into_iter().find(|(kind, _)| kind == "rack").map(|(_, name)| name);
     let is_up = host.osds(cluster).into_iter().any(|osd| map.is_up(osd));
-    Site { rack, is_up, is_lost: silences.is_lost(host, boot_clock_now()) && !is_up }
+    Site { rack, is_up, is_lost: silence >= LOST_AFTER && !is_up }
 }
 
 /// Adds the assigned monitors. A monitor is removed only when all assigned monitors are in the quorum.
@@ -185,7 +191,9 @@ mod tests {
     fn a_host_is_lost_after_ten_observed_minutes_without_a_report() {
         let (silences, mut host) = (Silences::default(), host("a"));
         let first_lost = |host: &Host, seconds: std::ops::Range<u64>| {
-            seconds.step_by(10).find(|second| silences.is_lost(host, Time::ZERO + Duration::from_secs(*second)))
+            seconds
+                .step_by(10)
+                .find(|second| silences.observe(host, Time::ZERO + Duration::from_secs(*second)) >= LOST_AFTER)
         };
         assert_eq!(first_lost(&host, 0..500), None);
         assert_eq!(first_lost(&host, 1000..2000), Some(1600), "the gap restarts the count");

@@ -5,7 +5,9 @@
 //! | `host/HOST/status` | the host's agent | [`HostStatus`] |
 //! | `host/HOST/request` | the operator's commands | [`Request`] |
 //! | `host/HOST/assignment` | the planner | [`Assignment`] |
-//! | `host/HOST/nbd-key` | the planner | the key of the host's NBD server |
+//! | `host/HOST/nbd-key`, `nfs-key` | the planner | the key of the host's NBD or NFS server |
+//! | `hosts/floating-address` | the operator's commands | [`FloatingAddress`] |
+//! | `host-planner/summary` | the planner | [`Summary`](super::Summary) |
 //! | `host-planner/cluster` | `ika init` | the format version |
 //!
 //! Readers ignore unknown fields, so a later version may add fields with defaults.
@@ -22,7 +24,7 @@ use client::{Cluster, Error};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use types::OsdId;
 
-use super::Device;
+use super::{Device, FailoverStatus, FloatingAddress};
 use crate::monitor_commands::command;
 
 /// Exists in clusters that `ika init` created.
@@ -44,10 +46,17 @@ pub enum HostRole {
     Mds,
     /// An NBD server. Only `--role` assigns it.
     Nbd,
+    /// An NFS server, active or a standby. Only `--role` assigns it.
+    Nfs,
 }
 
 impl HostRole {
-    pub(super) const ALL: [Self; 5] = [Self::Mon, Self::Mgr, Self::S3, Self::Mds, Self::Nbd];
+    pub(super) const ALL: [Self; 6] = [Self::Mon, Self::Mgr, Self::S3, Self::Mds, Self::Nbd, Self::Nfs];
+
+    /// Whether only `--role` assigns the role. The planner creates the key of such a daemon.
+    pub(super) fn is_explicit(self) -> bool {
+        matches!(self, Self::Nbd | Self::Nfs)
+    }
 }
 
 impl fmt::Display for HostRole {
@@ -58,6 +67,7 @@ impl fmt::Display for HostRole {
             Self::S3 => "s3",
             Self::Mds => "mds",
             Self::Nbd => "nbd",
+            Self::Nfs => "nfs",
         })
     }
 }
@@ -67,7 +77,7 @@ impl FromStr for HostRole {
 
     fn from_str(text: &str) -> Result<Self, Error> {
         let role = Self::ALL.into_iter().find(|role| role.to_string() == text);
-        role.ok_or_else(|| Error::invalid(format!("invalid role `{text}`: expected mon, mgr, s3, mds or nbd")))
+        role.ok_or_else(|| Error::invalid(format!("invalid role `{text}`: expected mon, mgr, s3, mds, nbd or nfs")))
     }
 }
 
@@ -121,12 +131,15 @@ pub(crate) struct Managed {
     /// Whether the host runs a job worker, which then has its key.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub job_worker: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub floating_address: Option<FloatingAddress>,
 }
 
 impl Managed {
     /// An active host whose daemons have no keys yet.
     pub(super) fn new(systemd: bool, monitor_port: u16, roles: Option<BTreeSet<HostRole>>) -> Self {
-        Self { systemd, monitor_port, roles, services: BTreeSet::new(), state: HostState::Active, job_worker: false }
+        let (services, state) = (BTreeSet::new(), HostState::Active);
+        Self { systemd, monitor_port, roles, services, state, job_worker: false, floating_address: None }
     }
 }
 
@@ -165,6 +178,9 @@ pub struct HostStatus {
     /// The name of the host's monitor. It identifies the monitor while the map still has an earlier address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub monitor: Option<String>,
+    /// The host's part in the floating address and in NFS.
+    #[serde(default, skip_serializing_if = "FailoverStatus::is_idle")]
+    pub failover: FailoverStatus,
 }
 
 /// What the operator's commands request from a host.
@@ -314,6 +330,9 @@ pub(super) mod tests {
         assert_eq!(rewritten::<HostStatus>(STATUS), STATUS);
         let with_monitor = STATUS.replace("}]}", r#"}],"monitor":"a"}"#);
         assert_eq!(rewritten::<HostStatus>(&with_monitor), with_monitor);
+        let failover = r#"}}],"failover":{"holds":"192.0.2.100","problem":null,"serves_nfs":true}}"#;
+        let with_failover = STATUS.replace("}]}", &format!(r#","smart":{{"state":"warning","cause":"c"{failover}"#));
+        assert_eq!(rewritten::<HostStatus>(&with_failover), with_failover);
         assert_eq!(rewritten::<Request>(request), request);
         assert_eq!(rewritten::<Assignment>(r#"{"roles":["mgr"],"later":1}"#), r#"{"roles":["mgr"]}"#);
     }

@@ -23,6 +23,7 @@ use super::{
     HostRole, HostState, Managed,
     agent::{apply_services, lock_agent, managed, run_duties},
     host_entity,
+    keepalived::Keepalived,
     setup::{FIRST_MONITOR, bootstrap, check_host_name, start_monitor},
 };
 use crate::{
@@ -231,8 +232,7 @@ impl Server {
     pub async fn enable_services(&self, admin: &Cluster) -> Result<()> {
         let folder = Folder::snapshot(self.directory())?;
         let Managed { roles, services, .. } = managed(&folder)?;
-        let wanted =
-            roles.into_iter().flatten().filter(|role| ![HostRole::Mon, HostRole::Nbd].contains(role)).collect();
+        let wanted = roles.into_iter().flatten().filter(|role| *role != HostRole::Mon && !role.is_explicit()).collect();
         apply_services(&folder, admin, &services, wanted).await
     }
 
@@ -257,12 +257,13 @@ impl Server {
         }
     }
 
-    /// Stops the daemons.
+    /// Gives up the floating address, and stops the daemons.
     pub async fn stop(&self) -> Result<()> {
         if !self.directory().join("ika.toml").exists() {
             return Ok(());
         }
-        stop_daemons(&Folder::snapshot(self.directory())?).await.map(drop)
+        let released = Keepalived::new(self.directory()).stop().await;
+        stop_daemons(&Folder::snapshot(self.directory())?).await.and(released)
     }
 }
 

@@ -10,7 +10,10 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use client::{Cluster, ClusterKey, Config, ErrorKind, PublishedMap};
-use telemetry::clock::boot_clock_now;
+use telemetry::{
+    admin::{SOCKET_SUFFIX, ask},
+    clock::boot_clock_now,
+};
 use types::{ClusterId, Uuid};
 
 use super::{
@@ -166,12 +169,23 @@ pub(super) async fn bootstrap(folder: &mut Folder, launcher: &mut Launcher<'_>, 
         launcher.create(&first, create_mon_arguments(folder, &first, true)).await?;
     }
     start_monitor(folder, launcher).await?;
+    wait_for_first_map(folder, &first).await;
     let admin = connect(&folder.config(), READY_TIMEOUT).await.context("connect to the monitors")?;
     for osd in folder.osds() {
         enroll(folder, &admin, &Daemon::osd(osd), folder.joined_as().unwrap_or_default()).await?;
     }
     configure_cluster(folder, &admin, osds).await?;
     folder.set_founded().map(|()| admin)
+}
+
+/// A new monitor refuses clients until it has committed its first map, and a refused client warns and backs off. This
+/// only saves time, so it ends at any error, which the connection then reports.
+async fn wait_for_first_map(folder: &Folder, monitor: &Daemon) {
+    let socket = folder.config().sockets_directory().join(format!("{}.{SOCKET_SUFFIX}", monitor.name));
+    let (deadline, mut poll) = (boot_clock_now() + REPLY_TIMEOUT, tokio::time::interval(Duration::from_millis(10)));
+    while boot_clock_now() < deadline && ask(&socket, "status").is_ok_and(|status| status["newest_map"] == 0) {
+        poll.tick().await;
+    }
 }
 
 async fn configure_cluster(folder: &Folder, admin: &Cluster, osds: u32) -> Result<()> {

@@ -16,7 +16,7 @@ use tokio::process::Command;
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Finds a tool. `PATH` lacks the `sbin` directories after a plain `su`.
-pub(super) fn path_of(tool: &str) -> Result<PathBuf> {
+pub(crate) fn path_of(tool: &str) -> Result<PathBuf> {
     let path = env::var_os("PATH").unwrap_or_default();
     let directories = env::split_paths(&path).chain(["/usr/sbin", "/sbin"].map(PathBuf::from));
     let package = match tool {
@@ -24,6 +24,7 @@ pub(super) fn path_of(tool: &str) -> Result<PathBuf> {
         "blkid" => "; Debian has it in the package util-linux",
         "mkfs.ext4" | "e2fsck" => "; Debian has it in the package e2fsprogs",
         "cryptsetup" => "; Debian has it in the package cryptsetup-bin",
+        "keepalived" => "; Debian has it in the package keepalived",
         _ => "",
     };
     let found = directories.map(|directory| directory.join(tool)).find(|path| path.is_file());
