@@ -1,6 +1,6 @@
 //! The calls of a front end whose kernel caches names, attributes and pages (decision 0320). Not a stable interface.
 
-use std::{ops::Range, sync::Arc, time::Duration};
+use std::{num::NonZeroU64, ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -23,8 +23,8 @@ pub trait KernelCache: Send + Sync + 'static {
     fn drop_attributes(&self, id: InodeId) -> BoxFuture<'static, bool>;
     /// Waits for each locked page, and writes each dirty page back.
     fn drop_pages(&self, id: InodeId, range: Range<u64>) -> BoxFuture<'static, ()>;
-    /// Sets the size of a regular file if the kernel's is smaller. Waits for no request.
-    fn raise_size(&self, id: InodeId, size: u64) -> BoxFuture<'static, ()>;
+    /// Sets the size of a regular file if the kernel's is smaller, and then waits for the lock of the last page.
+    fn raise_size(&self, id: InodeId, size: NonZeroU64) -> BoxFuture<'static, ()>;
     /// Waits for the directory's lock.
     fn expire_names(&self, directory: InodeId, names: Vec<Vec<u8>>) -> BoxFuture<'static, ()>;
 }

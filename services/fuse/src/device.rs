@@ -102,6 +102,23 @@ impl Device {
         self.send(0, code, &Bytes::from(body))
     }
 
+    /// Sends a notice that ends with one byte at the null address, so that the kernel fails to copy that byte.
+    pub fn notify_with_unreadable_byte(&self, code: i32, body: Body) {
+        let body = Bytes::from(body);
+        let header = Body::default().u32s(&[count(HEADER_BYTES + body.len() + 1), code.cast_unsigned()]).u64s(&[0]);
+        let notice = Bytes::from(header.bytes(&body));
+        let parts = [
+            libc::iovec { iov_base: notice.as_ptr().cast_mut().cast(), iov_len: notice.len() },
+            libc::iovec { iov_base: std::ptr::null_mut(), iov_len: 1 },
+        ];
+        // SAFETY: `writev` only reads, `notice` outlives the call, and the kernel checks the other address.
+        match Errno::result(unsafe { libc::writev(self.0.as_raw_fd(), parts.as_ptr(), 2) }) {
+            Err(Errno::EFAULT | Errno::ENOENT | Errno::ENODEV) => {}
+            _ if !self.is_connected() => {}
+            outcome => tracing::error!(?outcome, code, "the kernel has not handled a notice as expected"),
+        }
+    }
+
     fn send(&self, unique: u64, code: i32, body: &[u8]) -> bool {
         let header = Body::default().u32s(&[count(HEADER_BYTES + body.len()), code.cast_unsigned()]).u64s(&[unique]);
         let sent = (&self.0).write_vectored(&[IoSlice::new(&Bytes::from(header)), IoSlice::new(body)]);

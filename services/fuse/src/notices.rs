@@ -1,6 +1,6 @@
 //! Invalidates and updates the kernel's caches. Each notice gets a thread of its own, because the kernel may block it.
 
-use std::{ops::Range, sync::Arc};
+use std::{num::NonZeroU64, ops::Range, sync::Arc};
 
 use filesystem::{InodeId, kernel::KernelCache};
 use futures::{FutureExt, future::BoxFuture};
@@ -46,10 +46,12 @@ impl KernelCache for Notices {
         self.invalidate(id, range.start, range.end - range.start).map(drop).boxed()
     }
 
-    /// Stores no bytes at the new end of the file.
-    fn raise_size(&self, id: InodeId, size: u64) -> BoxFuture<'static, ()> {
-        let (device, body) = (Arc::clone(&self.device), Body::default().u64s(&[self.nodes.live(id), size, 0]));
-        spawn_blocking(move || device.notify(STORE, body)).map(drop).boxed()
+    /// Only a store of at least one byte raises the size. A real byte could overwrite a mapped store, so the notice
+    /// announces the last byte of the file and withholds it. The kernel sets the size before it copies.
+    fn raise_size(&self, id: InodeId, size: NonZeroU64) -> BoxFuture<'static, ()> {
+        let body = Body::default().u64s(&[self.nodes.live(id), size.get() - 1]).u32s(&[1, 0]);
+        let device = Arc::clone(&self.device);
+        spawn_blocking(move || device.notify_with_unreadable_byte(STORE, body)).map(drop).boxed()
     }
 
     fn expire_names(&self, directory: InodeId, names: Vec<Vec<u8>>) -> BoxFuture<'static, ()> {

@@ -160,11 +160,6 @@ impl Node {
         (self.level, self.inode) = (Level::Shared, Some(inode));
     }
 
-    /// Whether there is a shared lease that is not being returned.
-    pub fn keeps_shared(&self) -> bool {
-        self.level.min(self.lowering_to.unwrap_or(self.level)) == Level::Shared
-    }
-
     pub fn has_range_grant(&self) -> bool {
         self.grant.as_ref().is_some_and(|grant| grant.part.is_some())
     }
@@ -241,6 +236,11 @@ impl State {
         node.last_use = self.uses;
         node.assert_invariants();
         node.view()
+    }
+
+    /// Whether the inode has a shared lease that is not being returned.
+    pub(super) fn keeps_shared(&self, ino: Ino) -> bool {
+        self.nodes.get(&ino).is_some_and(|node| node.level.min(node.lowering_to.unwrap_or(node.level)) == Level::Shared)
     }
 
     pub(super) fn writers(&self) -> Vec<Ino> {

@@ -19,7 +19,7 @@ use super::{
 use crate::{Attr, Result, kernel::KernelCache};
 
 /// How long an invalidation runs before it counts as blocked by an unfinished request on its pages.
-const PATIENCE: Duration = Duration::from_millis(20);
+pub(super) const PATIENCE: Duration = Duration::from_millis(20);
 /// How long a write under a range grant waits for the kernel to drop the pages that it has filled.
 const FILLED_DROP_MAX: Duration = Duration::from_secs(5);
 /// The pause before an inode is invalidated again that the kernel has not created yet.
@@ -58,9 +58,7 @@ impl State {
 
     /// Whether the lease on the inode is certain to outlast a reply that the kernel caches now.
     fn covers_reply(&self, ino: Ino, now: Time) -> bool {
-        self.valid_until > Some(expiry(now))
-            && self.nodes.get(&ino).is_some_and(|node| node.keeps_shared())
-            && !self.kernel(ino, Mirror::is_invalidating)
+        self.valid_until > Some(expiry(now)) && self.keeps_shared(ino) && !self.kernel(ino, Mirror::is_invalidating)
     }
 
     fn may_cache(&self, ino: Ino, now: Time) -> bool {
@@ -137,6 +135,7 @@ impl Volume {
 
     pub fn cache_attributes(&self, attr: &Attr) -> Duration {
         let (mut state, now, ino) = (self.lock(), self.backend.now(), attr.id.number());
+        state.note_replied_size(ino, attr.size);
         if !state.may_cache(ino, now) || state.cached(ino).is_none_or(|inode| Attr::of(attr.id, &inode) != *attr) {
             return Duration::ZERO;
         }

@@ -184,7 +184,7 @@ impl Volume {
             }
         }
         // The kernel has requested the size before the open, so only an unbroken lease shows that it is current.
-        let was_leased = self.lock().nodes.get(&ino).is_some_and(|node| node.keeps_shared());
+        let was_leased = self.lock().keeps_shared(ino);
         self.with_lease(ino, None, Need::Read, |state, inode| {
             check(&inode)?;
             register(state);
@@ -210,7 +210,7 @@ impl Volume {
 
     pub async fn read(self: &Arc<Self>, ino: Ino, source: &Source, range: Range<u64>, route: Route) -> Result<Bytes> {
         loop {
-            let mut resizes = None;
+            let (mut resizes, mut reaches_end) = (None, false);
             let bounds = |inode: &Inode| (range.start.min(inode.size)..range.end.min(inode.size), inode.data_end);
             let (access, (range, data_end), buffered, snapshot, lease) = match source {
                 Source::Snapshot(inode, snapshot) => {
@@ -220,6 +220,7 @@ impl Volume {
                     let request = (route == Route::Cached).then(|| self.register(ino, &range, PageUse::Filling));
                     resizes = Some(self.until(|state| state.resizes(ino)).await);
                     let start = |state: &mut State, inode: Inode| {
+                        reaches_end = range.end >= inode.size;
                         let mut buffered = state.open_node(ino, handle)?.buffer.read(&bounds(&inode).0);
                         if let Some(request) = &request {
                             let mirror = state.mirrors.entry(ino).or_default();
@@ -233,7 +234,7 @@ impl Volume {
                 }
             };
             if let Some(lease) = &lease {
-                self.send_size(ino, lease).await;
+                self.send_size(ino, lease, route == Route::Cached && reaches_end).await;
             }
             let is_buffered = buffered.last().is_some_and(|(_, data)| data.len() as u64 == range.end - range.start);
             let stored = range.start..if is_buffered { range.start } else { range.end.min(data_end) };

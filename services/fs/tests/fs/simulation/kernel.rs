@@ -4,6 +4,7 @@
 
 use std::{
     collections::BTreeMap,
+    num::NonZeroU64,
     ops::Range,
     sync::{Arc, Mutex},
 };
@@ -83,7 +84,7 @@ impl KernelCache for Kernel {
     }
 
     /// The file always covers the actors' pages, so only the delay of this notice matters.
-    fn raise_size(&self, _: InodeId, _: u64) -> BoxFuture<'static, ()> {
+    fn raise_size(&self, _: InodeId, _: NonZeroU64) -> BoxFuture<'static, ()> {
         pause(15).boxed()
     }
 
