@@ -13,7 +13,9 @@ import stat
 import struct
 import subprocess
 import sys
+import tempfile
 import threading
+import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -58,6 +60,38 @@ def together(*calls):
     """Runs each function with its arguments in a thread, and raises the first error."""
     with ThreadPoolExecutor(len(calls)) as pool:
         return [running.result() for running in [pool.submit(*call) for call in calls]]
+
+
+def copy_with(transfer, fd, offset):
+    """Copies from an offset to the end, without a call that makes the kernel request the size."""
+    with tempfile.TemporaryFile() as copy:
+        while length := transfer(fd, copy.fileno(), offset):
+            offset += length
+        return os.pread(copy.fileno(), MIB, 0)
+
+
+def send(fd, target, offset):
+    return os.sendfile(target, fd, offset, MIB)
+
+
+def splice(fd, target, offset):
+    reader, writer = os.pipe()
+    with open(reader, "rb") as pipe:
+        with open(writer, "wb"):
+            os.splice(fd, writer, MIB, offset_src=offset)
+        return os.write(target, pipe.read())
+
+
+def read_mapped(fd, offset, length):
+    """Returns the mapped bytes up to the first page that would raise SIGBUS. The module mmap would call fstat."""
+    LIBC.mmap.restype = ctypes.c_void_p
+    start = LIBC.mmap(None, ctypes.c_size_t(length), mmap.PROT_READ, mmap.MAP_SHARED, fd, ctypes.c_int64(offset))
+    with tempfile.TemporaryFile() as copy:
+        for page in range(start, start + length, mmap.PAGESIZE):
+            if LIBC.write(copy.fileno(), ctypes.c_void_p(page), ctypes.c_size_t(mmap.PAGESIZE)) < 0:
+                break
+        checked(LIBC.munmap(ctypes.c_void_p(start), ctypes.c_size_t(length)))
+        return os.pread(copy.fileno(), length, 0)
 
 
 class Case(unittest.TestCase):
@@ -292,6 +326,50 @@ class TwoMounts(Case):
             self.assertEqual(os.pread(reader, 9, 4094), b"%04d" % number)
         os.ftruncate(one, 4095)
         self.assertEqual((os.fstat(two).st_size, os.pread(two, 9, 4094)), (4095, b"0"))
+
+    def test_copies_and_mappings_follow_the_size_that_the_other_mount_has_set(self):
+        def copy_range(fd, target, offset):
+            length = os.copy_file_range(fd, spare, MIB, offset, 0)
+            return os.write(target, os.pread(spare, length, 0))
+
+        spare, page = self.open(self.b / "spare"), mmap.PAGESIZE
+        readers = [lambda fd, transfer=transfer: copy_with(transfer, fd, 0) for transfer in (send, splice, copy_range)]
+        for number, read in enumerate([*readers, lambda fd: read_mapped(fd, 0, 9 * page)]):
+            with self.subTest(number):
+                one = self.open(self.a / str(number))
+                os.write(one, b"a" * page)
+                two = self.open(self.b / str(number), os.O_RDONLY)
+                self.assertEqual(read(two), b"a" * page)
+                os.write(one, b"b" * 3 * page)
+                self.assertEqual(read(two), b"a" * page + b"b" * 3 * page)
+                os.ftruncate(one, 2 * page)
+                self.assertEqual(read(two), b"a" * page + b"b" * page)
+                os.ftruncate(one, 3 * page)
+                self.assertEqual(read(two), b"a" * page + b"b" * page + bytes(page))
+
+    def test_data_beyond_the_old_end_is_mapped_under_a_lock(self):
+        one, two, page = self.open(self.a / "file"), self.open(self.b / "file"), mmap.PAGESIZE
+        locks = [(fcntl.flock, fcntl.LOCK_EX), (fcntl.lockf, fcntl.LOCK_SH), (fcntl.lockf, fcntl.LOCK_EX)]
+        for number, (lock, kind) in enumerate(locks):
+            os.write(one, b"x" * page)
+            lock(two, kind)
+            self.assertEqual(read_mapped(two, number * page, page), b"x" * page)
+            lock(two, fcntl.LOCK_UN)
+
+    def test_data_beyond_the_old_end_is_sent_once_the_writer_has_closed_the_file(self):
+        reader, deadline = self.open(self.b / "file", os.O_RDONLY | os.O_CREAT), time.monotonic() + 120
+        (self.a / "file").write_bytes(b"data")
+        while not (data := copy_with(send, reader, 0)) and time.monotonic() < deadline:
+            time.sleep(0.05)
+        self.assertEqual(data, b"data")
+
+    def test_a_moved_directory_has_its_new_parent_once_its_path_is_used(self):
+        (self.a / "old/moved").mkdir(parents=True)
+        (self.a / "new").mkdir()
+        fd = self.open(self.b / "old/moved", os.O_RDONLY)
+        (self.a / "old/moved").rename(self.a / "new/moved")
+        parent = (self.a / "new").stat().st_ino
+        self.assertEqual(((self.b / "new/moved/..").stat().st_ino, os.stat("..", dir_fd=fd).st_ino), (parent, parent))
 
     def test_a_file_that_the_other_mount_unlinks_stays_readable(self):
         (self.a / "file").write_text("content")

@@ -38,6 +38,17 @@ async fn the_inode_interface_is_clean_under_valgrind() -> Result<()> {
     site.finish()
 }
 
+#[tokio::test]
+async fn an_nfs_server_replaces_its_predecessor_and_drops_no_size_change() -> Result<()> {
+    let Some(pkg_config) = Tools::new()?.find(Tool::PkgConfig) else { return Ok(()) };
+    let libraries = Libraries::start().await?;
+    let (site, _mds) = Site::new(&libraries.cluster)?;
+    let program = libraries.compile(&source("c/nfs_server.c"), "cephfs", &pkg_config)?;
+    let printed = output(libraries.command(program).args(crate::is_long().then_some("await-grace")))?;
+    ensure!(printed == "ok\n", "{printed}");
+    site.ika("fs check home").map(drop)
+}
+
 /// Compiles one program against Ceph's header and against ours, and compares the sizes, offsets and constants.
 #[test]
 fn our_header_has_the_layouts_of_cephs() -> Result<()> {

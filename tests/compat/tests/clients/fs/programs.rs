@@ -38,6 +38,19 @@ async fn mounts_that_defer_metadata_follow_posix() -> Result<()> {
     check_posix(&["OneMount", second], "nowsync").await
 }
 
+#[tokio::test]
+async fn mv_into_a_full_pool_keeps_its_source_although_metadata_is_deferred() -> Result<()> {
+    if !can_mount() {
+        return Ok(());
+    }
+    let cluster = start_cluster().await?;
+    let (site, _mds) = Site::new(&cluster)?;
+    let _mounts = (site.mount("home", "other")?, site.mount("home -o nowsync", "mnt")?);
+    site.shell("head -c 2M /dev/zero >other/filler; $IKA osd pool set-quota cephfs.home.data max_bytes 1M")?;
+    wait_until("the pool is full", || Ok(site.shell("echo x >other/probe; sync other/probe").is_err())).await?;
+    site.shell("echo thesis >source; if mv source mnt/; then exit 1; fi; test $(cat source) = thesis").map(drop)
+}
+
 /// Random reads, writes, mapped accesses, truncations and holes through both mounts, compared with a model.
 async fn check_model(commands: &[&str], source: &str) -> Result<()> {
     if !can_mount() {
@@ -149,6 +162,19 @@ async fn the_command_returns_once_mounted_and_serves_as_a_mount_helper() -> Resu
             umount mnt"#
         ))?;
     }
+    // mount(8) looks for its helper only in /sbin.
+    site.shell(
+        r#"
+        mkdir sbin; ln -s "$IKA" sbin/mount.fuse.ika
+        echo "home $PWD/mnt fuse.ika config=$IKA_CONFIG,_netdev,nofail,x-systemd.automount 0 0" >fstab
+        env -u IKA_CONFIG unshare -m sh -exc '
+            mount -t overlay -o "lowerdir=sbin:$(realpath /sbin)" helpers /sbin
+            mount --fstab fstab --all
+            content=$(cat mnt/file) || true
+            umount mnt
+            test "$content" = kept'
+        "#,
+    )?;
     wait_until("the background processes have left", || Ok(site.json("fs client ls home")? == serde_json::json!([])))
         .await?;
 
