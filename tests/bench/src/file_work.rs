@@ -24,13 +24,14 @@ use crate::{
 const FILES_PER_DIRECTORY: u32 = 100;
 
 /// A name, the untimed script that prepares and warms the work, and the timed script. The repository of git is local.
+/// The pauses let the names and attributes in the kernel expire, as they do between a user's commands.
 const WORKS: [(&str, &str, &str); 6] = [
     ("untar", "", "tar -xf \"$LOCAL/tree.tar\"; sync ."),
-    ("warm `ls -lR`", "ls -lR tree", "ls -lR tree"),
-    ("warm `grep -r`", "! grep -rq needle tree", "! grep -rq needle tree"),
+    ("warm `ls -lR`", "ls -lR tree; sleep 1.1", "ls -lR tree"),
+    ("warm `grep -r`", "! grep -rq needle tree; sleep 1.1", "! grep -rq needle tree"),
     (
         "warm `git status`",
-        "rm -f \"$GIT_DIR/index\"; git add tree; git commit -q --allow-empty -m tree",
+        "rm -f \"$GIT_DIR/index\"; git add tree; git commit -q --allow-empty -m tree; sleep 1.1",
         "git status --short",
     ),
     ("read 64 MiB again", "head -c 64M /dev/urandom >large; cat large", "cat large"),
@@ -169,7 +170,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let peers = ceph_cluster::PROGRAMS.into_iter().chain(ceph_cluster::FILE_SYSTEM);
     peers.filter(|_| options.compare).try_for_each(check_installed)?;
     let bytes = u64::from(options.files) * u64::from(options.file_bytes).next_multiple_of(4096);
-    let devices = Devices { count: 3, gib: 1 + u32::try_from(bytes >> 28)? };
+    let devices = Devices { count: 3, gib: 1 + u32::try_from(bytes >> 29)? };
     let cluster = OwnCluster::start_with(devices, None, Transport::Tcp, &["--mons", "1"])?;
     let (local, mut _ceph) = (cluster.folder(), None);
     prepare(local, options)?;
