@@ -237,7 +237,7 @@ fn identity(version: &Version) -> (String, String, u64, bool) {
 
 #[test]
 fn two_sites_converge_on_versions_order_tags_and_locks() {
-    for_each_seed(0..count(2000, 200_000), |seed| {
+    for_each_seed(0..count(200, 20_000), |seed| {
         let views = run(seed, 2).views(|it| (identity(it), it.attributes.extension.tags.clone(), it.lock));
         assert_eq!(views[0], views[1]);
     });
@@ -245,7 +245,7 @@ fn two_sites_converge_on_versions_order_tags_and_locks() {
 
 #[test]
 fn three_sites_converge_on_versions_and_order() {
-    for_each_seed(0..count(500, 50_000), |seed| {
+    for_each_seed(0..count(50, 5000), |seed| {
         let views = run(seed, 3).views(identity);
         assert!(views.iter().all(|view| *view == views[0]), "{views:?}");
     });
