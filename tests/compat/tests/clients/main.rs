@@ -17,6 +17,7 @@ mod programs;
 mod protection;
 mod protocol;
 mod python_package;
+mod replication;
 mod sharing;
 mod situations;
 mod stored_cluster;
