@@ -2,18 +2,25 @@
 
 mod cluster;
 mod openapi;
+mod users;
 
-use std::{collections::BTreeMap, fmt};
+use std::{collections::BTreeMap, fmt, net::IpAddr};
 
 use bytes::Bytes;
 use client::{Cluster, Error, Result};
 use futures::{future::BoxFuture, stream::BoxStream};
 use serde_json::Value;
 
-pub(crate) use self::{cluster::ENDPOINTS, openapi::describe};
+pub(crate) use self::openapi::describe;
+use crate::sign_in::Account;
 
 /// The path under which all endpoints are served.
 pub(crate) const BASE: &str = "/api/v1";
+
+/// The manager's own endpoints, followed by `extra`.
+pub(crate) fn endpoints(extra: &[Endpoint]) -> Vec<Endpoint> {
+    [cluster::ENDPOINTS, users::ENDPOINTS, extra].concat()
+}
 
 /// The HTTP method of an endpoint, which also decides where its parameters are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,16 +36,18 @@ pub enum Verb {
     Delete,
 }
 
-/// Who may call an endpoint.
+/// Who may call an endpoint. S3 users may call only the endpoints that are [for them](Endpoint::for_s3_users).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Access {
-    /// Every signed-in user.
+    /// Users with any role.
     View,
     /// Users with the admin role.
     Inspect,
     /// Users with the admin role. The call is written to the audit log before it runs.
     Audited,
+    /// Users with any role, for a change of their own account. The call is written to the audit log before it runs.
+    Personal,
 }
 
 /// What executes an endpoint.
@@ -60,6 +69,8 @@ pub struct Endpoint {
     pub(crate) access: Access,
     pub(crate) summary: &'static str,
     pub(crate) handler: Handler,
+    pub(crate) is_for_s3_users: bool,
+    pub(crate) has_large_body: bool,
 }
 
 impl Endpoint {
@@ -71,7 +82,19 @@ impl Endpoint {
         summary: &'static str,
         handler: Handler,
     ) -> Self {
-        Self { verb, path, parameters, access, summary, handler }
+        Self { verb, path, parameters, access, summary, handler, is_for_s3_users: false, has_large_body: false }
+    }
+
+    /// Also admits S3 users. The handler must act with [their key](crate::sign_in::Credential::AccessKey).
+    #[must_use]
+    pub const fn for_s3_users(self) -> Self {
+        Self { is_for_s3_users: true, ..self }
+    }
+
+    /// Raises the limit of the JSON body from 4 KiB to 512 KiB.
+    #[must_use]
+    pub const fn with_large_body(self) -> Self {
+        Self { has_large_body: true, ..self }
     }
 
     /// The parameters outside the path, and whether each is required.
@@ -101,12 +124,23 @@ pub struct Call {
     pub parameters: BTreeMap<String, String>,
     /// The data of an upload.
     pub body: Bytes,
+    /// The caller.
+    pub account: Account,
+    /// The address of the caller, or of its proxy.
+    pub address: Option<IpAddr>,
+    /// Whether the dashboard's URL has the scheme `https`.
+    pub is_secure: bool,
 }
 
 impl Call {
     /// A parameter; empty if it is optional and was not given.
     pub fn text(&self, name: &str) -> &str {
         self.parameters.get(name).map_or("", String::as_str)
+    }
+
+    /// An optional parameter; `None` if it is empty or was not given.
+    pub fn given(&self, name: &str) -> Option<&str> {
+        Some(self.text(name)).filter(|text| !text.is_empty())
     }
 }
 

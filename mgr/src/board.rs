@@ -12,7 +12,7 @@ use bytes::Bytes;
 use map::PublishedMap;
 use telemetry::{Counter, ProcessStatistics, clock::boot_clock_now};
 use tokio::sync::watch;
-use types::OsdId;
+use types::{OsdId, Time};
 use wire::IoCounters;
 
 use crate::{
@@ -43,7 +43,8 @@ struct View {
     history: History,
     served: Arc<BTreeMap<OsdId, IoCounters>>,
     outlook: Option<Arc<Outlook>>,
-    buckets: Option<Arc<[BucketRow]>>,
+    /// With the time at which they were read.
+    buckets: Option<(Time, Arc<[BucketRow]>)>,
 }
 
 /// Everything that pages and figures are made of.
@@ -96,7 +97,7 @@ impl Board {
                 map: &map,
                 figures: &view.figures,
                 standing: standing.as_deref(),
-                buckets: view.buckets.as_deref(),
+                buckets: view.buckets.as_ref().map(|(at, rows)| (*at, &**rows)),
                 point,
             };
             self.snapshots.send_replace(to_json(&Snapshot::of(&sources)));
@@ -119,7 +120,7 @@ impl Board {
     }
 
     pub fn set_buckets(&self, buckets: Vec<BucketRow>) {
-        self.view().buckets = Some(buckets.into());
+        self.view().buckets = Some((boot_clock_now(), buckets.into()));
     }
 
     pub fn set_served(&self, served: BTreeMap<OsdId, IoCounters>) {
@@ -174,8 +175,6 @@ fn to_json(value: &impl serde::Serialize) -> Bytes {
 
 #[cfg(test)]
 mod tests {
-    use types::{OsdId, Time};
-
     use super::*;
     use crate::{Collector, sample};
 

@@ -18,6 +18,7 @@ mod metrics;
 mod run;
 mod settings;
 mod shared_state;
+pub mod sign_in;
 mod slowness;
 mod snapshot;
 mod standing;

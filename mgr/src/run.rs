@@ -198,7 +198,8 @@ fn work<'a>(
         let url = dashboard.url.clone().unwrap_or_else(|| format!("{scheme}://{address}/"));
         tracing::info!(url, "serving the dashboard");
         let (clock, key) = (cluster.clock().await?, session_key(&config, &cluster).await?);
-        let site = Arc::new(Site::new(Arc::clone(board), cluster.clone(), clock, &key, url.clone()));
+        let site =
+            Arc::new(Site::new(Arc::clone(board), cluster.clone(), clock, &key, url.clone(), extensions.directory));
         let routes = router(Arc::clone(&site), &extensions.endpoints);
         tokio::select! {
             never = managing => match never {},

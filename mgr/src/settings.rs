@@ -5,7 +5,7 @@ use std::{net::IpAddr, sync::Arc};
 use client::Config;
 use telemetry::admin::AdminDesk;
 
-use crate::{BucketSource, Certificate, Owners, api::Endpoint};
+use crate::{BucketSource, Certificate, Owners, api::Endpoint, sign_in::Directory};
 
 /// Who it is and how it reaches the cluster.
 #[derive(Debug, Clone)]
@@ -45,4 +45,6 @@ pub struct Extensions {
     pub endpoints: Vec<Endpoint>,
     /// Names the images and buckets in `top`.
     pub owners: Option<Arc<dyn Owners>>,
+    /// Lets S3 users and the users of an identity provider sign in.
+    pub directory: Option<Arc<dyn Directory>>,
 }

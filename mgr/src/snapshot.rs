@@ -43,6 +43,7 @@ pub(crate) struct Snapshot<'a> {
     unclean: Vec<UncleanRow>,
     unclean_count: usize,
     buckets: Option<&'a [BucketRow]>,
+    buckets_age_ms: Option<u128>,
 }
 
 #[derive(Debug, Serialize)]
@@ -114,6 +115,7 @@ struct PoolRow<'a> {
     erasure: Option<String>,
     pg_num: u32,
     rule: &'a str,
+    applications: Vec<&'a str>,
     objects: u64,
     stored: u64,
     used: u64,
@@ -186,7 +188,8 @@ pub(crate) struct Sources<'a> {
     pub map: &'a PublishedMap,
     pub figures: &'a Figures,
     pub standing: Option<&'a Standing>,
-    pub buckets: Option<&'a [BucketRow]>,
+    /// With the time at which they were read.
+    pub buckets: Option<(Time, &'a [BucketRow])>,
     pub point: Point,
 }
 
@@ -223,7 +226,8 @@ impl<'a> Snapshot<'a> {
             states,
             unclean: unclean(figures),
             unclean_count: digest.pgs_not_clean.iter().filter(|pg| !pg.state.is_healthy()).count(),
-            buckets: sources.buckets,
+            buckets: sources.buckets.map(|(_, rows)| rows),
+            buckets_age_ms: sources.buckets.map(|(at, _)| sources.now.since(at).as_millis()),
         }
     }
 }
@@ -303,6 +307,7 @@ fn pools<'a>(map: &'a PublishedMap, figures: &Figures) -> Vec<PoolRow<'a>> {
             erasure: pool.erasure().map(|layout| format!("{}+{}", layout.data_shards, layout.parity_shards)),
             pg_num: pool.pg_num,
             rule: map.map().crush.rule_name(pool.crush_rule).unwrap_or_default(),
+            applications: pool.applications.keys().map(String::as_str).collect(),
             objects: own.objects,
             stored: own.bytes,
             used: figures.used_bytes(pool),

@@ -100,7 +100,12 @@ fn run_agent(data: &Path) -> Result<()> {
     daemon::start_log("host", "agent", None, LogFormat::Text)?;
     let (data, program) = (absolute(data)?, own_program()?);
     let ready = || announce_ready(&format!("the host agent manages {}", data.display()));
-    current_thread()?.block_on(async { hosts::run_agent(&data, &program, ready, shutdown_signal()?).await })
+    current_thread()?.block_on(async {
+        tokio::select! {
+            ended = hosts::run_agent(&data, &program, ready, shutdown_signal()?) => ended,
+            never = mgr_services::serve_disk_requests(&data, &program) => match never {},
+        }
+    })
 }
 
 fn host_row(host: &Host) -> [String; 5] {

@@ -85,8 +85,10 @@ async fn start_and_supervise(server: &Server, credentials: Option<&Credentials>)
         announce(server).await?;
         std::future::pending().await
     };
+    let program = own_program()?;
     tokio::select! {
         () = server.supervise() => Ok(()),
+        never = mgr_services::serve_disk_requests(server.directory(), &program) => match never {},
         failed = finish => failed,
     }
 }

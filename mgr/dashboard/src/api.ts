@@ -18,18 +18,23 @@ export function url(route: string, query: Values = {}): string {
   return `api/v1${route}${search ? `?${search}` : ""}`;
 }
 
+/** A failure that says nothing about the request: the manager or the cluster is unavailable. */
+class Unavailable extends Error {}
+
 async function send<T>(method: string, target: string, body?: BodyInit): Promise<Reply<T>> {
   const headers = { "X-Requested-With": "dashboard" };
-  const response = await fetch(target, { method, headers, body, cache: "no-store", credentials: "same-origin" });
+  const response = await fetch(target, { method, headers, body, cache: "no-store", credentials: "same-origin" }).catch(() => {
+    throw new Unavailable("the manager is not responding");
+  });
   const fallback = { message: `the manager replied with status ${String(response.status)}` };
   const reply = (await response.json().catch(() => fallback)) as Reply<T>;
-  if (!response.ok) throw new Error(reply.message);
+  if (!response.ok) throw response.status > 500 ? new Unavailable(reply.message) : new Error(reply.message);
   return reply;
 }
 
 export const get = async <T>(route: string, query?: Values): Promise<T> => (await send<T>("GET", url(route, query))).result;
 export const remove = (route: string, query?: Values): Promise<Reply> => send("DELETE", url(route, query));
-export const upload = (route: string, query: Values, file: File): Promise<Reply> => send("PUT", url(route, query), file);
+export const upload = <T = unknown>(route: string, query: Values, data: Blob): Promise<Reply<T>> => send("PUT", url(route, query), data);
 
 /** Leaves out empty values, which stand for optional parameters. */
 export function post<T = unknown>(route: string, values: Values = {}): Promise<Reply<T>> {
@@ -45,9 +50,15 @@ export const CHANGED = "ika-changed";
 export interface Query<T> {
   data?: T;
   error?: string;
+  /** When `data` arrived, and when it counts as stale without a reply to the next request. */
+  times?: { loaded: number; stale: number };
 }
 
-/** Loads a route, and again after every change and every `pauseMs`. */
+/** How late a reply may be. */
+const GRACE_MS = 10_000;
+const RETRY_MS = 3000;
+
+/** Loads a route, and again after every change and every `pauseMs`. The last data stays during an outage. */
 export function useQuery<T>(route: string, query: Values = {}, pauseMs = 10_000): Query<T> {
   const target = url(route, query);
   const [state, setState] = useState<Query<T> & { target?: string }>({});
@@ -58,17 +69,17 @@ export function useQuery<T>(route: string, query: Values = {}, pauseMs = 10_000)
   useEffect(() => {
     let isCurrent = true;
     let timer: number | undefined;
-    const settle = (next: Query<T>): void => {
+    const settle = (next: Query<T>, isOutage = false): void => {
       if (!isCurrent) return;
-      setState({ ...next, target });
-      timer = window.setTimeout(again, pauseMs);
+      setState((last) => ({ ...(isOutage && last.target === target ? last : {}), ...next, target }));
+      timer = window.setTimeout(again, isOutage ? Math.min(pauseMs, RETRY_MS) : pauseMs);
     };
     send<T>("GET", target).then(
       (reply) => {
-        settle({ data: reply.result });
+        settle({ data: reply.result, times: { loaded: Date.now(), stale: Date.now() + pauseMs + GRACE_MS } });
       },
       (error: unknown) => {
-        settle({ error: messageOf(error) });
+        settle({ error: messageOf(error) }, error instanceof Unavailable);
       },
     );
     document.addEventListener(CHANGED, again);

@@ -1,7 +1,7 @@
 // Changes to the cluster. Each is a dialog that shows the effect first, and applies it on a second step.
 import { type ComponentChildren, type JSX, createContext } from "preact";
 import { useContext, useEffect, useRef, useState } from "preact/hooks";
-import { CHANGED, type Reply, messageOf } from "./api";
+import { CHANGED, messageOf } from "./api";
 
 export interface Field<Name extends string> {
   name: Name;
@@ -11,7 +11,18 @@ export interface Field<Name extends string> {
   /** Makes the field a selection. */
   choices?: string[];
   optional?: boolean;
-  file?: boolean;
+  /** A line of text by default. */
+  kind?: "file" | "password" | "text";
+  /** The height of a text. */
+  rows?: number;
+  /** Shares its row with the next field. */
+  half?: boolean;
+}
+
+/** What the dialog shows after a change. */
+export interface Outcome {
+  message: string;
+  details?: ComponentChildren;
 }
 
 export interface Change<Name extends string = string> {
@@ -19,8 +30,8 @@ export interface Change<Name extends string = string> {
   fields?: Field<Name>[];
   /** Whether the change destroys data. */
   danger?: boolean;
-  effect(values: Record<Name, string>, file?: File): ComponentChildren | Promise<ComponentChildren>;
-  apply(values: Record<Name, string>, file?: File): Promise<Reply>;
+  effect(values: Record<Name, string>, files: File[]): ComponentChildren | Promise<ComponentChildren>;
+  apply(values: Record<Name, string>, files: File[], progress: (text: string) => void): Promise<Outcome>;
 }
 
 /** Opens the dialog. Absent for read-only users, who see no buttons. */
@@ -35,38 +46,61 @@ export function Action<Name extends string>({ label, ...change }: Change<Name> &
   return <button type="button" class="action" data-action={label} onClick={click}>{label}</button>;
 }
 
+/** A value that the user takes away, such as a new key. */
+export function Copyable({ label, text }: { label: string; text: string }): JSX.Element {
+  const input = useRef<HTMLInputElement>(null);
+  const [isCopied, setCopied] = useState(false);
+  const copy = (): void => {
+    input.current?.select();
+    // eslint-disable-next-line @typescript-eslint/no-deprecated -- navigator.clipboard exists only with HTTPS.
+    setCopied(document.execCommand("copy"));
+  };
+  return (
+    <label class="copyable">
+      {label}
+      <input ref={input} value={text} readOnly data-copyable={label} />
+      <button type="button" class="action" onClick={copy}>{isCopied ? "Copied" : "Copy"}</button>
+    </label>
+  );
+}
+
 function Input({ field }: { field: Field<string> }): JSX.Element {
-  const { name, value, choices, optional, file, hint } = field;
+  const { name, value, choices, optional, kind, rows, hint } = field;
   if (choices) {
     return <select name={name} required={!optional}>{choices.map((choice) => <option key={choice} value={choice}>{choice}</option>)}</select>;
   }
-  return <input name={name} type={file ? "file" : "text"} defaultValue={value} placeholder={hint} required={!optional} autocomplete="off" />;
+  const common = { name, defaultValue: value, placeholder: hint, required: !optional, spellcheck: false };
+  if (kind === "text") return <textarea {...common} rows={rows} />;
+  return <input {...common} type={kind ?? "text"} multiple={kind === "file"} autocomplete={kind === "password" ? "new-password" : "off"} />;
 }
 
-type Step = { name: "edit" } | { name: "confirm"; effect: ComponentChildren } | { name: "done"; message: string };
+type Step = { name: "edit" } | { name: "confirm"; effect: ComponentChildren } | { name: "done"; outcome: Outcome };
 
 export function Dialog({ change, close }: { change: Change; close: () => void }): JSX.Element {
   const [dialog, form] = [useRef<HTMLDialogElement>(null), useRef<HTMLFormElement>(null)];
   const [step, setStep] = useState<Step>({ name: "edit" });
   const [error, setError] = useState("");
   const [isBusy, setBusy] = useState(false);
+  const [progress, setProgress] = useState("");
 
   async function advance(): Promise<void> {
     const entries = [...new FormData(form.current ?? undefined)];
     const values = Object.fromEntries(entries.map(([name, value]) => [name, typeof value === "string" ? value : value.name]));
-    const file = entries.map(([, value]) => value).find((value) => value instanceof File);
+    const files = entries.map(([, value]) => value).filter((value) => value instanceof File);
     setBusy(true);
     setError("");
     try {
       if (step.name === "edit") {
-        setStep({ name: "confirm", effect: await change.effect(values, file) });
+        setStep({ name: "confirm", effect: await change.effect(values, files) });
       } else {
-        setStep({ name: "done", message: (await change.apply(values, file)).message || "Done." });
-        document.dispatchEvent(new Event(CHANGED));
+        setStep({ name: "done", outcome: await change.apply(values, files, setProgress) });
       }
     } catch (failure) {
       setError(messageOf(failure));
     }
+    // A change that has failed may have done a part of its work.
+    if (step.name === "confirm") document.dispatchEvent(new Event(CHANGED));
+    setProgress("");
     setBusy(false);
   }
 
@@ -76,7 +110,7 @@ export function Dialog({ change, close }: { change: Change; close: () => void })
   }, []);
   const submit = (event: Event): void => {
     event.preventDefault();
-    void advance();
+    if (step.name !== "done") void advance();
   };
   const edit = (): void => {
     setStep({ name: "edit" });
@@ -86,11 +120,12 @@ export function Dialog({ change, close }: { change: Change; close: () => void })
     <dialog ref={dialog} class="card" onClose={close} data-step={step.name} aria-label={change.title}>
       <form ref={form} onSubmit={submit} onInput={edit}>
         <h3>{change.title}</h3>
-        <fieldset disabled={isBusy || step.name === "done"}>
-          {change.fields?.map((field) => <label key={field.name}>{field.label}<Input field={field} /></label>)}
+        <fieldset disabled={isBusy} hidden={step.name === "done"}>
+          {change.fields?.map((field) => <label key={field.name} class={field.half ? "short" : ""}>{field.label}<Input field={field} /></label>)}
         </fieldset>
         {isConfirming && <div class="effect">{step.effect}</div>}
-        {step.name === "done" && <div class="effect" role="status">{step.message}</div>}
+        {isBusy && <p class="hint" role="status">{progress || "Working …"}</p>}
+        {step.name === "done" && <><div class="effect" role="status">{step.outcome.message || "Done."}</div>{step.outcome.details}</>}
         {error && <p class="refusal" role="alert">{error}</p>}
         <div class="buttons">
           <button type="button" class="plain" onClick={close}>{step.name === "done" ? "Close" : "Cancel"}</button>

@@ -1,7 +1,10 @@
 // The page's one conversation with the manager: who is signed in, and the stream of snapshots.
 
-const SILENCE_MAX_MS = 6000;
-const AGAIN_MS = 2000;
+/** A manager without a quorum sends a snapshot only every five seconds. */
+const SILENCE_MAX_MS = 9000;
+const TICK_MS = 1000;
+const SESSION_INTERVAL_MS = 3000;
+const SESSION_TIMEOUT_MS = 20_000;
 const POINTS_MAX = 900;
 
 async function ask(path, options) {
@@ -16,68 +19,80 @@ export async function login(user, password) {
   return answer.ok ? null : (await answer.json()).message;
 }
 
-export const logout = () => ask("api/logout", json({}));
-
-/** Whether a session lasts; goes to another manager when that one works. */
-async function session() {
+/** Signs out; the reason if the session may still be valid. */
+export async function logout() {
   try {
-    const answer = await ask("api/session");
-    const { state, active } = await answer.json();
-    if (state === "standby" && active) window.location.assign(active);
-    return state === "standby" ? "waiting" : state;
+    const answer = await ask("api/logout", json({}));
+    return answer.ok ? null : (await answer.json()).message;
   } catch {
-    return "waiting";
+    return "The manager is not responding, so you are still signed in.";
+  }
+}
+
+/** The state of the session. Goes to another manager when that one is active. */
+async function readSession() {
+  try {
+    const session = await (await ask("api/session", { signal: AbortSignal.timeout(SESSION_TIMEOUT_MS) })).json();
+    if (session.state === "standby" && session.active) window.location.assign(session.active);
+    return session;
+  } catch {
+    return { state: "unreachable" };
   }
 }
 
 /**
- * Follows the cluster. `tell` hears { phase: "waiting" | "out" | "live", snapshot, history, lost }.
- * Answers a function that begins anew, after signing in say.
+ * Follows the cluster, and calls `tell` with { session, snapshot, history, silentMs, isUnavailable }. `silentMs` is the
+ * age of the page's data once the manager has been silent for too long. Returns a function that reads the session again.
  */
 export function follow(tell) {
   let source = null;
-  let heard = 0;
-  let state = { phase: "waiting", snapshot: null, history: [], lost: false };
-  const put = (change) => tell((state = { ...state, ...change }));
+  let [heard, opened, asked, round, isAsking] = [Date.now(), 0, 0, 0, false];
+  let state = { session: null, snapshot: null, history: [], silentMs: null, isUnavailable: false };
+  function put(change) {
+    const silence = Date.now() - heard;
+    tell((state = { ...state, ...change, silentMs: silence > SILENCE_MAX_MS ? silence : null }));
+  }
 
   function close() {
     source?.close();
     source = null;
   }
 
-  async function open() {
+  function listen() {
     close();
-    const phase = await session();
-    if (phase === "out") return put({ phase: "out", snapshot: null, history: [], lost: false });
-    if (phase === "waiting") {
-      put({ lost: true });
-      return;
-    }
-    heard = Date.now();
+    opened = Date.now();
     source = new EventSource("api/events");
-    source.addEventListener("history", (event) => {
-      heard = Date.now();
-      put({ history: JSON.parse(event.data) });
-    });
+    source.addEventListener("history", (event) => put({ history: JSON.parse(event.data) }));
     source.addEventListener("snapshot", (event) => {
       heard = Date.now();
       const snapshot = JSON.parse(event.data);
       const history = state.history.filter((point) => point.at_ms < snapshot.io.at_ms).slice(1 - POINTS_MAX);
-      put({ phase: "live", lost: false, snapshot, history: [...history, snapshot.io] });
+      put({ snapshot, history: [...history, snapshot.io] });
     });
-    // The browser tries again by itself, but not after a refusal; the timer below sees to both.
-    source.addEventListener("error", () => {
-      if (source?.readyState === EventSource.CLOSED) close();
-    });
+    // The next check of the session opens the stream again.
+    source.addEventListener("error", close);
+  }
+
+  async function check() {
+    const own = ++round;
+    [asked, isAsking] = [Date.now(), true];
+    const session = await readSession();
+    if (own !== round) return;
+    isAsking = false;
+    if (session.state !== "in" && session.state !== "out") return put({ isUnavailable: session.state === "unavailable" });
+    // An S3 user gets no snapshots, so this check is the page's sign of life.
+    const hasSnapshots = session.state === "in" && session.role !== "s3";
+    if (!hasSnapshots || state.session?.state !== "in") heard = Date.now();
+    if (!hasSnapshots) close();
+    else if (!source || Date.now() - Math.max(heard, opened) > SILENCE_MAX_MS) listen();
+    put({ session, isUnavailable: false, ...(hasSnapshots ? {} : { snapshot: null, history: [] }) });
   }
 
   setInterval(() => {
-    if (state.phase === "out") return;
-    if (!source || Date.now() - heard > SILENCE_MAX_MS) {
-      put({ lost: true });
-      open();
-    }
-  }, AGAIN_MS);
-  open();
-  return open;
+    if (state.session?.state === "out") return;
+    if (!isAsking && Date.now() - asked >= SESSION_INTERVAL_MS) check();
+    if (Date.now() - heard > SILENCE_MAX_MS) put({});
+  }, TICK_MS);
+  check();
+  return check;
 }

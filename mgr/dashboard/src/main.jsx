@@ -7,14 +7,16 @@ import { Login } from "./login.jsx";
 import { Page } from "./page.jsx";
 
 function App() {
-  const [state, setState] = useState({ phase: "waiting" });
+  const [state, setState] = useState({ session: null, silentMs: null });
   const again = useRef(null);
   useEffect(() => {
     again.current = follow(setState);
   }, []);
-  if (state.phase === "out") return <Login done={() => again.current()} />;
-  if (!state.snapshot) return <p class="waiting">{state.lost ? "The manager is not responding. Retrying …" : "Loading …"}</p>;
-  return <Page {...state} again={() => again.current()} />;
+  const { session, snapshot, silentMs, isUnavailable } = state;
+  if (session?.state === "out") return <Login session={session} done={() => again.current()} />;
+  if (session && (snapshot || session.role === "s3")) return <Page key={session.user} {...state} again={() => again.current()} />;
+  const problem = isUnavailable ? "The cluster is not responding." : silentMs !== null && "The manager is not responding.";
+  return <p class="waiting">{problem ? `${problem} Retrying …` : "Loading …"}</p>;
 }
 
 render(<App />, document.getElementById("page"));

@@ -1,57 +1,91 @@
 import { useState } from "preact/hooks";
 import { logout } from "./connection.js";
 import { Curves } from "./curves.jsx";
-import { age, bytes, bytesParts, bytesRate, count, countParts, percent } from "./format.js";
+import { bytes, bytesParts, bytesRate, count, countParts, percent } from "./format.js";
 import { Card, Figure, Meter, Squid } from "./parts.jsx";
 import { Groups } from "./groups.jsx";
 import { Sections } from "./sections.tsx";
+import { Stale } from "./stale.tsx";
 import { Buckets, Pools, Tree } from "./tables.jsx";
 
 const MOODS = { HEALTH_OK: "clean", HEALTH_WARN: "degraded", HEALTH_ERR: "stuck" };
 
-export function Page({ snapshot, history, lost, again }) {
+/** The manager asks the monitors every two seconds. */
+const STATUS_AGE_MAX_MS = 10_000;
+
+/** The age of the page's data and the cause, unless the data is current. */
+function staleness({ snapshot, silentMs, isUnavailable }) {
+  const statusAge = snapshot?.health.age_ms ?? 0;
+  const hasNoQuorum = statusAge > STATUS_AGE_MAX_MS;
+  if (silentMs !== null) {
+    const cause = isUnavailable ? "The manager cannot reach the cluster." : "This page cannot reach the manager, and keeps trying.";
+    return { ageMs: silentMs + (hasNoQuorum ? statusAge : 0), cause };
+  }
+  return hasNoQuorum ? { ageMs: statusAge, cause: "The monitors have no quorum, or the manager cannot reach it." } : null;
+}
+
+export function Page(state) {
+  const { session, snapshot, history, again } = state;
+  const stale = staleness(state);
   return (
-    <>
-      <Top snapshot={snapshot} lost={lost} again={again} />
-      <Sections snapshot={snapshot}><div class="grid">
-        <Health snapshot={snapshot} />
-        <Capacity snapshot={snapshot} />
-        <Daemons snapshot={snapshot} />
-        <Card id="io" title="Client I/O" note="last five minutes" wide>
-          <div class="pair">
-            <Curves label="Throughput" history={history} format={bytesRate} binary series={[
-              { label: "write", field: "write_bytes", colour: "--write" },
-              { label: "read", field: "read_bytes", colour: "--read" },
-            ]} />
-            <Curves label="Operations" history={history} format={(value, round) => `${count(value, round)}/s`} series={[
-              { label: "write", field: "write_ops", colour: "--write" },
-              { label: "read", field: "read_ops", colour: "--read" },
-            ]} />
-          </div>
-        </Card>
-        <Card id="recovery" title="Recovery" note={snapshot.unfound > 0 ? `${count(snapshot.unfound)} objects unfound` : "last five minutes"} wide>
-          <div class="pair">
-            <Curves label="Recovery throughput" history={history} format={bytesRate} binary series={[
-              { label: "recovery", field: "recovered_bytes", colour: "--recover" },
-            ]} />
-            <Curves label="Replicas to recover" history={history} format={(value, round) => count(value, round)} series={[
-              { label: "degraded", field: "degraded", colour: "--degraded" },
-              { label: "misplaced", field: "misplaced", colour: "--busy" },
-            ]} />
-          </div>
-        </Card>
-        <Tree rows={snapshot.tree} />
-        <Groups snapshot={snapshot} />
-        <Pools rows={snapshot.pools} />
-        <Buckets rows={snapshot.buckets} />
-      </div></Sections>
-      <footer>ika {snapshot.version} · cluster {snapshot.cluster} · map epoch {snapshot.epoch}</footer>
-    </>
+    <div class={stale ? "stale" : ""}>
+      <div class="top">
+        <Top snapshot={snapshot} isLost={state.silentMs !== null} isStale={stale !== null} again={again} />
+        {stale && <Stale id="stale" {...stale} />}
+      </div>
+      <Sections session={session} snapshot={snapshot}>{snapshot && <Overview snapshot={snapshot} history={history} isStale={stale !== null} />}</Sections>
+      {snapshot && <footer>ika {snapshot.version} · cluster {snapshot.cluster} · map epoch {snapshot.epoch}</footer>}
+    </div>
   );
 }
 
-function Top({ snapshot, lost, again }) {
-  const status = snapshot.health.status;
+function Overview({ snapshot, history, isStale }) {
+  return (
+    <div class="grid">
+      <Health snapshot={snapshot} isStale={isStale} />
+      <Capacity snapshot={snapshot} />
+      <Daemons snapshot={snapshot} />
+      <Card id="io" title="Client I/O" note="last five minutes" wide>
+        <div class="pair">
+          <Curves label="Throughput" history={history} format={bytesRate} binary series={[
+            { label: "write", field: "write_bytes", colour: "--write" },
+            { label: "read", field: "read_bytes", colour: "--read" },
+          ]} />
+          <Curves label="Operations" history={history} format={(value, round) => `${count(value, round)}/s`} series={[
+            { label: "write", field: "write_ops", colour: "--write" },
+            { label: "read", field: "read_ops", colour: "--read" },
+          ]} />
+        </div>
+      </Card>
+      <Card id="recovery" title="Recovery" note={snapshot.unfound > 0 ? `${count(snapshot.unfound)} objects unfound` : "last five minutes"} wide>
+        <div class="pair">
+          <Curves label="Recovery throughput" history={history} format={bytesRate} binary series={[
+            { label: "recovery", field: "recovered_bytes", colour: "--recover" },
+          ]} />
+          <Curves label="Replicas to recover" history={history} format={(value, round) => count(value, round)} series={[
+            { label: "degraded", field: "degraded", colour: "--degraded" },
+            { label: "misplaced", field: "misplaced", colour: "--busy" },
+          ]} />
+        </div>
+      </Card>
+      <Tree rows={snapshot.tree} />
+      <Groups snapshot={snapshot} />
+      <Pools rows={snapshot.pools} />
+      <Buckets rows={snapshot.buckets} ageMs={snapshot.buckets_age_ms} />
+    </div>
+  );
+}
+
+function Top({ snapshot, isLost, isStale, again }) {
+  const known = snapshot?.health.status;
+  // The manager itself reports a lost quorum as an error.
+  const status = isLost || (isStale && known !== "HEALTH_ERR") ? null : known;
+  async function signOut() {
+    const problem = await logout();
+    if (problem) window.alert(problem);
+    else window.location.hash = "";
+    again();
+  }
   const [theme, setTheme] = useState(document.documentElement.dataset.theme ?? "");
   const change = () => {
     const dark = theme ? theme === "dark" : window.matchMedia("(prefers-color-scheme: dark)").matches;
@@ -63,23 +97,23 @@ function Top({ snapshot, lost, again }) {
   return (
     <nav>
       <h1><Squid /> ika</h1>
-      <span class={`badge ${MOODS[status] ?? "unknown"}`} id="status">{status ?? "HEALTH ?"}</span>
-      {snapshot.flags.map((flag) => <span class="badge unknown" key={flag}>{flag}</span>)}
-      {lost && <span class="badge stuck" id="lost">connection lost, retrying</span>}
+      {snapshot && <span class={`badge ${MOODS[status] ?? "unknown"}`} id="status">{status ?? "HEALTH ?"}</span>}
+      {snapshot?.flags.map((flag) => <span class="badge unknown" key={flag}>{flag}</span>)}
       <span class="stretch" />
       <button type="button" class="plain" onClick={change} aria-label="Switch between the light and dark themes">◐</button>
-      <button type="button" class="plain" id="logout" onClick={() => logout().then(again)}>Sign out</button>
+      <button type="button" class="plain" id="logout" onClick={signOut}>Sign out</button>
     </nav>
   );
 }
 
-function Health({ snapshot }) {
-  const { checks, age_ms: ageMs } = snapshot.health;
-  const stale = ageMs === null || ageMs > 10000;
+function Health({ snapshot, isStale }) {
+  const { checks } = snapshot.health;
   return (
-    <Card id="health" title="Health" note={stale && ageMs !== null ? `last updated ${age(ageMs)} ago` : null}>
+    <Card id="health" title="Health">
       {snapshot.health.status === null && <p class="hint">Waiting for the monitors.</p>}
-      {snapshot.health.status !== null && checks.length === 0 && <p class="fine"><i class="dot clean" />All health checks pass.</p>}
+      {snapshot.health.status !== null && checks.length === 0 && (
+        <p class="fine"><i class={`dot ${isStale ? "unknown" : "clean"}`} />{isStale ? "The current health is unknown." : "All health checks pass."}</p>
+      )}
       {checks.map((check) => (
         <details key={check.code} class="check">
           <summary>

@@ -9,13 +9,18 @@ import { FileSystems } from "./sections/file-systems";
 import { Hosts } from "./sections/hosts";
 import { Images } from "./sections/images";
 import { Jobs } from "./sections/jobs";
+import { Keys } from "./sections/keys";
 import { Log } from "./sections/log";
 import { Outlook } from "./sections/outlook";
 import { Pools } from "./sections/pools";
 import { S3 } from "./sections/s3";
-import type { SectionProps, Snapshot } from "./snapshot";
+import { Users } from "./sections/users";
+import type { PageProps, SectionProps, Session, Snapshot } from "./snapshot";
 
-const SECTIONS: [name: string, title: string, view?: FunctionComponent<SectionProps>][] = [
+/** A section without a title has no tab. */
+type Section<Props> = [name: string, title: string, view?: FunctionComponent<Props>];
+
+const SECTIONS: Section<SectionProps>[] = [
   ["", "Overview"],
   ["outlook", "Outlook", Outlook],
   ["activity", "Activity", Activity],
@@ -27,12 +32,11 @@ const SECTIONS: [name: string, title: string, view?: FunctionComponent<SectionPr
   ["jobs", "Jobs", Jobs],
   ["log", "Log", Log],
   ["configuration", "Configuration", Configuration],
+  ["users", "Users", Users],
+  ["keys", "", Keys],
 ];
 
-interface Session {
-  user?: string;
-  role?: string;
-}
+const S3_SECTIONS: Section<PageProps>[] = [["s3", "Buckets", S3], ["keys", "Access keys", Keys]];
 
 function fragment(): string[] {
   try {
@@ -42,34 +46,34 @@ function fragment(): string[] {
   }
 }
 
-export function Sections({ snapshot, children }: { snapshot: Snapshot; children: ComponentChildren }): JSX.Element {
-  const [[name, ...rest], setFragment] = useState(fragment);
-  const [session, setSession] = useState<Session>({});
+export function Sections({ session, snapshot, children }: { session: Session; snapshot: Snapshot | null; children: ComponentChildren }): JSX.Element {
+  const [[wanted, ...rest], setFragment] = useState(fragment);
   const [change, setChange] = useState<Change>();
   useEffect(() => {
     const follow = (): void => {
       setFragment(fragment());
     };
     window.addEventListener("hashchange", follow);
-    void fetch("api/session").then(async (response) => {
-      setSession((await response.json()) as Session);
-    });
     return () => {
       window.removeEventListener("hashchange", follow);
     };
   }, []);
-  const View = SECTIONS.find(([other]) => other === name)?.[2];
+  const choose = <Props,>(sections: Section<Props>[]): Section<Props> | undefined => sections.find(([other]) => other === wanted) ?? sections[0];
+  const [tabs, props] = [snapshot ? SECTIONS : S3_SECTIONS, { session, open: setChange, rest }];
+  const [[name, , View] = [], [s3Name, , S3View] = []] = [choose(SECTIONS), choose(S3_SECTIONS)];
+  const current = snapshot ? name : s3Name;
+  const view = snapshot ? View && <View {...props} snapshot={snapshot} /> : S3View && <S3View {...props} />;
   const close = (): void => {
     setChange(undefined);
   };
   return (
-    <OpenChange.Provider value={session.role === "admin" ? setChange : undefined}>
+    <OpenChange.Provider value={session.role === "read-only" ? undefined : setChange}>
       <div class="tabs" role="navigation">
-        {SECTIONS.map(([other, title]) => <a key={other} href={`#/${other}`} aria-current={other === name ? "page" : undefined}>{title}</a>)}
+        {tabs.map(([other, title]) => title && <a key={other} href={`#/${other}`} aria-current={other === current ? "page" : undefined}>{title}</a>)}
         <span class="stretch" />
-        {session.user && <span class="note" id="user">{session.user} · {session.role}</span>}
+        <span class="note" id="user">{session.user} · {session.role === "s3" ? "S3 user" : session.role}</span>
       </div>
-      {View ? <div class="grid" data-section={name}><View snapshot={snapshot} rest={rest} /></div> : children}
+      {view ? <div class="grid" data-section={current}>{view}</div> : children}
       {change && <Dialog change={change} close={close} />}
     </OpenChange.Provider>
   );

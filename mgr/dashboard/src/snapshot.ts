@@ -1,4 +1,5 @@
 // The parts of the manager's snapshot (mgr/src/snapshot.rs) that the sections use.
+import type { Change } from "./change";
 
 export interface Osd {
   id: number;
@@ -23,6 +24,7 @@ export interface Pool {
   min_size: number;
   pg_num: number;
   rule: string;
+  applications: string[];
   objects: number;
   stored: number;
   used: number;
@@ -37,8 +39,22 @@ export interface Snapshot {
   pools: Pool[];
 }
 
-export interface SectionProps {
-  snapshot: Snapshot;
+/** The reply of api/session for a signed-in user. */
+export interface Session {
+  user: string;
+  role: "admin" | "read-only" | "s3";
+  has_password: boolean;
+}
+
+export interface PageProps {
+  session: Session;
+  /** Opens the dialog of a change, whatever the user's role. */
+  open: (change: Change) => void;
   /** The decoded segments of the URL fragment after the section's name. */
   rest: string[];
+}
+
+/** The pages of the cluster also get its snapshot, which S3 users do not have. */
+export interface SectionProps extends PageProps {
+  snapshot: Snapshot;
 }

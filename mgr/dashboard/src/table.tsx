@@ -1,6 +1,7 @@
 // Tables and loading states.
 import type { ComponentChildren, JSX } from "preact";
 import type { Query } from "./api";
+import { Stale, useNow } from "./stale";
 
 export type Column<Row> = [title: string, cell: (row: Row) => ComponentChildren, kind?: "number" | "fill" | "text"];
 
@@ -23,9 +24,17 @@ export function Table<Row>(props: { rows: Row[]; columns: Column<Row>[]; empty?:
   );
 }
 
+/** Says that a query has failed, or that its data is stale. */
+export function Trouble({ query: { error, times } }: { query: Query<unknown> }): JSX.Element | null {
+  const now = useNow();
+  if (!times) return error === undefined ? null : <p class="refusal" role="alert">{error}</p>;
+  const isStale = error !== undefined || now > times.stale;
+  return isStale ? <Stale ageMs={now - times.loaded} cause={`The last request ${error === undefined ? "has no reply yet" : `failed: ${error}`}.`} /> : null;
+}
+
 export function Loaded<T>({ query, children }: { query: Query<T>; children: (data: T) => ComponentChildren }): JSX.Element {
-  if (query.error !== undefined) return <p class="refusal" role="alert">{query.error}</p>;
-  return query.data === undefined ? <p class="hint loading">Loading …</p> : <>{children(query.data)}</>;
+  if (query.data === undefined && query.error === undefined) return <p class="hint loading">Loading …</p>;
+  return <><Trouble query={query} />{query.data !== undefined && children(query.data)}</>;
 }
 
 export const date = (milliseconds: number): string => new Date(milliseconds).toLocaleString();

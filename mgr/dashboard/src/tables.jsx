@@ -1,6 +1,7 @@
 // Tables: the CRUSH hierarchy with its OSDs, pools, S3 buckets.
 import { Card, Meter } from "./parts.jsx";
 import { bytes, bytesRate, count, percent } from "./format.js";
+import { Stale } from "./stale.tsx";
 
 export function Tree({ rows }) {
   return (
@@ -70,9 +71,13 @@ export function Pools({ rows }) {
   );
 }
 
-export function Buckets({ rows }) {
+/** The manager reads the buckets every 15 s while a page is open. */
+const BUCKETS_AGE_MAX_MS = 60_000;
+
+export function Buckets({ rows, ageMs }) {
   return (
     <Card id="buckets" title="S3 buckets" note={rows ? count(rows.length) : null} wide>
+      {ageMs > BUCKETS_AGE_MAX_MS && <Stale ageMs={ageMs} cause="The manager is waiting for the list of buckets." />}
       {rows === null && <p class="hint">Loading …</p>}
       {rows?.length === 0 && <p class="hint">No buckets.</p>}
       {rows?.length > 0 && (

@@ -4,15 +4,15 @@ use client::Result;
 use mgr::api::{Endpoint, Reply};
 use serde_json::Value;
 
-use crate::{images, job_records, s3_gateway};
+use crate::{hosts, images, job_records, oidc, s3_gateway};
 
-/// Supplies the manager with buckets and with the owners of objects.
+/// Supplies the manager with buckets, the owners of objects, and the users that have no dashboard password.
 #[derive(Debug, Clone, Copy)]
 pub struct Services;
 
-/// The REST endpoints of images, S3 users, buckets, objects and jobs.
+/// The REST endpoints of images, S3, jobs, managed hosts and the identity provider.
 pub fn endpoints() -> Vec<Endpoint> {
-    [images::ENDPOINTS, s3_gateway::ENDPOINTS, job_records::ENDPOINTS].concat()
+    [images::ENDPOINTS, &s3_gateway::endpoints(), job_records::ENDPOINTS, hosts::ENDPOINTS, oidc::ENDPOINTS].concat()
 }
 
 /// A handler from an `async fn(Call) -> Result<Reply>`.

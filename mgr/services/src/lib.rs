@@ -1,9 +1,14 @@
-//! What the manager knows about block images, S3 and jobs: their REST endpoints, and the names behind their objects.
+//! What the manager knows about block images, S3, jobs and managed hosts: their REST endpoints, the names behind their
+//! objects, and sign-in with S3 keys and OpenID Connect.
 
 mod api;
+mod directory;
+mod hosts;
 mod images;
 mod job_records;
+mod oidc;
 mod owners;
 mod s3_gateway;
 
 pub use api::{Services, endpoints};
+pub use hosts::serve_disk_requests;

@@ -1,25 +1,29 @@
-//! Endpoints of S3 users, buckets and objects. Requests for a bucket act as its owner, so the bucket's policy applies.
+//! Endpoints of S3 users and buckets. All requests for a bucket go through a [`Requester`], so its policy applies.
+
+mod keys;
+mod objects;
+mod requester;
+mod settings;
 
 use async_trait::async_trait;
 use client::{Cluster, Error, Result};
-use futures::StreamExt;
 use mgr::{
     BucketRow, BucketSource,
     api::{
-        Access::{Audited, Inspect, View},
+        Access::{Audited, View},
         Call, Endpoint, Reply,
-        Verb::{Delete, Get, Post, Upload},
+        Verb::{Delete, Get, Post},
     },
 };
-use s3::{Administration, UserClient};
-use serde_json::{Value, json};
+use s3::{Administration, RawRequest};
+use serde_json::json;
 
+use self::requester::{Requester, administration, on_bucket, own_key, time_ms};
 use crate::api::{Services, data, done, function};
 
 const BUCKETS_MAX: usize = 500;
-const OBJECTS_PER_PAGE: usize = 200;
 
-pub(crate) const ENDPOINTS: &[Endpoint] = &[
+const USERS: &[Endpoint] = &[
     Endpoint::new((Get, "/s3/users"), &[], View, "List the S3 users", function!(users)),
     Endpoint::new(
         (Post, "/s3/users"),
@@ -35,20 +39,24 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         "Remove an S3 user without buckets",
         function!(remove_user),
     ),
-    Endpoint::new((Get, "/s3/buckets"), &[], View, "List the first 500 buckets", function!(buckets)),
-    Endpoint::new((Post, "/s3/buckets"), &["bucket", "owner"], Audited, "Create a bucket", function!(create_bucket)),
-    Endpoint::new((Delete, "/s3/buckets/{bucket}"), &[], Audited, "Remove an empty bucket", function!(remove_bucket)),
-    Endpoint::new(
-        (Get, "/s3/buckets/{bucket}/objects"),
-        &["prefix?", "token?"],
-        Inspect,
-        "List one page of objects and common prefixes",
-        function!(objects),
-    ),
-    Endpoint::new((Get, "/s3/buckets/{bucket}/object"), &["key"], Audited, "Download an object", function!(download)),
-    Endpoint::new((Upload, "/s3/buckets/{bucket}/object"), &["key"], Audited, "Upload up to 64 MiB", function!(upload)),
-    Endpoint::new((Delete, "/s3/buckets/{bucket}/object"), &["key"], Audited, "Delete an object", function!(delete)),
 ];
+
+const BUCKETS: &[Endpoint] = &[
+    Endpoint::new(
+        (Get, "/s3/buckets"),
+        &[],
+        View,
+        "List the first 500 buckets; an S3 user gets its own",
+        function!(buckets),
+    ),
+    Endpoint::new((Post, "/s3/buckets"), &["bucket", "owner?"], Audited, "Create a bucket", function!(create_bucket)),
+    Endpoint::new((Delete, "/s3/buckets/{bucket}"), &[], Audited, "Remove an empty bucket", function!(remove_bucket)),
+];
+
+pub(crate) fn endpoints() -> Vec<Endpoint> {
+    let shared = [BUCKETS, objects::ENDPOINTS, settings::ENDPOINTS, keys::ENDPOINTS].concat();
+    USERS.iter().copied().chain(shared.into_iter().map(Endpoint::for_s3_users)).collect()
+}
 
 #[async_trait]
 impl BucketSource for Services {
@@ -65,14 +73,13 @@ impl BucketSource for Services {
     }
 }
 
-async fn administration(call: &Call) -> Result<Administration> {
-    let s3 = Administration::open_existing(call.cluster.clone()).await?;
-    s3.ok_or_else(|| Error::not_found("no S3 gateway has run in this cluster; start one with `ika s3 run`"))
-}
-
-async fn as_owner(call: &Call) -> Result<UserClient> {
-    let s3 = administration(call).await?;
-    s3.as_user(&s3.bucket_owner(call.text("bucket")).await?).await
+/// The S3 user that an administrator names in a parameter. `None` for an S3 user, who acts only as itself.
+fn named_user<'a>(call: &'a Call, parameter: &str) -> Result<Option<&'a str>> {
+    match (own_key(call), call.given(parameter)) {
+        (Some(_), Some(_)) => Err(Error::denied(format!("only an administrator may give the parameter `{parameter}`"))),
+        (None, None) => Err(Error::invalid(format!("missing parameter `{parameter}`"))),
+        (_, user) => Ok(user),
+    }
 }
 
 async fn users(call: Call) -> Result<Reply> {
@@ -99,45 +106,27 @@ async fn remove_user(call: Call) -> Result<Reply> {
 }
 
 async fn buckets(call: Call) -> Result<Reply> {
-    data(json!(Services.buckets(&call.cluster, BUCKETS_MAX).await?))
+    if own_key(&call).is_none() {
+        return data(json!(Services.buckets(&call.cluster, BUCKETS_MAX).await?));
+    }
+    let list = Requester::open(&call).await?.element(RawRequest { method: "GET", ..RawRequest::default() }).await?;
+    let buckets = list.all("Buckets").flat_map(|buckets| buckets.all("Bucket")).take(BUCKETS_MAX);
+    data(
+        buckets
+            .map(|bucket| json!({ "name": bucket.text("Name"), "created_ms": time_ms(bucket, "CreationDate") }))
+            .collect(),
+    )
 }
 
 async fn create_bucket(call: Call) -> Result<Reply> {
-    administration(&call).await?.as_user(call.text("owner")).await?.create_bucket(call.text("bucket")).await?;
+    match named_user(&call, "owner")? {
+        Some(owner) => administration(&call).await?.as_user(owner).await?.create_bucket(call.text("bucket")).await?,
+        None => drop(Requester::open(&call).await?.document(on_bucket(&call, "PUT", &[])?, "").await?),
+    }
     done(format!("bucket {} created", call.text("bucket")))
 }
 
 async fn remove_bucket(call: Call) -> Result<Reply> {
-    as_owner(&call).await?.remove_bucket(call.text("bucket")).await?;
+    Requester::open(&call).await?.document(on_bucket(&call, "DELETE", &[])?, "").await?;
     done(format!("bucket {} removed", call.text("bucket")))
-}
-
-async fn objects(call: Call) -> Result<Reply> {
-    let token = Some(call.text("token")).filter(|token| !token.is_empty());
-    let page = as_owner(&call).await?.list(call.text("bucket"), call.text("prefix"), token, OBJECTS_PER_PAGE).await?;
-    let objects = page
-        .objects
-        .iter()
-        .map(|object| json!({ "key": object.key, "size": object.size, "modified_ms": object.modified_ms }));
-    data(json!({ "objects": objects.collect::<Value>(), "prefixes": page.prefixes, "next_token": page.next_token }))
-}
-
-async fn download(call: Call) -> Result<Reply> {
-    let client = as_owner(&call).await?;
-    let (size, content) = client.get(call.text("bucket"), call.text("key")).await?;
-    // The client's connection must outlive the download.
-    let content = content.inspect(move |_| {
-        let _client = &client;
-    });
-    Ok(Reply::Download(size, content.boxed()))
-}
-
-async fn upload(call: Call) -> Result<Reply> {
-    as_owner(&call).await?.put(call.text("bucket"), call.text("key"), call.body.clone()).await?;
-    done(format!("{} uploaded", call.text("key")))
-}
-
-async fn delete(call: Call) -> Result<Reply> {
-    as_owner(&call).await?.delete(call.text("bucket"), call.text("key")).await?;
-    done(format!("{} deleted", call.text("key")))
 }

@@ -47,7 +47,12 @@ fn operation(endpoint: &Endpoint) -> Value {
     if endpoint.verb != Verb::Post {
         parameters.extend(endpoint.declared().map(|(name, is_required)| parameter(name, "query", is_required)));
     }
-    let role = if endpoint.access == Access::View { "Any signed-in user." } else { "Requires the admin role." };
+    let role = match (endpoint.access, endpoint.is_for_s3_users) {
+        (Access::View | Access::Personal, false) => "Requires any role.",
+        (Access::View | Access::Personal, true) => "Any signed-in user.",
+        (Access::Inspect | Access::Audited, false) => "Requires the admin role.",
+        (Access::Inspect | Access::Audited, true) => "Requires the admin role, or an S3 user with the permission.",
+    };
     let description = match endpoint.handler {
         Handler::Command(command) => format!("{role} `result` is the JSON output of `ika {command}`."),
         Handler::Function(_) => role.to_owned(),

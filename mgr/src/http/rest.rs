@@ -14,7 +14,10 @@ use bytes::Bytes;
 use client::{DashboardRole, Error, ErrorKind, Result};
 use serde_json::{Value, json};
 
-use super::routes::{BODY_BYTES_MAX, BODY_TIMEOUT, Site, json_response, read_body, say};
+use super::{
+    login::peer,
+    routes::{BODY_BYTES_MAX, BODY_TIMEOUT, Site, json_response, read_body, say},
+};
 use crate::{
     api::{self, Access, Call, Endpoint, Handler, Reply, Verb},
     inquiries::within,
@@ -22,6 +25,8 @@ use crate::{
 
 /// The size of an upload, which is held in memory.
 const UPLOAD_BYTES_MAX: usize = 64 << 20;
+/// Holds a bucket policy, certificates, or the ETags of 10,000 parts.
+const LARGE_BODY_BYTES_MAX: usize = 512 << 10;
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a call may take. Its effect can still occur afterwards.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -31,7 +36,7 @@ const AUDITED_CHARACTERS_MAX: usize = 100;
 type Parameters = BTreeMap<String, String>;
 
 pub(super) fn routes(extra: &[Endpoint]) -> Router<Arc<Site>> {
-    let endpoints = [api::ENDPOINTS, extra].concat();
+    let endpoints = api::endpoints(extra);
     let description = api::describe(&endpoints);
     let router = Router::new().route("/openapi.json", get(async move || json_response(StatusCode::OK, &description)));
     endpoints.into_iter().fold(router, |router, endpoint| {
@@ -55,6 +60,15 @@ fn is_cross_site(verb: Verb, headers: &HeaderMap) -> bool {
     is_foreign || verb != Verb::Get && !headers.contains_key("x-requested-with")
 }
 
+/// Why a user may not call the endpoint. An S3 user has no role.
+fn refusal(endpoint: &Endpoint, role: Option<DashboardRole>) -> Option<&'static str> {
+    match (role, endpoint.access) {
+        (None, _) => (!endpoint.is_for_s3_users).then_some("has access only to S3"),
+        (Some(DashboardRole::Admin), _) | (Some(_), Access::View | Access::Personal) => None,
+        (Some(_), _) => Some("is read-only"),
+    }
+}
+
 async fn serve(site: &Site, endpoint: &Endpoint, request: Request) -> Result<Response, Response> {
     let (mut head, body) = request.into_parts();
     if is_cross_site(endpoint.verb, &head.headers) {
@@ -63,35 +77,38 @@ async fn serve(site: &Site, endpoint: &Endpoint, request: Request) -> Result<Res
             "cross-site request refused; scripts must send the header X-Requested-With",
         ));
     }
-    let is_privileged = endpoint.access != Access::View;
-    let user = site.accounts.user(&head.headers, is_privileged).await.map_err(|error| failure(&error))?;
-    let user = user.ok_or_else(|| say(StatusCode::UNAUTHORIZED, "not signed in"))?;
-    let peer = head.extensions.get::<SocketAddr>().map(|peer| peer.ip().to_string()).unwrap_or_default();
-    let action = format!("user {} from {peer}: {} {}{}", user.name, head.method, api::BASE, endpoint.path);
-    if is_privileged && user.role != DashboardRole::Admin {
+    let is_fresh = endpoint.access != Access::View;
+    let account = site.accounts.user(&head.headers, is_fresh).await.map_err(|error| failure(&error))?;
+    let account = account.ok_or_else(|| say(StatusCode::UNAUTHORIZED, "not signed in"))?;
+    let action = format!("{account} from {}: {} {}{}", peer(&head), head.method, api::BASE, endpoint.path);
+    if let Some(cause) = refusal(endpoint, account.role()) {
         tracing::info!("audit: {action}: denied");
-        return Err(say(StatusCode::FORBIDDEN, &format!("user {} is read-only", user.name)));
+        return Err(say(StatusCode::FORBIDDEN, &format!("user {} {cause}", account.name)));
     }
     let (_permit, body) = if endpoint.verb == Verb::Upload {
         let busy = |_| say(StatusCode::TOO_MANY_REQUESTS, "too many concurrent uploads; try again later");
         (Some(site.uploads.try_acquire().map_err(busy)?), read_body(body, UPLOAD_BYTES_MAX, UPLOAD_TIMEOUT).await?)
     } else {
-        (None, read_body(body, BODY_BYTES_MAX, BODY_TIMEOUT).await?)
+        let bytes_max = if endpoint.has_large_body { LARGE_BODY_BYTES_MAX } else { BODY_BYTES_MAX };
+        (None, read_body(body, bytes_max, BODY_TIMEOUT).await?)
     };
     let mut parameters = parameters(endpoint, head.uri.query(), &body).map_err(|error| failure(&error))?;
     let in_path = RawPathParams::from_request_parts(&mut head, &()).await;
     let in_path = in_path.map_err(|_| say(StatusCode::BAD_REQUEST, "invalid path: expected UTF-8"))?;
     parameters.extend(in_path.iter().map(|(name, value)| (name.to_owned(), value.to_owned())));
 
-    let is_audited = endpoint.access == Access::Audited && parameters.get("dry_run").is_none_or(|flag| flag != "true");
+    let is_audited = matches!(endpoint.access, Access::Audited | Access::Personal)
+        && parameters.get("dry_run").is_none_or(|flag| flag != "true");
     let entry = format!("{action} {}", abridged(&parameters));
     if is_audited {
-        site.audit(&entry).await.map_err(|error| failure(&error.context("write the audit log")))?;
+        site.audit(&account, &entry).await.map_err(|error| failure(&error.context("write the audit log")))?;
     }
-    let call = Call { cluster: site.cluster.clone(), parameters, body };
+    let address = head.extensions.get::<SocketAddr>().map(|peer| peer.ip().to_canonical());
+    let (cluster, is_secure) = (site.cluster.clone(), site.is_https());
+    let call = Call { cluster, parameters, body, account: account.clone(), address, is_secure };
     let result = within(CALL_TIMEOUT, execute(endpoint.handler, call)).await;
     if let Some(error) = result.as_ref().err().filter(|_| is_audited)
-        && let Err(error) = site.audit(&format!("{entry}: failed ({})", error.kind)).await
+        && let Err(error) = site.audit(&account, &format!("{entry}: failed ({})", error.kind)).await
     {
         tracing::warn!(%error, "cannot write a failure to the audit log");
     }
@@ -127,10 +144,13 @@ fn parameters(endpoint: &Endpoint, query: Option<&str>, body: &Bytes) -> Result<
     endpoint.check(&given).map(|()| given)
 }
 
-/// The parameters as JSON, so that no value can forge a log line.
+/// The parameters as JSON, so that no value can forge a log line, and without passwords and secrets.
 fn abridged(parameters: &Parameters) -> Value {
-    let shorten = |value: &String| value.chars().take(AUDITED_CHARACTERS_MAX).collect::<String>();
-    parameters.iter().map(|(name, value)| (name.clone(), shorten(value))).collect()
+    let shown = |name: &str, value: &str| match name.ends_with("password") || name.ends_with("secret") {
+        true => "(hidden)".to_owned(),
+        false => value.chars().take(AUDITED_CHARACTERS_MAX).collect(),
+    };
+    parameters.iter().map(|(name, value)| (name.clone(), shown(name, value))).collect()
 }
 
 async fn execute(handler: Handler, call: Call) -> Result<Reply> {

@@ -1,11 +1,15 @@
 //! Requests and their answers.
 
-use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    convert::Infallible,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use axum::{
     Router,
     body::{Body, Bytes},
-    extract::{Request, State},
+    extract::State,
     http::{HeaderMap, HeaderValue, StatusCode, header},
     middleware::map_response,
     response::{
@@ -14,19 +18,20 @@ use axum::{
     },
     routing::{get, post},
 };
-use client::{Cluster, ClusterClock, ClusterKey, DashboardUser, ErrorKind};
+use client::{Cluster, ClusterClock, ClusterKey};
 use futures::{Stream, StreamExt, stream};
-use serde::Deserialize;
-use telemetry::clock::{boot_clock_now, instant_of};
+use telemetry::clock::boot_clock_now;
 use tokio::sync::Semaphore;
 use tokio_stream::wrappers::WatchStream;
+use types::Time;
 
-use super::{assets, rest, session::Accounts};
+use super::{assets, login, oidc, rest, session::Accounts};
 use crate::{
     api::{self, Endpoint},
     board::{Board, Role},
     inquiries::within,
-    shared_state::MONITORS_DEADLINE,
+    shared_state::{MONITORS_DEADLINE, lock},
+    sign_in::{Account, Directory},
 };
 
 /// Pages that are told of each second; each costs a snapshot's bytes.
@@ -37,42 +42,76 @@ pub(super) const BODY_BYTES_MAX: usize = 4096;
 pub(super) const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Passwords that wait to be compared, one after another; more are sent away.
 const LOGINS_MAX: usize = 8;
-/// How long a wrong password holds up the next one, so that guessing is slow from wherever it comes.
-const WRONG_PASSWORD_PAUSE: Duration = Duration::from_secs(1);
+/// Sign-ins that wait for the identity provider at once.
+const PROVIDER_REQUESTS_MAX: usize = 8;
 /// Uploads that are held in memory at once.
 const UPLOADS_MAX: usize = 4;
 /// Bytes of an audit entry; the cluster log takes no longer line.
 const AUDIT_BYTES_MAX: usize = 1000;
+/// Audit entries of all S3 users that the cluster log receives in [`S3_AUDIT_PERIOD`]. It keeps only 1,000 entries, and S3
+/// users must not push out those of administrators.
+const S3_AUDIT_ENTRIES_MAX: u32 = 100;
+const S3_AUDIT_PERIOD: Duration = Duration::from_secs(6 * 3600);
+
+/// Counts the audit entries of S3 users in the current period.
+#[derive(Debug, Default)]
+struct S3AuditBudget(Option<(Time, u32)>);
+
+impl S3AuditBudget {
+    fn take(&mut self, now: Time) -> bool {
+        let (begun, count) = self.0.filter(|(begun, _)| now.since(*begun) < S3_AUDIT_PERIOD).unwrap_or((now, 0));
+        self.0 = Some((begun, count.saturating_add(1)));
+        count < S3_AUDIT_ENTRIES_MAX
+    }
+}
 
 /// What requests are answered from.
 pub(crate) struct Site {
-    board: Arc<Board>,
+    pub(super) board: Arc<Board>,
     pub(super) cluster: Cluster,
     pub accounts: Accounts,
     pub(super) uploads: Semaphore,
-    own_url: String,
+    pub(super) own_url: String,
     pages: Arc<Semaphore>,
-    logins: Semaphore,
-    comparing: Semaphore,
+    pub(super) logins: Semaphore,
+    pub(super) comparing: Semaphore,
+    pub(super) provider_requests: Semaphore,
+    s3_audit_budget: Mutex<S3AuditBudget>,
 }
 
 impl Site {
-    pub fn new(board: Arc<Board>, cluster: Cluster, clock: ClusterClock, key: &ClusterKey, own_url: String) -> Self {
+    pub fn new(
+        board: Arc<Board>,
+        cluster: Cluster,
+        clock: ClusterClock,
+        key: &ClusterKey,
+        own_url: String,
+        directory: Option<Arc<dyn Directory>>,
+    ) -> Self {
         Self {
             board,
-            accounts: Accounts::new(cluster.clone(), clock, key, own_url.starts_with("https:")),
+            accounts: Accounts::new(cluster.clone(), clock, key, own_url.starts_with("https:"), directory),
             cluster,
             uploads: Semaphore::new(UPLOADS_MAX),
             own_url,
             pages: Arc::new(Semaphore::new(PAGES_MAX)),
             logins: Semaphore::new(LOGINS_MAX),
             comparing: Semaphore::new(1),
+            provider_requests: Semaphore::new(PROVIDER_REQUESTS_MAX),
+            s3_audit_budget: Mutex::default(),
         }
     }
 
+    pub(super) fn is_https(&self) -> bool {
+        self.own_url.starts_with("https:")
+    }
+
     /// Writes an entry to the manager's log and to the cluster log.
-    pub(super) async fn audit(&self, entry: &str) -> client::Result<()> {
+    pub(super) async fn audit(&self, account: &Account, entry: &str) -> client::Result<()> {
         tracing::info!("audit: {entry}");
+        if account.role().is_none() && !lock(&self.s3_audit_budget).take(boot_clock_now()) {
+            return Ok(());
+        }
         let text = format!("audit: {}", &entry[..entry.floor_char_boundary(AUDIT_BYTES_MAX)]);
         within(MONITORS_DEADLINE, self.cluster.command("log", [("logtext".to_owned(), text)].into(), ""))
             .await
@@ -80,7 +119,7 @@ impl Site {
     }
 
     /// Where the working manager's dashboard is, when that is not here.
-    async fn elsewhere(&self) -> Option<String> {
+    pub(super) async fn elsewhere(&self) -> Option<String> {
         match within(MONITORS_DEADLINE, self.cluster.dashboard_url()).await {
             Ok(url) => url.filter(|url| *url != self.own_url),
             Err(error) => {
@@ -98,9 +137,11 @@ pub(crate) fn router(site: Arc<Site>, extra: &[Endpoint]) -> Router {
         .route("/dashboard.js", get(assets::script))
         .route("/dashboard.css", get(assets::style))
         .route("/icon.svg", get(assets::icon))
-        .route("/api/login", post(login))
-        .route("/api/logout", post(logout))
-        .route("/api/session", get(look_at_session))
+        .route("/api/login", post(login::login))
+        .route("/api/logout", post(login::logout))
+        .route("/api/session", get(login::session))
+        .route("/api/oidc/login", get(oidc::begin))
+        .route("/api/oidc/callback", get(oidc::finish))
         .route("/api/events", get(events))
         .route("/metrics", get(metrics))
         .nest(api::BASE, rest::routes(extra))
@@ -166,89 +207,17 @@ async fn metrics(State(site): State<Arc<Site>>) -> Response {
     ([(header::CONTENT_TYPE, kind)], site.board.metrics()).into_response()
 }
 
-async fn look_at_session(State(site): State<Arc<Site>>, headers: HeaderMap) -> Response {
-    let body = match site.board.role() {
-        Role::Standby => serde_json::json!({ "state": "standby", "active": site.elsewhere().await }),
-        Role::Active => match site.accounts.user(&headers, false).await {
-            Ok(Some(user)) => serde_json::json!({ "state": "in", "user": user.name, "role": user.role.to_string() }),
-            Ok(None) | Err(_) => serde_json::json!({ "state": "out" }),
-        },
-    };
-    // Always 200: browsers log any other status as an error.
-    json_response(StatusCode::OK, &body)
-}
-
-#[derive(Deserialize)]
-struct Login {
-    #[serde(default)]
-    user: String,
-    password: String,
-}
-
-const LOGIN_FORM: &str = "expected a JSON body: {\"user\": \"…\", \"password\": \"…\"}";
-
-async fn login(State(site): State<Arc<Site>>, request: Request) -> Result<Response, Response> {
-    let (head, body) = request.into_parts();
-    // A form of another site cannot send this type.
-    if head.headers.get(header::CONTENT_TYPE).is_none_or(|kind| kind != "application/json") {
-        return Err(say(StatusCode::UNSUPPORTED_MEDIA_TYPE, LOGIN_FORM));
-    }
-    let body = read_body(body, BODY_BYTES_MAX, BODY_TIMEOUT).await?;
-    let Login { user, password } =
-        serde_json::from_slice(&body).map_err(|_| say(StatusCode::BAD_REQUEST, LOGIN_FORM))?;
-    let name = if user.trim().is_empty() { DashboardUser::DEFAULT_NAME } else { user.trim() };
-    let busy =
-        |_| say(StatusCode::TOO_MANY_REQUESTS, "too many concurrent sign-in attempts; try again in a few seconds");
-    let _place = site.logins.try_acquire().map_err(busy)?;
-    let _turn = site.comparing.acquire().await.expect("the semaphore is never closed");
-    let unavailable = |error: client::Error| {
-        tracing::info!(%error, "cannot reach the monitors for a dashboard sign-in");
-        say(StatusCode::SERVICE_UNAVAILABLE, "the monitors are not responding")
-    };
-    let account = match site.accounts.read(name).await {
-        Ok(None) if user.is_empty() => {
-            return Err(say(StatusCode::FORBIDDEN, "no password is set; set one with `ika dashboard password`"));
-        }
-        Err(error) if error.kind == ErrorKind::Invalid => None,
-        account => account.map_err(unavailable)?,
-    };
-    // A refusal takes the same time whether or not the user exists.
-    let refuse_at = instant_of(boot_clock_now() + WRONG_PASSWORD_PAUSE);
-    let peer = head.extensions.get::<SocketAddr>().map(|peer| peer.ip().to_string()).unwrap_or_default();
-    let compared = tokio::task::spawn_blocking(move || account.filter(|user| user.password.matches(&password))).await;
-    let Ok(Some(user)) = compared else {
-        tracing::info!("audit: user {name:?} from {peer}: sign-in failed");
-        tokio::time::sleep_until(refuse_at.into()).await;
-        return Err(say(StatusCode::UNAUTHORIZED, "unknown user or incorrect password"));
-    };
-    site.audit(&format!("user {} from {peer}: signed in", user.name)).await.map_err(unavailable)?;
-    Ok(with_cookie(say(StatusCode::OK, "signed in"), &site.accounts.cookie(Some(&user))))
-}
-
-async fn logout(State(site): State<Arc<Site>>, headers: HeaderMap) -> Response {
-    if headers.get(header::CONTENT_TYPE).is_none_or(|kind| kind != "application/json") {
-        return say(StatusCode::UNSUPPORTED_MEDIA_TYPE, "expected a JSON request");
-    }
-    let response = match site.accounts.sign_out(&headers).await {
-        Ok(()) => say(StatusCode::OK, "signed out"),
-        Err(error) => say(StatusCode::SERVICE_UNAVAILABLE, &format!("signed out on this manager only: {error}")),
-    };
-    with_cookie(response, &site.accounts.cookie(None))
-}
-
-fn with_cookie(mut response: Response, cookie: &str) -> Response {
-    let value = HeaderValue::from_str(cookie).expect("user names and signatures are ASCII");
-    response.headers_mut().insert(header::SET_COOKIE, value);
-    response
-}
-
 async fn events(State(site): State<Arc<Site>>, headers: HeaderMap) -> Response {
     if site.board.role() == Role::Standby {
         return say(StatusCode::CONFLICT, "another manager is active");
     }
-    let (Ok(Some(_)), Some(claim)) = (site.accounts.user(&headers, false).await, site.accounts.claim(&headers)) else {
+    let (Ok(Some(account)), Some(claim)) = (site.accounts.user(&headers, false).await, site.accounts.claim(&headers))
+    else {
         return say(StatusCode::UNAUTHORIZED, "not signed in");
     };
+    if account.role().is_none() {
+        return say(StatusCode::FORBIDDEN, &format!("user {} has access only to S3", account.name));
+    }
     let Ok(place) = Arc::clone(&site.pages).try_acquire_owned() else {
         return say(StatusCode::SERVICE_UNAVAILABLE, "too many open dashboard pages");
     };
@@ -270,4 +239,17 @@ fn infallible(events: impl Stream<Item = Event>) -> impl Stream<Item = Result<Ev
 
 fn event(name: &str, json: &[u8]) -> Event {
     Event::default().event(name).data(std::str::from_utf8(json).expect("JSON of our own is text"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn s3_users_write_a_limited_number_of_entries_in_each_period() {
+        let mut budget = S3AuditBudget::default();
+        let mut taken = |now| (0..150).filter(|_| budget.take(now)).count();
+        let end = Time::ZERO + S3_AUDIT_PERIOD;
+        assert_eq!([taken(Time::ZERO), taken(Time::ZERO + S3_AUDIT_PERIOD / 2), taken(end)], [100, 0, 100]);
+    }
 }

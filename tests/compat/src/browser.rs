@@ -128,6 +128,18 @@ impl Browser {
         element.send_keys(text).await.with_context(|| format!("type into `{selector}`"))
     }
 
+    /// The value of a cookie of the page, even if scripts cannot read it.
+    pub async fn cookie(&self, name: &str) -> Result<String> {
+        Ok(self.client.get_named_cookie(name).await.with_context(|| format!("get cookie {name}"))?.value().to_owned())
+    }
+
+    /// Sets a cookie for the page's host, which scripts cannot read.
+    pub async fn set_cookie(&self, name: &str, value: &str) -> Result<()> {
+        let url = self.client.current_url().await?;
+        let cookie = json!({ "name": name, "value": value, "url": url.as_str(), "path": "/", "httpOnly": true });
+        self.devtools("Network.setCookie", cookie).await
+    }
+
     /// Sets the size of the page, and colours.
     pub async fn show_as(&self, width: u32, height: u32, scheme: Scheme) -> Result<()> {
         let scheme = if scheme == Scheme::Dark { "dark" } else { "light" };

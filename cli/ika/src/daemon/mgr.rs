@@ -36,6 +36,7 @@ pub fn execute(arguments: &Mgr) -> Result<()> {
     extensions.dashboard_listen = run.dashboard_listen;
     extensions.endpoints = mgr_services::endpoints();
     extensions.owners = Some(Arc::new(Services));
+    extensions.directory = Some(Arc::new(Services));
     let serving = |address: SocketAddr| announce_ready(&format!("mgr.{} serves on {address}", daemon.id));
     let name = format!("mgr.{}", daemon.id);
     current_thread()?.block_on(async {

@@ -52,6 +52,16 @@ export function Pools({ snapshot }: SectionProps): JSX.Element {
   );
 }
 
+/** A pool of indexes has only omap data, so its size says nothing about its worth. */
+function deletionEffect({ objects, used, applications }: Pool): string {
+  const services: Record<string, string> = { rgw: "S3 buckets, indexes or objects", rbd: "block images", cephfs: "a file system" };
+  const content = applications.map((name) => services[name] ?? `the application ${name}`).join(" and ");
+  return [
+    content && `This pool is tagged for ${content}. The monitors refuse to delete it while S3, a file system or an open image uses it.`,
+    `${count(objects)} objects will be destroyed, with their snapshots and omap data.${used > 0 ? ` They use ${bytes(used)} of raw space.` : ""} This cannot be undone.`,
+  ].filter(Boolean).join("\n");
+}
+
 function Changes({ pool }: { pool: Pool }): JSX.Element {
   const route = path`/pools/${pool.name}`;
   const destroy = ({ pool2 }: Record<"pool2", string>): Promise<Reply> => remove(route, { pool2, yes_i_really_really_mean_it: "true" });
@@ -76,7 +86,7 @@ function Changes({ pool }: { pool: Pool }): JSX.Element {
         title={`Delete pool ${pool.name}`}
         danger
         fields={[{ name: "pool2", label: "Type the pool's name to confirm" }]}
-        effect={() => `${count(pool.objects)} objects will be destroyed, with their snapshots and omap data. They use ${bytes(pool.used)} of raw space. This cannot be undone.`}
+        effect={() => deletionEffect(pool)}
         apply={destroy}
       />
     </>

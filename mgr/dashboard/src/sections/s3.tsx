@@ -1,38 +1,81 @@
 // S3 users and buckets.
-import type { JSX } from "preact";
-import { useContext } from "preact/hooks";
-import { type Reply, type Values, path, post, remove, useQuery } from "../api";
-import { Action, OpenChange } from "../change";
+import type { JSX, TargetedSubmitEvent } from "preact";
+import { path, post, remove, useQuery } from "../api";
+import { Action } from "../change";
 import { bytes, count } from "../format.js";
 import { Card } from "../parts.jsx";
-import type { SectionProps } from "../snapshot";
-import { Loaded, Table, date } from "../table";
-import { Objects } from "./objects";
+import type { PageProps } from "../snapshot";
+import { type Column, Loaded, Table, date } from "../table";
+import { Bucket } from "./bucket";
+import { createKey } from "./keys";
 
 interface User {
   name: string;
   created_ms: number;
 }
 
-interface Bucket extends User {
-  owner: string;
-  objects: number;
-  bytes: number;
+/** An S3 user gets only the name and the date. */
+interface Usage extends User {
+  owner?: string;
+  objects?: number;
+  bytes?: number;
 }
 
-export function S3({ rest: [bucket, prefix] }: SectionProps): JSX.Element {
-  return bucket ? <Objects key={`${bucket}/${prefix ?? ""}`} bucket={bucket} prefix={prefix ?? ""} /> : <Overview />;
+export function S3({ session, rest: [bucket, prefix = "", view = ""] }: PageProps): JSX.Element {
+  if (bucket) return <Bucket key={`${bucket}/${prefix}`} bucket={bucket} prefix={prefix} view={view} />;
+  return session.role === "s3" ? <OwnBuckets /> : <Overview mayBrowse={session.role === "admin"} />;
 }
 
-async function createUser(values: Values): Promise<Reply> {
-  const { message, result } = await post<{ access_key: string; secret_key: string }>("/s3/users", values);
-  return { message: `${message}\nAccess key: ${result.access_key}\nSecret key: ${result.secret_key}`, result };
+function BucketTable({ mayBrowse, usage }: { mayBrowse: boolean; usage: Column<Usage>[] }): JSX.Element {
+  return (
+    <Loaded query={useQuery<Usage[]>("/s3/buckets", {}, 30_000)}>{(rows) => (
+      <Table rows={rows} empty="No buckets." columns={[
+        ["Name", ({ name }) => (mayBrowse ? <a href={path`#/s3/${name}`}>{name}</a> : name)],
+        ...usage,
+        ["Created", (bucket) => date(bucket.created_ms)],
+        ["", ({ name, objects }) => (
+          <Action
+            label="Remove"
+            title={`Remove bucket ${name}`}
+            effect={() => (objects ? `The bucket has ${count(objects)} objects, so it will not be removed.` : "If the bucket is empty, its name becomes free.")}
+            apply={() => remove(path`/s3/buckets/${name}`)}
+          />
+        ), "number"],
+      ]} />
+    )}</Loaded>
+  );
 }
 
-function Overview(): JSX.Element {
+function OwnBuckets(): JSX.Element {
+  const create = (
+    <Action
+      label="Create bucket"
+      title="Create a bucket"
+      fields={[{ name: "bucket", label: "Name" }]}
+      effect={({ bucket }) => `Bucket ${bucket} will be empty and private.`}
+      apply={(values) => post("/s3/buckets", values)}
+    />
+  );
+  const openShared = (event: TargetedSubmitEvent<HTMLFormElement>): void => {
+    event.preventDefault();
+    const [bucket = "", ...prefix] = (new FormData(event.currentTarget).get("place") as string).trim().split("/");
+    window.location.hash = path`#/s3/${bucket}/${prefix.join("/").replace(/[^/]$/, "$&/")}`;
+  };
+  return (
+    <>
+      <Card id="s3-buckets" title="Buckets" note={create} wide><BucketTable mayBrowse usage={[]} /></Card>
+      <Card id="s3-shared" title="Open a bucket that is shared with you" wide>
+        <form class="inline" onSubmit={openShared}>
+          <input name="place" aria-label="Bucket" placeholder="bucket or bucket/prefix" required />
+          <button type="submit">Open</button>
+        </form>
+      </Card>
+    </>
+  );
+}
+
+function Overview({ mayBrowse }: { mayBrowse: boolean }): JSX.Element {
   const users = useQuery<User[]>("/s3/users", {}, 30_000);
-  const buckets = useQuery<Bucket[]>("/s3/buckets", {}, 30_000);
-  const mayBrowse = useContext(OpenChange) !== undefined;
   const createBucket = users.data && (
     <Action
       label="Create bucket"
@@ -48,35 +91,24 @@ function Overview(): JSX.Element {
       title="Create an S3 user"
       fields={[{ name: "name", label: "Name" }]}
       effect={({ name }) => `User ${name} will get an access key, and can create buckets.`}
-      apply={createUser}
+      apply={(values) => createKey("/s3/users", values)}
     />
   );
   return (
     <>
       <Card id="s3-buckets" title="Buckets" note={createBucket} wide>
-        <Loaded query={buckets}>{(rows) => (
-          <Table rows={rows} empty="No buckets." columns={[
-            ["Name", ({ name }) => (mayBrowse ? <a href={path`#/s3/${name}`}>{name}</a> : name)],
-            ["Owner", (bucket) => bucket.owner],
-            ["Objects", (bucket) => count(bucket.objects), "number"],
-            ["Size", (bucket) => bytes(bucket.bytes), "number"],
-            ["Created", (bucket) => date(bucket.created_ms)],
-            ["", ({ name, objects }) => (
-              <Action
-                label="Remove"
-                title={`Remove bucket ${name}`}
-                effect={() => (objects > 0 ? `The bucket has ${count(objects)} objects, so it will not be removed.` : "The bucket's name becomes free.")}
-                apply={() => remove(path`/s3/buckets/${name}`)}
-              />
-            ), "number"],
-          ]} />
-        )}</Loaded>
+        <BucketTable mayBrowse={mayBrowse} usage={[
+          ["Owner", (bucket) => bucket.owner],
+          ["Objects", (bucket) => count(bucket.objects ?? 0), "number"],
+          ["Size", (bucket) => bytes(bucket.bytes ?? 0), "number"],
+        ]} />
       </Card>
       <Card id="s3-users" title="Users" note={addUser} wide>
         <Loaded query={users}>{(rows) => (
           <Table rows={rows} empty="No users." columns={[
             ["Name", (user) => user.name],
             ["Created", (user) => date(user.created_ms)],
+            ["Keys", ({ name }) => mayBrowse && <a href={path`#/keys/${name}`}>Access keys</a>],
             ["", ({ name }) => (
               <Action
                 label="Remove"

@@ -1,7 +1,13 @@
 //! The manager's pages as a browser and Prometheus see them.
 
+mod accounts;
 mod changes;
+mod hosts;
+mod identity_provider;
+mod page;
 mod rest;
+mod s3_users;
+mod staleness;
 
 use std::{
     fs,

@@ -1,79 +1,16 @@
 //! Working in the dashboard, in headless Chromium.
 
-use std::{fs, path::Path};
+use std::fs;
 
 use anyhow::{Context, Result, ensure};
-use serde_json::json;
-use tests_compat::{Browser, Scheme, Tools};
+use tests_compat::{Browser, Tools};
 use tests_daemons::TestCluster;
 
-use super::{OSD_BYTES, url_of};
-
-/// A name that would run as script or break a path if it were not treated as text.
-const FILE_NAME: &str = "<img src=x onerror=window.injected=1> 100% #1?.txt";
-
-async fn sign_in(browser: &Browser, user: &str, password: &str) -> Result<()> {
-    browser.wait_until("document.querySelector('#password')").await?;
-    browser.type_into("#name", user).await?;
-    browser.type_into("#password", &format!("{password}\u{e007}")).await?;
-    browser.wait_until(&format!("document.querySelector('#user')?.textContent.startsWith('{user}')")).await.map(drop)
-}
-
-async fn go(browser: &Browser, section: &str) -> Result<()> {
-    browser.run(&format!("location.hash = '#/{section}'")).await?;
-    let name = section.split('/').next().unwrap_or_default();
-    browser
-        .wait_until(&format!(
-            "document.querySelector('[data-section=\"{name}\"]') && !document.querySelector('.loading')"
-        ))
-        .await?;
-    Ok(())
-}
-
-async fn click(browser: &Browser, selector: &str) -> Result<()> {
-    let element = format!("document.querySelector({})", json!(selector));
-    browser.wait_until(&element).await?;
-    browser.run(&format!("{element}.click()")).await.map(drop)
-}
-
-async fn shows(browser: &Browser, text: &str) -> Result<()> {
-    browser
-        .wait_until(&format!("document.querySelector('[data-section]').innerText.includes({})", json!(text)))
-        .await
-        .map(drop)
-}
-
-/// Opens a dialog, fills it in, checks that it shows the effect first, and applies the change.
-async fn change(browser: &Browser, button: &str, fields: &[(&str, &str)], effect: &str) -> Result<()> {
-    click(browser, button).await?;
-    browser.wait_until("document.querySelector('dialog[open]')").await?;
-    for (name, value) in fields {
-        browser.type_into(&format!("dialog [name={name}]"), value).await?;
-    }
-    if !fields.is_empty() {
-        click(browser, "dialog [type=submit]").await?;
-    }
-    browser
-        .wait_until(&format!(
-            "document.querySelector('[data-step=confirm] .effect')?.textContent.includes({})",
-            json!(effect)
-        ))
-        .await?;
-    take_pictures(browser, "dialog").await?;
-    click(browser, "dialog [type=submit]:enabled").await?;
-    click(browser, "[data-step=done] button").await
-}
-
-/// Saves both themes if `IKA_PICTURES` names a directory.
-async fn take_pictures(browser: &Browser, name: &str) -> Result<()> {
-    let Some(directory) = std::env::var_os("IKA_PICTURES") else { return Ok(()) };
-    fs::create_dir_all(&directory)?;
-    for (theme, scheme) in [("dark", Scheme::Dark), ("light", Scheme::Light)] {
-        browser.show_as(1280, 860, scheme).await?;
-        browser.picture(&Path::new(&directory).join(format!("{name}-{theme}.png"))).await?;
-    }
-    Ok(())
-}
+use super::{
+    OSD_BYTES,
+    page::{FILE_NAME, change, click, go, preview, refused, shows, sign_in, take_pictures},
+    url_of,
+};
 
 #[tokio::test]
 async fn an_admin_changes_the_cluster_and_others_cannot() -> Result<()> {
@@ -113,6 +50,8 @@ async fn an_admin_changes_the_cluster_and_others_cannot() -> Result<()> {
         browser.value("fetch(document.querySelector('a[download]').href).then((reply) => reply.text())").await?;
     ensure!(downloaded == "twelve bytes" && browser.value("window.injected").await?.is_null(), "{downloaded}");
 
+    check_index_pool_stays(&browser, &cluster).await?;
+
     go(&browser, "hosts").await?;
     change(&browser, "[data-osd='3'] [data-action='Mark out']", &[], "PGs will move").await?;
     ensure!(client.refresh_map().await?.in_osds().count() == 3);
@@ -122,9 +61,20 @@ async fn an_admin_changes_the_cluster_and_others_cannot() -> Result<()> {
     go(&browser, "log").await?;
     shows(&browser, r#"audit: user admin from 127.0.0.1: POST /api/v1/osds/{ids}/out {"ids":"3"}"#).await?;
 
-    for section in
-        ["outlook", "activity", "hosts", "pools", "images", "files", "s3", "s3/photos", "jobs", "log", "configuration"]
-    {
+    for section in [
+        "outlook",
+        "activity",
+        "hosts",
+        "pools",
+        "images",
+        "files",
+        "s3",
+        "s3/photos",
+        "jobs",
+        "log",
+        "configuration",
+        "users",
+    ] {
         go(&browser, section).await?;
         let refusal = browser.value("document.querySelector('.refusal')?.textContent").await?;
         ensure!(refusal.is_null(), "{section}: {refusal}");
@@ -146,6 +96,21 @@ async fn an_admin_changes_the_cluster_and_others_cannot() -> Result<()> {
         ensure!(browser.value(&format!("{call}.then((reply) => reply.status)")).await? == 403, "{route}");
     }
     ensure!(client.refresh_map().await?.flags.names().next().is_none(), "a refused request set a flag");
+    Ok(())
+}
+
+/// The pool of S3's indexes has only omap data, which its stored size omits.
+async fn check_index_pool_stays(browser: &Browser, cluster: &TestCluster) -> Result<()> {
+    ensure!(cluster.ika(&["config", "set", "mon", "mon_allow_pool_delete", "true"])?.status.success());
+    go(browser, "pools").await?;
+    let row = "[...document.querySelectorAll('tr')].find((row) => row.cells[0].textContent === '.s3.index')";
+    browser.run(&format!("{row}.id = 'index-pool'")).await?;
+    let effect = preview(browser, "#index-pool [data-action=Delete]", &[("pool2", ".s3.index")]).await?;
+    ensure!(effect.contains("S3 buckets, indexes or objects") && !effect.contains(" 0 B"), "{effect}");
+    refused(browser, "pool '.s3.index' is in use by").await?;
+    let errors = browser.console_errors().await?;
+    ensure!(errors.len() == 1 && errors[0].contains("409"), "{errors:?}");
+    ensure!(cluster.connect().await?.map().pool_by_name(".s3.index").is_some());
     Ok(())
 }
 

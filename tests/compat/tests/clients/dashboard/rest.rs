@@ -67,8 +67,10 @@ async fn curl_uses_the_api_over_tls() -> Result<()> {
         // A GET may lack parameters, but must not name a command or an argument that the monitors do not know.
         let is_declared = !reply["message"].as_str().context("message")?.contains("usage:")
             && !reply.to_string().contains("unknown command");
+        // Every user may change its own password, which needs parameters.
+        let refusal = if path == "v1/account/password" { 400 } else { 403 };
         ensure!(
-            if method == "GET" { status < 500 && is_declared } else { status == 403 },
+            if method == "GET" { status < 500 && is_declared } else { status == refusal },
             "{method} {path}: {status} {reply}"
         );
     }
