@@ -6,17 +6,20 @@ use backup::Source;
 use clap::{Args, Subcommand};
 use cli::Format;
 use jobs::Retention;
+use mirror::Resource;
 use types::EntityName;
 
 const SOURCES_HELP: &str = "image:POOL/[NAMESPACE/]IMAGE, volume:FS[/SUBVOLUME], bucket:NAME, or cluster for the \
                             monitors' store and the S3 users";
+
+const RESOURCE_HELP: &str = "pool:POOL, image:POOL/[NAMESPACE/]IMAGE or volume:FS[/SUBVOLUME]";
 
 /// The families of commands.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Create, verify, restore and schedule backups of images, volumes, buckets and the cluster's state
     Backup(Family<BackupVerb>),
-    /// Manage the directories and S3 buckets that store backups
+    /// Manage the directories, S3 services and clusters that receive backups, replicas and mirrors
     Remote(Family<RemoteVerb>),
     /// List and control scheduled and background jobs, or run a worker for them
     Job(Family<JobVerb>),
@@ -33,6 +36,9 @@ impl Command {
         }
     }
 }
+
+/// `ika mirror`
+pub type MirrorCommand = Family<MirrorVerb>;
 
 /// A family of commands with the options that all have.
 #[derive(Debug, Args)]
@@ -110,17 +116,24 @@ pub struct Timing {
 pub enum RemoteVerb {
     /// Add a remote, and create its repository if it has none; an S3 key comes from $AWS_ACCESS_KEY_ID and
     /// $AWS_SECRET_ACCESS_KEY
-    #[command(mut_arg("passphrase_file", |argument| argument.required(true)))]
+    #[command(mut_arg("passphrase_file", |it| it.required_unless_present_any(["peer_config", "for_replication"])))]
     Add {
         /// The remote's name
         #[arg(value_name = "NAME")]
         remote: String,
         /// A directory, or s3:https://HOST/BUCKET[/PREFIX]
-        #[arg(verbatim_doc_comment)]
+        #[arg(verbatim_doc_comment, required_unless_present = "peer_config")]
         #[allow(rustdoc::bare_urls, rustdoc::broken_intra_doc_links, reason = "this is help text")]
-        location: String,
+        location: Option<String>,
         #[command(flatten)]
         secrets: Secrets,
+        /// Add the ika cluster of this configuration file for mirrors, with the key of the entity that it names
+        #[arg(long, value_name = "FILE")]
+        #[arg(conflicts_with_all = ["location", "passphrase_file", "region", "ca_file", "for_replication"])]
+        peer_config: Option<PathBuf>,
+        /// Add an S3 service for bucket replication, without a repository
+        #[arg(long, conflicts_with = "passphrase_file")]
+        for_replication: bool,
         /// Change the remote if it exists, for example to give it a new key
         #[arg(long)]
         replace: bool,
@@ -252,6 +265,72 @@ pub enum ScheduleVerb {
         /// Keep the snapshots that rules such as "24h 7d 4w" select
         #[arg(long, value_name = "RULES")]
         keep: Retention,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct Enable {
+    /// pool:POOL or volume:FS[/SUBVOLUME]
+    #[allow(rustdoc::broken_intra_doc_links, reason = "this is help text")]
+    pub resource: Resource,
+    /// The name of a remote that is an ika cluster
+    pub remote: String,
+    /// Use this pool or volume of the remote; a subvolume is created if it is missing [default: the same name]
+    #[arg(long, value_name = "RESOURCE")]
+    pub to: Option<Resource>,
+    /// Store the data of new images or of a new subvolume in this pool of the remote
+    #[arg(long, value_name = "POOL")]
+    pub data_pool: Option<String>,
+    /// Start a sync this often
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = types::parse_duration)]
+    pub every: Duration,
+    #[command(flatten)]
+    pub rate: Rate,
+    /// Give the job this name [default: such as mirror-pool-vms]
+    #[arg(long, value_name = "JOB")]
+    pub job: Option<String>,
+    /// Change the job if it exists
+    #[arg(long)]
+    pub replace: bool,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum MirrorVerb {
+    /// Create a job that sends a pool's primary images, or a primary volume, to another cluster
+    Enable(Box<Enable>),
+    /// Show the role and the lag of mirrored images and volumes, and of replicated buckets
+    Status {
+        #[arg(value_name = "RESOURCE", help = format!("Show only these: {RESOURCE_HELP}"))]
+        resources: Vec<Resource>,
+    },
+    /// Make a primary a secondary, and wait until its last writes have reached the peer
+    Demote {
+        #[arg(help = RESOURCE_HELP)]
+        resource: Resource,
+        /// Do not wait for the last sync
+        #[arg(long)]
+        no_wait: bool,
+    },
+    /// Make a secondary the primary
+    Promote {
+        #[arg(help = RESOURCE_HELP)]
+        resource: Resource,
+        /// Promote although the primary was not demoted; its writes since the last sync are missing
+        #[arg(long)]
+        force: bool,
+    },
+    /// Let the next sync discard a secondary's writes that the primary never received
+    Resync {
+        #[arg(help = RESOURCE_HELP)]
+        resource: Resource,
+    },
+    /// End a mirror in this cluster, and remove its job and its snapshots
+    Disable {
+        #[arg(help = RESOURCE_HELP)]
+        resource: Resource,
+        /// Make a secondary an ordinary image or volume, with the content of its last complete sync
+        #[arg(long)]
+        force: bool,
     },
 }
 

@@ -118,7 +118,7 @@ async fn schedule(
     timing: Option<&Timing>,
     rate: &Rate,
 ) -> Result<()> {
-    Remotes(call.cluster().await?).get(&spec.remote).await?;
+    Remotes(call.cluster().await?).get(&spec.remote).await?.check_holds_backups()?;
     check_sources(call, &spec.sources).await?;
     create_job(call, job, BackupJob.name(), json!(spec), timing, rate.limit).await
 }

@@ -10,7 +10,7 @@ use tokio::{
     time::{interval, timeout},
 };
 
-use crate::{Command, Connection, arguments::Family, backups, job_commands, remotes};
+use crate::{Command, Connection, MirrorCommand, arguments::Family, backups, job_commands, mirrors, remotes};
 
 /// How long an interrupted command tries to remove its lock from a repository.
 const UNLOCK_MAX: Duration = Duration::from_secs(10);
@@ -54,15 +54,27 @@ pub async fn run(command: &Command, interrupted: impl Future<Output = ()>) -> Ex
     | Command::Remote(Family { connection, .. })
     | Command::Job(Family { connection, .. })
     | Command::Schedule(Family { connection, .. })) = command;
+    let work = async |call: &Invocation<'_>| match command {
+        Command::Backup(family) => Box::pin(backups::run(call, &family.verb)).await,
+        Command::Remote(family) => Box::pin(remotes::run(call, &family.verb)).await,
+        Command::Job(family) => Box::pin(job_commands::run(call, &family.verb)).await,
+        Command::Schedule(family) => Box::pin(job_commands::schedule_snapshots(call, &family.verb)).await,
+    };
+    invoke(connection, work, interrupted).await
+}
+
+/// Runs `ika mirror`. It ends early when `interrupted` completes.
+pub async fn run_mirror(command: &MirrorCommand, interrupted: impl Future<Output = ()>) -> ExitCode {
+    invoke(&command.connection, async |call| Box::pin(mirrors::run(call, &command.verb)).await, interrupted).await
+}
+
+async fn invoke(
+    connection: &Connection,
+    work: impl AsyncFnOnce(&Invocation<'_>) -> Result<()>,
+    interrupted: impl Future<Output = ()>,
+) -> ExitCode {
     let call = Invocation { console: Console { format: connection.format }, connection, cluster: OnceCell::new() };
-    let work = Box::pin(async {
-        match command {
-            Command::Backup(family) => Box::pin(backups::run(&call, &family.verb)).await,
-            Command::Remote(family) => Box::pin(remotes::run(&call, &family.verb)).await,
-            Command::Job(family) => Box::pin(job_commands::run(&call, &family.verb)).await,
-            Command::Schedule(family) => Box::pin(job_commands::schedule_snapshots(&call, &family.verb)).await,
-        }
-    });
+    let work = Box::pin(work(&call));
     let outcome = tokio::select! {
         outcome = timeout(connection.timeout.unwrap_or(Duration::MAX), work) => {
             outcome.unwrap_or_else(|_| Err(Error::retry("timed out")))

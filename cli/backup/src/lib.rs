@@ -1,4 +1,4 @@
-//! The commands `ika remote`, `ika backup`, `ika schedule` and `ika job`: their arguments and their output.
+//! The commands `ika remote`, `ika backup`, `ika schedule`, `ika job` and `ika mirror`: their arguments and their output.
 //!
 //! Exit codes and the JSON form of errors are those of the `cli` crate.
 
@@ -6,10 +6,11 @@ mod arguments;
 mod backups;
 mod invocation;
 mod job_commands;
+mod mirrors;
 mod remotes;
 mod text;
 mod worker;
 
-pub use arguments::{Command, Connection, WorkerOptions};
-pub use invocation::run;
+pub use arguments::{Command, Connection, MirrorCommand, WorkerOptions};
+pub use invocation::{run, run_mirror};
 pub use worker::run_worker;

@@ -4,7 +4,7 @@ use std::{env, path::absolute, sync::Arc};
 
 use backup::{Remote, Remotes};
 use backup_repository::Repository;
-use client::{Error, Result, read_text_file, read_text_input};
+use client::{Config, Error, Result, read_text_file, read_text_input};
 use serde_json::json;
 
 use crate::{
@@ -15,7 +15,7 @@ use crate::{
 
 const PASSPHRASE_BYTES_MAX: usize = 1024;
 
-fn remote_at(location: &str, Secrets { passphrase_file, region, ca_file }: &Secrets) -> Result<Remote> {
+fn read_passphrase(Secrets { passphrase_file, .. }: &Secrets) -> Result<String> {
     let file = passphrase_file.as_ref().ok_or_else(|| Error::invalid("a location needs --passphrase-file"))?;
     let text = read_text_input(file)?;
     // restic also ignores the blanks around a passphrase, so it can use the same file.
@@ -26,6 +26,10 @@ fn remote_at(location: &str, Secrets { passphrase_file, region, ca_file }: &Secr
             "invalid passphrase in {file}: expected one line of 1 to {PASSPHRASE_BYTES_MAX} bytes"
         )));
     }
+    Ok(passphrase.to_owned())
+}
+
+fn remote_at(location: &str, passphrase: &str, Secrets { region, ca_file, .. }: &Secrets) -> Result<Remote> {
     if location.starts_with("s3:") {
         let mut remote = Remote::new(location, passphrase);
         let variable = |name| env::var(name).ok().filter(|value| !value.is_empty());
@@ -48,7 +52,7 @@ impl Place {
     pub(crate) async fn open(&self, call: &Invocation<'_>) -> Result<Arc<Repository>> {
         let Self { remote, secrets } = self;
         if remote.contains(['/', ':']) {
-            return remote_at(remote, secrets)?.open().await;
+            return remote_at(remote, &read_passphrase(secrets)?, secrets)?.open().await;
         }
         if secrets.passphrase_file.is_some() || secrets.region.is_some() || secrets.ca_file.is_some() {
             return Err(Error::invalid(format!(
@@ -61,16 +65,25 @@ impl Place {
 
 pub(crate) async fn run(call: &Invocation<'_>, verb: &RemoteVerb) -> Result<()> {
     match verb {
-        RemoteVerb::Add { remote: name, location, secrets, replace } => {
-            let remote = remote_at(location, secrets)?;
+        RemoteVerb::Add { remote: name, location, secrets, peer_config, for_replication, replace } => {
+            let remote = match (peer_config, location.as_deref().unwrap_or_default()) {
+                (Some(file), _) => {
+                    let config = Config::load(file)?;
+                    let read = async { Remote::of_cluster(&mirror::connect(&config).await?, &config).await };
+                    read.await.map_err(|error| error.context("peer"))?
+                }
+                (None, location) if *for_replication => remote_at(location, "", secrets)?,
+                (None, location) => remote_at(location, &read_passphrase(secrets)?, secrets)?,
+            };
             let location = remote.location().to_owned();
             let is_new = Remotes(call.cluster().await?).add(name, remote, *replace).await?;
-            let text = || {
-                format!(
+            let text = || match secrets.passphrase_file {
+                None => format!("Added the remote {name} at {location}."),
+                Some(_) => format!(
                     "Added the remote {name}, with {} repository at {location}.\nKeep its passphrase outside the \
                      cluster: no backup can be restored without it.",
                     if is_new { "a new" } else { "the existing" }
-                )
+                ),
             };
             call.console.show(text, || json!({ "name": name, "location": location, "created": is_new }))
         }

@@ -19,7 +19,7 @@ use tokio::{
     time::{Instant, sleep_until, timeout},
 };
 
-use crate::WorkerOptions;
+use crate::{WorkerOptions, mirrors::MIRROR_JOB};
 
 /// The time for one request for metrics, and for the removal of repository locks at the end.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -49,7 +49,8 @@ pub async fn run_worker(
     };
     let mut settings = WorkerSettings::new(id);
     (settings.jobs_max, settings.lease) = (options.jobs.into(), options.lease);
-    let worker = Worker::new(&cluster, settings, vec![Box::new(BackupJob), Box::new(SnapshotJob)]);
+    let worker =
+        Worker::new(&cluster, settings, vec![Box::new(BackupJob), Box::new(SnapshotJob), Box::new(MIRROR_JOB)]);
     let (metrics, help) = (worker.metrics(), "Show the metrics since the start");
     let question = Question { words: "perf dump", also: &["perf"], argument: "", help };
     desk.declare(question, move |_| Ok(json!({ "job": metrics.figures() })));

@@ -65,6 +65,8 @@ pub enum Own {
     /// `ika backup`, `ika remote`, `ika job` and `ika schedule`
     #[command(flatten)]
     Backup(cli_backup::Command),
+    /// Mirror pools of images and file volumes to a second cluster, fail over, and show the lag
+    Mirror(cli_backup::MirrorCommand),
     /// Inspect or repair the store of a stopped OSD, or benchmark a store
     Store(store::Store),
     /// Set up programs that were built for Ceph

@@ -1,9 +1,9 @@
-//! Remotes: named repositories with their secrets, as JSON under the monitors' keys `remote/NAME`.
+//! Remotes: named repositories, S3 services and ika clusters with their secrets, as JSON under the monitors' keys `remote/NAME`.
 
 use std::{fmt, path::Path, sync::Arc};
 
 use backup_repository::{Backend, Directory, Id, Repository, S3, S3Settings};
-use client::{Cluster, CommandArguments, Error, ErrorKind, Result};
+use client::{Cluster, CommandArguments, Config, Error, ErrorKind, Result};
 use jobs::{Jobs, check_name};
 use serde::{Deserialize, Serialize};
 use types::Release;
@@ -11,11 +11,12 @@ use types::Release;
 const KEY_PREFIX: &str = "remote/";
 const VERSION: u32 = 1;
 
-/// Where a repository is, and what opens it. `Debug` shows only the location.
+/// Where a repository or a second site is, and what opens it. `Debug` shows only the location.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Remote {
     version: u32,
     location: String,
+    /// Empty if the remote holds no backups.
     passphrase: String,
     /// The repository that was at the location when the remote was added.
     repository: Option<Id>,
@@ -29,6 +30,22 @@ pub struct Remote {
     pub region: Option<String>,
     /// For S3: PEM certificates that replace the operating system's certificate authorities.
     pub authorities: Option<String>,
+    /// For an ika cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    cluster: Option<ClusterAccess>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct ClusterAccess {
+    /// Without the cluster key and without paths.
+    config: Config,
+    /// The key of the entity in `config`.
+    key: String,
+}
+
+#[derive(Deserialize)]
+struct KeyReply {
+    key: String,
 }
 
 impl fmt::Debug for Remote {
@@ -40,9 +57,48 @@ impl fmt::Debug for Remote {
 impl Remote {
     /// `location` is an absolute path, or `s3:URL` with the bucket and a prefix as the URL's path.
     pub fn new(location: &str, passphrase: &str) -> Self {
-        let (repository, access_key, secret_key, session_token, region, authorities) = Default::default();
+        let (repository, access_key, secret_key, session_token, region, authorities, cluster) = Default::default();
         let (version, location, passphrase) = (VERSION, location.to_owned(), passphrase.to_owned());
-        Self { version, location, passphrase, repository, access_key, secret_key, session_token, region, authorities }
+        Self {
+            version,
+            location,
+            passphrase,
+            repository,
+            access_key,
+            secret_key,
+            session_token,
+            region,
+            authorities,
+            cluster,
+        }
+    }
+
+    /// The ika cluster that `peer` is connected to with `config`. Its location is `ika:CLUSTER_ID`.
+    pub async fn of_cluster(peer: &Cluster, config: &Config) -> Result<Self> {
+        let arguments = CommandArguments::from([("entity".to_owned(), config.name.to_string())]);
+        let reply = peer.command_as("auth get-key", arguments).await;
+        let KeyReply { key } = reply.map_err(|error| error.context("a mirror needs an administrator's key"))?;
+        let config = Config { key: None, keyring: None, sockets: None, secret: None, ..config.clone() };
+        let remote = Self::new(&format!("ika:{}", config.cluster), "");
+        Ok(Self { cluster: Some(ClusterAccess { config, key }), ..remote })
+    }
+
+    /// What connects to a remote that is an ika cluster.
+    pub fn cluster_config(&self) -> Result<Config> {
+        let other = || Error::invalid(format!("{} is not an ika cluster; add one with --peer-config", self.location));
+        let ClusterAccess { config, key } = self.cluster.as_ref().ok_or_else(other)?;
+        Ok(Config { secret: Some(key.parse()?), ..config.clone() })
+    }
+
+    /// Fails for a remote that was added for mirrors or for bucket replication.
+    pub fn check_holds_backups(&self) -> Result<()> {
+        if self.passphrase.is_empty() {
+            return Err(Error::invalid(format!(
+                "the remote at {} is a second site, and holds no backups",
+                self.location
+            )));
+        }
+        Ok(())
     }
 
     /// In the form that restic takes for `--repo`.
@@ -70,6 +126,7 @@ impl Remote {
 
     /// Opens the repository. It needs no cluster.
     pub async fn open(&self) -> Result<Arc<Repository>> {
+        self.check_holds_backups()?;
         let repository = Repository::open(self.backend()?, &self.passphrase).await?;
         if self.repository.is_some_and(|id| id != repository.id()) {
             let location = &self.location;
@@ -86,7 +143,7 @@ impl Remote {
 pub struct Remotes<'a>(pub &'a Cluster);
 
 impl Remotes<'_> {
-    /// Stores a remote after opening its repository. Creates the repository if there is none, and returns whether it did.
+    /// Stores a remote. If it has a passphrase, opens its repository or creates one, and returns whether it created one.
     pub async fn add(self, name: &str, mut remote: Remote, replaces: bool) -> Result<bool> {
         check_name("remote", name)?;
         // Older monitors would show the secrets to every client that may read their store.
@@ -97,15 +154,27 @@ impl Remotes<'_> {
         if self.0.key_value(&key).await?.is_some() && !replaces {
             return Err(Error::exists(format!("remote `{name}` already exists; add --replace to change it")));
         }
-        let (repository, is_new) = match remote.open().await {
-            Err(error) if error.kind == ErrorKind::NotFound => {
-                (Repository::create(remote.backend()?, &remote.passphrase).await?, true)
-            }
-            opened => (opened?, false),
-        };
-        remote.repository = Some(repository.id());
+        if remote.cluster.as_ref().is_some_and(|peer| peer.config.cluster == self.0.map().cluster) {
+            return Err(Error::invalid("invalid remote: expected another cluster than this one"));
+        }
+        let mut is_new = false;
+        if !remote.passphrase.is_empty() {
+            let repository = match remote.open().await {
+                Err(error) if error.kind == ErrorKind::NotFound => {
+                    is_new = true;
+                    Repository::create(remote.backend()?, &remote.passphrase).await?
+                }
+                opened => opened?,
+            };
+            remote.repository = Some(repository.id());
+        }
+        let record = serde_json::to_string(&remote).map_err(|error| Error::internal(error.to_string()))?;
+        if remote.passphrase.is_empty() && remote.cluster.is_none() {
+            s3::replication::check_remote(&record)?;
+        }
+        s3::replication::follow_remote(self.0, name, Some(&record)).await?;
         // As input and not as an argument, which the monitors may log.
-        self.0.command_line(&["config-key", "set", &key], crate::saver::to_json(&remote)).await.map(|_| is_new)
+        self.0.command_line(&["config-key", "set", &key], record).await.map(|_| is_new)
     }
 
     /// One remote.
@@ -138,6 +207,7 @@ impl Remotes<'_> {
                 return Err(Error::exists(format!("job `{job}` uses the remote `{name}`; cancel it first")));
             }
         }
+        s3::replication::follow_remote(self.0, name, None).await?;
         self.0.command_line(&["config-key", "rm", &format!("{KEY_PREFIX}{name}")], "").await.map(drop)
     }
 }

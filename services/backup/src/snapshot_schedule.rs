@@ -35,7 +35,7 @@ impl SnapshotSpec {
             _ => {
                 return Err(Error::invalid(
                     "invalid sources: expected one image, volume or group, or one group and one volume; a second volume \
-                     cannot be snapshotted at the same instant",
+                     cannot be snapshotted at the same instant, because an MDS cannot pause a volume",
                 ));
             }
         };

@@ -163,4 +163,11 @@ fn the_names_and_layouts_of_stored_backups_are_fixed() {
             .to_owned()
             + r#""session_token":null,"region":null,"authorities":null}"#
     );
+    let stored = r#"{"version":1,"location":"ika:a","passphrase":"","repository":null,"access_key":null,"#.to_owned()
+        + r#""secret_key":null,"session_token":null,"region":null,"authorities":null,"cluster":{"config":{"#
+        + r#""cluster":"8f14e45f-ceea-467f-a0e6-d3b0b1a2c3d4","name":"client.a","monitors":["127.0.0.1:1"]},"#
+        + r#""key":"uTkTjKXrrE7TuJ68qlu9NZheoKQPAYhBBt5R6sbUvEc="}}"#;
+    let remote: Remote = serde_json::from_str(&stored).unwrap();
+    assert_eq!(serde_json::to_string(&remote).unwrap(), stored);
+    assert!(remote.cluster_config().unwrap().secret.is_some() && remote.check_holds_backups().is_err());
 }

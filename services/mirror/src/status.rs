@@ -7,6 +7,8 @@ use mirror_state::{Replica, Role, key, snapshot_time_ms};
 use crate::{Mirror, Resource, pool::all_members, volume::Record};
 
 const READS_AT_ONCE: usize = 16;
+/// The tags of pools that are not searched for images unless they are named. An image needs no tag.
+const OTHER_APPLICATIONS: [&str; 3] = ["cephfs", "jobs", "rgw"];
 
 /// The state of one mirrored image or volume.
 #[derive(Debug, Clone)]
@@ -71,8 +73,9 @@ pub async fn status(cluster: &Cluster, wanted: &[Resource]) -> Result<Vec<Status
     let mut found = Vec::new();
     for pool in map.pools.values() {
         let resource = Resource::Pool(pool.name.clone());
-        let has_images = pool.applications.is_empty() || pool.applications.contains_key("rbd");
-        let is_named = wanted.contains(&resource) || mirrors.iter().any(|mirror| mirror.spec.source == resource);
+        let has_images = pool.applications.is_empty()
+            || pool.applications.keys().any(|tag| !OTHER_APPLICATIONS.contains(&tag.as_str()));
+        let is_named = !wanted.is_empty() || mirrors.iter().any(|mirror| mirror.spec.source == resource);
         if is_wanted(&resource) && (has_images || is_named) {
             let members = all_members(cluster, &pool.name).await?;
             found.extend(members.into_iter().map(|member| (member.resource(), member.replica, member.snapshot_ms)));

@@ -1,9 +1,9 @@
-//! Runs `ika backup`, `ika remote`, `ika schedule` and `ika job`, whose worker is a daemon.
+//! Runs `ika backup`, `ika mirror`, `ika remote`, `ika schedule` and `ika job`, whose worker is a daemon.
 
 use std::process::ExitCode;
 
 use anyhow::{Result, ensure};
-use cli_backup::{Command, Connection, WorkerOptions};
+use cli_backup::{Command, Connection, MirrorCommand, WorkerOptions};
 
 use super::{Admin, announce_ready, multi_thread, shutdown_signal, start_log, this_host};
 use crate::{arguments::daemon::LogFormat, end, local_cluster};
@@ -13,10 +13,19 @@ pub fn execute(command: &Command) -> ExitCode {
     if let Some((connection, options)) = command.worker() {
         return end(run_worker(connection, options));
     }
+    block_on("backup", async { Ok(cli_backup::run(command, shutdown_signal()?).await) })
+}
+
+/// Runs `ika mirror`.
+pub fn execute_mirror(command: &MirrorCommand) -> ExitCode {
+    block_on("mirror", async { Ok(cli_backup::run_mirror(command, shutdown_signal()?).await) })
+}
+
+fn block_on(name: &'static str, command: impl Future<Output = Result<ExitCode>>) -> ExitCode {
     let run = || {
-        local_cluster::start_log("backup")?;
+        local_cluster::start_log(name)?;
         let runtime = multi_thread()?;
-        let code = runtime.block_on(async { Ok(cli_backup::run(command, shutdown_signal()?).await) });
+        let code = runtime.block_on(command);
         // A write to a directory that hangs must not keep the process alive.
         runtime.shutdown_background();
         code
