@@ -138,9 +138,18 @@ impl Machine {
                 (Operation::RequestResync, _) => request_resync(local)?,
                 (Operation::Disable { force }, _) => self.disable(local, force)?,
             };
+            self.assert_invariants();
             if !actions.is_empty() {
                 return Ok(actions);
             }
+        }
+    }
+
+    fn assert_invariants(&self) {
+        let is_sync = matches!(self.operation, Operation::Sync { .. });
+        assert!(is_sync || self.demotion.is_none(), "only a sync delivers a demotion");
+        if let (Phase::Record(copied), Some(demotion)) = (&self.phase, &self.demotion) {
+            assert_eq!(copied, demotion, "the sync of a demoted primary ends with its last snapshot");
         }
     }
 

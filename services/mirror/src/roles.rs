@@ -50,7 +50,8 @@ pub async fn change_role(cluster: &Cluster, resource: &Resource, operation: Oper
         }
         Resource::Pool(pool) => {
             let images = select_images(cluster, pool, operation, job.is_some()).await?;
-            if images.is_empty() && job.is_none() {
+            let concerns_job = job.is_some() && matches!(operation, Operation::Demote | Operation::Disable { .. });
+            if images.is_empty() && !concerns_job {
                 return Err(Error::not_found(format!("pool `{pool}` has no mirrored image to which this applies")));
             }
             cancel_job().await?;

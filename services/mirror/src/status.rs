@@ -1,6 +1,6 @@
 //! The role and the lag of every mirrored image and volume. This needs neither the remote nor an MDS.
 
-use client::{Cluster, Result, mds::FsMap};
+use client::{Cluster, Error, Result, mds::FsMap};
 use futures::{StreamExt, TryStreamExt, stream};
 use mirror_state::{Replica, Role, key, snapshot_time_ms};
 
@@ -103,6 +103,9 @@ pub async fn status(cluster: &Cluster, wanted: &[Resource]) -> Result<Vec<Status
         if is_named && !rows.iter().any(|row| spec.source.contains(&row.resource)) {
             rows.push(Status::unknown(spec.source.clone(), None));
         }
+    }
+    if let Some(missing) = wanted.iter().find(|wanted| !rows.iter().any(|row| wanted.contains(&row.resource))) {
+        return Err(Error::not_found(format!("{missing} does not exist or is not mirrored")));
     }
     for row in &mut rows {
         if let Some(mirror) = mirror_of(&row.resource) {

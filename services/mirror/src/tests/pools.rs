@@ -90,6 +90,8 @@ async fn copies_follow_new_renamed_and_removed_images_in_both_directions() -> Re
     west.images.trash_remove(&trashed.id, false, &|_, _| {}).await.unwrap_err();
     west.images.trash_remove(&trashed.id, true, &|_, _| {}).await?;
 
+    east.change(Operation::RequestResync).await.unwrap_err();
+    status(&east.cluster, &["image:vms/none".parse()?]).await.unwrap_err();
     east.change(Operation::Demote).await?;
     west.change(Operation::Promote { force: false }).await.unwrap_err();
     east.sync(&west).await?;
