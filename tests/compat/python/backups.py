@@ -1,4 +1,4 @@
-"""Backups and jobs on real processes. Usage: backups.py drill|jobs|failures, in an empty directory.
+"""Backups and jobs on real processes. Usage: backups.py drill|jobs|failures|versions, in an empty directory.
 
 The environment names the programs IKA, MINIO and RESTIC. All servers are started here and listen on loopback.
 """
@@ -538,7 +538,39 @@ def failures():
         assert_restores("foreign", content)
 
 
-pathlib.Path("passphrase").write_bytes(b"\xef\xbb\xbfcorrect horse\r\n")
-pathlib.Path("wrong").write_text("wrong\n")
-with CLEANUP:
-    {"drill": drill, "jobs": jobs, "failures": failures}[sys.argv[1]]()
+def versions():
+    def history(bucket):
+        """The bytes and tags of each key's versions, and its delete markers, newest first."""
+        found = {}
+        for page in s3.get_paginator("list_object_versions").paginate(Bucket=bucket, PaginationConfig={"PageSize": 1}):
+            for entry in page.get("Versions", []) + page.get("DeleteMarkers", []):
+                name = dict(Bucket=bucket, Key=entry["Key"], VersionId=entry["VersionId"])
+                version = "ETag" in entry and (s3.get_object(**name)["Body"].read(), s3.get_object_tagging(**name)["TagSet"])
+                found.setdefault(entry["Key"], []).append(version)
+        return found
+
+    with cluster("a"):
+        s3 = s3_client(ask("s3 env --user ada"))
+        s3.create_bucket(Bucket="history")
+        s3.put_object(Bucket="history", Key="a", Body=b"null")
+        s3.put_bucket_versioning(Bucket="history", VersioningConfiguration={"Status": "Enabled"})
+        for number, key in enumerate(["a", "a/", "a/b@c", "deleted"] * 3):
+            s3.put_object(Bucket="history", Key=key, Body=RANDOM.randbytes(1000), Tagging=f"n={number}")
+            if number % 5 == 1:
+                s3.delete_object(Bucket="history", Key=key)
+        s3.put_bucket_versioning(Bucket="history", VersioningConfiguration={"Status": "Suspended"})
+        ika("remote add site ./repository --passphrase-file passphrase")
+        ika("backup create site bucket:history")
+        assert ask("backup create site bucket:history")[0]["bytes_read"] == 0
+        ika("backup restore site bucket:history --to copy")
+        assert history("copy") == history("history") and sum(map(len, history("copy").values())) == 16
+        ika("backup restore site bucket:history --to copy --force")
+        assert history("copy") == history("history")
+        assert s3.get_bucket_versioning(Bucket="copy")["Status"] == "Suspended"
+
+
+if __name__ == "__main__":
+    pathlib.Path("passphrase").write_bytes(b"\xef\xbb\xbfcorrect horse\r\n")
+    pathlib.Path("wrong").write_text("wrong\n")
+    with CLEANUP:
+        {"drill": drill, "jobs": jobs, "failures": failures, "versions": versions}[sys.argv[1]]()
