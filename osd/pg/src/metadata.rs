@@ -127,6 +127,12 @@ impl Metadata {
         absent
     }
 
+    /// The PG's counts are estimates until the rescan has ended.
+    pub(crate) fn request_rescan(&mut self) {
+        self.is_rescan_due = true;
+        self.changes.put_rescan(true);
+    }
+
     pub(crate) fn set_found(&mut self, found: Vec<InconsistentObject>) {
         let old = std::mem::replace(&mut self.inconsistent, found);
         self.changes.put_inconsistent_objects(old.len(), &self.inconsistent);

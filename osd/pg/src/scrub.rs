@@ -113,6 +113,8 @@ pub(crate) struct Run {
     suspects: BTreeSet<ObjectId>,
     /// Suspicious objects beyond those that are remembered.
     suspects_beyond: u64,
+    /// The objects that were inconsistent when the search ended.
+    known: BTreeSet<ObjectId>,
     found: Vec<InconsistentObject>,
     /// Objects of which copies were marked as bad and have not been seen whole since.
     attempted: BTreeSet<ObjectId>,

@@ -26,18 +26,19 @@ use crate::{
 /// The blocks of a part that a neighbour already has, by offset.
 pub(super) type Shared = BTreeMap<u64, ObjectId>;
 
-/// The number of distant clones that are sampled: half of them the oldest, and half the nearest.
-const DISTANT_CLONES_MAX: usize = 16;
-/// The blocks that are read from each distant clone. With four, the expected share of a part that is stored twice stays
-/// below 9 %, however much of the part has changed since the rollback.
-const SAMPLES: usize = 4;
+/// The most blocks that are read from distant clones for one part. Of more clones than this, only the oldest and the
+/// nearest are sampled.
+const SAMPLE_READS_MAX: usize = 128;
+/// The most blocks that are read from one distant clone. With four, the expected share of a part that is stored twice
+/// stays below 9 %, however much of the part has changed since the rollback.
+const SAMPLES_MAX: usize = 4;
 
 /// The objects of the same name with which a part is compared.
 #[derive(Debug, Clone)]
 pub struct Relatives {
-    /// These are compared in full.
+    /// The objects that are compared in full.
     neighbours: Vec<ObjectId>,
-    /// These become neighbours if a sample of the remaining blocks matches.
+    /// The clones that become neighbours if a sample of the remaining blocks matches.
     distant: Vec<ObjectId>,
 }
 
@@ -54,10 +55,10 @@ impl Relatives {
         if overlap.zip(previous).is_some_and(|(overlap, previous)| overlap.clone == previous.snapshot) {
             return Self { neighbours, distant: Vec::new() };
         }
-        if older.len() > DISTANT_CLONES_MAX {
-            older.drain(DISTANT_CLONES_MAX / 2..older.len() - DISTANT_CLONES_MAX / 2);
+        if older.len() > SAMPLE_READS_MAX {
+            older.drain(SAMPLE_READS_MAX / 2..older.len() - SAMPLE_READS_MAX / 2);
         }
-        let distant = older.into_iter().rev().chain(newer).take(DISTANT_CLONES_MAX).cloned().collect();
+        let distant = older.into_iter().rev().chain(newer).take(SAMPLE_READS_MAX).cloned().collect();
         Self { neighbours, distant }
     }
 }
@@ -85,14 +86,14 @@ fn is_zero(block: &[u8]) -> bool {
 }
 
 /// Evenly spaced blocks, with their offsets, among those of the part that would take new space.
-fn sample_unshared(arrival: &Arrival) -> Vec<(u64, Bytes)> {
+fn sample_unshared(arrival: &Arrival, distant: &[ObjectId]) -> Vec<(u64, Bytes)> {
     let mut blocks = Vec::new();
     for (offset, data) in arrival.writes() {
         blocks.extend(blocks_of(offset, data.len()).map(|(at, range)| (at, data.slice(range))));
     }
     blocks
         .retain(|(at, block)| block.len() as u64 == BLOCK_BYTES && !arrival.shared.contains_key(at) && !is_zero(block));
-    let step = blocks.len().div_ceil(SAMPLES).max(1);
+    let step = blocks.len().div_ceil((SAMPLE_READS_MAX / distant.len()).min(SAMPLES_MAX)).max(1);
     blocks.into_iter().skip(step / 2).step_by(step).collect()
 }
 
@@ -219,7 +220,7 @@ impl RecoveryHandler<'_> {
             return self.store_part(from, &arrival);
         }
         let mut reads = Vec::new();
-        for (offset, block) in sample_unshared(&arrival) {
+        for (offset, block) in sample_unshared(&arrival, &relatives.distant) {
             reads.extend(relatives.distant.iter().map(|object| read_like(object, offset, &block)));
         }
         if reads.is_empty() {
@@ -238,7 +239,8 @@ impl RecoveryHandler<'_> {
     ) {
         // The neighbours may have changed while the samples were read. Those that shared nothing are not read again.
         neighbours.retain(|neighbour| arrival.shared.values().any(|source| source == neighbour));
-        for ((_, block), results) in sample_unshared(&arrival).into_iter().zip(results.chunks(distant.len())) {
+        for ((_, block), results) in sample_unshared(&arrival, &distant).into_iter().zip(results.chunks(distant.len()))
+        {
             let has_block =
                 |result: &Result<_>| matches!(result, Ok(StoreReadResult::Data(theirs)) if *theirs == block);
             let holders =

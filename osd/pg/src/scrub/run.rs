@@ -83,6 +83,7 @@ impl ScrubHandler<'_> {
             targets: VecDeque::new(),
             suspects: BTreeSet::new(),
             suspects_beyond: 0,
+            known: BTreeSet::new(),
             found: Vec::new(),
             attempted: BTreeSet::new(),
             salvaged: BTreeSet::new(),
@@ -187,9 +188,8 @@ impl ScrubHandler<'_> {
         let Some(run) = &mut self.scrub.run else { return false };
         if run.position >= end {
             run.phase = Phase::Confirm;
-            let known = self.meta.inconsistent.iter().map(|found| &found.object);
-            let targets: BTreeSet<_> = run.suspects.iter().chain(known).cloned().collect();
-            run.targets = targets.into_iter().collect();
+            run.known = self.meta.inconsistent.iter().map(|found| found.object.clone()).collect();
+            run.targets = run.suspects.union(&run.known).cloned().collect();
             return true;
         }
         if self.out.permits.may_begin(WorkClass::Scrub) {
@@ -204,7 +204,8 @@ impl ScrubHandler<'_> {
             self.meta.inconsistent.iter().cloned().partition(|found| self.has_changed(found));
         let Some(run) = &mut self.scrub.run else { return };
         run.suspects_beyond = self.meta.scrub_record.errors.saturating_sub(self.meta.inconsistent.len() as u64);
-        run.suspects = self.meta.inconsistent.iter().map(|found| found.object.clone()).collect();
+        run.known = self.meta.inconsistent.iter().map(|found| found.object.clone()).collect();
+        run.suspects.clone_from(&run.known);
         run.targets = changed.into_iter().map(|found| found.object).collect();
         (run.found, run.phase) = (kept, Phase::Confirm);
     }
@@ -223,7 +224,13 @@ impl ScrubHandler<'_> {
 
     fn finish_run(&mut self) {
         let Some(run) = &mut self.scrub.run else { return };
-        let found = std::mem::take(&mut run.found);
+        let mut found = std::mem::take(&mut run.found);
+        // Reads may have met further damage since the search ended.
+        let is_unseen = |object: &types::ObjectId| !run.known.contains(object) && !run.suspects.contains(object);
+        let unseen = self.meta.inconsistent.iter().filter(|met| is_unseen(&met.object));
+        let added: Vec<_> = unseen.filter(|met| found.iter().all(|own| own.object != met.object)).cloned().collect();
+        found.extend(added);
+        found.truncate(limits::INCONSISTENT_OBJECTS_MAX);
         let (stamp_ms, version, depth) = (run.stamp_ms, run.version, run.depth);
         let (beyond, repaired, is_recheck) = (run.suspects_beyond, run.repaired, run.is_recheck);
         let due = (self.due_after(ScrubDepth::Metadata, stamp_ms), self.due_after(ScrubDepth::Data, stamp_ms));

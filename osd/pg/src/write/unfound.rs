@@ -110,7 +110,8 @@ impl WriteHandler<'_> {
         }
         let entry = self.given_up_entry(&open, &object, LogEntryKind::Delete, prior);
         tracing::warn!(pg = %self.view.pg, %object, version = %prior, "deleting an unfound object at the operator's request");
-        // Its bytes are not known any more; the count of objects is.
+        // The object's size is unknown, so a rescan corrects the byte count.
+        self.meta.request_rescan();
         self.meta.info.objects = self.meta.info.objects.saturating_sub(u64::from(!object.is_clone()));
 
         let change = remove_ops([object]);
@@ -146,6 +147,7 @@ impl WriteHandler<'_> {
         let xattrs = XattrMap::from([(OBJECT_INFO_XATTR.to_vec(), encode_object_info(&info))]);
         let own = Transaction::of(vec![StoreOp::SetXattrs { object: object.clone(), xattrs }]);
         self.meta.missing.remove(&object, &mut self.meta.changes);
+        self.meta.request_rescan();
         let need = entry.version;
         for osd in self.view.write_members() {
             if !self.recovery.has_passed(osd, &object) {

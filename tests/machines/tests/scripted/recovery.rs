@@ -90,6 +90,17 @@ fn unfound() -> (Script, OsdId) {
 }
 
 #[test]
+fn giving_up_an_unfound_object_corrects_the_byte_count() {
+    for (fate, kept) in [(UnfoundFate::Delete, 0), (UnfoundFate::Revert, "old".len())] {
+        let (mut script, holder) = unfound();
+        let others = script.primary().unwrap().statistics().bytes - "the newest".len() as u64;
+        assert_eq!(give_up(&mut script, fate).unwrap(), SubOpResult::Data("1".into()));
+        script.command(&format!("osd out {holder}"));
+        script.wait_until(|script| script.primary().is_some_and(|pg| pg.statistics().bytes == others + kept as u64));
+    }
+}
+
+#[test]
 fn a_read_of_an_unfound_object_waits_until_the_operator_reverts_or_deletes_it() {
     let reverted = Ok(SubOpResult::Data("old".into()));
     for (fate, expected) in [(UnfoundFate::Revert, reverted), (UnfoundFate::Delete, Err(ErrorKind::NotFound))] {

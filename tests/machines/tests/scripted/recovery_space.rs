@@ -60,13 +60,16 @@ fn pulls_and_pushes_keep_holes_and_shared_blocks() {
     }
 }
 
-/// Each snapshot rewrites `rewritten` of 40 blocks, and every other one begins with a rollback to the first.
+/// Each snapshot rewrites `rewritten` of 40 blocks, and every other one begins with a rollback: to the first snapshot,
+/// and at last to one in the middle.
 fn write_rollbacks(script: &mut Script, rewritten: u64) {
     script.write("thin", blocks(99, 40));
-    for snapshot in 0..24 {
+    for snapshot in 0..40 {
         script.command(&format!("osd pool mksnap p s{snapshot}"));
         if snapshot % 2 == 1 {
-            script.run("thin", SubOp::Rollback(SnapshotId(1))).expect("the snapshot exists");
+            script
+                .run("thin", SubOp::Rollback(SnapshotId(if snapshot < 39 { 1 } else { 20 })))
+                .expect("the snapshot exists");
         } else {
             script.run("thin", SubOp::Write { offset: 0, data: blocks(snapshot, rewritten) }).expect("there is space");
         }
