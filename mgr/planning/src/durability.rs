@@ -80,15 +80,17 @@ fn of_pool(situation: &Situation, pool: &Pool, assumptions: Assumptions) -> Opti
     let fatal_count = |osds: &[OsdId]| (osds.len() + 1).saturating_sub(pool.data_shards() as usize);
     let incomplete = |pg: PgId, osds: &[OsdId]| situation.incomplete(pg, osds.len());
     let failures = |pg: PgId, osds: &[OsdId]| fatal_count(osds).saturating_sub(incomplete(pg, osds));
-    let (pg, weakest) = holders.iter().min_by_key(|(pg, osds)| failures(**pg, osds))?;
+    // While a PG is remapped, one OSD can hold several of its shards.
+    let osd_failures = |pg: PgId, osds: &[OsdId]| fewest(osds.iter().copied(), failures(pg, osds)).len();
+    let (pg, weakest) = holders.iter().min_by_key(|(pg, osds)| osd_failures(**pg, osds))?;
     let hosts =
         holders.iter().map(|(pg, osds)| fewest_hosts(situation, osds, failures(*pg, osds))).min_by_key(Vec::len)?;
     let (repair_seconds, annual_loss_probability) = annual_loss(situation, pool, &holders, assumptions);
     Some(PoolDurability {
         pool_id: pool.id,
         name: pool.name.clone(),
-        osd_failures: failures(*pg, weakest),
-        osds: weakest[..fatal_count(weakest)].to_vec(),
+        osd_failures: osd_failures(*pg, weakest),
+        osds: fewest(weakest.iter().copied(), fatal_count(weakest)),
         pg: *pg,
         recovering: incomplete(*pg, weakest) > 0,
         hosts,
@@ -98,19 +100,29 @@ fn of_pool(situation: &Situation, pool: &Pool, assumptions: Assumptions) -> Opti
 }
 
 /// The fewest hosts that have `count` of these OSDs.
-fn fewest_hosts(situation: &Situation, osds: &[OsdId], mut count: usize) -> Vec<String> {
-    let mut hosts: BTreeMap<&str, usize> = BTreeMap::new();
-    for state in osds.iter().filter_map(|osd| situation.map().osds.get(osd)) {
-        *hosts.entry(&state.host).or_default() += 1;
+fn fewest_hosts(situation: &Situation, osds: &[OsdId], count: usize) -> Vec<String> {
+    let states = osds.iter().filter_map(|osd| situation.map().osds.get(osd));
+    let mut hosts: Vec<&str> = states.map(|state| state.host.as_str()).collect();
+    hosts.sort_unstable();
+    fewest(hosts, count).into_iter().map(str::to_owned).collect()
+}
+
+/// The fewest distinct values that fill `count` of the positions. Among equally frequent values, the first wins.
+fn fewest<T: PartialEq>(positions: impl IntoIterator<Item = T>, mut count: usize) -> Vec<T> {
+    let mut frequencies: Vec<(T, usize)> = Vec::new();
+    for value in positions {
+        match frequencies.iter_mut().find(|(known, _)| *known == value) {
+            Some((_, frequency)) => *frequency += 1,
+            None => frequencies.push((value, 1)),
+        }
     }
-    let mut hosts: Vec<_> = hosts.into_iter().collect();
-    hosts.sort_by_key(|(_, osds)| std::cmp::Reverse(*osds));
-    let needed = hosts.into_iter().take_while(|(_, osds)| {
+    frequencies.sort_by_key(|(_, frequency)| std::cmp::Reverse(*frequency));
+    let needed = frequencies.into_iter().take_while(|(_, frequency)| {
         let is_needed = count > 0;
-        count = count.saturating_sub(*osds);
+        count = count.saturating_sub(*frequency);
         is_needed
     });
-    needed.map(|(host, _)| host.to_owned()).collect()
+    needed.map(|(value, _)| value).collect()
 }
 
 /// The repair time in seconds, and the yearly probability of a loss.

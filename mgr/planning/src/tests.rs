@@ -151,7 +151,12 @@ fn failure_sets_agree_with_brute_force() {
     // This upmap puts two replicas on one host.
     let first = healthy.mapping.map().pgs().next().unwrap();
     let doubled = Change::PgUpmap(first, Some(vec![OsdId(0), OsdId(1), OsdId(2)]));
-    for changes in [vec![], vec![doubled], vec![down(0)], vec![down(1), down(4)], vec![down(0), down(2), down(5)]] {
+    // One OSD holds two shards of this PG.
+    let coded = healthy.map().pools[&PoolId(2)].pgs().next().unwrap();
+    let repeated = healthy.map().pg_temp_changes(coded, &[0, 2, 4, 2].map(OsdId));
+    for changes in
+        [vec![], vec![doubled], repeated, vec![down(0)], vec![down(1), down(4)], vec![down(0), down(2), down(5)]]
+    {
         let situation = apply(&healthy, changes);
         for pool in durability(&situation, assumptions()).pools {
             let smallest = |bits: u32, of: fn(OsdId) -> u32| {
