@@ -44,7 +44,7 @@ pub(crate) async fn carry_out(cluster: &Cluster, arguments: ObjectArguments, con
                 )));
             }
             if !force {
-                pools::check_unused(cluster, pool_name).await?;
+                pools::check_unused(cluster, &pool).await?;
             }
             return pools::remove_all(&pool, None, console).await;
         }
@@ -92,8 +92,13 @@ pub(crate) async fn carry_out(cluster: &Cluster, arguments: ObjectArguments, con
             plain(&pool, &name, operation).await
         }
         ObjectCommand::Bench(bench) => bench::bench(&pool, &bench, console).await,
-        ObjectCommand::Cleanup { prefix: Some(prefix), .. } => pools::remove_all(&pool, Some(&prefix), console).await,
-        ObjectCommand::Cleanup { run_name, prefix: None } => bench::cleanup(&pool, &run_name, console).await,
+        ObjectCommand::Cleanup { prefix: Some(prefix), force, .. } => {
+            if !force && !prefix.starts_with("bench") {
+                pools::check_unused(cluster, &pool).await?;
+            }
+            pools::remove_all(&pool, Some(&prefix), console).await
+        }
+        ObjectCommand::Cleanup { run_name, prefix: None, .. } => bench::cleanup(&pool, &run_name, console).await,
         other @ (ObjectCommand::Mksnap { .. }
         | ObjectCommand::Lssnap
         | ObjectCommand::Rmsnap { .. }

@@ -12,7 +12,9 @@ use crate::{
     console::Console,
     daemon, dashboard, image, monitor, object,
     offline::{self, CommandTree},
-    placement_group, s3_gateway, verify,
+    placement_group,
+    quorum::unless_quorum_is_lost,
+    s3_gateway, verify,
 };
 
 /// Exit code for a wrong command line; clap's own.
@@ -20,9 +22,6 @@ const USAGE: u8 = 2;
 
 /// How long a command that this program does not know waits for monitors that might know it.
 const UNKNOWN_COMMAND_WAIT: Duration = Duration::from_secs(3);
-/// How long a command without `--timeout` waits for a quorum. A last attempt follows, whose failure names the cause.
-const QUORUM_WAIT: Duration = Duration::from_secs(50);
-const LAST_ATTEMPT: Duration = Duration::from_secs(10);
 
 /// Carries out an operator's command; `arguments` begins with the program's name.
 pub fn run(arguments: Vec<OsString>) -> ExitCode {
@@ -124,7 +123,10 @@ async fn run_monitor_command(
         }
     };
     match (connected, commands) {
-        (Ok(cluster), _) => until_interrupted(monitor::carry_out(&cluster, command, commands, console)).await,
+        (Ok(cluster), _) => {
+            let work = until_interrupted(monitor::carry_out(&cluster, command, commands, console));
+            unless_quorum_is_lost(&config_of(&command.global)?, command.global.timeout, work).await
+        }
         (Err(_), Some(all)) if command.help && !console.format.is_json() => {
             console.data(&offline::help(&all(), &command.words)?).map(|()| ExitCode::SUCCESS)
         }
@@ -166,22 +168,15 @@ async fn until_interrupted(work: impl Future<Output = Result<ExitCode>>) -> Resu
 
 /// Connects for a command that is not a service. Without a quorum it fails after a minute, or after `--timeout`.
 pub(crate) async fn connect_or_give_up(global: &GlobalOptions) -> Result<Cluster> {
-    if global.timeout.is_none() {
-        if let Ok(outcome) = tokio::time::timeout(QUORUM_WAIT, connect(global)).await {
-            return outcome;
-        }
-        // This connection is only a probe, because its timeout would also apply to the command's requests.
-        connect_within(global, Some(LAST_ATTEMPT)).await?;
-    }
-    connect(global).await
+    unless_quorum_is_lost(&config_of(global)?, global.timeout, connect(global)).await
 }
 
 /// Connects to the cluster that `ika.toml` describes.
 pub(crate) async fn connect(global: &GlobalOptions) -> Result<Cluster> {
-    connect_within(global, global.timeout).await
+    Cluster::connect_with(&config_of(global)?, Options { timeout: global.timeout, ..Options::default() }).await
 }
 
-async fn connect_within(global: &GlobalOptions, timeout: Option<Duration>) -> Result<Cluster> {
+fn config_of(global: &GlobalOptions) -> Result<Config> {
     let mut config = Config::load(&Config::find(global.config.as_deref())?)?;
     let by_id = global.entity_id.as_ref().map(|id| EntityName::new(EntityKind::Client, id));
     if let Some(name) = global.entity.clone().or(by_id) {
@@ -194,8 +189,7 @@ async fn connect_within(global: &GlobalOptions, timeout: Option<Duration>) -> Re
                 .map_err(|error| Error::invalid(format!("invalid keyring path {}: {error}", keyring.display())))?,
         );
     }
-    let options = Options { timeout, ..Options::default() };
-    Cluster::connect_with(&config, options).await
+    Ok(config)
 }
 
 /// Runs `work` to its end. Signals are left to `work`.

@@ -343,6 +343,9 @@ pub(crate) enum ObjectCommand {
         /// Remove every object in the namespace whose name has this prefix, even if no benchmark wrote it
         #[arg(long, conflicts_with = "run_name", value_parser = clap::builder::NonEmptyStringValueParser::new())]
         prefix: Option<String>,
+        /// Remove by prefix even if a file system, S3 or an open image uses the pool
+        #[arg(long, requires = "prefix")]
+        force: bool,
     },
 }
 

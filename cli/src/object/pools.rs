@@ -22,22 +22,22 @@ pub(super) fn list(cluster: &Cluster, console: Console) -> Result<()> {
     console.show(|| names.iter().map(|name| format!("{name}\n")).collect(), || json!(names))
 }
 
-/// Refuses to purge a pool that a service uses.
-pub(super) async fn check_unused(cluster: &Cluster, pool: &str) -> Result<()> {
+/// Refuses the removal of many objects from a pool that a service uses.
+pub(super) async fn check_unused(cluster: &Cluster, pool: &Pool) -> Result<()> {
+    const IN_USE: &str = "osd pool in-use";
     #[derive(Deserialize)]
     struct Use {
         user: Option<String>,
     }
-    match cluster.command_as("osd pool in-use", CommandArguments::from([("pool".into(), pool.into())])).await {
-        Ok(Use { user: Some(user) }) => Err(Error::coded(
-            types::ErrorCode::Busy,
-            format!("pool '{pool}' is in use by {user}; add --force to purge it anyway"),
-        )),
-        Ok(Use { user: None }) => Ok(()),
-        // Older monitors do not have the command.
-        Err(error) if error.kind == types::ErrorKind::Invalid => Ok(()),
-        Err(error) => Err(error),
+    // Older monitors do not have the command.
+    if !crate::monitor::has_command(cluster, IN_USE).await? {
+        return Ok(());
     }
+    let name = pool.name();
+    let Use { user } = cluster.command_as(IN_USE, CommandArguments::from([("pool".into(), name.to_owned())])).await?;
+    let Some(user) = user else { return Ok(()) };
+    let message = format!("pool '{name}' is in use by {user}; add --force to remove its objects anyway");
+    Err(Error::coded(types::ErrorCode::Busy, message))
 }
 
 /// The monitors' figures, as far as they are of pools.

@@ -1,0 +1,38 @@
+//! Ends a command that waits for a quorum, with the monitors' reason. Servers and mounts wait instead.
+
+use std::time::Duration;
+
+use client::{Cluster, Config, ErrorKind, Options, Result};
+
+const PROBE_INTERVAL: Duration = Duration::from_secs(50);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Runs `work`, but fails if it takes a minute and the monitors then have no quorum. The caller's `timeout`, which
+/// `work` must apply itself, replaces that limit.
+///
+/// # Errors
+///
+/// The error of `work`, or [`ErrorKind::Retry`] with the reason why the monitors do not reply.
+pub async fn unless_quorum_is_lost<T>(
+    config: &Config,
+    timeout: Option<Duration>,
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    let loss = async {
+        loop {
+            tokio::time::sleep(PROBE_INTERVAL).await;
+            let options = Options { timeout: Some(PROBE_TIMEOUT), ..Options::default() };
+            // Any other error is a reply of the monitors, such as the refusal of a key that `work` has rotated.
+            if let Err(error) = Cluster::connect_with(config, options).await
+                && error.kind == ErrorKind::Retry
+            {
+                return error;
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        outcome = work => outcome,
+        error = loss, if timeout.is_none() => Err(error),
+    }
+}
