@@ -12,6 +12,7 @@ mod librados;
 mod libraries;
 mod librbd;
 mod metrics;
+mod mirror;
 mod monitoring;
 mod programs;
 mod protection;
