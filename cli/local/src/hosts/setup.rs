@@ -453,6 +453,10 @@ async fn wait_for_roles(folder: &Folder, launcher: &mut Launcher<'_>) -> Result<
         launcher.say(&format!("the agent stops the daemons until `ika host maintenance exit {host}`"));
         return Ok(());
     }
+    // The stored assignment of a running host may predate the `--role` of this command.
+    let Managed { roles, state, .. } = managed(folder)?;
+    let explicit: BTreeSet<HostRole> =
+        roles.into_iter().flatten().filter(|role| role.is_explicit() && state == HostState::Active).collect();
     let (deadline, mut poll) = (boot_clock_now() + READY_TIMEOUT, tokio::time::interval(Duration::from_millis(200)));
     loop {
         poll.tick().await;
@@ -462,8 +466,9 @@ async fn wait_for_roles(folder: &Folder, launcher: &mut Launcher<'_>) -> Result<
             Some(daemon) => running.contains_key(&daemon.name),
             None => running.keys().any(|name| name.starts_with("mon.")),
         };
-        let missing =
-            assignment.map(|assignment| assignment.roles.into_iter().filter(|role| !runs(role)).collect::<Vec<_>>());
+        let missing = assignment.map(|assignment| {
+            assignment.roles.union(&explicit).copied().filter(|role| !runs(role)).collect::<Vec<_>>()
+        });
         if status.is_some() && missing.as_ref().is_some_and(Vec::is_empty) {
             return Ok(());
         }
