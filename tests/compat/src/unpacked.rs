@@ -32,6 +32,11 @@ impl Unpacked {
         Self::find(tools, "nfs", &["nfs-ganesha", "nfs-ganesha-ceph", "rpcbind", "libnfs-utils"], |_| Ok(()))
     }
 
+    /// keepalived. Installing it would enable its service.
+    pub fn keepalived(tools: &Tools) -> Option<Self> {
+        Self::find(tools, "keepalived", &["keepalived"], |_| Ok(()))
+    }
+
     /// Samba with its Ceph module, and its client.
     pub fn samba(tools: &Tools) -> Option<Self> {
         Self::find(tools, "samba", &["samba", "samba-vfs-modules", "smbclient"], |_| Ok(()))

@@ -6,6 +6,7 @@ mod block;
 mod dashboard;
 mod fs;
 mod gateway;
+mod hosts;
 mod keeping;
 mod kill;
 mod librados;

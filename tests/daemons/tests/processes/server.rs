@@ -201,8 +201,10 @@ fn a_server_survives_kills_and_a_recreated_container() -> Result<()> {
         generated.create_bucket()?;
         generated.put("first", 5 * MIB)?;
         ensure!(said.contains("http://10.99.0.11:7480"), "{said}");
+        ensure!(!said.contains("refused a control connection"), "{said}");
         run("curl -sSf --noproxy '*' http://127.0.0.1:8080/")?;
         refuses(&mut server(&[&data])?, "another agent or server is running")?;
+        refuses(Command::new(program()?).args(["up", "--data"]).arg(&data), "run it with `ika server ")?;
 
         // The daemons outlive this kill. The variables then replace the generated keys.
         drop(first);
@@ -236,6 +238,41 @@ fn a_server_survives_kills_and_a_recreated_container() -> Result<()> {
         ensure!(ika(&data, "host ls")?.as_array().map(Vec::len) == Some(1));
         let init = child_of(fourth.child.id())?;
         fourth.stop_through(init)
+    })
+}
+
+#[test]
+fn osds_and_metadata_servers_listen_in_their_port_range() -> Result<()> {
+    in_own_network("osds_and_metadata_servers_listen_in_their_port_range", async {
+        let directory = temporary_folder()?;
+        let (data, _processes) = (directory.path(), Processes { folder: directory.path().to_owned() });
+        let on_host = |line: &str| {
+            let words = line.split(' ').map(|word| if word == "DATA" { data.as_os_str() } else { word.as_ref() });
+            stdout(Command::new(program()?).args(words).output()?)
+        };
+        let log = |name: &str| fs::read_to_string(data.join(format!("log/{name}.log")));
+        let listens_in = |name: &str, ports: std::ops::RangeInclusive<u16>| {
+            let log = log(name)?;
+            let line = log.lines().rfind(|line| line.contains(" serves on ")).context("no address")?;
+            ensure!(ports.contains(&line.rsplit(':').next().unwrap_or_default().parse()?), "{line}");
+            Ok(())
+        };
+        on_host("init --listen 127.0.0.1 --host one --osds 1 --role mon,mgr,mds --data DATA")?;
+        let _taken = TcpListener::bind("127.0.0.1:9000")?;
+        for name in ["osd.0", "mds.one"] {
+            eventually("the default range applies", || listens_in(name, 6800..=7568)).await?;
+            let set = |min: u16, max: u16| {
+                let range = format!("--ms-bind-port-min {min} --ms-bind-port-max {max}");
+                on_host(&format!("host options --data DATA set {name} --restart -- {range}"))
+            };
+            for (max, cause) in [(8999, "invalid port range"), (9000, "no port from 9000 to 9000 is free")] {
+                let error = set(9000, max).err().context("the daemon has started")?;
+                ensure!(error.to_string().contains(cause), "{error}");
+            }
+            set(9000, 9002)?;
+            eventually("the new range applies", || listens_in(name, 9001..=9002)).await?;
+        }
+        Ok(())
     })
 }
 

@@ -1,4 +1,4 @@
-//! A server becomes a cluster while it serves.
+//! A server becomes a cluster while it serves, and its S3 data then moves to an erasure pool.
 
 use std::{
     sync::{
@@ -15,6 +15,27 @@ use super::{Running, S3, eventually, ika, in_own_network, stdout, wait_for_repli
 
 const OBJECT_BYTES: u64 = 100_000;
 
+/// Writes objects until the result is awaited, which then has their names. No write may fail.
+fn start_load(s3: &S3, prefix: &'static str) -> impl Future<Output = Result<Vec<String>>> + use<> {
+    let (client, done) = (s3.clone(), Arc::new(AtomicBool::new(false)));
+    let is_done = Arc::clone(&done);
+    let load = tokio::spawn(async move {
+        let (mut stored, mut pace) = (Vec::new(), tokio::time::interval(Duration::from_millis(200)));
+        pace.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        while !is_done.load(Ordering::Relaxed) {
+            pace.tick().await;
+            let name = format!("{prefix}-{}", stored.len());
+            tokio::task::block_in_place(|| client.put(&name, OBJECT_BYTES))?;
+            stored.push(name);
+        }
+        anyhow::Ok(stored)
+    });
+    async move {
+        done.store(true, Ordering::Relaxed);
+        load.await?
+    }
+}
+
 #[test]
 fn two_hosts_join_under_load_and_outlive_the_server() -> Result<()> {
     in_own_network("growth::two_hosts_join_under_load_and_outlive_the_server", async {
@@ -25,19 +46,7 @@ fn two_hosts_join_under_load_and_outlive_the_server() -> Result<()> {
         let s3 = [0, 1, 2].map(|host| S3::root(hosts.address(host)));
         s3[0].create_bucket()?;
 
-        let (client, done) = (s3[0].clone(), Arc::new(AtomicBool::new(false)));
-        let is_done = Arc::clone(&done);
-        let load = tokio::spawn(async move {
-            let (mut stored, mut pace) = (Vec::new(), tokio::time::interval(Duration::from_millis(200)));
-            pace.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-            while !is_done.load(Ordering::Relaxed) {
-                pace.tick().await;
-                let name = format!("object-{}", stored.len());
-                tokio::task::block_in_place(|| client.put(&name, OBJECT_BYTES))?;
-                stored.push(name);
-            }
-            anyhow::Ok(stored)
-        });
+        let load = start_load(&s3[0], "joining");
 
         let token = ika(&data[0], "auth join-token --monitor")?["token"].take();
         for host in [1, 2] {
@@ -51,8 +60,7 @@ fn two_hosts_join_under_load_and_outlive_the_server() -> Result<()> {
             ika(&data[0], "mon ok-to-stop a").map(drop)
         })
         .await?;
-        done.store(true, Ordering::Relaxed);
-        let stored = load.await?.context("no write failed while the hosts joined")?;
+        let stored = load.await.context("no write failed while the hosts joined")?;
 
         hosts.cut_off(0)?;
         local::kill(&data[0]).await?;
@@ -65,6 +73,18 @@ fn two_hosts_join_under_load_and_outlive_the_server() -> Result<()> {
         hosts.join(0)?;
         let server = Running::start(&mut with_server(hosts.command(0, &program()?), &[&data[0]])).await?;
         eventually("the server is back", || s3[0].check("afterwards", OBJECT_BYTES)).await?;
+
+        ika(&data[1], "osd erasure-code-profile set three k=2 m=1 crush-failure-domain=host")?;
+        ika(&data[1], "osd pool create wide 8 erasure three")?;
+        wait_for_replicas(&data[1], 3).await?;
+        let load = start_load(&s3[1], "moving");
+        ika(&data[1], "s3 storage-class move STANDARD wide")?;
+        let meanwhile = load.await.context("no write failed during the move")?;
+        let moved = ika(&data[1], "object -p wide ls --all")?;
+        ensure!(moved.as_array().is_some_and(|objects| objects.len() >= stored.len()), "{moved}");
+        // Only the erasure pool can serve the objects afterwards.
+        ika(&data[1], "object purge .s3.data --yes-i-really-really-mean-it --force")?;
+        stored.iter().chain(&meanwhile).try_for_each(|name| s3[2].check(name, OBJECT_BYTES))?;
         server.stop()
     })
 }
