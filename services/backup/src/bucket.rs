@@ -1,5 +1,5 @@
-//! A bucket is the directory `objects`, with the current version of each key. It is read and written through the S3
-//! API, as its owner.
+//! A bucket is the directory `objects`, with the current object of each key. The directory `versions` has the noncurrent
+//! versions and the delete markers, as `KEY@ID`. Objects are read and written through the S3 API, as the bucket's owner.
 
 mod keys;
 mod restore;
@@ -17,6 +17,7 @@ pub(crate) use save::save;
 use serde::{Deserialize, Serialize};
 
 const OBJECTS: &str = "objects";
+const VERSIONS: &str = "versions";
 const PROPERTIES: &str = "bucket.json";
 const OBJECTS_AT_ONCE: usize = 12;
 
@@ -46,6 +47,14 @@ struct Attributes {
     settings: BTreeMap<String, String>,
 }
 
+/// What a node in `versions` records besides.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct Standing {
+    /// The newer versions and delete markers of its key.
+    newer: u64,
+    is_marker: bool,
+}
+
 pub(crate) async fn administration(cluster: &Cluster) -> Result<Administration> {
     cluster.refresh_map().await?;
     let found = Administration::open_existing(cluster.clone()).await?;
@@ -56,17 +65,20 @@ pub(crate) async fn administration(cluster: &Cluster) -> Result<Administration> 
 struct Bucket<'a> {
     client: &'a UserClient,
     name: &'a str,
+    /// The parameter `versionId`, if requests name a version.
+    version: Option<(&'a str, &'a str)>,
 }
 
 impl Bucket<'_> {
     fn request<'a>(&'a self, method: &'a str, key: &'a str) -> RawRequest<'a> {
-        RawRequest { method, bucket: self.name, key, ..RawRequest::default() }
+        RawRequest { method, bucket: self.name, key, query: self.version.as_slice(), ..RawRequest::default() }
     }
 
     /// Reads, writes or deletes a subresource of an object, or of the bucket if `key` is empty.
     async fn setting(&self, method: &str, key: &str, name: &str, document: &str) -> Result<Bytes> {
         let digest = (method == "PUT").then(|| ("content-md5".to_owned(), STANDARD.encode(Md5::digest(document))));
-        let request = RawRequest { query: &[(name, "")], headers: digest.as_slice(), ..self.request(method, key) };
+        let query = &Vec::from_iter(self.version.into_iter().chain([(name, "")]));
+        let request = RawRequest { query, headers: digest.as_slice(), ..self.request(method, key) };
         self.client.raw_document(request, document.to_owned().into()).await
     }
 }

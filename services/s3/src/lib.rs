@@ -58,7 +58,7 @@ pub use iam::verify_id_token;
 pub use import::{ImportOptions, ImportSource, Imported};
 pub use migration::{MigrationFinding, MigrationKind, MigrationObserver, MigrationOptions, MigrationReport};
 #[doc(hidden)]
-pub use raw_request::RawRequest;
+pub use raw_request::{RawRequest, RawVersion};
 pub use s3_policy::{Quota, RateLimit};
 pub use s3_store::buckets::Bucket;
 pub use s3_store::encryption::{EncryptionKey, vault::VaultKey};

@@ -6,10 +6,11 @@ use futures::{StreamExt, TryStreamExt, future::BoxFuture, stream::BoxStream};
 use http_body_util::BodyExt;
 use hyper::Method;
 use s3_http::{head::header_text, payload::incomplete};
+use s3_store::objects::{Store, Version};
 
 use crate::{
     request::Content,
-    user_client::{Call, Listing, UserClient},
+    user_client::{Call, ListedObject, Listing, UserClient},
 };
 
 /// A request without its body.
@@ -22,6 +23,23 @@ pub struct RawRequest<'a> {
     pub key: &'a str,
     pub query: &'a [(&'a str, &'a str)],
     pub headers: &'a [(String, String)],
+}
+
+/// A version or a delete marker.
+#[derive(Debug, Clone)]
+#[allow(missing_docs, reason = "internal to ika")]
+pub struct RawVersion {
+    pub object: ListedObject,
+    pub id: String,
+    pub is_marker: bool,
+    position: u64,
+}
+
+impl RawVersion {
+    fn new(key: String, version: Version) -> Self {
+        let (id, Version { size, modified_ms, etag, is_marker, position, .. }) = (version.shown_id(), version);
+        Self { object: ListedObject { key, size, modified_ms, etag }, id, is_marker, position }
+    }
 }
 
 type Chunks = BoxStream<'static, Result<Bytes>>;
@@ -55,6 +73,34 @@ impl UserClient {
     /// Executes PutObject or UploadPart, and returns the ETag. An error of `data` fails it as an incomplete body.
     pub fn raw_upload<'a>(&'a self, request: RawRequest<'a>, size: u64, data: Chunks) -> BoxFuture<'a, Result<String>> {
         Box::pin(async move { self.upload(request.call()?, size, data.map_err(|_| incomplete()).boxed()).await })
+    }
+
+    async fn store(&self, bucket: &str) -> Result<Store> {
+        let storage = &self.gateway().storage;
+        Ok(storage.store(&storage.buckets.find(bucket).await?.ok_or(s3_store::StoreError::NoSuchBucket)?).await?)
+    }
+
+    /// The next versions, by key and newest first. Empty at the end. Unlike S3's listing, it keeps the order of versions
+    /// and delete markers.
+    pub fn raw_versions<'a>(
+        &'a self,
+        bucket: &'a str,
+        after: Option<&'a RawVersion>,
+    ) -> BoxFuture<'a, Result<Vec<RawVersion>>> {
+        Box::pin(async move {
+            let after =
+                after.map(|last| (last.object.key.clone(), Version { position: last.position, ..Version::default() }));
+            let page = self.store(bucket).await?.versions_after(after.as_ref()).await?;
+            Ok(page.into_iter().map(|(key, version)| RawVersion::new(key, version)).collect())
+        })
+    }
+
+    /// The versions of one key of a versioned bucket, newest first.
+    pub fn raw_history<'a>(&'a self, bucket: &'a str, key: &'a str) -> BoxFuture<'a, Result<Vec<RawVersion>>> {
+        Box::pin(async move {
+            let versions = self.store(bucket).await?.history(key).await?;
+            Ok(versions.into_iter().map(|version| RawVersion::new(key.to_owned(), version)).collect())
+        })
     }
 
     /// Lists one page of all keys.

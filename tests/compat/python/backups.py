@@ -562,9 +562,9 @@ def versions():
         ika("remote add site ./repository --passphrase-file passphrase")
         ika("backup create site bucket:history")
         assert ask("backup create site bucket:history")[0]["bytes_read"] == 0
-        ika("backup restore site bucket:history --to copy")
+        ika("backup restore site bucket:history --to bucket:copy")
         assert history("copy") == history("history") and sum(map(len, history("copy").values())) == 16
-        ika("backup restore site bucket:history --to copy --force")
+        ika("backup restore site bucket:history --to bucket:copy --force")
         assert history("copy") == history("history")
         assert s3.get_bucket_versioning(Bucket="copy")["Status"] == "Suspended"
 

@@ -2,6 +2,8 @@
 
 use std::{
     cell::RefCell,
+    cmp::Reverse,
+    collections::BTreeMap,
     sync::{Arc, OnceLock},
 };
 
@@ -14,8 +16,8 @@ use s3_http::xml::Element;
 use serde::Deserialize;
 
 use super::{
-    Attributes, Bucket, EARLY_SETTINGS, LATE_SETTINGS, OBJECTS, OBJECTS_AT_ONCE, PROPERTIES, Properties,
-    administration, keys::unescape,
+    Attributes, Bucket, EARLY_SETTINGS, LATE_SETTINGS, OBJECTS, OBJECTS_AT_ONCE, PROPERTIES, Properties, Standing,
+    VERSIONS, administration, keys::unescape,
 };
 use crate::{
     restore::{Restorer, already_exists, subtree},
@@ -26,6 +28,7 @@ use crate::{
 const PART_CHUNKS: usize = 8;
 const PARTS_MAX: usize = 10_000;
 const SINGLE_BYTES_MAX: u64 = 5 << 30;
+const ENABLED: &str = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
 /// Further remarks are only counted.
 const REMARKS_MAX: usize = 100;
 
@@ -45,7 +48,7 @@ pub(crate) async fn restore(restorer: &Restorer<'_>, cluster: &Cluster, name: &s
         ErrorKind::NotFound => error.context("restore the source `cluster` first, or name another owner with --owner"),
         _ => error,
     })?;
-    let (bucket, now_ms) = (Bucket { client: &client, name }, cluster.time().await?.earliest_ms());
+    let (bucket, now_ms) = (Bucket { client: &client, name, version: None }, cluster.time().await?.earliest_ms());
     let target = Target { bucket, restorer, now_ms, remarks: RefCell::default() };
     let outcome = Box::pin(target.fill(&properties, existing.is_none())).await;
     let (mut remarks, count) = target.remarks.into_inner();
@@ -56,7 +59,9 @@ pub(crate) async fn restore(restorer: &Restorer<'_>, cluster: &Cluster, name: &s
     if properties.rate_limit != RateLimit::default() {
         administration.set_rate_limit(Holder::Bucket(name), properties.rate_limit).await?;
     }
-    remarks.extend((count > REMARKS_MAX).then(|| format!("{} more settings were not restored", count - REMARKS_MAX)));
+    remarks.extend(
+        (count > REMARKS_MAX).then(|| format!("{} more settings or histories were not restored", count - REMARKS_MAX)),
+    );
     Ok(remarks)
 }
 
@@ -85,22 +90,13 @@ impl Target<'_> {
             };
             outcome.map_err(|error| error.context(format!("set `{name}`")))?;
         }
-        let mut waiting = vec![(String::new(), subtree(self.restorer.entry(OBJECTS)?)?)];
-        while let Some((prefix, tree)) = waiting.pop() {
-            let mut objects = Vec::new();
-            for node in self.restorer.repository.tree(tree).await?.into_nodes() {
-                let key = format!("{prefix}{}", unescape(&node.name.0));
-                match node.subtree {
-                    Some(tree) => waiting.push((key + "/", tree)),
-                    None => objects.push((key, node)),
-                }
-            }
-            let put = async |(key, node): (String, Node)| {
-                let outcome = Box::pin(self.put_object(&key, &node)).await;
-                outcome.map_err(|error| error.context(format!("the key `{}`", key.escape_debug())))
-            };
-            stream::iter(objects).map(put).buffer_unordered(OBJECTS_AT_ONCE).try_collect::<()>().await?;
+        if let Some((versions, versioning)) = self.restorer.entry(VERSIONS).ok().zip(settings.get("versioning")) {
+            // While versioning is suspended, each version would replace the one before.
+            self.bucket.setting("PUT", "", "versioning", ENABLED).await?;
+            self.put_directory(versions, true).await?;
+            self.bucket.setting("PUT", "", "versioning", versioning).await?;
         }
+        self.put_directory(self.restorer.entry(OBJECTS)?, false).await?;
         for name in LATE_SETTINGS {
             let Some(document) = settings.get(name) else { continue };
             self.put_setting("", name, document).await?;
@@ -108,16 +104,66 @@ impl Target<'_> {
         Ok(())
     }
 
+    async fn put_directory(&self, directory: &Node, has_versions: bool) -> Result<()> {
+        let mut waiting = vec![(String::new(), subtree(directory)?)];
+        while let Some((prefix, tree)) = waiting.pop() {
+            let mut keys = BTreeMap::<String, Vec<Node>>::new();
+            for node in self.restorer.repository.tree(tree).await?.into_nodes() {
+                let path = format!("{prefix}{}", unescape(&node.name.0));
+                let key = path.rsplit_once('@').filter(|_| has_versions).map_or(&*path, |(key, _)| key);
+                match node.subtree {
+                    Some(tree) => waiting.push((path + "/", tree)),
+                    None => keys.entry(key.to_owned()).or_default().push(node),
+                }
+            }
+            let put = async |(key, nodes): (String, Vec<Node>)| {
+                let outcome = match has_versions {
+                    true => Box::pin(self.put_history(&key, nodes)).await,
+                    false => Box::pin(self.put_object(&key, &nodes[0])).await,
+                };
+                outcome.map_err(|error| error.context(format!("the key `{}`", key.escape_debug())))
+            };
+            stream::iter(keys).map(put).buffer_unordered(OBJECTS_AT_ONCE).try_collect::<()>().await?;
+        }
+        Ok(())
+    }
+
+    /// Writes the versions of a key, the oldest first. It continues after those that an interrupted restore has written.
+    async fn put_history(&self, key: &str, nodes: Vec<Node>) -> Result<()> {
+        let invalid = |error| Error::damaged(format!("the backup has an invalid version: {error}"));
+        let with_standing = |node: Node| Ok((Standing::deserialize(&node.ika["standing"]).map_err(invalid)?, node));
+        let mut saved = nodes.into_iter().map(with_standing).collect::<Result<Vec<_>>>()?;
+        saved.sort_by_key(|(standing, _)| Reverse(standing.newer));
+        let present = self.bucket.client.raw_history(self.bucket.name, key).await?;
+        let mut pairs = present.iter().rev().zip(&saved);
+        if !pairs.all(|(own, (standing, node))| (own.is_marker, own.object.size) == (standing.is_marker, node.size)) {
+            self.remark(format!(
+                "the earlier versions of `{}` were not restored: the key has others",
+                key.escape_debug()
+            ));
+            return Ok(());
+        }
+        for (standing, node) in saved.iter().skip(present.len()) {
+            match standing.is_marker {
+                true => self.bucket.client.delete(self.bucket.name, key).await?,
+                false => self.put_object(key, node).await?,
+            }
+        }
+        Ok(())
+    }
+
+    fn remark(&self, text: String) {
+        let (remarks, count) = &mut *self.remarks.borrow_mut();
+        remarks.extend((*count < REMARKS_MAX).then_some(text));
+        *count += 1;
+    }
+
     /// A setting may name a user, a topic or a bucket that this cluster does not have.
     async fn put_setting(&self, key: &str, name: &str, document: &str) -> Result<()> {
         match self.bucket.setting("PUT", key, name, document).await {
             Err(error) if matches!(error.kind, ErrorKind::Invalid | ErrorKind::NotFound | ErrorKind::Denied) => {
-                let (remarks, count) = &mut *self.remarks.borrow_mut();
                 let holder = if key.is_empty() { "the bucket".to_owned() } else { format!("`{}`", key.escape_debug()) };
-                remarks.extend(
-                    (*count < REMARKS_MAX).then(|| format!("the `{name}` of {holder} was not restored: {error}")),
-                );
-                *count += 1;
+                self.remark(format!("the `{name}` of {holder} was not restored: {error}"));
                 Ok(())
             }
             outcome => outcome.map(drop),

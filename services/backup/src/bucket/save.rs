@@ -6,12 +6,12 @@ use backup_repository::{BlobKind, Node, NodeKind, Timestamp};
 use bytes::BytesMut;
 use client::{Error, ErrorKind, Result};
 use futures::{StreamExt, TryStreamExt, stream};
-use s3::{Holder, ListedObject};
-use s3_http::xml::Element;
+use s3::{Holder, ListedObject, RawVersion};
+use s3_http::{head::encode_component, xml::Element};
 
 use super::{
-    Attributes, Bucket, EARLY_SETTINGS, LATE_SETTINGS, OBJECTS, OBJECTS_AT_ONCE, PROPERTIES, Properties,
-    administration,
+    Attributes, Bucket, EARLY_SETTINGS, LATE_SETTINGS, OBJECTS, OBJECTS_AT_ONCE, PROPERTIES, Properties, Standing,
+    VERSIONS, administration,
     keys::{Builder, Finder},
 };
 use crate::{
@@ -42,7 +42,7 @@ pub(crate) async fn save(saver: &Saver<'_>, name: &str) -> Result<Backup> {
     let administration = administration(saver.cluster).await?;
     let owner = administration.bucket_owner(name).await?;
     let client = administration.as_user(&owner).await?;
-    let (bucket, origin) = (Bucket { client: &client, name }, format!("bucket {name}"));
+    let (bucket, origin) = (Bucket { client: &client, name, version: None }, format!("bucket {name}"));
     saver.meter.expect(administration.usage(Holder::Bucket(name)).await?.1);
     let old = saver.previous(&origin, OBJECTS).await?.and_then(|(node, _)| node.subtree);
     let (mut finder, mut builder, mut token) = (Finder::new(saver.old_tree(old).await?), Builder::new(OBJECTS), None);
@@ -68,12 +68,74 @@ pub(crate) async fn save(saver: &Saver<'_>, name: &str) -> Result<Backup> {
     }
     let (quota, rate_limit) = administration.limits(Holder::Bucket(name)).await?;
     let settings = bucket.read_settings("", EARLY_SETTINGS.into_iter().chain(LATE_SETTINGS)).await?;
+    // After the objects, so that a version that is replaced meanwhile is saved twice and not never.
+    let versions = if settings.contains_key("versioning") { bucket.save_versions(saver, &origin).await? } else { None };
     let properties = to_json(&Properties { version: DOCUMENT_VERSION, owner, quota, rate_limit, settings });
-    let root = vec![builder.finish(saver).await?, saver.save_file(PROPERTIES, properties).await?];
+    let mut root = vec![builder.finish(saver).await?, saver.save_file(PROPERTIES, properties).await?];
+    root.extend(versions);
     saver.commit(root, origin, 0).await
 }
 
 impl Bucket<'_> {
+    /// The directory `versions`. `None` if it would be empty.
+    async fn save_versions(&self, saver: &Saver<'_>, origin: &str) -> Result<Option<Node>> {
+        let old = saver.previous(origin, VERSIONS).await?.and_then(|(node, _)| node.subtree);
+        let (mut finder, mut builder) = (Finder::new(saver.old_tree(old).await?), None);
+        let (mut last, mut newer) = (None::<RawVersion>, 0);
+        loop {
+            let (page, mut versions) = (self.client.raw_versions(self.name, last.as_ref()).await?, Vec::new());
+            if page.is_empty() {
+                break;
+            }
+            for version in page {
+                newer =
+                    if last.as_ref().is_some_and(|last| last.object.key == version.object.key) { newer + 1 } else { 0 };
+                last = Some(version.clone());
+                if newer > 0 || version.is_marker {
+                    let path = format!("{}@{}", version.object.key, encode_component(&version.id));
+                    versions.push((finder.find(saver, &path).await?, path, version, newer));
+                }
+            }
+            let save = async |(old, path, version, newer): (Option<Node>, String, RawVersion, u64)| {
+                let outcome = Box::pin(self.save_version(saver, &version, newer, old)).await;
+                outcome
+                    .map_err(|error| error.context(format!("the version `{}`", path.escape_debug())))
+                    .map(|node| (path, node))
+            };
+            let nodes: Vec<_> = stream::iter(versions).map(save).buffered(OBJECTS_AT_ONCE).try_collect().await?;
+            for (path, node) in nodes {
+                let Some(node) = node else { continue };
+                builder.get_or_insert_with(|| Builder::new(VERSIONS)).add(saver, &path, node).await?;
+            }
+        }
+        match builder {
+            Some(builder) => builder.finish(saver).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    async fn save_version(
+        &self,
+        saver: &Saver<'_>,
+        version: &RawVersion,
+        newer: u64,
+        old: Option<Node>,
+    ) -> Result<Option<Node>> {
+        let mut node = if version.is_marker {
+            let mut marker = Node::new("", NodeKind::File, 0o600);
+            marker.mtime = Timestamp::from_milliseconds(version.object.modified_ms);
+            Some(marker)
+        } else {
+            Bucket { version: Some(("versionId", &version.id)), ..*self }
+                .save_object(saver, &version.object, old)
+                .await?
+        };
+        if let Some(node) = &mut node {
+            node.ika["standing"] = serde_json::json!(Standing { newer, is_marker: version.is_marker });
+        }
+        Ok(node)
+    }
+
     /// The documents of those subresources that are set.
     async fn read_settings(&self, key: &str, names: impl Iterator<Item = &str>) -> Result<BTreeMap<String, String>> {
         let mut settings = BTreeMap::new();
@@ -107,7 +169,8 @@ impl Bucket<'_> {
             let (headers, body) = match self.client.raw_download(self.request(method, &listed.key)).await {
                 Err(error)
                     if error.kind == ErrorKind::NotFound
-                        && (old.is_some() || error.message.starts_with("NoSuchKey")) =>
+                        && (old.is_some()
+                            || ["NoSuchKey", "NoSuchVersion"].iter().any(|code| error.message.starts_with(code))) =>
                 {
                     // A reply to HEAD does not say what is missing.
                     if old.take().is_some() {

@@ -69,8 +69,10 @@ pub(super) async fn send_change(transfer: &Transfer<'_>) -> StoreResult<()> {
 pub(super) async fn send_version(transfer: &Transfer<'_>) -> StoreResult<()> {
     let mut replica = Replica::of(transfer.version);
     replica.attributes.storage_class = transfer.storage_class().filter(|class| *class != STANDARD).cloned();
-    if let Some(KeySource::Named { key_id, .. }) = replica.encryption.as_mut().map(|envelope| &mut envelope.source) {
-        key_id.clone_from(transfer.rule.kms_key.as_ref().unwrap_or(&key_id.clone()));
+    if let Some(KeySource::Named { key_id, .. }) = replica.encryption.as_mut().map(|envelope| &mut envelope.source)
+        && let Some(other) = &transfer.rule.kms_key
+    {
+        key_id.clone_from(other);
     }
     let (replica, mut parts) = (&replica, transfer.parts().await?);
     let salt = |part: &Part| part.placement.salt.filter(|_| replica.has_customer_key());

@@ -244,7 +244,10 @@ impl Service {
             }
         };
         match removed.map_err(of_cluster)? {
-            Removed::Done => Ok(DeleteBucketOutput::default()),
+            // The streams of its replication rules remove their own records.
+            Removed::Done => {
+                storage.backlogs.wake_bucket(&bucket).await.map(|()| DeleteBucketOutput::default()).map_err(of_cluster)
+            }
             Removed::Missing => Err(no_such_bucket()),
             Removed::NotEmpty => Err(not_empty()),
             Removed::Disturbed => {

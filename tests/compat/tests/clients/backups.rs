@@ -39,6 +39,11 @@ fn jobs_continue_after_their_worker_is_killed() -> Result<()> {
 }
 
 #[test]
+fn noncurrent_versions_and_delete_markers_are_restored_in_order() -> Result<()> {
+    scenario("versions")
+}
+
+#[test]
 #[ignore = "takes minutes"]
 fn earlier_backups_survive_failures_of_the_remote_and_kills() -> Result<()> {
     scenario("failures")
