@@ -14,7 +14,11 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 
 import boto3
+import botocore.auth
+import botocore.awsrequest
 import botocore.config
+import botocore.credentials
+import botocore.httpsession
 from backups import CLEANUP, IKA, MIB, run, start_minio, until
 
 SOON, LATER = (datetime.datetime(year, 1, 1, tzinfo=datetime.timezone.utc) for year in (2100, 2101))
@@ -181,7 +185,35 @@ def permissions(a, b):
     a.s3.delete_object(Bucket="guarded", Key="k")
     until("the marker is refused", lambda: "ReplicateDelete" in (a.status("guarded")[0]["last_error"] or ""))
     a.s3.delete_bucket_replication(Bucket="guarded")
-    assert a.status("guarded") == []
+    create("removed", a.s3)
+    configure(a.s3, "removed", rule("guarded"))
+    a.s3.delete_bucket(Bucket="removed")
+    assert a.ask("s3 replication status") == []
+    until("their records are gone", lambda: "replication." not in a.ika("object ls --pool .s3.meta"))
+
+
+def bad_calls(site):
+    def code(method, query, body, headers=None):
+        request = botocore.awsrequest.AWSRequest(method, f"{site.endpoint}/guarded/bad{query}", headers, body)
+        botocore.auth.S3SigV4Auth(key, "s3", "us-east-1").add_auth(request)
+        return botocore.httpsession.URLLib3Session().send(request.prepare()).text.partition("<Code>")[2].partition("<")[0]
+
+    def call(message, data=b"", digest=None):
+        body = len(message).to_bytes(4, "big") + message + data + (digest or hashlib.md5(data).digest())
+        return code("POST", f"?ika-replica={hashlib.sha256(message).hexdigest()}", body)
+
+    def store(position):
+        """The step `Store` for the version `i`, which has one byte."""
+        return bytes.fromhex(f"01 0169 {position} 02 00 01 0165 04 0000 00 {'00' * 11} 00 00 00 00 0100")
+
+    key = botocore.credentials.Credentials(*site.key("ada").values())
+    assert code("PUT", "", b"x", {"x-ika-replica": "1"}) == "InvalidArgument"
+    assert code("POST", "?ika-replica=0", b"\0\0\0\1x") == "BadDigest"
+    assert [call(b"\1"), call(store("ff" * 9 + "01"), b"x")] == ["InvalidArgument"] * 2
+    assert [call(store("01"), b"x", bytes(16)), call(store("01"), b"xy")] == ["BadDigest", "IncompleteBody"]
+    assert error_of(site.s3.head_object, Bucket="guarded", Key="bad") == "404"
+    assert call(store("01"), b"x") == ""
+    assert site.s3.get_object(Bucket="guarded", Key="bad", VersionId="i")["Body"].read() == b"x"
 
 
 def grant(site, bucket, *actions):
@@ -285,6 +317,7 @@ def both_ways(a, b):
 def two_clusters():
     a, b = Site("a"), Site("b")
     permissions(a, b)
+    bad_calls(b)
     filters(a, b)
     both_ways(a, b)
     until("health recovers", lambda: not a.warning() and not b.warning())
