@@ -16,10 +16,9 @@ use s3::{Administration, REGION_DEFAULT, RawRequest, UserClient};
 use s3_http::{
     head::{encode_component, encode_path, header_text},
     signature::sigv4,
-    times::{format_amz_date, milliseconds, seconds},
+    times::{format_amz_date, parse_amz_date, seconds},
     xml::Element,
 };
-use s3s::dto::{Timestamp, TimestampFormat};
 
 /// The `Host` of signed requests, which never leave this process.
 const HOST: &str = "localhost";
@@ -45,7 +44,8 @@ pub(super) fn on_bucket<'a>(
     query: &'a [(&'a str, &'a str)],
 ) -> Result<RawRequest<'a>> {
     let bucket = call.text("bucket");
-    if !s3s::path::check_bucket_name(bucket) {
+    // The gateway checks the rest. This keeps the name one segment of the path.
+    if bucket.is_empty() || !bucket.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-".contains(&byte)) {
         return Err(Error::invalid(
             "invalid bucket name: expected 3 to 63 lower-case letters, digits, dots and hyphens",
         ));
@@ -85,7 +85,10 @@ pub(super) fn parse(document: &[u8]) -> Result<Element> {
 
 /// The time in a child of `element`, in milliseconds since 1970.
 pub(super) fn time_ms(element: &Element, name: &str) -> Option<i64> {
-    Timestamp::parse(TimestampFormat::DateTime, element.text(name)?).ok().map(milliseconds)
+    let text = element.text(name)?.strip_suffix('Z')?;
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+    let whole_seconds = parse_amz_date(&format!("{}Z", whole.replace(['-', ':'], "")))?;
+    Some(whole_seconds * 1000 + format!("{fraction:0<3.3}").parse::<i64>().ok()?)
 }
 
 pub(super) fn header<'a>(headers: &'a Headers, name: &str) -> Option<&'a str> {
@@ -227,6 +230,13 @@ impl Requester {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn times_keep_their_milliseconds() {
+        let parsed = |text| time_ms(&parent("Object", [leaf("Time", text)]), "Time");
+        let times = ["1970-01-01T00:01:02Z", "1970-01-01T00:01:02.05Z", "soon"].map(parsed);
+        assert_eq!(times, [Some(62_000), Some(62_050), None]);
+    }
 
     /// The example of "Authenticating Requests: Using Query Parameters" in the S3 API reference.
     #[test]
