@@ -1,4 +1,4 @@
-//! Decides which of several servers is active, and hands the NFS 4 client records over (decision 0440).
+//! Decides which of several servers is active, and hands the NFS 4 client records over (decision 0460).
 //!
 //! Each NFS cluster has a namespace in the pool `.nfs`:
 //!

@@ -1,4 +1,4 @@
-//! The floating address: the operator's setting, and the host on which it belongs (decision 0440).
+//! The floating address: the operator's setting, and the host on which it belongs (decision 0460).
 //!
 //! Each agent runs keepalived with a VRRP priority that says what its host can serve. The address follows the active NFS
 //! server, which the cluster chooses; VRRP never decides who may write.
@@ -22,7 +22,7 @@ use types::{Release, Time};
 use super::{
     HostRole, Managed,
     agent::{Repeating, SYNC_INTERVAL, managed},
-    keepalived::{Keepalived, is_local},
+    keepalived::{Keepalived, LocalUse, is_local, local_use},
     list_hosts,
 };
 use crate::{
@@ -36,6 +36,8 @@ use crate::{
 const KEY: &str = "hosts/floating-address";
 /// Longer than an election of the monitors.
 const ISOLATED_AFTER: Duration = Duration::from_secs(15);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+const DISCARD_PORT: u16 = 9;
 const ADMIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// An IP address that moves between the hosts.
@@ -102,9 +104,32 @@ pub async fn set_floating_address(
     if let Some(host) = hosts.iter().find(|host| host.status.address.ip() == address) {
         bail!(Error::invalid(format!("invalid address {address}: it belongs to host {}", host.name)));
     }
+    let current = floating_address(cluster).await?.map(|floating| floating.address);
+    if current != Some(address) {
+        check_new_address(address, current).await?;
+    }
     let floating = FloatingAddress { address, router_id: router_id.unwrap_or(last_byte).max(1) };
     cluster.set_key_value(KEY, serde_json::to_string(&floating)?).await.with_context(|| format!("set {KEY}"))?;
     Ok(floating)
+}
+
+/// Refuses an address that is unusable as far as the host of the command can tell.
+async fn check_new_address(address: IpAddr, current: Option<IpAddr>) -> Result<()> {
+    let cause = match (local_use(address)?, current) {
+        (LocalUse::NetworkOrBroadcast, _) => "it is the network or broadcast address of its subnet".to_owned(),
+        (LocalUse::Host, _) if is_in_use(address).await => "a machine already has it".to_owned(),
+        (LocalUse::OutsideSubnets, Some(current)) => {
+            format!("it is in no subnet of this host; to replace {current} anyway, remove that first")
+        }
+        _ => return Ok(()),
+    };
+    bail!(Error::invalid(format!("invalid address {address}: {cause}")))
+}
+
+/// Whether a machine accepts or refuses a connection. A firewall can hide the machine.
+async fn is_in_use(address: IpAddr) -> bool {
+    let reply = tokio::time::timeout(PROBE_TIMEOUT, tokio::net::TcpStream::connect((address, DISCARD_PORT))).await;
+    reply.is_ok_and(|reply| reply.err().is_none_or(|error| error.kind() == std::io::ErrorKind::ConnectionRefused))
 }
 
 /// Makes the hosts give up the floating address.

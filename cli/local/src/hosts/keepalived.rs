@@ -23,6 +23,7 @@ use types::Time;
 use super::FloatingAddress;
 use crate::{RunningProcess, stop::wait_until_ended, volumes::path_of};
 
+const CONFIGURATION_FILE: &str = "keepalived.conf";
 /// SIGHUP ends keepalived until it has installed its handler.
 const STARTUP: Duration = Duration::from_secs(3);
 /// The shortest time between two starts.
@@ -43,14 +44,45 @@ pub(super) fn is_local(address: IpAddr) -> Result<bool> {
     Ok(addresses()?.any(|(_, own, _)| own == address))
 }
 
+fn bits(address: IpAddr) -> u128 {
+    match address {
+        IpAddr::V4(address) => address.to_bits().into(),
+        IpAddr::V6(address) => address.to_bits(),
+    }
+}
+
+/// The bits that a network mask leaves for the host.
+fn host_bits(mask: IpAddr) -> u128 {
+    bits(mask) ^ if mask.is_ipv4() { u32::MAX.into() } else { u128::MAX }
+}
+
+fn is_in_subnet(address: IpAddr, own: IpAddr, mask: IpAddr) -> bool {
+    address.is_ipv4() == own.is_ipv4() && (bits(address) ^ bits(own)) & bits(mask) == 0
+}
+
+/// What an address is in the subnets of this host.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum LocalUse {
+    OutsideSubnets,
+    NetworkOrBroadcast,
+    Host,
+}
+
+pub(super) fn local_use(address: IpAddr) -> Result<LocalUse> {
+    let subnet = addresses()?.find(|(_, own, mask)| host_bits(*mask) > 0 && is_in_subnet(address, *own, *mask));
+    Ok(subnet.map_or(LocalUse::OutsideSubnets, |(_, _, mask)| use_in_subnet(address, mask)))
+}
+
+fn use_in_subnet(address: IpAddr, mask: IpAddr) -> LocalUse {
+    let (all, host) = (host_bits(mask), bits(address) & host_bits(mask));
+    // A subnet of two addresses reserves neither (RFC 3021).
+    let is_reserved = all > 1 && (host == 0 || address.is_ipv4() && host == all);
+    if is_reserved { LocalUse::NetworkOrBroadcast } else { LocalUse::Host }
+}
+
 /// The interface that has another address in the subnet of `floating`.
 fn interface_for(floating: IpAddr, mut addresses: impl Iterator<Item = (String, IpAddr, IpAddr)>) -> Result<String> {
-    let is_in_subnet = |own: IpAddr, mask: IpAddr| match (floating, own, mask) {
-        (IpAddr::V4(floating), IpAddr::V4(own), IpAddr::V4(mask)) => floating & mask == own & mask,
-        (IpAddr::V6(floating), IpAddr::V6(own), IpAddr::V6(mask)) => floating & mask == own & mask,
-        _ => false,
-    };
-    let found = addresses.find(|(_, own, mask)| *own != floating && is_in_subnet(*own, *mask));
+    let found = addresses.find(|(_, own, mask)| *own != floating && is_in_subnet(floating, *own, *mask));
     let (label, ..) = found.with_context(|| format!("no interface is in the subnet of {floating}"))?;
     // The label of an IPv4 address may be an alias, such as `eth0:1`.
     let name = label.split(':').next().unwrap_or_default();
@@ -100,6 +132,7 @@ impl Keepalived {
                 process.signal(Signal::SIGHUP)?;
             }
             None => {
+                self.remove_stale_address()?;
                 ensure!(!has_started_within(RESTART_DELAY), "keepalived has exited; see the agent's log");
                 self.start(&text)?;
             }
@@ -110,7 +143,7 @@ impl Keepalived {
 
     /// Overwrites the file in place, so that the priority can also change on a full disk.
     fn write(&self, text: &str) -> Result<()> {
-        let path = self.directory.join("keepalived.conf");
+        let path = self.directory.join(CONFIGURATION_FILE);
         let write = || {
             fs::create_dir_all(&self.directory)?;
             let mut file = fs::OpenOptions::new().create(true).truncate(false).write(true).open(&path)?;
@@ -125,7 +158,8 @@ impl Keepalived {
         let mut command = Command::new(path_of("keepalived")?);
         self.write(text)?;
         command.args(["--dont-fork", "--vrrp", "--log-console", "--no-syslog"]);
-        for (option, name) in [("--use-file", "keepalived.conf"), ("--pid", "parent.pid"), ("--vrrp_pid", "vrrp.pid")] {
+        for (option, name) in [("--use-file", CONFIGURATION_FILE), ("--pid", "parent.pid"), ("--vrrp_pid", "vrrp.pid")]
+        {
             let path = self.directory.join(name);
             // After a reboot, keepalived would take another process with the recorded id for itself.
             if name.ends_with(".pid") && path.exists() {
@@ -151,18 +185,57 @@ impl Keepalived {
         recorded.map(drop)
     }
 
+    /// Removes the configured address, which a keepalived that was killed leaves on the interface.
+    fn remove_stale_address(&self) -> Result<()> {
+        let path = self.directory.join(CONFIGURATION_FILE);
+        let text = match fs::read_to_string(&path) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+            text => text.with_context(|| format!("read {}", path.display()))?,
+        };
+        let configured = text.lines().find_map(|line| line.trim().parse::<IpAddr>().ok());
+        // An address with a subnet is the operator's.
+        let stale = addresses()?.find(|(_, own, mask)| Some(*own) == configured && host_bits(*mask) == 0);
+        let Some((interface, address, _)) = stale else { return Ok(()) };
+        let prefix = format!("{address}/{}", if address.is_ipv4() { 32 } else { 128 });
+        let removal = Command::new(path_of("ip")?).args(["address", "del", &prefix, "dev", &interface]).output();
+        let removal = removal.context("run ip")?;
+        ensure!(removal.status.success(), "remove {address}: {}", String::from_utf8_lossy(&removal.stderr).trim());
+        Ok(())
+    }
+
     /// keepalived hands the address over before it exits.
     pub async fn stop(&mut self) -> Result<()> {
         self.started = None;
-        let Some(process) = RunningProcess::find(&self.record_path())? else { return Ok(()) };
-        process.signal(Signal::SIGTERM)?;
-        wait_until_ended("keepalived", process).await
+        if let Some(process) = RunningProcess::find(&self.record_path())? {
+            process.signal(Signal::SIGTERM)?;
+            wait_until_ended("keepalived", process).await?;
+        }
+        self.remove_stale_address()?;
+        let path = self.directory.join(CONFIGURATION_FILE);
+        match fs::remove_file(&path) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+            removed => removed.with_context(|| format!("remove {}", path.display())),
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_subnet_reserves_its_first_and_last_address() {
+        for (address, mask, expected) in [
+            ("192.0.2.0", "255.255.255.0", LocalUse::NetworkOrBroadcast),
+            ("192.0.2.255", "255.255.255.0", LocalUse::NetworkOrBroadcast),
+            ("192.0.2.255", "255.255.0.0", LocalUse::Host),
+            ("192.0.2.0", "255.255.255.254", LocalUse::Host),
+            ("2001:db8::", "ffff:ffff:ffff:ffff::", LocalUse::NetworkOrBroadcast),
+            ("2001:db8::ffff:ffff:ffff:ffff", "ffff:ffff:ffff:ffff::", LocalUse::Host),
+        ] {
+            assert_eq!(use_in_subnet(address.parse().unwrap(), mask.parse().unwrap()), expected, "{address}");
+        }
+    }
 
     #[test]
     fn the_interface_is_in_the_subnet_and_has_a_plain_name() {

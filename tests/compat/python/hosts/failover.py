@@ -211,7 +211,7 @@ def ipv6(site):
     first.run("ika init --listen 2001:db8::1 --osds 1")
     first_token = first.ika("auth join-token")["token"]
     hosts[1].run(f"ika join --mon 2001:db8::1 --token {first_token} --role mgr,s3")
-    for wrong in "2001:db8::2", FLOATING, "::1", "ff02::1":
+    for wrong in "2001:db8::2", FLOATING, "::1", "ff02::1", "2001:db8::", "2001:db8::fe":
         first.run(f"ika host floating-address set {wrong} 2>&1 | grep 'invalid address'")
     first.run("ika host floating-address set 2001:db8:1::1 --timeout 1 2>&1 | grep 'timed out'")
     until("health names the cause", lambda: "no interface is in the subnet" in str(first.checks()))
@@ -219,10 +219,19 @@ def ipv6(site):
     bucket = Bucket(first, f"[{floating}]")
     bucket.put(0)
     until("the warning ends", lambda: "FLOATING_ADDRESS" not in first.checks())
+    first.run("ika host floating-address set 2001:db8:1::1 2>&1 | grep 'in no subnet of this host'")
     holder = only_holder(hosts, floating)
     holder.run(f"ika down --data /var/lib/ika --only s3.{holder}")
     bucket.check(1)
     expect(only_holder(hosts, floating) is not holder, "the address has stayed without a gateway")
+
+    say("removing the address after keepalived was killed")
+    killed = only_holder(hosts, floating).processes("keepalived")
+    expect(killed, "the holder runs no keepalived")
+    send(signal.SIGSTOP, killed)
+    send(signal.SIGKILL, killed)
+    first.ika("host floating-address rm")
+    until("no host has the address", lambda: not any(host.has_address(floating) for host in hosts))
 
 
 def nfs_restart(site):
