@@ -72,7 +72,7 @@ async fn start_and_supervise(server: &Server, credentials: Option<&Credentials>)
         let s3 = Administration::open(admin.clone()).await.context("open the S3 pools")?;
         tag_class_pools(&admin, &s3).await?;
         match credentials {
-            Some(credentials) => credentials.apply(&admin, &s3).await?,
+            Some(credentials) => credentials.apply(&admin, &s3, server.directory()).await?,
             None => print(&root_user::generate(&admin, &s3, server.directory()).await?)?,
         }
         server.enable_services(&admin).await?;

@@ -12,6 +12,7 @@ use crate::local_cluster::{row, say};
 const S3_USER: &str = "root";
 /// The `config-key` that holds the last `IKA_ROOT_USER`, so that its key ends when the variable changes.
 const APPLIED_NAME_KEY: &str = "server/root_user";
+const PASSWORD_FILE: &str = "dashboard-password";
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// `IKA_ROOT_USER` and `IKA_ROOT_PASSWORD`.
@@ -55,7 +56,7 @@ impl Credentials {
 
     /// Makes these the root user's credentials, and ends the previous ones. Unchanged credentials need no write, so a
     /// full server starts too. An interrupted change is completed by the next call.
-    pub async fn apply(&self, admin: &Cluster, s3: &Administration) -> Result<()> {
+    pub async fn apply(&self, admin: &Cluster, s3: &Administration, directory: &Path) -> Result<()> {
         let (users, previous) = (s3.users(), admin.key_value(APPLIED_NAME_KEY).await?);
         let existing = users.key(&self.name).await?;
         if let Some(key) = existing.as_ref().filter(|key| key.user != S3_USER) {
@@ -67,6 +68,7 @@ impl Credentials {
         if let Some(previous) = previous.as_deref().filter(|previous| *previous != self.name) {
             admin.remove_dashboard_user(previous).await?;
         }
+        end_generated_password(admin, directory).await?;
         admin.set_dashboard_user_role(&self.name, DashboardRole::Admin).await?;
         admin.set_dashboard_user_password(&self.name, &PasswordHash::of(&self.password)?).await?;
         match users.create(S3_USER).await {
@@ -90,7 +92,7 @@ impl Credentials {
             interval.tick().await;
             let attempt = async {
                 let admin = server.connect().await?;
-                self.apply(&admin, &Administration::open(admin.clone()).await?).await
+                self.apply(&admin, &Administration::open(admin.clone()).await?, server.directory()).await
             };
             let Err(error) = attempt.await else { return Ok(()) };
             let kind = error.downcast_ref::<client::Error>().map(|error| error.kind);
@@ -100,6 +102,20 @@ impl Credentials {
             say(&format!("cannot apply IKA_ROOT_USER and IKA_ROOT_PASSWORD yet: {error:#}"));
         }
     }
+}
+
+/// Makes the dashboard's generated password invalid, unless the operator has changed it. The user keeps a password that is
+/// stored nowhere, because a start generates a missing one again.
+async fn end_generated_password(admin: &Cluster, directory: &Path) -> Result<()> {
+    let path = directory.join(PASSWORD_FILE);
+    if !path.try_exists().with_context(|| format!("find {}", path.display()))? {
+        return Ok(());
+    }
+    let generated = client::read_text_file(&path)?;
+    if admin.dashboard_password().await?.is_some_and(|hash| hash.matches(generated.trim())) {
+        admin.set_dashboard_password(&PasswordHash::of(&client::generate_password()?)?).await?;
+    }
+    std::fs::remove_file(&path).with_context(|| format!("remove {}", path.display()))
 }
 
 /// Creates the root user with a random key unless it has one, and returns the text that shows its credentials.
@@ -112,7 +128,7 @@ pub(super) async fn generate(admin: &Cluster, s3: &Administration, directory: &P
     let mut text = format!("The root user has these keys; `ika s3 env --user {S3_USER}` shows them again.\n");
     row(&mut text, "access key", &key.access);
     row(&mut text, "secret key", &key.secret);
-    let (user, password) = (DashboardUser::DEFAULT_NAME, directory.join("dashboard-password"));
+    let (user, password) = (DashboardUser::DEFAULT_NAME, directory.join(PASSWORD_FILE));
     if password.exists() {
         row(&mut text, "dashboard", format_args!("user {user}; the password is in {}", password.display()));
     }

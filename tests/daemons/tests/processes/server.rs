@@ -206,11 +206,17 @@ fn a_server_survives_kills_and_a_recreated_container() -> Result<()> {
         refuses(&mut server(&[&data])?, "another agent or server is running")?;
         refuses(Command::new(program()?).args(["up", "--data"]).arg(&data), "run it with `ika server ")?;
 
+        let password = fs::read_to_string(data.join("dashboard-password"))?;
+        let login = format!(r#"{{"user": "admin", "password": "{}"}}"#, password.trim());
+        let sign_in = || run(&format!("curl -sSf --noproxy '*' --json '{login}' http://127.0.0.1:8080/api/login"));
+        sign_in()?;
+
         // The daemons outlive this kill. The variables then replace the generated keys.
         drop(first);
         let second = Running::start(&mut server(&[&data])?).await?;
         s3.check("first", 5 * MIB)?;
         ensure!(generated.check("first", 5 * MIB).is_err() && !second.said().contains(PASSWORD));
+        ensure!(sign_in().is_err() && !data.join("dashboard-password").exists(), "the generated password has ended");
         second.stop()?;
         ensure!(local::running_daemons(&data).is_empty());
 
