@@ -232,6 +232,9 @@ async fn share(call: Call) -> Result<Reply> {
     if gateway.path != "/" || gateway.query.is_some() {
         return Err(Error::invalid("invalid S3 address: expected http[s]://HOST[:PORT] without a path"));
     }
+    if call.text("key").split('/').any(|part| matches!(part, "." | "..")) {
+        return Err(Error::invalid("cannot share a key with the part `.` or `..`: browsers remove it from a link"));
+    }
     let query = version(&call);
     // A link to an object that the user cannot read would fail only for its recipient.
     Requester::open(&call).await?.download(on_object(&call, "HEAD", &query)?).await.map(drop)?;

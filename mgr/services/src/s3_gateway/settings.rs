@@ -18,6 +18,8 @@ const POLICY: &[(&str, &str)] = &[("policy", "")];
 const LIFECYCLE: &[(&str, &str)] = &[("lifecycle", "")];
 /// The part of a lifecycle configuration that is not in its document.
 const MINIMUM_SIZE_HEADER: &str = "x-amz-transition-default-minimum-object-size";
+/// S3 replaces all lifecycle rules at once, so an edit of one rule must not overlap another.
+static EDITING_RULES: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
@@ -161,6 +163,7 @@ fn new_rule(call: &Call) -> Element {
 
 async fn add_rule(call: Call) -> Result<Reply> {
     let requester = Requester::open(&call).await?;
+    let _editing = EDITING_RULES.lock().await;
     let mut lifecycle = Lifecycle::read(&requester, &call).await?;
     lifecycle.rules.push(new_rule(&call));
     lifecycle.write(&requester, &call).await?;
@@ -169,6 +172,7 @@ async fn add_rule(call: Call) -> Result<Reply> {
 
 async fn remove_rule(call: Call) -> Result<Reply> {
     let (requester, id) = (Requester::open(&call).await?, call.text("id"));
+    let _editing = EDITING_RULES.lock().await;
     let mut lifecycle = Lifecycle::read(&requester, &call).await?;
     let position = lifecycle.rules.iter().position(|rule| rule.text("ID") == Some(id));
     lifecycle.rules.remove(position.ok_or_else(|| Error::not_found(format!("lifecycle rule `{id}` does not exist")))?);
