@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use client::{Cluster, Config, ErrorKind, Options, Result};
+use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(50);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -19,8 +20,10 @@ pub async fn unless_quorum_is_lost<T>(
     work: impl Future<Output = Result<T>>,
 ) -> Result<T> {
     let loss = async {
+        let mut probes = interval_at(Instant::now() + PROBE_INTERVAL, PROBE_INTERVAL);
+        probes.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            tokio::time::sleep(PROBE_INTERVAL).await;
+            probes.tick().await;
             let options = Options { timeout: Some(PROBE_TIMEOUT), ..Options::default() };
             // Any other error is a reply of the monitors, such as the refusal of a key that `work` has rotated.
             if let Err(error) = Cluster::connect_with(config, options).await

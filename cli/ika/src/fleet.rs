@@ -214,7 +214,8 @@ fn connected(
         let mut config = Config::load(&Config::find(named.as_deref())?)?;
         config.name = options.name.clone().unwrap_or(config.name);
         config.keyring = options.keyring.as_ref().map(absolute).transpose()?.or(config.keyring);
-        work(&Cluster::connect(&config).await?, console, progress).await
+        let cluster = cli::unless_quorum_is_lost(&config, options.timeout, Cluster::connect(&config)).await?;
+        work(&cluster, console, progress).await
     })
 }
 

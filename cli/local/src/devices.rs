@@ -202,6 +202,9 @@ pub(crate) fn check_empty(device: &Path) -> Result<()> {
     let read = open_exclusively(device)?.take(SIGNATURE_BYTES as u64).read_to_end(&mut start);
     read.with_context(|| format!("read device {}", device.display()))?;
     if start.iter().any(|byte| *byte != 0) {
+        if start.len() < SIGNATURE_BYTES {
+            bail!("{} is a small file with content: expected an empty disk", device.display());
+        }
         bail!(
             "{0} is not empty; `wipefs {0}` lists its signatures. If the data is not needed, {1}",
             device.display(),
