@@ -114,7 +114,8 @@ fn a_closed_file_whose_data_is_lost_replaces_no_other() {
 #[test]
 fn a_close_reports_a_full_pool_although_metadata_is_deferred() {
     // Each warning with the milliseconds by which it precedes the last successful write.
-    let warnings: [(fn(&mut State), u64); 3] = [
+    type Warn = fn(&mut State);
+    let warnings: [(Warn, u64); 3] = [
         (|state| state.has_quota = true, 0),
         (|state| state.space = (0, 255 << 20), 1100),
         (|state| state.space = (91 << 30, 9 << 30), 1100),
