@@ -302,6 +302,8 @@ pub(super) fn parse_osd(text: &str) -> Option<OsdId> {
 /// A decimal number such as `0.85` in 16.16 fixed point, rounded to the nearest; without floating point.
 pub(crate) fn parse_decimal(text: &str) -> Option<u32> {
     let (whole, fraction) = text.split_once('.').unwrap_or((text, "0"));
+    // Ceph's manual writes ratios as `.95`.
+    let whole = if text.starts_with('.') { "0" } else { whole };
     let digits = |part: &str| !part.is_empty() && part.len() <= 9 && part.bytes().all(|byte| byte.is_ascii_digit());
     if !digits(whole) || !digits(fraction) {
         return None;
@@ -422,9 +424,10 @@ mod tests {
     fn decimals_become_fixed_point_and_nonsense_nothing() {
         assert_eq!(parse_decimal("1"), Some(0x10000));
         assert_eq!(parse_decimal("0.5"), Some(0x8000));
+        assert_eq!(parse_decimal(".5"), Some(0x8000));
         assert_eq!(parse_decimal("0.00002"), Some(1));
         assert_eq!(parse_decimal("65535.99999"), Some(0xffff_ffff));
-        for wrong in ["", ".", "1.", ".5", "-1", "1e3", "65536", "1.0000000001", "0x1"] {
+        for wrong in ["", ".", "1.", "-1", "1e3", "65536", "1.0000000001", "0x1"] {
             assert_eq!(parse_decimal(wrong), None, "{wrong}");
         }
     }

@@ -55,7 +55,7 @@ pub(crate) fn is_routine(spec: &CommandSpec, sender: &EntityName, arguments: &Ar
     match spec.prefix {
         "config-key set" => {
             let path: Vec<&str> = arguments.text("key").split('/').collect();
-            matches!(path[..], ["host", _, "status"] | ["mgr", "history"])
+            matches!(path[..], ["host", _, "status"] | ["mgr", "history"] | ["mgr", "dashboard", "signed_out", _])
         }
         // The balancer logs one summary for each round.
         "osd pg-upmap-items" | "osd rm-pg-upmap-items" | "osd pg-upmap-primary" => sender.kind == EntityKind::Mgr,
