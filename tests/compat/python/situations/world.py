@@ -154,6 +154,9 @@ class World:
             workload.tolerated.add(cause)
         yield
         self.expect_progress(workloads)
+        if cause is Cause.FULL:
+            # An MDS refuses creations for 2 s after the last write that the OSDs have refused.
+            self.wait(3)
         with self.paused(workloads):
             for workload in workloads:
                 workload.tolerated.remove(cause)
