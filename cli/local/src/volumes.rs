@@ -31,4 +31,4 @@ pub(crate) use partitions::osds_on;
 pub(crate) use provisioning::{erase, provision};
 pub(crate) use search::find_both;
 pub(crate) use standalone::{erase_disk, prepare_encrypted};
-pub(crate) use tools::{path_of, signatures};
+pub(crate) use tools::{Tool, path_of, signatures};

@@ -12,6 +12,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
+use ipnet::IpNet;
 use nix::{
     ifaddrs::getifaddrs,
     sys::{prctl::set_pdeathsig, signal::Signal, socket::SockaddrStorage},
@@ -21,7 +22,11 @@ use telemetry::clock::boot_clock_now;
 use types::Time;
 
 use super::FloatingAddress;
-use crate::{RunningProcess, stop::wait_until_ended, volumes::path_of};
+use crate::{
+    RunningProcess,
+    stop::wait_until_ended,
+    volumes::{Tool, path_of},
+};
 
 const CONFIGURATION_FILE: &str = "keepalived.conf";
 /// SIGHUP ends keepalived until it has installed its handler.
@@ -34,30 +39,20 @@ fn ip_of(address: Option<SockaddrStorage>) -> Option<IpAddr> {
     address.as_sockaddr_in().map(|v4| v4.ip().into()).or_else(|| address.as_sockaddr_in6().map(|v6| v6.ip().into()))
 }
 
-/// The host's addresses, each with its interface and network mask.
-fn addresses() -> Result<impl Iterator<Item = (String, IpAddr, IpAddr)>> {
+/// The host's addresses with their prefixes, each with its interface.
+fn addresses() -> Result<impl Iterator<Item = (String, IpNet)>> {
     let entries = getifaddrs().context("list the network interfaces")?;
-    Ok(entries.filter_map(|entry| Some((entry.interface_name, ip_of(entry.address)?, ip_of(entry.netmask)?))))
+    Ok(entries.filter_map(|entry| {
+        Some((entry.interface_name, IpNet::with_netmask(ip_of(entry.address)?, ip_of(entry.netmask)?).ok()?))
+    }))
 }
 
 pub(super) fn is_local(address: IpAddr) -> Result<bool> {
-    Ok(addresses()?.any(|(_, own, _)| own == address))
+    Ok(addresses()?.any(|(_, own)| own.addr() == address))
 }
 
-fn bits(address: IpAddr) -> u128 {
-    match address {
-        IpAddr::V4(address) => address.to_bits().into(),
-        IpAddr::V6(address) => address.to_bits(),
-    }
-}
-
-/// The bits that a network mask leaves for the host.
-fn host_bits(mask: IpAddr) -> u128 {
-    bits(mask) ^ if mask.is_ipv4() { u32::MAX.into() } else { u128::MAX }
-}
-
-fn is_in_subnet(address: IpAddr, own: IpAddr, mask: IpAddr) -> bool {
-    address.is_ipv4() == own.is_ipv4() && (bits(address) ^ bits(own)) & bits(mask) == 0
+fn has_subnet(own: IpNet) -> bool {
+    own.prefix_len() < own.max_prefix_len()
 }
 
 /// What an address is in the subnets of this host.
@@ -69,20 +64,20 @@ pub(super) enum LocalUse {
 }
 
 pub(super) fn local_use(address: IpAddr) -> Result<LocalUse> {
-    let subnet = addresses()?.find(|(_, own, mask)| host_bits(*mask) > 0 && is_in_subnet(address, *own, *mask));
-    Ok(subnet.map_or(LocalUse::OutsideSubnets, |(_, _, mask)| use_in_subnet(address, mask)))
+    let subnet = addresses()?.find(|(_, own)| has_subnet(*own) && own.contains(&address));
+    Ok(subnet.map_or(LocalUse::OutsideSubnets, |(_, subnet)| use_in_subnet(address, subnet)))
 }
 
-fn use_in_subnet(address: IpAddr, mask: IpAddr) -> LocalUse {
-    let (all, host) = (host_bits(mask), bits(address) & host_bits(mask));
+fn use_in_subnet(address: IpAddr, subnet: IpNet) -> LocalUse {
+    let is_at_an_end = address == subnet.network() || address.is_ipv4() && address == subnet.broadcast();
     // A subnet of two addresses reserves neither (RFC 3021).
-    let is_reserved = all > 1 && (host == 0 || address.is_ipv4() && host == all);
+    let is_reserved = is_at_an_end && subnet.prefix_len() + 1 < subnet.max_prefix_len();
     if is_reserved { LocalUse::NetworkOrBroadcast } else { LocalUse::Host }
 }
 
 /// The interface that has another address in the subnet of `floating`.
-fn interface_for(floating: IpAddr, mut addresses: impl Iterator<Item = (String, IpAddr, IpAddr)>) -> Result<String> {
-    let found = addresses.find(|(_, own, mask)| *own != floating && is_in_subnet(floating, *own, *mask));
+fn interface_for(floating: IpAddr, mut addresses: impl Iterator<Item = (String, IpNet)>) -> Result<String> {
+    let found = addresses.find(|(_, own)| own.addr() != floating && own.contains(&floating));
     let (label, ..) = found.with_context(|| format!("no interface is in the subnet of {floating}"))?;
     // The label of an IPv4 address may be an alias, such as `eth0:1`.
     let name = label.split(':').next().unwrap_or_default();
@@ -132,7 +127,7 @@ impl Keepalived {
                 process.signal(Signal::SIGHUP)?;
             }
             None => {
-                self.remove_stale_address()?;
+                self.remove_stale_address().await?;
                 ensure!(!has_started_within(RESTART_DELAY), "keepalived has exited; see the agent's log");
                 self.start(&text)?;
             }
@@ -186,7 +181,7 @@ impl Keepalived {
     }
 
     /// Removes the configured address, which a keepalived that was killed leaves on the interface.
-    fn remove_stale_address(&self) -> Result<()> {
+    async fn remove_stale_address(&self) -> Result<()> {
         let path = self.directory.join(CONFIGURATION_FILE);
         let text = match fs::read_to_string(&path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
@@ -194,13 +189,9 @@ impl Keepalived {
         };
         let configured = text.lines().find_map(|line| line.trim().parse::<IpAddr>().ok());
         // An address with a subnet is the operator's.
-        let stale = addresses()?.find(|(_, own, mask)| Some(*own) == configured && host_bits(*mask) == 0);
-        let Some((interface, address, _)) = stale else { return Ok(()) };
-        let prefix = format!("{address}/{}", if address.is_ipv4() { 32 } else { 128 });
-        let removal = Command::new(path_of("ip")?).args(["address", "del", &prefix, "dev", &interface]).output();
-        let removal = removal.context("run ip")?;
-        ensure!(removal.status.success(), "remove {address}: {}", String::from_utf8_lossy(&removal.stderr).trim());
-        Ok(())
+        let stale = addresses()?.find(|(_, own)| Some(own.addr()) == configured && !has_subnet(*own));
+        let Some((interface, address)) = stale else { return Ok(()) };
+        Tool::new("ip address del")?.arg(address.to_string()).arg("dev").arg(interface).run().await
     }
 
     /// keepalived hands the address over before it exits.
@@ -210,7 +201,7 @@ impl Keepalived {
             process.signal(Signal::SIGTERM)?;
             wait_until_ended("keepalived", process).await?;
         }
-        self.remove_stale_address()?;
+        self.remove_stale_address().await?;
         let path = self.directory.join(CONFIGURATION_FILE);
         match fs::remove_file(&path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
@@ -223,6 +214,10 @@ impl Keepalived {
 mod tests {
     use super::*;
 
+    fn net(address: &str, mask: &str) -> IpNet {
+        IpNet::with_netmask(address.parse().unwrap(), mask.parse().unwrap()).unwrap()
+    }
+
     #[test]
     fn a_subnet_reserves_its_first_and_last_address() {
         for (address, mask, expected) in [
@@ -233,7 +228,7 @@ mod tests {
             ("2001:db8::", "ffff:ffff:ffff:ffff::", LocalUse::NetworkOrBroadcast),
             ("2001:db8::ffff:ffff:ffff:ffff", "ffff:ffff:ffff:ffff::", LocalUse::Host),
         ] {
-            assert_eq!(use_in_subnet(address.parse().unwrap(), mask.parse().unwrap()), expected, "{address}");
+            assert_eq!(use_in_subnet(address.parse().unwrap(), net(address, mask)), expected, "{address}");
         }
     }
 
@@ -246,8 +241,7 @@ mod tests {
             ("a}{$b", "198.51.100.1", "255.255.255.0"),
         ];
         let find = |floating: &str| {
-            let own =
-                own.map(|(name, address, mask)| (name.to_owned(), address.parse().unwrap(), mask.parse().unwrap()));
+            let own = own.map(|(name, address, mask)| (name.to_owned(), net(address, mask)));
             interface_for(floating.parse().unwrap(), own.into_iter()).unwrap_or_else(|error| error.to_string())
         };
         assert_eq!(["192.0.2.100", "2001:db8::9"].map(find), ["eth0", "bond0.7"]);

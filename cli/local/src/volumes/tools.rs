@@ -32,7 +32,7 @@ pub(crate) fn path_of(tool: &str) -> Result<PathBuf> {
 }
 
 /// One invocation of a tool.
-pub(super) struct Tool(Command);
+pub(crate) struct Tool(Command);
 
 impl Tool {
     /// `words` are the tool's name and its first arguments, separated by spaces.
