@@ -114,7 +114,7 @@ async fn run_monitor_command(
     console: Console,
 ) -> Result<ExitCode> {
     let check = || commands.filter(|_| !command.help).map_or(Ok(()), |all| offline::check(&all(), &command.words));
-    let mut connecting = pin!(connect_or_give_up(&command.global));
+    let mut connecting = pin!(load_and_connect(&command.global));
     let connected = match tokio::time::timeout(UNKNOWN_COMMAND_WAIT, &mut connecting).await {
         Ok(connected) => connected,
         Err(_) => {
@@ -123,9 +123,9 @@ async fn run_monitor_command(
         }
     };
     match (connected, commands) {
-        (Ok(cluster), _) => {
+        (Ok((config, cluster)), _) => {
             let work = until_interrupted(monitor::carry_out(&cluster, command, commands, console));
-            unless_quorum_is_lost(&config_of(&command.global)?, command.global.timeout, work).await
+            unless_quorum_is_lost(&config, command.global.timeout, work).await
         }
         (Err(_), Some(all)) if command.help && !console.format.is_json() => {
             console.data(&offline::help(&all(), &command.words)?).map(|()| ExitCode::SUCCESS)
@@ -168,12 +168,22 @@ async fn until_interrupted(work: impl Future<Output = Result<ExitCode>>) -> Resu
 
 /// Connects for a command that is not a service. Without a quorum it fails after a minute, or after `--timeout`.
 pub(crate) async fn connect_or_give_up(global: &GlobalOptions) -> Result<Cluster> {
-    unless_quorum_is_lost(&config_of(global)?, global.timeout, connect(global)).await
+    load_and_connect(global).await.map(|(_, cluster)| cluster)
+}
+
+async fn load_and_connect(global: &GlobalOptions) -> Result<(Config, Cluster)> {
+    let config = config_of(global)?;
+    let cluster = unless_quorum_is_lost(&config, global.timeout, connect_to(&config, global)).await?;
+    Ok((config, cluster))
 }
 
 /// Connects to the cluster that `ika.toml` describes.
 pub(crate) async fn connect(global: &GlobalOptions) -> Result<Cluster> {
-    Cluster::connect_with(&config_of(global)?, Options { timeout: global.timeout, ..Options::default() }).await
+    connect_to(&config_of(global)?, global).await
+}
+
+async fn connect_to(config: &Config, global: &GlobalOptions) -> Result<Cluster> {
+    Cluster::connect_with(config, Options { timeout: global.timeout, ..Options::default() }).await
 }
 
 fn config_of(global: &GlobalOptions) -> Result<Config> {
