@@ -211,6 +211,7 @@ impl Osd {
 
     fn take_group(&mut self, now: Time, pg: ShardedPgId) -> Option<Group> {
         let group = self.groups.remove(&pg)?;
+        self.recovered_by_removed_pgs += group.pg.recovered_bytes();
         self.note_served(now, pg);
         if let Some(at) = group.deadline {
             self.timers.remove(&(at, pg));

@@ -58,6 +58,8 @@ pub struct Osd {
     slow_operations: u32,
     /// Groups that removed themselves during this event.
     pub(crate) removed: Vec<ShardedPgId>,
+    /// Bytes recovered by PGs that have since left this OSD or were merged.
+    pub(crate) recovered_by_removed_pgs: u64,
     /// Messages between two shards of one PG that are both on this OSD.
     pub(crate) local_messages: VecDeque<PgMessage>,
     /// Reused between events.
@@ -110,6 +112,7 @@ impl Osd {
             scrub_places: ScrubPlaces::new(config.scrubs_max),
             verifies: Verifies::default(),
             removed: Vec::new(),
+            recovered_by_removed_pgs: 0,
             local_messages: VecDeque::new(),
             pg_actions: Vec::new(),
             map_wanted: Epoch::ZERO,
@@ -259,6 +262,11 @@ impl Osd {
         self.groups.values().map(|group| &group.pg)
     }
 
+    /// Bytes recovered since the process started. The count never decreases, because rates are derived from it.
+    fn recovered_bytes(&self) -> u64 {
+        self.recovered_by_removed_pgs + self.pgs().map(Pg::recovered_bytes).sum::<u64>()
+    }
+
     /// What the OSD would tell the manager now.
     pub fn statistics(&self) -> StatisticsReport {
         let microseconds = u64::try_from(self.commit_latency.as_micros()).unwrap_or(u64::MAX);
@@ -270,7 +278,7 @@ impl Osd {
                 commit_latency_microseconds: microseconds,
                 device_cost_microseconds: u64::try_from(self.device_cost.as_micros()).unwrap_or(u64::MAX),
                 slow_ops: self.slow_operations,
-                recovered_bytes: self.pgs().map(Pg::recovered_bytes).sum(),
+                recovered_bytes: self.recovered_bytes(),
                 // The shell counts them.
                 refused_connections: 0,
             },
@@ -483,7 +491,7 @@ impl Osd {
             self.device_cost = self.device_work.take_cost(now);
             self.answered.forget_old(now);
             self.slow_operations = self.count_slow_operations(now);
-            let (left, moved) = (self.pgs().map(Pg::left_bytes).sum(), self.pgs().map(Pg::recovered_bytes).sum());
+            let (left, moved) = (self.pgs().map(Pg::left_bytes).sum(), self.recovered_bytes());
             self.device_time.note_copying(now, left, moved);
             if self.is_booted()
                 && let Some(manager) = map.as_ref().and_then(|map| map.managers.active.as_ref())
