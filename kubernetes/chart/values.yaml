@@ -10,7 +10,8 @@ operator:
     requests: { cpu: 50m, memory: 128Mi }
   nodeSelector: {}
   tolerations: []
-  # The namespaces that may receive the Secrets of buckets. The operator can read and change all Secrets there.
+  # The namespaces that may receive the Secrets of buckets. They must exist, and the operator can read and change all
+  # their Secrets.
   secretNamespaces: []
 
 # With a `spec`, the chart creates the IkaCluster `ika` and the resources below it, each by name with its spec.
@@ -29,6 +30,8 @@ csi:
   # By default SECRET_NAME-controller, which the operator creates too, or `secretName` without the operator.
   controllerSecretName: ""
   controllerReplicas: 2
+  controllerNodeSelector: {}
+  controllerTolerations: []
   # For file volumes. With `File`, the driver applies a pod's fsGroup, unless the root directory already has it.
   fsGroupPolicy: File
   # Of each container. A memory limit on the mounter would stall the volumes of its node when it is reached.
@@ -50,6 +53,7 @@ csi:
     resizer: registry.k8s.io/sig-storage/csi-resizer:v1.14.0
     snapshotter: registry.k8s.io/sig-storage/csi-snapshotter:v8.3.0
   # By name; `null` omits a class. Further fields: default, reclaimPolicy, volumeBindingMode and mountOptions.
+  # Kubernetes can change only `default` and `mountOptions` of an existing class.
   storageClasses:
     ika-block: { driver: block, parameters: { pool: blocks } }
     ika-file: { driver: file, parameters: { fsName: home } }

@@ -42,3 +42,25 @@ impl Osd {
         }
     }
 }
+
+/// Refuses a drain whose data would fill the other OSDs beyond the backfillfull ratio even when spread evenly.
+///
+/// `used_kib` counts all OSDs, and `capacity_kib` those that remain. The error calls the drained OSDs `subject`.
+pub fn check_capacity(
+    used_kib: u64,
+    capacity_kib: u64,
+    backfillfull_permille: u64,
+    subject: &str,
+) -> Result<(), String> {
+    let usable = capacity_kib / 1000 * backfillfull_permille;
+    // A capacity of 0 means that no statistics have arrived yet.
+    if capacity_kib == 0 || used_kib <= usable {
+        return Ok(());
+    }
+    Err(format!(
+        "the cluster stores {} MiB, and without {subject} it holds only {} MiB below the backfillfull ratio; add an \
+         OSD or delete data first",
+        used_kib >> 10,
+        usable >> 10
+    ))
+}

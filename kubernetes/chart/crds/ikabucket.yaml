@@ -58,7 +58,9 @@ spec:
                   maxLength: 63
             status:
               type: object
+              default: { observedGeneration: -1 }
               properties:
+                observedGeneration: { type: integer, format: int64 }
                 secretName: { type: string }
                 conditions:
                   type: array

@@ -183,7 +183,9 @@ spec:
                           metadata: *claim
             status:
               type: object
+              default: { observedGeneration: -1 }
               properties:
+                observedGeneration: { type: integer, format: int64 }
                 fsid: { type: string }
                 health: { type: string }
                 healthChecks: { type: array, items: { type: string } }

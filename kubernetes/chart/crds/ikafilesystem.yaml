@@ -115,7 +115,9 @@ spec:
                         limits: *quantities
             status:
               type: object
+              default: { observedGeneration: -1 }
               properties:
+                observedGeneration: { type: integer, format: int64 }
                 conditions:
                   type: array
                   x-kubernetes-list-type: map

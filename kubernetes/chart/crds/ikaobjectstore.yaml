@@ -111,7 +111,9 @@ spec:
                         limits: *quantities
             status:
               type: object
+              default: { observedGeneration: -1 }
               properties:
+                observedGeneration: { type: integer, format: int64 }
                 endpoint: { type: string }
                 conditions:
                   type: array

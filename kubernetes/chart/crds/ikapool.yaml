@@ -90,7 +90,9 @@ spec:
                     m: { type: integer, minimum: 1, maximum: 4 }
             status:
               type: object
+              default: { observedGeneration: -1 }
               properties:
+                observedGeneration: { type: integer, format: int64 }
                 conditions:
                   type: array
                   x-kubernetes-list-type: map

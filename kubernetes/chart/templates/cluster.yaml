@@ -15,6 +15,10 @@ metadata:
 spec: {{ eq $kind "IkaCluster" | ternary $spec (merge (dict "cluster" "ika") $spec) | toJson }}
 {{- end }}
 {{- end }}
-{{- else if $cluster.buckets }}
-{{- fail "cluster.buckets needs cluster.spec" }}
+{{- else }}
+{{- range $field, $default := dict "pools" "blocks" "fileSystems" "home" "objectStores" "store" "buckets" "" }}
+{{- range $name, $spec := index $cluster $field }}
+{{- if or $spec (ne $name $default) }}{{ fail (printf "cluster.%s.%s needs cluster.spec" $field $name) }}{{ end }}
+{{- end }}
+{{- end }}
 {{- end }}

@@ -55,7 +55,9 @@ spec:
       serviceAccountName: {{ $.Release.Name }}-csi
       imagePullSecrets: {{ toJson $.Values.imagePullSecrets }}
       priorityClassName: system-cluster-critical
-      tolerations: {{- include "ika.impatient" $ | nindent 8 }}
+      nodeSelector: {{ $.Values.csi.controllerNodeSelector | default dict | toJson }}
+      {{- $tolerations := $.Values.csi.controllerTolerations | default list }}
+      tolerations: {{ include "ika.impatient" $ | fromYamlArray | concat $tolerations | toJson }}
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname

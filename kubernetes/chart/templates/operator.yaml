@@ -56,7 +56,7 @@ spec:
       serviceAccountName: {{ .Release.Name }}-operator
       imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
       nodeSelector: {{ toJson .Values.operator.nodeSelector }}
-      tolerations: {{ include "ika.impatient" . | fromYamlArray | concat .Values.operator.tolerations | toJson }}
+      tolerations: {{ include "ika.impatient" . | fromYamlArray | concat (.Values.operator.tolerations | default list) | toJson }}
       priorityClassName: system-cluster-critical
       securityContext: { runAsNonRoot: true, runAsUser: 65532, runAsGroup: 65532 }
       containers:

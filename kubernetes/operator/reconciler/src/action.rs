@@ -28,6 +28,8 @@ pub enum Action {
     RunWithInput(Vec<String>, String),
     /// Run a yes/no command of `ika`. The step continues only after a yes.
     Require(Vec<String>),
+    /// Run a listing of `ika`. The step continues only if it names no volume of the CSI drivers.
+    RequireNoVolumes(Vec<String>),
     /// Run `ika`, and create a Secret with fields of its output.
     StoreOutput {
         /// The arguments of `ika`.
@@ -103,6 +105,10 @@ impl Action {
     pub(crate) fn require(command: &str, arguments: impl IntoIterator<Item = impl ToString>) -> Self {
         let arguments = arguments.into_iter().map(|argument| argument.to_string());
         Self::Require(command.split(' ').map(str::to_owned).chain(arguments).collect())
+    }
+
+    pub(crate) fn require_no_volumes(words: &[&str]) -> Self {
+        Self::RequireNoVolumes(words.iter().map(|word| (*word).to_owned()).collect())
     }
 
     /// The checks that must pass before these daemons stop.

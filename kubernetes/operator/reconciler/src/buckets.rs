@@ -6,6 +6,8 @@ use crate::{Action, BucketRequest, Kind, Plan, SecretCopy, context::Context, obj
 
 const ACCESS_KEY: &str = "AWS_ACCESS_KEY_ID";
 const SECRET_KEY: &str = "AWS_SECRET_ACCESS_KEY";
+/// The annotation that names the namespace with the Secret's copy.
+const COPIED_TO: &str = "ika.io/secret-copied-to";
 
 /// The name depends only on the resource's name, so a recreated resource owns the retained bucket again.
 fn user(plan: &Plan) -> String {
@@ -47,7 +49,7 @@ fn request(context: &Context<'_>, plan: &mut Plan) -> Option<BucketRequest> {
 pub(crate) fn plan(context: &Context<'_>, plan: &mut Plan) {
     plan.status["secretName"] = secret_name(plan).into();
     let secret = context.observed.get(Kind::Secret, &secret_name(plan));
-    let copy = secret.and_then(|secret| copy(context, plan, Some(secret.0["data"].clone())));
+    let copy = secret.map(|secret| copy(context, plan, Some(secret.0["data"].clone()))).unwrap_or_default();
     // Ready is set only after the gateway has confirmed the bucket.
     if plan.resource.is_ready() && secret.is_some() {
         plan.add(copy);
@@ -56,12 +58,21 @@ pub(crate) fn plan(context: &Context<'_>, plan: &mut Plan) {
     }
 }
 
-/// Changes the Secret in the application's namespace, if there is one.
-fn copy(context: &Context<'_>, plan: &Plan, data: Option<Value>) -> Option<Action> {
-    let (namespace, source) =
-        (plan.resource.text("/spec/secretNamespace").to_owned(), context.observed.namespace.clone());
-    (!namespace.is_empty() && namespace != source)
-        .then(|| Action::CopySecret(SecretCopy { namespace, name: secret_name(plan), source, data }))
+/// Changes the Secret in the application's namespace, and removes it from a former one.
+fn copy(context: &Context<'_>, plan: &Plan, data: Option<Value>) -> Vec<Action> {
+    let change = |namespace: &str, data| {
+        let (namespace, source) = (namespace.to_owned(), context.observed.namespace.clone());
+        (!namespace.is_empty() && namespace != source)
+            .then(|| Action::CopySecret(SecretCopy { namespace, name: secret_name(plan), source, data }))
+    };
+    let (wanted, former) = (plan.resource.text("/spec/secretNamespace"), plan.resource.annotation(COPIED_TO));
+    let mut actions = Vec::from_iter(change(wanted, data));
+    if former != wanted {
+        let mut resource = plan.resource.0.clone();
+        resource["metadata"]["annotations"][COPIED_TO] = wanted.into();
+        actions.extend(change(former, None).into_iter().chain([Action::Replace(plan.kind, resource)]));
+    }
+    actions
 }
 
 /// Deletes the bucket, then the Secret and the user. Without the Secret, the next pass provides the user again, so the

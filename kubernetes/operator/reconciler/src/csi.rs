@@ -14,7 +14,8 @@ fn capabilities(pools: &[&str], is_node: bool) -> [(&'static str, String); 3] {
         pools.iter().map(|pool| format!(r#"profile rbd pool={pool} namespace="", allow rw pool={pool} {records}"#)),
     );
     let (mon, mds) = if is_node {
-        ("profile rbd", "allow rw path=/volumes")
+        // In release 3, the profile lacks the `df` that statfs needs.
+        ("profile rbd, allow service df r", "allow rw path=/volumes")
     } else {
         ("profile rbd, allow service fs rw", "allow rws")
     };

@@ -43,5 +43,6 @@ pub(crate) fn plan(context: &Context<'_>, storage: &Storage, plan: &mut Plan, st
 /// The monitors refuse this while `mon_allow_pool_delete` is false.
 pub(crate) fn deletion(storage: &Storage, name: &str) -> Vec<Action> {
     let remove = Action::run(&["fs", "volume", "rm", name, "--yes-i-really-mean-it"]);
-    exists(storage, name).then_some(remove).into_iter().collect()
+    let check = Action::require_no_volumes(&["fs", "subvolume", "ls", name]);
+    if exists(storage, name) { vec![check, remove] } else { Vec::new() }
 }

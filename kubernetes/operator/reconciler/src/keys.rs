@@ -9,6 +9,8 @@ use crate::{Action, CONFIG_FILE, Kind, Plan, Storage, context::Context, object::
 
 /// Where the init container leaves the key of a daemon that is named after its pod.
 const POD_KEYRING: &str = "/run/keyring";
+/// `ika` warns of a keyring that all users can read.
+const KEY_MODE: u32 = 0o440;
 
 /// A Secret with keyrings, and a configuration file that names the first entity.
 pub(crate) fn secret(context: &Context<'_>, entities: &[&Entity], more: &str) -> Value {
@@ -57,9 +59,16 @@ pub(crate) fn provide(
     }
     let files = own.iter().map(|name| format!("{name}.keyring")).chain([CONFIG_FILE.to_owned()]);
     let items: Value = files.map(|file| json!({ "key": file, "path": file })).collect();
-    pod["volumes"][pods::CONFIG_VOLUME]["secret"] = json!({ "secretName": name, "items": items });
+    pod["volumes"][pods::CONFIG_VOLUME]["secret"] =
+        json!({ "secretName": name, "items": items, "defaultMode": KEY_MODE });
+    if pod["securityContext"]["runAsUser"] != 0 {
+        pod["securityContext"]["fsGroup"] = pod["securityContext"]["runAsGroup"].clone();
+    }
     if setup.is_some() {
-        pods::push(&mut pod["volumes"], json!({ "name": "setup", "secret": { "secretName": name } }));
+        pods::push(
+            &mut pod["volumes"],
+            json!({ "name": "setup", "secret": { "secretName": name, "defaultMode": KEY_MODE } }),
+        );
         pod["initContainers"][0]["volumeMounts"][pods::CONFIG_VOLUME]["name"] = "setup".into();
     }
     context.observed.get(Kind::Secret, &name).is_some()

@@ -49,6 +49,7 @@ pub struct Storage {
     pub(crate) status: Status,
     pub(crate) map: Map,
     pub(crate) tree: Tree,
+    pub(crate) usage: Usage,
     pub(crate) metadata: Vec<OsdMetadata>,
     pub(crate) rules: Vec<Rule>,
     pub(crate) file_systems: Vec<Named>,
@@ -58,10 +59,11 @@ pub struct Storage {
 
 impl Storage {
     /// Each field with its `ika` command.
-    pub const COMMANDS: [(&str, &str); 8] = [
+    pub const COMMANDS: [(&str, &str); 9] = [
         ("status", "status"),
         ("map", "osd dump"),
         ("tree", "osd tree"),
+        ("usage", "osd df"),
         ("metadata", "osd metadata"),
         ("rules", "osd crush rule dump"),
         ("file_systems", "fs ls"),
@@ -162,6 +164,7 @@ pub(crate) struct Named {
 pub(crate) struct Map {
     pub osds: Vec<Osd>,
     pub pools: Vec<Pool>,
+    pub backfillfull_ratio: f64,
 }
 
 #[derive(Debug, Clone, Deserialize)]
@@ -222,6 +225,18 @@ pub(crate) struct TreeNode {
     #[serde(default)]
     pub children: Vec<i64>,
     pub device_class: Option<String>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct Usage {
+    pub nodes: Vec<OsdUsage>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct OsdUsage {
+    pub id: u32,
+    pub kb: u64,
+    pub kb_used: u64,
 }
 
 #[derive(Debug, Clone, Deserialize)]

@@ -87,6 +87,7 @@ pub(crate) fn plan<'a>(
                 }
             }
             (Some(osd), _) => {
+                retirement::plan_return(context, plan, entry, osd);
                 let may_start = topology::plan_location(context, storage, plan, entry, osd) || osd.has_run();
                 daemons.push((
                     osd,
@@ -129,7 +130,7 @@ pub(crate) fn plan<'a>(
 /// Creates the claims of a new OSD. They have no owner, so that no deletion of another object removes them.
 fn plan_claims(context: &Context<'_>, plan: &mut Plan, entry: &OsdRecord, set: &VolumeSet) {
     for (part, claim, mode) in [("data", &set.data, "Block"), ("metadata", &set.metadata, "Filesystem")] {
-        let (kind, name) = (Kind::PersistentVolumeClaim, format!("{}-{part}", stores::name(context, entry)));
+        let (kind, name) = (Kind::PersistentVolumeClaim, format!("{}-{part}", stores::name(context.name(), entry)));
         if context.observed.get(kind, &name).is_none() {
             let spec = json!({
                 "accessModes": ["ReadWriteOnce"],
@@ -174,7 +175,7 @@ fn plan_daemon<'a>(
             }
         }
     };
-    let host = stores::name(context, entry);
+    let host = stores::key_host(context.name(), entry);
     let mut prepare = [&["prepare-osd", "--uuid", &entry.uuid, "--device", DEVICE_PATH], &identity[..]].concat();
     if let Some(mount) = stores::mount_command(entry, DATA_PATH) {
         prepare.extend(["--encrypt-for", &host]);

@@ -33,7 +33,9 @@ pub(crate) fn plan(context: &Context<'_>, storage: &Storage, plan: &mut Plan) {
 /// The monitors refuse this while `mon_allow_pool_delete` is false.
 pub(crate) fn deletion(storage: &Storage, name: &str) -> Vec<Action> {
     let remove = Action::run(&["osd", "pool", "rm", name, name, "--yes-i-really-really-mean-it"]);
-    storage.pool(name).map(|_| remove).into_iter().collect()
+    let Some(pool) = storage.pool(name) else { return Vec::new() };
+    let check = pool.ec_data_shard_count.is_none().then(|| Action::require_no_volumes(&["image", "ls", name]));
+    check.into_iter().chain([remove]).collect()
 }
 
 /// Creates a pool or changes its settings. Returns whether the pool exists as wanted.

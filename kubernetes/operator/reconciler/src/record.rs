@@ -86,11 +86,24 @@ pub(crate) struct OsdRecord {
     /// Whether the operator has set `noout` for a drain.
     #[serde(default, skip_serializing_if = "is_default")]
     pub has_noout: bool,
+    /// Whether the operator has marked the OSD out to retire it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_draining: bool,
 }
 
 impl OsdRecord {
     pub fn new(uuid: String, source: Source, is_encrypted: bool) -> Self {
-        Self { uuid, source, id: None, node: None, is_encrypted, replaces: None, is_updating: false, has_noout: false }
+        Self {
+            uuid,
+            source,
+            id: None,
+            node: None,
+            is_encrypted,
+            replaces: None,
+            is_updating: false,
+            has_noout: false,
+            is_draining: false,
+        }
     }
 }
 

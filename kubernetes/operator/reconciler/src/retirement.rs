@@ -14,24 +14,42 @@ use crate::{
     stores,
 };
 
-/// Why the remaining OSDs cannot hold all replicas of a pool that uses this OSD.
-fn shortage(context: &Context<'_>, storage: &Storage, pool: &Pool, retired: &Osd) -> Option<String> {
+/// Why these OSDs cannot hold all replicas of a pool that uses the retired one.
+fn too_few_domains(storage: &Storage, pool: &Pool, retired: &Osd, remaining: &[&Osd]) -> Option<String> {
     let steps = &storage.rules.iter().find(|rule| rule.rule_id == pool.crush_rule)?.steps;
     let kind = steps.iter().rev().find_map(|step| step.kind.as_deref())?;
-    let class = steps.iter().find_map(|step| Some(step.item_name.as_ref()?.split_once('~')?.1));
-    let has_class = |osd: &Osd| {
-        class.is_none()
-            || storage
-                .tree
-                .nodes
-                .iter()
-                .any(|node| node.id == i64::from(osd.id) && node.device_class.as_deref() == class)
+    let mut taken =
+        steps.iter().find_map(|step| step.item_name.as_deref()).into_iter().flat_map(|name| name.split('~'));
+    let (root, class) = (taken.next(), taken.next());
+    let is_taken = |osd: &&Osd| {
+        let node = storage.tree.nodes.iter().find(|node| node.id == i64::from(osd.id));
+        root.is_none_or(|root| storage.ancestors(osd.id.into()).any(|bucket| bucket.name == root))
+            && (class.is_none() || node.is_some_and(|node| node.device_class.as_deref() == class))
     };
-    let remains = |osd: &&Osd| osd.is_up() && osd.is_in() && !context.is_retired(&osd.uuid) && has_class(osd);
     let domain = |osd: &Osd| if kind == "osd" { osd.uuid.clone() } else { storage.failure_domain(osd.id, kind) };
-    let left = storage.map.osds.iter().filter(remains).map(domain).collect::<BTreeSet<_>>().len();
-    (has_class(retired) && left < pool.size as usize).then(|| format!(
-        "the data of osd.{} cannot move: pool {} needs {} {kind}s, and {left} would remain; add an OSD or swap the disk", retired.id, pool.pool_name, pool.size))
+    let left = remaining.iter().copied().filter(is_taken).map(domain).collect::<BTreeSet<_>>().len();
+    (is_taken(&retired) && left < pool.size as usize).then(|| {
+        format!(
+            "pool {} needs {} {kind}s, and {left} would remain; add an OSD or swap the disk",
+            pool.pool_name, pool.size
+        )
+    })
+}
+
+fn too_little_space(storage: &Storage, remaining: &[&Osd]) -> Option<String> {
+    let rows = || storage.usage.nodes.iter();
+    let capacity = rows().filter(|row| remaining.iter().any(|osd| osd.id == row.id)).map(|row| row.kb).sum();
+    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the ratio is between 0 and 1")]
+    let permille = (storage.map.backfillfull_ratio * 1000.0).round() as u64;
+    retirement::check_capacity(rows().map(|row| row.kb_used).sum(), capacity, permille, "that OSD").err()
+}
+
+/// Marks an OSD in again, if a retirement has marked it out.
+pub(crate) fn plan_return(context: &Context<'_>, plan: &mut Plan, entry: &OsdRecord, osd: &Osd) {
+    if entry.is_draining {
+        let mark_in = (!osd.is_in()).then(|| Action::run(&["osd", "in", &osd.id.to_string()]));
+        plan.add(mark_in.into_iter().chain(context.save_osds(&[osd.id], |entry| entry.is_draining = false)));
+    }
 }
 
 pub(crate) fn plan(context: &Context<'_>, storage: &Storage, plan: &mut Plan, entry: &OsdRecord, osd: Option<&Osd>) {
@@ -41,12 +59,20 @@ pub(crate) fn plan(context: &Context<'_>, storage: &Storage, plan: &mut Plan, en
         set.list("/spec/template/spec/initContainers/0/args").iter().any(|argument| *argument == entry.uuid)
     };
     let set = context.observed.get(Kind::StatefulSet, &pods::set_name(context, "osd", &id)).filter(is_own);
-    let (delete, host) = (set.map(|set| Action::delete(Kind::StatefulSet, set)), stores::name(context, entry));
-    let shortage = osd
-        .filter(|osd| osd.has_run())
-        .and_then(|osd| storage.map.pools.iter().find_map(|pool| shortage(context, storage, pool, osd)));
+    let (delete, host) =
+        (set.map(|set| Action::delete(Kind::StatefulSet, set)), stores::key_host(context.name(), entry));
+    let stays = |osd: &&Osd| osd.is_in() && osd.has_run() && !context.is_retired(&osd.uuid);
+    let remaining: Vec<&Osd> = storage.map.osds.iter().filter(stays).collect();
+    let running: Vec<&Osd> = remaining.iter().copied().filter(|osd| osd.is_up()).collect();
+    let used = osd.filter(|osd| osd.has_run());
+    let lacks_domains = |others: &[&Osd]| {
+        used.and_then(|osd| storage.map.pools.iter().find_map(|pool| too_few_domains(storage, pool, osd, others)))
+    };
+    // During a drain, the moved data counts twice.
+    let lacks_space = || used.filter(|osd| osd.is_in()).and_then(|_| too_little_space(storage, &running));
+    let shortage = lacks_domains(&running).or_else(lacks_space);
     match &shortage {
-        Some(message) => plan.wait("DataCannotMove", message),
+        Some(cause) => plan.wait("DataCannotMove", format!("the data of osd.{id} cannot move: {cause}")),
         None => plan.wait("RetiringOsd", format!("retiring OSD {}", entry.uuid)),
     }
     let Some(osd) = osd else {
@@ -58,7 +84,13 @@ pub(crate) fn plan(context: &Context<'_>, storage: &Storage, plan: &mut Plan, en
     match state.next_step() {
         Step::MarkOut if state.needs_room() && shortage.is_some() => {}
         Step::MarkOut => {
-            plan.announce("OsdRetiring", format!("marked osd.{id} out"), vec![Action::run(&["osd", "out", &id])])
+            let save = context.save_osds(&[osd.id], |entry| entry.is_draining = true);
+            let actions = save.into_iter().chain([Action::run(&["osd", "out", &id])]).collect();
+            plan.announce("OsdRetiring", format!("marked osd.{id} out"), actions);
+        }
+        // The OSD was marked out while it restarted.
+        Step::Stop if state.needs_room() && lacks_domains(&remaining).is_some() => {
+            plan_return(context, plan, entry, osd)
         }
         Step::Stop => plan.add(is_safe.chain(delete)),
         Step::AwaitDown => {}

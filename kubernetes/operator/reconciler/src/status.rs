@@ -63,6 +63,8 @@ pub fn changed_status(plan: &Plan, outcomes: &[Outcome], now: &str) -> Option<Va
             "lastTransitionTime": unchanged.and_then(|old| old["lastTransitionTime"].as_str()).unwrap_or(now),
         })
     };
+    // `helm --wait` reads this field, and not that of the conditions.
+    resource["status"]["observedGeneration"] = plan.resource.0["metadata"]["generation"].clone();
     resource["status"]["conditions"] = conditions.into_iter().map(describe).collect();
     (resource != plan.resource.0).then_some(resource)
 }

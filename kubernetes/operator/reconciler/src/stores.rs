@@ -11,15 +11,23 @@ use crate::{
 /// Where the pod finds the OSD's device. A privileged container's `/dev` is the runtime's, so the path is outside it.
 pub(crate) const DEVICE_PATH: &str = "/mnt/block";
 
-/// Begins the names of an OSD's claims and Secret, and is the host name of its keys.
-pub(crate) fn name(context: &Context<'_>, entry: &OsdRecord) -> String {
-    format!("{}-osd-{}", context.name(), entry.uuid)
+/// The id of an entity has up to 64 bytes, and that of a host begins with `host.`.
+const HOST_BYTES_MAX: usize = 59;
+
+/// Begins the names of an OSD's claims.
+pub(crate) fn name(cluster: &str, entry: &OsdRecord) -> String {
+    format!("{cluster}-osd-{}", entry.uuid)
+}
+
+/// The host name of an OSD's keys, which also begins the name of their Secret.
+pub(crate) fn key_host(cluster: &str, entry: &OsdRecord) -> String {
+    Some(name(cluster, entry)).filter(|name| name.len() <= HOST_BYTES_MAX).unwrap_or(format!("osd-{}", entry.uuid))
 }
 
 /// Gives the pod's first container the device. Returns the volume of the data directory.
 pub(crate) fn attach(context: &Context<'_>, entry: &OsdRecord, pod: &mut Value) -> Value {
     let Source::Device { path, .. } = &entry.source else {
-        let claim = |part| json!({ "claimName": format!("{}-{part}", name(context, entry)) });
+        let claim = |part| json!({ "claimName": format!("{}-{part}", name(context.name(), entry)) });
         pod["containers"][0]["volumeDevices"] = json!([{ "name": "device", "devicePath": DEVICE_PATH }]);
         pods::push(&mut pod["volumes"], json!({ "name": "device", "persistentVolumeClaim": claim("data") }));
         return json!({ "persistentVolumeClaim": claim("metadata") });

@@ -120,7 +120,10 @@ fn the_stored_formats_are_fixed() {
     let extended = text
         .replacen(":1,", ":2,", 1)
         .replace(r#"3300""#, r#"3300","rebuilds":1"#)
-        .replace("null}", r#"null,"is_encrypted":true,"replaces":"w","is_updating":true,"has_noout":true}"#)
+        .replace(
+            "null}",
+            r#"null,"is_encrypted":true,"replaces":"w","is_updating":true,"has_noout":true,"is_draining":true}"#,
+        )
         .replace("}}}", r#"}},"is_hardened":true,"csi_pools":["p"],"recovery":{"survivor":"a","osd":"u"}}"#);
     assert_eq!(serde_json::to_string(&Record::decode(&secret(&extended)).unwrap()).unwrap(), extended);
     assert_eq!(digest(&json!(1)), "af63ac4c86019afc");
@@ -330,6 +333,11 @@ fn a_pool_is_destroyed_only_by_the_policy_delete() {
         world.log
     };
     assert_eq!(delete("Delete", |_| {}), ["osd pool rm p p --yes-i-really-really-mean-it"]);
+    let mut used = World::running();
+    add_pool(&mut used, "Delete");
+    (used.is_safe, used.edit(Kind::IkaPool, "p")["metadata"]["deletionTimestamp"]) = (false, NOW.into());
+    used.settle();
+    assert_eq!(used.log, [""; 0]);
     assert_eq!(delete("Retain", |_| {}), [""; 0]);
     assert_eq!(
         delete("Delete", |world| world.edit(Kind::IkaPool, "p")["spec"]["deletionPolicy"] = "Retain".into()),

@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
-use super::{add_pool, world::World};
-use crate::{Action, Kind, Object, SecretCopy};
+use super::{add_pool, record, world::World};
+use crate::{Action, Kind, Object, SecretCopy, stores};
 
 #[test]
 fn only_monitors_get_the_cluster_key_and_every_daemon_has_requests_and_a_probe() {
@@ -13,6 +13,10 @@ fn only_monitors_get_the_cluster_key_and_every_daemon_has_requests_and_a_probe()
     for workload in [Kind::StatefulSet, Kind::Deployment].into_iter().flat_map(|kind| world.all(kind)) {
         let pod = &workload.0["spec"]["template"]["spec"];
         assert_eq!(pod["volumes"].to_string().contains(r#""c-cluster""#), workload.name().starts_with("c-mon"));
+        if !workload.name().starts_with("c-mon") {
+            let (security, mode) = (&pod["securityContext"], &pod["volumes"][1]["secret"]["defaultMode"]);
+            assert!(*mode == 0o440 && (security["runAsUser"] == 0 || security["fsGroup"] == security["runAsGroup"]));
+        }
         let daemon = &pod["containers"][0];
         assert!(daemon["livenessProbe"].is_object() && daemon["resources"]["requests"].is_object());
     }
@@ -59,4 +63,13 @@ fn a_copy_never_changes_another_secret() {
     assert!(copy(Some(json!(1))).plan(other).is_err());
     assert!(matches!(copy(Some(json!(2))).plan(own.clone()), Ok(Some(Action::Replace(..)))));
     assert!(matches!(copy(None).plan(own), Ok(Some(Action::Delete { .. }))));
+}
+
+#[test]
+fn the_host_key_of_an_osd_has_a_valid_name_in_every_cluster() {
+    let entry = &record(&World::running()).osds[0];
+    for length in 1..=30 {
+        let host = stores::key_host(&"c".repeat(length), entry);
+        assert!(format!("host.{host}").len() <= 64 && host.starts_with('c') == (length <= 18), "{host}");
+    }
 }

@@ -149,3 +149,33 @@ fn a_lost_quorum_is_rebuilt_once_and_only_on_a_complete_request() {
     world.settle();
     assert!(template(&world, "c-mon-b").contains("/mon.b.1") && !template(&world, "c-mon-b").contains("rebuild"));
 }
+
+#[test]
+fn a_retired_osd_is_marked_in_again_after_a_restart_or_a_cancellation() {
+    let mut world = World { failing: vec!["c-osd-6-0"], ..World::running() };
+    add_pool(&mut world, "Retain");
+    world.is_safe = false;
+    world.spec()["retire"] = json!([world.osds[&4], world.osds[&5]]);
+    world.settle();
+    world.remove(Kind::Pod, "c-osd-5-0");
+    world.settle();
+    assert!(world.out.is_empty() && world.log.contains(&"osd in 5".to_owned()), "{:?}", world.log);
+
+    let mut world = World { is_safe: false, out: vec![0], ..World::running() };
+    for (retired, out) in [(json!([world.osds[&5]]), vec![0, 5]), (json!([]), vec![0])] {
+        world.spec()["retire"] = retired;
+        world.settle();
+        assert_eq!(world.out, out);
+    }
+}
+
+#[test]
+fn a_running_osd_stays_in_if_the_others_have_no_space_for_its_data() {
+    let mut world = World { is_safe: false, ..World::running() };
+    world.spec()["retire"] = json!([world.osds[&5]]);
+    for (used_kib, reason, out) in [(750_001, "DataCannotMove", vec![]), (750_000, "RetiringOsd", vec![5])] {
+        world.used_kib = used_kib;
+        world.settle();
+        assert_eq!((world.reason(Kind::IkaCluster, "c"), &world.out), (reason, &out));
+    }
+}

@@ -32,6 +32,8 @@ pub struct World {
     /// Capabilities, by entity.
     pub entities: BTreeMap<String, Value>,
     pub noout: Vec<String>,
+    /// Of each OSD's 1,000,000 KiB.
+    pub used_kib: u64,
     pub dashboard_password: Option<String>,
     /// The pods that never become ready.
     pub failing: Vec<&'static str>,
@@ -57,6 +59,7 @@ impl World {
             tree: Vec::new(),
             entities: [("client.admin".to_owned(), json!({}))].into(),
             noout: Vec::new(),
+            used_kib: 0,
             dashboard_password: None,
             failing: Vec::new(),
             counter: 0,
@@ -148,6 +151,7 @@ impl World {
             json!({ "id": -number, "name": name, "type": "host", "children": children })
         });
         let entities = self.entities.iter().map(|(name, caps)| json!({ "entity": name, "key": "a2V5", "caps": caps }));
+        let usage = self.osds.keys().map(|id| json!({ "id": id, "kb": 1_000_000, "kb_used": self.used_kib }));
         let state = if self.is_clean { "active+clean+scrubbing" } else { "active+recovering" };
         Some(json!({
             "status": {
@@ -157,7 +161,8 @@ impl World {
                 "mgrmap": { "available": true, "active_name": "c-mgr-1" },
                 "pgmap": { "num_pgs": 1, "pgs_by_state": [{ "state_name": state, "count": 1 }] },
             },
-            "map": { "osds": osds.collect::<Value>(), "pools": self.pools },
+            "map": { "osds": osds.collect::<Value>(), "pools": self.pools, "backfillfull_ratio": 0.9 },
+            "usage": { "nodes": usage.collect::<Value>() },
             "tree": { "nodes": tree.chain(self.tree.clone()).collect::<Value>() },
             "metadata": self.hosts.iter().map(|(id, host)| json!({ "id": id, "hostname": host })).collect::<Value>(),
             "rules": [{ "rule_id": 1, "rule_name": "ika-host", "steps": [{ "type": "host" }] }],
@@ -192,6 +197,7 @@ impl World {
                 self.osds.insert(id, uuid.to_owned());
             }
             ["osd", "out", id] => self.out.push(id.parse().unwrap()),
+            ["osd", "in", id] => self.out.retain(|other| other.to_string() != id),
             ["osd", "purge", id, _] => {
                 let id = id.parse().unwrap();
                 self.osds.remove(&id);
@@ -231,9 +237,11 @@ impl World {
                     self.remove(Kind::Pod, &format!("{name}-0"));
                 }
             }
-            Action::Require(_) if !self.is_safe => return Outcome::Refused("not safe".to_owned()),
+            Action::Require(_) | Action::RequireNoVolumes(_) if !self.is_safe => {
+                return Outcome::Refused("not safe".to_owned());
+            }
             Action::Require(words) if words[1] == "ok-to-stop" => self.log.push(words.join(" ")),
-            Action::Require(_) => {}
+            Action::Require(_) | Action::RequireNoVolumes(_) => {}
             Action::Run(words) => self.run(words),
             Action::RunWithInput(_, password) => self.dashboard_password = Some(password.clone()),
             other => self.log.push(format!("{other:?}")),
