@@ -53,6 +53,7 @@ numbers! {
     ENODATA = 61, "no such attribute";
     EOPNOTSUPP = 95, "operation not supported";
     ENOTCONN = 107, "the file system is not mounted";
+    ETIMEDOUT = 110, "timed out";
     ESTALE = 116, "stale file handle";
     EDQUOT = 122, "quota exceeded";
 }
@@ -90,7 +91,7 @@ impl From<Errno> for Error {
             Errno::ENOENT | Errno::ESTALE | Errno::ENODATA => ErrorKind::NotFound,
             Errno::EEXIST | Errno::ENOTEMPTY | Errno::EBUSY => ErrorKind::Exists,
             Errno::ENOSPC | Errno::EDQUOT => ErrorKind::Full,
-            Errno::EAGAIN | Errno::EINTR => ErrorKind::Retry,
+            Errno::EAGAIN | Errno::EINTR | Errno::ETIMEDOUT => ErrorKind::Retry,
             Errno::ENOTCONN => ErrorKind::Closed,
             Errno::EIO => ErrorKind::Damaged,
             _ => ErrorKind::Invalid,

@@ -3,7 +3,7 @@
 //! A value is one version byte followed by its postcard encoding, so the order of fields and variants is fixed. Numbers
 //! in keys are big-endian.
 
-use std::ops::Range;
+use std::{collections::BTreeSet, ops::Range};
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use twox_hash::XxHash64;
@@ -23,7 +23,13 @@ pub const SALVAGE_NAME: &str = "salvage";
 pub const SNAPSHOTS_NAME: &str = "snapshots";
 /// The prefix of the keys that the MDS reads at startup and keeps in memory.
 pub const RESIDENT_PREFIX: &[u8] = b"m";
+/// The resident key of [`ReadOnly`]. Since release 4.
+pub const READ_ONLY_KEY: &[u8] = b"mo";
+pub(crate) const ENTRY_PREFIX: &[u8] = b"d";
+pub(crate) const INODE_PREFIX: &[u8] = b"i";
 pub(crate) const ORPHAN_PREFIX: &[u8] = b"o";
+/// The key at which a scan of inodes or entries continues: an entry's key, and a zero byte.
+pub(crate) const SCAN_KEY_BYTES_MAX: usize = 18;
 
 /// A key with its new value, or with `None` for a deletion.
 pub type Change = (Vec<u8>, Option<Vec<u8>>);
@@ -66,8 +72,8 @@ impl Key {
     pub fn encode(&self) -> Vec<u8> {
         let key = |tag: &[u8], number: u64, rest: &[u8]| [tag, &number.to_be_bytes(), rest].concat();
         match self {
-            Self::Entry(directory, position) => key(b"d", *directory, &position.to_be_bytes()),
-            Self::Inode(ino) => key(b"i", *ino, &[]),
+            Self::Entry(directory, position) => key(ENTRY_PREFIX, *directory, &position.to_be_bytes()),
+            Self::Inode(ino) => key(INODE_PREFIX, *ino, &[]),
             Self::Session(client) => key(b"mc", *client, &[]),
             Self::Locks(ino, client, is_flock) => key(b"ml", *ino, &key(&[], *client, &[u8::from(*is_flock)])),
             Self::Profile(client) => key(b"mp", *client, &[]),
@@ -142,6 +148,14 @@ pub struct Volume {
     pub newest_ids: SnapshotIds,
 }
 
+/// Exists while the volume is a mirror's secondary, and refuses the changes of other clients.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ReadOnly {
+    /// The newest snapshot when the volume became read-only. It may lack writes of clients, and later ones do not.
+    pub after_snapshot: u64,
+}
+
 /// A directory entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
@@ -211,10 +225,15 @@ pub struct Snapshot {
     pub name: String,
     /// When the snapshot was taken.
     pub created: Timestamp,
-    /// The pool snapshots.
+    /// The pool snapshots. Since release 4, several snapshots may share them.
     pub ids: SnapshotIds,
     /// The snapshot is deleted, but its pool snapshots may still exist.
     pub is_removed: bool,
+}
+
+/// The ids that snapshots have in one pool, each once.
+pub(crate) fn distinct_ids(ids: impl Iterator<Item = u64>) -> Vec<u64> {
+    BTreeSet::from_iter(ids).into_iter().collect()
 }
 
 /// Encodes a stored value or a message.

@@ -11,9 +11,12 @@
 //! 4. A session loses its leases only by returning them, by staying silent for its whole timeout, or to its successor.
 //! 5. A request that changed something is applied once, however often it is resent.
 //! 6. No other client reads an inode under an exclusive lease, so a deferred change never waits for another client.
+//! 7. While the volume is read-only, only a mirror holds a write grant or an exclusive lease, or changes an inode.
 
 mod acl;
 mod checker;
+#[doc(hidden)]
+pub mod control;
 #[doc(hidden)]
 pub mod deferred;
 mod errno;

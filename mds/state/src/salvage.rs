@@ -7,7 +7,9 @@ use std::{collections::BTreeMap, ops::Range};
 
 use crate::{
     FileKind, Holes, Ino, Inode, Lock, OBJECT_BYTES, Timestamp,
-    format::{self, Change, Entries, Entry, Key, RESIDENT_PREFIX, Snapshot, Volume},
+    format::{
+        self, Change, Entries, Entry, Key, READ_ONLY_KEY, RESIDENT_PREFIX, ReadOnly, Snapshot, SnapshotIds, Volume,
+    },
     protocol::{CheckReport, Context},
 };
 
@@ -87,10 +89,11 @@ impl Salvage {
 
     /// Ends the first pass, and returns the clients to blocklist. `seed` replaces a lost seed of the directory hash.
     pub fn plan(&mut self, seed: u64) -> Vec<u64> {
-        let (mut clients, mut volume, mut newest) = (Vec::new(), None, Default::default());
+        let (mut clients, mut volume, mut newest) = (Vec::new(), None, (0, SnapshotIds::default()));
         for (key, slot) in self.changes.iter_mut().filter(|(key, _)| key.starts_with(RESIDENT_PREFIX)) {
             let Some(value) = slot else { continue };
             match Key::decode(key).filter(|key| is_readable(key, value)) {
+                None if key == READ_ONLY_KEY && format::decode::<ReadOnly>(value).is_ok() => {}
                 None => {
                     self.report.add_problem(format!("record `{}` is unreadable and is dropped", key.escape_ascii()));
                     *slot = None;
@@ -109,7 +112,7 @@ impl Salvage {
                 Some(Key::Volume) => volume = format::decode(value).ok(),
                 Some(Key::Snapshot(number)) => {
                     let snapshot: Snapshot = format::decode(value).expect("the record is readable");
-                    newest = (number, snapshot.ids);
+                    newest = (number, std::cmp::max_by_key(newest.1, snapshot.ids, |ids| ids.metadata));
                     self.snapshots.extend((!snapshot.is_removed).then_some(snapshot));
                 }
                 Some(_) => {}
@@ -135,7 +138,7 @@ impl Salvage {
 
     /// The snapshot context of the metadata pool.
     pub fn context(&self) -> Context {
-        let snapshots = self.snapshots.iter().map(|snapshot| snapshot.ids.metadata).collect();
+        let snapshots = format::distinct_ids(self.snapshots.iter().map(|snapshot| snapshot.ids.metadata));
         Context { newest: self.volume.newest_ids.metadata, snapshots }
     }
 

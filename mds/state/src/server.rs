@@ -2,10 +2,12 @@
 //!
 //! The submodules hold the rest: `jobs` schedules work that may wait, `sessions` and `leases` keep clients coherent,
 //! `requests` dispatches to `names`, `attributes`, `locking`, `snapshots` and `check`, and `data` manages write grants,
-//! truncation and purging. `deferred` applies the changes that clients have made under exclusive leases.
+//! truncation and purging. `deferred` applies the changes that clients have made under exclusive leases. `control` has
+//! the read-only state and pauses.
 
 mod attributes;
 mod check;
+mod control;
 mod data;
 mod deferred;
 mod edit;
@@ -35,7 +37,7 @@ use self::{
 use crate::{
     Action, Config, Event, FileKind, Ino, Inode, Io, IoId, IoResult, Lock, Now, PlantedBug, ROOT, Stored,
     exclusive::Exclusive,
-    format::{self, Key, RESIDENT_PREFIX, Snapshot, Volume},
+    format::{self, Key, READ_ONLY_KEY, RESIDENT_PREFIX, ReadOnly, Snapshot, Volume},
     grants::{Ending, Grants},
     leases::Leases,
     sessions::{Locks, Phase, Sessions},
@@ -114,10 +116,11 @@ pub struct Server {
     /// By inode, `flock` or not, and client.
     locks: BTreeMap<(Ino, bool, u64), Vec<Lock>>,
     snapshots: BTreeMap<u64, Snapshot>,
+    read_only: Option<ReadOnly>,
     jobs: Jobs,
     /// What the reply of the running request carries.
     updates: Updates,
-    /// The snapshot or check for which all other changes wait.
+    /// The snapshot, pause or check for which all other changes wait.
     frozen_by: Option<JobId>,
     is_draining: bool,
     ios: BTreeMap<IoId, Purpose>,
@@ -171,6 +174,7 @@ impl Server {
             orphans: Orphans::new(),
             locks: BTreeMap::new(),
             snapshots: BTreeMap::new(),
+            read_only: None,
             jobs: Jobs::default(),
             updates: Updates::default(),
             frozen_by: None,
@@ -199,6 +203,10 @@ impl Server {
 
     /// Takes in one resident record. Sessions sort first, so the remains of an interrupted eviction are recognized.
     fn restore(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
+        if key == READ_ONLY_KEY {
+            self.read_only = Some(format::decode(value)?);
+            return Ok(());
+        }
         let key = Key::decode(key).ok_or_else(|| Error::damaged("invalid key"))?;
         match key {
             Key::Volume => self.volume = format::decode(value)?,
@@ -265,6 +273,7 @@ impl Server {
             Event::Tick => {
                 self.store.require_all();
                 self.orphans.is_due = true;
+                self.jobs.tick();
                 self.check_sessions();
             }
             Event::Drain => self.drain(),

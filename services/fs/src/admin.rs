@@ -6,6 +6,7 @@ use client::Cluster;
 use futures::StreamExt;
 use mds_state::{
     Errno,
+    control::{Control, MIRROR_SESSION, MIRROR_SNAPSHOT_PREFIX, PAUSE_MAX},
     protocol::{CheckReport, ClientMessage, Operation, Outcome, ServerMessage, SnapshotInfo, VolumeStatus},
 };
 use tokio::time::{Instant, sleep_until};
@@ -14,7 +15,7 @@ use types::{Error, ErrorKind, Result};
 use crate::{
     backend::{Attachment, Backend},
     cluster::ClusterBackend,
-    mount::TOP,
+    mount::{FrontEnd, TOP},
     volume::Volume,
 };
 
@@ -38,6 +39,24 @@ impl Drop for VolumeAdmin {
     }
 }
 
+/// A volume that no client can change. See [`VolumeAdmin::pause`].
+#[derive(Debug)]
+#[must_use = "the volume stays paused until its time limit"]
+pub struct PausedVolume<'a>(&'a VolumeAdmin);
+
+impl PausedVolume<'_> {
+    /// Takes a snapshot and resumes the volume. Fails with `Retry` if the pause has ended before.
+    pub async fn create_snapshot(self, name: &str) -> Result<SnapshotInfo> {
+        let outcome = self.0.control(Control::SnapshotPaused(name.to_owned())).await?;
+        self.0.describe_created(name, outcome).await
+    }
+
+    /// Resumes the volume without a snapshot.
+    pub async fn resume(self) -> Result<()> {
+        self.0.control(Control::Resume).await.map(drop)
+    }
+}
+
 fn unexpected() -> Error {
     Error::internal("the MDS returned a reply of the wrong kind")
 }
@@ -51,12 +70,38 @@ fn explain(errno: Errno, operation: &Operation) -> Error {
         (Operation::CreateSnapshot(name), Errno::EINVAL | Errno::ENOENT | Errno::ENAMETOOLONG) => {
             Error::invalid(format!("invalid snapshot name `{name}`: expected 1 to 255 bytes without `/`"))
         }
+        (Operation::CreateSnapshot(_), Errno::EBUSY) => {
+            Error::retry("the volume is a mirror's secondary, and has no complete sync that a snapshot could show")
+        }
+        (Operation::CreateSnapshot(name) | Operation::RemoveSnapshot(name), Errno::EPERM)
+            if name.starts_with(MIRROR_SNAPSHOT_PREFIX) =>
+        {
+            Error::denied(format!("only `ika mirror` creates and removes snapshots such as `{name}`"))
+        }
         (Operation::RemoveSnapshot(name), Errno::ENOENT) => {
             Error::not_found(format!("snapshot `{name}` does not exist"))
         }
         (Operation::CreateSnapshot(_) | Operation::RemoveSnapshot(_), Errno::EPERM | Errno::EROFS) => needs("`rws`"),
         (Operation::Evict(client), Errno::ENOENT) => Error::not_found(format!("client {client} has no session")),
         (Operation::Check { .. } | Operation::Evict(_), Errno::EACCES) => needs("`rw` on the path `/`"),
+        _ => errno.into(),
+    }
+}
+
+fn explain_control(errno: Errno, control: Control) -> Error {
+    match (control, errno) {
+        (_, Errno::ESTALE | Errno::EOPNOTSUPP) => Error::invalid("the MDS is too old for this operation; upgrade it"),
+        (Control::Pause, Errno::ETIMEDOUT) => {
+            Error::retry(format!("the volume's writers did not pause within {PAUSE_MAX:?}"))
+        }
+        (Control::Pause, Errno::EPERM | Errno::EROFS) => {
+            Error::denied("a pause needs the MDS capability `rws`, and a volume that is not a mirror's secondary")
+        }
+        (Control::SnapshotPaused(_), Errno::ETIMEDOUT) => Error::retry("the volume's pause ended before its snapshot"),
+        (Control::SnapshotPaused(name), _) => explain(errno, &Operation::CreateSnapshot(name)),
+        (Control::SetReadOnly(_), Errno::EPERM | Errno::EROFS) => {
+            Error::denied("this operation needs a mirror's session with the MDS capability `rw` on the path `/`")
+        }
         _ => errno.into(),
     }
 }
@@ -98,6 +143,12 @@ impl VolumeAdmin {
         Self::open_on(backend, id).await
     }
 
+    /// Opens a session named [`MIRROR_SESSION`], which may change a read-only volume and the snapshots of a mirror.
+    pub async fn open_for_mirror(cluster: &Cluster, file_system: &str, subvolume: Option<&str>) -> Result<Self> {
+        let (backend, id) = locate(cluster, file_system, subvolume).await?;
+        Self::open_named_on(backend, id, MIRROR_SESSION).await
+    }
+
     /// Verifies a volume even if it is too damaged to open a session. With `repair`, rebuilds a lost journal or index
     /// and then repairs the namespace. The report lists what could not be saved.
     pub async fn check_volume(
@@ -124,13 +175,44 @@ impl VolumeAdmin {
     /// Opens a session on any backend.
     #[doc(hidden)]
     pub async fn open_on(backend: Arc<dyn Backend>, volume: u64) -> Result<Self> {
-        let admin = Self { volume: Volume::start(backend, volume, TOP, Arc::default()) };
+        Self::open_named_on(backend, volume, "").await
+    }
+
+    /// Opens a named session on any backend.
+    #[doc(hidden)]
+    pub async fn open_named_on(backend: Arc<dyn Backend>, volume: u64, name: &str) -> Result<Self> {
+        let admin = Self { volume: Volume::start(backend, volume, TOP, Arc::new(FrontEnd::named(name))) };
         admin.volume.await_session().await.map(|()| admin)
     }
 
     async fn run(&self, operation: Operation) -> Result<Outcome> {
         let outcome = self.volume.ask(0, operation.clone()).await.map(|response| response.outcome);
         outcome.map_err(|errno| self.volume.failure().unwrap_or_else(|| explain(errno, &operation)))
+    }
+
+    async fn control(&self, control: Control) -> Result<Outcome> {
+        let outcome = self.volume.ask(0, (&control).into()).await.map(|response| response.outcome);
+        outcome.map_err(|errno| self.volume.failure().unwrap_or_else(|| explain_control(errno, control)))
+    }
+
+    /// Makes the changes of all clients but a mirror fail with `EROFS`, or allows them again. Every write that has
+    /// returned is stored first. The state is durable. Needs a [mirror's session](Self::open_for_mirror).
+    pub async fn set_read_only(&self, is_read_only: bool) -> Result<()> {
+        self.control(Control::SetReadOnly(is_read_only)).await.map(drop)
+    }
+
+    /// Whether this session may change files. A mirror's secondary allows that only to the mirror.
+    pub async fn is_writable(&self) -> Result<bool> {
+        match self.volume.check_writable().await {
+            Err(Errno::EROFS) => Ok(false),
+            outcome => outcome.map(|()| true).map_err(|errno| self.volume.failure().unwrap_or_else(|| errno.into())),
+        }
+    }
+
+    /// Makes all changes wait, so that snapshots of several volumes can show one instant. The pause ends by itself after
+    /// 10 seconds, or when the connection to the MDS ends.
+    pub async fn pause(&self) -> Result<PausedVolume<'_>> {
+        self.control(Control::Pause).await.map(|_| PausedVolume(self))
     }
 
     /// Returns the volume's usage, and its sessions other than this one.
@@ -147,11 +229,15 @@ impl VolumeAdmin {
         Ok(snapshots)
     }
 
-    /// Takes a snapshot, which includes every write that has returned on any client.
+    /// Takes a snapshot, which includes every write that has returned on any client. A snapshot of a mirror's secondary
+    /// shows its last complete sync.
     pub async fn create_snapshot(&self, name: &str) -> Result<SnapshotInfo> {
-        let Outcome::Done(number) = self.run(Operation::CreateSnapshot(name.to_owned())).await? else {
-            return Err(unexpected());
-        };
+        let outcome = self.run(Operation::CreateSnapshot(name.to_owned())).await?;
+        self.describe_created(name, outcome).await
+    }
+
+    async fn describe_created(&self, name: &str, outcome: Outcome) -> Result<SnapshotInfo> {
+        let Outcome::Done(number) = outcome else { return Err(unexpected()) };
         let snapshot = self.snapshots().await?.into_iter().find(|snapshot| snapshot.number == number);
         snapshot.ok_or_else(|| Error::not_found(format!("snapshot `{name}` was taken, but has already been removed")))
     }

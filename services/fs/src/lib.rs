@@ -24,11 +24,13 @@ mod mount;
 mod vocabulary;
 mod volume;
 
-pub use admin::VolumeAdmin;
+pub use admin::{PausedVolume, VolumeAdmin};
 pub use admission::Admission;
 pub use mds_state::{
     Credentials, Errno, FILE_BYTES_MAX, FileKind, Lock, LockKind, NAME_BYTES_MAX, OBJECT_BYTES, Timestamp,
+    control::MIRROR_SESSION,
     protocol::{CheckReport, SessionInfo, SetAttr, SetTime, SnapshotInfo, VolumeStatus},
 };
 pub use mount::{FileSystem, MountOptions};
 pub use vocabulary::{Attr, DirEntry, Handle, InodeId, Result, StatFs, system_time, timestamp};
+pub use volume::PreloadedSnapshot;

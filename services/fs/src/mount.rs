@@ -17,7 +17,7 @@ use mds_state::{
 use types::Error;
 
 use crate::{
-    Handle, InodeId, Result, StatFs,
+    Handle, InodeId, PreloadedSnapshot, Result, StatFs,
     backend::Backend,
     cluster::ClusterBackend,
     kernel::KernelCache,
@@ -73,6 +73,11 @@ pub(crate) struct FrontEnd {
 }
 
 impl FrontEnd {
+    /// For a session that opens no files.
+    pub fn named(name: &str) -> Self {
+        Self { identity: Identity { name: name.to_owned(), ..Identity::default() }, ..Self::default() }
+    }
+
     pub fn cache_bytes(&self) -> u64 {
         self.cache_bytes.unwrap_or(CACHE_BYTES)
     }
@@ -320,6 +325,22 @@ impl FileSystem {
             Outcome::Snapshots(snapshots) => Ok(snapshots),
             _ => Err(Errno::EIO),
         }
+    }
+
+    /// The id in the data pool of the snapshot that the inode is in.
+    pub(crate) async fn data_snapshot(&self, id: InodeId) -> Result<u64> {
+        if let Some(preloaded) = self.volume(id)?.preloaded(id.snapshot) {
+            return Ok(preloaded.data_snapshot);
+        }
+        let snapshot = self.snapshots(id).await?.into_iter().find(|snapshot| snapshot.number == id.snapshot);
+        Ok(snapshot.ok_or(Errno::ESTALE)?.data_snapshot)
+    }
+
+    /// Reads the inodes and directories of the snapshot that `id` is in, a thousand with each request and up to 192 MiB.
+    /// While the result exists, listings, attributes and opens come from memory. They do not notice a removal of the
+    /// snapshot, so check afterwards that it still exists.
+    pub async fn preload(&self, id: InodeId) -> Result<PreloadedSnapshot> {
+        self.volume(id)?.preload(id.snapshot, self.data_snapshot(id).await?).await
     }
 
     /// Returns an inode whose size, holes and times do not matter to the caller.

@@ -3,7 +3,8 @@
 //! `session` keeps the connection, `cache` holds the leases, `io` and `writes` move file data, and `coherence`, `mirror`
 //! and `sizes` follow the kernel's caches. The state's mutex is never held across an await, and no task holds a lease
 //! while it waits for another client's, so a recall can always finish. `deferring` and `log` hold the changes that
-//! the MDS does not have yet, and `room` limits deferred data to pools with space.
+//! the MDS does not have yet, and `room` limits deferred data to pools with space. `preloaded` holds the metadata of
+//! snapshots.
 
 mod cache;
 mod coherence;
@@ -11,6 +12,7 @@ mod deferring;
 mod io;
 mod log;
 mod mirror;
+mod preloaded;
 mod room;
 mod session;
 mod sizes;
@@ -19,12 +21,14 @@ mod writes;
 use std::{
     collections::{BTreeMap, BTreeSet},
     pin::pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     time::Duration,
 };
 
 use mds_state::{
-    Credentials, Errno, Ino, Inode, format,
+    Credentials, Errno, Ino, Inode,
+    control::Control,
+    format,
     protocol::{ClientMessage, Name, Operation, Outcome, Release, Request, SLOTS, TRY_LATER},
 };
 use tokio::{
@@ -34,8 +38,9 @@ use tokio::{
 };
 use types::{Error, Time};
 
+pub use self::preloaded::PreloadedSnapshot;
 pub(crate) use self::{cache::Lease, io::Source, mirror::VALIDITY};
-use self::{cache::Node, deferring::Deferring, log::Log, mirror::Mirror, writes::WriteError};
+use self::{cache::Node, deferring::Deferring, log::Log, mirror::Mirror, preloaded::Preloaded, writes::WriteError};
 use crate::{
     InodeId, Result,
     backend::{Attachment, Backend, Sender},
@@ -110,6 +115,8 @@ struct State {
     uses: u64,
     buffered_bytes: usize,
     failed_flushes: u64,
+    /// By snapshot number.
+    preloaded: BTreeMap<u64, Weak<Preloaded>>,
     /// The files that have lost written data since they were last synced without a handle. An NFS server commits that
     /// way, possibly after it has closed the handle that wrote.
     write_errors: BTreeMap<Ino, WriteError>,
@@ -226,7 +233,14 @@ impl Volume {
     }
 
     pub async fn check_writable(&self) -> Result<()> {
-        self.when_valid(|state| if state.may_write { Ok(()) } else { Err(Errno::EROFS) }).await
+        if self.when_valid(|state| Ok(state.may_write)).await? {
+            return Ok(());
+        }
+        // A mirror's secondary may have been promoted since the `Welcome`.
+        match self.ask(0, (&Control::CheckWritable).into()).await {
+            Err(Errno::ESTALE) => Err(Errno::EROFS),
+            response => response.map(|_| self.lock().may_write = true),
+        }
     }
 
     pub async fn is_identified(&self) -> Result<bool> {
@@ -285,6 +299,11 @@ impl Volume {
     }
 
     pub async fn inode(&self, snapshot: u64, ino: Ino) -> Result<Inode> {
+        if snapshot != 0
+            && let Some(inode) = self.preloaded(snapshot).and_then(|preloaded| preloaded.inode(ino))
+        {
+            return Ok(inode);
+        }
         loop {
             if snapshot == 0
                 && let Some(inode) = self.when_valid(|state| Ok(state.cached(ino))).await?
@@ -322,6 +341,9 @@ impl Volume {
             && let Some(page) = self.when_valid(cached).await?
         {
             return Ok(page);
+        }
+        if let Some(page) = self.preloaded(snapshot).and_then(|preloaded| preloaded.listing(directory, position)) {
+            return page;
         }
         Ok(self.ask(snapshot, Operation::ReadDir { directory, position }).await?.outcome)
     }

@@ -355,7 +355,7 @@ impl Server {
             Work::EndGrant(ino, client) => self.drop_grant(ino, client),
             Work::Purge(ino) => drop(self.orphans.purging.remove(&ino)),
             Work::ScanOrphans => (self.orphans.cursor, self.orphans.is_scanning) = (None, false),
-            Work::Request { .. } | Work::Trim(_) | Work::RemoveSnapshot(_) => {}
+            Work::Request { .. } | Work::Trim(_) | Work::RemoveSnapshot(_) | Work::Pause { .. } => {}
         }
     }
 }

@@ -9,6 +9,7 @@ use std::{
 };
 
 use serde::de::DeserializeOwned;
+use types::Time;
 
 use super::{Purpose, Server, check::Check};
 use crate::{
@@ -51,6 +52,7 @@ pub(super) enum Work {
     Purge(Ino),
     ScanOrphans,
     RemoveSnapshot(u64),
+    Pause { client: u64, until: Time },
 }
 
 /// The state that a job keeps between its runs.
@@ -73,6 +75,8 @@ pub(super) struct Job {
     pub range: Option<Range<u64>>,
     /// The job is a `Resize`: its requester returns no shared lease on the file until the reply.
     pub keeps_lease: bool,
+    /// When a request for a pause fails.
+    pub deadline: Option<Time>,
     pub check: Option<Box<Check>>,
     /// The inodes in whose queues the job stands until it finishes.
     wanted: BTreeSet<Ino>,
@@ -86,6 +90,8 @@ pub(super) struct Jobs {
     ready: BTreeSet<JobId>,
     /// Jobs that wait for a condition of the whole volume.
     stalled: BTreeSet<JobId>,
+    /// Jobs that wait for time to pass.
+    timed: BTreeSet<JobId>,
     queues: BTreeSet<(Ino, JobId)>,
     loads: BTreeMap<CacheKey, Vec<JobId>>,
     pins: BTreeMap<JobId, BTreeSet<CacheKey>>,
@@ -127,6 +133,10 @@ impl Jobs {
         self.all.get(&job).is_some_and(|(job, _)| matches!(job.check.as_deref(), Some(Check::Repairing { .. })))
     }
 
+    pub fn is_pause_of(&self, job: JobId, requester: u64) -> bool {
+        matches!(self.all.get(&job), Some((_, Work::Pause { client, .. })) if *client == requester)
+    }
+
     /// Puts the job into the inode's queue. No later job gets a lease on the inode until this job has finished.
     pub fn wait_for(&mut self, job: &mut Job, ino: Ino) -> Stop {
         job.wanted.insert(ino);
@@ -146,6 +156,16 @@ impl Jobs {
 
     pub fn wake_stalled(&mut self) {
         self.ready.append(&mut self.stalled);
+    }
+
+    /// Makes the job run again at the next tick, or earlier for another reason.
+    pub fn wake_at_tick(&mut self, job: &Job) -> Stop {
+        self.timed.insert(job.id);
+        Stop::Wait
+    }
+
+    pub fn tick(&mut self) {
+        self.ready.append(&mut self.timed);
     }
 }
 
@@ -171,7 +191,7 @@ impl Server {
         }
     }
 
-    /// Drops a request whose connection has ended.
+    /// Drops a pause, or a request whose connection has ended.
     pub(super) fn cancel(&mut self, id: JobId) {
         if let Some((job, _)) = self.jobs.all.remove(&id) {
             self.retire(&job);
@@ -190,6 +210,7 @@ impl Server {
             (&Work::Purge(ino), _) => self.defer(ino, |server| server.purge(&mut job, ino)),
             (Work::ScanOrphans, _) => self.scan_orphans(&mut job),
             (&Work::RemoveSnapshot(number), _) => self.remove_pool_snapshots(&mut job, number),
+            (&Work::Pause { until, .. }, _) => self.hold_pause(&job, until),
         };
         if let Err(Stop::Leased(holder)) = step {
             self.recall(holder, ALL_EXCLUSIVE, Level::None);

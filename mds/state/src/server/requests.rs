@@ -8,6 +8,7 @@ use super::{
 };
 use crate::{
     Action, Errno, Ino, Inode,
+    control::CONTROL_INO,
     format::{self, Completed, Entry, Key},
     protocol::{
         InodeUpdate, Name, Operation, Outcome, Reply, Request, ServerMessage, SessionInfo, VolumeStatus, WriteGrant,
@@ -70,17 +71,19 @@ impl Server {
                 Ok(Outcome::Done(ino))
             }
             &Operation::ReadDir { directory, position } => self.read_dir(job, client, directory, position),
+            Operation::GetXattr { ino: CONTROL_INO, name } => self.control(job, client, request, name),
             Operation::GetXattr { ino, name } => self.get_xattr(job, *ino, name).map(Outcome::Value),
             _ if request.snapshot != 0 => Err(Errno::EROFS.into()),
             Operation::Acquire { write: Some(_), .. }
             | Operation::WriteBack { .. }
             | Operation::AcquireRange { .. }
             | Operation::Delegate { .. }
-            | Operation::Apply(_)
-                if !access.write =>
+                if !self.may_write(client) =>
             {
                 Err(Errno::EROFS.into())
             }
+            // In a read-only volume, a log has no exclusive lease for a change, but it may be resent.
+            Operation::Apply(_) if !access.write => Err(Errno::EROFS.into()),
             &Operation::Acquire { ino, write } => self.acquire(job, client, ino, write).map(|()| Outcome::Done(ino)),
             &Operation::WriteBack { ino, write } => {
                 self.write_back(job, client, ino, write).map(|()| Outcome::Done(ino))
@@ -118,7 +121,9 @@ impl Server {
             self.await_journal(job)?;
             return Ok(self.set_lock(client, ino, lock, is_flock).map(|()| ino)?);
         }
-        if !access.write {
+        let is_about_snapshot =
+            matches!(request.operation, Operation::CreateSnapshot(_) | Operation::RemoveSnapshot(_));
+        if !access.write || (self.is_read_only_for(client) && !is_about_snapshot) {
             return Err(Errno::EROFS.into());
         }
         if let &Operation::Resize { ino, .. } = &request.operation {
@@ -151,8 +156,8 @@ impl Server {
             Operation::SetXattr { ino, name, value, flags } => {
                 self.set_xattr(job, *ino, (name, value.as_deref()), *flags, caller).map(|()| *ino)
             }
-            Operation::CreateSnapshot(name) if access.snapshots => self.create_snapshot(job, name, caller),
-            Operation::RemoveSnapshot(name) if access.snapshots => self.remove_snapshot(job, name, caller),
+            Operation::CreateSnapshot(name) => self.create_snapshot(job, client, name, caller),
+            Operation::RemoveSnapshot(name) => self.remove_snapshot(job, client, name, caller),
             _ => Err(Errno::EPERM.into()),
         }
     }

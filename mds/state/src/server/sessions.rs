@@ -60,7 +60,7 @@ impl Server {
         if self.session(client).has_extensions {
             self.send(client, ServerMessage::Extensions);
         }
-        self.send(client, ServerMessage::Welcome { session: number, timeout_ms, may_write: access.write });
+        self.send(client, ServerMessage::Welcome { session: number, timeout_ms, may_write: self.may_write(client) });
         // A first `Hello` has nothing to claim.
         self.reclaim(client, if hello.session.is_some() { &hello.claims } else { &[] });
     }
@@ -127,9 +127,10 @@ impl Server {
 
     fn cancel_requests(&mut self, client: u64) {
         mem::take(&mut self.session(client).requests).into_values().for_each(|job| self.cancel(job));
+        self.end_pause(client);
     }
 
-    fn close_connection(&mut self, client: u64) {
+    pub(super) fn close_connection(&mut self, client: u64) {
         if let Some(connection) = self.session(client).connection() {
             self.disconnect(connection);
             self.emit(Action::Close(connection));

@@ -6,7 +6,8 @@ use super::{
 };
 use crate::{
     Credentials, Errno, Io, IoResult, ROOT, check_name,
-    format::{Key, Snapshot, SnapshotIds},
+    control::MIRROR_SNAPSHOT_PREFIX,
+    format::{self, Key, Snapshot, SnapshotIds},
     protocol::{Context, SnapshotInfo},
 };
 
@@ -17,7 +18,8 @@ impl Server {
     /// The snapshot context of the pool that `id` selects.
     pub(super) fn context(&self, id: impl Fn(SnapshotIds) -> u64) -> Context {
         let existing = self.snapshots.values().filter(|snapshot| !snapshot.is_removed);
-        Context { newest: id(self.volume.newest_ids), snapshots: existing.map(|snapshot| id(snapshot.ids)).collect() }
+        let snapshots = format::distinct_ids(existing.map(|snapshot| id(snapshot.ids)));
+        Context { newest: id(self.volume.newest_ids), snapshots }
     }
 
     pub(super) fn list_snapshots(&self) -> Vec<SnapshotInfo> {
@@ -47,9 +49,16 @@ impl Server {
         if !self.recall_all_exclusive() && self.grants.is_empty() { Ok(()) } else { Err(self.jobs.stall(job)) }
     }
 
-    pub(super) fn create_snapshot(&mut self, job: &mut Job, name: &str, caller: &Credentials) -> Step<u64> {
+    pub(super) fn create_snapshot(
+        &mut self,
+        job: &mut Job,
+        client: u64,
+        name: &str,
+        caller: &Credentials,
+    ) -> Step<u64> {
+        self.check_snapshot_permission(job, client, caller)?;
         check_name(name.as_bytes())?;
-        self.check_snapshot_permission(job, caller)?;
+        self.check_not_reserved(client, name)?;
         if matches!(name, "." | "..") || self.find_snapshot(name).is_some() {
             return Err(Errno::EEXIST.into());
         }
@@ -59,6 +68,11 @@ impl Server {
         if self.config.is_full {
             return Err(Errno::ENOSPC.into());
         }
+        if self.is_read_only_for(client) {
+            // A sync may be half done, so the snapshot shows the last complete one.
+            let Snapshot { created, ids, .. } = *self.last_complete_sync().ok_or(Errno::EBUSY)?;
+            return Ok(self.add_snapshot(Snapshot { name: name.to_owned(), created, ids, is_removed: false }));
+        }
         self.freeze(job)?;
         if self.store.checkpoint < *job.flush_through.get_or_insert(self.store.newest) {
             return Err(self.jobs.stall(job));
@@ -66,25 +80,42 @@ impl Server {
         let IoResult::Snapshot(ids) = self.perform(job, |_| Io::AllocateSnapshot)? else {
             return Err(Errno::EIO.into());
         };
-        let number = self.volume.newest_snapshot + 1;
-        (self.volume.newest_snapshot, self.volume.newest_ids) = (number, ids);
-        self.put_volume();
-        let snapshot = Snapshot { name: name.to_owned(), created: self.now.wall, ids, is_removed: false };
-        self.put(&Key::Snapshot(number), &snapshot);
-        self.snapshots.insert(number, snapshot);
-        Ok(number)
+        self.volume.newest_ids = ids;
+        Ok(self.add_snapshot(Snapshot { name: name.to_owned(), created: self.now.wall, ids, is_removed: false }))
     }
 
-    pub(super) fn remove_snapshot(&mut self, job: &Job, name: &str, caller: &Credentials) -> Step<u64> {
-        self.check_snapshot_permission(job, caller)?;
+    /// The newest mirror snapshot that was taken while the volume was read-only.
+    fn last_complete_sync(&self) -> Option<&Snapshot> {
+        let later = self.snapshots.range(self.read_only?.after_snapshot.saturating_add(1)..).map(|(_, later)| later);
+        later.rev().find(|snapshot| !snapshot.is_removed && snapshot.name.starts_with(MIRROR_SNAPSHOT_PREFIX))
+    }
+
+    fn add_snapshot(&mut self, snapshot: Snapshot) -> u64 {
+        self.volume.newest_snapshot += 1;
+        let number = self.volume.newest_snapshot;
+        self.put_volume();
+        self.put(&Key::Snapshot(number), &snapshot);
+        self.snapshots.insert(number, snapshot);
+        number
+    }
+
+    pub(super) fn remove_snapshot(&mut self, job: &Job, client: u64, name: &str, caller: &Credentials) -> Step<u64> {
+        self.check_snapshot_permission(job, client, caller)?;
+        self.check_not_reserved(client, name)?;
         let number = self.find_snapshot(name).ok_or(Errno::ENOENT)?;
         self.mark_snapshot_removed(number);
         Ok(number)
     }
 
     /// Only the superuser and the owner of the root directory manage snapshots. The kernel cannot check that.
-    fn check_snapshot_permission(&mut self, job: &Job, caller: &Credentials) -> Step<()> {
-        if caller.uid == 0 || caller.uid == self.inode(job, ROOT)?.uid { Ok(()) } else { Err(Errno::EPERM.into()) }
+    pub(super) fn check_snapshot_permission(&mut self, job: &Job, client: u64, caller: &Credentials) -> Step<()> {
+        let is_allowed =
+            self.session(client).access().snapshots && (caller.uid == 0 || caller.uid == self.inode(job, ROOT)?.uid);
+        if is_allowed { Ok(()) } else { Err(Errno::EPERM.into()) }
+    }
+
+    fn check_not_reserved(&self, client: u64, name: &str) -> Result<(), Errno> {
+        if name.starts_with(MIRROR_SNAPSHOT_PREFIX) && !self.is_mirror(client) { Err(Errno::EPERM) } else { Ok(()) }
     }
 
     pub(super) fn mark_snapshot_removed(&mut self, number: u64) {
@@ -97,7 +128,11 @@ impl Server {
     }
 
     pub(super) fn remove_pool_snapshots(&mut self, job: &mut Job, number: u64) -> Step<()> {
-        self.perform(job, |server| Io::RemoveSnapshot(server.snapshots[&number].ids))?;
+        let ids = self.snapshots[&number].ids;
+        // The last of the snapshots that share the ids removes them.
+        if self.snapshots.iter().all(|(&other, snapshot)| other == number || snapshot.ids != ids) {
+            self.perform(job, |_| Io::RemoveSnapshot(ids))?;
+        }
         self.delete(&Key::Snapshot(number));
         self.snapshots.remove(&number);
         Ok(())

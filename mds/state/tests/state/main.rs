@@ -1,6 +1,7 @@
 //! The state machine on objects in memory: stored formats, costs, repairs, and the timeouts of sessions.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+mod control;
 mod costs;
 mod formats;
 mod repair;

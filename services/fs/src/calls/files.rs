@@ -102,8 +102,7 @@ impl FileSystem {
         } else {
             let inode = self.inode(id).await?;
             check_open(&inode, flags, caller)?;
-            let snapshot = self.snapshots(id).await?.into_iter().find(|snapshot| snapshot.number == id.snapshot);
-            Source::Snapshot(Box::new(inode), snapshot.ok_or(Errno::ESTALE)?.data_snapshot)
+            Source::Snapshot(Box::new(inode), self.data_snapshot(id).await?)
         };
         let file = Arc::new(OpenFile { volume, id, source, flags, caller: caller.clone() });
         if file.live().is_some() && file.is_readable() {

@@ -5,6 +5,7 @@
 //! longer than the session timeout. `IKA_SEED=N` replays one seed and prints the events and actions of the MDS.
 
 mod actor;
+mod control;
 mod deferred;
 mod faults;
 mod kernel;
@@ -16,7 +17,10 @@ mod world;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering},
+    },
     time::Duration,
 };
 
@@ -145,6 +149,19 @@ fn deferred_changes_are_visible_at_once_and_durable_after_a_sync() {
     for_each_seed_in_parallel(0..count(24, 5000), |seed| {
         run(seed, None, async |world, random| deferred::scenario(world, random, seed.0 % 2 == 1).await).unwrap();
     });
+}
+
+#[test]
+fn a_demotion_loses_no_write_and_nothing_changes_during_a_pause() {
+    let snapshots = AtomicU32::new(0);
+    for_each_seed_in_parallel(0..count(40, 5000), |seed| {
+        let scenario = async |world: &Arc<World>, random| {
+            snapshots.fetch_add(control::scenario(world, random, seed.0 % 2 == 1).await?, Ordering::Relaxed);
+            Ok(())
+        };
+        run(seed, None, scenario).unwrap();
+    });
+    assert!(snapshots.into_inner() > 0 || std::env::var_os("IKA_SEED").is_some(), "no pause ended with a snapshot");
 }
 
 #[test]
