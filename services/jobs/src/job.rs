@@ -129,6 +129,8 @@ pub enum Event {
     Trigger,
     /// Replaces the definition with one of the same kind. The checkpoint stays.
     Redefine(Definition),
+    /// The holder has found that nothing is left to repeat. The job is done after its next success.
+    Conclude { client: u64 },
 }
 
 /// The record of a job.
@@ -148,6 +150,13 @@ pub struct Job {
     /// Since the last success.
     failures: u32,
     retry_ms: u64,
+    /// How often an operator has made the job due.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    triggers: u64,
+}
+
+fn is_zero(count: &u64) -> bool {
+    *count == 0
 }
 
 impl Job {
@@ -166,6 +175,7 @@ impl Job {
             successes: 0,
             failures: 0,
             retry_ms: 0,
+            triggers: 0,
         }
     }
 
@@ -204,6 +214,10 @@ impl Job {
                 self.lease_of(client)?;
                 self.finish(result, now_ms);
             }
+            Event::Conclude { client } => {
+                self.lease_of(client)?;
+                self.definition.interval_ms = None;
+            }
             Event::Abandon { client } => self.lease_of(client)?.until_ms = 0,
             Event::Pause => self.is_paused = true,
             Event::Resume if self.is_paused => {
@@ -215,7 +229,10 @@ impl Job {
                 state @ (State::Running | State::Paused) => {
                     return Err(Error::exists(format!("it is {}", state.name())));
                 }
-                _ => (self.due_ms, self.retry_ms) = (Some(self.due_ms.unwrap_or(now_ms).min(now_ms)), 0),
+                _ => {
+                    (self.due_ms, self.retry_ms) = (Some(self.due_ms.unwrap_or(now_ms).min(now_ms)), 0);
+                    self.triggers += 1;
+                }
             },
             Event::Redefine(definition) => {
                 if definition.kind != self.definition.kind {
@@ -291,7 +308,7 @@ impl Job {
                     _ => (next_ms, format!("has not finished within its interval on the worker {worker}")),
                 }
             }
-            _ => (due_ms, "waits for a worker; start one with `ika job worker`".to_owned()),
+            _ => (due_ms, "waits for a worker; if none is free, start one with `ika job worker`".to_owned()),
         };
         Some((late_ms.saturating_add(grace_ms), cause))
     }
@@ -315,10 +332,10 @@ impl Job {
         })
     }
 
-    /// Equal for all attempts at one due time. It changes with each success and with each interval.
+    /// Equal for all attempts at one due time. It changes with each success, trigger and interval.
     pub(crate) fn occurrence(&self, now_ms: u64) -> [u64; 3] {
         let Definition { start_ms, interval_ms, .. } = self.definition;
-        [start_ms, self.successes, now_ms.saturating_sub(start_ms) / interval_ms.unwrap_or(u64::MAX)]
+        [start_ms, self.successes + self.triggers, now_ms.saturating_sub(start_ms) / interval_ms.unwrap_or(u64::MAX)]
     }
 
     /// What the job does, and when.

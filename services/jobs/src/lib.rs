@@ -23,5 +23,5 @@ mod worker;
 pub use job::{Definition, Event, Job, Lease, Outcome, Progress, State};
 pub use meter::Meter;
 pub use retention::Retention;
-pub use store::{Jobs, check_name};
+pub use store::{Jobs, check_name, interval_ms};
 pub use worker::{Kind, Run, Worker, WorkerSettings};

@@ -1,7 +1,7 @@
 //! The progress and the rate limit of one run.
 
 use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -9,11 +9,11 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::Progress;
 
-/// Counts progress, and delays transfers that exceed a rate.
-#[derive(Debug)]
+/// Counts progress, and delays transfers that exceed a rate. Clones share the counts.
+#[derive(Debug, Clone)]
 pub struct Meter {
     bytes_per_second: Option<u64>,
-    counts: Mutex<Counts>,
+    counts: Arc<Mutex<Counts>>,
 }
 
 #[derive(Debug)]
@@ -28,7 +28,7 @@ impl Meter {
     /// `None` is no limit.
     pub fn new(bytes_per_second: Option<u64>) -> Self {
         let counts = Counts { progress: Progress::default(), transferred: 0, free_at: Instant::now() };
-        Self { bytes_per_second, counts: counts.into() }
+        Self { bytes_per_second, counts: Arc::new(counts.into()) }
     }
 
     fn counts(&self) -> MutexGuard<'_, Counts> {

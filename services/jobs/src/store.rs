@@ -2,7 +2,7 @@
 //!
 //! The nearest deadlines are copied to the monitors' key `jobs/deadlines`, from which they raise `JOB_OVERDUE`.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use client::{ClientId, Cluster, Comparison, Error, ErrorKind, Object, Result};
@@ -32,6 +32,12 @@ pub fn check_name(thing: &str, name: &str) -> Result<()> {
         "invalid {thing} name `{name}`: expected a letter or digit, then letters, digits or characters of -_., \
          {NAME_BYTES_MAX} at most"
     )))
+}
+
+/// An operator's interval in milliseconds, if it is within the limits.
+pub fn interval_ms(every: Duration) -> Result<u64> {
+    let interval_ms = u64::try_from(every.as_millis()).ok().filter(|it| (1000..=366 * 86_400_000).contains(it));
+    interval_ms.ok_or_else(|| Error::invalid("invalid --every: expected 1s to 366d"))
 }
 
 fn check_size(what: &str, document: &Value) -> Result<()> {
@@ -137,7 +143,7 @@ impl Jobs {
         if !self.cluster.refresh_map().await?.daemons_support(Release::FOURTH) {
             return Err(Error::invalid("jobs need `require_osd_release` 4; finish the upgrade first"));
         }
-        let jobs = self.list().await?;
+        let mut jobs = self.list().await?;
         if jobs.is_empty() {
             self.provide_pool().await?;
         } else if replaces && jobs.iter().any(|(other, _)| other == name) {
@@ -149,7 +155,8 @@ impl Jobs {
         if !self.swap(name, Bytes::new(), Some(&job)).await? {
             return Err(Error::exists(format!("job `{name}` already exists; add --replace to change it")));
         }
-        self.publish_deadlines().await.map(|()| job)
+        jobs.push((name.to_owned(), Ok(job.clone())));
+        self.publish_deadlines_of(jobs).await.map(|()| job)
     }
 
     async fn provide_pool(&self) -> Result<()> {
@@ -164,6 +171,14 @@ impl Jobs {
     pub async fn control(&self, name: &str, event: Event) -> Result<Job> {
         let job = self.apply(name, event).await?;
         self.publish_deadlines().await.map(|()| job)
+    }
+
+    /// Pauses a job. Unlike after [`Event::Pause`] alone, its run can change nothing in the cluster once this returns.
+    pub async fn pause_and_fence(&self, name: &str) -> Result<()> {
+        if let Some(lease) = self.control(name, Event::Pause).await?.lease() {
+            self.cluster.blocklist(ClientId(lease.client)).await?;
+        }
+        Ok(())
     }
 
     pub(crate) async fn apply(&self, name: &str, event: Event) -> Result<Job> {
@@ -195,13 +210,17 @@ impl Jobs {
         Err(Error::retry(format!("job `{name}` is being changed concurrently")))
     }
 
-    /// Concurrent calls may leave an outdated value, which the next call of a worker corrects.
     pub(crate) async fn publish_deadlines(&self) -> Result<()> {
+        self.publish_deadlines_of(self.list().await?).await
+    }
+
+    /// Concurrent calls may leave an outdated value, which the next call of a worker corrects.
+    async fn publish_deadlines_of(&self, jobs: Vec<(String, Result<Job>)>) -> Result<()> {
         let deadline = |(name, job): (String, Result<Job>)| match job {
             Ok(job) => job.deadline().map(|(overdue_ms, cause)| (overdue_ms, name, cause)),
             Err(error) => Some((0, name, format!("cannot run: {:.300}", error.message))),
         };
-        let mut deadlines: Vec<_> = self.list().await?.into_iter().filter_map(deadline).collect();
+        let mut deadlines: Vec<_> = jobs.into_iter().filter_map(deadline).collect();
         deadlines.sort();
         let entry = |(overdue_ms, job, cause)| json!({ "job": job, "overdue_ms": overdue_ms, "cause": cause });
         let text = deadlines.into_iter().take(DEADLINES_MAX).map(entry).collect::<Value>().to_string();

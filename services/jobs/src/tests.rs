@@ -25,6 +25,7 @@ impl Kind for Counting {
         run.save_checkpoint(&runs).await?;
         match &*run.spec::<String>()? {
             "fail" => Err(Error::full("no space")),
+            "conclude" => run.conclude().await.map(|()| "concluded".to_owned()),
             "hang once" if runs > 1 => Ok(format!("run {runs}")),
             _ => pending().await,
         }
@@ -77,6 +78,69 @@ fn a_successor_fences_a_crashed_worker_and_continues_from_the_checkpoint() {
         with_worker(cluster, &kind, job_with(&jobs, |job| job.checkpoint() == 1)).await?;
         let job = with_worker(cluster, &kind, job_with(&jobs, |job| job.state(0) == State::Done)).await?;
         assert_eq!(job.last_outcome().unwrap().message, "run 2");
+        assert_fenced(&kind, 0).await;
+        Ok(())
+    });
+}
+
+#[test]
+fn jobs_that_hang_do_not_hold_up_another_kind() {
+    struct Quick;
+
+    #[async_trait(?Send)]
+    impl Kind for Quick {
+        fn name(&self) -> &'static str {
+            "quick"
+        }
+
+        async fn run(&self, _: &Run<'_>) -> Result<String> {
+            Ok(String::new())
+        }
+    }
+
+    testing::run(async |pool| {
+        let jobs = create(pool.cluster(), "hang", None).await?;
+        let settings = WorkerSettings { jobs_max: 1, ..WorkerSettings::new("a") };
+        let worker = Worker::new(pool.cluster(), settings, vec![Box::new(Counting::default()), Box::new(Quick)]);
+        let operate = async {
+            job_with(&jobs, |job| job.checkpoint() == 1).await?;
+            jobs.create("second", Definition::new("counting", json!("hang"), 0), false).await?;
+            jobs.create("quick", Definition::new("quick", Value::Null, 1), false).await?;
+            until(async || Ok((jobs.get("quick").await?.successes() == 1).then_some(()))).await?;
+            assert_eq!(jobs.get("second").await?.lease(), None);
+            Ok(())
+        };
+        tokio::select! {
+            outcome = Box::pin(worker.run(pending())) => panic!("the worker ended: {outcome:?}"),
+            outcome = Box::pin(operate) => outcome,
+        }
+    });
+}
+
+#[test]
+fn a_repeated_job_can_conclude() {
+    testing::run(async |pool| {
+        let jobs = create(pool.cluster(), "conclude", Some(1000)).await?;
+        with_worker(pool.cluster(), &Counting::default(), job_with(&jobs, |job| job.state(0) == State::Done))
+            .await
+            .map(drop)
+    });
+}
+
+#[test]
+fn a_triggered_run_does_not_continue_the_failed_one() {
+    let mut job = Job::new(Definition::new("counting", Value::Null, 0));
+    let failed = job.occurrence(0);
+    job.handle(Event::Trigger, 0).unwrap();
+    assert_ne!(Job::decode(&job.encode()).unwrap().occurrence(0), failed);
+}
+
+#[test]
+fn a_fenced_pause_takes_effect_at_once() {
+    testing::run(async |pool| {
+        let (jobs, kind) = (create(pool.cluster(), "hang", None).await?, Counting::default());
+        with_worker(pool.cluster(), &kind, job_with(&jobs, |job| job.checkpoint() == 1)).await?;
+        jobs.pause_and_fence("job").await?;
         assert_fenced(&kind, 0).await;
         Ok(())
     });

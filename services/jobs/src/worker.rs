@@ -1,12 +1,6 @@
 //! The worker: takes the jobs that are due, renews their leases and records their results.
 
-use std::{
-    cell::RefCell,
-    collections::{BTreeMap, BTreeSet},
-    convert::Infallible,
-    sync::Arc,
-    time::Duration,
-};
+use std::{cell::RefCell, collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use client::{ClientId, Cluster, Error, ErrorKind, Result};
@@ -85,6 +79,11 @@ impl Run<'_> {
         stored.map(Option::unwrap_or_default).map_err(|error| Error::damaged(format!("invalid checkpoint: {error}")))
     }
 
+    /// Ends the repetition of the job: it is done after its next success. Fails if the run has lost its lease.
+    pub async fn conclude(&self) -> Result<()> {
+        self.jobs.apply(self.name, Event::Conclude { client: self.cluster.client_id().0 }).await.map(drop)
+    }
+
     /// Stores a checkpoint of up to 24 KiB durably. Fails if the run has lost its lease.
     pub async fn save_checkpoint(&self, checkpoint: &impl Serialize) -> Result<()> {
         let checkpoint: Value = serde_json::to_value(checkpoint).map_err(|error| Error::internal(error.to_string()))?;
@@ -98,7 +97,7 @@ impl Run<'_> {
 pub struct WorkerSettings {
     /// Shown as the holder of its leases.
     pub name: String,
-    /// The jobs that it runs at once.
+    /// The jobs that it runs at once. One job of each kind may start beyond that, so that no kind holds up the others.
     pub jobs_max: usize,
     /// How long it may be silent before another worker takes its jobs. It renews six times in that period.
     pub lease: Duration,
@@ -143,7 +142,8 @@ pub struct Worker {
     settings: WorkerSettings,
     kinds: Vec<Box<dyn Kind>>,
     metrics: Metrics,
-    running: RefCell<BTreeSet<String>>,
+    /// The kind of each running job, by its name.
+    running: RefCell<BTreeMap<String, String>>,
     /// Notified when this worker has changed a deadline.
     changed: Notify,
 }
@@ -212,7 +212,7 @@ impl Worker {
             match self.find_due(&mut expired).await {
                 Ok(found) => {
                     for job in found {
-                        self.running.borrow_mut().insert(job.0.clone());
+                        self.running.borrow_mut().insert(job.0.clone(), job.1.definition().kind.clone());
                         drop(due.send(job).await);
                     }
                 }
@@ -234,7 +234,7 @@ impl Worker {
         let (running, seen) = (self.running.borrow(), std::mem::take(expired));
         self.metrics.running.set(running.len() as f64);
         jobs.retain(|(name, job)| {
-            if running.contains(name) || !job.is_claimable(now_ms) || self.kind_of(job).is_none() {
+            if running.contains_key(name) || !job.is_claimable(now_ms) || self.kind_of(job).is_none() {
                 return false;
             }
             // After an outage of the cluster every lease has expired, and a live holder needs a moment to renew.
@@ -245,7 +245,13 @@ impl Worker {
             })
         });
         jobs.sort_by_key(|(_, job)| job.next_run_ms());
-        jobs.truncate(self.settings.jobs_max.saturating_sub(running.len()));
+        let mut kinds: Vec<String> = running.values().cloned().collect();
+        jobs.retain(|(_, job)| {
+            let kind = &job.definition().kind;
+            let may_start = kinds.len() < self.settings.jobs_max || !kinds.contains(kind);
+            kinds.extend(may_start.then(|| kind.clone()));
+            may_start
+        });
         Ok(jobs)
     }
 
