@@ -320,7 +320,7 @@ fn check_divergence(source: &Replica, target: &Replica, resync: bool) -> Result<
     } else if resync || target.get(key::RESYNC) == Some(target.newest().unwrap_or_default()) {
         return Ok(true);
     } else {
-        "mirror in the other direction, or discard them with `ika mirror resync` on the peer"
+        "discard them with `ika mirror resync` on the peer, or keep them by mirroring in the other direction"
     };
     Err(Error::exists(format!("the peer's {target} has changes that the source lacks; {advice}")))
 }

@@ -16,7 +16,7 @@ use mirror_state::{Replica, Role, key};
 use crate::Resource;
 
 /// `CLUSTER POOL_ID IMAGE_ID` of the other image of a pair that a job has synced.
-const PEER_KEY: &str = "ika_mirror_peer";
+pub(crate) const PEER_KEY: &str = "ika_mirror_peer";
 /// Ends the name of an image that an import, a restore or a mirror is still creating.
 const STAGED_SUFFIX: &str = ".incomplete";
 /// How long the copy of a removed image cannot be purged from the trash.
@@ -32,7 +32,24 @@ pub(crate) struct Member {
     pub replica: Result<Replica>,
     /// When its newest mirror snapshot was created.
     pub snapshot_ms: Option<u64>,
+    /// Why the mirror of its pool leaves it out.
+    pub exclusion: Option<Exclusion>,
     size: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Exclusion {
+    Migrating,
+    Staged,
+}
+
+impl Exclusion {
+    pub fn reason(self) -> &'static str {
+        match self {
+            Self::Migrating => "it is not mirrored until its migration is committed or aborted",
+            Self::Staged => "it is not mirrored, because its name ends with `.incomplete`",
+        }
+    }
 }
 
 impl Member {
@@ -52,24 +69,28 @@ pub(crate) async fn with_image<T>(image: Result<Image>, work: impl AsyncFnOnce(&
     outcome.and_then(|value| closed.map(|()| value))
 }
 
-/// The images of one namespace, except those that are being created or migrated.
+/// The images of one namespace, except the copies that a mirror is still creating.
 async fn members(images: &Images) -> Result<Vec<Member>> {
     let read = async |ImageEntry { name, id }| {
         let (pool, namespace) = (images.pool_name().to_owned(), images.namespace().to_owned());
+        let staged = name.ends_with(STAGED_SUFFIX).then_some(Exclusion::Staged);
         let spec = ImageSpec { pool, namespace, image: name, snapshot: None };
         let inspect =
             async |image: &Image| Ok((mirror::replica(image).await?, image.all_snapshots().await?, image.size()));
         match with_image(images.open_by_id(&id, &OpenOptions::read_only()).await, inspect).await {
-            Ok((_, snapshots, _)) if snapshots.iter().any(|snapshot| snapshot.kind == SnapshotKind::Migration) => None,
+            Ok((replica, ..)) if staged.is_some() && replica.has(key::ID) && !replica.is_writable => None,
             Ok((replica, snapshots, size)) => {
                 let newest = snapshots.iter().rfind(|snapshot| snapshot.kind == SnapshotKind::Mirror);
-                Some(Member { spec, id, replica: Ok(replica), snapshot_ms: newest.map(|it| it.info.created_ms), size })
+                let is_migrating = snapshots.iter().any(|snapshot| snapshot.kind == SnapshotKind::Migration);
+                let (snapshot_ms, exclusion) =
+                    (newest.map(|it| it.info.created_ms), staged.or(is_migrating.then_some(Exclusion::Migrating)));
+                Some(Member { spec, id, replica: Ok(replica), snapshot_ms, exclusion, size })
             }
             Err(error) if error.kind == ErrorKind::NotFound && error.code().is_none() => None,
-            Err(error) => Some(Member { spec, id, replica: Err(error), snapshot_ms: None, size: 0 }),
+            Err(error) => Some(Member { spec, id, replica: Err(error), snapshot_ms: None, exclusion: staged, size: 0 }),
         }
     };
-    let listed = images.list().await?.into_iter().filter(|entry| !entry.name.ends_with(STAGED_SUFFIX));
+    let listed = images.list().await?;
     Ok(stream::iter(listed).map(read).buffered(READS_AT_ONCE).filter_map(std::future::ready).collect().await)
 }
 
@@ -134,12 +155,19 @@ impl<'a> PoolSync<'a> {
     /// Removes, renames and creates copies, and returns the images to sync. Every copy exists before the first is synced,
     /// so that a planned promotion of the pool cannot overlook one.
     async fn prepare(&self, failures: &mut Vec<(Resource, Error)>) -> Result<Vec<Member>> {
-        let (sources, copies) = futures::try_join!(members(&self.local), members(&self.peer))?;
+        let (mut sources, mut copies) = futures::try_join!(members(&self.local), members(&self.peer))?;
         let mut note = |member: &Member, outcome: Result<()>| {
             let pool = self.local.pool_name().to_owned();
             let image = Resource::Image(ImageSpec { pool, ..member.spec.clone() });
             outcome.map_err(|error| failures.push((image, error))).is_ok()
         };
+        // A migration can last for days, so health reports its image. An import or a restore ends by itself.
+        for source in sources.iter().filter(|source| source.exclusion == Some(Exclusion::Migrating)) {
+            note(source, Err(Error::exists(Exclusion::Migrating.reason())));
+        }
+        for members in [&mut sources, &mut copies] {
+            members.retain(|member| member.exclusion.is_none());
+        }
         let listed: BTreeSet<String> = self.local.list().await?.into_iter().map(|entry| entry.id).collect();
         let by_id: BTreeMap<&str, &Member> = sources.iter().map(|source| (source.id.as_str(), source)).collect();
         for copy in &copies {
@@ -147,8 +175,8 @@ impl<'a> PoolSync<'a> {
                 Some(source) => source.replica.is_ok() && source.mirror_id() != copy.mirror_id(),
                 None => !listed.contains(id),
             };
-            if self.source_of(copy).is_some_and(is_removed) {
-                note(copy, self.move_to_trash(copy).await);
+            if let Some(source) = self.source_of(copy).filter(|source| is_removed(source)) {
+                note(copy, self.move_to_trash(source, copy).await);
             }
         }
 
@@ -179,6 +207,11 @@ impl<'a> PoolSync<'a> {
         let mut ready = Vec::new();
         for (source, name, has_primary_copy) in sending {
             let named = match name {
+                None if self.had_copy(&source) => Err(Error::exists(format!(
+                    "the peer has removed its copy; after a forced failover, demote the pool here and resync it; to send \
+                     the image again, run `ika image mirror disable {}`",
+                    source.spec
+                ))),
                 None => self.with_pair(&source, async |_, _| Ok(())).await,
                 Some(name) if name == source.spec.image => Ok(()),
                 Some(name) if has_primary_copy => {
@@ -193,14 +226,28 @@ impl<'a> PoolSync<'a> {
         Ok(ready)
     }
 
-    /// The id of the local image that has had all the content of a copy.
+    /// The id of the local image that has had all the content of a copy, apart from what the operator has given up.
     fn source_of<'m>(&self, copy: &'m Member) -> Option<&'m str> {
-        let replica = copy.replica.as_ref().ok().filter(|replica| replica.role() == Ok(Role::Secondary))?;
-        replica.get(PEER_KEY).filter(|_| !replica.has_received_demotion())?.strip_prefix(&site(&self.local))
+        let is_expendable = |replica: &&Replica| {
+            let is_given_up = !replica.is_writable && replica.get(key::RESYNC) == replica.newest().or(Some(""));
+            is_given_up || (replica.role() == Ok(Role::Secondary) && !replica.has_received_demotion())
+        };
+        copy.replica.as_ref().ok().filter(is_expendable)?.get(PEER_KEY)?.strip_prefix(&site(&self.local))
+    }
+
+    /// Whether the image was synced with an image of the peer's pool. The peer may have been the primary since.
+    fn had_copy(&self, source: &Member) -> bool {
+        source.replica.as_ref().is_ok_and(|it| it.get(PEER_KEY).is_some_and(|peer| peer.starts_with(&site(&self.peer))))
     }
 
     /// The trash refuses to remove a secondary, so the copy becomes an ordinary image there.
-    async fn move_to_trash(&self, copy: &Member) -> Result<()> {
+    async fn move_to_trash(&self, source_id: &str, copy: &Member) -> Result<()> {
+        // A source that returns from the trash gets a new copy.
+        let source = self.local.open_by_id(source_id, &OpenOptions::default()).await;
+        match with_image(source, async |source| source.metadata_remove(PEER_KEY).await).await {
+            Err(error) if error.kind == ErrorKind::NotFound => {}
+            forgotten => forgotten?,
+        }
         with_image(mirror::open(&self.peer, &copy.spec.image).await, async |image| {
             self.peer.trash_move(&copy.spec.image, TRASH_DELAY).await?;
             mirror::disable(image, true).await

@@ -79,6 +79,16 @@ async fn select_images(cluster: &Cluster, pool: &str, operation: Operation, has_
     };
     let mut images = Vec::new();
     for member in all_members(cluster, pool).await? {
+        if let Some(exclusion) = member.exclusion {
+            if operation == Operation::Demote && has_job {
+                return Err(Error::exists(format!(
+                    "the peer would lack {}: {}",
+                    member.resource(),
+                    exclusion.reason()
+                )));
+            }
+            continue;
+        }
         match member.replica.and_then(|replica| is_concerned(&replica)) {
             Ok(false) => {}
             Err(error) if !is_forced(operation) => return Err(error),

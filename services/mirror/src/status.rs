@@ -4,7 +4,11 @@ use client::{Cluster, Error, Result, mds::FsMap};
 use futures::{StreamExt, TryStreamExt, stream};
 use mirror_state::{Replica, Role, key, snapshot_time_ms};
 
-use crate::{Mirror, Resource, pool::all_members, volume::Record};
+use crate::{
+    Mirror, Resource,
+    pool::{PEER_KEY, all_members},
+    volume::Record,
+};
 
 const READS_AT_ONCE: usize = 16;
 /// The tags of pools that are not searched for images unless they are named. An image needs no tag.
@@ -18,7 +22,8 @@ pub struct Status {
     pub resource: Resource,
     /// `None` if the state cannot be read.
     pub role: Option<Role>,
-    /// `first sync`, `synced`, `copying`, `last sync`, `promotable`, `changed`, `resync requested` or `unknown`.
+    /// `first sync`, `synced`, `copying`, `stalled`, `last sync`, `promotable`, `changed`, `resync requested`,
+    /// `not mirrored` or `unknown`.
     pub state: &'static str,
     /// Increases with each promotion.
     pub generation: Option<u64>,
@@ -39,7 +44,13 @@ impl Status {
     }
 
     /// `snapshot_ms` is the time of the newest snapshot, which is all that release 3 has stored.
-    fn of(resource: &Resource, replica: &Replica, snapshot_ms: Option<u64>, now_ms: u64) -> Result<Self> {
+    fn of(
+        resource: &Resource,
+        replica: &Replica,
+        snapshot_ms: Option<u64>,
+        has_job: bool,
+        now_ms: u64,
+    ) -> Result<Self> {
         let role = replica.role()?;
         let synced_ms = match replica.get(key::SYNCED) {
             Some(synced) => snapshot_time_ms(synced).or(snapshot_ms),
@@ -57,7 +68,10 @@ impl Status {
         let lag_ms =
             synced_ms.map(|synced| if replica.has_received_demotion() { 0 } else { now_ms.saturating_sub(synced) });
         let generation = replica.generation()?;
-        Ok(Self { role: Some(role), state, generation, synced_ms, lag_ms, ..Self::unknown(resource.clone(), None) })
+        // `ika image mirror run` sends an image without a job.
+        let needs_job = role != Role::Secondary && (replica.has(PEER_KEY) || matches!(resource, Resource::Volume(..)));
+        let error = (needs_job && !has_job).then(|| "no job sends it; see `ika mirror enable`".to_owned());
+        Ok(Self { role: Some(role), state, generation, synced_ms, lag_ms, ..Self::unknown(resource.clone(), error) })
     }
 }
 
@@ -70,15 +84,24 @@ pub async fn status(cluster: &Cluster, wanted: &[Resource]) -> Result<Vec<Status
     let is_wanted = |found: &Resource| {
         wanted.is_empty() || wanted.iter().any(|wanted| wanted.contains(found) || found.contains(wanted))
     };
-    let mut found = Vec::new();
+    let mirror_of = |resource: &Resource| mirrors.iter().find(|mirror| mirror.spec.source.contains(resource));
+    let (mut found, mut rows) = (Vec::new(), Vec::new());
     for pool in map.pools.values() {
         let resource = Resource::Pool(pool.name.clone());
         let has_images = pool.applications.is_empty()
             || pool.applications.keys().any(|tag| !OTHER_APPLICATIONS.contains(&tag.as_str()));
         let is_named = !wanted.is_empty() || mirrors.iter().any(|mirror| mirror.spec.source == resource);
         if is_wanted(&resource) && (has_images || is_named) {
-            let members = all_members(cluster, &pool.name).await?;
-            found.extend(members.into_iter().map(|member| (member.resource(), member.replica, member.snapshot_ms)));
+            for member in all_members(cluster, &pool.name).await? {
+                match (member.resource(), member.exclusion) {
+                    (image, None) => found.push((image, member.replica, member.snapshot_ms)),
+                    (image, Some(exclusion)) if mirror_of(&image).is_some() && is_wanted(&image) => {
+                        let unknown = Status::unknown(image, Some(exclusion.reason().to_owned()));
+                        rows.push(Status { state: "not mirrored", ..unknown });
+                    }
+                    (_, Some(_)) => {}
+                }
+            }
         }
     }
     let volumes = FsMap::of(map.map())?.volumes.into_values().filter(|volume| !volume.is_removed);
@@ -89,12 +112,12 @@ pub async fn status(cluster: &Cluster, wanted: &[Resource]) -> Result<Vec<Status
     let volumes: Result<Vec<_>> = volumes.try_collect().await;
     found.extend(volumes?);
 
-    let (now_ms, mut rows) = (cluster.time().await?.now_ms(), Vec::new());
-    let mirror_of = |resource: &Resource| mirrors.iter().find(|mirror| mirror.spec.source.contains(resource));
+    let now_ms = cluster.time().await?.now_ms();
     for (resource, replica, snapshot_ms) in found {
-        let is_mirrored = mirror_of(&resource).is_some() || replica.as_ref().map_or(true, |it| it.has(key::ID));
+        let has_job = mirror_of(&resource).is_some();
+        let is_mirrored = has_job || replica.as_ref().map_or(true, |it| it.has(key::ID));
         if is_mirrored && is_wanted(&resource) {
-            let status = replica.and_then(|replica| Status::of(&resource, &replica, snapshot_ms, now_ms));
+            let status = replica.and_then(|replica| Status::of(&resource, &replica, snapshot_ms, has_job, now_ms));
             rows.push(status.unwrap_or_else(|error| Status::unknown(resource, Some(error.message))));
         }
     }
@@ -111,6 +134,9 @@ pub async fn status(cluster: &Cluster, wanted: &[Resource]) -> Result<Vec<Status
         if let Some(mirror) = mirror_of(&row.resource) {
             row.remote = Some(mirror.spec.remote.clone());
             row.error = row.error.take().or_else(|| mirror.error_of(&row.resource));
+        }
+        if row.state == "synced" && row.role == Some(Role::Primary) && row.error.is_some() {
+            row.state = "stalled";
         }
     }
     rows.sort_by(|one, other| one.resource.cmp(&other.resource));

@@ -1,7 +1,8 @@
 //! The shell of `mirror_state` for file volumes.
 //!
-//! The MDS does not know that a volume is a secondary, and accepts the writes of clients. A sync therefore compares the
-//! secondary with its newest snapshot before it copies, and with the source afterwards.
+//! The MDS refuses the changes of clients only while the mirror's keys mark the volume as a secondary, so each operation
+//! first makes such a volume read-only. A repair, or a client after an interrupted operation, can still change it. A
+//! sync therefore compares the secondary with its newest snapshot before it copies, and with the source afterwards.
 
 mod content;
 mod copy;
@@ -86,6 +87,11 @@ pub(crate) async fn change_role(record: Record, operation: Operation) -> Result<
 }
 
 async fn run(operation: Operation, local: &Volume, peer: Option<&Volume>, meter: &Meter) -> Result<()> {
+    for volume in [local].into_iter().chain(peer) {
+        if !volume.record.replica().await?.is_writable {
+            volume.admin.set_read_only(true).await?;
+        }
+    }
     let mut machine = Machine::new(operation, random_number()?);
     loop {
         let other = match peer {
@@ -121,7 +127,15 @@ async fn perform(volume: &Volume, step: Step, meter: &Meter) -> Result<()> {
     match step {
         Step::Set(key, value) => record.set(key, &value).await,
         Step::Unset(key) => record.unset(&key).await,
-        Step::SetWritable(is_writable) => record.set_writable(is_writable).await,
+        Step::SetWritable(true) => {
+            record.restore_quota().await?;
+            admin.set_read_only(false).await?;
+            record.set_writable(true).await
+        }
+        Step::SetWritable(false) => {
+            record.set_writable(false).await?;
+            admin.set_read_only(true).await
+        }
         Step::Inspect => volume.inspect(&volume.scan_live().await?).await.map(drop),
         Step::TakeSnapshot(name) => admin.create_snapshot(&name).await.map(drop),
         Step::RemoveSnapshot(name) => match admin.remove_snapshot(&name).await {

@@ -3,12 +3,12 @@
 use block::{CreateOptions, Image, Images, OpenOptions};
 use block_transfer::mirror;
 use client::{Cluster, Error, Result};
-use jobs::Meter;
+use jobs::{Definition, Jobs, Meter};
 use mirror_state::key;
 
 use super::small_cluster;
 use crate::{
-    Operation, Resource, Role, change_role,
+    MirrorJob, MirrorSpec, Operation, Resource, Role, change_role,
     pool::{PoolSync, with_image},
     status,
 };
@@ -71,6 +71,7 @@ async fn copies_follow_new_renamed_and_removed_images_in_both_directions() -> Re
     }
     east.sync(&west).await?;
     assert_eq!(west.content().await?, "a=1 b=2 c=3");
+    assert!(status(&east.cluster, &[]).await?.iter().all(|row| row.state == "stalled"), "no job sends them");
     assert_eq!(Images::new(&west.cluster, "vms", "team").await?.list().await?.len(), 1);
 
     for (from, to) in [("a", "x"), ("b", "a"), ("x", "b")] {
@@ -103,6 +104,53 @@ async fn copies_follow_new_renamed_and_removed_images_in_both_directions() -> Re
     assert_eq!(east.sync(&west).await?, 0);
     west.sync(&east).await?;
     assert_eq!(east.content().await?, "b=7 c=4 own=5");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_pool_is_not_demoted_while_its_mirror_leaves_an_image_out() -> Result<()> {
+    let (east, west) = (Site::start().await?, Site::start().await?);
+    let spec = serde_json::json!(MirrorSpec::new("pool:vms".parse()?, "west"));
+    Jobs::new(&east.cluster).create("mirror", Definition::new(MirrorJob::KIND, spec, 0), false).await?;
+    east.create("a.incomplete", "1").await?;
+    east.sync(&west).await?;
+    assert!(east.change(Operation::Demote).await.unwrap_err().message.contains("lack image:vms/a.incomplete"));
+    east.images.rename("a.incomplete", "a").await?;
+    east.create("old", "2").await?;
+    let options = CreateOptions::default();
+    block_transfer::migration::prepare((&east.images, "old"), (&east.images, "b"), &options, &|_, _| {}).await?;
+    assert!(east.sync(&west).await.unwrap_err().message.contains("until its migration"));
+    assert!(east.change(Operation::Demote).await.unwrap_err().message.contains("lack image:vms/b"));
+    let states: Vec<_> = status(&east.cluster, &[]).await?.iter().map(|row| row.state).collect();
+    assert_eq!((states, west.content().await?), (vec!["synced", "not mirrored"], "a=1".to_owned()));
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_old_primary_does_not_bring_back_an_image_that_the_new_one_has_removed() -> Result<()> {
+    let (east, west) = (Site::start().await?, Site::start().await?);
+    for (name, text) in [("a", "1"), ("b", "2")] {
+        east.create(name, text).await?;
+    }
+    east.sync(&west).await?;
+    // An image that returns from the trash is sent again.
+    let id = east.images.trash_move("b", std::time::Duration::ZERO).await?;
+    east.sync(&west).await?;
+    east.images.trash_restore(&id, None).await?;
+    east.sync(&west).await?;
+    assert_eq!(west.content().await?, "a=1 b=2");
+
+    west.change(Operation::Promote { force: true }).await?;
+    west.images.remove("b", &|_, _| {}).await?;
+    east.sync(&west).await.unwrap_err();
+    east.change(Operation::Demote).await?;
+    assert!(east.sync(&west).await.unwrap_err().message.contains("has removed its copy"));
+    west.sync(&east).await.unwrap_err();
+    assert_eq!((east.content().await?, west.content().await?), ("a=1 b=2".to_owned(), "a=1".to_owned()));
+    east.change(Operation::RequestResync).await?;
+    west.sync(&east).await?;
+    east.sync(&west).await?;
+    assert_eq!((east.content().await?, east.images.trash_list().await?.len()), ("a=1".to_owned(), 1));
     Ok(())
 }
 

@@ -8,7 +8,8 @@ use std::{
 
 use client::{Cluster, Result};
 use filesystem::{
-    Attr, Credentials, Errno, FileKind, FileSystem, InodeId, MountOptions, SetAttr, SetTime, VolumeAdmin,
+    Attr, Credentials, Errno, FileKind, FileSystem, InodeId, MIRROR_SESSION, MountOptions, SetAttr, SetTime,
+    VolumeAdmin,
 };
 use futures::FutureExt;
 use jobs::Meter;
@@ -115,8 +116,17 @@ impl Rig {
     }
 
     async fn mounted<T>(&self, name: &str, work: impl AsyncFnOnce(&FileSystem) -> Result<T>) -> Result<T> {
+        self.mounted_as("", name, work).await
+    }
+
+    async fn mounted_as<T>(
+        &self,
+        session: &str,
+        name: &str,
+        work: impl AsyncFnOnce(&FileSystem) -> Result<T>,
+    ) -> Result<T> {
         let mut options = MountOptions::default();
-        options.path = format!("/volumes/{name}");
+        (options.path, options.session_name) = (format!("/volumes/{name}"), session.to_owned());
         let mount = FileSystem::mount(&self.cluster, "home", options).await?;
         let outcome = Box::pin(work(&mount)).await;
         mount.unmount().await?;
@@ -263,26 +273,50 @@ async fn a_sync_sends_only_changes_and_never_overwrites_a_client() -> Result<()>
     // The written block, and the last one.
     assert_eq!((rig.sync("east", "west").await?, rig.sync("east", "west").await?), (8192, 0));
 
-    put("west", b"stray", 0, 1).await?;
+    // A repair can change a secondary as a mirror's session can.
+    let damage = async |side, name: &[u8]| {
+        rig.mounted_as(MIRROR_SESSION, side, async |mount| Ok(write(mount, mount.root(), name, 0, b"1").await?)).await
+    };
+    assert_eq!(put("west", b"stray", 0, 1).await, Err(Errno::EROFS.into()));
+    damage("west", b"stray").await?;
     assert!(rig.sync("east", "west").await.unwrap_err().message.contains("changes that the source lacks"));
     assert!(rig.content("west").await?.contains_key("/stray"));
     rig.change("west", Operation::RequestResync).await?;
     assert_eq!(rig.sync("east", "west").await?, 0);
 
     // Without the primary's snapshot, the secondary is behind and has not diverged.
-    let admin = VolumeAdmin::open(&rig.cluster, "home", Some("east")).await?;
-    admin.remove_snapshot(&admin.snapshots().await?[0].name).await?;
+    let user = VolumeAdmin::open(&rig.cluster, "home", Some("east")).await?;
+    let name = user.snapshots().await?.remove(0).name;
+    assert!(user.remove_snapshot(&name).await.unwrap_err().message.contains("only `ika mirror`"));
+    user.close().await;
+    let admin = VolumeAdmin::open_for_mirror(&rig.cluster, "home", Some("east")).await?;
+    admin.remove_snapshot(&name).await?;
     assert!(rig.change("east", Operation::Demote).await.unwrap_err().message.contains("unmount it first"));
     admin.close().await;
     assert_eq!(rig.sync("east", "west").await?, 9 * MIB + 4096);
 
     rig.change("east", Operation::Demote).await?;
-    put("east", b"late", 0, 1).await?;
+    assert_eq!(put("east", b"late", 0, 1).await, Err(Errno::EROFS.into()));
+    damage("east", b"late").await?;
     assert!(rig.sync("east", "west").await.unwrap_err().message.contains("changed after its demotion"));
     rig.change("east", Operation::Promote { force: false }).await?;
     rig.sync("east", "west").await?;
     rig.change("west", Operation::Disable { force: false }).await.unwrap_err();
     rig.change("west", Operation::Disable { force: true }).await?;
     assert!(rig.sync("east", "west").await.unwrap_err().message.contains("is not empty"));
-    Ok(())
+    put("west", b"own", 0, 1).await
+}
+
+#[tokio::test]
+async fn a_mount_of_a_secondary_can_write_as_soon_as_it_is_promoted() -> Result<()> {
+    let rig = Rig::start().await?;
+    rig.mounted("east", async |mount| Ok(write(mount, mount.root(), b"f", 0, b"1").await?)).await?;
+    rig.sync("east", "west").await?;
+    rig.mounted("west", async |mount| {
+        let file = mount.lookup(mount.root(), b"f", ROOT).await?.id;
+        assert_eq!(mount.open(file, O_WRONLY, ROOT).await, Err(Errno::EROFS));
+        rig.change("west", Operation::Promote { force: true }).await?;
+        Ok(write(mount, mount.root(), b"f", 1, b"2").await?)
+    })
+    .await
 }

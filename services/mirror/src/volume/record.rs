@@ -148,14 +148,16 @@ impl Record {
     }
 
     pub(super) async fn set_writable(&self, is_writable: bool) -> Result<()> {
-        if !is_writable {
-            return self.set(SECONDARY_KEY, "").await;
-        }
+        if is_writable { self.unset(SECONDARY_KEY).await } else { self.set(SECONDARY_KEY, "").await }
+    }
+
+    /// Ends [`Self::defer_quota`].
+    pub(super) async fn restore_quota(&self) -> Result<()> {
         if let Some(bytes) = self.get_number(QUOTA_KEY).await? {
             self.set_quota(bytes).await?;
             self.unset(QUOTA_KEY).await?;
         }
-        self.unset(SECONDARY_KEY).await
+        Ok(())
     }
 
     /// The quota that the volume has as a primary; zero for none.

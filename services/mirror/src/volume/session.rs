@@ -7,7 +7,9 @@ use std::{
 };
 
 use client::{ClientId, Error, ErrorKind, Pool, Result};
-use filesystem::{Admission, FileSystem, InodeId, MountOptions, SessionInfo, SnapshotInfo, VolumeAdmin};
+use filesystem::{
+    Admission, FileSystem, InodeId, MIRROR_SESSION, MountOptions, SessionInfo, SnapshotInfo, VolumeAdmin,
+};
 use mirror_state::{Replica, SNAPSHOT_PREFIX, key};
 use tokio::time::Instant;
 
@@ -32,9 +34,9 @@ impl Volume {
     /// Opens the volume for `work`. The lock is released only if all writes have ended.
     pub async fn with<T>(record: Record, work: impl AsyncFnOnce(&Self) -> Result<T>) -> Result<T> {
         let (cluster, entry, objects) = (record.cluster().clone(), &record.entry, record.data_pool().await?);
-        let admin = VolumeAdmin::open(&cluster, &entry.file_system, entry.subvolume.as_deref()).await?;
+        let admin = VolumeAdmin::open_for_mirror(&cluster, &entry.file_system, entry.subvolume.as_deref()).await?;
         let mut options = MountOptions::default();
-        options.path = entry.path();
+        (options.path, options.session_name) = (entry.path(), MIRROR_SESSION.to_owned());
         // The MDS does not read the blocklist, so a fenced holder must not open a new session.
         options.admission = Some(Admission::new(move |client| {
             let cluster = cluster.clone();
@@ -140,7 +142,10 @@ impl Volume {
         let known = self.scanned.take().filter(|(number, _)| *number == snapshot.number);
         let tree = match known {
             Some((_, tree)) => tree,
-            None => Rc::new(self.scan_at(snapshot.number).await?),
+            None => {
+                let _preloaded = self.mount.preload(InodeId { snapshot: snapshot.number, ..self.mount.root() }).await?;
+                Rc::new(self.scan_at(snapshot.number).await?)
+            }
         };
         self.scanned.replace(Some((snapshot.number, Rc::clone(&tree))));
         Ok(tree)
