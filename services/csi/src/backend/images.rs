@@ -2,6 +2,7 @@
 
 use block::{CreateOptions, Image, ImageSpec, Images, OpenOptions};
 use client::{Cluster, ErrorCode};
+use tonic::Code;
 use types::ClientId;
 
 use super::{Backend, Blueprint, Usage};
@@ -39,6 +40,17 @@ pub(crate) async fn check_shared(cluster: &Cluster, volume: &VolumeId) -> Result
         ))
     });
     close(image, checked).await
+}
+
+/// Fails if the driver's key does not reach the pool. The key of the nodes covers the same pools.
+pub(crate) async fn check_access(cluster: &Cluster, pool: &str) -> Result<()> {
+    match if_found(async { cluster.pool(pool).await?.object("rbd_directory").stat().await }.await) {
+        Err(fault) if fault.code == Code::PermissionDenied => Err(Fault::precondition(format!(
+            "the CSI keys do not cover pool `{pool}`; run `ika osd pool application enable {pool} rbd`, or extend the \
+             keys if no operator maintains them: {fault}"
+        ))),
+        checked => checked.map(drop),
+    }
 }
 
 async fn complete(image: &Image, blueprint: Blueprint<'_>) -> Result<()> {

@@ -9,7 +9,7 @@ use tonic::Code;
 use super::{Controller, Session, check_name};
 use crate::{
     Kind,
-    backend::{Blueprint, labels, own_parameters, parameter_names},
+    backend::{Blueprint, images, labels, own_parameters, parameter_names},
     capability::{Access, Capacities, signed},
     catalog::{Catalog, Entry, Record, State, Table},
     fault::{Fault, Result, if_found, missing, require},
@@ -107,6 +107,11 @@ impl Controller {
 
         let _lock = self.locks.acquire(&format!("new volume {}", record.name)).await?;
         let session = self.session().await?;
+        if kind == Kind::Block {
+            for pool in ["pool", "dataPool"].into_iter().filter_map(|name| record.parameters.get(name)) {
+                images::check_access(&session.cluster, pool).await?;
+            }
+        }
         let catalog = session.catalog(&volume.location).await.map_err(|fault| match fault.code {
             Code::NotFound => Fault::invalid(format!("invalid parameter `{}`: {fault}", known[0])),
             _ => fault,

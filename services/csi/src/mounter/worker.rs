@@ -126,6 +126,8 @@ pub(super) async fn serve(config: ConfigSource, mut channel: UnixStream) -> Resu
             command = channel.read_u8(), if is_supervised => match command {
                 Ok(SUSPEND) => break,
                 Ok(_) => reply(&mut channel, file_system.sync().await.map_err(write_back_failed)).await?,
+                // A killed mounter's sockets close before its workers get their signal.
+                Err(_) if worker.is_staged()? => return file_system.sync().await.map_err(write_back_failed),
                 // The volume is unstaged, but another namespace still has a copy of the mount.
                 Err(_) => {
                     is_supervised = false;
@@ -166,6 +168,10 @@ impl Worker {
         let Some(descriptors) = descriptors else { return false };
         let kept = self.exchange(self.label.clone(), Some(Arc::clone(descriptors))).await;
         kept.inspect_err(|error| tracing::warn!(%error, "a crash may end the mount")).is_ok_and(|kept| kept.is_some())
+    }
+
+    fn is_staged(&self) -> Result<bool> {
+        Ok(staging_mount(&self.staging)?.is_some_and(|mount| mount.device == self.label.mount))
     }
 
     /// Lets the mount's requests fail after this process has ended, instead of waiting for another.

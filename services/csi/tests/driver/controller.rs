@@ -206,3 +206,16 @@ async fn the_keys_reach_only_the_volumes() {
         assert_eq!(catalog.write_full("").await.is_ok(), name != "csi");
     }
 }
+
+#[tokio::test]
+async fn a_pool_outside_the_keys_is_refused_with_the_remedy() {
+    let harness = Harness::start(Kind::Block).await;
+    harness.admin.command_line(&["osd", "pool", "create", "other"], "").await.unwrap();
+    for parameter in ["pool", "dataPool"] {
+        let mut request = harness.request("v", MIB, "");
+        request.parameters.insert(parameter.into(), "other".into());
+        let refusal = harness.call::<()>("CreateVolume", request).await.unwrap_err();
+        assert!(refusal.message.contains("application enable other rbd"), "{refusal}");
+    }
+    assert_eq!(block::Images::new(&harness.admin, "disks", "").await.unwrap().list().await.unwrap(), []);
+}

@@ -110,6 +110,15 @@ async fn mounts_survive_the_crash_of_a_worker_and_of_the_mounters_container() {
         format!("exec 3>two/f; echo dirty >&3; kill -9 {}; echo more >one/g; echo end >&3; sync two/f", workers[0][0]);
     shell(&harness, &crash).await;
     assert!(workers[1].iter().all(|worker| *worker == workers[0][0] || mounter.workers().contains(worker)));
+    // A worker may see the end of a killed mounter's socket before it is killed itself. 438 is pidfd_getfd.
+    let worker = *workers[1].iter().find(|worker| **worker != workers[0][0]).unwrap();
+    let hang_up = format!(
+        "python3 -c 'import ctypes, os, select, socket; worker = os.pidfd_open({worker})
+socket.socket(fileno=ctypes.CDLL(None).syscall(438, worker, 0, 0)).shutdown(socket.SHUT_RD)
+assert select.select([worker], [], [], 120)[0]'"
+    );
+    shell(&harness, &hang_up).await;
+    shell(&harness, "grep end two/f").await;
     mounter.kill().await;
     let mounter = harness.mounter("a").await;
     shell(&harness, "grep more one/g; grep dirty two/f").await;

@@ -31,7 +31,7 @@ const CONTROLLER: [&str; 3] = [
      profile rbd pool=disks namespace='', allow rw pool=disks namespace=csi",
 ];
 const NODE: [&str; 3] = [
-    "profile rbd",
+    "profile rbd, allow service df r",
     "allow rw path=/volumes",
     "allow r namespace=csi, allow rw tag cephfs data=* namespace=fs.*, \
      allow rw tag cephfs metadata=* namespace=csi object_prefix clients., \
