@@ -168,17 +168,8 @@ pub(crate) async fn check_capacity(cluster: &Cluster, osds: &[OsdId], subject: &
     };
     let used: u64 = rows.iter().filter_map(|row| row["kb_used"].as_u64()).sum();
     let capacity: u64 = rows.iter().filter(remains).filter_map(|row| row["kb"].as_u64()).sum();
-    let usable = capacity / 1000 * u64::from(map.full_ratios.backfillfull_permille);
-    // A capacity of 0 means that no statistics have arrived yet.
-    if capacity > 0 && used > usable {
-        bail!(Error::full(format!(
-            "the cluster stores {} MiB, and without {subject} it holds only {} MiB below the backfillfull ratio; add \
-             an OSD or delete data first",
-            used >> 10,
-            usable >> 10
-        )));
-    }
-    Ok(())
+    let permille = map.full_ratios.backfillfull_permille.into();
+    Ok(retirement::check_capacity(used, capacity, permille, subject).map_err(Error::full)?)
 }
 
 async fn usage_rows(cluster: &Cluster) -> Result<Vec<Value>> {
